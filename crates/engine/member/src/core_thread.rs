@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use synod_base::Time;
 use synod_keyspace::CommandRequest;
-use synod_net::Notebook;
+use synod_net::PeerProgressStore;
 use synod_replica::{DiskLane, ReplicaInput, ReplicaOutput, ReplicaOutputs};
 use synod_store::{RecordsRequest, WatchBatch};
 
@@ -46,7 +46,7 @@ pub(crate) struct CoreThread {
     disk: Option<DiskQueues>,
     outbox: RaftOutbox,
     /// `None` under PBFT, and for a member that nobody else can reach.
-    progress_store: Option<Arc<Notebook>>,
+    progress_store: Option<Arc<PeerProgressStore>>,
     last_seen: PeerActivity,
     waiters: Waiters,
     slow_writes: SlowWriteTracker,
@@ -108,7 +108,10 @@ impl CoreThread {
         }
     }
 
-    pub(crate) fn with_progress_store(self, progress_store: Option<Arc<Notebook>>) -> Self {
+    pub(crate) fn with_progress_store(
+        self,
+        progress_store: Option<Arc<PeerProgressStore>>,
+    ) -> Self {
         Self { progress_store, ..self }
     }
 }
@@ -258,8 +261,9 @@ impl CoreThread {
             }
             CoreMessage::Receive(from, mut messages, _permit) => {
                 if let Some(progress_store) = &self.progress_store {
-                    progress_store
-                        .with(|detector| messages.retain(|message| detector.admit(from, message)));
+                    progress_store.with_detector(|detector| {
+                        messages.retain(|message| detector.admit(from, message))
+                    });
                 }
                 self.last_seen.record(from, now);
                 for message in messages {
@@ -317,7 +321,7 @@ impl CoreThread {
         else {
             return;
         };
-        progress_store.with(|detector| {
+        progress_store.with_detector(|detector| {
             detector.observe(replica.raft(), self.outbox.is_synced());
             outputs.retain(|output| match output {
                 ReplicaOutput::Send { message, .. } => detector.allows(message),

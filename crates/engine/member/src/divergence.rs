@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use synod_base::MemberId;
-use synod_net::Handle;
+use synod_net::TransportHandle;
 use synod_replica::{ChecksumComparison, DivergenceDecision, PeerComparisons};
 use synod_store::{Consistency, Error};
 use tokio::task::JoinSet;
@@ -78,7 +78,7 @@ impl DivergenceMonitor {
         std::future::pending::<()>().await;
     }
 
-    async fn round(&mut self, peers: &Handle) -> Result<DivergenceDecision, Error> {
+    async fn round(&mut self, peers: &TransportHandle) -> Result<DivergenceDecision, Error> {
         let voters = voters(self.id, &self.leader.view().await?.membership, &[]);
         self.rounds += 1;
         self.leader.mailbox.send_to_core_thread(CoreMessage::RecordChecksums(true));
@@ -145,7 +145,7 @@ impl DivergenceMonitor {
         }
     }
 
-    async fn stop(&self, peers: &Handle) {
+    async fn stop(&self, peers: &TransportHandle) {
         self.state().is_suspended.store(true, Ordering::Relaxed);
         let (data_dir, id) = (self.data_dir.clone(), self.id);
         let written = tokio::task::spawn_blocking(move || marker::write(&data_dir, id)).await;
@@ -155,8 +155,9 @@ impl DivergenceMonitor {
         let mut notifications = JoinSet::new();
         for peer in connected(peers) {
             let peers = peers.clone();
-            notifications
-                .spawn(async move { peers.ask(peer, topic::DIVERGED, &[], NOTIFY_TIMEOUT).await });
+            notifications.spawn(async move {
+                peers.request(peer, topic::DIVERGED, &[], NOTIFY_TIMEOUT).await
+            });
         }
         while notifications.join_next().await.is_some() {}
         self.leader.mailbox.send_to_core_thread(CoreMessage::Excluded(marker::reason(id)));
@@ -167,6 +168,6 @@ impl DivergenceMonitor {
     }
 }
 
-fn connected(peers: &Handle) -> impl Iterator<Item = MemberId> {
+fn connected(peers: &TransportHandle) -> impl Iterator<Item = MemberId> {
     peers.peers().into_iter().filter(|peer| peer.connected.is_some()).map(|peer| peer.member)
 }

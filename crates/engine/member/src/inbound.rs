@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use synod_base::{GroupId, MemberId, decode_all};
-use synod_net::{Handler, Messages, Question};
+use synod_net::{MessageBatch, PeerHandler, PeerRequest};
 use synod_task::TaskKind;
 
 use crate::core_thread::mailbox::{CoreMessage, Mailbox};
@@ -29,9 +29,9 @@ impl RaftPeerHandler {
     }
 }
 
-impl Handler for RaftPeerHandler {
+impl PeerHandler for RaftPeerHandler {
     /// What came together is seen to in one turn.
-    fn on_messages(&self, from: MemberId, received: Messages<'_>) {
+    fn on_messages(&self, from: MemberId, received: MessageBatch<'_>) {
         let mut bytes = 0;
         let mut messages = Vec::with_capacity(received.len());
         for (_, payload) in received.filter(|(group, _)| *group == self.group) {
@@ -47,18 +47,18 @@ impl Handler for RaftPeerHandler {
         }
     }
 
-    fn on_question(&self, request: Question) {
+    fn on_request(&self, request: PeerRequest) {
         // Before it is set nothing can be answered: dropped, the question says so.
         let Some(rpc) = self.rpc.get().cloned() else { return };
         let tasks = rpc.leader.tasks.clone();
         tasks.spawn(RPC_TASK, async move { rpc.handle(request).await });
     }
 
-    fn on_refused(&self, reason: String) {
+    fn on_rejected(&self, reason: String) {
         self.mailbox.send_to_core_thread(CoreMessage::Excluded(reason));
     }
 
-    fn on_doubt(&self) {
+    fn on_exclusion_report(&self) {
         let Some(rpc) = self.rpc.get().cloned() else { return };
         let tasks = rpc.leader.tasks.clone();
         tasks.spawn(EXCLUSION_CHECK_TASK, async move { rpc.check_exclusion().await });

@@ -50,7 +50,7 @@ pub fn inspect(path: &Path) -> Result<DirectoryInspection, OpenMemberError> {
     let (replica, _) = Replica::open(Time::ZERO, Default::default(), fresh, 0, &directory)
         .map_err(|source| OpenMemberError::Data { path: path.to_owned(), source })?;
     let identity = replica.identity();
-    let rejection = synod_net::refusal(identity.member, path).map_err(directory_error)?;
+    let rejection = synod_net::stored_rejection(identity.member, path).map_err(directory_error)?;
     let rejection = marker::read(path, identity.member).map_err(directory_error)?.or(rejection);
     Ok(DirectoryInspection { identity, report: replica.recovery_report().clone(), rejection })
 }

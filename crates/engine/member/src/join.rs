@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use synod_base::{ClusterId, Decode, DecodeError, Encode, MemberId, Reader, decode_all};
 use synod_crypto::{ClusterTrust, HostCredentials, JoinToken, MemberCredentials, MemberKey};
-use synod_net::{JoinError, JoinSecurity};
+use synod_net::{JoinRequestError, JoinSecurity};
 use synod_replica::StoreIdentity;
 use synod_store::{ChangeError, Error};
 use thiserror::Error as ThisError;
@@ -46,7 +46,7 @@ pub struct JoinRequest {
 pub enum JoinClusterError {
     /// No member could be asked.
     #[error(transparent)]
-    Request(#[from] synod_net::JoinError),
+    Request(#[from] synod_net::JoinRequestError),
     /// The answer is of no use.
     #[error("the answer can't be read: {0}")]
     InvalidResponse(String),
@@ -103,7 +103,7 @@ pub async fn join(
     let key = token.is_some().then(MemberKey::create).transpose()?;
     let security = match (&token, host_credentials) {
         (Some(token), _) => JoinSecurity::Trust(ClusterTrust::Digest(token.authority())),
-        (None, Some(credentials)) => JoinSecurity::Hosts(credentials),
+        (None, Some(credentials)) => JoinSecurity::HostCertificates(credentials),
         (None, None) if allow_insecure => JoinSecurity::None,
         (None, None) => JoinSecurity::LoopbackOnly,
     };
@@ -116,9 +116,10 @@ pub async fn join(
     };
     let message = synod_base::encode_to_vec(&message);
     let response =
-        synod_net::ask_to_join(address, security, topic::JOIN, &message, JOIN_TIMEOUT).await;
+        synod_net::request_as_non_member(address, security, topic::JOIN, &message, JOIN_TIMEOUT)
+            .await;
     let response = response.map_err(|error| match error {
-        JoinError::Refused { reason, .. } => JoinClusterError::Rejected(reason),
+        JoinRequestError::Rejected { reason, .. } => JoinClusterError::Rejected(reason),
         error => error.into(),
     })?;
     let joined = decode_response(&response)
@@ -252,6 +253,7 @@ pub async fn query_cluster_id(
     security: JoinSecurity,
     timeout: Duration,
 ) -> Option<ClusterId> {
-    let response = synod_net::ask_to_join(address, security, topic::CLUSTER, &[], timeout).await;
+    let response =
+        synod_net::request_as_non_member(address, security, topic::CLUSTER, &[], timeout).await;
     decode_all(&response.ok()?).ok()
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_base::{Backoff, LeaseId, MemberId};
-use synod_net::{AskError, Handle};
+use synod_net::{PeerRequestError, TransportHandle};
 use synod_store::{ChangeError, Error, LeaseStatus};
 use synod_task::Tasks;
 use tokio::sync::Mutex;
@@ -29,7 +29,7 @@ const BACKOFF: Backoff = Backoff::from_millis(10, 250);
 pub(crate) struct LeaderClient {
     pub(crate) mailbox: Mailbox,
     /// The way to the others; `None` for a member that nobody else can reach.
-    peers: Option<Handle>,
+    peers: Option<TransportHandle>,
     /// Where watches run.
     pub(crate) tasks: Tasks,
     pub(crate) watchers: WatchRegistry,
@@ -45,7 +45,7 @@ impl std::fmt::Debug for LeaderClient {
 }
 
 impl LeaderClient {
-    pub(crate) fn new(mailbox: Mailbox, peers: Option<Handle>, tasks: Tasks) -> Self {
+    pub(crate) fn new(mailbox: Mailbox, peers: Option<TransportHandle>, tasks: Tasks) -> Self {
         Self {
             mailbox,
             peers,
@@ -57,7 +57,7 @@ impl LeaderClient {
     }
 
     /// The way to the others.
-    pub(crate) fn peers(&self) -> Option<&Handle> {
+    pub(crate) fn peers(&self) -> Option<&TransportHandle> {
         self.peers.as_ref()
     }
 
@@ -104,13 +104,13 @@ impl LeaderClient {
         let leader = self.view().await?.remote_leader().ok_or(ChangeError::NotLeader)?;
         let peers = self.peers.as_ref().ok_or(ChangeError::NotLeader)?;
         let timeout = deadline.saturating_duration_since(Instant::now());
-        match peers.ask(leader, topic::LEADER, &request.to_bytes(), timeout).await {
+        match peers.request(leader, topic::LEADER, &request.to_bytes(), timeout).await {
             Ok(bytes) => decode_result(&bytes).unwrap_or_else(|error| {
                 let reason = format!("member {leader} answered what can't be read: {error}");
                 Err(ChangeError::Store(Error::Unknown { reason }))
             }),
             // Someone else may lead by now.
-            Err(AskError::Unsent) => Err(ChangeError::NotLeader),
+            Err(PeerRequestError::NotSent) => Err(ChangeError::NotLeader),
             Err(_) if request.is_idempotent() => Err(ChangeError::NotLeader),
             Err(error) => {
                 let reason = format!("member {leader} was asked: {error}");

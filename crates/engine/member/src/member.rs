@@ -7,7 +7,7 @@ use std::{fmt, io};
 
 use synod_base::MemberId;
 use synod_crypto::{ClusterCa, MemberIdentity};
-use synod_net::{BindError, Notebook, Security, Transport};
+use synod_net::{PeerProgressStore, PeerSecurity, PeerTransport, TransportBindError};
 use synod_peer_identity::{MemberProgress, RollbackDetector};
 use synod_raft::RaftRole;
 use synod_replica::{FlightRecorder, RecoveryReport, Replica, StoreIdentity};
@@ -70,7 +70,7 @@ pub struct PeerNetworkOptions {
     /// Where it listens; port 0 takes a free one.
     pub listen: SocketAddr,
     /// How members make sure of each other.
-    pub security: Security,
+    pub security: PeerSecurity,
     /// Signs the certificates of members that join here.
     pub authority: Option<Arc<ClusterCa>>,
 }
@@ -131,7 +131,7 @@ pub enum OpenMemberError {
     Lock(#[from] lock::Error),
     /// Others could not reach the member.
     #[error(transparent)]
-    Network(#[from] BindError),
+    Network(#[from] TransportBindError),
     /// The data of a PBFT member is damaged, or does not go with the roster and the key.
     #[error("the data directory {path} can't be opened", path = .path.display())]
     PbftData {
@@ -148,7 +148,7 @@ pub enum OpenMemberError {
 pub struct Member {
     mailbox: Mailbox,
     leader: LeaderClient,
-    transport: Option<Transport>,
+    transport: Option<PeerTransport>,
     rpc: RpcHandler,
     metrics: MetricsHandle,
     data_dir: PathBuf,
@@ -237,15 +237,15 @@ impl Member {
                 let own = own.flat_map(|(_, urls)| urls).filter_map(|url| host_and_port(url));
                 let mut options = transport_options(network, &data_dir, identity, own.collect());
                 options.feature_level = feature_level;
-                options.notebook.clone_from(&progress_store);
+                options.progress_store.clone_from(&progress_store);
                 options.tasks = tasks.clone();
-                Transport::bind(options, inbound)
+                PeerTransport::bind(options, inbound)
             })
             .transpose()?;
         if !has_address_file {
             file.write(&known).map_err(directory_error)?;
         }
-        let peers = transport.as_ref().map(Transport::handle);
+        let peers = transport.as_ref().map(PeerTransport::handle);
         peers.iter().for_each(|peers| set_peer_addresses(peers, &known));
         let leader = LeaderClient::new(mailbox.clone(), peers.clone(), tasks.clone());
         let handler = RpcHandler {
@@ -301,7 +301,7 @@ impl Member {
     /// Where other members connect.
     #[must_use]
     pub fn peer_address(&self) -> Option<SocketAddr> {
-        self.transport.as_ref().map(Transport::address)
+        self.transport.as_ref().map(PeerTransport::address)
     }
 
     /// Tells the other members who this one is, as soon as there is a leader, and follows where
@@ -315,7 +315,7 @@ impl Member {
             feature_level: self.feature_level,
             store: MemberStore::new(self.leader.clone()),
             leader: self.leader.clone(),
-            peers: self.transport.as_ref().map(Transport::handle),
+            peers: self.transport.as_ref().map(PeerTransport::handle),
             file,
             known: stored_peers.unwrap_or_else(|| self.known_peers.clone()),
         };
@@ -360,7 +360,7 @@ impl Member {
     ///
     /// # Errors
     /// When the certificate is not usable, or another member's. The old one stays then.
-    pub fn renew(&self, security: Security) -> Result<(), BindError> {
+    pub fn renew(&self, security: PeerSecurity) -> Result<(), TransportBindError> {
         if let Some(transport) = &self.transport {
             let issuer = issuer_digest(&security);
             transport.handle().renew(security)?;
@@ -451,13 +451,13 @@ fn open_progress_store(
     replica: &mut Replica,
     configured_members: &[MemberId],
     is_moved: bool,
-) -> io::Result<Arc<Notebook>> {
+) -> io::Result<Arc<PeerProgressStore>> {
     let voters = voters(replica.identity().member, replica.raft().membership(), configured_members);
     let new_detector = |watermarks: &[(MemberId, MemberProgress)]| {
         watermarks.iter().for_each(|(_, watermark)| replica.restore_commit(watermark.position));
         RollbackDetector::new(replica.raft(), watermarks)
     };
-    Notebook::open(data_dir, voters, is_moved, new_detector).map(Arc::new)
+    PeerProgressStore::open(data_dir, voters, is_moved, new_detector).map(Arc::new)
 }
 
 /// Tells the operator what a start had to do without.
@@ -476,8 +476,8 @@ pub(crate) fn log_recovery_warnings(report: &RecoveryReport) {
 /// Who signs certificates here, and whether members need such.
 fn certificate_settings(network: Option<&PeerNetworkOptions>) -> (Option<Arc<ClusterCa>>, bool) {
     let authority = network.and_then(|network| network.authority.clone());
-    let requires_certificates =
-        network.is_some_and(|network| matches!(network.security, Security::Certificates(_)));
+    let requires_certificates = network
+        .is_some_and(|network| matches!(network.security, PeerSecurity::MemberCertificates(_)));
     (authority, requires_certificates)
 }
 
@@ -486,10 +486,10 @@ fn transport_options(
     data_dir: &Path,
     identity: StoreIdentity,
     own_addresses: Vec<String>,
-) -> synod_net::Options {
+) -> synod_net::TransportOptions {
     let StoreIdentity { cluster, member } = identity;
     let identity = MemberIdentity { cluster, member };
-    let mut options = synod_net::Options::new(identity, network.listen, network.security);
+    let mut options = synod_net::TransportOptions::new(identity, network.listen, network.security);
     options.data_dir = Some(data_dir.to_owned());
     options.own_addresses = own_addresses;
     options

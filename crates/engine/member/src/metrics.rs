@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use synod_net::Handle;
+use synod_net::TransportHandle;
 use synod_store::{Durations, Measured, PeerTraffic};
 
 use crate::slow_writes::SlowWriteLog;
@@ -13,19 +13,19 @@ use crate::slow_writes::SlowWriteLog;
 #[derive(Clone)]
 pub(crate) struct MetricsHandle {
     pub(crate) log_syncs: Arc<AtomicHistogram>,
-    pub(crate) peers: Option<Handle>,
+    pub(crate) peers: Option<TransportHandle>,
     pub(crate) slow_writes: SlowWriteLog,
 }
 
 impl MetricsHandle {
     pub(crate) fn read(&self) -> Measured {
-        let peers = self.peers.iter().flat_map(Handle::peers);
+        let peers = self.peers.iter().flat_map(TransportHandle::peers);
         let peers = peers.map(|peer| PeerTraffic {
             member: peer.member,
             sent_bytes: peer.sent_bytes,
             dropped: peer.dropped,
             is_connected: peer.connected.is_some(),
-            is_seen_twice: peer.is_seen_twice,
+            is_seen_twice: peer.is_cloned,
         });
         Measured {
             log_syncs: self.log_syncs.read(),

@@ -3,28 +3,28 @@
 use std::collections::BTreeMap;
 
 use synod_base::{GroupId, MemberId, Ticket};
-use synod_net::{Frame, Handle};
+use synod_net::{PeerFrame, TransportHandle};
 use synod_replica::RaftMessage;
 
 /// Sends what may leave, and holds what must not leave before the disk has kept something.
 pub(crate) struct RaftOutbox {
     /// `None` for a member that nobody else can reach.
-    peers: Option<Handle>,
+    peers: Option<TransportHandle>,
     group: GroupId,
     /// Batches of the log up to this one are durable.
     durable: Ticket,
-    held: BTreeMap<Ticket, Vec<(MemberId, Frame)>>,
+    held: BTreeMap<Ticket, Vec<(MemberId, PeerFrame)>>,
 }
 
 impl RaftOutbox {
-    pub(crate) fn new(peers: Option<Handle>, group: GroupId) -> Self {
+    pub(crate) fn new(peers: Option<TransportHandle>, group: GroupId) -> Self {
         Self { peers, group, durable: Ticket::ZERO, held: BTreeMap::new() }
     }
 
     /// Sends a message once the batch `after` of the log is durable.
     pub(crate) fn send(&mut self, to: MemberId, message: &RaftMessage, after: Option<Ticket>) {
         let Some(peers) = &self.peers else { return };
-        let frame = Frame::of(message);
+        let frame = PeerFrame::from_value(message);
         match after.filter(|ticket| *ticket > self.durable) {
             Some(ticket) => self.held.entry(ticket).or_default().push((to, frame)),
             // The protocol expects losses, and the transport tells of them.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use synod_base::MemberId;
 use synod_controller::{RangeWatcher, StoreBackoff};
-use synod_net::Handle;
+use synod_net::TransportHandle;
 use synod_store::{ChangeError, Consistency, Error, SYNOD};
 
 use crate::addresses::{self, AddressFile, KnownPeer, KnownPeers};
@@ -44,7 +44,7 @@ pub(crate) struct RosterSync {
     pub(crate) feature_level: u32,
     pub(crate) store: MemberStore,
     pub(crate) leader: LeaderClient,
-    pub(crate) peers: Option<Handle>,
+    pub(crate) peers: Option<TransportHandle>,
     pub(crate) file: AddressFile,
     /// Where the others were last.
     pub(crate) known: KnownPeers,
@@ -178,7 +178,7 @@ impl RosterSync {
 }
 
 /// Tells the transport where the others are.
-pub(crate) fn set_peer_addresses(peers: &Handle, addresses: &PeerAddresses) {
+pub(crate) fn set_peer_addresses(peers: &TransportHandle, addresses: &PeerAddresses) {
     let hosts = |urls: &[String]| urls.iter().filter_map(|url| host_and_port(url)).collect();
     peers.set_peers(addresses.iter().map(|(id, urls)| (*id, hosts(urls))));
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use synod_base::{ClusterId, encode_to_vec};
 use synod_crypto::ClusterCa;
-use synod_net::Question;
+use synod_net::PeerRequest;
 use synod_store::{Error, MemberStatus};
 use tokio::sync::{Mutex, watch};
 
@@ -56,34 +56,34 @@ impl RpcHandler {
     }
 
     /// A question that is dropped tells the asker that it has no answer here.
-    pub(crate) async fn handle(&self, request: Question) {
+    pub(crate) async fn handle(&self, request: PeerRequest) {
         match (request.topic, request.from) {
-            (topic::HEALTH, Some(_)) if request.bytes == STATUS_ONLY => {
+            (topic::HEALTH, Some(_)) if request.body == STATUS_ONLY => {
                 if let Ok(status) = self.status().await {
-                    request.answer(&encode_to_vec(&status));
+                    request.respond(&encode_to_vec(&status));
                 }
             }
             (topic::HEALTH, Some(_)) => {
                 if let Ok(health) = self.local_health().await {
-                    request.answer(&encode_to_vec(&health));
+                    request.respond(&encode_to_vec(&health));
                 }
             }
-            (topic::CLUSTER, _) => request.answer(&encode_to_vec(&self.cluster)),
+            (topic::CLUSTER, _) => request.respond(&encode_to_vec(&self.cluster)),
             (topic::DIVERGED, Some(from)) => {
                 self.leader.divergence.on_peer_stopped(from);
-                request.answer(&[]);
+                request.respond(&[]);
             }
             (topic::LEADER, Some(_)) => {
-                let response = self.leader.handle_forwarded(&request.bytes).await;
-                request.answer(&response);
+                let response = self.leader.handle_forwarded(&request.body).await;
+                request.respond(&response);
             }
             (topic::JOIN, _) => {
-                let response = admission::handle_join(self, &request.bytes).await;
-                request.answer(&response);
+                let response = admission::handle_join(self, &request.body).await;
+                request.respond(&response);
             }
             (topic::AUTHORITY, Some(from)) => {
-                let response = authority::handle_share(self, from, request.bytes.clone()).await;
-                request.answer(&response);
+                let response = authority::handle_share(self, from, request.body.clone()).await;
+                request.respond(&response);
             }
             (topic, from) => tracing::warn!(topic, ?from, "a question that nobody answers here"),
         }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 
-use synod_net::Handle;
+use synod_net::TransportHandle;
 use synod_replica::ReplicaOutputs;
 
 use crate::core_thread::mailbox::{CoreMessage, Mailbox};
@@ -25,7 +25,7 @@ impl MemberThreads {
     pub(crate) fn start(
         data_dir: &Path,
         mailbox: &Mailbox,
-        peers: Option<Handle>,
+        peers: Option<TransportHandle>,
         mut outputs: ReplicaOutputs,
         core: impl FnOnce(DiskQueues) -> CoreThread,
     ) -> io::Result<(Self, MetricsHandle)> {

@@ -7,28 +7,33 @@ use std::time::Instant;
 
 use synod_base::{ClusterId, GroupId, MemberId};
 use synod_crypto::{ClusterCa, MemberCredentials, MemberIdentity, MemberKey};
-use synod_net::{Frame, Handler, Messages, Options, Question, Security, Transport};
+use synod_net::{
+    MessageBatch, PeerFrame, PeerHandler, PeerRequest, PeerSecurity, PeerTransport,
+    TransportOptions,
+};
 
 const LEN: usize = 300;
 const ROUND_TRIPS: usize = 50_000;
-const FLOOD: usize = 1_000_000;
+const ONE_WAY_MESSAGES: usize = 1_000_000;
 /// Messages under way at a time: below what may wait for a peer, so that none is dropped.
 const WINDOW: usize = 2048;
 
-struct Count(Sender<usize>);
+struct CountingHandler(Sender<usize>);
 
-impl Handler for Count {
-    fn on_messages(&self, _from: MemberId, messages: Messages<'_>) {
+impl PeerHandler for CountingHandler {
+    fn on_messages(&self, _from: MemberId, messages: MessageBatch<'_>) {
         let _ = self.0.send(messages.count());
     }
 
-    fn on_question(&self, _question: Question) {}
+    fn on_request(&self, _request: PeerRequest) {}
 }
 
 fn main() {
     let authority = ClusterCa::create(ClusterId::new(1)).expect("an authority");
-    measure("plain", |_| Security::LoopbackOnly);
-    measure("tls", |member| Security::Certificates(Arc::new(credentials(&authority, member))));
+    measure("plain", |_| PeerSecurity::LoopbackOnly);
+    measure("tls", |member| {
+        PeerSecurity::MemberCertificates(Arc::new(credentials(&authority, member)))
+    });
 }
 
 fn credentials(authority: &ClusterCa, member: MemberId) -> MemberCredentials {
@@ -38,15 +43,18 @@ fn credentials(authority: &ClusterCa, member: MemberId) -> MemberCredentials {
     key.with_certificates(issued).expect("credentials")
 }
 
-fn start(id: u64, security: &impl Fn(MemberId) -> Security) -> (Transport, Receiver<usize>) {
+fn start(
+    id: u64,
+    security: &impl Fn(MemberId) -> PeerSecurity,
+) -> (PeerTransport, Receiver<usize>) {
     let member = MemberId::new(id);
     let identity = MemberIdentity { cluster: ClusterId::new(1), member };
     let (sender, received) = channel();
-    let options = Options::new(identity, ([127, 0, 0, 1], 0).into(), security(member));
-    (Transport::bind(options, Count(sender)).expect("a free port"), received)
+    let options = TransportOptions::new(identity, ([127, 0, 0, 1], 0).into(), security(member));
+    (PeerTransport::bind(options, CountingHandler(sender)).expect("a free port"), received)
 }
 
-fn measure(name: &str, security: impl Fn(MemberId) -> Security) {
+fn measure(name: &str, security: impl Fn(MemberId) -> PeerSecurity) {
     let ((one, one_received), (two, two_received)) = (start(1, &security), start(2, &security));
     let (one_handle, two_handle) = (one.handle(), two.handle());
     one_handle.set_peers([(MemberId::new(2), vec![two.address().to_string()])]);
@@ -67,24 +75,24 @@ fn measure(name: &str, security: impl Fn(MemberId) -> Security) {
         (0..ROUND_TRIPS).for_each(|_| round_trip());
     });
     let received = echo.join().expect("it ended");
-    report(&format!("{name}/one-way/{LEN}"), FLOOD, || {
-        let mut under_way = 0;
-        for _ in 0..FLOOD {
-            while under_way >= WINDOW {
-                under_way -= received.recv().expect("messages");
+    report(&format!("{name}/one-way/{LEN}"), ONE_WAY_MESSAGES, || {
+        let mut in_flight = 0;
+        for _ in 0..ONE_WAY_MESSAGES {
+            while in_flight >= WINDOW {
+                in_flight -= received.recv().expect("messages");
             }
             send(&one_handle, 2);
-            under_way += 1;
+            in_flight += 1;
         }
-        while under_way > 0 {
-            under_way -= received.recv().expect("messages");
+        while in_flight > 0 {
+            in_flight -= received.recv().expect("messages");
         }
     });
 }
 
-fn send(handle: &synod_net::Handle, to: u64) {
-    let mut frame = Frame::new();
-    frame.copy(&[7; LEN]);
+fn send(handle: &synod_net::TransportHandle, to: u64) {
+    let mut frame = PeerFrame::new();
+    frame.extend_from_slice(&[7; LEN]);
     assert!(handle.send(MemberId::new(to), GroupId::new(1), frame), "it was dropped");
 }
 

@@ -35,61 +35,61 @@ const SHARED_BYTES_MIN: usize = 4096;
 /// What a frame is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub(crate) enum Kind {
+pub(crate) enum PeerFrameKind {
     Hello = 1,
     Welcome = 2,
     Message = 3,
-    Question = 4,
-    Answer = 5,
-    Statement = 6,
+    Request = 4,
+    Response = 5,
+    Report = 6,
 }
 
-impl Kind {
+impl PeerFrameKind {
     const ALL: [Self; 6] =
-        [Self::Hello, Self::Welcome, Self::Message, Self::Question, Self::Answer, Self::Statement];
+        [Self::Hello, Self::Welcome, Self::Message, Self::Request, Self::Response, Self::Report];
 }
 
 /// The payload of a message, made of what is encoded into it and what it shares with others.
 #[derive(Clone, Debug)]
-pub struct Frame {
+pub struct PeerFrame {
     /// The first one begins with room for the header.
-    parts: Vec<Part>,
+    parts: Vec<FramePart>,
     len: usize,
 }
 
 #[derive(Clone, Debug)]
-enum Part {
-    Own(Vec<u8>),
+enum FramePart {
+    Owned(Vec<u8>),
     Shared(Bytes),
 }
 
-impl Part {
+impl FramePart {
     fn bytes(&self) -> &[u8] {
         match self {
-            Self::Own(bytes) => bytes,
+            Self::Owned(bytes) => bytes,
             Self::Shared(bytes) => bytes,
         }
     }
 }
 
-impl Default for Frame {
+impl Default for PeerFrame {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl Frame {
+impl PeerFrame {
     /// An empty payload.
     #[must_use]
     pub fn new() -> Self {
         let mut first = Vec::with_capacity(HEADER_BYTES + 108);
         first.resize(HEADER_BYTES, 0);
-        Self { parts: vec![Part::Own(first)], len: HEADER_BYTES }
+        Self { parts: vec![FramePart::Owned(first)], len: HEADER_BYTES }
     }
 
     /// The payload that is `value`'s canonical bytes.
     #[must_use]
-    pub fn of(value: &impl Encode) -> Self {
+    pub fn from_value(value: &impl Encode) -> Self {
         let mut frame = Self::new();
         frame.encode(value);
         frame
@@ -101,17 +101,17 @@ impl Frame {
     }
 
     /// Appends `bytes` as they are, without a length.
-    pub fn copy(&mut self, bytes: &[u8]) {
+    pub fn extend_from_slice(&mut self, bytes: &[u8]) {
         self.append(|out| out.extend_from_slice(bytes));
     }
 
     /// Appends `bytes` as they are, without a length. Long ones are shared and not copied.
-    pub fn share(&mut self, bytes: &Bytes) {
+    pub fn extend_shared(&mut self, bytes: &Bytes) {
         if bytes.len() < SHARED_BYTES_MIN {
-            return self.copy(bytes);
+            return self.extend_from_slice(bytes);
         }
         self.len += bytes.len();
-        self.parts.push(Part::Shared(bytes.clone()));
+        self.parts.push(FramePart::Shared(bytes.clone()));
     }
 
     /// Bytes on the wire.
@@ -120,51 +120,55 @@ impl Frame {
     }
 
     fn append(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
-        if !matches!(self.parts.last(), Some(Part::Own(_))) {
-            self.parts.push(Part::Own(Vec::new()));
+        if !matches!(self.parts.last(), Some(FramePart::Owned(_))) {
+            self.parts.push(FramePart::Owned(Vec::new()));
         }
-        let Some(Part::Own(out)) = self.parts.last_mut() else { unreachable!("it was just put") };
+        let Some(FramePart::Owned(out)) = self.parts.last_mut() else {
+            unreachable!("it was just put")
+        };
         let before = out.len();
         write(out);
         self.len += out.len() - before;
     }
 
     /// Writes the header. What is appended later does not count.
-    pub(crate) fn seal(&mut self, kind: Kind, topic: u16, group: GroupId) {
-        let mut place = [VERSION, kind as u8, 0, 0, 0, 0, 0, 0];
-        place[2..4].copy_from_slice(&topic.to_le_bytes());
-        place[4..].copy_from_slice(&group.get().to_le_bytes());
-        let seed = u64::from_le_bytes(place);
-        let (first, more) = self.parts.split_first_mut().expect("a frame has a first part");
-        let Part::Own(first) = first else { unreachable!("the first part holds the header") };
+    pub(crate) fn seal(&mut self, kind: PeerFrameKind, topic: u16, group: GroupId) {
+        let mut fields = [VERSION, kind as u8, 0, 0, 0, 0, 0, 0];
+        fields[2..4].copy_from_slice(&topic.to_le_bytes());
+        fields[4..].copy_from_slice(&group.get().to_le_bytes());
+        let seed = u64::from_le_bytes(fields);
+        let (first, others) = self.parts.split_first_mut().expect("a frame has a first part");
+        let FramePart::Owned(first) = first else {
+            unreachable!("the first part holds the header")
+        };
         let (header, payload) = first.split_at_mut(HEADER_BYTES);
-        let sum = if more.is_empty() {
+        let sum = if others.is_empty() {
             checksum(seed, payload)
         } else {
-            let more = more.iter().map(Part::bytes);
-            checksum_of_parts(seed, std::iter::once(&*payload).chain(more))
+            let others = others.iter().map(FramePart::bytes);
+            checksum_of_parts(seed, std::iter::once(&*payload).chain(others))
         };
         let len = u32::try_from(self.len - HEADER_BYTES).expect("frames stay below 4 GiB");
         header[..4].copy_from_slice(&len.to_le_bytes());
-        header[4..12].copy_from_slice(&place);
+        header[4..12].copy_from_slice(&fields);
         header[12..].copy_from_slice(&sum.to_le_bytes());
     }
 
     /// All bytes in one piece, for what is small and rare.
     pub(crate) fn into_vec(self) -> Vec<u8> {
-        self.parts.iter().flat_map(Part::bytes).copied().collect()
+        self.parts.iter().flat_map(FramePart::bytes).copied().collect()
     }
 }
 
 /// Fills `slices` with what is left of `frames` when `written` bytes of the first are gone, and
 /// returns how many it filled.
 pub(crate) fn gather<'a>(
-    frames: &'a VecDeque<Frame>,
+    frames: &'a VecDeque<PeerFrame>,
     written: usize,
     slices: &mut [IoSlice<'a>],
 ) -> usize {
     let mut skip = written;
-    let parts = frames.iter().flat_map(|frame| &frame.parts).map(Part::bytes);
+    let parts = frames.iter().flat_map(|frame| &frame.parts).map(FramePart::bytes);
     let parts = parts.filter_map(|part| {
         let skipped = skip.min(part.len());
         skip -= skipped;
@@ -176,43 +180,51 @@ pub(crate) fn gather<'a>(
 /// What arrives is no frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a frame of this protocol's version")]
-pub(crate) struct Foreign;
+pub(crate) struct WrongProtocolError;
 
 /// Looks at the version as soon as it is here: another protocol may say less than a header.
-pub(crate) fn check_version(arrived: &[u8]) -> Result<(), Foreign> {
-    if arrived.get(4).is_none_or(|version| *version == VERSION) { Ok(()) } else { Err(Foreign) }
+pub(crate) fn check_version(received: &[u8]) -> Result<(), WrongProtocolError> {
+    if received.get(4).is_none_or(|version| *version == VERSION) {
+        Ok(())
+    } else {
+        Err(WrongProtocolError)
+    }
 }
 
 /// What a header says.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Header {
+pub(crate) struct PeerFrameHeader {
     pub(crate) len: usize,
-    pub(crate) kind: Kind,
+    pub(crate) kind: PeerFrameKind,
     pub(crate) topic: u16,
     pub(crate) group: GroupId,
     seed: u64,
-    sum: u64,
+    checksum: u64,
 }
 
-impl Header {
+impl PeerFrameHeader {
     /// Reads a header of this version whose payload may have `len_max` bytes.
     pub(crate) fn parse(bytes: &[u8; HEADER_BYTES], len_max: usize) -> Result<Self, &'static str> {
-        let int = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"));
-        let long = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight"));
-        let kind = Kind::ALL.into_iter().find(|kind| *kind as u8 == bytes[5]);
+        let read_u32 = |offset: usize| {
+            u32::from_le_bytes(bytes[offset..offset + 4].try_into().expect("four bytes"))
+        };
+        let read_u64 = |offset: usize| {
+            u64::from_le_bytes(bytes[offset..offset + 8].try_into().expect("eight"))
+        };
+        let kind = PeerFrameKind::ALL.into_iter().find(|kind| *kind as u8 == bytes[5]);
         let header = Self {
-            len: int(0) as usize,
+            len: read_u32(0) as usize,
             kind: kind.ok_or("a frame of an unknown kind")?,
             topic: u16::from_le_bytes([bytes[6], bytes[7]]),
-            group: GroupId::new(int(8)),
-            seed: long(4),
-            sum: long(12),
+            group: GroupId::new(read_u32(8)),
+            seed: read_u64(4),
+            checksum: read_u64(12),
         };
         if header.len > len_max { Err("a frame that is too long") } else { Ok(header) }
     }
 
     pub(crate) fn check(&self, payload: &[u8]) -> Result<(), &'static str> {
-        let is_intact = checksum(self.seed, payload) == self.sum;
+        let is_intact = checksum(self.seed, payload) == self.checksum;
         if is_intact { Ok(()) } else { Err("a frame with a wrong checksum") }
     }
 }
@@ -223,9 +235,9 @@ mod tests {
 
     #[test]
     fn golden_bytes() {
-        let mut frame = Frame::new();
-        frame.copy(b"ab");
-        frame.seal(Kind::Question, 0x0102, GroupId::new(3));
+        let mut frame = PeerFrame::new();
+        frame.extend_from_slice(b"ab");
+        frame.seal(PeerFrameKind::Request, 0x0102, GroupId::new(3));
         let bytes = frame.into_vec();
         assert_eq!(bytes[..12], [2, 0, 0, 0, 1, 4, 2, 1, 3, 0, 0, 0]);
         assert_eq!(bytes[12..20], checksum(0x0000_0003_0102_0401, b"ab").to_le_bytes());
@@ -233,17 +245,17 @@ mod tests {
     }
 
     #[test]
-    fn shared_parts_read_like_copied_ones_from_any_offset() {
-        let long = Bytes::from(vec![7; SHARED_BYTES_MIN]);
-        let (mut shared, mut copied) = (Frame::new(), Frame::new());
+    fn shared_and_copied_parts_yield_same_bytes() {
+        let large = Bytes::from(vec![7; SHARED_BYTES_MIN]);
+        let (mut shared, mut copied) = (PeerFrame::new(), PeerFrame::new());
         for frame in [&mut shared, &mut copied] {
             frame.encode(&5_u64);
         }
-        shared.share(&long);
-        copied.copy(&long);
+        shared.extend_shared(&large);
+        copied.extend_from_slice(&large);
         for frame in [&mut shared, &mut copied] {
-            frame.copy(b"end");
-            frame.seal(Kind::Message, 0, GroupId::new(1));
+            frame.extend_from_slice(b"end");
+            frame.seal(PeerFrameKind::Message, 0, GroupId::new(1));
         }
         assert_eq!(shared.parts.len(), 3);
         let whole = copied.into_vec();

@@ -13,35 +13,35 @@ use synod_peer_identity::{
 };
 use synod_sys::file::{Durability, replace};
 
-use crate::hello::Refusal;
+use crate::handshake::HandshakeRejection;
 
 const FILE_NAME: &str = "incarnations";
 
 /// The incarnations of this member and of those that it has met.
 #[derive(Debug)]
-pub(crate) struct Incarnations {
+pub(crate) struct IncarnationStore {
     member: MemberId,
     own: Incarnation,
     file: Option<PathBuf>,
     /// As they are in the file.
     known: Mutex<KnownIncarnations>,
-    opinions: Mutex<ExclusionReports>,
+    reports: Mutex<ExclusionReports>,
     /// Peers that were refused for missing data, and have not been accepted since.
-    refused: Mutex<BTreeSet<MemberId>>,
+    rejected: Mutex<BTreeSet<MemberId>>,
 }
 
-impl Incarnations {
+impl IncarnationStore {
     /// Reads what `directory` holds. One that has no incarnation yet gets it, durably. Without a
     /// directory everything is forgotten with the process.
     pub(crate) fn open(member: MemberId, directory: Option<&Path>) -> io::Result<Self> {
         let file = directory.map(|directory| directory.join(FILE_NAME));
-        let written = file.as_deref().map_or_else(|| Ok(BTreeMap::new()), read)?;
-        let is_known = written.contains_key(&member);
+        let stored = file.as_deref().map_or_else(|| Ok(BTreeMap::new()), read)?;
+        let is_known = stored.contains_key(&member);
         let random = u64::from_le_bytes(synod_sys::random::bytes()?);
-        let known = KnownIncarnations::new(member, written, Incarnation::from_random(random));
+        let known = KnownIncarnations::new(member, stored, Incarnation::from_random(random));
         let own = known.own();
-        if let Some(verdict) = own.exclusion() {
-            return Err(io::Error::other(Refusal::of(member, verdict)));
+        if let Some(exclusion) = own.exclusion() {
+            return Err(io::Error::other(HandshakeRejection::excluded(member, exclusion)));
         }
         if !is_known {
             write(file.as_deref(), &known)?;
@@ -51,8 +51,8 @@ impl Incarnations {
             own,
             file,
             known: Mutex::new(known),
-            opinions: Mutex::default(),
-            refused: Mutex::default(),
+            reports: Mutex::default(),
+            rejected: Mutex::default(),
         })
     }
 
@@ -67,106 +67,115 @@ impl Incarnations {
     }
 
     /// The one that was met of `member`, if any was.
-    pub(crate) fn of(&self, member: MemberId) -> Option<Incarnation> {
+    pub(crate) fn get(&self, member: MemberId) -> Option<Incarnation> {
         self.known().get(member)
     }
 
     /// Whether to talk to `caller`, who knows this member by `met`. One that takes it for another is
     /// refused in this member's own name.
-    pub(crate) fn judge(
+    pub(crate) fn check_peer(
         &self,
-        caller: MemberId,
+        peer: MemberId,
         incarnation: Incarnation,
-        met: Option<Incarnation>,
-    ) -> Result<(), Refusal> {
-        let judged = self.known().check_peer(caller, incarnation, met);
-        match judged {
+        expected: Option<Incarnation>,
+    ) -> Result<(), HandshakeRejection> {
+        let result = self.known().check_peer(peer, incarnation, expected);
+        match result {
             PeerAdmission::Known => Ok(()),
-            PeerAdmission::New => self.meet(caller, incarnation),
-            PeerAdmission::Rejected(verdict) => Err(self.refuse(caller, verdict)),
-            PeerAdmission::ClaimsExclusion(verdict) => {
-                self.opinions().on_claim(caller, verdict);
-                Err(Refusal::of(self.member, verdict))
+            PeerAdmission::New => self.verify_or_record(peer, incarnation),
+            PeerAdmission::Rejected(exclusion) => Err(self.reject(peer, exclusion)),
+            PeerAdmission::ClaimsExclusion(exclusion) => {
+                self.reports().on_claim(peer, exclusion);
+                Err(HandshakeRejection::excluded(self.member, exclusion))
             }
         }
     }
 
     /// Whether `member` is who it was. One that was never met is written down before this returns,
     /// so before anything that it says can count. That takes a sync, once per member.
-    pub(crate) fn meet(&self, member: MemberId, met: Incarnation) -> Result<(), Refusal> {
+    pub(crate) fn verify_or_record(
+        &self,
+        member: MemberId,
+        incarnation: Incarnation,
+    ) -> Result<(), HandshakeRejection> {
         let mut known = self.known();
-        match known.verify(member, met) {
+        match known.verify(member, incarnation) {
             Ok(true) => return Ok(()),
-            Ok(false) => known.insert(member, met),
-            Err(verdict) => return Err(self.refuse(member, verdict)),
+            Ok(false) => known.insert(member, incarnation),
+            Err(exclusion) => return Err(self.reject(member, exclusion)),
         }
         write(self.file.as_deref(), &known).map_err(|error| {
             known.forget(member);
-            Refusal::Unfit(format!("whom it met can't be written down: {error}"))
+            HandshakeRejection::Other(format!("whom it met can't be written down: {error}"))
         })
     }
 
-    fn refuse(&self, peer: MemberId, verdict: ExclusionReason) -> Refusal {
-        let refusal = Refusal::of(peer, verdict);
-        self.record_refusal(&refusal);
-        refusal
+    fn reject(&self, peer: MemberId, exclusion: ExclusionReason) -> HandshakeRejection {
+        let rejection = HandshakeRejection::excluded(peer, exclusion);
+        self.record_rejection(&rejection);
+        rejection
     }
 
     /// Records a peer that is refused for missing data, for `synod doctor`.
-    pub(crate) fn record_refusal(&self, refusal: &Refusal) {
-        if let Refusal::GoneBack(RollbackError { member, .. }) | Refusal::Replaced(member) = refusal
+    pub(crate) fn record_rejection(&self, rejection: &HandshakeRejection) {
+        if let HandshakeRejection::RolledBack(RollbackError { member, .. })
+        | HandshakeRejection::Replaced(member) = rejection
             && *member != self.member
         {
-            self.refused().insert(*member);
+            self.rejected().insert(*member);
         }
     }
 
-    pub(crate) fn refused(&self) -> MutexGuard<'_, BTreeSet<MemberId>> {
-        self.refused.lock().expect("no holder of the lock panics")
+    pub(crate) fn rejected(&self) -> MutexGuard<'_, BTreeSet<MemberId>> {
+        self.rejected.lock().expect("no holder of the lock panics")
     }
 
     /// These members were removed. What this one is itself, the others tell it.
-    pub(crate) fn remove(&self, members: &BTreeSet<MemberId>) {
+    pub(crate) fn mark_removed(&self, members: &BTreeSet<MemberId>) {
         let mut known = self.known();
         if known.mark_removed(members) {
-            self.note(&known);
+            self.save(&known);
         }
     }
 
     /// The members that are known to be removed.
     pub(crate) fn removed(&self) -> BTreeSet<MemberId> {
         let known = self.known();
-        let removed =
-            known.iter().filter(|(_, met)| met.exclusion() == Some(ExclusionReason::Removed));
+        let removed = known
+            .iter()
+            .filter(|(_, incarnation)| incarnation.exclusion() == Some(ExclusionReason::Removed));
         removed.map(|(member, _)| member).collect()
     }
 
     /// What `peer`, which was asked, says of this member.
-    pub(crate) fn on_answer(&self, peer: MemberId, answer: Option<ExclusionReason>) {
-        self.opinions().on_response(peer, answer);
+    pub(crate) fn on_response(&self, peer: MemberId, response: Option<ExclusionReason>) {
+        self.reports().on_response(peer, response);
     }
 
     /// Why this member is none any more, if it has to believe that. From then on its directory can't be
     /// opened.
-    pub(crate) fn conclude(&self, standing: &LocalMembership<'_>) -> Option<Refusal> {
-        let verdict = self.opinions().decide(standing)?;
+    pub(crate) fn check_exclusion(
+        &self,
+        local: &LocalMembership<'_>,
+    ) -> Option<HandshakeRejection> {
+        let exclusion = self.reports().decide(local)?;
         let mut known = self.known();
-        if known.exclude_self(verdict) {
-            self.note(&known);
+        if known.exclude_self(exclusion) {
+            self.save(&known);
         }
-        Some(Refusal::of(self.member, verdict))
+        Some(HandshakeRejection::excluded(self.member, exclusion))
     }
 
     /// This member has gone back in time. From now on its directory can't be opened.
-    pub(crate) fn give_up_as_replaced(&self) {
+    pub(crate) fn mark_self_replaced(&self) {
         let mut known = self.known();
         if known.exclude_self(ExclusionReason::Replaced) {
-            self.note(&known);
+            self.save(&known);
         }
     }
 
     /// Holds for this process also where it can't be written.
-    fn note(&self, known: &KnownIncarnations) {
+    fn save(&self, known: &KnownIncarnations) {
         if let Err(error) = write(self.file.as_deref(), known) {
             tracing::warn!(%error, "who is no member any more can't be written down");
         }
@@ -176,8 +185,8 @@ impl Incarnations {
         self.known.lock().expect("nobody panics with it")
     }
 
-    fn opinions(&self) -> MutexGuard<'_, ExclusionReports> {
-        self.opinions.lock().expect("nobody panics with it")
+    fn reports(&self) -> MutexGuard<'_, ExclusionReports> {
+        self.reports.lock().expect("nobody panics with it")
     }
 }
 
@@ -185,9 +194,9 @@ impl Incarnations {
 ///
 /// # Errors
 /// When the directory can't be read.
-pub fn refusal(member: MemberId, directory: &Path) -> io::Result<Option<String>> {
-    let verdict = read(&directory.join(FILE_NAME))?.get(&member).and_then(|own| own.exclusion());
-    Ok(verdict.map(|verdict| Refusal::of(member, verdict).to_string()))
+pub fn stored_rejection(member: MemberId, directory: &Path) -> io::Result<Option<String>> {
+    let exclusion = read(&directory.join(FILE_NAME))?.get(&member).and_then(|own| own.exclusion());
+    Ok(exclusion.map(|exclusion| HandshakeRejection::excluded(member, exclusion).to_string()))
 }
 
 /// A member per line: its id, and its incarnation.
@@ -202,8 +211,8 @@ fn read(file: &Path) -> io::Result<BTreeMap<MemberId, Incarnation>> {
         let (member, incarnation) = line.split_once(' ')?;
         Some((MemberId::new(number(member)?), Incarnation::new(number(incarnation)?)))
     };
-    let wrong = |line| io::Error::other(format!("{line:?} is no member and its incarnation"));
-    text.lines().map(|line| parse(line).ok_or_else(|| wrong(line))).collect()
+    let invalid = |line| io::Error::other(format!("{line:?} is no member and its incarnation"));
+    text.lines().map(|line| parse(line).ok_or_else(|| invalid(line))).collect()
 }
 
 fn write(file: Option<&Path>, known: &KnownIncarnations) -> io::Result<()> {
@@ -225,34 +234,43 @@ mod tests {
     const SECOND: Incarnation = Incarnation::new(8);
 
     #[test]
-    fn the_first_that_is_met_is_remembered_as_long_as_the_directory_lives() {
+    fn persists_first_incarnation_and_exclusions() {
         let directory = tempfile::tempdir().unwrap();
-        let open = || Incarnations::open(OWN, Some(directory.path()));
+        let open = || IncarnationStore::open(OWN, Some(directory.path()));
         let first = open().unwrap();
-        assert_eq!(first.of(OTHER), None);
-        first.meet(OTHER, FIRST).unwrap();
+        assert_eq!(first.get(OTHER), None);
+        first.verify_or_record(OTHER, FIRST).unwrap();
         for known in [&first, &open().unwrap()] {
-            assert_eq!((known.own(), known.of(OTHER)), (first.own(), Some(FIRST)));
-            assert_eq!(known.meet(OTHER, FIRST), Ok(()));
-            assert_eq!(known.meet(OTHER, SECOND), Err(Refusal::Replaced(OTHER)));
-            assert_eq!(*known.refused(), BTreeSet::from([OTHER]));
+            assert_eq!((known.own(), known.get(OTHER)), (first.own(), Some(FIRST)));
+            assert_eq!(known.verify_or_record(OTHER, FIRST), Ok(()));
+            assert_eq!(
+                known.verify_or_record(OTHER, SECOND),
+                Err(HandshakeRejection::Replaced(OTHER))
+            );
+            assert_eq!(*known.rejected(), BTreeSet::from([OTHER]));
         }
-        first.remove(&BTreeSet::from([OWN, OTHER]));
+        first.mark_removed(&BTreeSet::from([OWN, OTHER]));
         for known in [&first, &open().unwrap()] {
             for incarnation in [FIRST, Incarnation::tombstone(ExclusionReason::Removed)] {
-                assert_eq!(known.meet(OTHER, incarnation), Err(Refusal::Removed(OTHER)));
+                assert_eq!(
+                    known.verify_or_record(OTHER, incarnation),
+                    Err(HandshakeRejection::Removed(OTHER))
+                );
             }
         }
         let voters = [OWN, OTHER];
-        let standing =
+        let local =
             LocalMembership { member: OWN, voters: &voters, is_log_empty: false, is_new: false };
-        assert_eq!(first.conclude(&standing), None);
-        for (verdict, reason) in [
+        assert_eq!(first.check_exclusion(&local), None);
+        for (exclusion, reason) in [
             (ExclusionReason::Replaced, "was lost or replaced"),
             (ExclusionReason::Removed, "was removed"),
         ] {
-            first.on_answer(OTHER, Some(verdict));
-            assert_eq!(first.conclude(&standing), Some(Refusal::of(OWN, verdict)));
+            first.on_response(OTHER, Some(exclusion));
+            assert_eq!(
+                first.check_exclusion(&local),
+                Some(HandshakeRejection::excluded(OWN, exclusion))
+            );
             assert!(open().unwrap_err().to_string().contains(reason));
         }
         fs::remove_file(directory.path().join(FILE_NAME)).unwrap();
@@ -262,11 +280,11 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_known_who_could_not_be_written_down() {
+    fn rejects_peer_if_save_fails() {
         let directory = tempfile::tempdir().unwrap();
-        let known = Incarnations::open(OWN, Some(directory.path())).unwrap();
+        let known = IncarnationStore::open(OWN, Some(directory.path())).unwrap();
         directory.close().unwrap();
-        assert!(matches!(known.meet(OTHER, FIRST), Err(Refusal::Unfit(_))));
-        assert_eq!(known.of(OTHER), None);
+        assert!(matches!(known.verify_or_record(OTHER, FIRST), Err(HandshakeRejection::Other(_))));
+        assert_eq!(known.get(OTHER), None);
     }
 }

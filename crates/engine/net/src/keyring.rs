@@ -13,38 +13,38 @@ use synod_serve::Limit;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError, watch};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use crate::handler::QUESTIONS_MAX;
+use crate::handler::PENDING_REQUESTS_MAX;
 
 /// What the unanswered questions of one member may hold. The longest frame fits.
-const QUESTION_BYTES_MAX: usize = 16 << 20;
+const REQUEST_BYTES_MAX: usize = 16 << 20;
 
 /// What all connections in both directions are checked against.
 pub(crate) struct Keyring {
     own: Mutex<(TlsAcceptor, TlsConnector)>,
-    pins: Mutex<BTreeMap<MemberId, Arc<Pin>>>,
+    pins: Mutex<BTreeMap<MemberId, Arc<PinnedKey>>>,
     /// Of all who claim an id that has no pin.
     warnings: Limit,
 }
 
 /// One member's key, and what is counted for that member over all its connections.
-pub(crate) struct Pin {
+pub(crate) struct PinnedKey {
     key: PublicKey,
     is_revoked: watch::Sender<bool>,
-    question_bytes: Arc<Semaphore>,
+    request_bytes: Arc<Semaphore>,
     warnings: Limit,
 }
 
 /// The other side has proved a key that is not the member's.
 #[derive(Debug, thiserror::Error)]
-pub(crate) struct WrongKey {
+pub(crate) struct WrongKeyError {
     member: MemberId,
-    shown: PublicKey,
+    presented: PublicKey,
     expected: Option<PublicKey>,
 }
 
 impl Keyring {
     pub(crate) fn new(key: &SigningKey, pins: &BTreeMap<MemberId, PublicKey>) -> Self {
-        let pins = pins.iter().map(|(member, key)| (*member, Pin::new(*key))).collect();
+        let pins = pins.iter().map(|(member, key)| (*member, PinnedKey::new(*key))).collect();
         Self { own: Mutex::new(tls(key)), pins: Mutex::new(pins), warnings: Limit::default() }
     }
 
@@ -61,10 +61,14 @@ impl Keyring {
     }
 
     /// The pin of `member`, if the key that was `shown` is that one.
-    pub(crate) fn check(&self, member: MemberId, shown: PublicKey) -> Result<Arc<Pin>, WrongKey> {
+    pub(crate) fn check(
+        &self,
+        member: MemberId,
+        presented: PublicKey,
+    ) -> Result<Arc<PinnedKey>, WrongKeyError> {
         match self.pins().get(&member) {
-            Some(pin) if pin.key == shown => Ok(pin.clone()),
-            pin => Err(WrongKey { member, shown, expected: pin.map(|pin| pin.key) }),
+            Some(pin) if pin.key == presented => Ok(pin.clone()),
+            pin => Err(WrongKeyError { member, presented, expected: pin.map(|pin| pin.key) }),
         }
     }
 
@@ -84,13 +88,13 @@ impl Keyring {
             if let Some(old) = pins.remove(member) {
                 old.is_revoked.send_replace(true);
             }
-            pins.extend(keys.get(member).map(|key| (*member, Pin::new(*key))));
+            pins.extend(keys.get(member).map(|key| (*member, PinnedKey::new(*key))));
         }
         changed
     }
 
     /// Each member has its own limit, so that warnings about one do not hide those about another.
-    pub(crate) fn warn(&self, address: SocketAddr, error: &WrongKey) {
+    pub(crate) fn warn(&self, address: SocketAddr, error: &WrongKeyError) {
         let pin = self.pins().get(&error.member).cloned();
         let limit = pin.as_ref().map_or(&self.warnings, |pin| &pin.warnings);
         if let Some(more) = limit.pass(Instant::now()) {
@@ -102,7 +106,7 @@ impl Keyring {
         self.own.lock().expect("nobody panics with it")
     }
 
-    fn pins(&self) -> MutexGuard<'_, BTreeMap<MemberId, Arc<Pin>>> {
+    fn pins(&self) -> MutexGuard<'_, BTreeMap<MemberId, Arc<PinnedKey>>> {
         self.pins.lock().expect("nobody panics with it")
     }
 }
@@ -111,12 +115,12 @@ fn tls(key: &SigningKey) -> (TlsAcceptor, TlsConnector) {
     (key_server(key).into(), key_client(key).into())
 }
 
-impl Pin {
+impl PinnedKey {
     fn new(key: PublicKey) -> Arc<Self> {
         Arc::new(Self {
             key,
             is_revoked: watch::Sender::new(false),
-            question_bytes: Arc::new(Semaphore::new(QUESTION_BYTES_MAX)),
+            request_bytes: Arc::new(Semaphore::new(REQUEST_BYTES_MAX)),
             warnings: Limit::default(),
         })
     }
@@ -129,15 +133,15 @@ impl Pin {
 
     /// Room for a question of `len` bytes. Questions outlive their connection, so a bound for each connection
     /// would not hold against a member that connects again and again.
-    pub(crate) fn share(&self, len: usize) -> Result<OwnedSemaphorePermit, TryAcquireError> {
-        let bytes = len.max(QUESTION_BYTES_MAX / QUESTIONS_MAX);
-        self.question_bytes.clone().try_acquire_many_owned(bytes.try_into().unwrap_or(u32::MAX))
+    pub(crate) fn reserve(&self, len: usize) -> Result<OwnedSemaphorePermit, TryAcquireError> {
+        let bytes = len.max(REQUEST_BYTES_MAX / PENDING_REQUESTS_MAX);
+        self.request_bytes.clone().try_acquire_many_owned(bytes.try_into().unwrap_or(u32::MAX))
     }
 }
 
-impl fmt::Display for WrongKey {
+impl fmt::Display for WrongKeyError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the key {} was shown for member {}, ", to_hex(&self.shown), self.member)?;
+        write!(f, "the key {} was shown for member {}, ", to_hex(&self.presented), self.member)?;
         match &self.expected {
             Some(key) => write!(f, "whose key is {}", to_hex(key))?,
             None => f.write_str("who has no pinned key")?,
@@ -151,14 +155,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wrong_key_is_named_with_the_member_and_the_expected_key() {
+    fn wrong_key_error_names_member_and_keys() {
         let member = MemberId::new(2);
         let pins = BTreeMap::from([(member, [0xab; 32])]);
         let keyring = Keyring::new(&SigningKey::from_seed([1; 32]), &pins);
-        let said = keyring.check(member, [0x0c; 32]).err().unwrap().to_string();
-        let (shown, expected) = ("0c".repeat(32), "ab".repeat(32));
+        let message = keyring.check(member, [0x0c; 32]).err().unwrap().to_string();
+        let (presented, expected) = ("0c".repeat(32), "ab".repeat(32));
         let start =
-            format!("the key {shown} was shown for member {member}, whose key is {expected}");
-        assert!(said.starts_with(&start), "{said}");
+            format!("the key {presented} was shown for member {member}, whose key is {expected}");
+        assert!(message.starts_with(&start), "{message}");
     }
 }

@@ -7,10 +7,10 @@
 //!
 //! Two members talk only if each is still the one that the other met first: one that has lost its data
 //! directory has also lost what it had promised. Whom to believe in that is decided by `synod-peer-identity`.
-//! Members with a [`Notebook`] also refuse one that has gone back in time, or runs twice.
-//! Under [`Security::Keys`] peers may lie, so none is believed and only its key counts.
+//! Members with a [`PeerProgressStore`] also refuse one that has gone back in time, or runs twice.
+//! Under [`PeerSecurity::PinnedKeys`] peers may lie, so none is believed and only its key counts.
 //!
-//! [`Handle::send`] writes to the socket itself when it can. What one read brought is handed over
+//! [`TransportHandle::send`] writes to the socket itself when it can. What one read brought is handed over
 //! in one call, so that the thread which owns the replica is woken once for it.
 //!
 //! ```
@@ -53,36 +53,36 @@
 //! assert_eq!(received.recv().unwrap(), [(one, b"hello".to_vec())]);
 //! ```
 
-mod birthmark;
-mod copy;
 mod dial;
+mod duplicate_check;
+mod fingerprint;
+mod foreign_members;
 mod frame;
+mod frame_reader;
 #[doc(hidden)]
 pub mod fuzzing;
 mod handler;
-mod hello;
-mod inbox;
+mod handshake;
 mod incarnations;
 mod join;
 mod keyring;
 mod listen;
-mod lobby;
-mod notebook;
-mod notes_file;
 mod options;
-mod outbox;
-mod outsiders;
 mod peer;
-mod renewable;
-mod report;
-mod statement;
+mod pending_handshakes;
+mod progress_store;
+mod reloadable_config;
+mod report_exchange;
+mod report_message;
+mod send_queue;
 mod transport;
+mod watermark_file;
 
-pub use frame::Frame;
-pub use handler::{Handler, Messages, Question};
-pub use incarnations::refusal;
-pub use join::{JoinError, JoinSecurity, ask_to_join, is_up};
-pub use notebook::Notebook;
-pub use options::{Options, Security};
+pub use frame::PeerFrame;
+pub use handler::{MessageBatch, PeerHandler, PeerRequest};
+pub use incarnations::stored_rejection;
+pub use join::{JoinRequestError, JoinSecurity, is_up, request_as_non_member};
+pub use options::{PeerSecurity, TransportOptions};
 pub use peer::PeerStatus;
-pub use transport::{AskError, BindError, Handle, Transport};
+pub use progress_store::PeerProgressStore;
+pub use transport::{PeerRequestError, PeerTransport, TransportBindError, TransportHandle};

@@ -17,134 +17,137 @@ use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_rustls::rustls::ServerConfig;
 
-use crate::dial::{Reader, SILENCE_MAX};
-use crate::frame::{Frame, Kind};
-use crate::handler::{Handler, Messages, QUESTIONS_MAX, Question, answer_frame};
-use crate::hello::{
-    HELLO_BYTES_MAX, Hello, NO_INCARNATION, REPORTS, Refusal, Welcome, encode_answer,
+use crate::dial::{ACK_TIMEOUT, BoxedReader};
+use crate::foreign_members::ForeignMembers;
+use crate::frame::{PeerFrame, PeerFrameKind};
+use crate::frame_reader::PeerFrameReader;
+use crate::handler::{
+    MessageBatch, PENDING_REQUESTS_MAX, PeerHandler, PeerRequest, response_frame,
 };
-use crate::inbox::Inbox;
-use crate::incarnations::Incarnations;
-use crate::keyring::{Keyring, Pin, WrongKey};
-use crate::lobby::{self, Lobby};
-use crate::notebook::Notebook;
-use crate::outbox::Writer;
-use crate::outsiders::Outsiders;
-use crate::renewable::Renewable;
-use crate::report::Reporter;
+use crate::handshake::{
+    HELLO_BYTES_MAX, HandshakeRejection, NO_INCARNATION, PeerHello, PeerWelcome, REPORTS_TOPIC,
+    encode_response,
+};
+use crate::incarnations::IncarnationStore;
+use crate::keyring::{Keyring, PinnedKey, WrongKeyError};
+use crate::pending_handshakes::{self, PendingHandshakes};
+use crate::progress_store::PeerProgressStore;
+use crate::reloadable_config::ReloadableConfig;
+use crate::report_exchange::ReportExchange;
+use crate::send_queue::BoxedWriter;
 
 /// Far more than a cluster has members. Others may knock, but not use up the descriptors.
 pub(crate) const CONNECTIONS_MAX: usize = 256;
 
 // A full lobby leaves a place for each member.
-const _: () = assert!(lobby::SEATS <= CONNECTIONS_MAX / 2);
+const _: () = assert!(pending_handshakes::SLOTS_MAX <= CONNECTIONS_MAX / 2);
 
 /// For TLS and hello together.
-const HELLO_TIME_MAX: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The first byte of TLS. A hello begins with its length, which is never this.
-const TLS_FIRST: u8 = 22;
+const TLS_FIRST_BYTE: u8 = 22;
 
 /// What one that is no member may ask with: a token and a certificate request.
-const STRANGER_BYTES_MAX: usize = 64 << 10;
+const NON_MEMBER_BYTES_MAX: usize = 64 << 10;
 
 /// For all that it asks. Otherwise idle strangers could take every place.
-const STRANGER_TIME_MAX: Duration = Duration::from_secs(30);
+const NON_MEMBER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What members with pinned keys tell everybody else.
-const KEY_DEMAND: &str = "only members are admitted here, each by the key that is pinned for it";
+const KEY_REQUIRED: &str = "only members are admitted here, each by the key that is pinned for it";
 
 /// How to make sure of whoever connects.
-pub(crate) enum Door {
+pub(crate) enum InboundAuth {
     /// By any certificate of the right authority.
-    Hosts(Renewable<ServerConfig>),
+    HostCertificates(ReloadableConfig<ServerConfig>),
     /// By the key that is pinned for the member.
-    Keys(Arc<Keyring>, Lobby),
+    PinnedKeys(Arc<Keyring>, PendingHandshakes),
     /// By a certificate that names the member.
-    Members(Renewable<ServerConfig>),
-    Open,
+    MemberCertificates(ReloadableConfig<ServerConfig>),
+    None,
 }
 
 /// The newest connection of each member; dropping the sender ends it.
-pub(crate) type Newest = Arc<Mutex<HashMap<MemberId, oneshot::Sender<()>>>>;
+pub(crate) type ActiveConnections = Arc<Mutex<HashMap<MemberId, oneshot::Sender<()>>>>;
 
-impl Door {
+impl InboundAuth {
     /// The configuration that checks certificates, if that is how this door works.
-    pub(crate) fn certificates(&self) -> Option<Renewable<ServerConfig>> {
+    pub(crate) fn tls_config(&self) -> Option<ReloadableConfig<ServerConfig>> {
         match self {
-            Self::Hosts(tls) | Self::Members(tls) => Some(tls.clone()),
-            Self::Keys(..) | Self::Open => None,
+            Self::HostCertificates(tls) | Self::MemberCertificates(tls) => Some(tls.clone()),
+            Self::PinnedKeys(..) | Self::None => None,
         }
     }
 
     /// What whoever says `hello` in the clear lacks.
-    fn demand(&self, hello: &Hello) -> &'static str {
+    fn plaintext_rejection(&self, hello: &PeerHello) -> &'static str {
         match (self, hello.from) {
-            (Self::Members(_), None) => {
+            (Self::MemberCertificates(_), None) => {
                 "a join token is needed, in SYNOD_JOIN_TOKEN or the file that --token-file names: `synod member \
                  invite` makes one, asked of the member that was started with --init"
             }
-            (Self::Keys(..), _) => KEY_DEMAND,
+            (Self::PinnedKeys(..), _) => KEY_REQUIRED,
             _ => "a member has to show its certificate",
         }
     }
 }
 
 /// What all connections share.
-pub(crate) struct Listen {
+pub(crate) struct PeerAcceptor {
     pub(crate) identity: MemberIdentity,
     /// Members with pinned keys have none.
-    pub(crate) incarnations: Option<Arc<Incarnations>>,
-    pub(crate) reporter: Option<Reporter>,
+    pub(crate) incarnations: Option<Arc<IncarnationStore>>,
+    pub(crate) report_exchange: Option<ReportExchange>,
     pub(crate) payload_bytes_max: usize,
     pub(crate) feature_level: u32,
-    pub(crate) door: Door,
-    pub(crate) handler: Arc<dyn Handler>,
-    pub(crate) newest: Newest,
-    pub(crate) outsiders: Arc<Outsiders>,
+    pub(crate) auth: InboundAuth,
+    pub(crate) handler: Arc<dyn PeerHandler>,
+    pub(crate) connections: ActiveConnections,
+    pub(crate) foreign_members: Arc<ForeignMembers>,
     pub(crate) warnings: Limit,
     /// Of members that came back without their data.
-    pub(crate) replacements: Limit,
+    pub(crate) data_loss_warnings: Limit,
     /// Of members that run twice.
-    pub(crate) twins: Limit,
+    pub(crate) clone_warnings: Limit,
     /// Of members that take this one for another.
-    pub(crate) doubts: Limit,
+    pub(crate) exclusion_warnings: Limit,
 }
 
 /// What TLS has proved of the other side.
 #[derive(Clone, Copy)]
-enum Proof {
+enum TlsIdentity {
     /// The member that its certificate names, if it showed one.
     Certificate(Option<MemberIdentity>),
     Key(PublicKey),
-    Nothing,
+    None,
 }
 
 /// A connection whose other side has said who it is.
-struct Session {
+struct InboundSession {
     from: Option<MemberId>,
     /// What admitted it, where keys are pinned.
-    pin: Option<Arc<Pin>>,
-    inbox: Inbox<Reader>,
-    writer: Writer,
+    pin: Option<Arc<PinnedKey>>,
+    reader: PeerFrameReader<BoxedReader>,
+    writer: BoxedWriter,
     /// Set if the other side takes statements.
-    subscription: Option<Subscription>,
+    subscription: Option<ReportSubscription>,
 }
 
-struct Subscription {
-    notebook: Arc<Notebook>,
-    editions: watch::Receiver<()>,
+struct ReportSubscription {
+    progress_store: Arc<PeerProgressStore>,
+    updates: watch::Receiver<()>,
 }
 
 /// Serves whoever connects.
-pub(crate) struct Entrance {
-    pub(crate) listen: Arc<Listen>,
+pub(crate) struct PeerFront {
+    pub(crate) acceptor: Arc<PeerAcceptor>,
     pub(crate) tasks: Tasks,
 }
 
-impl synod_serve::Front for Entrance {
+impl synod_serve::Front for PeerFront {
     fn serve(&self, connection: Connection) -> BoxFuture<'static, ()> {
-        let (listen, tasks) = (Arc::clone(&self.listen), self.tasks.clone());
+        let (acceptor, tasks) = (Arc::clone(&self.acceptor), self.tasks.clone());
         Box::pin(async move {
             // What is spoken is seen by the first byte, so keys are agreed on here.
             let Io::Tcp(stream) = connection.io else { return };
@@ -152,9 +155,9 @@ impl synod_serve::Front for Entrance {
             tokio::select! {
                 biased;
                 () = tasks.cancelled() => {}
-                ended = listen.serve(stream) => {
-                    if let Err(error) = ended {
-                        listen.on_end(address, &error);
+                result = acceptor.serve(stream) => {
+                    if let Err(error) = result {
+                        acceptor.log_disconnect(address, &error);
                     }
                 }
             }
@@ -162,16 +165,16 @@ impl synod_serve::Front for Entrance {
     }
 }
 
-impl Listen {
+impl PeerAcceptor {
     async fn serve(&self, stream: TcpStream) -> io::Result<()> {
-        synod_sys::socket::make_prompt(&stream, SILENCE_MAX)?;
+        synod_sys::socket::make_prompt(&stream, ACK_TIMEOUT)?;
         let mut session = self.admit(stream).await?;
         let pin = session.pin.clone();
         let (keep, superseded) = oneshot::channel();
         let _keep = match session.from {
             // The last connection may still hold messages that are older than those of this one.
             Some(from) => {
-                self.newest.lock().expect("nobody panics with it").insert(from, keep);
+                self.connections.lock().expect("nobody panics with it").insert(from, keep);
                 None
             }
             None => Some(keep),
@@ -182,284 +185,316 @@ impl Listen {
             // one nothing is handed over.
             _ = superseded => Ok(()),
             () = revoked(pin.as_deref()) => Ok(()),
-            () = tokio::time::sleep(STRANGER_TIME_MAX), if session.from.is_none() => Ok(()),
-            ended = self.deliver(&mut session) => ended,
+            () = tokio::time::sleep(NON_MEMBER_TIMEOUT), if session.from.is_none() => Ok(()),
+            result = self.run_session(&mut session) => result,
         }
     }
 
     /// Welcomes the other side, unless it takes too long or has to make room in the lobby.
-    async fn admit(&self, stream: TcpStream) -> io::Result<Session> {
+    async fn admit(&self, stream: TcpStream) -> io::Result<InboundSession> {
         let address = stream.peer_addr()?;
-        let welcomed = async {
-            let welcomed = tokio::time::timeout(HELLO_TIME_MAX, self.welcome(stream));
-            welcomed.await.map_err(|_| invalid("it did not say hello"))?
+        let handshake = async {
+            let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, self.handshake(stream));
+            handshake.await.map_err(|_| invalid("it did not say hello"))?
         };
-        let Door::Keys(_, lobby) = &self.door else { return welcomed.await };
-        let mut seat = lobby.enter(address.ip());
+        let InboundAuth::PinnedKeys(_, pending) = &self.auth else { return handshake.await };
+        let mut slot = pending.register(address.ip());
         tokio::select! {
             biased;
             // A connection that is evicted gets no more work.
-            () = seat.evicted() => Err(invalid("too many connections have not said hello yet")),
-            session = welcomed => session,
+            () = slot.evicted() => Err(invalid("too many connections have not said hello yet")),
+            session = handshake => session,
         }
     }
 
     /// TLS and hello.
-    async fn welcome(&self, stream: TcpStream) -> io::Result<Session> {
+    async fn handshake(&self, stream: TcpStream) -> io::Result<InboundSession> {
         let (mut first, address) = ([0], stream.peer_addr()?);
-        let is_open = matches!(self.door, Door::Open);
+        let is_plaintext = matches!(self.auth, InboundAuth::None);
         // One that does not speak TLS where it must would not understand a refusal in it.
-        let is_unfit = !is_open && stream.peek(&mut first).await? == 1 && first != [TLS_FIRST];
-        let (reader, writer, proof): (Reader, Writer, _) = match &self.door {
-            Door::Hosts(tls) if !is_unfit => {
+        let lacks_tls =
+            !is_plaintext && stream.peek(&mut first).await? == 1 && first != [TLS_FIRST_BYTE];
+        let (reader, writer, credential): (BoxedReader, BoxedWriter, _) = match &self.auth {
+            InboundAuth::HostCertificates(tls) if !lacks_tls => {
                 let (reader, writer) = tokio::io::split(tls.accept(stream).await?);
-                (Box::new(reader), Box::new(writer), Proof::Nothing)
+                (Box::new(reader), Box::new(writer), TlsIdentity::None)
             }
-            Door::Keys(keyring, _) if !is_unfit => {
+            InboundAuth::PinnedKeys(keyring, _) if !lacks_tls => {
                 let stream = keyring.acceptor().accept(stream).await?;
-                let shown = peer_key(stream.get_ref().1).ok_or_else(|| invalid(KEY_DEMAND))?;
+                let presented =
+                    peer_key(stream.get_ref().1).ok_or_else(|| invalid(KEY_REQUIRED))?;
                 let (reader, writer) = tokio::io::split(stream);
-                (Box::new(reader), Box::new(writer), Proof::Key(shown))
+                (Box::new(reader), Box::new(writer), TlsIdentity::Key(presented))
             }
-            Door::Members(tls) if !is_unfit => {
+            InboundAuth::MemberCertificates(tls) if !lacks_tls => {
                 let stream = tls.accept(stream).await?;
-                let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-                let shown = shown.map(MemberIdentity::from_certificate).transpose();
-                let shown = shown.map_err(|error| invalid(error.to_string()))?;
+                let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+                let presented = presented.map(MemberIdentity::from_certificate).transpose();
+                let presented = presented.map_err(|error| invalid(error.to_string()))?;
                 // One of another cluster hangs up when it has seen this member's certificate.
-                self.note_outsider(shown, address);
+                self.record_if_foreign(presented, address);
                 let (reader, writer) = tokio::io::split(stream);
-                (Box::new(reader), Box::new(writer), Proof::Certificate(shown))
+                (Box::new(reader), Box::new(writer), TlsIdentity::Certificate(presented))
             }
             _ => {
                 let (reader, writer) = stream.into_split();
-                (Box::new(reader), Box::new(writer), Proof::Nothing)
+                (Box::new(reader), Box::new(writer), TlsIdentity::None)
             }
         };
-        let (mut inbox, mut writer) = (Inbox::new(reader, HELLO_BYTES_MAX), writer);
-        let (header, payload) = inbox.next().await?;
-        if header.kind != Kind::Hello {
+        let (mut reader, mut writer) = (PeerFrameReader::new(reader, HELLO_BYTES_MAX), writer);
+        let (header, payload) = reader.next().await?;
+        if header.kind != PeerFrameKind::Hello {
             return Err(invalid("it did not begin with hello"));
         }
-        let hello: Hello =
-            decode_all(&inbox.bytes()[payload]).map_err(|e| invalid(e.to_string()))?;
-        if !is_unfit && matches!(proof, Proof::Nothing) {
-            self.note_outsider(hello.from.map(|(from, _)| from), address);
+        let hello: PeerHello =
+            decode_all(&reader.bytes()[payload]).map_err(|e| invalid(e.to_string()))?;
+        if !lacks_tls && matches!(credential, TlsIdentity::None) {
+            self.record_if_foreign(hello.from.map(|(from, _)| from), address);
         }
-        let judged = match is_unfit {
-            true => Err(Denial::Refused(Refusal::Unfit(self.door.demand(&hello).to_owned()))),
-            false => self.judge(&hello, proof),
+        let result = match lacks_tls {
+            true => Err(PeerAuthError::Rejected(HandshakeRejection::Other(
+                self.auth.plaintext_rejection(&hello).to_owned(),
+            ))),
+            false => self.authenticate(&hello, credential),
         };
         let incarnation = self.incarnations.as_ref().map_or(NO_INCARNATION, |known| known.own());
-        let welcome = Welcome { incarnation, feature_level: self.feature_level };
-        let answer = judged.as_ref().map(|_| welcome).map_err(Denial::refusal);
+        let welcome = PeerWelcome { incarnation, feature_level: self.feature_level };
+        let response = result.as_ref().map(|_| welcome).map_err(PeerAuthError::to_rejection);
         let from = hello.from.map(|(from, _)| from.member);
-        let reporting = self.reporter.as_ref().zip(from).filter(|_| header.topic == REPORTS);
-        let topic = if reporting.is_some() { REPORTS } else { 0 };
-        write(&mut writer, welcome_frame(&answer, topic)).await?;
-        let pin = judged?;
-        inbox.allow(if from.is_some() { self.payload_bytes_max } else { STRANGER_BYTES_MAX });
-        let mut session = Session { from, pin, inbox, writer, subscription: None };
-        if let Some((reporter, from)) = reporting {
-            self.examine(reporter, (from, address), welcome, &mut session).await?;
+        let reporting =
+            self.report_exchange.as_ref().zip(from).filter(|_| header.topic == REPORTS_TOPIC);
+        let topic = if reporting.is_some() { REPORTS_TOPIC } else { 0 };
+        write(&mut writer, welcome_frame(&response, topic)).await?;
+        let pin = result?;
+        reader.set_payload_limit(if from.is_some() {
+            self.payload_bytes_max
+        } else {
+            NON_MEMBER_BYTES_MAX
+        });
+        let mut session = InboundSession { from, pin, reader, writer, subscription: None };
+        if let Some((exchange, from)) = reporting {
+            self.exchange_reports(exchange, (from, address), welcome, &mut session).await?;
         }
         Ok(session)
     }
 
-    fn note_outsider(&self, caller: Option<MemberIdentity>, address: SocketAddr) {
-        if let Some(caller) = caller {
-            self.outsiders.on_call(self.identity.cluster, caller, address.ip());
+    fn record_if_foreign(&self, peer: Option<MemberIdentity>, address: SocketAddr) {
+        if let Some(peer) = peer {
+            self.foreign_members.on_connect(self.identity.cluster, peer, address.ip());
         }
     }
 
     /// Exchanges reports with a member that was welcomed, and refuses it if they speak against it.
-    async fn examine(
+    async fn exchange_reports(
         &self,
-        reporter: &Reporter,
+        exchange: &ReportExchange,
         (member, address): (MemberId, SocketAddr),
-        welcome: Welcome,
-        session: &mut Session,
+        welcome: PeerWelcome,
+        session: &mut InboundSession,
     ) -> io::Result<()> {
-        let notebook = Arc::clone(&reporter.notebook);
-        session.subscription = Some(Subscription { editions: notebook.editions(), notebook });
-        let judged = reporter.examine(member, &mut session.inbox, &mut session.writer).await?;
-        let answer = judged.clone().map(|_| welcome);
-        write(&mut session.writer, welcome_frame(&answer, 0)).await?;
-        let has_twin = judged.map_err(Denial::Refused)?;
-        if has_twin && let Some(more) = self.twins.pass(Instant::now()) {
+        let progress_store = Arc::clone(&exchange.progress_store);
+        session.subscription =
+            Some(ReportSubscription { updates: progress_store.subscribe(), progress_store });
+        let result = exchange.run_inbound(member, &mut session.reader, &mut session.writer).await?;
+        let response = result.clone().map(|_| welcome);
+        write(&mut session.writer, welcome_frame(&response, 0)).await?;
+        let has_clone = result.map_err(PeerAuthError::Rejected)?;
+        if has_clone && let Some(more) = self.clone_warnings.pass(Instant::now()) {
             tracing::error!(%member, %address, more, "a member runs twice [SYN-0017]");
         }
         Ok(())
     }
 
     /// Whether to talk to who says `hello`. From here on a member is known.
-    fn judge(&self, hello: &Hello, proof: Proof) -> Result<Option<Arc<Pin>>, Denial> {
-        let certified = if let Proof::Certificate(shown) = proof { Some(shown) } else { None };
+    fn authenticate(
+        &self,
+        hello: &PeerHello,
+        credential: TlsIdentity,
+    ) -> Result<Option<Arc<PinnedKey>>, PeerAuthError> {
+        let certified = if let TlsIdentity::Certificate(presented) = credential {
+            Some(presented)
+        } else {
+            None
+        };
         hello.check(self.identity, certified)?;
-        let Door::Keys(keyring, _) = &self.door else {
-            self.recognise(hello)?;
+        let InboundAuth::PinnedKeys(keyring, _) = &self.auth else {
+            self.check_incarnations(hello)?;
             return Ok(None);
         };
-        match (hello.from, proof) {
-            (Some((from, _)), Proof::Key(shown)) => Ok(Some(keyring.check(from.member, shown)?)),
-            _ => Err(Refusal::Unfit(KEY_DEMAND.to_owned()).into()),
+        match (hello.from, credential) {
+            (Some((from, _)), TlsIdentity::Key(presented)) => {
+                Ok(Some(keyring.check(from.member, presented)?))
+            }
+            _ => Err(HandshakeRejection::Other(KEY_REQUIRED.to_owned()).into()),
         }
     }
 
     /// Whether each of the two is still the one that the other has met.
-    fn recognise(&self, hello: &Hello) -> Result<(), Refusal> {
+    fn check_incarnations(&self, hello: &PeerHello) -> Result<(), HandshakeRejection> {
         if let (Some((from, incarnation)), Some(incarnations)) = (hello.from, &self.incarnations) {
-            let met = hello.to.and_then(|(_, met)| met);
-            let judged = incarnations.judge(from.member, incarnation, met);
-            if let Err(refusal) = judged {
-                if refusal.verdict_on(self.identity.member).is_some() {
-                    self.handler.on_doubt();
+            let expected = hello.to.and_then(|(_, expected)| expected);
+            let result = incarnations.check_peer(from.member, incarnation, expected);
+            if let Err(rejection) = result {
+                if rejection.exclusion_of(self.identity.member).is_some() {
+                    self.handler.on_exclusion_report();
                 }
-                return Err(refusal);
+                return Err(rejection);
             }
         }
         Ok(())
     }
 
     /// Hands over what arrives, and sends answers, until the connection ends.
-    async fn deliver(&self, session: &mut Session) -> io::Result<()> {
-        let (answers, mut answered) = mpsc::channel(QUESTIONS_MAX);
+    async fn run_session(&self, session: &mut InboundSession) -> io::Result<()> {
+        let (responses, mut response_queue) = mpsc::channel(PENDING_REQUESTS_MAX);
         let mut messages = Vec::new();
         loop {
-            self.take(session, &answers, &mut messages).await?;
+            self.dispatch_frames(session, &responses, &mut messages).await?;
             tokio::select! {
                 biased;
-                Some(answer) = answered.recv() => write(&mut session.writer, answer).await?,
-                notebook = next_edition(session.subscription.as_mut()) => {
-                    notebook.statement().send(&mut session.writer).await?;
+                Some(response) = response_queue.recv() => write(&mut session.writer, response).await?,
+                progress_store = next_update(session.subscription.as_mut()) => {
+                    progress_store.report_message().send(&mut session.writer).await?;
                 }
-                filled = session.inbox.fill() => filled?,
+                filled = session.reader.fill() => filled?,
             }
         }
     }
 
     /// Hands over what is here.
-    async fn take(
+    async fn dispatch_frames(
         &self,
-        session: &mut Session,
-        answers: &mpsc::Sender<Frame>,
+        session: &mut InboundSession,
+        responses: &mpsc::Sender<PeerFrame>,
         messages: &mut Vec<(GroupId, Range<usize>)>,
     ) -> io::Result<()> {
         messages.clear();
-        let mut end = Ok(());
+        let mut result = Ok(());
         loop {
-            let (header, payload) = match session.inbox.take() {
+            let (header, payload) = match session.reader.try_next() {
                 Ok(Some(frame)) => frame,
                 Ok(None) => break,
                 // What came before is good.
                 Err(error) => {
-                    end = Err(error);
+                    result = Err(error);
                     break;
                 }
             };
             match (header.kind, session.from) {
-                (Kind::Message, Some(_)) => messages.push((header.group, payload)),
-                (Kind::Question, from) => {
-                    let mut reader = ByteReader::new(&session.inbox.bytes()[payload]);
+                (PeerFrameKind::Message, Some(_)) => messages.push((header.group, payload)),
+                (PeerFrameKind::Request, from) => {
+                    let mut reader = ByteReader::new(&session.reader.bytes()[payload]);
                     let id = reader.array().map(u64::from_le_bytes);
                     let id = id.map_err(|error| invalid(error.to_string()))?;
                     let bytes = reader.take(reader.remaining()).expect("they remain").to_vec();
-                    let share = session.pin.as_ref().map(|pin| pin.share(bytes.len())).transpose();
-                    let (Ok(place), Ok(share)) = (answers.clone().try_reserve_owned(), share)
+                    let quota_permit =
+                        session.pin.as_ref().map(|pin| pin.reserve(bytes.len())).transpose();
+                    let (Ok(slot), Ok(quota_permit)) =
+                        (responses.clone().try_reserve_owned(), quota_permit)
                     else {
-                        write(&mut session.writer, answer_frame(id, None)).await?;
+                        write(&mut session.writer, response_frame(id, None)).await?;
                         continue;
                     };
-                    let place = Some(place);
-                    self.handler.on_question(Question {
+                    let slot = Some(slot);
+                    self.handler.on_request(PeerRequest {
                         from,
                         topic: header.topic,
-                        bytes,
+                        body: bytes,
                         id,
-                        place,
-                        _share: share,
+                        response_slot: slot,
+                        _quota_permit: quota_permit,
                     });
                 }
                 (kind, _) => {
-                    end = Err(invalid(format!("it may not send a {kind:?} here")));
+                    result = Err(invalid(format!("it may not send a {kind:?} here")));
                     break;
                 }
             }
         }
         if let Some(from) = session.from.filter(|_| !messages.is_empty()) {
-            let buffer = session.inbox.bytes();
-            self.handler.on_messages(from, Messages { buffer, messages: messages.iter() });
+            let buffer = session.reader.bytes();
+            self.handler.on_messages(from, MessageBatch { buffer, messages: messages.iter() });
         }
-        end
+        result
     }
 
-    fn on_end(&self, address: SocketAddr, error: &io::Error) {
+    fn log_disconnect(&self, address: SocketAddr, error: &io::Error) {
         if error.kind() == io::ErrorKind::UnexpectedEof {
             return tracing::debug!(%address, %error, "a peer's connection ended");
         }
-        if let Door::Keys(keyring, _) = &self.door
-            && let Some(wrong) = error.get_ref().and_then(|error| error.downcast_ref::<WrongKey>())
+        if let InboundAuth::PinnedKeys(keyring, _) = &self.auth
+            && let Some(wrong_key) =
+                error.get_ref().and_then(|error| error.downcast_ref::<WrongKeyError>())
         {
-            return keyring.warn(address, wrong);
+            return keyring.warn(address, wrong_key);
         }
-        let what = match error.get_ref().and_then(|error| error.downcast_ref::<Refusal>()) {
-            Some(refusal) if refusal.verdict_on(self.identity.member).is_some() => {
-                if let Some(more) = self.doubts.pass(Instant::now()) {
-                    let says = refusal;
+        let message = match error
+            .get_ref()
+            .and_then(|error| error.downcast_ref::<HandshakeRejection>())
+        {
+            Some(rejection) if rejection.exclusion_of(self.identity.member).is_some() => {
+                if let Some(more) = self.exclusion_warnings.pass(Instant::now()) {
+                    let says = rejection;
                     tracing::warn!(%address, %says, more, "a peer does not talk to this member");
                 }
                 return;
             }
             // An operator has to see to it, so other warnings must not stand in its way.
-            Some(Refusal::GoneBack(_) | Refusal::Replaced(_) | Refusal::Twice(_)) => {
-                if let Some(more) = self.replacements.pass(Instant::now()) {
+            Some(
+                HandshakeRejection::RolledBack(_)
+                | HandshakeRejection::Replaced(_)
+                | HandshakeRejection::Cloned(_),
+            ) => {
+                if let Some(more) = self.data_loss_warnings.pass(Instant::now()) {
                     tracing::error!(%address, %error, more, "a peer was refused");
                 }
                 return;
             }
-            Some(Refusal::Removed(_) | Refusal::Unfit(_)) => "a peer was refused",
+            Some(HandshakeRejection::Removed(_) | HandshakeRejection::Other(_)) => {
+                "a peer was refused"
+            }
             None => "a peer's connection failed",
         };
-        self.warn(&format!("{address}: {error}"), what);
+        self.warn(&format!("{address}: {error}"), message);
     }
 
-    fn warn(&self, error: &dyn std::fmt::Display, what: &'static str) {
+    fn warn(&self, error: &dyn std::fmt::Display, message: &'static str) {
         if let Some(more) = self.warnings.pass(Instant::now()) {
-            tracing::warn!(%error, more, "{what}");
+            tracing::warn!(%error, more, "{message}");
         }
     }
 }
 
 /// Why a hello is not welcome.
 #[derive(Debug, thiserror::Error)]
-enum Denial {
+enum PeerAuthError {
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Rejected(#[from] HandshakeRejection),
     #[error(transparent)]
-    WrongKey(#[from] WrongKey),
+    WrongKey(#[from] WrongKeyError),
 }
 
-impl Denial {
+impl PeerAuthError {
     /// What the other side is told.
-    fn refusal(&self) -> Refusal {
+    fn to_rejection(&self) -> HandshakeRejection {
         match self {
-            Self::Refused(refusal) => refusal.clone(),
-            Self::WrongKey(wrong) => Refusal::Unfit(wrong.to_string()),
+            Self::Rejected(rejection) => rejection.clone(),
+            Self::WrongKey(wrong_key) => HandshakeRejection::Other(wrong_key.to_string()),
         }
     }
 }
 
-impl From<Denial> for io::Error {
-    fn from(denial: Denial) -> Self {
-        match denial {
-            Denial::Refused(refusal) => Self::new(io::ErrorKind::InvalidData, refusal),
-            Denial::WrongKey(wrong) => Self::new(io::ErrorKind::InvalidData, wrong),
+impl From<PeerAuthError> for io::Error {
+    fn from(error: PeerAuthError) -> Self {
+        match error {
+            PeerAuthError::Rejected(rejection) => Self::new(io::ErrorKind::InvalidData, rejection),
+            PeerAuthError::WrongKey(wrong_key) => Self::new(io::ErrorKind::InvalidData, wrong_key),
         }
     }
 }
 
 /// Waits until `pin` no longer holds, and for ever without one.
-async fn revoked(pin: Option<&Pin>) {
+async fn revoked(pin: Option<&PinnedKey>) {
     match pin {
         Some(pin) => pin.revoked().await,
         None => std::future::pending().await,
@@ -467,26 +502,26 @@ async fn revoked(pin: Option<&Pin>) {
 }
 
 /// Waits until the notes are to be passed on, and for ever without a subscription. Cancel safe.
-async fn next_edition(subscription: Option<&mut Subscription>) -> Arc<Notebook> {
-    let Some(Subscription { notebook, editions }) = subscription else {
+async fn next_update(subscription: Option<&mut ReportSubscription>) -> Arc<PeerProgressStore> {
+    let Some(ReportSubscription { progress_store, updates }) = subscription else {
         return std::future::pending().await;
     };
-    editions.changed().await.expect("the notebook holds the sender");
-    Arc::clone(notebook)
+    updates.changed().await.expect("the notebook holds the sender");
+    Arc::clone(progress_store)
 }
 
-fn welcome_frame(answer: &Result<Welcome, Refusal>, topic: u16) -> Frame {
-    let mut frame = Frame::new();
-    frame.copy(&encode_answer(answer));
-    frame.seal(Kind::Welcome, topic, GroupId::default());
+fn welcome_frame(response: &Result<PeerWelcome, HandshakeRejection>, topic: u16) -> PeerFrame {
+    let mut frame = PeerFrame::new();
+    frame.extend_from_slice(&encode_response(response));
+    frame.seal(PeerFrameKind::Welcome, topic, GroupId::default());
     frame
 }
 
-async fn write(writer: &mut Writer, frame: Frame) -> io::Result<()> {
+async fn write(writer: &mut BoxedWriter, frame: PeerFrame) -> io::Result<()> {
     writer.write_all(&frame.into_vec()).await?;
     writer.flush().await
 }
 
-fn invalid(what: impl Into<String>) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what.into())
+fn invalid(message: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message.into())
 }

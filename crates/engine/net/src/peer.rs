@@ -12,19 +12,21 @@ use synod_base::{Backoff, GroupId, MemberId};
 use synod_serve::Limit;
 use tokio::sync::{Notify, oneshot};
 
-use crate::dial::{DialError, Guard, Link, Reader, dial_about, parse_answer};
-use crate::frame::{Frame, Kind};
-use crate::handler::Handler;
-use crate::hello::{Hello, REPORTS, Refusal};
-use crate::inbox::Inbox;
-use crate::incarnations::Incarnations;
-use crate::outbox::Outbox;
-use crate::report::Reporter;
-use crate::statement::Statement;
+use crate::dial::{
+    BoxedReader, DialError, OutboundAuth, OutboundConnection, dial_with_topic, parse_response,
+};
+use crate::frame::{PeerFrame, PeerFrameKind};
+use crate::frame_reader::PeerFrameReader;
+use crate::handler::PeerHandler;
+use crate::handshake::{HandshakeRejection, PeerHello, REPORTS_TOPIC};
+use crate::incarnations::IncarnationStore;
+use crate::report_exchange::ReportExchange;
+use crate::report_message::ReportMessage;
+use crate::send_queue::PeerSendQueue;
 
 /// More than this is written by the connection's task: a copy into the socket, and the encryption
 /// before it, take the sender some ten microseconds at most.
-const WRITE_AT_ONCE_BYTES_MAX: usize = 64 << 10;
+const INLINE_WRITE_BYTES_MAX: usize = 64 << 10;
 
 /// Pauses between attempts to connect: doubled from the first to the last, and up to half less.
 const BACKOFF: Backoff = Backoff::from_millis(50, 2_000);
@@ -42,25 +44,25 @@ pub struct PeerStatus {
     /// Messages that were dropped instead of sent, since it became a peer.
     pub dropped: u64,
     /// Bytes that wait for it.
-    pub waiting_bytes: usize,
+    pub queued_bytes: usize,
     /// Two processes have called as this member within the last ten minutes.
-    pub is_seen_twice: bool,
+    pub is_cloned: bool,
     /// A member of another cluster answers at its address.
     pub is_displaced: bool,
 }
 
-pub(crate) struct Peer {
+pub(crate) struct OutboundPeer {
     pub(crate) member: MemberId,
     pub(crate) addresses: Vec<String>,
     bytes_max: usize,
     frames_max: usize,
     frame_bytes_max: usize,
-    reporter: Option<Reporter>,
-    outbox: Mutex<Outbox>,
+    report_exchange: Option<ReportExchange>,
+    queue: Mutex<PeerSendQueue>,
     /// The outbox needs its task.
     wake: Notify,
-    questions: Mutex<HashMap<u64, oneshot::Sender<Option<Vec<u8>>>>>,
-    last_question: AtomicU64,
+    pending_requests: Mutex<HashMap<u64, oneshot::Sender<Option<Vec<u8>>>>>,
+    last_request_id: AtomicU64,
     connected: Mutex<Option<u32>>,
     is_displaced: AtomicBool,
     dropped: AtomicU64,
@@ -68,12 +70,12 @@ pub(crate) struct Peer {
     dial_warnings: Limit,
 }
 
-impl Peer {
+impl OutboundPeer {
     pub(crate) fn new(
         member: MemberId,
         addresses: Vec<String>,
-        options: &crate::Options,
-        reporter: Option<Reporter>,
+        options: &crate::TransportOptions,
+        exchange: Option<ReportExchange>,
     ) -> Arc<Self> {
         Arc::new(Self {
             member,
@@ -81,11 +83,11 @@ impl Peer {
             bytes_max: options.queue_bytes_max,
             frames_max: options.queue_frames_max,
             frame_bytes_max: options.security.payload_bytes_max(),
-            reporter,
-            outbox: Mutex::default(),
+            report_exchange: exchange,
+            queue: Mutex::default(),
             wake: Notify::new(),
-            questions: Mutex::default(),
-            last_question: AtomicU64::new(0),
+            pending_requests: Mutex::default(),
+            last_request_id: AtomicU64::new(0),
             connected: Mutex::default(),
             is_displaced: AtomicBool::new(false),
             dropped: AtomicU64::new(0),
@@ -96,17 +98,18 @@ impl Peer {
 
     pub(crate) fn status(&self) -> PeerStatus {
         let (sent_bytes, waiting_bytes) = {
-            let outbox = self.outbox();
-            (outbox.sent_bytes(), outbox.bytes())
+            let queue = self.queue();
+            (queue.sent_bytes(), queue.queued_bytes())
         };
-        let notebook = self.reporter.as_ref().map(|reporter| &reporter.notebook);
+        let progress_store = self.report_exchange.as_ref().map(|exchange| &exchange.progress_store);
         PeerStatus {
             member: self.member,
             connected: *self.connected.lock().expect("nobody panics with it"),
             sent_bytes,
             dropped: self.dropped.load(Ordering::Relaxed),
-            waiting_bytes,
-            is_seen_twice: notebook.is_some_and(|notebook| notebook.is_seen_twice(self.member)),
+            queued_bytes: waiting_bytes,
+            is_cloned: progress_store
+                .is_some_and(|progress_store| progress_store.is_cloned(self.member)),
             is_displaced: self.is_displaced.load(Ordering::Relaxed),
         }
     }
@@ -115,88 +118,92 @@ impl Peer {
     ///
     /// Whoever sends writes too, if the connection takes it: waking another thread for it would
     /// cost the sender as much as the write does, and the other thread its own time on top.
-    pub(crate) fn send(&self, frame: Frame) -> bool {
-        let mut outbox = self.outbox();
-        let is_sent = frame.len() <= self.frame_bytes_max
-            && outbox.has_room(frame.len(), self.bytes_max, self.frames_max);
-        if !is_sent {
-            drop(outbox);
+    pub(crate) fn send(&self, frame: PeerFrame) -> bool {
+        let mut queue = self.queue();
+        let fits = frame.len() <= self.frame_bytes_max
+            && queue.has_capacity(frame.len(), self.bytes_max, self.frames_max);
+        if !fits {
+            drop(queue);
             self.on_full();
             return false;
         }
-        outbox.push(frame);
-        if !outbox.is_open() {
+        queue.push(frame);
+        if !queue.is_writable() {
             return true;
         }
-        let is_done = outbox.bytes() <= WRITE_AT_ONCE_BYTES_MAX
+        let is_done = queue.queued_bytes() <= INLINE_WRITE_BYTES_MAX
             && matches!(
-                outbox.poll_write(&mut Context::from_waker(Waker::noop())),
+                queue.poll_write(&mut Context::from_waker(Waker::noop())),
                 std::task::Poll::Ready(Ok(()))
             );
         if !is_done {
             // The task meets the same error, or waits for room.
-            outbox.block();
-            drop(outbox);
+            queue.block();
+            drop(queue);
             self.wake.notify_one();
         }
         true
     }
 
     /// Sends a question; the answer, or none, comes by the receiver.
-    pub(crate) fn ask(&self, topic: u16, question: &[u8]) -> Option<Asked<'_>> {
-        let id = self.last_question.fetch_add(1, Ordering::Relaxed) + 1;
-        let (sender, answer) = oneshot::channel();
-        self.questions().insert(id, sender);
-        let asked = Asked { peer: self, id, answer };
-        self.send(question_frame(id, topic, question)).then_some(asked)
+    pub(crate) fn request(&self, topic: u16, request: &[u8]) -> Option<PendingPeerRequest<'_>> {
+        let id = self.last_request_id.fetch_add(1, Ordering::Relaxed) + 1;
+        let (sender, response) = oneshot::channel();
+        self.pending_requests().insert(id, sender);
+        let pending = PendingPeerRequest { peer: self, id, response };
+        self.send(request_frame(id, topic, request)).then_some(pending)
     }
 
     /// Keeps a connection for as long as it is polled. Members with pinned keys have no `incarnations`.
     pub(crate) async fn run(
         self: Arc<Self>,
-        guard: Guard,
-        mut hello: Hello,
-        incarnations: Option<Arc<Incarnations>>,
-        handler: Weak<dyn Handler>,
+        auth: OutboundAuth,
+        mut hello: PeerHello,
+        incarnations: Option<Arc<IncarnationStore>>,
+        handler: Weak<dyn PeerHandler>,
     ) {
         let incarnations = incarnations.as_deref();
-        let (mut pause, mut last_reason) = (BACKOFF.min, String::new());
+        let (mut delay, mut last_reason) = (BACKOFF.min, String::new());
         for address in self.addresses.iter().cycle() {
-            hello.to = Some((self.member, incarnations.and_then(|known| known.of(self.member))));
-            let connected = self.connect(address, &guard, &hello, incarnations).await;
-            let is_displaced = matches!(connected, Err(DialError::OtherCluster));
-            self.is_displaced.store(is_displaced, Ordering::Relaxed);
+            hello.to = Some((self.member, incarnations.and_then(|known| known.get(self.member))));
+            let connected = self.connect(address, &auth, &hello, incarnations).await;
+            let is_other_cluster = matches!(connected, Err(DialError::OtherCluster));
+            self.is_displaced.store(is_other_cluster, Ordering::Relaxed);
             match connected {
                 Ok(link) => {
                     tracing::info!(peer = %self.member, address, "connected to the peer");
-                    let since = Instant::now();
+                    let connected_at = Instant::now();
                     let Err(error) = self.serve(link).await;
                     tracing::info!(peer = %self.member, %error, "the connection to the peer ended");
                     last_reason.clear();
                     // Whoever welcomes and hangs up at once is not asked again and again.
-                    pause = if since.elapsed() > BACKOFF.max { BACKOFF.min } else { pause };
+                    delay = if connected_at.elapsed() > BACKOFF.max { BACKOFF.min } else { delay };
                 }
                 Err(error) => {
                     // What waited since the last attempt is stale by now.
-                    let stale = self.outbox().clear();
+                    let stale = self.queue().clear();
                     self.dropped.fetch_add(stale as u64, Ordering::Relaxed);
                     let (peer, reason) = (self.member, error.to_string());
-                    if let DialError::Refused(refusal) = &error
+                    if let DialError::Rejected(rejection) = &error
                         && let Some(incarnations) = incarnations
-                        && let Some(verdict) = refusal.verdict_on(incarnations.member())
+                        && let Some(exclusion) = rejection.exclusion_of(incarnations.member())
                     {
-                        incarnations.on_answer(peer, Some(verdict));
+                        incarnations.on_response(peer, Some(exclusion));
                         if let Some(handler) = handler.upgrade() {
-                            handler.on_doubt();
+                            handler.on_exclusion_report();
                         }
                     }
                     match &error {
                         // A liar can give a new reason each time.
-                        _ if matches!(guard, Guard::Keys(_)) => self.warn(address, &reason),
+                        _ if matches!(auth, OutboundAuth::PinnedKeys(_)) => {
+                            self.warn(address, &reason)
+                        }
                         _ if reason == last_reason => {}
                         // The others wait for a network or a start, this one for an operator.
                         DialError::OtherCluster
-                        | DialError::Refused(Refusal::GoneBack(_) | Refusal::Replaced(_)) => {
+                        | DialError::Rejected(
+                            HandshakeRejection::RolledBack(_) | HandshakeRejection::Replaced(_),
+                        ) => {
                             tracing::error!(%peer, address, reason, "no connection to the peer");
                         }
                         _ => tracing::warn!(%peer, address, reason, "no connection to the peer"),
@@ -204,68 +211,71 @@ impl Peer {
                     last_reason = reason;
                 }
             }
-            self.questions().clear();
-            tokio::time::sleep(jitter(pause)).await;
-            pause = BACKOFF.after(pause);
+            self.pending_requests().clear();
+            tokio::time::sleep(jitter(delay)).await;
+            delay = BACKOFF.after(delay);
         }
     }
 
     async fn connect(
         &self,
         address: &str,
-        guard: &Guard,
-        hello: &Hello,
-        incarnations: Option<&Incarnations>,
-    ) -> Result<Link, DialError> {
-        let topic = if self.reporter.is_some() { REPORTS } else { 0 };
-        let mut link = dial_about(address, guard, hello, topic).await?;
+        auth: &OutboundAuth,
+        hello: &PeerHello,
+        incarnations: Option<&IncarnationStore>,
+    ) -> Result<OutboundConnection, DialError> {
+        let topic = if self.report_exchange.is_some() { REPORTS_TOPIC } else { 0 };
+        let mut link = dial_with_topic(address, auth, hello, topic).await?;
         if let Some(incarnations) = incarnations {
-            incarnations.meet(self.member, link.welcome.incarnation)?;
-            incarnations.on_answer(self.member, None);
+            incarnations.verify_or_record(self.member, link.welcome.incarnation)?;
+            incarnations.on_response(self.member, None);
         }
-        if let Some(reporter) = self.reporter.as_ref().filter(|_| link.reports) {
-            reporter.call(self.member, &mut link).await?;
+        if let Some(exchange) = self.report_exchange.as_ref().filter(|_| link.exchanges_reports) {
+            exchange.run_outbound(self.member, &mut link).await?;
         }
         Ok(link)
     }
 
-    async fn serve(&self, link: Link) -> io::Result<std::convert::Infallible> {
-        let Link { mut inbox, writer, welcome, .. } = link;
-        self.outbox().attach(writer);
+    async fn serve(&self, link: OutboundConnection) -> io::Result<std::convert::Infallible> {
+        let OutboundConnection { mut reader, writer, welcome, .. } = link;
+        self.queue().attach(writer);
         *self.connected.lock().expect("nobody panics with it") = Some(welcome.feature_level);
         // However this ends, also by being dropped, the connection must not stay.
-        let _detached = Detach(self);
+        let _detached = DisconnectGuard(self);
         self.wake.notify_one();
         tokio::select! {
-            ended = self.write() => ended,
-            ended = self.read(&mut inbox) => ended,
+            result = self.write_loop() => result,
+            result = self.read_loop(&mut reader) => result,
         }
     }
 
     /// Writes whenever a sender could not.
-    async fn write(&self) -> io::Result<std::convert::Infallible> {
+    async fn write_loop(&self) -> io::Result<std::convert::Infallible> {
         loop {
             self.wake.notified().await;
-            poll_fn(|cx| self.outbox().poll_write(cx)).await?;
+            poll_fn(|cx| self.queue().poll_write(cx)).await?;
         }
     }
 
     /// Takes answers and statements; nothing else comes this way.
-    async fn read(&self, inbox: &mut Inbox<Reader>) -> io::Result<std::convert::Infallible> {
+    async fn read_loop(
+        &self,
+        reader: &mut PeerFrameReader<BoxedReader>,
+    ) -> io::Result<std::convert::Infallible> {
         loop {
-            let (header, payload) = inbox.next().await?;
-            if let (Kind::Statement, Some(reporter)) = (header.kind, &self.reporter) {
-                let statement = Statement::read(&inbox.bytes()[payload])?;
-                reporter.on_statement(self.member, &statement).map_err(io::Error::other)?;
+            let (header, payload) = reader.next().await?;
+            if let (PeerFrameKind::Report, Some(exchange)) = (header.kind, &self.report_exchange) {
+                let message = ReportMessage::from_payload(&reader.bytes()[payload])?;
+                exchange.on_report(self.member, &message).map_err(io::Error::other)?;
                 continue;
             }
-            if header.kind != Kind::Answer {
-                let what = "something else than an answer";
-                return Err(io::Error::new(io::ErrorKind::InvalidData, what));
+            if header.kind != PeerFrameKind::Response {
+                let message = "something else than an answer";
+                return Err(io::Error::new(io::ErrorKind::InvalidData, message));
             }
-            let (id, answer) = parse_answer(&inbox.bytes()[payload])?;
-            if let Some(asked) = self.questions().remove(&id) {
-                let _ = asked.send(answer.map(<[u8]>::to_vec));
+            let (id, response) = parse_response(&reader.bytes()[payload])?;
+            if let Some(pending) = self.pending_requests().remove(&id) {
+                let _ = pending.send(response.map(<[u8]>::to_vec));
             }
         }
     }
@@ -284,51 +294,51 @@ impl Peer {
         }
     }
 
-    fn outbox(&self) -> MutexGuard<'_, Outbox> {
-        self.outbox.lock().expect("writing does not panic")
+    fn queue(&self) -> MutexGuard<'_, PeerSendQueue> {
+        self.queue.lock().expect("writing does not panic")
     }
 
-    fn questions(&self) -> MutexGuard<'_, HashMap<u64, oneshot::Sender<Option<Vec<u8>>>>> {
-        self.questions.lock().expect("nobody panics with it")
+    fn pending_requests(&self) -> MutexGuard<'_, HashMap<u64, oneshot::Sender<Option<Vec<u8>>>>> {
+        self.pending_requests.lock().expect("nobody panics with it")
     }
 }
 
-pub(crate) fn question_frame(id: u64, topic: u16, question: &[u8]) -> Frame {
-    let mut frame = Frame::of(&id);
-    frame.copy(question);
-    frame.seal(Kind::Question, topic, GroupId::default());
+pub(crate) fn request_frame(id: u64, topic: u16, request: &[u8]) -> PeerFrame {
+    let mut frame = PeerFrame::from_value(&id);
+    frame.extend_from_slice(request);
+    frame.seal(PeerFrameKind::Request, topic, GroupId::default());
     frame
 }
 
 /// A question under way. Dropped, it is forgotten.
-pub(crate) struct Asked<'a> {
-    peer: &'a Peer,
+pub(crate) struct PendingPeerRequest<'a> {
+    peer: &'a OutboundPeer,
     id: u64,
-    pub(crate) answer: oneshot::Receiver<Option<Vec<u8>>>,
+    pub(crate) response: oneshot::Receiver<Option<Vec<u8>>>,
 }
 
-impl Drop for Asked<'_> {
+impl Drop for PendingPeerRequest<'_> {
     fn drop(&mut self) {
-        self.peer.questions().remove(&self.id);
+        self.peer.pending_requests().remove(&self.id);
     }
 }
 
-struct Detach<'a>(&'a Peer);
+struct DisconnectGuard<'a>(&'a OutboundPeer);
 
-impl Drop for Detach<'_> {
+impl Drop for DisconnectGuard<'_> {
     fn drop(&mut self) {
-        self.0.outbox().detach();
-        if let Some(reporter) = &self.0.reporter {
-            reporter.notebook.set_resident(self.0.member, None);
+        self.0.queue().detach();
+        if let Some(exchange) = &self.0.report_exchange {
+            exchange.progress_store.set_run_at_address(self.0.member, None);
         }
         // Their answers would have come by this connection.
-        self.0.questions().clear();
+        self.0.pending_requests().clear();
         *self.0.connected.lock().expect("nobody panics with it") = None;
     }
 }
 
 /// Between half of `pause` and all of it, so that members do not knock in step.
-fn jitter(pause: Duration) -> Duration {
+fn jitter(delay: Duration) -> Duration {
     let [random] = synod_sys::random::bytes().unwrap_or([128]);
-    pause / 2 + pause / 2 * u32::from(random) / 255
+    delay / 2 + delay / 2 * u32::from(random) / 255
 }

@@ -17,36 +17,36 @@ use synod_task::{TaskKind, Tasks};
 use tokio::runtime;
 use tokio_rustls::rustls::ServerConfig;
 
-use crate::dial::Guard;
-use crate::frame::{Frame, Kind};
-use crate::handler::Handler;
-use crate::hello::{Hello, JOINING, NO_INCARNATION};
-use crate::incarnations::Incarnations;
+use crate::dial::OutboundAuth;
+use crate::foreign_members::ForeignMembers;
+use crate::frame::{PeerFrame, PeerFrameKind};
+use crate::handler::PeerHandler;
+use crate::handshake::{JOIN_HINT, NO_INCARNATION, PeerHello};
+use crate::incarnations::IncarnationStore;
 use crate::keyring::Keyring;
-use crate::listen::{CONNECTIONS_MAX, Door, Entrance, Listen, Newest};
-use crate::lobby::Lobby;
-use crate::outsiders::Outsiders;
-use crate::peer::{Peer, PeerStatus};
-use crate::renewable::Renewable;
-use crate::report::Reporter;
-use crate::{Options, Security, copy};
+use crate::listen::{ActiveConnections, CONNECTIONS_MAX, InboundAuth, PeerAcceptor, PeerFront};
+use crate::peer::{OutboundPeer, PeerStatus};
+use crate::pending_handshakes::PendingHandshakes;
+use crate::reloadable_config::ReloadableConfig;
+use crate::report_exchange::ReportExchange;
+use crate::{PeerSecurity, TransportOptions, duplicate_check};
 
 /// Tasks are dropped where they stand, so this is only for one that is just running.
-const STOP_TIME_MAX: Duration = Duration::from_secs(1);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why a transport could not start.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-pub enum BindError {
+pub enum TransportBindError {
     /// The certificate is not usable, or another member's.
     #[error("the member's certificate can't be used")]
     Certificate(#[source] synod_crypto::Error),
     /// Another process has a copy of the data directory, and runs as this member.
     #[error(
         "this member runs already and answers at {0}: the data directory is a copy of its; to run a new member \
-         here, empty the directory and start {JOINING}"
+         here, empty the directory and start {JOIN_HINT}"
     )]
-    Copied(String),
+    AlreadyRunning(String),
     /// Whom the member has met can't be read or written in its data directory.
     #[error("the member can't meet the others")]
     Incarnations(#[source] io::Error),
@@ -59,7 +59,7 @@ pub enum BindError {
     },
     /// Anyone who reaches the address could speak for a member.
     #[error("peers on {0} need certificates: only loopback addresses go without")]
-    Unsafe(SocketAddr),
+    InsecureAddress(SocketAddr),
     /// The certificate is another member's.
     #[error("the certificate is not that of this member")]
     WrongCertificate,
@@ -68,64 +68,64 @@ pub enum BindError {
 /// Why a question has no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum AskError {
+pub enum PeerRequestError {
     /// The member was asked and has none.
     #[error("the member does not answer this now")]
     Declined,
     /// There was or is no connection. Whether the question arrived is unknown.
     #[error("the connection to the member was lost")]
-    Lost,
+    ConnectionLost,
     /// Nothing came in time. Whether the question arrived is unknown.
     #[error("the member did not answer in time")]
     TimedOut,
     /// It was not sent: the member is no peer, or too much waits for it.
     #[error("the question could not be sent")]
-    Unsent,
+    NotSent,
 }
 
 /// Connections to and from all peers. Dropping it ends them and waits for its thread, which must
 /// not be the one that drops it.
 #[derive(Debug)]
-pub struct Transport {
-    handle: Handle,
+pub struct PeerTransport {
+    handle: TransportHandle,
     address: SocketAddr,
     thread: Option<JoinHandle<()>>,
 }
 
 /// Sends to peers. Clones are the same transport.
 #[derive(Clone)]
-pub struct Handle(Arc<Shared>);
+pub struct TransportHandle(Arc<TransportState>);
 
-struct Shared {
-    options: Options,
+struct TransportState {
+    options: TransportOptions,
     /// Members with pinned keys have none: what a peer says of one could be a lie.
-    incarnations: Option<Arc<Incarnations>>,
+    incarnations: Option<Arc<IncarnationStore>>,
     /// It may hold a handle, and so this.
-    handler: Weak<dyn Handler>,
-    reporter: Option<Reporter>,
-    newest: Newest,
-    outsiders: Arc<Outsiders>,
-    guard: Guard,
+    handler: Weak<dyn PeerHandler>,
+    report_exchange: Option<ReportExchange>,
+    connections: ActiveConnections,
+    foreign_members: Arc<ForeignMembers>,
+    outbound_auth: OutboundAuth,
     /// What the listener shows and trusts, where members have certificates.
-    shown: Option<Renewable<ServerConfig>>,
+    server_tls: Option<ReloadableConfig<ServerConfig>>,
     runtime: runtime::Handle,
     tasks: Tasks,
-    peers: RwLock<BTreeMap<MemberId, Connected>>,
+    peers: RwLock<BTreeMap<MemberId, PeerTask>>,
 }
 
 /// A peer and the task that keeps its connection.
-struct Connected {
-    peer: Arc<Peer>,
+struct PeerTask {
+    peer: Arc<OutboundPeer>,
     tasks: Tasks,
 }
 
-impl Drop for Connected {
+impl Drop for PeerTask {
     fn drop(&mut self) {
         self.tasks.cancel();
     }
 }
 
-impl Transport {
+impl PeerTransport {
     /// Listens, and starts the thread on which everything that arrives is handed to `handler`.
     ///
     /// One thread serves all connections: they cost it little, and it shares no queue with tasks
@@ -133,75 +133,91 @@ impl Transport {
     ///
     /// # Errors
     /// When the address is taken, or too open for the security asked for.
-    pub fn bind(options: Options, handler: impl Handler) -> Result<Self, BindError> {
+    pub fn bind(
+        options: TransportOptions,
+        handler: impl PeerHandler,
+    ) -> Result<Self, TransportBindError> {
         Self::bind_erased(options, Arc::new(handler))
     }
 
-    fn bind_erased(options: Options, handler: Arc<dyn Handler>) -> Result<Self, BindError> {
+    fn bind_erased(
+        options: TransportOptions,
+        handler: Arc<dyn PeerHandler>,
+    ) -> Result<Self, TransportBindError> {
         let address = options.listen;
-        let (door, guard) = secure(&options)?;
-        let shown = door.certificates();
-        let failed = |source| BindError::Listen { address, source };
+        let (inbound_auth, outbound_auth) = build_auth(&options)?;
+        let server_tls = inbound_auth.tls_config();
+        let listen_error = |source| TransportBindError::Listen { address, source };
         let member = options.identity.member;
-        let trusts_peers = !matches!(guard, Guard::Keys(_));
+        let trusts_peers = !matches!(outbound_auth, OutboundAuth::PinnedKeys(_));
         if trusts_peers && !options.own_addresses.is_empty() {
-            let own = Incarnations::open(member, options.data_dir.as_deref());
-            let own = own.map_err(BindError::Incarnations)?.own();
-            let found = copy::find(&options.own_addresses, &guard, options.identity, own);
-            found.map_or(Ok(()), |address| Err(BindError::Copied(address)))?;
+            let own = IncarnationStore::open(member, options.data_dir.as_deref());
+            let own = own.map_err(TransportBindError::Incarnations)?.own();
+            let found = duplicate_check::find_running(
+                &options.own_addresses,
+                &outbound_auth,
+                options.identity,
+                own,
+            );
+            found.map_or(Ok(()), |address| Err(TransportBindError::AlreadyRunning(address)))?;
         }
-        let listener = TcpListener::bind(address).map_err(failed)?;
-        let address = listener.local_addr().map_err(failed)?;
-        let open = || Incarnations::open(member, options.data_dir.as_deref()).map(Arc::new);
-        let incarnations = trusts_peers.then(open).transpose().map_err(BindError::Incarnations)?;
-        let newest = Newest::default();
+        let listener = TcpListener::bind(address).map_err(listen_error)?;
+        let address = listener.local_addr().map_err(listen_error)?;
+        let open = || IncarnationStore::open(member, options.data_dir.as_deref()).map(Arc::new);
+        let incarnations =
+            trusts_peers.then(open).transpose().map_err(TransportBindError::Incarnations)?;
+        let connections = ActiveConnections::default();
         let weak = Arc::downgrade(&handler);
-        let reporter =
-            options.notebook.clone().zip(incarnations.clone()).map(|(notebook, incarnations)| {
-                Reporter { notebook, incarnations, handler: weak.clone() }
-            });
-        let outsiders = Arc::default();
-        let listen = Arc::new(Listen {
+        let report_exchange = options.progress_store.clone().zip(incarnations.clone()).map(
+            |(progress_store, incarnations)| ReportExchange {
+                progress_store,
+                incarnations,
+                handler: weak.clone(),
+            },
+        );
+        let foreign_members = Arc::default();
+        let acceptor = Arc::new(PeerAcceptor {
             identity: options.identity,
             incarnations: incarnations.clone(),
-            reporter: reporter.clone(),
+            report_exchange: report_exchange.clone(),
             payload_bytes_max: options.security.payload_bytes_max(),
             feature_level: options.feature_level,
-            door,
+            auth: inbound_auth,
             handler,
-            newest: Arc::clone(&newest),
-            outsiders: Arc::clone(&outsiders),
+            connections: Arc::clone(&connections),
+            foreign_members: Arc::clone(&foreign_members),
             warnings: Default::default(),
-            replacements: Default::default(),
-            twins: Default::default(),
-            doubts: Default::default(),
+            data_loss_warnings: Default::default(),
+            clone_warnings: Default::default(),
+            exclusion_warnings: Default::default(),
         });
         let tasks = options.tasks.child();
         let (started, start) = channel();
         let run = {
             let tasks = tasks.clone();
-            move || serve(listener, listen, &tasks, &started)
+            move || serve(listener, acceptor, &tasks, &started)
         };
         let thread = std::thread::Builder::new().name("synod-net".into()).spawn(run);
-        let thread = thread.map_err(failed)?;
-        let runtime = start.recv().expect("the thread says how it started").map_err(failed)?;
+        let thread = thread.map_err(listen_error)?;
+        let runtime =
+            start.recv().expect("the thread says how it started").map_err(listen_error)?;
         let peers = RwLock::default();
         let handler = weak;
-        let shared = Shared {
+        let shared = TransportState {
             options,
             incarnations,
             handler,
-            reporter,
-            newest,
-            outsiders,
-            guard,
-            shown,
+            report_exchange,
+            connections,
+            foreign_members,
+            outbound_auth,
+            server_tls,
             runtime,
             tasks,
             peers,
         };
-        shared.keep_notes();
-        let handle = Handle(Arc::new(shared));
+        shared.start_progress_tracking();
+        let handle = TransportHandle(Arc::new(shared));
         Ok(Self { handle, address, thread: Some(thread) })
     }
 
@@ -213,20 +229,20 @@ impl Transport {
 
     /// The way to send.
     #[must_use]
-    pub fn handle(&self) -> Handle {
+    pub fn handle(&self) -> TransportHandle {
         self.handle.clone()
     }
 }
 
-impl Drop for Transport {
+impl Drop for PeerTransport {
     fn drop(&mut self) {
         self.handle.0.tasks.cancel();
         if let Some(thread) = self.thread.take() {
             // A panic of the thread has been reported.
             let _ = thread.join();
         }
-        if let Some(reporter) = &self.handle.0.reporter {
-            reporter.notebook.close();
+        if let Some(report_exchange) = &self.handle.0.report_exchange {
+            report_exchange.progress_store.close();
         }
     }
 }
@@ -235,7 +251,7 @@ impl Drop for Transport {
 /// transport may be a task of another.
 fn serve(
     listener: TcpListener,
-    listen: Arc<Listen>,
+    acceptor: Arc<PeerAcceptor>,
     tasks: &Tasks,
     started: &Sender<io::Result<runtime::Handle>>,
 ) {
@@ -243,8 +259,8 @@ fn serve(
         let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
         let entered = runtime.enter();
         let listener = Listener::inherited(listener.into())?;
-        let entrance = Entrance { listen, tasks: tasks.clone() };
-        let entry = Entry::new("peers", [listener], &Room::new(CONNECTIONS_MAX), entrance);
+        let front = PeerFront { acceptor, tasks: tasks.clone() };
+        let entry = Entry::new("peers", [listener], &Room::new(CONNECTIONS_MAX), front);
         // The member tells itself who is connected.
         entry.open(&Metrics::default(), tasks);
         drop(entered);
@@ -258,40 +274,49 @@ fn serve(
     synod_task::block_on(&runtime, async {
         tasks.cancelled().await;
         // Those that outlive it are logged, and end with the runtime.
-        let _ = tasks.shutdown(STOP_TIME_MAX).await;
+        let _ = tasks.shutdown(SHUTDOWN_TIMEOUT).await;
     });
     // Where a peer's name is being looked up, the system may take minutes.
     runtime.shutdown_background();
 }
 
-fn secure(options: &Options) -> Result<(Door, Guard), BindError> {
+fn build_auth(
+    options: &TransportOptions,
+) -> Result<(InboundAuth, OutboundAuth), TransportBindError> {
     match &options.security {
-        Security::Certificates(credentials) => {
+        PeerSecurity::MemberCertificates(credentials) => {
             if credentials.identity() != options.identity {
-                return Err(BindError::WrongCertificate);
+                return Err(TransportBindError::WrongCertificate);
             }
-            let server = member_server(credentials).map_err(BindError::Certificate)?;
+            let server = member_server(credentials).map_err(TransportBindError::Certificate)?;
             let trust = ClusterTrust::Authority(credentials.authority_certificate().clone());
-            let client = member_client(trust, Some(credentials)).map_err(BindError::Certificate)?;
-            Ok((Door::Members(server.into()), Guard::Members(client.into())))
+            let client =
+                member_client(trust, Some(credentials)).map_err(TransportBindError::Certificate)?;
+            Ok((
+                InboundAuth::MemberCertificates(server.into()),
+                OutboundAuth::MemberCertificates(client.into()),
+            ))
         }
-        Security::Hosts(credentials) => Ok((
-            Door::Hosts(credentials.server().into()),
-            Guard::Hosts(credentials.client().into()),
+        PeerSecurity::HostCertificates(credentials) => Ok((
+            InboundAuth::HostCertificates(credentials.server().into()),
+            OutboundAuth::HostCertificates(credentials.client().into()),
         )),
-        Security::Keys { key, pins } => {
+        PeerSecurity::PinnedKeys { key, pins } => {
             let keyring = Arc::new(Keyring::new(key, pins));
-            Ok((Door::Keys(keyring.clone(), Lobby::default()), Guard::Keys(keyring)))
+            Ok((
+                InboundAuth::PinnedKeys(keyring.clone(), PendingHandshakes::default()),
+                OutboundAuth::PinnedKeys(keyring),
+            ))
         }
-        Security::LoopbackOnly if options.listen.ip().is_loopback() => {
-            Ok((Door::Open, Guard::LoopbackOnly))
+        PeerSecurity::LoopbackOnly if options.listen.ip().is_loopback() => {
+            Ok((InboundAuth::None, OutboundAuth::LoopbackOnly))
         }
-        Security::LoopbackOnly => Err(BindError::Unsafe(options.listen)),
-        Security::None => Ok((Door::Open, Guard::Nothing)),
+        PeerSecurity::LoopbackOnly => Err(TransportBindError::InsecureAddress(options.listen)),
+        PeerSecurity::None => Ok((InboundAuth::None, OutboundAuth::None)),
     }
 }
 
-impl Handle {
+impl TransportHandle {
     /// Who the peers are, with the addresses to try in turn (`host:port`). Connections to peers
     /// that stay as they were go on.
     pub fn set_peers(&self, peers: impl IntoIterator<Item = (MemberId, Vec<String>)>) {
@@ -302,8 +327,9 @@ impl Handle {
             if member == shared.options.identity.member || addresses.is_empty() {
                 continue;
             }
-            let kept = old.remove(&member).filter(|kept| kept.peer.addresses == addresses);
-            new.insert(member, kept.unwrap_or_else(|| shared.connect(member, addresses)));
+            let existing =
+                old.remove(&member).filter(|existing| existing.peer.addresses == addresses);
+            new.insert(member, existing.unwrap_or_else(|| shared.connect(member, addresses)));
         }
         *old = new;
     }
@@ -313,19 +339,22 @@ impl Handle {
     ///
     /// # Errors
     /// When the certificate is not usable, or another member's. The old one stays then.
-    pub fn renew(&self, security: Security) -> Result<(), BindError> {
-        let (door, guard) = secure(&Options { security, ..self.0.options.clone() })?;
-        if let (Guard::Hosts(old), Guard::Hosts(new)) | (Guard::Members(old), Guard::Members(new)) =
-            (&self.0.guard, &guard)
-            && let (Some(shown), Some(renewed)) = (&self.0.shown, door.certificates())
+    pub fn renew(&self, security: PeerSecurity) -> Result<(), TransportBindError> {
+        let (inbound_auth, outbound_auth) =
+            build_auth(&TransportOptions { security, ..self.0.options.clone() })?;
+        if let (OutboundAuth::HostCertificates(old), OutboundAuth::HostCertificates(new))
+        | (OutboundAuth::MemberCertificates(old), OutboundAuth::MemberCertificates(new)) =
+            (&self.0.outbound_auth, &outbound_auth)
+            && let (Some(server_tls), Some(renewed)) =
+                (&self.0.server_tls, inbound_auth.tls_config())
         {
             old.replace(new);
-            shown.replace(&renewed);
+            server_tls.replace(&renewed);
         }
         Ok(())
     }
 
-    /// Replaces all pins of [`Security::Keys`]; under any other security it does nothing.
+    /// Replaces all pins of [`PeerSecurity::PinnedKeys`]; under any other security it does nothing.
     ///
     /// A member whose pin changes or goes loses its connections in both directions, and what waits for it is
     /// dropped. Messages that are being read from it at this moment may still be handed over. Other
@@ -335,43 +364,43 @@ impl Handle {
         self.0.change_pins(|old| *old = pins);
     }
 
-    /// Replaces this member's own key of [`Security::Keys`]; under any other security it does nothing.
+    /// Replaces this member's own key of [`PeerSecurity::PinnedKeys`]; under any other security it does nothing.
     ///
     /// New connections show the new key. The open ones go on until each peer changes its pin.
     pub fn set_key(&self, key: &SigningKey) {
-        if let Guard::Keys(keyring) = &self.0.guard {
+        if let OutboundAuth::PinnedKeys(keyring) = &self.0.outbound_auth {
             keyring.set_key(key);
         }
     }
 
     /// Talks no more to these members, who were removed. Each that asks why is told so. That is remembered in
-    /// the data directory. Under [`Security::Keys`] they only lose their pins.
+    /// the data directory. Under [`PeerSecurity::PinnedKeys`] they only lose their pins.
     pub fn remove(&self, members: &BTreeSet<MemberId>) {
         let Some(incarnations) = &self.0.incarnations else {
             return self.0.change_pins(|pins| pins.retain(|member, _| !members.contains(member)));
         };
-        incarnations.remove(members);
-        if let Some(reporter) = &self.0.reporter {
-            reporter.notebook.with(|memory| memory.remove(members));
+        incarnations.mark_removed(members);
+        if let Some(report_exchange) = &self.0.report_exchange {
+            report_exchange.progress_store.with_detector(|detector| detector.remove(members));
         }
         // It connects again, and then it hears why.
-        let mut newest = self.0.newest.lock().expect("nobody panics with it");
-        newest.retain(|member, _| !members.contains(member));
+        let mut connections = self.0.connections.lock().expect("nobody panics with it");
+        connections.retain(|member, _| !members.contains(member));
     }
 
     /// Whether this member has to believe those who say that it is none any more, standing so: then why, in
-    /// words that say what to do. Its data directory can't be opened again. Under [`Security::Keys`] it
+    /// words that say what to do. Its data directory can't be opened again. Under [`PeerSecurity::PinnedKeys`] it
     /// believes nobody.
     #[must_use]
-    pub fn conclude(&self, standing: &LocalMembership<'_>) -> Option<String> {
-        self.0.incarnations.as_ref()?.conclude(standing).map(|refusal| refusal.to_string())
+    pub fn check_exclusion(&self, local: &LocalMembership<'_>) -> Option<String> {
+        self.0.incarnations.as_ref()?.check_exclusion(local).map(|rejection| rejection.to_string())
     }
 
     /// Sends `frame` to the group's replica on `to`. Never waits: when too much waits for `to`, or
     /// it is no peer, the frame is dropped, and this says so. A frame that was taken may still be
     /// lost with the connection; what arrives, arrives once and in order.
-    pub fn send(&self, to: MemberId, group: GroupId, mut frame: Frame) -> bool {
-        frame.seal(Kind::Message, 0, group);
+    pub fn send(&self, to: MemberId, group: GroupId, mut frame: PeerFrame) -> bool {
+        frame.seal(PeerFrameKind::Message, 0, group);
         self.0.peer(to).is_some_and(|peer| peer.send(frame))
     }
 
@@ -380,95 +409,101 @@ impl Handle {
     ///
     /// # Errors
     /// When there is no answer; each says whether the question may have arrived.
-    pub async fn ask(
+    pub async fn request(
         &self,
         to: MemberId,
         topic: u16,
-        question: &[u8],
-        deadline: Duration,
-    ) -> Result<Vec<u8>, AskError> {
-        let peer = self.0.peer(to).ok_or(AskError::Unsent)?;
-        let mut asked = peer.ask(topic, question).ok_or(AskError::Unsent)?;
-        match tokio::time::timeout(deadline, &mut asked.answer).await {
-            Err(_) => Err(AskError::TimedOut),
-            Ok(Err(_)) => Err(AskError::Lost),
-            Ok(Ok(answer)) => answer.ok_or(AskError::Declined),
+        request: &[u8],
+        timeout: Duration,
+    ) -> Result<Vec<u8>, PeerRequestError> {
+        let peer = self.0.peer(to).ok_or(PeerRequestError::NotSent)?;
+        let mut pending = peer.request(topic, request).ok_or(PeerRequestError::NotSent)?;
+        match tokio::time::timeout(timeout, &mut pending.response).await {
+            Err(_) => Err(PeerRequestError::TimedOut),
+            Ok(Err(_)) => Err(PeerRequestError::ConnectionLost),
+            Ok(Ok(response)) => response.ok_or(PeerRequestError::Declined),
         }
     }
 
     /// The voters that this member waits for, because its directory is a copy.
     #[must_use]
-    pub fn awaited(&self) -> Vec<MemberId> {
-        let notebook = self.0.reporter.as_ref().map(|reporter| &reporter.notebook);
-        let awaited =
-            notebook.map(|notebook| notebook.with(|memory| memory.pending_voters().clone()));
-        awaited.into_iter().flatten().collect()
+    pub fn pending_voters(&self) -> Vec<MemberId> {
+        let progress_store =
+            self.0.report_exchange.as_ref().map(|report_exchange| &report_exchange.progress_store);
+        let pending = progress_store.map(|progress_store| {
+            progress_store.with_detector(|detector| detector.pending_voters().clone())
+        });
+        pending.into_iter().flatten().collect()
     }
 
     /// Returns the peers that were refused because their directories are old copies or were emptied.
     #[must_use]
-    pub fn refused(&self) -> Vec<MemberId> {
-        self.0.incarnations.iter().flat_map(|known| known.refused().clone()).collect()
+    pub fn rejected_peers(&self) -> Vec<MemberId> {
+        self.0.incarnations.iter().flat_map(|known| known.rejected().clone()).collect()
     }
 
     /// The hosts from which members of other clusters have called lately.
     #[must_use]
-    pub fn outsiders(&self) -> Vec<IpAddr> {
-        self.0.outsiders.hosts()
+    pub fn foreign_hosts(&self) -> Vec<IpAddr> {
+        self.0.foreign_members.hosts()
     }
 
     /// How each peer stands, by id.
     #[must_use]
     pub fn peers(&self) -> Vec<PeerStatus> {
         let peers = self.0.peers.read().expect("nobody panics with it");
-        peers.values().map(|connected| connected.peer.status()).collect()
+        peers.values().map(|entry| entry.peer.status()).collect()
     }
 }
 
-impl std::fmt::Debug for Handle {
+impl std::fmt::Debug for TransportHandle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Handle").field("identity", &self.0.options.identity).finish_non_exhaustive()
     }
 }
 
-impl Shared {
+impl TransportState {
     /// Marks a directory that has no mark yet, and starts what looks after the notebook.
-    fn keep_notes(&self) {
-        let Some(Reporter { notebook, incarnations, .. }) = &self.reporter else { return };
-        notebook.with(|memory| memory.remove(&incarnations.removed()));
-        notebook.save();
+    fn start_progress_tracking(&self) {
+        let Some(ReportExchange { progress_store, incarnations, .. }) = &self.report_exchange
+        else {
+            return;
+        };
+        progress_store.with_detector(|detector| detector.remove(&incarnations.removed()));
+        progress_store.save();
         let _runtime = self.runtime.enter();
-        self.tasks.spawn(TaskKind::lasting("notes"), Arc::clone(notebook).publish());
-        self.tasks.spawn(TaskKind::errand("probation"), Arc::clone(notebook).remind());
+        self.tasks.spawn(TaskKind::lasting("notes"), Arc::clone(progress_store).publish());
+        self.tasks.spawn(TaskKind::errand("probation"), Arc::clone(progress_store).log_probation());
     }
 
-    fn peer(&self, member: MemberId) -> Option<Arc<Peer>> {
+    fn peer(&self, member: MemberId) -> Option<Arc<OutboundPeer>> {
         let peers = self.peers.read().expect("nobody panics with it");
-        peers.get(&member).map(|connected| connected.peer.clone())
+        peers.get(&member).map(|entry| entry.peer.clone())
     }
 
     /// Starts anew with each peer whose pin is another after `change`.
     fn change_pins(&self, change: impl FnOnce(&mut BTreeMap<MemberId, PublicKey>)) {
-        let Guard::Keys(keyring) = &self.guard else { return };
+        let OutboundAuth::PinnedKeys(keyring) = &self.outbound_auth else { return };
         // Held throughout, so that nothing sent from here on leaves by a connection to an old key.
         let mut peers = self.peers.write().expect("nobody panics with it");
         for member in keyring.change_pins(change) {
-            if let Some(connected) = peers.get_mut(&member) {
-                *connected = self.connect(member, connected.peer.addresses.clone());
+            if let Some(entry) = peers.get_mut(&member) {
+                *entry = self.connect(member, entry.peer.addresses.clone());
             }
         }
     }
 
-    fn connect(&self, member: MemberId, addresses: Vec<String>) -> Connected {
-        let peer = Peer::new(member, addresses, &self.options, self.reporter.clone());
+    fn connect(&self, member: MemberId, addresses: Vec<String>) -> PeerTask {
+        let peer =
+            OutboundPeer::new(member, addresses, &self.options, self.report_exchange.clone());
         let incarnation = self.incarnations.as_ref().map_or(NO_INCARNATION, |known| known.own());
-        let hello = Hello {
+        let hello = PeerHello {
             from: Some((self.options.identity, incarnation)),
             to: Some((member, None)),
             feature_level: self.options.feature_level,
         };
         let run = peer.clone().run(
-            self.guard.clone(),
+            self.outbound_auth.clone(),
             hello,
             self.incarnations.clone(),
             self.handler.clone(),
@@ -476,6 +511,6 @@ impl Shared {
         let tasks = self.tasks.child();
         let _runtime = self.runtime.enter();
         tasks.spawn(TaskKind::lasting("peer"), run);
-        Connected { peer, tasks }
+        PeerTask { peer, tasks }
     }
 }

@@ -11,7 +11,7 @@ use synod_crypto::{
 use synod_datadir::DataDir;
 use synod_datadir::credentials::credentials_file;
 use synod_member::Member;
-use synod_net::Security;
+use synod_net::PeerSecurity;
 use synod_store::CertificateEnd;
 
 use crate::config::Config;
@@ -143,9 +143,11 @@ impl Set {
     fn reload(&self, fronts: &Fronts, member: Option<&Member>) -> Result<()> {
         let security = match self {
             Self::Client { .. } => return fronts.reload(),
-            Self::Member(file) => Security::Certificates(Arc::new(MemberCredentials::load(file)?)),
+            Self::Member(file) => {
+                PeerSecurity::MemberCertificates(Arc::new(MemberCredentials::load(file)?))
+            }
             Self::Peer { certificate, key, ca } => {
-                Security::Hosts(HostCredentials::open(certificate, key, ca)?)
+                PeerSecurity::HostCertificates(HostCredentials::open(certificate, key, ca)?)
             }
         };
         Ok(member.map_or(Ok(()), |member| member.renew(security))?)

@@ -18,7 +18,7 @@ use synod_member::{
     ClusterBootstrap, JoinClusterError, JoinRequest, PeerNetworkOptions, StoreIdentity,
     host_and_port, identity, join, query_cluster_id, split_url,
 };
-use synod_net::{JoinError, JoinSecurity, Security};
+use synod_net::{JoinRequestError, JoinSecurity, PeerSecurity};
 use synod_operation::{Failure, FailureKind};
 use synod_sys::file::{Durability, replace};
 
@@ -106,12 +106,14 @@ async fn refuse_other_cluster(
 }
 
 /// How to make sure of members without speaking as one of them.
-pub(crate) fn stranger(security: Option<Security>) -> JoinSecurity {
+pub(crate) fn stranger(security: Option<PeerSecurity>) -> JoinSecurity {
     match security {
-        Some(Security::Certificates(own)) => {
+        Some(PeerSecurity::MemberCertificates(own)) => {
             JoinSecurity::Trust(ClusterTrust::Authority(own.authority_certificate().clone()))
         }
-        Some(Security::Hosts(credentials)) => JoinSecurity::Hosts(credentials),
+        Some(PeerSecurity::HostCertificates(credentials)) => {
+            JoinSecurity::HostCertificates(credentials)
+        }
         _ => JoinSecurity::None,
     }
 }
@@ -190,7 +192,7 @@ async fn join_any(config: &Config, data_dir: &DataDir, cluster: &Join) -> Result
                     .into());
                 }
                 // Others may be named rightly.
-                Err(JoinClusterError::Request(error @ JoinError::Foreign(_))) => {
+                Err(JoinClusterError::Request(error @ JoinRequestError::WrongProtocol(_))) => {
                     foreign = Some(error)
                 }
                 Err(error) => {
@@ -244,19 +246,19 @@ pub(crate) fn network(config: &Config, data_dir: &DataDir) -> Result<Option<Peer
 }
 
 /// How members make sure of each other.
-fn security(config: &Config, data_dir: &DataDir, listen: SocketAddr) -> Result<Security> {
+fn security(config: &Config, data_dir: &DataDir, listen: SocketAddr) -> Result<PeerSecurity> {
     let own = credentials_file(data_dir);
     if own.exists() {
         if config.peer_tls.is_some() {
             tracing::warn!("this cluster makes its members' certificates; others are not shown");
         }
-        return Ok(Security::Certificates(Arc::new(MemberCredentials::load(&own)?)));
+        return Ok(PeerSecurity::MemberCertificates(Arc::new(MemberCredentials::load(&own)?)));
     }
     if let Some(credentials) = host_credentials(config)? {
-        return Ok(Security::Hosts(credentials));
+        return Ok(PeerSecurity::HostCertificates(credentials));
     }
     if listen.ip().is_loopback() {
-        return Ok(Security::LoopbackOnly);
+        return Ok(PeerSecurity::LoopbackOnly);
     }
     if config.openness == Openness::Refused {
         let message = format!(
@@ -267,5 +269,5 @@ fn security(config: &Config, data_dir: &DataDir, listen: SocketAddr) -> Result<S
         return Err(Failure::new(FailureKind::Denied, message).into());
     }
     tracing::warn!(%listen, "whoever reaches this address can speak for a member");
-    Ok(Security::None)
+    Ok(PeerSecurity::None)
 }

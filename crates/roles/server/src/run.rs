@@ -13,7 +13,7 @@ use synod_etcd::Front;
 use synod_http::ClusterApi;
 use synod_member::party::PbftMember;
 use synod_member::{Member, MemberAnnouncement};
-use synod_net::Security;
+use synod_net::PeerSecurity;
 use synod_operation::{Failure, FailureKind, Interrupts};
 use synod_process::{log_to_stderr, systemd};
 use synod_store::{Cluster, Consistency, Error, MemberInfo, Store};
@@ -201,7 +201,7 @@ async fn open(config: &Config, data_dir: &DataDir, tasks: &Tasks) -> Result<Memb
     force::run(config, data_dir).await?;
     let (beginning, network) = identity::find(config, data_dir).await?;
     let peer_urls = match network.as_ref().map(|network| &network.security) {
-        Some(Security::Certificates(_) | Security::Hosts(_)) => {
+        Some(PeerSecurity::MemberCertificates(_) | PeerSecurity::HostCertificates(_)) => {
             whereabouts::with_tls(&config.advertise_peer)
         }
         _ => config.advertise_peer.clone(),

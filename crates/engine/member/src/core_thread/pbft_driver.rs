@@ -11,7 +11,7 @@ use synod_byzantine::{
     PbftCall, PbftReplica, PbftReplicaInput as Told, PbftReplicaOutput as Wanted,
 };
 use synod_machine::{Error, MachineQuery, OpenWatchRequest, ReadConsistency, RequestToken};
-use synod_net::{Frame, Handle};
+use synod_net::{PeerFrame, TransportHandle};
 use synod_pbft::{PbftEvent, PbftMessage, PbftRequestError, Roster, SignedReply};
 use synod_replica::{ReplicaInput, ReplicaOutput, ReplicaOutputs};
 use synod_store::MemberStatus;
@@ -24,7 +24,7 @@ use crate::key_reuse::TrackingSigner;
 pub(crate) struct PbftDriver {
     replica: PbftReplica,
     signer: TrackingSigner,
-    peers: Handle,
+    peers: TransportHandle,
     group: GroupId,
     /// Clients that wait for a signed reply.
     pending:
@@ -38,7 +38,7 @@ impl PbftDriver {
     pub(crate) fn new(
         replica: PbftReplica,
         signer: TrackingSigner,
-        peers: Handle,
+        peers: TransportHandle,
         group: GroupId,
     ) -> Self {
         let (pending, rejections) = (HashMap::new(), ReplicaOutputs::new());
@@ -96,7 +96,7 @@ impl PbftDriver {
                     Ok(output) => outputs.push(output),
                     // The protocol expects losses, and the transport tells of them.
                     Err((to, message)) => {
-                        self.peers.send(to, self.group, Frame::of(&message));
+                        self.peers.send(to, self.group, PeerFrame::from_value(&message));
                     }
                 },
                 Wanted::Signed { token, result } => {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use synod_base::{Backoff, Decode, LogIndex, MemberId, Reader};
-use synod_net::{AskError, Handle};
+use synod_net::{PeerRequestError, TransportHandle};
 use synod_replica::{ChecksumComparison, ChecksumLookup};
 use synod_store::MemberStatus;
 use tokio::time::sleep;
@@ -23,13 +23,17 @@ pub(super) enum ProbeOutcome {
 }
 
 /// Waits for whichever member is behind, so the caller must set a timeout. Cancel safe.
-pub(super) async fn compare(mailbox: Mailbox, peers: Handle, peer: MemberId) -> ProbeOutcome {
+pub(super) async fn compare(
+    mailbox: Mailbox,
+    peers: TransportHandle,
+    peer: MemberId,
+) -> ProbeOutcome {
     let backoff = Backoff::new(POLL_INTERVAL, Duration::MAX);
     let mut delay = backoff.min;
     loop {
-        let response = match peers.ask(peer, topic::HEALTH, STATUS_ONLY, ROUND_TIMEOUT).await {
+        let response = match peers.request(peer, topic::HEALTH, STATUS_ONLY, ROUND_TIMEOUT).await {
             Ok(response) => response,
-            Err(AskError::Declined) => return ProbeOutcome::Declined,
+            Err(PeerRequestError::Declined) => return ProbeOutcome::Declined,
             Err(_) => return ProbeOutcome::Failed,
         };
         let Ok(status) = MemberStatus::decode(&mut Reader::new(&response)) else {

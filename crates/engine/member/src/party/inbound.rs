@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use synod_base::{MemberId, decode_all};
-use synod_net::{Handler, Messages, Question};
+use synod_net::{MessageBatch, PeerHandler, PeerRequest};
 
 use crate::core_thread::mailbox::{CoreMessage, Mailbox};
 use crate::core_thread::pbft_request::{PbftCoreMessage, PeerQuotaPermit};
@@ -28,8 +28,8 @@ impl PbftPeerHandler {
     }
 }
 
-impl Handler for PbftPeerHandler {
-    fn on_messages(&self, from: MemberId, received: Messages<'_>) {
+impl PeerHandler for PbftPeerHandler {
+    fn on_messages(&self, from: MemberId, received: MessageBatch<'_>) {
         let bytes = received.clone().map(|(_, payload)| payload.len()).sum();
         let Some(permit) = self.reserve(from, bytes) else {
             return tracing::debug!(peer = %from, bytes, "too much waits; messages are dropped");
@@ -43,5 +43,5 @@ impl Handler for PbftPeerHandler {
     }
 
     /// Members ask each other nothing outside the protocol. Dropped, the question says so.
-    fn on_question(&self, _request: Question) {}
+    fn on_request(&self, _request: PeerRequest) {}
 }

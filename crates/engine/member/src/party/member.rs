@@ -8,7 +8,7 @@ use std::sync::Arc;
 use synod_byzantine::{PbftCredentials, PbftReplica};
 use synod_crypto::MemberIdentity;
 use synod_crypto::ed25519::SigningKey;
-use synod_net::{Security, Transport};
+use synod_net::{PeerSecurity, PeerTransport};
 use synod_pbft::EpochChain;
 use synod_replica::{ReplicaOutputs, StoreIdentity};
 use synod_sys::lock::LockFile;
@@ -51,7 +51,7 @@ pub struct PbftMemberOptions {
 pub struct PbftMember {
     threads: MemberThreads,
     cluster: PbftCluster,
-    transport: Transport,
+    transport: PeerTransport,
     tasks: Tasks,
     identity: StoreIdentity,
     /// Held until the threads have ended.
@@ -103,10 +103,10 @@ impl PbftMember {
         let (mailbox, messages) = Mailbox::new();
         let local_identity = MemberIdentity { cluster: identity.cluster, member: identity.member };
         // The driver pins the keys of the newest roster that the journal has.
-        let security = Security::Keys { key: Arc::new(key), pins: Default::default() };
-        let mut options = synod_net::Options::new(local_identity, listen_peer, security);
+        let security = PeerSecurity::PinnedKeys { key: Arc::new(key), pins: Default::default() };
+        let mut options = synod_net::TransportOptions::new(local_identity, listen_peer, security);
         options.tasks = tasks.clone();
-        let transport = Transport::bind(options, PbftPeerHandler::new(mailbox.clone()))?;
+        let transport = PeerTransport::bind(options, PbftPeerHandler::new(mailbox.clone()))?;
         let peers = transport.handle();
         let protocol =
             AnyReplica::Pbft(Box::new(PbftDriver::new(replica, signer, peers.clone(), group)));

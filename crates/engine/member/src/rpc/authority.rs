@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use synod_base::{MemberId, decode_all, encode_to_vec};
 use synod_crypto::{ClusterCa, Sha256Digest, sha256};
-use synod_net::{AskError, Security};
+use synod_net::{PeerRequestError, PeerSecurity};
 use synod_store::{ChangeError, Consistency, Error};
 use tokio::sync::watch;
 
@@ -30,7 +30,7 @@ pub(crate) struct AuthorityStore {
 }
 
 impl AuthorityStore {
-    pub(crate) fn new(security: Option<&Security>, file: Option<PathBuf>) -> Self {
+    pub(crate) fn new(security: Option<&PeerSecurity>, file: Option<PathBuf>) -> Self {
         let trusted = security.and_then(issuer_digest);
         Self { trusted: watch::Sender::new(trusted), file }
     }
@@ -57,9 +57,9 @@ impl AuthorityStore {
 }
 
 /// The digest of the authority behind the certificate that a member shows.
-pub(crate) fn issuer_digest(security: &Security) -> Option<Sha256Digest> {
+pub(crate) fn issuer_digest(security: &PeerSecurity) -> Option<Sha256Digest> {
     match security {
-        Security::Certificates(own) => Some(sha256(own.authority_certificate())),
+        PeerSecurity::MemberCertificates(own) => Some(sha256(own.authority_certificate())),
         _ => None,
     }
 }
@@ -100,12 +100,12 @@ pub(crate) async fn share(rpc: &RpcHandler, to: MemberId) -> Result<(), ChangeEr
         return Ok(());
     }
     let response =
-        peers.ask(to, topic::AUTHORITY, authority.to_pem().as_bytes(), SHARE_TIMEOUT).await;
+        peers.request(to, topic::AUTHORITY, authority.to_pem().as_bytes(), SHARE_TIMEOUT).await;
     let reason = match response.map(|response| decode_all::<Option<String>>(&response)) {
         Ok(Ok(None)) => return Ok(()),
         Ok(Ok(Some(reason))) => reason,
         Ok(Err(error)) => format!("its answer can't be read: {error}"),
-        Err(AskError::Declined) => "it is starting, or runs an older release".to_owned(),
+        Err(PeerRequestError::Declined) => "it is starting, or runs an older release".to_owned(),
         Err(error) => format!("{error}; try again when it is up"),
     };
     let reason = format!("member {to} has not confirmed that it holds the authority: {reason}");

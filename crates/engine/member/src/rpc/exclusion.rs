@@ -29,7 +29,8 @@ impl RpcHandler {
         let voters = voters(member, &view.membership, &self.startup.configured_members);
         let local =
             LocalMembership { member, voters: &voters, is_log_empty, is_new: self.startup.is_new };
-        let Some(reason) = self.leader.peers().and_then(|peers| peers.conclude(&local)) else {
+        let Some(reason) = self.leader.peers().and_then(|peers| peers.check_exclusion(&local))
+        else {
             return;
         };
         self.leader.mailbox.send_to_core_thread(CoreMessage::Excluded(reason));

@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use synod_base::{Decode, MemberId, Reader};
-use synod_net::{AskError, Handle, PeerStatus};
+use synod_net::{PeerRequestError, PeerStatus, TransportHandle};
 use synod_store::{CertificateEnd, Checked, DiskSpace, Error, Vitals};
 use synod_wal::FileName;
 use tokio::task::JoinSet;
@@ -67,41 +67,41 @@ impl RpcHandler {
         let host = Arc::clone(&self.host);
         let inspection = tokio::task::spawn_blocking(move || host.inspect());
         let (disk, certificates) = inspection.await.unwrap_or_default();
-        let peers = self.leader.peers().map(Handle::peers).unwrap_or_default();
+        let peers = self.leader.peers().map(TransportHandle::peers).unwrap_or_default();
         let peers_where = |predicate: fn(&&PeerStatus) -> bool| {
             peers.iter().filter(predicate).map(|peer| peer.member).collect()
         };
-        let foreign = self.leader.peers().map(Handle::outsiders).unwrap_or_default();
+        let foreign = self.leader.peers().map(TransportHandle::foreign_hosts).unwrap_or_default();
         Ok(Vitals {
             status: self.status().await?,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             clock_ms: now_ms(),
             missing: peers_where(|peer| peer.connected.is_none()),
-            twice: peers_where(|peer| peer.is_seen_twice),
-            awaited: self.leader.peers().map(Handle::awaited).unwrap_or_default(),
+            twice: peers_where(|peer| peer.is_cloned),
+            awaited: self.leader.peers().map(TransportHandle::pending_voters).unwrap_or_default(),
             displaced: peers_where(|peer| peer.is_displaced),
             outsiders: foreign.iter().map(ToString::to_string).collect(),
             disk,
             certificates,
             has_authority: self.requires_certificates.then(|| self.authority().is_some()),
-            refused: self.leader.peers().map(Handle::refused).unwrap_or_default(),
+            refused: self.leader.peers().map(TransportHandle::rejected_peers).unwrap_or_default(),
             diverged: self.leader.divergence.stopped_peers(),
         })
     }
 }
 
 /// The peer's clock is compared with the middle of the time that its answer took.
-async fn peer_health(peers: &Handle, member: MemberId) -> Checked {
+async fn peer_health(peers: &TransportHandle, member: MemberId) -> Checked {
     // The first question may wait for a connection, which would be counted as an offset of the clock.
     let is_connected = peers.peers().iter().any(|p| p.member == member && p.connected.is_some());
-    let request = || peers.ask(member, topic::HEALTH, &[], HEALTH_TIMEOUT);
-    if !is_connected && request().await.is_err_and(|error| error != AskError::Declined) {
+    let request = || peers.request(member, topic::HEALTH, &[], HEALTH_TIMEOUT);
+    if !is_connected && request().await.is_err_and(|error| error != PeerRequestError::Declined) {
         return Checked::Silent;
     }
     let before = now_ms();
     let bytes = match request().await {
         Ok(bytes) => bytes,
-        Err(AskError::Declined) => return Checked::Declined,
+        Err(PeerRequestError::Declined) => return Checked::Declined,
         Err(_) => return Checked::Silent,
     };
     let midpoint = u64::midpoint(before, now_ms());

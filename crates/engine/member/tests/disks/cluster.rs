@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use synod_member::{InitialCluster, Member, PeerNetworkOptions};
-use synod_net::Security;
+use synod_net::PeerSecurity;
 use synod_store::Cluster as _;
 
 use crate::{AckedWrites, assert_contains, options, put};
@@ -40,7 +40,7 @@ impl InProcessCluster {
             Some(self.initial.bootstrap_config(&format!("n{}", index + 1)).unwrap());
         options.network = Some(PeerNetworkOptions {
             listen: self.addresses[index].parse().unwrap(),
-            security: Security::LoopbackOnly,
+            security: PeerSecurity::LoopbackOnly,
             authority: None,
         });
         options.replica.raft.election_timeout = Duration::from_millis(500);

@@ -9,7 +9,7 @@ use synod_member::{
     ClusterBootstrap, InitialCluster, JoinClusterError, JoinRequest, Member, MemberAnnouncement,
     MemberCluster, MemberOptions, MemberStore, PeerNetworkOptions, join,
 };
-use synod_net::Security;
+use synod_net::PeerSecurity;
 use synod_store::{
     Append, ChangeError, Cluster as _, Consistency, Error, LeaseId, MemberId, MemberInfo,
     NewMember, Op, Revision, SYNOD, Store, StreamRecord, Txn,
@@ -73,7 +73,7 @@ impl InProcessCluster {
         options.bootstrap = bootstrap;
         options.network = Some(PeerNetworkOptions {
             listen: self.address(name).parse().unwrap(),
-            security: Security::LoopbackOnly,
+            security: PeerSecurity::LoopbackOnly,
             authority: None,
         });
         options.replica.feature_level = self.feature_level;

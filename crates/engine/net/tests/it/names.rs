@@ -11,19 +11,22 @@ use std::time::{Duration, Instant};
 
 use synod_base::{ClusterId, GroupId, MemberId};
 use synod_crypto::MemberIdentity;
-use synod_net::{Frame, Handler, Messages, Options, Question, Security, Transport};
+use synod_net::{
+    MessageBatch, PeerFrame, PeerHandler, PeerRequest, PeerSecurity, PeerTransport,
+    TransportOptions,
+};
 
 /// Where the settings of the system's resolver are, within the namespaces.
-const SETTINGS: &str = "SYNOD_TEST_RESOLVER";
+const RESOLVER_DIR_ENV: &str = "SYNOD_TEST_RESOLVER";
 
 /// The resolver waits so long for an answer, and a member for less than half of that.
-const RESOLVER: &str = "nameserver 127.0.0.1\noptions timeout:30 attempts:1\n";
-const PATIENCE: Duration = Duration::from_secs(15);
+const RESOLV_CONF: &str = "nameserver 127.0.0.1\noptions timeout:30 attempts:1\n";
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// What has an IPv6 address is tried there first. What is sent there gets lost.
 const HOSTS: &str = "fd00::2 two.test\n127.0.0.1 two.test\n";
 
-const MOUNT: &str = r#"
+const SETUP_SCRIPT: &str = r#"
     ip link set lo up && ip link add veth0 type veth peer name veth1 &&
     ip link set veth0 up && ip link set veth1 up && ip -6 address add fd00::1/64 dev veth0 nodad &&
     ip -6 neighbour add fd00::2 lladdr 02:00:00:00:00:02 dev veth0 &&
@@ -31,17 +34,19 @@ const MOUNT: &str = r#"
     mount --bind "$SYNOD_TEST_RESOLVER/hosts" /etc/hosts && exec "$0" "$@""#;
 
 /// Runs the test of this name in the namespaces.
-fn within(test: &str, body: fn()) {
-    if std::env::var_os(SETTINGS).is_some() {
+fn in_namespaces(test: &str, body: fn()) {
+    if std::env::var_os(RESOLVER_DIR_ENV).is_some() {
         return body();
     }
     let settings = tempfile::tempdir().unwrap();
-    std::fs::write(settings.path().join("resolv.conf"), RESOLVER).unwrap();
+    std::fs::write(settings.path().join("resolv.conf"), RESOLV_CONF).unwrap();
     std::fs::write(settings.path().join("hosts"), HOSTS).unwrap();
     let unshare = |program: &Path, arguments: &[&str]| {
         let mut command = Command::new("unshare");
-        command.args(["--mount", "--net", "--map-root-user", "sh", "-c", MOUNT]).arg(program);
-        command.args(arguments).env(SETTINGS, settings.path()).stdin(Stdio::null()).output()
+        command
+            .args(["--mount", "--net", "--map-root-user", "sh", "-c", SETUP_SCRIPT])
+            .arg(program);
+        command.args(arguments).env(RESOLVER_DIR_ENV, settings.path()).stdin(Stdio::null()).output()
     };
     if !unshare(Path::new("true"), &[]).is_ok_and(|probe| probe.status.success()) {
         // Not by a macro, whose words are kept back when a test passes.
@@ -49,60 +54,64 @@ fn within(test: &str, body: fn()) {
             .write_all(b"\nSKIPPED: no namespaces can be made here\n\n")
             .unwrap();
     }
-    let ran = unshare(&std::env::current_exe().unwrap(), &["--exact", test, "--nocapture"]);
-    let ran = ran.unwrap();
-    let (out, error) = (String::from_utf8_lossy(&ran.stdout), String::from_utf8_lossy(&ran.stderr));
-    assert!(ran.status.success() && out.contains("1 passed"), "{out}{error}");
+    let output = unshare(&std::env::current_exe().unwrap(), &["--exact", test, "--nocapture"]);
+    let output = output.unwrap();
+    let (out, error) =
+        (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success() && out.contains("1 passed"), "{out}{error}");
 }
 
-struct Told(Sender<MemberId>);
+struct SenderRecorder(Sender<MemberId>);
 
-impl Handler for Told {
-    fn on_messages(&self, from: MemberId, _: Messages<'_>) {
+impl PeerHandler for SenderRecorder {
+    fn on_messages(&self, from: MemberId, _: MessageBatch<'_>) {
         let _ = self.0.send(from);
     }
 
-    fn on_question(&self, _: Question) {}
+    fn on_request(&self, _: PeerRequest) {}
 }
 
-fn options(member: u64) -> Options {
+fn options(member: u64) -> TransportOptions {
     let identity = MemberIdentity { cluster: ClusterId::new(1), member: MemberId::new(member) };
-    Options::new(identity, ([127, 0, 0, 1], 0).into(), Security::None)
+    TransportOptions::new(identity, ([127, 0, 0, 1], 0).into(), PeerSecurity::None)
 }
 
 #[test]
-fn a_member_starts_and_stops_while_no_name_is_answered() {
-    within("names::a_member_starts_and_stops_while_no_name_is_answered", || {
+fn starts_and_stops_while_dns_hangs() {
+    in_namespaces("names::a_member_starts_and_stops_while_no_name_is_answered", || {
         let server = UdpSocket::bind("127.0.0.1:53").unwrap();
         let mut options = options(1);
         options.own_addresses = vec!["own.test:1".to_owned()];
         let started = Instant::now();
-        let transport = Transport::bind(options, Told(channel().0)).unwrap();
-        assert!(started.elapsed() < PATIENCE, "the start took {:?}", started.elapsed());
+        let transport = PeerTransport::bind(options, SenderRecorder(channel().0)).unwrap();
+        assert!(started.elapsed() < TIMEOUT, "the start took {:?}", started.elapsed());
         transport.handle().set_peers([(MemberId::new(2), vec!["other.test:1".to_owned()])]);
-        let mut question = [0; 512];
-        while !question.windows(5).any(|name| name == b"other") {
-            server.recv(&mut question).unwrap();
+        let mut query = [0; 512];
+        while !query.windows(5).any(|name| name == b"other") {
+            server.recv(&mut query).unwrap();
         }
         let stopped = Instant::now();
         drop(transport);
-        assert!(stopped.elapsed() < PATIENCE, "the stop took {:?}", stopped.elapsed());
+        assert!(stopped.elapsed() < TIMEOUT, "the stop took {:?}", stopped.elapsed());
     });
 }
 
 #[test]
-fn a_peer_is_reached_although_the_first_address_of_its_name_is_dead() {
-    within("names::a_peer_is_reached_although_the_first_address_of_its_name_is_dead", || {
-        let (sender, received) = channel();
-        let two = Transport::bind(options(2), Told(sender)).unwrap();
-        let one = Transport::bind(options(1), Told(channel().0)).unwrap();
-        let name = format!("two.test:{}", two.address().port());
-        one.handle().set_peers([(MemberId::new(2), vec![name])]);
-        let started = Instant::now();
-        // What is sent without a connection is lost.
-        while received.recv_timeout(Duration::from_millis(50)).is_err() {
-            assert!(started.elapsed() < 2 * PATIENCE, "{:?}", one.handle().peers());
-            one.handle().send(MemberId::new(2), GroupId::new(1), Frame::of(&1_u8));
-        }
-    });
+fn falls_back_to_next_address() {
+    in_namespaces(
+        "names::a_peer_is_reached_although_the_first_address_of_its_name_is_dead",
+        || {
+            let (sender, received) = channel();
+            let two = PeerTransport::bind(options(2), SenderRecorder(sender)).unwrap();
+            let one = PeerTransport::bind(options(1), SenderRecorder(channel().0)).unwrap();
+            let name = format!("two.test:{}", two.address().port());
+            one.handle().set_peers([(MemberId::new(2), vec![name])]);
+            let started = Instant::now();
+            // What is sent without a connection is lost.
+            while received.recv_timeout(Duration::from_millis(50)).is_err() {
+                assert!(started.elapsed() < 2 * TIMEOUT, "{:?}", one.handle().peers());
+                one.handle().send(MemberId::new(2), GroupId::new(1), PeerFrame::from_value(&1_u8));
+            }
+        },
+    );
 }

@@ -13,7 +13,7 @@ use synod_etcd_proto::etcdserverpb::{
     MemberAddRequest, MemberRemoveRequest, MemberUpdateRequest, PutRequest,
 };
 use synod_member::{InitialCluster, Member, PeerNetworkOptions};
-use synod_net::Security;
+use synod_net::PeerSecurity;
 use synod_store::Cluster as _;
 use synod_task::Tasks;
 use tempfile::TempDir;
@@ -48,7 +48,7 @@ impl Cluster {
         let members = names.map(|name| {
             let mut options = synod_member::MemberOptions::new(directory.path().join(name));
             options.bootstrap = Some(initial.bootstrap_config(name).unwrap());
-            let (listen, security) = (address(name).parse().unwrap(), Security::LoopbackOnly);
+            let (listen, security) = (address(name).parse().unwrap(), PeerSecurity::LoopbackOnly);
             options.network = Some(PeerNetworkOptions { listen, security, authority: None });
             Member::open(options).unwrap()
         });

@@ -12,24 +12,24 @@ use synod_base::{ClusterId, MemberId};
 use synod_crypto::MemberIdentity;
 
 /// A member that is up calls every few seconds.
-const REMEMBERED_FOR: Duration = Duration::from_secs(10);
+const ENTRY_TTL: Duration = Duration::from_secs(10);
 
 /// More than a cluster has members.
-const OUTSIDERS_MAX: usize = 16;
+const ENTRIES_MAX: usize = 16;
 
 /// Who has called lately, from where, and when last.
 #[derive(Debug, Default)]
-pub(crate) struct Outsiders(Mutex<BTreeMap<(ClusterId, MemberId), (IpAddr, Instant)>>);
+pub(crate) struct ForeignMembers(Mutex<BTreeMap<(ClusterId, MemberId), (IpAddr, Instant)>>);
 
-impl Outsiders {
+impl ForeignMembers {
     /// Notes the call if `caller` does not belong to `own`, and says so once for as long as it keeps calling.
-    pub(crate) fn on_call(&self, own: ClusterId, caller: MemberIdentity, host: IpAddr) {
-        let MemberIdentity { cluster, member } = caller;
-        let mut calls = self.0.lock().expect("nobody panics with it");
-        calls.retain(|_, (_, at)| at.elapsed() < REMEMBERED_FOR);
+    pub(crate) fn on_connect(&self, own: ClusterId, peer: MemberIdentity, host: IpAddr) {
+        let MemberIdentity { cluster, member } = peer;
+        let mut seen = self.0.lock().expect("nobody panics with it");
+        seen.retain(|_, (_, last_seen)| last_seen.elapsed() < ENTRY_TTL);
         if cluster != own
-            && calls.len() < OUTSIDERS_MAX
-            && calls.insert((cluster, member), (host, Instant::now())).is_none()
+            && seen.len() < ENTRIES_MAX
+            && seen.insert((cluster, member), (host, Instant::now())).is_none()
         {
             tracing::error!(
                 %member, %cluster, %host,
@@ -42,9 +42,9 @@ impl Outsiders {
 
     /// The hosts that have called lately.
     pub(crate) fn hosts(&self) -> Vec<IpAddr> {
-        let calls = self.0.lock().expect("nobody panics with it");
-        let lately = calls.values().filter(|(_, at)| at.elapsed() < REMEMBERED_FOR);
-        let mut hosts: Vec<IpAddr> = lately.map(|(host, _)| *host).collect();
+        let seen = self.0.lock().expect("nobody panics with it");
+        let recent = seen.values().filter(|(_, last_seen)| last_seen.elapsed() < ENTRY_TTL);
+        let mut hosts: Vec<IpAddr> = recent.map(|(host, _)| *host).collect();
         hosts.sort_unstable();
         hosts.dedup();
         hosts

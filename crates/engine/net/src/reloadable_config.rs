@@ -8,21 +8,21 @@ use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 use tokio_rustls::{Accept, TlsAcceptor, TlsConnector};
 
 /// The configuration for the next handshake. Clones are the same.
-pub(crate) struct Renewable<T>(watch::Sender<Arc<T>>);
+pub(crate) struct ReloadableConfig<T>(watch::Sender<Arc<T>>);
 
-impl<T> Clone for Renewable<T> {
+impl<T> Clone for ReloadableConfig<T> {
     fn clone(&self) -> Self {
         Self(self.0.clone())
     }
 }
 
-impl<T> From<Arc<T>> for Renewable<T> {
+impl<T> From<Arc<T>> for ReloadableConfig<T> {
     fn from(config: Arc<T>) -> Self {
         Self(watch::Sender::new(config))
     }
 }
 
-impl<T> Renewable<T> {
+impl<T> ReloadableConfig<T> {
     pub(crate) fn replace(&self, new: &Self) {
         self.0.send_replace(new.current());
     }
@@ -32,13 +32,13 @@ impl<T> Renewable<T> {
     }
 }
 
-impl Renewable<ServerConfig> {
+impl ReloadableConfig<ServerConfig> {
     pub(crate) fn accept(&self, stream: TcpStream) -> Accept<TcpStream> {
         TlsAcceptor::from(self.current()).accept(stream)
     }
 }
 
-impl Renewable<ClientConfig> {
+impl ReloadableConfig<ClientConfig> {
     pub(crate) fn connector(&self) -> TlsConnector {
         TlsConnector::from(self.current())
     }

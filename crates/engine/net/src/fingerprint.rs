@@ -10,14 +10,14 @@ use synod_sys::birth::Birth;
 use synod_sys::file::{Durability, replace};
 
 const FILE_NAME: &str = "birthmark";
-const DRAFT_NAME: &str = ".birthmark";
+const TEMP_FILE_NAME: &str = ".birthmark";
 
 /// How the mark of a sole voter's copy begins.
-const SOLE: &[u8] = b"sole copy";
+const SOLE_COPY_PREFIX: &[u8] = b"sole copy";
 
 /// Where a directory comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Origin {
+pub(crate) enum DirectoryOrigin {
     /// A mark that is damaged counts as a copy's.
     Copy,
     /// A copy that has run as a sole voter. Its log ended here before that.
@@ -27,34 +27,37 @@ pub(crate) enum Origin {
     Unmarked,
 }
 
-pub(crate) fn read(directory: &Path) -> io::Result<Origin> {
+pub(crate) fn read(directory: &Path) -> io::Result<DirectoryOrigin> {
     let mut file = match File::open(directory.join(FILE_NAME)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Origin::Unmarked),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            return Ok(DirectoryOrigin::Unmarked);
+        }
         file => file?,
     };
     let (birth, mut bytes) = (Birth::of(&file)?, Vec::new());
-    let noted = file.read_to_end(&mut bytes).ok().and_then(|_| decode_all(&bytes).ok());
-    if let Some(end) = bytes.strip_prefix(SOLE).and_then(|end| decode_all(end).ok()) {
-        return Ok(Origin::SoleCopy(end));
+    let stored = file.read_to_end(&mut bytes).ok().and_then(|_| decode_all(&bytes).ok());
+    if let Some(end) = bytes.strip_prefix(SOLE_COPY_PREFIX).and_then(|end| decode_all(end).ok()) {
+        return Ok(DirectoryOrigin::SoleCopy(end));
     }
-    let is_own = noted.is_some_and(|(inode, time_ns)| birth.matches(Birth { inode, time_ns }));
-    Ok(if is_own { Origin::Original } else { Origin::Copy })
+    let is_original =
+        stored.is_some_and(|(inode, time_ns)| birth.matches(Birth { inode, time_ns }));
+    Ok(if is_original { DirectoryOrigin::Original } else { DirectoryOrigin::Copy })
 }
 
 /// Marks the directory as the original.
 pub(crate) fn write(directory: &Path) -> io::Result<()> {
-    let draft = directory.join(DRAFT_NAME);
+    let temp_path = directory.join(TEMP_FILE_NAME);
     let mut options = File::options();
-    let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&draft)?;
+    let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&temp_path)?;
     let Birth { inode, time_ns } = Birth::of(&file)?;
     file.write_all(&encode_to_vec(&(inode, time_ns)))?;
     file.sync_all()?;
-    fs::rename(draft, directory.join(FILE_NAME))?;
+    fs::rename(temp_path, directory.join(FILE_NAME))?;
     synod_sys::file::sync_directory(directory)
 }
 
 /// Marks the directory as a sole voter's copy, whose log ended at `end`.
 pub(crate) fn write_sole_copy(directory: &Path, end: LogPosition) -> io::Result<()> {
-    let mark = [SOLE, &encode_to_vec(&end)].concat();
-    replace(&directory.join(FILE_NAME), &mark, Durability::Durable)
+    let content = [SOLE_COPY_PREFIX, &encode_to_vec(&end)].concat();
+    replace(&directory.join(FILE_NAME), &content, Durability::Durable)
 }

@@ -10,14 +10,14 @@ use crate::frame::VERSION;
 pub(crate) const HELLO_BYTES_MAX: usize = 1024;
 
 /// The topic of a hello or welcome whose sender goes on to exchange reports.
-pub(crate) const REPORTS: u16 = 1;
+pub(crate) const REPORTS_TOPIC: u16 = 1;
 
 /// What members with pinned keys send as their incarnation. Nobody looks at it.
 pub(crate) const NO_INCARNATION: Incarnation = Incarnation::new(u64::MAX);
 
 /// What whoever connects says first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Hello {
+pub(crate) struct PeerHello {
     /// The member that speaks; `None` for one that wants to join.
     pub(crate) from: Option<(MemberIdentity, Incarnation)>,
     /// The member that it means to reach, and which one it has met; `None` for any.
@@ -28,7 +28,7 @@ pub(crate) struct Hello {
 
 /// The answer of one that wants to talk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Welcome {
+pub(crate) struct PeerWelcome {
     /// Which one it is of all that had its id.
     pub(crate) incarnation: Incarnation,
     /// What it understands.
@@ -36,53 +36,53 @@ pub(crate) struct Welcome {
 }
 
 /// How a new member is started, in the flags of either name that the binary goes by.
-pub(crate) const JOINING: &str = "with --join (by the name etcd: `etcdctl member add`, then \
+pub(crate) const JOIN_HINT: &str = "with --join (by the name etcd: `etcdctl member add`, then \
                                   --initial-cluster-state existing)";
 
 /// How the refusal of a member of another cluster begins. It is text, because release 0.1.0 knows no code for it.
-const OTHER_CLUSTER: &str = "this is cluster";
+const OTHER_CLUSTER_PREFIX: &str = "this is cluster";
 
 /// Why a member does not want to talk.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Refusal {
+pub(crate) enum HandshakeRejection {
     /// A member has less than it once had.
     #[error(
         "member {member} has gone back in time: its data directory is an old copy or a clone that ends at \
          {has}, and the member had reached {had}; unless the member runs elsewhere, remove it (`synod \
-         member remove {member}`), then move the directory aside and start a new one {JOINING}. Keep \
+         member remove {member}`), then move the directory aside and start a new one {JOIN_HINT}. Keep \
          the directory if it has served clients since [SYN-0017]",
         member = .0.member, has = .0.actual, had = .0.expected
     )]
-    GoneBack(RollbackError),
+    RolledBack(RollbackError),
     /// The cluster goes on without the member.
     #[error(
         "member {0} was removed from the cluster for good; to run a new one here, empty the data \
-         directory and start {JOINING}. If it has the cluster's only authority.pem, keep that file"
+         directory and start {JOIN_HINT}. If it has the cluster's only authority.pem, keep that file"
     )]
     Removed(MemberId),
     /// A member has come back without what it had promised.
     #[error(
         "the data directory of member {0} was lost or replaced by an old copy, so it lacks \
          acknowledged writes; unless the member runs elsewhere, remove it (`synod member remove {0}`), \
-         then move the directory aside and start a new one {JOINING}. Keep the directory if it has \
+         then move the directory aside and start a new one {JOIN_HINT}. Keep the directory if it has \
          served clients since. If it is to begin a new cluster, end the old members first [SYN-0017]"
     )]
     Replaced(MemberId),
     /// Another process runs as the same member, at the member's known address.
     #[error(
         "member {0} runs twice, from copies of one data directory, and the one at its known address goes \
-         on; to make the other a new member, empty its directory and start it {JOINING} [SYN-0017]"
+         on; to make the other a new member, empty its directory and start it {JOIN_HINT} [SYN-0017]"
     )]
-    Twice(MemberId),
+    Cloned(MemberId),
     /// One of the two is not whom the other takes it for.
     #[error("{0}")]
-    Unfit(String),
+    Other(String),
 }
 
-impl Refusal {
+impl HandshakeRejection {
     /// Why a member is refused for good.
-    pub(crate) fn of(member: MemberId, verdict: ExclusionReason) -> Self {
-        match verdict {
+    pub(crate) fn excluded(member: MemberId, exclusion: ExclusionReason) -> Self {
+        match exclusion {
             ExclusionReason::Removed => Self::Removed(member),
             ExclusionReason::Replaced => Self::Replaced(member),
         }
@@ -90,41 +90,41 @@ impl Refusal {
 
     /// The refusal of a peer that may lie. It is no verdict, and it must not read as this member's advice to
     /// empty a directory.
-    pub(crate) fn into_hearsay(self) -> Self {
-        Self::Unfit(match self {
-            Self::GoneBack(gone) => {
-                format!("the peer claims that member {} went back", gone.member)
+    pub(crate) fn into_untrusted(self) -> Self {
+        Self::Other(match self {
+            Self::RolledBack(rollback) => {
+                format!("the peer claims that member {} went back", rollback.member)
             }
-            Self::Twice(member) => format!("the peer claims that member {member} runs twice"),
+            Self::Cloned(member) => format!("the peer claims that member {member} runs twice"),
             Self::Removed(member) => format!("the peer claims that member {member} was removed"),
             Self::Replaced(member) => format!("the peer claims that member {member} lost its data"),
-            Self::Unfit(reason) => format!("the peer says {reason:?}"),
+            Self::Other(reason) => format!("the peer says {reason:?}"),
         })
     }
 
-    pub(crate) fn is_of_other_cluster(&self) -> bool {
-        matches!(self, Self::Unfit(reason) if reason.starts_with(OTHER_CLUSTER))
+    pub(crate) fn is_other_cluster(&self) -> bool {
+        matches!(self, Self::Other(reason) if reason.starts_with(OTHER_CLUSTER_PREFIX))
     }
 
     /// What it says for good of `member`, if it is about that one.
-    pub(crate) fn verdict_on(&self, member: MemberId) -> Option<ExclusionReason> {
+    pub(crate) fn exclusion_of(&self, member: MemberId) -> Option<ExclusionReason> {
         match self {
-            Self::Removed(refused) if *refused == member => Some(ExclusionReason::Removed),
-            Self::Replaced(refused) if *refused == member => Some(ExclusionReason::Replaced),
+            Self::Removed(rejected) if *rejected == member => Some(ExclusionReason::Removed),
+            Self::Replaced(rejected) if *rejected == member => Some(ExclusionReason::Replaced),
             _ => None,
         }
     }
 }
 
-impl Hello {
+impl PeerHello {
     /// Whether this is meant for `own`, and comes from whom it says: `certified` is what was shown by TLS,
     /// `None` without.
     pub(crate) fn check(
         &self,
         own: MemberIdentity,
         certified: Option<Option<MemberIdentity>>,
-    ) -> Result<(), Refusal> {
-        self.check_identity(own, certified).map_err(Refusal::Unfit)
+    ) -> Result<(), HandshakeRejection> {
+        self.check_identity(own, certified).map_err(HandshakeRejection::Other)
     }
 
     fn check_identity(
@@ -134,7 +134,7 @@ impl Hello {
     ) -> Result<(), String> {
         if let Some((from, _)) = self.from.filter(|(from, _)| from.cluster != own.cluster) {
             let (own, from) = (own.cluster, from.cluster);
-            return Err(format!("{OTHER_CLUSTER} {own}, and you belong to {from}"));
+            return Err(format!("{OTHER_CLUSTER_PREFIX} {own}, and you belong to {from}"));
         }
         if let Some((to, _)) = self.to.filter(|(to, _)| *to != own.member) {
             return Err(format!("this is member {}, not {to}: correct its address", own.member));
@@ -145,15 +145,16 @@ impl Hello {
         }
         match certified {
             Some(None) => Err("a member has to show its certificate".into()),
-            Some(Some(shown)) if shown != from => {
-                Err(format!("your certificate is member {}'s, not {}'s", shown.member, from.member))
-            }
+            Some(Some(presented)) if presented != from => Err(format!(
+                "your certificate is member {}'s, not {}'s",
+                presented.member, from.member
+            )),
             _ => Ok(()),
         }
     }
 }
 
-impl Encode for Hello {
+impl Encode for PeerHello {
     fn encode(&self, out: &mut Vec<u8>) {
         VERSION.encode(out);
         let from = self.from.map(|(from, incarnation)| ((from.cluster, from.member), incarnation));
@@ -163,7 +164,7 @@ impl Encode for Hello {
     }
 }
 
-impl Decode for Hello {
+impl Decode for PeerHello {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         if u8::decode(input)? != VERSION {
             return Err(input.error("a hello of version 1"));
@@ -177,36 +178,38 @@ impl Decode for Hello {
 }
 
 /// What is answered to a hello.
-pub(crate) fn encode_answer(answer: &Result<Welcome, Refusal>) -> Vec<u8> {
-    match answer {
-        Ok(Welcome { incarnation, feature_level }) => {
+pub(crate) fn encode_response(response: &Result<PeerWelcome, HandshakeRejection>) -> Vec<u8> {
+    match response {
+        Ok(PeerWelcome { incarnation, feature_level }) => {
             encode_to_vec(&(0_u8, (*incarnation, *feature_level)))
         }
-        Err(Refusal::Unfit(reason)) => encode_to_vec(&(1_u8, reason.clone())),
-        Err(Refusal::Replaced(member)) => encode_to_vec(&(2_u8, *member)),
-        Err(Refusal::Removed(member)) => encode_to_vec(&(3_u8, *member)),
-        Err(Refusal::GoneBack(gone)) => encode_to_vec(&(4_u8, *gone)),
-        Err(Refusal::Twice(member)) => encode_to_vec(&(5_u8, *member)),
+        Err(HandshakeRejection::Other(reason)) => encode_to_vec(&(1_u8, reason.clone())),
+        Err(HandshakeRejection::Replaced(member)) => encode_to_vec(&(2_u8, *member)),
+        Err(HandshakeRejection::Removed(member)) => encode_to_vec(&(3_u8, *member)),
+        Err(HandshakeRejection::RolledBack(rollback)) => encode_to_vec(&(4_u8, *rollback)),
+        Err(HandshakeRejection::Cloned(member)) => encode_to_vec(&(5_u8, *member)),
     }
 }
 
-pub(crate) fn decode_answer(bytes: &[u8]) -> Result<Result<Welcome, Refusal>, DecodeError> {
+pub(crate) fn decode_response(
+    bytes: &[u8],
+) -> Result<Result<PeerWelcome, HandshakeRejection>, DecodeError> {
     let mut input = Reader::new(bytes);
-    let at = input.clone();
-    let answer = match u8::decode(&mut input)? {
-        0 => Ok(Welcome {
+    let start = input.clone();
+    let response = match u8::decode(&mut input)? {
+        0 => Ok(PeerWelcome {
             incarnation: Decode::decode(&mut input)?,
             feature_level: Decode::decode(&mut input)?,
         }),
-        1 => Err(Refusal::Unfit(Decode::decode(&mut input)?)),
-        2 => Err(Refusal::Replaced(Decode::decode(&mut input)?)),
-        3 => Err(Refusal::Removed(Decode::decode(&mut input)?)),
-        4 => Err(Refusal::GoneBack(Decode::decode(&mut input)?)),
-        5 => Err(Refusal::Twice(Decode::decode(&mut input)?)),
-        _ => return Err(at.error("an answer to a hello")),
+        1 => Err(HandshakeRejection::Other(Decode::decode(&mut input)?)),
+        2 => Err(HandshakeRejection::Replaced(Decode::decode(&mut input)?)),
+        3 => Err(HandshakeRejection::Removed(Decode::decode(&mut input)?)),
+        4 => Err(HandshakeRejection::RolledBack(Decode::decode(&mut input)?)),
+        5 => Err(HandshakeRejection::Cloned(Decode::decode(&mut input)?)),
+        _ => return Err(start.error("an answer to a hello")),
     };
     input.finish()?;
-    Ok(answer)
+    Ok(response)
 }
 
 #[cfg(test)]
@@ -225,40 +228,40 @@ mod tests {
     #[test]
     fn golden_bytes() {
         let to = Some((MemberId::new(2), Some(NEW)));
-        let hello = Hello { from: Some((identity(9, 1), OLD)), to, feature_level: 3 };
+        let hello = PeerHello { from: Some((identity(9, 1), OLD)), to, feature_level: 3 };
         let mut bytes = vec![1, 1, 9, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0];
         bytes.extend([4, 0, 0, 0, 0, 0, 0, 0]);
         bytes.extend([1, 2, 0, 0, 0, 0, 0, 0, 0, 1, 5, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0]);
         assert_eq!(encode_to_vec(&hello), bytes);
-        assert_eq!(decode_all::<Hello>(&bytes).unwrap(), hello);
-        let welcome = Welcome { incarnation: NEW, feature_level: 7 };
-        for (answer, bytes) in [
+        assert_eq!(decode_all::<PeerHello>(&bytes).unwrap(), hello);
+        let welcome = PeerWelcome { incarnation: NEW, feature_level: 7 };
+        for (response, bytes) in [
             (Ok(welcome), &[0, 5, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0][..]),
-            (Err(Refusal::Unfit("no".to_owned())), &[1, 2, 0, 0, 0, b'n', b'o']),
-            (Err(Refusal::Replaced(MemberId::new(2))), &[2, 2, 0, 0, 0, 0, 0, 0, 0]),
-            (Err(Refusal::Removed(MemberId::new(2))), &[3, 2, 0, 0, 0, 0, 0, 0, 0]),
+            (Err(HandshakeRejection::Other("no".to_owned())), &[1, 2, 0, 0, 0, b'n', b'o']),
+            (Err(HandshakeRejection::Replaced(MemberId::new(2))), &[2, 2, 0, 0, 0, 0, 0, 0, 0]),
+            (Err(HandshakeRejection::Removed(MemberId::new(2))), &[3, 2, 0, 0, 0, 0, 0, 0, 0]),
         ] {
-            assert_eq!(encode_answer(&answer), bytes);
-            assert_eq!(decode_answer(bytes).unwrap(), answer);
+            assert_eq!(encode_response(&response), bytes);
+            assert_eq!(decode_response(bytes).unwrap(), response);
         }
     }
 
     #[test]
-    fn each_mismatch_is_named() {
+    fn reports_each_mismatch() {
         let own = identity(1, 1);
-        let hello = |from: Option<_>, to: u64, met| Hello {
+        let hello = |from: Option<_>, to: u64, expected| PeerHello {
             from: from.map(|from| (from, OLD)),
-            to: Some((MemberId::new(to), met)),
+            to: Some((MemberId::new(to), expected)),
             feature_level: 1,
         };
-        let check = |hello: Hello, certified, expect: Option<&str>| {
-            let found = hello.check(own, certified).err().map(|refusal| refusal.to_string());
-            let is_right = match (&found, expect) {
+        let check = |hello: PeerHello, certified, expect: Option<&str>| {
+            let found = hello.check(own, certified).err().map(|rejection| rejection.to_string());
+            let is_match = match (&found, expect) {
                 (None, None) => true,
                 (Some(found), Some(expect)) => found.contains(expect),
                 _ => false,
             };
-            assert!(is_right, "{found:?}, not {expect:?}");
+            assert!(is_match, "{found:?}, not {expect:?}");
         };
         let two = Some(identity(1, 2));
         check(hello(two, 1, None), None, None);

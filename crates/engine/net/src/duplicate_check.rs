@@ -6,27 +6,28 @@ use synod_crypto::MemberIdentity;
 use synod_peer_identity::Incarnation;
 use tokio::runtime;
 
-use crate::dial::{Guard, dial};
-use crate::hello::Hello;
+use crate::dial::{OutboundAuth, dial};
+use crate::handshake::PeerHello;
 
 /// The one of `addresses` at which the same member answers. Blocks until all were tried, on a thread of its
 /// own: whoever starts a member may be a task. This one must not listen yet, or it would find itself.
-pub(crate) fn find(
+pub(crate) fn find_running(
     addresses: &[String],
-    guard: &Guard,
+    auth: &OutboundAuth,
     identity: MemberIdentity,
     own: Incarnation,
 ) -> Option<String> {
     let find = || {
         let runtime = runtime::Builder::new_current_thread().enable_all().build().ok()?;
         // It comes as a stranger, since a member refuses to talk to itself.
-        let hello = Hello { from: None, to: Some((identity.member, Some(own))), feature_level: 0 };
-        let answers = async |address: &String| {
-            dial(address, guard, &hello).await.is_ok_and(|link| link.welcome.incarnation == own)
+        let hello =
+            PeerHello { from: None, to: Some((identity.member, Some(own))), feature_level: 0 };
+        let is_duplicate = async |address: &String| {
+            dial(address, auth, &hello).await.is_ok_and(|link| link.welcome.incarnation == own)
         };
         let found = synod_task::block_on(&runtime, async {
             for address in addresses {
-                if answers(address).await {
+                if is_duplicate(address).await {
                     return Some(address.clone());
                 }
             }

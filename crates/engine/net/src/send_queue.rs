@@ -7,44 +7,44 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::AsyncWrite;
 
-use crate::frame::{Frame, gather};
+use crate::frame::{PeerFrame, gather};
 
-pub(crate) type Writer = Box<dyn AsyncWrite + Send + Unpin>;
+pub(crate) type BoxedWriter = Box<dyn AsyncWrite + Send + Unpin>;
 
 /// Parts per system call. Linux takes up to 1024; past some dozens nothing is gained.
-const SLICES: usize = 64;
+const IO_SLICES_MAX: usize = 64;
 
 /// Frames in order, and the connection they leave by, if there is one.
 #[derive(Default)]
-pub(crate) struct Outbox {
-    frames: VecDeque<Frame>,
+pub(crate) struct PeerSendQueue {
+    frames: VecDeque<PeerFrame>,
     bytes: usize,
     /// How much of the first frame has left.
     written: usize,
     /// What has left since the beginning.
     sent_bytes: u64,
-    writer: Option<Writer>,
+    writer: Option<BoxedWriter>,
     /// The connection takes no more for now: its task waits until it does.
     is_blocked: bool,
 }
 
-impl Outbox {
-    pub(crate) fn has_room(&self, len: usize, bytes_max: usize, frames_max: usize) -> bool {
+impl PeerSendQueue {
+    pub(crate) fn has_capacity(&self, len: usize, bytes_max: usize, frames_max: usize) -> bool {
         self.bytes + len <= bytes_max && self.frames.len() < frames_max
     }
 
-    pub(crate) fn push(&mut self, frame: Frame) {
+    pub(crate) fn push(&mut self, frame: PeerFrame) {
         self.bytes += frame.len();
         self.frames.push_back(frame);
     }
 
     /// Whether the one who pushed should write too.
-    pub(crate) fn is_open(&self) -> bool {
+    pub(crate) fn is_writable(&self) -> bool {
         self.writer.is_some() && !self.is_blocked
     }
 
     /// Bytes that wait.
-    pub(crate) fn bytes(&self) -> usize {
+    pub(crate) fn queued_bytes(&self) -> usize {
         self.bytes
     }
 
@@ -60,7 +60,7 @@ impl Outbox {
 
     /// A new connection. A frame that was cut off by the end of the last one never arrived there,
     /// so it leaves again in full; what left before it does not.
-    pub(crate) fn attach(&mut self, writer: Writer) {
+    pub(crate) fn attach(&mut self, writer: BoxedWriter) {
         self.writer = Some(writer);
         self.written = 0;
         self.is_blocked = false;
@@ -82,7 +82,7 @@ impl Outbox {
         self.is_blocked = true;
         while !self.frames.is_empty() {
             let Some(writer) = &mut self.writer else { return Poll::Ready(Ok(())) };
-            let mut slices = [IoSlice::new(&[]); SLICES];
+            let mut slices = [IoSlice::new(&[]); IO_SLICES_MAX];
             let count = gather(&self.frames, self.written, &mut slices);
             let written = ready!(Pin::new(writer).poll_write_vectored(cx, &slices[..count]))?;
             if written == 0 {
@@ -117,26 +117,26 @@ mod tests {
     use tokio::io::{AsyncReadExt, duplex};
 
     use super::*;
-    use crate::frame::Kind;
+    use crate::frame::PeerFrameKind;
 
     #[tokio::test]
-    async fn a_frame_cut_off_by_the_end_of_its_connection_leaves_again_in_full() {
-        let mut frame = Frame::new();
-        frame.copy(b"message");
-        frame.seal(Kind::Message, 0, GroupId::new(1));
+    async fn resends_partial_frame_after_reconnect() {
+        let mut frame = PeerFrame::new();
+        frame.extend_from_slice(b"message");
+        frame.seal(PeerFrameKind::Message, 0, GroupId::new(1));
         let whole = frame.clone().into_vec();
-        let mut outbox = Outbox::default();
+        let mut outbox = PeerSendQueue::default();
         outbox.push(frame);
         let mut context = Context::from_waker(Waker::noop());
         let (narrow, _first) = duplex(10);
         outbox.attach(Box::new(narrow));
         assert!(outbox.poll_write(&mut context).is_pending());
-        assert!(!outbox.is_open());
+        assert!(!outbox.is_writable());
         outbox.detach();
         let (wide, mut second) = duplex(100);
         outbox.attach(Box::new(wide));
         assert!(matches!(outbox.poll_write(&mut context), Poll::Ready(Ok(()))));
-        assert_eq!(outbox.bytes(), 0);
+        assert_eq!(outbox.queued_bytes(), 0);
         outbox.detach();
         let mut arrived = Vec::new();
         second.read_to_end(&mut arrived).await.unwrap();

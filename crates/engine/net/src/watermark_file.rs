@@ -15,40 +15,40 @@ const FILE_NAME: &str = "notes";
 const SLOT_BYTES: usize = 4096;
 
 /// A note takes 32 bytes, and so do checksum and count together at most.
-const NOTES_MAX: usize = SLOT_BYTES / 32 - 1;
+const WATERMARKS_MAX: usize = SLOT_BYTES / 32 - 1;
 
 /// Seeds the checksum: a slot of another version is not read.
 const VERSION: u64 = 1;
 
-pub(crate) type Notes = Vec<(MemberId, MemberProgress)>;
+pub(crate) type Watermarks = Vec<(MemberId, MemberProgress)>;
 
 #[derive(Debug)]
-pub(crate) struct NotesFile {
+pub(crate) struct WatermarkFile {
     directory: PathBuf,
-    written: Notes,
+    written: Watermarks,
     writes: u64,
 }
 
-impl NotesFile {
+impl WatermarkFile {
     /// The file, and the notes of both slots. Notes that are lost come back from the other members.
-    pub(crate) fn open(directory: &Path) -> (Self, Notes) {
+    pub(crate) fn open(directory: &Path) -> (Self, Watermarks) {
         let bytes = fs::read(directory.join(FILE_NAME)).unwrap_or_else(|error| {
             if error.kind() != io::ErrorKind::NotFound {
                 tracing::warn!(%error, "the notes on the other members can't be read");
             }
             Vec::new()
         });
-        let notes = bytes.chunks(SLOT_BYTES).filter_map(read_slot).flatten().collect();
-        (Self { directory: directory.to_owned(), written: Vec::new(), writes: 0 }, notes)
+        let watermarks = bytes.chunks(SLOT_BYTES).filter_map(read_slot).flatten().collect();
+        (Self { directory: directory.to_owned(), written: Vec::new(), writes: 0 }, watermarks)
     }
 
     /// Makes `notes` durable, unless they are.
-    pub(crate) fn write(&mut self, mut notes: Notes) -> io::Result<()> {
-        notes.truncate(NOTES_MAX);
-        if notes == self.written {
+    pub(crate) fn write(&mut self, mut watermarks: Watermarks) -> io::Result<()> {
+        watermarks.truncate(WATERMARKS_MAX);
+        if watermarks == self.written {
             return Ok(());
         }
-        let mut content = encode_to_vec(&notes);
+        let mut content = encode_to_vec(&watermarks);
         content.resize(SLOT_BYTES - size_of::<u64>(), 0);
         let slot = [&checksum(VERSION, &content).to_le_bytes()[..], &content].concat();
         let path = self.directory.join(FILE_NAME);
@@ -59,13 +59,13 @@ impl NotesFile {
         if self.writes == 0 {
             synod_sys::file::sync_directory(&self.directory)?;
         }
-        (self.written, self.writes) = (notes, self.writes + 1);
+        (self.written, self.writes) = (watermarks, self.writes + 1);
         Ok(())
     }
 }
 
-fn read_slot(slot: &[u8]) -> Option<Notes> {
+fn read_slot(slot: &[u8]) -> Option<Watermarks> {
     let (sum, content) = slot.split_first_chunk()?;
     let is_intact = u64::from_le_bytes(*sum) == checksum(VERSION, content);
-    is_intact.then(|| Notes::decode(&mut Reader::new(content)).ok())?
+    is_intact.then(|| Watermarks::decode(&mut Reader::new(content)).ok())?
 }

@@ -1,0 +1,67 @@
+//! The frame in which a member sends its [report](crate::report).
+
+use std::io;
+
+use synod_base::{Decode, DecodeError, Encode, GroupId, Reader, decode_all};
+use synod_peer_identity::ProgressReport;
+use tokio::io::AsyncWriteExt;
+
+use crate::dial;
+use crate::frame::{PeerFrame, PeerFrameKind};
+use crate::frame_reader::PeerFrameReader;
+use crate::send_queue::BoxedWriter;
+
+/// A report, and the process that makes it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ReportMessage {
+    pub(crate) run: u64,
+    pub(crate) report: ProgressReport,
+}
+
+impl ReportMessage {
+    pub(crate) fn from_payload(payload: &[u8]) -> io::Result<Self> {
+        decode_all(payload).map_err(invalid)
+    }
+
+    pub(crate) async fn send(&self, writer: &mut BoxedWriter) -> io::Result<()> {
+        let mut frame = PeerFrame::from_value(self);
+        frame.seal(PeerFrameKind::Report, 0, GroupId::default());
+        writer.write_all(&frame.into_vec()).await?;
+        writer.flush().await
+    }
+
+    pub(crate) async fn receive(
+        reader: &mut PeerFrameReader<dial::BoxedReader>,
+    ) -> io::Result<Self> {
+        Self::from_payload(expect_frame(reader, PeerFrameKind::Report).await?)
+    }
+}
+
+impl Encode for ReportMessage {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.run.encode(out);
+        self.report.encode(out);
+    }
+}
+
+impl Decode for ReportMessage {
+    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(Self { run: Decode::decode(input)?, report: Decode::decode(input)? })
+    }
+}
+
+/// The payload of the next frame, which must be of this kind.
+pub(crate) async fn expect_frame(
+    reader: &mut PeerFrameReader<dial::BoxedReader>,
+    kind: PeerFrameKind,
+) -> io::Result<&[u8]> {
+    let (header, payload) = reader.next().await?;
+    if header.kind != kind {
+        return Err(invalid(format!("it sent a {:?} in the place of a {kind:?}", header.kind)));
+    }
+    Ok(&reader.bytes()[payload])
+}
+
+pub(crate) fn invalid(message: impl std::fmt::Display) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message.to_string())
+}
