@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_ignores_unknown_and_null_fields() {
+    fn any_value_ignores_unknown_and_null_fields() {
         let value = json!({ "intValue": "-7", "other": [1], "stringValue": null });
         assert_eq!(from_value::<AnyValue>(value).unwrap().value, Some(Value::IntValue(-7)));
     }

@@ -110,18 +110,18 @@ const FIELD_ATTRIBUTES: &[(&str, &[&str])] = &[
 ];
 
 #[test]
-fn the_generated_code_is_up_to_date() {
+fn generated_code_is_up_to_date() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let made = tempfile::tempdir().unwrap();
-    generate(&root.join("proto"), made.path());
-    for entry in fs::read_dir(made.path()).unwrap() {
+    let generated = tempfile::tempdir().unwrap();
+    generate(&root.join("proto"), generated.path());
+    for entry in fs::read_dir(generated.path()).unwrap() {
         let file = entry.unwrap().path();
         let committed = root.join("src/generated").join(file.file_name().unwrap());
-        let made = fs::read(&file).unwrap();
+        let generated = fs::read(&file).unwrap();
         if env::var_os("SYNOD_REWRITE").is_some() {
-            fs::write(&committed, made).unwrap();
+            fs::write(&committed, generated).unwrap();
         } else {
-            let is_same = fs::read(&committed).is_ok_and(|old| old == made);
+            let is_same = fs::read(&committed).is_ok_and(|old| old == generated);
             assert!(is_same, "{} is stale; run this with SYNOD_REWRITE=1", committed.display());
         }
     }
