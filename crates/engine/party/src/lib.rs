@@ -9,7 +9,7 @@ use synod_store::{BoxFuture, Cluster, Error};
 /// A member of a PBFT store. Its [`Cluster::runs_pbft`] must return `true`.
 ///
 /// Cancel safety: a request whose future is dropped may still be executed.
-pub trait Party: Cluster {
+pub trait PbftService: Cluster {
     /// Has a request ordered, and answers with this member's signed reply, also if the request was
     /// executed a short while ago. A refusal is this member's word alone, and others may take the
     /// request. It waits as long as the request could still be executed.

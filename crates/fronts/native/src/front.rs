@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_party::Party;
+use synod_party::PbftService;
 use synod_pbft::Signer;
 use synod_remote::wire::{
     HELLO_BYTES_MAX, Hello, Inbox, PREFACE, REQUEST_BYTES_MAX, SIGNED_ONLY, VERSION, Welcome,
@@ -53,7 +53,7 @@ impl Front {
     /// If the member's status cannot be read.
     pub async fn for_party(
         store: Arc<dyn Store>,
-        party: Arc<dyn Party>,
+        party: Arc<dyn PbftService>,
         tasks: &Tasks,
     ) -> Result<Self, Error> {
         Self::open(store, party.clone(), Some(party), tasks).await
@@ -62,7 +62,7 @@ impl Front {
     async fn open(
         store: Arc<dyn Store>,
         cluster: Arc<dyn Cluster>,
-        party: Option<Arc<dyn Party>>,
+        party: Option<Arc<dyn PbftService>>,
         tasks: &Tasks,
     ) -> Result<Self, Error> {
         let status = cluster.status().await?;

@@ -1,6 +1,6 @@
 //! What a member of a PBFT store serves: signed requests, and what anyone may know.
 
-use synod_party::Party;
+use synod_party::PbftService;
 use synod_remote::wire::{Call, Reply, Standing};
 use synod_store::{
     Consistency, Error, KeyRange, KeyspaceId, RangeRequest, Revision, Store, WatchRequest,
@@ -12,7 +12,7 @@ pub(crate) fn frame_max() -> usize {
 }
 
 pub(crate) async fn reply(
-    party: &dyn Party,
+    party: &dyn PbftService,
     store: &dyn Store,
     call: Call,
 ) -> Result<Reply, Error> {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use synod_party::Party;
+use synod_party::PbftService;
 use synod_pbft::Signer;
 use synod_store::{Capabilities, Cluster, ClusterId, MemberId, Store};
 
@@ -11,7 +11,7 @@ pub(crate) struct Shared {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) cluster: Arc<dyn Cluster>,
     /// Set under PBFT, where only signed requests are served.
-    pub(crate) party: Option<Arc<dyn Party>>,
+    pub(crate) party: Option<Arc<dyn PbftService>>,
     pub(crate) signer: Option<Arc<dyn Signer>>,
     pub(crate) id: ClusterId,
     pub(crate) member: MemberId,

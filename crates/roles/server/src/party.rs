@@ -12,7 +12,7 @@ use synod_crypto::ed25519::SigningKey;
 use synod_datadir::{DataDir, start_failure};
 use synod_member::party::{PbftMember, PbftMemberOptions};
 use synod_operation::Failure;
-use synod_party::Party as _;
+use synod_party::PbftService as _;
 use synod_pbft::{EpochChain, PublicKey, Roster, RosterMember};
 use synod_task::Tasks;
 

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use synod_base::MemberId;
-use synod_party::Party;
+use synod_party::PbftService;
 use synod_pbft::{
     EpochChain, PbftOverview, PbftRequestError, RosterMember, SignedReply, SignedRequest,
 };
@@ -47,7 +47,7 @@ impl PbftCluster {
     }
 }
 
-impl Party for PbftCluster {
+impl PbftService for PbftCluster {
     fn order(
         &self,
         request: SignedRequest,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use synod_base::{Bytes, Time, decode_all, encode_to_vec};
 use synod_byzantine::{CallResult, PbftCall, PbftCallError, PbftResponse};
 use synod_keyspace::{Command, CommandOutcome};
-use synod_party::Party;
+use synod_party::PbftService;
 use synod_pbft::{
     EpochChain, Evidence, Hash, PbftOperation, PbftOverview, PbftRequestError, Sequence,
     SignedReply, SignedRequest,
@@ -187,7 +187,7 @@ fn id(seed: u8) -> MemberId {
     synod_pbft::RosterMember::id_of(&format!("m{seed}"))
 }
 
-impl Party for Fake {
+impl PbftService for Fake {
     fn order(
         &self,
         request: SignedRequest,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use synod_crypto::ed25519::SigningKey;
 use synod_native::Front;
-use synod_party::Party;
+use synod_party::PbftService;
 use synod_pbft::{AccessLevel, EpochChain, Roster, RosterClient, RosterMember, Signer};
 use synod_pbft_client::{Options, RosterFile, write_roster};
 use synod_serve::{Entry, Listener, Metrics, Room};
@@ -59,7 +59,12 @@ pub(crate) async fn listen() -> (Listener, SocketAddr) {
     (listener, address)
 }
 
-pub(crate) async fn serve(listener: Listener, store: impl Store, party: impl Party, tasks: &Tasks) {
+pub(crate) async fn serve(
+    listener: Listener,
+    store: impl Store,
+    party: impl PbftService,
+    tasks: &Tasks,
+) {
     let front = Front::for_party(Arc::new(store), Arc::new(party), tasks).await.unwrap();
     Entry::new("native", [listener], &Room::new(64), front).open(&Metrics::default(), tasks);
 }

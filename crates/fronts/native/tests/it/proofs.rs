@@ -11,7 +11,7 @@ use synod_base::{Decode, Encode, decode_all, encode_to_vec};
 use synod_byzantine::PbftCall;
 use synod_crypto::ed25519::to_hex;
 use synod_native::Front;
-use synod_party::Party;
+use synod_party::PbftService;
 use synod_pbft::{
     Epoch, EpochChain, Evidence, Hash, PbftVote, RosterMember, Sequence, SignedVote, Signer, View,
     VotePhase,
