@@ -9,7 +9,7 @@ use synod_cli_session::{Session, block_on};
 use synod_crypto::Ed25519;
 use synod_operation::{Failure, FailureKind};
 use synod_pbft::{Epoch, Evidence, RosterMember};
-use synod_pbft_client::Survey;
+use synod_pbft_client::PbftClusterStatus;
 use synod_pbft_client::evidence::{self, phase_name};
 use synod_term::{Exit, Output, Table};
 
@@ -61,12 +61,15 @@ async fn execute(session: &Session, args: &EvidenceArgs) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-fn list(session: &Session, survey: &Survey, output: Output) -> Result<()> {
+fn list(session: &Session, survey: &PbftClusterStatus, output: Output) -> Result<()> {
     let terminal = session.terminal;
     match output {
         Output::Json => terminal.data(&serde_json::to_string_pretty(&listing(survey))?)?,
         Output::Table if survey.evidence.is_empty() => {
-            terminal.say(&format!("the {} members that answer hold no evidence", survey.answers()));
+            terminal.say(&format!(
+                "the {} members that answer hold no evidence",
+                survey.response_count()
+            ));
         }
         Output::Table => {
             terminal.data(&table(survey).lines(&terminal.for_data(), usize::MAX).join("\n"))?;
@@ -76,7 +79,7 @@ fn list(session: &Session, survey: &Survey, output: Output) -> Result<()> {
 }
 
 /// Evidence proves itself, so one member that answers is enough to find it.
-fn get(session: &Session, survey: Survey, name: &str) -> Result<()> {
+fn get(session: &Session, survey: PbftClusterStatus, name: &str) -> Result<()> {
     if let Some((_, newest)) =
         convictions(&survey).into_iter().rfind(|(member, _)| member.name == name)
     {
@@ -97,7 +100,7 @@ fn verify(session: &Session, args: &EvidenceArgs, file: &Path) -> Result<()> {
     let unproven = |error| {
         Failure::new(FailureKind::Failed, format!("{} proves nothing: {error}", file.display()))
     };
-    let evidence::Conviction { member, key, epoch, view, sequence, phase, digests } =
+    let evidence::Equivocation { member, key, epoch, view, sequence, phase, digests } =
         evidence::verify(&text, &epochs).map_err(unproven)?;
     let phase = phase_name(phase);
     let text = match args.output {
@@ -119,7 +122,7 @@ fn verify(session: &Session, args: &EvidenceArgs, file: &Path) -> Result<()> {
     Ok(session.terminal.data(&text)?)
 }
 
-pub(crate) fn table(survey: &Survey) -> Table<6> {
+pub(crate) fn table(survey: &PbftClusterStatus) -> Table<6> {
     let mut table = Table::new(["EVIDENCE AGAINST", "KEY", "VOTE", "EPOCH", "VIEW", "POSITION"]);
     for (member, Evidence { first, .. }) in convictions(survey) {
         table.row([
@@ -134,7 +137,7 @@ pub(crate) fn table(survey: &Survey) -> Table<6> {
     table
 }
 
-pub(crate) fn listing(survey: &Survey) -> Value {
+pub(crate) fn listing(survey: &PbftClusterStatus) -> Value {
     let one = |(member, Evidence { first, second }): (&RosterMember, &Evidence)| {
         json!({
             "member": member.name,
@@ -150,7 +153,7 @@ pub(crate) fn listing(survey: &Survey) -> Value {
 }
 
 /// Oldest first.
-fn convictions(survey: &Survey) -> Vec<(&RosterMember, &Evidence)> {
+fn convictions(survey: &PbftClusterStatus) -> Vec<(&RosterMember, &Evidence)> {
     let all = survey.evidence.iter();
     let mut all: Vec<_> =
         all.filter_map(|it| Some((it.culprit(&Ed25519, &survey.epochs)?, it))).collect();

@@ -13,7 +13,7 @@ use synod_datadir::access::Access;
 use synod_operation::{Failure, FailureKind};
 use synod_pbft::Epoch;
 use synod_pbft_client::RosterFile;
-use synod_pbft_client::receipt::{self, Receipt, ReceiptError, Verified};
+use synod_pbft_client::receipt::{self, Receipt, ReceiptError, VerifiedReceipt};
 use synod_remote::{Remote, Security};
 use synod_store::{Bytes, Error as StoreError, Revision, Store};
 use synod_term::{Exit, Output};
@@ -118,7 +118,7 @@ async fn get(session: &Session, args: &GetArgs, roster: &RosterFile) -> Result<R
     };
     let Keys { quorum, keyspace } = Keys::open(args.signing.connect(epochs).await?).await?;
     let receipt = receipt::get(&quorum, keyspace, key).await.map_err(|error| store_failure(&error));
-    tell_liars(&session.terminal, &quorum.liars());
+    tell_liars(&session.terminal, &quorum.faulty_members());
     Ok(receipt?)
 }
 
@@ -152,7 +152,7 @@ async fn get_under_raft(
         .map_err(unsigned)?)
 }
 
-fn verify(file: &Path, roster: &RosterFile) -> Result<Verified, Failure> {
+fn verify(file: &Path, roster: &RosterFile) -> Result<VerifiedReceipt, Failure> {
     let verified =
         Receipt::from_json(&read_proof(file)?).and_then(|receipt| receipt.verify(roster));
     verified.map_err(|error| match error {
@@ -163,8 +163,8 @@ fn verify(file: &Path, roster: &RosterFile) -> Result<Verified, Failure> {
     })
 }
 
-fn text(verified: &Verified) -> String {
-    let Verified {
+fn text(verified: &VerifiedReceipt) -> String {
+    let VerifiedReceipt {
         consensus,
         cluster,
         keyspace,
@@ -191,7 +191,7 @@ fn text(verified: &Verified) -> String {
     )
 }
 
-fn json(verified: &Verified) -> Value {
+fn json(verified: &VerifiedReceipt) -> Value {
     let mut object = json!({
         "consensus": verified.consensus,
         "cluster": verified.cluster,

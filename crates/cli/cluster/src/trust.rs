@@ -11,7 +11,7 @@ use synod_client::roster::{read_roster, survey};
 use synod_crypto::ed25519::{KeyFileError, SigningKey};
 use synod_operation::{Failure, FailureKind};
 use synod_pbft::{EpochChain, PbftRequestError};
-use synod_pbft_client::{OTHER_FOUNDERS, Options, Quorum, Survey};
+use synod_pbft_client::{OTHER_FOUNDERS, PbftClient, PbftClientOptions, PbftClusterStatus};
 use synod_store::Error as StoreError;
 
 /// A receipt holds an answer of at most 4 MiB, as text. The bound keeps a device from being read for ever.
@@ -45,7 +45,7 @@ impl RosterFileArgs {
         read_roster(self.path()?)
     }
 
-    pub(crate) async fn survey(&self) -> Result<Survey, Failure> {
+    pub(crate) async fn survey(&self) -> Result<PbftClusterStatus, Failure> {
         Ok(survey(self.read()?).await)
     }
 }
@@ -59,10 +59,10 @@ impl SigningArgs {
         SigningKey::read(path).map_err(key_failure)
     }
 
-    pub(crate) async fn connect(&self, epochs: EpochChain) -> Result<Quorum, Failure> {
-        let mut options = Options::new(epochs, self.key()?);
-        options.patience = self.wait;
-        Quorum::connect(options).await.map_err(|error| store_failure(&error))
+    pub(crate) async fn connect(&self, epochs: EpochChain) -> Result<PbftClient, Failure> {
+        let mut options = PbftClientOptions::new(epochs, self.key()?);
+        options.timeout = self.wait;
+        PbftClient::connect(options).await.map_err(|error| store_failure(&error))
     }
 }
 
@@ -79,8 +79,8 @@ pub(crate) fn read_proof(path: &Path) -> Result<String, Failure> {
 }
 
 /// Refuses a survey in which every answer may be a liar's.
-pub(crate) fn witnessed(survey: Survey) -> Result<Survey, Failure> {
-    let (answers, needed) = (survey.answers(), survey.epochs.current().roster.weak_quorum());
+pub(crate) fn witnessed(survey: PbftClusterStatus) -> Result<PbftClusterStatus, Failure> {
+    let (answers, needed) = (survey.response_count(), survey.epochs.current().roster.weak_quorum());
     if answers >= needed {
         return Ok(survey);
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 use synod_pbft::Sequence;
-use synod_pbft_client::Vouched;
+use synod_pbft_client::Attested;
 use synod_term::{Terminal, Tone};
 
 #[derive(Clone, Debug)]
@@ -16,8 +16,8 @@ pub(crate) struct Vouchers {
 
 impl Vouchers {
     /// Parts an answer from its signers.
-    pub(crate) fn split<T>(vouched: Vouched<T>) -> (T, Self) {
-        let Vouched { value, sequence, vouchers, dissenters } = vouched;
+    pub(crate) fn split<T>(vouched: Attested<T>) -> (T, Self) {
+        let Attested { value, sequence, signers: vouchers, dissenters } = vouched;
         let (names, dissenters) =
             (vouchers.into_iter().collect(), dissenters.into_iter().collect());
         (value, Self { position: sequence, names, dissenters })

@@ -10,14 +10,14 @@ use synod_pbft::{
 };
 use thiserror::Error as ThisError;
 
-use crate::text::{Packed, differing_field, tame};
+use crate::text::{Base64Encoded, differing_field, sanitize};
 
 /// The version of the file.
 const FORMAT: u32 = 1;
 
 /// Who has signed two digests, and where.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Conviction {
+pub struct Equivocation {
     /// The member's name.
     pub member: String,
     pub key: PublicKey,
@@ -41,18 +41,18 @@ pub enum EvidenceError {
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct File {
+struct EvidenceFile {
     format: u32,
     /// `None` where the votes prove nothing.
-    evidence: Option<Readable>,
-    votes: [Packed<SignedVote>; 2],
+    evidence: Option<EvidenceSummary>,
+    votes: [Base64Encoded<SignedVote>; 2],
     /// From the founders to the epoch of the votes.
-    handovers: Vec<Packed<Handover>>,
+    handovers: Vec<Base64Encoded<Handover>>,
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Readable {
+struct EvidenceSummary {
     cluster: String,
     member: String,
     key: String,
@@ -68,11 +68,12 @@ struct Readable {
 pub fn to_json(evidence: &Evidence, epochs: &EpochChain) -> String {
     let handovers = epochs.handovers_from(Epoch::ZERO).iter();
     let earlier = handovers.filter(|it| it.certificate.vote.epoch < evidence.first.vote.epoch);
-    let file = File {
+    let file = EvidenceFile {
         format: FORMAT,
-        evidence: convict(evidence, epochs).map(|conviction| Readable::of(&conviction, epochs)),
-        votes: [Packed(evidence.first), Packed(evidence.second)],
-        handovers: earlier.cloned().map(Packed).collect(),
+        evidence: verify_votes(evidence, epochs)
+            .map(|equivocation| EvidenceSummary::new(&equivocation, epochs)),
+        votes: [Base64Encoded(evidence.first), Base64Encoded(evidence.second)],
+        handovers: earlier.cloned().map(Base64Encoded).collect(),
     };
     serde_json::to_string_pretty(&file).expect("evidence has only text and numbers") + "\n"
 }
@@ -81,32 +82,32 @@ pub fn to_json(evidence: &Evidence, epochs: &EpochChain) -> String {
 ///
 /// # Errors
 /// When it is no such file, proves nothing, or has a readable field that was changed.
-pub fn verify(json: &str, trusted: &EpochChain) -> Result<Conviction, EvidenceError> {
-    let file: File = serde_json::from_str(json)
-        .map_err(|error| EvidenceError::Malformed { problem: tame(&error) })?;
+pub fn verify(json: &str, trusted: &EpochChain) -> Result<Equivocation, EvidenceError> {
+    let file: EvidenceFile = serde_json::from_str(json)
+        .map_err(|error| EvidenceError::Malformed { problem: sanitize(&error) })?;
     if file.format != FORMAT {
         let problem = format!("its format is {}; use a later release", file.format);
         return Err(EvidenceError::Malformed { problem });
     }
     let mut epochs = trusted.clone();
     let known = trusted.handovers_from(Epoch::ZERO).len();
-    if !file.handovers.iter().skip(known).all(|Packed(it)| epochs.extend(&Ed25519, it)) {
+    if !file.handovers.iter().skip(known).all(|Base64Encoded(it)| epochs.extend(&Ed25519, it)) {
         return Err(EvidenceError::Unproven);
     }
-    let [Packed(first), Packed(second)] = file.votes;
-    let conviction =
-        convict(&Evidence { first, second }, &epochs).ok_or(EvidenceError::Unproven)?;
-    match differing_field(&file.evidence, &Some(Readable::of(&conviction, &epochs))) {
+    let [Base64Encoded(first), Base64Encoded(second)] = file.votes;
+    let equivocation =
+        verify_votes(&Evidence { first, second }, &epochs).ok_or(EvidenceError::Unproven)?;
+    match differing_field(&file.evidence, &Some(EvidenceSummary::new(&equivocation, &epochs))) {
         Some(field) => Err(EvidenceError::Altered { field }),
-        None => Ok(conviction),
+        None => Ok(equivocation),
     }
 }
 
 /// What the evidence proves, if anything.
 #[must_use]
-pub fn convict(evidence: &Evidence, epochs: &EpochChain) -> Option<Conviction> {
+pub fn verify_votes(evidence: &Evidence, epochs: &EpochChain) -> Option<Equivocation> {
     let (member, vote) = (evidence.culprit(&Ed25519, epochs)?, evidence.first.vote);
-    Some(Conviction {
+    Some(Equivocation {
         member: member.name.clone(),
         key: member.key,
         epoch: vote.epoch,
@@ -131,17 +132,17 @@ pub fn phase_name(phase: VotePhase) -> &'static str {
     }
 }
 
-impl Readable {
-    fn of(conviction: &Conviction, epochs: &EpochChain) -> Self {
+impl EvidenceSummary {
+    fn new(equivocation: &Equivocation, epochs: &EpochChain) -> Self {
         Self {
             cluster: epochs.first().roster.cluster().to_owned(),
-            member: conviction.member.clone(),
-            key: conviction.key.to_string(),
-            epoch: conviction.epoch.get(),
-            view: conviction.view.get(),
-            sequence: conviction.sequence.get(),
-            phase: phase_name(conviction.phase).to_owned(),
-            digests: conviction.digests.map(|digest| digest.to_string()),
+            member: equivocation.member.clone(),
+            key: equivocation.key.to_string(),
+            epoch: equivocation.epoch.get(),
+            view: equivocation.view.get(),
+            sequence: equivocation.sequence.get(),
+            phase: phase_name(equivocation.phase).to_owned(),
+            digests: equivocation.digests.map(|digest| digest.to_string()),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The verifying client of a PBFT store, its roster file, receipts and evidence.
 //!
-//! [`Quorum`] is a body of the store's port. It signs its calls, sends them to all members, and believes
+//! [`PbftClient`] is a body of the store's port. It signs its calls, sends them to all members, and believes
 //! what f + 1 of them have signed. It trusts nothing but the founders' roster.
 //!
 //! | to learn | read |
@@ -13,30 +13,30 @@
 //! | how the members stand, by the word of none alone | `survey`, `standing` |
 //! | what can be checked offline | `roster_file`, [`receipt`], [`evidence`] |
 
-mod ballot;
-mod bells;
+mod attested;
+mod client;
 pub mod evidence;
+mod health;
 mod link;
 mod members;
+mod notifier;
 mod options;
-mod quorum;
 pub mod receipt;
-mod refusals;
-mod roots;
+mod rejections;
 mod roster_file;
+mod round;
 mod session;
-mod standing;
+mod signature_cache;
+mod status;
 mod store;
-mod survey;
 mod text;
-mod vouched;
 mod watching;
 
+pub use attested::Attested;
+pub use client::{EndorsementCount, PbftClient};
+pub use health::{Endorsement, MemberCondition};
 pub use members::OTHER_FOUNDERS;
-pub use options::Options;
-pub use quorum::{Endorsed, Quorum};
-pub use roster_file::{RosterFile, RosterFileError, read_roster, shared_address, write_roster};
-pub use standing::{Condition, Endorsement};
-pub use store::error_of;
-pub use survey::{Survey, survey};
-pub use vouched::Vouched;
+pub use options::PbftClientOptions;
+pub use roster_file::{RosterFile, RosterFileError, duplicate_address, read_roster, write_roster};
+pub use status::{PbftClusterStatus, cluster_status};
+pub use store::to_store_error;

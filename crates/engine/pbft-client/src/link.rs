@@ -1,6 +1,6 @@
 //! The connection to one member, which may be slow, silent or lying.
 //!
-//! A call is open as long as its [`Asked`] lives. The link sends open calls when the connection has room,
+//! A call is open as long as its [`ResponseFuture`] lives. The link sends open calls when the connection has room,
 //! and sends them again on the next connection. Nothing else is queued, so a member that takes nothing
 //! holds no memory and delays nobody.
 
@@ -20,99 +20,100 @@ use synod_store::ChangeError;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
-use crate::text::tame;
+use crate::text::sanitize;
 
 /// The delays between connection attempts.
 const BACKOFF: Backoff = Backoff::from_millis(20, 500);
 
 /// How long a member may answer nothing. It is asked for its overview more often.
-const SILENCE_MAX: Duration = Duration::from_secs(8);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The longest frame that a member may send. Reads are cut far below it, but not those in a transaction.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 
 /// One member's unchecked word.
-pub(crate) type Said = Result<Reply, ChangeError>;
+pub(crate) type UnverifiedResponse = Result<Reply, ChangeError>;
 
 /// Clones are the same link.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Link(Arc<Shared>);
+pub(crate) struct MemberLink(Arc<MemberLinkInner>);
 
 #[derive(Debug, Default)]
-struct Shared {
-    state: Mutex<State>,
+struct MemberLinkInner {
+    state: Mutex<MemberLinkState>,
     changed: Notify,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct MemberLinkState {
     next_id: u64,
-    open: BTreeMap<u64, (Call, oneshot::Sender<Said>)>,
+    open: BTreeMap<u64, (Call, oneshot::Sender<UnverifiedResponse>)>,
     /// The open calls below this id have been sent on this connection.
     sent_below: u64,
     /// Calls that were sent, and that nobody waits for any more.
     closed: Vec<u64>,
     /// How many more answers this connection may bring.
-    owed: u64,
+    outstanding: u64,
     /// Why there is no connection.
-    trouble: Option<String>,
+    last_error: Option<String>,
 }
 
 /// Completes with the member's answer. Dropping it ends the member's work.
 #[derive(Debug)]
-pub(crate) struct Asked {
+pub(crate) struct ResponseFuture {
     id: u64,
-    link: Link,
-    answer: oneshot::Receiver<Said>,
+    link: MemberLink,
+    receiver: oneshot::Receiver<UnverifiedResponse>,
 }
 
-impl Link {
-    pub(crate) fn ask(&self, call: Call) -> Asked {
-        let (sender, answer) = oneshot::channel();
+impl MemberLink {
+    pub(crate) fn call(&self, call: Call) -> ResponseFuture {
+        let (sender, receiver) = oneshot::channel();
         let mut state = self.state();
         let id = state.next_id;
         state.next_id += 1;
         state.open.insert(id, (call, sender));
         self.0.changed.notify_one();
-        Asked { id, link: self.clone(), answer }
+        ResponseFuture { id, link: self.clone(), receiver }
     }
 
-    pub(crate) fn trouble(&self) -> Option<String> {
-        self.state().trouble.clone()
+    pub(crate) fn last_error(&self) -> Option<String> {
+        self.state().last_error.clone()
     }
 
     /// Keeps a connection to `address`, until the future is dropped.
     pub(crate) async fn run(self, address: String) {
-        let mut pause = BACKOFF.min;
+        let mut delay = BACKOFF.min;
         loop {
-            let began = Instant::now();
-            let why = self.visit(&address, &Security::Plain).await;
-            tracing::debug!(address, why, "no connection to a member");
-            self.state().trouble = Some(why);
-            pause = if began.elapsed() > BACKOFF.max { BACKOFF.min } else { BACKOFF.after(pause) };
-            tokio::time::sleep(pause).await;
+            let started = Instant::now();
+            let reason = self.connect_and_run(&address, &Security::Plain).await;
+            tracing::debug!(address, reason, "no connection to a member");
+            self.state().last_error = Some(reason);
+            delay =
+                if started.elapsed() > BACKOFF.max { BACKOFF.min } else { BACKOFF.after(delay) };
+            tokio::time::sleep(delay).await;
         }
     }
 
     /// Connects, uses the connection until it ends, and answers why it did.
-    async fn visit(&self, address: &str, security: &Security) -> String {
+    async fn connect_and_run(&self, address: &str, security: &Security) -> String {
         match dial(address, security, None).await {
-            Ok(connection) => tame(&self.converse(connection).await),
-            Err(error) => tame(&error),
+            Ok(connection) => sanitize(&self.run_connection(connection).await),
+            Err(error) => sanitize(&error),
         }
     }
 
-    async fn converse(&self, Connection { stream, mut inbox, .. }: Connection) -> String {
+    async fn run_connection(&self, Connection { stream, mut inbox, .. }: Connection) -> String {
         self.state().on_connected();
         inbox.allow(FRAME_BYTES_MAX);
         let (mut reader, writer) = tokio::io::split(stream);
         let outbox = Outbox::default();
-        let mut sending = pin!(outbox.flow(writer, SILENCE_MAX));
-        let mut looks = tokio::time::interval(SILENCE_MAX / 4);
-        let mut heard = Instant::now();
+        let mut sending = pin!(outbox.flow(writer, IDLE_TIMEOUT));
+        let mut ticks = tokio::time::interval(IDLE_TIMEOUT / 4);
+        let mut last_received = Instant::now();
         loop {
             let is_full = outbox.is_full();
-            if !is_full && self.state().has_news() {
+            if !is_full && self.state().has_unsent() {
                 outbox.put(|out| self.state().send(out));
             }
             tokio::select! {
@@ -120,16 +121,16 @@ impl Link {
                 biased;
                 error = &mut sending => return error.to_string(),
                 received = inbox.fill(&mut reader) => {
-                    heard = Instant::now();
+                    last_received = Instant::now();
                     let received = received.map_err(|error| error.to_string());
-                    if let Err(why) = received.and_then(|()| self.receive(&mut inbox)) {
-                        return why;
+                    if let Err(reason) = received.and_then(|()| self.receive(&mut inbox)) {
+                        return reason;
                     }
                 }
                 () = self.0.changed.notified(), if !is_full => {}
                 () = outbox.taken(), if is_full => {}
-                _ = looks.tick() => if heard.elapsed() > SILENCE_MAX {
-                    return format!("it said nothing for {SILENCE_MAX:?}");
+                _ = ticks.tick() => if last_received.elapsed() > IDLE_TIMEOUT {
+                    return format!("it said nothing for {IDLE_TIMEOUT:?}");
                 },
             }
         }
@@ -139,7 +140,7 @@ impl Link {
     fn receive(&self, inbox: &mut Inbox) -> Result<(), String> {
         while let Some(frame) = inbox.take().map_err(|error| error.to_string())? {
             match decode_all(frame).map_err(|error| format!("it can't be understood: {error}"))? {
-                ToClient::Answer { id, answer } => self.state().on_answer(id, answer)?,
+                ToClient::Answer { id, answer: result } => self.state().on_response(id, result)?,
                 ToClient::Closing { reason } => return Err(format!("it closed: {reason}")),
                 _ => return Err("it sent what was not asked for".into()),
             }
@@ -147,39 +148,39 @@ impl Link {
         Ok(())
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, MemberLinkState> {
         self.0.state.lock().expect("nothing panics under the lock")
     }
 }
 
 /// Asks one thing over a connection of its own.
-pub(crate) async fn ask_once(
+pub(crate) async fn call_once(
     address: &str,
     security: &Security,
     call: Call,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Reply, String> {
-    let link = Link::default();
-    let mut asked = link.ask(call);
+    let link = MemberLink::default();
+    let mut pending = link.call(call);
     tokio::select! {
         // The answer first, since the connection may end right behind it.
         biased;
-        said = &mut asked => said.map_err(|error| tame(&error)),
-        why = link.visit(address, security) => match asked.answer.try_recv() {
-            Ok(said) => said.map_err(|error| tame(&error)),
-            Err(_) => Err(why),
+        result = &mut pending => result.map_err(|error| sanitize(&error)),
+        reason = link.connect_and_run(address, security) => match pending.receiver.try_recv() {
+            Ok(result) => result.map_err(|error| sanitize(&error)),
+            Err(_) => Err(reason),
         },
-        () = tokio::time::sleep(patience) => Err(format!("no answer within {patience:?}")),
+        () = tokio::time::sleep(timeout) => Err(format!("no answer within {timeout:?}")),
     }
 }
 
-impl State {
+impl MemberLinkState {
     fn on_connected(&mut self) {
-        (self.sent_below, self.owed, self.trouble) = (0, 0, None);
+        (self.sent_below, self.outstanding, self.last_error) = (0, 0, None);
         self.closed.clear();
     }
 
-    fn has_news(&self) -> bool {
+    fn has_unsent(&self) -> bool {
         self.sent_below < self.next_id || !self.closed.is_empty()
     }
 
@@ -190,31 +191,32 @@ impl State {
         self.closed.drain(..).for_each(|id| push(ToMember::Close { id }));
         for (id, (call, _)) in self.open.range(self.sent_below..) {
             push(ToMember::Call { id: *id, call: call.clone() });
-            self.owed += 1;
+            self.outstanding += 1;
         }
         self.sent_below = self.next_id;
     }
 
     /// Answers are counted, because a flood of them would cost the client time.
-    fn on_answer(&mut self, id: u64, said: Said) -> Result<(), &'static str> {
-        self.owed = self.owed.checked_sub(1).ok_or("it sent more answers than it got calls")?;
-        if let Some((_, answer)) = self.open.remove(&id) {
-            drop(answer.send(said));
+    fn on_response(&mut self, id: u64, result: UnverifiedResponse) -> Result<(), &'static str> {
+        self.outstanding =
+            self.outstanding.checked_sub(1).ok_or("it sent more answers than it got calls")?;
+        if let Some((_, sender)) = self.open.remove(&id) {
+            drop(sender.send(result));
         }
         Ok(())
     }
 }
 
-impl Future for Asked {
-    type Output = Said;
+impl Future for ResponseFuture {
+    type Output = UnverifiedResponse;
 
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Said> {
-        let answer = Pin::new(&mut self.answer).poll(context);
-        answer.map(|said| said.expect("the link keeps a call until it is answered"))
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<UnverifiedResponse> {
+        let poll = Pin::new(&mut self.receiver).poll(context);
+        poll.map(|result| result.expect("the link keeps a call until it is answered"))
     }
 }
 
-impl Drop for Asked {
+impl Drop for ResponseFuture {
     fn drop(&mut self) {
         let mut state = self.link.state();
         if state.open.remove(&self.id).is_some() && self.id < state.sent_below {

@@ -15,11 +15,11 @@ use synod_store::{ChangeError, Error};
 use synod_task::{TaskKind, Tasks};
 use tokio::sync::{Notify, watch};
 
-use crate::link::Link;
+use crate::link::MemberLink;
 
 /// The longest and the shortest time between two questions. The first also keeps the connection alive.
-const ASK_EVERY: Duration = Duration::from_secs(3);
-const ASK_PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// The reason of `Error::Denied` when the roster is not that of the store.
 pub const OTHER_FOUNDERS: &str = "the members were founded with another roster; use the file that \
@@ -29,161 +29,170 @@ const FOLLOW: TaskKind = TaskKind::errand("quorum-roster");
 const LINK: TaskKind = TaskKind::errand("quorum-link");
 
 #[derive(Debug)]
-pub(crate) struct Members {
-    circle: watch::Sender<Arc<Circle>>,
-    stores: watch::Sender<BTreeMap<MemberId, Serves>>,
-    liars: Mutex<BTreeSet<String>>,
+pub(crate) struct MemberPool {
+    roster: watch::Sender<Arc<ConnectedRoster>>,
+    store_kinds: watch::Sender<BTreeMap<MemberId, ServedStore>>,
+    faulty: Mutex<BTreeSet<String>>,
     tasks: Tasks,
 }
 
 /// The epochs that are known, and a seat for each member of the last.
 #[derive(Debug)]
-pub(crate) struct Circle {
+pub(crate) struct ConnectedRoster {
     pub(crate) epochs: EpochChain,
-    pub(crate) seats: Vec<Seat>,
+    pub(crate) handles: Vec<RosterMemberHandle>,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Seat {
+pub(crate) struct RosterMemberHandle {
     pub(crate) id: MemberId,
-    pub(crate) link: Link,
+    pub(crate) link: MemberLink,
     address: String,
-    nudge: Arc<Notify>,
+    poll_now: Arc<Notify>,
     tasks: Tasks,
 }
 
 /// Which store a member says that it serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Serves {
-    Another,
-    Ours,
+enum ServedStore {
+    OtherCluster,
+    SameCluster,
     Raft,
 }
 
-impl Members {
+impl MemberPool {
     /// Begins to connect to all members.
     pub(crate) fn start(epochs: EpochChain, tasks: Tasks) -> Arc<Self> {
-        let circle = watch::Sender::new(Arc::new(Circle { epochs, seats: Vec::new() }));
-        let (stores, liars) = (watch::Sender::default(), Mutex::default());
-        let members = Arc::new(Self { circle, stores, liars, tasks });
-        members.circle.send_modify(|circle| *circle = members.seat(circle, circle.epochs.clone()));
+        let roster = watch::Sender::new(Arc::new(ConnectedRoster { epochs, handles: Vec::new() }));
+        let (stores, faulty) = (watch::Sender::default(), Mutex::default());
+        let members = Arc::new(Self { roster, store_kinds: stores, faulty, tasks });
+        members
+            .roster
+            .send_modify(|roster| *roster = members.connect_roster(roster, roster.epochs.clone()));
         members
     }
 
-    pub(crate) fn circle(&self) -> Arc<Circle> {
-        Arc::clone(&self.circle.borrow())
+    pub(crate) fn roster(&self) -> Arc<ConnectedRoster> {
+        Arc::clone(&self.roster.borrow())
     }
 
-    pub(crate) fn circles(&self) -> watch::Receiver<Arc<Circle>> {
-        self.circle.subscribe()
+    pub(crate) fn watch_roster(&self) -> watch::Receiver<Arc<ConnectedRoster>> {
+        self.roster.subscribe()
     }
 
-    pub(crate) fn liars(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.liars.lock().expect("nothing panics under the lock")
+    pub(crate) fn faulty(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.faulty.lock().expect("nothing panics under the lock")
     }
 
     /// Waits until a quorum of the newest roster has said that it knows no newer one.
-    pub(crate) async fn meet(&self, patience: Duration) -> Result<(), Error> {
-        let mut stores = self.stores.subscribe();
-        let met = async {
+    pub(crate) async fn wait_for_quorum(&self, timeout: Duration) -> Result<(), Error> {
+        let mut stores = self.store_kinds.subscribe();
+        let ready = async {
             loop {
-                let said = stores.borrow_and_update().clone();
-                if let Some(verdict) = self.circle().judge(&said) {
+                let reported = stores.borrow_and_update().clone();
+                if let Some(verdict) = self.roster().check_store(&reported) {
                     return verdict;
                 }
                 stores.changed().await.expect("`self` keeps the sender");
             }
         };
-        tokio::time::timeout(patience, met).await.unwrap_or_else(|_| {
-            let (circle, stores) = (self.circle(), self.stores.borrow().clone());
-            let troubles = circle.troubles(|id| match stores.get(&id) {
-                Some(Serves::Another) => Some("it serves another cluster".into()),
-                Some(Serves::Ours) => Some("answered".into()),
-                Some(Serves::Raft) => Some("it runs Raft".into()),
+        tokio::time::timeout(timeout, ready).await.unwrap_or_else(|_| {
+            let (roster, stores) = (self.roster(), self.store_kinds.borrow().clone());
+            let details = roster.describe_members(|id| match stores.get(&id) {
+                Some(ServedStore::OtherCluster) => Some("it serves another cluster".into()),
+                Some(ServedStore::SameCluster) => Some("answered".into()),
+                Some(ServedStore::Raft) => Some("it runs Raft".into()),
                 None => None,
             });
-            let needed = circle.committee().roster.quorum();
-            let reason = format!("fewer than {needed} answered within {patience:?} ({troubles})");
+            let needed = roster.committee().roster.quorum();
+            let reason = format!("fewer than {needed} answered within {timeout:?} ({details})");
             Err(Error::Unreachable { reason })
         })
     }
 
     /// The circle of `epochs`. Members that stay where they are keep their connections.
-    fn seat(self: &Arc<Self>, old: &Circle, epochs: EpochChain) -> Arc<Circle> {
-        let mut leaving = old.seats.clone();
-        let seat = |member: &RosterMember| {
-            let stays = |seat: &Seat| seat.id == member.id && seat.address == member.client_address;
-            let kept = leaving.iter().position(stays).map(|at| leaving.swap_remove(at));
-            kept.unwrap_or_else(|| self.new_seat(member))
+    fn connect_roster(
+        self: &Arc<Self>,
+        old: &ConnectedRoster,
+        epochs: EpochChain,
+    ) -> Arc<ConnectedRoster> {
+        let mut leaving = old.handles.clone();
+        let handle = |member: &RosterMember| {
+            let stays = |handle: &RosterMemberHandle| {
+                handle.id == member.id && handle.address == member.client_address
+            };
+            let kept = leaving.iter().position(stays).map(|index| leaving.swap_remove(index));
+            kept.unwrap_or_else(|| self.connect_member(member))
         };
-        let seats = epochs.current().roster.members().iter().map(seat).collect();
-        leaving.iter().for_each(|seat| seat.tasks.cancel());
-        Arc::new(Circle { epochs, seats })
+        let handles = epochs.current().roster.members().iter().map(handle).collect();
+        leaving.iter().for_each(|handle| handle.tasks.cancel());
+        Arc::new(ConnectedRoster { epochs, handles })
     }
 
-    fn new_seat(self: &Arc<Self>, member: &RosterMember) -> Seat {
-        let seat = Seat {
+    fn connect_member(self: &Arc<Self>, member: &RosterMember) -> RosterMemberHandle {
+        let handle = RosterMemberHandle {
             id: member.id,
-            link: Link::default(),
+            link: MemberLink::default(),
             address: member.client_address.clone(),
-            nudge: Arc::default(),
+            poll_now: Arc::default(),
             tasks: self.tasks.child(),
         };
-        seat.tasks.spawn(LINK, seat.link.clone().run(seat.address.clone()));
-        seat.tasks.spawn(FOLLOW, Arc::clone(self).follow(seat.clone()));
-        seat
+        handle.tasks.spawn(LINK, handle.link.clone().run(handle.address.clone()));
+        handle.tasks.spawn(FOLLOW, Arc::clone(self).poll_handovers(handle.clone()));
+        handle
     }
 
-    async fn follow(self: Arc<Self>, seat: Seat) {
+    async fn poll_handovers(self: Arc<Self>, handle: RosterMemberHandle) {
         loop {
-            let known = self.circle().committee().epoch;
-            let serves = match seat.link.ask(Call::Overview(known)).await {
-                Ok(Reply::Standing(standing)) => self.on_standing(&standing),
-                Err(ChangeError::Store(Error::Unsupported { .. })) => Some(Serves::Raft),
+            let known = self.roster().committee().epoch;
+            let kind = match handle.link.call(Call::Overview(known)).await {
+                Ok(Reply::Standing(report)) => self.on_report(&report),
+                Err(ChangeError::Store(Error::Unsupported { .. })) => Some(ServedStore::Raft),
                 _ => None,
             };
-            if let Some(serves) = serves {
-                self.stores.send_modify(|stores| _ = stores.insert(seat.id, serves));
+            if let Some(kind) = kind {
+                self.store_kinds.send_modify(|stores| _ = stores.insert(handle.id, kind));
             }
-            tokio::time::sleep(ASK_PAUSE).await;
-            if serves.is_some() {
-                let _ = tokio::time::timeout(ASK_EVERY, seat.nudge.notified()).await;
+            tokio::time::sleep(POLL_INTERVAL_MIN).await;
+            if kind.is_some() {
+                let _ = tokio::time::timeout(POLL_INTERVAL, handle.poll_now.notified()).await;
             }
         }
     }
 
     /// Answers `None` if the member has more to tell.
-    fn on_standing(self: &Arc<Self>, standing: &Standing) -> Option<Serves> {
-        if standing.cluster != self.circle().committee().cluster {
-            return Some(Serves::Another);
+    fn on_report(self: &Arc<Self>, report: &Standing) -> Option<ServedStore> {
+        if report.cluster != self.roster().committee().cluster {
+            return Some(ServedStore::OtherCluster);
         }
-        if !standing.handovers.is_empty() {
-            self.learn(&standing.handovers);
+        if !report.handovers.is_empty() {
+            self.apply_handovers(&report.handovers);
         }
-        (standing.handovers.len() < Standing::HANDOVERS_MAX).then_some(Serves::Ours)
+        (report.handovers.len() < Standing::HANDOVERS_MAX).then_some(ServedStore::SameCluster)
     }
 
-    fn learn(self: &Arc<Self>, handovers: &[Handover]) {
-        let mut epochs = self.circle().epochs.clone();
+    fn apply_handovers(self: &Arc<Self>, handovers: &[Handover]) {
+        let mut epochs = self.roster().epochs.clone();
         let known = epochs.current().epoch;
-        let news = handovers.iter().skip_while(|handover| handover.certificate.vote.epoch < known);
-        for handover in news {
+        let unknown =
+            handovers.iter().skip_while(|handover| handover.certificate.vote.epoch < known);
+        for handover in unknown {
             if !epochs.extend(&Ed25519, handover) {
                 break;
             }
         }
-        self.circle.send_if_modified(|circle| {
-            let is_newer = epochs.current().epoch > circle.committee().epoch;
+        self.roster.send_if_modified(|roster| {
+            let is_newer = epochs.current().epoch > roster.committee().epoch;
             if is_newer {
                 tracing::info!(epoch = %epochs.current().epoch, "the store's roster has changed");
-                *circle = self.seat(circle, epochs);
+                *roster = self.connect_roster(roster, epochs);
             }
             is_newer
         });
     }
 }
 
-impl Circle {
+impl ConnectedRoster {
     pub(crate) fn committee(&self) -> &Committee {
         self.epochs.current()
     }
@@ -195,25 +204,26 @@ impl Circle {
     }
 
     /// For an error: what each member has `said`, or why it is not connected.
-    pub(crate) fn troubles(&self, said: impl Fn(MemberId) -> Option<String>) -> String {
-        let line = |(member, seat): (&RosterMember, &Seat)| {
-            let trouble = said(seat.id).or_else(|| seat.link.trouble());
-            format!("{}: {}", member.name, trouble.as_deref().unwrap_or("no answer"))
+    pub(crate) fn describe_members(&self, status: impl Fn(MemberId) -> Option<String>) -> String {
+        let line = |(member, handle): (&RosterMember, &RosterMemberHandle)| {
+            let detail = status(handle.id).or_else(|| handle.link.last_error());
+            format!("{}: {}", member.name, detail.as_deref().unwrap_or("no answer"))
         };
         let members = self.committee().roster.members().iter();
-        members.zip(&self.seats).map(line).collect::<Vec<_>>().join("; ")
+        members.zip(&self.handles).map(line).collect::<Vec<_>>().join("; ")
     }
 
     /// Whether the roster fits the store, once enough members have answered.
-    fn judge(&self, stores: &BTreeMap<MemberId, Serves>) -> Option<Result<(), Error>> {
-        let count = |it| self.seats.iter().filter(|seat| stores.get(&seat.id) == Some(&it)).count();
+    fn check_store(&self, stores: &BTreeMap<MemberId, ServedStore>) -> Option<Result<(), Error>> {
+        let count =
+            |it| self.handles.iter().filter(|handle| stores.get(&handle.id) == Some(&it)).count();
         let roster = &self.committee().roster;
-        if count(Serves::Ours) >= roster.quorum() {
+        if count(ServedStore::SameCluster) >= roster.quorum() {
             Some(Ok(()))
-        } else if count(Serves::Raft) >= roster.weak_quorum() {
+        } else if count(ServedStore::Raft) >= roster.weak_quorum() {
             let what = "signed requests: it runs Raft, so connect without a roster";
             Some(Err(Error::Unsupported { what: what.into() }))
-        } else if count(Serves::Another) >= roster.weak_quorum() {
+        } else if count(ServedStore::OtherCluster) >= roster.weak_quorum() {
             Some(Err(Error::Denied { reason: OTHER_FOUNDERS.into() }))
         } else {
             None
@@ -221,9 +231,9 @@ impl Circle {
     }
 }
 
-impl Seat {
+impl RosterMemberHandle {
     /// Has the member asked for new handovers soon.
-    pub(crate) fn nudge(&self) {
-        self.nudge.notify_one();
+    pub(crate) fn poll_now(&self) {
+        self.poll_now.notify_one();
     }
 }

@@ -7,24 +7,24 @@ use synod_pbft::EpochChain;
 use synod_task::Tasks;
 
 /// Longer than a few view changes take.
-const PATIENCE: Duration = Duration::from_secs(15);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Debug)]
 #[must_use]
-pub struct Options {
+pub struct PbftClientOptions {
     /// The founders, and the later rosters that are known.
     pub epochs: EpochChain,
     /// A key that the roster lists.
     pub key: SigningKey,
     /// How long a call waits for f + 1 members to agree.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// Where the connections and watches run as tasks.
     pub tasks: Tasks,
 }
 
-impl Options {
+impl PbftClientOptions {
     /// The usual patience, and a task tree of the client's own.
     pub fn new(epochs: EpochChain, key: SigningKey) -> Self {
-        Self { epochs, key, patience: PATIENCE, tasks: Tasks::new() }
+        Self { epochs, key, timeout: DEFAULT_TIMEOUT, tasks: Tasks::new() }
     }
 }

@@ -6,7 +6,7 @@
 
 mod pbft;
 mod raft;
-mod readable;
+mod summary;
 
 use std::fmt;
 use std::time::Duration;
@@ -18,9 +18,9 @@ use synod_remote::Security;
 use synod_store::Error;
 use thiserror::Error as ThisError;
 
-use self::readable::Readable;
-use crate::text::{differing_field, tame};
-use crate::{Quorum, RosterFile, RosterFileError};
+use self::summary::ReceiptSummary;
+use crate::text::{differing_field, sanitize};
+use crate::{PbftClient, RosterFile, RosterFileError};
 
 /// The version of the file.
 const FORMAT: u32 = 1;
@@ -30,28 +30,28 @@ const FORMAT: u32 = 1;
 #[serde(deny_unknown_fields)]
 pub struct Receipt {
     format: u32,
-    receipt: Readable,
-    proof: Proof,
+    receipt: ReceiptSummary,
+    proof: ReceiptProof,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Proof {
-    Pbft(pbft::Proof),
-    Raft(raft::Proof),
+enum ReceiptProof {
+    Pbft(pbft::PbftProof),
+    Raft(raft::RaftProof),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Consensus {
+pub enum ReceiptConsensus {
     Pbft,
     Raft,
 }
 
 /// What the signed bytes of a receipt say.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Verified {
-    pub consensus: Consensus,
+pub struct VerifiedReceipt {
+    pub consensus: ReceiptConsensus,
     /// The cluster's name under PBFT, and its id under Raft.
     pub cluster: String,
     pub keyspace: KeyspaceId,
@@ -86,10 +86,14 @@ pub enum ReceiptError {
 /// A receipt from a PBFT store for what `key` holds now, or for its absence.
 ///
 /// # Errors
-/// As [`Quorum::call`], and when the store refuses the read.
-pub async fn get(quorum: &Quorum, keyspace: KeyspaceId, key: Bytes) -> Result<Receipt, Error> {
-    let (proof, verified) = pbft::get(quorum, keyspace, key).await?;
-    Ok(Receipt { format: FORMAT, receipt: Readable::of(&verified), proof: Proof::Pbft(proof) })
+/// As [`PbftClient::call`], and when the store refuses the read.
+pub async fn get(client: &PbftClient, keyspace: KeyspaceId, key: Bytes) -> Result<Receipt, Error> {
+    let (proof, verified) = pbft::get(client, keyspace, key).await?;
+    Ok(Receipt {
+        format: FORMAT,
+        receipt: ReceiptSummary::new(&verified),
+        proof: ReceiptProof::Pbft(proof),
+    })
 }
 
 /// The same from a Raft store, whose members have the keys that `roster` lists.
@@ -101,11 +105,15 @@ pub async fn get_under_raft(
     security: &Security,
     keyspace: KeyspaceId,
     key: Bytes,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Receipt, Error> {
-    let question = raft::Question { roster, security, keyspace, key, patience };
-    let (proof, verified) = question.get().await?;
-    Ok(Receipt { format: FORMAT, receipt: Readable::of(&verified), proof: Proof::Raft(proof) })
+    let request = raft::AttestRequest { roster, security, keyspace, key, timeout };
+    let (proof, verified) = request.get().await?;
+    Ok(Receipt {
+        format: FORMAT,
+        receipt: ReceiptSummary::new(&verified),
+        proof: ReceiptProof::Raft(proof),
+    })
 }
 
 impl Receipt {
@@ -117,7 +125,8 @@ impl Receipt {
     /// # Errors
     /// When the text is no receipt that this release can read.
     pub fn from_json(json: &str) -> Result<Self, ReceiptError> {
-        let receipt: Self = serde_json::from_str(json).map_err(|error| malformed(&tame(&error)))?;
+        let receipt: Self =
+            serde_json::from_str(json).map_err(|error| malformed(&sanitize(&error)))?;
         match receipt.format {
             FORMAT => Ok(receipt),
             other => Err(malformed(&format!("its format is {other}; use a later release"))),
@@ -128,19 +137,19 @@ impl Receipt {
     ///
     /// # Errors
     /// When too few members have signed, a signature does not hold, or a readable field was changed.
-    pub fn verify(&self, roster: &RosterFile) -> Result<Verified, ReceiptError> {
+    pub fn verify(&self, roster: &RosterFile) -> Result<VerifiedReceipt, ReceiptError> {
         let verified = match &self.proof {
-            Proof::Pbft(proof) => proof.verify(&roster.epochs()?)?,
-            Proof::Raft(proof) => proof.verify(roster)?,
+            ReceiptProof::Pbft(proof) => proof.verify(&roster.epochs()?)?,
+            ReceiptProof::Raft(proof) => proof.verify(roster)?,
         };
-        match differing_field(&self.receipt, &Readable::of(&verified)) {
+        match differing_field(&self.receipt, &ReceiptSummary::new(&verified)) {
             Some(field) => Err(ReceiptError::Altered { field }),
             None => Ok(verified),
         }
     }
 }
 
-impl fmt::Display for Consensus {
+impl fmt::Display for ReceiptConsensus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Pbft => "pbft",

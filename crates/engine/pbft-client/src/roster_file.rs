@@ -67,7 +67,7 @@ pub enum RosterFileError {
 /// twice.
 pub fn read_roster(path: &Path) -> Result<EpochChain, RosterFileError> {
     let epochs = RosterFile::read(path)?.epochs()?;
-    match shared_address(&epochs.current().roster) {
+    match duplicate_address(&epochs.current().roster) {
         Some(problem) => Err(RosterFileError::Address { path: path.to_owned(), problem }),
         None => Ok(epochs),
     }
@@ -75,7 +75,7 @@ pub fn read_roster(path: &Path) -> Result<EpochChain, RosterFileError> {
 
 /// Says which address the roster lists twice, if any. Only one listener can have it.
 #[must_use]
-pub fn shared_address(roster: &Roster) -> Option<String> {
+pub fn duplicate_address(roster: &Roster) -> Option<String> {
     let mut users = BTreeMap::new();
     for member in roster.members() {
         for (kind, address) in [("peer", &member.peer_address), ("client", &member.client_address)]
@@ -103,10 +103,10 @@ impl RosterFile {
     /// # Errors
     /// When the text has a mistake, a weak key, or one key for two members.
     pub fn parse(path: &Path, text: &str) -> Result<Self, RosterFileError> {
-        parse::file(path, text).map_err(|mistake| RosterFileError::Invalid {
+        parse::file(path, text).map_err(|error| RosterFileError::Invalid {
             path: path.to_owned(),
-            line: 1 + text.bytes().take(mistake.at).filter(|byte| *byte == b'\n').count(),
-            problem: mistake.problem,
+            line: 1 + text.bytes().take(error.offset).filter(|byte| *byte == b'\n').count(),
+            problem: error.problem,
         })
     }
 
@@ -131,7 +131,7 @@ impl RosterFile {
                 .map_err(|problem| RosterFileError::Roster { path: path(), problem })?;
         let mut epochs = EpochChain::new(founders);
         match self.handovers.iter().position(|handover| !epochs.extend(&Ed25519, handover)) {
-            Some(at) => Err(RosterFileError::Handover { path: path(), number: at + 1 }),
+            Some(index) => Err(RosterFileError::Handover { path: path(), number: index + 1 }),
             None => Ok(epochs),
         }
     }

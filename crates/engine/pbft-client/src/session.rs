@@ -14,33 +14,33 @@ use synod_task::{TaskKind, Tasks};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 
-use crate::ballot::{Ballot, Check, Decided};
-use crate::members::Members;
-use crate::refusals::Defeat;
-use crate::vouched::Vouched;
+use crate::attested::Attested;
+use crate::members::MemberPool;
+use crate::rejections::RoundError;
+use crate::round::{DecidedRequest, LateReplyCheck, RequestRound};
 
 /// Calls in one request. More would save nothing, and would make a member's step long.
 pub(crate) const CALLS_MAX: usize = 1024;
 
 /// Decided requests whose late replies are awaited, and for how long. While so many wait for a slow
 /// member, later requests are closed at once.
-const HEARINGS_MAX: usize = 8;
-const HEARING_TIME: Duration = Duration::from_secs(2);
+const LINGERING_MAX: usize = 8;
+const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What a request has beside its calls: key, session, timestamp, tag, count and signature.
-const HEAD_BYTES: usize = 32 + 8 + 8 + 1 + 4 + 64;
+const HEADER_BYTES: usize = 32 + 8 + 8 + 1 + 4 + 64;
 /// What stands before each call.
 const LENGTH_BYTES: usize = 4;
 
-const HEARING: TaskKind = TaskKind::errand("quorum-hearing");
+const LATE_REPLIES: TaskKind = TaskKind::errand("quorum-hearing");
 
-pub(crate) enum Job {
+pub(crate) enum SessionJob {
     /// A request of its own, whose caller takes the replies.
-    Alone {
+    Unbatched {
         operation: PbftOperation,
         is_write: bool,
         deadline: Instant,
-        decided: oneshot::Sender<Result<Decided, Error>>,
+        decided: oneshot::Sender<Result<DecidedRequest, Error>>,
     },
     Call(CallJob),
 }
@@ -49,100 +49,112 @@ pub(crate) struct CallJob {
     pub(crate) call: Bytes,
     pub(crate) is_write: bool,
     /// Whether it may share a request with other calls.
-    pub(crate) is_sociable: bool,
+    pub(crate) is_batchable: bool,
     pub(crate) deadline: Instant,
-    pub(crate) answer: oneshot::Sender<Result<Vouched<CallResult>, Error>>,
+    pub(crate) result_tx: oneshot::Sender<Result<Attested<CallResult>, Error>>,
 }
 
-pub(crate) struct Session {
-    members: Arc<Members>,
+pub(crate) struct SigningSession {
+    members: Arc<MemberPool>,
     key: SigningKey,
     id: u64,
-    last: Time,
-    jobs: mpsc::Receiver<Job>,
+    last_timestamp: Time,
+    jobs: mpsc::Receiver<SessionJob>,
     /// Jobs that come before those in the channel: at most those of one request, and one more.
-    front: VecDeque<Job>,
-    hearings: Arc<Semaphore>,
+    requeued: VecDeque<SessionJob>,
+    linger_permits: Arc<Semaphore>,
     tasks: Tasks,
 }
 
 /// The longest call, in its canonical bytes.
 pub(crate) fn call_bytes_max() -> usize {
-    synod_pbft::PbftOptions::default().batch_bytes_max - HEAD_BYTES - LENGTH_BYTES
+    synod_pbft::PbftOptions::default().batch_bytes_max - HEADER_BYTES - LENGTH_BYTES
 }
 
 /// The answers to a request of `count` calls.
-pub(crate) fn answers(decided: &Decided, count: usize) -> Result<Vec<CallResult>, Error> {
-    match response(decided)? {
-        PbftResponse::Results(answers) if answers.len() == count => Ok(answers),
-        _ => Err(astray()),
+pub(crate) fn decode_results(
+    decided: &DecidedRequest,
+    count: usize,
+) -> Result<Vec<CallResult>, Error> {
+    match decode_response(decided)? {
+        PbftResponse::Results(results) if results.len() == count => Ok(results),
+        _ => Err(unexpected_response()),
     }
 }
 
 /// What the members have agreed on, unless that is a refusal.
-pub(crate) fn response(decided: &Decided) -> Result<PbftResponse, Error> {
-    match decode_all(&decided.agreed.result).map_err(|_| astray())? {
-        PbftResponse::Rejected(refusal) => Err(Error::Denied { reason: refusal.to_string() }),
+pub(crate) fn decode_response(decided: &DecidedRequest) -> Result<PbftResponse, Error> {
+    match decode_all(&decided.agreed.result).map_err(|_| unexpected_response())? {
+        PbftResponse::Rejected(rejection) => Err(Error::Denied { reason: rejection.to_string() }),
         response => Ok(response),
     }
 }
 
-pub(crate) fn astray() -> Error {
+pub(crate) fn unexpected_response() -> Error {
     let reason = "the members answered what was not asked; use a client of their release";
     Error::Unknown { reason: reason.into() }
 }
 
-impl Session {
+impl SigningSession {
     pub(crate) fn new(
-        members: Arc<Members>,
+        members: Arc<MemberPool>,
         key: SigningKey,
         id: u64,
-        jobs: mpsc::Receiver<Job>,
+        jobs: mpsc::Receiver<SessionJob>,
         tasks: Tasks,
     ) -> Self {
-        let hearings = Arc::new(Semaphore::new(HEARINGS_MAX));
-        Self { members, key, id, last: Time::ZERO, jobs, front: VecDeque::new(), hearings, tasks }
+        let linger_permits = Arc::new(Semaphore::new(LINGERING_MAX));
+        Self {
+            members,
+            key,
+            id,
+            last_timestamp: Time::ZERO,
+            jobs,
+            requeued: VecDeque::new(),
+            linger_permits,
+            tasks,
+        }
     }
 
     pub(crate) async fn run(mut self) {
         while let Some(job) = self.next().await {
             match job {
-                Job::Alone { decided, .. } if decided.is_closed() => {}
-                Job::Alone { operation, is_write, deadline, decided } => {
+                SessionJob::Unbatched { decided, .. } if decided.is_closed() => {}
+                SessionJob::Unbatched { operation, is_write, deadline, decided } => {
                     let outcome = self.order(operation, deadline).await;
-                    drop(decided.send(outcome.map_err(|defeat| defeat.error(is_write))));
+                    drop(decided.send(outcome.map_err(|failure| failure.to_store_error(is_write))));
                 }
-                Job::Call(first) if first.answer.is_closed() => {}
-                Job::Call(first) => {
-                    let calls = self.gather(first);
+                SessionJob::Call(first) if first.result_tx.is_closed() => {}
+                SessionJob::Call(first) => {
+                    let calls = self.collect_batch(first);
                     self.order_calls(calls).await;
                 }
             }
         }
     }
 
-    async fn next(&mut self) -> Option<Job> {
-        match self.front.pop_front() {
+    async fn next(&mut self) -> Option<SessionJob> {
+        match self.requeued.pop_front() {
             Some(job) => Some(job),
             None => self.jobs.recv().await,
         }
     }
 
     /// The calls that wait and fit into one request with the first.
-    fn gather(&mut self, first: CallJob) -> Vec<CallJob> {
-        let mut room = call_bytes_max() - first.call.len();
+    fn collect_batch(&mut self, first: CallJob) -> Vec<CallJob> {
+        let mut remaining = call_bytes_max() - first.call.len();
         let mut calls = vec![first];
-        while calls[0].is_sociable && calls.len() < CALLS_MAX {
-            match self.front.pop_front().or_else(|| self.jobs.try_recv().ok()) {
-                Some(Job::Call(job)) if job.answer.is_closed() => {}
-                Some(Job::Call(job))
-                    if job.is_sociable && job.call.len() + LENGTH_BYTES <= room =>
+        while calls[0].is_batchable && calls.len() < CALLS_MAX {
+            match self.requeued.pop_front().or_else(|| self.jobs.try_recv().ok()) {
+                Some(SessionJob::Call(job)) if job.result_tx.is_closed() => {}
+                Some(SessionJob::Call(job))
+                    if job.is_batchable && job.call.len() + LENGTH_BYTES <= remaining =>
                 {
-                    room -= job.call.len() + LENGTH_BYTES;
+                    remaining -= job.call.len() + LENGTH_BYTES;
                     calls.push(job);
                 }
                 Some(other) => {
-                    self.front.push_front(other);
+                    self.requeued.push_front(other);
                     break;
                 }
                 None => break,
@@ -154,15 +166,15 @@ impl Session {
     async fn order_calls(&mut self, calls: Vec<CallJob>) {
         let commands = PbftOperation::Commands(calls.iter().map(|job| job.call.clone()).collect());
         let deadline = calls.iter().map(|job| job.deadline).max().expect("there is a first");
-        let are_many = calls.len() > 1;
+        let is_batched = calls.len() > 1;
         match self.order(commands, deadline).await {
             Ok(decided) => {
                 self.on_decided(calls, &decided);
-                self.hear_later(decided);
+                self.spawn_late_reply_check(decided);
             }
-            Err(defeat) => calls.into_iter().for_each(|job| self.on_defeat(job, &defeat)),
+            Err(failure) => calls.into_iter().for_each(|job| self.on_failure(job, &failure)),
         }
-        if are_many {
+        if is_batched {
             // The callers bring their next calls, so that those share a request again.
             tokio::task::yield_now().await;
         }
@@ -172,53 +184,58 @@ impl Session {
         &mut self,
         operation: PbftOperation,
         deadline: Instant,
-    ) -> Result<Decided, Defeat> {
-        self.last = wall_clock().max(Time::from_nanos(self.last.as_nanos() + 1));
-        let cluster = self.members.circle().committee().cluster;
-        let request = SignedRequest::sign(&self.key, cluster, self.id, self.last, operation);
-        let outcome = Ballot::hold(&self.members, request, deadline).await;
-        if matches!(outcome, Err(Defeat::Clock)) {
+    ) -> Result<DecidedRequest, RoundError> {
+        self.last_timestamp =
+            wall_clock().max(Time::from_nanos(self.last_timestamp.as_nanos() + 1));
+        let cluster = self.members.roster().committee().cluster;
+        let request =
+            SignedRequest::sign(&self.key, cluster, self.id, self.last_timestamp, operation);
+        let outcome = RequestRound::run(&self.members, request, deadline).await;
+        if matches!(outcome, Err(RoundError::ClockSkew)) {
             // If the clock is set back, only a new session can follow it.
-            (self.id, self.last) = (self.id.wrapping_add(1), Time::ZERO);
+            (self.id, self.last_timestamp) = (self.id.wrapping_add(1), Time::ZERO);
         }
         outcome
     }
 
-    fn on_decided(&mut self, calls: Vec<CallJob>, decided: &Decided) {
-        let answers = match answers(decided, calls.len()) {
-            Ok(answers) => answers,
+    fn on_decided(&mut self, calls: Vec<CallJob>, decided: &DecidedRequest) {
+        let results = match decode_results(decided, calls.len()) {
+            Ok(results) => results,
             Err(error) => {
-                return calls.into_iter().for_each(|job| drop(job.answer.send(Err(error.clone()))));
+                return calls
+                    .into_iter()
+                    .for_each(|job| drop(job.result_tx.send(Err(error.clone()))));
             }
         };
-        let (vouched, had_company) = (Vouched::of(decided, ()), calls.len() > 1);
-        for (job, answer) in calls.into_iter().zip(answers) {
-            if had_company && matches!(answer, CallResult::Failed(PbftCallError::TooLong)) {
-                self.front.push_back(Job::Call(CallJob { is_sociable: false, ..job }));
-            } else if matches!(answer, CallResult::Failed(PbftCallError::Busy))
+        let (attested, was_batched) = (Attested::new(decided, ()), calls.len() > 1);
+        for (job, result) in calls.into_iter().zip(results) {
+            if was_batched && matches!(result, CallResult::Failed(PbftCallError::TooLong)) {
+                self.requeued.push_back(SessionJob::Call(CallJob { is_batchable: false, ..job }));
+            } else if matches!(result, CallResult::Failed(PbftCallError::Busy))
                 && Instant::now() < job.deadline
             {
-                self.front.push_back(Job::Call(job));
+                self.requeued.push_back(SessionJob::Call(job));
             } else {
-                drop(job.answer.send(Ok(vouched.clone().map(|()| answer))));
+                drop(job.result_tx.send(Ok(attested.clone().map(|()| result))));
             }
         }
     }
 
     /// A read whose replies are lost is simply made again.
-    fn on_defeat(&mut self, job: CallJob, defeat: &Defeat) {
-        if matches!(defeat, Defeat::Stale(_)) && !job.is_write && Instant::now() < job.deadline {
-            self.front.push_back(Job::Call(job));
+    fn on_failure(&mut self, job: CallJob, failure: &RoundError) {
+        if matches!(failure, RoundError::Stale(_)) && !job.is_write && Instant::now() < job.deadline
+        {
+            self.requeued.push_back(SessionJob::Call(job));
         } else {
-            drop(job.answer.send(Err(defeat.error(job.is_write))));
+            drop(job.result_tx.send(Err(failure.to_store_error(job.is_write))));
         }
     }
 
-    fn hear_later(&self, mut decided: Decided) {
-        if let Ok(place) = Arc::clone(&self.hearings).try_acquire_owned() {
-            self.tasks.spawn(HEARING, async move {
-                decided.hear(HEARING_TIME, Check::Differing).await;
-                drop(place);
+    fn spawn_late_reply_check(&self, mut decided: DecidedRequest) {
+        if let Ok(permit) = Arc::clone(&self.linger_permits).try_acquire_owned() {
+            self.tasks.spawn(LATE_REPLIES, async move {
+                decided.collect_late_replies(LINGER_TIMEOUT, LateReplyCheck::Differing).await;
+                drop(permit);
             });
         }
     }

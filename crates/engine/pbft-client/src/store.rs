@@ -10,17 +10,17 @@ use synod_store::{
     WatchRequest,
 };
 
-use crate::quorum::Quorum;
-use crate::session::astray;
+use crate::client::PbftClient;
+use crate::session::unexpected_response;
 use crate::watching;
 
 /// What the port calls a failure that the members have agreed on.
 #[must_use]
-pub fn error_of(failure: PbftCallError) -> Error {
+pub fn to_store_error(failure: PbftCallError) -> Error {
     let what = match failure {
         PbftCallError::Busy => return Error::Busy,
         PbftCallError::ReadOnly => return Error::Denied { reason: failure.to_string() },
-        PbftCallError::Rejected(refusal) => return Error::Refused(refusal),
+        PbftCallError::Rejected(error) => return Error::Refused(error),
         PbftCallError::Malformed => "this call: the members run an earlier release".into(),
         PbftCallError::TooLong => {
             format!("answers above {} bytes; ask for less at a time", PbftResponse::BYTES_MAX)
@@ -33,11 +33,11 @@ pub fn error_of(failure: PbftCallError) -> Error {
     Error::Unsupported { what }
 }
 
-impl Quorum {
-    pub(crate) async fn answer(&self, call: PbftCall) -> Result<CallResult, Error> {
+impl PbftClient {
+    pub(crate) async fn execute(&self, call: PbftCall) -> Result<CallResult, Error> {
         match self.call(call).await?.value {
-            CallResult::Failed(failure) => Err(error_of(failure)),
-            answer => Ok(answer),
+            CallResult::Failed(failure) => Err(to_store_error(failure)),
+            result => Ok(result),
         }
     }
 
@@ -47,9 +47,9 @@ impl Quorum {
 
     async fn lease(&self, call: PbftCall) -> Result<LeaseStatus, Error> {
         let CallResult::Lease(LeaseTime { lease, ttl_ms, remaining_ms }) =
-            self.answer(call).await?
+            self.execute(call).await?
         else {
-            return Err(astray());
+            return Err(unexpected_response());
         };
         let [ttl, remaining] = [ttl_ms, remaining_ms].map(Duration::from_millis);
         Ok(LeaseStatus { id: lease, ttl, remaining })
@@ -62,13 +62,13 @@ macro_rules! expect {
         Box::pin(async move {
             match $future.await? {
                 $pattern => Ok($value),
-                _ => Err(astray()),
+                _ => Err(unexpected_response()),
             }
         })
     };
 }
 
-impl Store for Quorum {
+impl Store for PbftClient {
     fn capabilities(&self) -> Capabilities {
         Capabilities {
             dense_revisions: true,
@@ -102,7 +102,7 @@ impl Store for Quorum {
         request: RangeRequest,
         _: Consistency,
     ) -> BoxFuture<'_, Result<RangeResponse, Error>> {
-        expect!(self.answer(PbftCall::Range(request)), CallResult::Range(response) => response)
+        expect!(self.execute(PbftCall::Range(request)), CallResult::Range(response) => response)
     }
 
     fn watch(&self, request: WatchRequest) -> BoxFuture<'_, Result<Watch, Error>> {
@@ -110,7 +110,7 @@ impl Store for Quorum {
     }
 
     fn stats(&self, keyspace: KeyspaceId) -> BoxFuture<'_, Result<KeyspaceStats, Error>> {
-        expect!(self.answer(PbftCall::Stats(keyspace)), CallResult::Stats(stats) => stats)
+        expect!(self.execute(PbftCall::Stats(keyspace)), CallResult::Stats(stats) => stats)
     }
 
     fn compact(
@@ -137,7 +137,7 @@ impl Store for Quorum {
     }
 
     fn lease_keys(&self, id: LeaseId) -> BoxFuture<'_, Result<Vec<AttachedKey>, Error>> {
-        expect!(self.answer(PbftCall::LeaseKeys(id)), CallResult::LeaseKeys(keys) => keys)
+        expect!(self.execute(PbftCall::LeaseKeys(id)), CallResult::LeaseKeys(keys) => keys)
     }
 
     fn lease_revoke(&self, id: LeaseId) -> BoxFuture<'_, Result<(), Error>> {
@@ -149,7 +149,7 @@ impl Store for Quorum {
     }
 
     fn leases(&self) -> BoxFuture<'_, Result<Vec<LeaseId>, Error>> {
-        expect!(self.answer(PbftCall::Leases), CallResult::Leases(leases) => leases)
+        expect!(self.execute(PbftCall::Leases), CallResult::Leases(leases) => leases)
     }
 
     fn apply_once(
@@ -157,6 +157,6 @@ impl Store for Quorum {
         origin: RequestOrigin,
         command: Command,
     ) -> BoxFuture<'_, Result<CommandOutcome, Error>> {
-        expect!(self.answer(PbftCall::Apply { origin, command }), CallResult::Applied(outcome) => outcome)
+        expect!(self.execute(PbftCall::Apply { origin, command }), CallResult::Applied(outcome) => outcome)
     }
 }

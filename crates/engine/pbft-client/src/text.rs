@@ -7,17 +7,17 @@ use synod_base::{Decode, Encode, decode_all, encode_to_vec};
 
 /// A value that JSON holds as its canonical bytes, in base64.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Packed<T>(pub(crate) T);
+pub(crate) struct Base64Encoded<T>(pub(crate) T);
 
-impl<T: Encode> Serialize for Packed<T> {
+impl<T: Encode> Serialize for Base64Encoded<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(&pack(&self.0))
+        serializer.serialize_str(&encode_base64(&self.0))
     }
 }
 
-impl<'de, T: Decode> Deserialize<'de> for Packed<T> {
+impl<'de, T: Decode> Deserialize<'de> for Base64Encoded<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let value = unpack(&String::deserialize(deserializer)?);
+        let value = decode_base64(&String::deserialize(deserializer)?);
         value.map(Self).ok_or_else(|| de::Error::custom("the signed bytes are damaged"))
     }
 }
@@ -26,24 +26,24 @@ pub(crate) fn base64(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
 }
 
-pub(crate) fn pack(value: &impl Encode) -> String {
+pub(crate) fn encode_base64(value: &impl Encode) -> String {
     base64(&encode_to_vec(value))
 }
 
-pub(crate) fn unpack<T: Decode>(text: &str) -> Option<T> {
+pub(crate) fn decode_base64<T: Decode>(text: &str) -> Option<T> {
     decode_all(&STANDARD.decode(text).ok()?).ok()
 }
 
 /// The name of a field of `signed` that `shown` has otherwise.
-pub(crate) fn differing_field<T: Serialize>(shown: &T, signed: &T) -> Option<String> {
-    let [shown, signed] =
-        [shown, signed].map(|it| serde_json::to_value(it).expect("fields are text and numbers"));
+pub(crate) fn differing_field<T: Serialize>(claimed: &T, signed: &T) -> Option<String> {
+    let [claimed, signed] =
+        [claimed, signed].map(|it| serde_json::to_value(it).expect("fields are text and numbers"));
     let mut fields = signed.as_object().expect("a struct is an object").iter();
-    fields.find(|(name, value)| shown.get(name) != Some(value)).map(|(name, _)| name.clone())
+    fields.find(|(name, value)| claimed.get(name) != Some(value)).map(|(name, _)| name.clone())
 }
 
 /// What a member or a file has said, made safe to print: one short line.
-pub(crate) fn tame(said: &impl ToString) -> String {
+pub(crate) fn sanitize(text: &impl ToString) -> String {
     const CHARS_MAX: usize = 300;
-    said.to_string().chars().filter(|letter| !letter.is_control()).take(CHARS_MAX).collect()
+    text.to_string().chars().filter(|letter| !letter.is_control()).take(CHARS_MAX).collect()
 }

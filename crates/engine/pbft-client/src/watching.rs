@@ -9,65 +9,65 @@ use synod_store::{Error, Event, Watch, WatchBatch, WatchRequest};
 use synod_task::TaskKind;
 use tokio::sync::mpsc;
 
-use crate::quorum::Quorum;
-use crate::session::astray;
+use crate::client::PbftClient;
+use crate::session::unexpected_response;
 
 /// The pause after a read without events. Other keys of the keyspace may change all the time, and each
 /// read is ordered.
-const IDLE_PAUSE: Duration = Duration::from_millis(10);
+const IDLE_DELAY: Duration = Duration::from_millis(10);
 
 /// The pause after a read without a result.
-const RETRY_PAUSE: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 const WATCH: TaskKind = TaskKind::errand("quorum-watch");
 
-type Reader = mpsc::Sender<Result<WatchBatch, Error>>;
+type WatchBatchSender = mpsc::Sender<Result<WatchBatch, Error>>;
 
-struct Page {
+struct WatchPage {
     batch: WatchBatch,
-    is_all: bool,
+    is_caught_up: bool,
 }
 
-pub(crate) async fn start(quorum: &Quorum, request: WatchRequest) -> Result<Watch, Error> {
-    let page = read(quorum, &request).await?;
+pub(crate) async fn start(client: &PbftClient, request: WatchRequest) -> Result<Watch, Error> {
+    let page = read(client, &request).await?;
     let start = request.from.unwrap_or(page.batch.revision.next());
-    let (reader, batches) = mpsc::channel(1);
-    let client = quorum.clone();
-    quorum.tasks().spawn(WATCH, async move {
-        let ended = tokio::select! {
+    let (sender, batches) = mpsc::channel(1);
+    let task_client = client.clone();
+    client.tasks().spawn(WATCH, async move {
+        let error = tokio::select! {
             // In this order, because a reader that is gone wants nothing.
             biased;
-            () = reader.closed() => return,
-            ended = follow(&client, request, page, &reader) => ended,
+            () = sender.closed() => return,
+            error = follow(&task_client, request, page, &sender) => error,
         };
-        drop(reader.send(Err(ended)).await);
+        drop(sender.send(Err(error)).await);
     });
     Ok(Watch::new(batches, start))
 }
 
 /// Delivers `page` and all that follows it, until an error ends the watch.
 async fn follow(
-    quorum: &Quorum,
+    client: &PbftClient,
     mut request: WatchRequest,
-    mut page: Page,
-    reader: &Reader,
+    mut page: WatchPage,
+    sender: &WatchBatchSender,
 ) -> Error {
-    let mut bell = quorum.bells().listen(request.keyspace);
+    let mut revisions = client.notifier().subscribe(request.keyspace);
     loop {
         let from: Revision = page.batch.revision.next().max(request.from.unwrap_or_default());
         request.from = Some(from);
         match page.batch.events.is_empty() {
-            true => tokio::time::sleep(IDLE_PAUSE).await,
-            false => drop(reader.send(Ok(page.batch)).await),
+            true => tokio::time::sleep(IDLE_DELAY).await,
+            false => drop(sender.send(Ok(page.batch)).await),
         }
-        if page.is_all {
+        if page.is_caught_up {
             // The client keeps the bell as long as anyone listens.
-            let _ = bell.wait_for(|reached| *reached >= from).await;
+            let _ = revisions.wait_for(|reached| *reached >= from).await;
         }
         page = loop {
-            match read(quorum, &request).await {
+            match read(client, &request).await {
                 Ok(page) => break page,
-                Err(Error::Busy | Error::Unknown { .. }) => tokio::time::sleep(RETRY_PAUSE).await,
+                Err(Error::Busy | Error::Unknown { .. }) => tokio::time::sleep(RETRY_DELAY).await,
                 Err(error) => return error,
             }
         };
@@ -75,22 +75,22 @@ async fn follow(
 }
 
 /// Reads whole revisions. One that is longer than a page takes several.
-async fn read(quorum: &Quorum, request: &WatchRequest) -> Result<Page, Error> {
+async fn read(client: &PbftClient, request: &WatchRequest) -> Result<WatchPage, Error> {
     let mut events: Vec<Arc<Event>> = Vec::new();
     loop {
         let WatchRequest { keyspace, range, from } = request.clone();
         let skip = u32::try_from(events.len()).unwrap_or(u32::MAX);
         let call = PbftCall::Events { keyspace, range, from, skip };
-        let CallResult::Events { events: more, revision, is_caught_up: is_all } =
-            quorum.answer(call).await?
+        let CallResult::Events { events: more, revision, is_caught_up } =
+            client.execute(call).await?
         else {
-            return Err(astray());
+            return Err(unexpected_response());
         };
         events.extend(more.into_iter().map(Arc::new));
         let whole = events.partition_point(|event| event.kv.mod_revision <= revision);
         if whole > 0 || events.is_empty() {
             events.truncate(whole);
-            return Ok(Page { batch: WatchBatch { events, revision }, is_all });
+            return Ok(WatchPage { batch: WatchBatch { events, revision }, is_caught_up });
         }
     }
 }

@@ -17,7 +17,7 @@ use http::{HeaderMap, HeaderValue, header};
 use parking_lot::Mutex;
 use synod_api::{ConsoleLink, ConsoleRole, ConsoleUser};
 use synod_pbft::EpochChain;
-use synod_pbft_client::survey;
+use synod_pbft_client::status;
 use synod_task::Tasks;
 
 use crate::frame::render;
@@ -69,7 +69,7 @@ impl QuorumConsole {
 
 async fn show(State(known): State<Known>, headers: HeaderMap) -> Response {
     let epochs = known.lock().clone();
-    let survey = survey(epochs, MEMBER_WITHIN).await;
+    let survey = cluster_status(epochs, MEMBER_WITHIN).await;
     remember(&known, &survey.epochs);
     let mut response = render(&QuorumPage::of(&survey, access::theme(&headers))).into_response();
     // The time went into waiting for members, so an open page need not rest for it.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use synod_crypto::ed25519::SigningKey;
 use synod_pbft::{AccessLevel, EpochChain, Roster, RosterClient, RosterMember, Signer};
-use synod_pbft_client::{Options, Survey, survey, write_roster};
+use synod_pbft_client::{PbftClientOptions, PbftClusterStatus, status, write_roster};
 
 /// The fewest of which one may fail.
 pub(crate) const PARTIES: usize = 4;
@@ -60,13 +60,13 @@ impl Parties {
         command.arg("--signing-key").arg(key_file(&self.folder, name));
     }
 
-    pub(crate) fn client(&self) -> Options {
-        Options::new(self.epochs.clone(), self.client.clone())
+    pub(crate) fn client(&self) -> PbftClientOptions {
+        PbftClientOptions::new(self.epochs.clone(), self.client.clone())
     }
 
     /// The members stand in the order of their places, since that is the order of their names.
-    pub(crate) async fn survey(&self) -> Survey {
-        survey(self.epochs.clone(), PATIENCE).await
+    pub(crate) async fn survey(&self) -> PbftClusterStatus {
+        cluster_status(self.epochs.clone(), PATIENCE).await
     }
 
     /// The place of the member that most take for the primary.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 use synod_operation::{Failure, FailureKind};
 use synod_pbft::EpochChain;
-use synod_pbft_client::Survey;
+use synod_pbft_client::PbftClusterStatus;
 
 /// How long a member may take to say how it stands, which it knows by itself.
 const SURVEY_MAX: Duration = Duration::from_secs(3);
@@ -16,6 +16,6 @@ pub fn read_roster(path: &Path) -> Result<EpochChain, Failure> {
         .map_err(|error| Failure::from_error(FailureKind::Usage, error))
 }
 
-pub async fn survey(epochs: EpochChain) -> Survey {
-    synod_pbft_client::survey(epochs, SURVEY_MAX).await
+pub async fn survey(epochs: EpochChain) -> PbftClusterStatus {
+    synod_pbft_client::cluster_status(epochs, SURVEY_MAX).await
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, anyhow};
 use synod_byzantine::{CallResult, PbftCall, PbftCallError as CallFailure};
 use synod_keyspace::{Command, CommandOutcome, RequestOrigin};
-use synod_pbft_client::{Quorum, error_of};
+use synod_pbft_client::{PbftClient, to_store_error};
 use synod_store::{
     Bytes, DeleteRange, Error as StoreError, Event, KeyRange, KeyspaceId, Op, OpResponse, Put,
     RangeRequest, RangeResponse, Revision, Store, Txn, TxnResponse,
@@ -22,7 +22,7 @@ const PAGE_KEYS: usize = 4096;
 
 /// The keyspace that the etcd API serves.
 pub(crate) struct Keys {
-    pub(crate) quorum: Quorum,
+    pub(crate) quorum: PbftClient,
     pub(crate) keyspace: KeyspaceId,
 }
 
@@ -35,7 +35,7 @@ pub(super) struct Changes {
 
 impl Keys {
     /// The keyspace exists from the start, so a key that only reads can look it up too.
-    pub(crate) async fn open(quorum: Quorum) -> Result<Self> {
+    pub(crate) async fn open(quorum: PbftClient) -> Result<Self> {
         let synod_etcd::Options { keyspace, quota_bytes, .. } = synod_etcd::Options::default();
         let found =
             quorum.create_keyspace(&keyspace, quota_bytes).await.map_err(|error| match error {
@@ -106,7 +106,7 @@ impl Keys {
             (CallResult::Events { events, revision, is_caught_up: is_all }, vouchers) => {
                 Ok((Changes { events, revision, is_all }, vouchers))
             }
-            (CallResult::Failed(failure), _) => Err(error_of(failure)),
+            (CallResult::Failed(failure), _) => Err(to_store_error(failure)),
             _ => Err(StoreError::Stopped { reason: astray().to_string() }),
         }
     }
@@ -143,15 +143,15 @@ impl Keys {
 
     async fn call(&self, call: PbftCall) -> Result<(CallResult, Vouchers), StoreError> {
         let (answer, mut vouchers) =
-            Vouchers::split(self.quorum.call_and_hear_all(call, LINGER).await?);
-        vouchers.suspect(self.quorum.liars());
+            Vouchers::split(self.quorum.call_and_collect_all(call, LINGER).await?);
+        vouchers.suspect(self.quorum.faulty_members());
         Ok((answer, vouchers))
     }
 }
 
 fn unwanted(answer: CallResult) -> anyhow::Error {
     match answer {
-        CallResult::Failed(failure) => store_failure(&error_of(failure)).into(),
+        CallResult::Failed(failure) => store_failure(&to_store_error(failure)).into(),
         _ => astray(),
     }
 }

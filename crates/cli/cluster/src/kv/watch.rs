@@ -71,7 +71,7 @@ async fn follow(
         printed = printed.saturating_add(u32::try_from(unfinished).unwrap_or(u32::MAX));
         from = Some(next);
         if is_all {
-            keys.quorum.hinted(keys.keyspace, next).await;
+            keys.quorum.wait_for_revision(keys.keyspace, next).await;
         }
     }
 }

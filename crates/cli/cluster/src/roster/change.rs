@@ -126,7 +126,7 @@ impl Change {
         draft.check_new_keys()?;
         let next = Roster::new(current.cluster().to_owned(), draft.members, draft.clients)
             .map_err(|error| refused(FailureKind::Conflict, &error.to_string()))?;
-        match synod_pbft_client::shared_address(&next) {
+        match synod_pbft_client::duplicate_address(&next) {
             Some(problem) => Err(refused(FailureKind::Conflict, &problem)),
             None => Ok(next),
         }

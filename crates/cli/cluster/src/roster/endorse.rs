@@ -6,7 +6,7 @@ use synod_cli_session::Session;
 use synod_client::roster::survey;
 use synod_operation::{Failure, FailureKind};
 use synod_pbft::{EpochChain, Hash, PublicKey, Roster, RosterMember};
-use synod_pbft_client::{Condition, Endorsed, Endorsement, Survey};
+use synod_pbft_client::{Endorsement, EndorsementCount, MemberCondition, PbftClusterStatus};
 use synod_term::{Exit, Output};
 
 use super::RosterArgs;
@@ -17,7 +17,7 @@ use crate::vouchers::Vouchers;
 /// How a change stands after this command.
 enum Standing {
     /// This endorsement was counted, and may have been the last one needed.
-    Endorsed(Endorsed, Vouchers),
+    Endorsed(EndorsementCount, Vouchers),
     InForceAlready,
 }
 
@@ -63,14 +63,14 @@ fn own_name<'a>(args: &RosterArgs, epochs: &'a EpochChain) -> Result<&'a str, Fa
 }
 
 /// A store without a quorum cannot take a change back. Only members that run as `next` lists them count.
-fn check_quorum(survey: &Survey, next: &Roster) -> Result<(), Failure> {
+fn check_quorum(survey: &PbftClusterStatus, next: &Roster) -> Result<(), Failure> {
     let current = &survey.epochs.current().roster;
     let absence = |member: &RosterMember| {
         let why = match (current.member(member.id), survey.condition(member)) {
             (None, _) => "is new",
             (Some(now), _) if now != member => "must be restarted after the change",
-            (_, Condition::Silent) => "does not answer",
-            (_, Condition::NoVoter) => "runs with an old key",
+            (_, MemberCondition::Silent) => "does not answer",
+            (_, MemberCondition::NonVoter) => "runs with an old key",
             _ => return None,
         };
         Some(format!("{} {why}", member.name))
@@ -87,7 +87,7 @@ fn check_quorum(survey: &Survey, next: &Roster) -> Result<(), Failure> {
          one that is lost with `synod roster replace-member`; --force endorses all the same",
         missing.join("; ")
     );
-    let kind = if survey.answers() < current.quorum() {
+    let kind = if survey.response_count() < current.quorum() {
         FailureKind::Unreachable
     } else {
         FailureKind::Conflict
@@ -147,7 +147,7 @@ impl Standing {
         let roster = next.digest().to_string();
         match self {
             Self::InForceAlready => json!({ "in_force": true, "roster": roster }),
-            Self::Endorsed(Endorsed { count, needed }, vouchers) => vouchers.beside(json!({
+            Self::Endorsed(EndorsementCount { count, needed }, vouchers) => vouchers.beside(json!({
                 "in_force": count >= needed, "roster": roster, "endorsed": count, "needed": needed,
             })),
         }
@@ -157,7 +157,7 @@ impl Standing {
         let step = |word: &str| {
             change.next_step().map(|step| format!("\n{word}: {step}")).unwrap_or_default()
         };
-        let Self::Endorsed(Endorsed { count, needed }, _) = self else {
+        let Self::Endorsed(EndorsementCount { count, needed }, _) = self else {
             return format!("the change is in force already{}", step("next"));
         };
         let counted = format!("roster {:?} has {count} of {needed} endorsements", next.digest());

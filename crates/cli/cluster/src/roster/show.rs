@@ -4,19 +4,19 @@ use anyhow::Result;
 use serde_json::{Value, json};
 use synod_cli_session::Session;
 use synod_pbft::{AccessLevel, PbftOverview, RosterClient, RosterMember, View};
-use synod_pbft_client::{Condition, Endorsement, Survey};
+use synod_pbft_client::{Endorsement, MemberCondition, PbftClusterStatus};
 use synod_term::{Cell, Exit, Output, Table, Terminal, Tone};
 
 use crate::evidence;
 
 /// Ends as the doctor would when too few members answer.
-pub(super) fn run(session: &Session, survey: &Survey, output: Output) -> Result<Exit> {
+pub(super) fn run(session: &Session, survey: &PbftClusterStatus, output: Output) -> Result<Exit> {
     let terminal = session.terminal;
     match output {
         Output::Json => terminal.data(&serde_json::to_string_pretty(&json(survey))?)?,
         Output::Table => terminal.data(&text(survey, &terminal.for_data()))?,
     }
-    let (answers, needed) = (survey.answers(), survey.epochs.current().roster.quorum());
+    let (answers, needed) = (survey.response_count(), survey.epochs.current().roster.quorum());
     if answers < needed {
         terminal.error(&format!(
             "no quorum answers: {answers} of the {needed} members that are needed"
@@ -26,7 +26,7 @@ pub(super) fn run(session: &Session, survey: &Survey, output: Output) -> Result<
     Ok(Exit::Done)
 }
 
-fn text(survey: &Survey, terminal: &Terminal) -> String {
+fn text(survey: &PbftClusterStatus, terminal: &Terminal) -> String {
     let committee = survey.epochs.current();
     let roster = &committee.roster;
     let head = format!(
@@ -51,7 +51,7 @@ fn text(survey: &Survey, terminal: &Terminal) -> String {
     parts.join("\n\n")
 }
 
-fn members(survey: &Survey) -> Table<9> {
+fn members(survey: &PbftClusterStatus) -> Table<9> {
     let head =
         ["MEMBER", "STATE", "VIEW", "EXECUTED", "STABLE", "KEY", "OPERATOR", "ADDRESS", "NOTE"];
     let mut table = Table::new(head);
@@ -76,18 +76,24 @@ fn members(survey: &Survey) -> Table<9> {
     table
 }
 
-fn state(condition: Condition) -> Cell {
+fn state(condition: MemberCondition) -> Cell {
     let tone = match condition {
-        Condition::Backup | Condition::Primary => Tone::Good,
-        Condition::Behind | Condition::ChangingView | Condition::NoVoter => Tone::Busy,
-        Condition::Silent => Tone::Bad,
+        MemberCondition::Backup | MemberCondition::Primary => Tone::Good,
+        MemberCondition::Behind | MemberCondition::ChangingView | MemberCondition::NonVoter => {
+            Tone::Busy
+        }
+        MemberCondition::Silent => Tone::Bad,
     };
     Cell::toned(condition.to_string(), tone)
 }
 
-fn note(survey: &Survey, member: &RosterMember, said: &Result<PbftOverview, String>) -> String {
-    let lied = survey.is_convicted(member).then(|| "has lied".to_owned());
-    let unheard = survey.unheard_for(member).filter(|time| time.as_secs() > 0);
+fn note(
+    survey: &PbftClusterStatus,
+    member: &RosterMember,
+    said: &Result<PbftOverview, String>,
+) -> String {
+    let lied = survey.has_equivocated(member).then(|| "has lied".to_owned());
+    let unheard = survey.silent_for(member).filter(|time| time.as_secs() > 0);
     let unheard =
         unheard.map(|time| format!("its peers have not heard it for {} s", time.as_secs()));
     [lied, unheard, said.as_ref().err().cloned()]
@@ -121,7 +127,7 @@ fn word(access: AccessLevel) -> &'static str {
     }
 }
 
-fn json(survey: &Survey) -> Value {
+fn json(survey: &PbftClusterStatus) -> Value {
     let committee = survey.epochs.current();
     let roster = &committee.roster;
     let client = |RosterClient { name, key, access }: &RosterClient| json!({ "name": name, "key": key.to_string(), "access": word(*access) });
@@ -143,7 +149,7 @@ fn json(survey: &Survey) -> Value {
 }
 
 fn member_json(
-    survey: &Survey,
+    survey: &PbftClusterStatus,
     member: &RosterMember,
     said: &Result<PbftOverview, String>,
 ) -> Value {
@@ -159,7 +165,7 @@ fn member_json(
         "view": status.map(|status| status.view.get()),
         "executed": status.map(|status| status.executed.get()),
         "stable": status.map(|status| status.stable.get()),
-        "unheard_ms": survey.unheard_for(member).and_then(|time| u64::try_from(time.as_millis()).ok()),
+        "unheard_ms": survey.silent_for(member).and_then(|time| u64::try_from(time.as_millis()).ok()),
         "error": said.as_ref().err(),
     })
 }

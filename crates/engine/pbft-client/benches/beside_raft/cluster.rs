@@ -11,7 +11,7 @@ use anyhow::Context;
 use rustix::process::{Pid, Signal, kill_process};
 use synod_crypto::ed25519::SigningKey;
 use synod_pbft::{AccessLevel, EpochChain, Roster, RosterClient, RosterMember, Signer};
-use synod_pbft_client::{Options, Quorum, survey, write_roster};
+use synod_pbft_client::{PbftClient, PbftClientOptions, status, write_roster};
 use synod_remote::Remote;
 use synod_store::{Cluster as _, Store};
 use tempfile::TempDir;
@@ -19,50 +19,52 @@ use tempfile::TempDir;
 use crate::load::put;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Consensus {
+pub(crate) enum BenchConsensus {
     Pbft,
     Raft,
 }
 
 /// Dropping it kills the members and removes their data.
-pub(crate) struct Cluster {
-    places: Vec<Place>,
+pub(crate) struct BenchCluster {
+    nodes: Vec<BenchNode>,
     processes: Vec<Child>,
     /// `None` under Raft.
-    signing: Option<Options>,
+    pbft_options: Option<PbftClientOptions>,
     leader: usize,
     dir: TempDir,
 }
 
-struct Place {
+struct BenchNode {
     name: String,
     etcd: String,
     peer: String,
     native: String,
 }
 
-impl Cluster {
+impl BenchCluster {
     /// Starts a new cluster, and waits until it takes writes.
     pub(crate) async fn start(
-        consensus: Consensus,
+        consensus: BenchConsensus,
         synod: &Path,
         dir: &Path,
     ) -> anyhow::Result<Self> {
-        let places = places(if consensus == Consensus::Pbft { 4 } else { 3 })?;
+        let nodes = allocate_nodes(if consensus == BenchConsensus::Pbft { 4 } else { 3 })?;
         let dir = tempfile::tempdir_in(dir)?;
-        let signing =
-            (consensus == Consensus::Pbft).then(|| found(&places, dir.path())).transpose()?;
-        let mut cluster = Self { places, processes: Vec::new(), signing, leader: 0, dir };
-        for at in 0..cluster.size() {
-            let process = cluster.command(synod, &cluster.places[at])?.spawn();
+        let pbft_options = (consensus == BenchConsensus::Pbft)
+            .then(|| bootstrap_pbft(&nodes, dir.path()))
+            .transpose()?;
+        let mut cluster = Self { nodes, processes: Vec::new(), pbft_options, leader: 0, dir };
+        for index in 0..cluster.size() {
+            let process = cluster.command(synod, &cluster.nodes[index])?.spawn();
             cluster.processes.push(process.context("`synod` cannot be started")?);
         }
-        cluster.leader = cluster.find_leader().await.with_context(|| cluster.last_words())?;
+        cluster.leader =
+            cluster.find_leader().await.with_context(|| cluster.start_failure_message())?;
         Ok(cluster)
     }
 
     pub(crate) fn size(&self) -> usize {
-        self.places.len()
+        self.nodes.len()
     }
 
     /// The place of the leader or primary at the start.
@@ -72,67 +74,68 @@ impl Cluster {
 
     /// Under Raft it connects to the leader, which saves Raft a hop.
     pub(crate) async fn client(&self) -> anyhow::Result<Arc<dyn Store>> {
-        Ok(match &self.signing {
-            Some(options) => Arc::new(Quorum::connect(options.clone()).await?),
+        Ok(match &self.pbft_options {
+            Some(options) => Arc::new(PbftClient::connect(options.clone()).await?),
             None => Arc::new(self.remote(self.leader).await?),
         })
     }
 
-    pub(crate) fn signal(&self, place: usize, signal: Signal) -> anyhow::Result<()> {
-        Ok(kill_process(Pid::from_child(&self.processes[place]), signal)?)
+    pub(crate) fn signal(&self, index: usize, signal: Signal) -> anyhow::Result<()> {
+        Ok(kill_process(Pid::from_child(&self.processes[index]), signal)?)
     }
 
-    async fn remote(&self, place: usize) -> anyhow::Result<Remote> {
-        Ok(Remote::connect(synod_remote::Options::new([&self.places[place].native])).await?)
+    async fn remote(&self, index: usize) -> anyhow::Result<Remote> {
+        Ok(Remote::connect(synod_remote::Options::new([&self.nodes[index].native])).await?)
     }
 
     async fn find_leader(&self) -> anyhow::Result<usize> {
         put(&*self.client().await?, 0).await?;
-        let Some(options) = &self.signing else {
+        let Some(options) = &self.pbft_options else {
             let mut statuses = Vec::new();
-            for place in 0..self.size() {
-                statuses.push(self.remote(place).await?.status().await?);
+            for index in 0..self.size() {
+                statuses.push(self.remote(index).await?.status().await?);
             }
             return statuses.iter().position(|it| it.leader == Some(it.id)).context("no leader");
         };
         for _ in 0..100 {
-            let members = survey(options.epochs.clone(), Duration::from_secs(5)).await.members;
+            let members =
+                cluster_status(options.epochs.clone(), Duration::from_secs(5)).await.members;
             let primaries: Vec<_> =
                 members.iter().flat_map(|(_, it)| it).map(|it| it.primary).collect();
             let leads = |(member, _): &(RosterMember, _)| primaries == [member.id; 4];
             match members.iter().position(leads) {
-                Some(place) => return Ok(place),
+                Some(index) => return Ok(index),
                 None => tokio::time::sleep(Duration::from_millis(100)).await,
             }
         }
         anyhow::bail!("the members do not all name one primary")
     }
 
-    fn command(&self, synod: &Path, place: &Place) -> anyhow::Result<Command> {
-        let file = |extension| self.dir.path().join(&place.name).with_extension(extension);
+    fn command(&self, synod: &Path, node: &BenchNode) -> anyhow::Result<Command> {
+        let file = |extension| self.dir.path().join(&node.name).with_extension(extension);
         let mut command = Command::new(synod);
         command.arg("--data-dir").arg(file("data")).arg("server");
-        command.args(["--listen-client", &place.etcd, "--listen-peer", &place.peer]);
-        command.args(["--listen-native", &place.native]);
-        if self.signing.is_some() {
+        command.args(["--listen-client", &node.etcd, "--listen-peer", &node.peer]);
+        command.args(["--listen-native", &node.native]);
+        if self.pbft_options.is_some() {
             command.args(["--consensus", "pbft", "--signing-key"]).arg(file("key"));
             command.arg("--roster").arg(self.dir.path().join("roster.toml"));
         } else {
-            let pairs = self.places.iter().map(|it| format!("{}=http://{}", it.name, it.peer));
-            command.args(["--name", &place.name, "--initial-cluster"]);
+            let pairs = self.nodes.iter().map(|it| format!("{}=http://{}", it.name, it.peer));
+            command.args(["--name", &node.name, "--initial-cluster"]);
             command.arg(pairs.collect::<Vec<_>>().join(","));
         }
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(File::create(file("log"))?);
         Ok(command)
     }
 
-    fn last_words(&self) -> String {
-        let log = self.dir.path().join(&self.places[0].name).with_extension("log");
+    fn start_failure_message(&self) -> String {
+        let log = self.dir.path().join(&self.nodes[0].name).with_extension("log");
         format!("the cluster does not come up:\n{}", fs::read_to_string(log).unwrap_or_default())
     }
 }
 
-impl Drop for Cluster {
+impl Drop for BenchCluster {
     fn drop(&mut self) {
         for process in &mut self.processes {
             // It may have ended already, which is as good.
@@ -144,33 +147,34 @@ impl Drop for Cluster {
 
 /// Each place has free ports at an address of its own. Connections leave from 127.0.0.1, so none takes
 /// such a port before its member has.
-fn places(count: usize) -> anyhow::Result<Vec<Place>> {
-    let place = |number| {
+fn allocate_nodes(count: usize) -> anyhow::Result<Vec<BenchNode>> {
+    let node = |number| {
         let bind = || TcpListener::bind(format!("127.0.0.{}:0", 10 + number));
         let listeners = [bind()?, bind()?, bind()?];
-        let address = |at: usize| listeners[at].local_addr().map(|address| address.to_string());
-        Ok(Place {
+        let address =
+            |index: usize| listeners[index].local_addr().map(|address| address.to_string());
+        Ok(BenchNode {
             name: format!("m{number}"),
             etcd: address(0)?,
             peer: address(1)?,
             native: address(2)?,
         })
     };
-    (1..=count).map(place).collect()
+    (1..=count).map(node).collect()
 }
 
 /// Writes keys and roster, and answers with a client's options.
-fn found(places: &[Place], dir: &Path) -> anyhow::Result<Options> {
+fn bootstrap_pbft(nodes: &[BenchNode], dir: &Path) -> anyhow::Result<PbftClientOptions> {
     let mut members = Vec::new();
-    for place in places {
+    for node in nodes {
         let key = SigningKey::generate()?;
-        key.write_new(&dir.join(&place.name).with_extension("key"))?;
+        key.write_new(&dir.join(&node.name).with_extension("key"))?;
         members.push(RosterMember {
-            id: RosterMember::id_of(&place.name),
-            name: place.name.clone(),
+            id: RosterMember::id_of(&node.name),
+            name: node.name.clone(),
             key: Signer::public_key(&key),
-            peer_address: place.peer.clone(),
-            client_address: place.native.clone(),
+            peer_address: node.peer.clone(),
+            client_address: node.native.clone(),
             operator: String::new(),
         });
     }
@@ -182,5 +186,5 @@ fn found(places: &[Place], dir: &Path) -> anyhow::Result<Options> {
     };
     let epochs = EpochChain::new(Roster::new("bench".into(), members, vec![client])?);
     fs::write(dir.join("roster.toml"), write_roster(&epochs))?;
-    Ok(Options::new(epochs, key))
+    Ok(PbftClientOptions::new(epochs, key))
 }

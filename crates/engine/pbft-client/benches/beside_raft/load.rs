@@ -14,7 +14,7 @@ pub(crate) const VALUE_BYTES: usize = 256;
 const WARM_UP: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Figures {
+pub(crate) struct PutStats {
     /// Puts a second.
     pub(crate) rate: f64,
     pub(crate) p50_ms: f64,
@@ -27,26 +27,30 @@ pub(crate) async fn put(store: &dyn Store, caller: usize) -> Result<(), Error> {
 }
 
 /// Runs one caller on each store. The puts that end within `time` count.
-pub(crate) async fn run(stores: Vec<Arc<dyn Store>>, time: Duration) -> anyhow::Result<Figures> {
+pub(crate) async fn run(stores: Vec<Arc<dyn Store>>, time: Duration) -> anyhow::Result<PutStats> {
     let from = Instant::now() + WARM_UP;
     let mut callers = JoinSet::new();
     for (caller, store) in stores.into_iter().enumerate() {
         callers.spawn(async move {
-            let (mut took, mut now) = (Vec::new(), Instant::now());
+            let (mut latencies, mut now) = (Vec::new(), Instant::now());
             while now < from + time {
                 put(&*store, caller).await?;
                 let sent = std::mem::replace(&mut now, Instant::now());
                 if (from..from + time).contains(&now) {
-                    took.push(now - sent);
+                    latencies.push(now - sent);
                 }
             }
-            Ok::<_, Error>(took)
+            Ok::<_, Error>(latencies)
         });
     }
-    let took: Result<Vec<_>, _> = callers.join_all().await.into_iter().collect();
-    let mut took = took?.concat();
-    ensure!(!took.is_empty(), "no put ended within {time:?}");
-    took.sort_unstable();
-    let ms = |percent: usize| took[took.len() * percent / 100].as_secs_f64() * 1e3;
-    Ok(Figures { rate: took.len() as f64 / time.as_secs_f64(), p50_ms: ms(50), p99_ms: ms(99) })
+    let latencies: Result<Vec<_>, _> = callers.join_all().await.into_iter().collect();
+    let mut latencies = latencies?.concat();
+    ensure!(!latencies.is_empty(), "no put ended within {time:?}");
+    latencies.sort_unstable();
+    let ms = |percent: usize| latencies[latencies.len() * percent / 100].as_secs_f64() * 1e3;
+    Ok(PutStats {
+        rate: latencies.len() as f64 / time.as_secs_f64(),
+        p50_ms: ms(50),
+        p99_ms: ms(99),
+    })
 }

@@ -14,14 +14,14 @@ use anyhow::Context;
 use clap::Parser;
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 
-use crate::cluster::{Cluster, Consensus};
-use crate::load::{CALLERS, Figures};
+use crate::cluster::{BenchCluster, BenchConsensus};
+use crate::load::{CALLERS, PutStats};
 
 /// A slow member stands still for the first time, and then runs for the second.
-const SLOW: [Duration; 2] = [Duration::from_millis(80), Duration::from_millis(20)];
+const SLOW_DUTY_CYCLE: [Duration; 2] = [Duration::from_millis(80), Duration::from_millis(20)];
 
 #[derive(Parser)]
-struct Options {
+struct PbftBenchArgs {
     /// The `synod` to measure. Without one nothing is measured, as under `cargo bench --workspace`.
     #[arg(long)]
     synod: Option<PathBuf>,
@@ -38,14 +38,14 @@ struct Options {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Clients {
+enum ClientSharing {
     /// Each caller has its own session and connections.
     Separate,
     Shared,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Case {
+enum ConsensusCase {
     Raft,
     Pbft,
     SilentBackup,
@@ -53,12 +53,17 @@ enum Case {
     SlowPrimary,
 }
 
-const CASES: [Case; 5] =
-    [Case::Raft, Case::Pbft, Case::SilentBackup, Case::SlowBackup, Case::SlowPrimary];
+const CASES: [ConsensusCase; 5] = [
+    ConsensusCase::Raft,
+    ConsensusCase::Pbft,
+    ConsensusCase::SilentBackup,
+    ConsensusCase::SlowBackup,
+    ConsensusCase::SlowPrimary,
+];
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> anyhow::Result<()> {
-    let options = Options::parse();
+    let options = PbftBenchArgs::parse();
     let Some(synod) = &options.synod else {
         eprintln!("SKIPPED: run this as `cargo xtask bench-pbft`");
         return Ok(());
@@ -66,54 +71,58 @@ async fn main() -> anyhow::Result<()> {
     // Each separate client has a connection to each member.
     let files = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: files, maximum: files })?;
-    let start = async |consensus| Cluster::start(consensus, synod, &options.dir).await;
-    let mut report = report::Report::default();
+    let start = async |consensus| BenchCluster::start(consensus, synod, &options.dir).await;
+    let mut report = report::ComparisonReport::default();
     for round in 1..=options.rounds {
-        for (clients, case) in [Clients::Separate, Clients::Shared]
+        for (clients, case) in [ClientSharing::Separate, ClientSharing::Shared]
             .into_iter()
             .flat_map(|it| CASES.map(|case| (it, case)))
         {
-            let cluster = start(if case == Case::Raft { Consensus::Raft } else { Consensus::Pbft });
+            let cluster = start(if case == ConsensusCase::Raft {
+                BenchConsensus::Raft
+            } else {
+                BenchConsensus::Pbft
+            });
             let time = Duration::from_secs(options.seconds);
-            let figures = turn(&cluster.await?, clients, case, time).await;
-            let figures = figures.with_context(|| format!("{clients:?} clients, {case:?}"))?;
-            eprintln!("round {round}: {clients:?} clients, {case:?}: {:.0} puts/s", figures.rate);
-            report.turns.entry((clients, case)).or_default().push(figures);
+            let stats = run_case(&cluster.await?, clients, case, time).await;
+            let stats = stats.with_context(|| format!("{clients:?} clients, {case:?}"))?;
+            eprintln!("round {round}: {clients:?} clients, {case:?}: {:.0} puts/s", stats.rate);
+            report.runs.entry((clients, case)).or_default().push(stats);
         }
-        report.outages.push(outage(&start(Consensus::Pbft).await?).await?);
+        report.outages.push(measure_failover(&start(BenchConsensus::Pbft).await?).await?);
     }
     print!("{report}");
     Ok(())
 }
 
-async fn turn(
-    cluster: &Cluster,
-    clients: Clients,
-    case: Case,
+async fn run_case(
+    cluster: &BenchCluster,
+    clients: ClientSharing,
+    case: ConsensusCase,
     time: Duration,
-) -> anyhow::Result<Figures> {
+) -> anyhow::Result<PutStats> {
     let mut stores = vec![cluster.client().await?];
     while stores.len() < CALLERS {
-        let is_shared = clients == Clients::Shared;
+        let is_shared = clients == ClientSharing::Shared;
         stores.push(if is_shared { stores[0].clone() } else { cluster.client().await? });
     }
     tokio::select! {
-        figures = load::run(stores, time) => figures,
-        Err(error) = hinder(cluster, case) => Err(error),
+        stats = load::run(stores, time) => stats,
+        Err(error) = inject_fault(cluster, case) => Err(error),
     }
 }
 
 /// Does to a member what the case says, until the future is dropped.
-async fn hinder(cluster: &Cluster, case: Case) -> anyhow::Result<()> {
+async fn inject_fault(cluster: &BenchCluster, case: ConsensusCase) -> anyhow::Result<()> {
     let backup = (cluster.leader() + 1) % cluster.size();
     let slow = match case {
-        Case::Pbft | Case::Raft => return Ok(()),
-        Case::SilentBackup => return cluster.signal(backup, Signal::STOP),
-        Case::SlowBackup => backup,
-        Case::SlowPrimary => cluster.leader(),
+        ConsensusCase::Pbft | ConsensusCase::Raft => return Ok(()),
+        ConsensusCase::SilentBackup => return cluster.signal(backup, Signal::STOP),
+        ConsensusCase::SlowBackup => backup,
+        ConsensusCase::SlowPrimary => cluster.leader(),
     };
     loop {
-        for (signal, time) in [Signal::STOP, Signal::CONT].into_iter().zip(SLOW) {
+        for (signal, time) in [Signal::STOP, Signal::CONT].into_iter().zip(SLOW_DUTY_CYCLE) {
             cluster.signal(slow, signal)?;
             tokio::time::sleep(time).await;
         }
@@ -121,7 +130,7 @@ async fn hinder(cluster: &Cluster, case: Case) -> anyhow::Result<()> {
 }
 
 /// The time from the primary's death to the first commit.
-async fn outage(cluster: &Cluster) -> anyhow::Result<Duration> {
+async fn measure_failover(cluster: &BenchCluster) -> anyhow::Result<Duration> {
     let store = cluster.client().await?;
     load::put(&*store, 0).await?;
     cluster.signal(cluster.leader(), Signal::KILL)?;

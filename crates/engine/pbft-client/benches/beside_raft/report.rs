@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use crate::load::{CALLERS, Figures, VALUE_BYTES};
-use crate::{CASES, Case, Clients, SLOW};
+use crate::load::{CALLERS, PutStats, VALUE_BYTES};
+use crate::{CASES, ClientSharing, ConsensusCase, SLOW_DUTY_CYCLE};
 
 /// The targets: PBFT's share of Raft's rate, its latency, the share of its rate that a slow or silent
 /// member may cost, and the time from the timeout to the first commit.
@@ -15,47 +15,54 @@ const COST_MAX: f64 = 0.2;
 const VIEW_CHANGE_S_MAX: f64 = 1.0;
 
 #[derive(Default)]
-pub(crate) struct Report {
-    pub(crate) turns: BTreeMap<(Clients, Case), Vec<Figures>>,
+pub(crate) struct ComparisonReport {
+    pub(crate) runs: BTreeMap<(ClientSharing, ConsensusCase), Vec<PutStats>>,
     /// From the primary's death to the first commit.
     pub(crate) outages: Vec<Duration>,
 }
 
-impl Report {
-    fn figures(&self, clients: Clients, case: Case) -> Figures {
-        let of =
-            |figure: fn(&Figures) -> f64| median(self.turns[&(clients, case)].iter().map(figure));
-        Figures { rate: of(|it| it.rate), p50_ms: of(|it| it.p50_ms), p99_ms: of(|it| it.p99_ms) }
+impl ComparisonReport {
+    fn median_stats(&self, clients: ClientSharing, case: ConsensusCase) -> PutStats {
+        let median_of =
+            |figure: fn(&PutStats) -> f64| median(self.runs[&(clients, case)].iter().map(figure));
+        PutStats {
+            rate: median_of(|it| it.rate),
+            p50_ms: median_of(|it| it.p50_ms),
+            p99_ms: median_of(|it| it.p99_ms),
+        }
     }
 
-    fn against_target(&self, clients: Clients, case: Case) -> String {
-        let Figures { rate, p50_ms, .. } = self.figures(clients, case);
+    fn against_target(&self, clients: ClientSharing, case: ConsensusCase) -> String {
+        let PutStats { rate, p50_ms, .. } = self.median_stats(clients, case);
         match case {
-            Case::Raft => String::new(),
-            Case::Pbft => {
-                let share = rate / self.figures(clients, Case::Raft).rate;
+            ConsensusCase::Raft => String::new(),
+            ConsensusCase::Pbft => {
+                let share = rate / self.median_stats(clients, ConsensusCase::Raft).rate;
                 let (fast, prompt) = (verdict(share >= SHARE_MIN), verdict(p50_ms <= P50_MS_MAX));
                 format!(
                     "{share:.2} × Raft (≥ {SHARE_MIN}: {fast}); p50 ≤ {P50_MS_MAX} ms: {prompt}"
                 )
             }
-            Case::SilentBackup | Case::SlowBackup | Case::SlowPrimary => {
-                let (share, min) = (rate / self.figures(clients, Case::Pbft).rate, 1.0 - COST_MAX);
+            ConsensusCase::SilentBackup
+            | ConsensusCase::SlowBackup
+            | ConsensusCase::SlowPrimary => {
+                let (share, min) =
+                    (rate / self.median_stats(clients, ConsensusCase::Pbft).rate, 1.0 - COST_MAX);
                 format!("{share:.2} × PBFT (≥ {min}: {})", verdict(share >= min))
             }
         }
     }
 }
 
-impl fmt::Display for Report {
+impl fmt::Display for ComparisonReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (clients, title) in [
-            (Clients::Separate, format!("{CALLERS} separate clients")),
-            (Clients::Shared, format!("{CALLERS} callers, one client")),
+            (ClientSharing::Separate, format!("{CALLERS} separate clients")),
+            (ClientSharing::Shared, format!("{CALLERS} callers, one client")),
         ] {
             writeln!(f, "\n{title:<26}{:>9}{:>9}{:>9}", "puts/s", "p50 ms", "p99 ms")?;
             for case in CASES {
-                let Figures { rate, p50_ms, p99_ms } = self.figures(clients, case);
+                let PutStats { rate, p50_ms, p99_ms } = self.median_stats(clients, case);
                 let (name, target) = (name(case), self.against_target(clients, case));
                 writeln!(f, "{name:<26}{rate:>9.0}{p50_ms:>9.1}{p99_ms:>9.1}  {target}")?;
             }
@@ -68,7 +75,7 @@ impl fmt::Display for Report {
             "\nprimary killed: first commit {past:.2} s past the timeout of {timeout:?} \
              (≤ {VIEW_CHANGE_S_MAX} s: {met})"
         )?;
-        let [still, running] = SLOW;
+        let [still, running] = SLOW_DUTY_CYCLE;
         writeln!(
             f,
             "values have {VALUE_BYTES} bytes; a slow member is stopped for {still:?} of every {:?}",
@@ -77,13 +84,13 @@ impl fmt::Display for Report {
     }
 }
 
-fn name(case: Case) -> &'static str {
+fn name(case: ConsensusCase) -> &'static str {
     match case {
-        Case::Pbft => "PBFT, 4 members",
-        Case::Raft => "Raft, 3 members",
-        Case::SilentBackup => "PBFT, a backup silent",
-        Case::SlowBackup => "PBFT, a backup slow",
-        Case::SlowPrimary => "PBFT, the primary slow",
+        ConsensusCase::Pbft => "PBFT, 4 members",
+        ConsensusCase::Raft => "Raft, 3 members",
+        ConsensusCase::SilentBackup => "PBFT, a backup silent",
+        ConsensusCase::SlowBackup => "PBFT, a backup slow",
+        ConsensusCase::SlowPrimary => "PBFT, the primary slow",
     }
 }
 

@@ -12,39 +12,39 @@ use synod_pbft::{
 use synod_store::{Error, KeyRange, RangeRequest, RangeResponse};
 use tokio::time::Instant;
 
-use super::{Consensus, ReceiptError, Verified, unproven};
-use crate::ballot::{Check, Decided};
-use crate::session::answers;
-use crate::text::Packed;
-use crate::{Quorum, error_of};
+use super::{ReceiptConsensus, ReceiptError, VerifiedReceipt, unproven};
+use crate::round::{DecidedRequest, LateReplyCheck};
+use crate::session::decode_results;
+use crate::text::Base64Encoded;
+use crate::{PbftClient, to_store_error};
 
 /// How long members beyond the first f + 1 have to get their signatures into a receipt.
 const LINGER: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Proof {
-    request: Packed<SignedRequest>,
-    replies: Vec<Packed<SignedReply>>,
+pub(super) struct PbftProof {
+    request: Base64Encoded<SignedRequest>,
+    replies: Vec<Base64Encoded<SignedReply>>,
     /// From the founders to the roster of the signers.
-    handovers: Vec<Packed<Handover>>,
+    handovers: Vec<Base64Encoded<Handover>>,
 }
 
 pub(super) async fn get(
-    quorum: &Quorum,
+    client: &PbftClient,
     keyspace: KeyspaceId,
     key: Bytes,
-) -> Result<(Proof, Verified), Error> {
+) -> Result<(PbftProof, VerifiedReceipt), Error> {
     let call = PbftCall::Range(RangeRequest::new(keyspace, KeyRange::Key(key)));
-    let deadline = Instant::now() + quorum.patience();
+    let deadline = Instant::now() + client.timeout();
     loop {
-        let mut decided = quorum.call_alone(&call).await?;
-        if let CallResult::Failed(failure) = answers(&decided, 1)?.remove(0) {
-            return Err(error_of(failure));
+        let mut decided = client.call_unbatched(&call).await?;
+        if let CallResult::Failed(failure) = decode_results(&decided, 1)?.remove(0) {
+            return Err(to_store_error(failure));
         }
-        decided.hear(LINGER, Check::All).await;
-        let proof = Proof::of(&decided);
-        match proof.verify(&decided.circle().epochs) {
+        decided.collect_late_replies(LINGER, LateReplyCheck::All).await;
+        let proof = PbftProof::new(&decided);
+        match proof.verify(&decided.roster().epochs) {
             Ok(verified) => return Ok((proof, verified)),
             // The members have signed in an epoch that the client is about to learn.
             Err(_) if Instant::now() < deadline => tokio::time::sleep(LINGER).await,
@@ -53,17 +53,17 @@ pub(super) async fn get(
     }
 }
 
-impl Proof {
-    fn of(decided: &Decided) -> Self {
-        let handovers = decided.circle().epochs.handovers_from(Epoch::ZERO);
+impl PbftProof {
+    fn new(decided: &DecidedRequest) -> Self {
+        let handovers = decided.roster().epochs.handovers_from(Epoch::ZERO);
         Self {
-            request: Packed(decided.request().clone()),
-            replies: decided.proofs().into_iter().map(Packed).collect(),
-            handovers: handovers.iter().cloned().map(Packed).collect(),
+            request: Base64Encoded(decided.request().clone()),
+            replies: decided.proofs().into_iter().map(Base64Encoded).collect(),
+            handovers: handovers.iter().cloned().map(Base64Encoded).collect(),
         }
     }
 
-    pub(super) fn verify(&self, trusted: &EpochChain) -> Result<Verified, ReceiptError> {
+    pub(super) fn verify(&self, trusted: &EpochChain) -> Result<VerifiedReceipt, ReceiptError> {
         let committee = self.committee(trusted)?;
         let request = &self.request.0;
         if !Ed25519.verify(&request.claim(committee.cluster)) {
@@ -77,10 +77,10 @@ impl Proof {
         }
         let (keyspace, key) =
             read_key(request).ok_or_else(|| unproven("it reads no single key"))?;
-        let read = read_answer(result).ok_or_else(|| unproven("its result is no read"))?;
+        let read = decode_range_result(result).ok_or_else(|| unproven("its result is no read"))?;
         let found = read.kvs.first();
-        Ok(Verified {
-            consensus: Consensus::Pbft,
+        Ok(VerifiedReceipt {
+            consensus: ReceiptConsensus::Pbft,
             cluster: committee.roster.cluster().to_owned(),
             keyspace,
             key,
@@ -96,7 +96,7 @@ impl Proof {
     /// The committee to which the handovers lead from the trusted founders.
     fn committee(&self, trusted: &EpochChain) -> Result<Committee, ReceiptError> {
         let mut epochs = EpochChain::new(trusted.first().roster.clone());
-        for Packed(handover) in &self.handovers {
+        for Base64Encoded(handover) in &self.handovers {
             if !epochs.extend(&Ed25519, handover) {
                 return Err(unproven("a handover is not signed by the roster before it"));
             }
@@ -109,17 +109,20 @@ impl Proof {
 
     /// The names of the members that have replied, if all say the same and they are enough.
     fn signers(&self, committee: &Committee) -> Result<Vec<String>, ReceiptError> {
-        let said =
+        let content =
             |reply: &SignedReply| (reply.request, reply.root.vote.sequence, reply.result.clone());
-        for Packed(reply) in &self.replies {
-            if reply.request != self.request.0.digest() || said(reply) != said(&self.replies[0].0) {
+        for Base64Encoded(reply) in &self.replies {
+            if reply.request != self.request.0.digest()
+                || content(reply) != content(&self.replies[0].0)
+            {
                 return Err(unproven("its replies are not one result of its request"));
             }
             if reply.root.vote.epoch > committee.epoch || !reply.is_signed(&Ed25519, committee) {
                 return Err(unproven("a reply is not signed by a member"));
             }
         }
-        let has_signed = |id| self.replies.iter().any(|Packed(reply)| reply.root.voter == id);
+        let has_signed =
+            |id| self.replies.iter().any(|Base64Encoded(reply)| reply.root.voter == id);
         let members = committee.roster.members().iter().filter(|member| has_signed(member.id));
         let signers: Vec<_> = members.map(|member| member.name.clone()).collect();
         let (count, needed) = (signers.len(), committee.roster.weak_quorum());
@@ -141,8 +144,8 @@ fn read_key(request: &SignedRequest) -> Option<(KeyspaceId, Bytes)> {
     is_plain.then(|| (read.keyspace, key.clone()))
 }
 
-fn read_answer(result: &[u8]) -> Option<RangeResponse> {
-    let PbftResponse::Results(answers) = decode_all(result).ok()? else { return None };
-    let Ok([CallResult::Range(read)]) = <[CallResult; 1]>::try_from(answers) else { return None };
+fn decode_range_result(result: &[u8]) -> Option<RangeResponse> {
+    let PbftResponse::Results(results) = decode_all(result).ok()? else { return None };
+    let Ok([CallResult::Range(read)]) = <[CallResult; 1]>::try_from(results) else { return None };
     Some(read)
 }

@@ -16,66 +16,73 @@ use synod_remote::Security;
 use synod_remote::wire::{Call, Reply, SignedStatement, Statement};
 use synod_store::Error;
 
-use super::{Consensus, ReceiptError, Verified, unproven};
+use super::{ReceiptConsensus, ReceiptError, VerifiedReceipt, unproven};
 use crate::RosterFile;
-use crate::link::ask_once;
-use crate::text::Packed;
+use crate::link::call_once;
+use crate::text::Base64Encoded;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Proof {
-    statement: Packed<Statement>,
+pub(super) struct RaftProof {
+    statement: Base64Encoded<Statement>,
     /// By the members' names.
-    signatures: BTreeMap<String, Packed<Signature>>,
+    signatures: BTreeMap<String, Base64Encoded<Signature>>,
 }
 
-pub(super) struct Question<'a> {
+pub(super) struct AttestRequest<'a> {
     pub(super) roster: &'a RosterFile,
     pub(super) security: &'a Security,
     pub(super) keyspace: KeyspaceId,
     pub(super) key: Bytes,
-    pub(super) patience: Duration,
+    pub(super) timeout: Duration,
 }
 
-impl Question<'_> {
+impl AttestRequest<'_> {
     /// The first member to answer picks the revision. Then all are asked about that one.
-    pub(super) async fn get(&self) -> Result<(Proof, Verified), Error> {
-        let first = self.gather(None, 1).await?;
-        let proof = self.gather(Some(first.statement.0.revision), majority(self.roster)).await?;
+    pub(super) async fn get(&self) -> Result<(RaftProof, VerifiedReceipt), Error> {
+        let first = self.collect_signatures(None, 1).await?;
+        let proof = self
+            .collect_signatures(Some(first.statement.0.revision), majority(self.roster))
+            .await?;
         let verified = proof.verify(self.roster);
         Ok((proof, verified.map_err(|error| Error::Unreachable { reason: error.to_string() })?))
     }
 
     /// Asks all members, until `needed` have signed the same.
-    async fn gather(&self, revision: Option<Revision>, needed: usize) -> Result<Proof, Error> {
-        let ask = async |member| (member, self.ask(member, revision).await);
-        let mut asks: FuturesUnordered<_> = self.roster.members().iter().map(ask).collect();
-        let (mut signed, mut troubles) = (Vec::new(), Vec::new());
-        while let Some((RosterMember { name, .. }, answer)) = asks.next().await {
-            troubles.push(format!("{name}: {}", answer.as_ref().err().map_or("signed", |it| it)));
-            let Ok(SignedStatement { statement, signature }) = answer else { continue };
+    async fn collect_signatures(
+        &self,
+        revision: Option<Revision>,
+        needed: usize,
+    ) -> Result<RaftProof, Error> {
+        let request = async |member| (member, self.request_statement(member, revision).await);
+        let mut requests: FuturesUnordered<_> = self.roster.members().iter().map(request).collect();
+        let (mut signed, mut details) = (Vec::new(), Vec::new());
+        while let Some((RosterMember { name, .. }, result)) = requests.next().await {
+            details.push(format!("{name}: {}", result.as_ref().err().map_or("signed", |it| it)));
+            let Ok(SignedStatement { statement, signature }) = result else { continue };
             signed.push((name, statement.clone(), signature));
             let same = signed.iter().filter(|(_, other, _)| *other == statement);
-            let signatures: BTreeMap<_, _> =
-                same.map(|(name, _, signature)| ((*name).clone(), Packed(*signature))).collect();
+            let signatures: BTreeMap<_, _> = same
+                .map(|(name, _, signature)| ((*name).clone(), Base64Encoded(*signature)))
+                .collect();
             if signatures.len() >= needed {
-                return Ok(Proof { statement: Packed(statement), signatures });
+                return Ok(RaftProof { statement: Base64Encoded(statement), signatures });
             }
         }
-        troubles.sort_unstable();
-        let (needed, troubles) = (majority(self.roster), troubles.join("; "));
-        let reason = format!("fewer than {needed} have signed one statement ({troubles})");
+        details.sort_unstable();
+        let (needed, details) = (majority(self.roster), details.join("; "));
+        let reason = format!("fewer than {needed} have signed one statement ({details})");
         Err(Error::Unreachable { reason })
     }
 
-    async fn ask(
+    async fn request_statement(
         &self,
         member: &RosterMember,
         revision: Option<Revision>,
     ) -> Result<SignedStatement, String> {
         let call = Call::Attest { keyspace: self.keyspace, key: self.key.clone(), revision };
-        match ask_once(&member.client_address, self.security, call, self.patience).await? {
-            Reply::Attested(signed) if self.is_answered_by(&signed.statement, revision) => {
+        match call_once(&member.client_address, self.security, call, self.timeout).await? {
+            Reply::Attested(signed) if self.matches(&signed.statement, revision) => {
                 match Ed25519.verify(&signed.statement.claim(member.key, signed.signature)) {
                     true => Ok(signed),
                     false => Err("it signs with another key than the roster lists".into()),
@@ -85,19 +92,19 @@ impl Question<'_> {
         }
     }
 
-    fn is_answered_by(&self, statement: &Statement, revision: Option<Revision>) -> bool {
+    fn matches(&self, statement: &Statement, revision: Option<Revision>) -> bool {
         (statement.keyspace, &statement.key) == (self.keyspace, &self.key)
             && revision.is_none_or(|revision| revision == statement.revision)
     }
 }
 
-impl Proof {
-    pub(super) fn verify(&self, roster: &RosterFile) -> Result<Verified, ReceiptError> {
+impl RaftProof {
+    pub(super) fn verify(&self, roster: &RosterFile) -> Result<VerifiedReceipt, ReceiptError> {
         if roster.has_handovers() {
             return Err(unproven("it is of a Raft store, and the roster of a PBFT store"));
         }
         let statement = &self.statement.0;
-        for (name, Packed(signature)) in &self.signatures {
+        for (name, Base64Encoded(signature)) in &self.signatures {
             let member = roster.members().iter().find(|member| member.name == *name);
             if !member.is_some_and(|it| Ed25519.verify(&statement.claim(it.key, *signature))) {
                 return Err(unproven(&format!("the signature of {name:?} is no member's")));
@@ -108,8 +115,8 @@ impl Proof {
             return Err(unproven(&format!("it needs {needed} signers and has {count}")));
         }
         let (value, modified) = statement.found.clone().unzip();
-        Ok(Verified {
-            consensus: Consensus::Raft,
+        Ok(VerifiedReceipt {
+            consensus: ReceiptConsensus::Raft,
             cluster: statement.cluster.to_string(),
             keyspace: statement.keyspace,
             key: statement.key.clone(),

@@ -7,36 +7,36 @@ use synod_pbft::{AccessLevel, Handover, PublicKey, RosterClient, RosterMember};
 use synod_toml::{TomlEntry, TomlNode};
 
 use super::RosterFile;
-use crate::text::unpack;
+use crate::text::decode_base64;
 
-pub(super) struct Mistake {
+pub(super) struct RosterParseError {
     /// The offset in the text.
-    pub(super) at: usize,
+    pub(super) offset: usize,
     pub(super) problem: String,
 }
 
-struct Table<'a> {
+struct RosterTable<'a> {
     name: &'a str,
     /// How messages call it.
     title: String,
-    at: usize,
+    offset: usize,
     items: &'a TomlNode,
 }
 
-pub(super) fn file(path: &Path, text: &str) -> Result<RosterFile, Mistake> {
-    let document = TomlNode::parse(text).map_err(|error| Mistake {
-        at: error.span().map_or(0, |span| span.start),
+pub(super) fn file(path: &Path, text: &str) -> Result<RosterFile, RosterParseError> {
+    let document = TomlNode::parse(text).map_err(|error| RosterParseError {
+        offset: error.span().map_or(0, |span| span.start),
         problem: format!("this is no TOML: {}", error.message().trim()),
     })?;
-    let root = Table { name: "", title: "the roster".into(), at: 0, items: &document };
-    root.allow(&["cluster", "handovers", "member", "client"])?;
+    let root = RosterTable { name: "", title: "the roster".into(), offset: 0, items: &document };
+    root.check_known_keys(&["cluster", "handovers", "member", "client"])?;
     let cluster = root.required("cluster")?.to_owned();
     let (members, clients) = (root.tables("member")?, root.tables("client")?);
     if members.is_empty() {
-        return Err(root.mistake("member", "is missing: add a table `[member.NAME]` for each"));
+        return Err(root.error("member", "is missing: add a table `[member.NAME]` for each"));
     }
-    check_own_keys(&members)?;
-    check_own_keys(&clients)?;
+    check_unique_keys(&members)?;
+    check_unique_keys(&clients)?;
     Ok(RosterFile {
         path: path.to_owned(),
         cluster,
@@ -46,8 +46,8 @@ pub(super) fn file(path: &Path, text: &str) -> Result<RosterFile, Mistake> {
     })
 }
 
-fn member(table: &Table<'_>) -> Result<RosterMember, Mistake> {
-    table.allow(&["key", "peer", "client", "operator"])?;
+fn member(table: &RosterTable<'_>) -> Result<RosterMember, RosterParseError> {
+    table.check_known_keys(&["key", "peer", "client", "operator"])?;
     Ok(RosterMember {
         id: RosterMember::id_of(table.name),
         name: table.name.to_owned(),
@@ -58,103 +58,108 @@ fn member(table: &Table<'_>) -> Result<RosterMember, Mistake> {
     })
 }
 
-fn client(table: &Table<'_>) -> Result<RosterClient, Mistake> {
-    table.allow(&["key", "access"])?;
+fn client(table: &RosterTable<'_>) -> Result<RosterClient, RosterParseError> {
+    table.check_known_keys(&["key", "access"])?;
     let access = match table.required("access")? {
         "read" => AccessLevel::Read,
         "write" => AccessLevel::Write,
-        _ => return Err(table.mistake("access", "must be \"read\" or \"write\"")),
+        _ => return Err(table.error("access", "must be \"read\" or \"write\"")),
     };
     Ok(RosterClient { name: table.name.to_owned(), key: table.key()?, access })
 }
 
-fn handovers(root: &Table<'_>) -> Result<Vec<Handover>, Mistake> {
+fn handovers(root: &RosterTable<'_>) -> Result<Vec<Handover>, RosterParseError> {
     let Some(item) = root.items.get("handovers") else { return Ok(Vec::new()) };
-    let one = |value: &TomlNode| value.as_str().and_then(unpack);
+    let one = |value: &TomlNode| value.as_str().and_then(decode_base64);
     let all = item.as_array().and_then(|values| values.iter().map(one).collect());
-    all.ok_or_else(|| root.mistake("handovers", "is damaged: run `synod roster export` again"))
+    all.ok_or_else(|| root.error("handovers", "is damaged: run `synod roster export` again"))
 }
 
-fn check_own_keys(tables: &[Table<'_>]) -> Result<(), Mistake> {
+fn check_unique_keys(tables: &[RosterTable<'_>]) -> Result<(), RosterParseError> {
     let mut owners = std::collections::BTreeMap::new();
     for table in tables {
         if let Some(other) = owners.insert(table.key()?, &table.title) {
-            return Err(table.mistake("key", &format!("is that of {other}: give each its own")));
+            return Err(table.error("key", &format!("is that of {other}: give each its own")));
         }
     }
     Ok(())
 }
 
-impl<'a> Table<'a> {
-    fn place(&self, key: &str) -> usize {
-        self.items.entry(key).map_or(self.at, |entry| entry.key_span.start)
+impl<'a> RosterTable<'a> {
+    fn key_offset(&self, key: &str) -> usize {
+        self.items.entry(key).map_or(self.offset, |entry| entry.key_span.start)
     }
 
-    fn mistake(&self, key: &str, problem: &str) -> Mistake {
+    fn error(&self, key: &str, problem: &str) -> RosterParseError {
         let problem = format!("`{}` of {} {problem}", key.escape_debug(), self.title);
-        Mistake { at: self.place(key), problem }
+        RosterParseError { offset: self.key_offset(key), problem }
     }
 
-    fn allow(&self, keys: &[&str]) -> Result<(), Mistake> {
+    fn check_known_keys(&self, keys: &[&str]) -> Result<(), RosterParseError> {
         match self.items.entries().iter().find(|entry| !keys.contains(&entry.key.as_str())) {
             Some(TomlEntry { key, .. }) => {
-                Err(self.mistake(key, &format!("is unknown: the keys are {}", keys.join(", "))))
+                Err(self.error(key, &format!("is unknown: the keys are {}", keys.join(", "))))
             }
             None => Ok(()),
         }
     }
 
-    fn text(&self, key: &str) -> Result<Option<&'a str>, Mistake> {
+    fn text(&self, key: &str) -> Result<Option<&'a str>, RosterParseError> {
         let text = |item: &'a TomlNode| {
             let text = item.as_str().filter(|text| !text.contains(char::is_control));
-            text.ok_or_else(|| self.mistake(key, "must be one line of text in quotes"))
+            text.ok_or_else(|| self.error(key, "must be one line of text in quotes"))
         };
         self.items.get(key).map(text).transpose()
     }
 
-    fn required(&self, key: &str) -> Result<&'a str, Mistake> {
+    fn required(&self, key: &str) -> Result<&'a str, RosterParseError> {
         let text = self.text(key)?.filter(|text| !text.is_empty());
-        text.ok_or_else(|| self.mistake(key, &format!("is missing: add `{key} = \"...\"`")))
+        text.ok_or_else(|| self.error(key, &format!("is missing: add `{key} = \"...\"`")))
     }
 
-    fn key(&self) -> Result<PublicKey, Mistake> {
+    fn key(&self) -> Result<PublicKey, RosterParseError> {
         let problem = match PublicKey::from_hex(self.required("key")?) {
             Some(key) if !is_weak(&key.0) => return Ok(key),
             Some(_) => "is weak or no ed25519 key: make one with `synod keygen`",
             None => "must be 64 hexadecimal digits, as `synod keygen` prints them",
         };
-        Err(self.mistake("key", problem))
+        Err(self.error("key", problem))
     }
 
-    fn address(&self, key: &str) -> Result<String, Mistake> {
+    fn address(&self, key: &str) -> Result<String, RosterParseError> {
         let address = self.required(key)?;
         let is_valid = address.rsplit_once(':').is_some_and(|(host, port)| {
             !host.is_empty() && !host.contains(['/', ' ']) && port.parse::<u16>().is_ok()
         });
         match is_valid {
             true => Ok(address.to_owned()),
-            false => Err(self.mistake(key, &format!("must be HOST:PORT, not {address:?}"))),
+            false => Err(self.error(key, &format!("must be HOST:PORT, not {address:?}"))),
         }
     }
 
     /// The tables `[kind.NAME]`, by name.
-    fn tables(&self, kind: &str) -> Result<Vec<Table<'a>>, Mistake> {
+    fn tables(&self, kind: &str) -> Result<Vec<RosterTable<'a>>, RosterParseError> {
         let Some(items) = self.items.get(kind) else { return Ok(Vec::new()) };
-        let wrong = || self.mistake(kind, &format!("must be tables like `[{kind}.NAME]`"));
+        let not_a_table = || self.error(kind, &format!("must be tables like `[{kind}.NAME]`"));
         if !items.is_table() {
-            return Err(wrong());
+            return Err(not_a_table());
         }
-        let parent = Table { name: "", title: format!("[{kind}]"), at: self.place(kind), items };
+        let parent = RosterTable {
+            name: "",
+            title: format!("[{kind}]"),
+            offset: self.key_offset(kind),
+            items,
+        };
         let mut tables = Vec::new();
         for TomlEntry { key: name, key_span, node } in items.entries() {
             if name.is_empty() || name.contains(char::is_control) {
-                return Err(parent.mistake(name, "is no name: use printable characters"));
+                return Err(parent.error(name, "is no name: use printable characters"));
             }
             if !node.is_table() {
-                return Err(wrong());
+                return Err(not_a_table());
             }
-            let (title, at) = (format!("[{kind}.{name}]"), key_span.start);
-            tables.push(Table { name, title, at, items: node });
+            let (title, offset) = (format!("[{kind}.{name}]"), key_span.start);
+            tables.push(RosterTable { name, title, offset, items: node });
         }
         tables.sort_unstable_by_key(|table| table.name);
         Ok(tables)

@@ -20,13 +20,13 @@ fn parse(text: &str) -> Result<RosterFile, RosterFileError> {
 }
 
 #[test]
-fn a_roster_is_written_as_it_was_read() {
+fn roster_round_trips() {
     let text = text(4).replace("h:21\"\n", "h:21\"\noperator = \"North\"\n");
     assert_eq!(write_roster(&parse(&text).unwrap().epochs().unwrap()), text);
 }
 
 #[test]
-fn three_members_serve_for_receipts_but_not_for_pbft() {
+fn three_members_parse_but_are_too_few_for_pbft() {
     let file = parse(&text(3)).unwrap();
     assert_eq!(file.members().len(), 3);
     let error = file.epochs().unwrap_err().to_string();
@@ -34,7 +34,7 @@ fn three_members_serve_for_receipts_but_not_for_pbft() {
 }
 
 #[test]
-fn a_mistake_is_named_with_its_line() {
+fn reports_errors_with_line_numbers() {
     let identity = format!("01{}", "0".repeat(62));
     for (from, to, expected) in [
         (&*key(2), &*identity, "9: `key` of [member.m2] is weak"),
@@ -55,9 +55,9 @@ fn a_mistake_is_named_with_its_line() {
 }
 
 #[test]
-fn an_address_that_is_listed_twice_is_named_with_its_users() {
+fn reports_duplicate_address() {
     let shared =
-        |text: &str| shared_address(&parse(text).unwrap().epochs().unwrap().first().roster);
+        |text: &str| duplicate_address(&parse(text).unwrap().epochs().unwrap().first().roster);
     assert_eq!(shared(&text(4)), None);
     for (from, users) in [
         ("h:12", "peer address of m1 and the peer address of m2"),

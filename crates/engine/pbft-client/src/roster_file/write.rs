@@ -2,7 +2,7 @@
 
 use synod_pbft::{AccessLevel, Epoch, EpochChain, RosterClient, RosterMember};
 
-use crate::text::pack;
+use crate::text::encode_base64;
 
 /// The text of a file from which [`read_roster`](super::read_roster) gets the same epochs.
 #[must_use]
@@ -13,7 +13,9 @@ pub fn write_roster(epochs: &EpochChain) -> String {
     if !handovers.is_empty() {
         text += "\n# The tables list the founders. Each handover proves the next roster.\n";
         text += "handovers = [\n";
-        text.extend(handovers.iter().map(|handover| format!("    \"{}\",\n", pack(handover))));
+        text.extend(
+            handovers.iter().map(|handover| format!("    \"{}\",\n", encode_base64(handover))),
+        );
         text += "]\n";
     }
     text.extend(founders.members().iter().map(member));

@@ -6,7 +6,7 @@ use synod_pbft::{
     Committee, EpochChain, Evidence, PbftOverview, PbftVote, QuorumCertificate, RosterMember, View,
 };
 use synod_pbft_client::evidence::phase_name;
-use synod_pbft_client::{Endorsement, Survey};
+use synod_pbft_client::{Endorsement, PbftClusterStatus};
 use synod_text::truncate;
 
 use crate::figure::{Count, Stand};
@@ -53,7 +53,7 @@ struct Lie<'a> {
 }
 
 impl<'a> QuorumPage<'a> {
-    pub(super) fn of(survey: &'a Survey, theme: &'static str) -> Self {
+    pub(super) fn of(survey: &'a PbftClusterStatus, theme: &'static str) -> Self {
         let certificates =
             [("Last commit", survey.committed()), ("Stable checkpoint", survey.stable())];
         let signed = |(title, certificate)| Signed::of(title, certificate?, &survey.epochs);
@@ -73,9 +73,9 @@ impl<'a> QuorumPage<'a> {
     }
 }
 
-fn verdict(survey: &Survey) -> (&'static str, String) {
+fn verdict(survey: &PbftClusterStatus) -> (&'static str, String) {
     let roster = &survey.epochs.current().roster;
-    let (sound, all) = (survey.sound(), roster.members().len());
+    let (sound, all) = (survey.healthy_count(), roster.members().len());
     let counted = format!("{sound} of {all} members are sound");
     match sound.checked_sub(roster.quorum()) {
         None => ("bad", format!("{counted}, and {} are needed", roster.quorum())),
@@ -86,7 +86,11 @@ fn verdict(survey: &Survey) -> (&'static str, String) {
 }
 
 impl<'a> Row<'a> {
-    fn of(survey: &Survey, member: &'a RosterMember, said: &Result<PbftOverview, String>) -> Self {
+    fn of(
+        survey: &PbftClusterStatus,
+        member: &'a RosterMember,
+        said: &Result<PbftOverview, String>,
+    ) -> Self {
         let figures = |PbftOverview { status, pending, .. }: &PbftOverview| {
             [status.view.get(), status.executed.get(), status.stable.get(), *pending as u64]
                 .map(Count)
@@ -95,7 +99,7 @@ impl<'a> Row<'a> {
             member,
             stand: Stand::of(survey.condition(member)),
             reason: said.as_ref().err().map(|text| truncate(text, REASON_MAX)).unwrap_or_default(),
-            is_convicted: survey.is_convicted(member),
+            is_convicted: survey.has_equivocated(member),
             figures: said.as_ref().ok().map(figures),
         }
     }

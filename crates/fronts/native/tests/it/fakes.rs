@@ -14,7 +14,7 @@ use synod_pbft::{
     EpochChain, Evidence, Hash, PbftOperation, PbftOverview, PbftRequestError, Sequence,
     SignedReply, SignedRequest,
 };
-use synod_pbft_client::Quorum;
+use synod_pbft_client::PbftClient;
 use synod_serve::Listener;
 use synod_store::{
     BoxFuture, ChangeError, Cluster, Consistency, Error, MemberId, MemberInfo, MemberStatus,
@@ -91,16 +91,19 @@ impl Fakes {
         Self { epochs, parties, book }
     }
 
-    pub(crate) async fn client(&self) -> Quorum {
-        Quorum::connect(options(&self.epochs, WRITER)).await.unwrap()
+    pub(crate) async fn client(&self) -> PbftClient {
+        PbftClient::connect(options(&self.epochs, WRITER)).await.unwrap()
     }
 
     /// For calls that are meant to run out of time.
-    pub(crate) async fn impatient_client(&self) -> Quorum {
+    pub(crate) async fn impatient_client(&self) -> PbftClient {
         let patience = Duration::from_millis(500);
         loop {
-            let options = synod_pbft_client::Options { patience, ..options(&self.epochs, WRITER) };
-            if let Ok(client) = Quorum::connect(options).await {
+            let options = synod_pbft_client::PbftClientOptions {
+                timeout: patience,
+                ..options(&self.epochs, WRITER)
+            };
+            if let Ok(client) = PbftClient::connect(options).await {
                 return client;
             }
         }

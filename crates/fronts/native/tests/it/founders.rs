@@ -9,7 +9,7 @@ use synod_crypto::ed25519::SigningKey;
 use synod_native::Front;
 use synod_party::PbftService;
 use synod_pbft::{AccessLevel, EpochChain, Roster, RosterClient, RosterMember, Signer};
-use synod_pbft_client::{Options, RosterFile, write_roster};
+use synod_pbft_client::{PbftClientOptions, RosterFile, write_roster};
 use synod_serve::{Entry, Listener, Metrics, Room};
 use synod_store::{Op, Put, SYNOD, Store, Txn};
 use synod_task::Tasks;
@@ -49,8 +49,11 @@ pub(crate) fn file(epochs: &EpochChain) -> RosterFile {
 }
 
 /// So patient that only a broken client runs out of time.
-pub(crate) fn options(epochs: &EpochChain, seed: u8) -> Options {
-    Options { patience: Duration::from_secs(60), ..Options::new(epochs.clone(), key(seed)) }
+pub(crate) fn options(epochs: &EpochChain, seed: u8) -> PbftClientOptions {
+    PbftClientOptions {
+        timeout: Duration::from_secs(60),
+        ..PbftClientOptions::new(epochs.clone(), key(seed))
+    }
 }
 
 pub(crate) async fn listen() -> (Listener, SocketAddr) {

@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use synod_base::decode_all;
 use synod_byzantine::{CallResult, PbftCall};
 use synod_pbft::{EpochChain, PbftRequestError};
-use synod_pbft_client::Quorum;
+use synod_pbft_client::PbftClient;
 use synod_remote::dial::dial;
 use synod_remote::wire::{self, ToClient, ToMember, push_frame};
 use synod_remote::{Remote, Security};
@@ -30,11 +30,11 @@ async fn a_liar_is_outvoted_and_named() {
     let fakes = Fakes::start([Lying, Honest, Honest, Honest]).await;
     let client = fakes.client().await;
     client.txn(put("key", "value")).await.unwrap();
-    let read = client.call_and_hear_all(PbftCall::Range(range("key")), LONG).await.unwrap();
+    let read = client.call_and_collect_all(PbftCall::Range(range("key")), LONG).await.unwrap();
     assert!(matches!(read.value, CallResult::Range(read) if *read.kvs[0].value == *b"value"));
-    assert_eq!(read.vouchers, ["m2", "m3", "m4"]);
+    assert_eq!(read.signers, ["m2", "m3", "m4"]);
     assert_eq!(read.dissenters, ["m1"]);
-    assert_eq!(client.liars(), ["m1"]);
+    assert_eq!(client.faulty_members(), ["m1"]);
 }
 
 #[tokio::test]
@@ -42,10 +42,10 @@ async fn a_lie_that_comes_after_the_result_is_named() {
     let fakes = Fakes::start([Silent, Honest, Honest, Silent]).await;
     let client = fakes.client().await;
     client.txn(put("key", "value")).await.unwrap();
-    assert!(client.liars().is_empty());
+    assert!(client.faulty_members().is_empty());
     fakes.parties[0].turn(Lying);
     let named = async {
-        while client.liars() != ["m1"] {
+        while client.faulty_members() != ["m1"] {
             tokio::task::yield_now().await;
         }
     };
@@ -59,7 +59,7 @@ async fn fewer_than_f_plus_one_signatures_are_not_believed() {
         let error = client.txn(put("key", "value")).await.unwrap_err();
         let is_told = error.to_string().contains("m3: no answer");
         assert!(matches!(error, Error::Unknown { .. }) && is_told, "{error}");
-        assert!(client.liars().is_empty());
+        assert!(client.faulty_members().is_empty());
     }
 }
 
@@ -191,7 +191,7 @@ async fn the_roster_of_another_store_is_noticed_at_once() {
     let (fakes, raft) = (Fakes::start([Honest; 4]).await, Subject::start().await);
     let connect = async |address| {
         let members = (5..9).map(|seed| member(seed, address, address)).collect();
-        Quorum::connect(options(&EpochChain::new(roster(members)), WRITER)).await.unwrap_err()
+        PbftClient::connect(options(&EpochChain::new(roster(members)), WRITER)).await.unwrap_err()
     };
     let error = connect(fakes.parties[0].address).await;
     assert!(error.to_string().contains("founded with another roster"), "{error}");

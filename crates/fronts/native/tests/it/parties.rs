@@ -8,7 +8,7 @@ use synod_byzantine::PbftCall;
 use synod_member::party::{PbftMember, PbftMemberOptions};
 use synod_pbft::{Epoch, EpochChain, RosterMember, SignedReply, Signer};
 use synod_pbft_client::receipt::{self, Receipt};
-use synod_pbft_client::{Endorsed, Quorum, survey};
+use synod_pbft_client::{EndorsementCount, PbftClient, status};
 use synod_serve::Listener;
 use synod_store::{Consistency, Error, KeyRange, RangeRequest, SYNOD, Store, WatchRequest};
 use synod_task::Tasks;
@@ -72,8 +72,8 @@ impl Parties {
     }
 
     /// A client that knows only the founders.
-    async fn client(&self, seed: u8) -> Quorum {
-        Quorum::connect(options(&self.epochs, seed)).await.unwrap()
+    async fn client(&self, seed: u8) -> PbftClient {
+        PbftClient::connect(options(&self.epochs, seed)).await.unwrap()
     }
 
     /// Three members endorse that a new one takes the place of `leaving`, which then stops.
@@ -86,7 +86,7 @@ impl Parties {
         for (endorser, count) in endorsers.into_iter().zip(1..) {
             let client = self.client(endorser).await;
             let endorsed = client.endorse(roster(members.clone())).await.unwrap();
-            assert_eq!(endorsed.value, Endorsed { count, needed: 3 });
+            assert_eq!(endorsed.value, EndorsementCount { count, needed: 3 });
             epochs = client.epochs();
         }
         self.run(seed, &epochs, listener).await;
@@ -170,9 +170,9 @@ async fn clients_and_receipts_follow_the_roster_until_one_founder_is_left() {
     }
     let new = receipt::get(&client, SYNOD, "key".into()).await.unwrap();
     assert_eq!(client.epochs().current().epoch, Epoch::new(3));
-    assert!(client.liars().is_empty());
+    assert!(client.faulty_members().is_empty());
 
-    let found = survey(parties.epochs.clone(), LONG).await;
+    let found = cluster_status(parties.epochs.clone(), LONG).await;
     assert_eq!(found.epochs.current(), client.epochs().current());
     assert!(found.members.iter().all(|(_, overview)| overview.is_ok()), "{found:?}");
     for roster in [file(&parties.epochs), file(&found.epochs)] {

@@ -17,8 +17,8 @@ use synod_pbft::{
     VotePhase,
 };
 use synod_pbft_client::evidence::{self, EvidenceError};
-use synod_pbft_client::receipt::{self, Consensus, Receipt, ReceiptError, Verified};
-use synod_pbft_client::{RosterFile, survey};
+use synod_pbft_client::receipt::{self, Receipt, ReceiptConsensus, ReceiptError, VerifiedReceipt};
+use synod_pbft_client::{RosterFile, status};
 use synod_remote::Security;
 use synod_serve::{Entry, Metrics, Room};
 use synod_store::{KeyRange, RangeRequest, SYNOD, Store};
@@ -42,14 +42,14 @@ fn verify_edited(
     receipt: &Receipt,
     roster: &RosterFile,
     edit: impl FnOnce(&mut Value),
-) -> Result<Verified, ReceiptError> {
+) -> Result<VerifiedReceipt, ReceiptError> {
     let mut json = serde_json::from_str(&receipt.to_json()).unwrap();
     edit(&mut json);
     Receipt::from_json(&json.to_string())?.verify(roster)
 }
 
 #[track_caller]
-fn assert_refused(verified: Result<Verified, ReceiptError>, told: &str) {
+fn assert_refused(verified: Result<VerifiedReceipt, ReceiptError>, told: &str) {
     let error = verified.unwrap_err().to_string();
     assert!(error.contains(told), "{error}");
 }
@@ -151,7 +151,10 @@ async fn under_raft_a_receipt_needs_a_majority() {
     let roster = raft_roster(&subject, [Some(1), None, Some(3)]).await;
     let receipt = get(&roster, "key").await.unwrap();
     let verified = verify_edited(&receipt, &roster, |_| {}).unwrap();
-    assert_eq!((verified.consensus, verified.value), (Consensus::Raft, Some("value".into())));
+    assert_eq!(
+        (verified.consensus, verified.value),
+        (ReceiptConsensus::Raft, Some("value".into()))
+    );
     assert_eq!(verified.signers, ["m1", "m3"]);
     assert_sealed(&receipt, &roster);
     assert_eq!(get(&roster, "other").await.unwrap().verify(&roster).unwrap().value, None);
@@ -190,7 +193,7 @@ async fn a_survey_keeps_only_evidence_that_holds_and_its_file_convicts_offline()
     for (party, evidence) in fakes.parties[1..].iter().zip([real, swapped, forged]) {
         party.evidence.lock().unwrap().push(evidence);
     }
-    let found = survey(fakes.epochs.clone(), LONG).await;
+    let found = cluster_status(fakes.epochs.clone(), LONG).await;
     assert_eq!(found.members[1].1, Ok(fakes.parties[1].overview().await.unwrap().0));
     assert_eq!(found.members[3].1, Err("it shows evidence that proves nothing".into()));
     assert_eq!(found.evidence.len(), 1);

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_pbft_client::Quorum;
+use synod_pbft_client::PbftClient;
 use synod_remote::{Options, Remote};
 use synod_store::{
     Compare, CompareOp, Consistency, DeleteRange, Error, Event, KeyCheck, KeyRange, KeyValue,
@@ -34,24 +34,26 @@ pub(crate) struct Client {
 /// The verifying clients of a round. Clones are the same.
 #[derive(Clone)]
 pub(crate) struct Signers {
-    options: synod_pbft_client::Options,
-    clients: Rc<RefCell<Vec<Quorum>>>,
+    options: synod_pbft_client::PbftClientOptions,
+    clients: Rc<RefCell<Vec<PbftClient>>>,
 }
 
 impl Signers {
     pub(crate) fn new(parties: &Parties) -> Self {
-        let options = synod_pbft_client::Options { patience: PATIENCE, ..parties.client() };
+        let options =
+            synod_pbft_client::PbftClientOptions { timeout: PATIENCE, ..parties.client() };
         Self { options, clients: Rc::default() }
     }
 
     /// No member lies here, so a client that names one has found a bug.
     pub(crate) fn accusations(&self) -> Vec<String> {
-        let liars: BTreeSet<_> = self.clients.borrow().iter().flat_map(Quorum::liars).collect();
+        let liars: BTreeSet<_> =
+            self.clients.borrow().iter().flat_map(PbftClient::faulty_members).collect();
         liars.iter().map(|name| format!("{name} has signed another result than others")).collect()
     }
 
     async fn connect(&self) -> Result<Arc<dyn Store>, Error> {
-        let client = Quorum::connect(self.options.clone()).await?;
+        let client = PbftClient::connect(self.options.clone()).await?;
         self.clients.borrow_mut().push(client.clone());
         Ok(Arc::new(client))
     }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use synod_client::roster::{read_roster, survey};
 use synod_crypto::Ed25519;
-use synod_pbft_client::{Condition, Survey};
+use synod_pbft_client::{MemberCondition, PbftClusterStatus};
 
 use super::Finding;
 use clocks::Clocks;
@@ -38,10 +38,10 @@ pub async fn check(path: &Path) -> Result<Vec<Finding>> {
     ])
 }
 
-fn quorum(survey: &Survey, clocks: &Clocks<'_>) -> Finding {
+fn quorum(survey: &PbftClusterStatus, clocks: &Clocks<'_>) -> Finding {
     let roster = &survey.epochs.current().roster;
     let sound =
-        roster.members().iter().filter(|it| survey.is_sound(it) && !clocks.is_wrong(&it.name));
+        roster.members().iter().filter(|it| survey.is_healthy(it) && !clocks.is_wrong(&it.name));
     let (sound, all, needed) = (sound.count(), roster.members().len(), roster.quorum());
     let told = format!("{sound} of {all} members are sound, {needed} are needed");
     match sound.checked_sub(needed) {
@@ -54,25 +54,25 @@ fn quorum(survey: &Survey, clocks: &Clocks<'_>) -> Finding {
     }
 }
 
-fn members(survey: &Survey) -> Finding {
+fn members(survey: &PbftClusterStatus) -> Finding {
     let mut troubles = Vec::new();
     for (member, said) in &survey.members {
         let name = &member.name;
         troubles.extend(match (said, survey.condition(member)) {
             (Err(reason), _) => Some(format!("{name} is silent ({reason})")),
-            (Ok(overview), Condition::Behind) => {
+            (Ok(overview), MemberCondition::Behind) => {
                 let (epoch, view, executed) =
                     (overview.status.epoch, overview.status.view, overview.status.executed);
                 Some(format!(
                     "{name} is behind, at position {executed} in epoch {epoch}, view {view}"
                 ))
             }
-            (Ok(_), Condition::NoVoter) => Some(format!(
+            (Ok(_), MemberCondition::NonVoter) => Some(format!(
                 "{name} has no vote, since it runs with an old key: restart it with the key {:?}",
                 member.key
             )),
             (Ok(_), _) => {
-                survey.unheard_for(member).filter(|time| *time > UNHEARD_MAX).map(|time| {
+                survey.silent_for(member).filter(|time| *time > UNHEARD_MAX).map(|time| {
                     format!(
                         "{name} answers here, and its peers have not heard it for {} s",
                         time.as_secs()
@@ -87,18 +87,19 @@ fn members(survey: &Survey) -> Finding {
     }
 }
 
-fn view(survey: &Survey) -> Finding {
+fn view(survey: &PbftClusterStatus) -> Finding {
     let Some(view) = survey.view() else {
         return Finding::warning("view", "too few members answer to tell");
     };
     let members = survey.members.iter().map(|(member, _)| member);
-    let changing = members.filter(|member| survey.condition(member) == Condition::ChangingView);
+    let changing =
+        members.filter(|member| survey.condition(member) == MemberCondition::ChangingView);
     let changing: Vec<&str> = changing.map(|member| &*member.name).collect();
     let primary = survey.epochs.current().roster.primary(view);
     let told = format!("{} is the primary of view {view}", primary.name);
     if !changing.is_empty() {
         Finding::warning("view", format!("{told}; changing view: {}", changing.join(", ")))
-    } else if survey.condition(primary) != Condition::Primary {
+    } else if survey.condition(primary) != MemberCondition::Primary {
         Finding::warning(
             "view",
             format!("{told}, and is {}; the next request replaces it", survey.condition(primary)),
@@ -109,10 +110,10 @@ fn view(survey: &Survey) -> Finding {
 }
 
 /// Evidence against a key that is retired needs no more action.
-fn evidence(survey: &Survey) -> Finding {
+fn evidence(survey: &PbftClusterStatus) -> Finding {
     let members = survey.members.iter().map(|(member, _)| member);
     let liars: Vec<&str> =
-        members.filter(|it| survey.is_convicted(it)).map(|it| &*it.name).collect();
+        members.filter(|it| survey.has_equivocated(it)).map(|it| &*it.name).collect();
     if !liars.is_empty() {
         let detail = format!(
             "{} signed votes that contradict each other; `synod evidence list` shows them, and `synod \

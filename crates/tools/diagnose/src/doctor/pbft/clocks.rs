@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use synod_pbft_client::Survey;
+use synod_pbft_client::PbftClusterStatus;
 use synod_sys::clock::unix_time;
 
 use crate::doctor::Finding;
@@ -21,7 +21,7 @@ pub(super) struct Clocks<'a> {
 
 impl<'a> Clocks<'a> {
     /// The survey began at `start`, and has just ended.
-    pub(super) fn of(survey: &'a Survey, start: Instant) -> Self {
+    pub(super) fn of(survey: &'a PbftClusterStatus, start: Instant) -> Self {
         let members = survey.members.iter().filter_map(|(member, said)| {
             Some((member.name.as_str(), Duration::from_nanos(said.as_ref().ok()?.wall.as_nanos())))
         });

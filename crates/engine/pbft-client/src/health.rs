@@ -11,20 +11,20 @@ use std::time::Duration;
 use synod_crypto::Ed25519;
 use synod_pbft::{Hash, PbftOverview, PbftStatus, QuorumCertificate, RosterMember, Sequence, View};
 
-use crate::Survey;
+use crate::PbftClusterStatus;
 
 /// Members answer at different moments. Under load, an honest one may seem so many batches behind.
 const LAG_MAX: u64 = 64;
 
 /// How a member of the current roster stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Condition {
+pub enum MemberCondition {
     Backup,
     /// In an earlier epoch or view than the cluster, or many batches back.
     Behind,
     ChangingView,
     /// It runs with another key than the roster lists for it.
-    NoVoter,
+    NonVoter,
     Primary,
     Silent,
 }
@@ -36,70 +36,70 @@ pub struct Endorsement {
     pub members: Vec<String>,
 }
 
-impl Survey {
+impl PbftClusterStatus {
     /// How many members have answered.
     #[must_use]
-    pub fn answers(&self) -> usize {
+    pub fn response_count(&self) -> usize {
         self.overviews().count()
     }
 
     /// The view of the current epoch that f + 1 members have reached, if so many answer.
     #[must_use]
     pub fn view(&self) -> Option<View> {
-        self.witnessed(self.current().map(|overview| overview.status.view))
+        self.highest_confirmed(self.current().map(|overview| overview.status.view))
     }
 
     /// The last batch that f + 1 members have executed, if so many answer.
     #[must_use]
     pub fn executed(&self) -> Option<Sequence> {
-        self.witnessed(self.overviews().map(|overview| overview.status.executed))
+        self.highest_confirmed(self.overviews().map(|overview| overview.status.executed))
     }
 
     #[must_use]
-    pub fn condition(&self, member: &RosterMember) -> Condition {
+    pub fn condition(&self, member: &RosterMember) -> MemberCondition {
         let found = self.members.iter().find(|(one, _)| one.id == member.id);
-        let Some((_, Ok(overview))) = found else { return Condition::Silent };
+        let Some((_, Ok(overview))) = found else { return MemberCondition::Silent };
         let (committee, status) = (self.epochs.current(), overview.status);
         let view = self.view().unwrap_or(status.view);
         if status.epoch == committee.epoch && !overview.is_voter {
-            Condition::NoVoter
+            MemberCondition::NonVoter
         } else if self.is_behind(status) {
-            Condition::Behind
+            MemberCondition::Behind
         } else if !status.is_active || status.view > view {
-            Condition::ChangingView
+            MemberCondition::ChangingView
         } else if committee.roster.primary(view).id == member.id {
-            Condition::Primary
+            MemberCondition::Primary
         } else {
-            Condition::Backup
+            MemberCondition::Backup
         }
     }
 
     /// For how long f + 1 other members have heard nothing from this one.
     #[must_use]
-    pub fn unheard_for(&self, member: &RosterMember) -> Option<Duration> {
+    pub fn silent_for(&self, member: &RosterMember) -> Option<Duration> {
         let peers =
             self.overviews().filter_map(|it| it.peers.iter().find(|peer| peer.id == member.id));
-        self.witnessed(peers.map(|peer| peer.silent_for))
+        self.highest_confirmed(peers.map(|peer| peer.silent_for))
     }
 
     /// Whether there is evidence against the key that the member has now.
     #[must_use]
-    pub fn is_convicted(&self, member: &RosterMember) -> bool {
+    pub fn has_equivocated(&self, member: &RosterMember) -> bool {
         let mut culprits = self.evidence.iter().filter_map(|it| it.culprit(&Ed25519, &self.epochs));
         culprits.any(|culprit| culprit.key == member.key)
     }
 
     /// How many members keep up and vote, and are not known to lie.
     #[must_use]
-    pub fn sound(&self) -> usize {
-        self.members.iter().filter(|(member, _)| self.is_sound(member)).count()
+    pub fn healthy_count(&self) -> usize {
+        self.members.iter().filter(|(member, _)| self.is_healthy(member)).count()
     }
 
     #[must_use]
-    pub fn is_sound(&self, member: &RosterMember) -> bool {
-        use Condition::{Backup, ChangingView, Primary};
+    pub fn is_healthy(&self, member: &RosterMember) -> bool {
+        use MemberCondition::{Backup, ChangingView, Primary};
         matches!(self.condition(member), Backup | ChangingView | Primary)
-            && !self.is_convicted(member)
+            && !self.has_equivocated(member)
     }
 
     /// The newest commit certificate that any member shows.
@@ -112,8 +112,8 @@ impl Survey {
     #[must_use]
     pub fn stable(&self) -> Option<&QuorumCertificate> {
         let handovers = self.epochs.handovers_from(self.epochs.first().epoch);
-        let shown = self.overviews().filter_map(|overview| overview.stable.as_ref());
-        newest(shown.chain(handovers.last().map(|handover| &handover.certificate)))
+        let reported = self.overviews().filter_map(|overview| overview.stable.as_ref());
+        newest(reported.chain(handovers.last().map(|handover| &handover.certificate)))
     }
 
     /// The changes of the roster under way, as far as f + 1 members report them.
@@ -126,10 +126,10 @@ impl Survey {
                 overview.endorsements.iter().find(|(by, _)| *by == member.id).map(|(_, next)| *next)
             };
             let reports: Vec<Hash> = self.current().filter_map(reported).collect();
-            let is_witnessed = |next: &&Hash| {
+            let is_confirmed = |next: &&Hash| {
                 reports.iter().filter(|other| other == next).count() >= roster.weak_quorum()
             };
-            if let Some(next) = reports.iter().find(is_witnessed) {
+            if let Some(next) = reports.iter().find(is_confirmed) {
                 by_roster.entry(*next).or_default().push(member.name.clone());
             }
         }
@@ -143,14 +143,14 @@ impl Survey {
     }
 
     /// The greatest number that f + 1 of these reach.
-    fn witnessed<T: Copy + Ord>(&self, numbers: impl Iterator<Item = T>) -> Option<T> {
+    fn highest_confirmed<T: Copy + Ord>(&self, numbers: impl Iterator<Item = T>) -> Option<T> {
         let mut numbers: Vec<T> = numbers.collect();
         numbers.sort_unstable_by_key(|number| Reverse(*number));
         numbers.get(self.epochs.current().roster.max_faulty()).copied()
     }
 
     fn overviews(&self) -> impl Iterator<Item = &PbftOverview> {
-        self.members.iter().filter_map(|(_, said)| said.as_ref().ok())
+        self.members.iter().filter_map(|(_, result)| result.as_ref().ok())
     }
 
     /// The overviews of members that are in the current epoch.
@@ -165,13 +165,13 @@ fn newest<'a>(
     certificates.max_by_key(|certificate| (certificate.vote.epoch, certificate.vote.sequence))
 }
 
-impl fmt::Display for Condition {
+impl fmt::Display for MemberCondition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Backup => "backup",
             Self::Behind => "behind",
             Self::ChangingView => "changing view",
-            Self::NoVoter => "no voter",
+            Self::NonVoter => "no voter",
             Self::Primary => "primary",
             Self::Silent => "silent",
         })
@@ -184,10 +184,10 @@ mod tests {
     use synod_pbft::{EpochChain, PublicKey, Roster};
 
     use super::*;
-    use Condition::{Backup, Behind, ChangingView, NoVoter, Primary, Silent};
+    use MemberCondition::{Backup, Behind, ChangingView, NonVoter, Primary, Silent};
 
     /// Four members in view 1, at batch 100.
-    fn healthy() -> Survey {
+    fn healthy() -> PbftClusterStatus {
         let member = |number: u8| {
             let name = format!("n{number}");
             RosterMember {
@@ -218,47 +218,47 @@ mod tests {
         };
         let roster = Roster::new("test".into(), members.clone(), Vec::new()).unwrap();
         let members = members.iter().map(|member| (member.clone(), Ok(overview(member)))).collect();
-        Survey { epochs: EpochChain::new(roster), members, evidence: Vec::new() }
+        PbftClusterStatus { epochs: EpochChain::new(roster), members, evidence: Vec::new() }
     }
 
-    fn said(survey: &mut Survey, at: usize) -> &mut PbftOverview {
-        survey.members[at].1.as_mut().unwrap()
+    fn overview_mut(cluster: &mut PbftClusterStatus, index: usize) -> &mut PbftOverview {
+        cluster.members[index].1.as_mut().unwrap()
     }
 
-    fn conditions(survey: &Survey) -> Vec<Condition> {
-        survey.members.iter().map(|(member, _)| survey.condition(member)).collect()
+    fn conditions(cluster: &PbftClusterStatus) -> Vec<MemberCondition> {
+        cluster.members.iter().map(|(member, _)| cluster.condition(member)).collect()
     }
 
     #[test]
-    fn one_member_that_boasts_makes_no_other_look_behind() {
-        let mut survey = healthy();
-        let status = &mut said(&mut survey, 0).status;
+    fn inflated_report_does_not_mark_others_behind() {
+        let mut cluster = healthy();
+        let status = &mut overview_mut(&mut cluster, 0).status;
         (status.view, status.executed) = (View::new(4), Sequence::new(u64::MAX));
-        assert_eq!(conditions(&survey), [ChangingView, Primary, Backup, Backup]);
+        assert_eq!(conditions(&cluster), [ChangingView, Primary, Backup, Backup]);
         assert_eq!(
-            (survey.view(), survey.executed()),
+            (cluster.view(), cluster.executed()),
             (Some(View::new(1)), Some(Sequence::new(100)))
         );
     }
 
     #[test]
-    fn members_that_are_silent_behind_or_without_a_vote_are_not_sound() {
-        let mut survey = healthy();
-        assert_eq!(survey.sound(), 4);
-        survey.members[0].1 = Err("refused".into());
-        said(&mut survey, 2).status.executed = Sequence::new(10);
-        said(&mut survey, 3).is_voter = false;
-        assert_eq!(conditions(&survey), [Silent, Primary, Behind, NoVoter]);
-        assert_eq!(survey.sound(), 1);
+    fn silent_lagging_and_non_voting_members_are_unhealthy() {
+        let mut cluster = healthy();
+        assert_eq!(cluster.healthy_count(), 4);
+        cluster.members[0].1 = Err("refused".into());
+        overview_mut(&mut cluster, 2).status.executed = Sequence::new(10);
+        overview_mut(&mut cluster, 3).is_voter = false;
+        assert_eq!(conditions(&cluster), [Silent, Primary, Behind, NonVoter]);
+        assert_eq!(cluster.healthy_count(), 1);
     }
 
     #[test]
-    fn an_endorsement_counts_when_an_honest_member_reports_it() {
-        let mut survey = healthy();
+    fn endorsement_needs_f_plus_1_reports() {
+        let mut cluster = healthy();
         let (roster, by) = (Hash([7; 32]), RosterMember::id_of("n3"));
-        said(&mut survey, 0).endorsements = vec![(by, roster); 2];
-        assert_eq!(survey.endorsements(), []);
-        said(&mut survey, 1).endorsements = vec![(by, roster)];
-        assert_eq!(survey.endorsements(), [Endorsement { roster, members: vec!["n3".into()] }]);
+        overview_mut(&mut cluster, 0).endorsements = vec![(by, roster); 2];
+        assert_eq!(cluster.endorsements(), []);
+        overview_mut(&mut cluster, 1).endorsements = vec![(by, roster)];
+        assert_eq!(cluster.endorsements(), [Endorsement { roster, members: vec!["n3".into()] }]);
     }
 }

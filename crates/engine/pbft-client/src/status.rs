@@ -10,13 +10,13 @@ use synod_remote::Security;
 use synod_remote::wire::{Call, Reply, Standing};
 use tokio::time::Instant;
 
-use crate::link::ask_once;
+use crate::link::call_once;
 
 /// More than an honest member keeps. A liar can make proofs against itself, and each costs two checks.
 const EVIDENCE_MAX: usize = 1024;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Survey {
+pub struct PbftClusterStatus {
     /// The newest that any member could prove.
     pub epochs: EpochChain,
     /// The members of the newest roster, by name. An overview's certificates and evidence hold; the rest
@@ -27,38 +27,39 @@ pub struct Survey {
 }
 
 /// Each member has `patience` to answer.
-pub async fn survey(mut epochs: EpochChain, patience: Duration) -> Survey {
-    let (mut asked, mut visits) = (Vec::new(), FuturesUnordered::new());
-    let mut heard: Vec<(RosterMember, Result<PbftOverview, String>)> = Vec::new();
+pub async fn cluster_status(mut epochs: EpochChain, timeout: Duration) -> PbftClusterStatus {
+    let (mut polled, mut polls) = (Vec::new(), FuturesUnordered::new());
+    let mut responses: Vec<(RosterMember, Result<PbftOverview, String>)> = Vec::new();
     let members = loop {
         let roster = epochs.current().roster.members();
         for member in roster {
-            if !asked.contains(member) {
-                asked.push(member.clone());
-                visits.push(visit(member.clone(), epochs.clone(), Instant::now() + patience));
+            if !polled.contains(member) {
+                polled.push(member.clone());
+                polls.push(poll_member(member.clone(), epochs.clone(), Instant::now() + timeout));
             }
         }
-        let find = |member: &RosterMember| heard.iter().find(|(other, _)| other == member).cloned();
+        let find =
+            |member: &RosterMember| responses.iter().find(|(other, _)| other == member).cloned();
         if let Some(members) = roster.iter().map(find).collect::<Option<Vec<_>>>() {
             break members;
         }
-        let (member, overview, proved) = visits.next().await.expect("a member is still asked");
-        heard.push((member, overview));
+        let (member, overview, proved) = polls.next().await.expect("a member is still asked");
+        responses.push((member, overview));
         if proved.current().epoch > epochs.current().epoch {
             epochs = proved;
         }
     };
-    let evidence = distinct(heard.iter().flat_map(|(_, it)| it).flat_map(|it| &it.evidence));
-    Survey { epochs, members, evidence }
+    let evidence = distinct(responses.iter().flat_map(|(_, it)| it).flat_map(|it| &it.evidence));
+    PbftClusterStatus { epochs, members, evidence }
 }
 
-async fn visit(
+async fn poll_member(
     member: RosterMember,
     mut epochs: EpochChain,
     deadline: Instant,
 ) -> (RosterMember, Result<PbftOverview, String>, EpochChain) {
     let overview = fetch(&member, &mut epochs, deadline).await;
-    let checked = overview.and_then(|overview| check(&member, &epochs, overview));
+    let checked = overview.and_then(|overview| verify_overview(&member, &epochs, overview));
     (member, checked, epochs)
 }
 
@@ -70,30 +71,30 @@ async fn fetch(
 ) -> Result<PbftOverview, String> {
     loop {
         let call = Call::Overview(epochs.current().epoch);
-        let left = Duration::from_millis((deadline - Instant::now()).as_millis() as u64 + 1);
-        let Reply::Standing(standing) =
-            ask_once(&member.client_address, &Security::Plain, call, left).await?
+        let remaining = Duration::from_millis((deadline - Instant::now()).as_millis() as u64 + 1);
+        let Reply::Standing(report) =
+            call_once(&member.client_address, &Security::Plain, call, remaining).await?
         else {
             return Err("it answered what was not asked".into());
         };
-        if standing.cluster != epochs.first().cluster {
+        if report.cluster != epochs.first().cluster {
             return Err("it serves a cluster that was founded with another roster".into());
         }
-        if !standing.handovers.iter().all(|handover| epochs.extend(&Ed25519, handover)) {
+        if !report.handovers.iter().all(|handover| epochs.extend(&Ed25519, handover)) {
             return Err("it shows a handover that does not hold".into());
         }
-        if standing.handovers.len() < Standing::HANDOVERS_MAX {
-            return Ok(standing.overview);
+        if report.handovers.len() < Standing::HANDOVERS_MAX {
+            return Ok(report.overview);
         }
     }
 }
 
-fn check(
+fn verify_overview(
     member: &RosterMember,
     epochs: &EpochChain,
     overview: PbftOverview,
 ) -> Result<PbftOverview, String> {
-    let holds = |phase, certificate: &Option<QuorumCertificate>| {
+    let is_valid = |phase, certificate: &Option<QuorumCertificate>| {
         certificate.as_ref().is_none_or(|certificate| {
             let committee = epochs.get(certificate.vote.epoch);
             committee.is_some_and(|it| it.is_certified(&Ed25519, phase, certificate))
@@ -101,9 +102,9 @@ fn check(
     };
     let problem = if overview.id != member.id {
         "another member answers at its address"
-    } else if !holds(VotePhase::Checkpoint, &overview.stable) {
+    } else if !is_valid(VotePhase::Checkpoint, &overview.stable) {
         "it shows a checkpoint certificate that does not hold"
-    } else if !holds(VotePhase::Commit, &overview.committed) {
+    } else if !is_valid(VotePhase::Commit, &overview.committed) {
         "it shows a commit certificate that does not hold"
     } else if overview.evidence.len() > EVIDENCE_MAX
         || overview.evidence.iter().any(|it| it.culprit(&Ed25519, epochs).is_none())

@@ -10,20 +10,21 @@ use synod_pbft::{SignatureClaim, Verifier};
 
 /// Each holds the last good claim whose signature begins with its index. A slot stays locked during a
 /// check, so that another thread with the same claim waits for it and does not repeat it.
-static GOOD: [Mutex<Option<SignatureClaim>>; 256] = [const { Mutex::new(None) }; 256];
+static VERIFIED: [Mutex<Option<SignatureClaim>>; 256] = [const { Mutex::new(None) }; 256];
 
 /// Gives the same answers as [`Ed25519`].
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Roots;
+pub(crate) struct CachingVerifier;
 
-impl Verifier for Roots {
+impl Verifier for CachingVerifier {
     fn verify(&self, claim: &SignatureClaim) -> bool {
-        let mut slot = GOOD[usize::from(claim.signature.0[0])].lock().expect("checks do not panic");
-        let is_good = slot.as_ref() == Some(claim) || Ed25519.verify(claim);
-        if is_good {
+        let mut slot =
+            VERIFIED[usize::from(claim.signature.0[0])].lock().expect("checks do not panic");
+        let is_valid = slot.as_ref() == Some(claim) || Ed25519.verify(claim);
+        if is_valid {
             *slot = Some(*claim);
         }
-        is_good
+        is_valid
     }
 }
 
@@ -35,14 +36,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_remembered_signature_holds_for_no_other_key_or_hash() {
+    fn cached_signature_is_invalid_for_other_key_or_hash() {
         let [key, other] = [1, 2].map(|seed| SigningKey::from_seed([seed; 32]));
         let (hash, signature) = (Hash::ZERO, Signer::sign(&key, &Hash::ZERO));
         let claim = SignatureClaim { key: Signer::public_key(&key), hash, signature };
         for _ in 0..2 {
-            assert!(Roots.verify(&claim));
-            assert!(!Roots.verify(&SignatureClaim { hash: Hash([1; 32]), ..claim }));
-            assert!(!Roots.verify(&SignatureClaim { key: Signer::public_key(&other), ..claim }));
+            assert!(CachingVerifier.verify(&claim));
+            assert!(!CachingVerifier.verify(&SignatureClaim { hash: Hash([1; 32]), ..claim }));
+            assert!(
+                !CachingVerifier
+                    .verify(&SignatureClaim { key: Signer::public_key(&other), ..claim })
+            );
         }
     }
 }
