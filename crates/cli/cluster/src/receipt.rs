@@ -14,7 +14,7 @@ use synod_operation::{Failure, FailureKind};
 use synod_pbft::Epoch;
 use synod_pbft_client::RosterFile;
 use synod_pbft_client::receipt::{self, Receipt, ReceiptError, VerifiedReceipt};
-use synod_remote::{Remote, Security};
+use synod_remote::{RemoteSecurity, RemoteStore};
 use synod_store::{Bytes, Error as StoreError, Revision, Store};
 use synod_term::{Exit, Output};
 
@@ -134,14 +134,14 @@ async fn get_under_raft(
         cert: args.cert.clone().zip(args.key.clone()),
         user: None,
     };
-    let security = access.tls(&[])?.map_or(Security::Plain, Security::Tls);
+    let security = access.tls(&[])?.map_or(RemoteSecurity::Plain, RemoteSecurity::Tls);
     let addresses: Vec<String> =
         roster.members().iter().map(|it| it.client_address.clone()).collect();
-    let mut options = synod_remote::Options::new(&addresses);
-    (options.security, options.patience) = (security.clone(), CONNECT_MAX);
+    let mut options = synod_remote::RemoteOptions::new(&addresses);
+    (options.security, options.timeout) = (security.clone(), CONNECT_MAX);
     let unsigned =
         |error| Failure::new(FailureKind::Unreachable, format!("there is no receipt: {error}"));
-    let store = match Remote::connect(options).await {
+    let store = match RemoteStore::connect(options).await {
         Err(StoreError::Unsupported { .. }) => return Err(not_pbft.into()),
         connected => connected.map_err(unsigned)?,
     };

@@ -11,10 +11,11 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use synod_base::{Backoff, decode_all};
-use synod_remote::Security;
-use synod_remote::dial::{Connection, dial};
+use synod_remote::RemoteSecurity;
+use synod_remote::dial::{NativeConnection, dial};
 use synod_remote::wire::{
-    Call, Inbox, Outbox, REQUEST_BYTES_MAX, Reply, ToClient, ToMember, push_frame,
+    FrameBuffer, FrameOutbox, NativeCall, NativeReply, REQUEST_BYTES_MAX, ToClient, ToMember,
+    push_frame,
 };
 use synod_store::ChangeError;
 use tokio::sync::{Notify, oneshot};
@@ -32,7 +33,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(8);
 const FRAME_BYTES_MAX: usize = 64 << 20;
 
 /// One member's unchecked word.
-pub(crate) type UnverifiedResponse = Result<Reply, ChangeError>;
+pub(crate) type UnverifiedResponse = Result<NativeReply, ChangeError>;
 
 /// Clones are the same link.
 #[derive(Clone, Debug, Default)]
@@ -47,7 +48,7 @@ struct MemberLinkInner {
 #[derive(Debug, Default)]
 struct MemberLinkState {
     next_id: u64,
-    open: BTreeMap<u64, (Call, oneshot::Sender<UnverifiedResponse>)>,
+    open: BTreeMap<u64, (NativeCall, oneshot::Sender<UnverifiedResponse>)>,
     /// The open calls below this id have been sent on this connection.
     sent_below: u64,
     /// Calls that were sent, and that nobody waits for any more.
@@ -67,7 +68,7 @@ pub(crate) struct ResponseFuture {
 }
 
 impl MemberLink {
-    pub(crate) fn call(&self, call: Call) -> ResponseFuture {
+    pub(crate) fn call(&self, call: NativeCall) -> ResponseFuture {
         let (sender, receiver) = oneshot::channel();
         let mut state = self.state();
         let id = state.next_id;
@@ -86,7 +87,7 @@ impl MemberLink {
         let mut delay = BACKOFF.min;
         loop {
             let started = Instant::now();
-            let reason = self.connect_and_run(&address, &Security::Plain).await;
+            let reason = self.connect_and_run(&address, &RemoteSecurity::Plain).await;
             tracing::debug!(address, reason, "no connection to a member");
             self.state().last_error = Some(reason);
             delay =
@@ -96,19 +97,22 @@ impl MemberLink {
     }
 
     /// Connects, uses the connection until it ends, and answers why it did.
-    async fn connect_and_run(&self, address: &str, security: &Security) -> String {
+    async fn connect_and_run(&self, address: &str, security: &RemoteSecurity) -> String {
         match dial(address, security, None).await {
             Ok(connection) => sanitize(&self.run_connection(connection).await),
             Err(error) => sanitize(&error),
         }
     }
 
-    async fn run_connection(&self, Connection { stream, mut inbox, .. }: Connection) -> String {
+    async fn run_connection(
+        &self,
+        NativeConnection { stream, mut inbox, .. }: NativeConnection,
+    ) -> String {
         self.state().on_connected();
-        inbox.allow(FRAME_BYTES_MAX);
+        inbox.set_limit(FRAME_BYTES_MAX);
         let (mut reader, writer) = tokio::io::split(stream);
-        let outbox = Outbox::default();
-        let mut sending = pin!(outbox.flow(writer, IDLE_TIMEOUT));
+        let outbox = FrameOutbox::default();
+        let mut sending = pin!(outbox.run_writer(writer, IDLE_TIMEOUT));
         let mut ticks = tokio::time::interval(IDLE_TIMEOUT / 4);
         let mut last_received = Instant::now();
         loop {
@@ -128,7 +132,7 @@ impl MemberLink {
                     }
                 }
                 () = self.0.changed.notified(), if !is_full => {}
-                () = outbox.taken(), if is_full => {}
+                () = outbox.drained(), if is_full => {}
                 _ = ticks.tick() => if last_received.elapsed() > IDLE_TIMEOUT {
                     return format!("it said nothing for {IDLE_TIMEOUT:?}");
                 },
@@ -137,10 +141,10 @@ impl MemberLink {
     }
 
     /// Takes all frames that are here.
-    fn receive(&self, inbox: &mut Inbox) -> Result<(), String> {
-        while let Some(frame) = inbox.take().map_err(|error| error.to_string())? {
+    fn receive(&self, inbox: &mut FrameBuffer) -> Result<(), String> {
+        while let Some(frame) = inbox.next_frame().map_err(|error| error.to_string())? {
             match decode_all(frame).map_err(|error| format!("it can't be understood: {error}"))? {
-                ToClient::Answer { id, answer: result } => self.state().on_response(id, result)?,
+                ToClient::Response { id, result } => self.state().on_response(id, result)?,
                 ToClient::Closing { reason } => return Err(format!("it closed: {reason}")),
                 _ => return Err("it sent what was not asked for".into()),
             }
@@ -156,10 +160,10 @@ impl MemberLink {
 /// Asks one thing over a connection of its own.
 pub(crate) async fn call_once(
     address: &str,
-    security: &Security,
-    call: Call,
+    security: &RemoteSecurity,
+    call: NativeCall,
     timeout: Duration,
-) -> Result<Reply, String> {
+) -> Result<NativeReply, String> {
     let link = MemberLink::default();
     let mut pending = link.call(call);
     tokio::select! {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use synod_base::MemberId;
 use synod_crypto::Ed25519;
 use synod_pbft::{Committee, EpochChain, Handover, RosterMember};
-use synod_remote::wire::{Call, Reply, Standing};
+use synod_remote::wire::{NativeCall, NativeReply, PbftMemberReport};
 use synod_store::{ChangeError, Error};
 use synod_task::{TaskKind, Tasks};
 use tokio::sync::{Notify, watch};
@@ -145,8 +145,8 @@ impl MemberPool {
     async fn poll_handovers(self: Arc<Self>, handle: RosterMemberHandle) {
         loop {
             let known = self.roster().committee().epoch;
-            let kind = match handle.link.call(Call::Overview(known)).await {
-                Ok(Reply::Standing(report)) => self.on_report(&report),
+            let kind = match handle.link.call(NativeCall::Overview(known)).await {
+                Ok(NativeReply::Report(report)) => self.on_report(&report),
                 Err(ChangeError::Store(Error::Unsupported { .. })) => Some(ServedStore::Raft),
                 _ => None,
             };
@@ -161,14 +161,15 @@ impl MemberPool {
     }
 
     /// Answers `None` if the member has more to tell.
-    fn on_report(self: &Arc<Self>, report: &Standing) -> Option<ServedStore> {
+    fn on_report(self: &Arc<Self>, report: &PbftMemberReport) -> Option<ServedStore> {
         if report.cluster != self.roster().committee().cluster {
             return Some(ServedStore::OtherCluster);
         }
         if !report.handovers.is_empty() {
             self.apply_handovers(&report.handovers);
         }
-        (report.handovers.len() < Standing::HANDOVERS_MAX).then_some(ServedStore::SameCluster)
+        (report.handovers.len() < PbftMemberReport::HANDOVERS_MAX)
+            .then_some(ServedStore::SameCluster)
     }
 
     fn apply_handovers(self: &Arc<Self>, handovers: &[Handover]) {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use synod_base::{KeyspaceId, Revision};
-use synod_remote::wire::{Call, Reply};
+use synod_remote::wire::{NativeCall, NativeReply};
 use synod_task::{TaskKind, Tasks};
 use tokio::sync::watch;
 
@@ -92,8 +92,8 @@ async fn next_revision(
 
 async fn hint(link: &MemberLink, keyspace: KeyspaceId, known: Revision) -> Revision {
     loop {
-        match link.call(Call::Beyond(keyspace, known)).await {
-            Ok(Reply::Beyond(revision)) if revision > known => return revision,
+        match link.call(NativeCall::WaitForRevision(keyspace, known)).await {
+            Ok(NativeReply::RevisionReached(revision)) if revision > known => return revision,
             _ => tokio::time::sleep(RETRY_DELAY).await,
         }
     }

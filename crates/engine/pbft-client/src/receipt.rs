@@ -14,7 +14,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use synod_base::{Bytes, KeyspaceId, Revision};
 use synod_pbft::Epoch;
-use synod_remote::Security;
+use synod_remote::RemoteSecurity;
 use synod_store::Error;
 use thiserror::Error as ThisError;
 
@@ -102,7 +102,7 @@ pub async fn get(client: &PbftClient, keyspace: KeyspaceId, key: Bytes) -> Resul
 /// `Unreachable` when no majority signs the same statement; it says what each member answered.
 pub async fn get_under_raft(
     roster: &RosterFile,
-    security: &Security,
+    security: &RemoteSecurity,
     keyspace: KeyspaceId,
     key: Bytes,
     timeout: Duration,

@@ -11,7 +11,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use synod_base::MemberId;
 use synod_pbft::{AgreedResult, PbftRequestError, ReplyCollector, SignedReply, SignedRequest};
-use synod_remote::wire::{self, Call};
+use synod_remote::wire::{self, NativeCall};
 use synod_store::BoxFuture;
 use tokio::time::Instant;
 
@@ -89,7 +89,7 @@ impl RequestRound {
 
     fn new(members: Arc<MemberPool>, roster: Arc<ConnectedRoster>, request: SignedRequest) -> Self {
         let send = |(index, handle): (usize, &RosterMemberHandle)| -> BoxFuture<'static, _> {
-            let pending = handle.link.call(Call::Order(request.clone()));
+            let pending = handle.link.call(NativeCall::Order(request.clone()));
             Box::pin(async move { (index, pending.await) })
         };
         Self {
@@ -108,13 +108,13 @@ impl RequestRound {
         let id = self.roster.handles[index].id;
         self.rejections.remove(&id);
         match result {
-            Ok(wire::Reply::Ordered(reply)) => return self.on_reply(index, *reply),
-            Ok(wire::Reply::Declined(rejection)) => _ = self.rejections.insert(id, rejection),
+            Ok(wire::NativeReply::Ordered(reply)) => return self.on_reply(index, *reply),
+            Ok(wire::NativeReply::Rejected(rejection)) => _ = self.rejections.insert(id, rejection),
             Ok(_) => _ = self.failures.insert(id, "it answered what was not asked".into()),
             Err(error) => _ = self.failures.insert(id, sanitize(&error)),
         }
         let (link, call) =
-            (self.roster.handles[index].link.clone(), Call::Order(self.request.clone()));
+            (self.roster.handles[index].link.clone(), NativeCall::Order(self.request.clone()));
         self.calls.push(Box::pin(async move {
             tokio::time::sleep(RETRY_DELAY).await;
             (index, link.call(call).await)
@@ -178,7 +178,7 @@ impl DecidedRequest {
     pub(crate) async fn collect_late_replies(&mut self, linger: Duration, check: LateReplyCheck) {
         let collect = async {
             while let Some((index, result)) = self.round.calls.next().await {
-                if let Ok(wire::Reply::Ordered(reply)) = result
+                if let Ok(wire::NativeReply::Ordered(reply)) = result
                     && (check == LateReplyCheck::All || !self.confirms(&reply))
                     && let Some(agreed) = self.round.on_reply(index, *reply)
                     && agreed.result == self.agreed.result

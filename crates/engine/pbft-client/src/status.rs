@@ -6,8 +6,8 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use synod_crypto::Ed25519;
 use synod_pbft::{EpochChain, Evidence, PbftOverview, QuorumCertificate, RosterMember, VotePhase};
-use synod_remote::Security;
-use synod_remote::wire::{Call, Reply, Standing};
+use synod_remote::RemoteSecurity;
+use synod_remote::wire::{NativeCall, NativeReply, PbftMemberReport};
 use tokio::time::Instant;
 
 use crate::link::call_once;
@@ -70,10 +70,10 @@ async fn fetch(
     deadline: Instant,
 ) -> Result<PbftOverview, String> {
     loop {
-        let call = Call::Overview(epochs.current().epoch);
+        let call = NativeCall::Overview(epochs.current().epoch);
         let remaining = Duration::from_millis((deadline - Instant::now()).as_millis() as u64 + 1);
-        let Reply::Standing(report) =
-            call_once(&member.client_address, &Security::Plain, call, remaining).await?
+        let NativeReply::Report(report) =
+            call_once(&member.client_address, &RemoteSecurity::Plain, call, remaining).await?
         else {
             return Err("it answered what was not asked".into());
         };
@@ -83,7 +83,7 @@ async fn fetch(
         if !report.handovers.iter().all(|handover| epochs.extend(&Ed25519, handover)) {
             return Err("it shows a handover that does not hold".into());
         }
-        if report.handovers.len() < Standing::HANDOVERS_MAX {
+        if report.handovers.len() < PbftMemberReport::HANDOVERS_MAX {
             return Ok(report.overview);
         }
     }

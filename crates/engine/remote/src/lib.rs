@@ -1,6 +1,6 @@
 //! A remote Synod as a body of the store's port: the native client and its protocol.
 //!
-//! [`Remote`] speaks to one member at a time, over one connection on which any number of calls are
+//! [`RemoteStore`] speaks to one member at a time, over one connection on which any number of calls are
 //! under way. When the connection breaks, or its member loses the cluster, the next endpoint is tried
 //! and everything goes on there: reads are repeated, writes are sent again under the same number and
 //! done once, watches continue behind the last revision that was delivered. Only where none of that
@@ -20,12 +20,12 @@
 extern crate alloc;
 
 pub mod dial;
-mod exchange;
 mod link;
+mod multiplexer;
 mod options;
 mod pump;
 mod remote;
 pub mod wire;
 
-pub use options::{Options, Security};
-pub use remote::Remote;
+pub use options::{RemoteOptions, RemoteSecurity};
+pub use remote::RemoteStore;

@@ -3,32 +3,32 @@
 use synod_store::Error;
 use tokio::sync::mpsc;
 
-use crate::link::Word;
+use crate::link::LinkCommand;
 
 /// Moves parts until either end is gone, and says so when it is the reader.
 pub(crate) async fn run<T>(
-    flow: u64,
+    id: u64,
     mut parts: mpsc::Receiver<Result<T, Error>>,
     reader: mpsc::Sender<Result<T, Error>>,
-    words: mpsc::UnboundedSender<Word>,
+    commands: mpsc::UnboundedSender<LinkCommand>,
 ) {
     // When the client is gone there is nobody to tell.
-    let tell = |word| drop(words.send(word));
+    let notify = |command| drop(commands.send(command));
     loop {
         let part = tokio::select! {
             // In this order, because a reader that is gone wants nothing.
             biased;
-            () = reader.closed() => return tell(Word::Dropped(flow)),
+            () = reader.closed() => return notify(LinkCommand::Dropped(id)),
             part = parts.recv() => part,
         };
         let Some(part) = part else { return };
         let has_failed = part.is_err();
         if reader.send(part).await.is_err() {
-            return tell(Word::Dropped(flow));
+            return notify(LinkCommand::Dropped(id));
         }
         if has_failed {
             return;
         }
-        tell(Word::Taken(flow));
+        notify(LinkCommand::Consumed(id));
     }
 }

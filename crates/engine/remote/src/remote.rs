@@ -16,22 +16,24 @@ use synod_store::{
 use synod_task::{TaskKind, Tasks};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
-use crate::Options;
-use crate::dial::Peer;
-use crate::exchange::{Answer, Ask, Body, FIRST_ID, Flow, ROOM};
-use crate::link::{Link, Word};
+use crate::RemoteOptions;
+use crate::dial::ConnectedMember;
+use crate::link::{ClusterLink, LinkCommand};
+use crate::multiplexer::{
+    CallBody, FIRST_ID, IncomingStream, NativeResult, OutgoingCall, QUEUE_CAPACITY,
+};
 use crate::pump;
-use crate::wire::{Call, REQUEST_BYTES_MAX, Reply, SIGNED_ONLY};
+use crate::wire::{NativeCall, NativeReply, REQUEST_BYTES_MAX, SIGNED_ONLY};
 
 /// Calls that may be under way. Who asks for more waits; a member takes twice as many.
-const PLACES: u32 = 1024;
+const PERMITS: u32 = 1024;
 /// Readers that may wait for records. They have places of their own: whoever waits for long must not keep others
 /// from asking.
-const WAITS: usize = 1 << 15;
+const LONG_POLLS_MAX: usize = 1 << 15;
 /// A long call takes a place for each so many bytes.
-const PLACE_BYTES: usize = 64 << 10;
+const BYTES_PER_PERMIT: usize = 64 << 10;
 /// What a request has beside its command: id, tags and origin.
-const HEAD_BYTES_MAX: usize = 64;
+const HEADER_BYTES_MAX: usize = 64;
 
 /// The feature level that brings streams.
 const STREAMS_LEVEL: u32 = 4;
@@ -43,21 +45,21 @@ const PUMP: TaskKind = TaskKind::errand("store-flow");
 ///
 /// Cancel safety: as the ports say.
 #[derive(Clone, Debug)]
-pub struct Remote {
-    shared: Arc<Shared>,
+pub struct RemoteStore {
+    shared: Arc<RemoteStoreInner>,
 }
 
 #[derive(Debug)]
-struct Shared {
-    words: mpsc::UnboundedSender<Word>,
-    places: Arc<Semaphore>,
-    waits: Arc<Semaphore>,
+struct RemoteStoreInner {
+    commands: mpsc::UnboundedSender<LinkCommand>,
+    permits: Arc<Semaphore>,
+    long_poll_permits: Arc<Semaphore>,
     next_id: AtomicU64,
     tasks: Tasks,
-    peer: watch::Receiver<Result<Peer, String>>,
+    peer: watch::Receiver<Result<ConnectedMember, String>>,
 }
 
-impl Remote {
+impl RemoteStore {
     /// Connects to the first member that answers.
     ///
     /// # Errors
@@ -66,28 +68,28 @@ impl Remote {
     ///
     /// # Panics
     /// Outside a tokio runtime.
-    pub fn connect(options: Options) -> BoxFuture<'static, Result<Self, Error>> {
+    pub fn connect(options: RemoteOptions) -> BoxFuture<'static, Result<Self, Error>> {
         Box::pin(async move {
             let addresses = options.endpoints.addresses();
             if addresses.is_empty() {
                 return Err(Error::Unreachable { reason: "no endpoint was given".into() });
             }
-            let (words, taken) = mpsc::unbounded_channel();
+            let (commands, receiver) = mpsc::unbounded_channel();
             let (found, mut peer) = watch::channel(Err("no answer yet".into()));
-            options.tasks.spawn(LINK, Link::new(&options, taken, found).run());
+            options.tasks.spawn(LINK, ClusterLink::new(&options, receiver, found).run());
             let connected = async { peer.wait_for(Result::is_ok).await.is_ok() };
             // Machines that are gone must not use up the time of the members that replaced them.
             let has_learned = addresses.iter().any(|address| address.cluster.is_some());
             let round = addresses.iter().filter(|_| has_learned).map(|_| STEP_TIMEOUT).sum();
-            let _ = tokio::time::timeout(options.patience.max(round), connected).await;
+            let _ = tokio::time::timeout(options.timeout.max(round), connected).await;
             let found = peer.borrow().clone().map_err(|reason| Error::Unreachable { reason })?;
             if found.capabilities == SIGNED_ONLY {
                 return Err(Error::runs_pbft());
             }
-            let shared = Shared {
-                words,
-                places: Arc::new(Semaphore::new(PLACES as usize)),
-                waits: Arc::new(Semaphore::new(WAITS)),
+            let shared = RemoteStoreInner {
+                commands,
+                permits: Arc::new(Semaphore::new(PERMITS as usize)),
+                long_poll_permits: Arc::new(Semaphore::new(LONG_POLLS_MAX)),
                 next_id: AtomicU64::new(FIRST_ID),
                 tasks: options.tasks,
                 peer,
@@ -108,7 +110,7 @@ impl Remote {
         self.peer().member
     }
 
-    fn peer(&self) -> Peer {
+    fn peer(&self) -> ConnectedMember {
         *self.shared.peer.borrow().as_ref().expect("it was connected once")
     }
 
@@ -117,47 +119,58 @@ impl Remote {
     }
 
     /// Asks, once there is a place, and waits for the answer.
-    async fn ask(&self, body: Body, len: usize) -> (u64, Answer) {
+    async fn submit(&self, body: CallBody, len: usize) -> (u64, NativeResult) {
         let id = self.next_id();
-        let max = REQUEST_BYTES_MAX - HEAD_BYTES_MAX;
+        let max = REQUEST_BYTES_MAX - HEADER_BYTES_MAX;
         if len > max {
             return (id, Err(Error::TooLarge { len, max }.into()));
         }
-        let places = u32::try_from(1 + len / PLACE_BYTES).expect("requests are bounded");
-        let places = Arc::clone(&self.shared.places).acquire_many_owned(places).await;
-        (id, self.ask_as(id, body, places.expect("it is never closed")).await)
+        let permits = u32::try_from(1 + len / BYTES_PER_PERMIT).expect("requests are bounded");
+        let permits = Arc::clone(&self.shared.permits).acquire_many_owned(permits).await;
+        (id, self.submit_with_permit(id, body, permits.expect("it is never closed")).await)
     }
 
-    async fn ask_as(&self, id: u64, body: Body, place: OwnedSemaphorePermit) -> Answer {
-        let (answer, answered) = oneshot::channel();
-        say(&self.shared.words, Word::Ask(Ask { id, body, answer, place }));
-        let gone = |_| Err(Error::Stopped { reason: "the client was shut down".into() }.into());
-        answered.await.unwrap_or_else(gone)
+    async fn submit_with_permit(
+        &self,
+        id: u64,
+        body: CallBody,
+        permit: OwnedSemaphorePermit,
+    ) -> NativeResult {
+        let (result_tx, result_rx) = oneshot::channel();
+        send_command(
+            &self.shared.commands,
+            LinkCommand::Call(OutgoingCall { id, body, result_tx, permit }),
+        );
+        let shut_down =
+            |_| Err(Error::Stopped { reason: "the client was shut down".into() }.into());
+        result_rx.await.unwrap_or_else(shut_down)
     }
 
     /// Asks for what may be long in coming. When nobody waits for it any more the member hears so.
-    async fn await_reply(&self, call: Call, wait: Duration) -> Result<Reply, Error> {
-        let place = Arc::clone(&self.shared.waits).acquire_owned().await;
+    async fn long_poll(&self, call: NativeCall, wait: Duration) -> Result<NativeReply, Error> {
+        let permit = Arc::clone(&self.shared.long_poll_permits).acquire_owned().await;
         let id = self.next_id();
-        let _waiting = Waiting { id, words: &self.shared.words };
-        let body = Body::Await(encode_to_vec(&call), wait);
-        self.ask_as(id, body, place.expect("it is never closed")).await.map_err(store_error)
+        let _guard = LongPollGuard { id, commands: &self.shared.commands };
+        let body = CallBody::LongPoll(encode_to_vec(&call), wait);
+        self.submit_with_permit(id, body, permit.expect("it is never closed"))
+            .await
+            .map_err(store_error)
     }
 
-    async fn repeat(&self, call: Call) -> Answer {
+    async fn call_idempotent(&self, call: NativeCall) -> NativeResult {
         let call = encode_to_vec(&call);
         let len = call.len();
-        self.ask(Body::Repeat(call), len).await.1
+        self.submit(CallBody::Idempotent(call), len).await.1
     }
 
-    async fn read(&self, call: Call) -> Result<Reply, Error> {
-        self.repeat(call).await.map_err(store_error)
+    async fn read(&self, call: NativeCall) -> Result<NativeReply, Error> {
+        self.call_idempotent(call).await.map_err(store_error)
     }
 
-    async fn change(&self, call: Call) -> Answer {
+    async fn call_at_most_once(&self, call: NativeCall) -> NativeResult {
         let call = encode_to_vec(&call);
         let len = call.len();
-        self.ask(Body::Once(call), len).await.1
+        self.submit(CallBody::AtMostOnce(call), len).await.1
     }
 
     /// Keeps what a member of an earlier release can't read from it: it would close the connection, and nobody
@@ -180,44 +193,45 @@ impl Remote {
             self.check_streams()?;
         }
         let command = encode_to_vec(&command);
-        let (len, is_own) = (command.len(), origin.is_none());
-        let (_, answer) = self.ask(Body::Write { command, origin, is_own }, len).await;
-        match answer.map_err(store_error)? {
-            Reply::Applied(outcome) => Ok(outcome),
-            other => Err(astray(&other)),
+        let (len, is_own_session) = (command.len(), origin.is_none());
+        let (_, result) =
+            self.submit(CallBody::Write { command, origin, is_own_session }, len).await;
+        match result.map_err(store_error)? {
+            NativeReply::Applied(outcome) => Ok(outcome),
+            other => Err(unexpected_reply(&other)),
         }
     }
 
     /// Starts a flow, whose parts then go to the receiver.
-    async fn start<T: Send + 'static>(
+    async fn start_stream<T: Send + 'static>(
         &self,
-        flow: impl FnOnce(mpsc::Sender<Result<T, Error>>) -> Flow,
-    ) -> Result<(Reply, mpsc::Receiver<Result<T, Error>>), Error> {
-        let (sender, parts) = mpsc::channel(ROOM);
-        let (id, answer) = self.ask(Body::Start(flow(sender)), 0).await;
-        let reply = answer.map_err(store_error)?;
-        let (reader, taken) = mpsc::channel(1);
-        let words = self.shared.words.clone();
-        self.shared.tasks.spawn(PUMP, pump::run(id, parts, reader, words));
-        Ok((reply, taken))
+        new_stream: impl FnOnce(mpsc::Sender<Result<T, Error>>) -> IncomingStream,
+    ) -> Result<(NativeReply, mpsc::Receiver<Result<T, Error>>), Error> {
+        let (sender, parts) = mpsc::channel(QUEUE_CAPACITY);
+        let (id, result) = self.submit(CallBody::Stream(new_stream(sender)), 0).await;
+        let reply = result.map_err(store_error)?;
+        let (reader, receiver) = mpsc::channel(1);
+        let commands = self.shared.commands.clone();
+        self.shared.tasks.spawn(PUMP, pump::run(id, parts, reader, commands));
+        Ok((reply, receiver))
     }
 }
 
 /// Tells the link, with what else this thread brings. Without a link nobody hears it, and who asks learns so.
-fn say(words: &mpsc::UnboundedSender<Word>, word: Word) {
-    let words = words.clone();
-    when_together(move || drop(words.send(word)));
+fn send_command(commands: &mpsc::UnboundedSender<LinkCommand>, command: LinkCommand) {
+    let commands = commands.clone();
+    when_together(move || drop(commands.send(command)));
 }
 
 /// Somebody who waits. Dropping it says that nobody does; if the answer has come, that is no news.
-struct Waiting<'a> {
+struct LongPollGuard<'a> {
     id: u64,
-    words: &'a mpsc::UnboundedSender<Word>,
+    commands: &'a mpsc::UnboundedSender<LinkCommand>,
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for LongPollGuard<'_> {
     fn drop(&mut self) {
-        say(self.words, Word::Dropped(self.id));
+        send_command(self.commands, LinkCommand::Dropped(self.id));
     }
 }
 
@@ -230,7 +244,7 @@ fn store_error(error: ChangeError) -> Error {
 }
 
 /// The member answered something else than was asked.
-fn astray(reply: &Reply) -> Error {
+fn unexpected_reply(reply: &NativeReply) -> Error {
     Error::Unknown { reason: format!("the member answered what was not asked: {reply:?}") }
 }
 
@@ -238,13 +252,13 @@ fn astray(reply: &Reply) -> Error {
 macro_rules! expect {
     ($kind:ident, $reply:expr) => {
         match $reply? {
-            Reply::$kind(value) => Ok(value),
-            other => Err(astray(&other).into()),
+            NativeReply::$kind(value) => Ok(value),
+            other => Err(unexpected_reply(&other).into()),
         }
     };
 }
 
-impl Store for Remote {
+impl Store for RemoteStore {
     fn capabilities(&self) -> Capabilities {
         self.peer().capabilities
     }
@@ -258,7 +272,7 @@ impl Store for Remote {
             let command = Command::CreateKeyspace { name: name.to_owned(), quota_bytes };
             match self.write(None, command).await? {
                 CommandOutcome::Keyspace { id, .. } => Ok(id),
-                other => Err(astray(&Reply::Applied(other))),
+                other => Err(unexpected_reply(&NativeReply::Applied(other))),
             }
         })
     }
@@ -267,7 +281,7 @@ impl Store for Remote {
         Box::pin(async move {
             match self.write(None, Command::Txn(txn)).await? {
                 CommandOutcome::Txn(response) => Ok(response),
-                other => Err(astray(&Reply::Applied(other))),
+                other => Err(unexpected_reply(&NativeReply::Applied(other))),
             }
         })
     }
@@ -277,7 +291,9 @@ impl Store for Remote {
         request: RangeRequest,
         consistency: Consistency,
     ) -> BoxFuture<'_, Result<RangeResponse, Error>> {
-        Box::pin(async move { expect!(Range, self.read(Call::Range(request, consistency)).await) })
+        Box::pin(
+            async move { expect!(Range, self.read(NativeCall::Range(request, consistency)).await) },
+        )
     }
 
     fn records(
@@ -286,28 +302,29 @@ impl Store for Remote {
         consistency: Consistency,
     ) -> BoxFuture<'_, Result<RecordsResponse, Error>> {
         let wait = request.wait;
-        let call = Call::Records(request, consistency);
+        let call = NativeCall::Records(request, consistency);
         Box::pin(async move {
             self.check_streams()?;
             match wait.is_zero() {
                 true => expect!(Records, self.read(call).await),
-                false => expect!(Records, self.await_reply(call, wait).await),
+                false => expect!(Records, self.long_poll(call, wait).await),
             }
         })
     }
 
     fn watch(&self, request: WatchRequest) -> BoxFuture<'_, Result<Watch, Error>> {
         Box::pin(async move {
-            let (reply, batches) = self.start(|batches| Flow::watch(request, batches)).await?;
+            let (reply, batches) =
+                self.start_stream(|batches| IncomingStream::watch(request, batches)).await?;
             match reply {
-                Reply::Watching(start) => Ok(Watch::new(batches, start)),
-                other => Err(astray(&other)),
+                NativeReply::Watching(start) => Ok(Watch::new(batches, start)),
+                other => Err(unexpected_reply(&other)),
             }
         })
     }
 
     fn stats(&self, keyspace: KeyspaceId) -> BoxFuture<'_, Result<KeyspaceStats, Error>> {
-        Box::pin(async move { expect!(Stats, self.read(Call::Stats(keyspace)).await) })
+        Box::pin(async move { expect!(Stats, self.read(NativeCall::Stats(keyspace)).await) })
     }
 
     fn compact(
@@ -331,17 +348,17 @@ impl Store for Remote {
                 CommandOutcome::LeaseGranted(lease) => {
                     Ok(LeaseStatus { id: lease.id, ttl: lease.ttl, remaining: lease.ttl })
                 }
-                other => Err(astray(&Reply::Applied(other))),
+                other => Err(unexpected_reply(&NativeReply::Applied(other))),
             }
         })
     }
 
     fn lease_keep_alive(&self, id: LeaseId) -> BoxFuture<'_, Result<LeaseStatus, Error>> {
-        Box::pin(async move { expect!(Lease, self.read(Call::LeaseKeepAlive(id)).await) })
+        Box::pin(async move { expect!(Lease, self.read(NativeCall::LeaseKeepAlive(id)).await) })
     }
 
     fn lease_keys(&self, id: LeaseId) -> BoxFuture<'_, Result<Vec<AttachedKey>, Error>> {
-        Box::pin(async move { expect!(LeaseKeys, self.read(Call::LeaseKeys(id)).await) })
+        Box::pin(async move { expect!(LeaseKeys, self.read(NativeCall::LeaseKeys(id)).await) })
     }
 
     fn lease_revoke(&self, id: LeaseId) -> BoxFuture<'_, Result<(), Error>> {
@@ -349,11 +366,11 @@ impl Store for Remote {
     }
 
     fn lease_status(&self, id: LeaseId) -> BoxFuture<'_, Result<LeaseStatus, Error>> {
-        Box::pin(async move { expect!(Lease, self.read(Call::LeaseStatus(id)).await) })
+        Box::pin(async move { expect!(Lease, self.read(NativeCall::LeaseStatus(id)).await) })
     }
 
     fn leases(&self) -> BoxFuture<'_, Result<Vec<LeaseId>, Error>> {
-        Box::pin(async move { expect!(Leases, self.read(Call::Leases).await) })
+        Box::pin(async move { expect!(Leases, self.read(NativeCall::Leases).await) })
     }
 
     /// A command without a session of its own goes with this client's.
@@ -367,25 +384,31 @@ impl Store for Remote {
     }
 }
 
-impl Cluster for Remote {
+impl Cluster for RemoteStore {
     fn status(&self) -> BoxFuture<'_, Result<MemberStatus, Error>> {
-        Box::pin(async move { expect!(Status, self.read(Call::Status).await) })
+        Box::pin(async move { expect!(Status, self.read(NativeCall::Status).await) })
     }
 
     fn members(&self, consistency: Consistency) -> BoxFuture<'_, Result<Vec<MemberInfo>, Error>> {
-        Box::pin(async move { expect!(Members, self.read(Call::Members(consistency)).await) })
+        Box::pin(async move { expect!(Members, self.read(NativeCall::Members(consistency)).await) })
     }
 
     fn add_member(&self, member: NewMember) -> BoxFuture<'_, Result<MemberInfo, ChangeError>> {
-        Box::pin(async move { expect!(Member, self.change(Call::AddMember(member)).await) })
+        Box::pin(async move {
+            expect!(Member, self.call_at_most_once(NativeCall::AddMember(member)).await)
+        })
     }
 
     fn remove_member(&self, id: MemberId) -> BoxFuture<'_, Result<(), ChangeError>> {
-        Box::pin(async move { self.change(Call::RemoveMember(id)).await.map(drop) })
+        Box::pin(
+            async move { self.call_at_most_once(NativeCall::RemoveMember(id)).await.map(drop) },
+        )
     }
 
     fn promote_member(&self, id: MemberId) -> BoxFuture<'_, Result<(), ChangeError>> {
-        Box::pin(async move { self.change(Call::PromoteMember(id)).await.map(drop) })
+        Box::pin(
+            async move { self.call_at_most_once(NativeCall::PromoteMember(id)).await.map(drop) },
+        )
     }
 
     fn update_member(
@@ -393,27 +416,31 @@ impl Cluster for Remote {
         id: MemberId,
         peer_urls: Vec<String>,
     ) -> BoxFuture<'_, Result<(), ChangeError>> {
-        Box::pin(async move { self.change(Call::UpdateMember(id, peer_urls)).await.map(drop) })
+        Box::pin(async move {
+            self.call_at_most_once(NativeCall::UpdateMember(id, peer_urls)).await.map(drop)
+        })
     }
 
     fn transfer_leadership(
         &self,
         to: Option<MemberId>,
     ) -> BoxFuture<'_, Result<MemberId, ChangeError>> {
-        Box::pin(
-            async move { expect!(Transferred, self.change(Call::TransferLeadership(to)).await) },
-        )
+        Box::pin(async move {
+            expect!(Transferred, self.call_at_most_once(NativeCall::TransferLeadership(to)).await)
+        })
     }
 
     fn invite(&self, valid_for: Duration) -> BoxFuture<'_, Result<String, ChangeError>> {
-        Box::pin(async move { expect!(Token, self.change(Call::Invite(valid_for)).await) })
+        Box::pin(async move {
+            expect!(Token, self.call_at_most_once(NativeCall::Invite(valid_for)).await)
+        })
     }
 
     fn snapshot(&self) -> BoxFuture<'_, Result<SnapshotStream, Error>> {
         Box::pin(async move {
-            match self.start(Flow::snapshot).await? {
-                (Reply::Snapshot(len), parts) => Ok(SnapshotStream { len, parts }),
-                (other, _) => Err(astray(&other)),
+            match self.start_stream(IncomingStream::snapshot).await? {
+                (NativeReply::Snapshot(len), parts) => Ok(SnapshotStream { len, parts }),
+                (other, _) => Err(unexpected_reply(&other)),
             }
         })
     }

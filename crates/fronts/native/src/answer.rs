@@ -1,7 +1,7 @@
 //! Which call of the ports answers what.
 
 use synod_keyspace::Command;
-use synod_remote::wire::{Call, Reply};
+use synod_remote::wire::{NativeCall, NativeReply};
 use synod_store::{ChangeError, Error};
 
 use crate::attest::attest;
@@ -11,25 +11,27 @@ use crate::shared::Shared;
 
 /// What comes of a call.
 pub(crate) struct Answer {
-    pub(crate) reply: Result<Reply, ChangeError>,
+    pub(crate) reply: Result<NativeReply, ChangeError>,
     /// What follows the reply, part by part.
     pub(crate) flow: Option<Flow>,
 }
 
 /// Has the store or the cluster answer.
-pub(crate) async fn answer(shared: &Shared, call: Call) -> Answer {
+pub(crate) async fn answer(shared: &Shared, call: NativeCall) -> Answer {
     if let Some(party) = shared.party.as_deref() {
         let reply = party::reply(party, &*shared.store, call).await;
         return Answer { reply: reply.map_err(ChangeError::Store), flow: None };
     }
     let flow = match call {
-        Call::Watch(request) => {
+        NativeCall::Watch(request) => {
             let started = shared.store.watch(request).await;
-            started.map(|watch| (Reply::Watching(watch.start()), Flow::Watch(watch)))
+            started.map(|watch| (NativeReply::Watching(watch.start()), Flow::Watch(watch)))
         }
-        Call::Snapshot => {
+        NativeCall::Snapshot => {
             let started = shared.cluster.snapshot().await;
-            started.map(|snapshot| (Reply::Snapshot(snapshot.len), Flow::Snapshot(snapshot.parts)))
+            started.map(|snapshot| {
+                (NativeReply::Snapshot(snapshot.len), Flow::Snapshot(snapshot.parts))
+            })
         }
         call => return Answer { reply: reply(shared, call).await, flow: None },
     };
@@ -39,40 +41,54 @@ pub(crate) async fn answer(shared: &Shared, call: Call) -> Answer {
     }
 }
 
-async fn reply(shared: &Shared, call: Call) -> Result<Reply, ChangeError> {
+async fn reply(shared: &Shared, call: NativeCall) -> Result<NativeReply, ChangeError> {
     let (store, cluster) = (&shared.store, &shared.cluster);
     Ok(match call {
-        Call::Apply(origin, command) => {
+        NativeCall::Apply(origin, command) => {
             check_command(&command)?;
-            Reply::Applied(store.apply_once(origin, command).await?)
+            NativeReply::Applied(store.apply_once(origin, command).await?)
         }
-        Call::Range(request, consistency) => Reply::Range(store.range(request, consistency).await?),
-        Call::Records(request, consistency) => {
-            Reply::Records(store.records(request, consistency).await?)
+        NativeCall::Range(request, consistency) => {
+            NativeReply::Range(store.range(request, consistency).await?)
         }
-        Call::Stats(keyspace) => Reply::Stats(store.stats(keyspace).await?),
-        Call::LeaseKeepAlive(lease) => Reply::Lease(store.lease_keep_alive(lease).await?),
-        Call::LeaseKeys(lease) => Reply::LeaseKeys(store.lease_keys(lease).await?),
-        Call::LeaseStatus(lease) => Reply::Lease(store.lease_status(lease).await?),
-        Call::Leases => Reply::Leases(store.leases().await?),
-        Call::Status => Reply::Status(cluster.status().await?),
-        Call::Members(consistency) => Reply::Members(cluster.members(consistency).await?),
-        Call::AddMember(member) => Reply::Member(cluster.add_member(member).await?),
-        Call::RemoveMember(id) => cluster.remove_member(id).await.map(|()| Reply::Done)?,
-        Call::PromoteMember(id) => cluster.promote_member(id).await.map(|()| Reply::Done)?,
-        Call::UpdateMember(id, peer_urls) => {
-            cluster.update_member(id, peer_urls).await.map(|()| Reply::Done)?
+        NativeCall::Records(request, consistency) => {
+            NativeReply::Records(store.records(request, consistency).await?)
         }
-        Call::Invite(valid_for) => Reply::Token(cluster.invite(valid_for).await?),
-        Call::TransferLeadership(to) => Reply::Transferred(cluster.transfer_leadership(to).await?),
-        Call::Attest { keyspace, key, revision } => {
-            Reply::Attested(attest(shared, keyspace, key, revision).await?)
+        NativeCall::Stats(keyspace) => NativeReply::Stats(store.stats(keyspace).await?),
+        NativeCall::LeaseKeepAlive(lease) => {
+            NativeReply::Lease(store.lease_keep_alive(lease).await?)
         }
-        Call::Beyond(..) | Call::Order(_) | Call::Overview(_) => {
+        NativeCall::LeaseKeys(lease) => NativeReply::LeaseKeys(store.lease_keys(lease).await?),
+        NativeCall::LeaseStatus(lease) => NativeReply::Lease(store.lease_status(lease).await?),
+        NativeCall::Leases => NativeReply::Leases(store.leases().await?),
+        NativeCall::Status => NativeReply::Status(cluster.status().await?),
+        NativeCall::Members(consistency) => {
+            NativeReply::Members(cluster.members(consistency).await?)
+        }
+        NativeCall::AddMember(member) => NativeReply::Member(cluster.add_member(member).await?),
+        NativeCall::RemoveMember(id) => {
+            cluster.remove_member(id).await.map(|()| NativeReply::Done)?
+        }
+        NativeCall::PromoteMember(id) => {
+            cluster.promote_member(id).await.map(|()| NativeReply::Done)?
+        }
+        NativeCall::UpdateMember(id, peer_urls) => {
+            cluster.update_member(id, peer_urls).await.map(|()| NativeReply::Done)?
+        }
+        NativeCall::Invite(valid_for) => NativeReply::Token(cluster.invite(valid_for).await?),
+        NativeCall::TransferLeadership(to) => {
+            NativeReply::Transferred(cluster.transfer_leadership(to).await?)
+        }
+        NativeCall::Attest { keyspace, key, revision } => {
+            NativeReply::Attested(attest(shared, keyspace, key, revision).await?)
+        }
+        NativeCall::WaitForRevision(..) | NativeCall::Order(_) | NativeCall::Overview(_) => {
             let what = "the calls of PBFT: it runs Raft, so connect without a roster";
             return Err(Error::Unsupported { what: what.into() }.into());
         }
-        Call::Snapshot | Call::Watch(_) => unreachable!("they are answered with a flow"),
+        NativeCall::Snapshot | NativeCall::Watch(_) => {
+            unreachable!("they are answered with a flow")
+        }
     })
 }
 

@@ -1,6 +1,6 @@
 //! Signed statements, of which a client makes a receipt under Raft.
 
-use synod_remote::wire::{SignedStatement, Statement};
+use synod_remote::wire::{KeyStatement, SignedStatement};
 use synod_store::{Bytes, Consistency, Error, KeyRange, KeyspaceId, RangeRequest, Revision};
 
 use crate::shared::Shared;
@@ -21,5 +21,5 @@ pub(crate) async fn attest(
     let read = shared.store.range(request, Consistency::Linearizable).await?;
     let found = read.kvs.first().map(|kv| (kv.value.clone(), kv.mod_revision));
     let revision = revision.unwrap_or(read.revision);
-    Ok(Statement { cluster: shared.id, keyspace, key, revision, found }.sign(&**signer))
+    Ok(KeyStatement { cluster: shared.id, keyspace, key, revision, found }.sign(&**signer))
 }

@@ -11,7 +11,8 @@ use futures_util::StreamExt;
 use futures_util::future::{AbortHandle, Abortable};
 use futures_util::stream::FuturesUnordered;
 use synod_remote::wire::{
-    ANSWER_BYTES_MAX, Call, Inbox, Outbox, Overlong, Reply, ToClient, ToMember, push_frame,
+    FrameBuffer, FrameOutbox, NativeCall, NativeReply, OversizedFrameError, RESPONSE_BYTES_MAX,
+    ToClient, ToMember, push_frame,
 };
 use synod_store::{ChangeError, Error, together};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -110,12 +111,13 @@ impl Connection {
     pub(crate) async fn run(
         mut self,
         stream: impl AsyncRead + AsyncWrite,
-        mut inbox: Inbox,
+        mut inbox: FrameBuffer,
         cancelled: impl Future<Output = ()>,
     ) -> String {
         let (mut reader, writer) = tokio::io::split(stream);
-        let outbox = Outbox::default();
-        let (mut sending, mut cancelled) = (pin!(outbox.flow(writer, STALL_MAX)), pin!(cancelled));
+        let outbox = FrameOutbox::default();
+        let (mut sending, mut cancelled) =
+            (pin!(outbox.run_writer(writer, STALL_MAX)), pin!(cancelled));
         let mut looks = tokio::time::interval(SILENCE_MAX / 3);
         let mut heard = Instant::now();
         // The client may have sent calls right behind its hello.
@@ -137,7 +139,7 @@ impl Connection {
                     heard = Instant::now();
                     received.map_err(|e| e.to_string()).and_then(|()| self.take_all(&mut inbox))
                 }
-                () = outbox.taken(), if is_full => Ok(()),
+                () = outbox.drained(), if is_full => Ok(()),
                 _ = looks.tick() => match heard.elapsed() < SILENCE_MAX || is_busy || is_full {
                     true => Ok(()),
                     false => Err(format!("the client said nothing for {SILENCE_MAX:?}")),
@@ -150,7 +152,7 @@ impl Connection {
         let farewell = async {
             tokio::select! {
                 _ = &mut sending => {}
-                () = outbox.sent() => {}
+                () = outbox.flushed() => {}
             }
             // What is left unread when a connection closes takes the last words with it.
             tokio::io::copy(&mut reader, &mut tokio::io::sink()).await
@@ -177,8 +179,8 @@ impl Connection {
     }
 
     /// Takes all messages that are here.
-    fn take_all(&mut self, inbox: &mut Inbox) -> Result<(), String> {
-        while let Some(frame) = inbox.take().map_err(|error| error.to_string())? {
+    fn take_all(&mut self, inbox: &mut FrameBuffer) -> Result<(), String> {
+        while let Some(frame) = inbox.next_frame().map_err(|error| error.to_string())? {
             let len = frame.len();
             let message = synod_base::decode_all(frame)
                 .map_err(|error| format!("a message can't be understood: {error}"))?;
@@ -189,7 +191,7 @@ impl Connection {
 
     fn on_message(&mut self, message: ToMember, len: usize) -> Result<(), String> {
         match message {
-            ToMember::Call { id, call } if call.waits() => self.wait(id, call, len),
+            ToMember::Call { id, call } if call.is_long_poll() => self.wait(id, call, len),
             ToMember::Call { id, call } => {
                 self.calls += 1;
                 self.calls_bytes += len;
@@ -209,7 +211,7 @@ impl Connection {
         Ok(())
     }
 
-    fn call(&self, id: u64, call: Call, len: usize) {
+    fn call(&self, id: u64, call: NativeCall, len: usize) {
         let shared = Arc::clone(&self.shared);
         self.under_way.push(Box::pin(async move {
             let answer = answer(&shared, call).await;
@@ -218,7 +220,7 @@ impl Connection {
     }
 
     /// Has a call answered that may take long.
-    fn wait(&mut self, id: u64, call: Call, len: usize) {
+    fn wait(&mut self, id: u64, call: NativeCall, len: usize) {
         // A client that uses an id twice loses the call it had there.
         self.end_wait(id);
         let (abort, registration) = AbortHandle::new_pair();
@@ -317,15 +319,16 @@ impl Connection {
     }
 }
 
-fn push_answer(out: &mut Vec<u8>, id: u64, answer: Result<Reply, ChangeError>) {
-    if let Err(Overlong { len }) = push(out, &ToClient::Answer { id, answer }) {
+fn push_answer(out: &mut Vec<u8>, id: u64, answer: Result<NativeReply, ChangeError>) {
+    if let Err(OversizedFrameError { len }) = push(out, &ToClient::Response { id, result: answer })
+    {
         let what = format!("answers of {len} bytes; ask for less at a time");
         let error = Error::Unsupported { what: what.into() };
-        let answer = ToClient::Answer { id, answer: Err(error.into()) };
+        let answer = ToClient::Response { id, result: Err(error.into()) };
         push(out, &answer).expect("it is short");
     }
 }
 
-fn push(out: &mut Vec<u8>, message: &ToClient) -> Result<(), Overlong> {
-    push_frame(out, ANSWER_BYTES_MAX, message)
+fn push(out: &mut Vec<u8>, message: &ToClient) -> Result<(), OversizedFrameError> {
+    push_frame(out, RESPONSE_BYTES_MAX, message)
 }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use synod_party::PbftService;
 use synod_pbft::Signer;
 use synod_remote::wire::{
-    HELLO_BYTES_MAX, Hello, Inbox, PREFACE, REQUEST_BYTES_MAX, SIGNED_ONLY, VERSION, Welcome,
-    push_frame,
+    FrameBuffer, HELLO_BYTES_MAX, HelloResponse, NativeHello, PREFACE, REQUEST_BYTES_MAX,
+    SIGNED_ONLY, VERSION, push_frame,
 };
 use synod_store::{Cluster, Error, Store};
 use synod_task::{BoxFuture, Tasks};
@@ -89,7 +89,7 @@ impl Front {
     async fn greet(
         &self,
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
-    ) -> Result<Inbox, String> {
+    ) -> Result<FrameBuffer, String> {
         let lost = |error: io::Error| format!("the connection was lost: {error}");
         let mut preface = [0; PREFACE.len()];
         // A byte first: who speaks something else may not send eight.
@@ -100,18 +100,21 @@ impl Front {
         if preface != PREFACE {
             return Err("this port speaks Synod's native protocol only".into());
         }
-        let mut inbox = Inbox::new(HELLO_BYTES_MAX);
+        let mut inbox = FrameBuffer::new(HELLO_BYTES_MAX);
         let hello = inbox.receive(stream).await.map_err(|error| error.to_string())?;
-        let hello: Hello = synod_base::decode_all(&hello).map_err(|error| error.to_string())?;
+        let hello: NativeHello =
+            synod_base::decode_all(&hello).map_err(|error| error.to_string())?;
         self.check(&hello)?;
-        inbox.allow(self.shared.party.as_ref().map_or(REQUEST_BYTES_MAX, |_| party::frame_max()));
+        inbox.set_limit(
+            self.shared.party.as_ref().map_or(REQUEST_BYTES_MAX, |_| party::frame_max()),
+        );
         let Shared { id, member, capabilities, .. } = *self.shared;
-        let welcome = Welcome::Accepted { cluster: id, member, capabilities };
+        let welcome = HelloResponse::Accepted { cluster: id, member, capabilities };
         write(stream, &welcome).await.map_err(lost)?;
         Ok(inbox)
     }
 
-    fn check(&self, hello: &Hello) -> Result<(), String> {
+    fn check(&self, hello: &NativeHello) -> Result<(), String> {
         let (theirs, id) = (hello.version, self.shared.id);
         if theirs != VERSION {
             return Err(format!(
@@ -160,7 +163,7 @@ impl Front {
     }
 }
 
-async fn write(stream: &mut (impl AsyncWrite + Unpin), welcome: &Welcome) -> io::Result<()> {
+async fn write(stream: &mut (impl AsyncWrite + Unpin), welcome: &HelloResponse) -> io::Result<()> {
     let mut out = Vec::new();
     push_frame(&mut out, HELLO_BYTES_MAX, welcome).expect("a welcome is short");
     stream.write_all(&out).await?;
@@ -170,7 +173,7 @@ async fn write(stream: &mut (impl AsyncWrite + Unpin), welcome: &Welcome) -> io:
 /// Says why, and waits until the client has closed: a connection that ends while something is unread
 /// takes the last words with it.
 async fn refuse(mut stream: impl AsyncRead + AsyncWrite + Unpin, reason: String) -> io::Result<()> {
-    write(&mut stream, &Welcome::Refused { reason }).await?;
+    write(&mut stream, &HelloResponse::Rejected { reason }).await?;
     stream.shutdown().await?;
     tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.map(drop)
 }

@@ -1,7 +1,7 @@
 //! What a member of a PBFT store serves: signed requests, and what anyone may know.
 
 use synod_party::PbftService;
-use synod_remote::wire::{Call, Reply, Standing};
+use synod_remote::wire::{NativeCall, NativeReply, PbftMemberReport};
 use synod_store::{
     Consistency, Error, KeyRange, KeyspaceId, RangeRequest, Revision, Store, WatchRequest,
 };
@@ -14,17 +14,19 @@ pub(crate) fn frame_max() -> usize {
 pub(crate) async fn reply(
     party: &dyn PbftService,
     store: &dyn Store,
-    call: Call,
-) -> Result<Reply, Error> {
+    call: NativeCall,
+) -> Result<NativeReply, Error> {
     match call {
-        Call::Beyond(keyspace, known) => beyond(store, keyspace, known).await.map(Reply::Beyond),
-        Call::Order(request) => Ok(match party.order(request).await? {
-            Ok(reply) => Reply::Ordered(Box::new(reply)),
-            Err(refusal) => Reply::Declined(refusal),
+        NativeCall::WaitForRevision(keyspace, known) => {
+            beyond(store, keyspace, known).await.map(NativeReply::RevisionReached)
+        }
+        NativeCall::Order(request) => Ok(match party.order(request).await? {
+            Ok(reply) => NativeReply::Ordered(Box::new(reply)),
+            Err(refusal) => NativeReply::Rejected(refusal),
         }),
-        Call::Overview(known) => {
+        NativeCall::Overview(known) => {
             let (overview, epochs) = party.overview().await?;
-            Ok(Reply::Standing(Box::new(Standing::new(overview, &epochs, known))))
+            Ok(NativeReply::Report(Box::new(PbftMemberReport::new(overview, &epochs, known))))
         }
         _ => {
             let what = "unsigned calls: it runs PBFT and takes only signed requests";

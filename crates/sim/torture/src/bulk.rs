@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use synod_remote::{Options, Remote};
+use synod_remote::{RemoteOptions, RemoteStore};
 use synod_store::{Op, Put, Store, Txn};
 
 const VALUE_BYTES: usize = 512 << 10;
@@ -13,7 +13,9 @@ const TIME_MAX: Duration = Duration::from_secs(15);
 /// Writes into a keyspace of its own, and gives up where the cluster can't.
 pub(crate) async fn write(members: &[(String, String)]) {
     let write = async {
-        let store = Remote::connect(Options::new(members.iter().map(|(_, native)| native))).await?;
+        let store =
+            RemoteStore::connect(RemoteOptions::new(members.iter().map(|(_, native)| native)))
+                .await?;
         let keyspace = store.create_keyspace("bulk", 0).await?;
         for number in 0..WRITES {
             let (key, value) = (format!("{}", number % 8), vec![number as u8; VALUE_BYTES]);

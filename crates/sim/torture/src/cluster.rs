@@ -11,7 +11,7 @@ use anyhow::{Context, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use synod_etcd_proto::etcdserverpb::StatusRequest;
 use synod_etcd_proto::etcdserverpb::maintenance_client::MaintenanceClient;
-use synod_remote::{Options, Remote};
+use synod_remote::{RemoteOptions, RemoteStore};
 use synod_store::{Cluster as _, MemberStatus};
 
 use crate::client::etcd::connect;
@@ -268,10 +268,11 @@ impl Cluster {
     }
 
     /// A client of one member alone.
-    async fn port(&self, place: usize) -> Option<Remote> {
+    async fn port(&self, place: usize) -> Option<RemoteStore> {
         let patience = Duration::from_millis(800);
-        let options = Options { patience, ..Options::new([self.native(place)]) };
-        Remote::connect(options).await.ok()
+        let options =
+            RemoteOptions { timeout: patience, ..RemoteOptions::new([self.native(place)]) };
+        RemoteStore::connect(options).await.ok()
     }
 
     /// How a member stands, if it says so.

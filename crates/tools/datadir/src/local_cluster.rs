@@ -20,7 +20,7 @@ use synod_agent::Companion;
 use synod_crypto::{ClusterCa, MemberKey};
 use synod_member::{InitialCluster, OpenMemberError};
 use synod_operation::{Failure, FailureKind};
-use synod_remote::{Remote, Security};
+use synod_remote::{RemoteSecurity, RemoteStore};
 use synod_sys::file::{Durability, replace};
 use synod_sys::process::Process;
 use synod_task::{TaskKind, Tasks};
@@ -98,11 +98,11 @@ impl LocalCluster {
     /// Connects to the first member that serves clients, which takes a quorum.
     pub async fn connect(&self, tasks: &Tasks) -> Result<Ports> {
         let members = self.members.iter().map(|member| at(member.native_port));
-        let mut options = synod_remote::Options::new(members);
-        options.security = Security::Tls(self.tls()?);
+        let mut options = synod_remote::RemoteOptions::new(members);
+        options.security = RemoteSecurity::Tls(self.tls()?);
         options.tasks = tasks.child();
-        options.patience = PATIENCE;
-        Remote::connect(options).await.map(ports).map_err(|error| {
+        options.timeout = PATIENCE;
+        RemoteStore::connect(options).await.map(ports).map_err(|error| {
             let message = format!(
                 "the members on this machine cannot be used, and nothing was started: {error}; their \
                  messages are in {}",

@@ -7,7 +7,7 @@ use synod_base::ClusterId;
 use synod_dial::{AddressBook, SharedEndpoints};
 use synod_etcd_store::EtcdStore;
 use synod_operation::{Failure, FailureKind};
-use synod_remote::{Remote, Security};
+use synod_remote::{RemoteSecurity, RemoteStore};
 use synod_store::{Cluster, Consistency, Error, Store};
 use synod_task::Tasks;
 
@@ -23,7 +23,7 @@ pub struct OutsideStore {
 
 pub enum StoreClient {
     Etcd(EtcdStore),
-    Synod(Remote),
+    Synod(RemoteStore),
 }
 
 /// Who belongs to a cluster.
@@ -59,11 +59,12 @@ impl OutsideStore {
                 synod_etcd_store::EtcdStore::connect(options).await.map(StoreClient::Etcd)
             }
             Kind::Synod => {
-                let mut options = synod_remote::Options::new(url.members());
+                let mut options = synod_remote::RemoteOptions::new(url.members());
                 options.tasks = tasks.child();
                 options.endpoints = endpoints.clone();
-                options.security = access.tls(&[])?.map_or(Security::Plain, Security::Tls);
-                synod_remote::Remote::connect(options).await.map(StoreClient::Synod)
+                options.security =
+                    access.tls(&[])?.map_or(RemoteSecurity::Plain, RemoteSecurity::Tls);
+                synod_remote::RemoteStore::connect(options).await.map(StoreClient::Synod)
             }
         };
         connected.map(|client| Self { client, endpoints }).map_err(|error| {

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::Value;
-use synod_remote::{Options, Remote};
+use synod_remote::{RemoteOptions, RemoteStore};
 use synod_store::{Append, Error, Op, SYNOD, Store, StreamRecord, Txn};
 
 use crate::advice::follows;
@@ -210,7 +210,7 @@ fn a_data_directory_of_the_first_release_opens_whole() {
 
 /// Appends a record through a member.
 async fn append(fleet: &Fleet, name: &str) -> Result<(), Error> {
-    let store = Remote::connect(Options::new([fleet.native(name)])).await?;
+    let store = RemoteStore::connect(RemoteOptions::new([fleet.native(name)])).await?;
     let record = StreamRecord { kind: "said".into(), body: name.into(), ..StreamRecord::default() };
     let append = Append::new(SYNOD, "talk", vec![record]);
     loop {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use synod_base::Backoff;
-use synod_remote::Remote;
+use synod_remote::RemoteStore;
 use synod_store::{BoxFuture, Error as StoreError, Revision};
 use synod_sys::socket::ShortPath;
 use synod_task::Tasks;
@@ -292,10 +292,10 @@ impl Plane {
 
     async fn begin(&self, setup: Setup, inherited: Inherited) -> Result<Serving, PlaneError> {
         let at = format!("unix:{}", setup.store.display());
-        let mut store = synod_remote::Options::new([at]);
+        let mut store = synod_remote::RemoteOptions::new([at]);
         store.tasks = self.tasks.child();
-        store.pause_max = STORE_LOOK;
-        let store = Arc::new(Remote::connect(store).await?);
+        store.backoff_max = STORE_LOOK;
+        let store = Arc::new(RemoteStore::connect(store).await?);
         let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         let mut options = GatewayOptions::new(&*setup.node, any);
         options.proxy.trusted_proxies = setup.trusted_proxies.parse().unwrap_or_default();

@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use synod_crypto::ed25519::SigningKey;
 use synod_pbft::{AccessLevel, EpochChain, Roster, RosterClient, RosterMember, Signer};
 use synod_pbft_client::{PbftClient, PbftClientOptions, status, write_roster};
-use synod_remote::Remote;
+use synod_remote::RemoteStore;
 use synod_store::{Cluster as _, Store};
 use tempfile::TempDir;
 
@@ -84,8 +84,9 @@ impl BenchCluster {
         Ok(kill_process(Pid::from_child(&self.processes[index]), signal)?)
     }
 
-    async fn remote(&self, index: usize) -> anyhow::Result<Remote> {
-        Ok(Remote::connect(synod_remote::Options::new([&self.nodes[index].native])).await?)
+    async fn remote(&self, index: usize) -> anyhow::Result<RemoteStore> {
+        Ok(RemoteStore::connect(synod_remote::RemoteOptions::new([&self.nodes[index].native]))
+            .await?)
     }
 
     async fn find_leader(&self) -> anyhow::Result<usize> {

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use synod_base::{Bytes, KeyspaceId, Revision};
 use synod_crypto::Ed25519;
 use synod_pbft::{RosterMember, Signature, Verifier};
-use synod_remote::Security;
-use synod_remote::wire::{Call, Reply, SignedStatement, Statement};
+use synod_remote::RemoteSecurity;
+use synod_remote::wire::{KeyStatement, NativeCall, NativeReply, SignedStatement};
 use synod_store::Error;
 
 use super::{ReceiptConsensus, ReceiptError, VerifiedReceipt, unproven};
@@ -24,14 +24,14 @@ use crate::text::Base64Encoded;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RaftProof {
-    statement: Base64Encoded<Statement>,
+    statement: Base64Encoded<KeyStatement>,
     /// By the members' names.
     signatures: BTreeMap<String, Base64Encoded<Signature>>,
 }
 
 pub(super) struct AttestRequest<'a> {
     pub(super) roster: &'a RosterFile,
-    pub(super) security: &'a Security,
+    pub(super) security: &'a RemoteSecurity,
     pub(super) keyspace: KeyspaceId,
     pub(super) key: Bytes,
     pub(super) timeout: Duration,
@@ -80,9 +80,9 @@ impl AttestRequest<'_> {
         member: &RosterMember,
         revision: Option<Revision>,
     ) -> Result<SignedStatement, String> {
-        let call = Call::Attest { keyspace: self.keyspace, key: self.key.clone(), revision };
+        let call = NativeCall::Attest { keyspace: self.keyspace, key: self.key.clone(), revision };
         match call_once(&member.client_address, self.security, call, self.timeout).await? {
-            Reply::Attested(signed) if self.matches(&signed.statement, revision) => {
+            NativeReply::Attested(signed) if self.matches(&signed.statement, revision) => {
                 match Ed25519.verify(&signed.statement.claim(member.key, signed.signature)) {
                     true => Ok(signed),
                     false => Err("it signs with another key than the roster lists".into()),
@@ -92,7 +92,7 @@ impl AttestRequest<'_> {
         }
     }
 
-    fn matches(&self, statement: &Statement, revision: Option<Revision>) -> bool {
+    fn matches(&self, statement: &KeyStatement, revision: Option<Revision>) -> bool {
         (statement.keyspace, &statement.key) == (self.keyspace, &self.key)
             && revision.is_none_or(|revision| revision == statement.revision)
     }

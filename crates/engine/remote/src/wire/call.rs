@@ -17,7 +17,7 @@ pub enum ToMember {
         /// The client's number for it, not in use on this connection.
         id: u64,
         /// What is asked.
-        call: Call,
+        call: NativeCall,
     },
     /// Ends the watch or snapshot that a call began, or its waiting for an answer.
     Close {
@@ -36,7 +36,7 @@ pub enum ToMember {
 /// What can be asked: the calls of the two ports, [`Store`](synod_store::Store) and
 /// [`Cluster`](synod_store::Cluster), and those of a PBFT member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Call {
+pub enum NativeCall {
     AddMember(NewMember),
     /// Changes the store. The same origin again does it no second time.
     Apply(RequestOrigin, Command),
@@ -47,7 +47,7 @@ pub enum Call {
         revision: Option<Revision>,
     },
     /// Under PBFT: answers with the keyspace's revision once that is above this one.
-    Beyond(KeyspaceId, Revision),
+    WaitForRevision(KeyspaceId, Revision),
     /// Makes a token with which one new member can join.
     Invite(Duration),
     /// Renews a lease.
@@ -83,14 +83,14 @@ pub enum Call {
     Watch(WatchRequest),
 }
 
-/// The tag of [`Call::Apply`], for who encodes its command before its origin is known.
-pub(crate) const APPLY: u8 = 1;
+/// The tag of [`NativeCall::Apply`], for who encodes its command before its origin is known.
+pub(crate) const APPLY_TAG: u8 = 1;
 
 impl Encode for ToMember {
     fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Self::Call { id, call } => {
-                encode_call_head(*id, out);
+                encode_call_header(*id, out);
                 call.encode(out);
             }
             Self::Credit { id, parts } => {
@@ -107,43 +107,43 @@ impl Encode for ToMember {
 }
 
 /// What comes before the call in [`ToMember::Call`].
-pub(crate) fn encode_call_head(id: u64, out: &mut Vec<u8>) {
+pub(crate) fn encode_call_header(id: u64, out: &mut Vec<u8>) {
     out.push(0);
     id.encode(out);
 }
 
 impl Decode for ToMember {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let at = input.clone();
+        let start = input.clone();
         Ok(match u8::decode(input)? {
             0 => Self::Call { id: Decode::decode(input)?, call: Decode::decode(input)? },
             1 => Self::Credit { id: Decode::decode(input)?, parts: Decode::decode(input)? },
             2 => Self::Close { id: Decode::decode(input)? },
-            _ => return Err(at.error("a message's tag (0 to 2)")),
+            _ => return Err(start.error("a message's tag (0 to 2)")),
         })
     }
 }
 
-impl Call {
+impl NativeCall {
     /// Whether its answer may be long in coming.
     #[must_use]
-    pub fn waits(&self) -> bool {
-        self.is_for_party() || matches!(self, Self::Records(request, _) if !request.wait.is_zero())
+    pub fn is_long_poll(&self) -> bool {
+        self.is_pbft() || matches!(self, Self::Records(request, _) if !request.wait.is_zero())
     }
 
     /// Whether it is signed, or tells only what anyone may know of a PBFT store.
     #[must_use]
-    pub fn is_for_party(&self) -> bool {
-        matches!(self, Self::Beyond(..) | Self::Order(_) | Self::Overview(_))
+    pub fn is_pbft(&self) -> bool {
+        matches!(self, Self::WaitForRevision(..) | Self::Order(_) | Self::Overview(_))
     }
 }
 
-impl Encode for Call {
+impl Encode for NativeCall {
     fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Self::Status => out.push(0),
             Self::Apply(origin, command) => {
-                out.push(APPLY);
+                out.push(APPLY_TAG);
                 origin.encode(out);
                 command.encode(out);
             }
@@ -213,7 +213,9 @@ impl Encode for Call {
                 request.encode(out);
             }
             Self::Overview(known) => (19_u8, *known).encode(out),
-            Self::Beyond(keyspace, revision) => (20_u8, (*keyspace, *revision)).encode(out),
+            Self::WaitForRevision(keyspace, revision) => {
+                (20_u8, (*keyspace, *revision)).encode(out)
+            }
             Self::Attest { keyspace, key, revision } => {
                 out.push(21);
                 keyspace.encode(out);
@@ -224,12 +226,12 @@ impl Encode for Call {
     }
 }
 
-impl Decode for Call {
+impl Decode for NativeCall {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let at = input.clone();
+        let start = input.clone();
         Ok(match u8::decode(input)? {
             0 => Self::Status,
-            APPLY => Self::Apply(Decode::decode(input)?, Decode::decode(input)?),
+            APPLY_TAG => Self::Apply(Decode::decode(input)?, Decode::decode(input)?),
             2 => Self::Range(Decode::decode(input)?, Decode::decode(input)?),
             3 => Self::Watch(Decode::decode(input)?),
             4 => Self::Stats(Decode::decode(input)?),
@@ -248,13 +250,13 @@ impl Decode for Call {
             17 => Self::Records(Decode::decode(input)?, Decode::decode(input)?),
             18 => Self::Order(Decode::decode(input)?),
             19 => Self::Overview(Decode::decode(input)?),
-            20 => Self::Beyond(Decode::decode(input)?, Decode::decode(input)?),
+            20 => Self::WaitForRevision(Decode::decode(input)?, Decode::decode(input)?),
             21 => Self::Attest {
                 keyspace: Decode::decode(input)?,
                 key: Decode::decode(input)?,
                 revision: Decode::decode(input)?,
             },
-            _ => return Err(at.error("a call's tag (0 to 21)")),
+            _ => return Err(start.error("a call's tag (0 to 21)")),
         })
     }
 }

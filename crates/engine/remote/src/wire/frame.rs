@@ -13,7 +13,7 @@ const READ_BYTES: usize = 64 << 10;
 
 /// A message that would be too long for who gets it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Overlong {
+pub struct OversizedFrameError {
     /// Its bytes.
     pub len: usize,
 }
@@ -26,7 +26,7 @@ pub fn push_frame(
     out: &mut Vec<u8>,
     len_max: usize,
     message: &impl Encode,
-) -> Result<(), Overlong> {
+) -> Result<(), OversizedFrameError> {
     push_frame_with(out, len_max, |out| message.encode(out))
 }
 
@@ -35,19 +35,19 @@ pub(crate) fn push_frame_with(
     out: &mut Vec<u8>,
     len_max: usize,
     write: impl FnOnce(&mut Vec<u8>),
-) -> Result<(), Overlong> {
+) -> Result<(), OversizedFrameError> {
     let start = out.len();
     out.extend_from_slice(&[0; LENGTH_BYTES]);
     write(out);
     let len = out.len() - start - LENGTH_BYTES;
     match u32::try_from(len) {
-        Ok(short) if len <= len_max => {
-            out[start..start + LENGTH_BYTES].copy_from_slice(&short.to_le_bytes());
+        Ok(prefix) if len <= len_max => {
+            out[start..start + LENGTH_BYTES].copy_from_slice(&prefix.to_le_bytes());
             Ok(())
         }
         _ => {
             out.truncate(start);
-            Err(Overlong { len })
+            Err(OversizedFrameError { len })
         }
     }
 }
@@ -75,13 +75,13 @@ pub enum FrameError {
 
 /// What was received and not read yet.
 #[derive(Debug)]
-pub struct Inbox {
+pub struct FrameBuffer {
     buffer: Vec<u8>,
     start: usize,
     len_max: usize,
 }
 
-impl Inbox {
+impl FrameBuffer {
     /// An empty one for frames of up to `len_max` bytes.
     #[must_use]
     pub fn new(len_max: usize) -> Self {
@@ -89,7 +89,7 @@ impl Inbox {
     }
 
     /// Takes frames of up to `len_max` bytes from now on.
-    pub fn allow(&mut self, len_max: usize) {
+    pub fn set_limit(&mut self, len_max: usize) {
         self.len_max = len_max;
     }
 
@@ -113,7 +113,7 @@ impl Inbox {
     ///
     /// # Errors
     /// When it is too long.
-    pub fn take(&mut self) -> Result<Option<&[u8]>, FrameError> {
+    pub fn next_frame(&mut self) -> Result<Option<&[u8]>, FrameError> {
         let received = &self.buffer[self.start..];
         let Some((length, rest)) = received.split_first_chunk::<LENGTH_BYTES>() else {
             return Ok(None);
@@ -139,7 +139,7 @@ impl Inbox {
         reader: &mut (impl AsyncRead + Unpin),
     ) -> Result<Vec<u8>, FrameError> {
         loop {
-            if let Some(frame) = self.take()? {
+            if let Some(frame) = self.next_frame()? {
                 return Ok(frame.to_vec());
             }
             self.fill(reader).await?;

@@ -26,16 +26,16 @@ pub const SIGNED_ONLY: Capabilities = Capabilities {
 
 /// Who the client looks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Hello {
+pub struct NativeHello {
     /// The version that the client speaks.
     pub version: u32,
     /// The cluster that the client was connected to before, if any.
     pub cluster: Option<ClusterId>,
 }
 
-/// The member's answer to [`Hello`].
+/// The member's answer to [`NativeHello`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Welcome {
+pub enum HelloResponse {
     /// The client may go on.
     Accepted {
         /// The cluster that the member belongs to.
@@ -45,20 +45,20 @@ pub enum Welcome {
         capabilities: Capabilities,
     },
     /// The connection ends.
-    Refused {
+    Rejected {
         /// Why, for a person.
         reason: String,
     },
 }
 
-impl Encode for Hello {
+impl Encode for NativeHello {
     fn encode(&self, out: &mut Vec<u8>) {
         self.version.encode(out);
         self.cluster.encode(out);
     }
 }
 
-impl Decode for Hello {
+impl Decode for NativeHello {
     /// Whatever another version says after its number is left alone.
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let version = u32::decode(input)?;
@@ -70,10 +70,10 @@ impl Decode for Hello {
     }
 }
 
-impl Encode for Welcome {
+impl Encode for HelloResponse {
     fn encode(&self, out: &mut Vec<u8>) {
         match self {
-            Self::Refused { reason } => {
+            Self::Rejected { reason } => {
                 out.push(0);
                 reason.encode(out);
             }
@@ -87,17 +87,17 @@ impl Encode for Welcome {
     }
 }
 
-impl Decode for Welcome {
+impl Decode for HelloResponse {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let at = input.clone();
+        let start = input.clone();
         Ok(match u8::decode(input)? {
-            0 => Self::Refused { reason: Decode::decode(input)? },
+            0 => Self::Rejected { reason: Decode::decode(input)? },
             1 => Self::Accepted {
                 cluster: Decode::decode(input)?,
                 member: Decode::decode(input)?,
                 capabilities: Decode::decode(input)?,
             },
-            _ => return Err(at.error("a welcome's tag (0 or 1)")),
+            _ => return Err(start.error("a welcome's tag (0 or 1)")),
         })
     }
 }

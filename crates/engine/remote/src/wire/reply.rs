@@ -7,17 +7,17 @@ use synod_keyspace::{AttachedKey, CommandOutcome, Event, KeyspaceStats, RangeRes
 use synod_pbft::PbftRequestError;
 use synod_store::{ChangeError, Error, LeaseStatus, MemberInfo, MemberStatus, RecordsResponse};
 
-use super::{SignedStatement, Standing};
+use super::{PbftMemberReport, SignedStatement};
 
 /// A message to a client.
 #[derive(Clone, Debug)]
 pub enum ToClient {
     /// The answer to a call.
-    Answer {
+    Response {
         /// The call's id.
         id: u64,
         /// What came of it.
-        answer: Result<Reply, ChangeError>,
+        result: Result<NativeReply, ChangeError>,
     },
     /// The member closes the connection. What it did not answer may be asked elsewhere.
     Closing {
@@ -51,14 +51,14 @@ pub enum ToClient {
 
 /// What a call that was done is answered with.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reply {
+pub enum NativeReply {
     /// What a command did.
     Applied(CommandOutcome),
     Attested(SignedStatement),
     /// The keyspace has reached this revision.
-    Beyond(Revision),
+    RevisionReached(Revision),
     /// The member does not take the signed request. Others may.
-    Declined(PbftRequestError),
+    Rejected(PbftRequestError),
     /// Nothing to tell beyond that it was done.
     Done,
     /// How a lease stands.
@@ -78,7 +78,7 @@ pub enum Reply {
     Records(RecordsResponse),
     /// A snapshot of so many bytes follows.
     Snapshot(u64),
-    Standing(Box<Standing>),
+    Report(Box<PbftMemberReport>),
     /// How full a keyspace is.
     Stats(KeyspaceStats),
     /// How the member stands.
@@ -94,12 +94,12 @@ pub enum Reply {
 impl Encode for ToClient {
     fn encode(&self, out: &mut Vec<u8>) {
         match self {
-            Self::Answer { id, answer: Ok(reply) } => {
+            Self::Response { id, result: Ok(reply) } => {
                 out.push(0);
                 id.encode(out);
                 reply.encode(out);
             }
-            Self::Answer { id, answer: Err(error) } => {
+            Self::Response { id, result: Err(error) } => {
                 out.push(1);
                 id.encode(out);
                 error.encode(out);
@@ -133,10 +133,10 @@ impl Encode for ToClient {
 
 impl Decode for ToClient {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let at = input.clone();
+        let start = input.clone();
         Ok(match u8::decode(input)? {
-            0 => Self::Answer { id: Decode::decode(input)?, answer: Ok(Decode::decode(input)?) },
-            1 => Self::Answer { id: Decode::decode(input)?, answer: Err(Decode::decode(input)?) },
+            0 => Self::Response { id: Decode::decode(input)?, result: Ok(Decode::decode(input)?) },
+            1 => Self::Response { id: Decode::decode(input)?, result: Err(Decode::decode(input)?) },
             2 => Self::Events {
                 id: Decode::decode(input)?,
                 events: Vec::<Event>::decode(input)?.into_iter().map(Arc::new).collect(),
@@ -145,7 +145,7 @@ impl Decode for ToClient {
             3 => Self::Part { id: Decode::decode(input)?, bytes: Decode::decode(input)? },
             4 => Self::Ended { id: Decode::decode(input)?, error: Decode::decode(input)? },
             5 => Self::Closing { reason: Decode::decode(input)? },
-            _ => return Err(at.error("a message's tag (0 to 5)")),
+            _ => return Err(start.error("a message's tag (0 to 5)")),
         })
     }
 }
@@ -199,8 +199,8 @@ replies! {
     13 Token,
     14 Records,
     15 Ordered boxed,
-    16 Declined,
-    17 Standing boxed,
-    18 Beyond,
+    16 Rejected,
+    17 Report boxed,
+    18 RevisionReached,
     19 Attested,
 }

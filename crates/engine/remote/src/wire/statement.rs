@@ -5,7 +5,7 @@ use synod_pbft::{Hash, PublicKey, Signature, SignatureClaim, Signer};
 
 /// What a key held at one revision. All members of a cluster make the same statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Statement {
+pub struct KeyStatement {
     pub cluster: ClusterId,
     pub keyspace: KeyspaceId,
     pub key: Bytes,
@@ -16,11 +16,11 @@ pub struct Statement {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedStatement {
-    pub statement: Statement,
+    pub statement: KeyStatement,
     pub signature: Signature,
 }
 
-impl Statement {
+impl KeyStatement {
     #[must_use]
     pub fn sign(self, signer: &dyn Signer) -> SignedStatement {
         SignedStatement { signature: signer.sign(&self.hash()), statement: self }
@@ -37,5 +37,5 @@ impl Statement {
     }
 }
 
-fields!(Statement { cluster, keyspace, key, revision, found });
+fields!(KeyStatement { cluster, keyspace, key, revision, found });
 fields!(SignedStatement { statement, signature });

@@ -35,12 +35,15 @@ fn assert_golden<T: Encode + Decode + Debug>(value: &T, hex: &str) {
 }
 
 #[test]
-fn hellos_have_fixed_bytes() {
+fn handshake_encoding_is_stable() {
     assert_eq!(PREFACE, [0, b's', b'y', b'n', b'o', b'd', 13, 10]);
-    assert_golden(&Hello { version: 1, cluster: None }, "01000000 00");
+    assert_golden(&NativeHello { version: 1, cluster: None }, "01000000 00");
     let cluster = ClusterId::new(7);
-    assert_golden(&Hello { version: 1, cluster: Some(cluster) }, &format!("01000000 01 {ID}"));
-    assert_golden(&Welcome::Refused { reason: "x".into() }, "00 01000000 78");
+    assert_golden(
+        &NativeHello { version: 1, cluster: Some(cluster) },
+        &format!("01000000 01 {ID}"),
+    );
+    assert_golden(&HelloResponse::Rejected { reason: "x".into() }, "00 01000000 78");
     let capabilities = Capabilities {
         dense_revisions: true,
         apply_suffix: true,
@@ -52,18 +55,18 @@ fn hellos_have_fixed_bytes() {
         detaching_leases: false,
         max_ops: 7,
     };
-    let welcome = Welcome::Accepted { cluster, member: MemberId::new(7), capabilities };
+    let welcome = HelloResponse::Accepted { cluster, member: MemberId::new(7), capabilities };
     assert_golden(&welcome, &format!("01 {ID} {ID} 01 01 00 01 01 01 01 00 {ID}"));
 }
 
 #[test]
-fn another_version_is_known_by_its_first_bytes() {
+fn decodes_version_of_newer_hello() {
     let later = [2, 0, 0, 0, 0xff, 0xff];
-    assert_eq!(decode_all(&later), Ok(Hello { version: 2, cluster: None }));
+    assert_eq!(decode_all(&later), Ok(NativeHello { version: 2, cluster: None }));
 }
 
 #[test]
-fn messages_to_members_have_fixed_bytes() {
+fn request_encoding_is_stable() {
     assert_golden(&ToMember::Credit { id: 7, parts: 2 }, &format!("01 {ID} 02000000"));
     assert_golden(&ToMember::Close { id: 7 }, &format!("02 {ID}"));
     let (member, lease) = (MemberId::new(7), LeaseId::new(7));
@@ -73,35 +76,38 @@ fn messages_to_members_have_fixed_bytes() {
     let new = NewMember { peer_urls: vec!["p".into()], is_learner: false };
     let watch = WatchRequest { keyspace: SYNOD, range: KeyRange::all(), from: None };
     let records = |pick| {
-        Call::Records(
+        NativeCall::Records(
             RecordsRequest { keyspace: SYNOD, pick, bytes_max: 7, wait: Duration::from_nanos(7) },
             Consistency::default(),
         )
     };
     for (call, hex) in [
-        (Call::Status, "00".into()),
-        (Call::Apply(origin, Command::SessionOpen), format!("01 {ID} {ID} 00 07")),
-        (Call::Range(range, Consistency::Serializable), format!("02 01000000 {all} 01")),
-        (Call::Watch(watch), "03 01000000 02 00000000 00".into()),
-        (Call::Stats(SYNOD), "04 01000000".into()),
-        (Call::LeaseKeepAlive(lease), format!("05 {ID}")),
-        (Call::LeaseKeys(lease), format!("06 {ID}")),
-        (Call::LeaseStatus(lease), format!("07 {ID}")),
-        (Call::Leases, "08".into()),
-        (Call::Members(Consistency::Linearizable), "09 00".into()),
-        (Call::AddMember(new), "0a 01000000 01000000 70 00".into()),
-        (Call::RemoveMember(member), format!("0b {ID}")),
-        (Call::PromoteMember(member), format!("0c {ID}")),
-        (Call::UpdateMember(member, vec!["p".into()]), format!("0d {ID} 01000000 01000000 70")),
-        (Call::TransferLeadership(Some(member)), format!("0e 01 {ID}")),
-        (Call::Snapshot, "0f".into()),
-        (Call::Overview(Epoch::new(7)), format!("13 {ID}")),
-        (Call::Beyond(SYNOD, Revision::new(7)), format!("14 01000000 {ID}")),
+        (NativeCall::Status, "00".into()),
+        (NativeCall::Apply(origin, Command::SessionOpen), format!("01 {ID} {ID} 00 07")),
+        (NativeCall::Range(range, Consistency::Serializable), format!("02 01000000 {all} 01")),
+        (NativeCall::Watch(watch), "03 01000000 02 00000000 00".into()),
+        (NativeCall::Stats(SYNOD), "04 01000000".into()),
+        (NativeCall::LeaseKeepAlive(lease), format!("05 {ID}")),
+        (NativeCall::LeaseKeys(lease), format!("06 {ID}")),
+        (NativeCall::LeaseStatus(lease), format!("07 {ID}")),
+        (NativeCall::Leases, "08".into()),
+        (NativeCall::Members(Consistency::Linearizable), "09 00".into()),
+        (NativeCall::AddMember(new), "0a 01000000 01000000 70 00".into()),
+        (NativeCall::RemoveMember(member), format!("0b {ID}")),
+        (NativeCall::PromoteMember(member), format!("0c {ID}")),
         (
-            Call::Attest { keyspace: SYNOD, key: "k".into(), revision: None },
+            NativeCall::UpdateMember(member, vec!["p".into()]),
+            format!("0d {ID} 01000000 01000000 70"),
+        ),
+        (NativeCall::TransferLeadership(Some(member)), format!("0e 01 {ID}")),
+        (NativeCall::Snapshot, "0f".into()),
+        (NativeCall::Overview(Epoch::new(7)), format!("13 {ID}")),
+        (NativeCall::WaitForRevision(SYNOD, Revision::new(7)), format!("14 01000000 {ID}")),
+        (
+            NativeCall::Attest { keyspace: SYNOD, key: "k".into(), revision: None },
             "15 01000000 01000000 6b 00".into(),
         ),
-        (Call::Invite(Duration::from_nanos(7)), format!("10 {ID}")),
+        (NativeCall::Invite(Duration::from_nanos(7)), format!("10 {ID}")),
         (
             records(RecordSelector::After(Position::new(7))),
             format!("11 01000000 00 {ID} {ID} {ID} 00"),
@@ -164,39 +170,48 @@ fn messages_to_clients() -> Vec<(ToClient, String)> {
     let page = RecordsResponse { records: vec![Arc::new(record)], next, revision };
     let zero = "0000000000000000";
     let (cluster, found) = (ClusterId::new(7), Some(("v".into(), revision)));
-    let statement = Statement { cluster, keyspace: SYNOD, key: "k".into(), revision, found };
+    let statement = KeyStatement { cluster, keyspace: SYNOD, key: "k".into(), revision, found };
     let statement_hex = format!("{ID} 01000000 01000000 6b {ID} 01 01000000 76 {ID}");
     let replies = [
-        (Reply::Declined(PbftRequestError::ClockSkew), "10 01".into()),
-        (Reply::Beyond(revision), format!("12 {ID}")),
+        (NativeReply::Rejected(PbftRequestError::ClockSkew), "10 01".into()),
+        (NativeReply::RevisionReached(revision), format!("12 {ID}")),
         (
-            Reply::Attested(SignedStatement { statement, signature: Signature([0; 64]) }),
+            NativeReply::Attested(SignedStatement { statement, signature: Signature([0; 64]) }),
             format!("13 {statement_hex} {}", zero.repeat(8)),
         ),
-        (Reply::Done, "00".into()),
-        (Reply::Applied(CommandOutcome::Compacted), "01 02".into()),
-        (Reply::Range(range), format!("02 01000000 {kv_hex} 00 {ID} {ID}")),
-        (Reply::Watching(Revision::new(7)), format!("03 {ID}")),
-        (Reply::Stats(stats), format!("04 {zero} {zero} {ID} {zero} {zero} {zero} {zero} {zero}")),
-        (Reply::Lease(status), format!("05 {ID} {zero} {zero}")),
-        (Reply::LeaseKeys(vec![attached]), "06 01000000 01000000 01000000 6b 00".into()),
-        (Reply::Leases(vec![lease]), format!("07 01000000 {ID}")),
+        (NativeReply::Done, "00".into()),
+        (NativeReply::Applied(CommandOutcome::Compacted), "01 02".into()),
+        (NativeReply::Range(range), format!("02 01000000 {kv_hex} 00 {ID} {ID}")),
+        (NativeReply::Watching(Revision::new(7)), format!("03 {ID}")),
         (
-            Reply::Status(member),
+            NativeReply::Stats(stats),
+            format!("04 {zero} {zero} {ID} {zero} {zero} {zero} {zero} {zero}"),
+        ),
+        (NativeReply::Lease(status), format!("05 {ID} {zero} {zero}")),
+        (NativeReply::LeaseKeys(vec![attached]), "06 01000000 01000000 01000000 6b 00".into()),
+        (NativeReply::Leases(vec![lease]), format!("07 01000000 {ID}")),
+        (
+            NativeReply::Status(member),
             format!("08 {ID} {ID} 00 {ID} {ID} {ID} {zero} {zero} 00 07000000"),
         ),
-        (Reply::Members(vec![]), "09 00000000".into()),
-        (Reply::Member(MemberInfo::default()), format!("0a {zero} 00000000 00000000 00000000 00")),
-        (Reply::Transferred(MemberId::new(7)), format!("0b {ID}")),
-        (Reply::Snapshot(7), format!("0c {ID}")),
-        (Reply::Token("t".into()), "0d 01000000 74".into()),
-        (Reply::Records(page), format!("0e {ID} {ID} 01000000 01000000 33000000 {record_hex}")),
+        (NativeReply::Members(vec![]), "09 00000000".into()),
+        (
+            NativeReply::Member(MemberInfo::default()),
+            format!("0a {zero} 00000000 00000000 00000000 00"),
+        ),
+        (NativeReply::Transferred(MemberId::new(7)), format!("0b {ID}")),
+        (NativeReply::Snapshot(7), format!("0c {ID}")),
+        (NativeReply::Token("t".into()), "0d 01000000 74".into()),
+        (
+            NativeReply::Records(page),
+            format!("0e {ID} {ID} 01000000 01000000 33000000 {record_hex}"),
+        ),
     ];
-    let answers = replies
-        .into_iter()
-        .map(|(reply, hex)| (ToClient::Answer { id, answer: Ok(reply) }, format!("00 {ID} {hex}")));
+    let responses = replies.into_iter().map(|(reply, hex)| {
+        (ToClient::Response { id, result: Ok(reply) }, format!("00 {ID} {hex}"))
+    });
     let others = [
-        (ToClient::Answer { id, answer: Err(ChangeError::NotLeader) }, format!("01 {ID} 04")),
+        (ToClient::Response { id, result: Err(ChangeError::NotLeader) }, format!("01 {ID} 04")),
         (
             ToClient::Events { id, events: vec![event], revision: Some(Revision::new(7)) },
             format!("02 {ID} 01000000 {ID} {kv_hex} 00 01 {ID}"),
@@ -205,59 +220,59 @@ fn messages_to_clients() -> Vec<(ToClient, String)> {
         (ToClient::Ended { id, error: Some(Error::Busy) }, format!("04 {ID} 01 00")),
         (ToClient::Closing { reason: "x".into() }, "05 01000000 78".into()),
     ];
-    answers.chain(others).collect()
+    responses.chain(others).collect()
 }
 
 #[test]
-fn messages_to_clients_have_fixed_bytes() {
+fn response_encoding_is_stable() {
     for (message, hex) in messages_to_clients() {
         assert_golden(&message, &hex);
     }
 }
 
 #[test]
-fn frames_carry_their_length_and_a_limit() {
+fn frames_are_length_prefixed_and_limited() {
     let mut out = vec![9];
     push_frame(&mut out, 4, &7_u32).expect("it fits");
     assert_eq!(out, [9, 4, 0, 0, 0, 7, 0, 0, 0]);
-    assert_eq!(push_frame(&mut out, 4, &7_u64), Err(Overlong { len: 8 }));
+    assert_eq!(push_frame(&mut out, 4, &7_u64), Err(OversizedFrameError { len: 8 }));
     assert_eq!(out.len(), 9, "nothing is left of what was too long");
 }
 
 #[tokio::test]
-async fn a_port_of_the_etcd_api_is_told_from_that_of_synods_own() {
-    let answered = Inbox::new(4096).receive(&mut &b"HTTP/1.1 400 Bad Request"[..]).await;
-    assert!(matches!(answered, Err(FrameError::Http)), "{answered:?}");
+async fn detects_http_response() {
+    let response = FrameBuffer::new(4096).receive(&mut &b"HTTP/1.1 400 Bad Request"[..]).await;
+    assert!(matches!(response, Err(FrameError::Http)), "{response:?}");
 }
 
 /// Changes, cuts and lengthens valid bytes. Whatever decodes must be canonical: it encodes to the
 /// very bytes that it was read from.
 #[test]
-fn mutated_bytes_decode_to_what_they_say_or_not_at_all() {
+fn only_canonical_bytes_decode() {
     fn check<T: Encode + Decode>(bytes: &[u8]) -> bool {
         let Ok(value) = decode_all::<T>(bytes) else { return false };
         assert_eq!(encode_to_vec(&value), bytes, "not canonical");
         true
     }
-    let mut random = Xoshiro256::new(1);
+    let mut rng = Xoshiro256::new(1);
     let txn = Txn::new(vec![Op::Put(Put::new(SYNOD, "key", "value"))]);
-    let write = Call::Apply(RequestOrigin::default(), Command::Txn(txn));
+    let write = NativeCall::Apply(RequestOrigin::default(), Command::Txn(txn));
     let mut seeds: Vec<_> =
         messages_to_clients().iter().map(|(message, _)| encode_to_vec(message)).collect();
     seeds.push(encode_to_vec(&ToMember::Call { id: 7, call: write }));
     let (mut read, mut refused) = (0, 0);
     for round in 0..60_000 {
         let mut bytes = seeds[round % seeds.len()].clone();
-        for _ in 0..=random.next_u64() % 3 {
-            let at = random.next_u64() as usize % bytes.len();
-            match random.next_u64() % 4 {
-                0 => bytes.truncate(at.max(1)),
-                1 => bytes.insert(at, random.next_u64() as u8),
-                _ => bytes[at] = random.next_u64() as u8,
+        for _ in 0..=rng.next_u64() % 3 {
+            let index = rng.next_u64() as usize % bytes.len();
+            match rng.next_u64() % 4 {
+                0 => bytes.truncate(index.max(1)),
+                1 => bytes.insert(index, rng.next_u64() as u8),
+                _ => bytes[index] = rng.next_u64() as u8,
             }
         }
         let is_read =
-            check::<ToClient>(&bytes) | check::<ToMember>(&bytes) | check::<Welcome>(&bytes);
+            check::<ToClient>(&bytes) | check::<ToMember>(&bytes) | check::<HelloResponse>(&bytes);
         *if is_read { &mut read } else { &mut refused } += 1;
     }
     assert!(read > 1000 && refused > 1000, "{read} read, {refused} refused");

@@ -9,7 +9,7 @@ use synod_pbft::{EpochChain, PbftRequestError};
 use synod_pbft_client::PbftClient;
 use synod_remote::dial::dial;
 use synod_remote::wire::{self, ToClient, ToMember, push_frame};
-use synod_remote::{Remote, Security};
+use synod_remote::{RemoteSecurity, RemoteStore};
 use synod_serve::Listener;
 use synod_store::{ChangeError, Consistency, Error, KeyRange, RangeRequest, SYNOD, Store};
 use tokio::io::AsyncWriteExt;
@@ -164,22 +164,23 @@ async fn a_read_that_is_too_long_in_company_is_made_alone() {
 async fn a_party_takes_no_unsigned_call() {
     let fakes = Fakes::start([Honest; 4]).await;
     let address = fakes.parties[0].address.to_string();
-    let refused = Remote::connect(synod_remote::Options::new([&address])).await.unwrap_err();
+    let refused =
+        RemoteStore::connect(synod_remote::RemoteOptions::new([&address])).await.unwrap_err();
     assert!(matches!(&refused, Error::Unsupported { what } if what.contains("Apps cannot run")));
-    let mut connection = dial(&address, &Security::Plain, None).await.unwrap();
+    let mut connection = dial(&address, &RemoteSecurity::Plain, None).await.unwrap();
     for call in [
-        wire::Call::Apply(<_>::default(), synod_keyspace::Command::Txn(put("key", "value"))),
-        wire::Call::Range(range("key"), Consistency::Serializable),
-        wire::Call::Attest { keyspace: SYNOD, key: "key".into(), revision: None },
-        wire::Call::Snapshot,
-        wire::Call::Status,
+        wire::NativeCall::Apply(<_>::default(), synod_keyspace::Command::Txn(put("key", "value"))),
+        wire::NativeCall::Range(range("key"), Consistency::Serializable),
+        wire::NativeCall::Attest { keyspace: SYNOD, key: "key".into(), revision: None },
+        wire::NativeCall::Snapshot,
+        wire::NativeCall::Status,
     ] {
         let mut out = Vec::new();
         push_frame(&mut out, 1024, &ToMember::Call { id: 7, call }).unwrap();
         connection.stream.write_all(&out).await.unwrap();
         let frame = connection.inbox.receive(&mut connection.stream).await.unwrap();
         let answer = decode_all(&frame).unwrap();
-        let ToClient::Answer { answer: Err(ChangeError::Store(error)), .. } = answer else {
+        let ToClient::Response { result: Err(ChangeError::Store(error)), .. } = answer else {
             panic!("{answer:?}");
         };
         assert!(error.to_string().contains("runs PBFT and takes only signed requests"), "{error}");

@@ -19,7 +19,7 @@ use synod_pbft::{
 use synod_pbft_client::evidence::{self, EvidenceError};
 use synod_pbft_client::receipt::{self, Receipt, ReceiptConsensus, ReceiptError, VerifiedReceipt};
 use synod_pbft_client::{RosterFile, status};
-use synod_remote::Security;
+use synod_remote::RemoteSecurity;
 use synod_serve::{Entry, Metrics, Room};
 use synod_store::{KeyRange, RangeRequest, SYNOD, Store};
 
@@ -146,7 +146,7 @@ async fn under_raft_a_receipt_needs_a_majority() {
     let subject = Subject::start().await;
     subject.member.store().txn(put("key", "value")).await.unwrap();
     let get = async |roster, key: &str| {
-        receipt::get_under_raft(roster, &Security::Plain, SYNOD, key.into(), LONG).await
+        receipt::get_under_raft(roster, &RemoteSecurity::Plain, SYNOD, key.into(), LONG).await
     };
     let roster = raft_roster(&subject, [Some(1), None, Some(3)]).await;
     let receipt = get(&roster, "key").await.unwrap();

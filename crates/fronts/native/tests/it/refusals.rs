@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use synod_base::{ClusterId, Encode, decode_all};
 use synod_remote::wire::{
-    Call, HELLO_BYTES_MAX, Hello, Inbox, PREFACE, Reply, ToClient, ToMember, VERSION, Welcome,
-    push_frame,
+    FrameBuffer, HELLO_BYTES_MAX, HelloResponse, NativeCall, NativeHello, NativeReply, PREFACE,
+    ToClient, ToMember, VERSION, push_frame,
 };
 use synod_store::{Cluster, KeyRange, Op, Put, RangeRequest, SYNOD, Store, Txn};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -15,7 +15,7 @@ use crate::subject::Subject;
 
 fn greeting(version: u32, cluster: Option<ClusterId>) -> Vec<u8> {
     let mut bytes = PREFACE.to_vec();
-    push_frame(&mut bytes, HELLO_BYTES_MAX, &Hello { version, cluster }).unwrap();
+    push_frame(&mut bytes, HELLO_BYTES_MAX, &NativeHello { version, cluster }).unwrap();
     bytes
 }
 
@@ -71,7 +71,7 @@ async fn a_client_that_reads_nothing_delays_nobody() {
     let mut bytes = greeting(VERSION, None);
     let range = RangeRequest::new(SYNOD, KeyRange::key("big"));
     for id in 0..100 {
-        let call = Call::Range(range.clone(), Default::default());
+        let call = NativeCall::Range(range.clone(), Default::default());
         push_frame(&mut bytes, 1 << 10, &ToMember::Call { id, call }).unwrap();
     }
     lazy.write_all(&bytes).await.unwrap();
@@ -79,12 +79,12 @@ async fn a_client_that_reads_nothing_delays_nobody() {
         assert_eq!(client.range(range.clone(), Default::default()).await.unwrap().count, 1);
     }
     // All was asked for in time, so all of it is there for whoever begins to read.
-    let mut inbox = Inbox::new(2 * VALUE_BYTES);
+    let mut inbox = FrameBuffer::new(2 * VALUE_BYTES);
     let welcome = inbox.receive(&mut lazy).await.unwrap();
-    assert!(matches!(decode_all(&welcome), Ok(Welcome::Accepted { .. })));
+    assert!(matches!(decode_all(&welcome), Ok(HelloResponse::Accepted { .. })));
     for _ in 0..100 {
         let answer = decode_all(&inbox.receive(&mut lazy).await.unwrap()).unwrap();
-        let ToClient::Answer { answer: Ok(Reply::Range(range)), .. } = answer else {
+        let ToClient::Response { result: Ok(NativeReply::Range(range)), .. } = answer else {
             panic!("{answer:?}")
         };
         assert_eq!(range.kvs[0].value.len(), VALUE_BYTES);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use synod_member::{Member, MemberOptions};
 use synod_native::Front;
-use synod_remote::Remote;
+use synod_remote::RemoteStore;
 use synod_serve::{Entry, Listener, Metrics, Room};
 use synod_task::Tasks;
 
@@ -30,7 +30,7 @@ impl Subject {
     }
 
     /// A client that goes straight to the front.
-    pub(crate) async fn client(&self) -> Remote {
+    pub(crate) async fn client(&self) -> RemoteStore {
         connect([self.address]).await
     }
 }
@@ -45,7 +45,7 @@ pub(crate) async fn serve(member: &Member, tasks: &Tasks) -> SocketAddr {
     address
 }
 
-pub(crate) async fn connect(endpoints: impl IntoIterator<Item = SocketAddr>) -> Remote {
+pub(crate) async fn connect(endpoints: impl IntoIterator<Item = SocketAddr>) -> RemoteStore {
     let endpoints = endpoints.into_iter().map(|address| address.to_string());
-    Remote::connect(synod_remote::Options::new(endpoints)).await.unwrap()
+    RemoteStore::connect(synod_remote::RemoteOptions::new(endpoints)).await.unwrap()
 }

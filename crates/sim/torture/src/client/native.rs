@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_pbft_client::PbftClient;
-use synod_remote::{Options, Remote};
+use synod_remote::{RemoteOptions, RemoteStore};
 use synod_store::{
     Compare, CompareOp, Consistency, DeleteRange, Error, Event, KeyCheck, KeyRange, KeyValue,
     KeyspaceId, Op, OpResponse, Put, RangeRequest, RangeResponse, Revision, Store, Txn,
@@ -63,10 +63,12 @@ impl Client {
     /// Connects, as often as it takes.
     pub(crate) async fn connect(members: &[String], signers: Option<&Signers>) -> Self {
         loop {
-            let options = Options { patience: PATIENCE, ..Options::new(members) };
+            let options = RemoteOptions { timeout: PATIENCE, ..RemoteOptions::new(members) };
             let store = match signers {
                 Some(signers) => signers.connect().await,
-                None => Remote::connect(options).await.map(|it| Arc::new(it) as Arc<dyn Store>),
+                None => {
+                    RemoteStore::connect(options).await.map(|it| Arc::new(it) as Arc<dyn Store>)
+                }
             };
             if let Ok(store) = store
                 // It exists already; its quota stays.

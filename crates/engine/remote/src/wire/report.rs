@@ -7,7 +7,7 @@ use synod_pbft::{Epoch, EpochChain, Handover, Hash, PbftOverview, PeerOverview};
 
 /// How a member stands. Only its certificates, evidence and handovers can be checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Standing {
+pub struct PbftMemberReport {
     /// The digest of the founders' roster.
     pub cluster: Hash,
     pub overview: PbftOverview,
@@ -15,7 +15,7 @@ pub struct Standing {
     pub handovers: Vec<Handover>,
 }
 
-impl Standing {
+impl PbftMemberReport {
     /// Each handover holds a whole roster. A client that gets so many asks again.
     pub const HANDOVERS_MAX: usize = 16;
 
@@ -27,7 +27,7 @@ impl Standing {
     }
 }
 
-impl Encode for Standing {
+impl Encode for PbftMemberReport {
     fn encode(&self, out: &mut Vec<u8>) {
         self.cluster.encode(out);
         encode_overview(&self.overview, out);
@@ -35,7 +35,7 @@ impl Encode for Standing {
     }
 }
 
-impl Decode for Standing {
+impl Decode for PbftMemberReport {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             cluster: Decode::decode(input)?,

@@ -9,11 +9,11 @@
 use synod_base::Revision;
 
 /// Parts that may be on their way or wait for the reader.
-pub(super) const PARTS: u32 = 4;
+pub(super) const WINDOW: u32 = 4;
 
 /// How far a flow is, and how much more of it may come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Course {
+pub(super) struct StreamProgress {
     /// Of a watch: the first revision that is not in the queue, or the one that was asked for. None means
     /// the newest one, as long as no member has named it.
     next: Option<Revision>,
@@ -23,7 +23,7 @@ pub(super) struct Course {
     is_running: bool,
 }
 
-impl Course {
+impl StreamProgress {
     pub(super) fn new(from: Option<Revision>) -> Self {
         Self { next: from, unread: 0, is_running: false }
     }
@@ -37,14 +37,14 @@ impl Course {
     pub(super) fn on_started(&mut self, start: Option<Revision>) -> u32 {
         self.next = start;
         self.is_running = true;
-        PARTS - self.unread
+        WINDOW - self.unread
     }
 
     /// Another member has taken it up at `start`. Answers the credit to give; none where it would leave
     /// something out.
     pub(super) fn on_resumed(&mut self, start: Revision) -> Option<u32> {
         self.is_running = self.next.is_some_and(|next| start <= next);
-        self.is_running.then_some(PARTS - self.unread)
+        self.is_running.then_some(WINDOW - self.unread)
     }
 
     pub(super) fn on_disconnected(&mut self) {
@@ -52,8 +52,8 @@ impl Course {
     }
 
     /// Whether the member may send a part now.
-    pub(super) fn has_room(&self) -> bool {
-        self.is_running && self.unread < PARTS
+    pub(super) fn has_capacity(&self) -> bool {
+        self.is_running && self.unread < WINDOW
     }
 
     /// A part is in the reader's queue: of a watch, everything up to `revision`.
@@ -63,7 +63,7 @@ impl Course {
     }
 
     /// The reader took a part. Answers the credit to give.
-    pub(super) fn on_taken(&mut self) -> u32 {
+    pub(super) fn on_consumed(&mut self) -> u32 {
         self.unread -= 1;
         self.is_running.into()
     }
@@ -77,61 +77,61 @@ mod tests {
 
     /// How much happens in a run. Larger numbers find nothing that these do not.
     const REVISIONS: u64 = 7;
-    const CUTS: u32 = 2;
+    const DISCONNECTS: u32 = 2;
 
     /// A watch with everything around it, as at one moment.
     #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-    struct World {
-        course: Course,
+    struct WatchModel {
+        progress: StreamProgress,
         /// Batches in the reader's queue, each by its first and last revision.
         queue: VecDeque<(u64, u64)>,
         /// The last revision that the reader has seen.
         seen: u64,
         /// The last one that there is.
         newest: u64,
-        cuts: u32,
-        to_member: VecDeque<ToMember>,
-        to_client: VecDeque<ToClient>,
-        member: Member,
+        disconnects: u32,
+        to_member: VecDeque<ModelRequest>,
+        to_client: VecDeque<ModelResponse>,
+        member: ModelMember,
     }
 
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-    enum ToMember {
+    enum ModelRequest {
         Credit(u32),
         Watch(u64),
     }
 
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-    enum ToClient {
+    enum ModelResponse {
         Batch(u64, u64),
         Watching(u64),
     }
 
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-    enum Member {
+    enum ModelMember {
         /// Nothing was asked.
         Idle,
         /// It has read the call and has no answer yet. What it reads meanwhile is for nobody.
-        Asked(u64),
+        Starting(u64),
         Running {
             next: u64,
             credit: u32,
         },
     }
 
-    impl World {
+    impl WatchModel {
         fn new() -> Self {
-            let mut course = Course::new(None);
-            let credit = course.on_started(Some(Revision::new(1)));
+            let mut progress = StreamProgress::new(None);
+            let credit = progress.on_started(Some(Revision::new(1)));
             Self {
-                course,
+                progress,
                 queue: VecDeque::new(),
                 seen: 0,
                 newest: 0,
-                cuts: 0,
-                to_member: [ToMember::Credit(credit)].into(),
+                disconnects: 0,
+                to_member: [ModelRequest::Credit(credit)].into(),
                 to_client: VecDeque::new(),
-                member: Member::Running { next: 1, credit: 0 },
+                member: ModelMember::Running { next: 1, credit: 0 },
             }
         }
 
@@ -139,16 +139,16 @@ mod tests {
         fn successors(&self) -> Vec<Self> {
             let steps = [
                 Self::write,
-                Self::cut,
+                Self::disconnect,
                 Self::member_reads,
-                Self::member_answers,
+                Self::member_responds,
                 Self::member_sends,
                 Self::client_reads,
-                Self::reader_takes,
+                Self::reader_consumes,
             ];
             let after = |step: fn(&mut Self) -> Option<()>| {
-                let mut world = self.clone();
-                step(&mut world).map(|()| world)
+                let mut state = self.clone();
+                step(&mut state).map(|()| state)
             };
             steps.into_iter().filter_map(after).collect()
         }
@@ -159,77 +159,80 @@ mod tests {
         }
 
         /// What is on its way is lost, and the next member is asked.
-        fn cut(&mut self) -> Option<()> {
-            self.cuts += 1;
-            self.course.on_disconnected();
-            let next = self.course.next().expect("it has begun").get();
-            (self.to_member, self.to_client) = ([ToMember::Watch(next)].into(), VecDeque::new());
-            self.member = Member::Idle;
-            (self.cuts <= CUTS).then_some(())
+        fn disconnect(&mut self) -> Option<()> {
+            self.disconnects += 1;
+            self.progress.on_disconnected();
+            let next = self.progress.next().expect("it has begun").get();
+            (self.to_member, self.to_client) =
+                ([ModelRequest::Watch(next)].into(), VecDeque::new());
+            self.member = ModelMember::Idle;
+            (self.disconnects <= DISCONNECTS).then_some(())
         }
 
         fn member_reads(&mut self) -> Option<()> {
             match (self.to_member.pop_front()?, &mut self.member) {
-                (ToMember::Watch(from), member) => *member = Member::Asked(from),
-                (ToMember::Credit(parts), Member::Running { credit, .. }) => *credit += parts,
-                (ToMember::Credit(_), _) => {}
+                (ModelRequest::Watch(from), member) => *member = ModelMember::Starting(from),
+                (ModelRequest::Credit(parts), ModelMember::Running { credit, .. }) => {
+                    *credit += parts
+                }
+                (ModelRequest::Credit(_), _) => {}
             }
             Some(())
         }
 
-        fn member_answers(&mut self) -> Option<()> {
-            let Member::Asked(next) = self.member else { return None };
-            self.member = Member::Running { next, credit: 0 };
-            self.to_client.push_back(ToClient::Watching(next));
+        fn member_responds(&mut self) -> Option<()> {
+            let ModelMember::Starting(next) = self.member else { return None };
+            self.member = ModelMember::Running { next, credit: 0 };
+            self.to_client.push_back(ModelResponse::Watching(next));
             Some(())
         }
 
         fn member_sends(&mut self) -> Option<()> {
-            let Member::Running { next, credit } = &mut self.member else { return None };
+            let ModelMember::Running { next, credit } = &mut self.member else { return None };
             let is_due = *credit > 0 && *next <= self.newest;
             is_due.then(|| {
-                self.to_client.push_back(ToClient::Batch(*next, self.newest));
+                self.to_client.push_back(ModelResponse::Batch(*next, self.newest));
                 (*next, *credit) = (self.newest + 1, *credit - 1);
             })
         }
 
         fn client_reads(&mut self) -> Option<()> {
             match self.to_client.pop_front()? {
-                ToClient::Batch(first, last) => {
-                    assert!(self.course.has_room(), "{self:?}");
+                ModelResponse::Batch(first, last) => {
+                    assert!(self.progress.has_capacity(), "{self:?}");
                     self.queue.push_back((first, last));
-                    self.course.on_queued(Some(Revision::new(last)));
+                    self.progress.on_queued(Some(Revision::new(last)));
                 }
-                ToClient::Watching(start) => {
-                    let credit = self.course.on_resumed(Revision::new(start));
-                    self.to_member.push_back(ToMember::Credit(credit.expect("no gap")));
+                ModelResponse::Watching(start) => {
+                    let credit = self.progress.on_resumed(Revision::new(start));
+                    self.to_member.push_back(ModelRequest::Credit(credit.expect("no gap")));
                 }
             }
             Some(())
         }
 
-        fn reader_takes(&mut self) -> Option<()> {
+        fn reader_consumes(&mut self) -> Option<()> {
             let (first, last) = self.queue.pop_front()?;
             assert_eq!(first, self.seen + 1, "nothing is left out or told twice: {self:?}");
             self.seen = last;
-            match self.course.on_taken() {
+            match self.progress.on_consumed() {
                 0 => {}
-                parts => self.to_member.push_back(ToMember::Credit(parts)),
+                parts => self.to_member.push_back(ModelRequest::Credit(parts)),
             }
             Some(())
         }
     }
 
     #[test]
-    fn in_every_order_of_events_the_reader_sees_each_revision_once() {
-        let mut known = HashSet::from([World::new()]);
-        let mut waiting = vec![World::new()];
+    fn delivers_each_revision_once_in_all_interleavings() {
+        let mut known = HashSet::from([WatchModel::new()]);
+        let mut waiting = vec![WatchModel::new()];
         let mut ends = 0;
-        while let Some(world) = waiting.pop() {
-            let successors = world.successors();
+        while let Some(state) = waiting.pop() {
+            let successors = state.successors();
             if successors.is_empty() {
                 // It rests, so everything has arrived.
-                assert_eq!(world.seen, REVISIONS, "{world:?}");
+                assert_eq!(state.seen, REVISIONS, "{state:?}");
                 ends += 1;
             }
             waiting.extend(successors.into_iter().filter(|next| known.insert(next.clone())));
@@ -238,12 +241,12 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_would_leave_something_out_gets_no_credit() {
-        let mut course = Course::new(None);
-        assert_eq!(course.on_started(Some(Revision::new(5))), PARTS);
-        course.on_disconnected();
-        assert_eq!(course.on_resumed(Revision::new(6)), None);
-        assert!(!course.has_room());
-        assert_eq!(course.on_resumed(Revision::new(5)), Some(PARTS));
+    fn grants_no_credit_for_resume_with_gap() {
+        let mut progress = StreamProgress::new(None);
+        assert_eq!(progress.on_started(Some(Revision::new(5))), WINDOW);
+        progress.on_disconnected();
+        assert_eq!(progress.on_resumed(Revision::new(6)), None);
+        assert!(!progress.has_capacity());
+        assert_eq!(progress.on_resumed(Revision::new(5)), Some(WINDOW));
     }
 }

@@ -7,7 +7,7 @@ use synod_keyspace::{RequestOrigin, SESSION_WINDOW};
 
 /// The session, if one is open, and which of its numbers are in use.
 #[derive(Debug, Default)]
-pub(super) struct Session {
+pub(super) struct WriteSession {
     client: Option<ClientId>,
     last: u64,
     in_use: BTreeSet<u64>,
@@ -15,7 +15,7 @@ pub(super) struct Session {
     pub(super) is_opening: bool,
 }
 
-impl Session {
+impl WriteSession {
     pub(super) fn open(&mut self, client: ClientId) {
         *self = Self { client: Some(client), ..Self::default() };
     }
@@ -33,7 +33,7 @@ impl Session {
 
     /// An origin for one more write, when a session is open and the group would still remember the
     /// oldest write that is on its way.
-    pub(super) fn take(&mut self) -> Option<RequestOrigin> {
+    pub(super) fn allocate(&mut self) -> Option<RequestOrigin> {
         let client = self.client?;
         let next = self.last + 1;
         if self.in_use.first().is_some_and(|oldest| next - oldest >= SESSION_WINDOW) {
@@ -45,7 +45,7 @@ impl Session {
     }
 
     /// The write will not be asked again.
-    pub(super) fn give_back(&mut self, origin: &RequestOrigin) {
+    pub(super) fn release(&mut self, origin: &RequestOrigin) {
         if self.client == Some(origin.client) {
             self.in_use.remove(&origin.sequence);
         }
@@ -57,16 +57,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_stay_within_the_window_of_the_oldest_in_use() {
-        let mut session = Session::default();
-        assert_eq!(session.take(), None, "no session, no number");
+    fn sequences_stay_within_window() {
+        let mut session = WriteSession::default();
+        assert_eq!(session.allocate(), None, "no session, no number");
         session.open(ClientId::new(7));
-        let first = session.take().expect("a number");
-        let others: Vec<_> = std::iter::from_fn(|| session.take()).collect();
+        let first = session.allocate().expect("a number");
+        let others: Vec<_> = std::iter::from_fn(|| session.allocate()).collect();
         assert_eq!(others.len() as u64, SESSION_WINDOW - 1);
-        others.iter().for_each(|origin| session.give_back(origin));
-        assert_eq!(session.take(), None, "the first is still on its way");
-        session.give_back(&first);
-        assert_eq!(session.take().map(|origin| origin.sequence), Some(SESSION_WINDOW + 1));
+        others.iter().for_each(|origin| session.release(origin));
+        assert_eq!(session.allocate(), None, "the first is still on its way");
+        session.release(&first);
+        assert_eq!(session.allocate().map(|origin| origin.sequence), Some(SESSION_WINDOW + 1));
     }
 }

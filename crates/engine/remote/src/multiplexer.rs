@@ -7,9 +7,9 @@
 //! speaks for all times, or patience ends and the outcome is unknown. Changes of the cluster have no
 //! session; after a lost connection their outcome is unknown at once.
 
-mod course;
-mod flow;
+mod progress;
 mod session;
+mod stream;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -21,63 +21,64 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
 
 use crate::wire::{
-    APPLY, Call, REQUEST_BYTES_MAX, Reply, ToClient, ToMember, encode_call_head, push_frame_with,
+    APPLY_TAG, NativeCall, NativeReply, REQUEST_BYTES_MAX, ToClient, ToMember, encode_call_header,
+    push_frame_with,
 };
-pub(crate) use flow::{Flow, ROOM};
-use session::Session;
+use session::WriteSession;
+pub(crate) use stream::{IncomingStream, QUEUE_CAPACITY};
 
 /// The pause before something is asked again that the member could not do now.
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The id of the call that asks whether the member is still there.
-const PING: u64 = 0;
+const PING_ID: u64 = 0;
 /// The id of the call that opens the session.
-const OPEN: u64 = 1;
+const OPEN_SESSION_ID: u64 = 1;
 /// The first id for calls of others.
 pub(crate) const FIRST_ID: u64 = 2;
 
 /// What a caller is told.
-pub(crate) type Answer = Result<Reply, ChangeError>;
+pub(crate) type NativeResult = Result<NativeReply, ChangeError>;
 
 /// Something for a member.
 #[derive(Debug)]
-pub(crate) struct Ask {
+pub(crate) struct OutgoingCall {
     /// Used for nothing else.
     pub(crate) id: u64,
-    pub(crate) body: Body,
-    pub(crate) answer: oneshot::Sender<Answer>,
+    pub(crate) body: CallBody,
+    pub(crate) result_tx: oneshot::Sender<NativeResult>,
     /// The room that it takes up until it is answered.
-    pub(crate) place: OwnedSemaphorePermit,
+    pub(crate) permit: OwnedSemaphorePermit,
 }
 
 /// What is asked. Long things are encoded by who asks.
 #[derive(Debug)]
-pub(crate) enum Body {
+pub(crate) enum CallBody {
     /// A call that may be repeated. The member may take so long to answer: it waits for something.
-    Await(Vec<u8>, Duration),
+    LongPoll(Vec<u8>, Duration),
     /// A call that must not be sent twice.
-    Once(Vec<u8>),
+    AtMostOnce(Vec<u8>),
     /// A call that may be repeated.
-    Repeat(Vec<u8>),
+    Idempotent(Vec<u8>),
     /// Starts a flow of parts.
-    Start(Flow),
+    Stream(IncomingStream),
     /// A command, to be applied once.
     Write {
         command: Vec<u8>,
         /// None until the client's own session has a number for it.
         origin: Option<RequestOrigin>,
         /// Whether the origin is that of the client's own session.
-        is_own: bool,
+        is_own_session: bool,
     },
 }
 
 /// Calls, flows and the session of one client.
 #[derive(Debug)]
-pub(crate) struct Exchange {
-    patience: Duration,
-    calls: BTreeMap<u64, Pending>,
-    flows: BTreeMap<u64, Flow>,
-    session: Session,
+pub(crate) struct Multiplexer {
+    timeout: Duration,
+    calls: BTreeMap<u64, InFlightCall>,
+    streams: BTreeMap<u64, IncomingStream>,
+    session: WriteSession,
     /// Writes that wait for the session, or for room in its window.
     waiting: VecDeque<u64>,
     /// What is to be asked again on this connection, and when.
@@ -86,14 +87,14 @@ pub(crate) struct Exchange {
 }
 
 #[derive(Debug)]
-struct Pending {
-    body: Body,
-    answer: oneshot::Sender<Answer>,
-    _place: OwnedSemaphorePermit,
+struct InFlightCall {
+    body: CallBody,
+    result_tx: oneshot::Sender<NativeResult>,
+    _permit: OwnedSemaphorePermit,
     /// When its answer was due: at once, but for what waits.
     since: Instant,
     /// How often it was sent.
-    sent: u32,
+    attempts: u32,
 }
 
 /// The answer to a ping.
@@ -104,15 +105,15 @@ pub(crate) struct Pong {
 
 /// Why a connection is of no more use, although it stands.
 #[derive(Debug)]
-pub(crate) struct Useless(pub(crate) String);
+pub(crate) struct BadConnectionError(pub(crate) String);
 
-impl Exchange {
-    pub(crate) fn new(patience: Duration) -> Self {
+impl Multiplexer {
+    pub(crate) fn new(timeout: Duration) -> Self {
         Self {
-            patience,
+            timeout,
             calls: BTreeMap::new(),
-            flows: BTreeMap::new(),
-            session: Session::default(),
+            streams: BTreeMap::new(),
+            session: WriteSession::default(),
             waiting: VecDeque::new(),
             retries: VecDeque::new(),
             pong: None,
@@ -120,19 +121,25 @@ impl Exchange {
     }
 
     /// Takes something to ask, and sends it if there is a connection.
-    pub(crate) fn ask(&mut self, now: Instant, ask: Ask, out: Option<&mut Vec<u8>>) {
-        let Ask { id, body, answer, place } = ask;
-        let needs_number = matches!(body, Body::Write { origin: None, .. });
+    pub(crate) fn submit(
+        &mut self,
+        now: Instant,
+        request: OutgoingCall,
+        out: Option<&mut Vec<u8>>,
+    ) {
+        let OutgoingCall { id, body, result_tx, permit } = request;
+        let needs_sequence = matches!(body, CallBody::Write { origin: None, .. });
         let since = match &body {
-            Body::Await(_, wait) => now.checked_add(*wait).unwrap_or(now),
+            CallBody::LongPoll(_, wait) => now.checked_add(*wait).unwrap_or(now),
             _ => now,
         };
-        self.calls.insert(id, Pending { body, answer, _place: place, since, sent: 0 });
-        if needs_number {
+        self.calls
+            .insert(id, InFlightCall { body, result_tx, _permit: permit, since, attempts: 0 });
+        if needs_sequence {
             self.waiting.push_back(id);
         }
         match out {
-            Some(out) if needs_number => self.send_waiting(out),
+            Some(out) if needs_sequence => self.send_waiting(out),
             Some(out) => self.send(id, out),
             None => {}
         }
@@ -141,54 +148,57 @@ impl Exchange {
     /// There is a new connection: everything that is not answered is sent on it.
     pub(crate) fn on_connected(&mut self, out: &mut Vec<u8>) {
         // Nobody waits for these any more. Of a write that was sent they have accepted not to know.
-        let given_up = |pending: &Pending| pending.answer.is_closed();
+        let is_cancelled = |pending: &InFlightCall| pending.result_tx.is_closed();
         let ids: Vec<u64> = self.calls.keys().copied().collect();
         for id in ids {
-            if given_up(&self.calls[&id]) {
+            if is_cancelled(&self.calls[&id]) {
                 self.finish(id);
-            } else if !self.needs_number(id) {
+            } else if !self.needs_sequence(id) {
                 self.send(id, out);
             }
         }
         self.waiting.retain(|id| self.calls.contains_key(id));
-        let flows: Vec<u64> = self.flows.keys().copied().collect();
-        flows.into_iter().for_each(|id| self.send(id, out));
+        let streams: Vec<u64> = self.streams.keys().copied().collect();
+        streams.into_iter().for_each(|id| self.send(id, out));
         self.session.is_opening = false;
         self.send_waiting(out);
     }
 
     /// The connection is gone. What can't be asked again gets its answer.
-    pub(crate) fn on_disconnected(&mut self, why: &str) {
+    pub(crate) fn on_disconnected(&mut self, reason: &str) {
         self.retries.clear();
         self.pong = None;
-        let lost = |pending: &Pending| matches!(pending.body, Body::Once(_)) && pending.sent > 0;
+        let lost = |pending: &InFlightCall| {
+            matches!(pending.body, CallBody::AtMostOnce(_)) && pending.attempts > 0
+        };
         let lost: Vec<u64> =
             self.calls.iter().filter(|(_, call)| lost(call)).map(|(id, _)| *id).collect();
         for id in lost {
-            self.answer(id, Err(unknown(why).into()));
+            self.complete(id, Err(unknown(reason).into()));
         }
-        let cut: Vec<u64> = self
-            .flows
+        let broken: Vec<u64> = self
+            .streams
             .iter_mut()
-            .filter_map(|(id, flow)| (!flow.on_disconnected()).then_some(*id))
+            .filter_map(|(id, stream)| (!stream.on_disconnected()).then_some(*id))
             .collect();
-        for id in cut {
-            self.flows.remove(&id).expect("just seen").end(unknown(why));
+        for id in broken {
+            self.streams.remove(&id).expect("just seen").fail(unknown(reason));
         }
     }
 
     /// Tells those who have waited for too long that there is no connection, and `why`.
-    pub(crate) fn expire(&mut self, now: Instant, why: &str) {
-        let is_due = |call: &Pending| now.saturating_duration_since(call.since) >= self.patience;
+    pub(crate) fn expire(&mut self, now: Instant, reason: &str) {
+        let is_due =
+            |call: &InFlightCall| now.saturating_duration_since(call.since) >= self.timeout;
         let due: Vec<u64> =
             self.calls.iter().filter(|(_, call)| is_due(call)).map(|(id, _)| *id).collect();
         for id in due {
             let call = &self.calls[&id];
             let error = match call.body {
-                Body::Write { .. } if call.sent > 0 => unknown(why),
-                _ => Error::Unreachable { reason: why.into() },
+                CallBody::Write { .. } if call.attempts > 0 => unknown(reason),
+                _ => Error::Unreachable { reason: reason.into() },
             };
-            self.answer(id, Err(error.into()));
+            self.complete(id, Err(error.into()));
         }
     }
 
@@ -198,25 +208,26 @@ impl Exchange {
         now: Instant,
         message: ToClient,
         out: &mut Vec<u8>,
-    ) -> Result<(), Useless> {
+    ) -> Result<(), BadConnectionError> {
         match message {
-            ToClient::Answer { id: PING, answer } => self.on_pong(answer),
-            ToClient::Answer { id: OPEN, answer } => self.on_session(answer, out),
-            ToClient::Answer { id, answer } => self.on_answer(now, id, answer, out),
+            ToClient::Response { id: PING_ID, result } => self.on_pong(result),
+            ToClient::Response { id: OPEN_SESSION_ID, result } => self.on_session(result, out),
+            ToClient::Response { id, result } => self.on_response(now, id, result, out),
             // What comes for a flow that was closed meanwhile is late.
-            ToClient::Events { id, events, revision } => {
-                self.flows.get_mut(&id).map_or(Ok(()), |flow| flow.on_events(events, revision))
-            }
+            ToClient::Events { id, events, revision } => self
+                .streams
+                .get_mut(&id)
+                .map_or(Ok(()), |stream| stream.on_events(events, revision)),
             ToClient::Part { id, bytes } => {
-                self.flows.get_mut(&id).map_or(Ok(()), |flow| flow.on_part(bytes))
+                self.streams.get_mut(&id).map_or(Ok(()), |stream| stream.on_part(bytes))
             }
             ToClient::Closing { reason }
             | ToClient::Ended { error: Some(Error::Stopped { reason }), .. } => {
-                Err(Useless(reason))
+                Err(BadConnectionError(reason))
             }
             ToClient::Ended { id, error } => {
-                let flow = self.flows.remove(&id);
-                flow.into_iter().zip(error).for_each(|(flow, error)| flow.end(error));
+                let stream = self.streams.remove(&id);
+                stream.into_iter().zip(error).for_each(|(stream, error)| stream.fail(error));
                 Ok(())
             }
         }
@@ -225,7 +236,7 @@ impl Exchange {
     /// Asks whether the member is there and knows a leader.
     pub(crate) fn ping(&mut self, out: &mut Vec<u8>) {
         self.pong = None;
-        call(PING, out, |out| Call::Status.encode(out));
+        push_call(PING_ID, out, |out| NativeCall::Status.encode(out));
     }
 
     /// The answer to the last ping, if it has come.
@@ -247,40 +258,42 @@ impl Exchange {
     }
 
     /// The reader of a flow took a part.
-    pub(crate) fn on_taken(&mut self, id: u64, out: Option<&mut Vec<u8>>) {
-        let Some(flow) = self.flows.get_mut(&id) else { return };
-        let parts = flow.on_taken();
+    pub(crate) fn on_consumed(&mut self, id: u64, out: Option<&mut Vec<u8>>) {
+        let Some(stream) = self.streams.get_mut(&id) else { return };
+        let parts = stream.on_consumed();
         if let (1.., Some(out)) = (parts, out) {
-            message(out, &ToMember::Credit { id, parts });
+            push_message(out, &ToMember::Credit { id, parts });
         }
     }
 
     /// The reader of a flow is gone, or who waited for an answer.
     pub(crate) fn on_dropped(&mut self, id: u64, out: Option<&mut Vec<u8>>) {
-        let was_open = self.flows.remove(&id).is_some() || self.finish(id).is_some();
+        let was_open = self.streams.remove(&id).is_some() || self.finish(id).is_some();
         if let (true, Some(out)) = (was_open, out) {
-            message(out, &ToMember::Close { id });
+            push_message(out, &ToMember::Close { id });
         }
     }
 
-    fn needs_number(&self, id: u64) -> bool {
-        matches!(self.calls[&id].body, Body::Write { origin: None, .. })
+    fn needs_sequence(&self, id: u64) -> bool {
+        matches!(self.calls[&id].body, CallBody::Write { origin: None, .. })
     }
 
     /// Sends a call or the call of a flow, if it is still wanted.
     fn send(&mut self, id: u64, out: &mut Vec<u8>) {
-        if let Some(flow) = self.flows.get(&id) {
-            return call(id, out, |out| flow.call().encode(out));
+        if let Some(stream) = self.streams.get(&id) {
+            return push_call(id, out, |out| stream.call().encode(out));
         }
         let Some(pending) = self.calls.get_mut(&id) else { return };
-        pending.sent += 1;
-        call(id, out, |out| match &pending.body {
-            Body::Await(call, _) | Body::Once(call) | Body::Repeat(call) => {
+        pending.attempts += 1;
+        push_call(id, out, |out| match &pending.body {
+            CallBody::LongPoll(call, _)
+            | CallBody::AtMostOnce(call)
+            | CallBody::Idempotent(call) => {
                 out.extend_from_slice(call);
             }
-            Body::Start(flow) => flow.call().encode(out),
-            Body::Write { command, origin, .. } => {
-                out.push(APPLY);
+            CallBody::Stream(stream) => stream.call().encode(out),
+            CallBody::Write { command, origin, .. } => {
+                out.push(APPLY_TAG);
                 origin.as_ref().expect("writes are sent with a number").encode(out);
                 out.extend_from_slice(command);
             }
@@ -292,15 +305,16 @@ impl Exchange {
         if !self.session.is_open() {
             if !self.waiting.is_empty() && !self.session.is_opening {
                 self.session.is_opening = true;
-                let open = Call::Apply(RequestOrigin::default(), Command::SessionOpen);
-                call(OPEN, out, |out| open.encode(out));
+                let open = NativeCall::Apply(RequestOrigin::default(), Command::SessionOpen);
+                push_call(OPEN_SESSION_ID, out, |out| open.encode(out));
             }
             return;
         }
         while let Some(id) = self.waiting.front().copied() {
-            if let Some(Pending { body: Body::Write { origin, .. }, .. }) = self.calls.get_mut(&id)
+            if let Some(InFlightCall { body: CallBody::Write { origin, .. }, .. }) =
+                self.calls.get_mut(&id)
             {
-                let Some(number) = self.session.take() else { return };
+                let Some(number) = self.session.allocate() else { return };
                 *origin = Some(number);
                 self.send(id, out);
             }
@@ -308,9 +322,9 @@ impl Exchange {
         }
     }
 
-    fn on_pong(&mut self, answer: Answer) -> Result<(), Useless> {
-        match answer {
-            Ok(Reply::Status(status)) => {
+    fn on_pong(&mut self, result: NativeResult) -> Result<(), BadConnectionError> {
+        match result {
+            Ok(NativeReply::Status(status)) => {
                 self.pong = Some(Pong { has_leader: status.leader.is_some() });
                 Ok(())
             }
@@ -319,20 +333,26 @@ impl Exchange {
                 self.pong = Some(Pong { has_leader: true });
                 Ok(())
             }
-            other => Err(Useless(format!("it can't say how it stands: {other:?}"))),
+            other => Err(BadConnectionError(format!("it can't say how it stands: {other:?}"))),
         }
     }
 
     /// A session was opened, or not; then those who wait for it are told.
-    fn on_session(&mut self, answer: Answer, out: &mut Vec<u8>) -> Result<(), Useless> {
+    fn on_session(
+        &mut self,
+        result: NativeResult,
+        out: &mut Vec<u8>,
+    ) -> Result<(), BadConnectionError> {
         self.session.is_opening = false;
-        let error = match answer {
-            Ok(Reply::Applied(CommandOutcome::SessionOpened(client))) => {
+        let error = match result {
+            Ok(NativeReply::Applied(CommandOutcome::SessionOpened(client))) => {
                 self.session.open(client);
                 self.send_waiting(out);
                 return Ok(());
             }
-            Err(ChangeError::Store(Error::Stopped { reason })) => return Err(Useless(reason)),
+            Err(ChangeError::Store(Error::Stopped { reason })) => {
+                return Err(BadConnectionError(reason));
+            }
             Err(ChangeError::Store(error @ (Error::Refused(_) | Error::Unsupported { .. }))) => {
                 error
             }
@@ -340,51 +360,59 @@ impl Exchange {
             _ => Error::Busy,
         };
         for id in std::mem::take(&mut self.waiting) {
-            self.answer(id, Err(error.clone().into()));
+            self.complete(id, Err(error.clone().into()));
         }
         Ok(())
     }
 
-    fn on_answer(
+    fn on_response(
         &mut self,
         now: Instant,
         id: u64,
-        answer: Answer,
+        result: NativeResult,
         out: &mut Vec<u8>,
-    ) -> Result<(), Useless> {
-        if self.flows.contains_key(&id) {
-            return self.on_resumed(now, id, answer, out);
+    ) -> Result<(), BadConnectionError> {
+        if self.streams.contains_key(&id) {
+            return self.on_resumed(now, id, result, out);
         }
         let Some(pending) = self.calls.get(&id) else { return Ok(()) };
-        match (&pending.body, answer) {
+        match (&pending.body, result) {
             (
-                Body::Await(..) | Body::Repeat(_) | Body::Start(_) | Body::Write { .. },
+                CallBody::LongPoll(..)
+                | CallBody::Idempotent(_)
+                | CallBody::Stream(_)
+                | CallBody::Write { .. },
                 Err(error),
-            ) if has_stopped(&error) => Err(Useless(error.to_string())),
-            (Body::Start(_), Ok(reply)) => self.on_started(id, reply, out),
-            (Body::Write { .. }, Err(ChangeError::Store(error))) => {
+            ) if has_stopped(&error) => Err(BadConnectionError(error.to_string())),
+            (CallBody::Stream(_), Ok(reply)) => self.on_started(id, reply, out),
+            (CallBody::Write { .. }, Err(ChangeError::Store(error))) => {
                 self.on_write_failed(now, id, error, out);
                 Ok(())
             }
-            (_, answer) => {
-                self.answer(id, answer);
+            (_, result) => {
+                self.complete(id, result);
                 self.send_waiting(out);
                 Ok(())
             }
         }
     }
 
-    fn on_started(&mut self, id: u64, reply: Reply, out: &mut Vec<u8>) -> Result<(), Useless> {
+    fn on_started(
+        &mut self,
+        id: u64,
+        reply: NativeReply,
+        out: &mut Vec<u8>,
+    ) -> Result<(), BadConnectionError> {
         let pending = self.calls.remove(&id).expect("it was just answered");
-        let Body::Start(mut flow) = pending.body else { unreachable!("it starts a flow") };
-        let start = if let Reply::Watching(start) = reply { Some(start) } else { None };
-        let parts = flow.on_started(start);
-        if pending.answer.send(Ok(reply)).is_err() {
-            message(out, &ToMember::Close { id });
+        let CallBody::Stream(mut stream) = pending.body else { unreachable!("it starts a flow") };
+        let start = if let NativeReply::Watching(start) = reply { Some(start) } else { None };
+        let parts = stream.on_started(start);
+        if pending.result_tx.send(Ok(reply)).is_err() {
+            push_message(out, &ToMember::Close { id });
             return Ok(());
         }
-        message(out, &ToMember::Credit { id, parts });
-        self.flows.insert(id, flow);
+        push_message(out, &ToMember::Credit { id, parts });
+        self.streams.insert(id, stream);
         Ok(())
     }
 
@@ -393,73 +421,79 @@ impl Exchange {
         &mut self,
         now: Instant,
         id: u64,
-        answer: Answer,
+        result: NativeResult,
         out: &mut Vec<u8>,
-    ) -> Result<(), Useless> {
-        let flow = self.flows.get_mut(&id).expect("it was just answered");
-        match answer {
-            Ok(Reply::Watching(start)) => match flow.on_resumed(start) {
-                Some(parts) => message(out, &ToMember::Credit { id, parts }),
-                None => return Err(Useless(format!("it takes up a watch as late as at {start}"))),
+    ) -> Result<(), BadConnectionError> {
+        let stream = self.streams.get_mut(&id).expect("it was just answered");
+        match result {
+            Ok(NativeReply::Watching(start)) => match stream.on_resumed(start) {
+                Some(parts) => push_message(out, &ToMember::Credit { id, parts }),
+                None => {
+                    return Err(BadConnectionError(format!(
+                        "it takes up a watch as late as at {start}"
+                    )));
+                }
             },
-            Ok(other) => return Err(Useless(format!("it answers a watch with {other:?}"))),
-            Err(error) if has_stopped(&error) => return Err(Useless(error.to_string())),
-            Err(ChangeError::Store(error @ (Error::Refused(_) | Error::Unsupported { .. }))) => {
-                self.flows.remove(&id).expect("just seen").end(error);
+            Ok(other) => {
+                return Err(BadConnectionError(format!("it answers a watch with {other:?}")));
             }
-            Err(_) => self.retries.push_back((now + RETRY_PAUSE, id)),
+            Err(error) if has_stopped(&error) => return Err(BadConnectionError(error.to_string())),
+            Err(ChangeError::Store(error @ (Error::Refused(_) | Error::Unsupported { .. }))) => {
+                self.streams.remove(&id).expect("just seen").fail(error);
+            }
+            Err(_) => self.retries.push_back((now + RETRY_DELAY, id)),
         }
         Ok(())
     }
 
     /// A write was refused, or not done this time.
     fn on_write_failed(&mut self, now: Instant, id: u64, error: Error, out: &mut Vec<u8>) {
-        let patience = self.patience;
+        let timeout = self.timeout;
         let pending = self.calls.get_mut(&id).expect("it was just answered");
-        let Body::Write { origin, is_own, .. } = &mut pending.body else {
+        let CallBody::Write { origin, is_own_session, .. } = &mut pending.body else {
             unreachable!("it is a write")
         };
-        let was_sent_before = pending.sent > 1;
-        let is_patient = now.saturating_duration_since(pending.since) < patience;
-        let answer = match error {
-            Error::Refused(Refusal::SessionExpired { client }) if *is_own => {
+        let was_sent_before = pending.attempts > 1;
+        let has_time_left = now.saturating_duration_since(pending.since) < timeout;
+        let final_error = match error {
+            Error::Refused(Refusal::SessionExpired { client }) if *is_own_session => {
                 self.session.close(client);
                 if !was_sent_before {
                     // Only this entry knew of it, and did nothing.
-                    (*origin, pending.sent) = (None, 0);
+                    (*origin, pending.attempts) = (None, 0);
                     self.waiting.push_back(id);
                     return self.send_waiting(out);
                 }
                 unknown("the session ended before the answer came")
             }
-            Error::Refused(Refusal::ResponseEvicted { .. }) if *is_own => {
+            Error::Refused(Refusal::ResponseEvicted { .. }) if *is_own_session => {
                 unknown("it was done, but its answer is forgotten")
             }
             Error::Busy | Error::Unreachable { .. } if !was_sent_before => error,
-            Error::Busy | Error::Unreachable { .. } | Error::Unknown { .. } if is_patient => {
-                return self.retries.push_back((now + RETRY_PAUSE, id));
+            Error::Busy | Error::Unreachable { .. } | Error::Unknown { .. } if has_time_left => {
+                return self.retries.push_back((now + RETRY_DELAY, id));
             }
             Error::Busy | Error::Unreachable { .. } => {
                 unknown("the connection was lost, and the store is busy since")
             }
             other => other,
         };
-        self.answer(id, Err(answer.into()));
+        self.complete(id, Err(final_error.into()));
         self.send_waiting(out);
     }
 
-    fn answer(&mut self, id: u64, answer: Answer) {
+    fn complete(&mut self, id: u64, result: NativeResult) {
         if let Some(pending) = self.finish(id) {
             // Who has gone away needs no answer.
-            let _ = pending.answer.send(answer);
+            let _ = pending.result_tx.send(result);
         }
     }
 
     /// Forgets a call, and frees its number.
-    fn finish(&mut self, id: u64) -> Option<Pending> {
+    fn finish(&mut self, id: u64) -> Option<InFlightCall> {
         let pending = self.calls.remove(&id)?;
-        if let Body::Write { origin: Some(origin), .. } = &pending.body {
-            self.session.give_back(origin);
+        if let CallBody::Write { origin: Some(origin), .. } = &pending.body {
+            self.session.release(origin);
         }
         Some(pending)
     }
@@ -473,13 +507,13 @@ fn unknown(reason: &str) -> Error {
     Error::Unknown { reason: reason.into() }
 }
 
-fn message(out: &mut Vec<u8>, message: &ToMember) {
+fn push_message(out: &mut Vec<u8>, message: &ToMember) {
     push_frame_with(out, REQUEST_BYTES_MAX, |out| message.encode(out)).expect("it is short");
 }
 
-fn call(id: u64, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+fn push_call(id: u64, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     let frame = |out: &mut Vec<u8>| {
-        encode_call_head(id, out);
+        encode_call_header(id, out);
         write(out);
     };
     push_frame_with(out, REQUEST_BYTES_MAX, frame).expect("its length was checked when it came");
