@@ -10,7 +10,7 @@ use prost_reflect::prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MessageDescriptor, Value};
 use synod_etcd::{Front, Options};
 use synod_etcd_proto::DESCRIPTORS;
-use synod_serve::{Connection, Front as _, Io};
+use synod_serve::{ConnectionIo, Front as _, FrontConnection};
 use synod_task::Tasks;
 use synod_testkit::MemoryStore;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -170,7 +170,7 @@ fn exchange(store: &MemoryStore, bytes: &[u8]) {
         let (store, tasks) = (Arc::new(store.clone()), Tasks::new());
         let front = Front::new(store, Arc::new(Alone), Options::default(), &tasks).await;
         let (mut client, server) = tokio::io::duplex(PIPE);
-        let connection = Connection::new(Io::Pipe(server));
+        let connection = FrontConnection::new(ConnectionIo::Pipe(server));
         tokio::spawn(front.expect("the store answers").serve(connection));
         let talk = async {
             client.write_all(bytes).await?;

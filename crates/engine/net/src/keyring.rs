@@ -9,7 +9,7 @@ use std::time::Instant;
 use synod_base::MemberId;
 use synod_crypto::ed25519::{PublicKey, SigningKey, to_hex};
 use synod_crypto::{key_client, key_server};
-use synod_serve::Limit;
+use synod_serve::LogThrottle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError, watch};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
@@ -23,7 +23,7 @@ pub(crate) struct Keyring {
     own: Mutex<(TlsAcceptor, TlsConnector)>,
     pins: Mutex<BTreeMap<MemberId, Arc<PinnedKey>>>,
     /// Of all who claim an id that has no pin.
-    warnings: Limit,
+    warnings: LogThrottle,
 }
 
 /// One member's key, and what is counted for that member over all its connections.
@@ -31,7 +31,7 @@ pub(crate) struct PinnedKey {
     key: PublicKey,
     is_revoked: watch::Sender<bool>,
     request_bytes: Arc<Semaphore>,
-    warnings: Limit,
+    warnings: LogThrottle,
 }
 
 /// The other side has proved a key that is not the member's.
@@ -45,7 +45,7 @@ pub(crate) struct WrongKeyError {
 impl Keyring {
     pub(crate) fn new(key: &SigningKey, pins: &BTreeMap<MemberId, PublicKey>) -> Self {
         let pins = pins.iter().map(|(member, key)| (*member, PinnedKey::new(*key))).collect();
-        Self { own: Mutex::new(tls(key)), pins: Mutex::new(pins), warnings: Limit::default() }
+        Self { own: Mutex::new(tls(key)), pins: Mutex::new(pins), warnings: LogThrottle::default() }
     }
 
     pub(crate) fn set_key(&self, key: &SigningKey) {
@@ -97,7 +97,7 @@ impl Keyring {
     pub(crate) fn warn(&self, address: SocketAddr, error: &WrongKeyError) {
         let pin = self.pins().get(&error.member).cloned();
         let limit = pin.as_ref().map_or(&self.warnings, |pin| &pin.warnings);
-        if let Some(more) = limit.pass(Instant::now()) {
+        if let Some(more) = limit.allow(Instant::now()) {
             tracing::warn!(peer = %error.member, %address, %error, more, "a peer was refused");
         }
     }
@@ -121,7 +121,7 @@ impl PinnedKey {
             key,
             is_revoked: watch::Sender::new(false),
             request_bytes: Arc::new(Semaphore::new(REQUEST_BYTES_MAX)),
-            warnings: Limit::default(),
+            warnings: LogThrottle::default(),
         })
     }
 

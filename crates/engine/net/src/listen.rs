@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use synod_base::{GroupId, MemberId, Reader as ByteReader, decode_all};
 use synod_crypto::ed25519::PublicKey;
 use synod_crypto::{MemberIdentity, peer_key};
-use synod_serve::{Connection, Io, Limit};
+use synod_serve::{ConnectionIo, FrontConnection, LogThrottle};
 use synod_task::{BoxFuture, Tasks};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -105,13 +105,13 @@ pub(crate) struct PeerAcceptor {
     pub(crate) handler: Arc<dyn PeerHandler>,
     pub(crate) connections: ActiveConnections,
     pub(crate) foreign_members: Arc<ForeignMembers>,
-    pub(crate) warnings: Limit,
+    pub(crate) warnings: LogThrottle,
     /// Of members that came back without their data.
-    pub(crate) data_loss_warnings: Limit,
+    pub(crate) data_loss_warnings: LogThrottle,
     /// Of members that run twice.
-    pub(crate) clone_warnings: Limit,
+    pub(crate) clone_warnings: LogThrottle,
     /// Of members that take this one for another.
-    pub(crate) exclusion_warnings: Limit,
+    pub(crate) exclusion_warnings: LogThrottle,
 }
 
 /// What TLS has proved of the other side.
@@ -146,11 +146,11 @@ pub(crate) struct PeerFront {
 }
 
 impl synod_serve::Front for PeerFront {
-    fn serve(&self, connection: Connection) -> BoxFuture<'static, ()> {
+    fn serve(&self, connection: FrontConnection) -> BoxFuture<'static, ()> {
         let (acceptor, tasks) = (Arc::clone(&self.acceptor), self.tasks.clone());
         Box::pin(async move {
             // What is spoken is seen by the first byte, so keys are agreed on here.
-            let Io::Tcp(stream) = connection.io else { return };
+            let ConnectionIo::Tcp(stream) = connection.io else { return };
             let Ok(address) = stream.peer_addr() else { return };
             tokio::select! {
                 biased;
@@ -299,7 +299,7 @@ impl PeerAcceptor {
         let response = result.clone().map(|_| welcome);
         write(&mut session.writer, welcome_frame(&response, 0)).await?;
         let has_clone = result.map_err(PeerAuthError::Rejected)?;
-        if has_clone && let Some(more) = self.clone_warnings.pass(Instant::now()) {
+        if has_clone && let Some(more) = self.clone_warnings.allow(Instant::now()) {
             tracing::error!(%member, %address, more, "a member runs twice [SYN-0017]");
         }
         Ok(())
@@ -433,7 +433,7 @@ impl PeerAcceptor {
             .and_then(|error| error.downcast_ref::<HandshakeRejection>())
         {
             Some(rejection) if rejection.exclusion_of(self.identity.member).is_some() => {
-                if let Some(more) = self.exclusion_warnings.pass(Instant::now()) {
+                if let Some(more) = self.exclusion_warnings.allow(Instant::now()) {
                     let says = rejection;
                     tracing::warn!(%address, %says, more, "a peer does not talk to this member");
                 }
@@ -445,7 +445,7 @@ impl PeerAcceptor {
                 | HandshakeRejection::Replaced(_)
                 | HandshakeRejection::Cloned(_),
             ) => {
-                if let Some(more) = self.data_loss_warnings.pass(Instant::now()) {
+                if let Some(more) = self.data_loss_warnings.allow(Instant::now()) {
                     tracing::error!(%address, %error, more, "a peer was refused");
                 }
                 return;
@@ -459,7 +459,7 @@ impl PeerAcceptor {
     }
 
     fn warn(&self, error: &dyn std::fmt::Display, message: &'static str) {
-        if let Some(more) = self.warnings.pass(Instant::now()) {
+        if let Some(more) = self.warnings.allow(Instant::now()) {
             tracing::warn!(%error, more, "{message}");
         }
     }

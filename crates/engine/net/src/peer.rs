@@ -9,7 +9,7 @@ use std::task::{Context, Waker};
 use std::time::{Duration, Instant};
 
 use synod_base::{Backoff, GroupId, MemberId};
-use synod_serve::Limit;
+use synod_serve::LogThrottle;
 use tokio::sync::{Notify, oneshot};
 
 use crate::dial::{
@@ -66,8 +66,8 @@ pub(crate) struct OutboundPeer {
     connected: Mutex<Option<u32>>,
     is_displaced: AtomicBool,
     dropped: AtomicU64,
-    drop_warnings: Limit,
-    dial_warnings: Limit,
+    drop_warnings: LogThrottle,
+    dial_warnings: LogThrottle,
 }
 
 impl OutboundPeer {
@@ -91,8 +91,8 @@ impl OutboundPeer {
             connected: Mutex::default(),
             is_displaced: AtomicBool::new(false),
             dropped: AtomicU64::new(0),
-            drop_warnings: Limit::default(),
-            dial_warnings: Limit::default(),
+            drop_warnings: LogThrottle::default(),
+            dial_warnings: LogThrottle::default(),
         })
     }
 
@@ -281,14 +281,14 @@ impl OutboundPeer {
     }
 
     fn warn(&self, address: &str, reason: &str) {
-        if let Some(more) = self.dial_warnings.pass(Instant::now()) {
+        if let Some(more) = self.dial_warnings.allow(Instant::now()) {
             tracing::warn!(peer = %self.member, address, reason, more, "no connection to the peer");
         }
     }
 
     fn on_full(&self) {
         self.dropped.fetch_add(1, Ordering::Relaxed);
-        if let Some(more) = self.drop_warnings.pass(Instant::now()) {
+        if let Some(more) = self.drop_warnings.allow(Instant::now()) {
             let peer = self.member;
             tracing::warn!(%peer, more, "too much waits for the peer: messages are dropped");
         }

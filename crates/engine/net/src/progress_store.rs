@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use synod_base::MemberId;
 use synod_peer_identity::{CloneCheck, CloneDetector, MemberProgress, RollbackDetector};
-use synod_serve::Limit;
+use synod_serve::LogThrottle;
 use tokio::sync::{Notify, watch};
 
 use crate::fingerprint::{self, DirectoryOrigin};
@@ -37,7 +37,7 @@ pub struct PeerProgressStore {
     /// `None` once the member has let go of its directory.
     files: Mutex<Option<ProgressFiles>>,
     peers: Mutex<BTreeMap<MemberId, PeerRuns>>,
-    warnings: Limit,
+    warnings: LogThrottle,
 }
 
 struct ProgressFiles {
@@ -94,7 +94,7 @@ impl PeerProgressStore {
             updates: watch::Sender::new(()),
             files: Mutex::new(Some(ProgressFiles { watermarks, origin })),
             peers: Mutex::default(),
-            warnings: Limit::default(),
+            warnings: LogThrottle::default(),
         })
     }
 
@@ -160,7 +160,7 @@ impl PeerProgressStore {
         let mut files = lock(&self.files);
         let Some(files) = files.as_mut() else { return };
         if let Err(error) = self.write(files)
-            && let Some(more) = self.warnings.pass(Instant::now())
+            && let Some(more) = self.warnings.allow(Instant::now())
         {
             tracing::warn!(%error, more, "the notes on the other members can't be written down");
         }

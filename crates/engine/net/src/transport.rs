@@ -12,7 +12,7 @@ use synod_base::{GroupId, MemberId};
 use synod_crypto::ed25519::{PublicKey, SigningKey};
 use synod_crypto::{ClusterTrust, member_client, member_server};
 use synod_peer_identity::LocalMembership;
-use synod_serve::{Entry, Listener, Metrics, Room};
+use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
 use synod_task::{TaskKind, Tasks};
 use tokio::runtime;
 use tokio_rustls::rustls::ServerConfig;
@@ -258,11 +258,12 @@ fn serve(
     let start = || {
         let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
         let entered = runtime.enter();
-        let listener = Listener::inherited(listener.into())?;
+        let listener = FrontListener::inherited(listener.into())?;
         let front = PeerFront { acceptor, tasks: tasks.clone() };
-        let entry = Entry::new("peers", [listener], &Room::new(CONNECTIONS_MAX), front);
+        let entry =
+            FrontServer::new("peers", [listener], &ConnectionLimit::new(CONNECTIONS_MAX), front);
         // The member tells itself who is connected.
-        entry.open(&Metrics::default(), tasks);
+        entry.start(&ConnectionMetrics::default(), tasks);
         drop(entered);
         Ok(runtime)
     };

@@ -5,48 +5,48 @@ use std::time::Duration;
 
 use synod_task::{TaskKind, Tasks};
 
-use crate::listener::Client;
-use crate::metrics::Counts;
-use crate::{Front, Listener, Room};
+use crate::listener::AcceptedClient;
+use crate::metrics::ConnectionCounters;
+use crate::{ConnectionLimit, Front, FrontListener};
 
 /// A pause after the system gave no connection, which is mostly for want of descriptors: a moment later
 /// there may be some.
-const PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Accepts connections for ever, each as a task of its own.
 pub(crate) async fn accept(
-    listener: Listener,
-    room: Room,
-    counts: Arc<Counts>,
+    listener: FrontListener,
+    limit: ConnectionLimit,
+    counters: Arc<ConnectionCounters>,
     front: Arc<dyn Front>,
     tasks: Tasks,
 ) {
-    let kind = TaskKind::errand(counts.front).waits();
+    let kind = TaskKind::errand(counters.front).waits();
     loop {
         let client = match listener.accept().await {
             Ok(client) => client,
             Err(error) => {
-                counts.warn("no connection can be accepted", Some(error));
-                tokio::time::sleep(PAUSE).await;
+                counters.warn("no connection can be accepted", Some(error));
+                tokio::time::sleep(ACCEPT_BACKOFF).await;
                 continue;
             }
         };
-        let (place, front) = (room.enter(&counts).await, front.clone());
+        let (permit, front) = (limit.acquire(&counters).await, front.clone());
         // Clients keep thousands of connections, so a task holds no more than it needs to the end.
         match client {
-            Client::Plain(connection) => {
+            AcceptedClient::Plain(connection) => {
                 tasks.spawn(kind, async move {
                     front.serve(connection).await;
-                    drop(place);
+                    drop(permit);
                 });
             }
-            Client::Encrypted { socket, is_local, tls } => {
-                let agreed =
-                    Box::pin(tls.shake_hands(socket, is_local, counts.clone(), tasks.clone()));
+            AcceptedClient::Encrypted { socket, is_local, tls } => {
+                let handshake =
+                    Box::pin(tls.handshake(socket, is_local, counters.clone(), tasks.clone()));
                 tasks.spawn(kind, async move {
-                    match agreed.await {
+                    match handshake.await {
                         Ok(connection) => front.serve(connection).await,
-                        Err(Some(refused)) => place.counts.add(refused),
+                        Err(Some(event)) => permit.counters.record(event),
                         Err(None) => {}
                     }
                 });

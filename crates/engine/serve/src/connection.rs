@@ -10,20 +10,20 @@ use tokio_rustls::server::TlsStream;
 
 /// A client, and what is known of it.
 #[derive(Debug)]
-pub struct Connection {
+pub struct FrontConnection {
     /// Its bytes, decrypted.
-    pub io: Io,
+    pub io: ConnectionIo,
     /// The common name of its certificate, if that was asked for and is good.
-    pub certified: Option<String>,
+    pub common_name: Option<String>,
     /// Whether it has agreed on HTTP/2 within TLS.
-    pub speaks_http2: bool,
+    pub negotiated_http2: bool,
     /// Whether only this machine reaches the listener: it is on loopback, or a unix socket.
     pub is_local: bool,
 }
 
 /// What carries the bytes of a connection. One type for all, so that a front is compiled once.
 #[derive(Debug)]
-pub enum Io {
+pub enum ConnectionIo {
     /// Within this process.
     Pipe(DuplexStream),
     Tcp(TcpStream),
@@ -32,11 +32,11 @@ pub enum Io {
     Unix(UnixStream),
 }
 
-impl Connection {
+impl FrontConnection {
     /// A connection of which nothing is known.
     #[must_use]
-    pub fn new(io: Io) -> Self {
-        Self { io, certified: None, speaks_http2: false, is_local: false }
+    pub fn new(io: ConnectionIo) -> Self {
+        Self { io, common_name: None, negotiated_http2: false, is_local: false }
     }
 }
 
@@ -44,15 +44,15 @@ impl Connection {
 macro_rules! delegate {
     ($io:expr, $stream:ident => $call:expr) => {
         match $io {
-            Io::Pipe($stream) => $call,
-            Io::Tcp($stream) => $call,
-            Io::Tls($stream) => $call,
-            Io::Unix($stream) => $call,
+            ConnectionIo::Pipe($stream) => $call,
+            ConnectionIo::Tcp($stream) => $call,
+            ConnectionIo::Tls($stream) => $call,
+            ConnectionIo::Unix($stream) => $call,
         }
     };
 }
 
-impl AsyncRead for Io {
+impl AsyncRead for ConnectionIo {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -62,7 +62,7 @@ impl AsyncRead for Io {
     }
 }
 
-impl AsyncWrite for Io {
+impl AsyncWrite for ConnectionIo {
     fn poll_write(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,

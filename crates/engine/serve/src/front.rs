@@ -2,7 +2,7 @@
 
 use synod_task::BoxFuture;
 
-use crate::Connection;
+use crate::FrontConnection;
 
 /// The server side of a protocol.
 pub trait Front: Send + Sync + 'static {
@@ -10,5 +10,5 @@ pub trait Front: Send + Sync + 'static {
     /// in-flight requests and closes the connection.
     ///
     /// The future is boxed so that the request path is compiled in the front's own crate.
-    fn serve(&self, connection: Connection) -> BoxFuture<'static, ()>;
+    fn serve(&self, connection: FrontConnection) -> BoxFuture<'static, ()>;
 }

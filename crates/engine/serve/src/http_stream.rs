@@ -97,12 +97,12 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn version_detection_consumes_nothing_wherever_the_input_is_split() {
+    async fn version_detection_consumes_no_input() {
         let http2 = [HTTP2_PREFACE, b"frames"].concat();
         for input in [&http2[..], &http2[..23], b"PUT / HTTP/1.0\r\n\r\n", b""] {
-            for at in 0..=input.len() {
-                let rest = Cursor::new(input[at..].to_vec());
-                let mut stream = HttpStream::with_prefix(input[..at].to_vec(), rest);
+            for split in 0..=input.len() {
+                let rest = Cursor::new(input[split..].to_vec());
+                let mut stream = HttpStream::with_prefix(input[..split].to_vec(), rest);
                 assert_eq!(stream.is_http2().await.unwrap(), input == http2);
                 for byte in input {
                     assert_eq!(stream.read_u8().await.unwrap(), *byte);

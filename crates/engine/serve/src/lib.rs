@@ -2,7 +2,7 @@
 //!
 //! A front [serves](Front::serve) one connection at a time and knows neither sockets nor certificates.
 //! The binary lists its fronts as [entries](Entry): what each is called, where it listens, and how many
-//! connections it may have. [`Entry::open`] accepts them, agrees on keys, and counts.
+//! connections it may have. [`FrontServer::start`] accepts them, agrees on keys, and counts.
 //! A front that speaks HTTP passes each connection to [`serve_http`].
 //!
 //! A front ends with its tasks. From then on nobody is accepted; connections finish what they are at and
@@ -10,32 +10,32 @@
 
 mod accept;
 mod connection;
-mod entry;
+mod connection_limit;
 mod front;
-mod guard;
+mod front_server;
 mod http_options;
 mod http_server;
 mod http_service;
 mod http_stream;
-mod limit;
 mod listener;
+mod log_throttle;
 mod metrics;
 mod metrics_page;
+mod origin_guard;
 mod process;
-mod room;
 mod tls;
 
-pub use connection::{Connection, Io};
-pub use entry::Entry;
+pub use connection::{ConnectionIo, FrontConnection};
+pub use connection_limit::ConnectionLimit;
 pub use front::Front;
-pub use guard::{Guard, Refusal};
+pub use front_server::FrontServer;
 pub use http_options::{Http2Options, HttpOptions, RequestExecutor};
 pub use http_server::serve_http;
 pub use http_service::{HttpService, ResponseBody, ResponseFuture};
 pub use http_stream::HttpStream;
-pub use limit::Limit;
-pub use listener::{BindError, Listener};
-pub use metrics::{Connections, Metrics};
+pub use listener::{BindError, FrontListener};
+pub use log_throttle::LogThrottle;
+pub use metrics::{ConnectionMetrics, ConnectionStats};
 pub use metrics_page::{Labels, MetricsPage};
-pub use room::Room;
-pub use tls::Tls;
+pub use origin_guard::{OriginGuard, OriginGuardError};
+pub use tls::ListenerTls;

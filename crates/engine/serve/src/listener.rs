@@ -11,26 +11,26 @@ use std::time::Duration;
 use synod_sys::socket::ShortPath;
 use tokio::net::{TcpListener, TcpStream, UnixListener};
 
-use crate::{Connection, Io, Tls};
+use crate::{ConnectionIo, FrontConnection, ListenerTls};
 
 /// How long a client may say nothing before the system looks whether its machine is still there: most
 /// watch, and would be kept for ever.
-const IDLE_MAX: Duration = Duration::from_secs(30);
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
 
 /// A socket that is bound. Clients wait there from now on.
 #[derive(Debug)]
-pub struct Listener(Socket);
+pub struct FrontListener(ListenerSocket);
 
 #[derive(Debug)]
-enum Socket {
-    Tcp { socket: TcpListener, address: SocketAddr, tls: Option<Tls> },
+enum ListenerSocket {
+    Tcp { socket: TcpListener, address: SocketAddr, tls: Option<ListenerTls> },
     Unix(UnixListener),
 }
 
 /// Who has connected.
-pub(crate) enum Client {
-    Encrypted { socket: TcpStream, is_local: bool, tls: Tls },
-    Plain(Connection),
+pub(crate) enum AcceptedClient {
+    Encrypted { socket: TcpStream, is_local: bool, tls: ListenerTls },
+    Plain(FrontConnection),
 }
 
 /// Why a socket could not be made.
@@ -38,16 +38,16 @@ pub(crate) enum Client {
 pub enum BindError {
     /// Others may enter the socket's directory.
     #[error("directory {} is open to others (mode {mode:o}); make it 0700", path.display())]
-    OpenDirectory { path: PathBuf, mode: u32 },
-    #[error("cannot listen on {at}")]
-    System {
-        at: String,
+    InsecureDirectory { path: PathBuf, mode: u32 },
+    #[error("cannot listen on {address}")]
+    Io {
+        address: String,
         #[source]
         source: io::Error,
     },
 }
 
-impl Listener {
+impl FrontListener {
     /// Listens at `address`; port 0 takes a free one.
     ///
     /// # Errors
@@ -56,8 +56,8 @@ impl Listener {
     /// # Panics
     /// Outside a tokio runtime, as all of these.
     pub async fn tcp(address: SocketAddr) -> Result<Self, BindError> {
-        let bound = async { Self::of_tcp(TcpListener::bind(address).await?) };
-        bound.await.map_err(|source| BindError::System { at: address.to_string(), source })
+        let bound = async { Self::from_tcp(TcpListener::bind(address).await?) };
+        bound.await.map_err(|source| BindError::Io { address: address.to_string(), source })
     }
 
     /// Makes the unix socket at `path` with mode 0600, in a directory that only its owner may enter,
@@ -67,24 +67,24 @@ impl Listener {
     /// # Errors
     /// When the directory is open to others, or the system refuses.
     pub fn unix(path: &Path) -> Result<Self, BindError> {
-        let system = |source| BindError::System { at: path.display().to_string(), source };
+        let io_error = |source| BindError::Io { address: path.display().to_string(), source };
         if let Some(directory) = path.parent() {
-            let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(directory);
-            let found = made.and_then(|()| fs::metadata(directory)).map_err(system)?;
-            let mode = found.mode() & 0o777;
+            let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(directory);
+            let metadata = created.and_then(|()| fs::metadata(directory)).map_err(io_error)?;
+            let mode = metadata.mode() & 0o777;
             if mode & 0o077 != 0 {
-                return Err(BindError::OpenDirectory { path: directory.to_path_buf(), mode });
+                return Err(BindError::InsecureDirectory { path: directory.to_path_buf(), mode });
             }
         }
         match fs::remove_file(path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(system(error)),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(io_error(error)),
             _ => {}
         }
-        let short = ShortPath::new(path).map_err(system)?;
-        let socket = UnixListener::bind(short.path()).map_err(system)?;
+        let short = ShortPath::new(path).map_err(io_error)?;
+        let socket = UnixListener::bind(short.path()).map_err(io_error)?;
         // Nobody else could enter the directory meanwhile.
-        fs::set_permissions(path, fs::Permissions::from_mode(0o600)).map_err(system)?;
-        Ok(Self(Socket::Unix(socket)))
+        fs::set_permissions(path, fs::Permissions::from_mode(0o600)).map_err(io_error)?;
+        Ok(Self(ListenerSocket::Unix(socket)))
     }
 
     /// Goes on with a socket that another process has bound and handed over.
@@ -96,24 +96,24 @@ impl Listener {
         tcp.set_nonblocking(true)?;
         // The address of a unix socket is none of TCP's.
         match tcp.local_addr() {
-            Ok(_) => Self::of_tcp(TcpListener::from_std(tcp)?),
+            Ok(_) => Self::from_tcp(TcpListener::from_std(tcp)?),
             Err(_) => {
                 let unix = std::os::unix::net::UnixListener::from(OwnedFd::from(tcp));
-                Ok(Self(Socket::Unix(UnixListener::from_std(unix)?)))
+                Ok(Self(ListenerSocket::Unix(UnixListener::from_std(unix)?)))
             }
         }
     }
 
-    fn of_tcp(socket: TcpListener) -> io::Result<Self> {
+    fn from_tcp(socket: TcpListener) -> io::Result<Self> {
         let address = socket.local_addr()?;
-        Ok(Self(Socket::Tcp { socket, address, tls: None }))
+        Ok(Self(ListenerSocket::Tcp { socket, address, tls: None }))
     }
 
     /// The same listener, which speaks TLS. Unix sockets do without.
     #[must_use]
-    pub fn with_tls(mut self, wanted: Tls) -> Self {
-        if let Socket::Tcp { tls, .. } = &mut self.0 {
-            *tls = Some(wanted);
+    pub fn with_tls(mut self, config: ListenerTls) -> Self {
+        if let ListenerSocket::Tcp { tls, .. } = &mut self.0 {
+            *tls = Some(config);
         }
         self
     }
@@ -122,31 +122,32 @@ impl Listener {
     #[must_use]
     pub fn address(&self) -> Option<SocketAddr> {
         match &self.0 {
-            Socket::Tcp { address, .. } => Some(*address),
-            Socket::Unix(_) => None,
+            ListenerSocket::Tcp { address, .. } => Some(*address),
+            ListenerSocket::Unix(_) => None,
         }
     }
 
-    pub(crate) async fn accept(&self) -> io::Result<Client> {
+    pub(crate) async fn accept(&self) -> io::Result<AcceptedClient> {
         match &self.0 {
-            Socket::Tcp { socket, address, tls } => {
+            ListenerSocket::Tcp { socket, address, tls } => {
                 let (socket, _) = socket.accept().await?;
                 // Answers are small and somebody waits for each.
                 let _ = socket.set_nodelay(true);
-                let _ = synod_sys::socket::keep_alive(&socket, IDLE_MAX);
+                let _ = synod_sys::socket::keep_alive(&socket, KEEPALIVE_IDLE);
                 let is_local = address.ip().is_loopback();
                 Ok(match tls.clone() {
-                    Some(tls) => Client::Encrypted { socket, is_local, tls },
-                    None => {
-                        Client::Plain(Connection { is_local, ..Connection::new(Io::Tcp(socket)) })
-                    }
+                    Some(tls) => AcceptedClient::Encrypted { socket, is_local, tls },
+                    None => AcceptedClient::Plain(FrontConnection {
+                        is_local,
+                        ..FrontConnection::new(ConnectionIo::Tcp(socket))
+                    }),
                 })
             }
-            Socket::Unix(socket) => {
+            ListenerSocket::Unix(socket) => {
                 let (socket, _) = socket.accept().await?;
-                Ok(Client::Plain(Connection {
+                Ok(AcceptedClient::Plain(FrontConnection {
                     is_local: true,
-                    ..Connection::new(Io::Unix(socket))
+                    ..FrontConnection::new(ConnectionIo::Unix(socket))
                 }))
             }
         }

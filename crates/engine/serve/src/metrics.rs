@@ -6,15 +6,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
-use crate::Limit;
+use crate::LogThrottle;
 
 /// The connections of all fronts of a process. Clones are the same.
 #[derive(Clone, Debug, Default)]
-pub struct Metrics(Arc<Mutex<Vec<Arc<Counts>>>>);
+pub struct ConnectionMetrics(Arc<Mutex<Vec<Arc<ConnectionCounters>>>>);
 
 /// The connections of one front so far.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Connections {
+pub struct ConnectionStats {
     pub front: &'static str,
     /// Those that got a place.
     pub accepted: u64,
@@ -27,74 +27,77 @@ pub struct Connections {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Event {
+pub(crate) enum ConnectionEvent {
     Accepted,
     Delayed,
-    Ended,
-    Silent,
-    WithoutTls,
+    Closed,
+    HandshakeTimeout,
+    HandshakeFailed,
 }
 
 #[derive(Debug)]
-pub(crate) struct Counts {
+pub(crate) struct ConnectionCounters {
     pub(crate) front: &'static str,
     /// How often each event has happened.
     events: [AtomicU64; 5],
     /// Of a room that is full, and of a system that hands out no connections.
-    warnings: Limit,
+    warnings: LogThrottle,
     /// Of refused clients. They have a limit of their own, so that they cannot drown the others.
-    refusals: Limit,
+    handshake_warnings: LogThrottle,
 }
 
-impl Metrics {
+impl ConnectionMetrics {
     /// What was counted, in the order in which the fronts were opened.
     #[must_use]
-    pub fn read(&self) -> Vec<Connections> {
+    pub fn snapshot(&self) -> Vec<ConnectionStats> {
         let fronts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        fronts.iter().map(|counts| counts.read()).collect()
+        fronts.iter().map(|counters| counters.snapshot()).collect()
     }
 
     /// Where the connections of a front are counted.
-    pub(crate) fn of(&self, front: &'static str) -> Arc<Counts> {
+    pub(crate) fn counters(&self, front: &'static str) -> Arc<ConnectionCounters> {
         let mut fronts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = fronts.iter().find(|counts| counts.front == front) {
-            return Arc::clone(known);
+        if let Some(existing) = fronts.iter().find(|counters| counters.front == front) {
+            return Arc::clone(existing);
         }
-        let (events, warnings, refusals) = Default::default();
-        let counts = Arc::new(Counts { front, events, warnings, refusals });
-        fronts.push(Arc::clone(&counts));
-        counts
+        let (events, warnings, handshake_warnings) = Default::default();
+        let counters = Arc::new(ConnectionCounters { front, events, warnings, handshake_warnings });
+        fronts.push(Arc::clone(&counters));
+        counters
     }
 }
 
-impl Counts {
-    pub(crate) fn add(&self, event: Event) {
+impl ConnectionCounters {
+    pub(crate) fn record(&self, event: ConnectionEvent) {
         self.events[event as usize].fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn warn(&self, what: &'static str, error: Option<io::Error>) {
-        if let Some(more) = self.warnings.pass(Instant::now()) {
+    pub(crate) fn warn(&self, message: &'static str, error: Option<io::Error>) {
+        if let Some(more) = self.warnings.allow(Instant::now()) {
             let error = error.map(tracing::field::display);
-            tracing::warn!(front = self.front, error, more, "{what}");
+            tracing::warn!(front = self.front, error, more, "{message}");
         }
     }
 
-    pub(crate) fn warn_of_refusal(&self, client: Option<SocketAddr>, reason: &io::Error) {
-        if let Some(more) = self.refusals.pass(Instant::now()) {
+    pub(crate) fn warn_handshake_failed(&self, client: Option<SocketAddr>, reason: &io::Error) {
+        if let Some(more) = self.handshake_warnings.allow(Instant::now()) {
             let client = client.map(tracing::field::display);
             tracing::warn!(front = self.front, client, %reason, more, "a TLS handshake failed");
         }
     }
 
-    fn read(&self) -> Connections {
+    fn snapshot(&self) -> ConnectionStats {
         let count = |event| self.events[event as usize].load(Ordering::Relaxed);
-        let accepted = count(Event::Accepted);
-        Connections {
+        let accepted = count(ConnectionEvent::Accepted);
+        ConnectionStats {
             front: self.front,
             accepted,
-            open: accepted.saturating_sub(count(Event::Ended)),
-            delayed: count(Event::Delayed),
-            refused: [("silent", count(Event::Silent)), ("tls", count(Event::WithoutTls))],
+            open: accepted.saturating_sub(count(ConnectionEvent::Closed)),
+            delayed: count(ConnectionEvent::Delayed),
+            refused: [
+                ("silent", count(ConnectionEvent::HandshakeTimeout)),
+                ("tls", count(ConnectionEvent::HandshakeFailed)),
+            ],
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::fmt::{Display, Write};
 
-use crate::{Connections, process};
+use crate::{ConnectionStats, process};
 
 /// A page of metrics in Prometheus' text format.
 #[derive(Debug, Default)]
@@ -44,8 +44,10 @@ impl MetricsPage {
         if labels.is_empty() {
             return self.line(format_args!("{name} {value}"));
         }
-        let labels: Vec<_> =
-            labels.iter().map(|(name, value)| format!("{name}=\"{}\"", escaped(value))).collect();
+        let labels: Vec<_> = labels
+            .iter()
+            .map(|(name, value)| format!("{name}=\"{}\"", escape_label(value)))
+            .collect();
         self.line(format_args!("{name}{{{}}} {value}", labels.join(",")));
     }
 
@@ -61,8 +63,8 @@ impl MetricsPage {
     ) {
         let bounds = bounds.into_iter().map(|bound| bound.to_string());
         let (bucket, mut count) = (format!("{name}_bucket"), 0);
-        for (bound, more) in bounds.chain(["+Inf".to_owned()]).zip(counts) {
-            count += more;
+        for (bound, bucket_count) in bounds.chain(["+Inf".to_owned()]).zip(counts) {
+            count += bucket_count;
             self.value(&bucket, &[labels, &[("le", &bound)]].concat(), count);
         }
         self.value(&format!("{name}_sum"), labels, sum);
@@ -70,9 +72,9 @@ impl MetricsPage {
     }
 
     /// The connections of all fronts of this process.
-    pub fn connections(&mut self, fronts: &[Connections]) {
-        type Count = fn(&Connections) -> u64;
-        let counts: [(_, _, _, Count); 3] = [
+    pub fn connections(&mut self, fronts: &[ConnectionStats]) {
+        type StatGetter = fn(&ConnectionStats) -> u64;
+        let counts: [(_, _, _, StatGetter); 3] = [
             ("accepted_total", "counter", "Connections accepted.", |front| front.accepted),
             ("open", "gauge", "Connections that are open.", |front| front.open),
             (
@@ -82,16 +84,19 @@ impl MetricsPage {
                 |front| front.delayed,
             ),
         ];
-        for (what, kind, help, count) in counts {
-            let name = format!("synod_front_connections_{what}");
+        for (suffix, kind, help, count) in counts {
+            let name = format!("synod_front_connections_{suffix}");
             self.family(&name, kind, help);
-            fronts.iter().for_each(|one| self.value(&name, &[("front", one.front)], count(one)));
+            fronts
+                .iter()
+                .for_each(|stats| self.value(&name, &[("front", stats.front)], count(stats)));
         }
         let name = "synod_front_connections_refused_total";
         self.family(name, "counter", "Those that never came to the front's own protocol.");
-        for (one, (reason, count)) in fronts.iter().flat_map(|one| one.refused.map(|of| (one, of)))
+        for (stats, (reason, count)) in
+            fronts.iter().flat_map(|stats| stats.refused.map(|entry| (stats, entry)))
         {
-            self.value(name, &[("front", one.front), ("reason", reason)], count);
+            self.value(name, &[("front", stats.front), ("reason", reason)], count);
         }
     }
 
@@ -121,7 +126,7 @@ impl MetricsPage {
     }
 }
 
-fn escaped(value: &str) -> String {
+fn escape_label(value: &str) -> String {
     value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }
 
@@ -130,11 +135,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_histogram_counts_up_and_labels_are_escaped() {
+    fn renders_cumulative_histogram_with_escaped_labels() {
         let mut page = MetricsPage::default();
         page.family("took_seconds", "histogram", "How long.");
         page.histogram("took_seconds", &[("of", "a\"b\\c\n")], [0.5, 1.0], &[3, 0, 2], 9.25);
-        let want = r#"# HELP took_seconds How long.
+        let expected = r#"# HELP took_seconds How long.
 # TYPE took_seconds histogram
 took_seconds_bucket{of="a\"b\\c\n",le="0.5"} 3
 took_seconds_bucket{of="a\"b\\c\n",le="1"} 3
@@ -142,6 +147,6 @@ took_seconds_bucket{of="a\"b\\c\n",le="+Inf"} 5
 took_seconds_sum{of="a\"b\\c\n"} 9.25
 took_seconds_count{of="a\"b\\c\n"} 5
 "#;
-        assert_eq!(page.into_text(), want);
+        assert_eq!(page.into_text(), expected);
     }
 }

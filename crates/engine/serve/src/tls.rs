@@ -9,17 +9,17 @@ use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::{self, ServerConfig};
 
-use crate::metrics::{Counts, Event};
-use crate::{Connection, Io};
+use crate::metrics::{ConnectionCounters, ConnectionEvent};
+use crate::{ConnectionIo, FrontConnection};
 
 /// How long a client may take to agree on keys.
-const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How listeners speak TLS. Clones are the same.
 #[derive(Clone, Debug)]
-pub struct Tls(watch::Sender<Arc<ServerConfig>>);
+pub struct ListenerTls(watch::Sender<Arc<ServerConfig>>);
 
-impl Tls {
+impl ListenerTls {
     /// Certificate, demands on clients, and protocols to choose from.
     #[must_use]
     pub fn new(config: Arc<ServerConfig>) -> Self {
@@ -32,30 +32,36 @@ impl Tls {
     }
 
     /// Agrees on keys with a client. The error is what happened, or `None` when everything ends.
-    pub(crate) async fn shake_hands(
+    pub(crate) async fn handshake(
         self,
         socket: TcpStream,
         is_local: bool,
-        counts: Arc<Counts>,
+        counters: Arc<ConnectionCounters>,
         tasks: Tasks,
-    ) -> Result<Connection, Option<Event>> {
+    ) -> Result<FrontConnection, Option<ConnectionEvent>> {
         let acceptor = TlsAcceptor::from(self.0.borrow().clone());
         let client = socket.peer_addr().ok();
-        let shaken = tokio::select! {
+        let result = tokio::select! {
             () = tasks.cancelled() => return Err(None),
-            shaken = tokio::time::timeout(HANDSHAKE_MAX, acceptor.accept(socket)) => shaken,
+            result = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(socket)) => result,
         };
-        let stream = shaken.map_err(|_| Some(Event::Silent))?.map_err(|error| {
-            // A probe of the port only closes its connection, which is no error of TLS.
-            if matches!(error.get_ref(), Some(cause) if cause.is::<rustls::Error>()) {
-                counts.warn_of_refusal(client, &error);
-            }
-            Some(Event::WithoutTls)
-        })?;
-        let agreed = stream.get_ref().1;
-        let shown = agreed.peer_certificates().and_then(|chain| chain.first());
-        let certified = shown.and_then(synod_crypto::common_name);
-        let speaks_http2 = agreed.alpn_protocol() == Some(b"h2");
-        Ok(Connection { io: Io::Tls(Box::new(stream)), certified, speaks_http2, is_local })
+        let stream =
+            result.map_err(|_| Some(ConnectionEvent::HandshakeTimeout))?.map_err(|error| {
+                // A probe of the port only closes its connection, which is no error of TLS.
+                if matches!(error.get_ref(), Some(cause) if cause.is::<rustls::Error>()) {
+                    counters.warn_handshake_failed(client, &error);
+                }
+                Some(ConnectionEvent::HandshakeFailed)
+            })?;
+        let session = stream.get_ref().1;
+        let certificate = session.peer_certificates().and_then(|chain| chain.first());
+        let common_name = certificate.and_then(synod_crypto::common_name);
+        let negotiated_http2 = session.alpn_protocol() == Some(b"h2");
+        Ok(FrontConnection {
+            io: ConnectionIo::Tls(Box::new(stream)),
+            common_name,
+            negotiated_http2,
+            is_local,
+        })
     }
 }

@@ -7,7 +7,8 @@ use axum::response::{IntoResponse, Response};
 use synod_agent::{Holder, Passes};
 use synod_rest::{Problem, ProblemKind, bearer, with_defaults};
 use synod_serve::{
-    Connection, Http2Options, HttpOptions, HttpService, HttpStream, RequestExecutor, serve_http,
+    FrontConnection, Http2Options, HttpOptions, HttpService, HttpStream, RequestExecutor,
+    serve_http,
 };
 use synod_task::{BoxFuture, TaskKind};
 use synod_telemetry::Source;
@@ -45,7 +46,7 @@ impl AppApi {
 }
 
 impl synod_serve::Front for AppFront {
-    fn serve(&self, Connection { mut io, .. }: Connection) -> BoxFuture<'static, ()> {
+    fn serve(&self, FrontConnection { mut io, .. }: FrontConnection) -> BoxFuture<'static, ()> {
         let Self { api, passes, groups, router } = self.clone();
         Box::pin(async move {
             let Some(received) = publisher::serve(&mut io, &api, &passes, &groups).await else {

@@ -12,7 +12,7 @@ use axum::{Json, Router};
 use http::{StatusCode, header};
 use serde_json::json;
 use synod_api::ConsoleUser;
-use synod_serve::{Connection, HttpOptions, HttpService, HttpStream, serve_http};
+use synod_serve::{FrontConnection, HttpOptions, HttpService, HttpStream, serve_http};
 use synod_task::{BoxFuture, Tasks};
 
 use crate::console::Console;
@@ -66,7 +66,7 @@ impl Console {
 }
 
 impl synod_serve::Front for Front {
-    fn serve(&self, connection: Connection) -> BoxFuture<'static, ()> {
+    fn serve(&self, connection: FrontConnection) -> BoxFuture<'static, ()> {
         let (stream, tasks) = (HttpStream::new(connection.io), self.tasks.clone());
         let service = HttpService::from_router(self.router.clone());
         let options = HttpOptions { head_timeout: Some(HEAD_TIMEOUT), http2: None };

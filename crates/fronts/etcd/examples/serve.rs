@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use synod_etcd::{Front, Options};
 use synod_member::{Member, MemberAnnouncement};
-use synod_serve::{Entry, Listener, Metrics, Room};
+use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
 use synod_task::Tasks;
 
 #[tokio::main]
@@ -23,7 +23,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let scratch = tempfile::tempdir()?;
     let data_dir = arguments.next().map_or_else(|| scratch.path().to_owned(), Into::into);
 
-    let listener = Listener::tcp(address.parse()?).await?;
+    let listener = FrontListener::tcp(address.parse()?).await?;
     let address = listener.address().ok_or("it is no socket of TCP")?;
     let member = Member::open(synod_member::MemberOptions::new(data_dir))?;
     let client_urls = vec![format!("http://{address}")];
@@ -35,7 +35,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let tasks = Tasks::new();
     let store = Arc::new(member.store());
     let front = Front::new(store, Arc::new(member.cluster()), Options::default(), &tasks).await?;
-    Entry::new("etcd", [listener], &Room::new(1024), front).open(&Metrics::default(), &tasks);
+    FrontServer::new("etcd", [listener], &ConnectionLimit::new(1024), front)
+        .start(&ConnectionMetrics::default(), &tasks);
     println!("listening on {address}");
 
     tokio::signal::ctrl_c().await?;

@@ -12,7 +12,7 @@ use futures_util::{Stream, StreamExt};
 use http::{Request, Response};
 use prost::Message;
 use synod_access::{Access, AccessControl, AccessError, Permit};
-use synod_serve::Guard;
+use synod_serve::OriginGuard;
 use synod_store::{
     Cluster, Consistency, KeyspaceId, RangeRequest, RangeResponse, Store, Txn, TxnResponse,
 };
@@ -40,7 +40,7 @@ pub(crate) struct Common {
     /// Where the data is.
     pub(crate) keyspace: KeyspaceId,
     pub(crate) options: Options,
-    pub(crate) guard: Guard,
+    pub(crate) guard: OriginGuard,
     pub(crate) standing: Arc<Standing>,
     pub(crate) hub: Arc<Hub>,
     pub(crate) auth: AccessControl,

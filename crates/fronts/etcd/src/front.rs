@@ -9,8 +9,8 @@ use http::{Request, Response, Version};
 use hyper::body::Incoming;
 use synod_access::{AccessControl, AccessOptions};
 use synod_serve::{
-    Connection, Guard, Http2Options, HttpOptions, HttpService, HttpStream, RequestExecutor,
-    ResponseBody, serve_http,
+    FrontConnection, Http2Options, HttpOptions, HttpService, HttpStream, OriginGuard,
+    RequestExecutor, ResponseBody, serve_http,
 };
 use synod_store::{BoxFuture, Cluster, Error as StoreError, KeyspaceId, Store};
 use synod_task::{TaskKind, Tasks};
@@ -90,7 +90,7 @@ impl Front {
         };
         let auth = AccessControl::start(&store, &access, &tasks).await?;
         let shared = Common {
-            guard: Guard::new(&options.names),
+            guard: OriginGuard::new(&options.names),
             store,
             cluster,
             keyspace,
@@ -140,8 +140,8 @@ impl Front {
 impl synod_serve::Front for Front {
     /// Serves HTTP/2 and HTTP/1.1. The common name of the client's certificate is the user of calls that
     /// bring no token, but for those in JSON.
-    fn serve(&self, connection: Connection) -> BoxFuture<'static, ()> {
-        let Connection { io, certified, is_local, .. } = connection;
+    fn serve(&self, connection: FrontConnection) -> BoxFuture<'static, ()> {
+        let FrontConnection { io, common_name: certified, is_local, .. } = connection;
         let certified = certified.map(|name| CertifiedName(name.into()));
         let (wire, begun) = (Wire::new(LenientAuthority::new(io)), Begun::default());
         let mut calls = Calls::new(wire.clone(), begun.clone());
@@ -227,7 +227,7 @@ fn is_grpc<B>(request: &Request<B>) -> bool {
 
 /// Keeps web pages out. Listeners beyond loopback can be reached without tricks by whoever reaches them at
 /// all, and a load balancer before them may name any host.
-fn check<B>(guard: &Guard, is_local: bool, request: &Request<B>) -> Result<(), Status> {
+fn check<B>(guard: &OriginGuard, is_local: bool, request: &Request<B>) -> Result<(), Status> {
     let checked = if is_local { guard.check(request) } else { guard.check_origin(request) };
     checked.map_err(|refusal| Status::permission_denied(refusal.to_string()))
 }

@@ -71,7 +71,7 @@ pub(crate) async fn render(shared: &Shared) -> Result<String, Error> {
     let name = "etcd_network_client_grpc_sent_bytes_total";
     page.counter(name, "Bytes of answers that left.", sent.bytes());
     calls(&mut page, &shared.metrics);
-    page.connections(&shared.options.connections.read());
+    page.connections(&shared.options.connections.snapshot());
     Ok(page.into_text())
 }
 

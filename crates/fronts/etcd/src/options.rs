@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use synod_serve::Metrics;
+use synod_serve::ConnectionMetrics;
 
 /// Bounds and names of a front.
 #[derive(Clone, Debug)]
@@ -36,7 +36,7 @@ pub struct Options {
     /// own. gRPC is out of reach of such pages, and not asked.
     pub names: Vec<String>,
     /// The connections of this process, which `/metrics` tells.
-    pub connections: Metrics,
+    pub connections: ConnectionMetrics,
 }
 
 impl Options {
@@ -62,7 +62,7 @@ impl Default for Options {
             ping_interval: Some(Duration::from_secs(2 * 60 * 60)),
             ping_timeout: Duration::from_secs(20),
             names: Vec::new(),
-            connections: Metrics::default(),
+            connections: ConnectionMetrics::default(),
         }
     }
 }

@@ -13,7 +13,7 @@ use synod_proxy::ServedSoFar;
 use synod_registry::{Addresses, Registry};
 use synod_rest::{Problem, ProblemKind};
 use synod_sagas::Sagas;
-use synod_serve::Metrics;
+use synod_serve::ConnectionMetrics;
 use synod_store::{Cluster, KeyspaceId, Store};
 use synod_task::Tasks;
 use synod_telemetry::Telemetry;
@@ -56,7 +56,7 @@ pub struct Parts {
     /// What instances take of the machine.
     pub usages: UsageReader,
     /// The connections of all fronts.
-    pub connections: Metrics,
+    pub connections: ConnectionMetrics,
     /// Whether the daemon runs for its apps only, and may be asked to end with the last one.
     pub ends_when_idle: bool,
     /// What those who may use this API find beside it, in words of others.
@@ -133,7 +133,7 @@ impl Api {
         &self.shared.parts.usages
     }
 
-    pub(crate) fn connections(&self) -> &Metrics {
+    pub(crate) fn connections(&self) -> &ConnectionMetrics {
         &self.shared.parts.connections
     }
 

@@ -24,7 +24,7 @@ use synod_api::{
 use synod_rest::{
     AccessPolicy, Body, Json, Params, Problem, ProblemKind, backup_response, guarded, routes,
 };
-use synod_serve::Guard;
+use synod_serve::OriginGuard;
 use synod_store::{
     BoxFuture, Cluster, Consistency, KeyspaceId, Measured, MemberId, NewMember, Store,
 };
@@ -62,7 +62,7 @@ impl ClusterApi {
         &self,
         hosts: &[String],
     ) -> impl Fn(Request<Incoming>) -> BoxFuture<'static, Response> + Clone + use<> {
-        let router = self.router(AccessPolicy { guard: Guard::new(hosts), token: None });
+        let router = self.router(AccessPolicy { guard: OriginGuard::new(hosts), token: None });
         let service = TowerToHyperService::new(router);
         move |request| {
             let answer = service.call(request);

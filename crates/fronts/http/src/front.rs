@@ -1,7 +1,7 @@
 //! The admin API on its listeners.
 
 use synod_rest::{AccessPolicy, LocalFront, Token};
-use synod_serve::Guard;
+use synod_serve::OriginGuard;
 use synod_task::Tasks;
 
 use crate::api::Api;
@@ -12,7 +12,7 @@ impl Api {
     /// The API for those who can open its unix socket.
     #[must_use]
     pub fn for_owner(&self) -> LocalFront {
-        let policy = AccessPolicy { guard: Guard::of_unix_socket(), token: None };
+        let policy = AccessPolicy { guard: OriginGuard::for_unix_socket(), token: None };
         LocalFront::new(router(self, policy), self.tasks().clone())
     }
 
@@ -20,7 +20,7 @@ impl Api {
     /// TLS the token would be readable on the way.
     #[must_use]
     pub fn for_holders(&self, token: Token) -> LocalFront {
-        let policy = AccessPolicy { guard: Guard::default(), token: Some(token) };
+        let policy = AccessPolicy { guard: OriginGuard::default(), token: Some(token) };
         LocalFront::new(router(self, policy), self.tasks().clone())
     }
 }
@@ -29,7 +29,7 @@ impl ClusterApi {
     /// The cluster's part alone for those who can open its unix socket, until `tasks` are cancelled.
     #[must_use]
     pub fn for_owner(&self, tasks: &Tasks) -> LocalFront {
-        let policy = AccessPolicy { guard: Guard::of_unix_socket(), token: None };
+        let policy = AccessPolicy { guard: OriginGuard::for_unix_socket(), token: None };
         LocalFront::new(self.router(policy), tasks.clone())
     }
 }

@@ -22,7 +22,7 @@ pub(crate) async fn page(State(api): State<Api>) -> Result<Response, Problem> {
     instances(&mut page, &usage);
     work::write(&mut page, &api, &usage).await;
     store(&mut page, &api).await?;
-    page.connections(&api.connections().read());
+    page.connections(&api.connections().snapshot());
     page.process();
     Ok(([(CONTENT_TYPE, MetricsPage::CONTENT_TYPE)], page.into_text()).into_response())
 }

@@ -136,13 +136,13 @@ impl Front {
 }
 
 impl synod_serve::Front for Front {
-    fn serve(&self, connection: synod_serve::Connection) -> BoxFuture<'static, ()> {
+    fn serve(&self, connection: synod_serve::FrontConnection) -> BoxFuture<'static, ()> {
         Box::pin(self.clone().serve_client(connection))
     }
 }
 
 impl Front {
-    async fn serve_client(self, client: synod_serve::Connection) {
+    async fn serve_client(self, client: synod_serve::FrontConnection) {
         let mut stream = client.io;
         let greeted = tokio::select! {
             () = self.tasks.cancelled() => return,

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use synod_base::Backoff;
-use synod_serve::Limit;
+use synod_serve::LogThrottle;
 use synod_task::{TaskKind, Tasks};
 use synod_telemetry::Batch;
 use tokio::sync::Notify;
@@ -51,7 +51,7 @@ pub struct Forwarder(Arc<BTreeMap<Signal, Queue>>);
 struct Queue {
     waiting: Mutex<Waiting>,
     came: Notify,
-    warnings: Limit,
+    warnings: LogThrottle,
 }
 
 #[derive(Default)]
@@ -107,7 +107,7 @@ impl Forwarder {
             queue.came.notify_one();
         } else {
             waiting.dropped += count;
-            if queue.warnings.pass(Instant::now()).is_some() {
+            if queue.warnings.allow(Instant::now()).is_some() {
                 let dropped = std::mem::take(&mut waiting.dropped);
                 tracing::warn!(%signal, dropped, "more comes than the OTLP backend takes");
             }

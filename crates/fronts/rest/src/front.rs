@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::Router;
-use synod_serve::{Connection, HttpOptions, HttpService, HttpStream, serve_http};
+use synod_serve::{FrontConnection, HttpOptions, HttpService, HttpStream, serve_http};
 use synod_task::{BoxFuture, Tasks};
 
 /// How long a client may take to send a request's head.
@@ -25,7 +25,7 @@ impl LocalFront {
 }
 
 impl synod_serve::Front for LocalFront {
-    fn serve(&self, connection: Connection) -> BoxFuture<'static, ()> {
+    fn serve(&self, connection: FrontConnection) -> BoxFuture<'static, ()> {
         if !connection.is_local {
             tracing::error!("the admin API is served on this machine only");
             return Box::pin(async {});

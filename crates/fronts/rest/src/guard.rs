@@ -5,7 +5,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
-use synod_serve::{Guard, Refusal};
+use synod_serve::{OriginGuard, OriginGuardError};
 
 use crate::problem::{Problem, ProblemKind};
 use crate::token::Token;
@@ -14,7 +14,7 @@ use crate::token::Token;
 #[derive(Clone, Debug, Default)]
 pub struct AccessPolicy {
     /// Keeps out web pages.
-    pub guard: Guard,
+    pub guard: OriginGuard,
     /// Keeps out other users of the machine; `None` where the socket's mode does, or another front.
     pub token: Option<Token>,
 }
@@ -39,8 +39,8 @@ impl AccessPolicy {
     fn check<B>(&self, request: &http::Request<B>) -> Result<(), Problem> {
         self.guard.check(request).map_err(|refusal| {
             let kind = match refusal {
-                Refusal::Host => ProblemKind::HostNotAllowed,
-                Refusal::Origin => ProblemKind::OriginNotAllowed,
+                OriginGuardError::Host => ProblemKind::HostNotAllowed,
+                OriginGuardError::Origin => ProblemKind::OriginNotAllowed,
             };
             Problem::new(kind, refusal.to_string())
         })?;

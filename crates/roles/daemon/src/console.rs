@@ -16,7 +16,7 @@ use synod_datadir::DataDir;
 use synod_diagnose::stalled;
 use synod_diagnose::why::{of_all, of_trace};
 use synod_logs::LogReader;
-use synod_serve::{Entry, Listener, Room};
+use synod_serve::{ConnectionLimit, FrontListener, FrontServer};
 use synod_store::Cluster;
 use synod_task::Tasks;
 use tokio::time::timeout;
@@ -35,7 +35,7 @@ const WHY_WITHIN: Duration = Duration::from_secs(20);
 const MEMBER_WITHIN: Duration = Duration::from_secs(1);
 
 /// Listens where the last daemon did, if that port is free. Answers the port, too.
-pub(crate) fn listen(console: &Console, data_dir: &DataDir) -> Result<(Entry, u16)> {
+pub(crate) fn listen(console: &Console, data_dir: &DataDir) -> Result<(FrontServer, u16)> {
     let path = data_dir.path().join("console.port");
     let before = fs::read_to_string(&path).ok().and_then(|text| text.trim().parse().ok());
     let mut ports = before.into_iter().chain(data_dir.ports(PORTS));
@@ -49,18 +49,18 @@ pub(crate) fn listen(console: &Console, data_dir: &DataDir) -> Result<(Entry, u1
 }
 
 /// Listens for a console without a daemon.
-pub fn listen_anywhere(front: Front) -> Result<(Entry, u16)> {
+pub fn listen_anywhere(front: Front) -> Result<(FrontServer, u16)> {
     let bound = PORTS.into_iter().find_map(|port| Some((port, bind(port).ok()?)));
     let (port, listeners) = bound.with_context(|| format!("no port of {PORTS:?} is free"))?;
     Ok((entry(listeners, front), port))
 }
 
-fn entry(listeners: Vec<Listener>, front: Front) -> Entry {
-    Entry::new("console", listeners, &Room::new(CONNECTIONS_MAX), front)
+fn entry(listeners: Vec<FrontListener>, front: Front) -> FrontServer {
+    FrontServer::new("console", listeners, &ConnectionLimit::new(CONNECTIONS_MAX), front)
 }
 
 /// Browsers try `::1` first for a name below `localhost`. Another program there would get their cookies.
-fn bind(port: u16) -> io::Result<Vec<Listener>> {
+fn bind(port: u16) -> io::Result<Vec<FrontListener>> {
     let mut sockets = vec![TcpListener::bind((Ipv4Addr::LOCALHOST, port))?];
     match TcpListener::bind((Ipv6Addr::LOCALHOST, port)) {
         Ok(socket) => sockets.push(socket),
@@ -68,7 +68,7 @@ fn bind(port: u16) -> io::Result<Vec<Listener>> {
         // This machine has no IPv6.
         Err(_) => {}
     }
-    sockets.into_iter().map(|socket| Listener::inherited(socket.into())).collect()
+    sockets.into_iter().map(|socket| FrontListener::inherited(socket.into())).collect()
 }
 
 /// Answers as `synod why` does, by the same code, which asks this daemon.

@@ -18,7 +18,7 @@ use synod_agent::{Companion, offline};
 use synod_base::Backoff;
 use synod_datadir::DataDir;
 use synod_proxy::{BindError, Setup, Steering, TrustedProxies, View};
-use synod_serve::{Entry, Listener, Metrics, Room};
+use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
 use synod_store::{Consistency, KeyRange, RangeRequest, Revision, SYNOD, Store};
 use synod_sys::process::Process;
 use synod_task::{TaskKind, Tasks};
@@ -78,7 +78,7 @@ impl DataPlane {
         kept: &Kept,
         trusted_proxies: &TrustedProxies,
         view: View,
-        metrics: &Metrics,
+        metrics: &ConnectionMetrics,
         tasks: &Tasks,
     ) -> Result<Self> {
         let home = Home::new(data_dir)?;
@@ -90,7 +90,7 @@ impl DataPlane {
         let (port, is_moved) = listen(data_dir, args, &view)?;
 
         let store = home.directory.join("store.sock");
-        self::store(&store, kept, &tasks).await?.open(metrics, &tasks);
+        self::store(&store, kept, &tasks).await?.start(metrics, &tasks);
         let setup = Setup {
             program: program()?,
             node: kept.node.clone(),
@@ -382,9 +382,14 @@ fn bind(choice: &Choice) -> Result<TcpListener> {
 }
 
 /// The store for the data plane, which is its client like any other.
-async fn store(path: &Path, kept: &Kept, tasks: &Tasks) -> Result<Entry> {
+async fn store(path: &Path, kept: &Kept, tasks: &Tasks) -> Result<FrontServer> {
     let front = synod_native::Front::new(kept.store.clone(), kept.cluster.clone(), tasks).await?;
-    Ok(Entry::new("data-plane", [Listener::unix(path)?], &Room::new(CLIENTS_MAX), front))
+    Ok(FrontServer::new(
+        "data-plane",
+        [FrontListener::unix(path)?],
+        &ConnectionLimit::new(CLIENTS_MAX),
+        front,
+    ))
 }
 
 /// Which build of the program this is.

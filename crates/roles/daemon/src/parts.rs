@@ -18,7 +18,7 @@ use synod_otlp::platform::record_requests;
 use synod_proxy::{FailedConnection, OnFailedConnection, ServedSoFar, View};
 use synod_registry::{Addresses, Registry};
 use synod_rest::Token;
-use synod_serve::{Entry, Listener, Metrics, Room};
+use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
 use synod_store::{Consistency, KeyRange, RangeRequest, SYNOD};
 use synod_sys::clock::now_ms;
 use synod_task::{TaskKind, Tasks};
@@ -71,14 +71,14 @@ impl Parts {
             let (telemetry, forwarder) = (telemetry.clone(), forwarder.clone());
             move |spans| record_requests(&telemetry, forwarder.as_ref(), spans)
         });
-        let metrics = Metrics::default();
+        let metrics = ConnectionMetrics::default();
         let data_plane =
             DataPlane::start(data_dir, args, kept, &trusted, view, &metrics, &tasks).await?;
         let api_tcp = match args.api_port {
-            Some(port) => Some(Listener::tcp((Ipv4Addr::LOCALHOST, port).into()).await?),
+            Some(port) => Some(FrontListener::tcp((Ipv4Addr::LOCALHOST, port).into()).await?),
             None => None,
         };
-        let api_address = api_tcp.as_ref().and_then(Listener::address);
+        let api_address = api_tcp.as_ref().and_then(FrontListener::address);
         let health = health(node, data_plane.port(), api_address.map(|address| address.port()));
 
         taken_down::carry_out(data_dir, &Jobs::new(Arc::clone(store))).await?;
@@ -146,7 +146,7 @@ impl Parts {
         let opened = Console::open(shown, fronts.clone()).map_err(anyhow::Error::from);
         match opened.and_then(|opened| Ok((console::listen(&opened, data_dir)?, opened))) {
             Ok(((entry, port), opened)) => {
-                entry.open(&metrics, &fronts);
+                entry.start(&metrics, &fronts);
                 beside = beside.merge(opened.api(port));
             }
             Err(error) => tracing::error!("there is no console: {error:#}"),
@@ -173,7 +173,7 @@ impl Parts {
         };
         let api = Api::new(parts, fronts.clone());
         for entry in list(&api, data_dir, api_tcp)? {
-            entry.open(&metrics, &fronts);
+            entry.start(&metrics, &fronts);
         }
         let otlp = synod_otlp::router(telemetry.clone(), forwarder);
         let front = api.app_api().front(programs.passes().clone(), otlp);
@@ -237,15 +237,19 @@ fn served(view: Arc<View>) -> Arc<dyn Fn() -> ServedSoFar + Send + Sync> {
 }
 
 /// The fronts of a daemon, as a list.
-fn list(api: &Api, data_dir: &DataDir, api_tcp: Option<Listener>) -> Result<Vec<Entry>> {
-    let room = || Room::new(synod_http::CONNECTIONS_MAX);
-    let mut list =
-        vec![Entry::new("api", [Listener::unix(&data_dir.socket())?], &room(), api.for_owner())];
+fn list(api: &Api, data_dir: &DataDir, api_tcp: Option<FrontListener>) -> Result<Vec<FrontServer>> {
+    let room = || ConnectionLimit::new(synod_http::CONNECTIONS_MAX);
+    let mut list = vec![FrontServer::new(
+        "api",
+        [FrontListener::unix(&data_dir.socket())?],
+        &room(),
+        api.for_owner(),
+    )];
     if let Some(listener) = api_tcp {
         let address = listener.address().context("a TCP listener has an address")?;
         tracing::info!(%address, token = %data_dir.token().display(), "admin API on TCP");
         let front = api.for_holders(token(data_dir)?);
-        list.push(Entry::new("api-tcp", [listener], &room(), front));
+        list.push(FrontServer::new("api-tcp", [listener], &room(), front));
     }
     Ok(list)
 }

@@ -10,7 +10,7 @@ use synod_agent::Passes;
 use synod_app::AppFront;
 use synod_datadir::DataDir;
 use synod_proxy::View;
-use synod_serve::{Entry, Listener, Metrics, Room};
+use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
 use synod_task::Tasks;
 use tokio::runtime::{EnterGuard, Runtime};
 
@@ -74,7 +74,7 @@ pub(crate) fn bind(data_dir: &DataDir, view: &View) -> Result<()> {
 /// However much they ask, it delays nothing of what Synod does for itself; and what they ask for at a time goes to the
 /// store as one.
 pub(crate) struct Programs {
-    listener: Listener,
+    listener: FrontListener,
     passes: Passes,
     thread: Thread,
 }
@@ -85,7 +85,7 @@ impl Programs {
         let socket = view.kept()?.context("it was bound before")?;
         let listener = {
             let _on_it = thread.enter();
-            Listener::inherited(socket.into())?
+            FrontListener::inherited(socket.into())?
         };
         let address = listener.address().context("a TCP listener has an address")?;
         let passes = Passes::new(data_dir.path(), format!("http://{address}"))
@@ -106,12 +106,17 @@ impl Programs {
     }
 
     /// Serves them by `front` for as long as the thread is kept, or until `tasks` are cancelled.
-    pub(crate) fn serve(self, front: AppFront, metrics: &Metrics, tasks: &Tasks) -> Thread {
+    pub(crate) fn serve(
+        self,
+        front: AppFront,
+        metrics: &ConnectionMetrics,
+        tasks: &Tasks,
+    ) -> Thread {
         let Self { listener, thread, .. } = self;
         {
             let _on_it = thread.enter();
-            let room = Room::new(CONNECTIONS_MAX);
-            Entry::new("programs", [listener], &room, front).open(metrics, tasks);
+            let room = ConnectionLimit::new(CONNECTIONS_MAX);
+            FrontServer::new("programs", [listener], &room, front).start(metrics, tasks);
         }
         thread
     }

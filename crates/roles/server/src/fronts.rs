@@ -11,7 +11,7 @@ use synod_etcd::Front;
 use synod_http::ClusterApi;
 use synod_member::split_url;
 use synod_operation::{Failure, FailureKind};
-use synod_serve::{Entry, Listener, Metrics, Room, Tls};
+use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer, ListenerTls};
 use synod_task::Tasks;
 use tokio::sync::watch;
 use tokio_rustls::rustls::ServerConfig;
@@ -34,15 +34,15 @@ pub(crate) struct Fronts {
     stage: watch::Sender<Stage>,
     /// By what names clients reach this machine.
     names: Arc<[String]>,
-    metrics: Metrics,
-    clients: Room,
+    metrics: ConnectionMetrics,
+    clients: ConnectionLimit,
     tls: Option<ClientTls>,
 }
 
 /// How clients are shown in.
 struct ClientTls {
     files: config::Tls,
-    listeners: Tls,
+    listeners: ListenerTls,
     /// What the files held when they were last read whole.
     read: watch::Sender<Arc<ServerConfig>>,
 }
@@ -56,35 +56,48 @@ impl Fronts {
         let (stage, stages) = watch::channel(Stage::default());
         let port =
             |is_for_clients| Port { is_for_clients, stage: stages.clone(), tasks: tasks.clone() };
-        let (clients, probes) = (Room::new(clients_max(files_max)), Room::new(PROBES_MAX));
+        let (clients, probes) =
+            (ConnectionLimit::new(clients_max(files_max)), ConnectionLimit::new(PROBES_MAX));
         let list = [
-            Entry::new("etcd", bind(&config.listen_client, shown).await?, &clients, port(true)),
-            Entry::new("probes", bind(&config.listen_metrics, shown).await?, &probes, port(false)),
-            Entry::new(
+            FrontServer::new(
+                "etcd",
+                bind(&config.listen_client, shown).await?,
+                &clients,
+                port(true),
+            ),
+            FrontServer::new(
+                "probes",
+                bind(&config.listen_metrics, shown).await?,
+                &probes,
+                port(false),
+            ),
+            FrontServer::new(
                 "native",
                 bind(&config.listen_native, shown).await?,
                 &clients,
                 Native(stages),
             ),
         ];
-        let metrics = Metrics::default();
-        list.into_iter().for_each(|entry| entry.open(&metrics, tasks));
+        let metrics = ConnectionMetrics::default();
+        list.into_iter().for_each(|entry| entry.start(&metrics, tasks));
         let names = config.advertise_client.iter().filter_map(|url| host(url)).collect();
         Ok(Self { tasks: tasks.clone(), stage, names, metrics, clients, tls })
     }
 
     /// Lets operators ask how the member stands, which has no quorum yet: at its ports, and at `socket`.
     pub(crate) fn wait(&self, api: &ClusterApi, socket: &Path) -> Result<()> {
-        let (listener, room) = (Listener::unix(socket)?, Room::new(synod_http::CONNECTIONS_MAX));
-        let entry = Entry::new("api", [listener], &room, api.for_owner(&self.tasks));
-        entry.open(&self.metrics, &self.tasks);
+        let (listener, room) =
+            (FrontListener::unix(socket)?, ConnectionLimit::new(synod_http::CONNECTIONS_MAX));
+        let entry = FrontServer::new("api", [listener], &room, api.for_owner(&self.tasks));
+        entry.start(&self.metrics, &self.tasks);
         self.stage.send_replace(Stage::Waiting(api.clone(), Arc::clone(&self.names)));
         Ok(())
     }
 
     /// Serves the native protocol from now on, whatever becomes of the other fronts.
-    pub(crate) fn serve_native(&self, listeners: Vec<Listener>, front: synod_native::Front) {
-        Entry::new("signed", listeners, &self.clients, front).open(&self.metrics, &self.tasks);
+    pub(crate) fn serve_native(&self, listeners: Vec<FrontListener>, front: synod_native::Front) {
+        FrontServer::new("signed", listeners, &self.clients, front)
+            .start(&self.metrics, &self.tasks);
     }
 
     /// Serves clients.
@@ -123,10 +136,13 @@ fn host(url: &str) -> Option<String> {
     Some(if host.contains(':') { format!("[{host}]") } else { host.to_owned() })
 }
 
-pub(crate) async fn bind(listens: &[Listen], tls: Option<&Tls>) -> Result<Vec<Listener>> {
+pub(crate) async fn bind(
+    listens: &[Listen],
+    tls: Option<&ListenerTls>,
+) -> Result<Vec<FrontListener>> {
     let mut bound = Vec::new();
     for Listen { address, is_tls } in listens {
-        let listener = Listener::tcp(*address).await.map_err(|error| {
+        let listener = FrontListener::tcp(*address).await.map_err(|error| {
             let message = format!("{:#}; nothing was started", anyhow::Error::from(error));
             Failure::new(FailureKind::Conflict, message)
         })?;
@@ -141,7 +157,11 @@ pub(crate) async fn bind(listens: &[Listen], tls: Option<&Tls>) -> Result<Vec<Li
 impl ClientTls {
     fn open(files: config::Tls) -> Result<Self> {
         let config = read_tls(&files)?;
-        Ok(Self { files, listeners: Tls::new(early(&config)), read: watch::Sender::new(config) })
+        Ok(Self {
+            files,
+            listeners: ListenerTls::new(early(&config)),
+            read: watch::Sender::new(config),
+        })
     }
 }
 

@@ -14,7 +14,7 @@ use synod_etcd::{Error, Front};
 use synod_http::ClusterApi;
 use synod_http_client::{ClientBody, HttpConnection};
 use synod_serve::{
-    Connection, Front as _, Http2Options, HttpOptions, HttpService, HttpStream, Io,
+    ConnectionIo, Front as _, FrontConnection, Http2Options, HttpOptions, HttpService, HttpStream,
     RequestExecutor, ResponseBody, serve_http,
 };
 use synod_task::{BoxFuture, TaskKind, Tasks};
@@ -76,7 +76,7 @@ pub(crate) struct Port {
 pub(crate) struct Native(pub(crate) watch::Receiver<Stage>);
 
 impl synod_serve::Front for Native {
-    fn serve(&self, connection: Connection) -> BoxFuture<'static, ()> {
+    fn serve(&self, connection: FrontConnection) -> BoxFuture<'static, ()> {
         if let Stage::Serving(serving) = &*self.0.borrow() {
             return serving.native.serve(connection);
         }
@@ -99,7 +99,7 @@ async fn serving(stage: &mut watch::Receiver<Stage>) -> Option<Arc<Serving>> {
 }
 
 impl synod_serve::Front for Port {
-    fn serve(&self, connection: Connection) -> BoxFuture<'static, ()> {
+    fn serve(&self, connection: FrontConnection) -> BoxFuture<'static, ()> {
         // The front's future is returned unwrapped, so no code of this crate runs per request.
         if let Stage::Serving(serving) = &*self.stage.borrow() {
             return self.front(serving).serve(connection);
@@ -109,7 +109,7 @@ impl synod_serve::Front for Port {
 }
 
 impl Port {
-    async fn serve_during_start(mut self, connection: Connection) {
+    async fn serve_during_start(mut self, connection: FrontConnection) {
         // gRPC needs HTTP/2, and probes do without it where they can choose.
         if !self.stage.borrow().is_serving()
             && self.is_for_clients
@@ -130,8 +130,8 @@ impl Port {
         if self.is_for_clients { front } else { front.probes_only() }
     }
 
-    async fn speaks_http2(&mut self, connection: &Connection) -> bool {
-        let Io::Tcp(socket) = &connection.io else { return connection.speaks_http2 };
+    async fn speaks_http2(&mut self, connection: &FrontConnection) -> bool {
+        let ConnectionIo::Tcp(socket) = &connection.io else { return connection.negotiated_http2 };
         let mut start = [0; 3];
         tokio::select! {
             _ = socket.peek(&mut start) => start == *b"PRI",
@@ -141,8 +141,8 @@ impl Port {
     }
 
     /// Serves a connection until the member has come further.
-    fn serve_early(self, connection: Connection) -> BoxFuture<'static, ()> {
-        let Connection { io, certified, is_local, .. } = connection;
+    fn serve_early(self, connection: FrontConnection) -> BoxFuture<'static, ()> {
+        let FrontConnection { io, common_name: certified, is_local, .. } = connection;
         let mut stage = self.stage.clone();
         let http2 = Http2Options::new(RequestExecutor::spawning(&self.tasks, EARLY_STREAM));
         let options = HttpOptions { head_timeout: None, http2: Some(http2) };
@@ -184,8 +184,11 @@ impl Port {
             Stage::Opening => no_leader(),
             Stage::Serving(serving) => {
                 let (ours, theirs) = tokio::io::duplex(PIPE_BYTES);
-                let connection =
-                    Connection { certified, is_local, ..Connection::new(Io::Pipe(theirs)) };
+                let connection = FrontConnection {
+                    common_name: certified,
+                    is_local,
+                    ..FrontConnection::new(ConnectionIo::Pipe(theirs))
+                };
                 self.tasks.spawn_boxed(PASSED_ON, self.front(&serving).serve(connection));
                 match self.pass_on(ours, request).await {
                     Ok(response) => response.map(ResponseBody::new),

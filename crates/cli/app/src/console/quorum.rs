@@ -10,7 +10,7 @@ use synod_client::roster::read_roster;
 use synod_console::QuorumConsole;
 use synod_daemon::console::listen_anywhere;
 use synod_operation::Interrupts;
-use synod_serve::Metrics;
+use synod_serve::ConnectionMetrics;
 use synod_task::Tasks;
 use synod_term::Exit;
 
@@ -27,7 +27,7 @@ pub(super) async fn run(session: &Session, args: &ConsoleArgs, roster: &Path) ->
     let unwritten = || format!("cannot write to {}", directory.path().display());
     let console = QuorumConsole::open(epochs, directory.path()).with_context(unwritten)?;
     let (entry, port) = listen_anywhere(console.front(&tasks))?;
-    entry.open(&Metrics::default(), &tasks);
+    entry.start(&ConnectionMetrics::default(), &tasks);
     let invitation = console.invite(args.name.clone().unwrap_or_else(user), port);
     print(&session.terminal, args, &invitation.with_context(unwritten)?)?;
     session.terminal.say("this command serves the page; Ctrl-C ends it");

@@ -13,7 +13,7 @@ use httparse::{EMPTY_HEADER, Request, Status};
 use synod_agent::Passes;
 use synod_events::Event;
 use synod_rest::{BODY_BYTES_MAX, token_of};
-use synod_serve::Io;
+use synod_serve::ConnectionIo;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::groups::Groups;
@@ -56,7 +56,7 @@ enum Parsed<'a> {
 /// Publishes what a program sends until it hangs up, or until the API's tasks are cancelled. Returns what was received
 /// and not answered when that needs the usual way.
 pub(crate) async fn serve(
-    io: &mut Io,
+    io: &mut ConnectionIo,
     api: &AppApi,
     passes: &Passes,
     groups: &Groups,
@@ -89,7 +89,7 @@ pub(crate) async fn serve(
 
 /// Reads on. Returns false when nothing more comes, or is waited for.
 async fn fill(
-    io: &mut Io,
+    io: &mut ConnectionIo,
     received: &mut BytesMut,
     cancelled: Pin<&mut impl Future<Output = ()>>,
 ) -> bool {

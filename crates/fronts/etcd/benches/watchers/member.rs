@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use synod_etcd::{Front, Options};
 use synod_member::Member;
-use synod_serve::{Entry, Listener, Metrics, Room};
+use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
 use synod_task::Tasks;
 
 /// The process, which ends with this.
@@ -50,10 +50,10 @@ pub(crate) async fn serve() {
     let (store, cluster) = (Arc::new(member.store()), Arc::new(member.cluster()));
     let tasks = Tasks::new();
     let front = Front::new(store, cluster, Options::default(), &tasks).await.unwrap();
-    let listener = Listener::tcp(([127, 0, 0, 1], 0).into()).await.unwrap();
+    let listener = FrontListener::tcp(([127, 0, 0, 1], 0).into()).await.unwrap();
     println!("{}", listener.address().unwrap());
-    let room = Room::new(usize::MAX);
-    Entry::new("etcd", [listener], &room, front).open(&Metrics::default(), &tasks);
+    let room = ConnectionLimit::new(usize::MAX);
+    FrontServer::new("etcd", [listener], &room, front).start(&ConnectionMetrics::default(), &tasks);
     let ended = tokio::task::spawn_blocking(|| std::io::stdin().read_to_end(&mut Vec::new()));
     ended.await.unwrap().unwrap();
     tasks.cancel();

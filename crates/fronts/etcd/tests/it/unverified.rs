@@ -12,7 +12,7 @@ use synod_etcd_proto::etcdserverpb::{MemberListRequest, PutRequest, StatusReques
 use synod_etcd_store::EtcdStore;
 use synod_member::party::{PbftMember, PbftMemberOptions};
 use synod_pbft::{EpochChain, Roster, RosterMember, Signer};
-use synod_serve::{Entry, Listener, Metrics, Room};
+use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
 use synod_store::Error;
 use synod_task::Tasks;
 use tempfile::TempDir;
@@ -72,10 +72,11 @@ async fn a_party_says_unverified_on_every_response_and_raises_no_alarm() {
 async fn our_etcd_client_refuses_a_party_unless_it_is_told_otherwise() {
     let (directory, tasks) = (tempfile::tempdir().unwrap(), Tasks::new());
     let (_parties, front) = start(&directory, &tasks).await;
-    let listener = Listener::tcp(([127, 0, 0, 1], 0).into()).await.unwrap();
+    let listener = FrontListener::tcp(([127, 0, 0, 1], 0).into()).await.unwrap();
     let options =
         synod_etcd_store::EtcdStoreOptions::new([listener.address().unwrap().to_string()]);
-    Entry::new("etcd", [listener], &Room::new(8), front).open(&Metrics::default(), &tasks);
+    FrontServer::new("etcd", [listener], &ConnectionLimit::new(8), front)
+        .start(&ConnectionMetrics::default(), &tasks);
     let refused = EtcdStore::connect(options.clone()).await.unwrap_err();
     assert!(matches!(&refused, Error::Unsupported { what } if what.contains("Apps cannot run")));
     EtcdStore::connect(synod_etcd_store::EtcdStoreOptions { allow_unverified: true, ..options })

@@ -24,7 +24,9 @@ use synod_etcd_proto::etcdserverpb::{
 use synod_etcd_proto::v3electionpb::election_client::ElectionClient;
 use synod_etcd_proto::v3lockpb::lock_client::LockClient;
 use synod_member::{Member, MemberAnnouncement};
-use synod_serve::{Entry, Front as _, Io, Listener, Metrics, Room};
+use synod_serve::{
+    ConnectionIo, ConnectionLimit, ConnectionMetrics, Front as _, FrontListener, FrontServer,
+};
 use synod_store::{Cluster, Consistency, Store};
 use synod_task::Tasks;
 use tempfile::TempDir;
@@ -44,7 +46,7 @@ pub(crate) struct World {
     tasks: Tasks,
     connection: Connection,
     /// Those at a port.
-    connections: Metrics,
+    connections: ConnectionMetrics,
     member: Mutex<Option<Member>>,
     directory: TempDir,
 }
@@ -117,10 +119,11 @@ impl World {
 
     /// A port of this machine at which the front is served, too.
     pub(crate) async fn listen(&self) -> SocketAddr {
-        let listener = Listener::tcp(([127, 0, 0, 1], 0).into()).await.unwrap();
+        let listener = FrontListener::tcp(([127, 0, 0, 1], 0).into()).await.unwrap();
         let address = listener.address().unwrap();
-        let entry = Entry::new("etcd", [listener], &Room::new(64), self.front.clone());
-        entry.open(&self.connections, &self.tasks);
+        let entry =
+            FrontServer::new("etcd", [listener], &ConnectionLimit::new(64), self.front.clone());
+        entry.start(&self.connections, &self.tasks);
         address
     }
 
@@ -224,9 +227,11 @@ impl World {
 /// The client's end of a connection to `front`, after it has shown a certificate of this name.
 pub(crate) fn dial(front: &Front, certified: Option<&str>) -> DuplexStream {
     let (client, server) = tokio::io::duplex(PIPE);
-    let unknown = synod_serve::Connection::new(Io::Pipe(server));
+    let unknown = synod_serve::FrontConnection::new(ConnectionIo::Pipe(server));
     let certified = certified.map(Into::into);
-    tokio::spawn(front.clone().serve(synod_serve::Connection { certified, ..unknown }));
+    tokio::spawn(
+        front.clone().serve(synod_serve::FrontConnection { common_name: certified, ..unknown }),
+    );
     client
 }
 

@@ -24,7 +24,7 @@ use synod_proxy::{Served, ServedSoFar};
 use synod_registry::{Addresses, Registry};
 use synod_rest::Token;
 use synod_sagas::Sagas;
-use synod_serve::{Entry, Listener, Metrics, Room};
+use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
 use synod_store::{DeleteRange, KeyRange, Op, SYNOD, Store, Txn};
 use synod_task::{Overdue, Tasks};
 use synod_telemetry::Telemetry;
@@ -107,20 +107,20 @@ impl Home {
                 ServedSoFar { services: vec![served], until: UNIX_EPOCH }
             }),
             usages: UsageReader::new(&dir.path().join("data")),
-            connections: Metrics::default(),
+            connections: ConnectionMetrics::default(),
             ends_when_idle,
             beside: Router::new().route("/api/greeting", get("hello")),
         };
         let (subscriptions, sagas) = (parts.subscriptions.clone(), parts.sagas.clone());
         let api = Api::new(parts, tasks.clone());
-        let unix = Listener::unix(&dir.path().join("data/api.sock")).expect("a socket");
-        let tcp = Listener::tcp(([127, 0, 0, 1], 0).into()).await.expect("a free port");
+        let unix = FrontListener::unix(&dir.path().join("data/api.sock")).expect("a socket");
+        let tcp = FrontListener::tcp(([127, 0, 0, 1], 0).into()).await.expect("a free port");
         let port = tcp.address().expect("it is none of a file").port();
         let token = Token::new(SECRET).expect("long enough");
-        let room = Room::new(synod_http::CONNECTIONS_MAX);
+        let room = ConnectionLimit::new(synod_http::CONNECTIONS_MAX);
         for (listener, front) in [(unix, api.for_owner()), (tcp, api.for_holders(token))] {
-            let entry = Entry::new("api", [listener], &room, front);
-            entry.open(&Metrics::default(), &tasks);
+            let entry = FrontServer::new("api", [listener], &room, front);
+            entry.start(&ConnectionMetrics::default(), &tasks);
         }
         Self { dir, store, api, tasks, telemetry, subscriptions, sagas, port, _member: member }
     }

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use synod_agent::Passes;
 use synod_app::AppFront;
 use synod_events::Reply;
-use synod_serve::{Connection, Front as _, Io};
+use synod_serve::{ConnectionIo, Front as _, FrontConnection};
 use synod_telemetry::{Batch, Event, Source};
 use tokio::net::TcpListener;
 
@@ -293,7 +293,7 @@ impl<'a> Tour<'a> {
         let answer = match self.programs.clone() {
             Some(front) => {
                 let (client, server) = tokio::io::duplex(4096);
-                tokio::spawn(front.serve(Connection::new(Io::Pipe(server))));
+                tokio::spawn(front.serve(FrontConnection::new(ConnectionIo::Pipe(server))));
                 send(client, request.clone().map(Full::new)).await
             }
             None => self.home.open_tcp(request.clone().map(Full::new)).await,

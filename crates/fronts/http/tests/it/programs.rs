@@ -9,7 +9,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use synod_agent::Passes;
-use synod_serve::{Connection, Front as _, Io};
+use synod_serve::{ConnectionIo, Front as _, FrontConnection};
 use synod_telemetry::Source;
 
 use crate::home::Home;
@@ -26,7 +26,7 @@ async fn http2_is_spoken_and_who_asks_is_known_beside_the_api() {
     let token = passes.of_app("shop").remove("SYNOD_TOKEN").expect("a token");
     let front = home.api.app_api().front(passes, Router::new().route("/who", get(who)));
     let (client, server) = tokio::io::duplex(4096);
-    tokio::spawn(front.serve(Connection::new(Io::Pipe(server))));
+    tokio::spawn(front.serve(FrontConnection::new(ConnectionIo::Pipe(server))));
     let connected = http2::handshake(TokioExecutor::new(), TokioIo::new(client)).await;
     let (mut requests, connection) = connected.expect("HTTP/2 is spoken");
     tokio::spawn(connection);

@@ -3,7 +3,7 @@
 use http::{Method, Request};
 use http_body_util::Full;
 use synod_rest::Token;
-use synod_serve::{Connection, Front as _, Io};
+use synod_serve::{ConnectionIo, Front as _, FrontConnection};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::home::{Home, SECRET};
@@ -59,7 +59,7 @@ async fn who_connects_beyond_loopback_is_hung_up_on() {
     let (mut client, server) = tokio::io::duplex(4096);
     client.write_all(b"GET /v1/version HTTP/1.1\r\nhost: localhost\r\n\r\n").await.expect("room");
     let front = home.api.for_holders(Token::new(SECRET).expect("long enough"));
-    tokio::spawn(front.serve(Connection::new(Io::Pipe(server))));
+    tokio::spawn(front.serve(FrontConnection::new(ConnectionIo::Pipe(server))));
     let read = tokio::time::timeout(crate::home::PATIENCE, client.read(&mut [0])).await;
     assert_eq!(read.expect("it is hung up on").expect("a clean end"), 0, "nothing is answered");
 }

@@ -15,7 +15,7 @@ use synod_pbft::{
     SignedReply, SignedRequest,
 };
 use synod_pbft_client::PbftClient;
-use synod_serve::Listener;
+use synod_serve::FrontListener;
 use synod_store::{
     BoxFuture, ChangeError, Cluster, Consistency, Error, MemberId, MemberInfo, MemberStatus,
     NewMember, SnapshotStream, Store,
@@ -157,7 +157,7 @@ impl Fake {
         self.held.subscribe().wait_for(|held| *held == count).await.unwrap();
     }
 
-    pub(crate) async fn serve(&mut self, listener: Listener) {
+    pub(crate) async fn serve(&mut self, listener: FrontListener) {
         self.tasks = Tasks::new();
         founders::serve(listener, MemoryStore::new(), self.clone(), &self.tasks).await;
     }

@@ -10,7 +10,7 @@ use synod_native::Front;
 use synod_party::PbftService;
 use synod_pbft::{AccessLevel, EpochChain, Roster, RosterClient, RosterMember, Signer};
 use synod_pbft_client::{PbftClientOptions, RosterFile, write_roster};
-use synod_serve::{Entry, Listener, Metrics, Room};
+use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
 use synod_store::{Op, Put, SYNOD, Store, Txn};
 use synod_task::Tasks;
 
@@ -56,20 +56,21 @@ pub(crate) fn options(epochs: &EpochChain, seed: u8) -> PbftClientOptions {
     }
 }
 
-pub(crate) async fn listen() -> (Listener, SocketAddr) {
-    let listener = Listener::tcp(synod_testkit::reserved_address()).await.unwrap();
+pub(crate) async fn listen() -> (FrontListener, SocketAddr) {
+    let listener = FrontListener::tcp(synod_testkit::reserved_address()).await.unwrap();
     let address = listener.address().unwrap();
     (listener, address)
 }
 
 pub(crate) async fn serve(
-    listener: Listener,
+    listener: FrontListener,
     store: impl Store,
     party: impl PbftService,
     tasks: &Tasks,
 ) {
     let front = Front::for_party(Arc::new(store), Arc::new(party), tasks).await.unwrap();
-    Entry::new("native", [listener], &Room::new(64), front).open(&Metrics::default(), tasks);
+    FrontServer::new("native", [listener], &ConnectionLimit::new(64), front)
+        .start(&ConnectionMetrics::default(), tasks);
 }
 
 pub(crate) fn put(key: &str, value: &str) -> Txn {

@@ -10,7 +10,7 @@ use synod_pbft_client::PbftClient;
 use synod_remote::dial::dial;
 use synod_remote::wire::{self, ToClient, ToMember, push_frame};
 use synod_remote::{RemoteSecurity, RemoteStore};
-use synod_serve::Listener;
+use synod_serve::FrontListener;
 use synod_store::{ChangeError, Consistency, Error, KeyRange, RangeRequest, SYNOD, Store};
 use tokio::io::AsyncWriteExt;
 
@@ -112,7 +112,7 @@ async fn a_request_is_sent_again_on_a_new_connection() {
         party.holds(1).await;
         let _ = party.tasks.shutdown(LONG).await;
         party.turn(Honest);
-        party.serve(Listener::tcp(party.address).await.unwrap()).await;
+        party.serve(FrontListener::tcp(party.address).await.unwrap()).await;
     };
     tokio::join!(client.txn(put("key", "value")), restart).0.unwrap();
     assert_eq!(fakes.book.requests.lock().unwrap().len(), 1);

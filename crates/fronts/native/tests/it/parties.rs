@@ -9,7 +9,7 @@ use synod_member::party::{PbftMember, PbftMemberOptions};
 use synod_pbft::{Epoch, EpochChain, RosterMember, SignedReply, Signer};
 use synod_pbft_client::receipt::{self, Receipt};
 use synod_pbft_client::{EndorsementCount, PbftClient, status};
-use synod_serve::Listener;
+use synod_serve::FrontListener;
 use synod_store::{Consistency, Error, KeyRange, RangeRequest, SYNOD, Store, WatchRequest};
 use synod_task::Tasks;
 use synod_testkit::MemoryStore;
@@ -39,7 +39,7 @@ impl Drop for Running {
 }
 
 /// A new member's entry, and the listener of its native port.
-async fn candidate(seed: u8) -> (RosterMember, Listener) {
+async fn candidate(seed: u8) -> (RosterMember, FrontListener) {
     let peer = synod_testkit::reserved_address_on([127, 0, 1, seed].into());
     let (listener, native) = listen().await;
     (member(seed, peer, native), listener)
@@ -60,7 +60,7 @@ impl Parties {
         parties
     }
 
-    async fn run(&mut self, seed: u8, epochs: &EpochChain, listener: Listener) {
+    async fn run(&mut self, seed: u8, epochs: &EpochChain, listener: FrontListener) {
         let entry = epochs.current().roster.member_by_key(Signer::public_key(&key(seed))).unwrap();
         let (dir, peer) = (self.directory.path().join(&entry.name), entry.peer_address.parse());
         let mut options = PbftMemberOptions::new(dir, key(seed), epochs.clone(), peer.unwrap());
@@ -144,7 +144,7 @@ async fn a_false_hint_neither_wakes_a_watch_nor_stalls_it() {
     let _ = liar.front.shutdown(LONG).await;
     let address = parties.epochs.current().roster.members()[3].client_address.parse().unwrap();
     let tasks = Tasks::new();
-    serve(Listener::tcp(address).await.unwrap(), ahead, liar.member.cluster(), &tasks).await;
+    serve(FrontListener::tcp(address).await.unwrap(), ahead, liar.member.cluster(), &tasks).await;
 
     let client = parties.client(WRITER).await;
     let all = WatchRequest { keyspace: SYNOD, range: KeyRange::all(), from: None };

@@ -20,7 +20,7 @@ use synod_pbft_client::evidence::{self, EvidenceError};
 use synod_pbft_client::receipt::{self, Receipt, ReceiptConsensus, ReceiptError, VerifiedReceipt};
 use synod_pbft_client::{RosterFile, status};
 use synod_remote::RemoteSecurity;
-use synod_serve::{Entry, Metrics, Room};
+use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontServer};
 use synod_store::{KeyRange, RangeRequest, SYNOD, Store};
 
 use crate::fakes::Fakes;
@@ -133,8 +133,8 @@ async fn raft_roster(subject: &Subject, seeds: [Option<u8>; 3]) -> RosterFile {
             front = front.signing_with(key(seed));
         }
         let (listener, at) = listen().await;
-        Entry::new("native", [listener], &Room::new(8), front)
-            .open(&Metrics::default(), &subject.tasks);
+        FrontServer::new("native", [listener], &ConnectionLimit::new(8), front)
+            .start(&ConnectionMetrics::default(), &subject.tasks);
         let key = to_hex(&key(listed).public_key());
         text += &format!("[member.m{listed}]\nkey = '{key}'\npeer = '{at}'\nclient = '{at}'\n");
     }

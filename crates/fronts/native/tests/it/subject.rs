@@ -6,7 +6,7 @@ use std::sync::Arc;
 use synod_member::{Member, MemberOptions};
 use synod_native::Front;
 use synod_remote::RemoteStore;
-use synod_serve::{Entry, Listener, Metrics, Room};
+use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
 use synod_task::Tasks;
 
 /// A member of its own directory, reached through a front.
@@ -39,9 +39,10 @@ impl Subject {
 pub(crate) async fn serve(member: &Member, tasks: &Tasks) -> SocketAddr {
     let (store, cluster) = (Arc::new(member.store()), Arc::new(member.cluster()));
     let front = Front::new(store, cluster, tasks).await.unwrap();
-    let listener = Listener::tcp(synod_testkit::reserved_address()).await.unwrap();
+    let listener = FrontListener::tcp(synod_testkit::reserved_address()).await.unwrap();
     let address = listener.address().unwrap();
-    Entry::new("native", [listener], &Room::new(64), front).open(&Metrics::default(), tasks);
+    FrontServer::new("native", [listener], &ConnectionLimit::new(64), front)
+        .start(&ConnectionMetrics::default(), tasks);
     address
 }
 

@@ -7,19 +7,19 @@ const INTERVAL: Duration = Duration::from_secs(10);
 
 /// Lets one warning pass per ten seconds and counts the others.
 #[derive(Debug, Default)]
-pub struct Limit(Mutex<(Option<Instant>, u64)>);
+pub struct LogThrottle(Mutex<(Option<Instant>, u64)>);
 
-impl Limit {
+impl LogThrottle {
     /// How many were held back since the last one that passed, if this one may.
-    pub fn pass(&self, now: Instant) -> Option<u64> {
+    pub fn allow(&self, now: Instant) -> Option<u64> {
         let mut state = self.0.lock().expect("nobody panics with it");
-        let (last, held_back) = &mut *state;
+        let (last, suppressed) = &mut *state;
         if last.is_some_and(|last| now.saturating_duration_since(last) < INTERVAL) {
-            *held_back += 1;
+            *suppressed += 1;
             return None;
         }
         *last = Some(now);
-        Some(std::mem::take(held_back))
+        Some(std::mem::take(suppressed))
     }
 }
 
@@ -28,11 +28,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_passes_and_says_how_many_did_not() {
-        let (limit, start) = (Limit::default(), Instant::now());
-        assert_eq!(limit.pass(start), Some(0));
-        assert_eq!(limit.pass(start), None);
-        assert_eq!(limit.pass(start + INTERVAL / 2), None);
-        assert_eq!(limit.pass(start + INTERVAL), Some(2));
+    fn counts_suppressed_warnings() {
+        let (throttle, start) = (LogThrottle::default(), Instant::now());
+        assert_eq!(throttle.allow(start), Some(0));
+        assert_eq!(throttle.allow(start), None);
+        assert_eq!(throttle.allow(start + INTERVAL / 2), None);
+        assert_eq!(throttle.allow(start + INTERVAL), Some(2));
     }
 }

@@ -1,7 +1,7 @@
 //! Keeps web pages out.
 //!
 //! A page in a browser can send requests to ports of this machine. By DNS rebinding it can do so under a
-//! name of its own, and then it may even read the answers. It can choose neither the `Host` nor the
+//! name of its own, and then it may even read the answers. It can choose neither the `GreetingFront` nor the
 //! `Origin` that its browser sends, so both are looked at.
 //!
 //! Ports of hosts are not: a page can't choose which one its browser names either, and one that is
@@ -17,7 +17,7 @@ use http::{Request, Version};
 
 /// Whose requests are served.
 #[derive(Clone, Debug, Default)]
-pub struct Guard {
+pub struct OriginGuard {
     /// How clients elsewhere know this machine.
     names: Arc<[String]>,
     /// Whether pages may have any port of this machine.
@@ -26,7 +26,7 @@ pub struct Guard {
 
 /// What is wrong with a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum OriginGuardError {
     /// A web page may have given this machine a name of its own.
     #[error("the host must be localhost, an address, or how this machine is advertised")]
     Host,
@@ -35,7 +35,7 @@ pub enum Refusal {
     Origin,
 }
 
-impl Guard {
+impl OriginGuard {
     /// For a machine that clients elsewhere know by `names`.
     #[must_use]
     pub fn new(names: &[String]) -> Self {
@@ -45,7 +45,7 @@ impl Guard {
 
     /// For a unix socket. No browser connects there, but a proxy may, and its port is the page's.
     #[must_use]
-    pub fn of_unix_socket() -> Self {
+    pub fn for_unix_socket() -> Self {
         Self { is_behind_proxy: true, ..Self::default() }
     }
 
@@ -53,12 +53,13 @@ impl Guard {
     ///
     /// # Errors
     /// When it may be one.
-    pub fn check<B>(&self, request: &Request<B>) -> Result<(), Refusal> {
+    pub fn check<B>(&self, request: &Request<B>) -> Result<(), OriginGuardError> {
         // Probes that speak HTTP/1.0 need not name a host, and browsers always do.
-        let are_ours = || hosts(request).all(|host| host.is_some_and(|host| self.may_be(&host)));
-        match request.version() == Version::HTTP_2 || are_ours() {
+        let are_hosts_safe =
+            || hosts(request).all(|host| host.is_some_and(|host| self.is_safe_host(&host)));
+        match request.version() == Version::HTTP_2 || are_hosts_safe() {
             true => self.check_origin(request),
-            false => Err(Refusal::Host),
+            false => Err(OriginGuardError::Host),
         }
     }
 
@@ -66,25 +67,27 @@ impl Guard {
     ///
     /// # Errors
     /// When it comes from a web page that is not served here.
-    pub fn check_origin<B>(&self, request: &Request<B>) -> Result<(), Refusal> {
+    pub fn check_origin<B>(&self, request: &Request<B>) -> Result<(), OriginGuardError> {
         let port = |host: Authority| host.port_u16().unwrap_or(80);
-        let is_ours = |origin: Option<&str>| {
-            let page = origin.and_then(|origin| origin.strip_prefix("http://")?.parse().ok());
-            page.is_some_and(|page: Authority| {
-                self.is_this_machine(&page)
+        let is_same_origin = |origin: Option<&str>| {
+            let authority = origin.and_then(|origin| origin.strip_prefix("http://")?.parse().ok());
+            authority.is_some_and(|authority: Authority| {
+                self.is_this_machine(&authority)
                     && (self.is_behind_proxy
-                        || hosts(request).flatten().any(|host| port(host) == port(page.clone())))
+                        || hosts(request)
+                            .flatten()
+                            .any(|host| port(host) == port(authority.clone())))
             })
         };
-        match texts(request, &ORIGIN).all(is_ours) {
+        match header_values(request, &ORIGIN).all(is_same_origin) {
             true => Ok(()),
-            false => Err(Refusal::Origin),
+            false => Err(OriginGuardError::Origin),
         }
     }
 
     /// Whether `host` can't be the name of a web page elsewhere. An address is what it is: only names can
     /// be bound anew.
-    fn may_be(&self, host: &Authority) -> bool {
+    fn is_safe_host(&self, host: &Authority) -> bool {
         let address = host.host().trim_matches(['[', ']']);
         address.parse::<IpAddr>().is_ok() || self.is_this_machine(host)
     }
@@ -100,11 +103,11 @@ impl Guard {
 /// The hosts that a request names, in its header and where it has them in its target (RFC 9112 §3.2.2);
 /// `None` for what is none.
 fn hosts<B>(request: &Request<B>) -> impl Iterator<Item = Option<Authority>> {
-    let named = texts(request, &HOST).map(|host| host?.parse().ok());
-    named.chain(request.uri().authority().cloned().map(Some))
+    let from_headers = header_values(request, &HOST).map(|host| host?.parse().ok());
+    from_headers.chain(request.uri().authority().cloned().map(Some))
 }
 
-fn texts<'a, B>(
+fn header_values<'a, B>(
     request: &'a Request<B>,
     name: &HeaderName,
 ) -> impl Iterator<Item = Option<&'a str>> + use<'a, B> {
@@ -115,19 +118,21 @@ fn texts<'a, B>(
 mod tests {
     use super::*;
 
-    fn check(guard: &Guard, hosts: &[&str], origins: &[&str]) -> Option<Refusal> {
-        let request = hosts.iter().fold(Request::get("/"), |all, host| all.header(HOST, *host));
-        let request = origins.iter().fold(request, |all, origin| all.header(ORIGIN, *origin));
+    fn check(guard: &OriginGuard, hosts: &[&str], origins: &[&str]) -> Option<OriginGuardError> {
+        let request =
+            hosts.iter().fold(Request::get("/"), |builder, host| builder.header(HOST, *host));
+        let request =
+            origins.iter().fold(request, |builder, origin| builder.header(ORIGIN, *origin));
         guard.check(&request.body(()).unwrap()).err()
     }
 
-    fn known() -> Guard {
-        Guard::new(&["N1.example".into(), "10.0.0.1".into()])
+    fn advertised_guard() -> OriginGuard {
+        OriginGuard::new(&["N1.example".into(), "10.0.0.1".into()])
     }
 
     #[test]
-    fn a_host_is_an_address_or_a_name_of_ours() {
-        for (hosts, is_served) in [
+    fn allows_only_addresses_and_own_names() {
+        for (hosts, is_allowed) in [
             (&["localhost:7979"][..], true),
             (&["localhost"], true),
             (&["LocalHost:12379"], true),
@@ -151,31 +156,31 @@ mod tests {
             (&["a b"], false),
             (&[""], false),
         ] {
-            let expected = (!is_served).then_some(Refusal::Host);
-            assert_eq!(check(&known(), hosts, &[]), expected, "{hosts:?}");
-            let behind_proxy = check(&Guard::of_unix_socket(), hosts, &[]);
+            let expected = (!is_allowed).then_some(OriginGuardError::Host);
+            assert_eq!(check(&advertised_guard(), hosts, &[]), expected, "{hosts:?}");
+            let behind_proxy = check(&OriginGuard::for_unix_socket(), hosts, &[]);
             assert_eq!(
                 behind_proxy.is_none(),
-                is_served && hosts != ["n1.example:7979"],
+                is_allowed && hosts != ["n1.example:7979"],
                 "{hosts:?}"
             );
         }
     }
 
     #[test]
-    fn the_target_counts_as_a_host_but_not_over_http2() {
+    fn checks_target_host_except_for_http2() {
         let check = |target: &str, version: Version| {
             let request = Request::get(target).version(version).header(HOST, "localhost");
-            known().check(&request.body(()).unwrap()).err()
+            advertised_guard().check(&request.body(()).unwrap()).err()
         };
         assert_eq!(check("http://localhost/", Version::HTTP_11), None);
-        assert_eq!(check("http://page.test/", Version::HTTP_11), Some(Refusal::Host));
+        assert_eq!(check("http://page.test/", Version::HTTP_11), Some(OriginGuardError::Host));
         assert_eq!(check("http://page.test/", Version::HTTP_2), None);
     }
 
     #[test]
-    fn a_page_is_served_where_it_comes_from() {
-        for (host, origins, is_served) in [
+    fn allows_only_same_origin() {
+        for (host, origins, is_allowed) in [
             ("localhost:7979", &["http://localhost:7979"][..], true),
             ("localhost:7979", &["http://127.0.0.1:7979"], true),
             ("localhost", &["http://localhost"], true),
@@ -191,20 +196,24 @@ mod tests {
             ("localhost:7979", &["null"], false),
             ("localhost:7979", &[""], false),
         ] {
-            let expected = (!is_served).then_some(Refusal::Origin);
-            assert_eq!(check(&known(), &[host], origins), expected, "{host} {origins:?}");
+            let expected = (!is_allowed).then_some(OriginGuardError::Origin);
+            assert_eq!(
+                check(&advertised_guard(), &[host], origins),
+                expected,
+                "{host} {origins:?}"
+            );
         }
-        let behind_proxy = Guard::of_unix_socket();
+        let behind_proxy = OriginGuard::for_unix_socket();
         assert_eq!(check(&behind_proxy, &["localhost"], &["http://localhost:3000"]), None);
         assert!(check(&behind_proxy, &["localhost"], &["http://page.test"]).is_some());
     }
 
     #[test]
-    fn where_any_host_passes_a_page_does_not() {
+    fn origin_check_rejects_rebound_name() {
         let check = |origin: &str| {
             let request = Request::get("/").header(HOST, "page.test").header(ORIGIN, origin);
-            known().check_origin(&request.body(()).unwrap())
+            advertised_guard().check_origin(&request.body(()).unwrap())
         };
-        assert_eq!(check("http://page.test"), Err(Refusal::Origin));
+        assert_eq!(check("http://page.test"), Err(OriginGuardError::Origin));
     }
 }

@@ -1,0 +1,42 @@
+//! One front of a process: an entry of its list.
+
+use std::sync::Arc;
+
+use synod_task::{TaskKind, Tasks};
+
+use crate::accept::accept;
+use crate::{ConnectionLimit, ConnectionMetrics, Front, FrontListener};
+
+/// A front, and where it listens.
+pub struct FrontServer {
+    name: &'static str,
+    listeners: Vec<FrontListener>,
+    limit: ConnectionLimit,
+    front: Arc<dyn Front>,
+}
+
+impl FrontServer {
+    /// A front called `name` in logs and metrics, with as many connections as `room` has places.
+    pub fn new(
+        name: &'static str,
+        listeners: impl IntoIterator<Item = FrontListener>,
+        limit: &ConnectionLimit,
+        front: impl Front,
+    ) -> Self {
+        let listeners = listeners.into_iter().collect();
+        Self { name, listeners, limit: limit.clone(), front: Arc::new(front) }
+    }
+
+    /// Serves whoever connects until `tasks` are cancelled, and counts them in `metrics`.
+    ///
+    /// # Panics
+    /// Outside a tokio runtime.
+    pub fn start(self, metrics: &ConnectionMetrics, tasks: &Tasks) {
+        let counters = metrics.counters(self.name);
+        for listener in self.listeners {
+            let (limit, front) = (self.limit.clone(), Arc::clone(&self.front));
+            let accept_loop = accept(listener, limit, Arc::clone(&counters), front, tasks.clone());
+            tasks.spawn(TaskKind::lasting(self.name), accept_loop);
+        }
+    }
+}
