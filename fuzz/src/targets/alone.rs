@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use synod_store::{
-    BoxFuture, ChangeError, Cluster, ClusterId, Consistency, Digest, Error, LogIndex, MemberId,
-    MemberInfo, MemberStatus, NewMember, SnapshotStream, Term,
+    BoxFuture, Cluster, ClusterChangeError, ClusterId, Consistency, Digest, Error, LogIndex,
+    MemberId, MemberInfo, MemberStatus, NewMember, SnapshotStream, Term,
 };
 
 const MEMBER: MemberId = MemberId::new(1);
@@ -12,8 +12,8 @@ const MEMBER: MemberId = MemberId::new(1);
 pub(super) struct Alone;
 
 /// Refuses a change.
-fn refused<T: Send + 'static>() -> BoxFuture<'static, Result<T, ChangeError>> {
-    Box::pin(async { Err(ChangeError::QuorumAtRisk) })
+fn refused<T: Send + 'static>() -> BoxFuture<'static, Result<T, ClusterChangeError>> {
+    Box::pin(async { Err(ClusterChangeError::QuorumAtRisk) })
 }
 
 impl Cluster for Alone {
@@ -36,30 +36,34 @@ impl Cluster for Alone {
         Box::pin(async { Ok(vec![MemberInfo { id: MEMBER, ..MemberInfo::default() }]) })
     }
 
-    fn add_member(&self, _: NewMember) -> BoxFuture<'_, Result<MemberInfo, ChangeError>> {
+    fn add_member(&self, _: NewMember) -> BoxFuture<'_, Result<MemberInfo, ClusterChangeError>> {
         refused()
     }
 
-    fn remove_member(&self, _: MemberId) -> BoxFuture<'_, Result<(), ChangeError>> {
+    fn remove_member(&self, _: MemberId) -> BoxFuture<'_, Result<(), ClusterChangeError>> {
         refused()
     }
 
-    fn promote_member(&self, _: MemberId) -> BoxFuture<'_, Result<(), ChangeError>> {
+    fn promote_member(&self, _: MemberId) -> BoxFuture<'_, Result<(), ClusterChangeError>> {
         refused()
     }
 
-    fn update_member(&self, _: MemberId, _: Vec<String>) -> BoxFuture<'_, Result<(), ChangeError>> {
+    fn update_member(
+        &self,
+        _: MemberId,
+        _: Vec<String>,
+    ) -> BoxFuture<'_, Result<(), ClusterChangeError>> {
         refused()
     }
 
     fn transfer_leadership(
         &self,
         _: Option<MemberId>,
-    ) -> BoxFuture<'_, Result<MemberId, ChangeError>> {
+    ) -> BoxFuture<'_, Result<MemberId, ClusterChangeError>> {
         refused()
     }
 
-    fn invite(&self, _: Duration) -> BoxFuture<'_, Result<String, ChangeError>> {
+    fn invite(&self, _: Duration) -> BoxFuture<'_, Result<String, ClusterChangeError>> {
         refused()
     }
 

@@ -120,7 +120,9 @@ pub(crate) fn store_failure(error: &StoreError) -> Failure {
             FailureKind::Denied,
             "nothing was changed. `synod roster show` lists the keys and what each may do",
         ),
-        StoreError::Refused(_) | StoreError::Unsupported { .. } => (FailureKind::Failed, UNCHANGED),
+        StoreError::Rejected(_) | StoreError::Unsupported { .. } => {
+            (FailureKind::Failed, UNCHANGED)
+        }
         StoreError::TooLarge { .. } => (FailureKind::Usage, UNCHANGED),
         StoreError::Stopped { .. }
         | StoreError::TooStale { .. }

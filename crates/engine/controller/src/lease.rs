@@ -18,7 +18,7 @@ pub async fn renew(store: &dyn Store, lease: LeaseId, ttl: Duration) {
         sleep(delay).await;
         delay = match store.lease_keep_alive(lease).await {
             Ok(_) => ttl / RENEWALS_PER_TTL,
-            Err(Error::Refused(synod_keyspace::Error::LeaseNotFound(_))) => return,
+            Err(Error::Rejected(synod_keyspace::Error::LeaseNotFound(_))) => return,
             Err(error) => {
                 tracing::warn!(%lease, %error, "a lease was not renewed");
                 ttl / ATTEMPTS_PER_TTL

@@ -55,5 +55,5 @@ async fn list_once(
 
 /// Whether history that was asked for is gone.
 pub(crate) fn is_compacted(error: &Error) -> bool {
-    matches!(error, Error::Refused(synod_keyspace::Error::Compacted { .. }))
+    matches!(error, Error::Rejected(synod_keyspace::Error::Compacted { .. }))
 }

@@ -6,8 +6,8 @@ use synod_base::{ClusterId, Digest, LogIndex, MemberId, Term};
 use synod_etcd_proto::etcdserverpb as pb;
 use synod_etcd_proto::etcdserverpb::Member;
 use synod_store::{
-    BoxFuture, ChangeError, Cluster, Consistency, Error, MemberInfo, MemberStatus, NewMember,
-    SnapshotStream,
+    BoxFuture, Cluster, ClusterChangeError, Consistency, Error, MemberInfo, MemberStatus,
+    NewMember, SnapshotStream,
 };
 
 use crate::EtcdStore;
@@ -58,42 +58,46 @@ impl Cluster for EtcdStore {
         Box::pin(async move { Ok(self.member_list(consistency).await?.1) })
     }
 
-    fn add_member(&self, _: NewMember) -> BoxFuture<'_, Result<MemberInfo, ChangeError>> {
+    fn add_member(&self, _: NewMember) -> BoxFuture<'_, Result<MemberInfo, ClusterChangeError>> {
         Box::pin(unsupported_change())
     }
 
-    fn remove_member(&self, _: MemberId) -> BoxFuture<'_, Result<(), ChangeError>> {
+    fn remove_member(&self, _: MemberId) -> BoxFuture<'_, Result<(), ClusterChangeError>> {
         Box::pin(unsupported_change())
     }
 
-    fn promote_member(&self, _: MemberId) -> BoxFuture<'_, Result<(), ChangeError>> {
+    fn promote_member(&self, _: MemberId) -> BoxFuture<'_, Result<(), ClusterChangeError>> {
         Box::pin(unsupported_change())
     }
 
-    fn update_member(&self, _: MemberId, _: Vec<String>) -> BoxFuture<'_, Result<(), ChangeError>> {
+    fn update_member(
+        &self,
+        _: MemberId,
+        _: Vec<String>,
+    ) -> BoxFuture<'_, Result<(), ClusterChangeError>> {
         Box::pin(unsupported_change())
     }
 
     fn transfer_leadership(
         &self,
         _: Option<MemberId>,
-    ) -> BoxFuture<'_, Result<MemberId, ChangeError>> {
+    ) -> BoxFuture<'_, Result<MemberId, ClusterChangeError>> {
         Box::pin(unsupported_change())
     }
 
-    fn invite(&self, _: Duration) -> BoxFuture<'_, Result<String, ChangeError>> {
+    fn invite(&self, _: Duration) -> BoxFuture<'_, Result<String, ClusterChangeError>> {
         Box::pin(unsupported_change())
     }
 
     fn snapshot(&self) -> BoxFuture<'_, Result<SnapshotStream, Error>> {
         let what = "snapshots of etcd; take them with `etcdctl snapshot save`";
-        Box::pin(async { Err(Error::Unsupported { what: what.into() }) })
+        Box::pin(async { Err(Error::Unsupported { feature: what.into() }) })
     }
 }
 
-async fn unsupported_change<T>() -> Result<T, ChangeError> {
+async fn unsupported_change<T>() -> Result<T, ClusterChangeError> {
     let what = "changing an etcd cluster; do it with `etcdctl member`";
-    Err(Error::Unsupported { what: what.into() }.into())
+    Err(Error::Unsupported { feature: what.into() }.into())
 }
 
 fn member_info(member: Member) -> MemberInfo {

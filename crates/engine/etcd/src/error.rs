@@ -51,7 +51,7 @@ impl EtcdError {
             _ if is_auth_error(status) => Self::Other(Error::Denied { reason: reason() }),
             // Refused before anything was done.
             _ if is_rejection(status.code()) => Self::Other(Error::Unsupported {
-                what: format!("this request ({})", reason()).into(),
+                feature: format!("this request ({})", reason()).into(),
             }),
             _ => Self::Other(match kind {
                 CallKind::Read => Error::Unreachable { reason: reason() },

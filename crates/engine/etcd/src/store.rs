@@ -9,9 +9,9 @@ use synod_dial::SharedEndpoints;
 use synod_etcd_proto::{VERIFIED_HEADER, etcdserverpb as pb};
 use synod_keyspace::{Command, Error as Refusal, RequestLimits};
 use synod_store::{
-    AttachedKey, BoxFuture, Capabilities, Consistency, Error, KeyRange, KeyspaceId, KeyspaceStats,
-    LeaseStatus, OnExpiry, RangeRequest, RangeResponse, SYNOD, Store, Txn, TxnResponse, Watch,
-    WatchRequest,
+    AttachedKey, BoxFuture, Consistency, Error, KeyRange, KeyspaceId, KeyspaceStats, LeaseStatus,
+    OnExpiry, RangeRequest, RangeResponse, SYNOD, Store, StoreCapabilities, Txn, TxnResponse,
+    Watch, WatchRequest,
 };
 use synod_task::{TaskKind, Tasks};
 use tokio::sync::mpsc;
@@ -218,7 +218,7 @@ impl EtcdStore {
             }
         };
         match tokio::time::timeout(IDLE_TIMEOUT, first_batch).await {
-            Ok(Some(Err(Error::Refused(Refusal::Compacted { compacted, .. })))) => Ok(compacted),
+            Ok(Some(Err(Error::Rejected(Refusal::Compacted { compacted, .. })))) => Ok(compacted),
             Ok(Some(Err(error))) => Err(error),
             _ => Ok(compacted),
         }
@@ -297,12 +297,12 @@ fn seconds(count: i64) -> Duration {
 }
 
 fn unsupported<T>(what: &'static str) -> Result<T, Error> {
-    Err(Error::Unsupported { what: what.into() })
+    Err(Error::Unsupported { feature: what.into() })
 }
 
 impl Store for EtcdStore {
-    fn capabilities(&self) -> Capabilities {
-        Capabilities {
+    fn capabilities(&self) -> StoreCapabilities {
+        StoreCapabilities {
             dense_revisions: false,
             apply_suffix: false,
             streams: false,

@@ -26,7 +26,7 @@ pub(crate) fn to_request(prefix: &KeyPrefix, txn: &Txn) -> Result<pb::TxnRequest
 
 fn convert_op(prefix: &KeyPrefix, op: &Op) -> Result<pb::RequestOp, Error> {
     let request = match op {
-        Op::Append(_) => return Err(Error::Unsupported { what: "streams".into() }),
+        Op::Append(_) => return Err(Error::Unsupported { feature: "streams".into() }),
         Op::Delete(delete) => {
             check_keyspace(delete.keyspace)?;
             let (key, range_end) = prefix.range(&delete.range);
@@ -49,7 +49,7 @@ fn convert_op(prefix: &KeyPrefix, op: &Op) -> Result<pb::RequestOp, Error> {
 fn convert_put(prefix: &KeyPrefix, put: &Put) -> Result<pb::PutRequest, Error> {
     check_keyspace(put.keyspace)?;
     if put.suffix.is_some() {
-        return Err(Error::Unsupported { what: "suffixes made at apply".into() });
+        return Err(Error::Unsupported { feature: "suffixes made at apply".into() });
     }
     let lease = match put.lease {
         LeaseChange::Clear | LeaseChange::Keep => 0,
@@ -57,7 +57,7 @@ fn convert_put(prefix: &KeyPrefix, put: &Put) -> Result<pb::PutRequest, Error> {
             lease_number(attach.lease)
         }
         LeaseChange::Set(_) => {
-            return Err(Error::Unsupported { what: "leases that leave their keys".into() });
+            return Err(Error::Unsupported { feature: "leases that leave their keys".into() });
         }
     };
     let value = match &put.value {

@@ -117,7 +117,7 @@ impl WatchForwarder {
                 },
                 compacted => {
                     let compacted = revision(compacted);
-                    Error::Refused(Refusal::Compacted { requested: self.next_revision, compacted })
+                    Error::Rejected(Refusal::Compacted { requested: self.next_revision, compacted })
                 }
             }));
         }

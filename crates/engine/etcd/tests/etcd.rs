@@ -251,7 +251,7 @@ async fn lease_exists_until_etcd_revokes_it() {
             Err(error) => break error,
         }
     };
-    assert!(matches!(end, Error::Refused(Refusal::LeaseNotFound(_))), "{end}");
+    assert!(matches!(end, Error::Rejected(Refusal::LeaseNotFound(_))), "{end}");
     assert!(remaining.contains(&Duration::ZERO), "its last second is one, too");
 }
 
@@ -268,7 +268,7 @@ async fn maps_size_and_compaction_errors() {
     let newest = put(&store, "key").await.unwrap().changed[0].1;
     store.compact(SYNOD, newest).await.unwrap();
     let again = store.compact(SYNOD, newest).await.unwrap_err();
-    let Error::Refused(Refusal::Compacted { compacted, .. }) = again else { panic!("{again}") };
+    let Error::Rejected(Refusal::Compacted { compacted, .. }) = again else { panic!("{again}") };
     assert_eq!(compacted, newest);
 }
 

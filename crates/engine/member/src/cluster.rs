@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use synod_base::{LogPosition, MemberId};
 use synod_store::{
-    BoxFuture, ChangeError, Checked, Cluster, Consistency, Error, Measured, MemberInfo,
-    MemberStatus, NewMember, SnapshotStream, Watched,
+    BoxFuture, Cluster, ClusterChangeError, Consistency, Error, HealthCheckResult, MemberInfo,
+    MemberMetrics, MemberStatus, NewMember, SnapshotStream, WatchedRange,
 };
 
 use crate::addresses::{KnownPeer, KnownPeers};
@@ -53,7 +53,7 @@ impl MemberCluster {
         Self { backups, known_peers: known, rpc, metrics, store, leader }
     }
 
-    async fn change(&self, request: LeaderRequest) -> Result<(), ChangeError> {
+    async fn change(&self, request: LeaderRequest) -> Result<(), ClusterChangeError> {
         self.leader.call(request).await.map(drop)
     }
 }
@@ -63,15 +63,17 @@ impl Cluster for MemberCluster {
         Box::pin(self.rpc.status())
     }
 
-    fn check_health(&self) -> BoxFuture<'_, Result<Option<BTreeMap<MemberId, Checked>>, Error>> {
+    fn check_health(
+        &self,
+    ) -> BoxFuture<'_, Result<Option<BTreeMap<MemberId, HealthCheckResult>>, Error>> {
         Box::pin(async move { self.rpc.cluster_health().await.map(Some) })
     }
 
-    fn metrics(&self) -> Option<Measured> {
+    fn metrics(&self) -> Option<MemberMetrics> {
         Some(self.metrics.read())
     }
 
-    fn watch_revisions(&self) -> Option<Vec<Watched>> {
+    fn watch_revisions(&self) -> Option<Vec<WatchedRange>> {
         Some(self.leader.watchers.read())
     }
 
@@ -98,23 +100,26 @@ impl Cluster for MemberCluster {
         })
     }
 
-    fn add_member(&self, member: NewMember) -> BoxFuture<'_, Result<MemberInfo, ChangeError>> {
+    fn add_member(
+        &self,
+        member: NewMember,
+    ) -> BoxFuture<'_, Result<MemberInfo, ClusterChangeError>> {
         Box::pin(async move {
             match self.leader.call(LeaderRequest::AddMember(member)).await? {
                 LeaderResponse::Member(member) => Ok(member),
                 other => {
                     let reason = format!("an addition answered by {other:?}");
-                    Err(ChangeError::Store(Error::Unknown { reason }))
+                    Err(ClusterChangeError::Store(Error::Unknown { reason }))
                 }
             }
         })
     }
 
-    fn remove_member(&self, id: MemberId) -> BoxFuture<'_, Result<(), ChangeError>> {
+    fn remove_member(&self, id: MemberId) -> BoxFuture<'_, Result<(), ClusterChangeError>> {
         Box::pin(self.change(LeaderRequest::RemoveMember(id)))
     }
 
-    fn promote_member(&self, id: MemberId) -> BoxFuture<'_, Result<(), ChangeError>> {
+    fn promote_member(&self, id: MemberId) -> BoxFuture<'_, Result<(), ClusterChangeError>> {
         Box::pin(self.change(LeaderRequest::PromoteMember(id)))
     }
 
@@ -122,11 +127,11 @@ impl Cluster for MemberCluster {
         &self,
         id: MemberId,
         peer_urls: Vec<String>,
-    ) -> BoxFuture<'_, Result<(), ChangeError>> {
+    ) -> BoxFuture<'_, Result<(), ClusterChangeError>> {
         Box::pin(async move {
             let changed = self.change(LeaderRequest::UpdateMember(id, peer_urls.clone())).await;
             // A member that applies a new address of the leader hangs up on it, before the answer has come.
-            if let Err(ChangeError::Store(Error::Unknown { .. })) = changed
+            if let Err(ClusterChangeError::Store(Error::Unknown { .. })) = changed
                 && let Ok(roster) = MemberRoster::read(&self.store, Consistency::Serializable).await
                 && roster.records.get(&id).is_some_and(|record| record.peer_urls == peer_urls)
             {
@@ -139,23 +144,23 @@ impl Cluster for MemberCluster {
     fn transfer_leadership(
         &self,
         to: Option<MemberId>,
-    ) -> BoxFuture<'_, Result<MemberId, ChangeError>> {
+    ) -> BoxFuture<'_, Result<MemberId, ClusterChangeError>> {
         Box::pin(async move {
             match self.leader.call(LeaderRequest::Transfer(to)).await? {
                 LeaderResponse::Transferred(to) => Ok(to),
                 other => {
                     let reason = format!("a transfer answered by {other:?}");
-                    Err(ChangeError::Store(Error::Unknown { reason }))
+                    Err(ClusterChangeError::Store(Error::Unknown { reason }))
                 }
             }
         })
     }
 
-    fn invite(&self, valid_for: Duration) -> BoxFuture<'_, Result<String, ChangeError>> {
+    fn invite(&self, valid_for: Duration) -> BoxFuture<'_, Result<String, ClusterChangeError>> {
         Box::pin(admission::invite(&self.rpc, valid_for))
     }
 
-    fn share_authority(&self, to: MemberId) -> BoxFuture<'_, Result<(), ChangeError>> {
+    fn share_authority(&self, to: MemberId) -> BoxFuture<'_, Result<(), ClusterChangeError>> {
         Box::pin(authority::share(&self.rpc, to))
     }
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use crate::sync::{
     AtomicBool, Mutex, MutexGuard, OnceLock, Ordering, PoisonError, Thread, current, fence, park,
-    park_timeout, when_together,
+    park_timeout, run_or_defer,
 };
 
 /// Turns that a thread takes which has other things to do. What comes in meanwhile is for the core's
@@ -140,7 +140,7 @@ impl<C: Core + 'static> Combiner<C> {
     pub(crate) fn run_inline_batched(self: &Arc<Self>) {
         self.has_work.store(true, Ordering::SeqCst);
         let combiner = Arc::clone(self);
-        when_together(move || {
+        run_or_defer(move || {
             // Whoever took a turn since then has done this, too.
             if combiner.has_work() {
                 combiner.run_inline();

@@ -251,7 +251,7 @@ impl CoreThread {
             CoreMessage::ReadRecords(request, consistency, responder, permit) => {
                 let consistency = self.replica.consistency(consistency);
                 let token = self.waiters.add(PendingResponse::Records(responder), permit);
-                let RecordsRequest { keyspace, pick, bytes_max, wait: _ } = request;
+                let RecordsRequest { keyspace, selector: pick, bytes_max, wait: _ } = request;
                 ReplicaInput::ReadRecords { token, keyspace, pick, bytes_max, consistency }
             }
             CoreMessage::Read(request, consistency, responder, permit) => {

@@ -8,7 +8,7 @@ pub(crate) fn store_error(error: synod_replica::Error) -> Error {
         // Nothing was done, and trying again is the remedy for both.
         synod_replica::Error::Busy | synod_replica::Error::NotLeader { .. } => Error::Busy,
         synod_replica::Error::Denied { reason } => Error::Denied { reason },
-        synod_replica::Error::Rejected(rejection) => Error::Refused(rejection),
+        synod_replica::Error::Rejected(rejection) => Error::Rejected(rejection),
         synod_replica::Error::Stopped { reason } => Error::Stopped { reason },
         synod_replica::Error::TooLarge { len, max } => Error::TooLarge { len, max },
         synod_replica::Error::Unknown { reason } => Error::Unknown { reason },

@@ -1,7 +1,7 @@
 //! What members ask each other, and what one that wants to join asks, for `cargo xtask fuzz`.
 
 use synod_base::{ClusterId, MemberId, decode_all, encode_to_vec};
-use synod_store::{ChangeError, MemberInfo, NewMember};
+use synod_store::{ClusterChangeError, MemberInfo, NewMember};
 
 use crate::join::{self, JoinResponse, WireJoinRequest};
 use crate::leader_rpc::{self, LeaderRequest, LeaderResponse};
@@ -29,7 +29,7 @@ pub fn samples() -> Vec<Vec<u8>> {
         LeaderRequest::AddMember(new).to_bytes(),
         LeaderRequest::UpdateMember(member, urls).to_bytes(),
         leader_rpc::encode_result(&Ok(LeaderResponse::Member(info))),
-        leader_rpc::encode_result(&Err(ChangeError::TooManyLearners(1))),
+        leader_rpc::encode_result(&Err(ClusterChangeError::TooManyLearners(1))),
         encode_to_vec(&join_request),
         join::encode_response(&Ok(join_response)),
         join::encode_response(&Err("reason".into())),

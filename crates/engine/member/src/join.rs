@@ -11,7 +11,7 @@ use synod_base::{ClusterId, Decode, DecodeError, Encode, MemberId, Reader, decod
 use synod_crypto::{ClusterTrust, HostCredentials, JoinToken, MemberCredentials, MemberKey};
 use synod_net::{JoinRequestError, JoinSecurity};
 use synod_replica::StoreIdentity;
-use synod_store::{ChangeError, Error};
+use synod_store::{ClusterChangeError, Error};
 use thiserror::Error as ThisError;
 
 use crate::bootstrap::{ClusterBootstrap, PeerAddresses};
@@ -161,20 +161,22 @@ impl From<String> for JoinRejection {
 
 impl From<Error> for JoinRejection {
     fn from(error: Error) -> Self {
-        ChangeError::from(error).into()
+        ClusterChangeError::from(error).into()
     }
 }
 
-impl From<ChangeError> for JoinRejection {
+impl From<ClusterChangeError> for JoinRejection {
     /// While there is no quorum the store is busy, or does not know. A learner makes room when it has caught up.
-    fn from(error: ChangeError) -> Self {
+    fn from(error: ClusterChangeError) -> Self {
         let is_retryable = matches!(
             error,
-            ChangeError::Busy
-                | ChangeError::NotLeader
-                | ChangeError::QuorumAtRisk
-                | ChangeError::TooManyLearners(_)
-                | ChangeError::Store(Error::Busy | Error::Stopped { .. } | Error::Unknown { .. })
+            ClusterChangeError::Busy
+                | ClusterChangeError::NotLeader
+                | ClusterChangeError::QuorumAtRisk
+                | ClusterChangeError::TooManyLearners(_)
+                | ClusterChangeError::Store(
+                    Error::Busy | Error::Stopped { .. } | Error::Unknown { .. }
+                )
         );
         Self { reason: error.to_string(), is_retryable }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use synod_base::{Backoff, LeaseId, MemberId};
 use synod_net::{PeerRequestError, TransportHandle};
-use synod_store::{ChangeError, Error, LeaseStatus};
+use synod_store::{ClusterChangeError, Error, LeaseStatus};
 use synod_task::Tasks;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -68,15 +68,18 @@ impl LeaderClient {
 
     /// Has the leader do something. While there is none, or leadership moves, it is looked for
     /// anew, for a bounded time.
-    pub(crate) async fn call(&self, request: LeaderRequest) -> Result<LeaderResponse, ChangeError> {
+    pub(crate) async fn call(
+        &self,
+        request: LeaderRequest,
+    ) -> Result<LeaderResponse, ClusterChangeError> {
         let deadline = Instant::now() + LEADER_TIMEOUT;
         let mut delay = BACKOFF.min;
         loop {
             let response = match self.execute_locally(request.clone()).await {
-                Err(ChangeError::NotLeader) => self.forward(&request, deadline).await,
+                Err(ClusterChangeError::NotLeader) => self.forward(&request, deadline).await,
                 response => response,
             };
-            let is_final = !matches!(response, Err(ChangeError::NotLeader));
+            let is_final = !matches!(response, Err(ClusterChangeError::NotLeader));
             if is_final || Instant::now() + delay >= deadline {
                 return response;
             }
@@ -90,7 +93,7 @@ impl LeaderClient {
         match self.call(request).await {
             Ok(LeaderResponse::Lease(status)) => Ok(status),
             Ok(other) => Err(Error::Unknown { reason: format!("a lease answered by {other:?}") }),
-            Err(ChangeError::Store(error)) => Err(error),
+            Err(ClusterChangeError::Store(error)) => Err(error),
             // Nothing was done, and trying again is the remedy.
             Err(_) => Err(Error::Busy),
         }
@@ -100,21 +103,21 @@ impl LeaderClient {
         &self,
         request: &LeaderRequest,
         deadline: Instant,
-    ) -> Result<LeaderResponse, ChangeError> {
-        let leader = self.view().await?.remote_leader().ok_or(ChangeError::NotLeader)?;
-        let peers = self.peers.as_ref().ok_or(ChangeError::NotLeader)?;
+    ) -> Result<LeaderResponse, ClusterChangeError> {
+        let leader = self.view().await?.remote_leader().ok_or(ClusterChangeError::NotLeader)?;
+        let peers = self.peers.as_ref().ok_or(ClusterChangeError::NotLeader)?;
         let timeout = deadline.saturating_duration_since(Instant::now());
         match peers.request(leader, topic::LEADER, &request.to_bytes(), timeout).await {
             Ok(bytes) => decode_result(&bytes).unwrap_or_else(|error| {
                 let reason = format!("member {leader} answered what can't be read: {error}");
-                Err(ChangeError::Store(Error::Unknown { reason }))
+                Err(ClusterChangeError::Store(Error::Unknown { reason }))
             }),
             // Someone else may lead by now.
-            Err(PeerRequestError::NotSent) => Err(ChangeError::NotLeader),
-            Err(_) if request.is_idempotent() => Err(ChangeError::NotLeader),
+            Err(PeerRequestError::NotSent) => Err(ClusterChangeError::NotLeader),
+            Err(_) if request.is_idempotent() => Err(ClusterChangeError::NotLeader),
             Err(error) => {
                 let reason = format!("member {leader} was asked: {error}");
-                Err(ChangeError::Store(Error::Unknown { reason }))
+                Err(ClusterChangeError::Store(Error::Unknown { reason }))
             }
         }
     }
@@ -125,14 +128,17 @@ impl LeaderClient {
             Ok(request) => self.execute_locally(request).await,
             Err(error) => {
                 let reason = format!("the question can't be read: {error}");
-                Err(ChangeError::Store(Error::Unknown { reason }))
+                Err(ClusterChangeError::Store(Error::Unknown { reason }))
             }
         };
         encode_result(&response)
     }
 
     /// Does it here, if this member leads.
-    async fn execute_locally(&self, request: LeaderRequest) -> Result<LeaderResponse, ChangeError> {
+    async fn execute_locally(
+        &self,
+        request: LeaderRequest,
+    ) -> Result<LeaderResponse, ClusterChangeError> {
         match request {
             LeaderRequest::AddMember(member) => {
                 self.add_member(member).await.map(LeaderResponse::Member)
@@ -162,7 +168,7 @@ impl LeaderClient {
             Responder<synod_replica::LeaseStatus>,
             RequestPermit,
         ) -> CoreMessage,
-    ) -> Result<LeaderResponse, ChangeError> {
+    ) -> Result<LeaderResponse, ClusterChangeError> {
         let result =
             self.mailbox.request(|responder, permit| message(lease, responder, permit)).await;
         let status = result.map_err(change_error)?;
@@ -170,25 +176,30 @@ impl LeaderClient {
         Ok(LeaderResponse::Lease(LeaseStatus { id, ttl, remaining }))
     }
 
-    pub(crate) async fn transfer(&self, to: Option<MemberId>) -> Result<MemberId, ChangeError> {
+    pub(crate) async fn transfer(
+        &self,
+        to: Option<MemberId>,
+    ) -> Result<MemberId, ClusterChangeError> {
         let result = self
             .mailbox
             .request(|responder, permit| CoreMessage::TransferLeadership(to, responder, permit))
             .await;
         result.map_err(|error| match (error, to) {
-            (synod_replica::Error::ChangeRejected(_), Some(to)) => ChangeError::MemberNotFound(to),
+            (synod_replica::Error::ChangeRejected(_), Some(to)) => {
+                ClusterChangeError::MemberNotFound(to)
+            }
             (error, _) => change_error(error),
         })
     }
 }
 
-pub(crate) fn change_error(error: synod_replica::Error) -> ChangeError {
+pub(crate) fn change_error(error: synod_replica::Error) -> ClusterChangeError {
     use synod_replica::Error as Replied;
     match error {
-        Replied::Busy | Replied::ChangeRejected(_) => ChangeError::Busy,
-        Replied::NotLeader { .. } => ChangeError::NotLeader,
-        Replied::TransferTimedOut => ChangeError::TransferTimedOut(TRANSFER_TIMEOUT),
-        other => ChangeError::Store(store_error(other)),
+        Replied::Busy | Replied::ChangeRejected(_) => ClusterChangeError::Busy,
+        Replied::NotLeader { .. } => ClusterChangeError::NotLeader,
+        Replied::TransferTimedOut => ClusterChangeError::TransferTimedOut(TRANSFER_TIMEOUT),
+        other => ClusterChangeError::Store(store_error(other)),
     }
 }
 

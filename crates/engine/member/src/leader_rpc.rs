@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use synod_base::{Decode, DecodeError, Encode, LeaseId, MemberId, Reader, decode_all};
-use synod_store::{ChangeError, Error, LeaseStatus, MemberInfo, NewMember};
+use synod_store::{ClusterChangeError, Error, LeaseStatus, MemberInfo, NewMember};
 
 /// The version of these formats.
 const VERSION: u8 = 1;
@@ -100,7 +100,7 @@ impl Decode for LeaderRequest {
     }
 }
 
-pub(crate) fn encode_result(response: &Result<LeaderResponse, ChangeError>) -> Vec<u8> {
+pub(crate) fn encode_result(response: &Result<LeaderResponse, ClusterChangeError>) -> Vec<u8> {
     let mut out = vec![VERSION];
     match response {
         Ok(reply) => {
@@ -118,7 +118,7 @@ pub(crate) fn encode_result(response: &Result<LeaderResponse, ChangeError>) -> V
 /// The answer that has these bytes.
 pub(crate) fn decode_result(
     bytes: &[u8],
-) -> Result<Result<LeaderResponse, ChangeError>, DecodeError> {
+) -> Result<Result<LeaderResponse, ClusterChangeError>, DecodeError> {
     let mut input = Reader::new(bytes);
     check_version(&mut input)?;
     let is_error = bool::decode(&mut input)?;
@@ -183,42 +183,44 @@ fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-fn encode_error(error: &ChangeError, out: &mut Vec<u8>) {
+fn encode_error(error: &ClusterChangeError, out: &mut Vec<u8>) {
     let member = |kind: u8, member: &MemberId, out: &mut Vec<u8>| {
         out.push(kind);
         member.encode(out);
     };
     match error {
-        ChangeError::Busy | ChangeError::Store(Error::Busy) => out.push(1),
-        ChangeError::InvalidUrl { url, reason } => {
+        ClusterChangeError::Busy | ClusterChangeError::Store(Error::Busy) => out.push(1),
+        ClusterChangeError::InvalidUrl { url, reason } => {
             out.push(2);
             url.encode(out);
             reason.encode(out);
         }
-        ChangeError::MemberExists(id) => member(3, id, out),
-        ChangeError::MemberNotFound(id) => member(4, id, out),
-        ChangeError::NotLearner(id) => member(5, id, out),
-        ChangeError::NotReady(id) => member(7, id, out),
-        ChangeError::PeerUrlExists(url) => {
+        ClusterChangeError::MemberExists(id) => member(3, id, out),
+        ClusterChangeError::MemberNotFound(id) => member(4, id, out),
+        ClusterChangeError::NotLearner(id) => member(5, id, out),
+        ClusterChangeError::NotReady(id) => member(7, id, out),
+        ClusterChangeError::PeerUrlExists(url) => {
             out.push(8);
             url.encode(out);
         }
-        ChangeError::QuorumAtRisk => out.push(9),
-        ChangeError::Store(Error::Refused(rejection)) => {
+        ClusterChangeError::QuorumAtRisk => out.push(9),
+        ClusterChangeError::Store(Error::Rejected(rejection)) => {
             out.push(10);
             rejection.encode(out);
         }
-        ChangeError::TransferTimedOut(after) => {
+        ClusterChangeError::TransferTimedOut(after) => {
             out.push(11);
             nanos(*after).encode(out);
         }
-        ChangeError::TooManyLearners(count) => {
+        ClusterChangeError::TooManyLearners(count) => {
             out.push(12);
             (*count as u64).encode(out);
         }
         // One that has stopped did nothing, and another one leads, or soon will.
-        ChangeError::NotLeader | ChangeError::Store(Error::Stopped { .. }) => out.push(6),
-        ChangeError::Store(Error::Unknown { reason }) => {
+        ClusterChangeError::NotLeader | ClusterChangeError::Store(Error::Stopped { .. }) => {
+            out.push(6)
+        }
+        ClusterChangeError::Store(Error::Unknown { reason }) => {
             out.push(13);
             reason.encode(out);
         }
@@ -229,27 +231,28 @@ fn encode_error(error: &ChangeError, out: &mut Vec<u8>) {
     }
 }
 
-fn decode_error(input: &mut Reader<'_>) -> Result<ChangeError, DecodeError> {
+fn decode_error(input: &mut Reader<'_>) -> Result<ClusterChangeError, DecodeError> {
     let start = input.clone();
     Ok(match u8::decode(input)? {
-        1 => ChangeError::Busy,
-        2 => {
-            ChangeError::InvalidUrl { url: Decode::decode(input)?, reason: Decode::decode(input)? }
-        }
-        3 => ChangeError::MemberExists(Decode::decode(input)?),
-        4 => ChangeError::MemberNotFound(Decode::decode(input)?),
-        5 => ChangeError::NotLearner(Decode::decode(input)?),
-        6 => ChangeError::NotLeader,
-        7 => ChangeError::NotReady(Decode::decode(input)?),
-        8 => ChangeError::PeerUrlExists(Decode::decode(input)?),
-        9 => ChangeError::QuorumAtRisk,
-        10 => ChangeError::Store(Error::Refused(Decode::decode(input)?)),
-        11 => ChangeError::TransferTimedOut(Duration::from_nanos(Decode::decode(input)?)),
+        1 => ClusterChangeError::Busy,
+        2 => ClusterChangeError::InvalidUrl {
+            url: Decode::decode(input)?,
+            reason: Decode::decode(input)?,
+        },
+        3 => ClusterChangeError::MemberExists(Decode::decode(input)?),
+        4 => ClusterChangeError::MemberNotFound(Decode::decode(input)?),
+        5 => ClusterChangeError::NotLearner(Decode::decode(input)?),
+        6 => ClusterChangeError::NotLeader,
+        7 => ClusterChangeError::NotReady(Decode::decode(input)?),
+        8 => ClusterChangeError::PeerUrlExists(Decode::decode(input)?),
+        9 => ClusterChangeError::QuorumAtRisk,
+        10 => ClusterChangeError::Store(Error::Rejected(Decode::decode(input)?)),
+        11 => ClusterChangeError::TransferTimedOut(Duration::from_nanos(Decode::decode(input)?)),
         12 => {
             let count = u64::decode(input)?;
-            ChangeError::TooManyLearners(usize::try_from(count).unwrap_or(usize::MAX))
+            ClusterChangeError::TooManyLearners(usize::try_from(count).unwrap_or(usize::MAX))
         }
-        13 => ChangeError::Store(Error::Unknown { reason: Decode::decode(input)? }),
+        13 => ClusterChangeError::Store(Error::Unknown { reason: Decode::decode(input)? }),
         _ => return Err(start.error("a kind of error (1 to 13)")),
     })
 }
@@ -305,26 +308,26 @@ mod tests {
         }
         let not_found = synod_keyspace::Error::LeaseNotFound(LeaseId::new(9));
         for error in [
-            ChangeError::Busy,
-            ChangeError::InvalidUrl { url: "x".into(), reason: "y".into() },
-            ChangeError::MemberExists(id),
-            ChangeError::MemberNotFound(id),
-            ChangeError::NotLeader,
-            ChangeError::NotLearner(id),
-            ChangeError::NotReady(id),
-            ChangeError::PeerUrlExists("http://a:1".into()),
-            ChangeError::QuorumAtRisk,
-            ChangeError::Store(Error::Refused(not_found)),
-            ChangeError::TransferTimedOut(Duration::from_secs(1)),
-            ChangeError::TooManyLearners(1),
+            ClusterChangeError::Busy,
+            ClusterChangeError::InvalidUrl { url: "x".into(), reason: "y".into() },
+            ClusterChangeError::MemberExists(id),
+            ClusterChangeError::MemberNotFound(id),
+            ClusterChangeError::NotLeader,
+            ClusterChangeError::NotLearner(id),
+            ClusterChangeError::NotReady(id),
+            ClusterChangeError::PeerUrlExists("http://a:1".into()),
+            ClusterChangeError::QuorumAtRisk,
+            ClusterChangeError::Store(Error::Rejected(not_found)),
+            ClusterChangeError::TransferTimedOut(Duration::from_secs(1)),
+            ClusterChangeError::TooManyLearners(1),
         ] {
             let decoded = decode_result(&encode_result(&Err(error.clone()))).expect("whole");
             assert_eq!(decoded.expect_err("an error").to_string(), error.to_string());
         }
-        let unknown = ChangeError::Store(Error::Unknown { reason: "cut off".into() });
+        let unknown = ClusterChangeError::Store(Error::Unknown { reason: "cut off".into() });
         let decoded = decode_result(&encode_result(&Err(unknown))).expect("whole");
         assert!(
-            matches!(&decoded, Err(ChangeError::Store(Error::Unknown { reason })) if reason == "cut off"),
+            matches!(&decoded, Err(ClusterChangeError::Store(Error::Unknown { reason })) if reason == "cut off"),
             "{decoded:?}"
         );
     }

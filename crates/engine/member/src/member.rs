@@ -11,7 +11,7 @@ use synod_net::{PeerProgressStore, PeerSecurity, PeerTransport, TransportBindErr
 use synod_peer_identity::{MemberProgress, RollbackDetector};
 use synod_raft::RaftRole;
 use synod_replica::{FlightRecorder, RecoveryReport, Replica, StoreIdentity};
-use synod_store::CertificateEnd;
+use synod_store::CertificateExpiry;
 use synod_sys::lock::{self, LockFile};
 use synod_task::{TaskKind, Tasks};
 use thiserror::Error as ThisError;
@@ -351,7 +351,7 @@ impl Member {
     /// Has each checkup name the certificates that `ends` tells of. It may block. Only the first call counts.
     pub fn set_certificate_source(
         &self,
-        source: impl Fn() -> Vec<CertificateEnd> + Send + Sync + 'static,
+        source: impl Fn() -> Vec<CertificateExpiry> + Send + Sync + 'static,
     ) {
         self.rpc.host.certificates.get_or_init(|| Box::new(source));
     }

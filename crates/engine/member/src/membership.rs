@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use synod_raft::MembershipChange;
 use synod_replica::ReconfigureError;
 use synod_store::{
-    ChangeError, Compare, CompareOp, Consistency, Error, KeyCheck, KeyRange, MemberId, MemberInfo,
-    NewMember, Revision, SYNOD,
+    ClusterChangeError, Compare, CompareOp, Consistency, Error, KeyCheck, KeyRange, MemberId,
+    MemberInfo, NewMember, Revision, SYNOD,
 };
 
 use crate::bootstrap::random_id;
@@ -24,11 +24,14 @@ use crate::view::ReplicaView;
 pub(crate) const LEARNERS_MAX: usize = 1;
 
 impl LeaderClient {
-    pub(crate) async fn add_member(&self, new: NewMember) -> Result<MemberInfo, ChangeError> {
+    pub(crate) async fn add_member(
+        &self,
+        new: NewMember,
+    ) -> Result<MemberInfo, ClusterChangeError> {
         let _guard = self.membership_lock.lock().await;
         let view = self.view_if_leader().await?;
         if view.membership.learners().len() >= LEARNERS_MAX {
-            return Err(ChangeError::TooManyLearners(LEARNERS_MAX));
+            return Err(ClusterChangeError::TooManyLearners(LEARNERS_MAX));
         }
         let store = self.store();
         let roster = MemberRoster::read(&store, Consistency::Linearizable).await?;
@@ -52,12 +55,12 @@ impl LeaderClient {
         Ok(MemberInfo { id, peer_urls, is_learner: true, ..MemberInfo::default() })
     }
 
-    pub(crate) async fn remove_member(&self, id: MemberId) -> Result<(), ChangeError> {
+    pub(crate) async fn remove_member(&self, id: MemberId) -> Result<(), ClusterChangeError> {
         let _guard = self.membership_lock.lock().await;
         let view = self.view_if_leader().await?;
         let membership = &view.membership;
         if !membership.members().any(|member| member == id) {
-            return Err(ChangeError::MemberNotFound(id));
+            return Err(ClusterChangeError::MemberNotFound(id));
         }
         if membership.is_voter(id) {
             let voters = membership.voters().iter().copied().filter(|voter| *voter != id);
@@ -66,7 +69,7 @@ impl LeaderClient {
         if view.status.id == id {
             // Whoever leads next makes the change, and can still write afterwards.
             self.transfer(None).await?;
-            return Err(ChangeError::NotLeader);
+            return Err(ClusterChangeError::NotLeader);
         }
         let store = self.store();
         roster::write_tombstone(&store, id).await?;
@@ -75,15 +78,15 @@ impl LeaderClient {
         Ok(())
     }
 
-    pub(crate) async fn promote_member(&self, id: MemberId) -> Result<(), ChangeError> {
+    pub(crate) async fn promote_member(&self, id: MemberId) -> Result<(), ClusterChangeError> {
         let _guard = self.membership_lock.lock().await;
         let view = self.view_if_leader().await?;
         let membership = &view.membership;
         if !membership.members().any(|member| member == id) {
-            return Err(ChangeError::MemberNotFound(id));
+            return Err(ClusterChangeError::MemberNotFound(id));
         }
         if !membership.learners().contains(&id) {
-            return Err(ChangeError::NotLearner(id));
+            return Err(ClusterChangeError::NotLearner(id));
         }
         let voters: Vec<MemberId> = membership.voters().iter().copied().chain([id]).collect();
         check_quorum(&view, &voters)?;
@@ -94,11 +97,11 @@ impl LeaderClient {
         &self,
         id: MemberId,
         peer_urls: Vec<String>,
-    ) -> Result<(), ChangeError> {
+    ) -> Result<(), ClusterChangeError> {
         let _guard = self.membership_lock.lock().await;
         let view = self.view_if_leader().await?;
         if !view.membership.members().any(|member| member == id) {
-            return Err(ChangeError::MemberNotFound(id));
+            return Err(ClusterChangeError::MemberNotFound(id));
         }
         let store = self.store();
         loop {
@@ -120,16 +123,16 @@ impl LeaderClient {
         MemberStore::new(self.clone())
     }
 
-    async fn view_if_leader(&self) -> Result<ReplicaView, ChangeError> {
+    async fn view_if_leader(&self) -> Result<ReplicaView, ClusterChangeError> {
         let view = self.view().await?;
-        if view.status.is_confirmed_leader { Ok(view) } else { Err(ChangeError::NotLeader) }
+        if view.status.is_confirmed_leader { Ok(view) } else { Err(ClusterChangeError::NotLeader) }
     }
 
     async fn propose_change(
         &self,
         id: MemberId,
         change: MembershipChange,
-    ) -> Result<(), ChangeError> {
+    ) -> Result<(), ClusterChangeError> {
         let is_promotion = matches!(change, MembershipChange::Promote(_));
         let result = self
             .mailbox
@@ -137,7 +140,7 @@ impl LeaderClient {
             .await;
         result.map_err(|error| match error {
             synod_replica::Error::ChangeRejected(ReconfigureError::Invalid(_)) if is_promotion => {
-                ChangeError::NotReady(id)
+                ClusterChangeError::NotReady(id)
             }
             error => change_error(error),
         })
@@ -152,9 +155,9 @@ pub(crate) fn record_unchanged(id: MemberId, revision: Revision) -> Compare {
 }
 
 /// Fewer voters up than a quorum takes would leave the cluster unable to go on.
-fn check_quorum(view: &ReplicaView, voters: &[MemberId]) -> Result<(), ChangeError> {
+fn check_quorum(view: &ReplicaView, voters: &[MemberId]) -> Result<(), ClusterChangeError> {
     let up = voters.iter().filter(|voter| view.active.contains(voter)).count();
-    if up > voters.len() / 2 { Ok(()) } else { Err(ChangeError::QuorumAtRisk) }
+    if up > voters.len() / 2 { Ok(()) } else { Err(ClusterChangeError::QuorumAtRisk) }
 }
 
 /// URLs must be such, and nobody else's.
@@ -163,10 +166,10 @@ fn check_peer_urls(
     roster: &MemberRoster,
     owner: Option<MemberId>,
     urls: &[String],
-) -> Result<(), ChangeError> {
+) -> Result<(), ClusterChangeError> {
     if urls.is_empty() {
         let reason = "a member has at least one".to_owned();
-        return Err(ChangeError::InvalidUrl { url: String::new(), reason });
+        return Err(ClusterChangeError::InvalidUrl { url: String::new(), reason });
     }
     urls.iter().try_for_each(|url| check_url(url))?;
     let members: BTreeSet<MemberId> = view.membership.members().collect();
@@ -174,7 +177,7 @@ fn check_peer_urls(
         roster.records.iter().filter(|(id, _)| Some(**id) != owner && members.contains(id));
     let mut taken = others.flat_map(|(_, record)| &record.peer_urls);
     match taken.find(|taken| urls.iter().any(|url| is_same_address(url, taken))) {
-        Some(url) => Err(ChangeError::PeerUrlExists(url.clone())),
+        Some(url) => Err(ClusterChangeError::PeerUrlExists(url.clone())),
         None => Ok(()),
     }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use synod_net::TransportHandle;
-use synod_store::{Durations, Measured, PeerTraffic};
+use synod_store::{DurationHistogram, MemberMetrics, PeerTraffic};
 
 use crate::slow_writes::SlowWriteLog;
 
@@ -18,7 +18,7 @@ pub(crate) struct MetricsHandle {
 }
 
 impl MetricsHandle {
-    pub(crate) fn read(&self) -> Measured {
+    pub(crate) fn read(&self) -> MemberMetrics {
         let peers = self.peers.iter().flat_map(TransportHandle::peers);
         let peers = peers.map(|peer| PeerTraffic {
             member: peer.member,
@@ -27,7 +27,7 @@ impl MetricsHandle {
             is_connected: peer.connected.is_some(),
             is_seen_twice: peer.is_cloned,
         });
-        Measured {
+        MemberMetrics {
             log_syncs: self.log_syncs.read(),
             peers: peers.collect(),
             slow_writes: self.slow_writes.read(),
@@ -38,19 +38,19 @@ impl MetricsHandle {
 /// Counts durations as they happen.
 #[derive(Default)]
 pub(crate) struct AtomicHistogram {
-    counts: [AtomicU64; Durations::BOUNDS.len() + 1],
+    counts: [AtomicU64; DurationHistogram::BOUNDS.len() + 1],
     sum_us: AtomicU64,
 }
 
 impl AtomicHistogram {
     pub(crate) fn record(&self, duration: Duration) {
-        self.counts[Durations::place(duration)].fetch_add(1, Ordering::Relaxed);
+        self.counts[DurationHistogram::bucket_index(duration)].fetch_add(1, Ordering::Relaxed);
         let micros = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         self.sum_us.fetch_add(micros, Ordering::Relaxed);
     }
 
-    fn read(&self) -> Durations {
-        Durations {
+    fn read(&self) -> DurationHistogram {
+        DurationHistogram {
             counts: self.counts.each_ref().map(|count| count.load(Ordering::Relaxed)),
             sum: Duration::from_micros(self.sum_us.load(Ordering::Relaxed)),
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use synod_base::MemberId;
 use synod_controller::{RangeWatcher, StoreBackoff};
 use synod_net::TransportHandle;
-use synod_store::{ChangeError, Consistency, Error, SYNOD};
+use synod_store::{ClusterChangeError, Consistency, Error, SYNOD};
 
 use crate::addresses::{self, AddressFile, KnownPeer, KnownPeers};
 use crate::bootstrap::PeerAddresses;
@@ -168,7 +168,7 @@ impl RosterSync {
             return Ok(false);
         }
         match self.leader.call(LeaderRequest::PromoteMember(self.id)).await {
-            Ok(_) | Err(ChangeError::NotLearner(_)) => Ok(false),
+            Ok(_) | Err(ClusterChangeError::NotLearner(_)) => Ok(false),
             Err(error) => {
                 tracing::debug!(%error, "no vote yet");
                 Ok(true)

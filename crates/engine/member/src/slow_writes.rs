@@ -140,7 +140,12 @@ impl SlowWriteTracker {
             WriteRole::Follower | WriteRole::Leader => disk_free_at.since(write.submitted),
         };
         let members = total.saturating_sub(queued + disk);
-        self.log.add(SlowWrite { ended: wall.since(Time::ZERO), turn: queued, disk, members });
+        self.log.add(SlowWrite {
+            finished_at: wall.since(Time::ZERO),
+            queued,
+            disk,
+            replication: members,
+        });
     }
 }
 
@@ -154,8 +159,9 @@ mod tests {
 
     /// Milliseconds that the told writes waited for their turn, the disk and other members.
     fn breakdowns(tracker: &SlowWriteTracker) -> Vec<[u128; 3]> {
-        let parts =
-            |write: SlowWrite| [write.turn, write.disk, write.members].map(|part| part.as_millis());
+        let parts = |write: SlowWrite| {
+            [write.queued, write.disk, write.replication].map(|part| part.as_millis())
+        };
         tracker.log.read().into_iter().map(parts).collect()
     }
 
@@ -176,7 +182,7 @@ mod tests {
         tracker.on_completed(slow);
         tracker.record_slowest(at(290), at(1290), || WriteRole::Leader);
         assert_eq!(breakdowns(&tracker), [[45, 40, 200]]);
-        assert_eq!(tracker.log.read()[0].ended, Duration::from_millis(1290));
+        assert_eq!(tracker.log.read()[0].finished_at, Duration::from_millis(1290));
     }
 
     #[test]

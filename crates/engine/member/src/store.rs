@@ -9,8 +9,8 @@ use synod_keyspace::{
 };
 use synod_replica::ReadConsistency as Wanted;
 use synod_store::{
-    AttachedKey, BoxFuture, Capabilities, Consistency, Error, KeyspaceStats, LeaseStatus,
-    RecordSelector, RecordsRequest, RecordsResponse, Store, Watch, WatchRequest,
+    AttachedKey, BoxFuture, Consistency, Error, KeyspaceStats, LeaseStatus, RecordSelector,
+    RecordsRequest, RecordsResponse, Store, StoreCapabilities, Watch, WatchRequest,
 };
 use synod_task::TaskKind;
 use tokio::sync::mpsc;
@@ -119,8 +119,8 @@ impl MemberStore {
 }
 
 impl Store for MemberStore {
-    fn capabilities(&self) -> Capabilities {
-        Capabilities {
+    fn capabilities(&self) -> StoreCapabilities {
+        StoreCapabilities {
             dense_revisions: true,
             apply_suffix: true,
             streams: self.has_streams,
@@ -250,7 +250,7 @@ impl Store for MemberStore {
             let page = self.read_page(request.clone(), consistency).await?;
             // Positions may have been left out, and whoever waits for the next record is beyond them.
             let has_skipped =
-                matches!(request.pick, RecordSelector::After(after) if page.next > after);
+                matches!(request.selector, RecordSelector::After(after) if page.next > after);
             if !page.records.is_empty() || has_skipped || request.wait.is_zero() {
                 return Ok(page);
             }

@@ -1,22 +1,23 @@
 //! Where members are reached, as people and other clusters write it.
 
-use synod_store::ChangeError;
+use synod_store::ClusterChangeError;
 
 /// Checks that `url` says where a member or its clients connect: scheme, host and port, as
 /// `http://10.0.0.1:2380`.
 ///
 /// # Errors
-/// [`ChangeError::InvalidUrl`] with what is missing.
-pub fn check_url(url: &str) -> Result<(), ChangeError> {
+/// [`ClusterChangeError::InvalidUrl`] with what is missing.
+pub fn check_url(url: &str) -> Result<(), ClusterChangeError> {
     split_url(url).map(drop)
 }
 
 /// Host and port of a URL, and whether it asks for TLS. An IPv6 host has no brackets.
 ///
 /// # Errors
-/// [`ChangeError::InvalidUrl`] with what is missing.
-pub fn split_url(url: &str) -> Result<(&str, u16, bool), ChangeError> {
-    let invalid = |reason: &str| ChangeError::InvalidUrl { url: url.into(), reason: reason.into() };
+/// [`ClusterChangeError::InvalidUrl`] with what is missing.
+pub fn split_url(url: &str) -> Result<(&str, u16, bool), ClusterChangeError> {
+    let invalid =
+        |reason: &str| ClusterChangeError::InvalidUrl { url: url.into(), reason: reason.into() };
     let (is_tls, rest) = match (url.strip_prefix("http://"), url.strip_prefix("https://")) {
         (Some(rest), _) => (false, rest),
         (_, Some(rest)) => (true, rest),

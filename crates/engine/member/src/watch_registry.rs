@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use synod_store::{Error, KeyRange, WatchBatch, WatchRequest, Watched};
+use synod_store::{Error, KeyRange, WatchBatch, WatchRequest, WatchedRange};
 use tokio::sync::mpsc::{Sender, WeakSender};
 
 /// Clones are the same.
@@ -36,7 +36,7 @@ impl WatchRegistry {
     }
 
     /// By keyspace and first key.
-    pub(crate) fn read(&self) -> Vec<Watched> {
+    pub(crate) fn read(&self) -> Vec<WatchedRange> {
         let mut all = BTreeMap::new();
         for (WatchRequest { keyspace, range, .. }, watcher) in self.lock().by_id.values() {
             let Some(watcher) = watcher.upgrade() else { continue };
@@ -46,7 +46,7 @@ impl WatchRegistry {
                 KeyRange::Span(first, end) => (first, Some(end)),
             };
             let new =
-                || Watched { keyspace: *keyspace, range: range.clone(), watchers: 0, slow: 0 };
+                || WatchedRange { keyspace: *keyspace, range: range.clone(), watchers: 0, slow: 0 };
             let watched = all.entry((*keyspace, bounds)).or_insert_with(new);
             watched.watchers += 1;
             watched.slow += usize::from(watcher.capacity() == 0);

@@ -17,7 +17,7 @@ use synod_remote::wire::{
     FrameBuffer, FrameOutbox, NativeCall, NativeReply, REQUEST_BYTES_MAX, ToClient, ToMember,
     push_frame,
 };
-use synod_store::ChangeError;
+use synod_store::ClusterChangeError;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
@@ -33,7 +33,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(8);
 const FRAME_BYTES_MAX: usize = 64 << 20;
 
 /// One member's unchecked word.
-pub(crate) type UnverifiedResponse = Result<NativeReply, ChangeError>;
+pub(crate) type UnverifiedResponse = Result<NativeReply, ClusterChangeError>;
 
 /// Clones are the same link.
 #[derive(Clone, Debug, Default)]

@@ -11,7 +11,7 @@ use synod_base::MemberId;
 use synod_crypto::Ed25519;
 use synod_pbft::{Committee, EpochChain, Handover, RosterMember};
 use synod_remote::wire::{NativeCall, NativeReply, PbftMemberReport};
-use synod_store::{ChangeError, Error};
+use synod_store::{ClusterChangeError, Error};
 use synod_task::{TaskKind, Tasks};
 use tokio::sync::{Notify, watch};
 
@@ -147,7 +147,9 @@ impl MemberPool {
             let known = self.roster().committee().epoch;
             let kind = match handle.link.call(NativeCall::Overview(known)).await {
                 Ok(NativeReply::Report(report)) => self.on_report(&report),
-                Err(ChangeError::Store(Error::Unsupported { .. })) => Some(ServedStore::Raft),
+                Err(ClusterChangeError::Store(Error::Unsupported { .. })) => {
+                    Some(ServedStore::Raft)
+                }
                 _ => None,
             };
             if let Some(kind) = kind {
@@ -223,7 +225,7 @@ impl ConnectedRoster {
             Some(Ok(()))
         } else if count(ServedStore::Raft) >= roster.weak_quorum() {
             let what = "signed requests: it runs Raft, so connect without a roster";
-            Some(Err(Error::Unsupported { what: what.into() }))
+            Some(Err(Error::Unsupported { feature: what.into() }))
         } else if count(ServedStore::OtherCluster) >= roster.weak_quorum() {
             Some(Err(Error::Denied { reason: OTHER_FOUNDERS.into() }))
         } else {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use synod_byzantine::{CallResult, LeaseTime, PbftCall, PbftCallError, PbftResponse};
 use synod_keyspace::{Command, CommandOutcome, OPS_MAX, RequestOrigin};
 use synod_store::{
-    AttachedKey, BoxFuture, Capabilities, Consistency, Error, KeyspaceId, KeyspaceStats, LeaseId,
-    LeaseStatus, RangeRequest, RangeResponse, Revision, Store, Txn, TxnResponse, Watch,
+    AttachedKey, BoxFuture, Consistency, Error, KeyspaceId, KeyspaceStats, LeaseId, LeaseStatus,
+    RangeRequest, RangeResponse, Revision, Store, StoreCapabilities, Txn, TxnResponse, Watch,
     WatchRequest,
 };
 
@@ -20,7 +20,7 @@ pub fn to_store_error(failure: PbftCallError) -> Error {
     let what = match failure {
         PbftCallError::Busy => return Error::Busy,
         PbftCallError::ReadOnly => return Error::Denied { reason: failure.to_string() },
-        PbftCallError::Rejected(error) => return Error::Refused(error),
+        PbftCallError::Rejected(error) => return Error::Rejected(error),
         PbftCallError::Malformed => "this call: the members run an earlier release".into(),
         PbftCallError::TooLong => {
             format!("answers above {} bytes; ask for less at a time", PbftResponse::BYTES_MAX)
@@ -30,7 +30,7 @@ pub fn to_store_error(failure: PbftCallError) -> Error {
             "streams, or commands that only members give: it runs PBFT".into()
         }
     };
-    Error::Unsupported { what }
+    Error::Unsupported { feature: what }
 }
 
 impl PbftClient {
@@ -69,8 +69,8 @@ macro_rules! expect {
 }
 
 impl Store for PbftClient {
-    fn capabilities(&self) -> Capabilities {
-        Capabilities {
+    fn capabilities(&self) -> StoreCapabilities {
+        StoreCapabilities {
             dense_revisions: true,
             apply_suffix: true,
             streams: false,

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use synod_base::{ClusterId, MemberId, decode_all};
-use synod_store::Capabilities;
+use synod_store::StoreCapabilities;
 use synod_sys::socket::ShortPath;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
@@ -43,7 +43,7 @@ pub struct NativeConnection {
 pub(crate) struct ConnectedMember {
     pub(crate) cluster: ClusterId,
     pub(crate) member: MemberId,
-    pub(crate) capabilities: Capabilities,
+    pub(crate) capabilities: StoreCapabilities,
 }
 
 /// Connects to the member at `endpoint`, which must belong to `cluster` if that is known.

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use synod_base::Encode;
 use synod_keyspace::{Command, CommandOutcome, Error as Refusal, RequestOrigin};
-use synod_store::{ChangeError, Error};
+use synod_store::{ClusterChangeError, Error};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
 
@@ -38,7 +38,7 @@ const OPEN_SESSION_ID: u64 = 1;
 pub(crate) const FIRST_ID: u64 = 2;
 
 /// What a caller is told.
-pub(crate) type NativeResult = Result<NativeReply, ChangeError>;
+pub(crate) type NativeResult = Result<NativeReply, ClusterChangeError>;
 
 /// Something for a member.
 #[derive(Debug)]
@@ -329,7 +329,7 @@ impl Multiplexer {
                 Ok(())
             }
             // It is there, but has too much to do to say more.
-            Err(ChangeError::Store(Error::Busy)) => {
+            Err(ClusterChangeError::Store(Error::Busy)) => {
                 self.pong = Some(Pong { has_leader: true });
                 Ok(())
             }
@@ -350,12 +350,12 @@ impl Multiplexer {
                 self.send_waiting(out);
                 return Ok(());
             }
-            Err(ChangeError::Store(Error::Stopped { reason })) => {
+            Err(ClusterChangeError::Store(Error::Stopped { reason })) => {
                 return Err(BadConnectionError(reason));
             }
-            Err(ChangeError::Store(error @ (Error::Refused(_) | Error::Unsupported { .. }))) => {
-                error
-            }
+            Err(ClusterChangeError::Store(
+                error @ (Error::Rejected(_) | Error::Unsupported { .. }),
+            )) => error,
             // One that was opened without our knowing ends by itself.
             _ => Error::Busy,
         };
@@ -385,7 +385,7 @@ impl Multiplexer {
                 Err(error),
             ) if has_stopped(&error) => Err(BadConnectionError(error.to_string())),
             (CallBody::Stream(_), Ok(reply)) => self.on_started(id, reply, out),
-            (CallBody::Write { .. }, Err(ChangeError::Store(error))) => {
+            (CallBody::Write { .. }, Err(ClusterChangeError::Store(error))) => {
                 self.on_write_failed(now, id, error, out);
                 Ok(())
             }
@@ -438,7 +438,9 @@ impl Multiplexer {
                 return Err(BadConnectionError(format!("it answers a watch with {other:?}")));
             }
             Err(error) if has_stopped(&error) => return Err(BadConnectionError(error.to_string())),
-            Err(ChangeError::Store(error @ (Error::Refused(_) | Error::Unsupported { .. }))) => {
+            Err(ClusterChangeError::Store(
+                error @ (Error::Rejected(_) | Error::Unsupported { .. }),
+            )) => {
                 self.streams.remove(&id).expect("just seen").fail(error);
             }
             Err(_) => self.retries.push_back((now + RETRY_DELAY, id)),
@@ -456,7 +458,7 @@ impl Multiplexer {
         let was_sent_before = pending.attempts > 1;
         let has_time_left = now.saturating_duration_since(pending.since) < timeout;
         let final_error = match error {
-            Error::Refused(Refusal::SessionExpired { client }) if *is_own_session => {
+            Error::Rejected(Refusal::SessionExpired { client }) if *is_own_session => {
                 self.session.close(client);
                 if !was_sent_before {
                     // Only this entry knew of it, and did nothing.
@@ -466,7 +468,7 @@ impl Multiplexer {
                 }
                 unknown("the session ended before the answer came")
             }
-            Error::Refused(Refusal::ResponseEvicted { .. }) if *is_own_session => {
+            Error::Rejected(Refusal::ResponseEvicted { .. }) if *is_own_session => {
                 unknown("it was done, but its answer is forgotten")
             }
             Error::Busy | Error::Unreachable { .. } if !was_sent_before => error,
@@ -499,8 +501,8 @@ impl Multiplexer {
     }
 }
 
-fn has_stopped(error: &ChangeError) -> bool {
-    matches!(error, ChangeError::Store(Error::Stopped { .. }))
+fn has_stopped(error: &ClusterChangeError) -> bool {
+    matches!(error, ClusterChangeError::Store(Error::Stopped { .. }))
 }
 
 fn unknown(reason: &str) -> Error {

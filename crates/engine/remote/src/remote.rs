@@ -8,10 +8,10 @@ use synod_base::{ClusterId, MemberId, encode_to_vec};
 use synod_dial::STEP_TIMEOUT;
 use synod_keyspace::{Command, CommandOutcome, RequestOrigin};
 use synod_store::{
-    AttachedKey, BoxFuture, Capabilities, ChangeError, Cluster, Consistency, Error, KeyspaceId,
+    AttachedKey, BoxFuture, Cluster, ClusterChangeError, Consistency, Error, KeyspaceId,
     KeyspaceStats, LeaseId, LeaseStatus, MemberInfo, MemberStatus, NewMember, RangeRequest,
-    RangeResponse, RecordsRequest, RecordsResponse, Revision, SnapshotStream, Store, Txn,
-    TxnResponse, Watch, WatchRequest, when_together,
+    RangeResponse, RecordsRequest, RecordsResponse, Revision, SnapshotStream, Store,
+    StoreCapabilities, Txn, TxnResponse, Watch, WatchRequest, run_or_defer,
 };
 use synod_task::{TaskKind, Tasks};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
@@ -181,7 +181,7 @@ impl RemoteStore {
         }
         let what =
             "streams yet: the member that answers is of an earlier release; upgrade every member";
-        Err(Error::Unsupported { what: what.into() })
+        Err(Error::Unsupported { feature: what.into() })
     }
 
     async fn write(
@@ -220,7 +220,7 @@ impl RemoteStore {
 /// Tells the link, with what else this thread brings. Without a link nobody hears it, and who asks learns so.
 fn send_command(commands: &mpsc::UnboundedSender<LinkCommand>, command: LinkCommand) {
     let commands = commands.clone();
-    when_together(move || drop(commands.send(command)));
+    run_or_defer(move || drop(commands.send(command)));
 }
 
 /// Somebody who waits. Dropping it says that nobody does; if the answer has come, that is no news.
@@ -236,9 +236,9 @@ impl Drop for LongPollGuard<'_> {
 }
 
 /// The store's part of an error; it gives no other to the store's own calls.
-fn store_error(error: ChangeError) -> Error {
+fn store_error(error: ClusterChangeError) -> Error {
     match error {
-        ChangeError::Store(error) => error,
+        ClusterChangeError::Store(error) => error,
         other => Error::Unknown { reason: other.to_string() },
     }
 }
@@ -259,7 +259,7 @@ macro_rules! expect {
 }
 
 impl Store for RemoteStore {
-    fn capabilities(&self) -> Capabilities {
+    fn capabilities(&self) -> StoreCapabilities {
         self.peer().capabilities
     }
 
@@ -393,19 +393,22 @@ impl Cluster for RemoteStore {
         Box::pin(async move { expect!(Members, self.read(NativeCall::Members(consistency)).await) })
     }
 
-    fn add_member(&self, member: NewMember) -> BoxFuture<'_, Result<MemberInfo, ChangeError>> {
+    fn add_member(
+        &self,
+        member: NewMember,
+    ) -> BoxFuture<'_, Result<MemberInfo, ClusterChangeError>> {
         Box::pin(async move {
             expect!(Member, self.call_at_most_once(NativeCall::AddMember(member)).await)
         })
     }
 
-    fn remove_member(&self, id: MemberId) -> BoxFuture<'_, Result<(), ChangeError>> {
+    fn remove_member(&self, id: MemberId) -> BoxFuture<'_, Result<(), ClusterChangeError>> {
         Box::pin(
             async move { self.call_at_most_once(NativeCall::RemoveMember(id)).await.map(drop) },
         )
     }
 
-    fn promote_member(&self, id: MemberId) -> BoxFuture<'_, Result<(), ChangeError>> {
+    fn promote_member(&self, id: MemberId) -> BoxFuture<'_, Result<(), ClusterChangeError>> {
         Box::pin(
             async move { self.call_at_most_once(NativeCall::PromoteMember(id)).await.map(drop) },
         )
@@ -415,7 +418,7 @@ impl Cluster for RemoteStore {
         &self,
         id: MemberId,
         peer_urls: Vec<String>,
-    ) -> BoxFuture<'_, Result<(), ChangeError>> {
+    ) -> BoxFuture<'_, Result<(), ClusterChangeError>> {
         Box::pin(async move {
             self.call_at_most_once(NativeCall::UpdateMember(id, peer_urls)).await.map(drop)
         })
@@ -424,13 +427,13 @@ impl Cluster for RemoteStore {
     fn transfer_leadership(
         &self,
         to: Option<MemberId>,
-    ) -> BoxFuture<'_, Result<MemberId, ChangeError>> {
+    ) -> BoxFuture<'_, Result<MemberId, ClusterChangeError>> {
         Box::pin(async move {
             expect!(Transferred, self.call_at_most_once(NativeCall::TransferLeadership(to)).await)
         })
     }
 
-    fn invite(&self, valid_for: Duration) -> BoxFuture<'_, Result<String, ChangeError>> {
+    fn invite(&self, valid_for: Duration) -> BoxFuture<'_, Result<String, ClusterChangeError>> {
         Box::pin(async move {
             expect!(Token, self.call_at_most_once(NativeCall::Invite(valid_for)).await)
         })

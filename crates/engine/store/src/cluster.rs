@@ -10,7 +10,10 @@ use synod_base::{LogPosition, MemberId};
 use thiserror::Error as ThisError;
 use tokio::sync::mpsc;
 
-use crate::{BoxFuture, Bytes, Checked, Consistency, Error, Measured, MemberStatus, Watched};
+use crate::{
+    BoxFuture, Bytes, Consistency, Error, HealthCheckResult, MemberMetrics, MemberStatus,
+    WatchedRange,
+};
 
 /// The members behind a store, spoken to through one of them. Changes may be asked of any: the
 /// leader makes them.
@@ -27,18 +30,20 @@ pub trait Cluster: Send + Sync + 'static {
     }
 
     /// What the member that was asked has measured; `None` where only it can tell.
-    fn metrics(&self) -> Option<Measured> {
+    fn metrics(&self) -> Option<MemberMetrics> {
         None
     }
 
     /// The watches that are open on the member that was asked; `None` where only it can tell.
-    fn watch_revisions(&self) -> Option<Vec<Watched>> {
+    fn watch_revisions(&self) -> Option<Vec<WatchedRange>> {
         None
     }
 
     /// Has the member ask all members how they stand, which needs no quorum; `None` where the member is remote,
     /// and under PBFT.
-    fn check_health(&self) -> BoxFuture<'_, Result<Option<BTreeMap<MemberId, Checked>>, Error>> {
+    fn check_health(
+        &self,
+    ) -> BoxFuture<'_, Result<Option<BTreeMap<MemberId, HealthCheckResult>>, Error>> {
         Box::pin(async { Ok(None) })
     }
 
@@ -48,35 +53,38 @@ pub trait Cluster: Send + Sync + 'static {
     /// Adds a member that is yet to be started. It has no vote at first, since a quorum must not
     /// hang on one that holds nothing yet. Unless it is to stay a learner, it gets its vote by
     /// itself once it has caught up.
-    fn add_member(&self, member: NewMember) -> BoxFuture<'_, Result<MemberInfo, ChangeError>>;
+    fn add_member(
+        &self,
+        member: NewMember,
+    ) -> BoxFuture<'_, Result<MemberInfo, ClusterChangeError>>;
 
-    fn remove_member(&self, id: MemberId) -> BoxFuture<'_, Result<(), ChangeError>>;
+    fn remove_member(&self, id: MemberId) -> BoxFuture<'_, Result<(), ClusterChangeError>>;
 
     /// Gives a learner that has caught up a vote.
-    fn promote_member(&self, id: MemberId) -> BoxFuture<'_, Result<(), ChangeError>>;
+    fn promote_member(&self, id: MemberId) -> BoxFuture<'_, Result<(), ClusterChangeError>>;
 
     /// Notes that a member is reached elsewhere from now on.
     fn update_member(
         &self,
         id: MemberId,
         peer_urls: Vec<String>,
-    ) -> BoxFuture<'_, Result<(), ChangeError>>;
+    ) -> BoxFuture<'_, Result<(), ClusterChangeError>>;
 
     /// Hands leadership over, whoever has it; `None` picks the voter that is closest behind.
     fn transfer_leadership(
         &self,
         to: Option<MemberId>,
-    ) -> BoxFuture<'_, Result<MemberId, ChangeError>>;
+    ) -> BoxFuture<'_, Result<MemberId, ClusterChangeError>>;
 
     /// Makes a token with which one new member can join, for so long. Only some members can, and only
     /// where members have certificates.
-    fn invite(&self, valid_for: Duration) -> BoxFuture<'_, Result<String, ChangeError>>;
+    fn invite(&self, valid_for: Duration) -> BoxFuture<'_, Result<String, ClusterChangeError>>;
 
     /// Hands the authority that signs the members' certificates to another member, which can then invite and admit.
     /// Only a member that holds the authority can, and only in its own process.
-    fn share_authority(&self, _to: MemberId) -> BoxFuture<'_, Result<(), ChangeError>> {
-        let what = "sharing an authority here; ask the member that has authority.pem";
-        Box::pin(async move { Err(Error::Unsupported { what: what.into() }.into()) })
+    fn share_authority(&self, _to: MemberId) -> BoxFuture<'_, Result<(), ClusterChangeError>> {
+        let feature = "sharing an authority here; ask the member that has authority.pem";
+        Box::pin(async move { Err(Error::Unsupported { feature: feature.into() }.into()) })
     }
 
     /// A snapshot of everything the group holds, as the bytes of its file. A member that no quorum answers gives
@@ -128,7 +136,7 @@ pub struct SnapshotStream {
 
 /// Why a cluster was not changed.
 #[derive(Clone, Debug, ThisError)]
-pub enum ChangeError {
+pub enum ClusterChangeError {
     /// Another change has not ended yet, or the leader is new. Try again.
     #[error("the cluster is busy with another change")]
     Busy,

@@ -8,17 +8,17 @@ use std::time::Duration;
 use synod_base::{Decode, DecodeError, Encode, LeaseId, MemberId, Reader};
 
 use crate::{
-    Capabilities, ChangeError, Consistency, Error, LeaseStatus, MemberInfo, MemberStatus,
-    NewMember, RecordSelector, RecordsRequest, RecordsResponse, StoredRecord, WatchRequest,
+    ClusterChangeError, Consistency, Error, LeaseStatus, MemberInfo, MemberStatus, NewMember,
+    RecordSelector, RecordsRequest, RecordsResponse, StoreCapabilities, StoredRecord, WatchRequest,
 };
 
 impl Encode for Error {
     fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Self::Busy => out.push(0),
-            Self::Refused(refusal) => {
+            Self::Rejected(error) => {
                 out.push(1);
-                refusal.encode(out);
+                error.encode(out);
             }
             Self::Stopped { reason } => {
                 out.push(2);
@@ -41,9 +41,9 @@ impl Encode for Error {
                 out.push(6);
                 reason.encode(out);
             }
-            Self::Unsupported { what } => {
+            Self::Unsupported { feature } => {
                 out.push(7);
-                what.as_ref().encode(out);
+                feature.as_ref().encode(out);
             }
             Self::Denied { reason } => {
                 out.push(8);
@@ -55,35 +55,35 @@ impl Encode for Error {
 
 impl Decode for Error {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let at = input.clone();
+        let start = input.clone();
         Ok(match u8::decode(input)? {
             0 => Self::Busy,
-            1 => Self::Refused(Decode::decode(input)?),
+            1 => Self::Rejected(Decode::decode(input)?),
             2 => Self::Stopped { reason: Decode::decode(input)? },
             3 => Self::TooLarge { len: decode_size(input)?, max: decode_size(input)? },
             4 => Self::TooStale { age: decode_duration(input)? },
             5 => Self::Unknown { reason: Decode::decode(input)? },
             6 => Self::Unreachable { reason: Decode::decode(input)? },
-            7 => Self::Unsupported { what: String::decode(input)?.into() },
+            7 => Self::Unsupported { feature: String::decode(input)?.into() },
             8 => Self::Denied { reason: Decode::decode(input)? },
-            _ => return Err(at.error("an error's tag (0 to 8)")),
+            _ => return Err(start.error("an error's tag (0 to 8)")),
         })
     }
 }
 
-impl Encode for ChangeError {
+impl Encode for ClusterChangeError {
     fn encode(&self, out: &mut Vec<u8>) {
-        let of_member = |tag: u8, id: &MemberId, out: &mut Vec<u8>| {
+        let encode_with_id = |tag: u8, id: &MemberId, out: &mut Vec<u8>| {
             out.push(tag);
             id.encode(out);
         };
         match self {
             Self::Busy => out.push(0),
-            Self::MemberExists(id) => of_member(1, id, out),
-            Self::MemberNotFound(id) => of_member(2, id, out),
-            Self::NotLearner(id) => of_member(3, id, out),
+            Self::MemberExists(id) => encode_with_id(1, id, out),
+            Self::MemberNotFound(id) => encode_with_id(2, id, out),
+            Self::NotLearner(id) => encode_with_id(3, id, out),
             Self::NotLeader => out.push(4),
-            Self::NotReady(id) => of_member(5, id, out),
+            Self::NotReady(id) => encode_with_id(5, id, out),
             Self::PeerUrlExists(url) => {
                 out.push(6);
                 url.encode(out);
@@ -110,9 +110,9 @@ impl Encode for ChangeError {
     }
 }
 
-impl Decode for ChangeError {
+impl Decode for ClusterChangeError {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let at = input.clone();
+        let start = input.clone();
         Ok(match u8::decode(input)? {
             0 => Self::Busy,
             1 => Self::MemberExists(Decode::decode(input)?),
@@ -126,7 +126,7 @@ impl Decode for ChangeError {
             9 => Self::TransferTimedOut(decode_duration(input)?),
             10 => Self::TooManyLearners(decode_size(input)?),
             11 => Self::InvalidUrl { url: Decode::decode(input)?, reason: Decode::decode(input)? },
-            _ => return Err(at.error("the tag of a refused change (0 to 11)")),
+            _ => return Err(start.error("the tag of a refused change (0 to 11)")),
         })
     }
 }
@@ -146,17 +146,17 @@ impl Encode for Consistency {
 
 impl Decode for Consistency {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let at = input.clone();
+        let start = input.clone();
         Ok(match u8::decode(input)? {
             0 => Self::Linearizable,
             1 => Self::Serializable,
             2 => Self::Bounded(decode_duration(input)?),
-            _ => return Err(at.error("a consistency's tag (0 to 2)")),
+            _ => return Err(start.error("a consistency's tag (0 to 2)")),
         })
     }
 }
 
-impl Encode for Capabilities {
+impl Encode for StoreCapabilities {
     fn encode(&self, out: &mut Vec<u8>) {
         self.dense_revisions.encode(out);
         self.apply_suffix.encode(out);
@@ -170,7 +170,7 @@ impl Encode for Capabilities {
     }
 }
 
-impl Decode for Capabilities {
+impl Decode for StoreCapabilities {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             dense_revisions: Decode::decode(input)?,
@@ -225,7 +225,7 @@ impl Decode for WatchRequest {
 impl Encode for RecordsRequest {
     fn encode(&self, out: &mut Vec<u8>) {
         self.keyspace.encode(out);
-        match &self.pick {
+        match &self.selector {
             RecordSelector::After(position) => (0_u8, *position).encode(out),
             RecordSelector::BackwardFrom(position) => (1_u8, *position).encode(out),
             RecordSelector::Last(stream) => (2_u8, stream.clone()).encode(out),
@@ -241,8 +241,8 @@ impl Encode for RecordsRequest {
 impl Decode for RecordsRequest {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let keyspace = Decode::decode(input)?;
-        let at = input.clone();
-        let pick = match u8::decode(input)? {
+        let start = input.clone();
+        let selector = match u8::decode(input)? {
             0 => RecordSelector::After(Decode::decode(input)?),
             1 => RecordSelector::BackwardFrom(Decode::decode(input)?),
             2 => RecordSelector::Last(Decode::decode(input)?),
@@ -250,9 +250,14 @@ impl Decode for RecordsRequest {
                 stream: Decode::decode(input)?,
                 after: Decode::decode(input)?,
             },
-            _ => return Err(at.error("what to pick (0 to 3)")),
+            _ => return Err(start.error("what to pick (0 to 3)")),
         };
-        Ok(Self { keyspace, pick, bytes_max: decode_size(input)?, wait: decode_duration(input)? })
+        Ok(Self {
+            keyspace,
+            selector,
+            bytes_max: decode_size(input)?,
+            wait: decode_duration(input)?,
+        })
     }
 }
 
@@ -279,9 +284,9 @@ impl Decode for RecordsResponse {
         let mut records = Vec::new();
         for _ in 0..count {
             let keyspace = Decode::decode(input)?;
-            let at = input.clone();
+            let start = input.clone();
             let record = StoredRecord::decode(keyspace, input.byte_string()?);
-            records.push(Arc::new(record.map_err(|error| at.error(error.expected))?));
+            records.push(Arc::new(record.map_err(|error| start.error(error.expected))?));
         }
         Ok(Self { records, next, revision })
     }
@@ -362,8 +367,8 @@ fn decode_duration(input: &mut Reader<'_>) -> Result<Duration, DecodeError> {
 }
 
 fn decode_size(input: &mut Reader<'_>) -> Result<usize, DecodeError> {
-    let at = input.clone();
-    usize::try_from(u64::decode(input)?).map_err(|_| at.error("a count that fits this machine"))
+    let start = input.clone();
+    usize::try_from(u64::decode(input)?).map_err(|_| start.error("a count that fits this machine"))
 }
 
 #[cfg(test)]

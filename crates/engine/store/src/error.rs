@@ -16,7 +16,7 @@ pub enum Error {
     Denied { reason: String },
     /// The store refused the request. Nothing was changed.
     #[error(transparent)]
-    Refused(#[from] synod_keyspace::Error),
+    Rejected(#[from] synod_keyspace::Error),
     /// The store has stopped. Nothing was done.
     #[error("the store has stopped: {reason}")]
     Stopped { reason: String },
@@ -44,17 +44,17 @@ pub enum Error {
         reason: String,
     },
     /// This body of the port cannot do that.
-    #[error("this store does not support {what}")]
-    Unsupported { what: Cow<'static, str> },
+    #[error("this store does not support {feature}")]
+    Unsupported { feature: Cow<'static, str> },
 }
 
 impl Error {
     /// What a client that believes one member says when it finds a PBFT store.
     #[must_use]
     pub fn runs_pbft() -> Self {
-        let what = "clients that believe one member, since it runs PBFT. Apps cannot run on it: \
+        let feature = "clients that believe one member, since it runs PBFT. Apps cannot run on it: \
                     the daemon's decisions are not signed, and it would believe one member. Use \
                     `synod kv --roster FILE`, or a store that runs Raft";
-        Self::Unsupported { what: what.into() }
+        Self::Unsupported { feature: feature.into() }
     }
 }

@@ -2,25 +2,26 @@
 //!
 //! What the port promises on every body: revisions strictly increase per keyspace; a transaction
 //! compares and writes atomically; watches are ordered and complete; leases end; `Compacted` may
-//! come at any time. [`Capabilities`] declares the rest.
+//! come at any time. [`StoreCapabilities`] declares the rest.
 
-mod checkup;
+mod batch;
 mod cluster;
 mod codec;
 mod error;
-mod measured;
+mod health;
 mod member_status;
-mod port;
+mod metrics;
+mod store;
 mod sync;
-mod together;
 
-pub use checkup::{CertificateEnd, Checked, DiskSpace, Vitals};
-pub use cluster::{ChangeError, Cluster, MemberInfo, NewMember, SnapshotStream};
+pub use batch::{batch_requests, enable_batching, flush_batch, run_or_defer};
+pub use cluster::{Cluster, ClusterChangeError, MemberInfo, NewMember, SnapshotStream};
 pub use error::Error;
-pub use measured::{Durations, Measured, PeerTraffic, SlowWrite, Watched};
+pub use health::{CertificateExpiry, DiskSpace, HealthCheckResult, MemberHealth};
 pub use member_status::MemberStatus;
-pub use port::{
-    BoxFuture, Capabilities, Consistency, LeaseStatus, RecordsRequest, RecordsResponse, Store,
+pub use metrics::{DurationHistogram, MemberMetrics, PeerTraffic, SlowWrite, WatchedRange};
+pub use store::{
+    BoxFuture, Consistency, LeaseStatus, RecordsRequest, RecordsResponse, Store, StoreCapabilities,
     Watch, WatchBatch, WatchRequest,
 };
 pub use synod_base::{
@@ -33,7 +34,6 @@ pub use synod_keyspace::{
     RecordSelector, RevisionFilter, SortDirection, SortTarget, StoredRecord, StreamRecord, Txn,
     TxnResponse, ValueChange,
 };
-pub use together::{gather, send_gathered, together, when_together};
 
 /// The keyspace of jobs, instances and registry. Every group is born with it.
 pub const SYNOD: KeyspaceId = KeyspaceId::new(1);

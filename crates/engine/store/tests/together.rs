@@ -3,19 +3,19 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use synod_store::{gather, send_gathered, together, when_together};
+use synod_store::{batch, enable_batching, flush_batch, run_or_defer};
 
 #[test]
-fn work_waits_for_the_end_of_its_scope_only() {
+fn defers_work_to_end_of_innermost_batch() {
     let done = Rc::new(RefCell::new(Vec::new()));
     let work = |number| {
         let done = Rc::clone(&done);
-        when_together(move || done.borrow_mut().push(number));
+        run_or_defer(move || done.borrow_mut().push(number));
     };
     work(1);
-    together(|| {
+    batch_requests(|| {
         work(4);
-        together(|| work(2));
+        batch_requests(|| work(2));
         done.borrow_mut().push(3);
     });
     work(5);
@@ -23,33 +23,33 @@ fn work_waits_for_the_end_of_its_scope_only() {
 }
 
 #[test]
-fn a_thread_that_gathers_sends_when_it_is_told_and_when_there_is_much() {
-    gather();
+fn flushes_on_demand_and_when_full() {
+    enable_batching();
     let done = Rc::new(RefCell::new(0));
-    let bring = || {
+    let submit = || {
         let done = Rc::clone(&done);
-        when_together(move || *done.borrow_mut() += 1);
+        run_or_defer(move || *done.borrow_mut() += 1);
     };
-    bring();
+    submit();
     assert_eq!(*done.borrow(), 0);
-    together(bring);
+    batch_requests(submit);
     assert_eq!(*done.borrow(), 1, "the scope's own only");
-    send_gathered();
+    flush_batch();
     assert_eq!(*done.borrow(), 2);
-    (0..1000).for_each(|_| bring());
+    (0..1000).for_each(|_| submit());
     assert!((900..1002).contains(&*done.borrow()), "{done:?}");
 }
 
 #[test]
-fn a_panic_leaves_nothing_undone() {
+fn flushes_on_panic() {
     let done = Rc::new(RefCell::new(0));
-    let bring = std::panic::AssertUnwindSafe(|| {
+    let submit = std::panic::AssertUnwindSafe(|| {
         let done = Rc::clone(&done);
-        together(|| {
-            when_together(move || *done.borrow_mut() += 1);
+        batch_requests(|| {
+            run_or_defer(move || *done.borrow_mut() += 1);
             panic!("on purpose");
         });
     });
-    assert!(std::panic::catch_unwind(bring).is_err());
+    assert!(std::panic::catch_unwind(submit).is_err());
     assert_eq!(*done.borrow(), 1);
 }

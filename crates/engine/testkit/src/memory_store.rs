@@ -10,9 +10,9 @@ use synod_keyspace::{
     Keyspaces, KeyspacesConfig, LeaseExpiry, PollBudget, RequestLimits, RequestOrigin, WatchCursor,
 };
 use synod_store::{
-    AttachedKey, BoxFuture, Capabilities, Consistency, Error, KeyspaceId, KeyspaceStats, LeaseId,
-    LeaseStatus, Position, RangeRequest, RangeResponse, RecordSelector, RecordsRequest,
-    RecordsResponse, Revision, Store, StoredRecord, Txn, TxnResponse, Watch, WatchBatch,
+    AttachedKey, BoxFuture, Consistency, Error, KeyspaceId, KeyspaceStats, LeaseId, LeaseStatus,
+    Position, RangeRequest, RangeResponse, RecordSelector, RecordsRequest, RecordsResponse,
+    Revision, Store, StoreCapabilities, StoredRecord, Txn, TxnResponse, Watch, WatchBatch,
     WatchRequest,
 };
 use synod_sys::clock::unix_time;
@@ -145,7 +145,7 @@ impl State {
         let all = self.records.get(&request.keyspace).map_or(&[][..], Vec::as_slice);
         let at = |position: Position| usize::try_from(position.get()).unwrap_or(usize::MAX);
         let mut revision = Revision::ZERO;
-        let mut from = match &request.pick {
+        let mut from = match &request.selector {
             RecordSelector::After(after) => after.next(),
             RecordSelector::BackwardFrom(from) if *from > newest => {
                 return Err(Refusal::FuturePosition { requested: *from, newest });
@@ -168,7 +168,7 @@ impl State {
                 return Ok(RecordsResponse { records, next, revision });
             }
         };
-        let is_back = !matches!(request.pick, RecordSelector::After(_));
+        let is_back = !matches!(request.selector, RecordSelector::After(_));
         if from > Position::ZERO && from < oldest {
             return Err(Refusal::RecordsDropped { oldest });
         }
@@ -205,8 +205,8 @@ fn page(
 }
 
 impl Store for MemoryStore {
-    fn capabilities(&self) -> Capabilities {
-        Capabilities {
+    fn capabilities(&self) -> StoreCapabilities {
+        StoreCapabilities {
             dense_revisions: true,
             apply_suffix: true,
             streams: true,

@@ -105,10 +105,10 @@ impl From<synod_store::SlowWrite> for SlowWrite {
     fn from(write: synod_store::SlowWrite) -> Self {
         let us = |duration: Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         Self {
-            ended_us: us(write.ended),
-            turn_us: us(write.turn),
+            ended_us: us(write.finished_at),
+            turn_us: us(write.queued),
             disk_us: us(write.disk),
-            members_us: us(write.members),
+            members_us: us(write.replication),
         }
     }
 }

@@ -25,8 +25,8 @@ pub struct WatchedRange {
     pub slow: usize,
 }
 
-impl From<synod_store::Watched> for WatchedRange {
-    fn from(watched: synod_store::Watched) -> Self {
+impl From<synod_store::WatchedRange> for WatchedRange {
+    fn from(watched: synod_store::WatchedRange) -> Self {
         let keys = match &watched.range {
             range if *range == KeyRange::all() => "*".to_owned(),
             KeyRange::From(first) => format!("{}..", first.to_text_lossy()),
@@ -38,7 +38,7 @@ impl From<synod_store::Watched> for WatchedRange {
                 format!("{}..{}", first.to_text_lossy(), end.to_text_lossy())
             }
         };
-        let synod_store::Watched { keyspace, watchers, slow, .. } = watched;
+        let synod_store::WatchedRange { keyspace, watchers, slow, .. } = watched;
         Self { keyspace: keyspace.get().into(), keys, watchers, slow }
     }
 }

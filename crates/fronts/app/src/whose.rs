@@ -39,14 +39,14 @@ impl Whose {
     /// Why the store did not do it, in words of the app.
     pub(crate) fn refused(&self, error: StoreError) -> Problem {
         match error {
-            StoreError::Refused(Refused::QuotaExceeded { used, quota, .. }) => {
+            StoreError::Rejected(Refused::QuotaExceeded { used, quota, .. }) => {
                 let app = &self.app;
                 let detail = format!(
                     "app {app} keeps {used} bytes in the store, of {quota} that it may: delete keys"
                 );
                 Problem::new(ProblemKind::StoreFull, detail)
             }
-            StoreError::Refused(refused) => {
+            StoreError::Rejected(refused) => {
                 let (kind, name, number) = match &refused {
                     Refused::FuturePosition { newest, .. } => {
                         (ProblemKind::BadQuery, "position", newest.get())
@@ -77,7 +77,7 @@ impl Whose {
                     Refused::DuplicateKey => {
                         return Problem::new(ProblemKind::InvalidBody, refused.to_string());
                     }
-                    _ => return StoreError::Refused(refused).into(),
+                    _ => return StoreError::Rejected(refused).into(),
                 };
                 // An app has events where the store has records.
                 let detail = refused.to_string().replace("record", "event");

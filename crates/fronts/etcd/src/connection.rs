@@ -14,7 +14,7 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use synod_store::together;
+use synod_store::batch;
 use tokio::io::AsyncWrite;
 
 use crate::sync::{AtomicU8, AtomicWaker, Mutex};
@@ -71,7 +71,7 @@ impl<I: AsyncWrite + Unpin> Calls<I> {
         let mut inner = Context::from_waker(&self.waker);
         for _ in 0..ROUNDS_MAX {
             self.bell.begin();
-            together(|| go_on(&mut self.running, &mut inner));
+            batch_requests(|| go_on(&mut self.running, &mut inner));
             if let Poll::Ready(end) = connection.as_mut().poll(&mut inner) {
                 return Poll::Ready(end);
             }

@@ -6,7 +6,7 @@
 use synod_access::{AccessError, AdminError, LoginError};
 use synod_coordination::QueueError;
 use synod_keyspace::Error as Refusal;
-use synod_store::{ChangeError, Error as StoreError};
+use synod_store::{ClusterChangeError, Error as StoreError};
 use tonic::{Code, Status};
 
 macro_rules! errors {
@@ -208,7 +208,7 @@ impl From<StoreError> for Error {
             // the code is `Unavailable`.
             StoreError::Busy => Self::NoLeader,
             StoreError::Denied { .. } => Self::PermissionDenied,
-            StoreError::Refused(refusal) => refusal.into(),
+            StoreError::Rejected(refusal) => refusal.into(),
             // To a client both say: ask another member.
             StoreError::Stopped { .. } | StoreError::Unreachable { .. } => Self::Stopped,
             StoreError::TooLarge { .. } => Self::RequestTooLarge,
@@ -251,21 +251,21 @@ impl From<Refusal> for Error {
     }
 }
 
-impl From<ChangeError> for Error {
-    fn from(error: ChangeError) -> Self {
+impl From<ClusterChangeError> for Error {
+    fn from(error: ClusterChangeError) -> Self {
         match error {
-            ChangeError::Busy => Self::Unhealthy,
-            ChangeError::InvalidUrl { .. } => Self::BadMemberUrls,
-            ChangeError::MemberExists(_) => Self::MemberExists,
-            ChangeError::MemberNotFound(_) => Self::MemberNotFound,
-            ChangeError::NotLeader => Self::NoLeader,
-            ChangeError::NotLearner(_) => Self::MemberNotLearner,
-            ChangeError::NotReady(_) => Self::LearnerNotReady,
-            ChangeError::PeerUrlExists(_) => Self::PeerUrlExists,
-            ChangeError::QuorumAtRisk => Self::NotEnoughStarted,
-            ChangeError::Store(error) => error.into(),
-            ChangeError::TooManyLearners(_) => Self::TooManyLearners,
-            ChangeError::TransferTimedOut(_) => Self::Timeout,
+            ClusterChangeError::Busy => Self::Unhealthy,
+            ClusterChangeError::InvalidUrl { .. } => Self::BadMemberUrls,
+            ClusterChangeError::MemberExists(_) => Self::MemberExists,
+            ClusterChangeError::MemberNotFound(_) => Self::MemberNotFound,
+            ClusterChangeError::NotLeader => Self::NoLeader,
+            ClusterChangeError::NotLearner(_) => Self::MemberNotLearner,
+            ClusterChangeError::NotReady(_) => Self::LearnerNotReady,
+            ClusterChangeError::PeerUrlExists(_) => Self::PeerUrlExists,
+            ClusterChangeError::QuorumAtRisk => Self::NotEnoughStarted,
+            ClusterChangeError::Store(error) => error.into(),
+            ClusterChangeError::TooManyLearners(_) => Self::TooManyLearners,
+            ClusterChangeError::TransferTimedOut(_) => Self::Timeout,
         }
     }
 }
@@ -423,19 +423,28 @@ mod tests {
     fn refused_changes_of_the_cluster_have_their_texts() {
         let member = MemberId::new(1);
         for (error, expected) in [
-            (ChangeError::MemberNotFound(member), "etcdserver: member not found"),
-            (ChangeError::NotLearner(member), "etcdserver: can only promote a learner member"),
+            (ClusterChangeError::MemberNotFound(member), "etcdserver: member not found"),
             (
-                ChangeError::NotReady(member),
+                ClusterChangeError::NotLearner(member),
+                "etcdserver: can only promote a learner member",
+            ),
+            (
+                ClusterChangeError::NotReady(member),
                 "etcdserver: can only promote a learner member which is in sync with leader",
             ),
-            (ChangeError::PeerUrlExists(String::new()), "etcdserver: Peer URLs already exists"),
             (
-                ChangeError::QuorumAtRisk,
+                ClusterChangeError::PeerUrlExists(String::new()),
+                "etcdserver: Peer URLs already exists",
+            ),
+            (
+                ClusterChangeError::QuorumAtRisk,
                 "etcdserver: re-configuration failed due to not enough started members",
             ),
-            (ChangeError::TooManyLearners(1), "etcdserver: too many learner members in cluster"),
-            (ChangeError::NotLeader, "etcdserver: no leader"),
+            (
+                ClusterChangeError::TooManyLearners(1),
+                "etcdserver: too many learner members in cluster",
+            ),
+            (ClusterChangeError::NotLeader, "etcdserver: no leader"),
         ] {
             assert_eq!(Error::from(error).text(), expected);
         }
@@ -445,9 +454,9 @@ mod tests {
     fn transient_errors_have_the_code_that_the_go_client_retries() {
         let reason = String::new;
         for error in [
-            ChangeError::Busy,
-            ChangeError::NotLeader,
-            ChangeError::TransferTimedOut(Duration::ZERO),
+            ClusterChangeError::Busy,
+            ClusterChangeError::NotLeader,
+            ClusterChangeError::TransferTimedOut(Duration::ZERO),
             StoreError::Busy.into(),
             StoreError::Stopped { reason: reason() }.into(),
             StoreError::TooStale { age: Duration::ZERO }.into(),

@@ -76,7 +76,7 @@ async fn revoke(shared: &Shared, id: LeaseId) -> Result<(), Error> {
             Ok(CommandOutcome::LeaseRevoked(_)) => return Ok(()),
             Ok(_) => {}
             // Some members still run a release that can only revoke without a condition.
-            Err(StoreError::Refused(Refusal::FeatureLevel { .. })) => break,
+            Err(StoreError::Rejected(Refusal::FeatureLevel { .. })) => break,
             Err(error) => return Err(error.into()),
         }
         let access = Access::Keys(vec![KeyAccess::WriteAttached(id)]);
@@ -201,7 +201,7 @@ async fn renew(shared: &Shared, number: i64) -> Result<LeaseKeepAliveResponse, E
 fn found<T>(result: Result<T, StoreError>) -> Result<Option<T>, Error> {
     match result {
         Ok(found) => Ok(Some(found)),
-        Err(StoreError::Refused(Refusal::LeaseNotFound(_))) => Ok(None),
+        Err(StoreError::Rejected(Refusal::LeaseNotFound(_))) => Ok(None),
         Err(error) => Err(error.into()),
     }
 }

@@ -11,7 +11,7 @@ use synod_etcd_proto::etcdserverpb::{
     DowngradeInfo, DowngradeRequest, DowngradeResponse, MoveLeaderRequest, MoveLeaderResponse,
     StatusRequest, StatusResponse,
 };
-use synod_store::{ChangeError, MemberId};
+use synod_store::{ClusterChangeError, MemberId};
 
 use crate::call::{Call, Shared};
 use crate::convert::signed;
@@ -107,7 +107,7 @@ impl Call for MoveLeaderRequest {
         let target = MemberId::new(self.target_id);
         match shared.cluster.transfer_leadership(Some(target)).await {
             Ok(_) => Ok(MoveLeaderResponse { header: None }),
-            Err(ChangeError::MemberNotFound(_)) => Err(Error::BadLeaderTransferee),
+            Err(ClusterChangeError::MemberNotFound(_)) => Err(Error::BadLeaderTransferee),
             Err(error) => Err(error.into()),
         }
     }

@@ -1,7 +1,7 @@
 //! The page that Prometheus reads, with the names of etcd's metrics.
 
 use synod_serve::{Labels, MetricsPage};
-use synod_store::{Durations, Measured, PeerTraffic};
+use synod_store::{DurationHistogram, MemberMetrics, PeerTraffic};
 use tonic::Code;
 
 use crate::Error;
@@ -106,7 +106,7 @@ fn calls(page: &mut MetricsPage, metrics: &Metrics) {
     }
 }
 
-fn measured(page: &mut MetricsPage, measured: &Measured) {
+fn measured(page: &mut MetricsPage, measured: &MemberMetrics) {
     let syncs = "etcd_disk_wal_fsync_duration_seconds";
     page.family(syncs, "histogram", "How long syncs of the log took.");
     durations(page, syncs, &[], &measured.log_syncs);
@@ -123,8 +123,13 @@ fn measured(page: &mut MetricsPage, measured: &Measured) {
     }
 }
 
-fn durations(page: &mut MetricsPage, name: &str, labels: Labels<'_>, durations: &Durations) {
-    let bounds = Durations::BOUNDS.map(|bound| bound.as_secs_f64());
+fn durations(
+    page: &mut MetricsPage,
+    name: &str,
+    labels: Labels<'_>,
+    durations: &DurationHistogram,
+) {
+    let bounds = DurationHistogram::BOUNDS.map(|bound| bound.as_secs_f64());
     page.histogram(name, labels, bounds, &durations.counts, durations.sum.as_secs_f64());
 }
 

@@ -26,7 +26,7 @@ use synod_rest::{
 };
 use synod_serve::OriginGuard;
 use synod_store::{
-    BoxFuture, Cluster, Consistency, KeyspaceId, Measured, MemberId, NewMember, Store,
+    BoxFuture, Cluster, Consistency, KeyspaceId, MemberId, MemberMetrics, NewMember, Store,
 };
 use synod_sys::clock::unix_time;
 
@@ -138,7 +138,7 @@ async fn status(State(api): State<ClusterApi>) -> Result<Json<MemberStatus>, Pro
         is_learner: status.is_learner,
         feature_level: status.feature_level,
         clock_ms: u64::try_from(since.as_millis()).unwrap_or(u64::MAX),
-        missing: measured.as_ref().map(|Measured { peers, .. }| {
+        missing: measured.as_ref().map(|MemberMetrics { peers, .. }| {
             let missing = peers.iter().filter(|peer| !peer.is_connected);
             missing.map(|peer| peer.member.to_string()).collect()
         }),

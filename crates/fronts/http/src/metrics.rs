@@ -9,7 +9,7 @@ use synod_api::{InstanceUse, Usage};
 use synod_proxy::{LATENCY_BOUNDS_US, Served};
 use synod_rest::Problem;
 use synod_serve::MetricsPage;
-use synod_store::{Durations, Error, SYNOD};
+use synod_store::{DurationHistogram, Error, SYNOD};
 
 use crate::api::Api;
 use crate::usage;
@@ -108,7 +108,7 @@ async fn store(page: &mut MetricsPage, api: &Api) -> Result<(), Error> {
     if let Some(measured) = cluster.metrics() {
         let (name, syncs) = ("synod_store_sync_duration_seconds", measured.log_syncs);
         page.family(name, "histogram", "How long syncs of the log took.");
-        let bounds = Durations::BOUNDS.map(|bound| bound.as_secs_f64());
+        let bounds = DurationHistogram::BOUNDS.map(|bound| bound.as_secs_f64());
         page.histogram(name, &[], bounds, &syncs.counts, syncs.sum.as_secs_f64());
     }
     Ok(())

@@ -2,7 +2,7 @@
 
 use synod_keyspace::Command;
 use synod_remote::wire::{NativeCall, NativeReply};
-use synod_store::{ChangeError, Error};
+use synod_store::{ClusterChangeError, Error};
 
 use crate::attest::attest;
 use crate::flow::Flow;
@@ -11,7 +11,7 @@ use crate::shared::Shared;
 
 /// What comes of a call.
 pub(crate) struct Answer {
-    pub(crate) reply: Result<NativeReply, ChangeError>,
+    pub(crate) reply: Result<NativeReply, ClusterChangeError>,
     /// What follows the reply, part by part.
     pub(crate) flow: Option<Flow>,
 }
@@ -20,7 +20,7 @@ pub(crate) struct Answer {
 pub(crate) async fn answer(shared: &Shared, call: NativeCall) -> Answer {
     if let Some(party) = shared.party.as_deref() {
         let reply = party::reply(party, &*shared.store, call).await;
-        return Answer { reply: reply.map_err(ChangeError::Store), flow: None };
+        return Answer { reply: reply.map_err(ClusterChangeError::Store), flow: None };
     }
     let flow = match call {
         NativeCall::Watch(request) => {
@@ -41,7 +41,7 @@ pub(crate) async fn answer(shared: &Shared, call: NativeCall) -> Answer {
     }
 }
 
-async fn reply(shared: &Shared, call: NativeCall) -> Result<NativeReply, ChangeError> {
+async fn reply(shared: &Shared, call: NativeCall) -> Result<NativeReply, ClusterChangeError> {
     let (store, cluster) = (&shared.store, &shared.cluster);
     Ok(match call {
         NativeCall::Apply(origin, command) => {
@@ -84,7 +84,7 @@ async fn reply(shared: &Shared, call: NativeCall) -> Result<NativeReply, ChangeE
         }
         NativeCall::WaitForRevision(..) | NativeCall::Order(_) | NativeCall::Overview(_) => {
             let what = "the calls of PBFT: it runs Raft, so connect without a roster";
-            return Err(Error::Unsupported { what: what.into() }.into());
+            return Err(Error::Unsupported { feature: what.into() }.into());
         }
         NativeCall::Snapshot | NativeCall::Watch(_) => {
             unreachable!("they are answered with a flow")
@@ -110,7 +110,7 @@ fn check_command(command: &Command) -> Result<(), Error> {
         | Command::LeaseExpire { .. }
         | Command::Noop
         | Command::RaiseFeatures { .. } => {
-            Err(Error::Unsupported { what: "commands that only members give".into() })
+            Err(Error::Unsupported { feature: "commands that only members give".into() })
         }
     }
 }

@@ -14,7 +14,7 @@ pub(crate) async fn attest(
 ) -> Result<SignedStatement, Error> {
     let Some(signer) = &shared.signer else {
         let what = "receipts: start the member with `synod server --signing-key FILE`";
-        return Err(Error::Unsupported { what: what.into() });
+        return Err(Error::Unsupported { feature: what.into() });
     };
     let request =
         RangeRequest { revision, ..RangeRequest::new(keyspace, KeyRange::key(key.clone())) };

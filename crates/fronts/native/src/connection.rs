@@ -14,7 +14,7 @@ use synod_remote::wire::{
     FrameBuffer, FrameOutbox, NativeCall, NativeReply, OversizedFrameError, RESPONSE_BYTES_MAX,
     ToClient, ToMember, push_frame,
 };
-use synod_store::{ChangeError, Error, together};
+use synod_store::{ClusterChangeError, Error, batch};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -166,7 +166,7 @@ impl Connection {
     async fn done(&mut self) -> Vec<Done> {
         poll_fn(|context| {
             let mut done = Vec::new();
-            together(|| {
+            batch_requests(|| {
                 while done.len() < DONE_MAX
                     && let Poll::Ready(Some(one)) = self.under_way.poll_next_unpin(context)
                 {
@@ -307,7 +307,7 @@ impl Connection {
         self.flows.get(&id).is_some_and(|valve| Arc::ptr_eq(&valve.credit, credit))
     }
 
-    fn start(&mut self, id: u64, flow: Flow) -> Result<(), ChangeError> {
+    fn start(&mut self, id: u64, flow: Flow) -> Result<(), ClusterChangeError> {
         if !self.has_room() {
             return Err(Error::Busy.into());
         }
@@ -319,11 +319,11 @@ impl Connection {
     }
 }
 
-fn push_answer(out: &mut Vec<u8>, id: u64, answer: Result<NativeReply, ChangeError>) {
+fn push_answer(out: &mut Vec<u8>, id: u64, answer: Result<NativeReply, ClusterChangeError>) {
     if let Err(OversizedFrameError { len }) = push(out, &ToClient::Response { id, result: answer })
     {
         let what = format!("answers of {len} bytes; ask for less at a time");
-        let error = Error::Unsupported { what: what.into() };
+        let error = Error::Unsupported { feature: what.into() };
         let answer = ToClient::Response { id, result: Err(error.into()) };
         push(out, &answer).expect("it is short");
     }

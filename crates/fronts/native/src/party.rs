@@ -30,7 +30,7 @@ pub(crate) async fn reply(
         }
         _ => {
             let what = "unsigned calls: it runs PBFT and takes only signed requests";
-            Err(Error::Unsupported { what: what.into() })
+            Err(Error::Unsupported { feature: what.into() })
         }
     }
 }

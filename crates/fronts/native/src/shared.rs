@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use synod_party::PbftService;
 use synod_pbft::Signer;
-use synod_store::{Capabilities, Cluster, ClusterId, MemberId, Store};
+use synod_store::{Cluster, ClusterId, MemberId, Store, StoreCapabilities};
 
 #[derive(Clone)]
 pub(crate) struct Shared {
@@ -15,5 +15,5 @@ pub(crate) struct Shared {
     pub(crate) signer: Option<Arc<dyn Signer>>,
     pub(crate) id: ClusterId,
     pub(crate) member: MemberId,
-    pub(crate) capabilities: Capabilities,
+    pub(crate) capabilities: StoreCapabilities,
 }

@@ -130,8 +130,8 @@ impl Thread {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .thread_name("synod-programs")
-            .on_thread_start(synod_store::gather)
-            .on_thread_park(synod_store::send_gathered)
+            .on_thread_start(synod_store::enable_batching)
+            .on_thread_park(synod_store::flush_batch)
             .enable_all()
             .build();
         Ok(Self(Some(runtime.context("the thread for programs could not start")?)))

@@ -12,7 +12,7 @@ use synod_datadir::DataDir;
 use synod_datadir::credentials::credentials_file;
 use synod_member::Member;
 use synod_net::PeerSecurity;
-use synod_store::CertificateEnd;
+use synod_store::CertificateExpiry;
 
 use crate::config::Config;
 use crate::fronts::Fronts;
@@ -64,13 +64,13 @@ impl Certificates {
         certificates
     }
 
-    pub(crate) fn ends(&self) -> Vec<CertificateEnd> {
+    pub(crate) fn ends(&self) -> Vec<CertificateExpiry> {
         // A new certificate and key of the operator's are taken up without a reload.
         let taken_up = self.sets.iter().filter(|set| !matches!(set, Set::Member(_)));
         taken_up.for_each(|set| self.note_chain(set));
-        let end = |(purpose, ends): (&&str, &u64)| CertificateEnd {
+        let end = |(purpose, ends): (&&str, &u64)| CertificateExpiry {
             purpose: (*purpose).to_owned(),
-            ends: *ends,
+            expires_at: *ends,
         };
         self.noted().iter().map(end).collect()
     }

@@ -172,7 +172,7 @@ impl AccessControl {
                 }
             };
             let attached = match self.cache.store.lease_keys(lease).await {
-                Err(StoreError::Refused(KeyspaceError::LeaseNotFound(_))) => continue,
+                Err(StoreError::Rejected(KeyspaceError::LeaseNotFound(_))) => continue,
                 attached => attached.map_err(AccessError::Read)?,
             };
             resolved.extend(attached.into_iter().map(|attached| {

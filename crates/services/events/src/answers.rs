@@ -38,7 +38,7 @@ pub async fn answer_to(
     loop {
         let left = ends.saturating_duration_since(Instant::now());
         let (pick, bytes_max) = (RecordSelector::After(after), PAGE_BYTES);
-        let request = RecordsRequest { keyspace, pick, bytes_max, wait: left };
+        let request = RecordsRequest { keyspace, selector: pick, bytes_max, wait: left };
         let found = store.records(request, Consistency::Linearizable).await?;
         if let Some(answer) = found.records.iter().find(|record| is_answer(record)) {
             return Ok(Some(Arc::clone(answer)));

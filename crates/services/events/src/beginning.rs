@@ -54,10 +54,10 @@ pub(crate) async fn oldest_left(
     keyspace: KeyspaceId,
 ) -> Result<Option<Position>, Error> {
     let pick = RecordSelector::BackwardFrom(FIRST);
-    let request = RecordsRequest { keyspace, pick, bytes_max: 1, wait: Duration::ZERO };
+    let request = RecordsRequest { keyspace, selector: pick, bytes_max: 1, wait: Duration::ZERO };
     match store.records(request, Consistency::Linearizable).await {
-        Err(Error::Refused(Refused::RecordsDropped { oldest })) => Ok(Some(oldest)),
-        Err(Error::Refused(Refused::FuturePosition { .. })) | Ok(_) => Ok(None),
+        Err(Error::Rejected(Refused::RecordsDropped { oldest })) => Ok(Some(oldest)),
+        Err(Error::Rejected(Refused::FuturePosition { .. })) | Ok(_) => Ok(None),
         Err(error) => Err(error),
     }
 }
@@ -69,9 +69,9 @@ pub(crate) async fn oldest_left(
 pub async fn last_position(store: &dyn Store, keyspace: KeyspaceId) -> Result<Position, Error> {
     // The refusal of one that is yet to come names it.
     let pick = RecordSelector::BackwardFrom(Position::new(u64::MAX));
-    let request = RecordsRequest { keyspace, pick, bytes_max: 1, wait: Duration::ZERO };
+    let request = RecordsRequest { keyspace, selector: pick, bytes_max: 1, wait: Duration::ZERO };
     match store.records(request, Consistency::Linearizable).await {
-        Err(Error::Refused(Refused::FuturePosition { newest, .. })) => Ok(newest),
+        Err(Error::Rejected(Refused::FuturePosition { newest, .. })) => Ok(newest),
         Err(error) => Err(error),
         Ok(found) => Ok(found.records.first().map_or(Position::ZERO, |record| record.position)),
     }

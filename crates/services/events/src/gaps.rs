@@ -60,9 +60,10 @@ async fn first_after(
 ) -> Result<Option<u64>, Error> {
     loop {
         let pick = RecordSelector::After(Position::new(after));
-        let request = RecordsRequest { keyspace, pick, bytes_max: 1, wait: Duration::ZERO };
+        let request =
+            RecordsRequest { keyspace, selector: pick, bytes_max: 1, wait: Duration::ZERO };
         match store.records(request, Consistency::Linearizable).await {
-            Err(Error::Refused(Refused::RecordsDropped { oldest })) => after = oldest.get() - 1,
+            Err(Error::Rejected(Refused::RecordsDropped { oldest })) => after = oldest.get() - 1,
             page => return Ok(page?.records.first().map(|record| record.position.get())),
         }
     }

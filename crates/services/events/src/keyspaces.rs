@@ -83,7 +83,7 @@ impl Keyspaces {
         let used = self.store.stats(keyspace).await?.live_bytes;
         if used + bytes > FILLED_MAX {
             let refused = Refused::QuotaExceeded { keyspace, used, quota: FILLED_MAX };
-            return Err(Error::Refused(refused));
+            return Err(Error::Rejected(refused));
         }
         // Others may write at the same time, so it is asked again when half of it is used up.
         let mut room = self.room.lock().unwrap_or_else(PoisonError::into_inner);

@@ -105,9 +105,9 @@ pub(crate) async fn fetch(
     position: Position,
 ) -> Result<Option<Arc<Letter>>, Error> {
     let pick = RecordSelector::After(Position::new(position.get().saturating_sub(1)));
-    let request = RecordsRequest { keyspace, pick, bytes_max: 1, wait: Duration::ZERO };
+    let request = RecordsRequest { keyspace, selector: pick, bytes_max: 1, wait: Duration::ZERO };
     let found = match store.records(request, Consistency::Linearizable).await {
-        Err(Error::Refused(Refused::RecordsDropped { .. })) => None,
+        Err(Error::Rejected(Refused::RecordsDropped { .. })) => None,
         found => found?.records.into_iter().next(),
     };
     let record = found.filter(|record| record.position == position);

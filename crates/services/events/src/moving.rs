@@ -166,9 +166,10 @@ impl Subscriptions {
         while after - before > 1 {
             let middle = before + (after - before) / 2;
             let pick = RecordSelector::After(Position::new(middle - 1));
-            let request = RecordsRequest { keyspace, pick, bytes_max: 1, wait: Duration::ZERO };
+            let request =
+                RecordsRequest { keyspace, selector: pick, bytes_max: 1, wait: Duration::ZERO };
             let found = match self.store.records(request, Consistency::Linearizable).await {
-                Err(StoreError::Refused(Refused::RecordsDropped { oldest })) => {
+                Err(StoreError::Rejected(Refused::RecordsDropped { oldest })) => {
                     before = before.max((oldest.get() - 1).min(after - 1));
                     continue;
                 }

@@ -163,7 +163,7 @@ async fn is_last_finished(
 ) -> Result<bool, Error> {
     let pick = RecordSelector::Last(source.into());
     let wait = std::time::Duration::ZERO;
-    let request = RecordsRequest { keyspace, pick, bytes_max: 1, wait };
+    let request = RecordsRequest { keyspace, selector: pick, bytes_max: 1, wait };
     let last = store.records(request, Consistency::Linearizable).await?;
     let Some(last) = last.records.first() else { return Ok(true) };
     let stored = list(store, keyspace, &[KeyRange::prefix(SUBSCRIPTIONS)]).await?;

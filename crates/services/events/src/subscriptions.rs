@@ -440,9 +440,9 @@ impl Subscriptions {
         done: Position,
     ) -> Result<Position, StoreError> {
         let (pick, wait) = (RecordSelector::After(done), Duration::ZERO);
-        let request = RecordsRequest { keyspace, pick, bytes_max: 1, wait };
+        let request = RecordsRequest { keyspace, selector: pick, bytes_max: 1, wait };
         match self.store.records(request, Consistency::Linearizable).await {
-            Err(StoreError::Refused(Refused::RecordsDropped { oldest })) => Ok(oldest),
+            Err(StoreError::Rejected(Refused::RecordsDropped { oldest })) => Ok(oldest),
             found => Ok(found?.records.first().map_or(done.next(), |record| record.position)),
         }
     }

@@ -153,7 +153,7 @@ async fn publish_in_order(
         match store.txn(Txn::new(ops)).await {
             Ok(_) => {}
             // The error does not say which event caused it.
-            Err(Error::Refused(_)) => {
+            Err(Error::Rejected(_)) => {
                 for kv in batch {
                     publish(store, keyspace, kv, is_restored(kv)).await?;
                 }
@@ -205,7 +205,7 @@ async fn publish(
 ) -> Result<(), Error> {
     let mut txn = publication(keyspace, kv, is_restored);
     match store.txn(txn.clone()).await {
-        Err(Error::Refused(refused)) if is_final(&refused) => {
+        Err(Error::Rejected(refused)) if is_final(&refused) => {
             // It would stand before all others for ever.
             tracing::error!(key = kv.key.to_text_lossy(), %refused, "an event that is due can't be published, and goes");
             txn.then.retain(|op| matches!(op, Op::Delete(_)));

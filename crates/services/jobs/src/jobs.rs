@@ -103,7 +103,7 @@ impl Jobs {
                 match self.commit(change).await {
                     Ok(true) => return Ok(desire.plan),
                     Ok(false) => {}
-                    Err(StoreError::Refused(Refusal::TooManyOps { max })) => {
+                    Err(StoreError::Rejected(Refusal::TooManyOps { max })) => {
                         return Err(ApplyError::TooLarge { app: apply.app.name.clone(), max });
                     }
                     Err(error) => return Err(error.into()),

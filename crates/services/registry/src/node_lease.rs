@@ -76,7 +76,7 @@ impl NodeLease {
     /// When the store fails. A lease that is gone already is no error.
     pub async fn revoke(&self) -> Result<(), Error> {
         match self.store.lease_revoke(self.id()).await {
-            Err(StoreError::Refused(Refusal::LeaseNotFound(_))) => Ok(()),
+            Err(StoreError::Rejected(Refusal::LeaseNotFound(_))) => Ok(()),
             revoked => Ok(revoked?),
         }
     }

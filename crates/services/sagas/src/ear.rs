@@ -29,10 +29,10 @@ pub(crate) async fn read(
     let mut backoff = StoreBackoff::default();
     loop {
         let (pick, bytes_max) = (RecordSelector::After(after), PAGE_BYTES);
-        let request = RecordsRequest { keyspace, pick, bytes_max, wait: WAIT };
+        let request = RecordsRequest { keyspace, selector: pick, bytes_max, wait: WAIT };
         match store.records(request, Consistency::Linearizable).await {
             Ok(found) => return found,
-            Err(Error::Refused(Refused::RecordsDropped { oldest })) => {
+            Err(Error::Rejected(Refused::RecordsDropped { oldest })) => {
                 after = Position::new(oldest.get() - 1);
             }
             Err(error) => {

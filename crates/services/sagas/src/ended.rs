@@ -191,7 +191,7 @@ pub(crate) async fn read(
     id: &str,
 ) -> Result<Option<Ended>, Error> {
     let (pick, wait) = (RecordSelector::Last(stream(id).into()), Duration::ZERO);
-    let request = RecordsRequest { keyspace, pick, bytes_max: 1, wait };
+    let request = RecordsRequest { keyspace, selector: pick, bytes_max: 1, wait };
     let found = store.records(request, Consistency::Linearizable).await?;
     let event = found.records.first().and_then(|record| Event::from_record(record).ok());
     let view = event.as_ref().and_then(|event| match event.data() {

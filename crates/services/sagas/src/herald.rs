@@ -126,9 +126,9 @@ impl Herald {
     async fn read(&self, mut after: u64, wait: Duration) -> Result<RecordsResponse, Error> {
         loop {
             let (keyspace, pick) = (self.keyspace, RecordSelector::After(Position::new(after)));
-            let request = RecordsRequest { keyspace, pick, bytes_max: PAGE_BYTES, wait };
+            let request = RecordsRequest { keyspace, selector: pick, bytes_max: PAGE_BYTES, wait };
             match self.store.records(request, Consistency::Linearizable).await {
-                Err(Error::Refused(Refused::RecordsDropped { oldest })) => {
+                Err(Error::Rejected(Refused::RecordsDropped { oldest })) => {
                     tracing::warn!(
                         app = self.name,
                         first = after + 1,
@@ -199,7 +199,7 @@ impl Herald {
         triggers.advance(to);
         triggers.is_paused = false;
         match checkpoint.commit(store, triggers.clone(), Txn::new(ops.clone())).await {
-            Err(Error::Refused(Refused::StreamRevision { .. })) => {}
+            Err(Error::Rejected(Refused::StreamRevision { .. })) => {}
             result => return result,
         }
         // A saga of the batch has already ended, and the error does not say which.
@@ -207,7 +207,7 @@ impl Herald {
         let singles: Vec<_> = ops.into_iter().map(start).collect();
         for result in join_all(singles).await {
             match result {
-                Ok(_) | Err(Error::Refused(Refused::StreamRevision { .. })) => {}
+                Ok(_) | Err(Error::Rejected(Refused::StreamRevision { .. })) => {}
                 Err(error) => return Err(error),
             }
         }

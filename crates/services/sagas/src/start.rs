@@ -86,7 +86,7 @@ pub(crate) async fn begin_from(
     };
     match result {
         Ok(done) => Ok(Found::Runs { is_new: done.succeeded }),
-        Err(StoreError::Refused(Refused::StreamRevision { .. })) => {
+        Err(StoreError::Rejected(Refused::StreamRevision { .. })) => {
             let ended = ended::read(store, keyspace, id).await?;
             ended.map(Found::Ended).ok_or_else(|| SagaError::Gone { id: id.to_owned() })
         }

@@ -61,7 +61,7 @@ pub(crate) async fn take_back(
         let is_same = Compare { keyspace, range: KeyRange::key(&*key), check };
         match Keyspaces::commit_reserved(store, Txn::new(ops).when(is_same)).await {
             Ok(done) if done.succeeded => return Ok(Found::Runs { is_new: false }),
-            Ok(_) | Err(StoreError::Refused(Refused::StreamRevision { .. })) => {}
+            Ok(_) | Err(StoreError::Rejected(Refused::StreamRevision { .. })) => {}
             Err(error) => return Err(error.into()),
         }
     }

@@ -61,7 +61,7 @@ impl Leases {
             let grant = async || self.target.store.lease_grant(Some(id), ttl).await;
             match patiently(grant).await {
                 // An interrupted migration has brought it, or an answer was lost.
-                Ok(_) | Err(Error::Refused(Refusal::LeaseExists(_))) => {}
+                Ok(_) | Err(Error::Rejected(Refusal::LeaseExists(_))) => {}
                 Err(error) => return Err(error),
             }
             self.known.borrow_mut().insert(id, Instant::now() + ttl / 3);

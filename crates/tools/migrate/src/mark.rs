@@ -41,7 +41,7 @@ impl Mark {
     pub(crate) async fn set(&self) -> Result<(), Error> {
         match patiently(async || self.target.store.lease_grant(Some(self.id), TTL).await).await {
             // An answer was lost.
-            Ok(_) | Err(Error::Refused(Refusal::LeaseExists(_))) => {}
+            Ok(_) | Err(Error::Rejected(Refusal::LeaseExists(_))) => {}
             Err(error) => return Err(error),
         }
         let is_other = |id: &LeaseId| *id != self.id && is_alike(*id, self.id);

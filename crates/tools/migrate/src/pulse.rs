@@ -27,7 +27,7 @@ impl Migration<'_> {
             let answer = timeout(ANSWER_MAX, &mut question).await;
             // Also a refusal is an answer.
             let answers =
-                matches!(answer, Ok(Ok(_) | Err(Error::Denied { .. } | Error::Refused(_))));
+                matches!(answer, Ok(Ok(_) | Err(Error::Denied { .. } | Error::Rejected(_))));
             let is_news = self.silent_since.send_if_modified(|since| {
                 let before = since.is_some();
                 *since = if answers { None } else { since.or(Some(asked)) };

@@ -37,10 +37,10 @@ pub(crate) enum Stop {
 impl From<Error> for Stop {
     fn from(error: Error) -> Self {
         match error {
-            Error::Refused(Refusal::Compacted { .. }) => {
+            Error::Rejected(Refusal::Compacted { .. }) => {
                 Self::Again("the source has compacted what was to be read next")
             }
-            Error::Refused(Refusal::LeaseNotFound(_)) => {
+            Error::Rejected(Refusal::LeaseNotFound(_)) => {
                 Self::Again("a lease ran out at the target, and its keys with it")
             }
             error => Self::Failed(error.into()),
@@ -169,7 +169,7 @@ impl Side {
 pub(crate) fn found<T>(answer: Result<T, Error>) -> Result<Option<T>, Error> {
     match answer {
         Ok(answer) => Ok(Some(answer)),
-        Err(Error::Refused(Refusal::LeaseNotFound(_))) => Ok(None),
+        Err(Error::Rejected(Refusal::LeaseNotFound(_))) => Ok(None),
         Err(error) => Err(error),
     }
 }

@@ -223,7 +223,7 @@ fn refused(target: &Side, key: &Bytes, error: Error) -> Stop {
             key.to_text_lossy(),
             len.next_multiple_of(1 << 20)
         ),
-        Error::Refused(Refusal::QuotaExceeded { .. }) => format!(
+        Error::Rejected(Refusal::QuotaExceeded { .. }) => format!(
             "{target} is full ({error}): called by the name etcd, its members hold more with \
              --quota-backend-bytes"
         ),

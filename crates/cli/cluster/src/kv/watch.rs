@@ -82,7 +82,7 @@ fn is_passing(error: &StoreError) -> bool {
 
 fn ended(error: &StoreError) -> Failure {
     match error {
-        StoreError::Refused(Refusal::Compacted { .. }) => {
+        StoreError::Rejected(Refusal::Compacted { .. }) => {
             let advice = "read the keys with `synod kv get`, and watch from their revision";
             Failure::new(FailureKind::Failed, format!("{error}; {advice}"))
         }

@@ -32,7 +32,7 @@ pub(crate) async fn measure(directory: &Path, numbers: &[usize]) {
     member.announce(MemberAnnouncement { name: "bench".into(), ..MemberAnnouncement::default() });
     let store = member.store();
     while let Err(error) = append(&store, 0..1, 1).await {
-        assert!(matches!(error, Error::Refused(_)), "{error}");
+        assert!(matches!(error, Error::Rejected(_)), "{error}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     append_one_by_one(&store, "empty", 0, 1000).await;
@@ -67,8 +67,12 @@ pub(crate) async fn reopen(directory: &Path) {
     let started = Instant::now();
     let member = Member::open(MemberOptions::new(directory)).expect("intact");
     let pick = RecordSelector::Stream { stream: stream_name(7).into(), after: Revision::ZERO };
-    let request =
-        RecordsRequest { keyspace: SYNOD, pick, bytes_max: 1 << 20, wait: Duration::ZERO };
+    let request = RecordsRequest {
+        keyspace: SYNOD,
+        selector: pick,
+        bytes_max: 1 << 20,
+        wait: Duration::ZERO,
+    };
     let found = member.store().records(request, Consistency::Linearizable).await;
     println!(
         "restart: {:.2} s until the first stream was read ({} records), {:.2} s of CPU, {} MB (peak {} MB)",

@@ -9,8 +9,8 @@ use synod_pbft::{
     EpochChain, PbftOverview, PbftRequestError, RosterMember, SignedReply, SignedRequest,
 };
 use synod_store::{
-    BoxFuture, ChangeError, Cluster, Consistency, Error, Measured, MemberInfo, MemberStatus,
-    NewMember, SnapshotStream, Watched,
+    BoxFuture, Cluster, ClusterChangeError, Consistency, Error, MemberInfo, MemberMetrics,
+    MemberStatus, NewMember, SnapshotStream, WatchedRange,
 };
 
 use crate::core_thread::mailbox::{CoreMessage, RequestPermit, Responder};
@@ -71,11 +71,11 @@ impl Cluster for PbftCluster {
         true
     }
 
-    fn metrics(&self) -> Option<Measured> {
+    fn metrics(&self) -> Option<MemberMetrics> {
         Some(self.metrics.read())
     }
 
-    fn watch_revisions(&self) -> Option<Vec<Watched>> {
+    fn watch_revisions(&self) -> Option<Vec<WatchedRange>> {
         Some(self.leader.watchers.read())
     }
 
@@ -97,15 +97,18 @@ impl Cluster for PbftCluster {
         })
     }
 
-    fn add_member(&self, _member: NewMember) -> BoxFuture<'_, Result<MemberInfo, ChangeError>> {
+    fn add_member(
+        &self,
+        _member: NewMember,
+    ) -> BoxFuture<'_, Result<MemberInfo, ClusterChangeError>> {
         unsupported_change()
     }
 
-    fn remove_member(&self, _id: MemberId) -> BoxFuture<'_, Result<(), ChangeError>> {
+    fn remove_member(&self, _id: MemberId) -> BoxFuture<'_, Result<(), ClusterChangeError>> {
         unsupported_change()
     }
 
-    fn promote_member(&self, _id: MemberId) -> BoxFuture<'_, Result<(), ChangeError>> {
+    fn promote_member(&self, _id: MemberId) -> BoxFuture<'_, Result<(), ClusterChangeError>> {
         unsupported_change()
     }
 
@@ -113,18 +116,18 @@ impl Cluster for PbftCluster {
         &self,
         _id: MemberId,
         _urls: Vec<String>,
-    ) -> BoxFuture<'_, Result<(), ChangeError>> {
+    ) -> BoxFuture<'_, Result<(), ClusterChangeError>> {
         unsupported_change()
     }
 
     fn transfer_leadership(
         &self,
         _to: Option<MemberId>,
-    ) -> BoxFuture<'_, Result<MemberId, ChangeError>> {
+    ) -> BoxFuture<'_, Result<MemberId, ClusterChangeError>> {
         unsupported("choosing the primary: under PBFT the members take turns when one fails")
     }
 
-    fn invite(&self, _valid_for: Duration) -> BoxFuture<'_, Result<String, ChangeError>> {
+    fn invite(&self, _valid_for: Duration) -> BoxFuture<'_, Result<String, ClusterChangeError>> {
         unsupported_change()
     }
 
@@ -133,7 +136,7 @@ impl Cluster for PbftCluster {
     }
 }
 
-fn unsupported_change<T: Send + 'static>() -> BoxFuture<'static, Result<T, ChangeError>> {
+fn unsupported_change<T: Send + 'static>() -> BoxFuture<'static, Result<T, ClusterChangeError>> {
     unsupported(
         "changes by one member: under PBFT a quorum of operators makes them with `synod roster`",
     )
@@ -142,5 +145,5 @@ fn unsupported_change<T: Send + 'static>() -> BoxFuture<'static, Result<T, Chang
 fn unsupported<T: Send + 'static, E: From<Error> + Send + 'static>(
     what: &'static str,
 ) -> BoxFuture<'static, Result<T, E>> {
-    Box::pin(std::future::ready(Err(Error::Unsupported { what: what.into() }.into())))
+    Box::pin(std::future::ready(Err(Error::Unsupported { feature: what.into() }.into())))
 }

@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 use synod_base::{MemberId, decode_all};
 use synod_crypto::{JoinToken, JoinTokens, MemberIdentity};
 use synod_store::{
-    ChangeError, Compare, CompareOp, Consistency, Error, KeyCheck, KeyRange, NewMember, Op, Put,
-    RangeRequest, Revision, SYNOD, Store, Txn,
+    ClusterChangeError, Compare, CompareOp, Consistency, Error, KeyCheck, KeyRange, NewMember, Op,
+    Put, RangeRequest, Revision, SYNOD, Store, Txn,
 };
 
 use crate::join::{JoinRejection, JoinResponse, WireJoinRequest, encode_response};
@@ -159,17 +159,22 @@ async fn find_or_add(
 }
 
 /// Makes a token, notes it, and answers its text.
-pub(crate) async fn invite(rpc: &RpcHandler, valid_for: Duration) -> Result<String, ChangeError> {
+pub(crate) async fn invite(
+    rpc: &RpcHandler,
+    valid_for: Duration,
+) -> Result<String, ClusterChangeError> {
     let what = "invitations here: the member that was started with --init makes them, and those \
                 that got its authority from `synod member share-authority`";
-    let authority = rpc.authority().ok_or(Error::Unsupported { what: what.into() })?;
+    let authority = rpc.authority().ok_or(Error::Unsupported { feature: what.into() })?;
     let create = |tokens: &mut JoinTokens| {
         let token = tokens.create(&authority, SystemTime::now(), valid_for);
         token.map(|token| token.to_string()).map_err(|error| error.to_string())
     };
     let store = MemberStore::new(rpc.leader.clone());
     let token = update_tokens(&store, create).await;
-    token.map_err(|JoinRejection { reason, .. }| ChangeError::Store(Error::Unknown { reason }))
+    token.map_err(|JoinRejection { reason, .. }| {
+        ClusterChangeError::Store(Error::Unknown { reason })
+    })
 }
 
 /// The tokens that are given out, and the revision that they were read at.

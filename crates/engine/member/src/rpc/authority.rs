@@ -10,7 +10,7 @@ use std::time::Duration;
 use synod_base::{MemberId, decode_all, encode_to_vec};
 use synod_crypto::{ClusterCa, Sha256Digest, sha256};
 use synod_net::{PeerRequestError, PeerSecurity};
-use synod_store::{ChangeError, Consistency, Error};
+use synod_store::{ClusterChangeError, Consistency, Error};
 use tokio::sync::watch;
 
 use crate::roster::MemberRoster;
@@ -83,8 +83,8 @@ pub(crate) async fn handle_share(rpc: &RpcHandler, from: MemberId, pem: Vec<u8>)
 }
 
 /// Hands the authority to the member `to`, which has it on its disk when this returns.
-pub(crate) async fn share(rpc: &RpcHandler, to: MemberId) -> Result<(), ChangeError> {
-    let unsupported = |what: &'static str| Error::Unsupported { what: what.into() };
+pub(crate) async fn share(rpc: &RpcHandler, to: MemberId) -> Result<(), ClusterChangeError> {
+    let unsupported = |what: &'static str| Error::Unsupported { feature: what.into() };
     let peers = rpc.leader.peers().filter(|_| rpc.requires_certificates);
     let peers = peers.ok_or(unsupported("an authority: its cluster was not made with --init"))?;
     let authority = rpc.authority().ok_or(unsupported(
@@ -94,7 +94,7 @@ pub(crate) async fn share(rpc: &RpcHandler, to: MemberId) -> Result<(), ChangeEr
     MemberRoster::read(&MemberStore::new(rpc.leader.clone()), Consistency::Linearizable).await?;
     let view = rpc.leader.view().await?;
     if !view.membership.members().any(|member| member == to) {
-        return Err(ChangeError::MemberNotFound(to));
+        return Err(ClusterChangeError::MemberNotFound(to));
     }
     if to == view.status.id {
         return Ok(());

@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use synod_base::{Decode, MemberId, Reader};
 use synod_net::{PeerRequestError, PeerStatus, TransportHandle};
-use synod_store::{CertificateEnd, Checked, DiskSpace, Error, Vitals};
+use synod_store::{CertificateExpiry, DiskSpace, Error, HealthCheckResult, MemberHealth};
 use synod_wal::FileName;
 use tokio::task::JoinSet;
 
@@ -21,7 +21,7 @@ use crate::topic;
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Tells which certificates are in force.
-pub(crate) type CertificateExpirySource = Box<dyn Fn() -> Vec<CertificateEnd> + Send + Sync>;
+pub(crate) type CertificateExpirySource = Box<dyn Fn() -> Vec<CertificateExpiry> + Send + Sync>;
 
 /// What a member looks at besides its replica.
 pub(crate) struct HostInspector {
@@ -37,7 +37,7 @@ impl HostInspector {
     }
 
     /// Reads files, so it may block.
-    fn inspect(&self) -> (Option<DiskSpace>, Vec<CertificateEnd>) {
+    fn inspect(&self) -> (Option<DiskSpace>, Vec<CertificateExpiry>) {
         let disk = synod_sys::file::room(&self.data_dir).map(|space| DiskSpace {
             free: space.free,
             size: space.size,
@@ -49,7 +49,9 @@ impl HostInspector {
 
 impl RpcHandler {
     /// Asks all members at once, this one included.
-    pub(crate) async fn cluster_health(&self) -> Result<BTreeMap<MemberId, Checked>, Error> {
+    pub(crate) async fn cluster_health(
+        &self,
+    ) -> Result<BTreeMap<MemberId, HealthCheckResult>, Error> {
         let view = self.leader.view().await?;
         let mut requests = JoinSet::new();
         for member in view.membership.members().filter(|member| *member != view.status.id) {
@@ -59,11 +61,11 @@ impl RpcHandler {
         }
         let mut results = BTreeMap::from_iter(requests.join_all().await);
         let health = Box::new(self.local_health().await?);
-        results.insert(view.status.id, Checked::Answered { vitals: health, clock_offset_ms: 0 });
+        results.insert(view.status.id, HealthCheckResult::Responded { health, clock_offset_ms: 0 });
         Ok(results)
     }
 
-    pub(crate) async fn local_health(&self) -> Result<Vitals, Error> {
+    pub(crate) async fn local_health(&self) -> Result<MemberHealth, Error> {
         let host = Arc::clone(&self.host);
         let inspection = tokio::task::spawn_blocking(move || host.inspect());
         let (disk, certificates) = inspection.await.unwrap_or_default();
@@ -72,43 +74,45 @@ impl RpcHandler {
             peers.iter().filter(predicate).map(|peer| peer.member).collect()
         };
         let foreign = self.leader.peers().map(TransportHandle::foreign_hosts).unwrap_or_default();
-        Ok(Vitals {
+        Ok(MemberHealth {
             status: self.status().await?,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             clock_ms: now_ms(),
-            missing: peers_where(|peer| peer.connected.is_none()),
-            twice: peers_where(|peer| peer.is_cloned),
+            unreachable: peers_where(|peer| peer.connected.is_none()),
+            duplicates: peers_where(|peer| peer.is_cloned),
             awaited: self.leader.peers().map(TransportHandle::pending_voters).unwrap_or_default(),
             displaced: peers_where(|peer| peer.is_displaced),
-            outsiders: foreign.iter().map(ToString::to_string).collect(),
+            foreign_hosts: foreign.iter().map(ToString::to_string).collect(),
             disk,
             certificates,
             has_authority: self.requires_certificates.then(|| self.authority().is_some()),
-            refused: self.leader.peers().map(TransportHandle::rejected_peers).unwrap_or_default(),
+            rejected: self.leader.peers().map(TransportHandle::rejected_peers).unwrap_or_default(),
             diverged: self.leader.divergence.stopped_peers(),
         })
     }
 }
 
 /// The peer's clock is compared with the middle of the time that its answer took.
-async fn peer_health(peers: &TransportHandle, member: MemberId) -> Checked {
+async fn peer_health(peers: &TransportHandle, member: MemberId) -> HealthCheckResult {
     // The first question may wait for a connection, which would be counted as an offset of the clock.
     let is_connected = peers.peers().iter().any(|p| p.member == member && p.connected.is_some());
     let request = || peers.request(member, topic::HEALTH, &[], HEALTH_TIMEOUT);
     if !is_connected && request().await.is_err_and(|error| error != PeerRequestError::Declined) {
-        return Checked::Silent;
+        return HealthCheckResult::NoResponse;
     }
     let before = now_ms();
     let bytes = match request().await {
         Ok(bytes) => bytes,
-        Err(PeerRequestError::Declined) => return Checked::Declined,
-        Err(_) => return Checked::Silent,
+        Err(PeerRequestError::Declined) => return HealthCheckResult::Unsupported,
+        Err(_) => return HealthCheckResult::NoResponse,
     };
     let midpoint = u64::midpoint(before, now_ms());
     // A later release may append fields.
-    let Ok(health) = Vitals::decode(&mut Reader::new(&bytes)) else { return Checked::Declined };
+    let Ok(health) = MemberHealth::decode(&mut Reader::new(&bytes)) else {
+        return HealthCheckResult::Unsupported;
+    };
     let clock_offset_ms = health.clock_ms.wrapping_sub(midpoint).cast_signed();
-    Checked::Answered { vitals: Box::new(health), clock_offset_ms }
+    HealthCheckResult::Responded { health: Box::new(health), clock_offset_ms }
 }
 
 fn now_ms() -> u64 {

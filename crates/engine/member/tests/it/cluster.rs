@@ -11,7 +11,7 @@ use synod_member::{
 };
 use synod_net::PeerSecurity;
 use synod_store::{
-    Append, ChangeError, Cluster as _, Consistency, Error, LeaseId, MemberId, MemberInfo,
+    Append, Cluster as _, ClusterChangeError, Consistency, Error, LeaseId, MemberId, MemberInfo,
     NewMember, Op, Revision, SYNOD, Store, StreamRecord, Txn,
 };
 
@@ -223,7 +223,7 @@ async fn follower_forwards_lease_requests() {
     let status = cluster.store(&follower).lease_keep_alive(lease).await.unwrap();
     assert_eq!((status.id, status.ttl), (lease, Duration::from_secs(60)));
     let missing = cluster.store(&follower).lease_status(LeaseId::new(8)).await;
-    assert!(matches!(missing, Err(Error::Refused(_))), "{missing:?}");
+    assert!(matches!(missing, Err(Error::Rejected(_))), "{missing:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -238,7 +238,7 @@ async fn transfers_leadership_on_request_and_shutdown() {
     let unknown = MemberId::new(1);
     let rejected = cluster.admin(&successor).transfer_leadership(Some(unknown)).await;
     assert!(
-        matches!(rejected, Err(ChangeError::MemberNotFound(id)) if id == unknown),
+        matches!(rejected, Err(ClusterChangeError::MemberNotFound(id)) if id == unknown),
         "{rejected:?}"
     );
     cluster.stop(&successor).await;
@@ -317,24 +317,24 @@ async fn replaces_member() {
     eventually("the removal is taken", async || {
         match cluster.admin(&contact).remove_member(removed_id).await {
             Ok(()) => Some(()),
-            Err(ChangeError::Busy) => None,
+            Err(ClusterChangeError::Busy) => None,
             Err(error) => panic!("{error}"),
         }
     })
     .await;
     let again = cluster.admin(&contact).remove_member(removed_id).await;
-    assert!(matches!(again, Err(ChangeError::MemberNotFound(_))), "{again:?}");
+    assert!(matches!(again, Err(ClusterChangeError::MemberNotFound(_))), "{again:?}");
 
     let admin = cluster.admin(&contact);
     let duplicate = NewMember { peer_urls: vec![cluster.url(&leader)], is_learner: false };
     let rejected = admin.add_member(duplicate).await;
-    assert!(matches!(rejected, Err(ChangeError::PeerUrlExists(_))), "{rejected:?}");
+    assert!(matches!(rejected, Err(ClusterChangeError::PeerUrlExists(_))), "{rejected:?}");
     let new = NewMember { peer_urls: vec![cluster.url("n4")], is_learner: false };
     let added = admin.add_member(new).await.unwrap();
     assert_eq!((added.peer_urls.clone(), added.is_learner), (vec![cluster.url("n4")], true));
     let second = NewMember { peer_urls: vec![cluster.url("n5")], is_learner: true };
     let rejected = admin.add_member(second).await;
-    assert!(matches!(rejected, Err(ChangeError::TooManyLearners(1))), "{rejected:?}");
+    assert!(matches!(rejected, Err(ClusterChangeError::TooManyLearners(1))), "{rejected:?}");
 
     let request = JoinRequest {
         peer_urls: vec![cluster.url("n4")],
@@ -369,7 +369,7 @@ async fn removed_member_stops_permanently() {
         eventually("the removal is taken", async || {
             match cluster.admin(&leader).remove_member(id).await {
                 Ok(()) => Some(()),
-                Err(ChangeError::Busy) => None,
+                Err(ClusterChangeError::Busy) => None,
                 Err(error) => panic!("{error}"),
             }
         })
@@ -433,7 +433,7 @@ async fn removed_member_with_forged_incarnations_stops_only_itself() {
     eventually("the removal is taken", async || {
         match cluster.admin(&leader).remove_member(id).await {
             Ok(()) => Some(()),
-            Err(ChangeError::Busy) => None,
+            Err(ClusterChangeError::Busy) => None,
             Err(error) => panic!("{error}"),
         }
     })
@@ -522,7 +522,7 @@ async fn adds_and_updates_learner_while_voter_is_down() {
         let new = NewMember { peer_urls: vec![cluster.url("n4")], is_learner: true };
         match admin.add_member(new).await {
             Ok(added) => Some(added),
-            Err(ChangeError::Busy | ChangeError::NotLeader) => None,
+            Err(ClusterChangeError::Busy | ClusterChangeError::NotLeader) => None,
             Err(error) => panic!("{error}"),
         }
     })
@@ -540,8 +540,8 @@ async fn rejects_removal_that_breaks_quorum() {
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     eventually("the removal of the one that is up is refused", async || {
         match cluster.admin(&leader).remove_member(cluster.id(&follower)).await {
-            Err(ChangeError::QuorumAtRisk) => Some(()),
-            Err(ChangeError::Busy) => None,
+            Err(ClusterChangeError::QuorumAtRisk) => Some(()),
+            Err(ClusterChangeError::Busy) => None,
             outcome => panic!("{outcome:?}"),
         }
     })
@@ -589,7 +589,7 @@ async fn rejects_removal_of_last_voter() {
     let member = crate::support::open(directory.path());
     let id = member.identity().member;
     let rejected = member.cluster().remove_member(id).await;
-    assert!(matches!(rejected, Err(ChangeError::QuorumAtRisk)), "{rejected:?}");
+    assert!(matches!(rejected, Err(ClusterChangeError::QuorumAtRisk)), "{rejected:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -39,8 +39,12 @@ async fn read_all(member: &Member, mut pick: RecordSelector) -> Vec<StoredRecord
     let mut all = Vec::new();
     loop {
         let is_back = !matches!(pick, RecordSelector::After(_));
-        let request =
-            RecordsRequest { keyspace: SYNOD, pick, bytes_max: 20_000, wait: Duration::ZERO };
+        let request = RecordsRequest {
+            keyspace: SYNOD,
+            selector: pick,
+            bytes_max: 20_000,
+            wait: Duration::ZERO,
+        };
         let page = member.store().records(request, Consistency::Linearizable).await;
         let page = page.expect("they can be read");
         let is_end = page.records.is_empty() || page.next == Position::ZERO;

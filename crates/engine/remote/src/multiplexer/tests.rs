@@ -105,7 +105,7 @@ fn rejected(error: Refusal) -> NativeResult {
 fn try_result(mut receiver: ResultReceiver) -> Option<Result<NativeReply, Error>> {
     let result = receiver.try_recv().ok()?;
     Some(result.map_err(|error| match error {
-        ChangeError::Store(error) => error,
+        ClusterChangeError::Store(error) => error,
         other => panic!("{other}"),
     }))
 }
@@ -231,7 +231,7 @@ fn watch_resumes_after_last_complete_batch() {
     let compacted = Refusal::Compacted { requested: Revision::new(8), compacted: Revision::new(9) };
     client.reconnect();
     client.respond(FIRST_ID, rejected(compacted.clone()));
-    assert!(matches!(watch.try_recv(), Ok(Err(Error::Refused(error))) if error == compacted));
+    assert!(matches!(watch.try_recv(), Ok(Err(Error::Rejected(error))) if error == compacted));
     assert!(watch.try_recv().is_err_and(|end| end == mpsc::error::TryRecvError::Disconnected));
 }
 

@@ -1,7 +1,7 @@
 //! The first words on a connection.
 
 use synod_base::{ClusterId, Decode, DecodeError, Encode, MemberId, Reader};
-use synod_store::Capabilities;
+use synod_store::StoreCapabilities;
 
 /// What a connection begins with. No text protocol and no TLS begins with a zero byte, so that one
 /// port can serve them all.
@@ -12,7 +12,7 @@ pub const PREFACE: [u8; 8] = *b"\0synod\r\n";
 pub const VERSION: u32 = 1;
 
 /// What a member of a PBFT store can do for a client that does not sign: nothing.
-pub const SIGNED_ONLY: Capabilities = Capabilities {
+pub const SIGNED_ONLY: StoreCapabilities = StoreCapabilities {
     dense_revisions: false,
     apply_suffix: false,
     streams: false,
@@ -42,7 +42,7 @@ pub enum HelloResponse {
         cluster: ClusterId,
         member: MemberId,
         /// What its store can do.
-        capabilities: Capabilities,
+        capabilities: StoreCapabilities,
     },
     /// The connection ends.
     Rejected {

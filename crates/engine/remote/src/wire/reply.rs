@@ -5,7 +5,9 @@ use std::sync::Arc;
 use synod_base::{Bytes, Decode, DecodeError, Encode, LeaseId, MemberId, Reader, Revision};
 use synod_keyspace::{AttachedKey, CommandOutcome, Event, KeyspaceStats, RangeResponse};
 use synod_pbft::PbftRequestError;
-use synod_store::{ChangeError, Error, LeaseStatus, MemberInfo, MemberStatus, RecordsResponse};
+use synod_store::{
+    ClusterChangeError, Error, LeaseStatus, MemberInfo, MemberStatus, RecordsResponse,
+};
 
 use super::{PbftMemberReport, SignedStatement};
 
@@ -17,7 +19,7 @@ pub enum ToClient {
         /// The call's id.
         id: u64,
         /// What came of it.
-        result: Result<NativeReply, ChangeError>,
+        result: Result<NativeReply, ClusterChangeError>,
     },
     /// The member closes the connection. What it did not answer may be asked elsewhere.
     Closing {

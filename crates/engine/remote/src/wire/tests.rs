@@ -11,9 +11,9 @@ use synod_keyspace::{
 };
 use synod_pbft::{Epoch, PbftRequestError, Signature};
 use synod_store::{
-    Capabilities, ChangeError, Consistency, Error, Event, KeyRange, KeyValue, LeaseStatus,
-    MemberInfo, MemberStatus, NewMember, Op, Put, RangeRequest, RecordSelector, RecordsRequest,
-    RecordsResponse, SYNOD, StoredRecord, StreamRecord, Txn, WatchRequest,
+    ClusterChangeError, Consistency, Error, Event, KeyRange, KeyValue, LeaseStatus, MemberInfo,
+    MemberStatus, NewMember, Op, Put, RangeRequest, RecordSelector, RecordsRequest,
+    RecordsResponse, SYNOD, StoreCapabilities, StoredRecord, StreamRecord, Txn, WatchRequest,
 };
 
 use super::*;
@@ -44,7 +44,7 @@ fn handshake_encoding_is_stable() {
         &format!("01000000 01 {ID}"),
     );
     assert_golden(&HelloResponse::Rejected { reason: "x".into() }, "00 01000000 78");
-    let capabilities = Capabilities {
+    let capabilities = StoreCapabilities {
         dense_revisions: true,
         apply_suffix: true,
         streams: false,
@@ -77,7 +77,12 @@ fn request_encoding_is_stable() {
     let watch = WatchRequest { keyspace: SYNOD, range: KeyRange::all(), from: None };
     let records = |pick| {
         NativeCall::Records(
-            RecordsRequest { keyspace: SYNOD, pick, bytes_max: 7, wait: Duration::from_nanos(7) },
+            RecordsRequest {
+                keyspace: SYNOD,
+                selector: pick,
+                bytes_max: 7,
+                wait: Duration::from_nanos(7),
+            },
             Consistency::default(),
         )
     };
@@ -211,7 +216,10 @@ fn messages_to_clients() -> Vec<(ToClient, String)> {
         (ToClient::Response { id, result: Ok(reply) }, format!("00 {ID} {hex}"))
     });
     let others = [
-        (ToClient::Response { id, result: Err(ChangeError::NotLeader) }, format!("01 {ID} 04")),
+        (
+            ToClient::Response { id, result: Err(ClusterChangeError::NotLeader) },
+            format!("01 {ID} 04"),
+        ),
         (
             ToClient::Events { id, events: vec![event], revision: Some(Revision::new(7)) },
             format!("02 {ID} 01000000 {ID} {kv_hex} 00 01 {ID}"),

@@ -11,55 +11,55 @@ use crate::KeyRange;
 /// them decodes.
 fn assert_golden<T: Encode + Decode + Debug>(value: &T, hex: &str) {
     let bytes = encode_to_vec(value);
-    let found: String = synod_base::hex(&bytes);
-    let wanted: String = hex.split_whitespace().collect();
-    assert_eq!(found, wanted, "the bytes of {value:?}");
-    let read = decode_all::<T>(&bytes).expect("canonical bytes decode");
-    assert_eq!(format!("{read:?}"), format!("{value:?}"));
-    for cut in 0..bytes.len() {
-        assert!(decode_all::<T>(&bytes[..cut]).is_err(), "cut at {cut} decodes");
+    let actual: String = synod_base::hex(&bytes);
+    let expected: String = hex.split_whitespace().collect();
+    assert_eq!(actual, expected, "the bytes of {value:?}");
+    let decoded = decode_all::<T>(&bytes).expect("canonical bytes decode");
+    assert_eq!(format!("{decoded:?}"), format!("{value:?}"));
+    for len in 0..bytes.len() {
+        assert!(decode_all::<T>(&bytes[..len]).is_err(), "cut at {len} decodes");
     }
 }
 
 const SECOND: &str = "00ca9a3b00000000";
 
 #[test]
-fn errors_have_fixed_bytes() {
+fn error_encoding_is_stable() {
     let reason = || String::from("x");
     let second = Duration::from_secs(1);
     assert_golden(&Error::Busy, "00");
-    assert_golden(&Error::Refused(synod_keyspace::Error::EmptyKey), "01 02");
+    assert_golden(&Error::Rejected(synod_keyspace::Error::EmptyKey), "01 02");
     assert_golden(&Error::Stopped { reason: reason() }, "02 01000000 78");
     let large = Error::TooLarge { len: 5, max: 4 };
     assert_golden(&large, "03 0500000000000000 0400000000000000");
     assert_golden(&Error::TooStale { age: second }, &format!("04 {SECOND}"));
     assert_golden(&Error::Unknown { reason: reason() }, "05 01000000 78");
     assert_golden(&Error::Unreachable { reason: reason() }, "06 01000000 78");
-    assert_golden(&Error::Unsupported { what: "x".into() }, "07 01000000 78");
+    assert_golden(&Error::Unsupported { feature: "x".into() }, "07 01000000 78");
     assert_golden(&Error::Denied { reason: "x".into() }, "08 01000000 78");
 }
 
 #[test]
-fn refused_changes_have_fixed_bytes() {
+fn change_error_encoding_is_stable() {
     let (id, hex) = (MemberId::new(7), "0700000000000000");
-    assert_golden(&ChangeError::Busy, "00");
-    assert_golden(&ChangeError::MemberExists(id), &format!("01 {hex}"));
-    assert_golden(&ChangeError::MemberNotFound(id), &format!("02 {hex}"));
-    assert_golden(&ChangeError::NotLearner(id), &format!("03 {hex}"));
-    assert_golden(&ChangeError::NotLeader, "04");
-    assert_golden(&ChangeError::NotReady(id), &format!("05 {hex}"));
-    assert_golden(&ChangeError::PeerUrlExists("x".into()), "06 01000000 78");
-    assert_golden(&ChangeError::QuorumAtRisk, "07");
-    assert_golden(&ChangeError::Store(Error::Busy), "08 00");
-    let late = ChangeError::TransferTimedOut(Duration::from_secs(1));
+    assert_golden(&ClusterChangeError::Busy, "00");
+    assert_golden(&ClusterChangeError::MemberExists(id), &format!("01 {hex}"));
+    assert_golden(&ClusterChangeError::MemberNotFound(id), &format!("02 {hex}"));
+    assert_golden(&ClusterChangeError::NotLearner(id), &format!("03 {hex}"));
+    assert_golden(&ClusterChangeError::NotLeader, "04");
+    assert_golden(&ClusterChangeError::NotReady(id), &format!("05 {hex}"));
+    assert_golden(&ClusterChangeError::PeerUrlExists("x".into()), "06 01000000 78");
+    assert_golden(&ClusterChangeError::QuorumAtRisk, "07");
+    assert_golden(&ClusterChangeError::Store(Error::Busy), "08 00");
+    let late = ClusterChangeError::TransferTimedOut(Duration::from_secs(1));
     assert_golden(&late, &format!("09 {SECOND}"));
-    assert_golden(&ChangeError::TooManyLearners(7), &format!("0a {hex}"));
-    let url = ChangeError::InvalidUrl { url: "u".into(), reason: "r".into() };
+    assert_golden(&ClusterChangeError::TooManyLearners(7), &format!("0a {hex}"));
+    let url = ClusterChangeError::InvalidUrl { url: "u".into(), reason: "r".into() };
     assert_golden(&url, "0b 01000000 75 01000000 72");
 }
 
 #[test]
-fn requests_have_fixed_bytes() {
+fn request_encoding_is_stable() {
     assert_golden(&Consistency::Linearizable, "00");
     assert_golden(&Consistency::Serializable, "01");
     assert_golden(&Consistency::Bounded(Duration::from_secs(1)), &format!("02 {SECOND}"));
@@ -73,8 +73,8 @@ fn requests_have_fixed_bytes() {
 }
 
 #[test]
-fn answers_have_fixed_bytes() {
-    let capabilities = Capabilities {
+fn response_encoding_is_stable() {
+    let capabilities = StoreCapabilities {
         dense_revisions: true,
         apply_suffix: false,
         streams: true,

@@ -149,7 +149,7 @@ pub(super) fn text(bytes: &Bytes) -> String {
 #[track_caller]
 pub(super) fn refusal<T: Debug>(result: Result<T, Error>) -> Refusal {
     match result {
-        Err(Error::Refused(refusal)) => refusal,
+        Err(Error::Rejected(refusal)) => refusal,
         other => panic!("expected a refusal, got {other:?}"),
     }
 }

@@ -199,7 +199,7 @@ pub(super) async fn a_compaction_never_makes_a_watch_skip_silently(subject: Subj
     };
     match ended {
         None => assert_eq!(count as usize, PUTS),
-        Some(Error::Refused(Refusal::Compacted { compacted, .. })) => assert_eq!(compacted, last),
+        Some(Error::Rejected(Refusal::Compacted { compacted, .. })) => assert_eq!(compacted, last),
         Some(other) => panic!("expected Compacted, got {other:?}"),
     }
 }

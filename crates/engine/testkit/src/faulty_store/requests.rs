@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use synod_keyspace::{Command, CommandOutcome, RequestOrigin};
 use synod_store::{
-    AttachedKey, BoxFuture, Capabilities, Consistency, Error, KeyspaceId, KeyspaceStats, LeaseId,
-    LeaseStatus, Op, RangeRequest, RangeResponse, RecordSelector, RecordsRequest, RecordsResponse,
-    Revision, Store, Txn, TxnResponse, Watch, WatchRequest,
+    AttachedKey, BoxFuture, Consistency, Error, KeyspaceId, KeyspaceStats, LeaseId, LeaseStatus,
+    Op, RangeRequest, RangeResponse, RecordSelector, RecordsRequest, RecordsResponse, Revision,
+    Store, StoreCapabilities, Txn, TxnResponse, Watch, WatchRequest,
 };
 use tokio::sync::{mpsc, watch};
 use tokio::task::yield_now;
@@ -79,9 +79,9 @@ impl FaultyStore {
 }
 
 impl Store for FaultyStore {
-    fn capabilities(&self) -> Capabilities {
+    fn capabilities(&self) -> StoreCapabilities {
         let inner = self.inner.capabilities();
-        Capabilities { max_ops: self.faults().max_ops.unwrap_or(inner.max_ops), ..inner }
+        StoreCapabilities { max_ops: self.faults().max_ops.unwrap_or(inner.max_ops), ..inner }
     }
 
     fn txn(&self, txn: Txn) -> BoxFuture<'_, Result<TxnResponse, Error>> {
@@ -139,10 +139,10 @@ impl Store for FaultyStore {
         consistency: Consistency,
     ) -> BoxFuture<'_, Result<RecordsResponse, Error>> {
         self.read(async move {
-            if let RecordSelector::After(after) = request.pick {
+            if let RecordSelector::After(after) = request.selector {
                 let mut blocked = self.records_blocked_before.subscribe();
                 blocked.wait_for(|blocked| *blocked <= after).await.expect("self has a sender");
-                request.pick =
+                request.selector =
                     RecordSelector::After(after.max(self.faults().records_hidden_through));
             }
             self.inner.records(request, consistency).await

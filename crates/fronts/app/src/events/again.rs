@@ -294,7 +294,7 @@ async fn read(
     bytes_max: usize,
 ) -> Result<RecordsResponse, Failure> {
     let (keyspace, wait) = (whose.keyspace, Duration::ZERO);
-    let request = RecordsRequest { keyspace, pick, bytes_max, wait };
+    let request = RecordsRequest { keyspace, selector: pick, bytes_max, wait };
     let found = api.store().records(request, Consistency::Linearizable).await;
     found.map_err(|error| Failure::Problem(whose.refused(error)))
 }

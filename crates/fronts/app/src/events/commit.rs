@@ -212,8 +212,8 @@ impl Commit {
         }
         // What was done before must be known again although it changed what it needed.
         let may_be_known = match &failed {
-            Ok(_) | Err(StoreError::Refused(Refused::RecordExists { .. })) => true,
-            Err(StoreError::Refused(_)) => !self.marks.is_empty(),
+            Ok(_) | Err(StoreError::Rejected(Refused::RecordExists { .. })) => true,
+            Err(StoreError::Rejected(_)) => !self.marks.is_empty(),
             Err(_) => false,
         };
         let found = if may_be_known { again::find(api, whose, &self).await? } else { Found::None };

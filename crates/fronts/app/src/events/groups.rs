@@ -95,7 +95,7 @@ async fn commit(store: &dyn Store, members: Vec<Member>) {
                 }
             }
         }
-        Ok(_) | Err(Error::Refused(_)) => {}
+        Ok(_) | Err(Error::Rejected(_)) => {}
         Err(error) => answers.into_iter().for_each(|answer| drop(answer.send(Err(error.clone())))),
     }
 }

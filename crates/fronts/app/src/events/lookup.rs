@@ -81,16 +81,16 @@ async fn probe(
                 _ => Err(unexpected_response()),
             };
         }
-        Err(Error::Refused(Refused::StreamRevision { .. })) if names.len() == 1 => {
+        Err(Error::Rejected(Refused::StreamRevision { .. })) if names.len() == 1 => {
             return Ok(Stored::None);
         }
-        Err(Error::Refused(Refused::StreamRevision { .. })) => {}
+        Err(Error::Rejected(Refused::StreamRevision { .. })) => {}
         Err(error) => return Err(error),
     }
     // The store reports the first check that fails, and the second append always fails.
     match run(Txn::new(vec![append(AppendCondition::New, names), append(IMPOSSIBLE, &[])])).await {
-        Err(Error::Refused(Refused::RecordExists { .. })) => Ok(Stored::Some),
-        Err(Error::Refused(Refused::RecordsFull { .. } | Refused::StreamRevision { .. })) => {
+        Err(Error::Rejected(Refused::RecordExists { .. })) => Ok(Stored::Some),
+        Err(Error::Rejected(Refused::RecordsFull { .. } | Refused::StreamRevision { .. })) => {
             Ok(Stored::None)
         }
         Err(error) => Err(error),

@@ -143,10 +143,14 @@ pub(crate) async fn event(
     Path(At { position }): Path<At>,
 ) -> Result<Response, Problem> {
     let pick = RecordSelector::BackwardFrom(Position::new(position));
-    let request =
-        RecordsRequest { keyspace: whose.keyspace, pick, bytes_max: 1, wait: Duration::ZERO };
+    let request = RecordsRequest {
+        keyspace: whose.keyspace,
+        selector: pick,
+        bytes_max: 1,
+        wait: Duration::ZERO,
+    };
     let found = match api.store().records(request, Consistency::Linearizable).await {
-        Err(StoreError::Refused(Refused::FuturePosition { .. })) => None,
+        Err(StoreError::Rejected(Refused::FuturePosition { .. })) => None,
         found => found.map_err(|error| whose.refused(error))?.records.into_iter().next(),
     };
     let mut body = Vec::new();
@@ -194,7 +198,7 @@ pub(crate) async fn stream_of(
     }
     let read = async |pick, bytes_max| {
         let (keyspace, wait) = (whose.keyspace, Duration::ZERO);
-        let request = RecordsRequest { keyspace, pick, bytes_max, wait };
+        let request = RecordsRequest { keyspace, selector: pick, bytes_max, wait };
         let found = api.store().records(request, Consistency::Linearizable).await;
         found.map_err(|error| whose.refused(error))
     };

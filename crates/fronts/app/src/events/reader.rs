@@ -9,8 +9,7 @@ use futures_util::future::maybe_done;
 use synod_keyspace::Error as Refused;
 use synod_rest::Problem;
 use synod_store::{
-    Consistency, Error as StoreError, Position, RecordSelector, RecordsRequest, StoredRecord,
-    together,
+    Consistency, Error as StoreError, Position, RecordSelector, RecordsRequest, StoredRecord, batch,
 };
 use tokio::time::Instant;
 
@@ -74,7 +73,7 @@ impl Reader {
         }
         let (keyspace, pick) =
             (self.whose.keyspace, RecordSelector::BackwardFrom(self.after.next()));
-        let first = RecordsRequest { keyspace, pick, bytes_max: 1, wait: Duration::ZERO };
+        let first = RecordsRequest { keyspace, selector: pick, bytes_max: 1, wait: Duration::ZERO };
         let is_kept =
             async { self.api.store().records(first, Consistency::Linearizable).await.is_ok() };
         self.api.ahead().take(self.place(limit), is_kept).await
@@ -106,7 +105,7 @@ impl Reader {
             let left = ends.saturating_duration_since(Instant::now());
             let request = RecordsRequest {
                 keyspace: self.whose.keyspace,
-                pick: RecordSelector::After(self.after),
+                selector: RecordSelector::After(self.after),
                 bytes_max: PAGE_BYTES,
                 wait: if count == 0 { left } else { Duration::ZERO },
             };
@@ -114,7 +113,7 @@ impl Reader {
                 pin!(maybe_done(self.api.store().records(request, Consistency::Linearizable)));
             if bytes >= AHEAD_BYTES_MIN {
                 // The store's threads read on while this one works on what has come.
-                together(|| page.as_mut().now_or_never());
+                batch_requests(|| page.as_mut().now_or_never());
                 take(std::mem::take(&mut part), limit - count);
             }
             tokio::select! {
@@ -123,7 +122,7 @@ impl Reader {
             }
             let page = match page.take_output().expect("it was waited for") {
                 // The start is where there is something.
-                Err(StoreError::Refused(Refused::RecordsDropped { oldest }))
+                Err(StoreError::Rejected(Refused::RecordsDropped { oldest }))
                     if self.after == Position::ZERO && oldest > Position::new(1) =>
                 {
                     self.after = Position::new(oldest.get() - 1);

@@ -205,7 +205,7 @@ async fn read_page(
     pick: RecordSelector,
     bytes_max: usize,
 ) -> Result<RecordsResponse, synod_store::Error> {
-    let request = RecordsRequest { keyspace, pick, bytes_max, wait: Duration::ZERO };
+    let request = RecordsRequest { keyspace, selector: pick, bytes_max, wait: Duration::ZERO };
     console.parts.store.records(request, Consistency::Serializable).await
 }
 
@@ -253,7 +253,7 @@ async fn read_window(
 /// The oldest position that is kept, if the store says that an older one was asked for.
 fn is_gone(error: &synod_store::Error) -> Option<u64> {
     match error {
-        synod_store::Error::Refused(Refused::RecordsDropped { oldest }) => Some(oldest.get()),
+        synod_store::Error::Rejected(Refused::RecordsDropped { oldest }) => Some(oldest.get()),
         _ => None,
     }
 }

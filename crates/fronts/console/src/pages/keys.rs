@@ -80,7 +80,7 @@ async fn history(
         let request =
             RangeRequest { revision, ..RangeRequest::new(keyspace, KeyRange::key(key.to_owned())) };
         let kv = match console.parts.store.range(request, Consistency::Serializable).await {
-            Err(Error::Refused(Refused::Compacted { .. })) => {
+            Err(Error::Rejected(Refused::Compacted { .. })) => {
                 break "Earlier values are kept no longer.";
             }
             found => found?.kvs.pop(),

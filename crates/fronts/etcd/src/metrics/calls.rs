@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use http::{HeaderMap, Response};
 use http_body::{Frame, SizeHint};
-use synod_store::Durations;
+use synod_store::DurationHistogram;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
@@ -22,8 +22,8 @@ pub(crate) struct Calls {
     started: AtomicU64,
     /// Those that are over, by code.
     handled: [AtomicU64; CODES],
-    /// How long calls with one answer took, as [`Durations`] has it.
-    durations: [AtomicU64; Durations::BOUNDS.len() + 1],
+    /// How long calls with one answer took, as [`DurationHistogram`] has it.
+    durations: [AtomicU64; DurationHistogram::BOUNDS.len() + 1],
     nanos: AtomicU64,
 }
 
@@ -53,10 +53,10 @@ impl Calls {
     }
 
     /// How long they took; `None` for streams, which last as long as their clients like.
-    pub(crate) fn durations(&self) -> Option<Durations> {
+    pub(crate) fn durations(&self) -> Option<DurationHistogram> {
         let counts = self.durations.each_ref().map(|count| count.load(Ordering::Relaxed));
         let sum = Duration::from_nanos(self.nanos.load(Ordering::Relaxed));
-        self.is_unary().then_some(Durations { counts, sum })
+        self.is_unary().then_some(DurationHistogram { counts, sum })
     }
 
     fn is_unary(&self) -> bool {
@@ -102,7 +102,7 @@ impl Drop for Running {
         handled[self.code as usize].fetch_add(1, Ordering::Relaxed);
         if self.calls.is_unary() {
             let took = self.begun.elapsed();
-            durations[Durations::place(took)].fetch_add(1, Ordering::Relaxed);
+            durations[DurationHistogram::bucket_index(took)].fetch_add(1, Ordering::Relaxed);
             nanos.fetch_add(u64::try_from(took.as_nanos()).unwrap_or(0), Ordering::Relaxed);
         }
     }

@@ -85,7 +85,7 @@ async fn read_head(hub: Arc<Hub>, store: Arc<dyn Store>, mut watch: Watch) {
             }
             // Events were lost to this reader, and perhaps to nobody else: each watcher finds out
             // in the past.
-            Err(StoreError::Refused(Refusal::Compacted { .. })) => {
+            Err(StoreError::Rejected(Refusal::Compacted { .. })) => {
                 match hub.watch(&*store, None).await {
                     Ok(anew) => {
                         hub.skip_to(anew.start());
@@ -131,7 +131,7 @@ async fn read_past(hub: Arc<Hub>, store: Arc<dyn Store>) {
             };
             match ended.await {
                 Ok(()) => {}
-                Err(StoreError::Refused(Refusal::Compacted { compacted, .. })) => {
+                Err(StoreError::Rejected(Refusal::Compacted { compacted, .. })) => {
                     hub.compacted(compacted);
                 }
                 Err(error) => give_up(&hub, error).await,

@@ -9,9 +9,9 @@ use synod_keyspace::{
     WatchCursor,
 };
 use synod_store::{
-    AttachedKey, BoxFuture, Capabilities, Consistency, Error, KeyspaceId, KeyspaceStats, LeaseId,
-    LeaseStatus, RangeRequest, RangeResponse, Revision, Store, Txn, TxnResponse, Watch, WatchBatch,
-    WatchRequest,
+    AttachedKey, BoxFuture, Consistency, Error, KeyspaceId, KeyspaceStats, LeaseId, LeaseStatus,
+    RangeRequest, RangeResponse, Revision, Store, StoreCapabilities, Txn, TxnResponse, Watch,
+    WatchBatch, WatchRequest,
 };
 use tokio::sync::{mpsc, watch};
 
@@ -73,11 +73,11 @@ impl Model {
 }
 
 fn missing<T>() -> BoxFuture<'static, Result<T, Error>> {
-    Box::pin(async { Err(Error::Unsupported { what: "what no test needs".into() }) })
+    Box::pin(async { Err(Error::Unsupported { feature: "what no test needs".into() }) })
 }
 
 impl Store for Model {
-    fn capabilities(&self) -> Capabilities {
+    fn capabilities(&self) -> StoreCapabilities {
         synod_testkit::MemoryStore::new().capabilities()
     }
 

@@ -78,7 +78,9 @@ async fn our_etcd_client_refuses_a_party_unless_it_is_told_otherwise() {
     FrontServer::new("etcd", [listener], &ConnectionLimit::new(8), front)
         .start(&ConnectionMetrics::default(), &tasks);
     let refused = EtcdStore::connect(options.clone()).await.unwrap_err();
-    assert!(matches!(&refused, Error::Unsupported { what } if what.contains("Apps cannot run")));
+    assert!(
+        matches!(&refused, Error::Unsupported { feature: what } if what.contains("Apps cannot run"))
+    );
     EtcdStore::connect(synod_etcd_store::EtcdStoreOptions { allow_unverified: true, ..options })
         .await
         .unwrap();

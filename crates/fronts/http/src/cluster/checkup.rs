@@ -3,34 +3,37 @@
 use axum::extract::State;
 use synod_api::{CertificateEnd, CheckedMember, Checkup, DiskSpace, Vitals};
 use synod_rest::{Json, Problem};
-use synod_store::{Checked, MemberId};
+use synod_store::{HealthCheckResult, MemberId};
 
 use crate::cluster::ClusterApi;
 
-fn checked_member((id, checked): (MemberId, Checked)) -> CheckedMember {
-    let is_up = checked != Checked::Silent;
+fn checked_member((id, checked): (MemberId, HealthCheckResult)) -> CheckedMember {
+    let is_up = checked != HealthCheckResult::NoResponse;
     let vitals = match checked {
-        Checked::Answered { vitals, clock_offset_ms } => {
+        HealthCheckResult::Responded { health: vitals, clock_offset_ms } => {
             Some(member_vitals(*vitals, clock_offset_ms))
         }
-        Checked::Declined | Checked::Silent => None,
+        HealthCheckResult::Unsupported | HealthCheckResult::NoResponse => None,
     };
     CheckedMember { id: id.to_string(), is_up, vitals }
 }
 
-fn member_vitals(vitals: synod_store::Vitals, clock_offset_ms: i64) -> Vitals {
-    let end = |synod_store::CertificateEnd { purpose, ends }| CertificateEnd { purpose, ends };
+fn member_vitals(vitals: synod_store::MemberHealth, clock_offset_ms: i64) -> Vitals {
+    let end = |synod_store::CertificateExpiry { purpose, expires_at: ends }| CertificateEnd {
+        purpose,
+        ends,
+    };
     Vitals {
         version: vitals.version,
         leader: vitals.status.leader.map(|leader| leader.to_string()),
         applied: vitals.status.applied.get(),
         digest: vitals.status.digest.to_string(),
         clock_offset_ms,
-        missing: vitals.missing.iter().map(ToString::to_string).collect(),
-        twice: vitals.twice.iter().map(ToString::to_string).collect(),
+        missing: vitals.unreachable.iter().map(ToString::to_string).collect(),
+        twice: vitals.duplicates.iter().map(ToString::to_string).collect(),
         awaited: vitals.awaited.iter().map(ToString::to_string).collect(),
         displaced: vitals.displaced.iter().map(ToString::to_string).collect(),
-        outsiders: vitals.outsiders,
+        outsiders: vitals.foreign_hosts,
         disk: vitals.disk.map(|disk| DiskSpace {
             free_bytes: disk.free,
             size_bytes: disk.size,
@@ -38,7 +41,7 @@ fn member_vitals(vitals: synod_store::Vitals, clock_offset_ms: i64) -> Vitals {
         }),
         certificates: vitals.certificates.into_iter().map(end).collect(),
         has_authority: vitals.has_authority,
-        refused: vitals.refused.iter().map(ToString::to_string).collect(),
+        refused: vitals.rejected.iter().map(ToString::to_string).collect(),
         diverged: vitals.diverged.iter().map(ToString::to_string).collect(),
     }
 }

@@ -17,7 +17,7 @@ use synod_pbft::{
 use synod_pbft_client::PbftClient;
 use synod_serve::FrontListener;
 use synod_store::{
-    BoxFuture, ChangeError, Cluster, Consistency, Error, MemberId, MemberInfo, MemberStatus,
+    BoxFuture, Cluster, ClusterChangeError, Consistency, Error, MemberId, MemberInfo, MemberStatus,
     NewMember, SnapshotStream, Store,
 };
 use synod_task::Tasks;
@@ -259,30 +259,34 @@ impl Cluster for Fake {
         Box::pin(pending())
     }
 
-    fn add_member(&self, _: NewMember) -> BoxFuture<'_, Result<MemberInfo, ChangeError>> {
+    fn add_member(&self, _: NewMember) -> BoxFuture<'_, Result<MemberInfo, ClusterChangeError>> {
         Box::pin(pending())
     }
 
-    fn remove_member(&self, _: MemberId) -> BoxFuture<'_, Result<(), ChangeError>> {
+    fn remove_member(&self, _: MemberId) -> BoxFuture<'_, Result<(), ClusterChangeError>> {
         Box::pin(pending())
     }
 
-    fn promote_member(&self, _: MemberId) -> BoxFuture<'_, Result<(), ChangeError>> {
+    fn promote_member(&self, _: MemberId) -> BoxFuture<'_, Result<(), ClusterChangeError>> {
         Box::pin(pending())
     }
 
-    fn update_member(&self, _: MemberId, _: Vec<String>) -> BoxFuture<'_, Result<(), ChangeError>> {
+    fn update_member(
+        &self,
+        _: MemberId,
+        _: Vec<String>,
+    ) -> BoxFuture<'_, Result<(), ClusterChangeError>> {
         Box::pin(pending())
     }
 
     fn transfer_leadership(
         &self,
         _: Option<MemberId>,
-    ) -> BoxFuture<'_, Result<MemberId, ChangeError>> {
+    ) -> BoxFuture<'_, Result<MemberId, ClusterChangeError>> {
         Box::pin(pending())
     }
 
-    fn invite(&self, _: Duration) -> BoxFuture<'_, Result<String, ChangeError>> {
+    fn invite(&self, _: Duration) -> BoxFuture<'_, Result<String, ClusterChangeError>> {
         Box::pin(pending())
     }
 

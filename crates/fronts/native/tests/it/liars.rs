@@ -11,7 +11,7 @@ use synod_remote::dial::dial;
 use synod_remote::wire::{self, ToClient, ToMember, push_frame};
 use synod_remote::{RemoteSecurity, RemoteStore};
 use synod_serve::FrontListener;
-use synod_store::{ChangeError, Consistency, Error, KeyRange, RangeRequest, SYNOD, Store};
+use synod_store::{ClusterChangeError, Consistency, Error, KeyRange, RangeRequest, SYNOD, Store};
 use tokio::io::AsyncWriteExt;
 
 use crate::fakes::Fakes;
@@ -166,7 +166,9 @@ async fn a_party_takes_no_unsigned_call() {
     let address = fakes.parties[0].address.to_string();
     let refused =
         RemoteStore::connect(synod_remote::RemoteOptions::new([&address])).await.unwrap_err();
-    assert!(matches!(&refused, Error::Unsupported { what } if what.contains("Apps cannot run")));
+    assert!(
+        matches!(&refused, Error::Unsupported { feature: what } if what.contains("Apps cannot run"))
+    );
     let mut connection = dial(&address, &RemoteSecurity::Plain, None).await.unwrap();
     for call in [
         wire::NativeCall::Apply(<_>::default(), synod_keyspace::Command::Txn(put("key", "value"))),
@@ -180,7 +182,8 @@ async fn a_party_takes_no_unsigned_call() {
         connection.stream.write_all(&out).await.unwrap();
         let frame = connection.inbox.receive(&mut connection.stream).await.unwrap();
         let answer = decode_all(&frame).unwrap();
-        let ToClient::Response { result: Err(ChangeError::Store(error)), .. } = answer else {
+        let ToClient::Response { result: Err(ClusterChangeError::Store(error)), .. } = answer
+        else {
             panic!("{answer:?}");
         };
         assert!(error.to_string().contains("runs PBFT and takes only signed requests"), "{error}");
@@ -197,5 +200,8 @@ async fn the_roster_of_another_store_is_noticed_at_once() {
     let error = connect(fakes.parties[0].address).await;
     assert!(error.to_string().contains("founded with another roster"), "{error}");
     let error = connect(raft.address).await;
-    assert!(matches!(&error, Error::Unsupported { what } if what.contains("runs Raft")), "{error}");
+    assert!(
+        matches!(&error, Error::Unsupported { feature: what } if what.contains("runs Raft")),
+        "{error}"
+    );
 }

@@ -28,7 +28,7 @@ async fn readers_who_wait_are_in_nobodys_way_and_all_hear_of_a_record() {
     let store = subject.client().await;
     let request = |wait| RecordsRequest {
         keyspace: SYNOD,
-        pick: RecordSelector::After(Position::ZERO),
+        selector: RecordSelector::After(Position::ZERO),
         bytes_max: 1000,
         wait,
     };

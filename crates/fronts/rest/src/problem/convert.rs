@@ -18,7 +18,7 @@ fn store_kind(error: &StoreError) -> ProblemKind {
     match error {
         StoreError::Busy | StoreError::TooStale { .. } => ProblemKind::Busy,
         StoreError::Denied { .. } => ProblemKind::StoreDenied,
-        StoreError::Refused(refusal) => refused_kind(refusal),
+        StoreError::Rejected(refusal) => refused_kind(refusal),
         StoreError::Stopped { .. } => ProblemKind::StoreStopped,
         StoreError::TooLarge { .. } => ProblemKind::TooLarge,
         StoreError::Unknown { .. } => ProblemKind::OutcomeUnknown,
@@ -59,9 +59,9 @@ fn refused_kind(refusal: &synod_keyspace::Error) -> ProblemKind {
     }
 }
 
-impl From<synod_store::ChangeError> for Problem {
-    fn from(error: synod_store::ChangeError) -> Self {
-        use synod_store::ChangeError as Refused;
+impl From<synod_store::ClusterChangeError> for Problem {
+    fn from(error: synod_store::ClusterChangeError) -> Self {
+        use synod_store::ClusterChangeError as Refused;
         let detail = error.to_string();
         let kind = match error {
             Refused::Busy | Refused::NotLeader | Refused::TransferTimedOut(_) => ProblemKind::Busy,
@@ -220,7 +220,7 @@ mod tests {
             (StoreError::TooStale { age: Duration::ZERO }, ProblemKind::Busy),
             (StoreError::Unknown { reason: text() }, ProblemKind::OutcomeUnknown),
             (StoreError::Unreachable { reason: text() }, ProblemKind::StoreUnreachable),
-            (StoreError::Unsupported { what: "streams".into() }, ProblemKind::Unsupported),
+            (StoreError::Unsupported { feature: "streams".into() }, ProblemKind::Unsupported),
         ] {
             let detail = error.to_string();
             assert_eq!(Problem::from(error), Problem::new(kind, detail));

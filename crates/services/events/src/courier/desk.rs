@@ -133,13 +133,13 @@ impl Desk {
         }
         let wait = if page.waits { WAIT } else { Duration::ZERO };
         let (pick, bytes_max) = (RecordSelector::After(page.after), PAGE_BYTES);
-        let request = RecordsRequest { keyspace: self.keyspace, pick, bytes_max, wait };
+        let request = RecordsRequest { keyspace: self.keyspace, selector: pick, bytes_max, wait };
         let (store, app) = (Arc::clone(&self.store), Arc::clone(&self.app));
         let keyspace = self.keyspace;
         self.work.push(Box::pin(async move {
             let found = store.records(request, Consistency::Linearizable).await;
             let oldest = match &found {
-                Err(Error::Refused(Refused::RecordsDropped { oldest })) => Ok(Some(*oldest)),
+                Err(Error::Rejected(Refused::RecordsDropped { oldest })) => Ok(Some(*oldest)),
                 // Whoever asks from the beginning on is not refused.
                 Ok(found) if page.after == Position::ZERO && begins_late(found) => {
                     oldest_left(&*store, keyspace).await

@@ -30,7 +30,7 @@ impl Keyspaces {
     pub async fn commit_reserved(store: &dyn Store, txn: Txn) -> Result<TxnResponse, Error> {
         for _ in 0..RAISES_MAX {
             match store.txn(txn.clone()).await {
-                Err(Error::Refused(Refused::QuotaExceeded { keyspace, used, .. })) => {
+                Err(Error::Rejected(Refused::QuotaExceeded { keyspace, used, .. })) => {
                     let quota_bytes = Some(used + RESERVE_BYTES);
                     let raise = Command::SetBudgets { keyspace, quota_bytes, history: None };
                     store.apply_once(RequestOrigin::default(), raise).await?;

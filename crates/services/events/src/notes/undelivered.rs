@@ -143,9 +143,9 @@ impl Subscriptions {
             }
             pages += 1;
             let (pick, wait) = (RecordSelector::After(after), Duration::ZERO);
-            let request = RecordsRequest { keyspace, pick, bytes_max: PAGE_BYTES, wait };
+            let request = RecordsRequest { keyspace, selector: pick, bytes_max: PAGE_BYTES, wait };
             let found = match self.store.records(request, Consistency::Linearizable).await {
-                Err(Error::Refused(Refused::RecordsDropped { oldest })) => {
+                Err(Error::Rejected(Refused::RecordsDropped { oldest })) => {
                     after = Position::new(oldest.get() - 1);
                     continue;
                 }

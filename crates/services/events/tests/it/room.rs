@@ -22,7 +22,7 @@ async fn an_app_whose_keys_fill_it_still_delivers_each_event_once() {
         world.store.txn(Txn::new(put.into())).await.unwrap();
         count += 1;
     };
-    assert!(matches!(full, Error::Refused(Refused::QuotaExceeded { .. })), "{full}");
+    assert!(matches!(full, Error::Rejected(Refused::QuotaExceeded { .. })), "{full}");
     assert!(count > 50, "{count}");
     // Also dead letters leave room for positions.
     let more = Put::new(keyspace, "keys/more", value);

@@ -32,9 +32,9 @@ pub(crate) async fn count(
             break;
         }
         let (pick, wait) = (RecordSelector::After(after), Duration::ZERO);
-        let request = RecordsRequest { keyspace, pick, bytes_max: PAGE_BYTES, wait };
+        let request = RecordsRequest { keyspace, selector: pick, bytes_max: PAGE_BYTES, wait };
         let page = match store.records(request, Consistency::Linearizable).await {
-            Err(Error::Refused(Refused::RecordsDropped { oldest })) => {
+            Err(Error::Rejected(Refused::RecordsDropped { oldest })) => {
                 after = Position::new(oldest.get() - 1);
                 continue;
             }

@@ -202,14 +202,14 @@ impl Sagas {
         let (mut after, mut events) = (Position::new(begin), Vec::new());
         while after.get() < end {
             let (pick, wait) = (RecordSelector::After(after), Duration::ZERO);
-            let request = RecordsRequest { keyspace, pick, bytes_max: PAGE_BYTES, wait };
+            let request = RecordsRequest { keyspace, selector: pick, bytes_max: PAGE_BYTES, wait };
             match self.store.records(request, Consistency::Linearizable).await {
                 Ok(page) if page.records.is_empty() => break,
                 Ok(page) => {
                     after = page.next;
                     events.extend(page.records.into_iter().filter(|one| one.position.get() <= end));
                 }
-                Err(StoreError::Refused(Refused::RecordsDropped { oldest })) => {
+                Err(StoreError::Rejected(Refused::RecordsDropped { oldest })) => {
                     after = Position::new(oldest.get() - 1);
                 }
                 Err(error) => return Err(error),

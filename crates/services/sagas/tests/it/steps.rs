@@ -148,7 +148,8 @@ async fn s17_steps_sleep_publish_and_wait_for_events() {
     bill.answer(200, "");
     world.end(&id).await;
     let (keyspace, pick) = (world.keyspace().await, RecordSelector::After(Position::ZERO));
-    let request = RecordsRequest { keyspace, pick, bytes_max: 1 << 20, wait: Duration::ZERO };
+    let request =
+        RecordsRequest { keyspace, selector: pick, bytes_max: 1 << 20, wait: Duration::ZERO };
     let found = world.store.records(request, Consistency::Linearizable).await.unwrap().records;
     let kinds: Vec<_> = found.iter().map(|one| one.record.kind.to_text_lossy()).collect();
     assert_eq!(kinds, ["parcel.delivered", "parcel.delivered", "parcel.sent", "synod.saga.done"]);

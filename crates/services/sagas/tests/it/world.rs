@@ -243,7 +243,8 @@ impl World {
 
     async fn records(&self) -> Vec<Arc<StoredRecord>> {
         let (keyspace, pick) = (self.keyspace().await, RecordSelector::After(Position::ZERO));
-        let request = RecordsRequest { keyspace, pick, bytes_max: 64 << 20, wait: Duration::ZERO };
+        let request =
+            RecordsRequest { keyspace, selector: pick, bytes_max: 64 << 20, wait: Duration::ZERO };
         self.store.records(request, Consistency::Linearizable).await.unwrap().records
     }
 

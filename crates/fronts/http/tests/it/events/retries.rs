@@ -84,7 +84,7 @@ async fn marks_are_compatible_with_0_2_0_in_both_directions() {
     tx(&home, "new", &ops).await.json();
     let request = RecordsRequest {
         keyspace,
-        pick: RecordSelector::Last("\0marks".into()),
+        selector: RecordSelector::Last("\0marks".into()),
         bytes_max: 1,
         wait: Duration::ZERO,
     };

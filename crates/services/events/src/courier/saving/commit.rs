@@ -46,7 +46,7 @@ impl Commit {
                 Err(error) => Some(Err(error)),
             };
             match version {
-                None | Some(Err(Error::Refused(Refused::QuotaExceeded { .. }))) => {}
+                None | Some(Err(Error::Rejected(Refused::QuotaExceeded { .. }))) => {}
                 Some(version) => {
                     return Saved { letters: letters.len(), is_full: false, checkpoint, version };
                 }

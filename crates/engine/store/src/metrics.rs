@@ -7,9 +7,9 @@ use synod_keyspace::KeyRange;
 
 /// What a member has measured since it started.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Measured {
+pub struct MemberMetrics {
     /// How long the syncs of its log took.
-    pub log_syncs: Durations,
+    pub log_syncs: DurationHistogram,
     /// What it sent to other members, by their ids.
     pub peers: Vec<PeerTraffic>,
     /// The newest slow writes that it was asked for, the oldest first.
@@ -18,7 +18,7 @@ pub struct Measured {
 
 /// Keys that are watched on a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Watched {
+pub struct WatchedRange {
     pub keyspace: KeyspaceId,
     pub range: KeyRange,
     /// By how many watchers.
@@ -31,12 +31,12 @@ pub struct Watched {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SlowWrite {
     /// When it was answered, since 1970. No two of a member have the same.
-    pub ended: Duration,
+    pub finished_at: Duration,
     /// Its turn: the member was busy, or the disk with earlier writes.
-    pub turn: Duration,
+    pub queued: Duration,
     pub disk: Duration,
     /// The other members, and that the write was applied.
-    pub members: Duration,
+    pub replication: Duration,
 }
 
 /// How it goes with one member.
@@ -54,7 +54,7 @@ pub struct PeerTraffic {
 
 /// Durations, counted by size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Durations {
+pub struct DurationHistogram {
     /// How many were no longer than each of [`BOUNDS`](Self::BOUNDS) and longer than the one before;
     /// the last place is for longer ones.
     pub counts: [u64; Self::BOUNDS.len() + 1],
@@ -62,21 +62,21 @@ pub struct Durations {
     pub sum: Duration,
 }
 
-impl Durations {
+impl DurationHistogram {
     /// One to 8192 milliseconds, doubling.
     pub const BOUNDS: [Duration; 14] = {
         let mut bounds = [Duration::ZERO; 14];
-        let mut at = 0;
-        while at < bounds.len() {
-            bounds[at] = Duration::from_millis(1 << at);
-            at += 1;
+        let mut index = 0;
+        while index < bounds.len() {
+            bounds[index] = Duration::from_millis(1 << index);
+            index += 1;
         }
         bounds
     };
 
     /// Where in [`counts`](Self::counts) a duration belongs.
     #[must_use]
-    pub fn place(duration: Duration) -> usize {
+    pub fn bucket_index(duration: Duration) -> usize {
         Self::BOUNDS.partition_point(|bound| *bound < duration)
     }
 }
@@ -86,8 +86,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bound_belongs_to_its_place() {
-        let place = |micros| Durations::place(Duration::from_micros(micros));
-        assert_eq!([0, 1000, 1001, 2000, 8_192_000, 8_192_001].map(place), [0, 0, 1, 1, 13, 14]);
+    fn bucket_bounds_are_inclusive() {
+        let bucket = |micros| DurationHistogram::bucket_index(Duration::from_micros(micros));
+        assert_eq!([0, 1000, 1001, 2000, 8_192_000, 8_192_001].map(bucket), [0, 0, 1, 1, 13, 14]);
     }
 }

@@ -6,43 +6,43 @@ use crate::MemberStatus;
 
 /// What came of asking one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Checked {
+pub enum HealthCheckResult {
     /// It answered. Its clock is so many milliseconds ahead of the asker's.
-    Answered {
-        vitals: Box<Vitals>,
+    Responded {
+        health: Box<MemberHealth>,
         clock_offset_ms: i64,
     },
     /// It is up, and runs a release that does not know the question.
-    Declined,
-    Silent,
+    Unsupported,
+    NoResponse,
 }
 
 /// A member's own word on how it stands.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Vitals {
+pub struct MemberHealth {
     pub status: MemberStatus,
     /// The release that it runs.
     pub version: String,
     /// Its clock, in milliseconds since the Unix epoch.
     pub clock_ms: u64,
     /// The members that it cannot connect to.
-    pub missing: Vec<MemberId>,
+    pub unreachable: Vec<MemberId>,
     /// The members as which two processes have called lately.
-    pub twice: Vec<MemberId>,
+    pub duplicates: Vec<MemberId>,
     /// The voters that it waits for, because its directory is a copy.
     pub awaited: Vec<MemberId>,
     /// The members at whose addresses another cluster answers.
     pub displaced: Vec<MemberId>,
     /// The hosts from which members of other clusters have called lately.
-    pub outsiders: Vec<String>,
+    pub foreign_hosts: Vec<String>,
     /// `None` where the file system does not tell.
     pub disk: Option<DiskSpace>,
     /// The certificates that it shows or trusts.
-    pub certificates: Vec<CertificateEnd>,
+    pub certificates: Vec<CertificateExpiry>,
     /// Whether it can sign certificates for new members; `None` where the cluster makes none.
     pub has_authority: Option<bool>,
     /// The members that it refused because their directories are old copies or were emptied.
-    pub refused: Vec<MemberId>,
+    pub rejected: Vec<MemberId>,
     /// The members that reported to it that they diverged and stopped.
     pub diverged: Vec<MemberId>,
 }
@@ -58,46 +58,46 @@ pub struct DiskSpace {
 
 /// When a certificate stops being valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CertificateEnd {
+pub struct CertificateExpiry {
     /// What it is for, such as `client CA`.
     pub purpose: String,
     /// In seconds since the Unix epoch.
-    pub ends: u64,
+    pub expires_at: u64,
 }
 
-impl Encode for Vitals {
+impl Encode for MemberHealth {
     fn encode(&self, out: &mut Vec<u8>) {
         self.status.encode(out);
         self.version.encode(out);
         self.clock_ms.encode(out);
-        self.missing.encode(out);
-        self.twice.encode(out);
+        self.unreachable.encode(out);
+        self.duplicates.encode(out);
         self.awaited.encode(out);
         self.displaced.encode(out);
-        self.outsiders.encode(out);
+        self.foreign_hosts.encode(out);
         self.disk.encode(out);
         self.certificates.encode(out);
         self.has_authority.encode(out);
-        self.refused.encode(out);
+        self.rejected.encode(out);
         self.diverged.encode(out);
     }
 }
 
-impl Decode for Vitals {
+impl Decode for MemberHealth {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             status: Decode::decode(input)?,
             version: Decode::decode(input)?,
             clock_ms: Decode::decode(input)?,
-            missing: Decode::decode(input)?,
-            twice: Decode::decode(input)?,
+            unreachable: Decode::decode(input)?,
+            duplicates: Decode::decode(input)?,
             awaited: Decode::decode(input)?,
             displaced: Decode::decode(input)?,
-            outsiders: Decode::decode(input)?,
+            foreign_hosts: Decode::decode(input)?,
             disk: Decode::decode(input)?,
             certificates: Decode::decode(input)?,
             has_authority: Decode::decode(input)?,
-            refused: decode_appended(input)?,
+            rejected: decode_appended(input)?,
             diverged: decode_appended(input)?,
         })
     }
@@ -126,15 +126,15 @@ impl Decode for DiskSpace {
     }
 }
 
-impl Encode for CertificateEnd {
+impl Encode for CertificateExpiry {
     fn encode(&self, out: &mut Vec<u8>) {
         self.purpose.encode(out);
-        self.ends.encode(out);
+        self.expires_at.encode(out);
     }
 }
 
-impl Decode for CertificateEnd {
+impl Decode for CertificateExpiry {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(Self { purpose: Decode::decode(input)?, ends: Decode::decode(input)? })
+        Ok(Self { purpose: Decode::decode(input)?, expires_at: Decode::decode(input)? })
     }
 }

@@ -22,7 +22,7 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// or watch has no effect.
 pub trait Store: Send + Sync + 'static {
     /// What this body can do beyond the promise.
-    fn capabilities(&self) -> Capabilities;
+    fn capabilities(&self) -> StoreCapabilities;
 
     /// Makes the keyspace `name` unless it exists, and returns its id.
     fn create_keyspace<'a>(
@@ -75,7 +75,7 @@ pub trait Store: Send + Sync + 'static {
         _: RecordsRequest,
         _: Consistency,
     ) -> BoxFuture<'_, Result<RecordsResponse, Error>> {
-        Box::pin(async { Err(Error::Unsupported { what: "streams".into() }) })
+        Box::pin(async { Err(Error::Unsupported { feature: "streams".into() }) })
     }
 
     /// Does what `command` says for the client session that `origin` names: once, however often it
@@ -86,7 +86,7 @@ pub trait Store: Send + Sync + 'static {
         _: RequestOrigin,
         _: Command,
     ) -> BoxFuture<'_, Result<CommandOutcome, Error>> {
-        Box::pin(async { Err(Error::Unsupported { what: "client sessions".into() }) })
+        Box::pin(async { Err(Error::Unsupported { feature: "client sessions".into() }) })
     }
 }
 
@@ -104,7 +104,7 @@ pub enum Consistency {
 
 /// What a body can do beyond the port's promise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Capabilities {
+pub struct StoreCapabilities {
     /// Revisions advance by exactly one per changing transaction.
     pub dense_revisions: bool,
     /// Puts may take a suffix made at apply.
@@ -138,7 +138,7 @@ pub struct LeaseStatus {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordsRequest {
     pub keyspace: KeyspaceId,
-    pub pick: RecordSelector,
+    pub selector: RecordSelector,
     /// About how many bytes of them; there is at least one record, if there is any.
     pub bytes_max: usize,
     /// How long to wait for one that comes [`After`](RecordSelector::After) the position, when there is none yet. Where positions
