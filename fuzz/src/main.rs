@@ -31,7 +31,7 @@ use target::Target;
 use trial::{Watchdog, try_input};
 
 #[global_allocator]
-static HEAP: synod_sys::heap::Metered = synod_sys::heap::Metered;
+static HEAP: synod_sys::heap::MeteredAllocator = synod_sys::heap::MeteredAllocator;
 
 #[derive(Parser)]
 #[command(about = "Random and mutated bytes for every decoder")]

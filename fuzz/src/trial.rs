@@ -27,7 +27,7 @@ pub(crate) fn note_panics() {
 
 /// Has the target read the input, or tells what was wrong with that.
 pub(crate) fn try_input(target: &Target, bytes: &[u8]) -> Result<(), String> {
-    let before = HEAP.restart();
+    let before = HEAP.reset_peak();
     let read = panic::catch_unwind(AssertUnwindSafe(|| (target.read)(bytes)));
     let asked = HEAP.peak().saturating_sub(before);
     let noted = PANIC.lock().unwrap_or_else(PoisonError::into_inner).take();

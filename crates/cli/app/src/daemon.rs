@@ -14,7 +14,7 @@ use synod_datadir::DataDir;
 use synod_diagnose::stalled::{disk, summary};
 use synod_operation::{Failure, FailureKind, is_gone};
 use synod_process::systemd;
-use synod_sys::lock::{Holder, LockFile};
+use synod_sys::lock::{LockFile, LockHolder};
 use synod_term::{Exit, Output};
 
 use run_args::RunArgs;
@@ -85,7 +85,7 @@ pub(crate) async fn restart(session: &Session) -> Result<Exit> {
     refuse_unit(data_dir)?;
     settings::check(&session.data_dir, health.as_ref()).context("the daemon stays as it is")?;
     data_dir.create()?;
-    let _restarting = LockFile::wait(&data_dir.restart_lock())?;
+    let _restarting = LockFile::acquire_blocking(&data_dir.restart_lock())?;
     stop(session).await?;
     launch::ensure_now(data_dir, terminal).await?;
     Ok(say_running(session))
@@ -93,7 +93,7 @@ pub(crate) async fn restart(session: &Session) -> Result<Exit> {
 
 /// The next daemon would run outside of the unit.
 fn refuse_unit(data_dir: &DataDir) -> Result<()> {
-    let Some(Holder::Process(pid)) = LockFile::holder(&data_dir.lock())? else { return Ok(()) };
+    let Some(LockHolder::Process(pid)) = LockFile::holder(&data_dir.lock())? else { return Ok(()) };
     let Some(restart) = systemd::restart_command(pid) else { return Ok(()) };
     let message = format!(
         "systemd runs this daemon, so nothing was done; restart it with `{restart}`, and change its \

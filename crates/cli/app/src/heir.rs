@@ -49,7 +49,7 @@ impl Heir {
     pub(crate) fn leave(&self, command: &mut Command) -> Result<()> {
         if let Some(stdin) = &self.child.stdin {
             let stdin = stdin.as_fd().try_clone_to_owned().context("no descriptor is left")?;
-            synod_sys::spawn::announce(command, stdin);
+            synod_sys::spawn::report_pid(command, stdin);
         }
         Ok(())
     }

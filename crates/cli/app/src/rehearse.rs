@@ -25,7 +25,7 @@ use synod_operation::{Failure, FailureKind, Interrupts};
 use synod_rehearsal::app::files::Files;
 use synod_rehearsal::{Fault, outside};
 use synod_spec::App;
-use synod_sys::namespace::Network;
+use synod_sys::namespace::NetworkMode;
 use synod_term::{Exit, Output};
 
 use crate::sandbox::Mode;
@@ -113,7 +113,7 @@ struct Prepared {
     spared: BTreeSet<String>,
     copy: DataCopy,
     /// The network of the sandbox, if there is a sandbox.
-    network: Option<Network>,
+    network: Option<NetworkMode>,
     hidden: BTreeSet<PathBuf>,
     /// The directories that the running app uses.
     live: Vec<PathBuf>,
@@ -196,7 +196,7 @@ async fn prepare(session: &Session, args: &RehearseArgs) -> Result<(Prepared, In
     }
     synod_isolation::refuse_references(&app, &surroundings, &exposed, &args.allow)?;
     real.refuse_builds(&app, &args.allow)?;
-    if network != Some(Network::Private) {
+    if network != Some(NetworkMode::Private) {
         real.refuse_ports(&app, &args.allow)?;
     }
     let (terminal, changed) = (&session.terminal, When::Changed);

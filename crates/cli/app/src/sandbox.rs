@@ -5,7 +5,7 @@ use std::env;
 use anyhow::Result;
 use clap::{Args, ValueEnum};
 use synod_isolation::sandbox::refusal;
-use synod_sys::namespace::{Namespaces, Network};
+use synod_sys::namespace::{Namespaces, NetworkMode};
 use synod_term::{Exit, Terminal};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -25,11 +25,11 @@ impl Mode {
         self,
         needs_network: bool,
         terminal: &Terminal,
-    ) -> Result<Option<Network>> {
+    ) -> Result<Option<NetworkMode>> {
         let network = match self {
             Self::Off => return Ok(None),
-            Self::Auto if !needs_network => Network::Private,
-            Self::Auto | Self::Files => Network::Shared,
+            Self::Auto if !needs_network => NetworkMode::Private,
+            Self::Auto | Self::Files => NetworkMode::Shared,
         };
         let Some(reason) = refusal(network)? else { return Ok(Some(network)) };
         terminal.say(&format!(
@@ -50,7 +50,7 @@ pub struct ProbeArgs {
 
 /// Runs in a process of its own, because a failed attempt cannot be undone.
 pub fn probe(args: &ProbeArgs) -> Result<Exit> {
-    let network = if args.network { Network::Private } else { Network::Shared };
+    let network = if args.network { NetworkMode::Private } else { NetworkMode::Shared };
     Namespaces::enter(network)?.hide(&env::temp_dir())?;
     Ok(Exit::Done)
 }

@@ -57,7 +57,7 @@ fn of_process() -> CallerEnvironment {
         Some((name.into_string().ok()?, value.into_string().ok()?))
     };
     let environment = std::env::vars_os().filter_map(text).collect();
-    let open_files = Some(synod_sys::limit::given_open_files());
+    let open_files = Some(synod_sys::limit::initial_open_files());
     let umask = synod_sys::limit::umask();
     CallerEnvironment { environment, open_files, umask, ..CallerEnvironment::default() }
 }

@@ -9,7 +9,7 @@ use std::io::{IsTerminal, Write};
 use std::os::fd::AsFd;
 
 use clap::ValueEnum;
-use synod_sys::poll::{self, Wait};
+use synod_sys::poll::{self, PollInterest};
 
 pub use synod_correlate::printable;
 
@@ -166,7 +166,7 @@ impl Terminal {
         // It ends with the process at the latest.
         let watch = move || {
             let stdout = std::io::stdout();
-            while let Ok(ready) = poll::wait(&[Wait::end(stdout.as_fd())], None) {
+            while let Ok(ready) = poll::wait(&[PollInterest::hangup(stdout.as_fd())], None) {
                 if ready[0].readable {
                     let _ = tell.send(());
                     return;

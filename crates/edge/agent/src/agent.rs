@@ -414,7 +414,7 @@ impl Drop for SendOnDrop {
 /// Identifies this process's network namespace among those of all machines.
 fn network_id() -> Option<String> {
     let namespace = std::fs::read_link("/proc/self/ns/net").ok()?;
-    Some(format!("{}/{}", synod_sys::process::boot()?, namespace.display()))
+    Some(format!("{}/{}", synod_sys::process::boot_id()?, namespace.display()))
 }
 
 /// Keeps the node's record under its lease, also when that is replaced.

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use synod_shim::InstanceDirectory;
-use synod_sys::spawn::settle;
+use synod_sys::spawn::configure_child;
 
 use crate::assignment_record::AssignmentRecord;
 use crate::run_as::RunAs;
@@ -38,6 +38,6 @@ pub fn beside(
     let credentials = run_as.as_ref().and_then(RunAs::credentials).cloned();
     let mut command = Command::new(program);
     command.env_clear().envs(environment);
-    settle(&mut command, &record.service.dir, credentials)?;
+    configure_child(&mut command, &record.service.dir, credentials)?;
     Ok(command)
 }

@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use synod_registry::{Address, AddressKey};
 use synod_spec::{App, EndpointPart, Port, Service, Template, TemplateSegment};
-use synod_sys::user::User;
+use synod_sys::user::SystemUser;
 
 use crate::opentelemetry;
 
@@ -78,7 +78,7 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) ports: &'a BTreeMap<String, u16>,
     pub(crate) addresses: &'a AddressBook,
     /// As whom the instance runs, if the manifest says so.
-    pub(crate) user: Option<&'a User>,
+    pub(crate) user: Option<&'a SystemUser>,
     /// What is there before Synod and the manifest add to it.
     pub(crate) inherited: &'a BTreeMap<String, String>,
     /// Where it asks Synod, and as whom, unless the manifest has given these names another meaning.
@@ -231,7 +231,7 @@ fn url(address: &Address, service: &Service, port: &Port) -> String {
 }
 
 /// What a login as this user would set, and nothing that points to somebody else's files.
-fn become_user(environment: &mut BTreeMap<String, String>, user: &User) {
+fn become_user(environment: &mut BTreeMap<String, String>, user: &SystemUser) {
     environment.retain(|name, _| !OF_ONE_USER.contains(&name.as_str()));
     let (home, shell) = (user.home.to_string_lossy(), user.shell.to_string_lossy());
     for (name, value) in
@@ -337,7 +337,7 @@ mod tests {
     }
 
     fn environment_as(
-        user: Option<&User>,
+        user: Option<&SystemUser>,
         more: &[&str],
         env: &[(&str, TemplateSegment)],
         addresses: &AddressBook,
@@ -407,9 +407,9 @@ mod tests {
             assert_eq!(told.keys().filter(|name| name.starts_with("OTEL_")).count(), 1, "{told:?}");
         }
         let home = ("HOME", TemplateSegment::Literal("/other".into()));
-        let postgres = User {
+        let postgres = SystemUser {
             name: "postgres".into(),
-            credentials: synod_sys::user::Credentials { user: 5, group: 6, groups: vec![6] },
+            credentials: synod_sys::user::UserCredentials { user: 5, group: 6, groups: vec![6] },
             home: "/var/lib/postgresql".into(),
             shell: "/bin/bash".into(),
         };

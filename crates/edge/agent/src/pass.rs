@@ -66,7 +66,7 @@ impl Passes {
         };
         let (holders, are_complete) = Default::default();
         let key = HmacKey::new(&key);
-        let boot = process::boot().unwrap_or_default();
+        let boot = process::boot_id().unwrap_or_default();
         Ok(Self(Arc::new(Shared { url, key, boot, holders, are_complete })))
     }
 

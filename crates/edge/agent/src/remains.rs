@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 use synod_shim::{BlockingLink, InstanceDirectory, MARK};
 use synod_sys::cgroup::Cgroup;
-use synod_sys::process::{Process, signal_group, variable, with_environment};
+use synod_sys::process::{Process, env_var, signal_group, with_environment};
 use synod_sys::signal::Signal;
 
 /// How long killed processes may take to be gone. The kernel ends them at their next step, but for
@@ -47,7 +47,7 @@ impl Remains {
     pub(crate) fn leave_group(&mut self) {
         if let Some(cgroup) = self.cgroup.take() {
             // An empty one that stays is harmless.
-            let _ = Cgroup::at(cgroup).remove_within(REMOVE_MAX);
+            let _ = Cgroup::from_path(cgroup).remove_within(REMOVE_MAX);
         }
     }
 
@@ -67,13 +67,13 @@ impl Remains {
 
     /// What the process was marked with that an instance is said to have, if it is still that one.
     pub(crate) fn of_instance(pid: u32, app: &str, id: &str) -> Option<Self> {
-        let is = |name, value| variable(pid, name).is_some_and(|found| found == value);
+        let is = |name, value| env_var(pid, name).is_some_and(|found| found == value);
         (is("SYNOD_INSTANCE", id) && is("SYNOD_APP", app)).then(|| Self::marked(pid))?
     }
 
     /// The control group is left to the shim, which joined it.
     fn marked(pid: u32) -> Option<Self> {
-        Some(Self { mark: variable(pid, MARK)?, cgroup: None })
+        Some(Self { mark: env_var(pid, MARK)?, cgroup: None })
     }
 
     /// Marks a command that asks the instance how it is.
@@ -106,7 +106,7 @@ impl Remains {
     /// # Errors
     /// When something can't be killed or does not end.
     pub(crate) fn clear(&self, directory: &InstanceDirectory) -> io::Result<()> {
-        let cgroup = self.cgroup.clone().map(Cgroup::at);
+        let cgroup = self.cgroup.clone().map(Cgroup::from_path);
         let started = directory.start().ok().flatten();
         let group = started.map(|started| Process::from(started.instance));
         let mark = format!("{MARK}={}", self.mark);

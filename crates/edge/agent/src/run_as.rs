@@ -3,14 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use synod_spec::App;
-use synod_sys::user::{self, Credentials, User};
+use synod_sys::user::{self, SystemUser, UserCredentials};
 
 use crate::start_check::StartError;
 
 /// The user that a manifest names.
 #[derive(Clone, Debug)]
 pub(crate) struct RunAs {
-    pub(crate) user: User,
+    pub(crate) user: SystemUser,
 }
 
 /// Makes sure that this process can start every service of an app as the user that it names.
@@ -37,7 +37,7 @@ impl RunAs {
 
     /// As [`RunAs::find`]. A directory service may take seconds.
     pub(crate) fn find_blocking(name: &str) -> Result<Self, StartError> {
-        let found = User::find(name).map_err(|source| {
+        let found = SystemUser::find(name).map_err(|source| {
             let name = name.to_owned();
             StartError::UsersUnreadable { name, source }
         })?;
@@ -47,14 +47,15 @@ impl RunAs {
     }
 
     /// What its processes may do; `None` when that is what this one may.
-    pub(crate) fn credentials(&self) -> Option<&Credentials> {
+    pub(crate) fn credentials(&self) -> Option<&UserCredentials> {
         Some(&self.user.credentials).filter(|credentials| credentials.user != user::id())
     }
 
     /// Those directories of a `PATH` that the user may enter: the others are passed over, as a shell does.
     pub(crate) fn open_path(&self, path: &str) -> String {
         let is_open = |directory: &&str| {
-            self.credentials().is_none_or(|user| user.barred_from(Path::new(directory)).is_none())
+            self.credentials()
+                .is_none_or(|user| user.first_inaccessible(Path::new(directory)).is_none())
         };
         path.split(':').filter(is_open).collect::<Vec<_>>().join(":")
     }
@@ -62,7 +63,7 @@ impl RunAs {
     /// Makes sure that the user may enter a directory. The kernel's own refusal would not say which one on the
     /// way there is closed.
     pub(crate) fn check_way(&self, directory: &Path) -> Result<(), StartError> {
-        let closed = self.credentials().and_then(|user| user.barred_from(directory));
+        let closed = self.credentials().and_then(|user| user.first_inaccessible(directory));
         closed.map_or(Ok(()), |closed| {
             Err(StartError::Closed {
                 name: self.user.name.clone(),
@@ -91,7 +92,7 @@ impl RunAs {
 }
 
 /// Only root may start programs in the name of another.
-fn check_right(user: &User, own: u32) -> Result<(), StartError> {
+fn check_right(user: &SystemUser, own: u32) -> Result<(), StartError> {
     if own == 0 || own == user.credentials.user {
         return Ok(());
     }
@@ -104,8 +105,8 @@ mod tests {
 
     #[test]
     fn only_root_runs_services_as_somebody_else() {
-        let root = User::find("root").unwrap().unwrap();
-        let other = User::find("nobody").unwrap().unwrap();
+        let root = SystemUser::find("root").unwrap().unwrap();
+        let other = SystemUser::find("nobody").unwrap().unwrap();
         let own = other.credentials.user;
         assert!(check_right(&other, 0).is_ok() && check_right(&other, own).is_ok());
         let refused = check_right(&root, own).unwrap_err().to_string();

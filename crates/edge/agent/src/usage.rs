@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use synod_shim::InstanceDirectory;
 use synod_sys::process::Process;
-use synod_sys::usage::{self, Usage};
+use synod_sys::usage::{self, ResourceUsage};
 
 use crate::assignment_record::AssignmentRecord;
 
@@ -24,7 +24,7 @@ pub struct InstanceUsage {
     /// The instance's id.
     pub instance: String,
     /// What it takes.
-    pub usage: Usage,
+    pub usage: ResourceUsage,
 }
 
 /// Reads what the instances of a data directory take. Clones share what was read last.
@@ -67,8 +67,8 @@ fn read(data_dir: &Path) -> io::Result<Vec<InstanceUsage>> {
         }
     }
     let shims: Vec<u32> = found.iter().map(|(shim, _)| *shim).collect();
-    let usages = usage::below(&shims);
-    let instance = |((_, record), usage): ((u32, AssignmentRecord), Usage)| InstanceUsage {
+    let usages = usage::descendant_usage(&shims);
+    let instance = |((_, record), usage): ((u32, AssignmentRecord), ResourceUsage)| InstanceUsage {
         app: record.app,
         service: record.service.name,
         instance: record.instance,

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
 
-use synod_sys::poll::Wait;
+use synod_sys::poll::PollInterest;
 
 use crate::protocol::{Reply, Request, Role};
 
@@ -43,9 +43,9 @@ impl Client {
         self.open = false;
     }
 
-    pub(crate) fn wait(&self) -> Wait<'_> {
+    pub(crate) fn wait(&self) -> PollInterest<'_> {
         let fd = self.stream.as_fd();
-        if self.output.is_empty() { Wait::read(fd) } else { Wait::read_write(fd) }
+        if self.output.is_empty() { PollInterest::read(fd) } else { PollInterest::read_write(fd) }
     }
 
     /// Reads what has arrived and returns the requests that are whole.

@@ -140,7 +140,7 @@ impl InstanceDirectory {
     /// Who was started, unless the machine was started anew since then: the same ids are others' now.
     pub fn start(&self) -> io::Result<Option<StartRecord>> {
         let record: Option<StartRecord> = self.read("start.json")?;
-        Ok(record.filter(|record| record.boot.is_none() || record.boot == process::boot()))
+        Ok(record.filter(|record| record.boot.is_none() || record.boot == process::boot_id()))
     }
 
     pub(crate) fn write_exit(&self, exit: &ExitRecord) -> io::Result<()> {
@@ -233,7 +233,7 @@ mod tests {
         let directory = InstanceDirectory::at(dir.path().to_owned());
         let me = ProcessRecord::from(Process::current().unwrap());
         for (boot, is_known) in [
-            (process::boot(), true),
+            (process::boot_id(), true),
             // As the first release wrote it.
             (None, true),
             (Some("another".to_owned()), false),

@@ -12,7 +12,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::process::Stdio;
 use std::time::Duration;
 
-use synod_sys::ownership::OwnedDirectory;
+use synod_sys::directory_lock::DirectoryLock;
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixStream;
 use tokio::process::Command;
@@ -50,7 +50,7 @@ impl ShimLauncher {
         &self,
         spec: &ShimSpec,
         mark: &str,
-        data: Option<OwnedDirectory>,
+        data: Option<DirectoryLock>,
     ) -> io::Result<(ShimLink, ShimStatus)> {
         let mut link = self.spawn(spec, mark, data).await?;
         match timeout(START_MAX, link.next()).await {
@@ -68,7 +68,7 @@ impl ShimLauncher {
         &self,
         spec: &ShimSpec,
         mark: &str,
-        data: Option<OwnedDirectory>,
+        data: Option<DirectoryLock>,
     ) -> io::Result<ShimLink> {
         let (program, args) = self.shim.split_first().ok_or(io::ErrorKind::InvalidInput)?;
         let (mut ours, theirs) = std::os::unix::net::UnixStream::pair()?;

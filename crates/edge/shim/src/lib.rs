@@ -36,7 +36,7 @@ use std::io::{self, Read};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
 
-use synod_sys::ownership::OwnedDirectory;
+use synod_sys::directory_lock::DirectoryLock;
 
 pub use blocking_link::BlockingLink;
 pub use instance_directory::{ExitRecord, InstanceDirectory, ProcessRecord, StartRecord};
@@ -63,13 +63,13 @@ pub fn main() -> ExitCode {
 
 fn run() -> io::Result<()> {
     // A leader of a session already is one that was started by hand; that is as good.
-    let _ = synod_sys::spawn::lead_session();
+    let _ = synod_sys::spawn::new_session();
     synod_sys::spawn::close_on_exec();
     synod_sys::spawn::adopt_orphans()?;
     synod_sys::signal::ignore_write_signals();
     let mut daemon = File::from(synod_sys::spawn::take_stdin()?);
     // A shim prints nothing: the directory, if there is one, comes in the place of its output.
-    let data = OwnedDirectory::inherited(synod_sys::spawn::take_stdout()?)?;
+    let data = DirectoryLock::inherited(synod_sys::spawn::take_stdout()?)?;
     let spec = read_spec(&mut daemon)?;
     // Nothing is kept busy by the shim but its own directory, and its socket's name stays short.
     std::env::set_current_dir(&spec.directory)?;

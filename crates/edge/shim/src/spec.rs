@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use synod_logs::SegmentLimits;
-use synod_sys::user::Credentials;
+use synod_sys::user::UserCredentials;
 
 /// What a shim is told to run: one line of JSON on its standard input. New fields need a default.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,13 +60,13 @@ pub struct CredentialsRecord {
     groups: Vec<u32>,
 }
 
-impl From<Credentials> for CredentialsRecord {
-    fn from(Credentials { user, group, groups }: Credentials) -> Self {
+impl From<UserCredentials> for CredentialsRecord {
+    fn from(UserCredentials { user, group, groups }: UserCredentials) -> Self {
         Self { user, group, groups }
     }
 }
 
-impl From<CredentialsRecord> for Credentials {
+impl From<CredentialsRecord> for UserCredentials {
     fn from(CredentialsRecord { user, group, groups }: CredentialsRecord) -> Self {
         Self { user, group, groups }
     }

@@ -13,13 +13,13 @@ use synod_logs::LogWriter;
 use synod_placement::ExitCause;
 use synod_sys::cgroup::Cgroup;
 use synod_sys::clock::{now_ms, now_us};
-use synod_sys::ownership::OwnedDirectory;
-use synod_sys::poll::{self, Wait};
+use synod_sys::directory_lock::DirectoryLock;
+use synod_sys::poll::{self, PollInterest};
 use synod_sys::process::{self, Descendant, Process};
-use synod_sys::reap::{self, End, Reaped};
+use synod_sys::reap::{self, ChildExit, ReapOutcome};
 use synod_sys::signal::{Signal, SignalPipe};
-use synod_sys::spawn::{self, Spawn, Streams};
-use synod_sys::user::Credentials;
+use synod_sys::spawn::{self, ChildStdio, SpawnOptions};
+use synod_sys::user::UserCredentials;
 
 use crate::client::Client;
 use crate::instance_directory::{ExitRecord, InstanceDirectory, StartRecord};
@@ -68,7 +68,7 @@ pub(crate) struct Supervisor {
     log: LogWriter,
     cgroup: Option<Cgroup>,
     /// The directory that the instance owns, until nothing of it is left.
-    data: Option<OwnedDirectory>,
+    data: Option<DirectoryLock>,
     shim: Process,
     started_ms: u64,
     /// The instance's first process until it was reaped.
@@ -121,7 +121,7 @@ impl Supervisor {
     pub(crate) fn start(
         spec: ShimSpec,
         daemon: File,
-        data: Option<OwnedDirectory>,
+        data: Option<DirectoryLock>,
     ) -> io::Result<Self> {
         let directory = InstanceDirectory::at(spec.directory.clone());
         let signals = SignalPipe::install(&[Signal::CHLD, Signal::INT, Signal::TERM])?;
@@ -133,15 +133,15 @@ impl Supervisor {
             true => spawn::pipe().map(|(read, write)| (Some(read), Some(write)))?,
             false => (None, None),
         };
-        let credentials: Option<Credentials> = spec.credentials.clone().map(Into::into);
-        if let Some(Credentials { user, group, .. }) = &credentials {
+        let credentials: Option<UserCredentials> = spec.credentials.clone().map(Into::into);
+        if let Some(UserCredentials { user, group, .. }) = &credentials {
             // So that it can open them by name too, as /dev/stderr.
             for end in [&stdout, &stderr] {
                 fchown(end, Some(*user), Some(*group))?;
             }
         }
-        let cgroup = spec.cgroup.clone().map(Cgroup::at);
-        let spawn = Spawn {
+        let cgroup = spec.cgroup.clone().map(Cgroup::from_path);
+        let spawn = SpawnOptions {
             program: spec.program.clone(),
             args: spec.args.iter().map(Into::into).collect(),
             environment: spec.environment.iter().map(|(k, v)| (k.into(), v.into())).collect(),
@@ -186,7 +186,7 @@ impl Supervisor {
             told_trouble: None,
             spec,
         };
-        match spawn.start(Streams { stdin, stdout, stderr }, this.data.as_ref()) {
+        match spawn.start(ChildStdio { stdin, stdout, stderr }, this.data.as_ref()) {
             Ok(pid) => this.on_started(pid),
             Err(error) => {
                 let reason = refusal(&this.spec.program, &error);
@@ -229,10 +229,13 @@ impl Supervisor {
 
     fn wait(&mut self) -> io::Result<()> {
         let mut sources = vec![Source::Signals, Source::Listener];
-        let mut waits = vec![Wait::read(self.signals.as_fd()), Wait::read(self.listener.as_fd())];
+        let mut waits = vec![
+            PollInterest::read(self.signals.as_fd()),
+            PollInterest::read(self.listener.as_fd()),
+        ];
         for descriptor in self.outputs.descriptors() {
             sources.push(Source::Output);
-            waits.push(Wait::read(descriptor));
+            waits.push(PollInterest::read(descriptor));
         }
         for (index, client) in self.clients.iter().enumerate() {
             sources.push(Source::Client(index));
@@ -270,7 +273,7 @@ impl Supervisor {
             }
             Source::Signals => {
                 let ended = [Signal::INT, Signal::TERM];
-                if self.signals.take()?.iter().any(|signal| ended.contains(signal)) {
+                if self.signals.drain()?.iter().any(|signal| ended.contains(signal)) {
                     self.begin_stop(StopReason::Asked, None);
                 }
             }
@@ -325,7 +328,7 @@ impl Supervisor {
             shim: self.shim.into(),
             instance: main.into(),
             started_ms: self.started_ms,
-            boot: process::boot(),
+            boot: process::boot_id(),
         };
         // On a full disk the instance runs on; the shim still knows all of this.
         if let Err(error) = self.directory.write_start(&record) {
@@ -404,16 +407,16 @@ impl Supervisor {
         let mut ended = None;
         while !self.childless {
             match reap::any()? {
-                Reaped::Child(pid, end) if self.main.is_some_and(|main| main.pid == pid) => {
+                ReapOutcome::Child(pid, end) if self.main.is_some_and(|main| main.pid == pid) => {
                     self.main = None;
                     let cause = self.cause(end);
                     self.on_exit(cause);
                     self.childless = self.spec.is_alone;
                     ended = Some(end);
                 }
-                Reaped::Child(..) => {}
-                Reaped::NoChildren => self.childless = true,
-                Reaped::StillRunning => break,
+                ReapOutcome::Child(..) => {}
+                ReapOutcome::NoChildren => self.childless = true,
+                ReapOutcome::StillRunning => break,
             }
         }
         // Most programs leave nothing behind, and nobody should hear that they did.
@@ -424,26 +427,26 @@ impl Supervisor {
     }
 
     /// Sees to what the first process left behind.
-    fn on_left(&mut self, end: End, now: Instant) {
+    fn on_left(&mut self, end: ChildExit, now: Instant) {
         if self.stop.is_some() {
-            self.passed_on_at = matches!(end, End::Code(_)).then(|| now + PASSED_ON);
+            self.passed_on_at = matches!(end, ChildExit::Code(_)).then(|| now + PASSED_ON);
             self.tell_at = Some(now);
         } else {
             let grace = Duration::from_millis(self.spec.stop_grace_ms).min(LEFT_MAX);
             self.kill_at = Some(now + grace);
             self.tell_at = Some(now + FOLLOW);
-            if self.spec.is_service || end != End::Code(0) {
+            if self.spec.is_service || end != ChildExit::Code(0) {
                 // It serves no more.
                 self.tell_daemons();
             }
         }
     }
 
-    fn cause(&self, end: End) -> ExitCause {
+    fn cause(&self, end: ChildExit) -> ExitCause {
         match (&self.stop, end) {
             (Some(StopReason::Probe(answer)), _) => ExitCause::Probe(answer.clone()),
-            (_, End::Code(code)) => ExitCause::Code(code),
-            (_, End::Signal(signal)) => {
+            (_, ChildExit::Code(code)) => ExitCause::Code(code),
+            (_, ChildExit::Signal(signal)) => {
                 let by_kernel = signal == Signal::KILL.get() && !self.killed;
                 if by_kernel && self.memory_kills.has_grown() {
                     ExitCause::OutOfMemory

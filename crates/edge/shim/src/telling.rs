@@ -73,7 +73,7 @@ pub(crate) fn passes_on(pid: u32, signal: Signal) -> bool {
         let names = [process::program(pid), process::name(pid)];
         names.iter().flatten().any(|name| SHELLS.contains(&name.as_str()))
     };
-    !of_terminal && process::catches(pid, signal) && !is_shell()
+    !of_terminal && process::has_handler(pid, signal) && !is_shell()
 }
 
 #[cfg(test)]

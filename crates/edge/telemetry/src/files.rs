@@ -145,7 +145,10 @@ impl Files {
     pub(crate) fn has_room(&self, bytes: u64) -> bool {
         let free_bytes_min = self.bounds.free_bytes_min;
         free_bytes_min == 0
-            || synod_sys::file::has_room(&self.directory, free_bytes_min.saturating_add(bytes))
+            || synod_sys::file::has_free_space(
+                &self.directory,
+                free_bytes_min.saturating_add(bytes),
+            )
     }
 
     /// Writes a whole block, after which `open` is empty.

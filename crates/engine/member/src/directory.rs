@@ -72,7 +72,7 @@ pub(crate) fn read_file(
     let opened = opened.and_then(|file| file.metadata().map(|metadata| (file, metadata.len())));
     let (content, file_len) = opened.map_err(|error| read_error(error, false))?;
     read(&content, file_len, offset, len).map_err(|error| {
-        let is_damage = synod_sys::file::is_damage(&error);
+        let is_damage = synod_sys::file::is_corruption(&error);
         read_error(error, is_damage)
     })
 }

@@ -440,7 +440,7 @@ pub(crate) fn lock_directory(
     let directory = OfflineDirectory::new(path).map_err(directory_error)?;
     // It would be waited for, while nobody can use the store.
     let needed = segment_bytes.into();
-    if !directory.has_log() && !synod_sys::file::has_room(path, needed) {
+    if !directory.has_log() && !synod_sys::file::has_free_space(path, needed) {
         return Err(OpenMemberError::DiskFull { path: path.to_owned(), needed });
     }
     Ok((lock, directory))

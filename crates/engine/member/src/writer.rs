@@ -79,7 +79,7 @@ fn create_with_retry(
         mailbox.set_disk_full(Some(reason.clone()));
         mailbox.send_to_core_thread(CoreMessage::Disk(ReplicaInput::LogFull));
         thread::sleep(DISK_FULL_RETRY_DELAY);
-        if synod_sys::file::has_room(&files.directory, len) {
+        if synod_sys::file::has_free_space(&files.directory, len) {
             result = files.execute(DiskOp::Create { file, len });
         }
     }
@@ -173,7 +173,7 @@ impl DiskWriter {
             let file = self.file(name)?;
             let metadata = file.metadata()?;
             let next_block = offset.next_multiple_of(metadata.blksize().max(1));
-            synod_sys::file::reserve_anew(file, next_block, metadata.len())?;
+            synod_sys::file::reallocate_range(file, next_block, metadata.len())?;
         }
         self.file(name)?.write_all_at(bytes, offset)?;
         let end = offset + bytes.len() as u64;

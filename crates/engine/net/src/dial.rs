@@ -108,7 +108,7 @@ pub(crate) async fn dial_with_topic(
     topic: u16,
 ) -> Result<OutboundConnection, DialError> {
     let stream = connect(address, auth).await?;
-    synod_sys::socket::make_prompt(&stream, ACK_TIMEOUT)?;
+    synod_sys::socket::set_nodelay_and_timeout(&stream, ACK_TIMEOUT)?;
     with_timeout(handshake(stream, address, auth, hello, topic)).await
 }
 

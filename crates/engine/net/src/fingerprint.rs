@@ -6,8 +6,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use synod_base::{LogPosition, decode_all, encode_to_vec};
-use synod_sys::birth::Birth;
 use synod_sys::file::{Durability, replace};
+use synod_sys::file_identity::FileIdentity;
 
 const FILE_NAME: &str = "birthmark";
 const TEMP_FILE_NAME: &str = ".birthmark";
@@ -34,13 +34,13 @@ pub(crate) fn read(directory: &Path) -> io::Result<DirectoryOrigin> {
         }
         file => file?,
     };
-    let (birth, mut bytes) = (Birth::of(&file)?, Vec::new());
+    let (birth, mut bytes) = (FileIdentity::from_file(&file)?, Vec::new());
     let stored = file.read_to_end(&mut bytes).ok().and_then(|_| decode_all(&bytes).ok());
     if let Some(end) = bytes.strip_prefix(SOLE_COPY_PREFIX).and_then(|end| decode_all(end).ok()) {
         return Ok(DirectoryOrigin::SoleCopy(end));
     }
     let is_original =
-        stored.is_some_and(|(inode, time_ns)| birth.matches(Birth { inode, time_ns }));
+        stored.is_some_and(|(inode, time_ns)| birth.matches(FileIdentity { inode, time_ns }));
     Ok(if is_original { DirectoryOrigin::Original } else { DirectoryOrigin::Copy })
 }
 
@@ -49,7 +49,7 @@ pub(crate) fn write(directory: &Path) -> io::Result<()> {
     let temp_path = directory.join(TEMP_FILE_NAME);
     let mut options = File::options();
     let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&temp_path)?;
-    let Birth { inode, time_ns } = Birth::of(&file)?;
+    let FileIdentity { inode, time_ns } = FileIdentity::from_file(&file)?;
     file.write_all(&encode_to_vec(&(inode, time_ns)))?;
     file.sync_all()?;
     fs::rename(temp_path, directory.join(FILE_NAME))?;

@@ -167,7 +167,7 @@ impl synod_serve::Front for PeerFront {
 
 impl PeerAcceptor {
     async fn serve(&self, stream: TcpStream) -> io::Result<()> {
-        synod_sys::socket::make_prompt(&stream, ACK_TIMEOUT)?;
+        synod_sys::socket::set_nodelay_and_timeout(&stream, ACK_TIMEOUT)?;
         let mut session = self.admit(stream).await?;
         let pin = session.pin.clone();
         let (keep, superseded) = oneshot::channel();

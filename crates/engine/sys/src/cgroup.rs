@@ -41,7 +41,7 @@ pub struct Cgroup {
 }
 
 /// How long a freeze may take before the processes are killed as they are.
-const FREEZE_MAX: Duration = Duration::from_millis(500);
+const FREEZE_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Cgroup {
     /// Makes a group with this name below the one of this process, in the best hierarchy that lets
@@ -57,8 +57,9 @@ impl Cgroup {
             }
             // A hierarchy may let us make groups and not fill or kill them. Version 2 asks for the
             // right to write where a process comes from, too.
-            let fillable = group.joiner().is_ok() && Self::at(parent).joiner().is_ok();
-            if fillable && group.containment() != Containment::ProcessGroup {
+            let can_join =
+                group.open_procs().is_ok() && Self::from_path(parent).open_procs().is_ok();
+            if can_join && group.containment() != Containment::ProcessGroup {
                 return Some(group);
             }
             let _ = group.remove();
@@ -68,7 +69,7 @@ impl Cgroup {
 
     /// The group at this path, as [`Cgroup::path`] gave it.
     #[must_use]
-    pub fn at(directory: PathBuf) -> Self {
+    pub fn from_path(directory: PathBuf) -> Self {
         Self { directory }
     }
 
@@ -95,7 +96,7 @@ impl Cgroup {
     ///
     /// # Errors
     /// When the group is gone or not ours.
-    pub fn joiner(&self) -> io::Result<File> {
+    pub fn open_procs(&self) -> io::Result<File> {
         OpenOptions::new().write(true).open(self.directory.join("cgroup.procs"))
     }
 
@@ -117,14 +118,14 @@ impl Cgroup {
     /// # Errors
     /// When the group can't be written. One that is gone has nothing to kill.
     pub fn kill(&self) -> io::Result<()> {
-        let done = match self.containment() {
+        let result = match self.containment() {
             Containment::CgroupV2 => fs::write(self.directory.join("cgroup.kill"), "1"),
             Containment::CgroupV1 => self.freeze_and_kill(),
             Containment::ProcessGroup => self.kill_each(),
         };
-        match done {
+        match result {
             Err(error) if is_gone(&error) => Ok(()),
-            done => done,
+            result => result,
         }
     }
 
@@ -135,7 +136,7 @@ impl Cgroup {
     pub fn remove(&self) -> io::Result<()> {
         match fs::remove_dir(&self.directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            done => done,
+            result => result,
         }
     }
 
@@ -144,14 +145,14 @@ impl Cgroup {
     ///
     /// # Errors
     /// As [`Cgroup::remove`], after that time.
-    pub fn remove_within(&self, patience: Duration) -> io::Result<()> {
-        let begun = Instant::now();
+    pub fn remove_within(&self, timeout: Duration) -> io::Result<()> {
+        let started = Instant::now();
         loop {
             match self.remove() {
-                Err(_) if begun.elapsed() < patience => {
+                Err(_) if started.elapsed() < timeout => {
                     std::thread::sleep(Duration::from_millis(1));
                 }
-                done => return done,
+                result => return result,
             }
         }
     }
@@ -167,10 +168,10 @@ impl Cgroup {
     fn freeze_and_kill(&self) -> io::Result<()> {
         let state = self.directory.join("freezer.state");
         fs::write(&state, "FROZEN")?;
-        let begun = Instant::now();
+        let started = Instant::now();
         // Freezing is asynchronous; reading the state drives it on. One stuck in the kernel may
         // never freeze, and is killed all the same.
-        while fs::read_to_string(&state)?.trim() != "FROZEN" && begun.elapsed() < FREEZE_MAX {
+        while fs::read_to_string(&state)?.trim() != "FROZEN" && started.elapsed() < FREEZE_TIMEOUT {
             std::thread::yield_now();
         }
         let killed = self.kill_each();
@@ -220,10 +221,10 @@ fn hierarchies(groups: &str, mounts: &str) -> Vec<PathBuf> {
     let mounted = |kind: &str, option: Option<&str>| {
         mounts.lines().find_map(|line| {
             let fields: Vec<&str> = line.split(' ').collect();
-            let [_, place, found, options, ..] = fields[..] else { return None };
-            let fits = found == kind
-                && option.is_none_or(|option| options.split(',').any(|one| one == option));
-            fits.then(|| PathBuf::from(place))
+            let [_, mount_point, found, options, ..] = fields[..] else { return None };
+            let matches = found == kind
+                && option.is_none_or(|option| options.split(',').any(|name| name == option));
+            matches.then(|| PathBuf::from(mount_point))
         })
     };
     let own = |controllers: &str| {
@@ -231,8 +232,8 @@ fn hierarchies(groups: &str, mounts: &str) -> Vec<PathBuf> {
             let mut fields = line.splitn(3, ':');
             let found = fields.nth(1)?;
             let path = fields.next()?;
-            let fits = found.split(',').any(|one| one == controllers);
-            fits.then(|| path.trim_start_matches('/').to_owned())
+            let matches = found.split(',').any(|name| name == controllers);
+            matches.then(|| path.trim_start_matches('/').to_owned())
         })
     };
     let v2 = mounted("cgroup2", None).zip(own(""));
@@ -243,7 +244,7 @@ fn hierarchies(groups: &str, mounts: &str) -> Vec<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::spawn::{Spawn, Streams};
+    use crate::spawn::{ChildStdio, SpawnOptions};
 
     const MOUNTS: &str = "\
 tmpfs /sys/fs/cgroup tmpfs rw 0 0
@@ -253,7 +254,7 @@ cgroup2 /sys/fs/cgroup/unified cgroup2 rw 0 0
 ";
 
     #[test]
-    fn hierarchies_are_found_best_first() {
+    fn prefers_cgroup_v2() {
         let groups = "3:cpu,cpuacct:/a\n2:freezer:/b/c\n0::/d\n";
         let found = hierarchies(groups, MOUNTS);
         let expected = ["/sys/fs/cgroup/unified/d", "/sys/fs/cgroup/freezer/b/c"];
@@ -265,16 +266,16 @@ cgroup2 /sys/fs/cgroup/unified cgroup2 rw 0 0
     /// Starts a process that forks children out of its group, and kills them in each hierarchy
     /// that this machine has.
     #[test]
-    fn a_kill_reaches_those_that_left_their_group() {
+    fn kills_processes_outside_process_group() {
         for parent in parents() {
             let name = format!("synod-test-{}", crate::random::hex(8).unwrap());
-            let group = Cgroup::at(parent.join(name));
+            let group = Cgroup::from_path(parent.join(name));
             if fs::create_dir(group.path()).is_err() {
                 continue;
             }
             let (read, write) = crate::spawn::pipe().unwrap();
             let script = "setsid sh -c 'sleep 1000 & wait' & echo started; wait";
-            let spawn = Spawn {
+            let spawn = SpawnOptions {
                 program: "/bin/sh".into(),
                 args: vec!["sh".into(), "-c".into(), script.into()],
                 environment: std::env::vars_os().collect(),
@@ -285,7 +286,8 @@ cgroup2 /sys/fs/cgroup/unified cgroup2 rw 0 0
                 open_files: None,
                 umask: None,
             };
-            let output = Streams { stdin: None, stdout: write.try_clone().unwrap(), stderr: write };
+            let output =
+                ChildStdio { stdin: None, stdout: write.try_clone().unwrap(), stderr: write };
             let pid = spawn.start(output, None);
             let pid = pid.unwrap();
             let mut line = String::new();
@@ -296,7 +298,7 @@ cgroup2 /sys/fs/cgroup/unified cgroup2 rw 0 0
             group.kill().unwrap();
             // The pipe ends when the last process that holds it is gone.
             io::copy(&mut output, &mut io::sink()).unwrap();
-            let raw = crate::process::raw(pid).unwrap();
+            let raw = crate::process::to_pid(pid).unwrap();
             rustix::process::waitpid(Some(raw), rustix::process::WaitOptions::empty()).unwrap();
             group.remove_within(Duration::from_secs(20)).unwrap();
             assert_eq!(group.pids().unwrap(), []);

@@ -35,7 +35,7 @@ pub fn send(socket: impl AsFd, bytes: &[u8], passed: Option<BorrowedFd<'_>>) -> 
 pub fn receive(
     socket: impl AsFd,
     buffer: &mut [u8],
-    found: &mut impl Extend<OwnedFd>,
+    descriptors: &mut impl Extend<OwnedFd>,
 ) -> io::Result<usize> {
     // Else one that is started at this moment would keep them open.
     let flags = RecvFlags::CMSG_CLOEXEC;
@@ -44,7 +44,7 @@ pub fn receive(
     let received = recvmsg(socket, &mut [IoSliceMut::new(buffer)], &mut control, flags)?;
     for message in control.drain() {
         if let RecvAncillaryMessage::ScmRights(passed) = message {
-            found.extend(passed);
+            descriptors.extend(passed);
         }
     }
     Ok(received.bytes)
@@ -59,22 +59,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_listener_goes_on_in_other_hands() {
+    fn passed_listener_keeps_accepting() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let (ours, theirs) = UnixStream::pair().unwrap();
         (&ours).write_all(b"before ").unwrap();
         assert_eq!(send(&ours, b"it", Some(listener.as_fd())).unwrap(), 2);
         drop(listener);
-        let (mut found, mut text) = (Vec::new(), Vec::new());
+        let (mut descriptors, mut text) = (Vec::new(), Vec::new());
         while text.len() < 9 {
             let mut buffer = [0; 64];
-            let count = receive(&theirs, &mut buffer, &mut found).unwrap();
+            let count = receive(&theirs, &mut buffer, &mut descriptors).unwrap();
             text.extend_from_slice(&buffer[..count]);
         }
-        assert_eq!((&*text, found.len()), (&b"before it"[..], 1));
+        assert_eq!((&*text, descriptors.len()), (&b"before it"[..], 1));
         let mut client = TcpStream::connect(address).unwrap();
-        let (mut accepted, _) = TcpListener::from(found.remove(0)).accept().unwrap();
+        let (mut accepted, _) = TcpListener::from(descriptors.remove(0)).accept().unwrap();
         client.write_all(b"x").unwrap();
         let mut byte = [0];
         accepted.read_exact(&mut byte).unwrap();

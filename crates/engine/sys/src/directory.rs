@@ -43,11 +43,11 @@ impl DirectoryWatch {
     ///
     /// # Errors
     /// When the system refuses to wait.
-    pub fn wait(&self, until: BorrowedFd<'_>, timeout: Option<Duration>) -> io::Result<()> {
+    pub fn wait(&self, cancel: BorrowedFd<'_>, timeout: Option<Duration>) -> io::Result<()> {
         use std::os::fd::AsFd;
 
-        use crate::poll::{Wait, wait};
-        wait(&[Wait::read(self.inotify.as_fd()), Wait::read(until)], timeout)?;
+        use crate::poll::{PollInterest, wait};
+        wait(&[PollInterest::read(self.inotify.as_fd()), PollInterest::read(cancel)], timeout)?;
         let mut buffer = [0_u8; 4096];
         loop {
             match rustix::io::read(&self.inotify, &mut buffer) {
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_write_ends_the_wait() {
+    fn wakes_on_write() {
         let dir = tempfile::tempdir().unwrap();
         let watch = DirectoryWatch::new().unwrap();
         watch.add(dir.path()).unwrap();
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn closing_the_pipe_ends_the_wait() {
+    fn wakes_when_pipe_closes() {
         let watch = DirectoryWatch::new().unwrap();
         let (read, write) = crate::spawn::pipe().unwrap();
         drop(write);

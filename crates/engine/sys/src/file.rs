@@ -71,13 +71,13 @@ pub fn preallocate(file: &File, len: u64) -> io::Result<()> {
 
 /// Whether the file system below `path` has room for so many more bytes, as far as it tells.
 #[must_use]
-pub fn has_room(path: &Path, len: u64) -> bool {
-    room(path).is_none_or(|room| room.free >= len)
+pub fn has_free_space(path: &Path, len: u64) -> bool {
+    disk_space(path).is_none_or(|space| space.free >= len)
 }
 
 /// The bytes of a file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Room {
+pub struct FileSystemSpace {
     /// How many can still be written by this user.
     pub free: u64,
     /// How many there are.
@@ -86,19 +86,20 @@ pub struct Room {
 
 /// How much room the file system of `path` has. `None` where it does not tell, as some have no idea of their size.
 #[must_use]
-pub fn room(path: &Path) -> Option<Room> {
-    let told = retry_on_intr(|| rustix::fs::statvfs(path)).ok().filter(|told| told.f_blocks > 0)?;
+pub fn disk_space(path: &Path) -> Option<FileSystemSpace> {
+    let stats =
+        retry_on_intr(|| rustix::fs::statvfs(path)).ok().filter(|stats| stats.f_blocks > 0)?;
     // The rest is kept back for root.
-    let free = if rustix::process::geteuid().is_root() { told.f_bfree } else { told.f_bavail };
-    let [free, size] = [free, told.f_blocks].map(|blocks| blocks.saturating_mul(told.f_frsize));
-    Some(Room { free, size })
+    let free = if rustix::process::geteuid().is_root() { stats.f_bfree } else { stats.f_bavail };
+    let [free, size] = [free, stats.f_blocks].map(|blocks| blocks.saturating_mul(stats.f_frsize));
+    Some(FileSystemSpace { free, size })
 }
 
 /// How reads past the kernel's cache are to be aligned: what the largest sectors ask for.
-const DIRECT: usize = 4096;
+const DIRECT_ALIGNMENT: usize = 4096;
 
 /// Bytes read past the cache at a time.
-const DIRECT_AT_ONCE: usize = 1 << 20;
+const DIRECT_CHUNK_BYTES: usize = 1 << 20;
 
 /// Whether the disk has these bytes at `offset` of the file, as it says itself: the kernel's cache also
 /// holds what it once failed to write. `None` where the file system can't tell.
@@ -107,33 +108,33 @@ const DIRECT_AT_ONCE: usize = 1 << 20;
 /// When the disk can't read them, or the kernel can't write what is still to be written.
 pub fn is_on_disk(path: &Path, offset: u64, bytes: &[u8]) -> io::Result<Option<bool>> {
     let Some(file) = open_direct(path)? else { return Ok(None) };
-    let mut buffer = vec![0; DIRECT_AT_ONCE + DIRECT];
-    let aligned = buffer.as_ptr().align_offset(DIRECT);
-    let buffer = &mut buffer[aligned..][..DIRECT_AT_ONCE];
+    let mut buffer = vec![0; DIRECT_CHUNK_BYTES + DIRECT_ALIGNMENT];
+    let aligned = buffer.as_ptr().align_offset(DIRECT_ALIGNMENT);
+    let buffer = &mut buffer[aligned..][..DIRECT_CHUNK_BYTES];
     let end = offset + bytes.len() as u64;
-    let mut at = offset / DIRECT as u64 * DIRECT as u64;
-    while at < end {
-        let len = match file.read_at(buffer, at) {
+    let mut chunk_start = offset / DIRECT_ALIGNMENT as u64 * DIRECT_ALIGNMENT as u64;
+    while chunk_start < end {
+        let len = match file.read_at(buffer, chunk_start) {
             // The file system opened the file so, and can't read it so.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => return Ok(None),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             read => read?,
         };
-        let (start, until) = (at.max(offset), end.min(at + len as u64));
-        let place = |position: u64, from: u64| {
+        let (start, stop) = (chunk_start.max(offset), end.min(chunk_start + len as u64));
+        let index = |position: u64, from: u64| {
             usize::try_from(position - from).expect("within what is in memory")
         };
-        if start > until
-            || buffer[place(start, at)..place(until, at)]
-                != bytes[place(start, offset)..place(until, offset)]
+        if start > stop
+            || buffer[index(start, chunk_start)..index(stop, chunk_start)]
+                != bytes[index(start, offset)..index(stop, offset)]
         {
             return Ok(Some(false));
         }
         // A short read ends where the file does.
-        if len < DIRECT_AT_ONCE && until < end {
+        if len < DIRECT_CHUNK_BYTES && stop < end {
             return Ok(Some(false));
         }
-        at += len as u64;
+        chunk_start += len as u64;
     }
     Ok(Some(true))
 }
@@ -153,7 +154,7 @@ fn open_direct(path: &Path) -> io::Result<Option<File>> {
 ///
 /// # Errors
 /// When the disk fails.
-pub fn reserve_anew(file: &File, offset: u64, len: u64) -> io::Result<()> {
+pub fn reallocate_range(file: &File, offset: u64, len: u64) -> io::Result<()> {
     use rustix::fs::{FallocateFlags, fallocate, fstatfs};
     use rustix::io::Errno;
 
@@ -172,12 +173,12 @@ pub fn reserve_anew(file: &File, offset: u64, len: u64) -> io::Result<()> {
 /// Whether an error of reading says that the disk or the file system has lost the bytes: others of the
 /// file may be well. Everything else says nothing about what is there.
 #[must_use]
-pub fn is_damage(error: &io::Error) -> bool {
+pub fn is_corruption(error: &io::Error) -> bool {
     use rustix::io::Errno;
 
     // The last three: a checksum of the file system's own is wrong.
-    let damage = [Errno::IO, Errno::NODATA, Errno::BADMSG, Errno::ILSEQ, Errno::UCLEAN];
-    Errno::from_io_error(error).is_some_and(|errno| damage.contains(&errno))
+    let codes = [Errno::IO, Errno::NODATA, Errno::BADMSG, Errno::ILSEQ, Errno::UCLEAN];
+    Errno::from_io_error(error).is_some_and(|errno| codes.contains(&errno))
 }
 
 fn write(path: &Path, bytes: &[u8], durability: Durability) -> io::Result<()> {
@@ -203,18 +204,18 @@ mod tests {
     }
 
     #[test]
-    fn no_disk_has_room_for_everything() {
+    fn checks_free_space() {
         let dir = tempfile::tempdir().unwrap();
-        assert!(has_room(dir.path(), 1));
-        assert!(!has_room(dir.path(), u64::MAX));
+        assert!(has_free_space(dir.path(), 1));
+        assert!(!has_free_space(dir.path(), u64::MAX));
     }
 
     #[test]
-    fn the_disk_is_asked_past_the_cache() {
+    fn compares_bytes_with_direct_io() {
         // The folder of the build: temporary ones may lie in memory, which has no disk.
         let dir = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).unwrap();
         let path = dir.path().join("segment");
-        let bytes: Vec<u8> = (0..3_000_000_u32).map(|at| (at / 7) as u8).collect();
+        let bytes: Vec<u8> = (0..3_000_000_u32).map(|position| (position / 7) as u8).collect();
         fs::write(&path, &bytes).unwrap();
         for (start, end) in [(0, 0), (0, 10), (5000, 5001), (4095, 2_100_000), (0, bytes.len())] {
             let is_on_disk = |bytes: &[u8]| is_on_disk(&path, start as u64, bytes).unwrap();
@@ -231,13 +232,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_reserved_anew_is_zero_behind_its_beginning() {
+    fn reallocation_keeps_prefix_and_length() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("segment");
         fs::write(&path, vec![7; 20_000]).unwrap();
         let file = OpenOptions::new().write(true).open(&path).unwrap();
-        reserve_anew(&file, 8192, 20_000).unwrap();
-        reserve_anew(&file, 30_000, 20_000).unwrap();
+        reallocate_range(&file, 8192, 20_000).unwrap();
+        reallocate_range(&file, 30_000, 20_000).unwrap();
         let found = fs::read(&path).unwrap();
         assert_eq!((found.len(), &found[..8192]), (20_000, &[7; 8192][..]));
         assert!(found[8192..].iter().all(|byte| *byte == found[8192]));

@@ -3,23 +3,23 @@
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-static HELD: AtomicUsize = AtomicUsize::new(0);
+static ALLOCATED: AtomicUsize = AtomicUsize::new(0);
 static PEAK: AtomicUsize = AtomicUsize::new(0);
 
 /// To be put in place by a program: `#[global_allocator] static HEAP: Metered = Metered;`.
 #[derive(Clone, Copy, Debug)]
-pub struct Metered;
+pub struct MeteredAllocator;
 
-impl Metered {
+impl MeteredAllocator {
     /// Bytes that are allocated now. From here on the peak is taken anew.
     #[must_use]
-    pub fn restart(self) -> usize {
-        let held = HELD.load(Relaxed);
-        PEAK.store(held, Relaxed);
-        held
+    pub fn reset_peak(self) -> usize {
+        let allocated = ALLOCATED.load(Relaxed);
+        PEAK.store(allocated, Relaxed);
+        allocated
     }
 
-    /// The most that was allocated at one time since the last [`restart`](Self::restart).
+    /// The most that was allocated at one time since the last [`restart`](Self::reset_peak).
     #[must_use]
     pub fn peak(self) -> usize {
         PEAK.load(Relaxed)
@@ -27,12 +27,12 @@ impl Metered {
 }
 
 fn count(bytes: usize) {
-    let held = HELD.fetch_add(bytes, Relaxed) + bytes;
-    PEAK.fetch_max(held, Relaxed);
+    let allocated = ALLOCATED.fetch_add(bytes, Relaxed) + bytes;
+    PEAK.fetch_max(allocated, Relaxed);
 }
 
 // SAFETY: every call is handed on to the system's allocator as it is.
-unsafe impl GlobalAlloc for Metered {
+unsafe impl GlobalAlloc for MeteredAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size());
         // SAFETY: the caller keeps to the contract, which is the same.
@@ -45,16 +45,16 @@ unsafe impl GlobalAlloc for Metered {
         unsafe { System.alloc_zeroed(layout) }
     }
 
-    unsafe fn dealloc(&self, place: *mut u8, layout: Layout) {
-        HELD.fetch_sub(layout.size(), Relaxed);
+    unsafe fn dealloc(&self, ptr: *mut u8, layout: Layout) {
+        ALLOCATED.fetch_sub(layout.size(), Relaxed);
         // SAFETY: as above.
-        unsafe { System.dealloc(place, layout) }
+        unsafe { System.dealloc(ptr, layout) }
     }
 
-    unsafe fn realloc(&self, place: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+    unsafe fn realloc(&self, ptr: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         count(size);
-        HELD.fetch_sub(layout.size(), Relaxed);
+        ALLOCATED.fetch_sub(layout.size(), Relaxed);
         // SAFETY: as above.
-        unsafe { System.realloc(place, layout, size) }
+        unsafe { System.realloc(ptr, layout, size) }
     }
 }

@@ -9,18 +9,18 @@ compile_error!(
     "Synod supports only Linux; build it in a Linux virtual machine, a container or WSL2"
 );
 
-pub mod birth;
 pub mod cgroup;
 pub mod clock;
 pub mod descriptor;
 pub mod directory;
+pub mod directory_lock;
 pub mod file;
+pub mod file_identity;
 pub mod heap;
 pub mod limit;
 pub mod lock;
 pub mod memory;
 pub mod namespace;
-pub mod ownership;
 pub mod poll;
 pub mod port;
 pub mod process;

@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// How many files this process might open before it raised that number.
-static GIVEN_OPEN_FILES: OnceLock<u64> = OnceLock::new();
+static INITIAL_OPEN_FILES: OnceLock<u64> = OnceLock::new();
 
 /// Raises the number of files this process may open as far as it may without privilege, and
 /// returns it. Never lowers it. What [`crate::spawn`] starts is given the number that this process was given.
@@ -14,15 +14,15 @@ static GIVEN_OPEN_FILES: OnceLock<u64> = OnceLock::new();
 /// # Errors
 /// When the system refuses.
 pub fn raise_open_files() -> io::Result<u64> {
-    let now = getrlimit(Resource::Nofile);
-    let wanted = now.maximum.unwrap_or(1 << 20);
-    let current = now.current.unwrap_or(u64::MAX);
-    GIVEN_OPEN_FILES.get_or_init(|| current);
-    if current >= wanted {
+    let limit = getrlimit(Resource::Nofile);
+    let desired = limit.maximum.unwrap_or(1 << 20);
+    let current = limit.current.unwrap_or(u64::MAX);
+    INITIAL_OPEN_FILES.get_or_init(|| current);
+    if current >= desired {
         return Ok(current);
     }
-    setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum: now.maximum })?;
-    Ok(wanted)
+    setrlimit(Resource::Nofile, Rlimit { current: Some(desired), maximum: limit.maximum })?;
+    Ok(desired)
 }
 
 /// How many files this process may open.
@@ -34,14 +34,15 @@ pub fn open_files() -> u64 {
 /// How many files a process may open that is none of our own: as many as this one was given. Programs that
 /// close every number up to the limit take long with a high one.
 #[must_use]
-pub fn given_open_files() -> u64 {
-    GIVEN_OPEN_FILES.get().copied().unwrap_or_else(open_files)
+pub fn initial_open_files() -> u64 {
+    INITIAL_OPEN_FILES.get().copied().unwrap_or_else(open_files)
 }
 
 /// Sets the number of files that this process may open, as far as it may. Makes system calls only.
-pub(crate) fn set_open_files(wanted: u64) -> io::Result<()> {
+pub(crate) fn set_open_files(desired: u64) -> io::Result<()> {
     let maximum = getrlimit(Resource::Nofile).maximum;
-    let current = Some(wanted.min(maximum.unwrap_or(u64::MAX))).filter(|wanted| *wanted < u64::MAX);
+    let current =
+        Some(desired.min(maximum.unwrap_or(u64::MAX))).filter(|desired| *desired < u64::MAX);
     Ok(setrlimit(Resource::Nofile, Rlimit { current, maximum })?)
 }
 
@@ -51,9 +52,9 @@ pub(crate) fn set_open_files(wanted: u64) -> io::Result<()> {
 /// # Errors
 /// When the limit lies above the hard one.
 pub fn limit_file_size(bytes: Option<u64>) -> io::Result<()> {
-    let now = getrlimit(Resource::Fsize);
-    let current = bytes.or(now.maximum);
-    Ok(setrlimit(Resource::Fsize, Rlimit { current, maximum: now.maximum })?)
+    let limit = getrlimit(Resource::Fsize);
+    let current = bytes.or(limit.maximum);
+    Ok(setrlimit(Resource::Fsize, Rlimit { current, maximum: limit.maximum })?)
 }
 
 /// As [`limit_file_size`], for another process of the same user.
@@ -61,7 +62,7 @@ pub fn limit_file_size(bytes: Option<u64>) -> io::Result<()> {
 /// # Errors
 /// When the process is gone or belongs to someone else.
 pub fn limit_file_size_of(pid: u32, bytes: Option<u64>) -> io::Result<()> {
-    let pid = crate::process::raw(pid)?;
+    let pid = crate::process::to_pid(pid)?;
     let maximum = getrlimit(Resource::Fsize).maximum;
     let new = Rlimit { current: bytes.or(maximum), maximum };
     rustix::process::prlimit(Some(pid), Resource::Fsize, new)?;
@@ -86,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn raising_twice_gives_the_same() {
+    fn raising_limit_is_idempotent() {
         let first = raise_open_files().unwrap();
         assert!(first >= 256);
         assert_eq!(raise_open_files().unwrap(), first);

@@ -23,7 +23,7 @@ pub struct LockFile {
 pub enum Error {
     /// Another process holds it.
     #[error("{path} is held by {holder}", path = .path.display())]
-    Held { path: PathBuf, holder: Holder },
+    Held { path: PathBuf, holder: LockHolder },
     /// The file could not be opened or locked.
     #[error("{path} cannot be locked", path = .path.display())]
     Io {
@@ -34,13 +34,13 @@ pub enum Error {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Holder {
+pub enum LockHolder {
     Process(u32),
     /// One that has not written its id yet.
     Unknown,
 }
 
-impl std::fmt::Display for Holder {
+impl std::fmt::Display for LockHolder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Process(pid) => write!(f, "process {pid}"),
@@ -58,9 +58,9 @@ impl LockFile {
         let io = |source| Error::Io { path: path.to_owned(), source };
         let mut file = open(path).map_err(io)?;
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => Ok(Self::sign(file)),
+            Ok(()) => Ok(Self::from_locked(file)),
             Err(rustix::io::Errno::WOULDBLOCK) => {
-                Err(Error::Held { path: path.to_owned(), holder: holder(&mut file) })
+                Err(Error::Held { path: path.to_owned(), holder: read_holder(&mut file) })
             }
             Err(error) => Err(io(error.into())),
         }
@@ -70,16 +70,16 @@ impl LockFile {
     ///
     /// # Errors
     /// [`Error::Io`] when the file can't be made.
-    pub fn wait(path: &Path) -> Result<Self, Error> {
+    pub fn acquire_blocking(path: &Path) -> Result<Self, Error> {
         let io = |source| Error::Io { path: path.to_owned(), source };
         let file = open(path).map_err(io)?;
         flock(&file, FlockOperation::LockExclusive).map_err(|error| io(error.into()))?;
-        Ok(Self::sign(file))
+        Ok(Self::from_locked(file))
     }
 
     /// Writes the holder's id into a file that is locked, if there is room for it: on a full disk the
     /// holder is unknown.
-    fn sign(mut file: File) -> Self {
+    fn from_locked(mut file: File) -> Self {
         let write = |file: &mut File| {
             file.set_len(0)?;
             file.rewind()?;
@@ -93,7 +93,7 @@ impl LockFile {
     ///
     /// # Errors
     /// When the file exists but can't be opened or asked.
-    pub fn holder(path: &Path) -> io::Result<Option<Holder>> {
+    pub fn holder(path: &Path) -> io::Result<Option<LockHolder>> {
         let mut file = match File::open(path) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -104,7 +104,7 @@ impl LockFile {
                 unlock(&file);
                 Ok(None)
             }
-            Err(rustix::io::Errno::WOULDBLOCK) => Ok(Some(holder(&mut file))),
+            Err(rustix::io::Errno::WOULDBLOCK) => Ok(Some(read_holder(&mut file))),
             Err(error) => Err(error.into()),
         }
     }
@@ -133,12 +133,12 @@ fn open(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(path)
 }
 
-fn holder(file: &mut File) -> Holder {
+fn read_holder(file: &mut File) -> LockHolder {
     let mut text = String::new();
     let read = file.read_to_string(&mut text);
     match text.trim().parse() {
-        Ok(pid) if read.is_ok() => Holder::Process(pid),
-        _ => Holder::Unknown,
+        Ok(pid) if read.is_ok() => LockHolder::Process(pid),
+        _ => LockHolder::Unknown,
     }
 }
 
@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_taker_learns_the_holder() {
+    fn contended_lock_reports_holder() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("lock");
         assert_eq!(LockFile::holder(&path).unwrap(), None);
@@ -156,12 +156,12 @@ mod tests {
         let Err(Error::Held { holder, .. }) = LockFile::acquire(&path) else {
             panic!("taken twice");
         };
-        assert_eq!(holder, Holder::Process(std::process::id()));
+        assert_eq!(holder, LockHolder::Process(std::process::id()));
         assert_eq!(LockFile::holder(&path).unwrap(), Some(holder));
 
         let waiter = std::thread::spawn({
             let path = path.clone();
-            move || LockFile::wait(&path).map(drop)
+            move || LockFile::acquire_blocking(&path).map(drop)
         });
         drop(held);
         waiter.join().unwrap().unwrap();
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_directory_is_an_error_that_names_the_file() {
+    fn error_names_lock_file() {
         let dir = tempfile::tempdir().unwrap();
         let error = LockFile::acquire(&dir.path().join("no/lock")).unwrap_err();
         assert!(error.to_string().contains("no/lock"), "{error}");

@@ -17,7 +17,7 @@ const THREAD_EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The network that a process uses after [`Namespaces::enter`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Network {
+pub enum NetworkMode {
     /// A new loopback interface, and no other.
     Private,
     Shared,
@@ -34,7 +34,7 @@ impl Namespaces {
     /// # Errors
     /// When the kernel or a security policy refuses. The process may then be in a user
     /// namespace that it can neither use nor leave, so try this in a child process first.
-    pub fn enter(network: Network) -> io::Result<Self> {
+    pub fn enter(network: NetworkMode) -> io::Result<Self> {
         let (user, group) = (geteuid().as_raw(), getegid().as_raw());
         // In a user namespace, root could no longer start programs as other users.
         if user != 0 {
@@ -46,7 +46,7 @@ impl Namespaces {
         unshare(UnshareFlags::NEWNS)?;
         let propagation = MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC;
         mount::mount_change("/", propagation)?;
-        if network == Network::Private {
+        if network == NetworkMode::Private {
             unshare(UnshareFlags::NEWNET)?;
             enable_loopback()?;
             // The host may permit low ports. Containers mount this file read-only.

@@ -8,12 +8,12 @@ use rustix::event::{PollFd, PollFlags, Timespec};
 
 /// A descriptor and what to wait for.
 #[derive(Clone, Copy, Debug)]
-pub struct Wait<'a> {
+pub struct PollInterest<'a> {
     fd: BorrowedFd<'a>,
     interest: PollFlags,
 }
 
-impl<'a> Wait<'a> {
+impl<'a> PollInterest<'a> {
     /// Until there is something to read, or the other end is gone.
     #[must_use]
     pub fn read(fd: BorrowedFd<'a>) -> Self {
@@ -22,11 +22,11 @@ impl<'a> Wait<'a> {
 
     /// Until the other end is gone, which counts as readable.
     #[must_use]
-    pub fn end(fd: BorrowedFd<'a>) -> Self {
+    pub fn hangup(fd: BorrowedFd<'a>) -> Self {
         Self { fd, interest: PollFlags::empty() }
     }
 
-    /// As [`Wait::read`], and also until there is room to write.
+    /// As [`PollInterest::read`], and also until there is room to write.
     #[must_use]
     pub fn read_write(fd: BorrowedFd<'a>) -> Self {
         Self { fd, interest: PollFlags::IN | PollFlags::OUT }
@@ -35,7 +35,7 @@ impl<'a> Wait<'a> {
 
 /// What a wait ended with.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Readiness {
+pub struct PollReadiness {
     /// There is something to read, or the other end is gone.
     pub readable: bool,
     /// There is room to write.
@@ -47,9 +47,12 @@ pub struct Readiness {
 ///
 /// # Errors
 /// When the system refuses, which it does only for lack of memory.
-pub fn wait(waits: &[Wait<'_>], timeout: Option<Duration>) -> io::Result<Vec<Readiness>> {
+pub fn wait(
+    interests: &[PollInterest<'_>],
+    timeout: Option<Duration>,
+) -> io::Result<Vec<PollReadiness>> {
     let mut fds: Vec<PollFd<'_>> =
-        waits.iter().map(|wait| PollFd::from_borrowed_fd(wait.fd, wait.interest)).collect();
+        interests.iter().map(|entry| PollFd::from_borrowed_fd(entry.fd, entry.interest)).collect();
     let timeout = timeout.map(|timeout| Timespec {
         tv_sec: timeout.as_secs().try_into().unwrap_or(i64::MAX),
         tv_nsec: timeout.subsec_nanos().into(),
@@ -58,9 +61,9 @@ pub fn wait(waits: &[Wait<'_>], timeout: Option<Duration>) -> io::Result<Vec<Rea
         Ok(_) | Err(rustix::io::Errno::INTR) => {}
         Err(error) => return Err(error.into()),
     }
-    let ended = PollFlags::HUP | PollFlags::ERR | PollFlags::NVAL;
-    let readiness = |fd: &PollFd<'_>| Readiness {
-        readable: fd.revents().intersects(PollFlags::IN | ended),
+    let closed = PollFlags::HUP | PollFlags::ERR | PollFlags::NVAL;
+    let readiness = |fd: &PollFd<'_>| PollReadiness {
+        readable: fd.revents().intersects(PollFlags::IN | closed),
         writable: fd.revents().contains(PollFlags::OUT),
     };
     Ok(fds.iter().map(readiness).collect())
@@ -79,23 +82,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_ready_is_told() {
+    fn reports_only_ready_descriptors() {
         let (quiet, _keep) = crate::spawn::pipe().unwrap();
-        let (ended, write) = crate::spawn::pipe().unwrap();
-        let waits = [Wait::read(quiet.as_fd()), Wait::read(ended.as_fd())];
-        let none = wait(&waits, Some(Duration::ZERO)).unwrap();
-        assert_eq!(none, [Readiness::default(); 2]);
+        let (closed, write) = crate::spawn::pipe().unwrap();
+        let interests = [PollInterest::read(quiet.as_fd()), PollInterest::read(closed.as_fd())];
+        let none = wait(&interests, Some(Duration::ZERO)).unwrap();
+        assert_eq!(none, [PollReadiness::default(); 2]);
         drop(write);
-        let ready = wait(&waits, None).unwrap();
+        let ready = wait(&interests, None).unwrap();
         assert!(!ready[0].readable && ready[1].readable);
     }
 
     #[test]
-    fn a_writer_is_told_that_its_reader_is_gone() {
+    fn writer_sees_reader_hangup() {
         let (read, write) = crate::spawn::pipe().unwrap();
-        let waits = [Wait::end(write.as_fd())];
-        assert_eq!(wait(&waits, Some(Duration::ZERO)).unwrap(), [Readiness::default()]);
+        let interests = [PollInterest::hangup(write.as_fd())];
+        assert_eq!(wait(&interests, Some(Duration::ZERO)).unwrap(), [PollReadiness::default()]);
         drop(read);
-        assert!(wait(&waits, None).unwrap()[0].readable);
+        assert!(wait(&interests, None).unwrap()[0].readable);
     }
 }

@@ -30,21 +30,21 @@ pub fn check(port: u16) -> io::Result<()> {
 /// The process of this user that listens on `port` on any local address, where the system tells.
 #[must_use]
 pub fn listener(port: u16) -> Option<u32> {
-    let (_, inode) = listening().into_iter().find(|(number, _)| *number == port)?;
+    let (_, inode) = listening_sockets().into_iter().find(|(number, _)| *number == port)?;
     process::with_socket(inode)
 }
 
 /// The ports on which a process or one below it listens, where the system tells.
 #[must_use]
-pub fn listened(pid: u32) -> BTreeSet<u16> {
-    let below = process::descendants(pid).into_iter().map(|one| one.process.pid);
-    let sockets: Vec<u64> = once(pid).chain(below).flat_map(process::sockets).collect();
-    let listening = listening().into_iter().filter(|(_, inode)| sockets.contains(inode));
+pub fn listening_ports(pid: u32) -> BTreeSet<u16> {
+    let descendants = process::descendants(pid).into_iter().map(|child| child.process.pid);
+    let sockets: Vec<u64> = once(pid).chain(descendants).flat_map(process::sockets).collect();
+    let listening = listening_sockets().into_iter().filter(|(_, inode)| sockets.contains(inode));
     listening.map(|(port, _)| port).collect()
 }
 
 /// Each port on which somebody listens, with the inode of the socket.
-fn listening() -> Vec<(u16, u64)> {
+fn listening_sockets() -> Vec<(u16, u64)> {
     const LISTEN: &str = "0A";
     let entry = |line: &str| {
         let mut fields = line.split_ascii_whitespace();
@@ -65,13 +65,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_taken_port_is_told_from_a_free_one() {
+    fn detects_port_in_use() {
         let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let port = taken.local_addr().unwrap().port();
         assert_eq!(check(port).unwrap_err().kind(), io::ErrorKind::AddrInUse);
         assert_ne!(free().unwrap(), port);
         assert_eq!(listener(port), Some(std::process::id()));
-        assert!(listened(std::process::id()).contains(&port));
+        assert!(listening_ports(std::process::id()).contains(&port));
         drop(taken);
         // A child that another test has just forked holds the socket until it executes.
         let deadline = Instant::now() + Duration::from_secs(20);

@@ -24,7 +24,7 @@ impl Process {
     /// The process that has this id now, if there is one and it has not ended.
     #[must_use]
     pub fn find(pid: u32) -> Option<Self> {
-        stat(pid).filter(|stat| !has_ended(stat)).map(|stat| Self { pid, start: stat.start })
+        stat(pid).filter(|stat| !has_exited(stat)).map(|stat| Self { pid, start: stat.start })
     }
 
     /// This process.
@@ -77,11 +77,11 @@ impl ExitWatch {
     /// # Errors
     /// `NotFound` when it no longer runs.
     pub fn open(process: Process) -> io::Result<Self> {
-        let gone = |errno| match errno {
+        let to_error = |errno| match errno {
             rustix::io::Errno::SRCH => io::ErrorKind::NotFound.into(),
             other => io::Error::from(other),
         };
-        let descriptor = pidfd_open(raw(process.pid)?, PidfdFlags::empty()).map_err(gone)?;
+        let descriptor = pidfd_open(to_pid(process.pid)?, PidfdFlags::empty()).map_err(to_error)?;
         // The id may have been reused before the descriptor was opened, but not since.
         if !process.is_running() {
             return Err(io::ErrorKind::NotFound.into());
@@ -113,7 +113,7 @@ impl AsFd for ExitWatch {
 /// # Errors
 /// `InvalidInput` for an id that is none; `PermissionDenied` when all belong to someone else.
 pub fn signal_group(group: u32, signal: Signal) -> io::Result<bool> {
-    match rustix::process::kill_process_group(raw(group)?, to_rustix(signal)) {
+    match rustix::process::kill_process_group(to_pid(group)?, to_rustix(signal)) {
         Ok(()) => Ok(true),
         Err(rustix::io::Errno::SRCH) => Ok(false),
         Err(error) => Err(error.into()),
@@ -125,7 +125,7 @@ pub fn signal_group(group: u32, signal: Signal) -> io::Result<bool> {
 pub fn descendants(pid: u32) -> Vec<Descendant> {
     let mut children: BTreeMap<u32, Vec<Descendant>> = BTreeMap::new();
     for pid in pids() {
-        if let Some(stat) = stat(pid).filter(|stat| !has_ended(stat)) {
+        if let Some(stat) = stat(pid).filter(|stat| !has_exited(stat)) {
             let process = Process { pid, start: stat.start };
             let found = Descendant { process, parent: stat.parent, group: stat.group };
             children.entry(stat.parent).or_default().push(found);
@@ -133,8 +133,8 @@ pub fn descendants(pid: u32) -> Vec<Descendant> {
     }
     let mut found = children.remove(&pid).unwrap_or_default();
     let mut next = 0;
-    while let Some(one) = found.get(next) {
-        found.extend(children.remove(&one.process.pid).unwrap_or_default());
+    while let Some(entry) = found.get(next) {
+        found.extend(children.remove(&entry.process.pid).unwrap_or_default());
         next += 1;
     }
     found
@@ -142,7 +142,7 @@ pub fn descendants(pid: u32) -> Vec<Descendant> {
 
 /// Whether a process has a handler of its own for a signal.
 #[must_use]
-pub fn catches(pid: u32, signal: Signal) -> bool {
+pub fn has_handler(pid: u32, signal: Signal) -> bool {
     let text = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     let caught = text.lines().find_map(|line| line.strip_prefix("SigCgt:"));
     let caught = caught.and_then(|set| u64::from_str_radix(set.trim(), 16).ok());
@@ -152,8 +152,8 @@ pub fn catches(pid: u32, signal: Signal) -> bool {
 /// How often the threads of a process have run so far, while none of them runs or wants to. Whoever says the same
 /// twice has done nothing in between.
 #[must_use]
-pub fn turns_at_rest(pid: u32) -> Option<u64> {
-    let mut turns = 0;
+pub fn context_switches_if_idle(pid: u32) -> Option<u64> {
+    let mut total = 0;
     for thread in fs::read_dir(format!("/proc/{pid}/task")).ok()? {
         let text = fs::read_to_string(thread.ok()?.path().join("status")).ok()?;
         let field = |name| {
@@ -164,10 +164,10 @@ pub fn turns_at_rest(pid: u32) -> Option<u64> {
             return None;
         }
         for switches in ["voluntary_ctxt_switches", "nonvoluntary_ctxt_switches"] {
-            turns += field(switches)?.parse::<u64>().ok()?;
+            total += field(switches)?.parse::<u64>().ok()?;
         }
     }
-    Some(turns)
+    Some(total)
 }
 
 /// What a process calls itself; at first the name that it was started by, up to 15 bytes.
@@ -188,24 +188,24 @@ pub fn program(pid: u32) -> Option<String> {
 #[must_use]
 pub fn written_files(pid: u32) -> Vec<PathBuf> {
     /// The part of a descriptor's flags that says whether one may write; 0 is to read only.
-    const ACCESS: u32 = 3;
+    const O_ACCMODE: u32 = 3;
     let open = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
     let written = open.filter_map(|entry| {
         let number = entry.file_name().into_string().ok()?;
-        let about = fs::read_to_string(format!("/proc/{pid}/fdinfo/{number}")).ok()?;
-        let flags = about.lines().find_map(|line| line.strip_prefix("flags:"))?;
+        let fdinfo = fs::read_to_string(format!("/proc/{pid}/fdinfo/{number}")).ok()?;
+        let flags = fdinfo.lines().find_map(|line| line.strip_prefix("flags:"))?;
         let flags = u32::from_str_radix(flags.trim(), 8).ok()?;
         let is_file = fs::metadata(entry.path()).is_ok_and(|file| file.is_file());
         let path = fs::read_link(entry.path()).ok()?;
         // One that was deleted has no place any more.
-        (is_file && flags & ACCESS != 0 && path.exists()).then_some(path)
+        (is_file && flags & O_ACCMODE != 0 && path.exists()).then_some(path)
     });
     written.collect()
 }
 
 /// Which start of this machine this is, where it tells: process ids begin anew with each.
 #[must_use]
-pub fn boot() -> Option<String> {
+pub fn boot_id() -> Option<String> {
     let id = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     Some(id.trim().to_owned())
 }
@@ -215,16 +215,16 @@ pub fn boot() -> Option<String> {
 /// their group and parent behind.
 #[must_use]
 pub fn with_environment(entry: &str) -> Vec<Process> {
-    let given = |pid: &u32| {
+    let has_entry = |pid: &u32| {
         let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
         environment.split(|&byte| byte == 0).any(|pair| pair == entry.as_bytes())
     };
-    pids().filter(given).filter_map(Process::find).collect()
+    pids().filter(has_entry).filter_map(Process::find).collect()
 }
 
 /// A variable of the environment that a process was given at its start, if this user may read it.
 #[must_use]
-pub fn variable(pid: u32, name: &str) -> Option<String> {
+pub fn env_var(pid: u32, name: &str) -> Option<String> {
     let environment = fs::read(format!("/proc/{pid}/environ")).ok()?;
     let mut pairs = environment.split(|&byte| byte == 0);
     let value = pairs.find_map(|pair| pair.strip_prefix(name.as_bytes())?.strip_prefix(b"="));
@@ -249,29 +249,29 @@ pub(crate) fn sockets(pid: u32) -> Vec<u64> {
     let inode = |target: PathBuf| {
         target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()
     };
-    descriptors.filter_map(|one| fs::read_link(one.path()).ok().and_then(inode)).collect()
+    descriptors.filter_map(|entry| fs::read_link(entry.path()).ok().and_then(inode)).collect()
 }
 
 /// The processes that hold a `flock` on the file, not those that only have it open.
 pub(crate) fn with_lock(path: &Path) -> Vec<u32> {
-    let Ok(wanted) = fs::metadata(path) else { return Vec::new() };
+    let Ok(file) = fs::metadata(path) else { return Vec::new() };
     let holds = |pid: &u32| {
         let descriptors = fs::read_dir(format!("/proc/{pid}/fd"));
         descriptors.into_iter().flatten().flatten().any(|descriptor| {
             let is_path = fs::read_link(descriptor.path()).is_ok_and(|target| target.is_absolute());
-            let is_wanted = is_path
+            let is_same_file = is_path
                 && fs::metadata(descriptor.path())
-                    .is_ok_and(|found| (found.dev(), found.ino()) == (wanted.dev(), wanted.ino()));
-            let notes = Path::new("/proc").join(pid.to_string()).join("fdinfo");
-            is_wanted
-                && fs::read_to_string(notes.join(descriptor.file_name()))
-                    .is_ok_and(|notes| notes.contains("FLOCK"))
+                    .is_ok_and(|found| (found.dev(), found.ino()) == (file.dev(), file.ino()));
+            let fdinfo = Path::new("/proc").join(pid.to_string()).join("fdinfo");
+            is_same_file
+                && fs::read_to_string(fdinfo.join(descriptor.file_name()))
+                    .is_ok_and(|fdinfo| fdinfo.contains("FLOCK"))
         })
     };
     pids().filter(holds).collect()
 }
 
-pub(crate) fn raw(pid: u32) -> io::Result<Pid> {
+pub(crate) fn to_pid(pid: u32) -> io::Result<Pid> {
     // Ids 0 and 1 mean "my group" and init in kill(2); neither is ever ours to signal.
     let number = i32::try_from(pid).ok().filter(|&number| number > 1);
     number.and_then(Pid::from_raw).ok_or_else(|| io::ErrorKind::InvalidInput.into())
@@ -284,14 +284,14 @@ fn to_rustix(signal: Signal) -> rustix::process::Signal {
 }
 
 /// What `/proc/<pid>/stat` says of a process.
-struct Stat {
+struct ProcessStat {
     state: u8,
     parent: u32,
     group: u32,
     start: u64,
 }
 
-fn stat(pid: u32) -> Option<Stat> {
+fn stat(pid: u32) -> Option<ProcessStat> {
     let text = fs::read(format!("/proc/{pid}/stat")).ok()?;
     // The name in parentheses may hold anything, also parentheses and spaces.
     let after_name = text.iter().rposition(|&byte| byte == b')')? + 1;
@@ -302,10 +302,10 @@ fn stat(pid: u32) -> Option<Stat> {
     let group = fields.next()?.parse().ok()?;
     // Field 22 of proc_pid_stat(5); the group was field 5.
     let start = fields.nth(16)?.parse().ok()?;
-    Some(Stat { state, parent, group, start })
+    Some(ProcessStat { state, parent, group, start })
 }
 
-fn has_ended(stat: &Stat) -> bool {
+fn has_exited(stat: &ProcessStat) -> bool {
     matches!(stat.state, b'Z' | b'X')
 }
 
@@ -321,13 +321,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_ended_child_is_not_running_even_before_it_is_waited_for() {
+    fn zombie_is_not_running() {
         let mut child = Command::new("sleep").arg("1000").spawn().unwrap();
         let process = Process::find(child.id()).unwrap();
         let watch = ExitWatch::open(process).unwrap();
         assert!(process.is_running());
         assert!(process.signal(Signal::KILL).unwrap());
-        crate::poll::wait(&[crate::poll::Wait::read(watch.as_fd())], None).unwrap();
+        crate::poll::wait(&[crate::poll::PollInterest::read(watch.as_fd())], None).unwrap();
         assert!(!process.is_running());
         child.wait().unwrap();
         assert!(!process.signal(Signal::KILL).unwrap());
@@ -335,19 +335,20 @@ mod tests {
     }
 
     #[test]
-    fn a_stopped_process_is_at_rest_and_a_busy_one_is_not() {
+    fn stopped_process_is_idle() {
         let mut child = Command::new("sh").args(["-c", "while :; do :; done"]).spawn().unwrap();
         let process = Process::find(child.id()).unwrap();
-        while turns_at_rest(process.pid).is_some() {}
+        while context_switches_if_idle(process.pid).is_some() {}
         process.signal(Signal::parse("STOP").unwrap()).unwrap();
-        let turns = std::iter::repeat_with(|| turns_at_rest(process.pid)).find(Option::is_some);
-        assert_eq!(turns, Some(turns_at_rest(process.pid)));
+        let total =
+            std::iter::repeat_with(|| context_switches_if_idle(process.pid)).find(Option::is_some);
+        assert_eq!(total, Some(context_switches_if_idle(process.pid)));
         process.signal(Signal::KILL).unwrap();
         child.wait().unwrap();
     }
 
     #[test]
-    fn another_start_time_is_another_process() {
+    fn start_time_distinguishes_processes() {
         let me = Process::current().unwrap();
         let other = Process { start: me.start + 1, ..me };
         assert!(me.is_running());
@@ -356,14 +357,14 @@ mod tests {
     }
 
     #[test]
-    fn init_and_nobody_are_never_signalled() {
+    fn never_signals_init_or_invalid_pids() {
         for pid in [0, 1, u32::MAX] {
             assert!(signal_group(pid, Signal::TERM).is_err());
         }
     }
 
     #[test]
-    fn descendants_and_heirs_of_an_environment_are_found() {
+    fn finds_processes_by_ancestry_and_environment() {
         let entry = format!("SYNOD_SYS_TEST={}", crate::random::hex(8).unwrap());
         let (key, value) = entry.split_once('=').unwrap();
         let mut child = Command::new("sh")
@@ -378,14 +379,14 @@ mod tests {
         let grandchild = Process::find(line.trim().parse().unwrap()).unwrap();
 
         let all = descendants(std::process::id());
-        let found = all.iter().find(|one| one.process == grandchild).unwrap();
+        let found = all.iter().find(|entry| entry.process == grandchild).unwrap();
         assert_eq!((found.parent, descendants(child.id())), (child.id(), vec![*found]));
-        let own = all.iter().find(|one| one.process.pid == child.id()).unwrap();
+        let own = all.iter().find(|entry| entry.process.pid == child.id()).unwrap();
         assert_eq!((own.parent, own.group), (std::process::id(), found.group));
         assert!(program(std::process::id()).unwrap().starts_with("synod_sys"));
         assert_eq!(name(child.id()).unwrap(), "sh");
-        let heirs = with_environment(&entry);
-        assert!(heirs.contains(&grandchild) && heirs.len() == 2, "{heirs:?}");
+        let marked = with_environment(&entry);
+        assert!(marked.contains(&grandchild) && marked.len() == 2, "{marked:?}");
 
         grandchild.signal(Signal::KILL).unwrap();
         child.wait().unwrap();

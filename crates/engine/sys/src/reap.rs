@@ -5,7 +5,7 @@ use std::io;
 use rustix::process::{WaitOptions, wait};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum ChildExit {
     /// It exited with this code.
     Code(i32),
     /// It died of this signal.
@@ -14,9 +14,9 @@ pub enum End {
 
 /// What a look for ended children found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reaped {
+pub enum ReapOutcome {
     /// This child ended; it is gone now.
-    Child(u32, End),
+    Child(u32, ChildExit),
     NoChildren,
     /// There are children, none of which ended.
     StillRunning,
@@ -27,20 +27,20 @@ pub enum Reaped {
 ///
 /// # Errors
 /// Never in practice.
-pub fn any() -> io::Result<Reaped> {
+pub fn any() -> io::Result<ReapOutcome> {
     loop {
         return match wait(WaitOptions::NOHANG) {
-            Ok(None) => Ok(Reaped::StillRunning),
+            Ok(None) => Ok(ReapOutcome::StillRunning),
             Ok(Some((pid, status))) => {
-                let end = match (status.exit_status(), status.terminating_signal()) {
-                    (Some(code), _) => End::Code(code),
-                    (None, Some(signal)) => End::Signal(signal),
+                let exit = match (status.exit_status(), status.terminating_signal()) {
+                    (Some(code), _) => ChildExit::Code(code),
+                    (None, Some(signal)) => ChildExit::Signal(signal),
                     // Stops and continuations are not asked for.
                     (None, None) => continue,
                 };
-                Ok(Reaped::Child(pid.as_raw_nonzero().get().unsigned_abs(), end))
+                Ok(ReapOutcome::Child(pid.as_raw_nonzero().get().unsigned_abs(), exit))
             }
-            Err(rustix::io::Errno::CHILD) => Ok(Reaped::NoChildren),
+            Err(rustix::io::Errno::CHILD) => Ok(ReapOutcome::NoChildren),
             Err(rustix::io::Errno::INTR) => continue,
             Err(error) => Err(error.into()),
         };

@@ -106,7 +106,7 @@ impl SignalPipe {
         // The handlers use it until the process ends.
         std::mem::forget(write);
         for signal in signals {
-            catch(*signal)?;
+            install_handler(*signal)?;
         }
         Ok(Self { read })
     }
@@ -115,14 +115,14 @@ impl SignalPipe {
     ///
     /// # Errors
     /// Never in practice: the pipe lives as long as the process.
-    pub fn take(&self) -> io::Result<Vec<Signal>> {
-        let mut taken = Vec::new();
+    pub fn drain(&self) -> io::Result<Vec<Signal>> {
+        let mut signals = Vec::new();
         let mut buffer = [0; 64];
         loop {
             match rustix::io::read(&self.read, &mut buffer) {
-                Ok(0) | Err(rustix::io::Errno::WOULDBLOCK) => return Ok(taken),
+                Ok(0) | Err(rustix::io::Errno::WOULDBLOCK) => return Ok(signals),
                 Ok(count) => {
-                    taken.extend(buffer[..count].iter().map(|&number| Signal(i32::from(number))));
+                    signals.extend(buffer[..count].iter().map(|&number| Signal(i32::from(number))));
                 }
                 Err(rustix::io::Errno::INTR) => {}
                 Err(error) => return Err(error.into()),
@@ -137,7 +137,7 @@ impl AsFd for SignalPipe {
     }
 }
 
-fn catch(signal: Signal) -> io::Result<()> {
+fn install_handler(signal: Signal) -> io::Result<()> {
     // SAFETY: the structure is plain data for which zero is a valid value; the handler only does
     // what POSIX allows in one (an atomic load and write(2)), and keeps errno.
     let result = unsafe {
@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_found_with_and_without_their_prefix() {
+    fn parses_and_formats_names() {
         assert_eq!(Signal::parse("TERM"), Some(Signal::TERM));
         assert_eq!(Signal::parse("sigint"), Some(Signal::INT));
         assert_eq!(Signal::parse("NONE"), None);
@@ -183,16 +183,16 @@ mod tests {
     }
 
     #[test]
-    fn a_caught_signal_is_a_byte_on_the_pipe() {
+    fn delivers_signal_through_pipe() {
         let winch = Signal::parse("WINCH").unwrap();
         let pipe = SignalPipe::install(&[winch]).unwrap();
-        assert_eq!(pipe.take().unwrap(), []);
-        let is_caught = crate::process::catches(std::process::id(), winch);
+        assert_eq!(pipe.drain().unwrap(), []);
+        let is_caught = crate::process::has_handler(std::process::id(), winch);
         assert!(is_caught);
         // SAFETY: sends a caught signal to this process.
         unsafe { libc::kill(libc::getpid(), libc::SIGWINCH) };
-        crate::poll::wait(&[crate::poll::Wait::read(pipe.as_fd())], None).unwrap();
-        assert_eq!(pipe.take().unwrap(), [winch]);
+        crate::poll::wait(&[crate::poll::PollInterest::read(pipe.as_fd())], None).unwrap();
+        assert_eq!(pipe.drain().unwrap(), [winch]);
         let again = SignalPipe::install(&[winch]).unwrap_err();
         assert_eq!(again.kind(), io::ErrorKind::AlreadyExists);
     }

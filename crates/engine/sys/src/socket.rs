@@ -49,12 +49,12 @@ impl ShortPath {
 ///
 /// # Errors
 /// When the connection has ended.
-pub fn make_prompt(connection: impl AsFd, silence_max: Duration) -> io::Result<()> {
+pub fn set_nodelay_and_timeout(connection: impl AsFd, timeout: Duration) -> io::Result<()> {
     use rustix::net::sockopt;
     let connection = connection.as_fd();
     sockopt::set_tcp_nodelay(connection, true)?;
-    keep_alive(connection, silence_max)?;
-    let millis = u32::try_from(silence_max.as_millis()).unwrap_or(u32::MAX);
+    keep_alive(connection, timeout)?;
+    let millis = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
     sockopt::set_tcp_user_timeout(connection, millis)?;
     Ok(())
 }
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_socket_in_a_deep_directory_is_reached() {
+    fn connects_to_socket_with_long_path() {
         let root = tempfile::tempdir().unwrap();
         let deep = root.path().join("d".repeat(120));
         std::fs::create_dir(&deep).unwrap();

@@ -10,14 +10,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::cgroup::Cgroup;
-use crate::limit::{given_open_files, set_open_files, set_umask};
-use crate::ownership::OwnedDirectory;
-use crate::user::Credentials;
+use crate::directory_lock::DirectoryLock;
+use crate::limit::{initial_open_files, set_open_files, set_umask};
+use crate::user::UserCredentials;
 
 /// A process to start: in a process group of its own, with default signals, and with no descriptor
 /// but the three standard ones and that of the directory that it owns.
 #[derive(Clone, Debug)]
-pub struct Spawn {
+pub struct SpawnOptions {
     pub program: PathBuf,
     /// Its arguments, its own name first.
     pub args: Vec<OsString>,
@@ -29,7 +29,7 @@ pub struct Spawn {
     /// Whether the kernel kills it when the thread that started it ends.
     pub dies_with_parent: bool,
     /// In whose name it runs; `None` for this process's own user.
-    pub credentials: Option<Credentials>,
+    pub credentials: Option<UserCredentials>,
     /// How many files it may open, as far as this process may set that; `None` for what this process may.
     pub open_files: Option<u64>,
     /// `None` for that of this process.
@@ -38,22 +38,22 @@ pub struct Spawn {
 
 /// What a process reads and prints to.
 #[derive(Debug)]
-pub struct Streams {
+pub struct ChildStdio {
     /// Its standard input; `None` for one that has ended already.
     pub stdin: Option<OwnedFd>,
     pub stdout: OwnedFd,
     pub stderr: OwnedFd,
 }
 
-impl Spawn {
+impl SpawnOptions {
     /// Starts it and returns its id, which is also its group's. The caller reaps it. It and all that
     /// it starts also own `data`.
     ///
     /// # Errors
     /// When the program or directory is missing or not allowed, or the control group is gone.
-    pub fn start(&self, streams: Streams, data: Option<&OwnedDirectory>) -> io::Result<u32> {
+    pub fn start(&self, streams: ChildStdio, data: Option<&DirectoryLock>) -> io::Result<u32> {
         let (name, args) = self.args.split_first().ok_or(io::ErrorKind::InvalidInput)?;
-        let cgroup = self.cgroup.as_ref().map(Cgroup::joiner).transpose()?;
+        let cgroup = self.cgroup.as_ref().map(Cgroup::open_procs).transpose()?;
         let parent = self.dies_with_parent.then(std::process::id);
         let mut command = Command::new(&self.program);
         command
@@ -65,20 +65,20 @@ impl Spawn {
             .stdout(streams.stdout)
             .stderr(streams.stderr)
             .process_group(0);
-        let data = data.map(OwnedDirectory::number);
-        let place = Place::new(&self.directory, self.credentials.clone())?;
+        let data = data.map(DirectoryLock::raw_fd);
+        let context = ChildContext::new(&self.directory, self.credentials.clone())?;
         let (open_files, umask) = (self.open_files, self.umask);
         let prepare = move || {
             reset_signals();
             open_files.map_or(Ok(()), set_open_files)?;
             umask.into_iter().for_each(set_umask);
-            if let Some(joiner) = &cgroup {
+            if let Some(procs) = &cgroup {
                 // A process that can't be put there runs all the same; it is contained less well.
-                join(joiner.as_raw_fd());
+                join_cgroup(procs.as_raw_fd());
             }
-            place.take()?;
+            context.apply()?;
             // The kernel forgets this when the user changes.
-            parent.map_or(Ok(()), die_with)?;
+            parent.map_or(Ok(()), die_with_parent)?;
             close_on_exec();
             data.into_iter().for_each(keep_on_exec);
             Ok(())
@@ -97,19 +97,19 @@ impl Spawn {
 ///
 /// # Errors
 /// When `directory` can't be a name.
-pub fn settle<'a>(
+pub fn configure_child<'a>(
     command: &'a mut Command,
     directory: &Path,
-    credentials: Option<Credentials>,
+    credentials: Option<UserCredentials>,
 ) -> io::Result<&'a mut Command> {
-    let place = Place::new(directory, credentials)?;
-    let open_files = given_open_files();
+    let context = ChildContext::new(directory, credentials)?;
+    let open_files = initial_open_files();
     let prepare = move || {
         reset_signals();
         set_open_files(open_files)?;
-        place.take()
+        context.apply()
     };
-    // SAFETY: as in `Spawn::start`.
+    // SAFETY: as in `SpawnOptions::start`.
     Ok(unsafe { command.pre_exec(prepare) })
 }
 
@@ -123,30 +123,30 @@ pub fn detach(command: &mut Command) -> &mut Command {
         close_on_exec();
         Ok(())
     };
-    // SAFETY: as in `Spawn::start`.
+    // SAFETY: as in `SpawnOptions::start`.
     unsafe { command.pre_exec(prepare) }
 }
 
 /// Has what `command` starts write its process id, as a line, to `heir` before it does anything else. So there is no
 /// moment in which it runs and `heir` has not heard of it, whenever this process ends.
-pub fn announce(command: &mut Command, heir: OwnedFd) -> &mut Command {
+pub fn report_pid(command: &mut Command, watchdog: OwnedFd) -> &mut Command {
     let prepare = move || {
         // No line is longer, and nothing may be allocated here.
         let mut line = [b'\n'; 11];
-        let mut begin = line.len() - 1;
-        let mut left = std::process::id();
-        while left > 0 {
-            begin -= 1;
-            line[begin] = b'0' + (left % 10) as u8;
-            left /= 10;
+        let mut start = line.len() - 1;
+        let mut remaining = std::process::id();
+        while remaining > 0 {
+            start -= 1;
+            line[start] = b'0' + (remaining % 10) as u8;
+            remaining /= 10;
         }
         // It runs all the same when `heir` is gone: no signal, and no error, keeps it from that.
-        on_broken_pipe(libc::SIG_IGN);
-        let _ = rustix::io::write(&heir, &line[begin..]);
-        on_broken_pipe(libc::SIG_DFL);
+        set_sigpipe_action(libc::SIG_IGN);
+        let _ = rustix::io::write(&watchdog, &line[start..]);
+        set_sigpipe_action(libc::SIG_DFL);
         Ok(())
     };
-    // SAFETY: as in `Spawn::start`.
+    // SAFETY: as in `SpawnOptions::start`.
     unsafe { command.pre_exec(prepare) }
 }
 
@@ -154,7 +154,7 @@ pub fn announce(command: &mut Command, heir: OwnedFd) -> &mut Command {
 ///
 /// # Errors
 /// When it leads a group already.
-pub fn lead_session() -> io::Result<()> {
+pub fn new_session() -> io::Result<()> {
     rustix::process::setsid()?;
     Ok(())
 }
@@ -196,9 +196,9 @@ pub fn close_on_exec() {
 /// # Errors
 /// When there is no standard output, or no `/dev/null`.
 pub fn take_stdout() -> io::Result<OwnedFd> {
-    let taken = io::stdout().as_fd().try_clone_to_owned()?;
+    let original = io::stdout().as_fd().try_clone_to_owned()?;
     rustix::stdio::dup2_stdout(OpenOptions::new().write(true).open("/dev/null")?)?;
-    Ok(taken)
+    Ok(original)
 }
 
 /// Takes what this process was given as standard input, and leaves `/dev/null` there, so that
@@ -207,9 +207,9 @@ pub fn take_stdout() -> io::Result<OwnedFd> {
 /// # Errors
 /// When there is no standard input, or no `/dev/null`.
 pub fn take_stdin() -> io::Result<OwnedFd> {
-    let taken = io::stdin().as_fd().try_clone_to_owned()?;
+    let original = io::stdin().as_fd().try_clone_to_owned()?;
     rustix::stdio::dup2_stdin(File::open("/dev/null")?)?;
-    Ok(taken)
+    Ok(original)
 }
 
 /// A pipe: the end to read and the end to write. Neither is inherited.
@@ -221,18 +221,18 @@ pub fn pipe() -> io::Result<(OwnedFd, OwnedFd)> {
 }
 
 /// Where a process works, and in whose name: all that a child needs between fork and exec.
-struct Place {
+struct ChildContext {
     directory: CString,
-    credentials: Option<Credentials>,
+    credentials: Option<UserCredentials>,
 }
 
-impl Place {
-    fn new(directory: &Path, credentials: Option<Credentials>) -> io::Result<Self> {
+impl ChildContext {
+    fn new(directory: &Path, credentials: Option<UserCredentials>) -> io::Result<Self> {
         Ok(Self { directory: CString::new(directory.as_os_str().as_bytes())?, credentials })
     }
 
     /// Makes system calls only.
-    fn take(&self) -> io::Result<()> {
+    fn apply(&self) -> io::Result<()> {
         if let Some(credentials) = &self.credentials {
             become_user(credentials)?;
         }
@@ -243,28 +243,28 @@ impl Place {
 
 /// Gives up the rights of this process, which must have a single thread, for those of a user. One that has
 /// them already keeps them.
-fn become_user(credentials: &Credentials) -> io::Result<()> {
-    let Credentials { user, group, groups } = credentials;
-    let done = |result| if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) };
+fn become_user(credentials: &UserCredentials) -> io::Result<()> {
+    let UserCredentials { user, group, groups } = credentials;
+    let check = |result| if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) };
     if *user == crate::user::id() && *user != 0 {
         return Ok(());
     }
     // The user goes last: without root's rights the others can't be changed.
     // SAFETY: reads as many numbers as the list has; the other two take numbers only.
     unsafe {
-        done(libc::setgroups(groups.len() as _, groups.as_ptr()))?;
-        done(libc::setgid(*group))?;
-        done(libc::setuid(*user))
+        check(libc::setgroups(groups.len() as _, groups.as_ptr()))?;
+        check(libc::setgid(*group))?;
+        check(libc::setuid(*user))
     }
 }
 
 /// Has the kernel kill this process when its parent ends.
-fn die_with(parent: u32) -> io::Result<()> {
+fn die_with_parent(parent: u32) -> io::Result<()> {
     use rustix::process::{Signal, getppid, set_parent_process_death_signal};
     set_parent_process_death_signal(Some(Signal::KILL))?;
     // A parent that ended before the line above sends nothing any more.
-    let now = getppid().map_or(0, |pid| pid.as_raw_nonzero().get().unsigned_abs());
-    if now != parent {
+    let current_parent = getppid().map_or(0, |pid| pid.as_raw_nonzero().get().unsigned_abs());
+    if current_parent != parent {
         return Err(io::Error::from_raw_os_error(libc::ESRCH));
     }
     Ok(())
@@ -275,13 +275,13 @@ fn keep_on_exec(descriptor: RawFd) {
     unsafe { libc::fcntl(descriptor, libc::F_SETFD, 0) };
 }
 
-fn join(joiner: RawFd) {
+fn join_cgroup(procs: RawFd) {
     // SAFETY: writes one byte of a constant to a descriptor that the closure keeps open.
-    unsafe { libc::write(joiner, b"0".as_ptr().cast(), 1) };
+    unsafe { libc::write(procs, b"0".as_ptr().cast(), 1) };
 }
 
 /// `action` is the default one or none.
-fn on_broken_pipe(action: libc::sighandler_t) {
+fn set_sigpipe_action(action: libc::sighandler_t) {
     // SAFETY: neither action installs a handler, so nothing of ours runs on the signal.
     unsafe { libc::signal(libc::SIGPIPE, action) };
 }
@@ -309,7 +309,7 @@ mod tests {
 
     fn run(script: &str) -> (String, Option<i32>) {
         let (read, write) = pipe().unwrap();
-        let spawn = Spawn {
+        let spawn = SpawnOptions {
             program: "/bin/sh".into(),
             args: vec!["named".into(), "-c".into(), script.into()],
             environment: vec![("ONLY".into(), "this".into())],
@@ -320,18 +320,18 @@ mod tests {
             open_files: Some(123),
             umask: None,
         };
-        let output = Streams { stdin: None, stdout: write.try_clone().unwrap(), stderr: write };
+        let output = ChildStdio { stdin: None, stdout: write.try_clone().unwrap(), stderr: write };
         let pid = spawn.start(output, None).unwrap();
         let mut text = String::new();
         File::from(read).read_to_string(&mut text).unwrap();
-        let raw = crate::process::raw(pid).unwrap();
+        let raw = crate::process::to_pid(pid).unwrap();
         let flags = rustix::process::WaitOptions::empty();
         let (_, status) = rustix::process::waitpid(Some(raw), flags).unwrap().unwrap();
         (text, status.exit_status())
     }
 
     #[test]
-    fn a_process_gets_exactly_what_it_was_given() {
+    fn applies_spawn_options() {
         let hard = Command::new("sh").args(["-c", "ulimit -Hn"]).output().unwrap().stdout;
         let hard = String::from_utf8(hard).unwrap();
         let (text, code) = run("echo $0 $ONLY $HOME $PWD $(ulimit -Sn) $(ulimit -Hn); exit 3");
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn no_descriptor_and_no_ignored_signal_is_inherited() {
+    fn does_not_leak_descriptors_or_ignored_signals() {
         // A descriptor that a careless library would leak.
         let leak = rustix::io::dup(File::open("/dev/null").unwrap()).unwrap();
         crate::signal::ignore_write_signals();
@@ -358,8 +358,8 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_program_is_not_found() {
-        let spawn = Spawn {
+    fn missing_program_is_not_found() {
+        let spawn = SpawnOptions {
             program: "/no/such/program".into(),
             args: vec!["x".into()],
             environment: Vec::new(),
@@ -371,12 +371,12 @@ mod tests {
             umask: None,
         };
         let (_read, write) = pipe().unwrap();
-        let output = Streams { stdin: None, stdout: write.try_clone().unwrap(), stderr: write };
+        let output = ChildStdio { stdin: None, stdout: write.try_clone().unwrap(), stderr: write };
         assert_eq!(spawn.start(output, None).unwrap_err().kind(), io::ErrorKind::NotFound);
     }
 
     #[test]
-    fn a_process_acts_and_enters_its_directory_in_the_name_that_it_was_given() {
+    fn switches_user_before_entering_directory() {
         use std::io::Write;
         use std::os::unix::fs::PermissionsExt;
 
@@ -385,16 +385,16 @@ mod tests {
             let skipped = b"\nSKIPPED: only root can run a process as another user\n\n";
             return io::stderr().write_all(skipped).unwrap();
         }
-        let nobody = crate::user::User::find("nobody").unwrap().unwrap().credentials;
+        let nobody = crate::user::SystemUser::find("nobody").unwrap().unwrap().credentials;
         let dir = tempfile::tempdir().unwrap();
         let run = |mode| {
             std::fs::set_permissions(dir.path(), std::fs::Permissions::from_mode(mode)).unwrap();
             let mut command = Command::new("/bin/sh");
             command.args(["-c", "id -u; id -g; id -G; pwd"]);
-            settle(&mut command, dir.path(), Some(nobody.clone())).unwrap().output()
+            configure_child(&mut command, dir.path(), Some(nobody.clone())).unwrap().output()
         };
         let text = String::from_utf8(run(0o755).unwrap().stdout).unwrap();
-        let Credentials { user, group, groups } = &nobody;
+        let UserCredentials { user, group, groups } = &nobody;
         let groups: Vec<_> = groups.iter().map(u32::to_string).collect();
         let expected = format!("{user}\n{group}\n{}\n{}\n", groups.join(" "), dir.path().display());
         assert_eq!(text, expected);
@@ -402,10 +402,10 @@ mod tests {
     }
 
     #[test]
-    fn a_process_is_known_before_it_runs() {
+    fn reports_pid_before_exec() {
         let (read, write) = pipe().unwrap();
         let mut command = Command::new("/no/such/program");
-        announce(&mut command, write).spawn().unwrap_err();
+        report_pid(&mut command, write).spawn().unwrap_err();
         drop(command);
         let mut text = String::new();
         File::from(read).read_to_string(&mut text).unwrap();
@@ -415,11 +415,11 @@ mod tests {
         let (read, write) = pipe().unwrap();
         drop(read);
         let mut command = Command::new("true");
-        assert!(announce(&mut command, write).status().unwrap().success());
+        assert!(report_pid(&mut command, write).status().unwrap().success());
     }
 
     #[test]
-    fn what_is_detached_leads_its_session() {
+    fn detached_child_leads_session() {
         let mut command = Command::new("sh");
         command.args(["-c", "ps -o sid= -p $$"]).stdout(Stdio::piped());
         let child = detach(&mut command).spawn().unwrap();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// What the processes below one take together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Usage {
+pub struct ResourceUsage {
     /// CPU time, also of those that have ended.
     pub cpu: Duration,
     /// Resident memory. What several of them share counts for each.
@@ -19,12 +19,12 @@ pub struct Usage {
 /// What the processes below each of `parents` take, without the parent itself. All processes of the machine
 /// are looked at once. A parent has to wait for whoever loses its own, as shims do, or some are missed.
 #[must_use]
-pub fn below(parents: &[u32]) -> Vec<Usage> {
+pub fn descendant_usage(parents: &[u32]) -> Vec<ResourceUsage> {
     let mut children: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
     let mut stats = BTreeMap::new();
     for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
         let pid = entry.file_name().to_str().and_then(|name| name.parse().ok());
-        if let Some((pid, stat)) = pid.and_then(|pid| Some((pid, Stat::read(pid)?))) {
+        if let Some((pid, stat)) = pid.and_then(|pid| Some((pid, UsageStat::read(pid)?))) {
             children.entry(stat.parent).or_default().push(pid);
             stats.insert(pid, stat);
         }
@@ -32,21 +32,25 @@ pub fn below(parents: &[u32]) -> Vec<Usage> {
     parents.iter().map(|parent| sum(*parent, &children, &stats)).collect()
 }
 
-fn sum(parent: u32, children: &BTreeMap<u32, Vec<u32>>, stats: &BTreeMap<u32, Stat>) -> Usage {
-    let below = |pid: &u32| children.get(pid).into_iter().flatten().copied();
-    let mut found: Vec<u32> = below(&parent).collect();
+fn sum(
+    parent: u32,
+    children: &BTreeMap<u32, Vec<u32>>,
+    stats: &BTreeMap<u32, UsageStat>,
+) -> ResourceUsage {
+    let children_of = |pid: &u32| children.get(pid).into_iter().flatten().copied();
+    let mut found: Vec<u32> = children_of(&parent).collect();
     let (mut next, mut pages) = (0, 0);
-    let mut ticks = stats.get(&parent).map_or(0, |stat| stat.ended_ticks);
+    let mut ticks = stats.get(&parent).map_or(0, |stat| stat.reaped_ticks);
     while let Some(pid) = found.get(next).copied() {
         let stat = &stats[&pid];
-        ticks += stat.own_ticks + stat.ended_ticks;
+        ticks += stat.own_ticks + stat.reaped_ticks;
         pages += stat.resident_pages;
-        found.extend(below(&pid));
+        found.extend(children_of(&pid));
         next += 1;
     }
     let page = u64::try_from(rustix::param::page_size()).unwrap_or_default();
-    Usage {
-        cpu: duration(ticks),
+    ResourceUsage {
+        cpu: ticks_to_duration(ticks),
         memory_bytes: pages * page,
         open_files: found.into_iter().map(open_files).sum(),
     }
@@ -55,7 +59,7 @@ fn sum(parent: u32, children: &BTreeMap<u32, Vec<u32>>, stats: &BTreeMap<u32, St
 /// The CPU time that this process has used, without its children's.
 #[must_use]
 pub fn own_cpu() -> Option<Duration> {
-    Some(duration(Stat::read(std::process::id())?.own_ticks))
+    Some(ticks_to_duration(UsageStat::read(std::process::id())?.own_ticks))
 }
 
 /// When this process started, as the time since the Unix epoch.
@@ -63,27 +67,30 @@ pub fn own_cpu() -> Option<Duration> {
 pub fn own_start() -> Option<Duration> {
     let system = fs::read_to_string("/proc/stat").ok()?;
     let boot = system.lines().find_map(|line| line.strip_prefix("btime "))?.trim().parse().ok()?;
-    Some(Duration::from_secs(boot) + duration(Stat::read(std::process::id())?.start_ticks))
+    Some(
+        Duration::from_secs(boot)
+            + ticks_to_duration(UsageStat::read(std::process::id())?.start_ticks),
+    )
 }
 
-fn duration(ticks: u64) -> Duration {
+fn ticks_to_duration(ticks: u64) -> Duration {
     let per_second = rustix::param::clock_ticks_per_second().max(1);
     Duration::from_micros(ticks.saturating_mul(1_000_000) / per_second)
 }
 
 /// What `/proc/<pid>/stat` says of a process.
-struct Stat {
+struct UsageStat {
     parent: u32,
     /// CPU time.
     own_ticks: u64,
     /// The same of its children that have ended.
-    ended_ticks: u64,
+    reaped_ticks: u64,
     /// How long after the boot it started.
     start_ticks: u64,
     resident_pages: u64,
 }
 
-impl Stat {
+impl UsageStat {
     fn read(pid: u32) -> Option<Self> {
         let text = fs::read(format!("/proc/{pid}/stat")).ok()?;
         // The name in parentheses may hold anything, also parentheses and spaces.
@@ -95,7 +102,7 @@ impl Stat {
         Some(Self {
             parent: u32::try_from(field(4)?).ok()?,
             own_ticks: field(14)? + field(15)?,
-            ended_ticks: field(16)? + field(17)?,
+            reaped_ticks: field(16)? + field(17)?,
             start_ticks: field(22)?,
             resident_pages: field(24)?,
         })
@@ -119,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_below_a_process_count_and_it_does_not() {
+    fn counts_descendants_but_not_parent() {
         let busy = "i=0; while [ $i -lt 300000 ]; do i=$((i+1)); done";
         // One that works and ends, and one below another.
         let script = format!("sh -c '{busy}'; sh -c 'exec 7</dev/null; echo; read _'; :");
@@ -131,7 +138,8 @@ mod tests {
             .unwrap();
         let mut line = String::new();
         BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        let [below_child, below_me] = below(&[child.id(), std::process::id()])[..] else {
+        let [below_child, below_me] = descendant_usage(&[child.id(), std::process::id()])[..]
+        else {
             panic!()
         };
         assert!(below_child.cpu > Duration::ZERO, "{below_child:?}");

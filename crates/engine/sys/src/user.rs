@@ -21,7 +21,7 @@ pub fn id() -> u32 {
 
 /// In whose name a process acts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Credentials {
+pub struct UserCredentials {
     /// The user's number.
     pub user: u32,
     /// The number of the group that files it makes belong to.
@@ -32,23 +32,23 @@ pub struct Credentials {
 
 /// A user of this machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct User {
+pub struct SystemUser {
     pub name: String,
     /// What its processes may do.
-    pub credentials: Credentials,
+    pub credentials: UserCredentials,
     /// The home directory, which need not exist.
     pub home: PathBuf,
     /// The program that a login starts.
     pub shell: PathBuf,
 }
 
-impl User {
+impl SystemUser {
     /// The user of this name, if there is one.
     ///
     /// # Errors
     /// When the machine's list of users can't be read.
     pub fn find(name: &str) -> io::Result<Option<Self>> {
-        let Ok(asked) = CString::new(name) else { return Ok(None) };
+        let Ok(c_name) = CString::new(name) else { return Ok(None) };
         let mut buffer = vec![0; 4096];
         let mut entry = MaybeUninit::<libc::passwd>::uninit();
         let mut found = ptr::null_mut();
@@ -56,7 +56,7 @@ impl User {
             // SAFETY: all pointers are to live locals, and the length is the buffer's.
             let error = unsafe {
                 libc::getpwnam_r(
-                    asked.as_ptr(),
+                    c_name.as_ptr(),
                     entry.as_mut_ptr(),
                     buffer.as_mut_ptr(),
                     buffer.len(),
@@ -80,44 +80,47 @@ impl User {
             let entry = entry.assume_init();
             (entry.pw_uid, entry.pw_gid, path(entry.pw_dir), path(entry.pw_shell))
         };
-        let credentials = Credentials { user, group, groups: groups(&asked, group)? };
+        let credentials = UserCredentials { user, group, groups: groups(&c_name, group)? };
         Ok(Some(Self { name: name.to_owned(), credentials, home, shell }))
     }
 }
 
-impl Credentials {
+impl UserCredentials {
     /// The first directory on the way to `path`, itself included, that the user may not enter, as far
     /// as the permission bits tell.
     #[must_use]
-    pub fn barred_from(&self, path: &Path) -> Option<PathBuf> {
-        let mut way: Vec<&Path> = path.ancestors().collect();
-        way.reverse();
-        way.into_iter().find(|directory| !self.may(directory, 0o1)).map(Path::to_owned)
+    pub fn first_inaccessible(&self, path: &Path) -> Option<PathBuf> {
+        let mut ancestors: Vec<&Path> = path.ancestors().collect();
+        ancestors.reverse();
+        ancestors
+            .into_iter()
+            .find(|directory| !self.has_permission(directory, 0o1))
+            .map(Path::to_owned)
     }
 
     /// Whether the user may change what is in a directory, as far as the permission bits tell.
     #[must_use]
     pub fn may_write(&self, directory: &Path) -> bool {
-        self.may(directory, 0o3)
+        self.has_permission(directory, 0o3)
     }
 
     /// What can't be looked at, or has a list of rights of its own, is left to the kernel's judgement.
-    fn may(&self, directory: &Path, wanted: u32) -> bool {
-        let Ok(found) = directory.metadata() else { return true };
-        let is_of_group = found.gid() == self.group || self.groups.contains(&found.gid());
-        let shift = if found.uid() == self.user {
+    fn has_permission(&self, directory: &Path, bits: u32) -> bool {
+        let Ok(metadata) = directory.metadata() else { return true };
+        let in_group = metadata.gid() == self.group || self.groups.contains(&metadata.gid());
+        let shift = if metadata.uid() == self.user {
             6
-        } else if is_of_group {
+        } else if in_group {
             3
         } else {
             0
         };
-        self.user == 0 || found.mode() >> shift & wanted == wanted || has_list(directory)
+        self.user == 0 || metadata.mode() >> shift & bits == bits || has_acl(directory)
     }
 }
 
 /// Whether more than the permission bits decides who may do what here.
-fn has_list(path: &Path) -> bool {
+fn has_acl(path: &Path) -> bool {
     let mut none: [u8; 0] = [];
     ["system.posix_acl_access", "system.nfs4_acl"]
         .iter()
@@ -162,17 +165,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn users_are_found_with_their_home_and_groups() {
-        let root = User::find("root").unwrap().unwrap();
+    fn finds_user_with_home_and_groups() {
+        let root = SystemUser::find("root").unwrap().unwrap();
         assert_eq!((root.credentials.user, root.credentials.group), (0, 0));
         assert!(root.home.is_absolute() && root.credentials.groups.contains(&0));
         for name in ["no-such-user-here", "", "ro\0ot"] {
-            assert_eq!(User::find(name).unwrap(), None, "{name:?}");
+            assert_eq!(SystemUser::find(name).unwrap(), None, "{name:?}");
         }
     }
 
     #[test]
-    fn the_directory_that_is_closed_to_a_user_is_named() {
+    fn finds_inaccessible_ancestor() {
         let dir = tempfile::tempdir().unwrap();
         let closed = dir.path().join("closed");
         let inner = closed.join("inner");
@@ -180,22 +183,22 @@ mod tests {
         let set = |path: &Path, mode| fs::set_permissions(path, Permissions::from_mode(mode));
         set(dir.path(), 0o755).unwrap();
         let owner = dir.path().metadata().unwrap();
-        let with = |user, group| Credentials { user, group, groups: vec![group] };
-        let stranger = with(owner.uid() + 1, owner.gid() + 1);
-        let fellow = with(owner.uid() + 1, owner.gid());
-        for (mode, who, is_barred) in [
-            (0o700, &stranger, true),
-            (0o750, &stranger, true),
-            (0o750, &fellow, false),
-            (0o701, &stranger, false),
-            (0o701, &fellow, true),
-            (0o700, &with(0, 0), false),
+        let credentials = |user, group| UserCredentials { user, group, groups: vec![group] };
+        let other_user = credentials(owner.uid() + 1, owner.gid() + 1);
+        let group_member = credentials(owner.uid() + 1, owner.gid());
+        for (mode, user, is_denied) in [
+            (0o700, &other_user, true),
+            (0o750, &other_user, true),
+            (0o750, &group_member, false),
+            (0o701, &other_user, false),
+            (0o701, &group_member, true),
+            (0o700, &credentials(0, 0), false),
         ] {
             set(&closed, mode).unwrap();
-            let expected = is_barred.then(|| closed.clone());
-            assert_eq!(who.barred_from(&inner), expected, "{mode:o} {who:?}");
+            let expected = is_denied.then(|| closed.clone());
+            assert_eq!(user.first_inaccessible(&inner), expected, "{mode:o} {user:?}");
         }
         set(&closed, 0o775).unwrap();
-        assert!(fellow.may_write(&closed) && !stranger.may_write(&closed));
+        assert!(group_member.may_write(&closed) && !other_user.may_write(&closed));
     }
 }

@@ -2,24 +2,24 @@
 
 use std::process::{Command, Stdio};
 
-use synod_sys::reap::{End, Reaped, any};
+use synod_sys::reap::{ChildExit, ReapOutcome, any};
 
 #[test]
 #[expect(clippy::zombie_processes, reason = "reaping it is what is tested")]
-fn every_ended_child_is_taken_whatever_its_group() {
+fn reaps_child_in_any_process_group() {
     use std::os::unix::process::CommandExt;
-    assert_eq!(any().unwrap(), Reaped::NoChildren);
+    assert_eq!(any().unwrap(), ReapOutcome::NoChildren);
     let mut command = Command::new("sh");
     command.args(["-c", "read line; exit 5"]).stdin(Stdio::piped()).process_group(0);
     let mut child = command.spawn().unwrap();
-    assert_eq!(any().unwrap(), Reaped::StillRunning);
+    assert_eq!(any().unwrap(), ReapOutcome::StillRunning);
     drop(child.stdin.take());
     let reaped = loop {
         match any().unwrap() {
-            Reaped::StillRunning => std::thread::yield_now(),
+            ReapOutcome::StillRunning => std::thread::yield_now(),
             reaped => break reaped,
         }
     };
-    assert_eq!(reaped, Reaped::Child(child.id(), End::Code(5)));
-    assert_eq!(any().unwrap(), Reaped::NoChildren);
+    assert_eq!(reaped, ReapOutcome::Child(child.id(), ChildExit::Code(5)));
+    assert_eq!(any().unwrap(), ReapOutcome::NoChildren);
 }

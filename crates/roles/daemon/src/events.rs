@@ -47,7 +47,7 @@ pub(crate) async fn start(
 
 /// Identifies this boot of the machine. Without the kernel's id, each daemon counts as a new boot.
 fn boot() -> Result<u32> {
-    match synod_sys::process::boot().and_then(|id| u32::from_str_radix(id.get(..8)?, 16).ok()) {
+    match synod_sys::process::boot_id().and_then(|id| u32::from_str_radix(id.get(..8)?, 16).ok()) {
         Some(boot) => Ok(boot),
         None => Ok(u32::from_le_bytes(synod_sys::random::bytes()?)),
     }

@@ -156,7 +156,7 @@ pub(crate) fn explain_store_error(data_dir: &DataDir, error: anyhow::Error) -> a
     let (path, needed) = (options.data_dir, options.replica.segment_bytes.into());
     if !is_busy
         || !matches!(StoreChoice::of(data_dir), Ok(StoreChoice::Own))
-        || synod_sys::file::has_room(&path, needed + MORE_BYTES)
+        || synod_sys::file::has_free_space(&path, needed + MORE_BYTES)
     {
         return error;
     }

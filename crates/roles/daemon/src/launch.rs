@@ -17,7 +17,7 @@ use synod_api::Shutdown;
 use synod_client::{Answer, Client};
 use synod_datadir::{DataDir, StoreChoice};
 use synod_operation::{DirectoryHeld, Failure, FailureKind, Reporter, is_gone, kind_of};
-use synod_sys::lock::{Holder, LockFile};
+use synod_sys::lock::{LockFile, LockHolder};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
@@ -240,13 +240,13 @@ pub async fn shutdown_if_idle(client: &Client, data_dir: &DataDir) -> Result<()>
 
 /// Waits until this daemon, which was asked to end, no longer holds the data directory. Another command may
 /// have started the next one already.
-pub async fn wait_until_gone(data_dir: &DataDir, daemon: Option<Holder>) -> Result<()> {
+pub async fn wait_until_gone(data_dir: &DataDir, daemon: Option<LockHolder>) -> Result<()> {
     // The kernel lets go of the lock once the daemon is gone, and not a moment before. It is asked
     // now and then: a thread that waits for it could not be given up.
     let give_up = Instant::now() + ENDING_MAX;
     while let Some(holder) = LockFile::holder(&data_dir.lock())? {
         // One that begins or ends has no name for a moment.
-        if holder != Holder::Unknown && Some(holder) != daemon {
+        if holder != LockHolder::Unknown && Some(holder) != daemon {
             break;
         }
         if Instant::now() > give_up {
@@ -267,7 +267,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let data_dir = DataDir::resolve(Some(dir.path().to_owned())).expect("it resolves");
         let _next = LockFile::acquire(&data_dir.lock()).expect("it is free");
-        let gone = wait_until_gone(&data_dir, Some(Holder::Process(1)));
+        let gone = wait_until_gone(&data_dir, Some(LockHolder::Process(1)));
         let gone = tokio::time::timeout(Duration::from_secs(10), gone).await;
         gone.expect("the one that was asked to end has gone").expect("it can be told");
     }

@@ -25,8 +25,8 @@ pub fn stopping() {
 
 /// The command that restarts the unit whose main process this is, if it is one of `Type=notify`.
 pub fn restart_command(pid: u32) -> Option<String> {
-    process::variable(pid, SOCKET)?;
-    process::variable(pid, "SYSTEMD_EXEC_PID").filter(|main| *main == pid.to_string())?;
+    process::env_var(pid, SOCKET)?;
+    process::env_var(pid, "SYSTEMD_EXEC_PID").filter(|main| *main == pid.to_string())?;
     restart_of(&fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?)
 }
 

@@ -51,7 +51,7 @@ pub enum Shutdown {
 pub fn run(config: &Config, party: Option<Party>) -> Result<Shutdown> {
     log_to_stderr(None);
     synod_sys::signal::ignore_write_signals();
-    synod_sys::memory::share_one_heap();
+    synod_sys::memory::use_single_arena();
     // Fewer open files than wished for is no reason not to start.
     let files_max = synod_sys::limit::raise_open_files().unwrap_or_else(|error| {
         tracing::warn!(%error, "the limit of open files stays as it is");

@@ -89,7 +89,7 @@ impl LocalCluster {
         };
         let each = synod_member::MemberOptions::new(&self.directory).replica.segment_bytes;
         let needed = self.members.iter().filter(is_new).map(|_| u64::from(each)).sum();
-        if synod_sys::file::has_room(&self.directory, needed) {
+        if synod_sys::file::has_free_space(&self.directory, needed) {
             return Ok(());
         }
         Err(start_failure::open(OpenMemberError::DiskFull { path: self.directory.clone(), needed }))

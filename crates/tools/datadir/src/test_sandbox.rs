@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use synod_operation::{Failure, FailureKind};
-use synod_sys::lock::{Holder, LockFile};
+use synod_sys::lock::{LockFile, LockHolder};
 
 use crate::data_dir::DataDir;
 
@@ -53,7 +53,7 @@ pub fn refuse_foreign(data_dir: &DataDir) -> Result<()> {
 
 fn daemon(data_dir: &DataDir) -> Option<u32> {
     match LockFile::holder(&data_dir.lock()) {
-        Ok(Some(Holder::Process(pid))) => Some(pid),
+        Ok(Some(LockHolder::Process(pid))) => Some(pid),
         _ => None,
     }
 }

@@ -24,7 +24,7 @@ pub fn behind(writes: Vec<(PathBuf, String)>) -> Vec<DiskFacts> {
         // A directory that is not there yet will be on its parent's disk.
         let Some(path) = path.ancestors().find(|path| path.exists()) else { continue };
         let Ok(device) = path.metadata().map(|found| found.dev()) else { continue };
-        let Some(room) = synod_sys::file::room(path) else { continue };
+        let Some(room) = synod_sys::file::disk_space(path) else { continue };
         let disk = disks.entry(device).or_insert_with(|| DiskFacts {
             path: mounted(path, device).display().to_string(),
             free: room.free,

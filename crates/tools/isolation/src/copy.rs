@@ -14,7 +14,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use synod_operation::{Failure, FailureKind};
 use synod_spec::{App, TemplateSegment};
-use synod_sys::ownership::OwnedDirectory;
+use synod_sys::directory_lock::DirectoryLock;
 use tempfile::TempDir;
 
 use crate::{is_allowed, resolve};
@@ -90,10 +90,10 @@ impl DataCopy {
     }
 
     /// Locks each real directory once. Returns the locks, and the directories that are in use.
-    pub fn lock(&self) -> Result<(Vec<OwnedDirectory>, Vec<PathBuf>)> {
+    pub fn lock(&self) -> Result<(Vec<DirectoryLock>, Vec<PathBuf>)> {
         let (mut locks, mut busy) = (Vec::new(), Vec::new());
         for directory in self.directories().into_iter().filter(|dir| dir.is_dir()) {
-            let lock = OwnedDirectory::acquire(&directory);
+            let lock = DirectoryLock::acquire(&directory);
             match lock.with_context(|| format!("cannot lock {}", directory.display()))? {
                 Some(lock) => locks.push(lock),
                 None => busy.push(directory),

@@ -11,7 +11,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 use synod_spec::App;
-use synod_sys::namespace::{Namespaces, Network};
+use synod_sys::namespace::{Namespaces, NetworkMode};
 
 use crate::{DataCopy, RealApp, is_allowed, resolve};
 
@@ -19,10 +19,10 @@ use crate::{DataCopy, RealApp, is_allowed, resolve};
 const SOCKET_DIRS: [&str; 3] = ["/run/mysqld", "/run/postgresql", "/run/redis"];
 
 /// Returns why this user cannot create the namespaces, if the system refuses.
-pub fn refusal(network: Network) -> Result<Option<String>> {
+pub fn refusal(network: NetworkMode) -> Result<Option<String>> {
     let probe = Command::new(env::current_exe()?)
         .args(["probe-sandbox", "--color", "never", "--data-dir", "/"])
-        .args((network == Network::Private).then_some("--network"))
+        .args((network == NetworkMode::Private).then_some("--network"))
         .output()
         .context("cannot check for namespaces")?;
     let reason = String::from_utf8_lossy(&probe.stderr);
@@ -63,14 +63,14 @@ pub struct Sandbox {
 
 impl Sandbox {
     /// Moves this process, which must have one thread, into the sandbox.
-    pub fn enter(network: Network, hidden: &BTreeSet<PathBuf>) -> Result<Self> {
+    pub fn enter(network: NetworkMode, hidden: &BTreeSet<PathBuf>) -> Result<Self> {
         let namespaces = Namespaces::enter(network)
             .context("cannot create the sandbox; --sandbox off runs without it")?;
         // A directory below a hidden one is gone by its turn.
         for dir in hidden.iter().filter(|dir| dir.is_dir()) {
             namespaces.hide(dir).with_context(|| cannot_hide(dir))?;
         }
-        if network == Network::Private {
+        if network == NetworkMode::Private {
             for dir in SOCKET_DIRS.map(Path::new).into_iter().filter(|dir| dir.is_dir()) {
                 namespaces.scratch(dir).with_context(|| cannot_hide(dir))?;
             }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use synod_sys::lock::Holder;
+use synod_sys::lock::LockHolder;
 
 /// Another process holds the data directory.
 #[derive(Debug)]
@@ -18,14 +18,14 @@ impl std::error::Error for DirectoryHeld {}
 
 /// Why nothing was done: this process holds the data directory, and does not answer.
 #[derive(Debug)]
-pub struct DaemonUnresponsive(pub Holder);
+pub struct DaemonUnresponsive(pub LockHolder);
 
 impl DaemonUnresponsive {
     /// Returns the message without the remedy.
     pub fn summary(&self) -> String {
         match self.0 {
-            Holder::Process(pid) => format!("the daemon (pid {pid}) does not answer"),
-            Holder::Unknown => "the daemon does not answer".to_owned(),
+            LockHolder::Process(pid) => format!("the daemon (pid {pid}) does not answer"),
+            LockHolder::Unknown => "the daemon does not answer".to_owned(),
         }
     }
 }
@@ -33,8 +33,8 @@ impl DaemonUnresponsive {
 impl fmt::Display for DaemonUnresponsive {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let pid = match self.0 {
-            Holder::Process(pid) => pid.to_string(),
-            Holder::Unknown => "PID".to_owned(),
+            LockHolder::Process(pid) => pid.to_string(),
+            LockHolder::Unknown => "PID".to_owned(),
         };
         write!(
             f,

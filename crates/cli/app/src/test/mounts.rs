@@ -12,7 +12,7 @@ use synod_isolation::sandbox::{self, Sandbox};
 use synod_isolation::{DataCopy, resolve};
 use synod_spec::App;
 use synod_sys::lock::LockFile;
-use synod_sys::namespace::Network;
+use synod_sys::namespace::NetworkMode;
 use synod_term::Terminal;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -41,7 +41,7 @@ impl Mounts {
         fs::create_dir_all(&marker)
             .with_context(|| format!("cannot create {}", marker.display()))?;
         self.hidden.insert(marker);
-        Sandbox::enter(Network::Shared, &self.hidden)?.cover(&self.copy)
+        Sandbox::enter(NetworkMode::Shared, &self.hidden)?.cover(&self.copy)
     }
 }
 
@@ -63,7 +63,7 @@ pub(super) fn obstacle(
     if let Some(path) = needed.find(|path| directories.iter().any(|dir| path.starts_with(dir))) {
         return Ok(Some(format!("the test needs {}, which is inside `data`", path.display())));
     }
-    let refusal = sandbox::refusal(Network::Shared)?;
+    let refusal = sandbox::refusal(NetworkMode::Shared)?;
     Ok(refusal.map(|reason| format!("cannot create namespaces: {reason}")))
 }
 

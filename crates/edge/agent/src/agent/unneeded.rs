@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use synod_jobs::Assignment;
-use synod_sys::ownership::OwnedDirectory;
+use synod_sys::directory_lock::DirectoryLock;
 use synod_task::TaskKind;
 
 use super::Agent;
@@ -38,7 +38,7 @@ fn unneeded(assignment: &Assignment) -> Vec<PathBuf> {
 }
 
 fn delete(path: &Path) {
-    let deleted = OwnedDirectory::acquire(path).and_then(|owned| match owned {
+    let deleted = DirectoryLock::acquire(path).and_then(|owned| match owned {
         Some(_owned) => fs::remove_dir_all(path).map(|()| true),
         None => Ok(false),
     });

@@ -7,7 +7,7 @@ use std::path::Path;
 use synod_agent::offline;
 use synod_placement::{DataDirectories, Desired, ExitCause, Instance, InstanceStatus, Phase};
 use synod_spec::Service;
-use synod_sys::ownership::OwnedDirectory;
+use synod_sys::directory_lock::DirectoryLock;
 
 use crate::world::{World, instance, text, until};
 
@@ -48,7 +48,7 @@ async fn a_directory_is_made_and_owned_until_the_last_process_has_gone() {
     world.until("next-0-2", waits).await;
     world.stop("web-0-1").await;
     world.until("web-0-1", |status| status.phase == Phase::Stopping).await;
-    assert!(OwnedDirectory::acquire(&dir).unwrap().is_none());
+    assert!(DirectoryLock::acquire(&dir).unwrap().is_none());
     fs::write(world.work_dir().join("over"), "").unwrap();
     world.until_exited("web-0-1").await;
     world.until_running("next-0-2").await;
@@ -77,7 +77,7 @@ async fn whoever_waits_for_a_directory_can_be_stopped() {
     let world = World::new().await;
     let dir = world.work_dir().join("data");
     fs::create_dir(&dir).unwrap();
-    let ours = OwnedDirectory::acquire(&dir).unwrap().unwrap();
+    let ours = DirectoryLock::acquire(&dir).unwrap().unwrap();
     world.assign("web-0-1", &owner(&world, "web", &dir, "")).await;
     let reason = format!("process {}", std::process::id());
     let waits =

@@ -162,7 +162,7 @@ async fn what_ran_and_left_no_trace_is_lost_and_not_started_again() {
     std::fs::remove_dir_all(world.instance_dir("web-0-1")).unwrap();
     if let Some(cgroup) = record["cgroup"].as_str() {
         // Nobody else knows of it any more.
-        let cgroup = synod_sys::cgroup::Cgroup::at(cgroup.into());
+        let cgroup = synod_sys::cgroup::Cgroup::from_path(cgroup.into());
         cgroup.remove_within(crate::world::SOON).unwrap();
     }
     world.start_agent();
@@ -180,6 +180,6 @@ async fn a_shim_records_in_which_start_of_the_machine_its_processes_run() {
     world.until_running("web-0-1").await;
     let record = std::fs::read(world.instance_dir("web-0-1").join("start.json")).unwrap();
     let record: serde_json::Value = serde_json::from_slice(&record).unwrap();
-    assert_eq!(record["boot"].as_str(), synod_sys::process::boot().as_deref());
+    assert_eq!(record["boot"].as_str(), synod_sys::process::boot_id().as_deref());
     world.end().await;
 }

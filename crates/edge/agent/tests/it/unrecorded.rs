@@ -109,7 +109,7 @@ async fn a_slot_is_taken_until_the_last_process_has_gone() {
     fs::write(group.join("cgroup.procs"), std::process::id().to_string()).unwrap();
     edit(&world, "web-0-1", |value| {
         if let Some(real) = value["cgroup"].as_str() {
-            let real = synod_sys::cgroup::Cgroup::at(real.into());
+            let real = synod_sys::cgroup::Cgroup::from_path(real.into());
             real.remove_within(crate::world::SOON).unwrap();
         }
         value["cgroup"] = json!(group);

@@ -7,7 +7,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use synod_logs::Stream;
 use synod_placement::ExitCause;
 use synod_spec::Service;
-use synod_sys::user::User;
+use synod_sys::user::SystemUser;
 
 use crate::world::{World, text};
 
@@ -51,7 +51,7 @@ async fn an_instance_runs_as_its_user_who_owns_its_data() {
         return;
     }
     let world = World::new().await;
-    let other = User::find(OTHER).unwrap().unwrap();
+    let other = SystemUser::find(OTHER).unwrap().unwrap();
     let data = world.work_dir().join("pgdata");
     let mut service = world.script("echo $(id -un) $HOME $USER; touch $SYNOD_DATA/file; echo made");
     service.user = Some(OTHER.into());

@@ -31,7 +31,8 @@ impl Pulse {
         let (mut before, mut still) = (None, 0);
         while still < looks {
             sleep(LOOK).await;
-            let turns = self.process.and_then(|process| process::turns_at_rest(process.pid));
+            let turns =
+                self.process.and_then(|process| process::context_switches_if_idle(process.pid));
             still = if turns.is_some() && turns == before { still + 1 } else { 0 };
             before = turns;
         }

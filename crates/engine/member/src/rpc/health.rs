@@ -38,7 +38,7 @@ impl HostInspector {
 
     /// Reads files, so it may block.
     fn inspect(&self) -> (Option<DiskSpace>, Vec<CertificateExpiry>) {
-        let disk = synod_sys::file::room(&self.data_dir).map(|space| DiskSpace {
+        let disk = synod_sys::file::disk_space(&self.data_dir).map(|space| DiskSpace {
             free: space.free,
             size: space.size,
             needed: u64::from(self.segment_bytes) + largest_snapshot(&self.data_dir),

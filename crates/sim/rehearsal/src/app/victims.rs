@@ -10,7 +10,7 @@ use synod_client::Client;
 use synod_daemon::data_plane;
 use synod_datadir::{DataDir, LocalCluster, StoreChoice};
 use synod_spec::App;
-use synod_sys::lock::{Holder, LockFile};
+use synod_sys::lock::{LockFile, LockHolder};
 use synod_sys::process::Process;
 use synod_sys::signal::Signal;
 use tokio::sync::mpsc;
@@ -70,7 +70,7 @@ impl<'a> Victims<'a> {
     async fn kill(&self, victim: &Victim) -> Result<bool> {
         let process = match victim {
             Victim::Daemon => match LockFile::holder(&self.data_dir.lock())? {
-                Some(Holder::Process(pid)) => Process::find(pid),
+                Some(LockHolder::Process(pid)) => Process::find(pid),
                 _ => None,
             },
             Victim::DataPlane => data_plane::processes(self.data_dir)?.pop(),

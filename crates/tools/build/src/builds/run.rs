@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use synod_operation::{Failure, FailureKind, Interrupts, Reporter};
 use synod_spec::{Build, Service};
-use synod_sys::process::{Process, boot, signal_group};
+use synod_sys::process::{Process, boot_id, signal_group};
 use synod_sys::signal::Signal;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::process::{Child, Command};
@@ -112,7 +112,7 @@ async fn give_up(group: u32, leader: impl Future<Output = ()>, interrupts: &mut 
 
 /// Writes down which process builds. It outlives a command that is killed or loses its terminal.
 fn note(trace: &Path, pid: u32) -> Result<()> {
-    let noted = Process::find(pid).map(|process| (boot(), process.pid, process.start));
+    let noted = Process::find(pid).map(|process| (boot_id(), process.pid, process.start));
     fs::write(trace, serde_json::to_vec(&noted)?)
         .with_context(|| format!("cannot write {}", trace.display()))
 }
@@ -121,7 +121,7 @@ fn note(trace: &Path, pid: u32) -> Result<()> {
 fn left(trace: &Path) -> Option<u32> {
     let (of_boot, pid, start): (Option<String>, _, _) =
         serde_json::from_slice(&fs::read(trace).ok()?).ok()?;
-    (of_boot == boot() && Process { pid, start }.is_running()).then_some(pid)
+    (of_boot == boot_id() && Process { pid, start }.is_running()).then_some(pid)
 }
 
 async fn follow(

@@ -7,7 +7,7 @@ use synod_diagnosis::{Cause, Reason};
 pub fn full(data_dir: &DataDir) -> Option<Cause> {
     let needed =
         u64::from(synod_member::MemberOptions::new(data_dir.store()).replica.segment_bytes);
-    let room = synod_sys::file::room(data_dir.path())?;
+    let room = synod_sys::file::disk_space(data_dir.path())?;
     if room.free >= needed || matches!(StoreChoice::of(data_dir), Ok(StoreChoice::Elsewhere(_))) {
         return None;
     }

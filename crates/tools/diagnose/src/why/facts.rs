@@ -118,7 +118,7 @@ fn of_service(
     let unready = status.instances.iter().filter_map(|report| report.status.as_ref());
     let unready = unready.filter(|status| !status.ready && !status.ports.is_empty());
     let others = unready.filter_map(|status| {
-        let listened = synod_sys::port::listened(status.pid?);
+        let listened = synod_sys::port::listening_ports(status.pid?);
         let is_own = listened.iter().any(|port| status.ports.values().any(|own| own == port));
         (!is_own).then_some(listened)
     });

@@ -9,8 +9,8 @@ use synod_base::Backoff;
 use synod_jobs::Assignment;
 use synod_placement::Instance;
 use synod_shim::InstanceDirectory;
-use synod_sys::ownership::{OwnedDirectory, owners};
-use synod_sys::process::variable;
+use synod_sys::directory_lock::{DirectoryLock, lock_holders};
+use synod_sys::process::env_var;
 use tokio::time::sleep;
 
 use super::InstanceTask;
@@ -28,14 +28,14 @@ impl InstanceTask {
         &mut self,
         assignment: &Assignment,
         run_as: Option<&RunAs>,
-    ) -> Result<Option<Option<OwnedDirectory>>, StartError> {
+    ) -> Result<Option<Option<DirectoryLock>>, StartError> {
         let Instance { slot, directory, .. } = *assignment.instance;
         let Some(dir) = assignment.job.spec.numbered_data_dir(slot, directory) else {
             return Ok(Some(None));
         };
         let mut look = POLL.min;
         loop {
-            let owned = make(&dir).and_then(|()| OwnedDirectory::acquire(&dir));
+            let owned = make(&dir).and_then(|()| DirectoryLock::acquire(&dir));
             match owned {
                 Ok(Some(owned)) => {
                     // Only now: others that have it may be filling it.
@@ -67,9 +67,9 @@ fn make(dir: &Path) -> io::Result<()> {
 
 /// Who owns the directory. One that another daemon runs is unknown to the commands that one asks here.
 fn waits_for(dir: &Path, data_dir: &Path) -> String {
-    let owners = owners(dir);
+    let owners = lock_holders(dir);
     let service = owners.iter().find_map(|&pid| {
-        let (app, service) = (variable(pid, "SYNOD_APP")?, variable(pid, "SYNOD_SERVICE")?);
+        let (app, service) = (env_var(pid, "SYNOD_APP")?, env_var(pid, "SYNOD_SERVICE")?);
         Some(format!("service {service} of app {app}, process {pid}"))
     });
     let owner = service.or_else(|| Some(format!("process {}", owners.first()?)));

@@ -13,10 +13,10 @@ use synod_shim::protocol::ShimStatus;
 use synod_shim::{MARK, ShimLink, ShimSpec};
 use synod_spec::{Kind, Port, Service};
 use synod_sys::clock::now_ms;
-use synod_sys::limit::given_open_files;
-use synod_sys::ownership::OwnedDirectory;
+use synod_sys::directory_lock::DirectoryLock;
+use synod_sys::limit::initial_open_files;
 use synod_sys::signal::Signal;
-use synod_sys::user::User;
+use synod_sys::user::SystemUser;
 use tokio::time::{Instant, timeout_at};
 
 use super::{InstanceTask, Wanted, lost};
@@ -119,7 +119,7 @@ impl InstanceTask {
             // Some programs end with their input: watchers, and servers with a prompt.
             open_input: service.kind == Kind::Service && !service.close_stdin,
             is_service: service.kind == Kind::Service,
-            open_files: Some(around.open_files.unwrap_or_else(given_open_files)),
+            open_files: Some(around.open_files.unwrap_or_else(initial_open_files)),
             umask: around.umask,
             is_alone: false,
         };
@@ -162,7 +162,7 @@ impl InstanceTask {
         assignment: &Assignment,
         around: &CallerEnvironment,
         ports: &BTreeMap<String, u16>,
-        user: Option<&User>,
+        user: Option<&SystemUser>,
     ) -> Option<(Vec<String>, BTreeMap<String, String>)> {
         let mut addresses = self.context.addresses.clone();
         let told_by = Instant::now() + ADDRESSES_MAX;
@@ -218,7 +218,7 @@ impl InstanceTask {
         spec: &ShimSpec,
         record: &AssignmentRecord,
         caller: &CallerEnvironment,
-        data: Option<OwnedDirectory>,
+        data: Option<DirectoryLock>,
     ) -> Result<(ShimLink, ShimStatus), std::io::Error> {
         self.status.reason = None;
         self.write_records(record, &spec.environment)?;

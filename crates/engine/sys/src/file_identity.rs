@@ -6,16 +6,16 @@ use std::os::unix::fs::MetadataExt;
 
 /// A rename keeps both numbers. A copy may get the same inode, but not the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Birth {
+pub struct FileIdentity {
     pub inode: u64,
     /// Nanoseconds since the Unix epoch; `None` where the file system does not keep the time.
     pub time_ns: Option<u64>,
 }
 
-impl Birth {
+impl FileIdentity {
     /// # Errors
     /// When the file system does not answer.
-    pub fn of(file: &File) -> io::Result<Self> {
+    pub fn from_file(file: &File) -> io::Result<Self> {
         Ok(Self { inode: file.metadata()?.ino(), time_ns: time_ns(file) })
     }
 
@@ -31,8 +31,8 @@ impl Birth {
 fn time_ns(file: &File) -> Option<u64> {
     use rustix::fs::{AtFlags, StatxFlags, statx};
 
-    let found = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::BTIME).ok()?;
-    let is_kept = found.stx_mask & StatxFlags::BTIME.bits() != 0;
-    let seconds = u64::try_from(found.stx_btime.tv_sec).ok().filter(|_| is_kept)?;
-    seconds.checked_mul(1_000_000_000)?.checked_add(found.stx_btime.tv_nsec.into())
+    let stat = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::BTIME).ok()?;
+    let is_supported = stat.stx_mask & StatxFlags::BTIME.bits() != 0;
+    let seconds = u64::try_from(stat.stx_btime.tv_sec).ok().filter(|_| is_supported)?;
+    seconds.checked_mul(1_000_000_000)?.checked_add(stat.stx_btime.tv_nsec.into())
 }

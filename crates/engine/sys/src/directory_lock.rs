@@ -13,14 +13,14 @@ use std::path::Path;
 use rustix::fs::{FlockOperation, flock};
 
 /// Programs that inherit the descriptor find it from here on: scripts use small numbers themselves.
-const NUMBER_MIN: RawFd = 200;
+const INHERITED_FD_MIN: RawFd = 200;
 
 /// A directory that this process owns, alone or with those that it handed the descriptor on to.
 #[derive(Debug)]
 #[must_use]
-pub struct OwnedDirectory(File);
+pub struct DirectoryLock(File);
 
-impl OwnedDirectory {
+impl DirectoryLock {
     /// Owns the directory from now on. `None` when another process does.
     ///
     /// # Errors
@@ -44,24 +44,24 @@ impl OwnedDirectory {
             return Ok(None);
         }
         // Where so high a number is not allowed, any will do.
-        let moved = rustix::io::fcntl_dupfd_cloexec(&directory, NUMBER_MIN);
+        let moved = rustix::io::fcntl_dupfd_cloexec(&directory, INHERITED_FD_MIN);
         Ok(Some(Self(moved.map_or(directory, File::from))))
     }
 
-    pub(crate) fn number(&self) -> RawFd {
+    pub(crate) fn raw_fd(&self) -> RawFd {
         self.0.as_raw_fd()
     }
 }
 
-impl From<OwnedDirectory> for OwnedFd {
-    fn from(owned: OwnedDirectory) -> Self {
-        owned.0.into()
+impl From<DirectoryLock> for OwnedFd {
+    fn from(lock: DirectoryLock) -> Self {
+        lock.0.into()
     }
 }
 
 /// The processes that own the directory, as far as this user may know them.
 #[must_use]
-pub fn owners(path: &Path) -> Vec<u32> {
+pub fn lock_holders(path: &Path) -> Vec<u32> {
     crate::process::with_lock(path)
 }
 
@@ -70,25 +70,25 @@ mod tests {
     use std::io::Read;
 
     use super::*;
-    use crate::spawn::{Spawn, Streams, pipe};
+    use crate::spawn::{ChildStdio, SpawnOptions, pipe};
 
     #[test]
-    fn a_directory_is_owned_until_the_last_heir_has_gone() {
+    fn lock_is_held_until_last_inheritor_exits() {
         let dir = tempfile::tempdir().unwrap();
         let (path, link) = (dir.path().join("data"), dir.path().join("link"));
         std::fs::create_dir(&path).unwrap();
         std::os::unix::fs::symlink(&path, &link).unwrap();
-        let owned = OwnedDirectory::acquire(&path).unwrap().unwrap();
-        assert!(OwnedDirectory::acquire(&link).unwrap().is_none());
-        assert_eq!(owners(&link), [std::process::id()]);
-        let owned = OwnedDirectory::inherited(owned.into()).unwrap().unwrap();
+        let lock = DirectoryLock::acquire(&path).unwrap().unwrap();
+        assert!(DirectoryLock::acquire(&link).unwrap().is_none());
+        assert_eq!(lock_holders(&link), [std::process::id()]);
+        let lock = DirectoryLock::inherited(lock.into()).unwrap().unwrap();
 
         // The heir is a child of what was started, and outlives it.
         let (read, write) = pipe().unwrap();
         let (hold, release) = (dir.path().join("hold"), "while [ -e hold ]; do sleep 0.01; done");
         std::fs::write(&hold, "").unwrap();
         let script = format!("( {release} ) > /dev/null 2>&1 & echo started");
-        let spawn = Spawn {
+        let spawn = SpawnOptions {
             program: "/bin/sh".into(),
             args: vec!["sh".into(), "-c".into(), script.into()],
             environment: std::env::vars_os().collect(),
@@ -99,25 +99,25 @@ mod tests {
             open_files: None,
             umask: None,
         };
-        let output = Streams { stdin: None, stdout: write.try_clone().unwrap(), stderr: write };
-        spawn.start(output, Some(&owned)).unwrap();
+        let output = ChildStdio { stdin: None, stdout: write.try_clone().unwrap(), stderr: write };
+        spawn.start(output, Some(&lock)).unwrap();
         let mut text = String::new();
         File::from(read).read_to_string(&mut text).unwrap();
-        drop(owned);
-        assert!(OwnedDirectory::acquire(&path).unwrap().is_none());
+        drop(lock);
+        assert!(DirectoryLock::acquire(&path).unwrap().is_none());
         // Who is just being started by the heir, or by another test, owns it for a moment, too.
-        assert!(!owners(&path).is_empty());
+        assert!(!lock_holders(&path).is_empty());
         std::fs::remove_file(&hold).unwrap();
-        while OwnedDirectory::acquire(&path).unwrap().is_none() {
+        while DirectoryLock::acquire(&path).unwrap().is_none() {
             std::thread::yield_now();
         }
         assert_eq!(std::fs::read_dir(&path).unwrap().count(), 0);
     }
 
     #[test]
-    fn only_directories_are_owned() {
+    fn rejects_regular_files() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        assert!(OwnedDirectory::acquire(file.path()).is_err());
-        assert!(OwnedDirectory::inherited(file.into_file().into()).unwrap().is_none());
+        assert!(DirectoryLock::acquire(file.path()).is_err());
+        assert!(DirectoryLock::inherited(file.into_file().into()).unwrap().is_none());
     }
 }
