@@ -41,7 +41,7 @@ fn declared_to_running(bencher: divan::Bencher<'_, '_>) {
         AgentOptions::new("local", data.path(), Arc::new(store.clone()), gateway, tasks.child());
     runtime.block_on(async {
         declare_app(&store).await;
-        tasks.spawn(TaskKind::errand("agent"), Agent::run(options));
+        tasks.spawn(TaskKind::transient("agent"), Agent::run(options));
         // The first one also waits for the agent to be there.
         run(&store, 0).await;
         stop(&store, 0).await;

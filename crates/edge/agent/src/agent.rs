@@ -166,14 +166,20 @@ impl Agent {
             let statuses = Arc::new(Statuses::default());
 
             let kept = lease.clone();
-            tasks.spawn(TaskKind::lasting("node-lease"), async move { kept.keep_alive().await });
+            tasks.spawn(
+                TaskKind::long_running("node-lease"),
+                async move { kept.keep_alive().await },
+            );
             let node = announce(options.node.clone(), lease.clone(), writer.clone());
-            tasks.spawn(TaskKind::lasting("node-record"), node);
+            tasks.spawn(TaskKind::long_running("node-record"), node);
             let written = statuses.clone();
-            tasks.spawn(TaskKind::lasting("statuses"), async move { written.run(&writer).await });
+            tasks.spawn(
+                TaskKind::long_running("statuses"),
+                async move { written.run(&writer).await },
+            );
             let book = Addresses::of_node(store.clone(), &options.node).watch(None).await?;
             let (addresses, known) = watch::channel(Arc::new(book.entries().clone()));
-            tasks.spawn(TaskKind::lasting("addresses"), book.publish(addresses));
+            tasks.spawn(TaskKind::long_running("addresses"), book.publish(addresses));
 
             let (finished, mut ends) = mpsc::channel(FINISHED_AHEAD);
             let context = Arc::new(Context {
@@ -365,7 +371,7 @@ impl Agent {
     fn spawn(&self, key: Key, task: impl Future<Output = ()> + Send + 'static) {
         // The loop learns of the end also when the task panics.
         let end = SendOnDrop { finished: self.finished.clone(), key, tasks: self.tasks.clone() };
-        self.tasks.spawn(TaskKind::errand("instance"), async move {
+        self.tasks.spawn(TaskKind::transient("instance"), async move {
             let _end = end;
             task.await;
         });
@@ -405,7 +411,7 @@ impl Drop for SendOnDrop {
             return;
         }
         let finished = self.finished.clone();
-        self.tasks.spawn(TaskKind::errand("instance-end"), async move {
+        self.tasks.spawn(TaskKind::transient("instance-end"), async move {
             let _ = finished.send(key).await;
         });
     }

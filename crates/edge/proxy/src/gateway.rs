@@ -39,7 +39,7 @@ pub use self::routes::Routes;
 use crate::downstream::GATEWAY;
 use crate::{BindError, Counts, Options, Proxy, RequestSpan, Served};
 
-const FOLLOW: TaskKind = TaskKind::lasting("gateway");
+const FOLLOW: TaskKind = TaskKind::long_running("gateway");
 
 /// Listeners by their names.
 pub type Inherited = BTreeMap<String, TcpListener>;

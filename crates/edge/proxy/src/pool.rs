@@ -49,7 +49,7 @@ const LEAVING_MAX: Duration = Duration::from_secs(1);
 pub(crate) const STREAM_WINDOW: u32 = 64 * 1024;
 pub(crate) const CONNECTION_WINDOW: u32 = 1024 * 1024;
 
-const DRIVE: TaskKind = TaskKind::errand("proxy-upstream");
+const DRIVE: TaskKind = TaskKind::transient("proxy-upstream");
 
 /// All buckets, by endpoint and protocol.
 pub(crate) struct Pool {

@@ -26,9 +26,9 @@ use crate::spans::Spans;
 use crate::traffic::Traffic;
 use crate::{Counters, Counts, Options, RequestSpan, Served, Withdrawal};
 
-const ACCEPT: TaskKind = TaskKind::lasting("proxy-accept").waits();
-const CONNECTION: TaskKind = TaskKind::errand("proxy-connection").waits();
-const SWEEP: TaskKind = TaskKind::lasting("proxy-sweep");
+const ACCEPT: TaskKind = TaskKind::long_running("proxy-accept").graceful();
+const CONNECTION: TaskKind = TaskKind::transient("proxy-connection").graceful();
+const SWEEP: TaskKind = TaskKind::long_running("proxy-sweep");
 /// How long connections that nobody uses any more get to be closed.
 const UPSTREAMS_DEADLINE: Duration = Duration::from_secs(1);
 /// How often old connections to endpoints are looked for.

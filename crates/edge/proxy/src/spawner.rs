@@ -3,9 +3,9 @@
 use std::future::Future;
 
 use hyper::rt::Executor;
-use synod_task::{Outcome, TaskKind, Tasks};
+use synod_task::{TaskKind, TaskOutput, Tasks};
 
-const STREAM: TaskKind = TaskKind::errand("proxy-stream").waits();
+const STREAM: TaskKind = TaskKind::transient("proxy-stream").graceful();
 
 /// Starts tasks below one node of the tree.
 #[derive(Clone)]
@@ -22,7 +22,7 @@ impl Spawner {
 impl<F> Executor<F> for Spawner
 where
     F: Future + Send + 'static,
-    F::Output: Outcome,
+    F::Output: TaskOutput,
 {
     fn execute(&self, future: F) {
         self.tasks.spawn(STREAM, future);

@@ -14,7 +14,7 @@ use crate::hold::{Failed, Wait};
 use crate::pool::connect;
 use crate::snapshot::Snapshot;
 
-const TUNNEL: TaskKind = TaskKind::errand("proxy-tunnel");
+const TUNNEL: TaskKind = TaskKind::transient("proxy-tunnel");
 
 /// Joins two connections once both have switched protocols.
 pub(crate) fn join(tasks: &Tasks, client: OnUpgrade, endpoint: OnUpgrade, held: Held) {

@@ -20,7 +20,7 @@ use crate::rpc::UnaryRequest;
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const LEADERLESS_MAX: Duration = Duration::from_secs(4);
 
-const LEADER_CHECK: TaskKind = TaskKind::lasting("etcd-member");
+const LEADER_CHECK: TaskKind = TaskKind::long_running("etcd-member");
 
 /// A connection to one of the members, made when it is needed and again when it breaks.
 #[derive(Clone, Debug)]

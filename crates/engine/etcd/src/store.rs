@@ -39,7 +39,7 @@ const TTL_SECONDS: std::ops::RangeInclusive<u64> = 1..=9_000_000_000;
 /// Batches that wait for a watcher. The rest waits at etcd.
 const WATCH_BATCHES: usize = 4;
 
-const WATCH_FORWARDER: TaskKind = TaskKind::errand("etcd-watch");
+const WATCH_FORWARDER: TaskKind = TaskKind::transient("etcd-watch");
 
 /// Where etcd is, and what of it is ours.
 #[derive(Clone, Debug)]

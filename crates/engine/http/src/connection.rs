@@ -8,7 +8,7 @@ use synod_task::{BoxFuture, TaskKind, Tasks};
 
 use crate::{ByteStream, ClientBody};
 
-const SINGLE_REQUEST: TaskKind = TaskKind::errand("http-request");
+const SINGLE_REQUEST: TaskKind = TaskKind::transient("http-request");
 
 /// An HTTP/1 connection that supports upgrades. It closes once this handle and the last response
 /// are dropped.

@@ -32,7 +32,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 const READ_AHEAD_CHUNKS: usize = 4;
 
 /// Hands out a snapshot. Nobody loses anything with it but who reads.
-const SNAPSHOT_TASK: TaskKind = TaskKind::errand("snapshot");
+const SNAPSHOT_TASK: TaskKind = TaskKind::transient("snapshot");
 
 #[derive(Clone)]
 pub(crate) struct BackupSource {

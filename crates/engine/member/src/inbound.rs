@@ -10,10 +10,10 @@ use crate::core_thread::mailbox::{CoreMessage, Mailbox};
 use crate::rpc::RpcHandler;
 
 /// Answers a question. It ends with the member, and the asker hears that there is no answer.
-const RPC_TASK: TaskKind = TaskKind::errand("answer");
+const RPC_TASK: TaskKind = TaskKind::transient("answer");
 
 /// Finds out whether this member is one still. Whoever doubts it says so again.
-const EXCLUSION_CHECK_TASK: TaskKind = TaskKind::errand("doubt");
+const EXCLUSION_CHECK_TASK: TaskKind = TaskKind::transient("doubt");
 
 /// Takes what the transport brings. It runs on the transport's only thread and never waits.
 pub(crate) struct RaftPeerHandler {

@@ -319,13 +319,13 @@ impl Member {
             file,
             known: stored_peers.unwrap_or_else(|| self.known_peers.clone()),
         };
-        self.tasks.spawn(TaskKind::lasting("presence"), sync.run());
+        self.tasks.spawn(TaskKind::long_running("presence"), sync.run());
         let monitor = DivergenceMonitor::new(
             self.identity.member,
             self.leader.clone(),
             self.data_dir.clone(),
         );
-        self.tasks.spawn(TaskKind::lasting("checksums"), monitor.run());
+        self.tasks.spawn(TaskKind::long_running("checksums"), monitor.run());
     }
 
     /// Completes once a comparison of checksums with the reachable voters allows this member to serve clients. That

@@ -25,7 +25,7 @@ use crate::watch_forwarder;
 const WATCH_BATCHES: usize = 4;
 
 /// Moves batches to a watcher. It holds nothing that its end could lose.
-const WATCH_TASK: TaskKind = TaskKind::errand("watch");
+const WATCH_TASK: TaskKind = TaskKind::transient("watch");
 
 /// A handle to a member. Clones are the same store.
 ///

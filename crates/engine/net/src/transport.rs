@@ -473,8 +473,9 @@ impl TransportState {
         progress_store.with_detector(|detector| detector.remove(&incarnations.removed()));
         progress_store.save();
         let _runtime = self.runtime.enter();
-        self.tasks.spawn(TaskKind::lasting("notes"), Arc::clone(progress_store).publish());
-        self.tasks.spawn(TaskKind::errand("probation"), Arc::clone(progress_store).log_probation());
+        self.tasks.spawn(TaskKind::long_running("notes"), Arc::clone(progress_store).publish());
+        self.tasks
+            .spawn(TaskKind::transient("probation"), Arc::clone(progress_store).log_probation());
     }
 
     fn peer(&self, member: MemberId) -> Option<Arc<OutboundPeer>> {
@@ -511,7 +512,7 @@ impl TransportState {
         );
         let tasks = self.tasks.child();
         let _runtime = self.runtime.enter();
-        tasks.spawn(TaskKind::lasting("peer"), run);
+        tasks.spawn(TaskKind::long_running("peer"), run);
         PeerTask { peer, tasks }
     }
 }

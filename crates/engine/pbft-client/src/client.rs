@@ -25,7 +25,7 @@ const TIMEOUT_SLACK: Duration = Duration::from_millis(100);
 /// How long [`PbftClient::endorse`] waits for the handover that it has caused.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
 
-const SESSION: TaskKind = TaskKind::errand("quorum-session").vital();
+const SESSION: TaskKind = TaskKind::transient("quorum-session").critical();
 
 /// A PBFT store, through one session with all its members. Clones are the same client.
 ///

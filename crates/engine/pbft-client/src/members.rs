@@ -25,8 +25,8 @@ const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
 pub const OTHER_FOUNDERS: &str = "the members were founded with another roster; use the file that \
                                   they were first started with, or one from `synod roster export`";
 
-const FOLLOW: TaskKind = TaskKind::errand("quorum-roster");
-const LINK: TaskKind = TaskKind::errand("quorum-link");
+const FOLLOW: TaskKind = TaskKind::transient("quorum-roster");
+const LINK: TaskKind = TaskKind::transient("quorum-link");
 
 #[derive(Debug)]
 pub(crate) struct MemberPool {

@@ -21,7 +21,7 @@ use crate::members::{ConnectedRoster, MemberPool};
 /// The pause before a member that gave no useful hint is asked again.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-const NOTIFIER: TaskKind = TaskKind::errand("quorum-bell");
+const NOTIFIER: TaskKind = TaskKind::transient("quorum-bell");
 
 type RevisionSenders = Arc<Mutex<BTreeMap<KeyspaceId, watch::Sender<Revision>>>>;
 

@@ -32,7 +32,7 @@ const HEADER_BYTES: usize = 32 + 8 + 8 + 1 + 4 + 64;
 /// What stands before each call.
 const LENGTH_BYTES: usize = 4;
 
-const LATE_REPLIES: TaskKind = TaskKind::errand("quorum-hearing");
+const LATE_REPLIES: TaskKind = TaskKind::transient("quorum-hearing");
 
 pub(crate) enum SessionJob {
     /// A request of its own, whose caller takes the replies.

@@ -19,7 +19,7 @@ const IDLE_DELAY: Duration = Duration::from_millis(10);
 /// The pause after a read without a result.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-const WATCH: TaskKind = TaskKind::errand("quorum-watch");
+const WATCH: TaskKind = TaskKind::transient("quorum-watch");
 
 type WatchBatchSender = mpsc::Sender<Result<WatchBatch, Error>>;
 

@@ -38,8 +38,8 @@ const HEADER_BYTES_MAX: usize = 64;
 /// The feature level that brings streams.
 const STREAMS_LEVEL: u32 = 4;
 
-const LINK: TaskKind = TaskKind::errand("store-link").vital();
-const PUMP: TaskKind = TaskKind::errand("store-flow");
+const LINK: TaskKind = TaskKind::transient("store-link").critical();
+const PUMP: TaskKind = TaskKind::transient("store-flow");
 
 /// A store elsewhere, over one connection to one of its members. Clones are the same client.
 ///

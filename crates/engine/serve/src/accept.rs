@@ -21,7 +21,7 @@ pub(crate) async fn accept(
     front: Arc<dyn Front>,
     tasks: Tasks,
 ) {
-    let kind = TaskKind::errand(counters.front).waits();
+    let kind = TaskKind::transient(counters.front).graceful();
     loop {
         let client = match listener.accept().await {
             Ok(client) => client,

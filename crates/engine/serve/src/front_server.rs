@@ -36,7 +36,7 @@ impl FrontServer {
         for listener in self.listeners {
             let (limit, front) = (self.limit.clone(), Arc::clone(&self.front));
             let accept_loop = accept(listener, limit, Arc::clone(&counters), front, tasks.clone());
-            tasks.spawn(TaskKind::lasting(self.name), accept_loop);
+            tasks.spawn(TaskKind::long_running(self.name), accept_loop);
         }
     }
 }

@@ -10,7 +10,7 @@ pub struct TaskKind {
     /// The name in logs and in the result of a shutdown.
     pub name: &'static str,
     /// How long it runs.
-    pub life: Life,
+    pub lifetime: TaskLifetime,
     pub on_cancel: OnCancel,
     /// What an error or a panic means.
     pub on_failure: OnFailure,
@@ -20,39 +20,39 @@ impl TaskKind {
     /// A task that ends when its work is done, and whose failure is logged. Fits what serves one
     /// connection or answers one question.
     #[must_use]
-    pub const fn errand(name: &'static str) -> Self {
+    pub const fn transient(name: &'static str) -> Self {
         let (on_cancel, on_failure) = (OnCancel::Abort, OnFailure::Log);
-        Self { name, life: Life::Errand, on_cancel, on_failure }
+        Self { name, lifetime: TaskLifetime::Transient, on_cancel, on_failure }
     }
 
     /// A task that others rely on until it is cancelled: it accepts, follows or renews. If it ends
     /// before, in whatever way, the node stops.
     #[must_use]
-    pub const fn lasting(name: &'static str) -> Self {
+    pub const fn long_running(name: &'static str) -> Self {
         let (on_cancel, on_failure) = (OnCancel::Abort, OnFailure::StopNode);
-        Self { name, life: Life::Lasting, on_cancel, on_failure }
+        Self { name, lifetime: TaskLifetime::LongRunning, on_cancel, on_failure }
     }
 
     /// The same, but it ends by itself after cancellation and is waited for.
     #[must_use]
-    pub const fn waits(self) -> Self {
+    pub const fn graceful(self) -> Self {
         Self { on_cancel: OnCancel::Wait, ..self }
     }
 
     /// The same, but its failure stops the node.
     #[must_use]
-    pub const fn vital(self) -> Self {
+    pub const fn critical(self) -> Self {
         Self { on_failure: OnFailure::StopNode, ..self }
     }
 }
 
 /// How long a task runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Life {
+pub enum TaskLifetime {
     /// Until its work is done.
-    Errand,
+    Transient,
     /// Until it is cancelled. Ending before is a failure.
-    Lasting,
+    LongRunning,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,19 +74,19 @@ pub enum OnFailure {
 }
 
 /// What a task's future may return: nothing, or a result whose error is a failure.
-pub trait Outcome {
+pub trait TaskOutput {
     /// The failure in one line, if it is one.
-    fn failure(self) -> Option<String>;
+    fn into_failure(self) -> Option<String>;
 }
 
-impl Outcome for () {
-    fn failure(self) -> Option<String> {
+impl TaskOutput for () {
+    fn into_failure(self) -> Option<String> {
         None
     }
 }
 
-impl<E: Display> Outcome for Result<(), E> {
-    fn failure(self) -> Option<String> {
+impl<E: Display> TaskOutput for Result<(), E> {
+    fn into_failure(self) -> Option<String> {
         self.err().map(|error| format!("{error:#}"))
     }
 }

@@ -14,9 +14,9 @@ mod kind;
 mod runtime;
 mod tasks;
 
-pub use kind::{Life, OnCancel, OnFailure, Outcome, TaskKind};
+pub use kind::{OnCancel, OnFailure, TaskKind, TaskLifetime, TaskOutput};
 pub use runtime::block_on;
-pub use tasks::{Failure, Overdue, Tasks};
+pub use tasks::{AbortedTasks, TaskFailure, Tasks};
 
 /// A boxed future. Its code is compiled in the crate that boxes it, whereas the body of an
 /// `async fn` is compiled in every crate that awaits it.

@@ -15,12 +15,12 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::{BoxFuture, Life, OnCancel, OnFailure, Outcome, TaskKind};
+use crate::{BoxFuture, OnCancel, OnFailure, TaskKind, TaskLifetime, TaskOutput};
 
 /// A node of the task tree. Clones are the same node.
 #[derive(Clone, Debug)]
 pub struct Tasks {
-    root: Arc<Root>,
+    root: Arc<TaskRegistry>,
     /// The ids from the root to this node; a task belongs to every node whose path begins its own.
     path: Arc<[u64]>,
     token: CancellationToken,
@@ -28,16 +28,16 @@ pub struct Tasks {
 
 /// What all nodes of a tree share.
 #[derive(Debug)]
-struct Root {
+struct TaskRegistry {
     next_id: AtomicU64,
-    running: Mutex<BTreeMap<u64, Running>>,
+    running: Mutex<BTreeMap<u64, RunningTask>>,
     /// Marked changed whenever a task ends.
-    ended: watch::Sender<()>,
-    failure: watch::Sender<Option<Failure>>,
+    task_exited: watch::Sender<()>,
+    failure: watch::Sender<Option<TaskFailure>>,
 }
 
 #[derive(Debug)]
-struct Running {
+struct RunningTask {
     name: &'static str,
     path: Arc<[u64]>,
     /// `None` for the moment between registering and spawning.
@@ -46,13 +46,13 @@ struct Running {
 
 /// Why the node must stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure {
+pub struct TaskFailure {
     pub task: &'static str,
     /// Its error, or the panic's message.
     pub reason: String,
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for TaskFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "task {} failed: {}", self.task, self.reason)
     }
@@ -61,7 +61,7 @@ impl fmt::Display for Failure {
 /// The tasks that outlived a shutdown's deadline and were aborted, by name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
-pub struct Overdue(pub Vec<&'static str>);
+pub struct AbortedTasks(pub Vec<&'static str>);
 
 impl Default for Tasks {
     fn default() -> Self {
@@ -73,10 +73,10 @@ impl Tasks {
     /// The root of a new tree.
     #[must_use]
     pub fn new() -> Self {
-        let root = Root {
+        let root = TaskRegistry {
             next_id: AtomicU64::new(0),
             running: Mutex::default(),
-            ended: watch::Sender::new(()),
+            task_exited: watch::Sender::new(()),
             failure: watch::Sender::new(None),
         };
         Self { root: Arc::new(root), path: Arc::from([]), token: CancellationToken::new() }
@@ -97,7 +97,7 @@ impl Tasks {
     pub fn spawn<F>(&self, kind: TaskKind, future: F)
     where
         F: Future + Send + 'static,
-        F::Output: Outcome,
+        F::Output: TaskOutput,
     {
         self.spawn_erased(kind, Box::pin(future));
     }
@@ -113,10 +113,10 @@ impl Tasks {
     /// Not generic, so that all tasks share one instantiation of tokio's task harness.
     fn spawn_erased(&self, kind: TaskKind, future: Pin<Box<dyn TaskFuture>>) {
         let id = self.root.new_id();
-        let running = Running { name: kind.name, path: self.path.clone(), abort: None };
+        let running = RunningTask { name: kind.name, path: self.path.clone(), abort: None };
         self.root.running().insert(id, running);
         // Made here and not in the future, so that a task dropped before its first poll is removed.
-        let registration = Registration { root: self.root.clone(), id };
+        let registration = TaskRegistration { root: self.root.clone(), id };
         let token = self.token.clone();
         let handle = tokio::spawn(async move {
             let registration = registration;
@@ -146,7 +146,7 @@ impl Tasks {
 
     /// Completes with the first failure, anywhere in the tree, of a task that stops the node.
     /// Cancel safe.
-    pub async fn failed(&self) -> Failure {
+    pub async fn failed(&self) -> TaskFailure {
         let mut failure = self.root.failure.subscribe();
         let failure = failure.wait_for(Option::is_some).await;
         let failure = failure.expect("self keeps the sender");
@@ -156,31 +156,31 @@ impl Tasks {
     /// The names of the running tasks of this node and below, oldest first.
     #[must_use]
     pub fn running(&self) -> Vec<&'static str> {
-        self.root.under(&self.path).names()
+        self.root.subtree(&self.path).names()
     }
 
     /// Cancels this node and everything below it, and waits until all its tasks have ended. Those
     /// that still run after `deadline` are aborted without further waiting, and named.
     ///
     /// A task must not shut down a node that it belongs to: it would wait for itself.
-    pub async fn shutdown(&self, deadline: Duration) -> Overdue {
+    pub async fn shutdown(&self, deadline: Duration) -> AbortedTasks {
         self.cancel();
-        let mut ended = self.root.ended.subscribe();
+        let mut task_exited = self.root.task_exited.subscribe();
         let joined = async {
-            while !self.root.under(&self.path).is_empty() {
-                ended.changed().await.expect("self keeps the sender");
+            while !self.root.subtree(&self.path).is_empty() {
+                task_exited.changed().await.expect("self keeps the sender");
             }
         };
         if tokio::time::timeout(deadline, joined).await.is_ok() {
-            return Overdue(Vec::new());
+            return AbortedTasks(Vec::new());
         }
-        let left = self.root.under(&self.path);
-        for task in left.0.iter().filter_map(|(_, abort)| abort.as_ref()) {
+        let remaining = self.root.subtree(&self.path);
+        for task in remaining.0.iter().filter_map(|(_, abort)| abort.as_ref()) {
             task.abort();
         }
-        let overdue = Overdue(left.names());
-        tracing::warn!(tasks = ?overdue.0, "tasks outlived their deadline and were aborted");
-        overdue
+        let aborted = AbortedTasks(remaining.names());
+        tracing::warn!(tasks = ?aborted.0, "tasks outlived their deadline and were aborted");
+        aborted
     }
 }
 
@@ -197,27 +197,27 @@ impl Subtree {
     }
 }
 
-impl Root {
+impl TaskRegistry {
     fn new_id(&self) -> u64 {
         self.next_id.fetch_add(1, Ordering::Relaxed)
     }
 
     /// No code that may panic runs under this lock, so poison cannot mean a torn map.
-    fn running(&self) -> MutexGuard<'_, BTreeMap<u64, Running>> {
+    fn running(&self) -> MutexGuard<'_, BTreeMap<u64, RunningTask>> {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn under(&self, path: &[u64]) -> Subtree {
+    fn subtree(&self, path: &[u64]) -> Subtree {
         let running = self.running();
-        let below = running.values().filter(|task| task.path.starts_with(path));
-        Subtree(below.map(|task| (task.name, task.abort.clone())).collect())
+        let tasks = running.values().filter(|task| task.path.starts_with(path));
+        Subtree(tasks.map(|task| (task.name, task.abort.clone())).collect())
     }
 
     fn on_failure(&self, kind: TaskKind, reason: String) {
         match kind.on_failure {
             OnFailure::Log => tracing::warn!(task = kind.name, reason, "task failed"),
             OnFailure::StopNode => {
-                let failed = Failure { task: kind.name, reason };
+                let failed = TaskFailure { task: kind.name, reason };
                 self.failure.send_if_modified(|failure| {
                     let first = failure.is_none();
                     failure.get_or_insert_with(|| failed.clone());
@@ -234,15 +234,15 @@ impl Root {
 }
 
 /// Keeps a task in the list of running ones; its future drops it however it ends.
-struct Registration {
-    root: Arc<Root>,
+struct TaskRegistration {
+    root: Arc<TaskRegistry>,
     id: u64,
 }
 
-impl Drop for Registration {
+impl Drop for TaskRegistration {
     fn drop(&mut self) {
         self.root.running().remove(&self.id);
-        self.root.ended.send_replace(());
+        self.root.task_exited.send_replace(());
     }
 }
 
@@ -252,9 +252,9 @@ trait TaskFuture: Send {
     fn poll_task(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<String>>;
 }
 
-impl<F: Future<Output: Outcome> + Send> TaskFuture for F {
+impl<F: Future<Output: TaskOutput> + Send> TaskFuture for F {
     fn poll_task(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<String>> {
-        self.poll(cx).map(Outcome::failure)
+        self.poll(cx).map(TaskOutput::into_failure)
     }
 }
 
@@ -265,21 +265,21 @@ async fn drive(
     future: Pin<Box<dyn TaskFuture>>,
 ) -> Option<String> {
     let caught = catch_panic(future);
-    let ended = match kind.on_cancel {
+    let result = match kind.on_cancel {
         // Biased, so that a cancelled node starts nothing new.
         OnCancel::Abort => tokio::select! {
             biased;
             () = token.cancelled() => return None,
-            ended = caught => ended,
+            result = caught => result,
         },
         OnCancel::Wait => caught.await,
     };
-    match ended {
+    match result {
         Ok(failure) => failure.or_else(|| {
-            let is_early = kind.life == Life::Lasting && !token.is_cancelled();
+            let is_early = kind.lifetime == TaskLifetime::LongRunning && !token.is_cancelled();
             is_early.then(|| "ended before its time".to_owned())
         }),
-        Err(panic) => Some(format!("panicked: {}", message(&*panic))),
+        Err(panic) => Some(format!("panicked: {}", panic_message(&*panic))),
     }
 }
 
@@ -295,7 +295,7 @@ async fn catch_panic(
     .await
 }
 
-fn message(panic: &(dyn Any + Send)) -> &str {
+fn panic_message(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<&str>().copied();
     text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("no message")
 }

@@ -56,7 +56,7 @@ impl Ahead {
         }
         let (claim, claimed) = oneshot::channel();
         pages.push((place, claim));
-        tasks.spawn(TaskKind::errand("events-ahead"), async move {
+        tasks.spawn(TaskKind::transient("events-ahead"), async move {
             // One that is not full would lack what comes before it is asked for.
             if let Some(page) = read.await.filter(|page| page.is_full)
                 && let Ok(Ok(reader)) = tokio::time::timeout(PATIENCE, claimed).await

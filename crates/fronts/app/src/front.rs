@@ -19,7 +19,7 @@ use crate::router::routes_below;
 use crate::state::AppApi;
 use crate::whose::Subject;
 
-const REQUEST: TaskKind = TaskKind::errand("api-request").waits();
+const REQUEST: TaskKind = TaskKind::transient("api-request").graceful();
 
 /// Bytes that an HTTP/2 client may send ahead per connection.
 const CONNECTION_WINDOW: u32 = 4 << 20;

@@ -109,7 +109,7 @@ impl Console {
         let grants = Arc::new(Grants::open(&directory)?);
         let versions = Versions::new(directory.join("versions"));
         tasks.spawn(
-            TaskKind::lasting("versions"),
+            TaskKind::long_running("versions"),
             versions.clone().keep(Arc::clone(&parts.store), parts.surroundings.clone()),
         );
         Ok(Self(Arc::new(Shared {

@@ -87,7 +87,7 @@ pub(crate) async fn stream(
     // A browser that does not read holds the reader back.
     let (to, mut events) = mpsc::channel(4);
     let tasks = console.tasks.clone();
-    tasks.spawn(TaskKind::errand("console-logs"), async move {
+    tasks.spawn(TaskKind::transient("console-logs"), async move {
         let mut feed = Feed { console, query, session, to: to.clone(), seen: HashSet::new() };
         tokio::select! {
             () = to.closed() => {}

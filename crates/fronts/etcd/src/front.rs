@@ -29,7 +29,7 @@ use crate::watchers::Hub;
 use crate::wire::Wire;
 use crate::{Options, gzip, http_api, json_api, neighbour, routes, unverified};
 
-const STANDING: TaskKind = TaskKind::lasting("etcd-standing");
+const STANDING: TaskKind = TaskKind::long_running("etcd-standing");
 
 /// Bytes that a client may send ahead per stream and per connection: a few of the longest requests.
 const STREAM_WINDOW: u32 = 1 << 20;

@@ -12,7 +12,7 @@ use crate::call::Shared;
 use crate::convert::attach_access;
 use crate::watchers::Waiting;
 
-const LEAVE: TaskKind = TaskKind::errand("etcd-leave-queue");
+const LEAVE: TaskKind = TaskKind::transient("etcd-leave-queue");
 
 /// To stand in a queue is to write to it, and to see who else does. The key there is attached to the
 /// caller's lease.

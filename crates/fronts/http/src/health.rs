@@ -27,7 +27,7 @@ pub(crate) async fn shutdown(
         api.request_shutdown();
     } else if api.ends_when_idle() {
         // The last apps may be on their way out, and then nobody asks again.
-        api.tasks().spawn(TaskKind::errand("idle-end"), end_with_the_last(api.clone()));
+        api.tasks().spawn(TaskKind::transient("idle-end"), end_with_the_last(api.clone()));
     }
     Ok((StatusCode::ACCEPTED, Json(Shutdown { stopping })))
 }

@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::rustls::ClientConfig;
 
-const CONNECTION: TaskKind = TaskKind::errand("otlp-backend");
+const CONNECTION: TaskKind = TaskKind::transient("otlp-backend");
 /// How long an answer may take.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 const ANSWER_BYTES_MAX: usize = 64 << 10;
@@ -219,7 +219,7 @@ impl Backend {
             Some(config) => connect_tls(stream, host, Arc::clone(config)).await?,
             None => Box::new(stream),
         };
-        HttpConnection::open(stream, &self.tasks, CONNECTION.waits())
+        HttpConnection::open(stream, &self.tasks, CONNECTION.graceful())
             .await
             .map_err(io::Error::other)
     }

@@ -22,7 +22,7 @@ use crate::message::Format;
 use crate::signal::{Signal, count};
 use crate::wire;
 
-const TASK: TaskKind = TaskKind::lasting("otlp-forwarder").waits();
+const TASK: TaskKind = TaskKind::long_running("otlp-forwarder").graceful();
 
 /// Bytes of one signal that wait, beside the request that is on its way.
 const WAITING_BYTES_MAX: usize = 4 << 20;

@@ -29,9 +29,9 @@ use crate::kept::Kept;
 use crate::options::DaemonOptions;
 use crate::programs;
 
-const KEEPER: TaskKind = TaskKind::errand("data-plane-keeper");
-const STEERING: TaskKind = TaskKind::lasting("data-plane").waits();
-const RETIRED: TaskKind = TaskKind::errand("data-plane-retired");
+const KEEPER: TaskKind = TaskKind::transient("data-plane-keeper");
+const STEERING: TaskKind = TaskKind::long_running("data-plane").graceful();
+const RETIRED: TaskKind = TaskKind::transient("data-plane-retired");
 
 /// Those that retire have a connection each.
 const CLIENTS_MAX: usize = 64;

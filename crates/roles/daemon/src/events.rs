@@ -33,7 +33,7 @@ pub(crate) async fn start(
     }
     let addresses = Addresses::of_node(store, &kept.node).watch(None).await?;
     let (published, known) = watch::channel(Arc::new(addresses.entries().clone()));
-    tasks.spawn(TaskKind::lasting("addresses-of-listeners"), addresses.publish(published));
+    tasks.spawn(TaskKind::long_running("addresses-of-listeners"), addresses.publish(published));
     let cache = AddressCache::new(known);
     let address = move |app: &str, to: &Listener| cache.service(app, &to.service, &to.port);
     let caller = Caller::new(Arc::new(address));
@@ -41,7 +41,10 @@ pub(crate) async fn start(
     let mut deliveries = subscriptions.deliveries(&kept.node, post);
     deliveries.companion = sagas.conductor(synod_sagas::by_http(caller));
     let _on_it = programs.enter();
-    tasks.spawn_boxed(TaskKind::lasting("deliveries").waits(), deliveries.run(tasks.child()));
+    tasks.spawn_boxed(
+        TaskKind::long_running("deliveries").graceful(),
+        deliveries.run(tasks.child()),
+    );
     Ok((subscriptions, sagas))
 }
 

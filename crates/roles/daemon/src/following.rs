@@ -17,7 +17,7 @@ const LOOK: Duration = Duration::from_secs(1);
 /// How long the first list may delay the daemon's start.
 const FIRST_MAX: Duration = Duration::from_secs(3);
 
-const FOLLOWING: TaskKind = TaskKind::lasting("store-members");
+const FOLLOWING: TaskKind = TaskKind::long_running("store-members");
 
 struct Following {
     data_dir: DataDir,

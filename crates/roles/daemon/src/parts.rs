@@ -90,7 +90,7 @@ impl Parts {
         let control = Loop::new(Arc::clone(store), LoopOptions::new(node.as_str(), now_ms));
         let cancelled = tasks.child();
         let run = control.run(Box::pin(async move { cancelled.cancelled().await }));
-        tasks.spawn(TaskKind::lasting("jobs-loop").waits(), run);
+        tasks.spawn(TaskKind::long_running("jobs-loop").graceful(), run);
 
         let programs = Programs::listen(data_dir, data_plane.view())?;
         let view = data_plane.view();
@@ -105,7 +105,7 @@ impl Parts {
         options.roster = roster;
         options.passes = Some(programs.passes().clone());
         let surroundings = options.surroundings.clone();
-        tasks.spawn(TaskKind::lasting("agent"), Agent::run(options));
+        tasks.spawn(TaskKind::long_running("agent"), Agent::run(options));
 
         let (subscriptions, sagas) = events::start(kept, now_ms, &programs, &tasks).await?;
         let told = timeline::Told {
@@ -120,11 +120,11 @@ impl Parts {
         timeline::start(told, &telemetry, now_ms, &tasks);
         let cluster = Arc::clone(&kept.cluster);
         let slow_writes = slow_writes::run(cluster, kept.sockets(), telemetry.clone());
-        tasks.spawn(TaskKind::lasting("slow-writes"), slow_writes);
+        tasks.spawn(TaskKind::long_running("slow-writes"), slow_writes);
         let usages = UsageReader::new(data_dir.path());
         let measured =
             measurements::run(Arc::clone(view), usages.clone(), telemetry.clone(), tasks.clone());
-        tasks.spawn(TaskKind::lasting("measurements").waits(), measured);
+        tasks.spawn(TaskKind::long_running("measurements").graceful(), measured);
         let fronts = tasks.child();
         let shown = synod_console::Parts {
             data_dir: data_dir.path().to_owned(),

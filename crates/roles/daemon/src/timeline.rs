@@ -47,11 +47,11 @@ pub(crate) fn start(told: Told, telemetry: &Telemetry, now_ms: fn() -> u64, task
     let jobs = Jobs::new(Arc::clone(&store));
     let watched = alarms::Watched { data_dir, jobs, keyspaces, sagas, view };
     let apps = run(store, telemetry.clone(), now_ms, tasks.clone());
-    tasks.spawn(TaskKind::lasting("timeline").waits(), apps);
+    tasks.spawn(TaskKind::long_running("timeline").graceful(), apps);
     let members = cluster::run(cluster, telemetry.clone(), now_ms);
-    tasks.spawn(TaskKind::lasting("timeline-of-members"), members);
+    tasks.spawn(TaskKind::long_running("timeline-of-members"), members);
     let alarms = alarms::run(watched, telemetry.clone(), now_ms);
-    tasks.spawn(TaskKind::lasting("alarms"), alarms);
+    tasks.spawn(TaskKind::long_running("alarms"), alarms);
 }
 
 /// Follows the apps until `tasks` are cancelled. What has happened before is not told again.

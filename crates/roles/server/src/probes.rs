@@ -28,10 +28,10 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 const ANSWER_MAX: Duration = Duration::from_secs(7);
 
 /// Both ends of a request that is passed on.
-const PASSED_ON: TaskKind = TaskKind::errand("early-request").waits();
+const PASSED_ON: TaskKind = TaskKind::transient("early-request").graceful();
 
 /// An HTTP/2 request that arrives before the store works.
-const EARLY_STREAM: TaskKind = TaskKind::errand("early-stream").waits();
+const EARLY_STREAM: TaskKind = TaskKind::transient("early-stream").graceful();
 
 /// What it may be ahead of its reader.
 const PIPE_BYTES: usize = 64 << 10;

@@ -269,7 +269,7 @@ async fn serve_clients(
     let Limits { quota_bytes, history, .. } = config.limits;
     if quota_bytes.is_some() || history.is_some() {
         let work = budgets::set(store, front.keyspace(), quota_bytes, history);
-        tasks.spawn(TaskKind::errand("budgets"), work);
+        tasks.spawn(TaskKind::transient("budgets"), work);
     }
     fronts.serve(front, &api, native);
     joined::forget(data_dir);

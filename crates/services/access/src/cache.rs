@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use crate::error::AccessError;
 use crate::state::State;
 
-const FOLLOW: TaskKind = TaskKind::lasting("access-cache");
+const FOLLOW: TaskKind = TaskKind::long_running("access-cache");
 
 /// How long news of the store may take to get here.
 const NEWS_MAX: Duration = Duration::from_secs(5);

@@ -138,7 +138,7 @@ impl Deliveries {
                 !is_down.load(Ordering::Acquire)
             }
         };
-        tasks.spawn(TaskKind::errand("events-of-app").waits(), async move {
+        tasks.spawn(TaskKind::transient("events-of-app").graceful(), async move {
             let Some(keyspace) = keyspace(&keyspaces, &name, &ends).await else { return };
             let steady = steady(&now_ms);
             let resident = Resident { app: apps.clone(), keyspace, ends: ends.child() };

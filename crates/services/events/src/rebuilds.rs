@@ -109,7 +109,7 @@ impl Rebuilds {
         self.clear(&app).await;
         let first = self.arranged(&app);
         let (arranged, receiver) = watch::channel(Arc::new(first));
-        tasks.spawn(TaskKind::errand("rebuilds-of-app"), async move {
+        tasks.spawn(TaskKind::transient("rebuilds-of-app"), async move {
             tokio::select! {
                 biased;
                 () = ends.cancelled() => {}

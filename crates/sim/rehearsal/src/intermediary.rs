@@ -17,8 +17,8 @@ use crate::effect::Said;
 use crate::intermediary::exchange::Exchange;
 use crate::{Answer, Call, Caller, Fault, Request, Storm};
 
-const LISTENER: TaskKind = TaskKind::errand("rehearsal-listener");
-const CALLER: TaskKind = TaskKind::errand("rehearsal-caller");
+const LISTENER: TaskKind = TaskKind::transient("rehearsal-listener");
+const CALLER: TaskKind = TaskKind::transient("rehearsal-caller");
 
 /// Kills are done one after the other, and each is waited for.
 const KILLS_WAITING_MAX: usize = 16;

@@ -34,7 +34,7 @@ use crate::start_failure;
 /// How long calls wait while no member can be reached: all of them come back, on a slow machine late.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-const KEEPER: TaskKind = TaskKind::lasting("member-keeper");
+const KEEPER: TaskKind = TaskKind::long_running("member-keeper");
 
 /// The members, running or not.
 #[derive(Clone, Debug)]

@@ -22,7 +22,7 @@ impl Agent {
         if paths.is_empty() {
             return;
         }
-        self.tasks.spawn(TaskKind::errand("unneeded-data"), async move {
+        self.tasks.spawn(TaskKind::transient("unneeded-data"), async move {
             let delete = move || paths.iter().for_each(|path| delete(path));
             // It ends by itself, and what it leaves is found by the next agent.
             let _ = tokio::task::spawn_blocking(delete).await;

@@ -74,7 +74,7 @@ impl World {
         options.shim = vec![shim_program().into()];
         options.log_limits = self.log_limits;
         options.lease_ttl = Duration::from_secs(1);
-        tasks.spawn(TaskKind::errand("agent"), Agent::run(options));
+        tasks.spawn(TaskKind::transient("agent"), Agent::run(options));
         self.agent = Some(tasks);
     }
 

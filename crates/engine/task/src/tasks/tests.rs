@@ -4,8 +4,8 @@ use tokio::sync::oneshot;
 
 use super::*;
 
-const GENEROUS: Duration = Duration::from_secs(20);
-const KIND: TaskKind = TaskKind::errand("subject");
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
+const KIND: TaskKind = TaskKind::transient("subject");
 
 /// Answers when it is dropped.
 fn drop_signal() -> (impl Send + 'static, oneshot::Receiver<()>) {
@@ -19,86 +19,86 @@ async fn panics(message: &str) {
 #[tokio::test]
 async fn shutdown_drops_abort_tasks() {
     let tasks = Tasks::new();
-    let (held, dropped) = drop_signal();
+    let (guard, dropped) = drop_signal();
     tasks.spawn(KIND, async move {
-        let _held = held;
+        let _guard = guard;
         pending::<()>().await;
     });
     assert_eq!(tasks.running(), ["subject"]);
-    assert_eq!(tasks.shutdown(GENEROUS).await, Overdue(vec![]));
+    assert_eq!(tasks.shutdown(SHUTDOWN_TIMEOUT).await, AbortedTasks(vec![]));
     assert!(dropped.await.is_err(), "the future was dropped, not completed");
     assert!(tasks.running().is_empty());
 }
 
 #[tokio::test]
-async fn shutdown_waits_for_tasks_that_finish_by_themselves() {
+async fn shutdown_waits_for_graceful_tasks() {
     let tasks = Tasks::new();
     let (done, was_done) = oneshot::channel();
-    let seen = tasks.clone();
-    tasks.spawn(KIND.waits(), async move {
-        seen.cancelled().await;
+    let handle = tasks.clone();
+    tasks.spawn(KIND.graceful(), async move {
+        handle.cancelled().await;
         tokio::task::yield_now().await;
         done.send("flushed").expect("the test listens");
     });
-    assert_eq!(tasks.shutdown(GENEROUS).await, Overdue(vec![]));
+    assert_eq!(tasks.shutdown(SHUTDOWN_TIMEOUT).await, AbortedTasks(vec![]));
     assert_eq!(was_done.await, Ok("flushed"));
 }
 
 #[tokio::test]
-async fn shutdown_names_and_aborts_what_outlives_the_deadline() {
+async fn shutdown_aborts_and_lists_overdue_tasks() {
     let tasks = Tasks::new();
-    let (held, dropped) = drop_signal();
-    tasks.spawn(TaskKind::errand("stuck").waits(), async move {
-        let _held = held;
+    let (guard, dropped) = drop_signal();
+    tasks.spawn(TaskKind::transient("stuck").graceful(), async move {
+        let _guard = guard;
         pending::<()>().await;
     });
-    assert_eq!(tasks.shutdown(Duration::from_millis(1)).await, Overdue(vec!["stuck"]));
+    assert_eq!(tasks.shutdown(Duration::from_millis(1)).await, AbortedTasks(vec!["stuck"]));
     assert!(dropped.await.is_err());
 }
 
 #[tokio::test]
-async fn a_child_is_cancelled_with_its_parent_and_never_the_other_way() {
+async fn cancellation_propagates_only_to_children() {
     let tasks = Tasks::new();
     let (left, right) = (tasks.child(), tasks.child());
-    left.child().spawn(TaskKind::errand("left"), pending::<()>());
-    right.spawn(TaskKind::errand("right"), pending::<()>());
-    assert_eq!(left.shutdown(GENEROUS).await, Overdue(vec![]));
+    left.child().spawn(TaskKind::transient("left"), pending::<()>());
+    right.spawn(TaskKind::transient("right"), pending::<()>());
+    assert_eq!(left.shutdown(SHUTDOWN_TIMEOUT).await, AbortedTasks(vec![]));
     assert_eq!(tasks.running(), ["right"]);
     assert!(left.is_cancelled() && !tasks.is_cancelled() && !right.is_cancelled());
-    assert_eq!(tasks.shutdown(GENEROUS).await, Overdue(vec![]));
+    assert_eq!(tasks.shutdown(SHUTDOWN_TIMEOUT).await, AbortedTasks(vec![]));
     assert!(right.is_cancelled() && tasks.running().is_empty());
 }
 
 #[tokio::test]
-async fn a_vital_task_that_panics_stops_the_node_with_its_message() {
+async fn critical_task_panic_is_fatal() {
     let tasks = Tasks::new();
-    tasks.child().spawn(KIND.vital(), panics("slot 7 is torn"));
+    tasks.child().spawn(KIND.critical(), panics("slot 7 is torn"));
     let failure = tasks.failed().await;
     assert_eq!(failure.to_string(), "task subject failed: panicked: slot 7 is torn");
 }
 
 #[tokio::test]
-async fn a_vital_task_that_errs_stops_the_node_and_the_first_reason_stays() {
+async fn keeps_first_fatal_error() {
     let tasks = Tasks::new();
-    tasks.spawn(KIND.vital(), async { Err("disk is gone") });
-    let first = Failure { task: "subject", reason: "disk is gone".into() };
+    tasks.spawn(KIND.critical(), async { Err("disk is gone") });
+    let first = TaskFailure { task: "subject", reason: "disk is gone".into() };
     assert_eq!(tasks.failed().await, first);
-    tasks.spawn(KIND.vital(), async { Err("later") });
-    assert_eq!(tasks.shutdown(GENEROUS).await, Overdue(vec![]));
+    tasks.spawn(KIND.critical(), async { Err("later") });
+    assert_eq!(tasks.shutdown(SHUTDOWN_TIMEOUT).await, AbortedTasks(vec![]));
     assert_eq!(tasks.failed().await, first);
 }
 
 #[tokio::test]
-async fn a_logged_failure_leaves_the_node_running() {
+async fn logged_failure_is_not_fatal() {
     let tasks = Tasks::new();
-    tasks.spawn(KIND.waits(), panics("one connection"));
-    tasks.spawn(KIND.waits(), async { Err("another") });
-    assert_eq!(tasks.shutdown(GENEROUS).await, Overdue(vec![]));
+    tasks.spawn(KIND.graceful(), panics("one connection"));
+    tasks.spawn(KIND.graceful(), async { Err("another") });
+    assert_eq!(tasks.shutdown(SHUTDOWN_TIMEOUT).await, AbortedTasks(vec![]));
     assert_eq!(*tasks.root.failure.borrow(), None);
 }
 
 #[tokio::test]
-async fn a_cancelled_node_starts_no_abort_task() {
+async fn cancelled_node_never_polls_abort_task() {
     let tasks = Tasks::new();
     tasks.cancel();
     let (started, was_started) = oneshot::channel::<()>();
@@ -107,18 +107,21 @@ async fn a_cancelled_node_starts_no_abort_task() {
 }
 
 #[tokio::test]
-async fn a_lasting_task_that_ends_before_its_time_stops_the_node() {
+async fn early_exit_of_long_running_task_is_fatal() {
     let tasks = Tasks::new();
-    tasks.spawn(TaskKind::lasting("follower"), async {});
+    tasks.spawn(TaskKind::long_running("follower"), async {});
     let failure = tasks.failed().await;
     assert_eq!(failure.to_string(), "task follower failed: ended before its time");
 }
 
 #[tokio::test]
-async fn a_lasting_task_may_end_once_it_is_cancelled() {
+async fn long_running_task_may_exit_after_cancellation() {
     let tasks = Tasks::new();
-    let seen = tasks.clone();
-    tasks.spawn(TaskKind::lasting("listener").waits(), async move { seen.cancelled().await });
-    assert_eq!(tasks.shutdown(GENEROUS).await, Overdue(vec![]));
+    let handle = tasks.clone();
+    tasks.spawn(
+        TaskKind::long_running("listener").graceful(),
+        async move { handle.cancelled().await },
+    );
+    assert_eq!(tasks.shutdown(SHUTDOWN_TIMEOUT).await, AbortedTasks(vec![]));
     assert_eq!(*tasks.root.failure.borrow(), None);
 }

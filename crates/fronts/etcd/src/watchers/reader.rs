@@ -22,9 +22,9 @@ use crate::Error;
 use crate::standing::Standing;
 use crate::sync::{Tasks, sleep, timeout};
 
-const HEAD: TaskKind = TaskKind::lasting("etcd-watch-head");
-const PAST: TaskKind = TaskKind::lasting("etcd-watch-past");
-const FAREWELL: TaskKind = TaskKind::errand("etcd-watch-farewell").waits();
+const HEAD: TaskKind = TaskKind::long_running("etcd-watch-head");
+const PAST: TaskKind = TaskKind::long_running("etcd-watch-past");
+const FAREWELL: TaskKind = TaskKind::transient("etcd-watch-farewell").graceful();
 
 /// How long a busy store is left alone.
 const PAUSE: Duration = Duration::from_millis(20);

@@ -26,7 +26,7 @@ use synod_rest::Token;
 use synod_sagas::Sagas;
 use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
 use synod_store::{DeleteRange, KeyRange, Op, SYNOD, Store, Txn};
-use synod_task::{Overdue, Tasks};
+use synod_task::{AbortedTasks, Tasks};
 use synod_telemetry::Telemetry;
 use synod_testkit::MemoryStore;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -182,7 +182,7 @@ impl Home {
         self.store.txn(Txn::new(ops.into())).await.expect("deleted");
     }
 
-    pub(crate) async fn shutdown(&self) -> Overdue {
+    pub(crate) async fn shutdown(&self) -> AbortedTasks {
         self.tasks.shutdown(PATIENCE).await
     }
 }

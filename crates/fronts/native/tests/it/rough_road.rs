@@ -21,7 +21,7 @@ impl RoughRoad {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let (address, cuts) = (listener.local_addr().unwrap(), Arc::new(AtomicUsize::new(0)));
         let count = Arc::clone(&cuts);
-        tasks.spawn(TaskKind::errand("rough road"), async move {
+        tasks.spawn(TaskKind::transient("rough road"), async move {
             let mut random = Xoshiro256::new(seed);
             while let Ok((client, _)) = listener.accept().await {
                 let Ok(member) = TcpStream::connect(member).await else { continue };

@@ -22,8 +22,8 @@ use crate::call::excerpt;
 use crate::effect::Said;
 use crate::{Answer, Call, Caller, Edge, Fault, Intermediary, Upstream, Victim, trace};
 
-const UPSTREAM: TaskKind = TaskKind::errand("rehearsal-upstream");
-const TUNNEL: TaskKind = TaskKind::errand("rehearsal-tunnel");
+const UPSTREAM: TaskKind = TaskKind::transient("rehearsal-upstream");
+const TUNNEL: TaskKind = TaskKind::transient("rehearsal-tunnel");
 
 /// Longer bodies are passed on as they come, and meet nothing.
 const BODY_LEN_MAX: u64 = 1 << 20;
