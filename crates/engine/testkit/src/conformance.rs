@@ -8,10 +8,10 @@
 //! sleeps: what takes time is waited for on a watch, under a deadline.
 
 mod capabilities;
+mod fixture;
 mod keyspaces;
 mod leases;
 mod ranges;
-mod subject;
 mod txns;
 mod watches;
 
@@ -21,25 +21,25 @@ use std::time::Duration;
 
 use synod_store::{BoxFuture, Store};
 
-use subject::Subject;
+use fixture::StoreFixture;
 
 /// The longest a case may take, on a slow machine and under load.
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// One claim about a store.
-pub struct Case {
+pub struct ConformanceCase {
     /// The claim.
     pub name: &'static str,
-    check: fn(Subject) -> BoxFuture<'static, ()>,
+    check: fn(StoreFixture) -> BoxFuture<'static, ()>,
 }
 
-impl Case {
+impl ConformanceCase {
     /// Checks the claim on a fresh store.
     ///
     /// # Panics
     /// When the claim does not hold, naming it.
     pub async fn check(&self, store: Arc<dyn Store>) {
-        let check = (self.check)(Subject::new(store));
+        let check = (self.check)(StoreFixture::new(store));
         if tokio::time::timeout(DEADLINE, check).await.is_err() {
             panic!("{}: not done after {DEADLINE:?}", self.name);
         }
@@ -65,8 +65,8 @@ where
 macro_rules! cases {
     ($($module:ident { $($case:ident,)+ })+) => {
         #[must_use]
-        pub fn cases() -> Vec<Case> {
-            vec![$($(Case {
+        pub fn cases() -> Vec<ConformanceCase> {
+            vec![$($(ConformanceCase {
                 name: stringify!($case),
                 check: |subject| Box::pin($module::$case(subject)),
             },)+)+]
@@ -76,67 +76,67 @@ macro_rules! cases {
 
 cases! {
     keyspaces {
-        a_full_keyspace_refuses_puts_and_takes_deletes,
-        a_keyspace_tells_how_full_it_is,
-        a_name_is_one_keyspace,
-        a_new_keyspace_is_at_revision_one_and_empty,
-        an_unknown_keyspace_is_refused,
-        keyspaces_advance_apart,
+        full_keyspace_rejects_puts_but_not_deletes,
+        stats_report_usage,
+        create_keyspace_is_idempotent,
+        new_keyspace_is_empty_at_revision_one,
+        rejects_unknown_keyspace,
+        keyspaces_have_independent_revisions,
     }
     txns {
-        a_failed_compare_runs_the_other_branch,
-        a_key_written_twice_is_refused,
-        a_nested_txn_compares_the_state_before_and_reads_its_writes,
-        a_refused_txn_changes_nothing,
-        an_empty_key_is_refused,
-        compares_of_a_missing_key_see_zeros,
-        compares_of_a_range_hold_for_every_key,
+        failed_compare_runs_other_branch,
+        rejects_duplicate_key,
+        nested_txn_compares_old_state_and_reads_new,
+        rejected_txn_changes_nothing,
+        rejects_empty_key,
+        missing_key_compares_as_zero,
+        range_compare_checks_every_key,
         concurrent_writers_lose_no_update,
-        every_compare_decides_by_its_ordering,
-        keeping_needs_a_key,
-        keeping_leaves_value_or_lease,
-        previous_versions_are_returned_on_request,
-        revisions_strictly_increase_and_reads_do_not_advance_them,
-        versions_count_puts_and_start_anew_after_a_delete,
+        compares_follow_ordering,
+        keep_requires_existing_key,
+        keep_preserves_value_or_lease,
+        returns_previous_versions_on_request,
+        only_writes_advance_revision,
+        version_counts_puts_and_resets_on_delete,
     }
     ranges {
-        a_limit_cuts_and_says_so,
-        every_consistency_answers_a_state_it_names,
-        filters_drop_keys_without_changing_the_count,
+        limit_truncates_and_sets_more,
+        reads_report_their_revision,
+        filters_do_not_change_count,
         old_revisions_stay_readable_until_compacted,
         ranges_select_adjacent_keys,
-        revisions_ahead_are_refused,
-        sorting_orders_by_target,
-        trimmed_answers_leave_values_or_keys_out,
+        rejects_future_revision,
+        sorts_by_target,
+        supports_keys_only_and_count_only,
     }
     watches {
-        a_compacted_start_is_refused_with_the_compaction_revision,
-        a_compaction_never_makes_a_watch_skip_silently,
-        a_revision_is_never_split,
-        a_watch_from_a_future_revision_sees_nothing_before_it,
-        a_watch_from_an_old_revision_replays_history_then_follows,
-        a_watch_from_now_sees_only_what_follows,
-        a_watch_of_a_range_sees_only_its_keys,
-        events_carry_the_version_before,
-        watches_are_complete_and_ordered_under_concurrent_writers,
+        watch_rejects_compacted_start,
+        compaction_never_skips_events_silently,
+        batches_never_split_revision,
+        watch_waits_for_future_revision,
+        watch_replays_history_then_follows,
+        watch_defaults_to_new_events,
+        watch_filters_by_range,
+        events_include_previous_version,
+        watch_is_complete_under_concurrent_writes,
     }
     leases {
-        a_lease_that_is_kept_alive_outlives_one_that_is_not,
-        a_put_without_the_lease_detaches_the_key,
-        a_taken_or_missing_lease_is_refused,
-        an_expired_lease_deletes_or_detaches_its_keys,
-        chosen_and_made_ids_are_leases,
-        keep_alive_restores_the_full_time,
-        leases_and_their_keys_are_listed,
-        revoking_deletes_or_detaches_at_one_revision,
-        times_to_live_out_of_range_are_refused,
+        keep_alive_prevents_expiry,
+        put_without_lease_detaches_key,
+        rejects_duplicate_or_missing_lease,
+        expiry_deletes_or_detaches_keys,
+        grants_chosen_and_generated_ids,
+        keep_alive_resets_ttl,
+        lists_leases_and_keys,
+        revoke_changes_keys_at_one_revision,
+        rejects_ttl_out_of_range,
     }
     capabilities {
-        bounded_reads_answer_or_are_refused,
+        bounded_reads_match_capability,
         dense_revisions_advance_by_one,
-        leases_leave_their_keys_or_refuse_to,
-        requests_of_a_session_are_done_once_or_refused,
-        suffixes_are_made_at_apply_or_refused,
-        too_many_operations_are_refused_by_number,
+        detaching_leases_match_capability,
+        sessions_match_capability,
+        key_suffixes_match_capability,
+        enforces_max_ops,
     }
 }

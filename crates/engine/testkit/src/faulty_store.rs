@@ -15,7 +15,7 @@ use crate::{MemoryStore, WriteGate};
 /// `lease_revoke`). All other requests always pass, so leases survive an outage.
 pub struct FaultyStore {
     inner: Arc<dyn Store>,
-    faults: Mutex<Faults>,
+    faults: Mutex<StoreFaults>,
     /// Marked as changed to end all open watches.
     disconnect: watch::Sender<()>,
     records_blocked_before: watch::Sender<Position>,
@@ -154,7 +154,7 @@ impl FaultyStore {
         self.records_blocked_before.send_replace(position);
     }
 
-    fn faults(&self) -> MutexGuard<'_, Faults> {
+    fn faults(&self) -> MutexGuard<'_, StoreFaults> {
         self.faults.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -178,7 +178,7 @@ impl StalledWatch {
 }
 
 #[derive(Default)]
-struct Faults {
+struct StoreFaults {
     appended_bytes_max: Option<usize>,
     availability: Availability,
     gate: Option<(WritePhase, WriteGate)>,

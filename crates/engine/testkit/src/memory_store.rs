@@ -28,38 +28,39 @@ const WATCH_BATCHES: usize = 4;
 /// Clones are the same store. It must be used within a tokio runtime.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryStore {
-    shared: Arc<Shared>,
+    shared: Arc<MemoryStoreInner>,
 }
 
 #[derive(Debug)]
-struct Shared {
-    state: Mutex<State>,
+struct MemoryStoreInner {
+    state: Mutex<MemoryStoreState>,
     /// Marked changed after each entry that changed or compacted something.
     changed: watch::Sender<()>,
 }
 
 #[derive(Debug)]
-struct State {
+struct MemoryStoreState {
     keyspaces: Keyspaces,
     /// Those of each keyspace, from position 1.
     records: BTreeMap<KeyspaceId, Vec<Arc<StoredRecord>>>,
     /// When each lease expires, and which grant of its id it is.
-    leases: BTreeMap<LeaseId, Timer>,
+    leases: BTreeMap<LeaseId, LeaseTimer>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Timer {
+struct LeaseTimer {
     generation: u64,
     ttl: Duration,
     deadline: Instant,
 }
 
-impl Default for Shared {
+impl Default for MemoryStoreInner {
     fn default() -> Self {
         // Nobody of an earlier release is here. The limits stay small, so that tests reach them.
         let config = KeyspacesConfig { feature_level: FEATURE_LEVEL, ..KeyspacesConfig::default() };
         let keyspaces = Keyspaces::new(config);
-        let state = State { keyspaces, records: BTreeMap::new(), leases: BTreeMap::new() };
+        let state =
+            MemoryStoreState { keyspaces, records: BTreeMap::new(), leases: BTreeMap::new() };
         Self { state: Mutex::new(state), changed: watch::Sender::new(()) }
     }
 }
@@ -78,33 +79,33 @@ impl MemoryStore {
     }
 }
 
-impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
+impl MemoryStoreInner {
+    fn state(&self) -> MutexGuard<'_, MemoryStoreState> {
         self.state.lock().expect("the state machine does not panic")
     }
 
     fn apply(&self, command: Command) -> Result<ApplyEffects, Refusal> {
-        self.apply_of(RequestOrigin::default(), command)
+        self.apply_from(RequestOrigin::default(), command)
     }
 
-    fn apply_of(&self, origin: RequestOrigin, command: Command) -> Result<ApplyEffects, Refusal> {
+    fn apply_from(&self, origin: RequestOrigin, command: Command) -> Result<ApplyEffects, Refusal> {
         let mut state = self.state();
         let applied = state.apply(origin, command)?;
         drop(state);
-        let news =
+        let is_empty =
             [applied.changed.is_empty(), applied.compacted.is_empty(), applied.appended.is_empty()];
-        if news.contains(&false) {
+        if is_empty.contains(&false) {
             self.changed.send_replace(());
         }
         Ok(applied)
     }
 
     /// Has the lease expire that was granted, if one was.
-    fn expire_granted(self: &Arc<Self>, applied: &ApplyEffects) {
+    fn schedule_expiry(self: &Arc<Self>, applied: &ApplyEffects) {
         if let (false, CommandOutcome::LeaseGranted(lease)) = (applied.duplicate, &applied.outcome)
         {
             let expiry = LeaseExpiry { lease: lease.id, generation: lease.generation };
-            tokio::spawn(expire_in_time(Arc::downgrade(self), expiry));
+            tokio::spawn(expire_at_deadline(Arc::downgrade(self), expiry));
         }
     }
 
@@ -114,7 +115,7 @@ impl Shared {
     }
 }
 
-impl State {
+impl MemoryStoreState {
     fn apply(&mut self, origin: RequestOrigin, command: Command) -> Result<ApplyEffects, Refusal> {
         let request = CommandRequest { origin, time: wall_clock(), command };
         let index: LogIndex = self.keyspaces.applied_index().next();
@@ -128,7 +129,7 @@ impl State {
             CommandOutcome::LeaseExpired(ended) => self.leases.retain(|id, _| !ended.contains(id)),
             CommandOutcome::LeaseGranted(lease) => {
                 let (generation, ttl) = (lease.generation, lease.ttl);
-                let timer = Timer { generation, ttl, deadline: Instant::now() + ttl };
+                let timer = LeaseTimer { generation, ttl, deadline: Instant::now() + ttl };
                 self.leases.insert(lease.id, timer);
             }
             CommandOutcome::LeaseRevoked(id) => {
@@ -143,7 +144,7 @@ impl State {
         let newest = self.keyspaces.position(request.keyspace)?;
         let oldest = self.keyspaces.oldest_record(request.keyspace)?;
         let all = self.records.get(&request.keyspace).map_or(&[][..], Vec::as_slice);
-        let at = |position: Position| usize::try_from(position.get()).unwrap_or(usize::MAX);
+        let to_index = |position: Position| usize::try_from(position.get()).unwrap_or(usize::MAX);
         let mut revision = Revision::ZERO;
         let mut from = match &request.selector {
             RecordSelector::After(after) => after.next(),
@@ -157,8 +158,10 @@ impl State {
                 last
             }
             RecordSelector::Stream { stream, after } => {
-                let is_wanted = |one: &&Arc<StoredRecord>| {
-                    one.stream == *stream && one.revision > *after && one.position >= oldest
+                let is_wanted = |record: &&Arc<StoredRecord>| {
+                    record.stream == *stream
+                        && record.revision > *after
+                        && record.position >= oldest
                 };
                 let mut wanted = all.iter().filter(is_wanted);
                 let records = page(|| wanted.next().cloned(), request.bytes_max);
@@ -168,17 +171,17 @@ impl State {
                 return Ok(RecordsResponse { records, next, revision });
             }
         };
-        let is_back = !matches!(request.selector, RecordSelector::After(_));
+        let is_backward = !matches!(request.selector, RecordSelector::After(_));
         if from > Position::ZERO && from < oldest {
             return Err(Refusal::RecordsDropped { oldest });
         }
         let next = || {
-            let record = all.get(at(from).checked_sub(1)?)?;
-            from = if is_back { record.prev_position } else { from.next() };
+            let record = all.get(to_index(from).checked_sub(1)?)?;
+            from = if is_backward { record.prev_position } else { from.next() };
             Some(Arc::clone(record))
         };
         let records = page(next, request.bytes_max);
-        let next = if is_back { from } else { Position::new(from.get() - 1) };
+        let next = if is_backward { from } else { Position::new(from.get() - 1) };
         Ok(RecordsResponse { records, next, revision })
     }
 
@@ -286,7 +289,7 @@ impl Store for MemoryStore {
         Box::pin(async move {
             let id = id.unwrap_or_default();
             let applied = self.shared.apply(Command::LeaseGrant { id, ttl })?;
-            self.shared.expire_granted(&applied);
+            self.shared.schedule_expiry(&applied);
             match applied.outcome {
                 CommandOutcome::LeaseGranted(lease) => {
                     Ok(LeaseStatus { id: lease.id, ttl, remaining: ttl })
@@ -334,14 +337,14 @@ impl Store for MemoryStore {
     ) -> BoxFuture<'_, Result<RecordsResponse, Error>> {
         Box::pin(async move {
             let mut changed = self.shared.changed.subscribe();
-            let ends = Instant::now() + request.wait;
+            let deadline = Instant::now() + request.wait;
             loop {
                 let found = self.shared.state().read(&request)?;
-                let is_over = Instant::now() >= ends;
-                if is_over || !found.records.is_empty() {
+                let timed_out = Instant::now() >= deadline;
+                if timed_out || !found.records.is_empty() {
                     return Ok(found);
                 }
-                let _ = tokio::time::timeout_at(ends, changed.changed()).await;
+                let _ = tokio::time::timeout_at(deadline, changed.changed()).await;
             }
         })
     }
@@ -352,8 +355,8 @@ impl Store for MemoryStore {
         command: Command,
     ) -> BoxFuture<'_, Result<CommandOutcome, Error>> {
         Box::pin(async move {
-            let applied = self.shared.apply_of(origin, command)?;
-            self.shared.expire_granted(&applied);
+            let applied = self.shared.apply_from(origin, command)?;
+            self.shared.schedule_expiry(&applied);
             Ok(applied.outcome)
         })
     }
@@ -361,23 +364,23 @@ impl Store for MemoryStore {
 
 /// Moves events from the history to a watch until either end is gone.
 async fn feed(
-    store: Weak<Shared>,
+    store: Weak<MemoryStoreInner>,
     mut cursor: WatchCursor,
     mut changed: watch::Receiver<()>,
     batches: mpsc::Sender<Result<WatchBatch, Error>>,
 ) {
     loop {
-        let Ok(place) = batches.reserve().await else { return };
+        let Ok(permit) = batches.reserve().await else { return };
         changed.mark_unchanged();
         let Some(shared) = store.upgrade() else { return };
         let poll = shared.state().keyspaces.poll(&mut cursor, PollBudget::default());
         drop(shared);
         match poll {
-            Err(refusal) => return place.send(Err(refusal.into())),
+            Err(error) => return permit.send(Err(error.into())),
             Ok(poll) => {
                 let idle = poll.caught_up;
                 if !poll.events.is_empty() {
-                    place.send(Ok(WatchBatch { events: poll.events, revision: poll.revision }));
+                    permit.send(Ok(WatchBatch { events: poll.events, revision: poll.revision }));
                 }
                 if idle {
                     tokio::select! {
@@ -391,7 +394,7 @@ async fn feed(
 }
 
 /// Expires one grant of a lease once its deadline, which renewals move, has passed.
-async fn expire_in_time(store: Weak<Shared>, expiry: LeaseExpiry) {
+async fn expire_at_deadline(store: Weak<MemoryStoreInner>, expiry: LeaseExpiry) {
     loop {
         let Some(shared) = store.upgrade() else { return };
         let timer = shared.state().leases.get(&expiry.lease).copied();

@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_stays_reserved_before_and_after_a_listener() {
+    fn port_stays_reserved() {
         let address = reserved_address();
         for _ in 0..2 {
             let refused = TcpStream::connect(address).unwrap_err();

@@ -10,12 +10,12 @@ use synod_store::{
 use crate::{FaultyStore, MemoryStore, conformance};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_memory_store_conforms() {
+async fn memory_store_conforms() {
     conformance::run(|| async { Arc::new(MemoryStore::new()) as Arc<dyn Store> }).await;
 }
 
 #[tokio::test]
-async fn a_lease_can_be_expired_by_hand() {
+async fn expires_lease_on_demand() {
     let store = MemoryStore::new();
     let lease = store.lease_grant(None, Duration::from_secs(600)).await.expect("granted").id;
     let put = Op::Put(Put::new(SYNOD, "key", "value").with_lease(lease));
@@ -28,7 +28,7 @@ async fn a_lease_can_be_expired_by_hand() {
 }
 
 #[tokio::test]
-async fn a_watch_ends_with_its_store() {
+async fn watch_ends_when_store_is_dropped() {
     let store = MemoryStore::new();
     let request = WatchRequest { keyspace: SYNOD, range: KeyRange::all(), from: None };
     let mut watch = store.watch(request).await.expect("watched");
@@ -37,6 +37,6 @@ async fn a_watch_ends_with_its_store() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_faulty_store_without_faults_conforms() {
+async fn faulty_store_without_faults_conforms() {
     conformance::run(|| async { FaultyStore::in_memory() as Arc<dyn Store> }).await;
 }

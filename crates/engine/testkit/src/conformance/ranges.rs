@@ -8,18 +8,18 @@ use synod_store::{
     SortTarget,
 };
 
-use super::subject::{Subject, after, keys, refusal, request, text};
+use super::fixture::{StoreFixture, after, expect_rejected, keys, request, text};
 
 /// Puts `a b ba c`, then `ba` and `a` anew; values fall as keys rise.
-async fn letters(subject: &Subject) -> Revision {
+async fn put_sample_keys(fixture: &StoreFixture) -> Revision {
     for (key, value) in [("c", "1"), ("b", "3"), ("ba", "0"), ("a", "9"), ("ba", "2")] {
-        subject.put(key, value).await;
+        fixture.put(key, value).await;
     }
-    subject.put("a", "4").await
+    fixture.put("a", "4").await
 }
 
-pub(super) async fn ranges_select_adjacent_keys(subject: Subject) {
-    letters(&subject).await;
+pub(super) async fn ranges_select_adjacent_keys(fixture: StoreFixture) {
+    put_sample_keys(&fixture).await;
     let span = |from: &str, to: &str| KeyRange::Span(from.into(), to.into());
     for (range, expected) in [
         (KeyRange::all(), vec!["a", "b", "ba", "c"]),
@@ -31,30 +31,30 @@ pub(super) async fn ranges_select_adjacent_keys(subject: Subject) {
         (span("", "b"), vec!["a"]),
         (span("c", "a"), vec![]),
     ] {
-        let response = subject.range(request(range.clone())).await;
+        let response = fixture.range(request(range.clone())).await;
         assert_eq!(keys(&response), expected, "{range:?}");
         assert_eq!((response.count, response.more), (expected.len(), false), "{range:?}");
     }
-    let empty = subject.store.range(request(KeyRange::key("")), Consistency::Linearizable).await;
-    assert_eq!(refusal(empty), Refusal::EmptyKey);
+    let empty = fixture.store.range(request(KeyRange::key("")), Consistency::Linearizable).await;
+    assert_eq!(expect_rejected(empty), Refusal::EmptyKey);
 }
 
-pub(super) async fn a_limit_cuts_and_says_so(subject: Subject) {
-    letters(&subject).await;
+pub(super) async fn limit_truncates_and_sets_more(fixture: StoreFixture) {
+    put_sample_keys(&fixture).await;
     for (limit, expected, more) in [
         (1, vec!["a"], true),
         (3, vec!["a", "b", "ba"], true),
         (4, vec!["a", "b", "ba", "c"], false),
     ] {
         let limited = RangeRequest { limit: Some(limit), ..request(KeyRange::all()) };
-        let response = subject.range(limited).await;
+        let response = fixture.range(limited).await;
         assert_eq!(keys(&response), expected);
         assert_eq!((response.count, response.more), (4, more), "limit {limit}");
     }
 }
 
-pub(super) async fn sorting_orders_by_target(subject: Subject) {
-    letters(&subject).await;
+pub(super) async fn sorts_by_target(fixture: StoreFixture) {
+    put_sample_keys(&fixture).await;
     for (target, ascending) in [
         (SortTarget::CreateRevision, ["c", "b", "ba", "a"]),
         (SortTarget::Key, ["a", "b", "ba", "c"]),
@@ -66,38 +66,38 @@ pub(super) async fn sorting_orders_by_target(subject: Subject) {
             limit,
             ..request(KeyRange::all())
         };
-        let up = subject.range(sorted(SortDirection::Ascending, None)).await;
+        let up = fixture.range(sorted(SortDirection::Ascending, None)).await;
         assert_eq!(keys(&up), ascending, "{target:?}");
         let mut descending = ascending;
         descending.reverse();
-        let down = subject.range(sorted(SortDirection::Descending, None)).await;
+        let down = fixture.range(sorted(SortDirection::Descending, None)).await;
         assert_eq!(keys(&down), descending, "{target:?}");
-        let first = subject.range(sorted(SortDirection::Descending, Some(1))).await;
+        let first = fixture.range(sorted(SortDirection::Descending, Some(1))).await;
         assert_eq!(keys(&first), descending[..1], "the limit cuts after sorting");
         assert!(first.more);
     }
     let sort = Some(RangeSort { target: SortTarget::Version, order: SortDirection::Descending });
-    let by_version = subject.range(RangeRequest { sort, ..request(KeyRange::all()) }).await;
+    let by_version = fixture.range(RangeRequest { sort, ..request(KeyRange::all()) }).await;
     let versions: Vec<_> = by_version.kvs.iter().map(|kv| kv.version).collect();
     assert_eq!(versions, [2, 2, 1, 1]);
 }
 
-pub(super) async fn trimmed_answers_leave_values_or_keys_out(subject: Subject) {
-    letters(&subject).await;
+pub(super) async fn supports_keys_only_and_count_only(fixture: StoreFixture) {
+    put_sample_keys(&fixture).await;
     let only = RangeRequest { keys_only: true, ..request(KeyRange::all()) };
-    let only = subject.range(only).await;
+    let only = fixture.range(only).await;
     assert_eq!((keys(&only).len(), only.count), (4, 4));
     assert!(only.kvs.iter().all(|kv| kv.value.is_empty() && kv.version > 0));
     let count = RangeRequest { count_only: true, ..request(KeyRange::prefix("b")) };
-    let count = subject.range(count).await;
+    let count = fixture.range(count).await;
     assert_eq!((count.kvs.len(), count.count), (0, 2));
 }
 
-pub(super) async fn filters_drop_keys_without_changing_the_count(subject: Subject) {
-    letters(&subject).await;
-    let ba = subject.get("ba").await.expect("was put");
+pub(super) async fn filters_do_not_change_count(fixture: StoreFixture) {
+    put_sample_keys(&fixture).await;
+    let ba = fixture.get("ba").await.expect("was put");
     let filtered = async |filter| {
-        let response = subject.range(RangeRequest { filter, ..request(KeyRange::all()) }).await;
+        let response = fixture.range(RangeRequest { filter, ..request(KeyRange::all()) }).await;
         assert_eq!(response.count, 4);
         keys(&response)
     };
@@ -109,50 +109,54 @@ pub(super) async fn filters_drop_keys_without_changing_the_count(subject: Subjec
     assert_eq!(filtered(RevisionFilter { max_mod: modified, ..open }).await, ["b", "ba", "c"]);
 }
 
-pub(super) async fn old_revisions_stay_readable_until_compacted(subject: Subject) {
-    let first = subject.put("key", "1").await;
-    let second = subject.put("key", "2").await;
-    let gone = subject.delete("key").await;
-    let last = subject.put("key", "3").await;
+pub(super) async fn old_revisions_stay_readable_until_compacted(fixture: StoreFixture) {
+    let first = fixture.put("key", "1").await;
+    let second = fixture.put("key", "2").await;
+    let gone = fixture.delete("key").await;
+    let last = fixture.put("key", "3").await;
     let read = |revision| RangeRequest { revision, ..request(KeyRange::all()) };
-    let at = async |revision| {
-        let response = subject.range(read(Some(revision))).await;
+    let value_at = async |revision| {
+        let response = fixture.range(read(Some(revision))).await;
         assert_eq!(response.revision, last, "the answer says how new the state is");
         response.kvs.first().map(|kv| text(&kv.value))
     };
-    assert_eq!(at(first).await.as_deref(), Some("1"));
-    assert_eq!(at(second).await.as_deref(), Some("2"));
-    assert_eq!(at(gone).await, None);
-    subject.store.compact(SYNOD, second).await.expect("the revision is there");
-    assert_eq!(at(second).await.as_deref(), Some("2"), "the compaction revision stays readable");
-    let refused = subject.store.range(read(Some(first)), Consistency::Linearizable).await;
+    assert_eq!(value_at(first).await.as_deref(), Some("1"));
+    assert_eq!(value_at(second).await.as_deref(), Some("2"));
+    assert_eq!(value_at(gone).await, None);
+    fixture.store.compact(SYNOD, second).await.expect("the revision is there");
+    assert_eq!(
+        value_at(second).await.as_deref(),
+        Some("2"),
+        "the compaction revision stays readable"
+    );
+    let rejected = fixture.store.range(read(Some(first)), Consistency::Linearizable).await;
     let compacted = Refusal::Compacted { requested: first, compacted: second };
-    assert_eq!(refusal(refused), compacted);
-    let again = refusal(subject.store.compact(SYNOD, first).await);
+    assert_eq!(expect_rejected(rejected), compacted);
+    let again = expect_rejected(fixture.store.compact(SYNOD, first).await);
     assert_eq!(again, compacted, "a compaction never goes back");
-    assert_eq!(at(last).await.as_deref(), Some("3"));
-    assert_eq!(subject.revision().await, last, "compacting is no change");
+    assert_eq!(value_at(last).await.as_deref(), Some("3"));
+    assert_eq!(fixture.revision().await, last, "compacting is no change");
 }
 
-pub(super) async fn revisions_ahead_are_refused(subject: Subject) {
-    let newest = subject.put("key", "1").await;
+pub(super) async fn rejects_future_revision(fixture: StoreFixture) {
+    let newest = fixture.put("key", "1").await;
     let requested = after(newest, 1);
     let expected = Refusal::FutureRevision { requested, newest };
     let ahead = RangeRequest { revision: Some(requested), ..request(KeyRange::all()) };
-    let range = subject.store.range(ahead, Consistency::Linearizable).await;
-    assert_eq!(refusal(range), expected);
-    assert_eq!(refusal(subject.store.compact(SYNOD, requested).await), expected);
+    let range = fixture.store.range(ahead, Consistency::Linearizable).await;
+    assert_eq!(expect_rejected(range), expected);
+    assert_eq!(expect_rejected(fixture.store.compact(SYNOD, requested).await), expected);
 }
 
-pub(super) async fn every_consistency_answers_a_state_it_names(subject: Subject) {
-    let mut ways = vec![Consistency::Linearizable, Consistency::Serializable];
-    if subject.store.capabilities().bounded_reads {
-        ways.push(Consistency::Bounded(Duration::from_secs(3600)));
+pub(super) async fn reads_report_their_revision(fixture: StoreFixture) {
+    let mut levels = vec![Consistency::Linearizable, Consistency::Serializable];
+    if fixture.store.capabilities().bounded_reads {
+        levels.push(Consistency::Bounded(Duration::from_secs(3600)));
     }
     for n in 0..20 {
-        let written = subject.put("key", &n.to_string()).await;
-        for &consistency in &ways {
-            let read = subject.store.range(request(KeyRange::key("key")), consistency).await;
+        let written = fixture.put("key", &n.to_string()).await;
+        for &consistency in &levels {
+            let read = fixture.store.range(request(KeyRange::key("key")), consistency).await;
             let read = read.expect("the range can be read");
             // A lagging member of a larger cluster may answer an older state; it says so.
             if consistency == Consistency::Serializable && read.revision < written {

@@ -15,11 +15,11 @@ const EVENT_DEADLINE: Duration = Duration::from_secs(30);
 
 /// The store under test.
 #[derive(Clone)]
-pub(super) struct Subject {
+pub(super) struct StoreFixture {
     pub(super) store: Arc<dyn Store>,
 }
 
-impl Subject {
+impl StoreFixture {
     pub(super) fn new(store: Arc<dyn Store>) -> Self {
         Self { store }
     }
@@ -63,20 +63,20 @@ impl Subject {
         self.range(request(KeyRange::key("no such key"))).await.revision
     }
 
-    pub(super) async fn watch(&self, range: KeyRange, from: Option<Revision>) -> Events {
+    pub(super) async fn watch(&self, range: KeyRange, from: Option<Revision>) -> WatchEventReader {
         let watch = self.store.watch(WatchRequest { keyspace: SYNOD, range, from });
-        Events { watch: watch.await.expect("the watch can start"), batch: Vec::new() }
+        WatchEventReader { watch: watch.await.expect("the watch can start"), batch: Vec::new() }
     }
 }
 
 /// A watch, read event by event.
-pub(super) struct Events {
+pub(super) struct WatchEventReader {
     watch: Watch,
     /// What is left of the newest batch, last event first.
     batch: Vec<Arc<Event>>,
 }
 
-impl Events {
+impl WatchEventReader {
     pub(super) fn start(&self) -> Revision {
         self.watch.start()
     }
@@ -105,19 +105,19 @@ impl Events {
     pub(super) async fn take(&mut self, count: usize) -> Vec<String> {
         let mut taken = Vec::new();
         while taken.len() < count {
-            taken.push(line(&*self.next().await));
+            taken.push(format_event(&*self.next().await));
         }
         taken
     }
 
     /// The next whole batch.
-    pub(super) async fn batch(&mut self) -> Vec<Arc<Event>> {
+    pub(super) async fn next_batch(&mut self) -> Vec<Arc<Event>> {
         let next = tokio::time::timeout(EVENT_DEADLINE, self.watch.next()).await;
         next.expect("a batch arrives before the deadline").expect("the watch goes on").events
     }
 }
 
-pub(super) fn line(event: &Event) -> String {
+pub(super) fn format_event(event: &Event) -> String {
     let (revision, key) = (event.kv.mod_revision, event.kv.key.to_text_lossy());
     match event.kv.is_tombstone() {
         true => format!("{revision} {key} deleted"),
@@ -147,9 +147,9 @@ pub(super) fn text(bytes: &Bytes) -> String {
 
 /// Why the store refused, which it must have done.
 #[track_caller]
-pub(super) fn refusal<T: Debug>(result: Result<T, Error>) -> Refusal {
+pub(super) fn expect_rejected<T: Debug>(result: Result<T, Error>) -> Refusal {
     match result {
-        Err(Error::Rejected(refusal)) => refusal,
+        Err(Error::Rejected(error)) => error,
         other => panic!("expected a refusal, got {other:?}"),
     }
 }
