@@ -11,7 +11,7 @@ use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt};
 use http::{Request, Response};
 use prost::Message;
-use synod_access::{Access, AccessControl, AccessError, Permit};
+use synod_access::{AccessControl, AccessError, Permit, RequiredAccess};
 use synod_serve::OriginGuard;
 use synod_store::{
     Cluster, Consistency, KeyspaceId, RangeRequest, RangeResponse, Store, Txn, TxnResponse,
@@ -78,7 +78,7 @@ pub(crate) trait Call: Message + Default + 'static {
     }
 
     /// What the caller must be allowed to.
-    fn access(&self) -> Access;
+    fn access(&self) -> RequiredAccess;
 
     /// Asks the store, and answers.
     fn serve(self, shared: &Shared) -> impl Future<Output = Result<Self::Answer, Error>> + Send;
@@ -94,7 +94,7 @@ pub(crate) trait StreamCall: Message + Default + 'static {
     }
 
     /// What the caller must be allowed to.
-    fn access(&self) -> Access;
+    fn access(&self) -> RequiredAccess;
 
     /// Begins to answer.
     fn open(
@@ -121,7 +121,7 @@ impl Shared {
     async fn permitted(
         &self,
         caller: &Caller,
-        access: &(dyn Fn() -> Access + Sync),
+        access: &(dyn Fn() -> RequiredAccess + Sync),
     ) -> Result<Self, Error> {
         let permit = self.auth.permit(caller, access).await?;
         Ok(Self { common: Arc::clone(&self.common), permit })
@@ -147,7 +147,7 @@ impl Shared {
         consistency: Consistency,
     ) -> Result<RangeResponse, Error> {
         let found = self.store.range(request, consistency).await?;
-        self.auth.confirm(&self.permit)?;
+        self.auth.revalidate(&self.permit)?;
         Ok(found)
     }
 

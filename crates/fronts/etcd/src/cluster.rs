@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use http::Uri;
-use synod_access::Access;
+use synod_access::RequiredAccess;
 use synod_etcd_proto::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
     MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse,
@@ -20,8 +20,8 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 impl Call for MemberListRequest {
     type Answer = MemberListResponse;
 
-    fn access(&self) -> Access {
-        Access::Keys(Vec::new())
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Keys(Vec::new())
     }
 
     async fn serve(self, shared: &Shared) -> Result<MemberListResponse, Error> {
@@ -41,8 +41,8 @@ impl Call for MemberAddRequest {
         check_urls(&self.peer_ur_ls)
     }
 
-    fn access(&self) -> Access {
-        Access::Administer
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Administer
     }
 
     async fn serve(self, shared: &Shared) -> Result<MemberAddResponse, Error> {
@@ -62,8 +62,8 @@ impl Call for MemberAddRequest {
 impl Call for MemberRemoveRequest {
     type Answer = MemberRemoveResponse;
 
-    fn access(&self) -> Access {
-        Access::Administer
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Administer
     }
 
     async fn serve(self, shared: &Shared) -> Result<MemberRemoveResponse, Error> {
@@ -81,8 +81,8 @@ impl Call for MemberUpdateRequest {
         check_urls(&self.peer_ur_ls)
     }
 
-    fn access(&self) -> Access {
-        Access::Administer
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Administer
     }
 
     async fn serve(self, shared: &Shared) -> Result<MemberUpdateResponse, Error> {
@@ -98,8 +98,8 @@ impl Call for MemberUpdateRequest {
 impl Call for MemberPromoteRequest {
     type Answer = MemberPromoteResponse;
 
-    fn access(&self) -> Access {
-        Access::Administer
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Administer
     }
 
     async fn serve(self, shared: &Shared) -> Result<MemberPromoteResponse, Error> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::Stream;
 use futures_util::stream::unfold;
-use synod_access::{Access, KeyAccess};
+use synod_access::{KeyAccess, RequiredAccess};
 use synod_coordination::{LeaderObserver, QueueEntry, leader, proclaim, queue_range, release};
 use synod_etcd_proto::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
@@ -23,7 +23,7 @@ use crate::{Error, Options, queue};
 impl Call for CampaignRequest {
     type Answer = CampaignResponse;
 
-    fn access(&self) -> Access {
+    fn access(&self) -> RequiredAccess {
         queue::access(&self.name, self.lease)
     }
 
@@ -48,11 +48,11 @@ impl Call for ProclaimRequest {
         check(self.leader.as_ref())
     }
 
-    fn access(&self) -> Access {
+    fn access(&self) -> RequiredAccess {
         let mut access = access(self.leader.as_ref());
         // The new value comes with the lease that the client names.
         access.extend(self.leader.as_ref().and_then(|leader| attach_access(leader.lease)));
-        Access::Keys(access)
+        RequiredAccess::Keys(access)
     }
 
     async fn serve(self, shared: &Shared) -> Result<ProclaimResponse, Error> {
@@ -72,8 +72,8 @@ impl Call for ResignRequest {
         check(self.leader.as_ref())
     }
 
-    fn access(&self) -> Access {
-        Access::Keys(access(self.leader.as_ref()))
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Keys(access(self.leader.as_ref()))
     }
 
     /// Who leads no more has resigned.
@@ -90,8 +90,8 @@ impl Call for ResignRequest {
 impl Call for LeaderRequest {
     type Answer = LeaderResponse;
 
-    fn access(&self) -> Access {
-        Access::Keys(vec![KeyAccess::Read(queue_range(&self.name))])
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Keys(vec![KeyAccess::Read(queue_range(&self.name))])
     }
 
     async fn serve(self, shared: &Shared) -> Result<LeaderResponse, Error> {
@@ -103,7 +103,7 @@ impl Call for LeaderRequest {
 impl StreamCall for LeaderRequest {
     type Answer = LeaderResponse;
 
-    fn access(&self) -> Access {
+    fn access(&self) -> RequiredAccess {
         Call::access(self)
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::stream::once;
 use futures_util::{Stream, StreamExt};
-use synod_access::Access;
+use synod_access::RequiredAccess;
 use synod_etcd_proto::health::health_check_response::ServingStatus;
 use synod_etcd_proto::health::{HealthCheckRequest, HealthCheckResponse};
 use tonic::Status;
@@ -28,8 +28,8 @@ impl Call for HealthCheckRequest {
         if self.service.is_empty() { Ok(()) } else { Err(Error::UnknownService) }
     }
 
-    fn access(&self) -> Access {
-        Access::Anyone
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Anyone
     }
 
     async fn serve(self, _: &Shared) -> Result<HealthCheckResponse, Error> {
@@ -40,8 +40,8 @@ impl Call for HealthCheckRequest {
 impl StreamCall for HealthCheckRequest {
     type Answer = HealthCheckResponse;
 
-    fn access(&self) -> Access {
-        Access::Anyone
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Anyone
     }
 
     /// The status does not change until there is nobody any more to tell it.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::stream::unfold;
 use futures_util::{Stream, StreamExt};
-use synod_access::{Access, KeyAccess, Permit};
+use synod_access::{KeyAccess, Permit, RequiredAccess};
 use synod_etcd_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
@@ -29,8 +29,8 @@ const GONE: i64 = -1;
 impl Call for LeaseGrantRequest {
     type Answer = LeaseGrantResponse;
 
-    fn access(&self) -> Access {
-        Access::Keys(Vec::new())
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Keys(Vec::new())
     }
 
     async fn serve(self, shared: &Shared) -> Result<LeaseGrantResponse, Error> {
@@ -52,8 +52,8 @@ impl Call for LeaseGrantRequest {
 impl Call for LeaseRevokeRequest {
     type Answer = LeaseRevokeResponse;
 
-    fn access(&self) -> Access {
-        Access::Keys(lease(self.id).map(KeyAccess::WriteAttached).into_iter().collect())
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Keys(lease(self.id).map(KeyAccess::WriteAttached).into_iter().collect())
     }
 
     async fn serve(self, shared: &Shared) -> Result<LeaseRevokeResponse, Error> {
@@ -68,7 +68,7 @@ impl Call for LeaseRevokeRequest {
 /// permitted to delete: another may have been attached since.
 async fn revoke(shared: &Shared, id: LeaseId) -> Result<(), Error> {
     let mut permit = shared.permit.clone();
-    while let Some(keys) = permit.written_keys() {
+    while let Some(keys) = permit.writable_keys() {
         let keys = keys.into_iter().map(|key| (shared.keyspace, key)).collect();
         let compares = vec![shared.auth.guard(&permit)];
         let revoke = Command::LeaseRevokeIf { id, keys, compares };
@@ -79,8 +79,8 @@ async fn revoke(shared: &Shared, id: LeaseId) -> Result<(), Error> {
             Err(StoreError::Rejected(Refusal::FeatureLevel { .. })) => break,
             Err(error) => return Err(error.into()),
         }
-        let access = Access::Keys(vec![KeyAccess::WriteAttached(id)]);
-        permit = shared.auth.permit_again(&permit, access).await?;
+        let access = RequiredAccess::Keys(vec![KeyAccess::WriteAttached(id)]);
+        permit = shared.auth.reauthorize(&permit, access).await?;
     }
     Ok(shared.store.lease_revoke(id).await?)
 }
@@ -88,9 +88,9 @@ async fn revoke(shared: &Shared, id: LeaseId) -> Result<(), Error> {
 impl Call for LeaseTimeToLiveRequest {
     type Answer = LeaseTimeToLiveResponse;
 
-    fn access(&self) -> Access {
+    fn access(&self) -> RequiredAccess {
         let named = lease(self.id).filter(|_| self.keys);
-        Access::Keys(named.map(KeyAccess::ReadAttached).into_iter().collect())
+        RequiredAccess::Keys(named.map(KeyAccess::ReadAttached).into_iter().collect())
     }
 
     async fn serve(self, shared: &Shared) -> Result<LeaseTimeToLiveResponse, Error> {
@@ -112,7 +112,7 @@ impl Call for LeaseTimeToLiveRequest {
             let ours = attached.iter().filter(|attached| attached.keyspace == shared.keyspace);
             // They may be others than those that were asked about.
             let read = ours.clone().map(|ours| KeyAccess::Read(KeyRange::Key(ours.key.clone())));
-            shared.auth.check(&shared.permit, &Access::Keys(read.collect()))?;
+            shared.auth.check(&shared.permit, &RequiredAccess::Keys(read.collect()))?;
             answer.keys = ours.map(|attached| shared_bytes(&attached.key)).collect();
         }
         Ok(answer)
@@ -122,8 +122,8 @@ impl Call for LeaseTimeToLiveRequest {
 impl Call for LeaseLeasesRequest {
     type Answer = LeaseLeasesResponse;
 
-    fn access(&self) -> Access {
-        Access::Keys(Vec::new())
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Keys(Vec::new())
     }
 
     async fn serve(self, shared: &Shared) -> Result<LeaseLeasesResponse, Error> {
@@ -176,9 +176,9 @@ impl Renewals {
     async fn renew(&mut self, lease: i64) -> Result<LeaseKeepAliveResponse, Error> {
         let auth = &self.shared.auth;
         match &self.permit {
-            Some(permit) => auth.confirm(permit)?,
+            Some(permit) => auth.revalidate(permit)?,
             None => {
-                let access = || Access::Keys(Vec::new());
+                let access = || RequiredAccess::Keys(Vec::new());
                 self.permit = Some(auth.permit(&self.caller, &access).await?);
             }
         }

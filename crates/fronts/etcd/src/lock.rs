@@ -1,6 +1,6 @@
 //! Locks that the server takes for a client, who waits for the answer.
 
-use synod_access::Access;
+use synod_access::RequiredAccess;
 use synod_coordination::{QueueEntry, QueueError};
 use synod_etcd_proto::etcdserverpb::DeleteRangeRequest;
 use synod_etcd_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
@@ -12,7 +12,7 @@ use crate::{Error, Options, queue};
 impl Call for LockRequest {
     type Answer = LockResponse;
 
-    fn access(&self) -> Access {
+    fn access(&self) -> RequiredAccess {
         queue::access(&self.name, self.lease)
     }
 
@@ -35,7 +35,7 @@ impl Call for UnlockRequest {
         Call::check(&delete(self), options)
     }
 
-    fn access(&self) -> Access {
+    fn access(&self) -> RequiredAccess {
         delete(self).access()
     }
 

@@ -3,7 +3,7 @@
 mod hash;
 mod snapshot;
 
-use synod_access::Access;
+use synod_access::RequiredAccess;
 use synod_etcd_proto::etcdserverpb::alarm_request::AlarmAction;
 use synod_etcd_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use synod_etcd_proto::etcdserverpb::{
@@ -20,8 +20,8 @@ use crate::{Error, unverified};
 impl Call for StatusRequest {
     type Answer = StatusResponse;
 
-    fn access(&self) -> Access {
-        Access::Keys(Vec::new())
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Keys(Vec::new())
     }
 
     async fn serve(self, shared: &Shared) -> Result<StatusResponse, Error> {
@@ -57,8 +57,8 @@ impl Call for StatusRequest {
 impl Call for DefragmentRequest {
     type Answer = DefragmentResponse;
 
-    fn access(&self) -> Access {
-        Access::Administer
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Administer
     }
 
     /// There is nothing to do, ever: compacted history is freed as it goes.
@@ -70,10 +70,10 @@ impl Call for DefragmentRequest {
 impl Call for AlarmRequest {
     type Answer = AlarmResponse;
 
-    fn access(&self) -> Access {
+    fn access(&self) -> RequiredAccess {
         match self.action() {
-            AlarmAction::Get => Access::Keys(Vec::new()),
-            AlarmAction::Activate | AlarmAction::Deactivate => Access::Administer,
+            AlarmAction::Get => RequiredAccess::Keys(Vec::new()),
+            AlarmAction::Activate | AlarmAction::Deactivate => RequiredAccess::Administer,
         }
     }
 
@@ -99,8 +99,8 @@ impl Call for AlarmRequest {
 impl Call for MoveLeaderRequest {
     type Answer = MoveLeaderResponse;
 
-    fn access(&self) -> Access {
-        Access::Administer
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Administer
     }
 
     async fn serve(self, shared: &Shared) -> Result<MoveLeaderResponse, Error> {
@@ -116,8 +116,8 @@ impl Call for MoveLeaderRequest {
 impl Call for DowngradeRequest {
     type Answer = DowngradeResponse;
 
-    fn access(&self) -> Access {
-        Access::Administer
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Administer
     }
 
     /// The data is Synod's: there is no version of etcd that it could be handed to.

@@ -7,7 +7,7 @@ use http::header::{CONTENT_TYPE, WWW_AUTHENTICATE};
 use http::{HeaderValue, Request, Response, StatusCode};
 use http_body_util::Full;
 use serde_json::json;
-use synod_access::Access;
+use synod_access::RequiredAccess;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 
@@ -23,7 +23,7 @@ pub(crate) fn caller<B>(request: &Request<B>) -> Caller {
 
 /// Permits a request, or answers it.
 pub(crate) async fn permit(shared: &Shared, caller: &Caller) -> Result<(), Response<Body>> {
-    let permit = shared.auth.permit(caller, &|| Access::Administer).await;
+    let permit = shared.auth.permit(caller, &|| RequiredAccess::Administer).await;
     permit.map(drop).map_err(|error| refusal(error.into()))
 }
 

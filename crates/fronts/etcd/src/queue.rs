@@ -1,6 +1,6 @@
 //! Connects the queues of [`synod_coordination`] to a call's permit and to the watch hub.
 
-use synod_access::{Access, KeyAccess};
+use synod_access::{KeyAccess, RequiredAccess};
 use synod_coordination::{QueueBackend, WakeCondition, queue_range};
 use synod_store::{
     BoxFuture, Consistency, KeyspaceId, RangeRequest, RangeResponse, Store, Txn, TxnResponse,
@@ -16,10 +16,10 @@ const LEAVE: TaskKind = TaskKind::transient("etcd-leave-queue");
 
 /// To stand in a queue is to write to it, and to see who else does. The key there is attached to the
 /// caller's lease.
-pub(crate) fn access(name: &[u8], lease: i64) -> Access {
+pub(crate) fn access(name: &[u8], lease: i64) -> RequiredAccess {
     let mut access = vec![KeyAccess::Read(queue_range(name)), KeyAccess::Write(queue_range(name))];
     access.extend(attach_access(lease));
-    Access::Keys(access)
+    RequiredAccess::Keys(access)
 }
 
 impl QueueBackend for Shared {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream::{pending, unfold};
 use futures_util::{Stream, StreamExt};
-use synod_access::{Access, AccessChanges, KeyAccess, Permit};
+use synod_access::{AccessChanges, KeyAccess, Permit, RequiredAccess};
 use synod_etcd_proto::etcdserverpb::watch_create_request::FilterType;
 use synod_etcd_proto::etcdserverpb::watch_request::RequestUnion;
 use synod_etcd_proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
@@ -184,7 +184,7 @@ impl Client {
     /// Ends the watchers whose client may no more see what they tell.
     fn on_auth_change(&mut self) {
         let auth = &self.shared.auth;
-        let lost = self.watchers.iter().filter(|(_, told)| auth.confirm(&told.permit).is_err());
+        let lost = self.watchers.iter().filter(|(_, told)| auth.revalidate(&told.permit).is_err());
         let lost: Vec<_> = lost.map(|(id, told)| (*id, told.watch_id)).collect();
         for (id, watch_id) in lost {
             self.watchers.remove(&id);
@@ -208,7 +208,7 @@ impl Client {
         // No key is below the one of a zero byte.
         let key = if create.key.is_empty() { Bytes::from_static(&[0]) } else { create.key.clone() };
         let range = key_range(&key, &create.range_end);
-        let access = || Access::Keys(vec![KeyAccess::Read(range.clone())]);
+        let access = || RequiredAccess::Keys(vec![KeyAccess::Read(range.clone())]);
         let permit = self.shared.auth.permit(&self.caller, &access).await;
         let permit = permit.map_err(|error| Error::from(error).with_code())?;
         if matches!(&range, KeyRange::Span(start, end) if start >= end) {

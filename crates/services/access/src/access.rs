@@ -4,7 +4,7 @@ use synod_store::{KeyRange, LeaseId};
 
 /// The rights that a request needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Access {
+pub enum RequiredAccess {
     /// Managing the cluster, which needs the root role.
     Administer,
     /// No rights. Anonymous clients may send the request.

@@ -2,10 +2,10 @@
 
 use synod_crypto::{Sha256Digest, random};
 
-use crate::change::Change;
+use crate::change::AuthChange;
 use crate::control::{AccessControl, Permit};
 use crate::error::{AccessError, AdminError, LoginError};
-use crate::state::{ROOT, State, key};
+use crate::state::{AuthState, ROOT, key};
 use crate::token;
 
 #[derive(Clone, Copy, Debug)]
@@ -18,7 +18,7 @@ pub struct AuthStatus {
 impl AccessControl {
     /// Enables authentication. The root user must exist and have the root role.
     pub async fn enable(&self, permit: &Permit) -> Result<(), AdminError> {
-        let tokens: Sha256Digest = random().map_err(|_| AccessError::Crypto)?;
+        let signing_key: Sha256Digest = random().map_err(|_| AccessError::Crypto)?;
         self.change(permit, &|state| {
             if state.is_enabled {
                 return Ok(None);
@@ -27,21 +27,21 @@ impl AccessControl {
             if !root.user.roles.iter().any(|role| role == ROOT) {
                 return Err(AdminError::RootRoleNotGranted);
             }
-            let change = Change::default().put_bytes(key::ENABLED, "");
-            Ok(Some(change.put_bytes(key::TOKENS, tokens.to_vec()).withdrawing()))
+            let change = AuthChange::default().put_bytes(key::ENABLED, "");
+            Ok(Some(change.put_bytes(key::SIGNING_KEY, signing_key.to_vec()).revoking()))
         })
         .await
     }
 
     /// Disables authentication, after which every request is permitted.
     pub async fn disable(&self, permit: &Permit) -> Result<(), AdminError> {
-        let disable = || Change::default().delete(key::ENABLED);
+        let disable = || AuthChange::default().delete(key::ENABLED);
         self.change(permit, &|state| Ok(state.is_enabled.then(disable))).await
     }
 
     pub async fn status(&self) -> Result<AuthStatus, AccessError> {
         let state = self.cache.newest().await?;
-        Ok(AuthStatus { is_enabled: state.is_enabled, change_count: state.changes })
+        Ok(AuthStatus { is_enabled: state.is_enabled, change_count: state.change_count })
     }
 
     /// Checks a user's password and returns a token that every member accepts.
@@ -50,7 +50,7 @@ impl AccessControl {
         match self.issue_token(&cached, name, password).await {
             // The cache may not have the latest change yet.
             Err(error) => match self.cache.newest().await? {
-                newest if newest.changed == cached.changed => Err(error),
+                newest if newest.last_change == cached.last_change => Err(error),
                 newest => self.issue_token(&newest, name, password).await,
             },
             token => token,
@@ -59,7 +59,7 @@ impl AccessControl {
 
     async fn issue_token(
         &self,
-        state: &State,
+        state: &AuthState,
         name: &str,
         password: &str,
     ) -> Result<String, LoginError> {
@@ -67,8 +67,8 @@ impl AccessControl {
             return Err(LoginError::Disabled);
         }
         let grants = state.users.get(name).ok_or(LoginError::WrongCredentials)?;
-        match self.passwords.is_right(name, &grants.user.password, password).await? {
-            true => Ok(token::make(name, &grants.token_key, self.sessions.ttl)),
+        match self.passwords.verify(name, &grants.user.password, password).await? {
+            true => Ok(token::issue(name, &grants.token_key, self.tokens.ttl)),
             false => Err(LoginError::WrongCredentials),
         }
     }

@@ -12,21 +12,21 @@ use synod_store::{
 use synod_task::Tasks;
 use tokio::sync::watch;
 
-use crate::access::{Access, Credentials, KeyAccess};
+use crate::access::{Credentials, KeyAccess, RequiredAccess};
 use crate::cache::StateCache;
 use crate::error::AccessError;
-use crate::password::Passwords;
-use crate::state::{Identity, State, key};
-use crate::token::Sessions;
+use crate::password::PasswordHasher;
+use crate::state::{AuthState, UserIdentity, key};
+use crate::token::TokenCache;
 
 /// Authenticates clients, authorizes their requests to one keyspace, and manages users and roles.
 ///
 /// Only [`Self::permit`] decides what a client may do. Before a front calls a method that reads or
-/// changes users and roles, it must obtain a permit for the matching [`Access`].
+/// changes users and roles, it must obtain a permit for the matching [`RequiredAccess`].
 pub struct AccessControl {
     pub(crate) cache: Arc<StateCache>,
-    pub(crate) passwords: Passwords,
-    pub(crate) sessions: Sessions,
+    pub(crate) passwords: PasswordHasher,
+    pub(crate) tokens: TokenCache,
     /// The keyspace that permissions apply to.
     data: KeyspaceId,
 }
@@ -42,7 +42,7 @@ pub struct AccessOptions {
 }
 
 /// A subscription to changes of users and roles.
-pub struct AccessChanges(watch::Receiver<Arc<State>>);
+pub struct AccessChanges(watch::Receiver<Arc<AuthState>>);
 
 impl AccessChanges {
     /// Waits for the next change. Fails once access control has stopped. Cancel safe.
@@ -54,19 +54,24 @@ impl AccessChanges {
 /// The result of a successful permission check.
 #[derive(Debug)]
 pub struct Permit {
-    identity: Option<Arc<Identity>>,
+    identity: Option<Arc<UserIdentity>>,
     /// What was asked for; for those who may not use every key, with the keys in the place of leases.
-    access: Access,
+    access: RequiredAccess,
     is_limited: bool,
     /// When rights were last taken from someone, as of the decision.
-    rights: AtomicU64,
+    last_revocation: AtomicU64,
 }
 
 impl Clone for Permit {
     fn clone(&self) -> Self {
-        let Self { identity, access, is_limited, rights } = self;
-        let rights = AtomicU64::new(rights.load(Ordering::Relaxed));
-        Self { identity: identity.clone(), access: access.clone(), is_limited: *is_limited, rights }
+        let Self { identity, access, is_limited, last_revocation } = self;
+        let last_revocation = AtomicU64::new(last_revocation.load(Ordering::Relaxed));
+        Self {
+            identity: identity.clone(),
+            access: access.clone(),
+            is_limited: *is_limited,
+            last_revocation,
+        }
     }
 }
 
@@ -78,12 +83,12 @@ impl AccessControl {
     ) -> Result<Self, StoreError> {
         let keyspace = store.create_keyspace(&options.records_keyspace, 0).await?;
         let cache = StateCache::start(Arc::clone(store), keyspace, tasks).await?;
-        let passwords =
-            Passwords::new().map_err(|error| StoreError::Stopped { reason: error.to_string() })?;
+        let passwords = PasswordHasher::new()
+            .map_err(|error| StoreError::Stopped { reason: error.to_string() })?;
         Ok(Self {
             cache,
             passwords,
-            sessions: Sessions::new(options.token_ttl),
+            tokens: TokenCache::new(options.token_ttl),
             data: options.data,
         })
     }
@@ -92,78 +97,80 @@ impl AccessControl {
     pub async fn permit(
         &self,
         caller: &dyn Credentials,
-        access: &(dyn Fn() -> Access + Sync),
+        access: &(dyn Fn() -> RequiredAccess + Sync),
     ) -> Result<Permit, AccessError> {
         let state = self.cache.state();
         if !state.is_enabled {
-            return Ok(Permit::new(None, Access::Keys(Vec::new()), state.rights));
+            return Ok(Permit::new(None, RequiredAccess::Keys(Vec::new()), state.last_revocation));
         }
-        match self.decide(&state, caller, access()).await {
+        match self.authorize_caller(&state, caller, access()).await {
             Err(error) => match self.cache.newest().await? {
-                newest if newest.changed == state.changed => Err(error),
-                newest => self.decide(&newest, caller, access()).await,
+                newest if newest.last_change == state.last_change => Err(error),
+                newest => self.authorize_caller(&newest, caller, access()).await,
             },
             permit => permit,
         }
     }
 
-    async fn decide(
+    async fn authorize_caller(
         &self,
-        state: &State,
+        state: &AuthState,
         caller: &dyn Credentials,
-        access: Access,
+        access: RequiredAccess,
     ) -> Result<Permit, AccessError> {
-        if access == Access::Anyone {
-            return Ok(Permit::new(None, access, state.rights));
+        if access == RequiredAccess::Anyone {
+            return Ok(Permit::new(None, access, state.last_revocation));
         }
         let identity = self.identify(state, caller)?;
-        self.judge(state, identity, access).await
+        self.authorize_identity(state, identity, access).await
     }
 
     /// Permits `access` to somebody who is known.
-    async fn judge(
+    async fn authorize_identity(
         &self,
-        state: &State,
-        identity: Option<Arc<Identity>>,
-        access: Access,
+        state: &AuthState,
+        identity: Option<Arc<UserIdentity>>,
+        access: RequiredAccess,
     ) -> Result<Permit, AccessError> {
         let is_limited = state.is_enabled && !state.is_root(identity.as_deref());
-        let access = if is_limited { self.resolve(access).await? } else { access };
+        let access = if is_limited { self.resolve_leases(access).await? } else { access };
         state.check(identity.as_deref(), &access)?;
-        Ok(Permit { is_limited, ..Permit::new(identity, access, state.rights) })
+        Ok(Permit { is_limited, ..Permit::new(identity, access, state.last_revocation) })
     }
 
     /// Permits the same person something else, or the same again, on the newest state.
-    pub async fn permit_again(
+    pub async fn reauthorize(
         &self,
         permit: &Permit,
-        access: Access,
+        access: RequiredAccess,
     ) -> Result<Permit, AccessError> {
         let state = self.cache.newest().await?;
-        self.judge(&state, permit.identity.clone(), access).await
+        self.authorize_identity(&state, permit.identity.clone(), access).await
     }
 
     /// A token says it, or else the certificate that the client connected with.
     fn identify(
         &self,
-        state: &State,
+        state: &AuthState,
         caller: &dyn Credentials,
-    ) -> Result<Option<Arc<Identity>>, AccessError> {
+    ) -> Result<Option<Arc<UserIdentity>>, AccessError> {
         match caller.token() {
             Some(token) => {
-                self.sessions.find(token, state).map(Some).ok_or(AccessError::InvalidToken)
+                self.tokens.find(token, state).map(Some).ok_or(AccessError::InvalidToken)
             }
-            None => Ok(caller.certified_name().map(|name| Arc::new(Identity::certified(name)))),
+            None => Ok(caller
+                .certified_name()
+                .map(|name| Arc::new(UserIdentity::from_certificate(name)))),
         }
     }
 
     /// Puts the keys that a lease holds in its place. A lease may hold keys of other
     /// keyspaces, too: such a lease stays, and is nobody's to use but root's.
-    async fn resolve(&self, access: Access) -> Result<Access, AccessError> {
-        let Access::Keys(keys) = access else { return Ok(access) };
+    async fn resolve_leases(&self, access: RequiredAccess) -> Result<RequiredAccess, AccessError> {
+        let RequiredAccess::Keys(keys) = access else { return Ok(access) };
         let mut resolved = Vec::with_capacity(keys.len());
         for key in keys {
-            let (lease, of): (_, fn(KeyRange) -> KeyAccess) = match &key {
+            let (lease, to_access): (_, fn(KeyRange) -> KeyAccess) = match &key {
                 KeyAccess::ReadAttached(lease) => (*lease, KeyAccess::Read),
                 KeyAccess::WriteAttached(lease) => (*lease, KeyAccess::Write),
                 KeyAccess::Read(_) | KeyAccess::Write(_) => {
@@ -177,20 +184,20 @@ impl AccessControl {
             };
             resolved.extend(attached.into_iter().map(|attached| {
                 match attached.keyspace == self.data {
-                    true => of(KeyRange::Key(attached.key)),
+                    true => to_access(KeyRange::Key(attached.key)),
                     false => key.clone(),
                 }
             }));
         }
-        Ok(Access::Keys(resolved))
+        Ok(RequiredAccess::Keys(resolved))
     }
 
     /// Permits again what was permitted before, after rights were taken from someone.
-    pub fn confirm(&self, permit: &Permit) -> Result<(), AccessError> {
-        if self.cache.rights() != permit.rights() {
+    pub fn revalidate(&self, permit: &Permit) -> Result<(), AccessError> {
+        if self.cache.last_revocation() != permit.last_revocation() {
             let state = self.cache.state();
             state.check(permit.identity.as_deref(), &permit.access)?;
-            permit.rights.store(state.rights.get(), Ordering::Relaxed);
+            permit.last_revocation.store(state.last_revocation.get(), Ordering::Relaxed);
         }
         Ok(())
     }
@@ -199,13 +206,13 @@ impl AccessControl {
     /// checked again, so the state at which the transaction applies decides.
     pub async fn txn(&self, permit: &Permit, txn: Txn) -> Result<TxnResponse, AccessError> {
         loop {
-            if let Some(done) =
+            if let Some(response) =
                 self.guarded_txn(permit, txn.clone()).await.map_err(AccessError::Txn)?
             {
-                return Ok(done);
+                return Ok(response);
             }
             self.cache.newest().await?;
-            self.confirm(permit)?;
+            self.revalidate(permit)?;
         }
     }
 
@@ -218,20 +225,20 @@ impl AccessControl {
         let guard = self.guard(permit);
         if txn.compares.is_empty() && txn.otherwise.is_empty() {
             txn.compares.push(guard);
-            let done = self.cache.store.txn(txn).await?;
-            return Ok(Some(done).filter(|done| done.succeeded));
+            let response = self.cache.store.txn(txn).await?;
+            return Ok(Some(response).filter(|response| response.succeeded));
         }
-        let mut done = self.cache.store.txn(Txn::new(vec![Op::Txn(txn)]).when(guard)).await?;
-        match done.responses.pop() {
-            Some(OpResponse::Txn(inner)) if done.succeeded => {
-                Ok(Some(TxnResponse { changed: done.changed, ..inner }))
+        let mut response = self.cache.store.txn(Txn::new(vec![Op::Txn(txn)]).when(guard)).await?;
+        match response.responses.pop() {
+            Some(OpResponse::Txn(inner)) if response.succeeded => {
+                Ok(Some(TxnResponse { changed: response.changed, ..inner }))
             }
             _ => Ok(None),
         }
     }
 
     /// Whether somebody who was permitted one thing may do another.
-    pub fn check(&self, permit: &Permit, access: &Access) -> Result<(), AccessError> {
+    pub fn check(&self, permit: &Permit, access: &RequiredAccess) -> Result<(), AccessError> {
         self.cache.state().check(permit.identity.as_deref(), access)
     }
 
@@ -244,20 +251,29 @@ impl AccessControl {
     pub fn guard(&self, permit: &Permit) -> Compare {
         Compare {
             keyspace: self.cache.keyspace,
-            range: KeyRange::key(key::RIGHTS),
-            check: KeyCheck::ModRevision(synod_store::CompareOp::Equal, permit.rights()),
+            range: KeyRange::key(key::REVOCATIONS),
+            check: KeyCheck::ModRevision(synod_store::CompareOp::Equal, permit.last_revocation()),
         }
     }
 }
 
 impl Permit {
-    fn new(identity: Option<Arc<Identity>>, access: Access, rights: Revision) -> Self {
-        Self { identity, access, is_limited: false, rights: AtomicU64::new(rights.get()) }
+    fn new(
+        identity: Option<Arc<UserIdentity>>,
+        access: RequiredAccess,
+        last_revocation: Revision,
+    ) -> Self {
+        Self {
+            identity,
+            access,
+            is_limited: false,
+            last_revocation: AtomicU64::new(last_revocation.get()),
+        }
     }
 
     /// The keys that may be written, one by one; `None` for those who may write every key.
-    pub fn written_keys(&self) -> Option<Vec<Bytes>> {
-        let Access::Keys(keys) = &self.access else { return None };
+    pub fn writable_keys(&self) -> Option<Vec<Bytes>> {
+        let RequiredAccess::Keys(keys) = &self.access else { return None };
         let keys = keys.iter().filter_map(|key| match key {
             KeyAccess::Write(KeyRange::Key(key)) => Some(key.clone()),
             _ => None,
@@ -267,10 +283,10 @@ impl Permit {
 
     /// What someone has who asked for nothing yet.
     pub fn none() -> Self {
-        Self::new(None, Access::Anyone, Revision::ZERO)
+        Self::new(None, RequiredAccess::Anyone, Revision::ZERO)
     }
 
-    fn rights(&self) -> Revision {
-        Revision::new(self.rights.load(Ordering::Relaxed))
+    fn last_revocation(&self) -> Revision {
+        Revision::new(self.last_revocation.load(Ordering::Relaxed))
     }
 }

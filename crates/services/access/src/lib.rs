@@ -1,6 +1,6 @@
 //! Access control for the store's clients: users, roles, permissions and tokens.
 //!
-//! A front describes what a request touches as an [`Access`], and [`AccessControl::permit`] returns a
+//! A front describes what a request touches as an [`RequiredAccess`], and [`AccessControl::permit`] returns a
 //! [`Permit`] or an error. Anything that no rule allows is denied. The crate knows no wire protocol.
 //!
 //! Users and roles are records in a separate keyspace that clients cannot see. Every member caches
@@ -24,7 +24,7 @@ mod state;
 mod token;
 mod users;
 
-pub use access::{Access, Credentials, KeyAccess};
+pub use access::{Credentials, KeyAccess, RequiredAccess};
 pub use authentication::AuthStatus;
 pub use control::{AccessChanges, AccessControl, AccessOptions, Permit};
 pub use error::{AccessError, AdminError, LoginError};

@@ -12,62 +12,62 @@ use crate::error::AccessError;
 
 /// Hashing takes a tenth of a second of processor time by design. So only some of the processors
 /// ever do it, and what was right is remembered as a fast hash under a key that never leaves memory.
-pub(crate) struct Passwords {
-    slots: Arc<Semaphore>,
-    key: Sha256Digest,
+pub(crate) struct PasswordHasher {
+    semaphore: Arc<Semaphore>,
+    cache_key: Sha256Digest,
     /// By user.
-    right: Mutex<HashMap<String, Sha256Digest>>,
+    verified: Mutex<HashMap<String, Sha256Digest>>,
 }
 
-impl Passwords {
+impl PasswordHasher {
     pub(crate) fn new() -> Result<Self, synod_crypto::Error> {
         let processors = available_parallelism().map_or(1, usize::from);
-        let slots = Arc::new(Semaphore::new(processors.div_ceil(2)));
-        Ok(Self { slots, key: random()?, right: Mutex::default() })
+        let semaphore = Arc::new(Semaphore::new(processors.div_ceil(2)));
+        Ok(Self { semaphore, cache_key: random()?, verified: Mutex::default() })
     }
 
     /// Hashes a password to be stored.
     pub(crate) async fn hash(&self, password: String) -> Result<Bytes, AccessError> {
-        let hash = self.slowly(move || PasswordHash::create(&password)).await?;
+        let hash = self.run_blocking(move || PasswordHash::create(&password)).await?;
         Ok(hash.map_err(|_| AccessError::Crypto)?.to_string().into())
     }
 
     /// Whether `password` is the one whose hash is `stored` for this user.
-    pub(crate) async fn is_right(
+    pub(crate) async fn verify(
         &self,
         user: &str,
         stored: &Bytes,
         password: &str,
     ) -> Result<bool, AccessError> {
         // The stored hash is part of it, so that another password is another entry.
-        let fast = hmac_sha256(&self.key, &[&stored[..], b"\0", password.as_bytes()].concat());
-        let known = self.right().get(user).copied();
-        if known.is_some_and(|known| constant_time_eq(&known, &fast)) {
+        let mac = hmac_sha256(&self.cache_key, &[&stored[..], b"\0", password.as_bytes()].concat());
+        let cached = self.verified().get(user).copied();
+        if cached.is_some_and(|cached| constant_time_eq(&cached, &mac)) {
             return Ok(true);
         }
         let Some(hash) = std::str::from_utf8(stored).ok().and_then(|text| text.parse().ok()) else {
             return Ok(false);
         };
         let password = password.to_owned();
-        let is_right = self.slowly(move || PasswordHash::verify(&hash, &password)).await?;
-        if is_right {
-            self.right().insert(user.into(), fast);
+        let is_match = self.run_blocking(move || PasswordHash::verify(&hash, &password)).await?;
+        if is_match {
+            self.verified().insert(user.into(), mac);
         }
-        Ok(is_right)
+        Ok(is_match)
     }
 
-    async fn slowly<T: Send + 'static>(
+    async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, AccessError> {
-        let slot =
-            Arc::clone(&self.slots).acquire_owned().await.map_err(|_| AccessError::Crypto)?;
+        let permit =
+            Arc::clone(&self.semaphore).acquire_owned().await.map_err(|_| AccessError::Crypto)?;
         // The slot goes with the work: it can't be cancelled once it has begun.
-        let work = tokio::task::spawn_blocking(move || (work(), slot));
+        let work = tokio::task::spawn_blocking(move || (work(), permit));
         Ok(work.await.map_err(|_| AccessError::Crypto)?.0)
     }
 
-    fn right(&self) -> std::sync::MutexGuard<'_, HashMap<String, Sha256Digest>> {
-        self.right.lock().unwrap_or_else(PoisonError::into_inner)
+    fn verified(&self) -> std::sync::MutexGuard<'_, HashMap<String, Sha256Digest>> {
+        self.verified.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

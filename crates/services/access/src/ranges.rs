@@ -6,60 +6,61 @@ use std::ops::Bound;
 use synod_store::{Bytes, KeyRange};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum End {
+enum RangeEnd {
     /// Before this key.
-    Before(Bytes),
+    Excluded(Bytes),
     /// Nowhere.
-    Open,
+    Unbounded,
 }
 
 /// A union of ranges, as pieces that do not touch.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Ranges {
+pub(crate) struct KeyRangeSet {
     /// Ends by starts.
-    pieces: BTreeMap<Bytes, End>,
+    intervals: BTreeMap<Bytes, RangeEnd>,
 }
 
-impl Ranges {
+impl KeyRangeSet {
     pub(crate) fn add(&mut self, range: &KeyRange) {
         let (mut start, mut end) = bounds(range);
-        if end <= End::Before(start.clone()) {
+        if end <= RangeEnd::Excluded(start.clone()) {
             return;
         }
         // Whatever it touches becomes one piece with it.
         while let Some((from, to)) = self.last_until(&end)
-            && *to >= End::Before(start.clone())
+            && *to >= RangeEnd::Excluded(start.clone())
         {
             (start, end) = (start.min(from.clone()), end.max(to.clone()));
             let from = from.clone();
-            self.pieces.remove(&from);
+            self.intervals.remove(&from);
         }
-        self.pieces.insert(start, end);
+        self.intervals.insert(start, end);
     }
 
     /// Whether every key of `range` is in it, also those that do not exist.
     pub(crate) fn covers(&self, range: &KeyRange) -> bool {
         let (start, end) = bounds(range);
-        let piece = self.pieces.range::<Bytes, _>((Bound::Unbounded, Bound::Included(&start)));
-        piece.last().is_some_and(|(_, to)| End::Before(start) < *to && end <= *to)
+        let candidates =
+            self.intervals.range::<Bytes, _>((Bound::Unbounded, Bound::Included(&start)));
+        candidates.last().is_some_and(|(_, to)| RangeEnd::Excluded(start) < *to && end <= *to)
     }
 
     /// The last piece that starts at `end` or before it.
-    fn last_until(&self, end: &End) -> Option<(&Bytes, &End)> {
+    fn last_until(&self, end: &RangeEnd) -> Option<(&Bytes, &RangeEnd)> {
         match end {
-            End::Before(end) => {
-                self.pieces.range::<Bytes, _>((Bound::Unbounded, Bound::Included(end))).last()
+            RangeEnd::Excluded(end) => {
+                self.intervals.range::<Bytes, _>((Bound::Unbounded, Bound::Included(end))).last()
             }
-            End::Open => self.pieces.last_key_value(),
+            RangeEnd::Unbounded => self.intervals.last_key_value(),
         }
     }
 }
 
-fn bounds(range: &KeyRange) -> (Bytes, End) {
+fn bounds(range: &KeyRange) -> (Bytes, RangeEnd) {
     match range {
-        KeyRange::From(start) => (start.clone(), End::Open),
-        KeyRange::Key(key) => (key.clone(), End::Before([&**key, &[0]].concat().into())),
-        KeyRange::Span(start, end) => (start.clone(), End::Before(end.clone())),
+        KeyRange::From(start) => (start.clone(), RangeEnd::Unbounded),
+        KeyRange::Key(key) => (key.clone(), RangeEnd::Excluded([&**key, &[0]].concat().into())),
+        KeyRange::Span(start, end) => (start.clone(), RangeEnd::Excluded(end.clone())),
     }
 }
 
@@ -72,25 +73,25 @@ mod tests {
     }
 
     #[test]
-    fn ranges_that_touch_are_one() {
-        let mut ranges = Ranges::default();
+    fn merges_adjacent_ranges() {
+        let mut ranges = KeyRangeSet::default();
         for range in [span("a", "c"), span("e", "g"), KeyRange::key("m"), span("c", "d")] {
             ranges.add(&range);
         }
-        assert_eq!(ranges.pieces.len(), 3, "{ranges:?}");
+        assert_eq!(ranges.intervals.len(), 3, "{ranges:?}");
         assert!(ranges.covers(&span("a", "d")) && ranges.covers(&KeyRange::key("c")));
         assert!(!ranges.covers(&span("a", "e")) && !ranges.covers(&KeyRange::key("d")));
         ranges.add(&span("b", "f"));
         assert!(ranges.covers(&span("a", "g")));
         ranges.add(&KeyRange::From("f".into()));
-        assert_eq!(ranges.pieces.len(), 1, "{ranges:?}");
+        assert_eq!(ranges.intervals.len(), 1, "{ranges:?}");
         assert!(ranges.covers(&KeyRange::From("a".into())) && !ranges.covers(&KeyRange::all()));
     }
 
     /// etcd, GHSA-xg4h-6gfc-h4m8.
     #[test]
-    fn a_key_alone_covers_no_open_range() {
-        let mut ranges = Ranges::default();
+    fn single_key_does_not_cover_range() {
+        let mut ranges = KeyRangeSet::default();
         ranges.add(&KeyRange::key("k"));
         assert!(ranges.covers(&KeyRange::key("k")));
         for more in [KeyRange::From("k".into()), span("k", "l"), KeyRange::key("k/1")] {
@@ -99,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn unions_are_right_for_every_small_case() {
+    fn union_is_correct_for_all_small_cases() {
         let keys: Vec<Bytes> = ["", "a", "a\0", "b", "b\0", "c"].map(Into::into).to_vec();
         let mut all = vec![];
         for (n, start) in keys.iter().enumerate() {
@@ -108,7 +109,7 @@ mod tests {
         }
         for one in &all {
             for other in &all {
-                let mut ranges = Ranges::default();
+                let mut ranges = KeyRangeSet::default();
                 ranges.add(one);
                 ranges.add(other);
                 for key in &keys {

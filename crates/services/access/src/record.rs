@@ -37,7 +37,7 @@ impl Permission {
 }
 
 #[derive(Clone, Message)]
-pub(crate) struct Role {
+pub(crate) struct RoleRecord {
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) name: Bytes,
     /// Sorted by key, then by range end.
@@ -46,7 +46,7 @@ pub(crate) struct Role {
 }
 
 #[derive(Clone, Message)]
-pub(crate) struct User {
+pub(crate) struct UserRecord {
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) name: Bytes,
     /// The password's hash, or empty if the user has no password.
@@ -70,8 +70,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_keep_their_stored_bytes() {
-        let user = User {
+    fn encoding_is_stable() {
+        let user = UserRecord {
             name: "u".into(),
             password: "p".into(),
             roles: vec!["r".into()],
@@ -81,7 +81,7 @@ mod tests {
 
         let kind = PermissionKind::ReadWrite.into();
         let permissions = vec![Permission { kind, key: "k".into(), range_end: "l".into() }];
-        let role = Role { name: "r".into(), permissions };
+        let role = RoleRecord { name: "r".into(), permissions };
         assert_eq!(role.encode_to_vec(), b"\x0a\x01r\x12\x08\x08\x02\x12\x01k\x1a\x01l");
     }
 }

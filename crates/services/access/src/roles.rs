@@ -2,24 +2,24 @@
 
 use synod_store::KeyRange;
 
-use crate::change::Change;
+use crate::change::AuthChange;
 use crate::control::{AccessControl, Permit};
 use crate::error::{AccessError, AdminError};
-use crate::record::{Permission, Role};
-use crate::state::{ROOT, State, role_key, user_key};
+use crate::record::{Permission, RoleRecord};
+use crate::state::{AuthState, ROOT, role_key, user_key};
 
 /// Users that lose a deleted role in one transaction.
-const USERS_AT_ONCE: usize = 100;
+const USERS_PER_TXN: usize = 100;
 
 impl AccessControl {
     pub async fn add_role(&self, permit: &Permit, name: &str) -> Result<(), AdminError> {
         if name.is_empty() {
             return Err(AdminError::EmptyRoleName);
         }
-        let role = Role { name: name.to_owned().into(), permissions: Vec::new() };
+        let role = RoleRecord { name: name.to_owned().into(), permissions: Vec::new() };
         self.change(permit, &|state| match state.roles.contains_key(name) {
             true => Err(AdminError::RoleExists),
-            false => Ok(Some(Change::default().put(role_key(name), &role))),
+            false => Ok(Some(AuthChange::default().put(role_key(name), &role))),
         })
         .await
     }
@@ -41,7 +41,7 @@ impl AccessControl {
                     return Err(AdminError::RootRequired);
                 }
                 find(state, name)?;
-                Ok(Some(deletion(state, name)))
+                Ok(Some(deletion_step(state, name)))
             })
             .await?;
             if !self.cache.state().roles.contains_key(name) {
@@ -62,16 +62,16 @@ impl AccessControl {
         }
         self.change(permit, &|state| {
             let mut role = find(state, name)?.clone();
-            let change = Change::default();
-            let change = match place(&role, &new.key, &new.range_end) {
-                Ok(place) if role.permissions[place] == new => return Ok(None),
+            let change = AuthChange::default();
+            let change = match search_permission(&role, &new.key, &new.range_end) {
+                Ok(index) if role.permissions[index] == new => return Ok(None),
                 // It may be less than before.
-                Ok(place) => {
-                    role.permissions[place] = new.clone();
-                    change.withdrawing()
+                Ok(index) => {
+                    role.permissions[index] = new.clone();
+                    change.revoking()
                 }
-                Err(place) => {
-                    role.permissions.insert(place, new.clone());
+                Err(index) => {
+                    role.permissions.insert(index, new.clone());
                     change
                 }
             };
@@ -90,20 +90,20 @@ impl AccessControl {
     ) -> Result<(), AdminError> {
         self.change(permit, &|state| {
             let mut role = find(state, name)?.clone();
-            let place = place(&role, key, range_end);
-            role.permissions.remove(place.map_err(|_| AdminError::PermissionNotGranted)?);
-            Ok(Some(Change::default().put(role_key(name), &role).withdrawing()))
+            let index = search_permission(&role, key, range_end);
+            role.permissions.remove(index.map_err(|_| AdminError::PermissionNotGranted)?);
+            Ok(Some(AuthChange::default().put(role_key(name), &role).revoking()))
         })
         .await
     }
 }
 
 /// Takes a role from some of its users, and deletes it once there are no others.
-fn deletion(state: &State, role: &str) -> Change {
+fn deletion_step(state: &AuthState, role: &str) -> AuthChange {
     let mut users =
         state.users.iter().filter(|(_, grants)| grants.user.roles.iter().any(|r| r == role));
-    let mut change = Change::default().withdrawing();
-    for (name, grants) in users.by_ref().take(USERS_AT_ONCE) {
+    let mut change = AuthChange::default().revoking();
+    for (name, grants) in users.by_ref().take(USERS_PER_TXN) {
         let mut user = grants.user.clone();
         user.roles.retain(|other| other != role);
         change = change.put(user_key(name), &user);
@@ -114,12 +114,12 @@ fn deletion(state: &State, role: &str) -> Change {
     }
 }
 
-fn find<'a>(state: &'a State, name: &str) -> Result<&'a Role, AdminError> {
+fn find<'a>(state: &'a AuthState, name: &str) -> Result<&'a RoleRecord, AdminError> {
     state.roles.get(name).ok_or(AdminError::RoleNotFound)
 }
 
 /// Where the permission for this range is among the role's, or would be.
-fn place(role: &Role, key: &[u8], end: &[u8]) -> Result<usize, usize> {
+fn search_permission(role: &RoleRecord, key: &[u8], end: &[u8]) -> Result<usize, usize> {
     role.permissions
         .binary_search_by_key(&(key, end), |other| (&other.key[..], &other.range_end[..]))
 }

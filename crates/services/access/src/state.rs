@@ -8,10 +8,10 @@ use prost::Message;
 use synod_crypto::{Sha256Digest, hmac_sha256};
 use synod_store::{Event, EventKind, KeyValue, Revision};
 
-use crate::access::{Access, KeyAccess};
+use crate::access::{KeyAccess, RequiredAccess};
 use crate::error::AccessError;
-use crate::ranges::Ranges;
-use crate::record::{PermissionKind, Role, User};
+use crate::ranges::KeyRangeSet;
+use crate::record::{PermissionKind, RoleRecord, UserRecord};
 
 /// Who has this role, and who has this name, may do everything.
 pub(crate) const ROOT: &str = "root";
@@ -23,70 +23,70 @@ pub(crate) mod key {
     /// There while authentication is on.
     pub(crate) const ENABLED: &str = "enabled";
     /// Written when somebody may no more what they might before.
-    pub(crate) const RIGHTS: &str = "rights";
+    pub(crate) const REVOCATIONS: &str = "rights";
     /// What tokens are signed with.
-    pub(crate) const TOKENS: &str = "tokens";
+    pub(crate) const SIGNING_KEY: &str = "tokens";
     pub(crate) const ROLE: &str = "role/";
     pub(crate) const USER: &str = "user/";
 }
 
-type Records = BTreeMap<synod_store::Bytes, Arc<KeyValue>>;
+type RecordMap = BTreeMap<synod_store::Bytes, Arc<KeyValue>>;
 
 /// Everything that authorization knows.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct State {
-    records: Records,
+pub(crate) struct AuthState {
+    records: RecordMap,
     /// It is complete up to here.
     pub(crate) revision: Revision,
     pub(crate) is_enabled: bool,
     /// The revision at which rights were last taken from someone.
-    pub(crate) rights: Revision,
+    pub(crate) last_revocation: Revision,
     /// The revision of the last change.
-    pub(crate) changed: Revision,
+    pub(crate) last_change: Revision,
     /// How many changes there were.
-    pub(crate) changes: u64,
-    pub(crate) users: BTreeMap<String, Grants>,
-    pub(crate) roles: BTreeMap<String, Role>,
+    pub(crate) change_count: u64,
+    pub(crate) users: BTreeMap<String, UserGrants>,
+    pub(crate) roles: BTreeMap<String, RoleRecord>,
 }
 
 /// A user, and what all their roles add up to.
 #[derive(Clone, Debug)]
-pub(crate) struct Grants {
-    pub(crate) user: User,
+pub(crate) struct UserGrants {
+    pub(crate) user: UserRecord,
     /// Signs the user's tokens. It is another one when the password is.
     pub(crate) token_key: Sha256Digest,
     is_root: bool,
-    reads: Ranges,
-    writes: Ranges,
+    reads: KeyRangeSet,
+    writes: KeyRangeSet,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Identity {
+pub(crate) struct UserIdentity {
     pub(crate) name: String,
     /// What signed the token that said so; `None` for a certificate.
     pub(crate) token_key: Option<Sha256Digest>,
 }
 
-impl Identity {
+impl UserIdentity {
     /// Whom a certificate names.
-    pub(crate) fn certified(name: &str) -> Self {
+    pub(crate) fn from_certificate(name: &str) -> Self {
         Self { name: name.into(), token_key: None }
     }
 }
 
-impl State {
+impl AuthState {
     /// The state that `records` add up to.
     pub(crate) fn new(
         records: impl IntoIterator<Item = Arc<KeyValue>>,
         revision: Revision,
     ) -> Self {
-        let mut by_key = Records::new();
+        let mut by_key = RecordMap::new();
         by_key.extend(records.into_iter().map(|kv| (kv.key.clone(), kv)));
-        Self::derive(by_key, revision)
+        Self::from_records(by_key, revision)
     }
 
     /// The state after more events.
-    pub(crate) fn after(&self, events: &[Arc<Event>], revision: Revision) -> Self {
+    pub(crate) fn with_events(&self, events: &[Arc<Event>], revision: Revision) -> Self {
         let mut records = self.records.clone();
         for event in events {
             match event.kind() {
@@ -94,24 +94,24 @@ impl State {
                 EventKind::Put => records.insert(event.kv.key.clone(), Arc::clone(&event.kv)),
             };
         }
-        Self::derive(records, revision)
+        Self::from_records(records, revision)
     }
 
-    fn derive(records: Records, revision: Revision) -> Self {
+    fn from_records(records: RecordMap, revision: Revision) -> Self {
         let find = |key: &str| records.get(key.as_bytes());
-        let written = |key| find(key).map_or(Revision::ZERO, |kv| kv.mod_revision);
-        let signing = find(key::TOKENS).map(|kv| kv.value.clone()).unwrap_or_default();
+        let mod_revision = |key| find(key).map_or(Revision::ZERO, |kv| kv.mod_revision);
+        let signing_key = find(key::SIGNING_KEY).map(|kv| kv.value.clone()).unwrap_or_default();
         let (mut roles, mut users) = (BTreeMap::new(), BTreeMap::new());
-        roles.extend(named::<Role>(&records, key::ROLE));
-        for (name, user) in named(&records, key::USER) {
-            users.insert(name, Grants::new(user, &roles, &signing));
+        roles.extend(decode_records::<RoleRecord>(&records, key::ROLE));
+        for (name, user) in decode_records(&records, key::USER) {
+            users.insert(name, UserGrants::new(user, &roles, &signing_key));
         }
         Self {
             revision,
             is_enabled: find(key::ENABLED).is_some(),
-            rights: written(key::RIGHTS),
-            changed: written(key::CHANGES),
-            changes: find(key::CHANGES).map_or(0, |kv| kv.version),
+            last_revocation: mod_revision(key::REVOCATIONS),
+            last_change: mod_revision(key::CHANGES),
+            change_count: find(key::CHANGES).map_or(0, |kv| kv.version),
             users,
             roles,
             records,
@@ -121,10 +121,10 @@ impl State {
     /// Whether somebody may do something. What no line of this permits is denied.
     pub(crate) fn check(
         &self,
-        caller: Option<&Identity>,
-        access: &Access,
+        caller: Option<&UserIdentity>,
+        access: &RequiredAccess,
     ) -> Result<(), AccessError> {
-        if !self.is_enabled || *access == Access::Anyone {
+        if !self.is_enabled || *access == RequiredAccess::Anyone {
             return Ok(());
         }
         let caller = caller.ok_or(AccessError::Unauthenticated)?;
@@ -134,25 +134,25 @@ impl State {
         }
         let is_permitted = grants.is_root
             || match access {
-                Access::Administer => false,
-                Access::Anyone => true,
-                Access::Keys(keys) => keys.iter().all(|key| grants.permit(key)),
-                Access::Role(role) => grants.user.roles.contains(role),
-                Access::User(user) => *user == caller.name,
+                RequiredAccess::Administer => false,
+                RequiredAccess::Anyone => true,
+                RequiredAccess::Keys(keys) => keys.iter().all(|key| grants.allows(key)),
+                RequiredAccess::Role(role) => grants.user.roles.contains(role),
+                RequiredAccess::User(user) => *user == caller.name,
             };
         if is_permitted { Ok(()) } else { Err(AccessError::PermissionDenied) }
     }
 
     /// Whether somebody needs no permission for any key.
-    pub(crate) fn is_root(&self, caller: Option<&Identity>) -> bool {
+    pub(crate) fn is_root(&self, caller: Option<&UserIdentity>) -> bool {
         let grants = caller.and_then(|caller| self.users.get(&caller.name));
         grants.is_some_and(|grants| grants.is_root)
     }
 }
 
 /// The records behind a prefix. One that can't be read gives nobody anything.
-fn named<M: Message + Default>(
-    records: &Records,
+fn decode_records<M: Message + Default>(
+    records: &RecordMap,
     prefix: &str,
 ) -> impl Iterator<Item = (String, M)> {
     records.iter().filter_map(move |(key, kv)| {
@@ -161,9 +161,9 @@ fn named<M: Message + Default>(
     })
 }
 
-impl Grants {
-    fn new(user: User, roles: &BTreeMap<String, Role>, signing: &[u8]) -> Self {
-        let (mut reads, mut writes) = (Ranges::default(), Ranges::default());
+impl UserGrants {
+    fn new(user: UserRecord, roles: &BTreeMap<String, RoleRecord>, signing_key: &[u8]) -> Self {
+        let (mut reads, mut writes) = (KeyRangeSet::default(), KeyRangeSet::default());
         let granted = user.roles.iter().filter_map(|role| roles.get(role));
         for permission in granted.flat_map(|role| &role.permissions) {
             let range = permission.range();
@@ -176,7 +176,7 @@ impl Grants {
             }
         }
         Self {
-            token_key: hmac_sha256(signing, &[&user.name[..], b"\0", &user.password].concat()),
+            token_key: hmac_sha256(signing_key, &[&user.name[..], b"\0", &user.password].concat()),
             is_root: user.roles.iter().any(|role| role == ROOT),
             user,
             reads,
@@ -184,7 +184,7 @@ impl Grants {
         }
     }
 
-    fn permit(&self, access: &KeyAccess) -> bool {
+    fn allows(&self, access: &KeyAccess) -> bool {
         match access {
             KeyAccess::Read(range) => self.reads.covers(range),
             KeyAccess::Write(range) => self.writes.covers(range),

@@ -15,24 +15,24 @@ use serde::{Deserialize, Serialize};
 use synod_crypto::{Sha256Digest, constant_time_eq, hmac_sha256};
 use synod_sys::clock::unix_time;
 
-use crate::state::{Identity, State};
+use crate::state::{AuthState, UserIdentity};
 
 /// `{"alg":"HS256","typ":"JWT"}`: no other is read, whatever a token says of itself.
 const HEADER: &str = "eyJhbGciOiJIUzI1NiIsInR5cCI6IkpXVCJ9";
 
 /// Tokens in use before the old ones are looked for.
-const SESSIONS: usize = 1024;
+const EVICTION_THRESHOLD: usize = 1024;
 
 #[derive(Serialize, Deserialize)]
-struct Claims {
+struct TokenClaims {
     username: String,
     /// The end, in seconds since 1970.
     exp: u64,
 }
 
 /// A token for a user whose tokens `key` signs.
-pub(crate) fn make(user: &str, key: &Sha256Digest, ttl: Duration) -> String {
-    let claims = Claims { username: user.into(), exp: (unix_time() + ttl).as_secs() };
+pub(crate) fn issue(user: &str, key: &Sha256Digest, ttl: Duration) -> String {
+    let claims = TokenClaims { username: user.into(), exp: (unix_time() + ttl).as_secs() };
     let claims = serde_json::to_vec(&claims).expect("a name and a number are JSON");
     let signed = format!("{HEADER}.{}", URL_SAFE_NO_PAD.encode(claims));
     let signature = URL_SAFE_NO_PAD.encode(hmac_sha256(key, signed.as_bytes()));
@@ -40,60 +40,61 @@ pub(crate) fn make(user: &str, key: &Sha256Digest, ttl: Duration) -> String {
 }
 
 /// Who a token speaks for, if it is genuine and good.
-fn read(token: &str, state: &State) -> Option<Identity> {
+fn verify(token: &str, state: &AuthState) -> Option<UserIdentity> {
     let (signed, signature) = token.rsplit_once('.')?;
     let claims = signed.strip_prefix(HEADER)?.strip_prefix('.')?;
-    let claims: Claims = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(claims).ok()?).ok()?;
+    let claims: TokenClaims = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(claims).ok()?).ok()?;
     let key = state.users.get(&claims.username)?.token_key;
     let signature = URL_SAFE_NO_PAD.decode(signature).ok()?;
-    let is_genuine = constant_time_eq(&hmac_sha256(&key, signed.as_bytes()), &signature);
-    let is_good = unix_time().as_secs() < claims.exp;
-    (is_genuine && is_good).then_some(Identity { name: claims.username, token_key: Some(key) })
+    let is_authentic = constant_time_eq(&hmac_sha256(&key, signed.as_bytes()), &signature);
+    let is_unexpired = unix_time().as_secs() < claims.exp;
+    (is_authentic && is_unexpired)
+        .then_some(UserIdentity { name: claims.username, token_key: Some(key) })
 }
 
 /// The tokens that were used here lately.
-pub(crate) struct Sessions {
+pub(crate) struct TokenCache {
     pub(crate) ttl: Duration,
     started: Instant,
-    by_token: RwLock<HashMap<String, Session>>,
+    by_token: RwLock<HashMap<String, CachedToken>>,
 }
 
-struct Session {
-    identity: Arc<Identity>,
+struct CachedToken {
+    identity: Arc<UserIdentity>,
     /// Milliseconds after the start.
     last_use: AtomicU64,
 }
 
-impl Sessions {
+impl TokenCache {
     pub(crate) fn new(ttl: Duration) -> Self {
         Self { ttl, started: Instant::now(), by_token: RwLock::default() }
     }
 
     /// Who a token speaks for. Whether that still counts is for the state to say.
-    pub(crate) fn find(&self, token: &str, state: &State) -> Option<Arc<Identity>> {
-        let now = self.now();
-        let known = self.by_token.read().unwrap_or_else(PoisonError::into_inner);
-        if let Some(session) = known.get(token).filter(|session| self.is_good(session, now)) {
-            session.last_use.store(now, Ordering::Relaxed);
-            return Some(Arc::clone(&session.identity));
+    pub(crate) fn find(&self, token: &str, state: &AuthState) -> Option<Arc<UserIdentity>> {
+        let now = self.now_ms();
+        let cache = self.by_token.read().unwrap_or_else(PoisonError::into_inner);
+        if let Some(entry) = cache.get(token).filter(|entry| self.is_fresh(entry, now)) {
+            entry.last_use.store(now, Ordering::Relaxed);
+            return Some(Arc::clone(&entry.identity));
         }
-        drop(known);
-        let identity = Arc::new(read(token, state)?);
-        let session = Session { identity: Arc::clone(&identity), last_use: AtomicU64::new(now) };
-        let mut known = self.by_token.write().unwrap_or_else(PoisonError::into_inner);
-        if known.len() >= SESSIONS && known.len() == known.capacity() {
-            known.retain(|_, session| self.is_good(session, now));
+        drop(cache);
+        let identity = Arc::new(verify(token, state)?);
+        let entry = CachedToken { identity: Arc::clone(&identity), last_use: AtomicU64::new(now) };
+        let mut cache = self.by_token.write().unwrap_or_else(PoisonError::into_inner);
+        if cache.len() >= EVICTION_THRESHOLD && cache.len() == cache.capacity() {
+            cache.retain(|_, entry| self.is_fresh(entry, now));
         }
-        known.insert(token.into(), session);
+        cache.insert(token.into(), entry);
         Some(identity)
     }
 
-    fn is_good(&self, session: &Session, now: u64) -> bool {
-        let unused = now.saturating_sub(session.last_use.load(Ordering::Relaxed));
-        Duration::from_millis(unused) < self.ttl
+    fn is_fresh(&self, entry: &CachedToken, now: u64) -> bool {
+        let idle_ms = now.saturating_sub(entry.last_use.load(Ordering::Relaxed));
+        Duration::from_millis(idle_ms) < self.ttl
     }
 
-    fn now(&self) -> u64 {
+    fn now_ms(&self) -> u64 {
         u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 }

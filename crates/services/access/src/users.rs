@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 
-use crate::change::Change;
+use crate::change::AuthChange;
 use crate::control::{AccessControl, Permit};
 use crate::error::{AccessError, AdminError};
-use crate::record::{User, UserOptions};
-use crate::state::{ROOT, State, user_key};
+use crate::record::{UserOptions, UserRecord};
+use crate::state::{AuthState, ROOT, user_key};
 
 impl AccessControl {
     /// Adds a user. A user without a password can only authenticate with a certificate.
@@ -24,10 +24,11 @@ impl AccessControl {
             Some(password) => self.passwords.hash(password).await?,
             None => Bytes::new(),
         };
-        let user = User { name: name.to_owned().into(), password, roles: Vec::new(), options };
+        let user =
+            UserRecord { name: name.to_owned().into(), password, roles: Vec::new(), options };
         self.change(permit, &|state| match state.users.contains_key(name) {
             true => Err(AdminError::UserExists),
-            false => Ok(Some(Change::default().put(user_key(name), &user))),
+            false => Ok(Some(AuthChange::default().put(user_key(name), &user))),
         })
         .await
     }
@@ -47,7 +48,7 @@ impl AccessControl {
                 return Err(AdminError::RootRequired);
             }
             find(state, name)?;
-            Ok(Some(Change::default().delete(user_key(name)).withdrawing()))
+            Ok(Some(AuthChange::default().delete(user_key(name)).revoking()))
         })
         .await
     }
@@ -61,8 +62,8 @@ impl AccessControl {
     ) -> Result<(), AdminError> {
         let password = self.passwords.hash(password).await?;
         self.change(permit, &|state| {
-            let user = User { password: password.clone(), ..find(state, name)?.clone() };
-            Ok(Some(Change::default().put(user_key(name), &user).withdrawing()))
+            let user = UserRecord { password: password.clone(), ..find(state, name)?.clone() };
+            Ok(Some(AuthChange::default().put(user_key(name), &user).revoking()))
         })
         .await
     }
@@ -79,11 +80,11 @@ impl AccessControl {
             if role != ROOT && !state.roles.contains_key(role) {
                 return Err(AdminError::RoleNotFound);
             }
-            let Err(place) = user.roles.binary_search_by_key(&role, String::as_str) else {
+            let Err(index) = user.roles.binary_search_by_key(&role, String::as_str) else {
                 return Ok(None);
             };
-            user.roles.insert(place, role.to_owned());
-            Ok(Some(Change::default().put(user_key(name), &user)))
+            user.roles.insert(index, role.to_owned());
+            Ok(Some(AuthChange::default().put(user_key(name), &user)))
         })
         .await
     }
@@ -99,14 +100,14 @@ impl AccessControl {
                 return Err(AdminError::RootRequired);
             }
             let mut user = find(state, name)?.clone();
-            let place = user.roles.binary_search_by_key(&role, String::as_str);
-            user.roles.remove(place.map_err(|_| AdminError::RoleNotGranted)?);
-            Ok(Some(Change::default().put(user_key(name), &user).withdrawing()))
+            let index = user.roles.binary_search_by_key(&role, String::as_str);
+            user.roles.remove(index.map_err(|_| AdminError::RoleNotGranted)?);
+            Ok(Some(AuthChange::default().put(user_key(name), &user).revoking()))
         })
         .await
     }
 }
 
-fn find<'a>(state: &'a State, name: &str) -> Result<&'a User, AdminError> {
+fn find<'a>(state: &'a AuthState, name: &str) -> Result<&'a UserRecord, AdminError> {
     state.users.get(name).map(|grants| &grants.user).ok_or(AdminError::UserNotFound)
 }

@@ -1,6 +1,6 @@
 //! Roles, and the keys that they may use.
 
-use synod_access::{Access, Permission};
+use synod_access::{Permission, RequiredAccess};
 use synod_etcd_proto::authpb;
 use synod_etcd_proto::etcdserverpb::{
     AuthRoleAddRequest, AuthRoleAddResponse, AuthRoleDeleteRequest, AuthRoleDeleteResponse,
@@ -16,8 +16,8 @@ use crate::call::{Call, Shared};
 impl Call for AuthRoleAddRequest {
     type Answer = AuthRoleAddResponse;
 
-    fn access(&self) -> Access {
-        Access::Administer
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Administer
     }
 
     async fn serve(self, shared: &Shared) -> Result<AuthRoleAddResponse, Error> {
@@ -29,8 +29,8 @@ impl Call for AuthRoleAddRequest {
 impl Call for AuthRoleGetRequest {
     type Answer = AuthRoleGetResponse;
 
-    fn access(&self) -> Access {
-        Access::Role(self.role.clone())
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Role(self.role.clone())
     }
 
     async fn serve(self, shared: &Shared) -> Result<AuthRoleGetResponse, Error> {
@@ -43,8 +43,8 @@ impl Call for AuthRoleGetRequest {
 impl Call for AuthRoleListRequest {
     type Answer = AuthRoleListResponse;
 
-    fn access(&self) -> Access {
-        Access::Administer
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Administer
     }
 
     async fn serve(self, shared: &Shared) -> Result<AuthRoleListResponse, Error> {
@@ -56,8 +56,8 @@ impl Call for AuthRoleListRequest {
 impl Call for AuthRoleDeleteRequest {
     type Answer = AuthRoleDeleteResponse;
 
-    fn access(&self) -> Access {
-        Access::Administer
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Administer
     }
 
     async fn serve(self, shared: &Shared) -> Result<AuthRoleDeleteResponse, Error> {
@@ -69,8 +69,8 @@ impl Call for AuthRoleDeleteRequest {
 impl Call for AuthRoleGrantPermissionRequest {
     type Answer = AuthRoleGrantPermissionResponse;
 
-    fn access(&self) -> Access {
-        Access::Administer
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Administer
     }
 
     async fn serve(self, shared: &Shared) -> Result<AuthRoleGrantPermissionResponse, Error> {
@@ -83,8 +83,8 @@ impl Call for AuthRoleGrantPermissionRequest {
 impl Call for AuthRoleRevokePermissionRequest {
     type Answer = AuthRoleRevokePermissionResponse;
 
-    fn access(&self) -> Access {
-        Access::Administer
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Administer
     }
 
     async fn serve(self, shared: &Shared) -> Result<AuthRoleRevokePermissionResponse, Error> {

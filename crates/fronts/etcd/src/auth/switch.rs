@@ -1,6 +1,6 @@
 //! Turning authentication on and off, and who proves to be whom.
 
-use synod_access::Access;
+use synod_access::RequiredAccess;
 use synod_etcd_proto::etcdserverpb::{
     AuthDisableRequest, AuthDisableResponse, AuthEnableRequest, AuthEnableResponse,
     AuthStatusRequest, AuthStatusResponse, AuthenticateRequest, AuthenticateResponse,
@@ -13,8 +13,8 @@ use crate::call::{Call, Shared};
 impl Call for AuthEnableRequest {
     type Answer = AuthEnableResponse;
 
-    fn access(&self) -> Access {
-        Access::Administer
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Administer
     }
 
     async fn serve(self, shared: &Shared) -> Result<AuthEnableResponse, Error> {
@@ -26,8 +26,8 @@ impl Call for AuthEnableRequest {
 impl Call for AuthDisableRequest {
     type Answer = AuthDisableResponse;
 
-    fn access(&self) -> Access {
-        Access::Administer
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Administer
     }
 
     async fn serve(self, shared: &Shared) -> Result<AuthDisableResponse, Error> {
@@ -39,8 +39,8 @@ impl Call for AuthDisableRequest {
 impl Call for AuthStatusRequest {
     type Answer = AuthStatusResponse;
 
-    fn access(&self) -> Access {
-        Access::Administer
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Administer
     }
 
     async fn serve(self, shared: &Shared) -> Result<AuthStatusResponse, Error> {
@@ -56,8 +56,8 @@ impl Call for AuthStatusRequest {
 impl Call for AuthenticateRequest {
     type Answer = AuthenticateResponse;
 
-    fn access(&self) -> Access {
-        Access::Anyone
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Anyone
     }
 
     async fn serve(self, shared: &Shared) -> Result<AuthenticateResponse, Error> {

@@ -1,6 +1,6 @@
 //! Users.
 
-use synod_access::Access;
+use synod_access::RequiredAccess;
 use synod_etcd_proto::etcdserverpb::{
     AuthUserAddRequest, AuthUserAddResponse, AuthUserChangePasswordRequest,
     AuthUserChangePasswordResponse, AuthUserDeleteRequest, AuthUserDeleteResponse,
@@ -16,8 +16,8 @@ use crate::call::{Call, Shared};
 impl Call for AuthUserAddRequest {
     type Answer = AuthUserAddResponse;
 
-    fn access(&self) -> Access {
-        Access::Administer
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Administer
     }
 
     async fn serve(self, shared: &Shared) -> Result<AuthUserAddResponse, Error> {
@@ -30,8 +30,8 @@ impl Call for AuthUserAddRequest {
 impl Call for AuthUserGetRequest {
     type Answer = AuthUserGetResponse;
 
-    fn access(&self) -> Access {
-        Access::User(self.name.clone())
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::User(self.name.clone())
     }
 
     async fn serve(self, shared: &Shared) -> Result<AuthUserGetResponse, Error> {
@@ -43,8 +43,8 @@ impl Call for AuthUserGetRequest {
 impl Call for AuthUserListRequest {
     type Answer = AuthUserListResponse;
 
-    fn access(&self) -> Access {
-        Access::Administer
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Administer
     }
 
     async fn serve(self, shared: &Shared) -> Result<AuthUserListResponse, Error> {
@@ -56,8 +56,8 @@ impl Call for AuthUserListRequest {
 impl Call for AuthUserDeleteRequest {
     type Answer = AuthUserDeleteResponse;
 
-    fn access(&self) -> Access {
-        Access::Administer
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Administer
     }
 
     async fn serve(self, shared: &Shared) -> Result<AuthUserDeleteResponse, Error> {
@@ -69,8 +69,8 @@ impl Call for AuthUserDeleteRequest {
 impl Call for AuthUserChangePasswordRequest {
     type Answer = AuthUserChangePasswordResponse;
 
-    fn access(&self) -> Access {
-        Access::Administer
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Administer
     }
 
     async fn serve(self, shared: &Shared) -> Result<AuthUserChangePasswordResponse, Error> {
@@ -82,8 +82,8 @@ impl Call for AuthUserChangePasswordRequest {
 impl Call for AuthUserGrantRoleRequest {
     type Answer = AuthUserGrantRoleResponse;
 
-    fn access(&self) -> Access {
-        Access::Administer
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Administer
     }
 
     async fn serve(self, shared: &Shared) -> Result<AuthUserGrantRoleResponse, Error> {
@@ -95,8 +95,8 @@ impl Call for AuthUserGrantRoleRequest {
 impl Call for AuthUserRevokeRoleRequest {
     type Answer = AuthUserRevokeRoleResponse;
 
-    fn access(&self) -> Access {
-        Access::Administer
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Administer
     }
 
     async fn serve(self, shared: &Shared) -> Result<AuthUserRevokeRoleResponse, Error> {

@@ -1,6 +1,6 @@
 //! Dropping history.
 
-use synod_access::Access;
+use synod_access::RequiredAccess;
 use synod_etcd_proto::etcdserverpb::{CompactionRequest, CompactionResponse};
 use synod_store::Revision;
 
@@ -10,8 +10,8 @@ use crate::call::{Call, Shared};
 impl Call for CompactionRequest {
     type Answer = CompactionResponse;
 
-    fn access(&self) -> Access {
-        Access::Administer
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Administer
     }
 
     /// `physical` asks to wait until the space is free. There is nothing to wait for: compacted

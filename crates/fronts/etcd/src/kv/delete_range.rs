@@ -1,6 +1,6 @@
 //! Deleting keys.
 
-use synod_access::{Access, KeyAccess};
+use synod_access::{KeyAccess, RequiredAccess};
 use synod_etcd_proto::etcdserverpb::{DeleteRangeRequest, DeleteRangeResponse};
 use synod_store::{DeleteRange, KeyspaceId, Op, OpResponse, Txn};
 
@@ -16,8 +16,8 @@ impl Call for DeleteRangeRequest {
         check(self)
     }
 
-    fn access(&self) -> Access {
-        Access::Keys(access(self))
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Keys(access(self))
     }
 
     async fn serve(self, shared: &Shared) -> Result<DeleteRangeResponse, Error> {

@@ -1,6 +1,6 @@
 //! Writing a key.
 
-use synod_access::{Access, KeyAccess};
+use synod_access::{KeyAccess, RequiredAccess};
 use synod_etcd_proto::etcdserverpb::{PutRequest, PutResponse};
 use synod_store::{
     KeyRange, KeyspaceId, LeaseAttachment, LeaseChange, OnExpiry, Op, OpResponse, Put, Txn,
@@ -20,8 +20,8 @@ impl Call for PutRequest {
         if is_short { Ok(()) } else { Err(Error::RequestTooLarge) }
     }
 
-    fn access(&self) -> Access {
-        Access::Keys(access(self))
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Keys(access(self))
     }
 
     async fn serve(self, shared: &Shared) -> Result<PutResponse, Error> {

@@ -1,6 +1,6 @@
 //! Reading keys.
 
-use synod_access::{Access, KeyAccess};
+use synod_access::{KeyAccess, RequiredAccess};
 use synod_etcd_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use synod_etcd_proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
 use synod_store::{Consistency, KeyspaceId, RangeSort, RevisionFilter, SortDirection};
@@ -16,8 +16,8 @@ impl Call for RangeRequest {
         check(self)
     }
 
-    fn access(&self) -> Access {
-        Access::Keys(vec![access(self)])
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Keys(vec![access(self)])
     }
 
     async fn serve(self, shared: &Shared) -> Result<RangeResponse, Error> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::Stream;
 use futures_util::stream::unfold;
 use prost::Message;
-use synod_access::Access;
+use synod_access::RequiredAccess;
 use synod_etcd_proto::etcdserverpb::{RangeRequest, RangeResponse, RangeStreamResponse};
 use synod_store::{KeyRange, Revision};
 use tonic::Status;
@@ -33,8 +33,8 @@ impl StreamCall for RangeRequest {
         Ok(())
     }
 
-    fn access(&self) -> Access {
-        Access::Keys(vec![access(self)])
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Keys(vec![access(self)])
     }
 
     fn open(

@@ -1,6 +1,6 @@
 //! Transactions: compares, then the operations of one branch, at one revision.
 
-use synod_access::{Access, KeyAccess};
+use synod_access::{KeyAccess, RequiredAccess};
 use synod_etcd_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use synod_etcd_proto::etcdserverpb::request_op::Request;
 use synod_etcd_proto::etcdserverpb::response_op::Response;
@@ -27,10 +27,10 @@ impl Call for TxnRequest {
         check(self, options.txn_ops_max)
     }
 
-    fn access(&self) -> Access {
+    fn access(&self) -> RequiredAccess {
         let mut keys = Vec::new();
         access(self, &mut keys);
-        Access::Keys(keys)
+        RequiredAccess::Keys(keys)
     }
 
     async fn serve(self, shared: &Shared) -> Result<TxnResponse, Error> {

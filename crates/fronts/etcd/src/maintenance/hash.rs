@@ -1,6 +1,6 @@
 //! Hashes of the data, by which members are compared with each other.
 
-use synod_access::Access;
+use synod_access::RequiredAccess;
 use synod_etcd_proto::etcdserverpb::{HashKvRequest, HashKvResponse, HashRequest, HashResponse};
 use synod_store::{Consistency, KeyRange, KeyValue, RangeRequest, Revision};
 use xxhash_rust::xxh3::Xxh3Default;
@@ -15,8 +15,8 @@ const PART_KEYS: usize = 1000;
 impl Call for HashRequest {
     type Answer = HashResponse;
 
-    fn access(&self) -> Access {
-        Access::Administer
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Administer
     }
 
     async fn serve(self, shared: &Shared) -> Result<HashResponse, Error> {
@@ -28,8 +28,8 @@ impl Call for HashRequest {
 impl Call for HashKvRequest {
     type Answer = HashKvResponse;
 
-    fn access(&self) -> Access {
-        Access::Administer
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Administer
     }
 
     async fn serve(self, shared: &Shared) -> Result<HashKvResponse, Error> {

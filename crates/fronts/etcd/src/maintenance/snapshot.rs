@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::Stream;
 use futures_util::stream::unfold;
-use synod_access::Access;
+use synod_access::RequiredAccess;
 use synod_crypto::Sha256;
 use synod_etcd_proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use synod_store::SnapshotStream;
@@ -24,8 +24,8 @@ const SECTOR: u64 = 512;
 impl StreamCall for SnapshotRequest {
     type Answer = SnapshotResponse;
 
-    fn access(&self) -> Access {
-        Access::Administer
+    fn access(&self) -> RequiredAccess {
+        RequiredAccess::Administer
     }
 
     fn open(
