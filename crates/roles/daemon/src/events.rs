@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::Result;
-use synod_caller::Caller;
+use synod_caller::ServiceClient;
 use synod_events::{Keyspaces, Subscriptions};
 use synod_registry::{AddressCache, Addresses};
 use synod_sagas::Sagas;
@@ -36,7 +36,7 @@ pub(crate) async fn start(
     tasks.spawn(TaskKind::long_running("addresses-of-listeners"), addresses.publish(published));
     let cache = AddressCache::new(known);
     let address = move |app: &str, to: &Listener| cache.service(app, &to.service, &to.port);
-    let caller = Caller::new(Arc::new(address));
+    let caller = ServiceClient::new(Arc::new(address));
     let post = synod_events::by_http(caller.clone());
     let mut deliveries = subscriptions.deliveries(&kept.node, post);
     deliveries.companion = sagas.conductor(synod_sagas::by_http(caller));

@@ -19,138 +19,157 @@ pub const HOLD_MS: HeaderName = HeaderName::from_static("synod-hold-ms");
 
 /// Why the gateway could not pass a request on: then no instance has seen it.
 /// `no_route` comes on an open connection to a service that has just been removed.
-const ABSENCES: [&[u8]; 4] = [b"connect_failed", b"no_endpoints", b"no_route", b"overloaded"];
+const UNAVAILABLE_CAUSES: [&[u8]; 4] =
+    [b"connect_failed", b"no_endpoints", b"no_route", b"overloaded"];
 /// What is told of an answer.
-const TEXT_CHARS: usize = 200;
+const SUMMARY_CHARS_MAX: usize = 200;
 /// How long an unused connection stays open.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Where a service's port is reached, whichever instances it has; `None` while it is not known.
-pub type Addresses = Arc<dyn Fn(&str, &Listener) -> Option<SocketAddr> + Send + Sync>;
+pub type AddressResolver = Arc<dyn Fn(&str, &Listener) -> Option<SocketAddr> + Send + Sync>;
 
 /// Asks services. Clones share their connections.
 #[derive(Clone)]
-pub struct Caller {
+pub struct ServiceClient {
     pool: ConnectionPool,
-    addresses: Addresses,
+    resolver: AddressResolver,
 }
 
 /// What a service is asked.
 #[derive(Clone, Debug)]
-pub struct Call {
+pub struct ServiceRequest {
     /// The headers, but for the length.
     pub headers: HeaderMap,
     pub body: Bytes,
     /// How long the answer may take.
     pub timeout: Duration,
     /// How many bytes of the answer are wanted. With more than that its connection ends.
-    pub answer_max: usize,
+    pub response_max: usize,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum CallOutcome {
     /// No instance is there to answer, and none was asked.
-    Absent {
+    Unavailable {
         /// Who says so, and why.
         reason: String,
     },
-    Answered {
+    Response {
         status: u16,
         /// How long the service wants to be left alone.
         retry_after: Option<Duration>,
         /// Where what it made is, if it says so.
         location: Option<String>,
         /// What it said.
-        body: Body,
+        body: CallBody,
     },
     /// The answer did not come.
-    Broken { reason: String },
+    ConnectionFailed { reason: String },
     /// No answer came in time.
-    Late {
+    TimedOut {
         /// How long it was waited for.
         reason: String,
     },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Body {
+pub enum CallBody {
     /// The connection ended before it did.
-    Broken,
+    Incomplete,
     /// It has more bytes than were wanted.
     TooLong,
-    Whole(Bytes),
+    Complete(Bytes),
 }
 
-impl Caller {
+impl ServiceClient {
     /// One that finds services at these addresses.
     #[must_use]
-    pub fn new(addresses: Addresses) -> Self {
-        Self { pool: ConnectionPool::new(IDLE_TIMEOUT), addresses }
+    pub fn new(resolver: AddressResolver) -> Self {
+        Self { pool: ConnectionPool::new(IDLE_TIMEOUT), resolver }
     }
 
     /// Where a service of an app is.
     #[must_use]
     pub fn address(&self, app: &str, to: &Listener) -> Option<SocketAddr> {
-        (self.addresses)(app, to)
+        (self.resolver)(app, to)
     }
 
     /// Posts to the path of a service that is at `address`.
-    pub async fn post(&self, address: Option<SocketAddr>, to: &Listener, call: Call) -> Answer {
+    pub async fn post(
+        &self,
+        address: Option<SocketAddr>,
+        to: &Listener,
+        call: ServiceRequest,
+    ) -> CallOutcome {
         let Some(address) = address else {
-            return Answer::Absent { reason: format!("{} has no address yet", to.service) };
+            return CallOutcome::Unavailable {
+                reason: format!("{} has no address yet", to.service),
+            };
         };
-        let (timeout, answer_max) = (call.timeout, call.answer_max);
-        let request = match request(address, to, call) {
+        let (timeout, response_max) = (call.timeout, call.response_max);
+        let request = match build_request(address, to, call) {
             Ok(request) => request,
-            Err(error) => return Answer::Broken { reason: format!("{:?}: {error}", to.path) },
+            Err(error) => {
+                return CallOutcome::ConnectionFailed { reason: format!("{:?}: {error}", to.path) };
+            }
         };
-        let answer = self.ask(request, to, answer_max);
-        tokio::time::timeout(timeout, answer).await.unwrap_or_else(|_| {
+        let response = self.send(request, to, response_max);
+        tokio::time::timeout(timeout, response).await.unwrap_or_else(|_| {
             let reason = format!("no answer within {}", humantime::format_duration(timeout));
-            Answer::Late { reason }
+            CallOutcome::TimedOut { reason }
         })
     }
 
-    async fn ask(&self, request: Request<ClientBody>, to: &Listener, answer_max: usize) -> Answer {
-        let answer = match self.pool.send(request).await {
-            Ok(answer) => answer,
+    async fn send(
+        &self,
+        request: Request<ClientBody>,
+        to: &Listener,
+        response_max: usize,
+    ) -> CallOutcome {
+        let response = match self.pool.send(request).await {
+            Ok(response) => response,
             // The gateway, which comes back.
-            Err(SendError::NotSent { reason }) => return Answer::Absent { reason },
-            Err(SendError::MaybeSent { reason }) => return Answer::Broken { reason },
+            Err(SendError::NotSent { reason }) => return CallOutcome::Unavailable { reason },
+            Err(SendError::MaybeSent { reason }) => {
+                return CallOutcome::ConnectionFailed { reason };
+            }
         };
-        let status = answer.status().as_u16();
-        let cause = answer.headers().get("x-synod-cause").map(HeaderValue::as_bytes);
-        let is_absent = cause.is_some_and(|cause| ABSENCES.contains(&cause));
-        let retry_after = retry_after(answer.headers(), SystemTime::now());
-        let location = answer.headers().get(LOCATION);
+        let status = response.status().as_u16();
+        let cause = response.headers().get("x-synod-cause").map(HeaderValue::as_bytes);
+        let is_unavailable = cause.is_some_and(|cause| UNAVAILABLE_CAUSES.contains(&cause));
+        let retry_after = retry_after(response.headers(), SystemTime::now());
+        let location = response.headers().get(LOCATION);
         let location = location.map(|to| String::from_utf8_lossy(to.as_bytes()).into_owned());
         // Read whole, so that the connection serves the next request.
-        let body = match read_body(answer.into_body(), answer_max).await {
-            Ok(body) => Body::Whole(body),
-            Err(ReadBodyError::TooLong) => Body::TooLong,
-            Err(ReadBodyError::Connection(_)) => Body::Broken,
+        let body = match read_body(response.into_body(), response_max).await {
+            Ok(body) => CallBody::Complete(body),
+            Err(ReadBodyError::TooLong) => CallBody::TooLong,
+            Err(ReadBodyError::Connection(_)) => CallBody::Incomplete,
         };
-        if is_absent {
-            return Answer::Absent { reason: format!("no instance of {} is ready", to.service) };
+        if is_unavailable {
+            return CallOutcome::Unavailable {
+                reason: format!("no instance of {} is ready", to.service),
+            };
         }
-        Answer::Answered { status, retry_after, location, body }
+        CallOutcome::Response { status, retry_after, location, body }
     }
 }
 
-impl Body {
+impl CallBody {
     /// The bytes, if they are known.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         match self {
-            Self::Broken | Self::TooLong => &[],
-            Self::Whole(bytes) => bytes,
+            Self::Incomplete | Self::TooLong => &[],
+            Self::Complete(bytes) => bytes,
         }
     }
 
     /// What it says about an answer of this status, for people.
     #[must_use]
-    pub fn text(&self, status: u16, to: &Listener) -> String {
-        let text = text_of(self.bytes());
+    pub fn summary(&self, status: u16, to: &Listener) -> String {
+        let text = summarize(self.bytes());
         if !matches!(status, 404 | 405 | 501) {
             return text;
         }
@@ -158,10 +177,10 @@ impl Body {
     }
 }
 
-fn request(
+fn build_request(
     address: SocketAddr,
     to: &Listener,
-    Call { headers, body, timeout, .. }: Call,
+    ServiceRequest { headers, body, timeout, .. }: ServiceRequest,
 ) -> Result<Request<ClientBody>, http::Error> {
     let uri = Uri::try_from(format!("http://{address}{}", to.path))?;
     let len = body.len();
@@ -177,13 +196,13 @@ fn request(
 
 /// What an answer says: the detail of a problem document, RFC 9457, the title of a page, or the beginning of anything
 /// else.
-fn text_of(body: &[u8]) -> String {
+fn summarize(body: &[u8]) -> String {
     let problem = serde_json::from_slice::<serde_json::Value>(body).ok();
     let detail = problem.as_ref().and_then(|problem| problem["detail"].as_str());
     let text = detail.map_or_else(|| String::from_utf8_lossy(body), Into::into);
     let title = text.split_once("<title>").and_then(|(_, rest)| rest.split_once("</title>"));
     let words: Vec<_> = title.map_or(&*text, |(title, _)| title).split_whitespace().collect();
-    words.join(" ").chars().take(TEXT_CHARS).collect()
+    words.join(" ").chars().take(SUMMARY_CHARS_MAX).collect()
 }
 
 /// Seconds or a date, RFC 9110 §10.2.3.
@@ -200,9 +219,9 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_gateways_own_404_is_no_refusal_by_the_service() {
+    async fn treats_gateway_404_as_unavailable() {
         use tokio::io::{AsyncReadExt, AsyncWriteExt};
-        for (header, is_absent) in [("x-synod-cause: no_route\r\n", true), ("", false)] {
+        for (header, is_unavailable) in [("x-synod-cause: no_route\r\n", true), ("", false)] {
             let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
             let respond = async {
                 let (mut stream, _) = listener.accept().await.unwrap();
@@ -214,29 +233,33 @@ mod tests {
             let to = Listener { service: "pay".into(), port: "http".into(), path: "/".into() };
             let (headers, body, timeout) =
                 (HeaderMap::new(), Bytes::new(), Duration::from_secs(60));
-            let caller = Caller::new(Arc::new(|_, _| None));
-            let call = Call { headers, body, timeout, answer_max: 1 };
-            let (answer, _stream) =
-                tokio::join!(caller.post(listener.local_addr().ok(), &to, call), respond);
-            assert_eq!(matches!(answer, Answer::Absent { .. }), is_absent, "{answer:?}");
+            let client = ServiceClient::new(Arc::new(|_, _| None));
+            let call = ServiceRequest { headers, body, timeout, response_max: 1 };
+            let (outcome, _stream) =
+                tokio::join!(client.post(listener.local_addr().ok(), &to, call), respond);
+            assert_eq!(
+                matches!(outcome, CallOutcome::Unavailable { .. }),
+                is_unavailable,
+                "{outcome:?}"
+            );
         }
     }
 
     #[test]
-    fn what_a_service_says_is_told_in_short() {
-        assert_eq!(text_of(br#" {"title":"no","detail":"no such order"}"#), "no such order");
-        assert_eq!(text_of(br#"{"error":7}"#), r#"{"error":7}"#);
+    fn summarizes_response_bodies() {
+        assert_eq!(summarize(br#" {"title":"no","detail":"no such order"}"#), "no such order");
+        assert_eq!(summarize(br#"{"error":7}"#), r#"{"error":7}"#);
         let page = b"<!doctype html>\n<title>404 Not\nFound</title>\n<h1>Not Found</h1>";
-        assert_eq!(text_of(page), "404 Not Found");
-        assert_eq!(text_of("ä".repeat(999).as_bytes()).chars().count(), TEXT_CHARS);
+        assert_eq!(summarize(page), "404 Not Found");
+        assert_eq!(summarize("ä".repeat(999).as_bytes()).chars().count(), SUMMARY_CHARS_MAX);
     }
 
     #[test]
-    fn a_service_says_in_seconds_or_by_a_date_when_to_come_again() {
-        let check = |text, expect| {
+    fn parses_retry_after_seconds_and_dates() {
+        let check = |text, expected| {
             let headers = HeaderMap::from_iter([(RETRY_AFTER, HeaderValue::from_static(text))]);
             let now = SystemTime::UNIX_EPOCH + Duration::from_secs(784_111_770);
-            assert_eq!(retry_after(&headers, now), expect, "{text}");
+            assert_eq!(retry_after(&headers, now), expected, "{text}");
         };
         check("120", Some(Duration::from_secs(120)));
         check("Sun, 06 Nov 1994 08:49:37 GMT", Some(Duration::from_secs(7)));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http::header::HeaderValue;
-use synod_caller::{Answer, Call, Caller};
+use synod_caller::{CallOutcome, ServiceClient, ServiceRequest};
 
 use crate::post::{Parcel, Post, Reply};
 use crate::rebuild_subscription;
@@ -14,14 +14,14 @@ const ANSWER_BYTES: usize = 64 << 10;
 
 /// Brings events to services.
 #[must_use]
-pub fn by_http(caller: Caller) -> Post {
+pub fn by_http(caller: ServiceClient) -> Post {
     Arc::new(move |parcel| {
         let caller = caller.clone();
         Box::pin(async move { bring(&caller, &parcel).await })
     })
 }
 
-async fn bring(caller: &Caller, parcel: &Parcel) -> Reply {
+async fn bring(caller: &ServiceClient, parcel: &Parcel) -> Reply {
     let to = parcel.subscription.to.as_ref().expect("what has none is pulled");
     // One that fills the directory of a rebuild is reached past the gateway.
     let address =
@@ -30,18 +30,18 @@ async fn bring(caller: &Caller, parcel: &Parcel) -> Reply {
     let name = rebuild_subscription::own_name(&parcel.subscription.name);
     headers.insert("synod-subscription", HeaderValue::from_str(name).expect("names are ASCII"));
     headers.insert("synod-attempt", HeaderValue::from(parcel.attempt));
-    let call = Call {
+    let call = ServiceRequest {
         headers,
         body: Bytes::copy_from_slice(parcel.event.body()),
         timeout: parcel.subscription.timeout,
-        answer_max: ANSWER_BYTES,
+        response_max: ANSWER_BYTES,
     };
     match caller.post(address, to, call).await {
-        Answer::Absent { reason } => Reply::Absent { reason },
-        Answer::Answered { status, retry_after, body, .. } => {
-            Reply::Answered { status, retry_after, text: body.text(status, to) }
+        CallOutcome::Unavailable { reason } => Reply::Absent { reason },
+        CallOutcome::Response { status, retry_after, body, .. } => {
+            Reply::Answered { status, retry_after, text: body.summary(status, to) }
         }
-        Answer::Broken { reason } => Reply::Broken { reason },
-        Answer::Late { reason } => Reply::Late { reason },
+        CallOutcome::ConnectionFailed { reason } => Reply::Broken { reason },
+        CallOutcome::TimedOut { reason } => Reply::Late { reason },
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use serde_json::value::{RawValue, to_raw_value};
-use synod_caller::{Answer, Body, Call, Caller, HOLD_MS};
+use synod_caller::{CallBody, CallOutcome, HOLD_MS, ServiceClient, ServiceRequest};
 use synod_saga::{SagaPlan, StepDirection, StepOutcome, StepRequest};
 use synod_spec::Listener;
 use synod_store::{BoxFuture, Revision};
@@ -18,11 +18,13 @@ pub(crate) const ANSWER_BYTES: usize = 64 << 10;
 const REASON_CHARS: usize = 300;
 
 /// Asks a service of an app.
-pub type Post = Arc<dyn Fn(Arc<str>, Listener, Call) -> BoxFuture<'static, Answer> + Send + Sync>;
+pub type Post = Arc<
+    dyn Fn(Arc<str>, Listener, ServiceRequest) -> BoxFuture<'static, CallOutcome> + Send + Sync,
+>;
 
 /// Asks services by HTTP.
 #[must_use]
-pub fn by_http(caller: Caller) -> Post {
+pub fn by_http(caller: ServiceClient) -> Post {
     Arc::new(move |app, to, call| {
         let caller = caller.clone();
         Box::pin(async move { caller.post(caller.address(&app, &to), &to, call).await })
@@ -74,7 +76,7 @@ impl Heard {
 }
 
 /// What a service is asked. `fence` grows with everything that is stored of the saga.
-pub(crate) fn call(id: &str, record: &Record, ask: StepRequest, fence: Revision) -> Call {
+pub(crate) fn call(id: &str, record: &Record, ask: StepRequest, fence: Revision) -> ServiceRequest {
     let step = &record.definition.spec.steps[ask.step];
     let way = if ask.direction == StepDirection::Undo { "/undo" } else { "" };
     let text = |text: String| HeaderValue::try_from(text).expect("ids and names are ASCII");
@@ -90,7 +92,7 @@ pub(crate) fn call(id: &str, record: &Record, ask: StepRequest, fence: Revision)
     let is_told = related(&record.definition.plan, ask);
     let (body, timeout, answer_max) =
         (body(record, |step| is_told[step]), step.timeout, ANSWER_BYTES);
-    Call { headers, body: body.into(), timeout, answer_max }
+    ServiceRequest { headers, body: body.into(), timeout, response_max: answer_max }
 }
 
 /// Whose answers a request has: of the steps that it waits for, and an undo also of its own and of those that waited
@@ -138,23 +140,23 @@ pub(crate) fn answers(
 }
 
 /// What an answer means. 2xx is done, and most of 4xx refused; anything else may be done or not.
-pub(crate) fn heard(ask: StepRequest, to: &Listener, answer: Answer) -> Heard {
+pub(crate) fn heard(ask: StepRequest, to: &Listener, answer: CallOutcome) -> Heard {
     let StepRequest { step, direction: way, .. } = ask;
     let unknown = |retry_after| StepOutcome::Unknown { retry_after };
     let (status, retry_after, location, body) = match answer {
-        Answer::Absent { reason } => {
+        CallOutcome::Unavailable { reason } => {
             return Heard::not_done(step, way, StepOutcome::Unavailable, &reason);
         }
-        Answer::Broken { reason } | Answer::Late { reason } => {
+        CallOutcome::ConnectionFailed { reason } | CallOutcome::TimedOut { reason } => {
             return Heard::not_done(step, way, unknown(None), &reason);
         }
-        Answer::Answered { status, retry_after, location, body } => {
+        CallOutcome::Response { status, retry_after, location, body } => {
             (status, retry_after, location, body)
         }
     };
     match (status, &body) {
-        (200..=299, Body::Whole(bytes)) => return Heard::done(step, way, value(bytes)),
-        (200..=299, Body::TooLong) => return Heard::done(step, way, None).too_long(),
+        (200..=299, CallBody::Complete(bytes)) => return Heard::done(step, way, value(bytes)),
+        (200..=299, CallBody::TooLong) => return Heard::done(step, way, None).too_long(),
         _ => {}
     }
     let outcome = match outcome(status, retry_after) {
@@ -163,7 +165,7 @@ pub(crate) fn heard(ask: StepRequest, to: &Listener, answer: Answer) -> Heard {
     };
     let moved = location.filter(|_| (300..400).contains(&status));
     let moved = moved.map(|place| format!("sagas follow no redirect, and this one is to {place}"));
-    let text = match moved.unwrap_or_else(|| body.text(status, to)) {
+    let text = match moved.unwrap_or_else(|| body.summary(status, to)) {
         text if text.is_empty() => format!("answered {status}"),
         text => format!("answered {status}: {text}"),
     };
@@ -171,8 +173,8 @@ pub(crate) fn heard(ask: StepRequest, to: &Listener, answer: Answer) -> Heard {
 }
 
 /// Whether the body is a JSON object with `"final": true`.
-fn is_final(body: &Body) -> bool {
-    let Body::Whole(bytes) = body else { return false };
+fn is_final(body: &CallBody) -> bool {
+    let CallBody::Complete(bytes) = body else { return false };
     serde_json::from_slice::<serde_json::Value>(bytes).is_ok_and(|json| json["final"] == true)
 }
 
@@ -206,8 +208,8 @@ mod tests {
         let to = Listener { service: "pay".into(), port: "http".into(), path: "/charges".into() };
         let ask = StepRequest { step: 0, direction: StepDirection::Do, attempt: 1 };
         let of = |status, body: &'static [u8]| {
-            let body = Body::Whole(body.into());
-            heard(ask, &to, Answer::Answered { status, retry_after, location: None, body })
+            let body = CallBody::Complete(body.into());
+            heard(ask, &to, CallOutcome::Response { status, retry_after, location: None, body })
         };
         let unknown = StepOutcome::Unknown { retry_after };
         for (status, expect) in [
@@ -236,14 +238,16 @@ mod tests {
         assert_eq!((answer(b"ok").unwrap().as_str(), answer(b" ")), ("\"ok\"", None));
         let reason = of(404, b"").reason.unwrap();
         assert_eq!(reason, "answered 404: does pay take POST /charges?");
-        let (location, body) = (Some("/charges/".to_owned()), Body::Broken);
-        let moved = heard(ask, &to, Answer::Answered { status: 308, retry_after, location, body });
+        let (location, body) = (Some("/charges/".to_owned()), CallBody::Incomplete);
+        let moved =
+            heard(ask, &to, CallOutcome::Response { status: 308, retry_after, location, body });
         assert!(moved.reason.unwrap().ends_with("this one is to /charges/"));
-        let answered = |body| Answer::Answered { status: 200, retry_after, location: None, body };
+        let answered =
+            |body| CallOutcome::Response { status: 200, retry_after, location: None, body };
         // Done it is, though nobody can tell later steps what it said.
-        let long = answered(Body::TooLong);
+        let long = answered(CallBody::TooLong);
         assert_eq!(heard(ask, &to, long).outcome, StepOutcome::Done);
-        let broken = answered(Body::Broken);
+        let broken = answered(CallBody::Incomplete);
         assert_eq!(heard(ask, &to, broken).outcome, unknown);
     }
 }

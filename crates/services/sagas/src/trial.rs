@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::value::RawValue;
-use synod_caller::{Answer, Body};
+use synod_caller::{CallBody, CallOutcome};
 use synod_saga::{StepDirection, StepOutcome, StepRequest};
 use synod_spec::{Listener, SagaAction, SagaSpec, SagaStep};
 use synod_store::{Position, Revision};
@@ -251,7 +251,7 @@ impl Trial {
             let call = ask::call(id, &self.record, ask, Revision::new(self.asked));
             let answer = (self.post)(Arc::clone(&self.app), to.clone(), call).await;
             let (location, body) = match &answer {
-                Answer::Answered { location, body: Body::Whole(body), .. } => {
+                CallOutcome::Response { location, body: CallBody::Complete(body), .. } => {
                     (location.clone(), body.clone())
                 }
                 _ => Default::default(),

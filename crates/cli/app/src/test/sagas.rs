@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anyhow::Result;
 use serde_json::value::RawValue;
 use synod_api::ServiceUrls;
-use synod_caller::Caller;
+use synod_caller::ServiceClient;
 use synod_client::Client;
 use synod_operation::{Failure, FailureKind};
 use synod_rehearsal::difference;
@@ -58,7 +58,7 @@ pub(super) async fn are_safe(
     let known = addresses(&client.addresses(app).await);
     let address =
         move |_: &str, to: &Listener| known.get(&(to.service.clone(), to.port.clone())).copied();
-    let post = by_http(Caller::new(Arc::new(address)));
+    let post = by_http(ServiceClient::new(Arc::new(address)));
     let mut are_safe = true;
     terminal.say("the services do this for real, with the data that they have");
     for (saga, input) in sagas {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::json;
-use synod_caller::Answer;
+use synod_caller::CallOutcome;
 use synod_sagas::Decision;
 use synod_testkit::{FaultyStore, WritePhase};
 
@@ -85,7 +85,9 @@ impl Services {
         // A service that has done a step does not refuse it.
         let is_done = self.rows.get(&path) == Some(&true);
         match fate {
-            Some(Fate::Absent) => asked.reply(Answer::Absent { reason: "it is away".into() }),
+            Some(Fate::Absent) => {
+                asked.reply(CallOutcome::Unavailable { reason: "it is away".into() })
+            }
             Some(Fate::Busy) => asked.answer(425, ""),
             Some(Fate::Mute) => self.take(&path),
             Some(Fate::Refused) if !is_done => asked.answer(409, ""),

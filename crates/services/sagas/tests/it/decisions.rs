@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use serde_json::value::RawValue;
-use synod_caller::Answer;
+use synod_caller::CallOutcome;
 use synod_sagas::{Decision, Which};
 use synod_testkit::{FaultyStore, WritePhase};
 use tokio::time::sleep;
@@ -214,7 +214,10 @@ async fn stuck_sagas_are_found_by_name_and_listed_once() {
 async fn a_decision_does_not_make_a_request_on_its_way_forgotten() {
     let mut world = World::new(CHECKOUT).await;
     let id = world.begin("checkout", "7", json!(1)).await.unwrap();
-    world.asks("/reservations").await.reply(Answer::Absent { reason: "it is away".into() });
+    world
+        .asks("/reservations")
+        .await
+        .reply(CallOutcome::Unavailable { reason: "it is away".into() });
     let reserve = world.asks("/reservations").await;
     world.decide(&id, Decision::Undo).await.unwrap();
     world.is_quiet().await;

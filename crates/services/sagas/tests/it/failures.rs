@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::json;
-use synod_caller::{Answer, Body};
+use synod_caller::{CallBody, CallOutcome};
 use tokio::time::Instant;
 
 use crate::world::{CHECKOUT, World, outline};
@@ -69,7 +69,7 @@ async fn a_service_that_is_away_is_waited_for_and_not_counted() {
     let id = world.begin("checkout", "7", json!(1)).await.unwrap();
     for _ in 0..30 {
         let reason = "no instance of stock is ready".to_owned();
-        world.asks("/reservations").await.reply(Answer::Absent { reason });
+        world.asks("/reservations").await.reply(CallOutcome::Unavailable { reason });
     }
     let reserve = world.asks("/reservations").await;
     let view = world.show(&id).await;
@@ -86,8 +86,12 @@ async fn a_service_that_is_away_is_waited_for_and_not_counted() {
 async fn s15_one_saga_with_a_long_answer_holds_up_no_other() {
     let mut world = World::new(CHECKOUT).await;
     let id = world.begin("checkout", "7", json!(1)).await.unwrap();
-    let answer =
-        Answer::Answered { status: 200, retry_after: None, location: None, body: Body::TooLong };
+    let answer = CallOutcome::Response {
+        status: 200,
+        retry_after: None,
+        location: None,
+        body: CallBody::TooLong,
+    };
     world.asks("/reservations").await.reply(answer);
     let pay = world.asks("/charges").await;
     assert_eq!(pay.body()["steps"], json!({}));
@@ -125,7 +129,7 @@ async fn a_service_that_was_never_there_need_not_undo_anything() {
             break asked.answer(200, "");
         }
         assert_eq!(asked.to.path, "/charges");
-        asked.reply(Answer::Absent { reason: "no instance of payment is ready".into() });
+        asked.reply(CallOutcome::Unavailable { reason: "no instance of payment is ready".into() });
     }
     assert_eq!(outline(&world.end(&id).await), "undone: reserve=undone pay=waiting ship=waiting");
 }
@@ -189,7 +193,7 @@ async fn many_that_wait_for_a_service_look_seldom_and_go_on_at_once() {
         let (began, mut count) = (Instant::now(), 0);
         while began.elapsed() < time {
             let reason = "no instance of payment is ready".to_owned();
-            world.asks("/tip").await.reply(Answer::Absent { reason });
+            world.asks("/tip").await.reply(CallOutcome::Unavailable { reason });
             count += 1;
         }
         count

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::json;
-use synod_caller::Answer;
+use synod_caller::CallOutcome;
 use synod_sagas::Decision;
 use synod_store::{Bytes, Op, Put, Txn};
 use synod_testkit::{Availability, FaultyStore};
@@ -98,7 +98,7 @@ async fn s24_a_saga_that_has_ended_leaves_no_key() {
     let given_up = world.begin("checkout", "given-up", json!(1)).await.unwrap();
     for _ in 0..20 {
         let reason = "no instance of stock is ready".to_owned();
-        world.asks("/reservations").await.reply(Answer::Absent { reason });
+        world.asks("/reservations").await.reply(CallOutcome::Unavailable { reason });
     }
     assert_eq!(world.keys().await, ["sagas/checkout.given-up", "stuck/checkout.given-up"]);
     world.decide(&given_up, Decision::GiveUp).await.unwrap();

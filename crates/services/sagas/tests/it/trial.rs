@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
-use synod_caller::{Answer, Body, Call};
+use synod_caller::{CallBody, CallOutcome, ServiceRequest};
 use synod_manifest::{ManifestOptions, parse};
 use synod_sagas::{Names, Post, Tried, try_out};
 use synod_spec::Listener;
@@ -37,7 +37,7 @@ struct Service {
 }
 
 impl Service {
-    fn answer(&mut self, to: &Listener, call: &Call) -> (u16, Option<String>, Value) {
+    fn answer(&mut self, to: &Listener, call: &ServiceRequest) -> (u16, Option<String>, Value) {
         let saga = call.headers["synod-saga"].to_str().unwrap().to_owned();
         let known = self.done.get(&saga).copied();
         if to.path == "/tell" {
@@ -91,8 +91,8 @@ async fn tried(flaw: Flaw) -> Tried {
     let post: Post = Arc::new(move |_, to, call| {
         let (status, location, body) = service.lock().unwrap().answer(&to, &call);
         let text = if body.is_null() { String::new() } else { body.to_string() };
-        let body = Body::Whole(text.into());
-        Box::pin(async move { Answer::Answered { status, retry_after: None, location, body } })
+        let body = CallBody::Complete(text.into());
+        Box::pin(async move { CallOutcome::Response { status, retry_after: None, location, body } })
     });
     try_out("shop", app.sagas["pay"].clone(), RawValue::NULL.to_owned(), post, differ).await
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
-use synod_caller::{Answer, Body, Call};
+use synod_caller::{CallBody, CallOutcome, ServiceRequest};
 use synod_events::{Event, Keyspaces, Parcel, Reply, Subscriptions, last_position};
 use synod_jobs::{Apply, Jobs};
 use synod_manifest::{ManifestOptions, parse};
@@ -34,17 +34,17 @@ pub(crate) const CHECKOUT: &str = "[saga.checkout]\nsteps = [\n\
 /// Something that a service is asked.
 pub(crate) struct Asked {
     pub(crate) to: Listener,
-    pub(crate) call: Call,
-    answer: oneshot::Sender<Answer>,
+    pub(crate) call: ServiceRequest,
+    answer: oneshot::Sender<CallOutcome>,
 }
 
 impl Asked {
     pub(crate) fn answer(self, status: u16, body: &str) {
-        let body = Body::Whole(body.to_owned().into());
-        self.reply(Answer::Answered { status, retry_after: None, location: None, body });
+        let body = CallBody::Complete(body.to_owned().into());
+        self.reply(CallOutcome::Response { status, retry_after: None, location: None, body });
     }
 
-    pub(crate) fn reply(self, answer: Answer) {
+    pub(crate) fn reply(self, answer: CallOutcome) {
         let _ = self.answer.send(answer);
     }
 
@@ -110,9 +110,9 @@ impl World {
         let post = move |_, to, call| {
             let (answer, answered) = oneshot::channel();
             let _ = sender.send(Asked { to, call, answer });
-            let broken = || Answer::Broken { reason: "gone".into() };
+            let broken = || CallOutcome::ConnectionFailed { reason: "gone".into() };
             let answer = async move { answered.await.unwrap_or_else(|_| broken()) };
-            Box::pin(answer) as BoxFuture<'static, Answer>
+            Box::pin(answer) as BoxFuture<'static, CallOutcome>
         };
         let tasks = Tasks::new();
         let (listener, told) = mpsc::unbounded_channel();
