@@ -5,11 +5,13 @@ use synod_store::{
 };
 
 use crate::backend::{QueueBackend, WakeCondition};
-use crate::keys::{by_creation, is_same, queue_range};
+use crate::keys::{created_at, first_by_creation, queue_range};
 
 /// Reads the first entry of the queue `name`. The response is empty if there is no leader.
 pub async fn leader<B: QueueBackend>(backend: &B, name: &[u8]) -> Result<RangeResponse, B::Error> {
-    backend.read(by_creation(backend.keyspace(), queue_range(name), SortDirection::Ascending)).await
+    backend
+        .read(first_by_creation(backend.keyspace(), queue_range(name), SortDirection::Ascending))
+        .await
 }
 
 /// Sets the value of the entry that was created at `created`. Returns the revision of the write, or
@@ -42,7 +44,7 @@ async fn update<B: QueueBackend>(
     created: Revision,
     op: Op,
 ) -> Result<Option<Revision>, B::Error> {
-    let txn = Txn::new(vec![op]).when(is_same(backend.keyspace(), key, created));
+    let txn = Txn::new(vec![op]).when(created_at(backend.keyspace(), key, created));
     Ok(backend.write(txn).await?.changed.first().map(|(_, revision)| *revision))
 }
 

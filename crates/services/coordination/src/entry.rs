@@ -10,7 +10,7 @@ use synod_store::{
 };
 
 use crate::backend::{QueueBackend, WakeCondition};
-use crate::keys::{by_creation, entry_key, is_same, queue_range};
+use crate::keys::{created_at, entry_key, first_by_creation, queue_range};
 
 /// The TTL of the lease that is granted to a client without one. It is never renewed.
 const LEASE_TTL: Duration = Duration::from_secs(60);
@@ -39,12 +39,12 @@ pub struct QueueEntry<'a, B: QueueBackend> {
     /// The revision that made the key. Who was earlier has a lower one.
     pub created: Revision,
     /// The revision at which this call took the place.
-    taken: Revision,
+    claimed: Revision,
     pub lease: LeaseId,
     /// The revision at which it was seen to be the first.
     first_at: Option<Revision>,
     /// Whether the key goes when this does.
-    is_waiting: bool,
+    delete_on_drop: bool,
 }
 
 impl<'a, B: QueueBackend> QueueEntry<'a, B> {
@@ -60,8 +60,8 @@ impl<'a, B: QueueBackend> QueueEntry<'a, B> {
             None => backend.store().lease_grant(None, LEASE_TTL).await.map_err(B::Error::from)?.id,
         };
         loop {
-            if let Some(place) = Self::try_join(backend, name, lease, value.clone()).await? {
-                return Ok(place);
+            if let Some(entry) = Self::try_join(backend, name, lease, value.clone()).await? {
+                return Ok(entry);
             }
         }
     }
@@ -75,33 +75,33 @@ impl<'a, B: QueueBackend> QueueEntry<'a, B> {
     ) -> Result<Option<Self>, QueueError<B::Error>> {
         let keyspace = backend.keyspace();
         let (key, queue) = (entry_key(name, lease), queue_range(name));
-        let own = KeyRange::Key(key.clone());
-        let first = Op::Range(by_creation(keyspace, queue.clone(), SortDirection::Ascending));
+        let own_key = KeyRange::Key(key.clone());
+        let first = Op::Range(first_by_creation(keyspace, queue.clone(), SortDirection::Ascending));
         let put = Op::Put(Put::new(keyspace, key.clone(), value).with_lease(lease));
         let txn = Txn {
-            compares: vec![Compare { keyspace, range: own.clone(), check: KeyCheck::Absent }],
+            compares: vec![Compare { keyspace, range: own_key.clone(), check: KeyCheck::Absent }],
             then: vec![put.clone(), first.clone()],
-            otherwise: vec![Op::Range(RangeRequest::new(keyspace, own)), first],
+            otherwise: vec![Op::Range(RangeRequest::new(keyspace, own_key)), first],
         };
-        let done = PendingJoin::new(backend, key.clone(), txn).await?;
-        let Some(OpResponse::Range(first)) = done.responses.last() else {
+        let response = PendingJoin::new(backend, key.clone(), txn).await?;
+        let Some(OpResponse::Range(first)) = response.responses.last() else {
             return Err(QueueError::UnexpectedResponse);
         };
         let is_first = first.kvs.first().is_some_and(|first| first.key == key);
-        let (created, taken) = match (done.changed.first(), done.responses.first()) {
+        let (created, claimed) = match (response.changed.first(), response.responses.first()) {
             (Some((_, revision)), _) => (*revision, *revision),
             (None, Some(OpResponse::Range(found))) if !found.kvs.is_empty() => {
                 let created = found.kvs[0].create_revision;
                 match take_over(backend, key.clone(), created, put, is_first).await? {
-                    Some(taken) => (created, taken),
+                    Some(claimed) => (created, claimed),
                     None => return Ok(None),
                 }
             }
             _ => return Err(QueueError::UnexpectedResponse),
         };
-        let first_at = is_first.then_some(first.revision.max(taken));
-        let is_waiting = !is_first || created == taken;
-        Ok(Some(Self { backend, queue, key, created, taken, lease, first_at, is_waiting }))
+        let first_at = is_first.then_some(first.revision.max(claimed));
+        let delete_on_drop = !is_first || created == claimed;
+        Ok(Some(Self { backend, queue, key, created, claimed, lease, first_at, delete_on_drop }))
     }
 
     /// Waits until this entry is the first, and returns a revision at which it was. Fails as soon as
@@ -111,35 +111,36 @@ impl<'a, B: QueueBackend> QueueEntry<'a, B> {
     pub async fn wait(&mut self) -> Result<Revision, QueueError<B::Error>> {
         let revision = match self.first_at {
             Some(revision) => revision,
-            None => self.wait_for_others().await?,
+            None => self.wait_for_predecessors().await?,
         };
-        self.is_waiting = false;
+        self.delete_on_drop = false;
         Ok(revision)
     }
 
-    async fn wait_for_others(&self) -> Result<Revision, QueueError<B::Error>> {
+    async fn wait_for_predecessors(&self) -> Result<Revision, QueueError<B::Error>> {
         loop {
-            let before = self.before().await?;
+            let predecessor = self.predecessor().await?;
             // Read after the others: whoever is still there when they are gone, is the first.
-            let own = KeyRange::Key(self.key.clone());
-            let request = RangeRequest::new(self.backend.keyspace(), own.clone());
+            let own_key = KeyRange::Key(self.key.clone());
+            let request = RangeRequest::new(self.backend.keyspace(), own_key.clone());
             let found = self.backend.read(request).await?;
             if found.kvs.first().is_none_or(|kv| kv.create_revision != self.created) {
                 return Err(QueueError::EntryLost);
             }
-            let Some(last) = before.kvs.first() else { return Ok(found.revision) };
+            let Some(last) = predecessor.kvs.first() else { return Ok(found.revision) };
             let deletions = [
-                WakeCondition::Deletion(KeyRange::Key(last.key.clone()), before.revision),
-                WakeCondition::Deletion(own, found.revision),
+                WakeCondition::Deletion(KeyRange::Key(last.key.clone()), predecessor.revision),
+                WakeCondition::Deletion(own_key, found.revision),
             ];
             self.backend.wait_for_any(&deletions).await?;
         }
     }
 
     /// The last one that was earlier.
-    async fn before(&self) -> Result<RangeResponse, B::Error> {
+    async fn predecessor(&self) -> Result<RangeResponse, B::Error> {
         let (keyspace, earlier) = (self.backend.keyspace(), Revision::new(self.created.get() - 1));
-        let mut request = by_creation(keyspace, self.queue.clone(), SortDirection::Descending);
+        let mut request =
+            first_by_creation(keyspace, self.queue.clone(), SortDirection::Descending);
         request.filter = RevisionFilter { max_create: Some(earlier), ..RevisionFilter::default() };
         self.backend.read(request).await
     }
@@ -148,10 +149,11 @@ impl<'a, B: QueueBackend> QueueEntry<'a, B> {
 impl<B: QueueBackend> Drop for QueueEntry<'_, B> {
     /// A client that has gone leaves its place to the next one, and not only when its lease ends.
     fn drop(&mut self) {
-        if self.is_waiting {
-            let (backend, key, taken) = (self.backend.clone(), self.key.clone(), self.taken);
-            self.backend
-                .spawn_cleanup(Box::pin(async move { give_up(&backend, key, taken).await }));
+        if self.delete_on_drop {
+            let (backend, key, claimed) = (self.backend.clone(), self.key.clone(), self.claimed);
+            self.backend.spawn_cleanup(Box::pin(async move {
+                remove_abandoned(&backend, key, claimed).await
+            }));
         }
     }
 }
@@ -165,13 +167,13 @@ async fn take_over<B: QueueBackend>(
     put: Op,
     is_first: bool,
 ) -> Result<Option<Revision>, B::Error> {
-    let txn = Txn::new(vec![put]).when(is_same(backend.keyspace(), key.clone(), created));
-    let done = match is_first {
+    let txn = Txn::new(vec![put]).when(created_at(backend.keyspace(), key.clone(), created));
+    let response = match is_first {
         // The client may have what it asks for, and must not lose it by not waiting for the answer.
         true => backend.write(txn).await?,
         false => PendingJoin::new(backend, key, txn).await?,
     };
-    Ok(done.changed.first().map(|(_, taken)| *taken))
+    Ok(response.changed.first().map(|(_, claimed)| *claimed))
 }
 
 /// A transaction that takes a place. It may be done although nobody waits for its answer any more: then
@@ -194,9 +196,9 @@ impl<B: QueueBackend> Future for PendingJoin<'_, B> {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let txn = self.txn.as_mut().expect("it has not answered yet");
-        let done = ready!(txn.as_mut().poll(context));
+        let response = ready!(txn.as_mut().poll(context));
         self.txn = None;
-        Poll::Ready(done)
+        Poll::Ready(response)
     }
 }
 
@@ -205,10 +207,10 @@ impl<B: QueueBackend> Drop for PendingJoin<'_, B> {
         let Some(txn) = self.txn.take() else { return };
         let (backend, key) = (self.backend.clone(), self.key.clone());
         self.backend.spawn_cleanup(Box::pin(async move {
-            if let Ok(done) = txn.await
-                && let Some((_, taken)) = done.changed.first()
+            if let Ok(response) = txn.await
+                && let Some((_, claimed)) = response.changed.first()
             {
-                give_up(&backend, key, *taken).await;
+                remove_abandoned(&backend, key, *claimed).await;
             }
         }));
     }
@@ -216,10 +218,10 @@ impl<B: QueueBackend> Drop for PendingJoin<'_, B> {
 
 /// Frees a place for whom nobody waits any more, unless another call has taken it over since. It takes no
 /// right: the place was the caller's.
-async fn give_up(backend: &impl QueueBackend, key: Bytes, taken: Revision) {
+async fn remove_abandoned(backend: &impl QueueBackend, key: Bytes, claimed: Revision) {
     let (keyspace, range) = (backend.keyspace(), KeyRange::Key(key));
     let delete = Op::Delete(DeleteRange::new(keyspace, range.clone()));
-    let check = KeyCheck::ModRevision(CompareOp::Equal, taken);
+    let check = KeyCheck::ModRevision(CompareOp::Equal, claimed);
     let txn = Txn::new(vec![delete]).when(Compare { keyspace, range, check });
     if let Err(error) = backend.store().txn(txn).await {
         tracing::debug!(%error, "a place in a queue is kept until its lease ends");

@@ -15,13 +15,13 @@ pub(crate) fn entry_key(name: &[u8], lease: LeaseId) -> Bytes {
 }
 
 /// Whether a key is still the one that was created then.
-pub(crate) fn is_same(keyspace: KeyspaceId, key: Bytes, created: Revision) -> Compare {
+pub(crate) fn created_at(keyspace: KeyspaceId, key: Bytes, created: Revision) -> Compare {
     let check = KeyCheck::CreateRevision(CompareOp::Equal, created);
     Compare { keyspace, range: KeyRange::Key(key), check }
 }
 
 /// The first key of a range in the order of creation.
-pub(crate) fn by_creation(
+pub(crate) fn first_by_creation(
     keyspace: KeyspaceId,
     range: KeyRange,
     order: SortDirection,
