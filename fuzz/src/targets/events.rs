@@ -1,7 +1,7 @@
 //! What publishers send.
 
 use http::{HeaderMap, HeaderName, HeaderValue};
-use synod_events::{Event, Message};
+use synod_events::{CloudEvent, EventMessage};
 
 use crate::target::Target;
 
@@ -20,9 +20,9 @@ pub(crate) const TARGET: Target = Target {
     },
     read: |bytes| {
         let (headers, body) = split(bytes);
-        match Message::read(&headers, body) {
-            Ok(Message::One(event)) => check(&event),
-            Ok(Message::Batch(events)) => events.iter().for_each(check),
+        match EventMessage::parse(&headers, body) {
+            Ok(EventMessage::One(event)) => check(&event),
+            Ok(EventMessage::Batch(events)) => events.iter().for_each(check),
             Err(_) => {}
         }
     },
@@ -43,11 +43,12 @@ fn split(bytes: &[u8]) -> (HeaderMap, &[u8]) {
 }
 
 /// Whatever form an event came in, it is the same in the others.
-fn check(event: &Event) {
+fn check(event: &CloudEvent) {
     let json = event.to_json();
-    let again = Event::from_json(&json).expect("what was written can be read");
+    let again = CloudEvent::from_json(&json).expect("what was written can be read");
     assert!(again.to_json() == json, "an event has one spelling");
-    let binary = Event::from_headers(&event.headers(), event.body()).expect("so can its headers");
+    let binary =
+        CloudEvent::from_headers(&event.headers(), event.body()).expect("so can its headers");
     assert_eq!(
         (binary.id(), binary.stream(), binary.body()),
         (event.id(), event.stream(), event.body())

@@ -11,7 +11,7 @@ use synod_cli_session::named::{self, Named};
 use synod_cli_session::{Session, of_apps};
 use synod_client::{AppClient, Client, ResponseFuture};
 use synod_daemon::launch;
-use synod_events::{Projection, Rebuild};
+use synod_events::{ProjectionStatus, RebuildStatus};
 use synod_operation::{Failure, FailureKind, Interrupts};
 use synod_term::{Exit, Output, Table, is_sure};
 use tokio::time::{Instant, sleep};
@@ -117,7 +117,7 @@ async fn confirm_missing_events(
     let Named { app, service } = named;
     let all = client.app(app).list_projections().await?;
     let projection = all.iter().find(|one| one.service == *service);
-    let Some(Projection { removed_before: Some(oldest), directory, .. }) = projection else {
+    let Some(ProjectionStatus { removed_before: Some(oldest), directory, .. }) = projection else {
         return Ok(());
     };
     session.terminal.say(&format!(
@@ -166,7 +166,7 @@ async fn list(
     Ok(Exit::Done)
 }
 
-fn state(projection: &Projection) -> String {
+fn state(projection: &ProjectionStatus) -> String {
     match (&projection.rebuild, &projection.given_up) {
         (Some(rebuild), _) => progress(rebuild),
         (None, Some(why)) => format!("given up: {why}"),
@@ -174,8 +174,8 @@ fn state(projection: &Projection) -> String {
     }
 }
 
-fn progress(rebuild: &Rebuild) -> String {
-    let Rebuild { position, end, reason, .. } = rebuild;
+fn progress(rebuild: &RebuildStatus) -> String {
+    let RebuildStatus { position, end, reason, .. } = rebuild;
     let reason = reason.as_ref().map(|reason| format!("; {reason}")).unwrap_or_default();
     format!("{position} of {end}{reason}")
 }

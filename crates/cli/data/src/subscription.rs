@@ -5,7 +5,9 @@ use clap::{Args, Subcommand};
 use serde::Deserialize;
 use synod_api::{DeadLetterAction, EventPosition, SkipEvent};
 use synod_cli_session::{Session, of_apps};
-use synod_events::{AtWork, DeadLetter, Moved, RemovedEvents, SkippedEvent, SubscriptionStatus};
+use synod_events::{
+    DeadLetter, InFlightEvent, RemovedEvents, SeekResult, SkippedEvent, SubscriptionStatus,
+};
 use synod_operation::{Failure, FailureKind, kind_of};
 use synod_term::{Exit, Output, Table, moment_ms};
 
@@ -160,15 +162,15 @@ async fn show(session: &Session, asked: &Asked, name: &str, output: Output) -> R
         let held: Vec<String> = one.held.iter().map(u64::to_string).collect();
         row("held by", held.join(" "));
     }
-    if let Some(waits) = &one.waits {
+    if let Some(waits) = &one.wait_reason {
         row("waits", waits.clone());
     }
     if let Some(failed) = &one.failure {
-        let synod_events::Failure { position, reason, attempt, at_ms } = failed;
+        let synod_events::DeliveryFailure { position, reason, attempt, at_ms } = failed;
         let when = moment_ms(*at_ms);
         row("last failure", format!("{when}, event {position}, attempt {attempt}: {reason}"));
     }
-    for at_work in &one.at_work {
+    for at_work in &one.in_flight {
         row("in work", describe_at_work(at_work));
     }
     if let Some(removed) = &one.removed {
@@ -227,7 +229,7 @@ fn why(status: &SubscriptionStatus) -> String {
         return blocked.to_string();
     }
     // An older daemon does not report `blocked`.
-    if let Some(waits) = &status.waits {
+    if let Some(waits) = &status.wait_reason {
         return waits.clone();
     }
     if let [first, ..] = status.held.as_slice() {
@@ -237,7 +239,7 @@ fn why(status: &SubscriptionStatus) -> String {
         Some(failed) if status.position < failed.position => {
             format!("event {}, attempt {}: {}", failed.position, failed.attempt, failed.reason)
         }
-        _ => match &status.at_work[..] {
+        _ => match &status.in_flight[..] {
             [] => status.removed.as_ref().map(describe_removed).unwrap_or_default(),
             [only] => describe_at_work(only),
             [first, others @ ..] => {
@@ -247,7 +249,7 @@ fn why(status: &SubscriptionStatus) -> String {
     }
 }
 
-fn describe_at_work(AtWork { position, by, since_ms, until_ms }: &AtWork) -> String {
+fn describe_at_work(InFlightEvent { position, by, since_ms, until_ms }: &InFlightEvent) -> String {
     let (since, until) = (moment_ms(*since_ms), moment_ms(*until_ms));
     let at = if let [by] = &by[..] { format!(" at {by}") } else { String::new() };
     format!(
@@ -266,7 +268,10 @@ fn describe_removed(RemovedEvents { first, last, at_ms }: &RemovedEvents) -> Str
 }
 
 /// Where a subscription goes on, and what becomes of events that it had not delivered.
-pub(crate) fn moved(name: &str, Moved { position, open, dead, passed }: Moved) -> String {
+pub(crate) fn moved(
+    name: &str,
+    SeekResult { position, open, dead, skipped: passed }: SeekResult,
+) -> String {
     let events = |count| match count {
         1 => "1 event".to_owned(),
         // Not all of very many are counted.

@@ -44,7 +44,7 @@ routes! {
         /// Only the admin API does this. `$SYNOD_URL` always refuses it with `app-runs`.
         clear_events: delete "/events" => clear;
         /// Read one event
-        show_event: get "/events/{position}" => read::event, json::<synod_events::Event>(200);
+        show_event: get "/events/{position}" => read::event, json::<synod_events::CloudEvent>(200);
         /// Wait for the event that answers an event
         show_answer: get "/events/{position}/answer" => answer::answer;
         /// Read the events of a stream

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use synod_events::{Keyspaces, Projections, Subscriptions};
+use synod_events::{AppKeyspaces, Projections, Subscriptions};
 use synod_jobs::Jobs;
 use synod_rest::{Problem, ProblemKind};
 use synod_sagas::Sagas;
@@ -69,7 +69,7 @@ impl AppApi {
         &*self.shared.store
     }
 
-    pub(crate) fn keyspaces(&self) -> &Keyspaces {
+    pub(crate) fn keyspaces(&self) -> &AppKeyspaces {
         self.subscriptions().keyspaces()
     }
 

@@ -13,7 +13,10 @@ use synod_api::{
     Acks, DeadLetterAction, DeadLetterDecision, DeadLetterParams, DeadLetters, EventPosition,
     LateAcks, PositionForm, SkipEvent, SubscriptionList, SubscriptionMove,
 };
-use synod_events::{Ack, Decision, Event, Goal, Moved, Pulled, SkippedEvent, SubscriptionStatus};
+use synod_events::{
+    Ack, CloudEvent, DeadLetterResolution, PulledEvent, SeekResult, SeekTarget, SkippedEvent,
+    SubscriptionStatus,
+};
 use synod_rest::{
     Body, Json, Params, Problem, ProblemKind, WAIT_MAX, is_name, json_response, parse_wait, routes,
 };
@@ -111,7 +114,7 @@ impl Place {
         };
         let is_down = missing.kind == ProblemKind::AppNotFound;
         let name = self.names.get("subscription").map(String::as_str).unwrap_or_default();
-        let letters = api.subscriptions().dead(&self.app, name, Position::ZERO, 1).await?;
+        let letters = api.subscriptions().dead_letters(&self.app, name, Position::ZERO, 1).await?;
         if letters.is_empty() && !is_down { Err(missing) } else { Ok(name.to_owned()) }
     }
 
@@ -167,7 +170,9 @@ async fn dead(
     let name = place.with_letters(&api).await?;
     let limit = page.limit.unwrap_or(DEAD_DEFAULT).clamp(1, DEAD_MAX);
     let after = Position::new(page.after);
-    Ok(Json(DeadLetters { dead: api.subscriptions().dead(&place.app, &name, after, limit).await? }))
+    Ok(Json(DeadLetters {
+        dead: api.subscriptions().dead_letters(&place.app, &name, after, limit).await?,
+    }))
 }
 
 async fn decide(
@@ -178,10 +183,10 @@ async fn decide(
 ) -> Result<StatusCode, Problem> {
     let position = place.position()?;
     let (name, decision) = match body.action {
-        DeadLetterAction::Retry => (place.served(&api).await?, Decision::Retry),
-        DeadLetterAction::Skip => (place.with_letters(&api).await?, Decision::Skip),
+        DeadLetterAction::Retry => (place.served(&api).await?, DeadLetterResolution::Retry),
+        DeadLetterAction::Skip => (place.with_letters(&api).await?, DeadLetterResolution::Skip),
     };
-    api.subscriptions().decide(&place.app, &name, position, decision).await?;
+    api.subscriptions().resolve_dead_letter(&place.app, &name, position, decision).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -203,22 +208,26 @@ async fn go_to(
     State(api): State<AppApi>,
     place: Place,
     Body(body): Body<SubscriptionMove>,
-) -> Result<Json<Moved>, Problem> {
+) -> Result<Json<SeekResult>, Problem> {
     let goal = match (body.position, body.time) {
-        (Some(PositionForm::Text(word)), None) if word == "start" => Goal::After(Position::ZERO),
-        (Some(PositionForm::Text(word)), None) if matches!(&*word, "end" | "now") => Goal::End,
+        (Some(PositionForm::Text(word)), None) if word == "start" => {
+            SeekTarget::After(Position::ZERO)
+        }
+        (Some(PositionForm::Text(word)), None) if matches!(&*word, "end" | "now") => {
+            SeekTarget::End
+        }
         (Some(form), None) => {
             let at = EventPosition::try_from(form);
             let EventPosition(position) =
                 at.map_err(|reason| Problem::new(ProblemKind::InvalidBody, reason))?;
-            Goal::After(Position::new(position))
+            SeekTarget::After(Position::new(position))
         }
         (None, Some(text)) => {
             let time: Timestamp = text.parse().map_err(|_| {
                 let detail = format!("{text:?} is no time such as 2026-12-24T18:00:00Z");
                 Problem::new(ProblemKind::InvalidBody, detail)
             })?;
-            Goal::Time(u64::try_from(time.as_millisecond()).unwrap_or_default())
+            SeekTarget::Time(u64::try_from(time.as_millisecond()).unwrap_or_default())
         }
         (None, None) | (Some(_), Some(_)) => {
             let detail = r#"say where it goes on, as {"position": 40}, {"position": "start"} or {"time": "2026-12-24T18:00:00Z"}"#;
@@ -226,7 +235,7 @@ async fn go_to(
         }
     };
     let spec = place.subscription(&api).await?;
-    Ok(Json(api.subscriptions().go_to(&place.app, &spec, goal).await?))
+    Ok(Json(api.subscriptions().seek(&place.app, &spec, goal).await?))
 }
 
 #[derive(Deserialize)]
@@ -269,14 +278,15 @@ async fn pull(
 
 /// `{"events":[...]}`, each with its `attempt`. The events are written as they are: a number may have more digits than
 /// we could read.
-fn json(pulled: &[Pulled]) -> Vec<u8> {
+fn json(pulled: &[PulledEvent]) -> Vec<u8> {
     let mut body = br#"{"events":["#.to_vec();
-    for (nth, Pulled { event, attempt }) in pulled.iter().enumerate() {
+    for (nth, PulledEvent { event, attempt }) in pulled.iter().enumerate() {
         body.extend_from_slice(if nth == 0 { b"" } else { b"," });
         if event.attribute("attempt").is_some() {
             // The attempt number replaces a publisher's extension of the same name.
-            let number = synod_events::Value::Integer(i32::try_from(*attempt).unwrap_or(i32::MAX));
-            let event = Event::clone(event).with("attempt", number);
+            let number =
+                synod_events::AttributeValue::Integer(i32::try_from(*attempt).unwrap_or(i32::MAX));
+            let event = CloudEvent::clone(event).with("attempt", number);
             body.extend(event.expect("an extension may be an integer").to_json());
             continue;
         }
@@ -295,7 +305,7 @@ async fn ack(
 ) -> Result<Json<LateAcks>, Problem> {
     let spec = place.subscription(&api).await?;
     let Acks { taken, failed, refused } = body;
-    let all = [(taken, Ack::Taken), (failed, Ack::Failed), (refused, Ack::Refused)];
+    let all = [(taken, Ack::Accepted), (failed, Ack::Failed), (refused, Ack::Rejected)];
     let acks = all.into_iter().flat_map(|(positions, ack)| {
         positions.into_iter().map(move |EventPosition(position)| (Position::new(position), ack))
     });
@@ -312,8 +322,9 @@ mod tests {
 
     #[test]
     fn the_attempt_number_replaces_an_extension_of_that_name() {
-        let event = Event::new("1", "/test", "job").unwrap().with("attempt", "mine").unwrap();
-        let body = String::from_utf8(json(&[Pulled { event: event.into(), attempt: 2 }])).unwrap();
+        let event = CloudEvent::new("1", "/test", "job").unwrap().with("attempt", "mine").unwrap();
+        let body =
+            String::from_utf8(json(&[PulledEvent { event: event.into(), attempt: 2 }])).unwrap();
         assert_eq!(body.matches("attempt").count(), 1, "{body}");
         assert_eq!(serde_json::from_str::<Value>(&body).unwrap()["events"][0]["attempt"], 2);
     }
@@ -326,15 +337,15 @@ mod tests {
             "]".repeat(200),
         );
         let event = |id| {
-            let event = Event::new(id, "/test", "job").expect("an event");
+            let event = CloudEvent::new(id, "/test", "job").expect("an event");
             let event = event.with_data("application/json", data.as_bytes()).expect("JSON");
-            Pulled { event: Arc::new(event), attempt: 2 }
+            PulledEvent { event: Arc::new(event), attempt: 2 }
         };
         let written = |id| {
             let head = format!(r#""specversion":"1.0","id":"{id}","source":"/test","type":"job""#);
             format!(r#"{{{head},"datacontenttype":"application/json","data":{data},"attempt":2}}"#)
         };
-        let text = |pulled: &[Pulled]| String::from_utf8(json(pulled)).expect("text");
+        let text = |pulled: &[PulledEvent]| String::from_utf8(json(pulled)).expect("text");
         assert_eq!(text(&[]), r#"{"events":[]}"#);
         let expect = format!(r#"{{"events":[{},{}]}}"#, written("1"), written("2"));
         assert_eq!(text(&[event("1"), event("2")]), expect);

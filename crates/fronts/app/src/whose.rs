@@ -32,7 +32,7 @@ impl synod_rest::openapi::Part for Whose {}
 impl Whose {
     /// Of a program of `app`.
     pub(crate) async fn program(api: &AppApi, app: &str) -> Result<Self, Problem> {
-        let keyspace = api.keyspaces().of(app).await?;
+        let keyspace = api.keyspaces().get_or_create(app).await?;
         Ok(Self { app: app.to_owned(), keyspace, is_program: true })
     }
 
@@ -96,7 +96,7 @@ impl Whose {
             );
             return Err(Problem::new(ProblemKind::AppRuns, detail));
         }
-        Ok(api.keyspaces().renew(app).await?)
+        Ok(api.keyspaces().reset(app).await?)
     }
 
     /// The right to wait. Operators have a few connections in common, and programs many.
@@ -122,12 +122,12 @@ impl FromRequestParts<AppApi> for Whose {
         check_name("app", &app, ProblemKind::AppNotFound)?;
         // Else a mistyped name would get a keyspace. What an app had outlives it.
         if let Err(error) = api.jobs().version(&app).await {
-            if !api.keyspaces().has(&app).await? {
+            if !api.keyspaces().exists(&app).await? {
                 return Err(error.into());
             }
             api.keyspaces().open(&app).await?;
         }
-        let keyspace = api.keyspaces().of(&app).await?;
+        let keyspace = api.keyspaces().get_or_create(&app).await?;
         Ok(Self { app, keyspace, is_program: false })
     }
 }

@@ -3,7 +3,7 @@
 use axum::Extension;
 use axum::extract::{Path, State};
 use http::{StatusCode, Uri};
-use synod_events::Decision as OfLetter;
+use synod_events::DeadLetterResolution as OfLetter;
 use synod_sagas::Decision as OfSaga;
 use synod_store::Position;
 use synod_sys::clock::now_us;
@@ -78,7 +78,7 @@ async fn perform(console: &Console, action: &str, asked: &Link) -> Result<String
             console
                 .parts
                 .subscriptions
-                .decide(app, name, Position::new(position), decision)
+                .resolve_dead_letter(app, name, Position::new(position), decision)
                 .await?;
             Ok(format!("{verb} the dead letter {position} of subscription {name}"))
         }

@@ -139,10 +139,10 @@ impl Console {
     /// The keyspace of an app, if it has one. Looking makes none.
     pub(crate) async fn keyspace(&self, app: &str) -> Result<Option<KeyspaceId>, Trouble> {
         let keyspaces = self.parts.subscriptions.keyspaces();
-        if !self.parts.store.capabilities().streams || !keyspaces.has(app).await? {
+        if !self.parts.store.capabilities().streams || !keyspaces.exists(app).await? {
             return Ok(None);
         }
-        Ok(Some(keyspaces.of(app).await?))
+        Ok(Some(keyspaces.get_or_create(app).await?))
     }
 }
 

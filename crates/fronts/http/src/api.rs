@@ -6,7 +6,7 @@ use axum::Router;
 use synod_agent::{CallerEnvironment, KeptSurroundings, UsageReader};
 use synod_api::{DaemonInfo, RejectedObject};
 use synod_app::{AppApi, WAITS_MAX};
-use synod_events::{Keyspaces, Subscriptions};
+use synod_events::{AppKeyspaces, Subscriptions};
 use synod_jobs::Jobs;
 use synod_logs::LogReader;
 use synod_proxy::ServedSoFar;
@@ -149,16 +149,16 @@ impl Api {
         &*self.shared.parts.store
     }
 
-    pub(crate) fn keyspaces(&self) -> &Keyspaces {
+    pub(crate) fn keyspaces(&self) -> &AppKeyspaces {
         self.subscriptions().keyspaces()
     }
 
     /// Returns an app's keyspace without creating one.
     pub(crate) async fn existing_keyspace(&self, app: &str) -> Result<Option<KeyspaceId>, Problem> {
-        if !self.keyspaces().has(app).await? {
+        if !self.keyspaces().exists(app).await? {
             return Ok(None);
         }
-        Ok(Some(self.keyspaces().of(app).await?))
+        Ok(Some(self.keyspaces().get_or_create(app).await?))
     }
 
     pub(crate) fn jobs(&self) -> &Jobs {

@@ -63,7 +63,7 @@ pub(crate) async fn apply(
         return Err(Problem::new(ProblemKind::Ended, detail));
     }
     let name = &apply.app.name;
-    let has_keyspace = api.keyspaces().has(name).await?;
+    let has_keyspace = api.keyspaces().exists(name).await?;
     if has_keyspace {
         let keyspace = api.keyspaces().open(name).await?;
         // Stores the definitions that the backlog needs, which 0.2.0 did not.
@@ -74,9 +74,9 @@ pub(crate) async fn apply(
     let notes = notes(&api, &apply.app).await;
     let plan = Plan { notes, ..api.jobs_for(caller)?.apply(&apply).await? };
     // Before the answer: whatever is published after it reaches those who are new.
-    api.subscriptions().begin(&apply.app).await?;
+    api.subscriptions().activate(&apply.app).await?;
     if has_keyspace || apply.app.sagas.values().any(|saga| saga.on.is_some()) {
-        api.sagas().sync_triggers(name, api.keyspaces().of(name).await?).await?;
+        api.sagas().sync_triggers(name, api.keyspaces().get_or_create(name).await?).await?;
     }
     Ok(Json(plan))
 }

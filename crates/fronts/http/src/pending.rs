@@ -38,7 +38,7 @@ pub async fn change_notes(
     app: &App,
 ) -> Vec<String> {
     let before = jobs.app(&app.name).await.ok();
-    let events = subscriptions.notes(before.as_ref(), app).await;
+    let events = subscriptions.update_notes(before.as_ref(), app).await;
     let sagas = affected_sagas(subscriptions, sagas, before.as_ref(), app).await;
     [
         events.unwrap_or_else(|error| vec![format!("cannot check for pending events: {error}")]),
@@ -59,10 +59,10 @@ async fn affected_sagas(
             && before.sagas.iter().all(|(name, saga)| now.sagas.get(name) == Some(saga))
     });
     let keyspaces = subscriptions.keyspaces();
-    if is_harmless || !keyspaces.has(&now.name).await? {
+    if is_harmless || !keyspaces.exists(&now.name).await? {
         return Ok(Vec::new());
     }
-    let keyspace = keyspaces.of(&now.name).await?;
+    let keyspace = keyspaces.get_or_create(&now.name).await?;
     let (running, backlog) = (sagas.running(keyspace).await?, sagas.backlog(keyspace).await?);
     let mut notes = saga_notes::missing_services(&running, &backlog, now);
     if let Some(before) = before {

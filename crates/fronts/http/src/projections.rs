@@ -3,7 +3,7 @@
 use axum::extract::State;
 use http::StatusCode;
 use synod_api::ProjectionChange;
-use synod_events::Projection;
+use synod_events::ProjectionStatus;
 use synod_rest::{AppName, Json, Problem, ServiceName};
 
 use crate::api::Api;
@@ -11,7 +11,7 @@ use crate::api::Api;
 pub(crate) async fn list(
     State(api): State<Api>,
     AppName(app): AppName,
-) -> Result<Json<Vec<Projection>>, Problem> {
+) -> Result<Json<Vec<ProjectionStatus>>, Problem> {
     Ok(Json(api.app_api().projections().list(&app).await?))
 }
 

@@ -2,7 +2,7 @@
 
 use axum::extract::State;
 use synod_api::Quota;
-use synod_events::Keyspaces;
+use synod_events::AppKeyspaces;
 use synod_rest::{AppName, Json, Problem};
 use synod_store::KeyspaceId;
 
@@ -17,7 +17,7 @@ pub(crate) async fn read(
     are_saga_starts_paused: bool,
 ) -> Result<Quota, Problem> {
     let used_bytes = api.store().stats(keyspace).await?.live_bytes;
-    let free_bytes = Keyspaces::free_bytes(api.store(), keyspace).await?;
+    let free_bytes = AppKeyspaces::free_bytes(api.store(), keyspace).await?;
     let is_full = are_saga_starts_paused || free_bytes < FREE_BYTES_MIN;
     Ok(Quota { used_bytes, is_full, are_saga_starts_paused })
 }

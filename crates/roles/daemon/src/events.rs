@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use synod_caller::ServiceClient;
-use synod_events::{Keyspaces, Subscriptions};
+use synod_events::{AppKeyspaces, Subscriptions};
 use synod_registry::{AddressCache, Addresses};
 use synod_sagas::Sagas;
 use synod_spec::Listener;
@@ -24,7 +24,7 @@ pub(crate) async fn start(
 ) -> Result<(Subscriptions, Sagas)> {
     let store = Arc::clone(&kept.store);
     let has_streams = store.capabilities().streams;
-    let keyspaces = Keyspaces::new(Arc::clone(&store));
+    let keyspaces = AppKeyspaces::new(Arc::clone(&store));
     let subscriptions = Subscriptions::new(Arc::clone(&store), keyspaces, Arc::new(now_ms));
     let sagas =
         Sagas::new(Arc::clone(&store), Arc::new(now_ms)).with_uptime(boot()?, Arc::new(uptime_ms));
@@ -37,9 +37,9 @@ pub(crate) async fn start(
     let cache = AddressCache::new(known);
     let address = move |app: &str, to: &Listener| cache.service(app, &to.service, &to.port);
     let caller = ServiceClient::new(Arc::new(address));
-    let post = synod_events::by_http(caller.clone());
-    let mut deliveries = subscriptions.deliveries(&kept.node, post);
-    deliveries.companion = sagas.conductor(synod_sagas::by_http(caller));
+    let post = synod_events::http_transport(caller.clone());
+    let mut deliveries = subscriptions.delivery_service(&kept.node, post);
+    deliveries.extension = sagas.conductor(synod_sagas::by_http(caller));
     let _on_it = programs.enter();
     tasks.spawn_boxed(
         TaskKind::long_running("deliveries").graceful(),

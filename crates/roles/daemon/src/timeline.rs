@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_controller::RangeWatcher;
-use synod_events::Keyspaces;
+use synod_events::AppKeyspaces;
 use synod_jobs::{AppStatus, Jobs, ReadError, ServiceStatus};
 use synod_placement::{Exit, JobState};
 use synod_proxy::View;
@@ -31,7 +31,7 @@ pub(crate) struct Told {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) cluster: Arc<dyn Cluster>,
     pub(crate) data_dir: PathBuf,
-    pub(crate) keyspaces: Keyspaces,
+    pub(crate) keyspaces: AppKeyspaces,
     pub(crate) sagas: Sagas,
     pub(crate) view: Arc<View>,
     pub(crate) gateway_port: u16,

@@ -6,12 +6,13 @@ use serde::{Deserialize, Serialize};
 use synod_delivery::Checkpoint;
 use synod_store::Position;
 
-use crate::Failure;
+use crate::DeliveryFailure;
 
 /// Why a subscription, or one of its keys, makes no progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Blocked {
+#[cfg_attr(feature = "schema", schemars(rename = "Blocked"))]
+pub struct BlockedStatus {
     /// The kind of obstacle.
     pub cause: BlockCause,
     /// The oldest event that is failing or holds its key. A skip applies to this event by default.
@@ -37,20 +38,22 @@ pub enum BlockCause {
     Waiting,
 }
 
-impl Blocked {
+impl BlockedStatus {
     /// `waits` is the reason why pending events cannot be sent, if there is one.
-    pub(crate) fn of<'a>(
+    pub(crate) fn detect<'a>(
         checkpoint: &Checkpoint,
-        waits: Option<&str>,
-        last_failure: impl Fn(Position) -> Option<&'a Failure>,
+        wait_reason: Option<&str>,
+        last_failure: impl Fn(Position) -> Option<&'a DeliveryFailure>,
     ) -> Option<Self> {
         let oldest = checkpoint.blocking().next();
-        let (cause, reason) = match (waits, oldest) {
+        let (cause, reason) = match (wait_reason, oldest) {
             (None, None) => return None,
-            (Some(waits), _) => {
+            (Some(wait_reason), _) => {
                 let reason = match oldest.and_then(|(position, _)| last_failure(position)) {
-                    Some(last) => format!("{waits}; event {}: {}", last.position, last.reason),
-                    None => waits.to_owned(),
+                    Some(last) => {
+                        format!("{wait_reason}; event {}: {}", last.position, last.reason)
+                    }
+                    None => wait_reason.to_owned(),
                 };
                 (BlockCause::Waiting, reason)
             }
@@ -59,7 +62,7 @@ impl Blocked {
             }
             (None, Some((position, _))) => {
                 let reason = match last_failure(position) {
-                    Some(Failure { attempt, reason, .. }) => {
+                    Some(DeliveryFailure { attempt, reason, .. }) => {
                         format!("event {position}, attempt {attempt}: {reason}")
                     }
                     None => format!("event {position} has failed and is being retried"),
@@ -85,7 +88,7 @@ impl Blocked {
     }
 }
 
-impl fmt::Display for Blocked {
+impl fmt::Display for BlockedStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.reason)
     }

@@ -2,19 +2,19 @@
 //!
 //! | form | read | written |
 //! |---|---|---|
-//! | one JSON object (*structured*) | [`Event::from_json`] | [`Event::to_json`] |
-//! | a JSON array of them (*batched*) | [`Event::batch_from_json`] | |
-//! | HTTP headers and a body (*binary*) | [`Event::from_headers`] | [`Event::headers`], [`Event::body`] |
-//! | a record of the store | [`Event::from_record`], [`json_of`] | [`Event::to_record`] |
+//! | one JSON object (*structured*) | [`CloudEvent::from_json`] | [`CloudEvent::to_json`] |
+//! | a JSON array of them (*batched*) | [`CloudEvent::batch_from_json`] | |
+//! | HTTP headers and a body (*binary*) | [`CloudEvent::from_headers`] | [`CloudEvent::headers`], [`CloudEvent::body`] |
+//! | a record of the store | [`CloudEvent::from_record`], [`write_record_json`] | [`CloudEvent::to_record`] |
 //!
-//! [`Message::read`] takes any of the first three from an HTTP request.
+//! [`EventMessage::parse`] takes any of the first three from an HTTP request.
 
 mod attribute;
 mod canonical;
 mod check;
 mod data;
+mod error;
 mod headers;
-mod invalid;
 mod json;
 mod record;
 #[cfg(feature = "schema")]
@@ -24,12 +24,12 @@ mod tests;
 
 use std::borrow::Cow;
 
-pub use attribute::Value;
+pub use attribute::AttributeValue;
 pub use canonical::{json_digest, same_json};
-pub use data::Data;
-pub use headers::Message;
-pub use invalid::Invalid;
-pub use record::json_of;
+pub use data::EventData;
+pub use error::InvalidEventError;
+pub use headers::EventMessage;
+pub use record::write_record_json;
 
 use check::{check_name, check_size, check_value};
 
@@ -38,19 +38,19 @@ const REQUIRED: [&str; 3] = ["id", "source", "type"];
 
 /// An event: attributes, which say what it is about, and data. Made only with what the specification allows.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Event {
+pub struct CloudEvent {
     /// All but `specversion`, in the order in which they came. Each name is there once.
-    attributes: Vec<(Box<str>, Value)>,
-    data: Data,
+    attributes: Vec<(Box<str>, AttributeValue)>,
+    data: EventData,
 }
 
-impl Event {
+impl CloudEvent {
     /// An event without data.
     ///
     /// # Errors
     /// When one of the three may not have that value.
-    pub fn new(id: &str, source: &str, kind: &str) -> Result<Self, Invalid> {
-        let event = Self { attributes: Vec::with_capacity(8), data: Data::None };
+    pub fn new(id: &str, source: &str, kind: &str) -> Result<Self, InvalidEventError> {
+        let event = Self { attributes: Vec::with_capacity(8), data: EventData::None };
         event.with("id", id)?.with("source", source)?.with("type", kind)
     }
 
@@ -58,11 +58,15 @@ impl Event {
     ///
     /// # Errors
     /// When there can't be such an attribute.
-    pub fn with(mut self, name: &str, value: impl Into<Value>) -> Result<Self, Invalid> {
+    pub fn with(
+        mut self,
+        name: &str,
+        value: impl Into<AttributeValue>,
+    ) -> Result<Self, InvalidEventError> {
         let value = value.into();
         check_name(name)?;
         check_value(name, &value)?;
-        match self.attributes.iter_mut().find(|(known, _)| **known == *name) {
+        match self.attributes.iter_mut().find(|(existing, _)| **existing == *name) {
             Some((_, old)) => *old = value,
             None => self.attributes.push((name.into(), value)),
         }
@@ -73,7 +77,7 @@ impl Event {
     ///
     /// # Errors
     /// When they are too many or too long.
-    pub fn check_size(&self) -> Result<(), Invalid> {
+    pub fn check_size(&self) -> Result<(), InvalidEventError> {
         check_size(&self.attributes)
     }
 
@@ -82,7 +86,7 @@ impl Event {
     ///
     /// # Errors
     /// When the content type declares a charset in which the text has other bytes than in UTF-8.
-    pub fn check_charset(&self) -> Result<(), Invalid> {
+    pub fn check_charset(&self) -> Result<(), InvalidEventError> {
         self.data.check_charset(self.text("datacontenttype"))
     }
 
@@ -90,9 +94,9 @@ impl Event {
     ///
     /// # Errors
     /// When the type is none, or the bytes are not of it.
-    pub fn with_data(self, content_type: &str, bytes: &[u8]) -> Result<Self, Invalid> {
+    pub fn with_data(self, content_type: &str, bytes: &[u8]) -> Result<Self, InvalidEventError> {
         let event = self.with("datacontenttype", content_type)?;
-        let data = Data::from_bytes(event.content_type(), bytes)?;
+        let data = EventData::from_bytes(event.content_type(), bytes)?;
         Ok(Self { data, ..event })
     }
 
@@ -102,7 +106,7 @@ impl Event {
         if name == "specversion" {
             return Some(Cow::Borrowed("1.0"));
         }
-        self.value(name).map(Value::to_text)
+        self.value(name).map(AttributeValue::to_text)
     }
 
     /// What tells the event from others of its source.
@@ -136,7 +140,7 @@ impl Event {
     }
 
     #[must_use]
-    pub fn data(&self) -> &Data {
+    pub fn data(&self) -> &EventData {
         &self.data
     }
 
@@ -149,29 +153,32 @@ impl Event {
     /// What the data is. Data that came as JSON without a word about it is `application/json`.
     #[must_use]
     pub fn content_type(&self) -> Option<&str> {
-        let implied = || matches!(self.data, Data::Json(_)).then_some("application/json");
+        let implied = || matches!(self.data, EventData::Json(_)).then_some("application/json");
         self.text("datacontenttype").or_else(implied)
     }
 
-    fn value(&self, name: &str) -> Option<&Value> {
-        self.attributes.iter().find(|(known, _)| **known == *name).map(|(_, value)| value)
+    fn value(&self, name: &str) -> Option<&AttributeValue> {
+        self.attributes.iter().find(|(existing, _)| **existing == *name).map(|(_, value)| value)
     }
 
     fn text(&self, name: &str) -> Option<&str> {
         match self.value(name) {
-            Some(Value::Text(text)) => Some(text),
+            Some(AttributeValue::Text(text)) => Some(text),
             _ => None,
         }
     }
 
     /// An event of attributes that were checked one by one.
-    fn complete(attributes: Vec<(Box<str>, Value)>, has_version: bool) -> Result<Self, Invalid> {
-        let event = Self { attributes, data: Data::None };
+    fn from_attributes(
+        attributes: Vec<(Box<str>, AttributeValue)>,
+        has_version: bool,
+    ) -> Result<Self, InvalidEventError> {
+        let event = Self { attributes, data: EventData::None };
         let required = REQUIRED.into_iter().filter(|name| event.value(name).is_none());
         let version = (!has_version).then_some("specversion");
         let missing: Vec<_> = version.into_iter().chain(required).collect();
         if !missing.is_empty() {
-            return Err(Invalid::missing(&missing));
+            return Err(InvalidEventError::missing(&missing));
         }
         Ok(event)
     }

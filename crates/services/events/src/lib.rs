@@ -3,57 +3,62 @@
 //! Each app has a [keyspace](Keyspaces) of its own with everything that belongs to its events. It outlives the app's
 //! being taken down.
 //!
-//! [`Deliveries`] is the loop that tells subscribers, and [`Subscriptions`] is for whoever asks how they stand, or
+//! [`DeliveryService`] is the loop that tells subscribers, and [`Subscriptions`] is for whoever asks how they stand, or
 //! pulls events. Both go by the manifests that [`synod_jobs`] keeps.
 
-mod answers;
-mod beginning;
+mod app_view;
 mod blocked;
-mod carrier;
-mod courier;
-mod couriers;
-mod deliveries;
+mod consumers;
+mod delayed_events;
+mod dispatcher;
+mod dispatcher_registry;
 mod event;
+mod event_cache;
 mod gaps;
-mod key;
+mod http_transport;
 mod keyspaces;
-mod later;
-mod letters;
-mod moving;
 mod notes;
-mod post;
+mod ordering_key;
 mod projections;
+mod push;
 mod rebuild_subscription;
 mod rebuilds;
+mod replies;
 mod restored;
 mod retention;
-mod scene;
 mod schedules;
+mod seek;
 mod skip;
-mod staff;
-mod stored;
+mod start_position;
+mod storage;
 mod subscriptions;
 mod timers;
-mod types;
+mod transport;
+mod type_filter;
 
-pub use answers::answer_to;
-pub use beginning::last_position;
-pub use blocked::{BlockCause, Blocked};
-pub use carrier::by_http;
-pub use courier::{Ack, AtWork, Clock, Failure, Pulled, sleep_until};
-pub use deliveries::{Companion, Deliveries, Resident};
-pub use event::{Data, Event, Invalid, Message, Value, json_digest, json_of, same_json};
-pub use gaps::position_at_or_before;
-pub use keyspaces::Keyspaces;
-pub use later::{Later, cancel, later, none_waits, note, waiting};
-pub use moving::{Goal, Moved};
-pub use post::{Parcel, Post, Reply};
-pub use projections::{Projection, ProjectionError, Projections, Rebuild};
-pub use restored::RESTORE_MARKER;
-pub use skip::SkippedEvent;
-pub use stored::DeadLetter;
-pub use subscriptions::{
-    Decision, RemovedEvents, SubscriptionError, SubscriptionStatus, Subscriptions,
+pub use blocked::{BlockCause, BlockedStatus};
+pub use delayed_events::{
+    DelayedPage, cancel_delayed, find_delayed, list_delayed, timer_index_put, timer_is_absent,
 };
-pub use timers::{indexed, not_before_ms, time_ms, timer};
-pub use types::Types;
+pub use dispatcher::{Ack, DeliveryFailure, InFlightEvent, PulledEvent, UnixClock, sleep_until};
+pub use event::{
+    AttributeValue, CloudEvent, EventData, EventMessage, InvalidEventError, json_digest, same_json,
+    write_record_json,
+};
+pub use gaps::position_at_or_before;
+pub use http_transport::http_transport;
+pub use keyspaces::AppKeyspaces;
+pub use projections::{ProjectionError, ProjectionStatus, Projections, RebuildStatus};
+pub use push::{AppExtension, DeliveryService, LocalApp};
+pub use replies::wait_for_reply;
+pub use restored::RESTORE_MARKER;
+pub use seek::{SeekResult, SeekTarget};
+pub use skip::SkippedEvent;
+pub use start_position::last_position;
+pub use storage::DeadLetter;
+pub use subscriptions::{
+    DeadLetterResolution, RemovedEvents, SubscriptionError, SubscriptionStatus, Subscriptions,
+};
+pub use timers::{not_before_ms, parse_time_ms, timer_put, with_batch_index};
+pub use transport::{PushRequest, PushResult, PushTransport};
+pub use type_filter::TypeFilter;

@@ -16,37 +16,43 @@ impl Subscriptions {
     ///
     /// # Errors
     /// When the store fails, or a value in it can't be read.
-    pub async fn notes(
+    pub async fn update_notes(
         &self,
         before: Option<&App>,
-        now: &App,
+        after: &App,
     ) -> Result<Vec<String>, SubscriptionError> {
-        let nothing = Default::default();
-        let (known, wanted) =
-            (before.map_or(&nothing, |app| &app.subscriptions), &now.subscriptions);
-        if known.is_empty() && wanted.is_empty() && before.is_none_or(|app| app.sagas.is_empty()) {
+        let empty = Default::default();
+        let (old_specs, new_specs) =
+            (before.map_or(&empty, |app| &app.subscriptions), &after.subscriptions);
+        if old_specs.is_empty()
+            && new_specs.is_empty()
+            && before.is_none_or(|app| app.sagas.is_empty())
+        {
             return Ok(Vec::new());
         }
-        if !self.keyspaces().has(&now.name).await? {
+        if !self.keyspaces().exists(&after.name).await? {
             return Ok(Vec::new());
         }
-        let keyspace = self.keyspaces().of(&now.name).await?;
+        let keyspace = self.keyspaces().get_or_create(&after.name).await?;
         // Else nobody delivers, and what is stored is all.
-        let live = if known.is_empty() { Vec::new() } else { self.live(&now.name).await };
+        let live =
+            if old_specs.is_empty() { Vec::new() } else { self.live_statuses(&after.name).await };
         let mut notes = Vec::new();
-        let is_new = |spec: &&Subscription| !known.contains_key(&spec.name);
-        for gone in known.values().filter(|spec| !wanted.contains_key(&spec.name)) {
-            let dead = self.count_dead(keyspace, &gone.name).await?;
+        let is_new = |spec: &&Subscription| !old_specs.contains_key(&spec.name);
+        for removed in old_specs.values().filter(|spec| !new_specs.contains_key(&spec.name)) {
+            let dead = self.count_dead(keyspace, &removed.name).await?;
             if dead > 0 {
-                let (name, s) = (&gone.name, if dead == 1 { "" } else { "s" });
+                let (name, s) = (&removed.name, if dead == 1 { "" } else { "s" });
                 notes.push(format!(
                     "subscription {name} ends and leaves {dead} dead letter{s}: `synod subscription dead {name}` shows \
                      them; to have them delivered, put the name back first"
                 ));
             }
-            let Some(waiting) = self.waiting(&live, keyspace, gone).await? else { continue };
-            let (name, from) = (&gone.name, waiting.from);
-            let remedy = match successor(gone, wanted.values().filter(is_new)) {
+            let Some(undelivered) = self.undelivered(&live, keyspace, removed).await? else {
+                continue;
+            };
+            let (name, from) = (&removed.name, undelivered.from);
+            let hint = match successor(removed, new_specs.values().filter(is_new)) {
                 None => "they wait for a subscription of that name".to_owned(),
                 Some(next) => {
                     let next = &next.name;
@@ -56,12 +62,12 @@ impl Subscriptions {
                 }
             };
             notes.push(format!(
-                "subscription {name} ends and has not delivered {waiting}: {remedy}"
+                "subscription {name} ends and has not delivered {undelivered}: {hint}"
             ));
         }
-        for spec in wanted.values() {
+        for spec in new_specs.values() {
             let name = &spec.name;
-            if let Some(old) = known.get(name).filter(|old| old.on != spec.on)
+            if let Some(old) = old_specs.get(name).filter(|old| old.on != spec.on)
                 && let Some(excluded) = self.excluded(&live, keyspace, old, spec).await?
             {
                 let from = excluded.from;
@@ -70,7 +76,7 @@ impl Subscriptions {
                      until they are delivered, or restore them and run `synod event replay {name} --from {from}`"
                 ));
             }
-            match known.get(name) {
+            match old_specs.get(name) {
                 Some(old) if old.from != spec.from && spec.from == StartAt::Start => {
                     notes.push(format!(
                         "subscription {name} is there already, so `from` changes nothing: `synod event replay {name} \
@@ -79,19 +85,19 @@ impl Subscriptions {
                 }
                 Some(_) => {}
                 None => {
-                    let Some(waiting) = self.waiting(&live, keyspace, spec).await? else {
+                    let Some(undelivered) = self.undelivered(&live, keyspace, spec).await? else {
                         continue;
                     };
                     notes.push(format!(
-                        "subscription {name} was there before, and goes on with {waiting}: `synod event replay {name} \
+                        "subscription {name} was there before, and goes on with {undelivered}: `synod event replay {name} \
                          --from now` passes them over"
                     ));
                 }
             }
         }
         notes.extend(match before {
-            Some(before) => delayed::notes(&*self.store, keyspace, before, now).await?,
-            None => self.replaced_while_down(keyspace, now).await?,
+            Some(before) => delayed::notes(&*self.store, keyspace, before, after).await?,
+            None => self.replaced_while_down(keyspace, after).await?,
         });
         Ok(notes)
     }
@@ -99,15 +105,16 @@ impl Subscriptions {
 
 /// Returns the new subscription that may be `gone` under another name: it has the same service, the same `on`, or both.
 fn successor<'a>(
-    gone: &Subscription,
+    removed: &Subscription,
     new: impl Iterator<Item = &'a Subscription>,
 ) -> Option<&'a Subscription> {
     let service = |spec: &Subscription| spec.to.as_ref().map(|to| to.service.clone());
-    let differences = |spec: &&Subscription| (service(spec) != service(gone), spec.on != gone.on);
+    let differences =
+        |spec: &&Subscription| (service(spec) != service(removed), spec.on != removed.on);
     new.filter(|spec| differences(spec) != (true, true)).min_by_key(differences)
 }
 
 /// Formats a count with its noun.
-fn counted(count: u64, noun: &str) -> String {
+fn pluralize(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }

@@ -9,8 +9,8 @@ use synod_spec::{App, Service, Subscription};
 use synod_store::Position;
 use thiserror::Error;
 
-use crate::beginning::oldest_left;
-use crate::rebuild_subscription::{beside, name, own_name};
+use crate::rebuild_subscription::{base_name, rebuild_name, rebuild_spec};
+use crate::start_position::oldest_retained;
 use crate::{SkippedEvent, SubscriptionError, SubscriptionStatus, Subscriptions};
 
 /// What people do with read models. Cheap to clone.
@@ -23,7 +23,8 @@ pub struct Projections {
 /// How a read model stands.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Projection {
+#[cfg_attr(feature = "schema", schemars(rename = "Projection"))]
+pub struct ProjectionStatus {
     /// The service.
     pub service: String,
     /// Events up to here are in it.
@@ -35,7 +36,7 @@ pub struct Projection {
     pub previous: Option<PathBuf>,
     /// The rebuild that is under way.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub rebuild: Option<Rebuild>,
+    pub rebuild: Option<RebuildStatus>,
     /// Why the last rebuild came to nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub given_up: Option<String>,
@@ -47,7 +48,8 @@ pub struct Projection {
 /// How far a rebuild is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Rebuild {
+#[cfg_attr(feature = "schema", schemars(rename = "Rebuild"))]
+pub struct RebuildStatus {
     /// The directory that is filled.
     pub directory: PathBuf,
     /// Events up to here are in it.
@@ -81,42 +83,48 @@ impl Projections {
     ///
     /// # Errors
     /// When there is no such app, or the store fails.
-    pub async fn list(&self, app: &str) -> Result<Vec<Projection>, ProjectionError> {
+    pub async fn list(&self, app: &str) -> Result<Vec<ProjectionStatus>, ProjectionError> {
         let (status, record) = (self.jobs.status(app).await?, self.jobs.app(app).await?);
-        let mut found = Vec::new();
+        let mut projections = Vec::new();
         for service in &status.services {
             let spec = record.services.get(&service.name).filter(|spec| spec.data.is_some());
             let Some(spec) = spec else { continue };
-            let delivers =
-                |one: &&Subscription| one.to.as_ref().is_some_and(|to| to.service == service.name);
-            let own: Vec<&Subscription> = record.subscriptions.values().filter(delivers).collect();
-            if own.is_empty() {
+            let targets_service = |item: &&Subscription| {
+                item.to.as_ref().is_some_and(|to| to.service == service.name)
+            };
+            let feeds: Vec<&Subscription> =
+                record.subscriptions.values().filter(targets_service).collect();
+            if feeds.is_empty() {
                 continue;
             }
-            found.push(self.one(&record, service, spec, &own).await?);
+            projections.push(self.status(&record, service, spec, &feeds).await?);
         }
-        Ok(found)
+        Ok(projections)
     }
 
-    async fn one(
+    async fn status(
         &self,
         app: &App,
         service: &ServiceStatus,
         spec: &Service,
-        own: &[&Subscription],
-    ) -> Result<Projection, ProjectionError> {
+        feeds: &[&Subscription],
+    ) -> Result<ProjectionStatus, ProjectionError> {
         let directories = &service.directories;
         let path = |number| spec.numbered_data_dir(0, number).unwrap_or_default();
-        let position = least(&self.stand(app, own.iter().map(|one| (*one).clone())).await?);
+        let position = min_position(
+            &self.subscription_statuses(app, feeds.iter().map(|item| (*item).clone())).await?,
+        );
         let rebuild = match directories.next {
             None => None,
             Some(next) => {
-                let filling = own.iter().map(|one| beside(one, next, None));
-                let filling = self.stand(app, filling).await?;
-                let (position, end) =
-                    (least(&filling), filling.iter().map(|one| one.position + one.lag).max());
-                let reason = obstacle(waits(service, next), &filling);
-                Some(Rebuild {
+                let rebuilding = feeds.iter().map(|item| rebuild_spec(item, next, None));
+                let rebuilding = self.subscription_statuses(app, rebuilding).await?;
+                let (position, end) = (
+                    min_position(&rebuilding),
+                    rebuilding.iter().map(|item| item.position + item.lag).max(),
+                );
+                let reason = stall_reason(instance_wait_reason(service, next), &rebuilding);
+                Some(RebuildStatus {
                     directory: path(next),
                     position,
                     end: end.unwrap_or_default(),
@@ -124,7 +132,7 @@ impl Projections {
                 })
             }
         };
-        Ok(Projection {
+        Ok(ProjectionStatus {
             service: service.name.clone(),
             position,
             directory: path(directories.current),
@@ -135,12 +143,12 @@ impl Projections {
         })
     }
 
-    async fn stand(
+    async fn subscription_statuses(
         &self,
         app: &App,
         subscriptions: impl Iterator<Item = Subscription>,
     ) -> Result<Vec<SubscriptionStatus>, SubscriptionError> {
-        let subscriptions = subscriptions.map(|one| (one.name.clone(), one)).collect();
+        let subscriptions = subscriptions.map(|item| (item.name.clone(), item)).collect();
         self.subscriptions.list(&App { subscriptions, ..app.clone() }).await
     }
 
@@ -149,8 +157,8 @@ impl Projections {
     /// # Errors
     /// When the store fails.
     pub async fn removed_before(&self, app: &str) -> Result<Option<u64>, SubscriptionError> {
-        let keyspace = self.subscriptions.keyspaces().of(app).await?;
-        Ok(oldest_left(&*self.subscriptions.store, keyspace).await?.map(Position::get))
+        let keyspace = self.subscriptions.keyspaces().get_or_create(app).await?;
+        Ok(oldest_retained(&*self.subscriptions.store, keyspace).await?.map(Position::get))
     }
 
     /// Like [`Subscriptions::skip`], for the running rebuild of the service that `spec` delivers to.
@@ -165,12 +173,12 @@ impl Projections {
     ) -> Result<SkippedEvent, ProjectionError> {
         let services = self.jobs.status(app).await?.services;
         let service =
-            spec.to.as_ref().and_then(|to| services.iter().find(|one| one.name == to.service));
+            spec.to.as_ref().and_then(|to| services.iter().find(|item| item.name == to.service));
         let Some(directory) = service.and_then(|service| service.directories.next) else {
             let reason = "it feeds no running rebuild; see `synod projection ls`".to_owned();
             return Err(SubscriptionError::NothingToSkip { name: spec.name.clone(), reason }.into());
         };
-        Ok(self.subscriptions.skip(app, &name(&spec.name, directory), position).await?)
+        Ok(self.subscriptions.skip(app, &rebuild_name(&spec.name, directory), position).await?)
     }
 
     /// Begins to rebuild a read model of this `node`, from the first event that is kept.
@@ -182,17 +190,17 @@ impl Projections {
     }
 }
 
-fn least(subscriptions: &[SubscriptionStatus]) -> u64 {
-    subscriptions.iter().map(|one| one.position).min().unwrap_or_default()
+fn min_position(subscriptions: &[SubscriptionStatus]) -> u64 {
+    subscriptions.iter().map(|item| item.position).min().unwrap_or_default()
 }
 
 /// Why the instance that fills the directory takes no events.
-fn waits(service: &ServiceStatus, directory: u32) -> Option<String> {
+fn instance_wait_reason(service: &ServiceStatus, directory: u32) -> Option<String> {
     if service.desired != JobState::Run {
         return Some("the service is stopped".to_owned());
     }
-    let filling = service.instances.iter().filter(|one| one.instance.directory == directory);
-    let Some(newest) = filling.max_by_key(|one| one.instance.serial()) else {
+    let rebuilding = service.instances.iter().filter(|item| item.instance.directory == directory);
+    let Some(newest) = rebuilding.max_by_key(|item| item.instance.serial()) else {
         return Some("its instance is about to start".to_owned());
     };
     let (instance, status) = (&newest.instance, newest.status.as_ref());
@@ -202,23 +210,21 @@ fn waits(service: &ServiceStatus, directory: u32) -> Option<String> {
     let reason = status.and_then(|status| status.reason.clone());
     let reason = reason
         .or_else(|| (!instance.wait_reasons.is_empty()).then(|| instance.wait_reasons.join("; ")));
-    Some(
-        reason.map_or_else(
-            || format!("{} starts", instance.id),
-            |why| format!("{}: {why}", instance.id),
-        ),
-    )
+    Some(reason.map_or_else(
+        || format!("{} starts", instance.id),
+        |reason| format!("{}: {reason}", instance.id),
+    ))
 }
 
 /// Why a rebuild makes no progress, and how to skip the event that blocks it. That event may also be the cause of
 /// `waits`, by crashing the instance.
-fn obstacle(waits: Option<String>, filling: &[SubscriptionStatus]) -> Option<String> {
-    let blocked = filling.iter().filter_map(|one| Some((&one.name, one.blocked.as_ref()?)));
-    let Some((name, blocked)) = blocked.min_by_key(|(_, one)| one.position.is_none()) else {
-        return waits;
+fn stall_reason(wait_reason: Option<String>, rebuilding: &[SubscriptionStatus]) -> Option<String> {
+    let blocked = rebuilding.iter().filter_map(|item| Some((&item.name, item.blocked.as_ref()?)));
+    let Some((name, blocked)) = blocked.min_by_key(|(_, item)| item.position.is_none()) else {
+        return wait_reason;
     };
-    let reason = waits.unwrap_or_else(|| blocked.reason.clone());
+    let reason = wait_reason.unwrap_or_else(|| blocked.reason.clone());
     let Some(position) = blocked.position else { return Some(reason) };
-    let name = own_name(name);
+    let name = base_name(name);
     Some(format!("{reason}; `synod subscription skip {name} --rebuild` skips event {position}"))
 }

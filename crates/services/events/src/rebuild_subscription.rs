@@ -9,35 +9,40 @@ use std::net::SocketAddr;
 use synod_spec::{Listener, StartAt, Subscription};
 
 /// The name of a subscription that fills a directory.
-pub(crate) fn name(subscription: &str, directory: u32) -> String {
+pub(crate) fn rebuild_name(subscription: &str, directory: u32) -> String {
     format!("{subscription}@{directory}")
 }
 
 /// What a service is told: for it both are the same subscription.
-pub(crate) fn own_name(name: &str) -> &str {
+pub(crate) fn base_name(name: &str) -> &str {
     name.split('@').next().unwrap_or(name)
 }
 
 /// Whether it is one that fills a directory.
-pub(crate) fn is_beside(name: &str) -> bool {
+pub(crate) fn is_rebuild(name: &str) -> bool {
     name.contains('@')
 }
 
 /// The subscription that fills a directory, by the instance at `address` when there is one.
-pub(crate) fn beside(
-    own: &Subscription,
+pub(crate) fn rebuild_spec(
+    base: &Subscription,
     directory: u32,
     address: Option<SocketAddr>,
 ) -> Subscription {
-    let to = own.to.as_ref().map(|to| Listener {
-        service: name(&to.service, directory),
+    let to = base.to.as_ref().map(|to| Listener {
+        service: rebuild_name(&to.service, directory),
         port: address.map(|address| address.to_string()).unwrap_or_default(),
         path: to.path.clone(),
     });
-    Subscription { name: name(&own.name, directory), from: StartAt::Start, to, ..own.clone() }
+    Subscription {
+        name: rebuild_name(&base.name, directory),
+        from: StartAt::Start,
+        to,
+        ..base.clone()
+    }
 }
 
 /// The address of that instance, if there is one now; `None` for a listener that the gateway knows.
-pub(crate) fn address(to: &Listener) -> Option<Option<SocketAddr>> {
-    is_beside(&to.service).then(|| to.port.parse().ok())
+pub(crate) fn standby_address(to: &Listener) -> Option<Option<SocketAddr>> {
+    is_rebuild(&to.service).then(|| to.port.parse().ok())
 }

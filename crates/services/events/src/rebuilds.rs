@@ -9,8 +9,8 @@
 //! 3. One transaction makes the directory the current one, and gives its checkpoint to the subscription.
 //! 4. The gateway moves the requests. Until the old instance has none any more, no event is sent.
 
-mod arrange;
-mod hand_over;
+mod cutover;
+mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,92 +28,92 @@ use thiserror::Error as ThisError;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep};
 
-use crate::beginning::last_position;
-use crate::courier::{LineStatus, Request};
-use crate::couriers::Couriers;
-use crate::rebuild_subscription::{is_beside, name};
-use crate::scene::Scene;
-use crate::stored::{SUBSCRIPTIONS, dead_letters, subscription};
-use arrange::scene;
-use hand_over::{DEAD_MAX, hand_over};
+use crate::app_view::DispatchView;
+use crate::dispatcher::{DispatcherRequest, LiveStatus};
+use crate::dispatcher_registry::DispatcherRegistry;
+use crate::rebuild_subscription::{is_rebuild, rebuild_name};
+use crate::start_position::last_position;
+use crate::storage::{CHECKPOINTS_PREFIX, checkpoint_key, dead_letters_prefix};
+use cutover::{DEAD_LETTERS_MAX, cutover_txn};
+use view::build_view;
 
 /// From one look at a rebuild to the next.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// So few events may be left to do for the second instance when the first one is told nothing more.
-const NEAR: u64 = 100;
+const CUTOVER_LAG_MAX: u64 = 100;
 /// How long that may take.
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+const CUTOVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long it is left alone when that was in vain.
-const REST: Duration = Duration::from_secs(60);
+const CUTOVER_RETRY_DELAY: Duration = Duration::from_secs(60);
 
-pub(crate) struct Rebuilds {
+pub(crate) struct RebuildController {
     app: String,
     keyspace: KeyspaceId,
     store: Arc<dyn Store>,
-    couriers: Couriers,
+    dispatchers: DispatcherRegistry,
     /// The app's services, as they stood last.
     services: Vec<ServiceStatus>,
-    pauses: BTreeMap<String, Pause>,
-    rests_until: Option<Instant>,
+    pauses: BTreeMap<String, CutoverPause>,
+    retry_at: Option<Instant>,
 }
 
 /// The present instance of a service is told nothing more.
 #[derive(Debug)]
-struct Pause {
+struct CutoverPause {
     directory: u32,
     since: Instant,
     /// What it may know of. How far that goes is settled once nothing is on its way to it any more.
-    known: Checkpoint,
-    is_settled: bool,
+    target: Checkpoint,
+    is_final: bool,
 }
 
 #[derive(Debug, ThisError)]
-enum Trouble {
+enum RebuildError {
     #[error(transparent)]
     Change(#[from] ChangeError),
     #[error(transparent)]
     Store(#[from] Error),
 }
 
-impl Rebuilds {
+impl RebuildController {
     pub(crate) fn new(
         app: &str,
         keyspace: KeyspaceId,
         store: &Arc<dyn Store>,
-        couriers: &Couriers,
+        dispatchers: &DispatcherRegistry,
     ) -> Self {
-        let (app, store, couriers) = (app.to_owned(), Arc::clone(store), couriers.clone());
-        let (services, pauses, rests_until) = Default::default();
-        Self { app, keyspace, store, couriers, services, pauses, rests_until }
+        let (app, store, dispatchers) = (app.to_owned(), Arc::clone(store), dispatchers.clone());
+        let (services, pauses, retry_at) = Default::default();
+        Self { app, keyspace, store, dispatchers, services, pauses, retry_at }
     }
 
     /// The app as it is to be delivered to, at first and then after each change; `None` when `tasks` end before.
-    pub(crate) async fn follow(
+    pub(crate) async fn spawn(
         mut self,
         apps: watch::Receiver<Arc<App>>,
         tasks: &Tasks,
-    ) -> Option<watch::Receiver<Arc<Scene>>> {
-        let ends = tasks.child();
-        let begin = async {
-            let mut watch = self.watch().await;
-            self.read(&mut watch).await;
+    ) -> Option<watch::Receiver<Arc<DispatchView>>> {
+        let shutdown = tasks.child();
+        let startup = async {
+            let mut watch = self.watch_status().await;
+            self.next_status(&mut watch).await;
             watch
         };
         let watch = tokio::select! {
             biased;
-            () = ends.cancelled() => return None,
-            watch = begin => watch,
+            () = shutdown.cancelled() => return None,
+            watch = startup => watch,
         };
         // Also what an earlier daemon left.
         let app = apps.borrow().clone();
-        self.clear(&app).await;
-        let first = self.arranged(&app);
-        let (arranged, receiver) = watch::channel(Arc::new(first));
+        self.delete_stale_state(&app).await;
+        let first = self.view(&app);
+        let (views, receiver) = watch::channel(Arc::new(first));
         tasks.spawn(TaskKind::transient("rebuilds-of-app"), async move {
             tokio::select! {
                 biased;
-                () = ends.cancelled() => {}
-                () = self.run(apps, watch, arranged) => {}
+                () = shutdown.cancelled() => {}
+                () = self.run(apps, watch, views) => {}
             }
         });
         Some(receiver)
@@ -123,66 +123,66 @@ impl Rebuilds {
         mut self,
         mut apps: watch::Receiver<Arc<App>>,
         mut watch: StatusWatch,
-        arranged: watch::Sender<Arc<Scene>>,
+        views: watch::Sender<Arc<DispatchView>>,
     ) {
         loop {
-            let is_under_way = self.services.iter().any(|one| one.directories.next.is_some());
-            let mut is_over = false;
+            let is_rebuilding = self.services.iter().any(|item| item.directories.next.is_some());
+            let mut needs_cleanup = false;
             tokio::select! {
                 biased;
                 changed = apps.changed() => if changed.is_err() { return },
-                differs = self.read(&mut watch) => is_over = differs,
-                () = sleep(LOOK), if is_under_way => {
+                differs = self.next_status(&mut watch) => needs_cleanup = differs,
+                () = sleep(POLL_INTERVAL), if is_rebuilding => {
                     let app = apps.borrow().clone();
-                    if let Err(error) = self.look(&app).await {
+                    if let Err(error) = self.advance(&app).await {
                         tracing::warn!(app = self.app, %error, "a rebuild does not get on; trying again");
                     }
                 }
             }
-            let now = self.arranged(&apps.borrow());
-            arranged.send_if_modified(|known| {
-                let differs = **known != now;
+            let view = self.view(&apps.borrow());
+            views.send_if_modified(|current| {
+                let differs = **current != view;
                 if differs {
-                    *known = Arc::new(now);
+                    *current = Arc::new(view);
                 }
                 differs
             });
-            if is_over {
+            if needs_cleanup {
                 let app = apps.borrow().clone();
-                self.clear(&app).await;
+                self.delete_stale_state(&app).await;
             }
         }
     }
 
-    fn arranged(&self, app: &App) -> Scene {
-        let ripe: BTreeSet<String> = self.pauses.keys().cloned().collect();
-        scene(app, &self.services, &ripe)
+    fn view(&self, app: &App) -> DispatchView {
+        let paused: BTreeSet<String> = self.pauses.keys().cloned().collect();
+        build_view(app, &self.services, &paused)
     }
 
-    async fn watch(&self) -> StatusWatch {
+    async fn watch_status(&self) -> StatusWatch {
         let jobs = Jobs::new(Arc::clone(&self.store));
         let mut backoff = StoreBackoff::default();
         loop {
             match jobs.watch_status(&self.app).await {
                 Ok(watch) => return watch,
-                Err(error) => self.rest(&mut backoff, &error).await,
+                Err(error) => self.back_off(&mut backoff, &error).await,
             }
         }
     }
 
     /// Waits until the app stands otherwise than it did. Returns whether other rebuilds are under way than before.
-    async fn read(&mut self, watch: &mut StatusWatch) -> bool {
+    async fn next_status(&mut self, watch: &mut StatusWatch) -> bool {
         let mut backoff = StoreBackoff::default();
         let services = loop {
             match watch.next().await {
                 Ok(status) => break status.map(|status| status.services).unwrap_or_default(),
-                Err(error) => self.rest(&mut backoff, &error).await,
+                Err(error) => self.back_off(&mut backoff, &error).await,
             }
         };
-        let begun = |services: &[ServiceStatus]| -> Vec<Option<u32>> {
+        let next_directories = |services: &[ServiceStatus]| -> Vec<Option<u32>> {
             services.iter().map(|service| service.directories.next).collect()
         };
-        let is_new = begun(&services) != begun(&self.services);
+        let changed = next_directories(&services) != next_directories(&self.services);
         self.services = services;
         let services = &self.services;
         let next = |name: &String| {
@@ -191,30 +191,30 @@ impl Rebuilds {
         };
         // What is the current directory now needs no pause: `arrange` sees to the rest.
         self.pauses.retain(|service, pause| next(service) == Some(pause.directory));
-        is_new
+        changed
     }
 
-    async fn rest(&self, backoff: &mut StoreBackoff, error: &ReadError) {
+    async fn back_off(&self, backoff: &mut StoreBackoff, error: &ReadError) {
         tracing::warn!(app = self.app, %error, "its rebuilds can't be looked after yet");
         backoff.wait().await;
     }
 
     /// Looks how far each rebuild is, and does what is due.
-    async fn look(&mut self, app: &App) -> Result<(), Trouble> {
-        let lines = self.lines().await;
+    async fn advance(&mut self, app: &App) -> Result<(), RebuildError> {
+        let statuses = self.live_statuses().await;
         for service in self.services.clone() {
             let Some(directory) = service.directories.next else { continue };
-            let to_it = app
+            let feeds = app
                 .subscriptions
                 .values()
                 .filter(|spec| spec.to.as_ref().is_some_and(|to| to.service == service.name));
-            let names: Vec<&str> = to_it.map(|spec| spec.name.as_str()).collect();
-            if let Some(why) = self.hopeless(&names, directory, &lines).await? {
+            let names: Vec<&str> = feeds.map(|spec| spec.name.as_str()).collect();
+            if let Some(reason) = self.abort_reason(&names, directory, &statuses).await? {
                 let jobs = Jobs::new(Arc::clone(&self.store));
-                jobs.abort_rebuild(&self.app, &service.name, &why).await?;
+                jobs.abort_rebuild(&self.app, &service.name, &reason).await?;
                 continue;
             }
-            if self.is_ripe(&service.name, directory, &names, &lines).await? {
+            if self.prepare_cutover(&service.name, directory, &names, &statuses).await? {
                 self.finish(&service.name, directory, &names).await?;
             }
         }
@@ -222,36 +222,38 @@ impl Rebuilds {
     }
 
     /// How the subscriptions stand that are served now.
-    async fn lines(&self) -> Vec<LineStatus> {
-        let Some(courier) = self.couriers.of(&self.app).await else { return Vec::new() };
-        let (answer, answered) = oneshot::channel();
+    async fn live_statuses(&self) -> Vec<LiveStatus> {
+        let Some(dispatcher) = self.dispatchers.wait_for(&self.app).await else {
+            return Vec::new();
+        };
+        let (reply, response) = oneshot::channel();
         // One that has ended answers nothing.
-        let _ = courier.send(Request::Status(answer)).await;
-        answered.await.unwrap_or_default()
+        let _ = dispatcher.send(DispatcherRequest::Status(reply)).await;
+        response.await.unwrap_or_default()
     }
 
     /// Why a rebuild will never be done.
-    async fn hopeless(
+    async fn abort_reason(
         &self,
         names: &[&str],
         directory: u32,
-        lines: &[LineStatus],
+        statuses: &[LiveStatus],
     ) -> Result<Option<String>, Error> {
         if names.is_empty() {
             return Ok(Some("no subscription delivers to it any more".to_owned()));
         }
-        for own in names {
-            let beside = name(own, directory);
+        for base in names {
+            let rebuild = rebuild_name(base, directory);
             let mut count =
-                RangeRequest::new(self.keyspace, KeyRange::prefix(dead_letters(&beside)));
+                RangeRequest::new(self.keyspace, KeyRange::prefix(dead_letters_prefix(&rebuild)));
             count.count_only = true;
-            if self.store.range(count, Consistency::Linearizable).await?.count > DEAD_MAX {
-                let line = lines.iter().find(|line| line.name == beside);
-                let failure = line.and_then(|line| line.failure.as_ref());
+            if self.store.range(count, Consistency::Linearizable).await?.count > DEAD_LETTERS_MAX {
+                let status = statuses.iter().find(|status| status.name == rebuild);
+                let failure = status.and_then(|status| status.failure.as_ref());
                 let last =
                     failure.map(|failure| format!(", the last one because it {}", failure.reason));
                 let last = last.unwrap_or_default();
-                return Ok(Some(format!("it refused more than {DEAD_MAX} events{last}")));
+                return Ok(Some(format!("it refused more than {DEAD_LETTERS_MAX} events{last}")));
             }
         }
         Ok(None)
@@ -259,63 +261,68 @@ impl Rebuilds {
 
     /// Whether the second instance knows all that the first one does. When it is about to, the first one is told
     /// nothing more.
-    async fn is_ripe(
+    async fn prepare_cutover(
         &mut self,
         service: &str,
         directory: u32,
         names: &[&str],
-        lines: &[LineStatus],
+        statuses: &[LiveStatus],
     ) -> Result<bool, Error> {
-        let find = |name: &str| lines.iter().find(|line| line.name == name);
-        let covers = |known: &dyn Fn(&str) -> Option<Checkpoint>| {
-            names.iter().all(|own| {
-                let beside = find(&name(own, directory)).map(|line| &line.checkpoint);
-                beside.zip(known(own)).is_some_and(|(beside, known)| beside.covers(&known))
+        let find = |name: &str| statuses.iter().find(|status| status.name == name);
+        let covers = |target: &dyn Fn(&str) -> Option<Checkpoint>| {
+            names.iter().all(|base| {
+                let rebuild = find(&rebuild_name(base, directory)).map(|status| &status.checkpoint);
+                rebuild.zip(target(base)).is_some_and(|(rebuild, target)| rebuild.covers(&target))
             })
         };
-        let present = |own: &str| find(own).map(|line| line.checkpoint.clone());
+        let active_checkpoint = |base: &str| find(base).map(|status| status.checkpoint.clone());
         let Some(pause) = self.pauses.get_mut(service) else {
-            let rests = self.rests_until.is_some_and(|until| until > Instant::now());
-            if !rests && covers(&present) && self.is_near(directory, names, lines).await? {
+            let is_backing_off = self.retry_at.is_some_and(|until| until > Instant::now());
+            if !is_backing_off
+                && covers(&active_checkpoint)
+                && self.is_nearly_caught_up(directory, names, statuses).await?
+            {
                 // What it does not get done, the other one need not either.
-                let mut known = Checkpoint::default();
-                for own in names.iter().filter_map(|own| present(own)) {
-                    known.open.extend(own.open);
-                    known.backlogs.extend(own.backlogs);
+                let mut target = Checkpoint::default();
+                for base in names.iter().filter_map(|base| active_checkpoint(base)) {
+                    target.open.extend(base.open);
+                    target.backlogs.extend(base.backlogs);
                 }
-                let pause = Pause { directory, since: Instant::now(), known, is_settled: false };
+                let pause =
+                    CutoverPause { directory, since: Instant::now(), target, is_final: false };
                 self.pauses.insert(service.to_owned(), pause);
             }
             return Ok(false);
         };
-        if pause.since.elapsed() > PAUSE_MAX {
+        if pause.since.elapsed() > CUTOVER_TIMEOUT {
             self.pauses.remove(service);
-            self.rests_until = Some(Instant::now() + REST);
+            self.retry_at = Some(Instant::now() + CUTOVER_RETRY_DELAY);
             return Ok(false);
         }
-        if names.iter().any(|own| find(own).is_some()) {
+        if names.iter().any(|base| find(base).is_some()) {
             return Ok(false);
         }
-        if !pause.is_settled {
-            pause.known.done = last_position(&*self.store, self.keyspace).await?;
-            pause.is_settled = true;
+        if !pause.is_final {
+            pause.target.done = last_position(&*self.store, self.keyspace).await?;
+            pause.is_final = true;
         }
-        let known = pause.known.clone();
-        Ok(covers(&|_| Some(known.clone())))
+        let target = pause.target.clone();
+        Ok(covers(&|_| Some(target.clone())))
     }
 
     /// Whether the second instance lacks so little that the first one need not wait for it long.
-    async fn is_near(
+    async fn is_nearly_caught_up(
         &self,
         directory: u32,
         names: &[&str],
-        lines: &[LineStatus],
+        statuses: &[LiveStatus],
     ) -> Result<bool, Error> {
         let last = last_position(&*self.store, self.keyspace).await?;
-        Ok(names.iter().all(|own| {
-            let beside = name(own, directory);
-            let beside = lines.iter().find(|line| line.name == beside);
-            beside.is_some_and(|line| line.checkpoint.done.get() + NEAR >= last.get())
+        Ok(names.iter().all(|base| {
+            let rebuild = rebuild_name(base, directory);
+            let rebuild = statuses.iter().find(|status| status.name == rebuild);
+            rebuild
+                .is_some_and(|status| status.checkpoint.done.get() + CUTOVER_LAG_MAX >= last.get())
         }))
     }
 
@@ -324,15 +331,15 @@ impl Rebuilds {
         service: &str,
         directory: u32,
         names: &[&str],
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), RebuildError> {
         let (mut compares, mut ops) = (Vec::new(), Vec::new());
-        for own in names {
+        for base in names {
             // Too many dead letters end the rebuild at the next look.
-            let Some(more) = hand_over(&*self.store, self.keyspace, own, directory).await? else {
+            let Some(txn) = cutover_txn(&*self.store, self.keyspace, base, directory).await? else {
                 return Ok(());
             };
-            compares.extend(more.0);
-            ops.extend(more.1);
+            compares.extend(txn.0);
+            ops.extend(txn.1);
         }
         let jobs = Jobs::new(Arc::clone(&self.store));
         if jobs.finish_rebuild(&self.app, service, directory, (compares, ops)).await? {
@@ -342,22 +349,25 @@ impl Rebuilds {
     }
 
     /// Deletes what is left of rebuilds that came to nothing.
-    async fn clear(&self, app: &App) {
+    async fn delete_stale_state(&self, app: &App) {
         let next = |spec: &Subscription| {
             let to = &spec.to.as_ref()?.service;
             let service = self.services.iter().find(|service| service.name == *to)?;
-            Some(name(&spec.name, service.directories.next?))
+            Some(rebuild_name(&spec.name, service.directories.next?))
         };
         let next: BTreeSet<String> = app.subscriptions.values().filter_map(next).collect();
         let cleared = async {
-            let known =
-                list(&*self.store, self.keyspace, &[KeyRange::prefix(SUBSCRIPTIONS)]).await?;
-            let names = known.kvs.iter().map(|kv| kv.key.to_text_lossy());
-            let names = names.filter_map(|key| Some(key.strip_prefix(SUBSCRIPTIONS)?.to_owned()));
-            let is_over = |name: &String| is_beside(name) && !next.contains(name);
-            for name in names.filter(is_over) {
-                let ranges =
-                    [KeyRange::key(subscription(&name)), KeyRange::prefix(dead_letters(&name))];
+            let listing =
+                list(&*self.store, self.keyspace, &[KeyRange::prefix(CHECKPOINTS_PREFIX)]).await?;
+            let names = listing.kvs.iter().map(|kv| kv.key.to_text_lossy());
+            let names =
+                names.filter_map(|key| Some(key.strip_prefix(CHECKPOINTS_PREFIX)?.to_owned()));
+            let is_stale = |name: &String| is_rebuild(name) && !next.contains(name);
+            for name in names.filter(is_stale) {
+                let ranges = [
+                    KeyRange::key(checkpoint_key(&name)),
+                    KeyRange::prefix(dead_letters_prefix(&name)),
+                ];
                 let delete = |range| Op::Delete(DeleteRange::new(self.keyspace, range));
                 self.store.txn(Txn::new(ranges.map(delete).into())).await?;
             }

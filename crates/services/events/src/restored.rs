@@ -6,7 +6,7 @@
 use synod_controller::list;
 use synod_store::{Error, KeyRange, KeyspaceId, Revision, Store};
 
-use crate::Event;
+use crate::CloudEvent;
 
 /// The key that a restore writes into the keyspace of an app with sagas. Older keys come from the backup.
 pub const RESTORE_MARKER: &str = "sagas-restored";
@@ -14,11 +14,11 @@ const ATTRIBUTE: &str = "synodrestored";
 
 /// Returns the revision of the latest restore, or zero.
 pub(crate) async fn revision(store: &dyn Store, keyspace: KeyspaceId) -> Result<Revision, Error> {
-    let found = list(store, keyspace, &[KeyRange::key(RESTORE_MARKER)]).await?;
-    Ok(found.kvs.first().map_or(Revision::ZERO, |kv| kv.mod_revision))
+    let result = list(store, keyspace, &[KeyRange::key(RESTORE_MARKER)]).await?;
+    Ok(result.kvs.first().map_or(Revision::ZERO, |kv| kv.mod_revision))
 }
 
-impl Event {
+impl CloudEvent {
     /// Marks the event if `is_restored`, unless it has reached the limit of attributes.
     #[must_use]
     pub fn mark_restored(self, is_restored: bool) -> Self {

@@ -15,11 +15,11 @@ pub(crate) async fn run(
     keyspace: KeyspaceId,
     mut apps: watch::Receiver<Arc<App>>,
 ) {
-    let mut told = None;
+    let mut applied = None;
     loop {
-        let wanted = apps.borrow_and_update().retention;
-        if told.replace(wanted) != Some(wanted) {
-            tell(&*store, keyspace, wanted).await;
+        let desired = apps.borrow_and_update().retention;
+        if applied.replace(desired) != Some(desired) {
+            set_retention(&*store, keyspace, desired).await;
         }
         if apps.changed().await.is_err() {
             return pending().await;
@@ -27,8 +27,8 @@ pub(crate) async fn run(
     }
 }
 
-async fn tell(store: &dyn Store, keyspace: KeyspaceId, wanted: synod_spec::Retention) {
-    let synod_spec::Retention { age, bytes, count } = wanted;
+async fn set_retention(store: &dyn Store, keyspace: KeyspaceId, desired: synod_spec::Retention) {
+    let synod_spec::Retention { age, bytes, count } = desired;
     // The store has zero for no bound.
     let bytes = bytes.unwrap_or_default();
     let retention = Some(RecordRetention { age, bytes, records: count.unwrap_or_default().into() });

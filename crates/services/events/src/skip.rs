@@ -10,10 +10,10 @@ use serde_json::value::RawValue;
 use synod_store::{Error as StoreError, KeyspaceId, Op, Position, Put};
 use tokio::time::sleep;
 
-use crate::letters::fetch;
-use crate::rebuild_subscription::{is_beside, own_name};
-use crate::stored::{DeadLetter, dead_letter, write};
-use crate::{Failure, SubscriptionError, Subscriptions};
+use crate::event_cache::fetch_event;
+use crate::rebuild_subscription::{base_name, is_rebuild};
+use crate::storage::{DeadLetter, dead_letter_key, encode_value};
+use crate::{DeliveryFailure, SubscriptionError, Subscriptions};
 
 /// Together these exceed the longest interval between two checkpoints.
 const ATTEMPTS: usize = 150;
@@ -38,44 +38,50 @@ impl Subscriptions {
         name: &str,
         position: Option<Position>,
     ) -> Result<SkippedEvent, SubscriptionError> {
-        let keyspace = self.keyspaces().of(app).await?;
+        let keyspace = self.keyspaces().get_or_create(app).await?;
         for _ in 0..ATTEMPTS {
-            let line = self.live(app).await.into_iter().find(|line| line.name == name);
-            let (version, mut stored) = self.stored(keyspace, name).await?;
-            let current = line.as_ref().map_or(&stored, |line| &line.checkpoint);
-            let found = current.blocking().find(|(at, _)| position.is_none_or(|one| one == *at));
-            let (at, since_ms) = found
-                .map(|(at, open)| (at, open.since_ms))
+            let live = self.live_statuses(app).await.into_iter().find(|live| live.name == name);
+            let (version, mut stored) = self.load_checkpoint(keyspace, name).await?;
+            let current = live.as_ref().map_or(&stored, |live| &live.checkpoint);
+            let result = current
+                .blocking()
+                .find(|(target, _)| position.is_none_or(|requested| requested == *target));
+            let (target, since_ms) = result
+                .map(|(target, open)| (target, open.since_ms))
                 .ok_or_else(|| nothing_to_skip(name, position))?;
             // An event that has only just failed appears in the next checkpoint.
-            let Some(open) = stored.open.remove(&at) else {
+            let Some(open) = stored.open.remove(&target) else {
                 sleep(RETRY_DELAY).await;
                 continue;
             };
             let mut ops = Vec::new();
             // A held event already has its dead letter.
             if !open.is_held {
-                let failure = line.as_ref().and_then(|line| line.failures.get(&at));
-                let letter = self.skipped_letter(keyspace, at, since_ms, failure).await?;
-                ops.push(Op::Put(Put::new(keyspace, dead_letter(name, at), write(&letter))));
+                let failure = live.as_ref().and_then(|live| live.failures.get(&target));
+                let letter = self.skipped_dead_letter(keyspace, target, since_ms, failure).await?;
+                ops.push(Op::Put(Put::new(
+                    keyspace,
+                    dead_letter_key(name, target),
+                    encode_value(&letter),
+                )));
                 self.keyspaces().admit(keyspace, &ops).await?;
             }
-            if self.change(keyspace, name, version, stored, ops, Vec::new()).await? {
-                return Ok(SkippedEvent { position: at.get() });
+            if self.try_update_checkpoint(keyspace, name, version, stored, ops, Vec::new()).await? {
+                return Ok(SkippedEvent { position: target.get() });
             }
         }
         Err(SubscriptionError::Conflict { name: name.to_owned() })
     }
 
-    async fn skipped_letter(
+    async fn skipped_dead_letter(
         &self,
         keyspace: KeyspaceId,
         position: Position,
         since_ms: Option<u64>,
-        failure: Option<&Failure>,
+        failure: Option<&DeliveryFailure>,
     ) -> Result<DeadLetter, StoreError> {
-        let letter = fetch(&*self.store, keyspace, position).await?;
-        let event = letter.map(|letter| DeadLetter::event_of(&letter.record));
+        let cached = fetch_event(&*self.store, keyspace, position).await?;
+        let event = cached.map(|cached| DeadLetter::event_json(&cached.record));
         Ok(DeadLetter {
             position: position.get(),
             reason: failure.map_or("skipped".into(), |last| format!("skipped: {}", last.reason)),
@@ -88,11 +94,12 @@ impl Subscriptions {
 }
 
 fn nothing_to_skip(name: &str, position: Option<Position>) -> SubscriptionError {
-    let subject = position.map_or("no event is".to_owned(), |at| format!("event {at} is not"));
-    let reason = if is_beside(name) {
+    let subject =
+        position.map_or("no event is".to_owned(), |target| format!("event {target} is not"));
+    let reason = if is_rebuild(name) {
         format!("{subject} failing or held in the rebuild; see `synod projection ls`")
     } else {
         format!("{subject} failing or held; see `synod subscription show {name}`")
     };
-    SubscriptionError::NothingToSkip { name: own_name(name).to_owned(), reason }
+    SubscriptionError::NothingToSkip { name: base_name(name).to_owned(), reason }
 }

@@ -21,33 +21,36 @@ use thiserror::Error;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use crate::beginning::{begin, last_position, oldest_left};
-use crate::courier::{Ack, Acks, AtWork, Failure, LineStatus, Pull, Pulled, Request};
-use crate::couriers::Couriers;
-use crate::gaps::count_positions;
-use crate::stored::{
-    DeadLetter, commit_checkpoint, copy, dead_letter, dead_letters, dead_letters_from, read,
-    read_checkpoint, subscription, write_checkpoint,
+use crate::dispatcher::{
+    Ack, AckRequest, DeliveryFailure, DispatcherRequest, InFlightEvent, LiveStatus, PullRequest,
+    PulledEvent,
 };
-use crate::{Blocked, Companion, Deliveries, Keyspaces, Post};
+use crate::dispatcher_registry::DispatcherRegistry;
+use crate::gaps::count_positions;
+use crate::start_position::{init_checkpoints, last_position, oldest_retained};
+use crate::storage::{
+    DeadLetter, checkpoint_key, commit_checkpoint, copy_key, dead_letter_key, dead_letters_from,
+    dead_letters_prefix, decode_checkpoint, decode_value, encode_checkpoint,
+};
+use crate::{AppExtension, AppKeyspaces, BlockedStatus, DeliveryService, PushTransport};
 
 /// How often a change starts again when others change the same meanwhile.
-pub(crate) const ATTEMPTS: usize = 32;
+pub(crate) const CONFLICT_ATTEMPTS: usize = 32;
 
 /// The most copies of events that one change deletes.
-const COPIES_MAX: usize = 100;
+const COPY_DELETES_MAX: usize = 100;
 
 /// How long an apply waits until whoever delivers knows of it, and from one look to the next.
-const TAKEN_UP_MAX: Duration = Duration::from_secs(2);
-const TAKEN_UP_LOOK: Duration = Duration::from_millis(2);
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(2);
+const RELOAD_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// What people and programs do with subscriptions. Cheap to clone.
 #[derive(Clone)]
 pub struct Subscriptions {
     pub(crate) store: Arc<dyn Store>,
-    keyspaces: Keyspaces,
+    keyspaces: AppKeyspaces,
     pub(crate) now_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
-    couriers: Couriers,
+    dispatchers: DispatcherRegistry,
 }
 
 /// How a subscription stands.
@@ -72,19 +75,21 @@ pub struct SubscriptionStatus {
     pub dead: u64,
     /// Why nothing is sent now.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub waits: Option<String>,
+    #[serde(rename = "waits")]
+    pub wait_reason: Option<String>,
     /// The last time that an event was not taken, since the daemon began.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub failure: Option<Failure>,
+    pub failure: Option<DeliveryFailure>,
     /// Events that somebody has and has not answered yet.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub at_work: Vec<AtWork>,
+    #[serde(rename = "at_work")]
+    pub in_flight: Vec<InFlightEvent>,
     /// Events that `[events]` removed before they were delivered, since somebody moved the position.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub removed: Option<RemovedEvents>,
     /// Present while an event is failing or holds its key, or pending events cannot be sent.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub blocked: Option<Blocked>,
+    pub blocked: Option<BlockedStatus>,
 }
 
 /// Events that were removed before they were delivered.
@@ -107,7 +112,7 @@ impl From<RemovedRange> for RemovedEvents {
 
 /// What becomes of a dead letter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Decision {
+pub enum DeadLetterResolution {
     /// The event is tried again.
     Retry,
     /// It is forgotten, and what it holds goes on.
@@ -119,7 +124,7 @@ pub enum Decision {
 pub enum SubscriptionError {
     /// It can't go on where nothing is yet.
     #[error("position {position} is yet to come: the newest event is at {newest}")]
-    Ahead {
+    FuturePosition {
         position: Position,
         /// That of the newest event.
         newest: Position,
@@ -134,7 +139,7 @@ pub enum SubscriptionError {
     #[error(
         "the event at position {position} was kept no longer when it became a dead letter: skip it"
     )]
-    Gone { position: Position },
+    EventRemoved { position: Position },
     #[error("subscription {name} has no dead letter at position {position}")]
     NoDeadLetter { name: String, position: Position },
     /// No event, or not the named one, blocks the subscription.
@@ -162,25 +167,25 @@ impl Subscriptions {
     #[must_use]
     pub fn new(
         store: Arc<dyn Store>,
-        keyspaces: Keyspaces,
+        keyspaces: AppKeyspaces,
         now_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
     ) -> Self {
-        Self { store, keyspaces, now_ms, couriers: Couriers::default() }
+        Self { store, keyspaces, now_ms, dispatchers: DispatcherRegistry::default() }
     }
 
     #[must_use]
-    pub fn keyspaces(&self) -> &Keyspaces {
+    pub fn keyspaces(&self) -> &AppKeyspaces {
         &self.keyspaces
     }
 
     /// What delivers the events of the apps of `node`. It is to be run once.
     #[must_use]
-    pub fn deliveries(&self, node: &str, post: Post) -> Deliveries {
-        let Self { store, keyspaces, now_ms, couriers } = self.clone();
-        couriers.open();
-        let companion: Companion = Arc::new(|_| Box::pin(async {}));
+    pub fn delivery_service(&self, node: &str, transport: PushTransport) -> DeliveryService {
+        let Self { store, keyspaces, now_ms, dispatchers } = self.clone();
+        dispatchers.enable();
+        let extension: AppExtension = Arc::new(|_| Box::pin(async {}));
         let node = node.to_owned();
-        Deliveries { store, keyspaces, node, post, now_ms, companion, couriers }
+        DeliveryService { store, keyspaces, node, transport, now_ms, extension, dispatchers }
     }
 
     /// Whether the store can do what an app asks for.
@@ -202,30 +207,32 @@ impl Subscriptions {
     ///
     /// # Errors
     /// When the store fails, or has no streams.
-    pub async fn begin(&self, app: &App) -> Result<(), StoreError> {
+    pub async fn activate(&self, app: &App) -> Result<(), StoreError> {
         if app.subscriptions.is_empty() {
             return Ok(());
         }
-        begin(&*self.store, self.keyspaces.of(&app.name).await?, app).await?;
+        init_checkpoints(&*self.store, self.keyspaces.get_or_create(&app.name).await?, app).await?;
         // Whoever delivers may pass over events of a type that is new until it knows of that, too.
-        let _ = timeout(TAKEN_UP_MAX, self.taken_up(app)).await;
+        let _ = timeout(RELOAD_TIMEOUT, self.wait_for_reload(app)).await;
         Ok(())
     }
 
     /// Waits until whoever delivers looks for the events that the subscriptions of an app are about.
-    async fn taken_up(&self, app: &App) {
-        while let Some(courier) = self.couriers.present(&app.name) {
-            let (answer, answered) = oneshot::channel();
-            let _ = courier.send(Request::Status(answer)).await;
-            let lines = answered.await.unwrap_or_default();
-            let is_known = |line: &LineStatus| {
-                app.subscriptions.get(&line.name).is_none_or(|spec| spec.on == line.on)
+    async fn wait_for_reload(&self, app: &App) {
+        while let Some(dispatcher) = self.dispatchers.get(&app.name) {
+            let (reply, response) = oneshot::channel();
+            let _ = dispatcher.send(DispatcherRequest::Status(reply)).await;
+            let statuses = response.await.unwrap_or_default();
+            let is_current = |live_status: &LiveStatus| {
+                app.subscriptions
+                    .get(&live_status.name)
+                    .is_none_or(|spec| spec.on == live_status.on)
             };
-            if lines.iter().all(is_known) {
+            if statuses.iter().all(is_current) {
                 return;
             }
             // It hears of the manifest by the store, and tells nobody when.
-            sleep(TAKEN_UP_LOOK).await;
+            sleep(RELOAD_POLL_INTERVAL).await;
         }
     }
 
@@ -241,17 +248,17 @@ impl Subscriptions {
             if app.subscriptions.is_empty() {
                 return Ok(Vec::new());
             }
-            let keyspace = self.keyspaces.of(&app.name).await?;
+            let keyspace = self.keyspaces.get_or_create(&app.name).await?;
             let last = last_position(&*self.store, keyspace).await?;
-            let oldest = oldest_left(&*self.store, keyspace).await?;
-            let live = self.live(&app.name).await;
-            let mut all = Vec::new();
+            let oldest = oldest_retained(&*self.store, keyspace).await?;
+            let live = self.live_statuses(&app.name).await;
+            let mut statuses = Vec::new();
             for spec in app.subscriptions.values() {
-                let line = live.iter().find(|line| line.name == spec.name);
-                let (mut checkpoint, read) = match line {
-                    Some(line) => (line.checkpoint.clone(), Some(line.read)),
+                let live_status = live.iter().find(|live_status| live_status.name == spec.name);
+                let (mut checkpoint, read) = match live_status {
+                    Some(live_status) => (live_status.checkpoint.clone(), Some(live_status.read)),
                     None => {
-                        let (version, stored) = self.stored(keyspace, &spec.name).await?;
+                        let (version, stored) = self.load_checkpoint(keyspace, &spec.name).await?;
                         let read = (version != Revision::ZERO).then_some(stored.done);
                         (stored, read)
                     }
@@ -263,9 +270,9 @@ impl Subscriptions {
                 let dead = self.count_dead(keyspace, &spec.name).await?;
                 let after = read.unwrap_or(checkpoint.done).get();
                 let unread = count_positions(&*self.store, keyspace, after, last.get()).await?;
-                all.push(status(spec, &checkpoint, line, unread, dead));
+                statuses.push(build_status(spec, &checkpoint, live_status, unread, dead));
             }
-            Ok(all)
+            Ok(statuses)
         })
     }
 
@@ -274,7 +281,7 @@ impl Subscriptions {
         keyspace: KeyspaceId,
         name: &str,
     ) -> Result<u64, StoreError> {
-        let mut request = RangeRequest::new(keyspace, KeyRange::prefix(dead_letters(name)));
+        let mut request = RangeRequest::new(keyspace, KeyRange::prefix(dead_letters_prefix(name)));
         request.count_only = true;
         Ok(self.store.range(request, Consistency::Linearizable).await?.count as u64)
     }
@@ -283,58 +290,61 @@ impl Subscriptions {
     ///
     /// # Errors
     /// When the store fails, or one of them can't be read.
-    pub async fn dead(
+    pub async fn dead_letters(
         &self,
         app: &str,
         name: &str,
         after: Position,
         count_max: usize,
     ) -> Result<Vec<DeadLetter>, SubscriptionError> {
-        let keyspace = self.keyspaces.of(app).await?;
+        let keyspace = self.keyspaces.get_or_create(app).await?;
         let mut request = RangeRequest::new(keyspace, dead_letters_from(name, after.next()));
         request.limit = Some(count_max);
-        let found = self.store.range(request, Consistency::Linearizable).await?;
-        found.kvs.iter().map(|kv| Ok(read(kv)?)).collect()
+        let result = self.store.range(request, Consistency::Linearizable).await?;
+        result.kvs.iter().map(|kv| Ok(decode_value(kv)?)).collect()
     }
 
     /// Decides about a dead letter.
     ///
     /// # Errors
     /// When there is none, or the store fails.
-    pub async fn decide(
+    pub async fn resolve_dead_letter(
         &self,
         app: &str,
         name: &str,
         position: Position,
-        decision: Decision,
+        action: DeadLetterResolution,
     ) -> Result<(), SubscriptionError> {
-        let keyspace = self.keyspaces.of(app).await?;
-        let letter = KeyRange::key(dead_letter(name, position));
-        let is_retried = decision == Decision::Retry;
-        for _ in 0..ATTEMPTS {
-            let found = list(&*self.store, keyspace, std::slice::from_ref(&letter)).await?;
-            let Some(kv) = found.kvs.first() else {
+        let keyspace = self.keyspaces.get_or_create(app).await?;
+        let dead_key = KeyRange::key(dead_letter_key(name, position));
+        let is_retried = action == DeadLetterResolution::Retry;
+        for _ in 0..CONFLICT_ATTEMPTS {
+            let result = list(&*self.store, keyspace, std::slice::from_ref(&dead_key)).await?;
+            let Some(kv) = result.kvs.first() else {
                 return Err(SubscriptionError::NoDeadLetter { name: name.to_owned(), position });
             };
-            let mut ops = vec![Op::Delete(DeleteRange::new(keyspace, letter.clone()))];
-            let (version, mut checkpoint) = self.stored(keyspace, name).await?;
+            let mut ops = vec![Op::Delete(DeleteRange::new(keyspace, dead_key.clone()))];
+            let (version, mut checkpoint) = self.load_checkpoint(keyspace, name).await?;
             let before = Position::new(position.get().saturating_sub(1));
-            if is_retried && position < self.first_kept(keyspace, before).await? {
-                let event = read::<DeadLetter>(kv)?.event;
+            if is_retried && position < self.first_retained(keyspace, before).await? {
+                let event = decode_value::<DeadLetter>(kv)?.event;
                 if event.get() == RawValue::NULL.get() {
-                    return Err(SubscriptionError::Gone { position });
+                    return Err(SubscriptionError::EventRemoved { position });
                 }
                 let event = event.get().as_bytes().to_vec();
-                ops.push(Op::Put(Put::new(keyspace, copy(name, position), event)));
+                ops.push(Op::Put(Put::new(keyspace, copy_key(name, position), event)));
                 checkpoint.copies.insert(position);
             }
-            match decision {
-                Decision::Retry => checkpoint.retry(position),
-                Decision::Skip => checkpoint.skip(position),
+            match action {
+                DeadLetterResolution::Retry => checkpoint.retry(position),
+                DeadLetterResolution::Skip => checkpoint.skip(position),
             }
-            let is_same = KeyCheck::ModRevision(CompareOp::Equal, kv.mod_revision);
-            let is_same = Compare { keyspace, range: letter.clone(), check: is_same };
-            if self.change(keyspace, name, version, checkpoint, ops, vec![is_same]).await? {
+            let is_unchanged = KeyCheck::ModRevision(CompareOp::Equal, kv.mod_revision);
+            let is_unchanged = Compare { keyspace, range: dead_key.clone(), check: is_unchanged };
+            if self
+                .try_update_checkpoint(keyspace, name, version, checkpoint, ops, vec![is_unchanged])
+                .await?
+            {
                 return Ok(());
             }
         }
@@ -353,14 +363,22 @@ impl Subscriptions {
         spec: &'a Subscription,
         count_max: usize,
         wait: Duration,
-        by: Option<&'a str>,
-    ) -> BoxFuture<'a, Result<Vec<Pulled>, SubscriptionError>> {
+        instance: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Vec<PulledEvent>, SubscriptionError>> {
         Box::pin(async move {
-            is_pulled(spec)?;
-            let (subscription, by) = (spec.name.clone(), by.map(str::to_owned));
+            require_pull(spec)?;
+            let (subscription, instance) = (spec.name.clone(), instance.map(str::to_owned));
             let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
-            let ask = |answer| Request::Pull(Pull { subscription, count_max, wait_ms, by, answer });
-            self.ask(app, ask).await
+            let request = |reply| {
+                DispatcherRequest::Pull(PullRequest {
+                    subscription,
+                    count_max,
+                    wait_ms,
+                    instance,
+                    reply,
+                })
+            };
+            self.call_dispatcher(app, request).await
         })
     }
 
@@ -374,46 +392,47 @@ impl Subscriptions {
         app: &'a str,
         spec: &'a Subscription,
         acks: Vec<(Position, Ack)>,
-        by: Option<&'a str>,
+        instance: Option<&'a str>,
     ) -> BoxFuture<'a, Result<Vec<Position>, SubscriptionError>> {
         Box::pin(async move {
-            let (subscription, by) = (spec.name.clone(), by.map(str::to_owned));
-            let ask = |answer| Request::Ack(Acks { subscription, acks, by, answer });
-            let answered = self.ask(app, ask).await;
+            let (subscription, instance) = (spec.name.clone(), instance.map(str::to_owned));
+            let request =
+                |reply| DispatcherRequest::Ack(AckRequest { subscription, acks, instance, reply });
+            let response = self.call_dispatcher(app, request).await;
             // What was pulled before the subscription had `to` is still acknowledged.
-            answered.or_else(|error| is_pulled(spec).and(Err(error)))
+            response.or_else(|error| require_pull(spec).and(Err(error)))
         })
     }
 
-    async fn ask<T>(
+    async fn call_dispatcher<T>(
         &self,
         app: &str,
-        request: impl FnOnce(oneshot::Sender<T>) -> Request,
+        request: impl FnOnce(oneshot::Sender<T>) -> DispatcherRequest,
     ) -> Result<T, SubscriptionError> {
         let not_served = || SubscriptionError::NotServed { app: app.to_owned() };
-        let courier = self.couriers.of(app).await.ok_or_else(not_served)?;
-        let (answer, answered) = oneshot::channel();
-        courier.send(request(answer)).await.map_err(|_| not_served())?;
-        answered.await.map_err(|_| not_served())
+        let dispatcher = self.dispatchers.wait_for(app).await.ok_or_else(not_served)?;
+        let (reply, response) = oneshot::channel();
+        dispatcher.send(request(reply)).await.map_err(|_| not_served())?;
+        response.await.map_err(|_| not_served())
     }
 
-    pub(crate) async fn live(&self, app: &str) -> Vec<LineStatus> {
-        self.ask(app, Request::Status).await.unwrap_or_default()
+    pub(crate) async fn live_statuses(&self, app: &str) -> Vec<LiveStatus> {
+        self.call_dispatcher(app, DispatcherRequest::Status).await.unwrap_or_default()
     }
 
     /// The checkpoint of a subscription, and its version; zero when there is none yet.
-    pub(crate) async fn stored(
+    pub(crate) async fn load_checkpoint(
         &self,
         keyspace: KeyspaceId,
         name: &str,
     ) -> Result<(Revision, Checkpoint), SubscriptionError> {
-        let found = list(&*self.store, keyspace, &[KeyRange::key(subscription(name))]).await?;
-        let Some(kv) = found.kvs.first() else { return Ok(Default::default()) };
-        Ok((kv.mod_revision, read_checkpoint(kv)?))
+        let result = list(&*self.store, keyspace, &[KeyRange::key(checkpoint_key(name))]).await?;
+        let Some(kv) = result.kvs.first() else { return Ok(Default::default()) };
+        Ok((kv.mod_revision, decode_checkpoint(kv)?))
     }
 
     /// Writes a checkpoint unless another was faster.
-    pub(crate) async fn change(
+    pub(crate) async fn try_update_checkpoint(
         &self,
         keyspace: KeyspaceId,
         name: &str,
@@ -422,19 +441,19 @@ impl Subscriptions {
         mut ops: Vec<Op>,
         mut compares: Vec<Compare>,
     ) -> Result<bool, StoreError> {
-        let key = subscription(name);
+        let key = checkpoint_key(name);
         let check = KeyCheck::ModRevision(CompareOp::Equal, version);
         compares.push(Compare { keyspace, range: KeyRange::key(&*key), check });
-        let needless = checkpoint.take_unused_copies(COPIES_MAX).into_iter();
-        let needless = needless.map(|position| KeyRange::key(copy(name, position)));
-        ops.extend(needless.map(|copy| Op::Delete(DeleteRange::new(keyspace, copy))));
-        ops.push(Op::Put(Put::new(keyspace, key, write_checkpoint(&checkpoint))));
+        let unused = checkpoint.take_unused_copies(COPY_DELETES_MAX).into_iter();
+        let unused = unused.map(|position| KeyRange::key(copy_key(name, position)));
+        ops.extend(unused.map(|copy| Op::Delete(DeleteRange::new(keyspace, copy))));
+        ops.push(Op::Put(Put::new(keyspace, key, encode_checkpoint(&checkpoint))));
         let txn = Txn { compares, then: ops, otherwise: Vec::new() };
         Ok(commit_checkpoint(&*self.store, txn).await?.succeeded)
     }
 
     /// The first position after `done` whose event is still kept, or is to come.
-    pub(crate) async fn first_kept(
+    pub(crate) async fn first_retained(
         &self,
         keyspace: KeyspaceId,
         done: Position,
@@ -443,51 +462,54 @@ impl Subscriptions {
         let request = RecordsRequest { keyspace, selector: pick, bytes_max: 1, wait };
         match self.store.records(request, Consistency::Linearizable).await {
             Err(StoreError::Rejected(Refused::RecordsDropped { oldest })) => Ok(oldest),
-            found => Ok(found?.records.first().map_or(done.next(), |record| record.position)),
+            result => Ok(result?.records.first().map_or(done.next(), |record| record.position)),
         }
     }
 }
 
-fn is_pulled(spec: &Subscription) -> Result<(), SubscriptionError> {
-    match to(spec) {
+fn require_pull(spec: &Subscription) -> Result<(), SubscriptionError> {
+    match format_target(spec) {
         Some(to) => Err(SubscriptionError::NotPulled { name: spec.name.clone(), to }),
         None => Ok(()),
     }
 }
 
 /// Where its events are sent, as the manifest says it.
-fn to(spec: &Subscription) -> Option<String> {
+fn format_target(spec: &Subscription) -> Option<String> {
     spec.to.as_ref().map(|to| format!("{}:{}{}", to.service, to.port, to.path))
 }
 
-fn status(
+fn build_status(
     spec: &Subscription,
     checkpoint: &Checkpoint,
-    line: Option<&LineStatus>,
+    live_status: Option<&LiveStatus>,
     unread: u64,
     dead: u64,
 ) -> SubscriptionStatus {
     let stored = || {
-        let behind = checkpoint.backlogs.values().map(|behind| behind.count);
-        checkpoint.open.len() as u64 + behind.sum::<u64>()
+        let backlogs = checkpoint.backlogs.values().map(|backlogs| backlogs.count);
+        checkpoint.open.len() as u64 + backlogs.sum::<u64>()
     };
-    let open = line.map_or_else(stored, |line| line.open);
+    let open = live_status.map_or_else(stored, |live_status| live_status.open);
     let held = checkpoint.open.iter().filter(|(_, open)| open.is_held);
     let lag = unread + open;
-    let waits = line.and_then(|line| line.waits.as_deref()).filter(|_| lag > 0);
-    let blocked = Blocked::of(checkpoint, waits, |position| line?.failures.get(&position));
+    let wait_reason =
+        live_status.and_then(|live_status| live_status.wait_reason.as_deref()).filter(|_| lag > 0);
+    let blocked = BlockedStatus::detect(checkpoint, wait_reason, |position| {
+        live_status?.failures.get(&position)
+    });
     SubscriptionStatus {
         name: spec.name.clone(),
         on: spec.on.clone(),
-        to: to(spec),
+        to: format_target(spec),
         position: checkpoint.position().get(),
         lag,
         open,
         held: held.map(|(position, _)| position.get()).collect(),
         dead,
-        waits: line.and_then(|line| line.waits.clone()),
-        failure: line.and_then(|line| line.failure.clone()),
-        at_work: line.map(|line| line.at_work.clone()).unwrap_or_default(),
+        wait_reason: live_status.and_then(|live_status| live_status.wait_reason.clone()),
+        failure: live_status.and_then(|live_status| live_status.failure.clone()),
+        in_flight: live_status.map(|live_status| live_status.in_flight.clone()).unwrap_or_default(),
         removed: checkpoint.removed.map(Into::into),
         blocked,
     }

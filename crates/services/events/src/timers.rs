@@ -21,15 +21,15 @@ use synod_store::{
 use tokio::time::timeout;
 
 pub(crate) use order::event_json;
-pub use order::indexed;
+pub use order::with_batch_index;
 
-use crate::courier::Clock;
-use crate::{Event, restored};
+use crate::dispatcher::UnixClock;
+use crate::{CloudEvent, restored};
 
 /// The beginning of their keys.
-pub(crate) const TIMERS: &str = "timers/";
+pub(crate) const TIMERS_PREFIX: &str = "timers/";
 /// The beginning of the keys that say by source and id when an event comes.
-pub(crate) const NAMES: &str = "later/";
+pub(crate) const TIMER_INDEX_PREFIX: &str = "later/";
 /// Digits of the time in a key, and the stroke behind them.
 const DUE_LEN: usize = 15;
 /// What 14 digits hold, the year 5138. Later ones count as this.
@@ -42,29 +42,30 @@ const SLEEP_MAX: Duration = Duration::from_secs(60);
 
 /// The write that keeps `event` until it is due, in milliseconds since the Unix epoch.
 #[must_use]
-pub fn timer(keyspace: KeyspaceId, due_ms: u64, event: &Event) -> Put {
+pub fn timer_put(keyspace: KeyspaceId, due_ms: u64, event: &CloudEvent) -> Put {
     let due_ms = due_ms.min(DUE_MAX_MS);
-    let key = format!("{TIMERS}{due_ms:014}/{}\0{}", event.source(), event.id());
+    let key = format!("{TIMERS_PREFIX}{due_ms:014}/{}\0{}", event.source(), event.id());
     Put::new(keyspace, key, event.to_json())
 }
 
 /// Where the event of a timer is noted.
-pub(crate) fn noted(timer: &[u8]) -> Vec<u8> {
-    [NAMES.as_bytes(), timer.get(TIMERS.len() + DUE_LEN..).unwrap_or_default()].concat()
+pub(crate) fn timer_index_key(timer: &[u8]) -> Vec<u8> {
+    [TIMER_INDEX_PREFIX.as_bytes(), timer.get(TIMERS_PREFIX.len() + DUE_LEN..).unwrap_or_default()]
+        .concat()
 }
 
 /// When an event may be published first, in milliseconds since the Unix epoch: what its attribute `notbefore` says.
 ///
 /// # Errors
 /// With what it says, when that is no time of RFC 3339.
-pub fn not_before_ms(event: &Event) -> Result<Option<u64>, String> {
+pub fn not_before_ms(event: &CloudEvent) -> Result<Option<u64>, String> {
     let Some(text) = event.attribute("notbefore") else { return Ok(None) };
-    time_ms(&text).map(Some).ok_or_else(|| text.into_owned())
+    parse_time_ms(&text).map(Some).ok_or_else(|| text.into_owned())
 }
 
 /// A time of RFC 3339 in milliseconds since the Unix epoch, or zero before that.
 #[must_use]
-pub fn time_ms(text: &str) -> Option<u64> {
+pub fn parse_time_ms(text: &str) -> Option<u64> {
     if let Ok(time) = text.parse::<Timestamp>() {
         return Some(u64::try_from(time.as_millisecond()).unwrap_or_default());
     }
@@ -75,12 +76,12 @@ pub fn time_ms(text: &str) -> Option<u64> {
 }
 
 fn due_ms(kv: &KeyValue) -> u64 {
-    let digits = kv.key.strip_prefix(TIMERS.as_bytes()).and_then(|rest| rest.get(..14));
+    let digits = kv.key.strip_prefix(TIMERS_PREFIX.as_bytes()).and_then(|rest| rest.get(..14));
     digits.and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok()).unwrap_or_default()
 }
 
 /// Publishes what is due, for ever.
-pub(crate) async fn run(store: Arc<dyn Store>, keyspace: KeyspaceId, now_ms: Clock) {
+pub(crate) async fn run(store: Arc<dyn Store>, keyspace: KeyspaceId, now_ms: UnixClock) {
     let (mut backoff, started_ms) = (StoreBackoff::default(), now_ms());
     loop {
         if let Err(error) = publish_due(&*store, keyspace, started_ms, &now_ms).await {
@@ -95,20 +96,20 @@ async fn publish_due(
     store: &dyn Store,
     keyspace: KeyspaceId,
     started_ms: u64,
-    now_ms: &Clock,
+    now_ms: &UnixClock,
 ) -> Result<(), Error> {
-    let range = KeyRange::prefix(TIMERS);
+    let range = KeyRange::prefix(TIMERS_PREFIX);
     let mut request = RangeRequest::new(keyspace, range.clone());
     request.limit = Some(BATCH_MAX);
-    let found = store.range(request, Consistency::Linearizable).await?;
+    let page = store.range(request, Consistency::Linearizable).await?;
     let now = now_ms();
-    let mut due: Vec<_> = found.kvs.iter().filter(|kv| due_ms(kv) <= now).cloned().collect();
+    let mut due: Vec<_> = page.kvs.iter().filter(|kv| due_ms(kv) <= now).cloned().collect();
     if let Some(last_ms) = due.last().map(|kv| due_ms(kv)) {
-        if found.more && due.len() == found.kvs.len() {
+        if page.more && due.len() == page.kvs.len() {
             // The page may end within the timers of one millisecond, which can only be sorted together.
             due.retain(|kv| due_ms(kv) < last_ms);
             if due.is_empty() {
-                let same_time = KeyRange::prefix(format!("{TIMERS}{last_ms:014}/"));
+                let same_time = KeyRange::prefix(format!("{TIMERS_PREFIX}{last_ms:014}/"));
                 due = list(store, keyspace, &[same_time]).await?.kvs;
             }
         }
@@ -118,9 +119,9 @@ async fn publish_due(
         let is_restored = |kv: &KeyValue| kv.mod_revision < restore && due_ms(kv) <= started_ms;
         return publish_in_order(store, keyspace, &due, &is_restored).await;
     }
-    let next_ms = found.kvs.first().map(|kv| due_ms(kv));
-    let sooner = async {
-        let from = Some(found.revision.next());
+    let next_ms = page.kvs.first().map(|kv| due_ms(kv));
+    let earlier_timer = async {
+        let from = Some(page.revision.next());
         let mut watch = store.watch(WatchRequest { keyspace, range, from }).await?;
         loop {
             let batch = watch.next().await?;
@@ -131,10 +132,10 @@ async fn publish_due(
         }
     };
     match next_ms {
-        None => sooner.await,
+        None => earlier_timer.await,
         Some(next_ms) => {
-            let left = Duration::from_millis(next_ms.saturating_sub(now)).min(SLEEP_MAX);
-            timeout(left, sooner).await.unwrap_or(Ok(()))
+            let remaining = Duration::from_millis(next_ms.saturating_sub(now)).min(SLEEP_MAX);
+            timeout(remaining, earlier_timer).await.unwrap_or(Ok(()))
         }
     }
 }
@@ -149,7 +150,7 @@ async fn publish_in_order(
     while !timers.is_empty() {
         let (batch, rest) = timers.split_at(batch_len(timers));
         let ops =
-            batch.iter().map(|kv| Op::Txn(publication(keyspace, kv, is_restored(kv)))).collect();
+            batch.iter().map(|kv| Op::Txn(publish_txn(keyspace, kv, is_restored(kv)))).collect();
         match store.txn(Txn::new(ops)).await {
             Ok(_) => {}
             // The error does not say which event caused it.
@@ -176,16 +177,16 @@ fn batch_len(timers: &[Arc<KeyValue>]) -> usize {
 
 /// Returns the transaction that replaces a timer with its event. It does nothing if the timer was cancelled, or
 /// published by another daemon.
-fn publication(keyspace: KeyspaceId, kv: &KeyValue, is_restored: bool) -> Txn {
+fn publish_txn(keyspace: KeyspaceId, kv: &KeyValue, is_restored: bool) -> Txn {
     let range = KeyRange::Key(kv.key.clone());
     let check = KeyCheck::ModRevision(CompareOp::Equal, kv.mod_revision);
-    let is_same = Compare { keyspace, range: range.clone(), check };
-    let note = KeyRange::key(noted(&kv.key));
+    let is_unchanged = Compare { keyspace, range: range.clone(), check };
+    let index_key = KeyRange::key(timer_index_key(&kv.key));
     let mut ops = vec![
         Op::Delete(DeleteRange::new(keyspace, range)),
-        Op::Delete(DeleteRange::new(keyspace, note)),
+        Op::Delete(DeleteRange::new(keyspace, index_key)),
     ];
-    match Event::from_json(&kv.value) {
+    match CloudEvent::from_json(&kv.value) {
         Ok(event) => {
             let event = event.mark_restored(is_restored);
             let append = Append::new(keyspace, event.stream(), vec![event.to_record()]);
@@ -194,7 +195,7 @@ fn publication(keyspace: KeyspaceId, kv: &KeyValue, is_restored: bool) -> Txn {
         }
         Err(error) => tracing::error!(key = kv.key.to_text_lossy(), %error, "a timer has no event"),
     }
-    Txn::new(ops).when(is_same)
+    Txn::new(ops).when(is_unchanged)
 }
 
 async fn publish(
@@ -203,22 +204,22 @@ async fn publish(
     kv: &KeyValue,
     is_restored: bool,
 ) -> Result<(), Error> {
-    let mut txn = publication(keyspace, kv, is_restored);
+    let mut txn = publish_txn(keyspace, kv, is_restored);
     match store.txn(txn.clone()).await {
-        Err(Error::Rejected(refused)) if is_final(&refused) => {
+        Err(Error::Rejected(refused)) if is_permanent(&refused) => {
             // It would stand before all others for ever.
             tracing::error!(key = kv.key.to_text_lossy(), %refused, "an event that is due can't be published, and goes");
             txn.then.retain(|op| matches!(op, Op::Delete(_)));
             store.txn(txn).await.map(drop)
         }
-        done => done.map(drop),
+        result => result.map(drop),
     }
 }
 
 /// Whether an event will always be refused.
-fn is_final(refused: &Refused) -> bool {
+fn is_permanent(error: &Refused) -> bool {
     matches!(
-        refused,
+        error,
         Refused::EmptyStreamName | Refused::RecordExists { .. } | Refused::TooManyTags { .. }
     )
 }

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use synod_events::Clock;
+use synod_events::UnixClock;
 
 /// Timebases that differ by less are equal: the two clocks cannot be read at the same instant.
 const TOLERANCE_MS: u64 = 20;
@@ -38,15 +38,15 @@ pub(crate) struct Timestamp {
 
 #[derive(Clone)]
 pub(crate) struct SagaClock {
-    pub(crate) wall_ms: Clock,
-    pub(crate) uptime_ms: Clock,
+    pub(crate) wall_ms: UnixClock,
+    pub(crate) uptime_ms: UnixClock,
     /// Identifies the boot that `uptime_ms` counts from.
     pub(crate) boot: u32,
 }
 
 impl SagaClock {
     /// Creates a clock that assumes that the wall clock is never set.
-    pub(crate) fn new(wall_ms: Clock) -> Self {
+    pub(crate) fn new(wall_ms: UnixClock) -> Self {
         Self { uptime_ms: Arc::clone(&wall_ms), wall_ms, boot: 0 }
     }
 
@@ -62,7 +62,7 @@ impl SagaClock {
     }
 
     /// Returns a clock that stays in `timebase` when the wall clock is set.
-    pub(crate) fn in_timebase(&self, timebase: Timebase) -> Clock {
+    pub(crate) fn in_timebase(&self, timebase: Timebase) -> UnixClock {
         let uptime_ms = Arc::clone(&self.uptime_ms);
         Arc::new(move || uptime_ms().saturating_add_signed(timebase.booted_ms))
     }

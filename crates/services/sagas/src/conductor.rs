@@ -18,7 +18,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use serde_json::value::RawValue;
 use synod_controller::{RangeUpdate, RangeWatcher};
-use synod_events::{Clock, Data, Event, Keyspaces, Resident, sleep_until};
+use synod_events::{AppKeyspaces, CloudEvent, EventData, LocalApp, UnixClock, sleep_until};
 use synod_saga::{SagaInput, SagaState, StepDirection, StepOutcome, StepRequest, StepStage};
 use synod_spec::{App, SagaAction, SagaSpec};
 use synod_store::{
@@ -97,7 +97,7 @@ pub(crate) struct Conductor {
     clock: SagaClock,
     /// The timebase of `now_ms` and of all sagas in `running`.
     timebase: Timebase,
-    now_ms: Clock,
+    now_ms: UnixClock,
     ends: Tasks,
     definitions: Definitions,
     /// Boxed, since the nodes of a map are half empty.
@@ -128,11 +128,11 @@ impl Conductor {
     pub(crate) fn new(
         store: Arc<dyn Store>,
         post: Post,
-        resident: Resident,
+        resident: LocalApp,
         teller: Teller,
         clock: SagaClock,
     ) -> Self {
-        let Resident { app, keyspace, ends } = resident;
+        let LocalApp { app, keyspace, tasks: ends } = resident;
         let timebase = clock.now().timebase;
         let name = app.borrow().name.as_str().into();
         let (definitions, running, ended, timers, work, cursors, expected) = Default::default();
@@ -598,14 +598,14 @@ impl Conductor {
     }
 
     /// An event came that may be for this saga.
-    fn on_event(&mut self, now_ms: u64, id: &str, position: Position, event: &Event) {
+    fn on_event(&mut self, now_ms: u64, id: &str, position: Position, event: &CloudEvent) {
         let Some((id, running)) = self.running.get_key_value(id) else { return };
         let id = Arc::clone(id);
         if position <= running.record.from {
             return;
         }
         let data = match event.data() {
-            Data::Json(json) => json.clone(),
+            EventData::Json(json) => json.clone(),
             _ => RawValue::NULL.to_owned(),
         };
         let running = self.running.get_mut(&id).expect("it was there");
@@ -636,7 +636,7 @@ async fn write(
     keyspace: KeyspaceId,
     txn: Txn,
 ) -> Result<Option<Revision>, Error> {
-    let answer = Keyspaces::commit_reserved(store, txn).await?;
+    let answer = AppKeyspaces::commit_reserved(store, txn).await?;
     let changed = answer.changed.iter().find(|(changed, _)| *changed == keyspace);
     Ok(changed.filter(|_| answer.succeeded).map(|(_, revision)| *revision))
 }

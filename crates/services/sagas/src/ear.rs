@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_controller::StoreBackoff;
-use synod_events::Event;
+use synod_events::CloudEvent;
 use synod_keyspace::Error as Refused;
 use synod_store::{
     Consistency, Error, KeyspaceId, Position, RecordSelector, RecordsRequest, RecordsResponse,
@@ -83,7 +83,7 @@ impl Expected {
 
     /// The sagas that an event may be for: the one that its attribute `correlationid` names, and those that expect such an
     /// event of the same correlation or subject.
-    pub(crate) fn sagas(&self, record: &StoredRecord) -> Vec<(String, Event)> {
+    pub(crate) fn sagas(&self, record: &StoredRecord) -> Vec<(String, CloudEvent)> {
         const ATTRIBUTE: &[u8] = b"correlationid";
         if !self.kinds.contains(&*record.record.kind) {
             return Vec::new();
@@ -95,7 +95,7 @@ impl Expected {
         {
             return Vec::new();
         }
-        let Ok(event) = Event::from_record(record) else { return Vec::new() };
+        let Ok(event) = CloudEvent::from_record(record) else { return Vec::new() };
         let correlation = event.attribute("correlationid").map(Cow::into_owned);
         let keys = BTreeSet::from_iter(correlation.as_deref().into_iter().chain(event.subject()));
         let names = names.into_iter().flatten();
@@ -112,7 +112,7 @@ fn alias(id: &Arc<str>, record: &Record) -> Option<(String, Arc<str>)> {
 }
 
 /// What an event has in common with those that belong to it.
-pub(crate) fn correlation(event: &Event) -> Option<String> {
+pub(crate) fn correlation(event: &CloudEvent) -> Option<String> {
     let named = event.attribute("correlationid").map(Cow::into_owned);
     named.or_else(|| event.subject().map(str::to_owned))
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::Deserialize;
 use serde_json::value::{RawValue, to_raw_value};
 use synod_controller::CorruptValueError;
-use synod_events::{Data, Event};
+use synod_events::{CloudEvent, EventData};
 use synod_saga::{SagaJournal, SagaMachine, SagaState, StepEntry, StepStage};
 use synod_store::{
     Append, AppendCondition, Consistency, Error, KeyspaceId, Op, Position, RecordSelector,
@@ -39,12 +39,12 @@ pub(crate) fn at(keyspace: KeyspaceId, id: &str, times: Revision) -> Op {
 }
 
 /// What the end of a saga is, or that it needs somebody.
-pub(crate) fn event(view: &View, state: SagaState, at_ms: u64) -> Event {
+pub(crate) fn event(view: &View, state: SagaState, at_ms: u64) -> CloudEvent {
     let kind = format!("{KINDS}{}", crate::view::state(state));
     let (source, id) = (id::source(&view.saga), format!("{}/{kind}/{at_ms}", view.id));
     // The end of a nested saga must not be taken for the end of the whole.
     let subject = view.subject.as_deref().filter(|_| id::parent(&view.id).is_none());
-    let event = Event::new(&id, &source, &kind)
+    let event = CloudEvent::new(&id, &source, &kind)
         .and_then(|event| event.with("subject", subject.unwrap_or_else(|| id::subject(&view.id))))
         .and_then(|event| event.with("correlationid", view.id.as_str()))
         .and_then(|event| event.with_data("application/json", view.to_json().get().as_bytes()));
@@ -54,12 +54,12 @@ pub(crate) fn event(view: &View, state: SagaState, at_ms: u64) -> Event {
 }
 
 /// Appends the end of a saga.
-pub(crate) fn end(keyspace: KeyspaceId, id: &str, event: &Event) -> Op {
+pub(crate) fn end(keyspace: KeyspaceId, id: &str, event: &CloudEvent) -> Op {
     Op::Append(Append::new(keyspace, stream(id), vec![event.to_record()]))
 }
 
 /// Appends that a saga is stuck. The stream of its subject is the app's, and that of its ends counts them.
-pub(crate) fn stuck(keyspace: KeyspaceId, id: &str, event: &Event) -> Op {
+pub(crate) fn stuck(keyspace: KeyspaceId, id: &str, event: &CloudEvent) -> Op {
     Op::Append(Append::new(keyspace, format!("\0stuck/{id}"), vec![event.to_record()]))
 }
 
@@ -193,9 +193,9 @@ pub(crate) async fn read(
     let (pick, wait) = (RecordSelector::Last(stream(id).into()), Duration::ZERO);
     let request = RecordsRequest { keyspace, selector: pick, bytes_max: 1, wait };
     let found = store.records(request, Consistency::Linearizable).await?;
-    let event = found.records.first().and_then(|record| Event::from_record(record).ok());
+    let event = found.records.first().and_then(|record| CloudEvent::from_record(record).ok());
     let view = event.as_ref().and_then(|event| match event.data() {
-        Data::Json(json) => Some(json.clone()),
+        EventData::Json(json) => Some(json.clone()),
         _ => None,
     });
     let view = match view {

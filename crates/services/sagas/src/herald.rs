@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use synod_controller::StoreBackoff;
-use synod_events::{Keyspaces, Resident};
+use synod_events::{AppKeyspaces, LocalApp};
 use synod_keyspace::Error as Refused;
 use synod_spec::{App, Retention};
 use synod_store::{
@@ -51,10 +51,10 @@ pub(crate) struct Herald {
 }
 
 impl Herald {
-    pub(crate) fn new(store: Arc<dyn Store>, resident: &Resident, clock: SagaClock) -> Self {
+    pub(crate) fn new(store: Arc<dyn Store>, resident: &LocalApp, clock: SagaClock) -> Self {
         let app = resident.app.clone();
         let name = app.borrow().name.clone();
-        Self { store, app, name, keyspace: resident.keyspace, clock, ends: resident.ends.child() }
+        Self { store, app, name, keyspace: resident.keyspace, clock, ends: resident.tasks.child() }
     }
 
     /// Runs until the app or the daemon ends.
@@ -151,7 +151,7 @@ impl Herald {
         last: u64,
     ) -> Result<bool, Error> {
         while let Some(next) = left.first() {
-            let free_bytes = Keyspaces::free_bytes(&*self.store, self.keyspace).await?;
+            let free_bytes = AppKeyspaces::free_bytes(&*self.store, self.keyspace).await?;
             let ops = starts::batch(left, self.keyspace, free_bytes, self.clock.now());
             left = &left[ops.len()..];
             let is_committed = if ops.is_empty() {

@@ -3,7 +3,7 @@
 //! A nested saga is undone from its end event, which retention may remove. The copy exists while the outermost saga runs.
 
 use serde_json::value::RawValue;
-use synod_events::{Data, Event};
+use synod_events::{CloudEvent, EventData};
 use synod_spec::SagaAction;
 use synod_store::{
     Compare, DeleteRange, Error, KeyCheck, KeyRange, KeyspaceId, Op, Put, Store, Txn,
@@ -17,9 +17,14 @@ pub(crate) fn key(id: &str) -> String {
 }
 
 /// Returns the operation to commit with a saga's end: a nested saga stores its copy, the outermost one deletes all.
-pub(crate) fn on_end(keyspace: KeyspaceId, id: &str, record: &Record, end: &Event) -> Option<Op> {
+pub(crate) fn on_end(
+    keyspace: KeyspaceId,
+    id: &str,
+    record: &Record,
+    end: &CloudEvent,
+) -> Option<Op> {
     if id::parent(id).is_some() {
-        let Data::Json(view) = end.data() else { return None };
+        let EventData::Json(view) = end.data() else { return None };
         return Some(put(keyspace, id, view));
     }
     let steps = &record.definition.spec.steps;

@@ -14,7 +14,7 @@ use std::time::Duration;
 use serde_json::Value;
 use serde_json::value::RawValue;
 use synod_controller::RangeWatcher;
-use synod_events::{Clock, Companion, Event, same_json};
+use synod_events::{AppExtension, CloudEvent, UnixClock, same_json};
 use synod_jobs::Jobs;
 use synod_manifest::parse_saga_json;
 use synod_spec::SagaSpec;
@@ -75,7 +75,7 @@ pub struct Sagas {
 
 impl Sagas {
     #[must_use]
-    pub fn new(store: Arc<dyn Store>, now_ms: Clock) -> Self {
+    pub fn new(store: Arc<dyn Store>, now_ms: UnixClock) -> Self {
         let manifests = Manifests::new(Jobs::new(Arc::clone(&store)));
         Self { store, clock: SagaClock::new(now_ms), manifests, ends: Ends::default() }
     }
@@ -83,13 +83,13 @@ impl Sagas {
     /// Measures durations with `uptime_ms`, which counts from the start of `boot`, so that setting the wall
     /// clock changes none of them.
     #[must_use]
-    pub fn with_uptime(self, boot: u32, uptime_ms: Clock) -> Self {
+    pub fn with_uptime(self, boot: u32, uptime_ms: UnixClock) -> Self {
         Self { clock: SagaClock { boot, uptime_ms, ..self.clock }, ..self }
     }
 
     /// What drives the sagas of each app that lives here.
     #[must_use]
-    pub fn conductor(&self, post: Post) -> Companion {
+    pub fn conductor(&self, post: Post) -> AppExtension {
         let (store, ends) = (Arc::clone(&self.store), self.ends.clone());
         let clock = self.clock.clone();
         Arc::new(move |resident| {
@@ -256,5 +256,5 @@ impl Sagas {
 
 /// Whether events can have a key as their subject.
 fn is_subject(key: &str) -> bool {
-    Event::new("1", "/sagas", "key").and_then(|event| event.with("subject", key)).is_ok()
+    CloudEvent::new("1", "/sagas", "key").and_then(|event| event.with("subject", key)).is_ok()
 }

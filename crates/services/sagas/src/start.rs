@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serde_json::value::RawValue;
-use synod_events::{Keyspaces, last_position};
+use synod_events::{AppKeyspaces, last_position};
 use synod_keyspace::Error as Refused;
 use synod_saga::{SagaInput, StepDirection};
 use synod_store::{
@@ -81,7 +81,7 @@ pub(crate) async fn begin_from(
     let txn = Txn::new(ops).when(is_new);
     // A nested saga is part of work that was already admitted.
     let result = match id::parent(id) {
-        Some(_) => Keyspaces::commit_reserved(store, txn).await,
+        Some(_) => AppKeyspaces::commit_reserved(store, txn).await,
         None => store.txn(txn).await,
     };
     match result {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::value::RawValue;
-use synod_events::Keyspaces;
+use synod_events::AppKeyspaces;
 use synod_keyspace::Error as Refused;
 use synod_saga::{self as core, AbortReason, SagaInput};
 use synod_spec::SagaSpec;
@@ -59,7 +59,7 @@ pub(crate) async fn take_back(
         }
         ops.push(Op::Put(Put::new(keyspace, &*key, record.write())));
         let is_same = Compare { keyspace, range: KeyRange::key(&*key), check };
-        match Keyspaces::commit_reserved(store, Txn::new(ops).when(is_same)).await {
+        match AppKeyspaces::commit_reserved(store, Txn::new(ops).when(is_same)).await {
             Ok(done) if done.succeeded => return Ok(Found::Runs { is_new: false }),
             Ok(_) | Err(StoreError::Rejected(Refused::StreamRevision { .. })) => {}
             Err(error) => return Err(error.into()),

@@ -12,7 +12,7 @@ use synod_client::Client;
 use synod_daemon::kept::Kept;
 use synod_daemon::{DaemonOptions, launch};
 use synod_datadir::StoreChoice;
-use synod_events::{Keyspaces, Subscriptions};
+use synod_events::{AppKeyspaces, Subscriptions};
 use synod_http::change_notes;
 use synod_jobs::{Apply, ApplyError, Change, Jobs, Plan, Row, Target};
 use synod_operation::{Failure, FailureKind};
@@ -82,7 +82,7 @@ async fn of_store(session: &Session, call: ApplyRequest) -> Result<Plan> {
         jobs = jobs.called_by(Arc::new(known.call(&kept.node, environment)?));
     }
     // Nobody asks it for the time here.
-    let keyspaces = Keyspaces::new(kept.store.clone());
+    let keyspaces = AppKeyspaces::new(kept.store.clone());
     let subscriptions = Subscriptions::new(kept.store.clone(), keyspaces, Arc::new(|| 0));
     let sagas = Sagas::new(kept.store.clone(), Arc::new(|| 0));
     let notes = change_notes(&jobs, &subscriptions, &sagas, &apply.app).await;

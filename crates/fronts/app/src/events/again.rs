@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use synod_events::{Event, waiting};
+use synod_events::{CloudEvent, find_delayed};
 use synod_rest::{Problem, ProblemKind};
 use synod_store::{
     Append, Bytes, Consistency, Position, RecordSelector, RecordsRequest, RecordsResponse,
@@ -170,12 +170,12 @@ async fn to_come(
     api: &AppApi,
     whose: &Whose,
     record: &StreamRecord,
-) -> Result<Option<Event>, Failure> {
+) -> Result<Option<CloudEvent>, Failure> {
     let once = String::from_utf8_lossy(record.dedup_key.as_deref().unwrap_or_default());
     let (source, id) = once.split_once('\0').unwrap_or_default();
-    let found = waiting(api.store(), whose.keyspace, source, id).await;
+    let found = find_delayed(api.store(), whose.keyspace, source, id).await;
     let found = found.map_err(|error| Failure::Problem(whose.refused(error)))?;
-    Ok(found.and_then(|found| Event::from_json(&found.value).ok()))
+    Ok(found.and_then(|found| CloudEvent::from_json(&found.value).ok()))
 }
 
 fn taken_by_later(record: &StreamRecord) -> Failure {
@@ -226,7 +226,7 @@ fn is_same_body(sent: &[u8], stored: &[u8]) -> bool {
     if sent == stored {
         return true;
     }
-    let [Ok(sent), Ok(stored)] = [sent, stored].map(Event::from_json) else { return false };
+    let [Ok(sent), Ok(stored)] = [sent, stored].map(CloudEvent::from_json) else { return false };
     sent.data().is_same(stored.data())
         && sent
             .attribute("notbefore")

@@ -3,7 +3,7 @@
 use axum::extract::{Path, State};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use synod_events::{answer_to, json_of};
+use synod_events::{wait_for_reply, write_record_json};
 use synod_rest::{Json, Params, Problem, ProblemKind, WAIT_MAX, parse_wait};
 use synod_store::Position;
 
@@ -41,13 +41,13 @@ pub(crate) async fn answer(
     let wait = query.wait.as_deref().map(parse_wait).transpose()?.unwrap_or_default().min(WAIT_MAX);
     let _permit = whose.begin_wait(&api)?;
     let found = tokio::select! {
-        found = answer_to(api.store(), whose.keyspace, Position::new(position), wait) => found,
+        found = wait_for_reply(api.store(), whose.keyspace, Position::new(position), wait) => found,
         () = api.tasks().cancelled() => {
             return Err(Problem::new(ProblemKind::Busy, "the daemon is ending"));
         }
     };
     let mut json = Vec::new();
     let found = found.map_err(|error| whose.refused(error))?;
-    let is_event = found.is_some_and(|event| json_of(&event, &mut json));
+    let is_event = found.is_some_and(|event| write_record_json(&event, &mut json));
     Ok(Json(Answered { answer: serde_json::from_slice(&json).ok().filter(|_| is_event) }))
 }

@@ -8,7 +8,10 @@
 //! right before it. Messages that were taken are marked in the same way. Marks are remembered as long as events are.
 
 use http::HeaderMap;
-use synod_events::{Event, indexed, last_position, none_waits, not_before_ms, note, timer};
+use synod_events::{
+    CloudEvent, last_position, not_before_ms, timer_index_put, timer_is_absent, timer_put,
+    with_batch_index,
+};
 use synod_keyspace::{Command, Error as Refused, OPS_MAX, RequestLimits};
 use synod_rest::{Problem, ProblemKind};
 use synod_store::{
@@ -97,7 +100,7 @@ impl Commit {
     pub(crate) fn append(
         &mut self,
         whose: &Whose,
-        event: &Event,
+        event: &CloudEvent,
         expect: AppendCondition,
     ) -> Result<(), Problem> {
         let due_ms = not_before_ms(event).map_err(|text| {
@@ -128,8 +131,9 @@ impl Commit {
             let checked = Command::Txn(Txn::new(vec![Op::Append(append.clone())]))
                 .check(&RequestLimits::default());
             checked.map_err(|refused| whose.refused(refused.into()))?;
-            let timer = indexed(timer(whose.keyspace, due_ms, event), self.later.len());
-            self.later.push((append, [note(&timer), timer].map(Op::Put)));
+            let timer =
+                with_batch_index(timer_put(whose.keyspace, due_ms, event), self.later.len());
+            self.later.push((append, [timer_index_put(&timer), timer].map(Op::Put)));
             if expect != AppendCondition::Any {
                 self.expect(whose, event.stream(), expect);
             }
@@ -272,7 +276,7 @@ impl Commit {
         let events = self.appends.iter().chain(self.put_off());
         let names = events.flat_map(|Append { keyspace, records, .. }| {
             let names = records.iter().filter_map(|record| record.dedup_key.as_deref());
-            names.map(move |name| none_waits(*keyspace, name))
+            names.map(move |name| timer_is_absent(*keyspace, name))
         });
         let compares = names.chain(self.compares.iter().cloned()).collect();
         api.store().txn(Txn { compares, then, otherwise: Vec::new() }).await

@@ -7,7 +7,7 @@
 //! bytes; a 0.2.0 daemon on the same store needs exactly that body. The current digest is the mark's only tag.
 
 use synod_base::checksum;
-use synod_events::{Event, json_digest};
+use synod_events::{CloudEvent, json_digest};
 use synod_store::{Bytes, DeleteRange, KeyRange, Op, Put, StreamRecord, ValueChange};
 
 #[derive(Default)]
@@ -17,7 +17,7 @@ pub(super) struct Fingerprint {
 }
 
 impl Fingerprint {
-    pub(super) fn add_event(&mut self, event: &Event, is_delayed: bool) {
+    pub(super) fn add_event(&mut self, event: &CloudEvent, is_delayed: bool) {
         let operation = if is_delayed { "timer" } else { "append" };
         self.add(operation, &[event.stream().as_bytes(), event.kind().as_bytes()]);
         self.current = event.data().digest(self.current);

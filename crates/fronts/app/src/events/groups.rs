@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use synod_events::none_waits;
+use synod_events::timer_is_absent;
 use synod_store::{
     Append, AppendCondition, Bytes, Error, KeyspaceId, Op, OpResponse, Position, Store,
     StreamRecord, Txn,
@@ -80,7 +80,7 @@ fn close(first: Member, mut others: mpsc::Receiver<Member>) -> Vec<Member> {
 }
 
 async fn commit(store: &dyn Store, members: Vec<Member>) {
-    let waits = |append: &Append| Some(none_waits(append.keyspace, name(append)?));
+    let waits = |append: &Append| Some(timer_is_absent(append.keyspace, name(append)?));
     let compares = members.iter().filter_map(|member| waits(&member.append)).collect();
     let new = |Member { append, answer }| {
         (Op::Append(Append { expect: AppendCondition::New, ..append }), answer)

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use synod_events::json_of;
+use synod_events::write_record_json;
 use synod_store::StoredRecord;
 
 /// What the store adds to an event at most, about.
@@ -24,7 +24,7 @@ impl List {
             body.reserve(bytes + (bytes / events.len() * more).min(bytes_max) + ADDED_BYTES);
         }
         for event in events {
-            if json_of(event, body) {
+            if write_record_json(event, body) {
                 body.push(b',');
             }
         }

@@ -5,7 +5,7 @@ use http::header::CONTENT_ENCODING;
 use http::{HeaderMap, HeaderValue, Uri};
 use serde::Deserialize;
 use synod_api::{EventPositions, PublishResult};
-use synod_events::{Event, Message};
+use synod_events::{CloudEvent, EventMessage};
 use synod_rest::{Json, Params, Problem, ProblemKind, RawBody};
 use synod_store::{AppendCondition, Revision};
 
@@ -48,7 +48,7 @@ pub(super) async fn publish_one(
     api: &AppApi,
     groups: &Groups,
     whose: &Whose,
-    event: &Event,
+    event: &CloudEvent,
 ) -> Result<PublishResult, Problem> {
     let mut commit = Commit::default();
     commit.append(whose, event, AppendCondition::Any)?;
@@ -128,11 +128,15 @@ pub(crate) async fn publish_to(
     Ok(Json(answer(done, is_batch)))
 }
 
-fn read(whose: &Whose, headers: &HeaderMap, body: &[u8]) -> Result<(Vec<Event>, bool), Problem> {
+fn read(
+    whose: &Whose,
+    headers: &HeaderMap,
+    body: &[u8],
+) -> Result<(Vec<CloudEvent>, bool), Problem> {
     check_encoding(headers)?;
-    match Message::read(headers, body)? {
-        Message::Batch(events) => check_count(whose, events.len()).map(|()| (events, true)),
-        Message::One(event) => Ok((vec![event], false)),
+    match EventMessage::parse(headers, body)? {
+        EventMessage::Batch(events) => check_count(whose, events.len()).map(|()| (events, true)),
+        EventMessage::One(event) => Ok((vec![event], false)),
     }
 }
 
@@ -157,7 +161,7 @@ async fn append(
     api: &AppApi,
     whose: &Whose,
     mut commit: Commit,
-    events: &[Event],
+    events: &[CloudEvent],
     mut expect: AppendCondition,
 ) -> Result<Done, Problem> {
     for event in events {

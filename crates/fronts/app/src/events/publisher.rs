@@ -11,7 +11,7 @@ use std::time::SystemTime;
 use bytes::{Buf, BytesMut};
 use httparse::{EMPTY_HEADER, Request, Status};
 use synod_agent::Passes;
-use synod_events::Event;
+use synod_events::CloudEvent;
 use synod_rest::{BODY_BYTES_MAX, token_of};
 use synod_serve::ConnectionIo;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -111,7 +111,7 @@ async fn publish(
     body: &[u8],
 ) -> Option<Vec<u8>> {
     let holder = passes.holder(token)?;
-    let event = Event::from_json(body).ok()?;
+    let event = CloudEvent::from_json(body).ok()?;
     let whose = Whose::program(api, &holder.app).await.ok()?;
     let published = publish::publish_one(api, groups, &whose, &event).await.ok()?;
     let mut body = serde_json::to_vec(&published).ok()?;

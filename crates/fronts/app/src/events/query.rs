@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use serde::Deserialize;
-use synod_events::Types;
+use synod_events::TypeFilter;
 use synod_rest::{Problem, ProblemKind};
 use synod_store::{AppendCondition, Bytes, Position, RecordCriterion, RecordQuery, StoredRecord};
 
 /// The events of these types that have all these tags.
 pub(crate) struct Filter {
-    types: Option<Types>,
+    types: Option<TypeFilter>,
     tags: Vec<String>,
     /// A tag that is accepted in place of all of `tags`.
     whole_tag: Option<String>,
@@ -24,13 +24,13 @@ impl Filter {
         let (mut patterns, whole_type) = split(types.unwrap_or_default());
         let (tags, whole_tag) = split(tags.unwrap_or_default());
         patterns.extend(whole_type);
-        Self { types: (!patterns.is_empty()).then(|| Types::new(&patterns)), tags, whole_tag }
+        Self { types: (!patterns.is_empty()).then(|| TypeFilter::new(&patterns)), tags, whole_tag }
     }
 
     /// From at most one type and one tag.
     pub(crate) fn unsplit(kind: Option<String>, tag: Option<String>) -> Self {
         Self {
-            types: kind.map(|kind| Types::new(&[kind])),
+            types: kind.map(|kind| TypeFilter::new(&[kind])),
             tags: Vec::from_iter(tag),
             whole_tag: None,
         }
@@ -44,7 +44,7 @@ impl Filter {
         let has = |tag: &String| record.tags.iter().any(|one| **one == *tag.as_bytes());
         // What has no type is a mark and no event.
         !record.kind.is_empty()
-            && self.types.as_ref().is_none_or(|types| types.contain(&record.kind))
+            && self.types.as_ref().is_none_or(|types| types.matches(&record.kind))
             && (self.tags.iter().all(has) || self.whole_tag.as_ref().is_some_and(has))
     }
 }

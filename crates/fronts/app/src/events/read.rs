@@ -12,7 +12,7 @@ use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue};
 use serde::Deserialize;
 use synod_api::EventParams;
-use synod_events::{json_of, last_position};
+use synod_events::{last_position, write_record_json};
 use synod_keyspace::Error as Refused;
 use synod_rest::{Params, Problem, ProblemKind, WAIT_MAX, json_response, parse_wait};
 use synod_store::{
@@ -110,7 +110,7 @@ fn server_sent(
         for event in &found {
             text.extend_from_slice(format!("id: {}\ndata: ", event.position.get()).as_bytes());
             let begin = text.len();
-            json_of(event, &mut text);
+            write_record_json(event, &mut text);
             // Only blanks between JSON's parts can be line ends.
             text[begin..]
                 .iter_mut()
@@ -155,7 +155,7 @@ pub(crate) async fn event(
     };
     let mut body = Vec::new();
     match found {
-        Some(found) if found.position.get() == position && json_of(&found, &mut body) => {
+        Some(found) if found.position.get() == position && write_record_json(&found, &mut body) => {
             Ok(json_response(body))
         }
         _ => {

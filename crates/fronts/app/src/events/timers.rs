@@ -4,7 +4,7 @@ use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
 use synod_api::{CancelTimerParams, TimerParams};
-use synod_events::{cancel, later};
+use synod_events::{cancel_delayed, delayed_events};
 use synod_rest::{Params, Problem, ProblemKind, json_response};
 
 use crate::state::AppApi;
@@ -26,7 +26,8 @@ pub(crate) async fn list(
         })
     });
     let limit = limit.unwrap_or(LIMIT_DEFAULT).clamp(1, LIMIT_MAX);
-    let found = later(api.store(), whose.keyspace, after.transpose()?.as_deref(), limit).await;
+    let found =
+        list_delayed(api.store(), whose.keyspace, after.transpose()?.as_deref(), limit).await;
     let found = found.map_err(|error| whose.refused(error))?;
     let mut body = br#"{"events":["#.to_vec();
     body.extend_from_slice(&found.events.join(&b',')[..]);
@@ -44,7 +45,7 @@ pub(crate) async fn delete(
     whose: Whose,
     Params(CancelTimerParams { source, id }): Params<CancelTimerParams>,
 ) -> Result<StatusCode, Problem> {
-    let was_there = cancel(api.store(), whose.keyspace, &source, &id).await;
+    let was_there = cancel_delayed(api.store(), whose.keyspace, &source, &id).await;
     if was_there.map_err(|error| whose.refused(error))? {
         return Ok(StatusCode::NO_CONTENT);
     }

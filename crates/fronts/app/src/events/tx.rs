@@ -4,7 +4,7 @@ use axum::extract::State;
 use http::HeaderMap;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use synod_events::{Event, time_ms};
+use synod_events::{CloudEvent, parse_time_ms};
 use synod_rest::{Body, Json, Problem, ProblemKind};
 use synod_store::{AppendCondition, DeleteRange, KeyRange, Op, Put, Revision};
 
@@ -29,7 +29,7 @@ pub(crate) struct Request {
 #[serde(rename_all = "lowercase")]
 enum Step {
     /// Appends an event.
-    Append(#[cfg_attr(feature = "schema", schemars(with = "Event"))] Box<RawValue>),
+    Append(#[cfg_attr(feature = "schema", schemars(with = "CloudEvent"))] Box<RawValue>),
     Delete(Key),
     Put(KeyValue),
     /// Marks a message as taken; refuses all when it was already.
@@ -66,7 +66,7 @@ struct Message {
 #[serde(deny_unknown_fields)]
 struct Timer {
     at: String,
-    #[cfg_attr(feature = "schema", schemars(with = "Event"))]
+    #[cfg_attr(feature = "schema", schemars(with = "CloudEvent"))]
     event: Box<RawValue>,
 }
 
@@ -146,7 +146,7 @@ pub(crate) async fn run(
             Step::Append(event) => {
                 commit.append(
                     &whose,
-                    &Event::from_json(event.get().as_bytes())?,
+                    &CloudEvent::from_json(event.get().as_bytes())?,
                     AppendCondition::Any,
                 )?;
             }
@@ -160,12 +160,12 @@ pub(crate) async fn run(
             }
             Step::Taken(Message { by, id }) => commit.take(&whose, &by, &id),
             Step::Timer(Timer { at, event }) => {
-                if time_ms(&at).is_none() {
+                if parse_time_ms(&at).is_none() {
                     let detail =
                         format!("`at` is {at:?}, and must be a time, as `2026-01-31T08:30:00Z`");
                     return Err(Problem::new(ProblemKind::InvalidBody, detail));
                 }
-                let event = Event::from_json(event.get().as_bytes())?.with("notbefore", at)?;
+                let event = CloudEvent::from_json(event.get().as_bytes())?.with("notbefore", at)?;
                 commit.append(&whose, &event, AppendCondition::Any)?;
             }
         }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use askama::Template;
 use synod_events::{
-    Event, Projection, Projections, SubscriptionStatus, Types, json_of, last_position,
-    position_at_or_before,
+    CloudEvent, ProjectionStatus, Projections, SubscriptionStatus, TypeFilter, last_position,
+    position_at_or_before, write_record_json,
 };
 use synod_keyspace::Error as Refused;
 use synod_store::{
@@ -34,7 +34,7 @@ const STREAMS_MAX: usize = 6;
 struct Events {
     frame: Frame,
     subscriptions: Vec<Subscription>,
-    projections: Vec<Projection>,
+    projections: Vec<ProjectionStatus>,
     /// The name, the number of events, and the time of the last one.
     streams: Vec<(String, Count, At)>,
     events: Vec<Shown>,
@@ -93,10 +93,10 @@ pub(super) async fn list(console: Console, frame: Frame) -> Page {
     projections.retain(|one| one.rebuild.is_some() || one.given_up.is_some());
     let last = last_position(&*console.parts.store, keyspace).await?.get();
     let (records, mut next) = read(&console, &frame, keyspace, last).await?;
-    let types = frame.get("type").map(|kind| Types::new(&[kind.to_owned()]));
+    let types = frame.get("type").map(|kind| TypeFilter::new(&[kind.to_owned()]));
     let events = records
         .iter()
-        .filter(|one| types.as_ref().is_none_or(|types| types.contain(&one.record.kind)));
+        .filter(|one| types.as_ref().is_none_or(|types| types.matches(&one.record.kind)));
     let events: Vec<_> =
         events.filter_map(|record| Shown::new(record, &frame)).take(LISTED).collect();
     if let Some(oldest) = events.last().filter(|_| events.len() == LISTED) {
@@ -111,8 +111,10 @@ pub(super) async fn list(console: Console, frame: Frame) -> Page {
         };
     }
     let mut streams = BTreeMap::new();
-    for record in
-        records.iter().filter(|record| Event::from_record(record).is_ok()).take(4 * STREAMS_MAX)
+    for record in records
+        .iter()
+        .filter(|record| CloudEvent::from_record(record).is_ok())
+        .take(4 * STREAMS_MAX)
     {
         streams
             .entry(record.stream.to_text_lossy())
@@ -135,7 +137,7 @@ pub(super) async fn subscription(console: Console, frame: Frame) -> Page {
     let subscription =
         Subscription::new(all.into_iter().find(|one| one.name == name).ok_or_else(missing)?);
     let after = Position::new(frame.number("after")?.unwrap_or_default());
-    let dead = subscriptions.dead(&frame.app, name, after, LISTED).await?;
+    let dead = subscriptions.dead_letters(&frame.app, name, after, LISTED).await?;
     let more = dead
         .last()
         .filter(|_| dead.len() == LISTED)
@@ -267,7 +269,7 @@ impl Subscription {
         let failure = status.failure.as_ref().filter(|failure| failure.position > status.position);
         let word = match &status {
             _ if !status.held.is_empty() => "held",
-            _ if status.waits.is_some() => "waits",
+            _ if status.wait_reason.is_some() => "waits",
             _ if failure.is_some() && status.open > 0 => "failing",
             _ if status.dead > 0 => "dead letters",
             // Some are always on their way.
@@ -275,7 +277,7 @@ impl Subscription {
             _ => "current",
         };
         let failed = failure.filter(|_| word != "current").map(|failure| failure.reason.clone());
-        let reason = status.waits.clone().or(failed).unwrap_or_default();
+        let reason = status.wait_reason.clone().or(failed).unwrap_or_default();
         Self {
             stand: Stand::of(word),
             reason,
@@ -290,10 +292,10 @@ impl Subscription {
 impl Shown {
     /// `None` for a record that is no event.
     fn new(record: &StoredRecord, frame: &Frame) -> Option<Self> {
-        let event = Event::from_record(record).ok()?;
+        let event = CloudEvent::from_record(record).ok()?;
         let whole = frame.is("position", record.position).then(|| {
             let mut json = Vec::new();
-            json_of(record, &mut json);
+            write_record_json(record, &mut json);
             mask::shown(&json)
         });
         Some(Self {

@@ -282,8 +282,8 @@ async fn what_was_done_is_known_though_its_events_are_kept_no_longer() {
     assert!(take().await.status.is_success());
     publish(&home, "/events", &event("2", "placed", "b")).await.json();
 
-    let keyspaces = synod_events::Keyspaces::new(Arc::new(home.store.clone()));
-    let keyspace = keyspaces.of("shop").await.expect("it is there");
+    let keyspaces = synod_events::AppKeyspaces::new(Arc::new(home.store.clone()));
+    let keyspace = keyspaces.get_or_create("shop").await.expect("it is there");
     let (from, below) = (Position::ZERO, Position::new(4));
     let drop = Command::DropRecords { keyspace, from, below, bytes: 0 };
     home.store.apply_once(RequestOrigin::default(), drop).await.expect("applied");
@@ -420,8 +420,8 @@ async fn pages_that_are_read_ahead_say_what_others_would() {
     assert_eq!(ids(&get("after=6").await.json()), ["7", "8"], "one came meanwhile");
 
     get("after=0").await.json();
-    let keyspaces = synod_events::Keyspaces::new(Arc::new(home.store.clone()));
-    let keyspace = keyspaces.of("shop").await.expect("it is there");
+    let keyspaces = synod_events::AppKeyspaces::new(Arc::new(home.store.clone()));
+    let keyspace = keyspaces.get_or_create("shop").await.expect("it is there");
     let (from, below) = (Position::ZERO, Position::new(4));
     let drop = Command::DropRecords { keyspace, from, below, bytes: 0 };
     home.store.apply_once(RequestOrigin::default(), drop).await.expect("applied");

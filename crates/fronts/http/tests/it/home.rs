@@ -14,7 +14,7 @@ use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use synod_agent::{KeptSurroundings, UsageReader};
 use synod_api::{DaemonInfo, RejectedObject};
-use synod_events::{Keyspaces, Subscriptions};
+use synod_events::{AppKeyspaces, Subscriptions};
 use synod_http::{Api, ClusterApi, Parts};
 use synod_jobs::Jobs;
 use synod_logs::LogReader;
@@ -78,7 +78,7 @@ impl Home {
             jobs: Jobs::new(port.clone()),
             subscriptions: Subscriptions::new(
                 port.clone(),
-                Keyspaces::new(port.clone()),
+                AppKeyspaces::new(port.clone()),
                 Arc::new(|| 1),
             ),
             sagas: Sagas::new(port.clone(), Arc::new(|| 1)),

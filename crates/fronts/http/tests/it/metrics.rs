@@ -36,7 +36,7 @@ async fn requests_instances_and_the_store_are_on_the_page() {
 async fn a_full_quota_is_reported() {
     let home = Home::new().await;
     home.apply_shop().await;
-    let keyspace = home.subscriptions.keyspaces().of("shop").await.expect("a keyspace");
+    let keyspace = home.subscriptions.keyspaces().get_or_create("shop").await.expect("a keyspace");
     assert_eq!(home.get("/v1/apps/shop/quota").await.json()["is_full"], false);
     let value = Bytes::from(vec![0_u8; 1 << 20]);
     for n in 0..237 {

@@ -12,7 +12,7 @@ use http_body_util::Full;
 use serde_json::{Value, json};
 use synod_agent::Passes;
 use synod_app::AppFront;
-use synod_events::Reply;
+use synod_events::PushResult;
 use synod_serve::{ConnectionIo, Front as _, FrontConnection};
 use synod_telemetry::{Batch, Event, Source};
 use tokio::net::TcpListener;
@@ -250,10 +250,11 @@ impl<'a> Tour<'a> {
     /// In a new home, where the app `bank` is applied, its events delivered and its sagas driven.
     async fn new(contract: &'a mut Contract) -> Self {
         let home = Home::new().await;
-        let taken = || Reply::Answered { status: 204, retry_after: None, text: String::new() };
-        let post: synod_events::Post = Arc::new(move |_| Box::pin(std::future::ready(taken())));
-        let mut deliveries = home.subscriptions.deliveries("here", post);
-        deliveries.companion =
+        let taken = || PushResult::Response { status: 204, retry_after: None, text: String::new() };
+        let post: synod_events::PushTransport =
+            Arc::new(move |_| Box::pin(std::future::ready(taken())));
+        let mut deliveries = home.subscriptions.delivery_service("here", post);
+        deliveries.extension =
             home.sagas.conductor(Arc::new(|_, _, _| Box::pin(std::future::pending())));
         tokio::spawn(deliveries.run(home.tasks.child()));
         let mut tour = Self { contract, home, base: "/v1", token: SECRET.into(), programs: None };

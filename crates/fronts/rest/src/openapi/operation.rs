@@ -3,7 +3,7 @@
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde_json::{Value, json};
-use synod_events::Event;
+use synod_events::CloudEvent;
 
 use super::Schemas;
 use super::signature::Signature;
@@ -106,7 +106,8 @@ impl<'a> Operation<'a> {
     /// A body of one event or several. The other media types are only named: with several, a
     /// generated client has to guess which one its caller means.
     pub fn events(mut self) -> Self {
-        let (one, batch) = (self.schemas.request::<Event>(), self.schemas.request::<Vec<Event>>());
+        let (one, batch) =
+            (self.schemas.request::<CloudEvent>(), self.schemas.request::<Vec<CloudEvent>>());
         let description = "One event or a batch. `application/cloudevents+json`, \
             `application/cloudevents-batch+json` and binary mode with `ce-*` headers work, too.";
         let content = json!({ JSON: { "schema": { "oneOf": [one, batch] } } });

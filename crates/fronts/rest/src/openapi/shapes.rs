@@ -5,7 +5,7 @@
 
 use schemars::JsonSchema;
 use serde_json::Value;
-use synod_events::Event;
+use synod_events::CloudEvent;
 
 /// A problem document of RFC 9457.
 #[derive(JsonSchema)]
@@ -35,7 +35,7 @@ pub struct Problem {
 /// A page of a stream.
 #[derive(JsonSchema)]
 pub struct StreamEvents {
-    events: Vec<Event>,
+    events: Vec<CloudEvent>,
     /// The revision of the newest event of the page; without events, that of the stream.
     revision: u64,
     /// How far the log was searched.
@@ -51,7 +51,7 @@ pub struct PulledEvents {
 #[derive(JsonSchema)]
 struct PulledEvent {
     #[serde(flatten)]
-    event: Event,
+    event: CloudEvent,
     /// Which delivery of the event this is, from 1.
     attempt: u32,
 }

@@ -79,8 +79,8 @@ impl From<synod_store::ClusterChangeError> for Problem {
     }
 }
 
-impl From<synod_events::Invalid> for Problem {
-    fn from(error: synod_events::Invalid) -> Self {
+impl From<synod_events::InvalidEventError> for Problem {
+    fn from(error: synod_events::InvalidEventError) -> Self {
         Self::new(ProblemKind::InvalidEvent, error.to_string())
     }
 }
@@ -181,10 +181,10 @@ impl From<SubscriptionError> for Problem {
     fn from(error: SubscriptionError) -> Self {
         let detail = error.to_string();
         let kind = match error {
-            SubscriptionError::Ahead { .. } => ProblemKind::InvalidBody,
+            SubscriptionError::FuturePosition { .. } => ProblemKind::InvalidBody,
             SubscriptionError::Conflict { .. } => ProblemKind::ChangedMeanwhile,
             SubscriptionError::Corrupt(_) => ProblemKind::UnreadableValue,
-            SubscriptionError::Gone { .. } => ProblemKind::EventsGone,
+            SubscriptionError::EventRemoved { .. } => ProblemKind::EventsGone,
             SubscriptionError::NoDeadLetter { .. } => ProblemKind::DeadLetterNotFound,
             SubscriptionError::NothingToSkip { .. } => ProblemKind::NothingToSkip,
             SubscriptionError::NotPulled { .. } => ProblemKind::EventsNotPulled,

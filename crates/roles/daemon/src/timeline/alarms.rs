@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::Result;
 use synod_diagnose::disks;
 use synod_diagnosis::DiskFacts;
-use synod_events::Keyspaces;
+use synod_events::AppKeyspaces;
 use synod_jobs::Jobs;
 use synod_proxy::View;
 use synod_sagas::{Sagas, Which};
@@ -27,7 +27,7 @@ const SAGAS_MAX: usize = 100;
 pub(super) struct Watched {
     pub(super) data_dir: PathBuf,
     pub(super) jobs: Jobs,
-    pub(super) keyspaces: Keyspaces,
+    pub(super) keyspaces: AppKeyspaces,
     pub(super) sagas: Sagas,
     pub(super) view: Arc<View>,
 }

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 /// The value of an attribute. Times, addresses and bytes are text.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Value {
+pub enum AttributeValue {
     Boolean(bool),
     /// A whole number; the specification has no larger ones.
     Integer(i32),
@@ -12,7 +12,7 @@ pub enum Value {
     Text(Box<str>),
 }
 
-impl Value {
+impl AttributeValue {
     /// The value as it stands in a header.
     #[must_use]
     pub fn to_text(&self) -> Cow<'_, str> {
@@ -24,13 +24,13 @@ impl Value {
     }
 }
 
-impl From<&str> for Value {
+impl From<&str> for AttributeValue {
     fn from(text: &str) -> Self {
         Self::Text(text.into())
     }
 }
 
-impl From<String> for Value {
+impl From<String> for AttributeValue {
     fn from(text: String) -> Self {
         Self::Text(text.into())
     }

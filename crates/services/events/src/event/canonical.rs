@@ -29,18 +29,18 @@ pub fn json_digest(seed: u64, json: &[u8]) -> u64 {
 /// Rewrites JSON so that equal values have equal bytes.
 fn canonical(json: &[u8]) -> Option<Vec<u8>> {
     let valid: &RawValue = serde_json::from_slice(json).ok()?;
-    let mut rewriter = Rewriter { rest: valid.get(), out: Vec::with_capacity(json.len()) };
+    let mut rewriter = Canonicalizer { rest: valid.get(), out: Vec::with_capacity(json.len()) };
     rewriter.value(0)?;
     Some(rewriter.out)
 }
 
-struct Rewriter<'a> {
+struct Canonicalizer<'a> {
     /// The unread end of a text that is known to be valid JSON.
     rest: &'a str,
     out: Vec<u8>,
 }
 
-impl<'a> Rewriter<'a> {
+impl<'a> Canonicalizer<'a> {
     /// Skips whitespace and separators, and returns the first byte of the next token.
     fn peek(&mut self) -> Option<u8> {
         let is_token = |byte: u8| !byte.is_ascii_whitespace() && byte != b',' && byte != b':';
@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_are_the_same_only_within_a_group() {
+    fn compares_json_by_value() {
         let groups: &[&[&str]] = &[
             &["0", "-0", "0.00", "0e7"],
             &["1", " 1\n", "1.0", "10e-1", "0.01E+2"],
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn the_form_behind_stored_digests_is_stable() {
+    fn canonical_form_is_stable() {
         let json = br#"{"b": [-1.50, 200, 7, false], "a": "\u0041\u000a\u001F\""}"#;
         let form = br#"{"a":"A\n\u001f\"","b":[-15e-1,2e2,7,false]}"#;
         assert_eq!(json_digest(7, json), checksum(7, form));

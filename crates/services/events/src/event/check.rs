@@ -1,10 +1,10 @@
 //! What the specification allows as names and values of attributes.
 
-use super::{Invalid, Value};
+use super::{AttributeValue, InvalidEventError};
 
 /// The most attributes, and how long they may be as headers. Services get them so, and many take no more.
 pub(super) const ATTRIBUTES_MAX: usize = 64;
-const ATTRIBUTES_BYTES: usize = 16 << 10;
+const ATTRIBUTES_BYTES_MAX: usize = 16 << 10;
 
 /// Names that [`check_count`] skips: those that are no attributes, and those that Synod may add to an accepted event.
 const UNCOUNTED: [&str; 8] = [
@@ -21,46 +21,53 @@ const UNCOUNTED: [&str; 8] = [
 /// Rejects too many attributes before they are decoded and compared with each other.
 ///
 /// Stored events pass through this check too, so it is slightly more lenient than [`check_size`].
-pub(super) fn check_count<'a>(names: impl Iterator<Item = &'a str>) -> Result<(), Invalid> {
+pub(super) fn check_count<'a>(
+    names: impl Iterator<Item = &'a str>,
+) -> Result<(), InvalidEventError> {
     match names.filter(|name| !UNCOUNTED.contains(name)).nth(ATTRIBUTES_MAX) {
-        Some(_) => Err(Invalid::TooManyAttributes),
+        Some(_) => Err(InvalidEventError::TooManyAttributes),
         None => Ok(()),
     }
 }
 
 /// Refuses attributes that no service would be given.
-pub(super) fn check_size(attributes: &[(Box<str>, Value)]) -> Result<(), Invalid> {
+pub(super) fn check_size(
+    attributes: &[(Box<str>, AttributeValue)],
+) -> Result<(), InvalidEventError> {
     // Whatever is not plain is written as three bytes.
-    let len_of = |byte: u8| if byte.is_ascii_graphic() { 1 } else { 3 };
-    let len = |(name, value): &(Box<str>, Value)| {
-        name.len() + value.to_text().bytes().map(len_of).sum::<usize>()
+    let encoded_len = |byte: u8| if byte.is_ascii_graphic() { 1 } else { 3 };
+    let len = |(name, value): &(Box<str>, AttributeValue)| {
+        name.len() + value.to_text().bytes().map(encoded_len).sum::<usize>()
     };
     let bytes: usize = attributes.iter().map(len).sum();
-    if attributes.len() <= ATTRIBUTES_MAX && bytes <= ATTRIBUTES_BYTES {
+    if attributes.len() <= ATTRIBUTES_MAX && bytes <= ATTRIBUTES_BYTES_MAX {
         return Ok(());
     }
-    Err(Invalid::Large { count: attributes.len(), bytes })
+    Err(InvalidEventError::TooLarge { count: attributes.len(), bytes })
 }
 
 /// Refuses names that are none.
-pub(super) fn check_name(name: &str) -> Result<(), Invalid> {
+pub(super) fn check_name(name: &str) -> Result<(), InvalidEventError> {
     let is_name = name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
     if name.is_empty() || !is_name {
-        return Err(Invalid::attribute(
+        return Err(InvalidEventError::attribute(
             name,
             "can't be called that: names are made of the letters a to z and digits; what else belongs to the event \
              goes into `data`",
         ));
     }
     if name == "data" {
-        return Err(Invalid::attribute(name, "can't be called that: it is the name of the data"));
+        return Err(InvalidEventError::attribute(
+            name,
+            "can't be called that: it is the name of the data",
+        ));
     }
     Ok(())
 }
 
 /// Refuses values that the attribute of that name may not have.
-pub(super) fn check_value(name: &str, value: &Value) -> Result<(), Invalid> {
-    let is_ours = matches!(
+pub(super) fn check_value(name: &str, value: &AttributeValue) -> Result<(), InvalidEventError> {
+    let is_standard = matches!(
         name,
         "datacontenttype"
             | "dataschema"
@@ -71,17 +78,20 @@ pub(super) fn check_value(name: &str, value: &Value) -> Result<(), Invalid> {
             | "time"
             | "type"
     );
-    let Value::Text(text) = value else {
+    let AttributeValue::Text(text) = value else {
         let reason = "must be text: put it into quotes";
-        return if is_ours { Err(Invalid::attribute(name, reason)) } else { Ok(()) };
+        return if is_standard { Err(InvalidEventError::attribute(name, reason)) } else { Ok(()) };
     };
-    if let Some(found) = text.chars().find(|found| !is_allowed(*found)) {
+    if let Some(ch) = text.chars().find(|ch| !is_allowed(*ch)) {
         let reason =
-            format!("has the character U+{:04X}, which no attribute may have", u32::from(found));
-        return Err(Invalid::attribute(name, reason));
+            format!("has the character U+{:04X}, which no attribute may have", u32::from(ch));
+        return Err(InvalidEventError::attribute(name, reason));
     }
-    if is_ours && text.is_empty() {
-        return Err(Invalid::attribute(name, "is empty: leave it out or give it a value"));
+    if is_standard && text.is_empty() {
+        return Err(InvalidEventError::attribute(
+            name,
+            "is empty: leave it out or give it a value",
+        ));
     }
     let problem = match name {
         "datacontenttype" if !is_media_type(text) => "must be a media type, as `application/json`",
@@ -97,13 +107,13 @@ pub(super) fn check_value(name: &str, value: &Value) -> Result<(), Invalid> {
         "time" if !is_timestamp(text) => "must be a time of RFC 3339, as `2026-01-31T08:30:00Z`",
         _ => return Ok(()),
     };
-    Err(Invalid::attribute(name, problem))
+    Err(InvalidEventError::attribute(name, problem))
 }
 
 /// Neither control characters nor what Unicode calls noncharacters.
-fn is_allowed(found: char) -> bool {
-    let code = u32::from(found);
-    !found.is_control() && !(0xfdd0..=0xfdef).contains(&code) && code & 0xfffe != 0xfffe
+fn is_allowed(ch: char) -> bool {
+    let code = u32::from(ch);
+    !ch.is_control() && !(0xfdd0..=0xfdef).contains(&code) && code & 0xfffe != 0xfffe
 }
 
 /// Whether a content type begins as one: `type/subtype`, perhaps with parameters.
@@ -119,11 +129,11 @@ fn is_media_type(text: &str) -> bool {
 /// RFC 3986, as far as characters go.
 fn is_uri_reference(text: &str) -> bool {
     let bytes = text.as_bytes();
-    let is_escape = |at: usize| {
-        bytes.get(at + 1..at + 3).is_some_and(|pair| pair.iter().all(u8::is_ascii_hexdigit))
+    let is_escape = |index: usize| {
+        bytes.get(index + 1..index + 3).is_some_and(|pair| pair.iter().all(u8::is_ascii_hexdigit))
     };
-    bytes.iter().enumerate().all(|(at, byte)| match byte {
-        b'%' => is_escape(at),
+    bytes.iter().enumerate().all(|(index, byte)| match byte {
+        b'%' => is_escape(index),
         _ => byte.is_ascii_alphanumeric() || b"-._~:/?#[]@!$&'()*+,;=".contains(byte),
     })
 }
@@ -135,24 +145,24 @@ fn is_timestamp(text: &str) -> bool {
     let fraction = rest
         .strip_prefix('.')
         .map(|digits| digits.trim_start_matches(|d: char| d.is_ascii_digit()));
-    let has_digits = fraction.is_none_or(|left| rest.len() - left.len() > 1);
+    let has_digits = fraction.is_none_or(|suffix| rest.len() - suffix.len() > 1);
     let zone = fraction.unwrap_or(rest);
     let is_zone = matches!(zone, "Z" | "z")
-        || numbers(zone.get(1..).unwrap_or_default(), "00:00")
-            .is_some_and(|found| zone.starts_with(['+', '-']) && found[0] < 24 && found[1] < 60);
+        || parse_numbers(zone.get(1..).unwrap_or_default(), "00:00")
+            .is_some_and(|parts| zone.starts_with(['+', '-']) && parts[0] < 24 && parts[1] < 60);
     let is_clock = clock.starts_with(['T', 't'])
-        && numbers(&clock[1..], "00:00:00")
-            .is_some_and(|found| found[0] < 24 && found[1] < 60 && found[2] <= 60);
-    let is_date = numbers(date, "0000-00-00").is_some_and(|found| {
-        (1..=12).contains(&found[1]) && (1..=days(found[0], found[1])).contains(&found[2])
+        && parse_numbers(&clock[1..], "00:00:00")
+            .is_some_and(|parts| parts[0] < 24 && parts[1] < 60 && parts[2] <= 60);
+    let is_date = parse_numbers(date, "0000-00-00").is_some_and(|parts| {
+        (1..=12).contains(&parts[1]) && (1..=days_in_month(parts[0], parts[1])).contains(&parts[2])
     });
     is_date && is_clock && has_digits && is_zone
 }
 
 /// The numbers of a text that looks like `shape`, in which `0` is a digit.
-fn numbers(text: &str, shape: &str) -> Option<[u32; 3]> {
-    let fits = |(found, wanted): (u8, u8)| {
-        if wanted == b'0' { found.is_ascii_digit() } else { found == wanted }
+fn parse_numbers(text: &str, shape: &str) -> Option<[u32; 3]> {
+    let fits = |(found, expected): (u8, u8)| {
+        if expected == b'0' { found.is_ascii_digit() } else { found == expected }
     };
     if text.len() != shape.len() || !text.bytes().zip(shape.bytes()).all(fits) {
         return None;
@@ -164,7 +174,7 @@ fn numbers(text: &str, shape: &str) -> Option<[u32; 3]> {
     Some(found)
 }
 
-fn days(year: u32, month: u32) -> u32 {
+fn days_in_month(year: u32, month: u32) -> u32 {
     let is_leap = year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400));
     match month {
         2 => 28 + u32::from(is_leap),
@@ -178,7 +188,7 @@ mod tests {
     use super::{is_timestamp, is_uri_reference};
 
     #[test]
-    fn a_time_is_one_of_rfc_3339() {
+    fn validates_rfc_3339_timestamps() {
         let good = [
             "2018-04-05T17:31:00Z",
             "2018-04-05t17:31:00.123456789z",
@@ -204,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_is_a_uri_reference() {
+    fn validates_uri_references() {
         let good =
             ["/orders", "urn:uuid:6e8bc430", "1-555-123-4567", "https://a.example/b?c=%20#d"];
         let bad = ["my service", "/b\u{fc}ro", "50%", "<a>", "a%2"];

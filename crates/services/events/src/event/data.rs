@@ -5,10 +5,10 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::value::RawValue;
 use synod_base::checksum;
 
-use super::{Invalid, json_digest, same_json};
+use super::{InvalidEventError, json_digest, same_json};
 
 #[derive(Clone, Debug)]
-pub enum Data {
+pub enum EventData {
     /// Bytes that are not known to be text.
     Binary(Box<[u8]>),
     /// A JSON value, as it was written.
@@ -18,7 +18,7 @@ pub enum Data {
     Text(Box<str>),
 }
 
-impl Data {
+impl EventData {
     /// The bytes that the content type describes.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
@@ -50,7 +50,10 @@ impl Data {
     }
 
     /// Rejects text whose UTF-8 bytes would be misread in the charset that its content type declares.
-    pub(super) fn check_charset(&self, content_type: Option<&str>) -> Result<(), Invalid> {
+    pub(super) fn check_charset(
+        &self,
+        content_type: Option<&str>,
+    ) -> Result<(), InvalidEventError> {
         let Self::Text(text) = self else { return Ok(()) };
         let Some(charset) = content_type.and_then(charset) else { return Ok(()) };
         let name = charset.to_ascii_lowercase().replace('-', "");
@@ -58,14 +61,17 @@ impl Data {
         if name == "utf8" || text.is_ascii() && !is_wide {
             return Ok(());
         }
-        Err(Invalid::data(format!(
+        Err(InvalidEventError::data(format!(
             "would be delivered as UTF-8, but `datacontenttype` declares charset {charset}: declare utf-8, or send \
              the encoded bytes as `data_base64`"
         )))
     }
 
     /// From the body of a message that says of which type it is.
-    pub(super) fn from_bytes(content_type: Option<&str>, bytes: &[u8]) -> Result<Self, Invalid> {
+    pub(super) fn from_bytes(
+        content_type: Option<&str>,
+        bytes: &[u8],
+    ) -> Result<Self, InvalidEventError> {
         if bytes.is_empty() {
             return Ok(Self::None);
         }
@@ -75,15 +81,15 @@ impl Data {
             return Ok(value
                 .map_or_else(|_| Self::Binary(bytes.into()), |json| Self::Json(json.to_owned())));
         };
-        match Form::of(content_type) {
-            Form::Json => match serde_json::from_slice::<&RawValue>(bytes) {
+        match DataEncoding::for_content_type(content_type) {
+            DataEncoding::Json => match serde_json::from_slice::<&RawValue>(bytes) {
                 Ok(value) => Ok(Self::Json(value.to_owned())),
-                Err(error) => Err(Invalid::data(format!(
+                Err(error) => Err(InvalidEventError::data(format!(
                     "is not the JSON that its content type promises: {error}"
                 ))),
             },
-            Form::Other => Ok(Self::Binary(bytes.into())),
-            Form::Text => match std::str::from_utf8(bytes) {
+            DataEncoding::Base64 => Ok(Self::Binary(bytes.into())),
+            DataEncoding::Text => match std::str::from_utf8(bytes) {
                 Ok(text) => Ok(Self::Text(text.into())),
                 Err(_) => Ok(Self::Binary(bytes.into())),
             },
@@ -94,31 +100,33 @@ impl Data {
     pub(super) fn from_member(
         content_type: Option<&str>,
         value: &RawValue,
-    ) -> Result<Self, Invalid> {
-        if Form::of(content_type.unwrap_or("application/json")) == Form::Json {
+    ) -> Result<Self, InvalidEventError> {
+        if DataEncoding::for_content_type(content_type.unwrap_or("application/json"))
+            == DataEncoding::Json
+        {
             return Ok(Self::Json(value.to_owned()));
         }
         match serde_json::from_str::<Option<String>>(value.get()) {
             Ok(text) => Ok(text.map_or(Self::None, |text| Self::Text(text.into()))),
-            Err(_) => Err(Invalid::data(
+            Err(_) => Err(InvalidEventError::data(
                 "must be a text, because `datacontenttype` is not JSON: leave that out, or send bytes as `data_base64`",
             )),
         }
     }
 
     /// From the member `data_base64` of a JSON event.
-    pub(super) fn from_base64(value: &RawValue) -> Result<Self, Invalid> {
+    pub(super) fn from_base64(value: &RawValue) -> Result<Self, InvalidEventError> {
         let text = serde_json::from_str::<String>(value.get()).ok();
         match text.and_then(|text| STANDARD.decode(text).ok()) {
             Some(bytes) => Ok(Self::Binary(bytes.into())),
-            None => Err(Invalid::data(
+            None => Err(InvalidEventError::data(
                 "is not base64 (RFC 4648 §4, with padding), though it is in `data_base64`",
             )),
         }
     }
 }
 
-impl PartialEq for Data {
+impl PartialEq for EventData {
     fn eq(&self, other: &Self) -> bool {
         std::mem::discriminant(self) == std::mem::discriminant(other)
             && self.bytes() == other.bytes()
@@ -127,31 +135,33 @@ impl PartialEq for Data {
 
 /// How data of a content type stands in a JSON event.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Form {
+enum DataEncoding {
     Json,
-    Other,
+    Base64,
     Text,
 }
 
-impl Form {
-    fn of(content_type: &str) -> Self {
+impl DataEncoding {
+    fn for_content_type(content_type: &str) -> Self {
         let (essence, _) = content_type.split_once(';').unwrap_or((content_type, ""));
         let essence = essence.trim();
         let (kind, subtype) = essence.split_once('/').unwrap_or((essence, ""));
-        let is = |format: &str| {
+        let has_format = |format: &str| {
             subtype.eq_ignore_ascii_case(format)
                 || subtype
                     .rsplit_once('+')
                     .is_some_and(|(_, suffix)| suffix.eq_ignore_ascii_case(format))
         };
-        if is("json") {
+        if has_format("json") {
             return Self::Json;
         }
-        let is_text = kind.eq_ignore_ascii_case("text") || is("xml") || is("x-www-form-urlencoded");
+        let is_text = kind.eq_ignore_ascii_case("text")
+            || has_format("xml")
+            || has_format("x-www-form-urlencoded");
         // Text in another character set would no longer be what its type says.
         let is_utf8 =
             charset(content_type).is_none_or(|charset| charset.eq_ignore_ascii_case("utf-8"));
-        if is_text && is_utf8 { Self::Text } else { Self::Other }
+        if is_text && is_utf8 { Self::Text } else { Self::Base64 }
     }
 }
 

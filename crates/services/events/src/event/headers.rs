@@ -3,50 +3,50 @@
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 
 use super::check::{check_count, check_name, check_value};
-use super::{Data, Event, Invalid, Value};
+use super::{AttributeValue, CloudEvent, EventData, InvalidEventError};
 
 /// The headers that are attributes begin so.
 const PREFIX: &str = "ce-";
 
 /// What an HTTP message brings.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Message {
+pub enum EventMessage {
     /// Any number of events, which belong together.
-    Batch(Vec<Event>),
-    One(Event),
+    Batch(Vec<CloudEvent>),
+    One(CloudEvent),
 }
 
-impl Message {
+impl EventMessage {
     /// Reads a message in any of the forms. Its content type tells which.
     ///
     /// # Errors
     /// When it brings no events.
-    pub fn read(headers: &HeaderMap, body: &[u8]) -> Result<Self, Invalid> {
+    pub fn parse(headers: &HeaderMap, body: &[u8]) -> Result<Self, InvalidEventError> {
         let content_type = headers.get(CONTENT_TYPE).map_or(&b""[..], HeaderValue::as_bytes);
         let essence =
             content_type.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii();
-        let begins = |with: &str| {
+        let has_prefix = |prefix: &str| {
             essence
-                .get(..with.len())
-                .is_some_and(|start| start.eq_ignore_ascii_case(with.as_bytes()))
+                .get(..prefix.len())
+                .is_some_and(|start| start.eq_ignore_ascii_case(prefix.as_bytes()))
         };
         let has_attributes = headers.keys().any(|name| name.as_str().starts_with(PREFIX));
         if essence.eq_ignore_ascii_case(b"application/json") && !has_attributes {
             // As any tool sends it. The body says whether it is one event or several.
             return match body.trim_ascii_start().first() {
-                Some(b'[') => Event::batch_from_json(body).map(Self::Batch),
-                _ => Event::from_json(body).map(Self::One),
+                Some(b'[') => CloudEvent::batch_from_json(body).map(Self::Batch),
+                _ => CloudEvent::from_json(body).map(Self::One),
             };
         }
-        if !begins("application/cloudevents") {
-            return Event::from_headers(headers, body).map(Self::One);
+        if !has_prefix("application/cloudevents") {
+            return CloudEvent::from_headers(headers, body).map(Self::One);
         }
         if essence.eq_ignore_ascii_case(b"application/cloudevents+json") {
-            Event::from_json(body).map(Self::One)
+            CloudEvent::from_json(body).map(Self::One)
         } else if essence.eq_ignore_ascii_case(b"application/cloudevents-batch+json") {
-            Event::batch_from_json(body).map(Self::Batch)
+            CloudEvent::batch_from_json(body).map(Self::Batch)
         } else {
-            Err(Invalid::attribute(
+            Err(InvalidEventError::attribute(
                 "datacontenttype",
                 "names a format of events that Synod can't read: send `application/cloudevents+json` or \
                  `application/cloudevents-batch+json`",
@@ -55,12 +55,12 @@ impl Message {
     }
 }
 
-impl Event {
+impl CloudEvent {
     /// Reads an event whose attributes are headers, and whose data is the body.
     ///
     /// # Errors
     /// When it is no event.
-    pub fn from_headers(headers: &HeaderMap, body: &[u8]) -> Result<Self, Invalid> {
+    pub fn from_headers(headers: &HeaderMap, body: &[u8]) -> Result<Self, InvalidEventError> {
         check_count(headers.keys().filter_map(|name| name.as_str().strip_prefix(PREFIX)))?;
         let mut attributes = Vec::with_capacity(8);
         let mut has_version = false;
@@ -68,14 +68,21 @@ impl Event {
             let Some(name) = header.as_str().strip_prefix(PREFIX) else { continue };
             check_name(name)?;
             if name == "datacontenttype" {
-                return Err(Invalid::attribute(name, "is the header `content-type` in this form"));
+                return Err(InvalidEventError::attribute(
+                    name,
+                    "is the header `content-type` in this form",
+                ));
             }
-            let value = Value::from(
-                decode(value.as_bytes()).map_err(|reason| Invalid::attribute(name, reason))?,
+            let value = AttributeValue::from(
+                decode(value.as_bytes())
+                    .map_err(|reason| InvalidEventError::attribute(name, reason))?,
             );
             check_value(name, &value)?;
-            if attributes.iter().any(|(known, _): &(Box<str>, _)| **known == *name) {
-                return Err(Invalid::attribute(name, "is there twice: send one such header"));
+            if attributes.iter().any(|(existing, _): &(Box<str>, _)| **existing == *name) {
+                return Err(InvalidEventError::attribute(
+                    name,
+                    "is there twice: send one such header",
+                ));
             }
             if name == "specversion" {
                 has_version = true;
@@ -84,19 +91,20 @@ impl Event {
             }
         }
         if !has_version {
-            return Err(Invalid::attribute(
+            return Err(InvalidEventError::attribute(
                 "specversion",
                 "is missing: send the header `ce-specversion: 1.0` with `ce-id`, `ce-source` and `ce-type`, or the \
                  event as JSON with `content-type: application/cloudevents+json`",
             ));
         }
         if let Some(value) = headers.get(CONTENT_TYPE) {
-            let value = Value::from(String::from_utf8_lossy(value.as_bytes()).into_owned());
+            let value =
+                AttributeValue::from(String::from_utf8_lossy(value.as_bytes()).into_owned());
             check_value("datacontenttype", &value)?;
             attributes.push(("datacontenttype".into(), value));
         }
-        let event = Self::complete(attributes, has_version)?;
-        let data = Data::from_bytes(event.text("datacontenttype"), body)?;
+        let event = Self::from_attributes(attributes, has_version)?;
+        let data = EventData::from_bytes(event.text("datacontenttype"), body)?;
         Ok(Self { data, ..event })
     }
 
@@ -182,11 +190,11 @@ mod tests {
     use super::{decode, encode};
 
     #[test]
-    fn values_of_headers_are_percent_encoded() {
+    fn percent_encodes_header_values() {
         assert_eq!(decode(b"Zo\xeb Lee").as_deref(), Ok("Zo\u{eb} Lee"));
         assert_eq!(encode("Euro \u{20ac} \u{1f600}"), "Euro%20%E2%82%AC%20%F0%9F%98%80");
         assert_eq!(encode("100% \"sure\""), "100%25%20%22sure%22");
-        for (sent, meant) in [
+        for (input, expected) in [
             ("Euro%20%e2%82%ac", Ok("Euro \u{20ac}")),
             ("Euro \u{20ac}", Ok("Euro \u{20ac}")),
             (r#""a \"b\" \\ c""#, Ok(r#"a "b" \ c"#)),
@@ -200,10 +208,10 @@ mod tests {
             ("%4", Ok("%4")),
             ("5\" pipe", Ok("5\" pipe")),
         ] {
-            match (decode(sent.as_bytes()), meant) {
-                (Ok(found), Ok(meant)) => assert_eq!(found, meant),
-                (Err(found), Err(word)) => assert!(found.contains(word), "{found}"),
-                (found, meant) => panic!("{sent}: {found:?} and not {meant:?}"),
+            match (decode(input.as_bytes()), expected) {
+                (Ok(actual), Ok(expected)) => assert_eq!(actual, expected),
+                (Err(actual), Err(word)) => assert!(actual.contains(word), "{actual}"),
+                (actual, expected) => panic!("{input}: {actual:?} and not {expected:?}"),
             }
         }
     }

@@ -9,21 +9,21 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use synod_store::{Bytes, StoredRecord, StreamRecord};
 
-use super::json::{HEAD, TIME};
-use super::{Event, Invalid, Value};
+use super::json::{JSON_PREFIX, TIME_KEY};
+use super::{AttributeValue, CloudEvent, InvalidEventError};
 
 /// Attributes that the store gives. What a publisher says of them is of another place, so it is dropped.
-const GIVEN: [&str; 2] = ["position", "revision"];
+const STORE_ASSIGNED: [&str; 2] = ["position", "revision"];
 
 /// The store rejects a record with more tags.
 const TAGS_MAX: usize = 16;
 
-impl Event {
+impl CloudEvent {
     /// The record to append to [`stream`](Self::stream).
     #[must_use]
     pub fn to_record(&self) -> StreamRecord {
         let mut body = Vec::with_capacity(256 + self.body().len());
-        self.write_json(&mut body, |name| !GIVEN.contains(&name));
+        self.write_json(&mut body, |name| !STORE_ASSIGNED.contains(&name));
         let mut tags: Vec<Bytes> = self.subject().map(Bytes::from).into_iter().collect();
         let [words, correlation] = ["tags", "correlationid"].map(|name| self.attribute(name));
         let words = words.as_deref().unwrap_or_default().split(',').map(str::trim);
@@ -32,15 +32,15 @@ impl Event {
                 // The record will be rejected, and deduplicating the rest would take quadratic time.
                 break;
             }
-            if !tag.is_empty() && tags.iter().all(|known| **known != *tag.as_bytes()) {
+            if !tag.is_empty() && tags.iter().all(|existing| **existing != *tag.as_bytes()) {
                 tags.push(tag.into());
             }
         }
-        let once = [self.source().as_bytes(), &[0], self.id().as_bytes()].concat();
+        let dedup_key = [self.source().as_bytes(), &[0], self.id().as_bytes()].concat();
         StreamRecord {
             kind: self.kind().into(),
             tags,
-            dedup_key: Some(once.into()),
+            dedup_key: Some(dedup_key.into()),
             body: body.into(),
         }
     }
@@ -49,15 +49,17 @@ impl Event {
     ///
     /// # Errors
     /// When the record is something else.
-    pub fn from_record(appended: &StoredRecord) -> Result<Self, Invalid> {
+    pub fn from_record(appended: &StoredRecord) -> Result<Self, InvalidEventError> {
         let mut event = Self::from_json(&appended.record.body)?;
         if event.value("time").is_none() {
-            event.attributes.push(("time".into(), Value::from(time_of(appended).to_string())));
+            event
+                .attributes
+                .push(("time".into(), AttributeValue::from(format_time(appended).to_string())));
         }
         for (name, number) in
-            GIVEN.into_iter().zip([appended.position.get(), appended.revision.get()])
+            STORE_ASSIGNED.into_iter().zip([appended.position.get(), appended.revision.get()])
         {
-            event.attributes.push((name.into(), Value::from(number.to_string())));
+            event.attributes.push((name.into(), AttributeValue::from(number.to_string())));
         }
         Ok(event)
     }
@@ -65,11 +67,13 @@ impl Event {
 
 /// Writes the event of a record as JSON, with what the store knows of it, without reading it. Writes nothing and
 /// returns false when the record is something else.
-pub fn json_of(appended: &StoredRecord, out: &mut Vec<u8>) -> bool {
-    let Some(rest) = appended.record.body.strip_prefix(HEAD.as_bytes()) else { return false };
-    out.extend_from_slice(HEAD.as_bytes());
-    if !rest.starts_with(TIME.as_bytes()) {
-        write!(out, r#"{TIME}"{}""#, time_of(appended)).expect("memory takes it");
+pub fn write_record_json(appended: &StoredRecord, out: &mut Vec<u8>) -> bool {
+    let Some(rest) = appended.record.body.strip_prefix(JSON_PREFIX.as_bytes()) else {
+        return false;
+    };
+    out.extend_from_slice(JSON_PREFIX.as_bytes());
+    if !rest.starts_with(TIME_KEY.as_bytes()) {
+        write!(out, r#"{TIME_KEY}"{}""#, format_time(appended)).expect("memory takes it");
     }
     let (position, revision) = (appended.position.get(), appended.revision.get());
     write!(out, r#","position":"{position}","revision":"{revision}""#).expect("memory takes it");
@@ -78,7 +82,7 @@ pub fn json_of(appended: &StoredRecord, out: &mut Vec<u8>) -> bool {
 }
 
 /// The agreed time, to the microsecond: more is more than some clients read.
-fn time_of(appended: &StoredRecord) -> impl Display {
+fn format_time(appended: &StoredRecord) -> impl Display {
     let time = UNIX_EPOCH + Duration::from_nanos(appended.time.as_nanos());
     humantime::format_rfc3339_micros(time)
 }

@@ -4,9 +4,9 @@ use std::borrow::Cow;
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
-use super::Event;
+use super::CloudEvent;
 
-impl JsonSchema for Event {
+impl JsonSchema for CloudEvent {
     fn schema_name() -> Cow<'static, str> {
         "CloudEvent".into()
     }

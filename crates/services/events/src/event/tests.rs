@@ -3,7 +3,7 @@
 use http::{HeaderMap, HeaderName, HeaderValue};
 use synod_store::{Bytes, KeyspaceId, Position, Revision, StoredRecord};
 
-use super::{Data, Event, Invalid, Message, json_of};
+use super::{CloudEvent, EventData, EventMessage, InvalidEventError, write_record_json};
 
 const XML: &str = r#"{"specversion":"1.0","time":"2018-04-05T17:31:00Z","type":"com.example.someevent","source":"/mycontext","id":"B234-1234-1234","number":5,"flag":true,"datacontenttype":"application/xml","data":"<much wow=\"xml\"/>"}"#;
 const BYTES: &str = r#"{"specversion":"1.0","type":"com.example.someevent","source":"/mycontext","id":"A234","datacontenttype":"application/vnd.apache.thrift.binary","data_base64":"AP9/"}"#;
@@ -11,7 +11,7 @@ const JSON: &str = r#"{"specversion":"1.0","id":"7","source":"/orders","type":"o
 const STRING: &str =
     r#"{"specversion":"1.0","id":"8","source":"/orders","type":"t","data":"I'm just a string"}"#;
 
-fn message(headers: &[(&str, &str)]) -> HeaderMap {
+fn header_map(headers: &[(&str, &str)]) -> HeaderMap {
     let pair = |(name, value): &(&str, &str)| {
         (HeaderName::try_from(*name).unwrap(), HeaderValue::from_str(value).unwrap())
     };
@@ -19,7 +19,7 @@ fn message(headers: &[(&str, &str)]) -> HeaderMap {
 }
 
 /// The headers of an event, by name, and its body.
-fn binary(event: &Event) -> String {
+fn render_binary(event: &CloudEvent) -> String {
     let headers = event.headers();
     let mut lines: Vec<_> = headers
         .iter()
@@ -30,15 +30,15 @@ fn binary(event: &Event) -> String {
 }
 
 #[test]
-fn json_is_written_as_it_was_read() {
+fn json_round_trips() {
     for text in [XML, BYTES, JSON, STRING] {
-        let event = Event::from_json(text.as_bytes()).unwrap();
+        let event = CloudEvent::from_json(text.as_bytes()).unwrap();
         assert_eq!(String::from_utf8(event.to_json()).unwrap(), text);
     }
 }
 
 #[test]
-fn an_event_is_the_same_in_headers() {
+fn binary_mode_round_trips() {
     let xml = "ce-flag: true\nce-id: B234-1234-1234\nce-number: 5\nce-source: /mycontext\nce-specversion: 1.0\n\
                ce-time: 2018-04-05T17:31:00Z\nce-type: com.example.someevent\ncontent-type: application/xml\n\n\
                <much wow=\"xml\"/>";
@@ -47,37 +47,47 @@ fn an_event_is_the_same_in_headers() {
                   \"I'm just a string\"";
     for (text, expected) in [(XML, Some(xml)), (STRING, Some(string)), (BYTES, None), (JSON, None)]
     {
-        let event = Event::from_json(text.as_bytes()).unwrap();
-        assert!(expected.is_none_or(|expected| binary(&event) == expected), "{}", binary(&event));
-        let Ok(Message::One(back)) = Message::read(&event.headers(), event.body()) else {
+        let event = CloudEvent::from_json(text.as_bytes()).unwrap();
+        assert!(
+            expected.is_none_or(|expected| render_binary(&event) == expected),
+            "{}",
+            render_binary(&event)
+        );
+        let Ok(EventMessage::One(parsed)) = EventMessage::parse(&event.headers(), event.body())
+        else {
             panic!("{text}")
         };
-        assert_eq!((back.data(), back.content_type()), (event.data(), event.content_type()));
+        assert_eq!((parsed.data(), parsed.content_type()), (event.data(), event.content_type()));
         for name in
             ["id", "source", "type", "subject", "time", "number", "flag", "tags", "specversion"]
         {
-            assert_eq!(back.attribute(name), event.attribute(name));
+            assert_eq!(parsed.attribute(name), event.attribute(name));
         }
     }
 }
 
 #[test]
-fn the_content_type_tells_the_form() {
+fn content_type_selects_mode() {
     let read = |content_type: &str, body: &str| {
-        Message::read(&message(&[("content-type", content_type)]), body.as_bytes())
+        EventMessage::parse(&header_map(&[("content-type", content_type)]), body.as_bytes())
     };
     assert!(matches!(
         read("application/CloudEvents+json; charset=UTF-8", JSON),
-        Ok(Message::One(_))
+        Ok(EventMessage::One(_))
     ));
-    assert!(matches!(read("application/json", JSON), Ok(Message::One(_))), "as any tool sends it");
-    let batch = format!("[{JSON},{XML}]");
-    assert!(matches!(read("application/json", &batch), Ok(Message::Batch(two)) if two.len() == 2));
     assert!(
-        matches!(read("application/cloudevents-batch+json", &batch), Ok(Message::Batch(two)) if two.len() == 2)
+        matches!(read("application/json", JSON), Ok(EventMessage::One(_))),
+        "as any tool sends it"
+    );
+    let batch = format!("[{JSON},{XML}]");
+    assert!(
+        matches!(read("application/json", &batch), Ok(EventMessage::Batch(two)) if two.len() == 2)
     );
     assert!(
-        matches!(read("application/cloudevents-batch+json", "[]"), Ok(Message::Batch(none)) if none.is_empty())
+        matches!(read("application/cloudevents-batch+json", &batch), Ok(EventMessage::Batch(two)) if two.len() == 2)
+    );
+    assert!(
+        matches!(read("application/cloudevents-batch+json", "[]"), Ok(EventMessage::Batch(none)) if none.is_empty())
     );
     let avro = read("application/cloudevents+avro", JSON).unwrap_err().to_string();
     assert!(avro.contains("application/cloudevents+json"), "{avro}");
@@ -86,25 +96,25 @@ fn the_content_type_tells_the_form() {
 }
 
 #[test]
-fn data_is_bytes_unless_it_is_known_to_be_text() {
+fn data_defaults_to_binary() {
     let event = |content_type: &str, body: &[u8]| {
-        Event::new("1", "/a", "t")
+        CloudEvent::new("1", "/a", "t")
             .unwrap()
             .with_data(content_type, body)
             .map(|event| event.data().clone())
     };
-    assert!(matches!(event("text/plain", b"hello"), Ok(Data::Text(_))));
-    assert!(matches!(event("text/plain; charset=\"UTF-8\"", b"hello"), Ok(Data::Text(_))));
-    assert!(matches!(event("text/plain; charset=latin1", b"hello"), Ok(Data::Binary(_))));
-    assert!(matches!(event("text/plain", b"\xff"), Ok(Data::Binary(_))));
-    assert!(matches!(event("image/png", b"hello"), Ok(Data::Binary(_))));
-    assert!(matches!(event("application/problem+json", b" {} "), Ok(Data::Json(_))));
-    assert!(matches!(event("application/json", b""), Ok(Data::None)));
+    assert!(matches!(event("text/plain", b"hello"), Ok(EventData::Text(_))));
+    assert!(matches!(event("text/plain; charset=\"UTF-8\"", b"hello"), Ok(EventData::Text(_))));
+    assert!(matches!(event("text/plain; charset=latin1", b"hello"), Ok(EventData::Binary(_))));
+    assert!(matches!(event("text/plain", b"\xff"), Ok(EventData::Binary(_))));
+    assert!(matches!(event("image/png", b"hello"), Ok(EventData::Binary(_))));
+    assert!(matches!(event("application/problem+json", b" {} "), Ok(EventData::Json(_))));
+    assert!(matches!(event("application/json", b""), Ok(EventData::None)));
     assert!(event("application/json", b"{").unwrap_err().to_string().contains("JSON"));
 }
 
 #[test]
-fn what_is_no_event_is_refused_with_the_remedy() {
+fn rejects_invalid_events_with_hint() {
     let event = |members: &str| {
         format!(r#"{{"specversion":"1.0","id":"1","source":"/a","type":"t"{members}}}"#)
     };
@@ -135,19 +145,19 @@ fn what_is_no_event_is_refused_with_the_remedy() {
         (event(","), ["JSON object", "column"]),
         ("[]".into(), ["JSON object", "column"]),
     ] {
-        let error = Event::from_json(text.as_bytes()).expect_err(&text).to_string();
+        let error = CloudEvent::from_json(text.as_bytes()).expect_err(&text).to_string();
         assert!(words.iter().all(|word| error.contains(word)), "{text}: {error}");
     }
     let batch = format!("[{JSON},{{}}]");
-    let error = Event::batch_from_json(batch.as_bytes()).unwrap_err().to_string();
+    let error = CloudEvent::batch_from_json(batch.as_bytes()).unwrap_err().to_string();
     assert!(error.starts_with("event 2 of the batch: attributes `specversion`, `id`"), "{error}");
-    let twice = message(&[("ce-specversion", "1.0"), ("ce-my-id", "1")]);
-    assert!(Event::from_headers(&twice, b"").unwrap_err().to_string().contains("`my-id`"));
+    let twice = header_map(&[("ce-specversion", "1.0"), ("ce-my-id", "1")]);
+    assert!(CloudEvent::from_headers(&twice, b"").unwrap_err().to_string().contains("`my-id`"));
 }
 
 #[test]
-fn a_record_gives_back_the_event_with_its_place() {
-    let appended = |event: &Event| StoredRecord {
+fn record_round_trip_adds_position() {
+    let appended = |event: &CloudEvent| StoredRecord {
         keyspace: KeyspaceId::new(2),
         stream: event.stream().into(),
         revision: Revision::new(3),
@@ -156,7 +166,7 @@ fn a_record_gives_back_the_event_with_its_place() {
         time: synod_base::Time::from_nanos(1_766_547_000_123_456_789),
         record: event.to_record(),
     };
-    let event = Event::from_json(JSON.as_bytes()).unwrap().with("position", "99").unwrap();
+    let event = CloudEvent::from_json(JSON.as_bytes()).unwrap().with("position", "99").unwrap();
     let stored = appended(&event);
     let record = &stored.record;
     assert_eq!(stored.stream, Bytes::from("order-7"));
@@ -166,35 +176,38 @@ fn a_record_gives_back_the_event_with_its_place() {
     assert_eq!(record.body, Bytes::from(JSON));
 
     let mut text = Vec::new();
-    assert!(json_of(&stored, &mut text));
-    let given = r#"{"specversion":"1.0","time":"2025-12-24T03:30:00.123456Z","position":"12","revision":"3","id":"7""#;
-    assert!(text.starts_with(given.as_bytes()), "{}", String::from_utf8_lossy(&text));
-    let read = Event::from_json(&text).unwrap();
-    let whole = Event::from_record(&stored).unwrap();
+    assert!(write_record_json(&stored, &mut text));
+    let prefix = r#"{"specversion":"1.0","time":"2025-12-24T03:30:00.123456Z","position":"12","revision":"3","id":"7""#;
+    assert!(text.starts_with(prefix.as_bytes()), "{}", String::from_utf8_lossy(&text));
+    let read = CloudEvent::from_json(&text).unwrap();
+    let whole = CloudEvent::from_record(&stored).unwrap();
     for name in ["time", "position", "revision", "subject", "id"] {
         assert_eq!(read.attribute(name), whole.attribute(name));
     }
 
-    let with_time = appended(&Event::from_json(XML.as_bytes()).unwrap());
+    let with_time = appended(&CloudEvent::from_json(XML.as_bytes()).unwrap());
     assert_eq!(with_time.stream, Bytes::from("/mycontext"));
     text.clear();
-    assert!(json_of(&with_time, &mut text));
-    assert_eq!(Event::from_json(&text).unwrap().attribute("time").unwrap(), "2018-04-05T17:31:00Z");
+    assert!(write_record_json(&with_time, &mut text));
+    assert_eq!(
+        CloudEvent::from_json(&text).unwrap().attribute("time").unwrap(),
+        "2018-04-05T17:31:00Z"
+    );
 
     let other = StoredRecord { record: synod_store::StreamRecord::default(), ..with_time };
-    assert!(!json_of(&other, &mut text) && Event::from_record(&other).is_err());
+    assert!(!write_record_json(&other, &mut text) && CloudEvent::from_record(&other).is_err());
 }
 
-fn with_members(members: &str) -> Result<Event, Invalid> {
+fn with_members(members: &str) -> Result<CloudEvent, InvalidEventError> {
     let json = format!(r#"{{"specversion":"1.0","id":"1","source":"/a","type":"t"{members}}}"#);
-    Event::from_json(json.as_bytes())
+    CloudEvent::from_json(json.as_bytes())
 }
 
 #[test]
 fn attributes_are_counted_before_any_is_decoded() {
     let extensions =
         |count, value| (0..count).map(|n| format!(r#","x{n}":{value}"#)).collect::<String>();
-    assert_eq!(with_members(&extensions(62, "{}")), Err(Invalid::TooManyAttributes));
+    assert_eq!(with_members(&extensions(62, "{}")), Err(InvalidEventError::TooManyAttributes));
     assert!(with_members(&extensions(100, "null")).is_ok());
 
     let largest = with_members(&extensions(61, "1")).unwrap();
@@ -202,7 +215,7 @@ fn attributes_are_counted_before_any_is_decoded() {
     let added = r#","time":"2018-04-05T17:31:00Z","position":"1","revision":"1","data":1"#;
     assert!(with_members(&(extensions(61, "1") + added)).is_ok(), "as stored in a dead letter");
     let headers = largest.with("more", "1").unwrap().headers();
-    assert_eq!(Event::from_headers(&headers, b""), Err(Invalid::TooManyAttributes));
+    assert_eq!(CloudEvent::from_headers(&headers, b""), Err(InvalidEventError::TooManyAttributes));
 }
 
 #[test]

@@ -1,26 +1,26 @@
 //! Space for work that has already started.
 //!
-//! New work is admitted up to [`FILLED_MAX`]. A running saga still grows with each response, so no fixed reserve is
+//! New work is admitted up to [`ADMISSION_LIMIT`]. A running saga still grows with each response, so no fixed reserve is
 //! enough for all of them. The store's quota is therefore raised when such a write does not fit.
 
 use synod_keyspace::{Command, Error as Refused, RequestOrigin};
 use synod_store::{Error, KeyspaceId, Store, Txn, TxnResponse};
 
-use super::{FILLED_MAX, Keyspaces, QUOTA_BYTES};
+use super::{ADMISSION_LIMIT, AppKeyspaces, QUOTA_BYTES};
 
 /// Free space after the quota was raised. It exceeds the largest transaction.
-const RESERVE_BYTES: u64 = QUOTA_BYTES - FILLED_MAX;
+const RESERVE_BYTES: u64 = QUOTA_BYTES - ADMISSION_LIMIT;
 
 /// Concurrent writes may use up a new reserve first.
 const RAISES_MAX: usize = 8;
 
-impl Keyspaces {
+impl AppKeyspaces {
     /// Returns how many bytes of new work an app's keyspace still admits.
     ///
     /// # Errors
     /// When the store fails.
     pub async fn free_bytes(store: &dyn Store, keyspace: KeyspaceId) -> Result<u64, Error> {
-        Ok(FILLED_MAX.saturating_sub(store.stats(keyspace).await?.live_bytes))
+        Ok(ADMISSION_LIMIT.saturating_sub(store.stats(keyspace).await?.live_bytes))
     }
 
     /// Commits a transaction that continues or undoes admitted work, even if the app's keyspace is full.

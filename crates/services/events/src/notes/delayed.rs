@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use synod_spec::App;
 use synod_store::{Error, KeyspaceId, Store};
 
-use super::counted;
-use crate::types::Types;
-use crate::{Event, later};
+use super::pluralize;
+use crate::type_filter::TypeFilter;
+use crate::{CloudEvent, delayed_events};
 
 const PAGE_LEN: usize = 1000;
 const PAGES_MAX: usize = 10;
@@ -17,23 +17,25 @@ pub(super) async fn notes(
     store: &dyn Store,
     keyspace: KeyspaceId,
     before: &App,
-    now: &App,
+    after: &App,
 ) -> Result<Vec<String>, Error> {
-    let consumed = Types::new(&patterns(now));
-    let mut removed: BTreeMap<String, (Types, u64)> = BTreeMap::new();
-    for pattern in patterns(before).into_iter().filter(|one| !consumed.contain(one.as_bytes())) {
-        removed.insert(pattern.clone(), (Types::new(&[pattern]), 0));
+    let consumed = TypeFilter::new(&patterns(after));
+    let mut removed: BTreeMap<String, (TypeFilter, u64)> = BTreeMap::new();
+    for pattern in
+        patterns(before).into_iter().filter(|pattern| !consumed.matches(pattern.as_bytes()))
+    {
+        removed.insert(pattern.clone(), (TypeFilter::new(&[pattern]), 0));
     }
     if removed.is_empty() {
         return Ok(Vec::new());
     }
     let (mut next, mut checked) = (None::<synod_store::Bytes>, 0);
     for _ in 0..PAGES_MAX {
-        let page = later(store, keyspace, next.as_deref(), PAGE_LEN).await?;
-        for event in page.events.iter().filter_map(|json| Event::from_json(json).ok()) {
+        let page = list_delayed(store, keyspace, next.as_deref(), PAGE_LEN).await?;
+        for event in page.events.iter().filter_map(|json| CloudEvent::from_json(json).ok()) {
             let kind = event.kind().as_bytes();
             for (types, count) in removed.values_mut() {
-                *count += u64::from(types.contain(kind) && !consumed.contain(kind));
+                *count += u64::from(types.matches(kind) && !consumed.matches(kind));
             }
         }
         checked += page.events.len();
@@ -47,7 +49,7 @@ pub(super) async fn notes(
     let notes = affected.map(|(pattern, (_, count))| {
         format!(
             "{} of type {pattern} will match no `on` when due{}: see `synod event ls --later`",
-            counted(*count, "delayed event"),
+            pluralize(*count, "delayed event"),
             partial.as_deref().unwrap_or_default()
         )
     });

@@ -4,11 +4,11 @@ use synod_controller::list;
 use synod_spec::App;
 use synod_store::{Consistency, Error, KeyRange, KeyspaceId, RangeRequest};
 
-use super::counted;
-use crate::rebuild_subscription::is_beside;
-use crate::stored::SUBSCRIPTIONS;
-use crate::timers::TIMERS;
-use crate::types::Types;
+use super::pluralize;
+use crate::rebuild_subscription::is_rebuild;
+use crate::storage::CHECKPOINTS_PREFIX;
+use crate::timers::TIMERS_PREFIX;
+use crate::type_filter::TypeFilter;
 use crate::{SubscriptionError, Subscriptions};
 
 impl Subscriptions {
@@ -23,10 +23,10 @@ impl Subscriptions {
     ) -> Result<Vec<String>, SubscriptionError> {
         let mut notes = Vec::new();
         if let Some(app) = app.filter(|app| !app.subscriptions.is_empty()) {
-            let live = self.live(&app.name).await;
+            let live = self.live_statuses(&app.name).await;
             for (name, spec) in &app.subscriptions {
-                if let Some(waiting) = self.waiting(&live, keyspace, spec).await? {
-                    notes.push(format!("subscription {name} has not delivered {waiting}"));
+                if let Some(undelivered) = self.undelivered(&live, keyspace, spec).await? {
+                    notes.push(format!("subscription {name} has not delivered {undelivered}"));
                 }
                 notes.extend(self.dead_letter_note(keyspace, name).await?);
             }
@@ -40,7 +40,7 @@ impl Subscriptions {
             }
         }
         let delayed = self.count_delayed(keyspace).await?;
-        notes.extend((delayed > 0).then(|| counted(delayed, "delayed event")));
+        notes.extend((delayed > 0).then(|| pluralize(delayed, "delayed event")));
         Ok(notes)
     }
 
@@ -49,7 +49,7 @@ impl Subscriptions {
     /// # Errors
     /// When the store fails.
     pub async fn count_delayed(&self, keyspace: KeyspaceId) -> Result<u64, Error> {
-        let mut request = RangeRequest::new(keyspace, KeyRange::prefix(TIMERS));
+        let mut request = RangeRequest::new(keyspace, KeyRange::prefix(TIMERS_PREFIX));
         request.count_only = true;
         Ok(self.store.range(request, Consistency::Linearizable).await?.count as u64)
     }
@@ -58,13 +58,13 @@ impl Subscriptions {
     pub(super) async fn replaced_while_down(
         &self,
         keyspace: KeyspaceId,
-        now: &App,
+        app: &App,
     ) -> Result<Vec<String>, SubscriptionError> {
         let (mut names, mut notes) = (self.stored_names(keyspace).await?, Vec::new());
-        if now.subscriptions.keys().all(|name| names.contains(name)) {
+        if app.subscriptions.keys().all(|name| names.contains(name)) {
             return Ok(notes);
         }
-        names.retain(|name| !now.subscriptions.contains_key(name));
+        names.retain(|name| !app.subscriptions.contains_key(name));
         for name in names {
             if let Some(note) = self.stored_backlog_note(keyspace, &name).await? {
                 notes.push(format!(
@@ -82,10 +82,12 @@ impl Subscriptions {
         keyspace: KeyspaceId,
         name: &str,
     ) -> Result<Option<String>, SubscriptionError> {
-        let (_, checkpoint) = self.stored(keyspace, name).await?;
-        let waiting = self.unfinished(keyspace, &checkpoint, &Types::new(&["*".into()])).await?;
-        Ok(waiting
-            .map(|waiting| format!("subscription {name} may still have to deliver {waiting}")))
+        let (_, checkpoint) = self.load_checkpoint(keyspace, name).await?;
+        let undelivered =
+            self.unfinished(keyspace, &checkpoint, &TypeFilter::new(&["*".into()])).await?;
+        Ok(undelivered.map(|undelivered| {
+            format!("subscription {name} may still have to deliver {undelivered}")
+        }))
     }
 
     async fn dead_letter_note(
@@ -94,14 +96,15 @@ impl Subscriptions {
         name: &str,
     ) -> Result<Option<String>, Error> {
         let dead = self.count_dead(keyspace, name).await?;
-        Ok((dead > 0).then(|| format!("subscription {name} has {}", counted(dead, "dead letter"))))
+        Ok((dead > 0)
+            .then(|| format!("subscription {name} has {}", pluralize(dead, "dead letter"))))
     }
 
     /// Returns the subscriptions that have a checkpoint, except those of rebuilds.
     async fn stored_names(&self, keyspace: KeyspaceId) -> Result<Vec<String>, Error> {
-        let found = list(&*self.store, keyspace, &[KeyRange::prefix(SUBSCRIPTIONS)]).await?;
+        let listing = list(&*self.store, keyspace, &[KeyRange::prefix(CHECKPOINTS_PREFIX)]).await?;
         let names =
-            found.kvs.iter().map(|kv| kv.key.to_text_lossy().split_off(SUBSCRIPTIONS.len()));
-        Ok(names.filter(|name| !is_beside(name)).collect())
+            listing.kvs.iter().map(|kv| kv.key.to_text_lossy().split_off(CHECKPOINTS_PREFIX.len()));
+        Ok(names.filter(|name| !is_rebuild(name)).collect())
     }
 }

@@ -11,10 +11,10 @@ use synod_store::{
     StoredRecord,
 };
 
-use crate::courier::LineStatus;
-use crate::key::{attribute, key_of};
-use crate::types::Types;
-use crate::{Event, SubscriptionError, Subscriptions};
+use crate::dispatcher::LiveStatus;
+use crate::ordering_key::{event_key, key_attribute};
+use crate::type_filter::TypeFilter;
+use crate::{CloudEvent, SubscriptionError, Subscriptions};
 
 /// Counting stops after this many events or pages.
 const COUNT_MAX: u64 = 1000;
@@ -25,7 +25,7 @@ const END: Position = Position::new(u64::MAX);
 
 /// Events that a subscription has yet to deliver.
 #[derive(Default)]
-pub(crate) struct Waiting {
+pub(crate) struct UndeliveredEvents {
     pub(crate) count: u64,
     /// The position of the first event, or the first unread position if none was found.
     pub(super) from: Position,
@@ -33,7 +33,7 @@ pub(crate) struct Waiting {
     is_partial: bool,
 }
 
-impl Waiting {
+impl UndeliveredEvents {
     fn non_empty(self) -> Option<Self> {
         (self.count > 0 || self.is_partial).then_some(self)
     }
@@ -41,16 +41,16 @@ impl Waiting {
 
 impl Subscriptions {
     /// Returns the undelivered events of a subscription that has started.
-    pub(super) async fn waiting(
+    pub(super) async fn undelivered(
         &self,
-        live: &[LineStatus],
+        live: &[LiveStatus],
         keyspace: KeyspaceId,
         spec: &Subscription,
-    ) -> Result<Option<Waiting>, SubscriptionError> {
+    ) -> Result<Option<UndeliveredEvents>, SubscriptionError> {
         let Some(checkpoint) = self.latest_checkpoint(live, keyspace, &spec.name).await? else {
             return Ok(None);
         };
-        Ok(self.unfinished(keyspace, &checkpoint, &Types::new(&spec.on)).await?)
+        Ok(self.unfinished(keyspace, &checkpoint, &TypeFilter::new(&spec.on)).await?)
     }
 
     /// Returns the events that a checkpoint leaves open, and the later events of these types.
@@ -58,70 +58,70 @@ impl Subscriptions {
         &self,
         keyspace: KeyspaceId,
         checkpoint: &Checkpoint,
-        types: &Types,
-    ) -> Result<Option<Waiting>, Error> {
-        let Checkpoint { done, open, backlogs: behind, .. } = checkpoint;
-        let count = open.len() as u64 + behind.values().map(|one| one.count).sum::<u64>();
-        let is_wanted = |one: &StoredRecord| types.contain(&one.record.kind);
-        let more = self.count_matching(keyspace, *done, END, is_wanted).await?;
+        types: &TypeFilter,
+    ) -> Result<Option<UndeliveredEvents>, Error> {
+        let Checkpoint { done, open, backlogs, .. } = checkpoint;
+        let count = open.len() as u64 + backlogs.values().map(|entry| entry.count).sum::<u64>();
+        let matches_type = |entry: &StoredRecord| types.matches(&entry.record.kind);
+        let more = self.count_matching(keyspace, *done, END, matches_type).await?;
         let from = if count > 0 { checkpoint.position().next() } else { more.from };
-        Ok(Waiting { count: count + more.count, from, ..more }.non_empty())
+        Ok(UndeliveredEvents { count: count + more.count, from, ..more }.non_empty())
     }
 
     /// Returns the undelivered events that match the `on` of `old` but not that of `new`.
     pub(super) async fn excluded(
         &self,
-        live: &[LineStatus],
+        live: &[LiveStatus],
         keyspace: KeyspaceId,
         old: &Subscription,
         new: &Subscription,
-    ) -> Result<Option<Waiting>, SubscriptionError> {
-        let (old_types, new_types) = (Types::new(&old.on), Types::new(&new.on));
-        if old.on.iter().all(|pattern| new_types.contain(pattern.as_bytes())) {
+    ) -> Result<Option<UndeliveredEvents>, SubscriptionError> {
+        let (old_types, new_types) = (TypeFilter::new(&old.on), TypeFilter::new(&new.on));
+        if old.on.iter().all(|pattern| new_types.matches(pattern.as_bytes())) {
             return Ok(None);
         }
         let Some(checkpoint) = self.latest_checkpoint(live, keyspace, &old.name).await? else {
             return Ok(None);
         };
-        let attribute = attribute(&checkpoint, old);
-        let is_excluded = |one: &StoredRecord| {
+        let attribute = key_attribute(&checkpoint, old);
+        let is_excluded = |entry: &StoredRecord| {
             let key = || {
                 let attribute = attribute.as_ref()?;
-                Some(key_of(&Event::from_record(one).ok()?, attribute))
+                Some(event_key(&CloudEvent::from_record(entry).ok()?, attribute))
             };
-            old_types.contain(&one.record.kind)
-                && !new_types.contain(&one.record.kind)
+            old_types.matches(&entry.record.kind)
+                && !new_types.matches(&entry.record.kind)
                 // An open event is delivered whatever its type.
-                && !checkpoint.open.contains_key(&one.position)
-                && !checkpoint.is_finished(one.position, key().as_ref())
+                && !checkpoint.open.contains_key(&entry.position)
+                && !checkpoint.is_finished(entry.position, key().as_ref())
         };
-        let behind = checkpoint.backlogs.values().map(|one| one.from.get().saturating_sub(1));
-        let after = Position::new(behind.fold(checkpoint.done.get(), u64::min));
+        let backlogs = checkpoint.backlogs.values().map(|entry| entry.from.get().saturating_sub(1));
+        let after = Position::new(backlogs.fold(checkpoint.done.get(), u64::min));
         Ok(self.count_matching(keyspace, after, END, is_excluded).await?.non_empty())
     }
 
     /// The events after a position and up to another that a subscription is about. Not all of very many are counted.
-    pub(crate) async fn wanted(
+    pub(crate) async fn count_subscribed(
         &self,
         keyspace: KeyspaceId,
         spec: &Subscription,
         after: Position,
         to: Position,
-    ) -> Result<Waiting, Error> {
-        let types = Types::new(&spec.on);
-        self.count_matching(keyspace, after, to, |one| types.contain(&one.record.kind)).await
+    ) -> Result<UndeliveredEvents, Error> {
+        let types = TypeFilter::new(&spec.on);
+        self.count_matching(keyspace, after, to, |entry| types.matches(&entry.record.kind)).await
     }
 
     async fn latest_checkpoint(
         &self,
-        live: &[LineStatus],
+        live: &[LiveStatus],
         keyspace: KeyspaceId,
         name: &str,
     ) -> Result<Option<Checkpoint>, SubscriptionError> {
-        if let Some(line) = live.iter().find(|line| line.name == name) {
-            return Ok(Some(line.checkpoint.clone()));
+        if let Some(status) = live.iter().find(|status| status.name == name) {
+            return Ok(Some(status.checkpoint.clone()));
         }
-        let (version, checkpoint) = self.stored(keyspace, name).await?;
+        let (version, checkpoint) = self.load_checkpoint(keyspace, name).await?;
         Ok((version != Revision::ZERO).then_some(checkpoint))
     }
 
@@ -131,11 +131,11 @@ impl Subscriptions {
         mut after: Position,
         to: Position,
         matches: impl Fn(&StoredRecord) -> bool,
-    ) -> Result<Waiting, Error> {
+    ) -> Result<UndeliveredEvents, Error> {
         let (mut count, mut first, mut pages) = (0, None, 0);
         while after < to {
             if pages == PAGES_MAX || count >= COUNT_MAX {
-                return Ok(Waiting {
+                return Ok(UndeliveredEvents {
                     count,
                     from: first.unwrap_or(after.next()),
                     is_partial: true,
@@ -144,27 +144,28 @@ impl Subscriptions {
             pages += 1;
             let (pick, wait) = (RecordSelector::After(after), Duration::ZERO);
             let request = RecordsRequest { keyspace, selector: pick, bytes_max: PAGE_BYTES, wait };
-            let found = match self.store.records(request, Consistency::Linearizable).await {
+            let page = match self.store.records(request, Consistency::Linearizable).await {
                 Err(Error::Rejected(Refused::RecordsDropped { oldest })) => {
                     after = Position::new(oldest.get() - 1);
                     continue;
                 }
-                found => found?,
+                page => page?,
             };
-            if found.records.is_empty() {
+            if page.records.is_empty() {
                 break;
             }
-            for record in found.records.iter().filter(|one| one.position <= to && matches(one)) {
+            for record in page.records.iter().filter(|entry| entry.position <= to && matches(entry))
+            {
                 first.get_or_insert(record.position);
                 count += 1;
             }
-            after = found.next;
+            after = page.next;
         }
-        Ok(Waiting { count, from: first.unwrap_or_default(), is_partial: false })
+        Ok(UndeliveredEvents { count, from: first.unwrap_or_default(), is_partial: false })
     }
 }
 
-impl fmt::Display for Waiting {
+impl fmt::Display for UndeliveredEvents {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { count, from, is_partial } = *self;
         match (count, is_partial) {

@@ -13,9 +13,9 @@ use super::due_ms;
 const BEFORE_INDEX: &str = r#"{"index"#;
 const AFTER_INDEX: &str = r#"":null,"#;
 
-/// Adds to a [`timer`](super::timer) its index among the timers of its transaction.
+/// Adds to a [`timer_put`](super::timer_put) its index among the timers of its transaction.
 #[must_use]
-pub fn indexed(mut timer: Put, index: usize) -> Put {
+pub fn with_batch_index(mut timer: Put, index: usize) -> Put {
     if index > 0
         && let ValueChange::Set(json) = &mut timer.value
     {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_events::Keyspaces;
+use synod_events::AppKeyspaces;
 use synod_store::{DeleteRange, KeyRange, Op, Position, Put, Txn};
 
 use super::{Conductor, Done};
@@ -63,7 +63,7 @@ impl Conductor {
         };
         let store = Arc::clone(&self.store);
         self.work.push(Box::pin(async move {
-            let result = Keyspaces::commit_reserved(&*store, Txn::new(vec![op])).await;
+            let result = AppKeyspaces::commit_reserved(&*store, Txn::new(vec![op])).await;
             // After a deletion, the next saga that waits gets its hold without delay.
             if needed.is_some() || result.is_err() {
                 tokio::time::sleep(INTERVAL).await;

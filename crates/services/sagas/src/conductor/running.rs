@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serde_json::value::RawValue;
-use synod_events::Event;
+use synod_events::CloudEvent;
 use synod_saga::{
     AbortReason, SagaInput, SagaOutputs, SagaState, StepDirection, StepOutcome, StepRequest,
     StepStage,
@@ -48,7 +48,7 @@ pub(super) struct Running {
     /// The same for what is being stored.
     asks_next: Vec<StepRequest>,
     /// What is published with the next write.
-    events: Vec<Event>,
+    events: Vec<CloudEvent>,
     /// Steps whose events have no room in it.
     unpublished: Vec<StepRequest>,
     /// What was heard and is not stored.
@@ -283,7 +283,7 @@ impl Running {
 
     /// Does the steps that publish, as far as the next write has room: an event is published by the write that says so.
     pub(super) fn publish(&mut self, now_ms: u64, id: &str) {
-        let len = |event: &Event| event.body().len();
+        let len = |event: &CloudEvent| event.body().len();
         while !self.unpublished.is_empty()
             && self.events.iter().map(len).sum::<usize>() < EVENTS_BYTES
         {
@@ -297,9 +297,9 @@ impl Running {
         }
     }
 
-    fn event(&self, id: &str, step: &str, kind: &str) -> Event {
+    fn event(&self, id: &str, step: &str, kind: &str) -> CloudEvent {
         let source = id::source(&self.record.definition.spec.name);
-        let event = Event::new(&format!("{id}/{step}"), &source, kind)
+        let event = CloudEvent::new(&format!("{id}/{step}"), &source, kind)
             .and_then(|event| event.with("subject", self.record.subject(id)))
             .and_then(|event| event.with("correlationid", id))
             .and_then(|event| event.with_data("application/json", &body(&self.record, |_| true)));

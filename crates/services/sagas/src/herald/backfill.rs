@@ -1,6 +1,6 @@
 //! Upgrades sagas that were started by 0.2.0.
 
-use synod_events::Keyspaces;
+use synod_events::AppKeyspaces;
 use synod_store::{Compare, KeyCheck, KeyRange, KeyspaceId, Store, Txn};
 
 use crate::ended;
@@ -24,7 +24,7 @@ pub(super) async fn copy_nested_ends(
                 let range = KeyRange::key(key(&id));
                 let is_missing = Compare { keyspace, range, check: KeyCheck::Absent };
                 let txn = Txn::new(vec![put(keyspace, &id, &end.view)]).when(is_missing);
-                Keyspaces::commit_reserved(store, txn).await?;
+                AppKeyspaces::commit_reserved(store, txn).await?;
             }
         }
     }

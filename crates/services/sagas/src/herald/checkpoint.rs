@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use synod_controller::{CorruptValueError, FIRST_FORMAT, decode, encode};
-use synod_events::{Keyspaces, last_position};
+use synod_events::{AppKeyspaces, last_position};
 use synod_jobs::{Jobs, ReadError};
 use synod_keyspace::RETENTION_HOLDS;
 use synod_store::{
@@ -121,7 +121,7 @@ impl Checkpoint {
         txn.then.push(write(HEARD, to_bytes(&triggers)));
         let hold = format!("{RETENTION_HOLDS}triggers");
         txn.then.push(write(&hold, triggers.to.to_string().into_bytes()));
-        let response = Keyspaces::commit_reserved(store, txn.when(self.unchanged())).await?;
+        let response = AppKeyspaces::commit_reserved(store, txn.when(self.unchanged())).await?;
         if response.succeeded {
             let changed = response.changed.iter().find(|(changed, _)| *changed == keyspace);
             self.revision = changed.map(|(_, revision)| *revision).filter(|_| !triggers.is_empty());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde_json::json;
 use serde_json::value::RawValue;
-use synod_events::json_of;
+use synod_events::write_record_json;
 use synod_store::{Compare, KeyCheck, KeyRange, KeyspaceId, Op, Put, StoredRecord, Txn};
 
 use super::triggers::Trigger;
@@ -93,7 +93,7 @@ impl Start {
 /// Returns the saga's input: the event, or its position if it is too long.
 fn input(record: &StoredRecord) -> Box<RawValue> {
     let mut json = Vec::new();
-    json_of(record, &mut json);
+    write_record_json(record, &mut json);
     if json.len() > INPUT_BYTES {
         let position = record.position.to_string();
         json = json!({ "position": position, "type": record.record.kind.to_text_lossy() })

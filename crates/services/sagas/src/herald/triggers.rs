@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use synod_events::Event;
+use synod_events::CloudEvent;
 use synod_spec::SagaSpec;
 use synod_store::StoredRecord;
 
@@ -106,13 +106,13 @@ impl Triggers {
 
 impl Trigger {
     /// Returns the record's event if it starts this saga. The saga's own events do not.
-    pub(super) fn matches(&self, record: &StoredRecord) -> Option<Event> {
+    pub(super) fn matches(&self, record: &StoredRecord) -> Option<CloudEvent> {
         let SagaSpec { name, on, .. } = &self.definition.spec;
         let position = record.position.get();
         let applies = self.from < position && position <= self.until;
         if !applies || *on.as_ref()?.as_bytes() != *record.record.kind {
             return None;
         }
-        Event::from_record(record).ok().filter(|event| event.source() != id::source(name))
+        CloudEvent::from_record(record).ok().filter(|event| event.source() != id::source(name))
     }
 }

@@ -1,7 +1,7 @@
 //! What people decide about a saga.
 
 use serde_json::value::RawValue;
-use synod_events::{Keyspaces, same_json};
+use synod_events::{AppKeyspaces, same_json};
 use synod_saga::{self as core, SagaInput, SagaState, StepDirection, StepOutcome, StepStage};
 use synod_spec::{SagaAction, SagaStep};
 use synod_store::{Compare, CompareOp, KeyCheck, KeyRange, KeyspaceId, Op, Put, Revision, Txn};
@@ -95,7 +95,7 @@ impl Sagas {
         let is_same = Compare { keyspace, range: KeyRange::key(&*key), check };
         let put = Op::Put(Put::new(keyspace, key, record.write()));
         let txn = Txn::new(vec![put]).when(is_same);
-        Ok(Keyspaces::commit_reserved(&*self.store, txn).await?.succeeded)
+        Ok(AppKeyspaces::commit_reserved(&*self.store, txn).await?.succeeded)
     }
 
     /// Has the saga of a step tried again: one that runs goes on, and one that was undone is followed by a new one.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::value::RawValue;
-use synod_events::{Data, Event, last_position, position_at_or_before};
+use synod_events::{CloudEvent, EventData, last_position, position_at_or_before};
 use synod_keyspace::Error as Refused;
 use synod_store::{
     BoxFuture, Consistency, Error as StoreError, KeyRange, KeyValue, KeyspaceId, Position,
@@ -168,12 +168,12 @@ impl Sagas {
                 let Some(state) = kind.strip_prefix(KINDS).filter(|state| *state != "stuck") else {
                     continue;
                 };
-                let Ok(event) = Event::from_record(record) else { continue };
+                let Ok(event) = CloudEvent::from_record(record) else { continue };
                 let saga = event.source().rsplit('/').next().unwrap_or_default();
                 let Some(id) = event.attribute("correlationid") else { continue };
                 // Clients can publish the type, but cannot write to the saga's stream.
                 if *record.stream == *ended::stream(&id).as_bytes()
-                    && let Data::Json(view) = event.data()
+                    && let EventData::Json(view) = event.data()
                     && seen.insert(id.to_string())
                     && which.wants(state, saga)
                     && self.range(keyspace, KeyRange::key(key(&id)), 1).await?.is_empty()

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::json;
-use synod_events::{Event, last_position};
+use synod_events::{CloudEvent, last_position};
 use synod_sagas::{Decision, RestoredDecision, RestoredReport};
 use synod_store::{Append, KeyspaceId, Op, Put, Store, Txn};
 use tokio::time::sleep;
@@ -153,7 +153,7 @@ async fn saga_whose_trigger_was_in_the_backup_waits() {
     let (store, keyspace) = (Arc::clone(&world.store), world.keyspace().await);
     let rest = world.crash().await;
     sleep(DAY).await;
-    let event = Event::new("old", "/test", "paid").unwrap().with("subject", "old").unwrap();
+    let event = CloudEvent::new("old", "/test", "paid").unwrap().with("subject", "old").unwrap();
     let append = Append::new(keyspace, event.stream(), vec![event.to_record()]);
     store.txn(Txn::new(vec![Op::Append(append)])).await.unwrap();
     mark(&*store, keyspace).await;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::json;
-use synod_events::Event;
+use synod_events::CloudEvent;
 use synod_sagas::{SagaError, What};
 use synod_store::{Consistency, Position, RecordSelector, RecordsRequest};
 use tokio::time::sleep;
@@ -153,7 +153,7 @@ async fn s17_steps_sleep_publish_and_wait_for_events() {
     let found = world.store.records(request, Consistency::Linearizable).await.unwrap().records;
     let kinds: Vec<_> = found.iter().map(|one| one.record.kind.to_text_lossy()).collect();
     assert_eq!(kinds, ["parcel.delivered", "parcel.delivered", "parcel.sent", "synod.saga.done"]);
-    let sent = Event::from_record(&found[2]).unwrap();
+    let sent = CloudEvent::from_record(&found[2]).unwrap();
     assert_eq!(sent.subject(), Some("9"));
     assert_eq!(sent.attribute("correlationid").as_deref(), Some("parcel.9"));
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use synod_controller::{FIRST_FORMAT, encode, list};
-use synod_events::{Event, Keyspaces, last_position};
+use synod_events::{AppKeyspaces, CloudEvent, last_position};
 use synod_keyspace::{Command, RequestOrigin};
 use synod_sagas::Decision;
 use synod_store::{Append, DeleteRange, KeyRange, KeyspaceId, Op, Position, Put, Store, Txn};
@@ -48,7 +48,7 @@ impl Storage {
     async fn publish(&self, count: usize) {
         for _ in 0..count {
             let id = last_position(&*self.store, self.keyspace).await.unwrap().to_string();
-            let record = Event::new(&id, "/test", "placed").unwrap().to_record();
+            let record = CloudEvent::new(&id, "/test", "placed").unwrap().to_record();
             self.write(Op::Append(Append::new(self.keyspace, "/test", vec![record]))).await;
         }
     }
@@ -142,7 +142,7 @@ async fn starts_wait_for_space_across_restarts_and_hold_their_events() {
     let mut world = World::new(BILL).await;
     world.is_heard().await;
     let storage = Storage::of(&world).await;
-    let free = Keyspaces::free_bytes(&*world.store, storage.keyspace).await.unwrap();
+    let free = AppKeyspaces::free_bytes(&*world.store, storage.keyspace).await.unwrap();
     storage.write(Op::Put(Put::new(storage.keyspace, "filler", vec![0_u8; free as usize]))).await;
     storage.publish(3).await;
     for _ in 0..2 {

@@ -8,7 +8,9 @@ use std::time::Duration;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use synod_caller::{CallBody, CallOutcome, ServiceRequest};
-use synod_events::{Event, Keyspaces, Parcel, Reply, Subscriptions, last_position};
+use synod_events::{
+    AppKeyspaces, CloudEvent, PushRequest, PushResult, Subscriptions, last_position,
+};
 use synod_jobs::{Apply, Jobs};
 use synod_manifest::{ManifestOptions, parse};
 use synod_sagas::{Begin, Decision, SagaError, Sagas, What, Which};
@@ -101,7 +103,7 @@ impl World {
         let jump = Arc::clone(&jump_ms);
         let now_ms =
             move || (BEGAN_MS + uptime_ms()).saturating_add_signed(jump.load(Ordering::Relaxed));
-        let keyspaces = Keyspaces::new(Arc::clone(&store));
+        let keyspaces = AppKeyspaces::new(Arc::clone(&store));
         let subscriptions =
             Subscriptions::new(Arc::clone(&store), keyspaces, Arc::new(now_ms.clone()));
         let sagas =
@@ -116,7 +118,7 @@ impl World {
         };
         let tasks = Tasks::new();
         let (listener, told) = mpsc::unbounded_channel();
-        let listen = move |Parcel { subscription, event, .. }: Parcel| {
+        let listen = move |PushRequest { subscription, event, .. }: PushRequest| {
             let told = format!("{} {}", subscription.name, event.kind());
             let listener = listener.clone();
             Box::pin(async move {
@@ -124,11 +126,11 @@ impl World {
                     std::future::pending::<()>().await;
                 }
                 let _ = listener.send(told);
-                Reply::Answered { status: 200, retry_after: None, text: String::new() }
-            }) as BoxFuture<'static, Reply>
+                PushResult::Response { status: 200, retry_after: None, text: String::new() }
+            }) as BoxFuture<'static, PushResult>
         };
-        let mut deliveries = subscriptions.deliveries("here", Arc::new(listen));
-        deliveries.companion = sagas.conductor(Arc::new(post));
+        let mut deliveries = subscriptions.delivery_service("here", Arc::new(listen));
+        deliveries.extension = sagas.conductor(Arc::new(post));
         tokio::spawn(deliveries.run(tasks.child()));
         let world = Self { store, began, jump_ms, boot, sagas, app, asked, told, tasks };
         world.apply(world.app.clone()).await;
@@ -143,7 +145,7 @@ impl World {
     }
 
     pub(crate) async fn keyspace(&self) -> KeyspaceId {
-        Keyspaces::new(Arc::clone(&self.store)).of("shop").await.unwrap()
+        AppKeyspaces::new(Arc::clone(&self.store)).get_or_create("shop").await.unwrap()
     }
 
     pub(crate) async fn begin(
@@ -197,7 +199,7 @@ impl World {
     }
 
     pub(crate) async fn publish(&self, kind: &str, saga: &str, data: Value) {
-        let event = Event::new(&format!("{kind}/{saga}/{data}"), "/test", kind).unwrap();
+        let event = CloudEvent::new(&format!("{kind}/{saga}/{data}"), "/test", kind).unwrap();
         let event = event.with("correlationid", saga).unwrap();
         let event = event.with_data("application/json", data.to_string().as_bytes()).unwrap();
         let append = Append::new(self.keyspace().await, event.stream(), vec![event.to_record()]);
@@ -207,7 +209,7 @@ impl World {
     /// Publishes an event that names no saga.
     pub(crate) async fn tell(&self, kind: &str, subject: &str, data: Value) {
         let id = format!("{}", last_position(&*self.store, self.keyspace().await).await.unwrap());
-        let event = Event::new(&id, "/test", kind).unwrap().with("subject", subject).unwrap();
+        let event = CloudEvent::new(&id, "/test", kind).unwrap().with("subject", subject).unwrap();
         let event = event.with_data("application/json", data.to_string().as_bytes()).unwrap();
         let append = Append::new(self.keyspace().await, event.stream(), vec![event.to_record()]);
         self.store.txn(Txn::new(vec![Op::Append(append)])).await.unwrap();
@@ -215,7 +217,7 @@ impl World {
 
     /// Publishes an event with a subject and a `correlationid`.
     pub(crate) async fn tell_of(&self, kind: &str, subject: &str, correlation: &str) {
-        let event = Event::new(&format!("{kind}/{subject}"), "/test", kind).unwrap();
+        let event = CloudEvent::new(&format!("{kind}/{subject}"), "/test", kind).unwrap();
         let event = event.with("subject", subject).unwrap();
         let event = event.with("correlationid", correlation).unwrap();
         let append = Append::new(self.keyspace().await, event.stream(), vec![event.to_record()]);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use synod_client::Client;
-use synod_events::{DeadLetter, Failure, SubscriptionStatus};
+use synod_events::{DeadLetter, DeliveryFailure, SubscriptionStatus};
 use synod_operation::Interrupts;
 use synod_sagas::{StepView, View};
 use synod_spec::{App, Listener, SagaAction, SagaStep};
@@ -98,11 +98,8 @@ impl<'a> Aftermath<'a> {
                 // The first dead letter is reported instead of the last failure.
                 let first = app.list_dead_letters(&one.name, 0).await?.dead.into_iter().next();
                 one.failure =
-                    first.map(|DeadLetter { position, reason, attempts, at_ms, .. }| Failure {
-                        position,
-                        reason,
-                        attempt: attempts,
-                        at_ms,
+                    first.map(|DeadLetter { position, reason, attempts, at_ms, .. }| {
+                        DeliveryFailure { position, reason, attempt: attempts, at_ms }
                     });
             }
             self.judge_subscription(&one, &mut left);
@@ -182,15 +179,15 @@ impl<'a> Aftermath<'a> {
     }
 
     fn judge_subscription(&self, one: &SubscriptionStatus, left: &mut Left) {
-        let is_present = |failed: &&Failure| {
+        let is_present = |failed: &&DeliveryFailure| {
             one.dead > 0 || one.position < failed.position && failed.at_ms > self.since_ms
         };
         let failed = one.failure.as_ref().filter(is_present);
         let fails_on = one.dead == 0 && failed.is_some_and(|failed| failed.attempt >= ATTEMPTS_MAX);
         let is_over = fails_on || !one.held.is_empty();
         // Nobody may be there to pull.
-        left.is_busy |= !is_over && one.lag > 0 && (one.to.is_some() || !one.at_work.is_empty());
-        let Some(Failure { position, reason, attempt, .. }) = failed else {
+        left.is_busy |= !is_over && one.lag > 0 && (one.to.is_some() || !one.in_flight.is_empty());
+        let Some(DeliveryFailure { position, reason, attempt, .. }) = failed else {
             left.open_subscriptions += usize::from(one.lag > 0);
             return;
         };

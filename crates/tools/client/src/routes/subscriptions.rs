@@ -6,7 +6,7 @@ use synod_api::{
     DeadLetterAction, DeadLetterDecision, DeadLetterParams, DeadLetters, ProjectionChange,
     SkipEvent, SubscriptionList, SubscriptionMove,
 };
-use synod_events::{Moved, Projection, SkippedEvent, SubscriptionStatus};
+use synod_events::{ProjectionStatus, SeekResult, SkippedEvent, SubscriptionStatus};
 
 use super::{AppClient, ResponseFuture, discard, with_query};
 use crate::escaped;
@@ -30,7 +30,11 @@ impl<'a> AppClient<'a> {
         self.client.fetch(path)
     }
 
-    pub fn move_subscription(self, name: &str, to: &SubscriptionMove) -> ResponseFuture<'a, Moved> {
+    pub fn move_subscription(
+        self,
+        name: &str,
+        to: &SubscriptionMove,
+    ) -> ResponseFuture<'a, SeekResult> {
         let path = self.path(&format!("/subscriptions/{}/position", escaped(name)));
         self.client.with_body(Method::POST, path, to)
     }
@@ -58,7 +62,7 @@ impl<'a> AppClient<'a> {
         discard(self.client.with_body(Method::POST, path, &DeadLetterDecision { action }))
     }
 
-    pub fn list_projections(self) -> ResponseFuture<'a, Vec<Projection>> {
+    pub fn list_projections(self) -> ResponseFuture<'a, Vec<ProjectionStatus>> {
         self.client.fetch(self.path("/projections"))
     }
 

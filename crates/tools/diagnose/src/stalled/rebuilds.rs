@@ -2,7 +2,7 @@
 
 use synod_client::Client;
 use synod_diagnosis::{Cause, Reason};
-use synod_events::Projection;
+use synod_events::ProjectionStatus;
 
 pub(super) async fn causes(client: &Client, app: &str, service: Option<&str>) -> Vec<Cause> {
     let all = client.app(app).list_projections().await.unwrap_or_default();
@@ -10,7 +10,7 @@ pub(super) async fn causes(client: &Client, app: &str, service: Option<&str>) ->
     selected.filter_map(|one| cause(app, one)).collect()
 }
 
-fn cause(app: &str, Projection { service, rebuild, .. }: Projection) -> Option<Cause> {
+fn cause(app: &str, ProjectionStatus { service, rebuild, .. }: ProjectionStatus) -> Option<Cause> {
     let text = rebuild?.reason?;
     Some(Cause {
         app: Some(app.to_owned()),

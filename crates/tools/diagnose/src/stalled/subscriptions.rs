@@ -49,7 +49,7 @@ fn legacy_block_reason(status: &SubscriptionStatus) -> Option<String> {
     if status.lag == 0 {
         return None;
     }
-    status.waits.clone().or_else(|| {
+    status.wait_reason.clone().or_else(|| {
         // Only the first unfinished event is known not to have succeeded since it failed.
         let failure = status.failure.as_ref().filter(|one| one.position == status.position + 1)?;
         Some(format!("event {}: {}", failure.position, failure.reason))

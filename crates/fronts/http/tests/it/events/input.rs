@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use synod_events::{Keyspaces, waiting};
+use synod_events::{AppKeyspaces, find_delayed};
 
 use super::{ask, event, home, ids, open, publish};
 
@@ -118,8 +118,9 @@ async fn timers_store_their_order_within_a_batch() {
     for _attempt in 0..2 {
         home.post("/v1/apps/shop/events", &delayed(3)).await.json();
     }
-    let keyspace = Keyspaces::new(Arc::new(home.store.clone())).of("shop").await.unwrap();
-    let timer = waiting(&home.store, keyspace, "/web", "2").await.unwrap().unwrap();
+    let keyspace =
+        AppKeyspaces::new(Arc::new(home.store.clone())).get_or_create("shop").await.unwrap();
+    let timer = find_delayed(&home.store, keyspace, "/web", "2").await.unwrap().unwrap();
     assert!(timer.value.starts_with(br#"{"index2":null,"specversion""#));
     assert_eq!(ask(&home, "GET /timers", &[], "").await.json()["events"], delayed(3));
 }

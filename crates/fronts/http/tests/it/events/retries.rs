@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_base::checksum;
-use synod_events::Keyspaces;
+use synod_events::AppKeyspaces;
 use synod_store::{
     Append, Consistency, Op, RecordSelector, RecordsRequest, Store, StreamRecord, Txn,
 };
@@ -65,7 +65,8 @@ async fn an_event_id_covers_every_digit() {
 #[tokio::test]
 async fn marks_are_compatible_with_0_2_0_in_both_directions() {
     let home = home().await;
-    let keyspace = Keyspaces::new(Arc::new(home.store.clone())).of("shop").await.unwrap();
+    let keyspace =
+        AppKeyspaces::new(Arc::new(home.store.clone())).get_or_create("shop").await.unwrap();
     let ops = append("1", r#""data":{"b": 2.0}"#) + r#",{"put":{"key":"a","value":1}}"#;
     let parts = ["/web", "paid", r#"{"b": 2.0}"#, "keys/a"];
     let digest = parts.map(str::as_bytes).into_iter().fold(0, checksum).to_le_bytes();

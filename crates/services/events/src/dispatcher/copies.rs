@@ -1,0 +1,123 @@
+//! Copies of events that were begun and not taken, where `[events]` may remove them before they are.
+
+use std::sync::Arc;
+
+use synod_delivery::Checkpoint;
+use synod_spec::{Retention, Subscription};
+use synod_store::{Error, KeyspaceId, Op, Position, Put, Store};
+
+use super::context::DispatchContext;
+use crate::event_cache::{CachedEvent, fetch_event};
+use crate::rebuild_subscription::is_rebuild;
+use crate::storage::{DeadLetter, copy_key};
+
+/// The most events that one write has, and about how many bytes.
+const BATCH_EVENTS_MAX: usize = 50;
+const BATCH_BYTES_MAX: usize = 1 << 20;
+
+/// Copies that are to be written.
+#[derive(Default)]
+pub(super) struct CopyBatch {
+    events: Vec<(Position, Option<Arc<CachedEvent>>)>,
+    /// There are more than go into one write.
+    pub(super) has_more: bool,
+}
+
+impl CopyBatch {
+    /// Those that the open events of a checkpoint need.
+    pub(super) fn for_checkpoint(
+        now_ms: u64,
+        checkpoint: &Checkpoint,
+        spec: &Subscription,
+        context: &DispatchContext,
+    ) -> Self {
+        // A rebuild that lacks an event is begun again.
+        if context.retention == Retention::default() || is_rebuild(&spec.name) {
+            return Self::default();
+        }
+        let give_up_ms = u64::try_from(spec.give_up.as_millis()).unwrap_or(u64::MAX);
+        let deadline_ms = now_ms.saturating_add(give_up_ms);
+        let attempted = checkpoint.open.iter().filter(|(position, open)| {
+            let is_attempted = open.since_ms.is_some() || open.lease.is_some();
+            is_attempted && !open.is_held && !checkpoint.copies.contains(position)
+        });
+        let candidates = attempted.map(|(position, _)| (*position, context.cache.get(*position)));
+        let mut candidates = candidates.filter(|(_, cached)| {
+            let at_ms = cached.as_ref().map(|cached| cached.record.time.as_nanos() / 1_000_000);
+            may_be_removed(context.retention, at_ms, deadline_ms)
+        });
+        let mut fits = batch_limiter();
+        let mut copies = Self::default();
+        copies.has_more = candidates.any(|(position, cached)| {
+            let is_included = fits(cached.as_deref());
+            if is_included {
+                copies.events.push((position, cached));
+            }
+            !is_included
+        });
+        copies
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.events.is_empty()
+    }
+
+    /// What writes them, and notes in the checkpoint that they are there.
+    pub(super) async fn into_ops(
+        self,
+        store: &dyn Store,
+        keyspace: KeyspaceId,
+        name: &str,
+        checkpoint: &mut Checkpoint,
+    ) -> Result<Vec<Op>, Error> {
+        let mut puts = Vec::new();
+        for (position, cached) in self.events {
+            let cached = match cached {
+                None => fetch_event(store, keyspace, position).await?,
+                cached => cached,
+            };
+            // One that is gone already is not looked for again.
+            checkpoint.copies.insert(position);
+            if let Some(cached) = cached {
+                let event = DeadLetter::event_json(&cached.record).get().as_bytes().to_vec();
+                puts.push(Op::Put(Put::new(keyspace, copy_key(name, position), event)));
+            }
+        }
+        Ok(puts)
+    }
+}
+
+/// Whether an event of a time, if that is known, may be removed before `ends_ms`.
+fn may_be_removed(retention: Retention, at_ms: Option<u64>, deadline_ms: u64) -> bool {
+    let Retention { age, bytes, count } = retention;
+    let (Some(age), None, None, Some(at_ms)) = (age, bytes, count, at_ms) else { return true };
+    u128::from(at_ms) + age.as_millis() < u128::from(deadline_ms)
+}
+
+/// Says of one event after another whether it still goes into the same write.
+pub(super) fn batch_limiter() -> impl FnMut(Option<&CachedEvent>) -> bool {
+    let (mut count, mut bytes) = (0, 0);
+    move |cached| {
+        count += 1;
+        // One that is not in memory any more goes alone: nobody knows how long it is.
+        bytes += cached.map_or(BATCH_BYTES_MAX, |cached| cached.record.record.body.len());
+        count == 1 || count <= BATCH_EVENTS_MAX && bytes <= BATCH_BYTES_MAX
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn needs_no_copy_if_retention_outlasts_retries() {
+        let age = Some(Duration::from_secs(60));
+        let old = Retention { age, ..Retention::default() };
+        let check = |retention, at_ms| may_be_removed(retention, at_ms, 100_000);
+        assert_eq!([39_999, 40_000].map(|at_ms| check(old, Some(at_ms))), [true, false]);
+        assert!(check(old, None), "it is not known how old it is");
+        assert!(check(Retention { count: Some(9), ..old }, Some(99_999)));
+    }
+}

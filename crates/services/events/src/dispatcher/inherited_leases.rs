@@ -1,0 +1,147 @@
+//! Events that a service had when the daemon before this one ended. It may still be at work on them, and what it answered
+//! reaches nobody: so they are sent again once nobody would wait for that answer any more.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use synod_delivery::{Checkpoint, DeliveryAttempt, DeliveryLease};
+use synod_store::Position;
+
+/// Events that a service had when the daemon before this one ended.
+#[derive(Debug, Default)]
+pub(super) struct InheritedLeases {
+    leases: BTreeMap<Position, DeliveryLease>,
+    /// Those whose turn has come again.
+    waiting: BTreeMap<Position, DeliveryAttempt>,
+}
+
+/// What others were at work on when the daemon before this one ended. Its clock may have been ahead: nobody has an event
+/// for longer than `timeout_ms` from now on.
+pub(super) fn stored_leases(
+    checkpoint: &Checkpoint,
+    now_ms: u64,
+    timeout_ms: u64,
+) -> impl Iterator<Item = (Position, DeliveryLease)> {
+    let lease = checkpoint
+        .open
+        .iter()
+        .filter_map(|(position, open)| Some((*position, open.lease.as_ref()?)));
+    lease.map(move |(position, lease)| {
+        let since_ms = lease.since_ms.min(now_ms);
+        let until_ms = lease.until_ms.min(now_ms.saturating_add(timeout_ms));
+        (position, DeliveryLease { since_ms, until_ms, holders: lease.holders.clone() })
+    })
+}
+
+/// Keeps the remaining time of a lease when the clock jumps forward.
+pub(super) fn postpone(lease: &mut DeliveryLease, ahead_ms: u64) {
+    lease.since_ms = lease.since_ms.saturating_add(ahead_ms);
+    lease.until_ms = lease.until_ms.saturating_add(ahead_ms);
+}
+
+impl InheritedLeases {
+    pub(super) fn new(leases: impl Iterator<Item = (Position, DeliveryLease)>) -> Self {
+        Self { leases: leases.collect(), waiting: BTreeMap::new() }
+    }
+
+    /// Keeps an event that the service may be at work on. Says whether it does.
+    pub(super) fn try_defer(&mut self, now_ms: u64, sent: DeliveryAttempt) -> bool {
+        let is_leased =
+            self.leases.get(&sent.position).is_some_and(|lease| lease.until_ms > now_ms);
+        if is_leased {
+            self.waiting.insert(sent.position, sent);
+        } else {
+            self.leases.remove(&sent.position);
+        }
+        is_leased
+    }
+
+    pub(super) fn on_clock_jump(&mut self, ahead_ms: u64) {
+        self.leases.values_mut().for_each(|lease| postpone(lease, ahead_ms));
+    }
+
+    /// An event that is to be sent again now.
+    pub(super) fn pop_expired(&mut self, now_ms: u64) -> Option<DeliveryAttempt> {
+        let is_expired = |position: &&Position| self.leases[position].until_ms <= now_ms;
+        let position = *self.waiting.keys().find(is_expired)?;
+        self.leases.remove(&position);
+        self.waiting.remove(&position)
+    }
+
+    /// Forgets an event that was skipped.
+    pub(super) fn remove(&mut self, position: Position) {
+        self.leases.remove(&position);
+        self.waiting.remove(&position);
+    }
+
+    /// Only these instances are there.
+    pub(super) fn set_live_instances(&mut self, live_instances: &BTreeSet<String>) {
+        for lease in self.leases.values_mut() {
+            if !lease.holders.iter().any(|holder| live_instances.contains(holder)) {
+                lease.until_ms = 0;
+            }
+        }
+    }
+
+    /// When the next one is to be sent again, and which.
+    pub(super) fn next_expiry(&self) -> Option<(u64, Position)> {
+        self.waiting.keys().map(|position| (self.leases[position].until_ms, *position)).min()
+    }
+
+    /// What the next daemon has to know, if this one ends.
+    pub(super) fn leases(&self) -> impl Iterator<Item = (Position, &DeliveryLease)> {
+        self.leases.iter().map(|(position, lease)| (*position, lease))
+    }
+
+    /// The subscription begins anew, and comes to each event again.
+    pub(super) fn reset(&mut self) {
+        self.waiting.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use synod_delivery::OpenRecord;
+
+    use super::*;
+
+    fn checkpoint(lease: &[(u64, u64, u64)]) -> Checkpoint {
+        let open = lease.iter().map(|(position, since_ms, until_ms)| {
+            let holders = ["old".to_owned()].into();
+            let lease = Some(DeliveryLease { since_ms: *since_ms, until_ms: *until_ms, holders });
+            (Position::new(*position), OpenRecord { lease, ..OpenRecord::default() })
+        });
+        Checkpoint { open: open.collect(), ..Checkpoint::default() }
+    }
+
+    #[test]
+    fn resends_after_lease_expires_or_holder_exits() {
+        let sent = |position| DeliveryAttempt { position: Position::new(position), attempt: 1 };
+        let mut inherited =
+            InheritedLeases::new(stored_leases(&checkpoint(&[(1, 5, 10), (2, 5, 90)]), 6, 90));
+        assert!(
+            inherited.try_defer(6, sent(1))
+                && inherited.try_defer(6, sent(2))
+                && !inherited.try_defer(6, sent(3))
+        );
+        assert_eq!(
+            (inherited.pop_expired(9), inherited.next_expiry()),
+            (None, Some((10, Position::new(1))))
+        );
+        assert_eq!((inherited.pop_expired(10), inherited.pop_expired(10)), (Some(sent(1)), None));
+        assert!(!inherited.try_defer(11, sent(1)), "once is enough");
+        inherited.set_live_instances(&["old", "new"].map(String::from).into());
+        assert_eq!(inherited.pop_expired(11), None);
+        inherited.set_live_instances(&["new"].map(String::from).into());
+        assert_eq!(inherited.pop_expired(11), Some(sent(2)));
+        assert_eq!(inherited.leases().count(), 0);
+    }
+
+    #[test]
+    fn clamps_leases_from_the_future() {
+        let ahead = checkpoint(&[(1, 5000, 5010)]);
+        let times: Vec<_> = stored_leases(&ahead, 100, 10)
+            .map(|(_, lease)| (lease.since_ms, lease.until_ms))
+            .collect();
+        assert_eq!(times, [(100, 110)]);
+    }
+}

@@ -1,0 +1,47 @@
+//! Brings events to services by HTTP, in the binary mode of CloudEvents.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http::header::HeaderValue;
+use synod_caller::{CallOutcome, ServiceClient, ServiceRequest};
+
+use crate::rebuild_subscription;
+use crate::transport::{PushRequest, PushResult, PushTransport};
+
+/// What is read of an answer.
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
+
+/// Brings events to services.
+#[must_use]
+pub fn http_transport(client: ServiceClient) -> PushTransport {
+    Arc::new(move |request| {
+        let client = client.clone();
+        Box::pin(async move { push(&client, &request).await })
+    })
+}
+
+async fn push(client: &ServiceClient, request: &PushRequest) -> PushResult {
+    let target = request.subscription.to.as_ref().expect("what has none is pulled");
+    // One that fills the directory of a rebuild is reached past the gateway.
+    let address = rebuild_subscription::standby_address(target)
+        .unwrap_or_else(|| client.address(&request.app, target));
+    let mut headers = request.event.headers();
+    let name = rebuild_subscription::base_name(&request.subscription.name);
+    headers.insert("synod-subscription", HeaderValue::from_str(name).expect("names are ASCII"));
+    headers.insert("synod-attempt", HeaderValue::from(request.attempt));
+    let call = ServiceRequest {
+        headers,
+        body: Bytes::copy_from_slice(request.event.body()),
+        timeout: request.subscription.timeout,
+        response_max: RESPONSE_BYTES_MAX,
+    };
+    match client.post(address, target, call).await {
+        CallOutcome::Unavailable { reason } => PushResult::Unavailable { reason },
+        CallOutcome::Response { status, retry_after, body, .. } => {
+            PushResult::Response { status, retry_after, text: body.summary(status, target) }
+        }
+        CallOutcome::ConnectionFailed { reason } => PushResult::ConnectionFailed { reason },
+        CallOutcome::TimedOut { reason } => PushResult::TimedOut { reason },
+    }
+}

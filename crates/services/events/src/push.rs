@@ -1,0 +1,220 @@
+//! Delivers the events of all apps that live on a node.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use synod_controller::StoreBackoff;
+use synod_jobs::{AppRecord, Residents};
+use synod_spec::App;
+use synod_store::{BoxFuture, KeyspaceId, Store};
+use synod_task::{TaskKind, Tasks};
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+
+use crate::dispatcher::{DispatchContext, Dispatcher, UnixClock};
+use crate::dispatcher_registry::DispatcherRegistry;
+use crate::rebuilds::RebuildController;
+use crate::transport::PushTransport;
+use crate::{AppKeyspaces, retention, schedules, timers};
+
+/// What waits for the task of an app. It takes each at once.
+const REQUEST_QUEUE_LEN: usize = 64;
+
+/// What delivering events needs.
+pub struct DeliveryService {
+    /// Where the events are.
+    pub store: Arc<dyn Store>,
+    /// The keyspaces of the apps.
+    pub keyspaces: AppKeyspaces,
+    /// The node; its daemon delivers to the apps whose `up` was called there.
+    pub node: String,
+    /// Brings events to services.
+    pub transport: PushTransport,
+    /// Milliseconds since the Unix epoch.
+    pub now_ms: UnixClock,
+    /// What else is done for each of these apps.
+    pub extension: AppExtension,
+    pub(crate) dispatchers: DispatcherRegistry,
+}
+
+/// What else is done for an app, until its tasks are cancelled.
+pub type AppExtension = Arc<dyn Fn(LocalApp) -> BoxFuture<'static, ()> + Send + Sync>;
+
+/// An app that lives on a node.
+pub struct LocalApp {
+    /// What its newest manifest says.
+    pub app: watch::Receiver<Arc<App>>,
+    /// Where it keeps what belongs to it.
+    pub keyspace: KeyspaceId,
+    /// Cancelled when the app, or the daemon, ends.
+    pub tasks: Tasks,
+}
+
+/// An app whose events are delivered.
+struct AppTask {
+    app: watch::Sender<Arc<App>>,
+    tasks: Tasks,
+    /// Whether the app was taken down, and not only left to the next daemon.
+    is_down: Arc<AtomicBool>,
+}
+
+impl DeliveryService {
+    /// Delivers until `tasks` is cancelled.
+    pub fn run(self, tasks: Tasks) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut backoff = StoreBackoff::default();
+            while let Err(error) = self.keyspaces.load_all().await {
+                tracing::warn!(%error, "events can't be delivered yet");
+                tokio::select! {
+                    biased;
+                    () = tasks.cancelled() => return,
+                    () = backoff.wait() => {}
+                }
+            }
+            let mut local_apps = Residents::new(Arc::clone(&self.store), &self.node);
+            let mut keyspaces = self.keyspaces.subscribe();
+            let mut apps: BTreeMap<String, Arc<AppRecord>> = BTreeMap::new();
+            let mut running: BTreeMap<String, AppTask> = BTreeMap::new();
+            loop {
+                tokio::select! {
+                    biased;
+                    () = tasks.cancelled() => return,
+                    now = local_apps.next() => apps.clone_from(now),
+                    Ok(()) = keyspaces.changed() => {}
+                }
+                let used = keyspaces.borrow_and_update().clone();
+                // An app that publishes nothing, and listens to nothing, costs nothing.
+                let with_events = |name: &String| {
+                    let app = &apps.get(name)?.app;
+                    let has_events = used.contains_key(name)
+                        || !app.subscriptions.is_empty()
+                        || !app.sagas.is_empty()
+                        || !app.schedules.is_empty();
+                    has_events.then_some(app)
+                };
+                running.retain(|name, running| {
+                    let keep = with_events(name).is_some();
+                    if !keep {
+                        self.dispatchers.set(name, None);
+                        running.is_down.store(true, Ordering::Release);
+                        running.tasks.cancel();
+                    }
+                    keep
+                });
+                for app in apps.keys().filter_map(with_events) {
+                    match running.get(&app.name) {
+                        Some(running) => drop(running.app.send_if_modified(|current| {
+                            let differs = **current != *app;
+                            if differs {
+                                *current = Arc::new(app.clone());
+                            }
+                            differs
+                        })),
+                        None => {
+                            let started = self.spawn_app(Arc::new(app.clone()), tasks.child());
+                            running.insert(app.name.clone(), started);
+                        }
+                    }
+                }
+            }
+        })
+    }
+
+    fn spawn_app(&self, app: Arc<App>, tasks: Tasks) -> AppTask {
+        let (requests, receiver) = mpsc::channel(REQUEST_QUEUE_LEN);
+        self.dispatchers.set(&app.name, Some(requests));
+        let name = app.name.clone();
+        let (app, apps) = watch::channel(app);
+        let (store, keyspaces) = (Arc::clone(&self.store), self.keyspaces.clone());
+        let (transport, now_ms) = (Arc::clone(&self.transport), Arc::clone(&self.now_ms));
+        let (dispatchers, extension) = (self.dispatchers.clone(), Arc::clone(&self.extension));
+        let shutdown = tasks.child();
+        let is_down = Arc::new(AtomicBool::new(false));
+        let keep_leases = {
+            let (shutdown, is_down) = (tasks.child(), Arc::clone(&is_down));
+            async move {
+                shutdown.cancelled().await;
+                !is_down.load(Ordering::Acquire)
+            }
+        };
+        tasks.spawn(TaskKind::transient("events-of-app").graceful(), async move {
+            let Some(keyspace) = open_keyspace(&keyspaces, &name, &shutdown).await else { return };
+            let clock = monotonic_clock(&now_ms);
+            let local_app = LocalApp { app: apps.clone(), keyspace, tasks: shutdown.child() };
+            let extension = extension(local_app);
+            let context =
+                DispatchContext::new(&name, keyspace, Arc::clone(&store), transport, clock);
+            let rebuilds = RebuildController::new(&name, keyspace, &store, &dispatchers);
+            let Some(views) = rebuilds.spawn(apps.clone(), &shutdown).await else { return };
+            let dispatcher = Dispatcher::new(context).run(views, receiver, keep_leases);
+            let background = async {
+                tokio::select! {
+                    () = shutdown.cancelled() => {}
+                    () = timers::run(Arc::clone(&store), keyspace, Arc::clone(&now_ms)) => {}
+                    () = run_schedules(&store, keyspace, apps.clone(), &now_ms) => {}
+                    () = retention::run(Arc::clone(&store), keyspace, apps) => {}
+                }
+            };
+            tokio::join!(dispatcher, background, extension);
+        });
+        AppTask { app, tasks, is_down }
+    }
+}
+
+/// A clock that never goes back: while the given one is behind, it goes on by itself. So pauses are as long as they are
+/// meant to be, whoever sets the machine's clock.
+fn monotonic_clock(now_ms: &UnixClock) -> UnixClock {
+    let now_ms = Arc::clone(now_ms);
+    let last = Mutex::new((0, Instant::now()));
+    Arc::new(move || {
+        let mut last = last.lock().unwrap_or_else(PoisonError::into_inner);
+        let elapsed_ms = u64::try_from(last.1.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let now = now_ms().max(last.0 + elapsed_ms);
+        if now > last.0 {
+            *last = (now, Instant::now());
+        }
+        now
+    })
+}
+
+/// The keyspace of an app, as soon as the store gives it; `None` when `ends` does first.
+async fn open_keyspace(
+    keyspaces: &AppKeyspaces,
+    app: &str,
+    shutdown: &Tasks,
+) -> Option<KeyspaceId> {
+    let mut backoff = StoreBackoff::default();
+    let open = async {
+        loop {
+            match keyspaces.get_or_create(app).await {
+                Ok(keyspace) => return keyspace,
+                Err(error) => {
+                    tracing::warn!(app, %error, "its events can't be delivered yet");
+                    backoff.wait().await;
+                }
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        () = shutdown.cancelled() => None,
+        keyspace = open => Some(keyspace),
+    }
+}
+
+/// Publishes what the schedules of an app bring, by its newest manifest.
+async fn run_schedules(
+    store: &Arc<dyn Store>,
+    keyspace: KeyspaceId,
+    mut apps: watch::Receiver<Arc<App>>,
+    now_ms: &UnixClock,
+) {
+    loop {
+        let app = apps.borrow_and_update().clone();
+        tokio::select! {
+            () = schedules::run(Arc::clone(store), keyspace, app, Arc::clone(now_ms)) => {}
+            changed = apps.changed() => if changed.is_err() { std::future::pending().await }
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! What is delivered while read models are rebuilt.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use synod_jobs::{InstanceReport, ServiceStatus};
+use synod_spec::{App, Listener};
+
+use crate::app_view::DispatchView;
+use crate::consumers::{Consumers, live_instance_id};
+use crate::rebuild_subscription::rebuild_spec;
+
+/// The app and its services as they stand now.
+pub(super) fn build_view(
+    app: &App,
+    services: &[ServiceStatus],
+    paused: &BTreeSet<String>,
+) -> DispatchView {
+    let consumers =
+        services.iter().map(|service| (service.name.clone(), Consumers::from_status(service)));
+    let live_instances =
+        services.iter().flat_map(|service| service.instances.iter().filter_map(live_instance_id));
+    let (consumers, live_instances) = (consumers.collect(), Arc::new(live_instances.collect()));
+    DispatchView { app: Arc::new(served_app(app, services, paused)), consumers, live_instances }
+}
+
+/// The app with the subscriptions that are served now. `ripe` are the services whose next directory lacks only what
+/// the present one was told last: that one is told nothing more.
+///
+/// Nor is anybody while two directories take requests: which of the two an event would reach is left to the gateway.
+fn served_app(app: &App, services: &[ServiceStatus], paused: &BTreeSet<String>) -> App {
+    let mut served = app.clone();
+    for base in app.subscriptions.values() {
+        let Some(to) = &base.to else { continue };
+        let Some(service) = services.iter().find(|service| service.name == to.service) else {
+            continue;
+        };
+        if let Some(directory) = service.directories.next {
+            let rebuild = rebuild_spec(base, directory, find_standby(service, directory, to));
+            served.subscriptions.insert(rebuild.name.clone(), rebuild);
+        }
+        if paused.contains(&service.name) || serves_old_directory(service) {
+            served.subscriptions.remove(&base.name);
+        }
+    }
+    served
+}
+
+/// Where the instance that fills the directory takes events.
+fn find_standby(service: &ServiceStatus, directory: u32, to: &Listener) -> Option<SocketAddr> {
+    let standbys = service.instances.iter().filter(|report| report.instance.directory == directory);
+    standbys.filter_map(|report| report.status.as_ref()).find_map(|status| {
+        let port = status.ports.get(&to.port)?;
+        Some(SocketAddr::new(status.standby?, *port))
+    })
+}
+
+/// Whether requests may still reach an instance of a directory that was current before.
+fn serves_old_directory(service: &ServiceStatus) -> bool {
+    let current = service.directories.current;
+    service.instances.iter().any(|InstanceReport { instance, status }| {
+        let observed = synod_placement::ObservedInstance { instance, status: status.as_ref() };
+        instance.directory < current && observed.may_serve()
+    })
+}

@@ -1,0 +1,182 @@
+//! What is kept of subscriptions in an app's keyspace.
+//!
+//! | key | value |
+//! |---|---|
+//! | `subscriptions/<name>` | the [`Checkpoint`] |
+//! | `dead/<name>/<position, 20 digits>` | a [`DeadLetter`] |
+//! | `copies/<position, 20 digits>/<name>` | an event that is tried again and may be removed meanwhile, as JSON |
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use synod_base::Bytes;
+use synod_controller::{CorruptValueError, FIRST_FORMAT, decode, encode};
+use synod_delivery::{Checkpoint, DeliveryLease, KeyBacklog, OpenRecord, RemovedRange};
+use synod_store::{Error, KeyRange, KeyValue, Op, Position, Store, StoredRecord, Txn, TxnResponse};
+
+use crate::AppKeyspaces;
+
+/// The beginning of the keys of checkpoints.
+pub(crate) const CHECKPOINTS_PREFIX: &str = "subscriptions/";
+
+/// The key of a subscription's checkpoint.
+pub(crate) fn checkpoint_key(name: &str) -> String {
+    format!("{CHECKPOINTS_PREFIX}{name}")
+}
+
+/// The beginning of the keys of a subscription's dead letters.
+pub(crate) fn dead_letters_prefix(name: &str) -> String {
+    format!("dead/{name}/")
+}
+
+pub(crate) fn dead_letter_key(name: &str, position: Position) -> String {
+    format!("{}{:020}", dead_letters_prefix(name), position.get())
+}
+
+/// The keys of a subscription's dead letters from this position on.
+pub(crate) fn dead_letters_from(name: &str, position: Position) -> KeyRange {
+    let end = dead_letter_key(name, Position::new(u64::MAX));
+    KeyRange::Span(dead_letter_key(name, position).into(), end.into())
+}
+
+/// The beginning of the keys of an event's copies.
+pub(crate) fn copies_prefix(position: Position) -> String {
+    format!("copies/{:020}/", position.get())
+}
+
+/// The key of the copy of an event that a subscription tries again.
+pub(crate) fn copy_key(name: &str, position: Position) -> String {
+    format!("{}{name}", copies_prefix(position))
+}
+
+/// An event that a subscriber refused, or that was given up.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct DeadLetter {
+    /// Where the event is.
+    pub position: u64,
+    /// What the subscriber said last.
+    pub reason: String,
+    /// How often it was tried since the daemon began.
+    pub attempts: u32,
+    /// Since when it had failed, in milliseconds since the Unix epoch; `None` for one that was refused at once.
+    pub since_ms: Option<u64>,
+    /// When it was refused or given up.
+    pub at_ms: u64,
+    /// The event, in the structured form of CloudEvents, as it was written.
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::CloudEvent>"))]
+    pub event: Box<RawValue>,
+}
+
+impl DeadLetter {
+    /// The event of a record as JSON; null when it is none.
+    pub(crate) fn event_json(appended: &StoredRecord) -> Box<RawValue> {
+        let mut json = Vec::new();
+        crate::event::write_record_json(appended, &mut json);
+        serde_json::from_slice(&json).unwrap_or_else(|_| RawValue::NULL.to_owned())
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct StoredCheckpoint {
+    done: u64,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    open: BTreeMap<u64, StoredOpenRecord>,
+    /// By key: from where on its events wait, and about how many.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(rename = "behind")]
+    backlogs: BTreeMap<String, (u64, u64)>,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    moves: u32,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    copies: BTreeSet<u64>,
+    /// The first and the last event that was removed too early, and when that was noticed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    removed: Option<(u64, u64, u64)>,
+}
+
+fn is_zero(number: &u32) -> bool {
+    *number == 0
+}
+
+#[derive(Serialize, Deserialize)]
+struct StoredOpenRecord {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    since_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    held: bool,
+    /// Since when, and until when at the latest, somebody is at work on it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "lent")]
+    lease: Option<(u64, u64)>,
+    /// The instances of which one is.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(rename = "by")]
+    holders: Vec<String>,
+}
+
+/// Commits a transaction that writes a checkpoint. The quota applies only if it also stores dead letters or copies.
+pub(crate) async fn commit_checkpoint(store: &dyn Store, txn: Txn) -> Result<TxnResponse, Error> {
+    let puts = txn.then.iter().filter(|op| matches!(op, Op::Put(_))).count();
+    if puts == 1 { AppKeyspaces::commit_reserved(store, txn).await } else { store.txn(txn).await }
+}
+
+pub(crate) fn encode_checkpoint(checkpoint: &Checkpoint) -> Vec<u8> {
+    let Checkpoint { done, open, backlogs, moves, copies, removed } = checkpoint;
+    let open = open.iter().map(|(position, open)| {
+        let OpenRecord { since_ms, is_held: held, lease } = open;
+        let holders = lease.as_ref().map_or_else(Vec::new, |lease| lease.holders.to_vec());
+        let lease = lease.as_ref().map(|lease| (lease.since_ms, lease.until_ms));
+        (position.get(), StoredOpenRecord { since_ms: *since_ms, held: *held, lease, holders })
+    });
+    let backlogs = backlogs.iter().map(|(key, KeyBacklog { from, count })| {
+        (String::from_utf8_lossy(key).into_owned(), (from.get(), *count))
+    });
+    let (open, backlogs) = (open.collect(), backlogs.collect());
+    let copies = copies.iter().map(|position| position.get()).collect();
+    let removed =
+        removed.map(|RemovedRange { first, last, at_ms }| (first.get(), last.get(), at_ms));
+    encode_value(&StoredCheckpoint {
+        done: done.get(),
+        open,
+        backlogs,
+        moves: *moves,
+        copies,
+        removed,
+    })
+}
+
+pub(crate) fn decode_checkpoint(kv: &KeyValue) -> Result<Checkpoint, CorruptValueError> {
+    let StoredCheckpoint { done, open, backlogs, moves, copies, removed } = decode_value(kv)?;
+    let open = open.into_iter().map(|(position, stored)| {
+        let StoredOpenRecord { since_ms, held, lease, holders } = stored;
+        let lease = lease.map(|(since_ms, until_ms)| DeliveryLease {
+            since_ms,
+            until_ms,
+            holders: holders.into(),
+        });
+        (Position::new(position), OpenRecord { since_ms, is_held: held, lease })
+    });
+    let backlogs = backlogs.into_iter().map(|(key, (from, count))| {
+        (Bytes::from(key), KeyBacklog { from: Position::new(from), count })
+    });
+    let (open, backlogs) = (open.collect(), backlogs.collect());
+    let copies = copies.into_iter().map(Position::new).collect();
+    let removed = removed.map(|(first, last, at_ms)| {
+        let [first, last] = [first, last].map(Position::new);
+        RemovedRange { first, last, at_ms }
+    });
+    Ok(Checkpoint { done: Position::new(done), open, backlogs, moves, copies, removed })
+}
+
+pub(crate) fn encode_value(value: &impl Serialize) -> Vec<u8> {
+    encode(FIRST_FORMAT, value).expect("text and numbers have a JSON form")
+}
+
+pub(crate) fn decode_value<T: serde::de::DeserializeOwned>(
+    kv: &KeyValue,
+) -> Result<T, CorruptValueError> {
+    decode(FIRST_FORMAT, &kv.value)
+        .map_err(|error| CorruptValueError::new(kv.key.to_text_lossy(), &error))
+}

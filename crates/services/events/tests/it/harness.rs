@@ -1,0 +1,227 @@
+//! An app with subscriptions, and services that the tests play.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use synod_events::{AppKeyspaces, CloudEvent, PushRequest, PushResult, Subscriptions};
+use synod_jobs::{Apply, Jobs, StatusUpdate, StatusWriter, keys};
+use synod_manifest::{ManifestOptions, parse};
+use synod_placement::{Desired, Instance, InstanceStatus, Phase};
+use synod_spec::App;
+use synod_store::{Append, KeyspaceId, Op, OpResponse, Put, SYNOD, Store, Txn};
+use synod_task::Tasks;
+use synod_testkit::MemoryStore;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+
+pub(crate) const OK: PushResult =
+    PushResult::Response { status: 200, retry_after: None, text: String::new() };
+
+pub(crate) fn http_status(status: u16) -> PushResult {
+    PushResult::Response { status, retry_after: None, text: format!("it is {status}") }
+}
+
+/// 2023-11-14T22:13:20Z, when each test begins.
+const START_MS: u64 = 1_700_000_000_000;
+
+/// What is left when a daemon has ended.
+pub(crate) struct StoppedHarness {
+    store: Arc<dyn Store>,
+    started: Instant,
+}
+
+impl StoppedHarness {
+    /// Sets the clock to so long after the beginning.
+    pub(crate) fn set_clock(&mut self, elapsed: Duration) {
+        self.started = Instant::now() - elapsed;
+    }
+}
+
+/// An event that a service has to answer.
+pub(crate) struct PendingPush {
+    pub(crate) request: PushRequest,
+    reply: oneshot::Sender<PushResult>,
+}
+
+impl PendingPush {
+    /// What tells deliveries apart: `SUBSCRIPTION EVENT ATTEMPT`.
+    pub(crate) fn label(&self) -> String {
+        let PushRequest { subscription, attempt, event, .. } = &self.request;
+        format!("{} {} {attempt}", subscription.name, event.id())
+    }
+
+    pub(crate) fn reply(self, reply: PushResult) {
+        let _ = self.reply.send(reply);
+    }
+}
+
+pub(crate) struct EventsHarness {
+    pub(crate) store: Arc<dyn Store>,
+    started: Instant,
+    /// How far the wall clock has been set forward.
+    pub(crate) ahead_ms: Arc<AtomicU64>,
+    pub(crate) subscriptions: Subscriptions,
+    pub(crate) app: App,
+    /// How many instances ended by themselves before the next one that [stands](Self::stand).
+    pub(crate) crashes: u32,
+    deliveries: mpsc::UnboundedReceiver<PendingPush>,
+    tasks: Tasks,
+}
+
+impl EventsHarness {
+    /// An app with a service `mail` and these subscriptions.
+    pub(crate) async fn new(manifest: &str) -> Self {
+        let store: Arc<dyn Store> = Arc::new(MemoryStore::new());
+        Self::restart(StoppedHarness { store, started: Instant::now() }, manifest).await
+    }
+
+    /// The same over what an earlier one left.
+    pub(crate) async fn restart(state: StoppedHarness, manifest: &str) -> Self {
+        let text =
+            format!("app = 'shop'\n[service.mail]\nrun = 'x'\nports.http = 'auto'\n{manifest}");
+        let app =
+            parse(&text, Path::new("/app.toml"), &ManifestOptions::default()).expect("a manifest");
+        let StoppedHarness { store, started } = state;
+        let ahead_ms = Arc::new(AtomicU64::new(0));
+        let ahead = Arc::clone(&ahead_ms);
+        let now_ms = move || {
+            START_MS
+                + ahead.load(Ordering::Relaxed)
+                + u64::try_from(started.elapsed().as_millis()).unwrap()
+        };
+        let keyspaces = AppKeyspaces::new(Arc::clone(&store));
+        let subscriptions = Subscriptions::new(Arc::clone(&store), keyspaces, Arc::new(now_ms));
+        let (sender, deliveries) = mpsc::unbounded_channel();
+        let transport = move |request| {
+            let (reply, replied) = oneshot::channel();
+            let _ = sender.send(PendingPush { request, reply });
+            let reply = async {
+                replied.await.unwrap_or(PushResult::ConnectionFailed { reason: "gone".into() })
+            };
+            Box::pin(reply) as synod_store::BoxFuture<'static, PushResult>
+        };
+        let tasks = Tasks::new();
+        let run = subscriptions.delivery_service("here", Arc::new(transport)).run(tasks.child());
+        tokio::spawn(run);
+        let mut harness =
+            Self { store, started, ahead_ms, subscriptions, app, crashes: 0, deliveries, tasks };
+        harness.apply().await;
+        harness
+    }
+
+    pub(crate) async fn apply(&mut self) {
+        let (builds, sources) = Default::default();
+        let (orphan_after_ms, force, on_save) = (None, false, false);
+        let app = self.app.clone();
+        let apply = Apply { app, builds, sources, orphan_after_ms, force, on_save };
+        Jobs::new(Arc::clone(&self.store)).apply(&apply).await.expect("it is applied");
+        self.subscriptions.activate(&self.app).await.expect("they begin");
+    }
+
+    pub(crate) async fn keyspace(&self) -> KeyspaceId {
+        AppKeyspaces::new(Arc::clone(&self.store)).get_or_create("shop").await.unwrap()
+    }
+
+    /// Publishes an event. Its id is its type and subject.
+    pub(crate) async fn publish(&self, kind: &str, subject: &str) -> u64 {
+        let event = CloudEvent::new(&format!("{kind}/{subject}"), "/test", kind).unwrap();
+        let event = event.with("subject", subject).unwrap();
+        let append = Append::new(self.keyspace().await, event.stream(), vec![event.to_record()]);
+        let response = self.store.txn(Txn::new(vec![Op::Append(append)])).await.unwrap();
+        let OpResponse::Append { positions, .. } = &response.responses[0] else {
+            panic!("appended")
+        };
+        positions[0].get()
+    }
+
+    /// Has the instance of a service that owns this directory, and began now, stand so.
+    pub(crate) async fn set_instance(
+        &self,
+        service: &str,
+        directory: u32,
+        phase: Phase,
+        ready: bool,
+    ) {
+        let id = format!("{service}-0-{}", directory + 1);
+        let instance = Instance {
+            id: id.clone(),
+            app: "shop".into(),
+            service: service.into(),
+            slot: 0,
+            version: "1".into(),
+            restart_nonce: 0,
+            directory,
+            node: Some("here".into()),
+            desired: Desired::Run,
+            on_standby: false,
+            wait_reasons: Vec::new(),
+            failures: 0,
+            restarts: self.crashes,
+            not_before_ms: 0,
+            created_ms: 1,
+            previous_exit: None,
+        };
+        let key = keys::instance("shop", &id);
+        let value = keys::encode(&key, &instance).unwrap();
+        self.store.txn(Txn::new(vec![Op::Put(Put::new(SYNOD, key, value))])).await.unwrap();
+        let is_standby = phase == Phase::Running && !ready;
+        let status = InstanceStatus {
+            files_unchanged: false,
+            id,
+            phase,
+            ready,
+            standby: is_standby.then_some(Ipv4Addr::LOCALHOST.into()),
+            reason: None,
+            pid: None,
+            ports: BTreeMap::from([("http".into(), 9)]),
+            started_ms: Some(START_MS + u64::try_from(self.started.elapsed().as_millis()).unwrap()),
+            ready_ms: None,
+            exit: None,
+        };
+        let update = StatusUpdate { app: "shop".into(), status };
+        StatusWriter::new(self.store.clone()).write(&[update]).await.unwrap();
+    }
+
+    /// The next event that a service is sent.
+    pub(crate) async fn next_push(&mut self) -> PendingPush {
+        let next = tokio::time::timeout(Duration::from_secs(24 * 3600), self.deliveries.recv());
+        next.await.expect("one comes").expect("the deliveries go on")
+    }
+
+    /// Takes so many events, and says which.
+    pub(crate) async fn accept(&mut self, count: usize) -> Vec<String> {
+        let mut names = Vec::new();
+        for _ in 0..count {
+            let delivery = self.next_push().await;
+            names.push(delivery.label());
+            delivery.reply(OK);
+        }
+        names
+    }
+
+    /// Checks that nothing is sent within a minute.
+    pub(crate) async fn assert_idle(&mut self) {
+        let unexpected =
+            tokio::time::timeout(Duration::from_secs(60), self.deliveries.recv()).await;
+        // A daemon that has ended sends nothing, either.
+        let unexpected = unexpected.ok().flatten().map(|unexpected| unexpected.label());
+        assert_eq!(unexpected, None);
+    }
+
+    /// Tells the daemon to end. It waits a little for what is on its way.
+    pub(crate) async fn start_shutdown(&self) {
+        self.tasks.cancel();
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+
+    /// Ends the deliveries as a daemon does that is told to end.
+    pub(crate) async fn stop(self) -> StoppedHarness {
+        let overdue = self.tasks.shutdown(Duration::from_secs(10)).await;
+        assert!(overdue.0.is_empty(), "{overdue:?}");
+        StoppedHarness { store: self.store, started: self.started }
+    }
+}
