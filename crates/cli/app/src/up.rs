@@ -19,7 +19,7 @@ use synod_cli_session::{Session, of_apps, pending};
 use synod_client::Client;
 use synod_daemon::launch;
 use synod_datadir::{Chosen, StoreChoice, taken_down};
-use synod_jobs::{Apply, Sources};
+use synod_jobs::{ApplyParams, Sources};
 use synod_operation::{FailureKind, Interrupts, kind_of};
 use synod_spec::App;
 use synod_term::Exit;
@@ -214,7 +214,7 @@ async fn start_or_change(
     let orphan_after_ms =
         orphan_after.map(|after| u64::try_from(after.as_millis()).unwrap_or(u64::MAX));
     let (builds, sources) = Default::default();
-    let wanted = Apply { app, builds, sources, orphan_after_ms, force, on_save: false };
+    let wanted = ApplyParams { app, builds, sources, orphan_after_ms, force, on_save: false };
     apply(session, wanted, &seen, turn, when, interrupts).await
 }
 
@@ -231,7 +231,7 @@ struct Started {
 /// services stays.
 async fn apply(
     session: &Session,
-    wanted: Apply,
+    wanted: ApplyParams,
     seen: &App,
     turn: Turn,
     when: When,
@@ -260,7 +260,7 @@ async fn apply(
     crashed::name_redone(&redone, &mut plan);
     crashed::replace(&client, seen, &found.sources, &mut plan).await?;
     let named = surroundings::named(&call.apply.app);
-    plan.passed_over.retain(|name| !named.contains(name));
+    plan.ignored_variables.retain(|name| !named.contains(name));
     terminal.say(&plan.to_string());
     // A new name is a change, and the daemon reads every instance for the list of apps.
     if !plan.is_empty() {

@@ -130,7 +130,7 @@ async fn declare_app(store: &MemoryStore) {
     put(store, &keys::job("bench", "web"), &job).await;
 }
 
-async fn put<T: synod_jobs::format::Stored>(store: &MemoryStore, key: &str, value: &T) {
+async fn put<T: synod_jobs::format::StoredValue>(store: &MemoryStore, key: &str, value: &T) {
     let put = Put::new(SYNOD, key, keys::encode(key, value).unwrap());
     store.txn(Txn::new(vec![Op::Put(put)])).await.unwrap();
 }

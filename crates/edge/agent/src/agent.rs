@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_jobs::{Assignment, AssignmentChange, Assignments, StatusWriter};
+use synod_jobs::{Assignment, AssignmentChange, AssignmentWatch, StatusWriter};
 use synod_logs::SegmentLimits;
 use synod_placement::{Desired, InstanceStatus, Node, Phase};
 use synod_registry::{Addresses, NODE_LEASE_TTL, NodeLease, Registry};
@@ -161,7 +161,8 @@ impl Agent {
             let _end = CancelOnDrop(tasks.clone());
             let store = options.store.clone();
             let lease = Arc::new(NodeLease::grant(store.clone(), options.lease_ttl).await?);
-            let (found, mut assignments) = Assignments::open(store.clone(), &options.node).await?;
+            let (found, mut assignments) =
+                AssignmentWatch::open(store.clone(), &options.node).await?;
             let writer = assignments.writer();
             let statuses = Arc::new(Statuses::default());
 
@@ -206,7 +207,7 @@ impl Agent {
                 ended: BTreeMap::new(),
                 finished,
             };
-            agent.context.surroundings.remove_left(|id| assignments.may_need(id));
+            agent.context.surroundings.remove_left(|id| assignments.may_need_environment(id));
             agent.begin(found, &assignments)?;
             if let Some(passes) = &agent.context.passes {
                 passes.are_complete();
@@ -229,7 +230,7 @@ impl Agent {
     }
 
     /// Takes up what is assigned and what is found on disk.
-    fn begin(&mut self, assigned: Vec<Assignment>, known: &Assignments) -> Result<(), Error> {
+    fn begin(&mut self, assigned: Vec<Assignment>, known: &AssignmentWatch) -> Result<(), Error> {
         for assignment in assigned {
             let key = (assignment.instance.app.clone(), assignment.instance.id.clone());
             self.assignments.insert(key, assignment);
@@ -249,14 +250,14 @@ impl Agent {
     }
 
     /// Takes up an instance that was started before.
-    fn take_up(&mut self, directory: &InstanceDirectory, known: &Assignments) {
+    fn take_up(&mut self, directory: &InstanceDirectory, known: &AssignmentWatch) {
         let Some(key) = directory.names() else { return };
         let record = directory.assignment::<AssignmentRecord>().unwrap_or_else(|error| {
             let path = directory.path().display();
             tracing::warn!(%path, %error, "an instance's record can't be read");
             None
         });
-        let left_alone = known.left_alone(&key.0);
+        let left_alone = known.statuses_if_unreadable(&key.0);
         let Some(record) = record else {
             // What is assigned is looked for when it is settled.
             if left_alone.is_none() && !self.assignments.contains_key(&key) {
@@ -298,7 +299,7 @@ impl Agent {
                 self.delete_unneeded(&key.0, &service);
                 key
             }
-            AssignmentChange::Unneeded { surroundings } => {
+            AssignmentChange::EnvironmentUnused { environment_id: surroundings } => {
                 return self.context.surroundings.remove(&surroundings);
             }
             AssignmentChange::Readable { app } => {

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use synod_jobs::{Assignments, StatusUpdate, WriteError};
+use synod_jobs::{AssignmentWatch, StatusUpdate, StatusWriteError};
 use synod_placement::InstanceStatus;
 use synod_shim::InstanceDirectory;
 use synod_store::Store;
@@ -19,8 +19,8 @@ pub async fn tell_lost(
     store: Arc<dyn Store>,
     node: &str,
     data_dir: &Path,
-) -> Result<(), WriteError> {
-    let (assigned, assignments) = Assignments::open(store, node).await?;
+) -> Result<(), StatusWriteError> {
+    let (assigned, assignments) = AssignmentWatch::open(store, node).await?;
     let lost = assigned.into_iter().filter_map(|assignment| {
         let app = assignment.instance.app.clone();
         let status = assignment.status.filter(|status| status.ready)?;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use synod_agent::CallerEnvironment;
-use synod_jobs::{Apply, Sources};
+use synod_jobs::{ApplyParams, Sources};
 use synod_spec::App;
 
 /// A checked manifest, to be planned or applied.
@@ -50,7 +50,7 @@ pub struct ApplyBody {
 #[derive(Debug, Serialize)]
 pub struct ApplyRequest {
     #[serde(flatten)]
-    pub apply: Apply,
+    pub apply: ApplyParams,
     /// `None` for a 0.1.0 daemon.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub surroundings: Option<CallerEnvironment>,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use synod_jobs::AppRecord;
-use synod_jobs::format::Record;
+use synod_jobs::format::HasRepr;
 use synod_spec::Template;
 
 use crate::grants::digest;
@@ -35,7 +35,7 @@ pub(crate) struct Difference {
 impl Settings {
     pub(crate) fn of(record: &AppRecord) -> Self {
         let mut settings = Self::default();
-        let mut app = serde_json::to_value(record.app.to_form()).unwrap_or_default();
+        let mut app = serde_json::to_value(record.app.to_repr()).unwrap_or_default();
         for (name, service) in &record.app.services {
             let (path, form) = (format!("service.{name}"), &mut app["services"][name]);
             let words: Vec<_> = service.run.iter().map(Template::to_string).collect();

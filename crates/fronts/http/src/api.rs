@@ -182,7 +182,7 @@ impl Api {
         let Some(environment) = caller else { return Ok(self.jobs().on_node(&self.health().node)) };
         let call = self.surroundings().call(&self.health().node, environment);
         let call = call.map_err(|error| Problem::new(ProblemKind::Internal, error.to_string()))?;
-        Ok(self.jobs().called_by(Arc::new(call)))
+        Ok(self.jobs().with_caller(Arc::new(call)))
     }
 
     pub(crate) fn registry(&self) -> &Registry {

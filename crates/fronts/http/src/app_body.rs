@@ -2,7 +2,7 @@
 
 use synod_agent::{CallerEnvironment, Reference, references};
 use synod_api::ApplyBody;
-use synod_jobs::Apply;
+use synod_jobs::ApplyParams;
 use synod_jobs::format::NEWEST;
 use synod_rest::{Problem, ProblemKind, is_name};
 use synod_spec::App;
@@ -11,7 +11,7 @@ use synod_spec::App;
 pub(crate) fn validate(
     body: ApplyBody,
     own: &CallerEnvironment,
-) -> Result<(Apply, Option<CallerEnvironment>), Problem> {
+) -> Result<(ApplyParams, Option<CallerEnvironment>), Problem> {
     let ApplyBody { format, app, builds, sources, orphan_after_ms, surroundings, force, on_save } =
         body;
     if let Some(format) = format.filter(|format| *format > NEWEST) {
@@ -24,7 +24,7 @@ pub(crate) fn validate(
     check(&app).map_err(|detail| Problem::new(ProblemKind::InvalidBody, detail))?;
     check_surroundings(&app, surroundings.as_ref().unwrap_or(own))
         .map_err(|detail| Problem::new(ProblemKind::InvalidBody, detail))?;
-    let apply = Apply { app, builds, sources, orphan_after_ms, force, on_save };
+    let apply = ApplyParams { app, builds, sources, orphan_after_ms, force, on_save };
     Ok((apply, surroundings))
 }
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use http::StatusCode;
 use synod_agent::{CallerEnvironment, check_users, service_environment, service_urls};
 use synod_api::{AffectedServices, AppliedManifest, ApplyBody, RestartBody, ServiceUrls};
-use synod_jobs::{AppOverview, AppStatus, Apply, Files, Plan, StatusWatch};
+use synod_jobs::{AppFingerprints, AppOverview, AppStatus, ApplyParams, ApplyPlan, StatusWatch};
 use synod_rest::{
     AppName, Body, Json, LineSource, Problem, ProblemKind, ServiceName, ndjson_response,
 };
@@ -28,7 +28,7 @@ fn accepted(services: Vec<String>) -> Accepted {
 async fn runnable(
     api: &Api,
     body: ApplyBody,
-) -> Result<(Apply, Option<CallerEnvironment>), Problem> {
+) -> Result<(ApplyParams, Option<CallerEnvironment>), Problem> {
     let (apply, caller) = app_body::validate(body, api.surroundings().own())?;
     let checked =
         check_users(&apply.app).await.and_then(|()| api.subscriptions().check(&apply.app));
@@ -39,7 +39,7 @@ async fn runnable(
 pub(crate) async fn plan(
     State(api): State<Api>,
     Body(body): Body<ApplyBody>,
-) -> Result<Json<Plan>, Problem> {
+) -> Result<Json<ApplyPlan>, Problem> {
     let (apply, caller) = runnable(&api, body).await?;
     let mut plan = api.jobs_for(caller)?.plan(&apply).await?;
     plan.notes = notes(&api, &apply.app).await;
@@ -53,7 +53,7 @@ async fn notes(api: &Api, app: &App) -> Vec<String> {
 pub(crate) async fn apply(
     State(api): State<Api>,
     Body(body): Body<ApplyBody>,
-) -> Result<Json<Plan>, Problem> {
+) -> Result<Json<ApplyPlan>, Problem> {
     let (apply, caller) = runnable(&api, body).await?;
     let is_deserted = api.is_deserted().read().await;
     if *is_deserted {
@@ -72,7 +72,7 @@ pub(crate) async fn apply(
         }
     }
     let notes = notes(&api, &apply.app).await;
-    let plan = Plan { notes, ..api.jobs_for(caller)?.apply(&apply).await? };
+    let plan = ApplyPlan { notes, ..api.jobs_for(caller)?.apply(&apply).await? };
     // Before the answer: whatever is published after it reaches those who are new.
     api.subscriptions().activate(&apply.app).await?;
     if has_keyspace || apply.app.sagas.values().any(|saga| saga.on.is_some()) {
@@ -134,7 +134,7 @@ pub(crate) async fn restart_all(
     AppName(app): AppName,
     body: Bytes,
 ) -> Result<Accepted, Problem> {
-    Ok(accepted(api.jobs().restart_from(&app, None, &files(&body)).await?))
+    Ok(accepted(api.jobs().restart_with_files(&app, None, &files(&body)).await?))
 }
 
 pub(crate) async fn restart(
@@ -143,13 +143,14 @@ pub(crate) async fn restart(
     body: Bytes,
 ) -> Result<Accepted, Problem> {
     let service = Some(name.service.as_str());
-    Ok(accepted(api.jobs().restart_from(&name.app, service, &files(&body)).await?))
+    Ok(accepted(api.jobs().restart_with_files(&name.app, service, &files(&body)).await?))
 }
 
 /// The first release read no body, so any other one means nothing.
-fn files(body: &[u8]) -> Files {
+fn files(body: &[u8]) -> AppFingerprints {
     let body = serde_json::from_slice(body).ok();
-    body.map(|RestartBody { builds, sources }| Files { builds, sources }).unwrap_or_default()
+    body.map(|RestartBody { builds, sources }| AppFingerprints { builds, sources })
+        .unwrap_or_default()
 }
 
 pub(crate) async fn stop(State(api): State<Api>, name: ServiceName) -> Result<Accepted, Problem> {

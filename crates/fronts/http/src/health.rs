@@ -3,7 +3,7 @@
 use axum::extract::State;
 use http::StatusCode;
 use synod_api::{DaemonHealth, Shutdown, ShutdownParams, Version};
-use synod_jobs::{AppState, ReadError};
+use synod_jobs::{AppReadError, AppState};
 use synod_rest::{Json, Params, Problem};
 use synod_task::TaskKind;
 
@@ -33,7 +33,7 @@ pub(crate) async fn shutdown(
 }
 
 /// Whether the daemon runs for its apps only, and has none. Then it takes none any more.
-async fn is_deserted(api: &Api) -> Result<bool, ReadError> {
+async fn is_deserted(api: &Api) -> Result<bool, AppReadError> {
     // No app comes between the look and the end.
     let mut is_deserted = api.is_deserted().write().await;
     *is_deserted |= api.ends_when_idle() && api.jobs().apps().await?.is_empty();
@@ -44,7 +44,7 @@ async fn is_deserted(api: &Api) -> Result<bool, ReadError> {
 }
 
 /// Has the daemon end when the apps that are being taken down have gone, unless others stay.
-async fn end_with_the_last(api: Api) -> Result<(), ReadError> {
+async fn end_with_the_last(api: Api) -> Result<(), AppReadError> {
     for app in api.jobs().apps().await? {
         let mut watch = api.jobs().watch_status(&app.app).await?;
         while let Some(status) = watch.next().await? {

@@ -5,7 +5,7 @@ mod saga_notes;
 use axum::extract::State;
 use synod_api::PendingWork;
 use synod_events::Subscriptions;
-use synod_jobs::{Jobs, ReadError};
+use synod_jobs::{AppReadError, Jobs};
 use synod_rest::{AppName, Json, Problem};
 use synod_sagas::{SagaError, Sagas};
 use synod_spec::App;
@@ -18,7 +18,7 @@ pub(crate) async fn show(
 ) -> Result<Json<PendingWork>, Problem> {
     let keyspace = api.existing_keyspace(&name).await?;
     let app = match api.jobs().app(&name).await {
-        Err(ReadError::NotFound(_)) if keyspace.is_some() => None,
+        Err(AppReadError::NotFound(_)) if keyspace.is_some() => None,
         app => Some(app?),
     };
     let Some(keyspace) = keyspace else { return Ok(Json(PendingWork::default())) };

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use axum::extract::State;
 use synod_agent::InstanceUsage;
 use synod_api::{InstanceUse, ServiceUsage, Usage, UsageParams};
-use synod_jobs::{InstanceReport, ReadError};
+use synod_jobs::{AppReadError, InstanceReport};
 use synod_proxy::{LATENCY_BOUNDS_US, Served, ServedSoFar};
 use synod_rest::{Json, Params, Problem, ProblemKind};
 
@@ -40,7 +40,7 @@ pub(crate) async fn read(
         let status = match api.jobs().status(&app).await {
             Ok(status) => status,
             // It has gone meanwhile.
-            Err(ReadError::NotFound(_)) => continue,
+            Err(AppReadError::NotFound(_)) => continue,
             Err(error) => return Err(error.into()),
         };
         for service in status.services {

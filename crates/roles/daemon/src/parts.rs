@@ -11,7 +11,7 @@ use synod_api::{DaemonInfo, RejectedObject};
 use synod_console::Console;
 use synod_datadir::{DataDir, taken_down};
 use synod_http::{Api, ClusterApi};
-use synod_jobs::{Jobs, Loop, LoopOptions};
+use synod_jobs::{ControlLoop, ControlLoopOptions, Jobs};
 use synod_logs::LogReader;
 use synod_operation::{Failure, FailureKind, Interrupts};
 use synod_otlp::platform::record_requests;
@@ -87,7 +87,8 @@ impl Parts {
         }
         // The directory's lock lets one process at a time be this holder, so that a daemon which
         // comes back after a crash need not wait for the epoch of the one before.
-        let control = Loop::new(Arc::clone(store), LoopOptions::new(node.as_str(), now_ms));
+        let control =
+            ControlLoop::new(Arc::clone(store), ControlLoopOptions::new(node.as_str(), now_ms));
         let cancelled = tasks.child();
         let run = control.run(Box::pin(async move { cancelled.cancelled().await }));
         tasks.spawn(TaskKind::long_running("jobs-loop").graceful(), run);

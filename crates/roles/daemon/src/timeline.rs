@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use synod_controller::RangeWatcher;
 use synod_events::AppKeyspaces;
-use synod_jobs::{AppStatus, Jobs, ReadError, ServiceStatus};
+use synod_jobs::{AppReadError, AppStatus, Jobs, ServiceStatus};
 use synod_placement::{Exit, JobState};
 use synod_proxy::View;
 use synod_sagas::Sagas;
@@ -104,7 +104,7 @@ impl Apps {
         for app in apps {
             let after = match self.jobs.status(&app).await {
                 Ok(status) => Some(status),
-                Err(ReadError::NotFound(_)) => None,
+                Err(AppReadError::NotFound(_)) => None,
                 // The next change tells the rest.
                 Err(_) => continue,
             };

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use synod_jobs::{ChangeError, Jobs, ReadError, ServiceStatus};
+use synod_jobs::{AppChangeError, AppReadError, Jobs, ServiceStatus};
 use synod_placement::JobState;
 use synod_spec::{App, Service, Subscription};
 use synod_store::Position;
@@ -66,7 +66,7 @@ pub struct RebuildStatus {
 pub enum ProjectionError {
     /// Their app can't be read.
     #[error(transparent)]
-    App(#[from] ReadError),
+    App(#[from] AppReadError),
     /// Their subscriptions can't.
     #[error(transparent)]
     Subscription(#[from] SubscriptionError),
@@ -185,8 +185,13 @@ impl Projections {
     ///
     /// # Errors
     /// When that service can't be rebuilt, or not now, or the store fails.
-    pub async fn rebuild(&self, app: &str, service: &str, node: &str) -> Result<(), ChangeError> {
-        self.jobs.begin_rebuild(app, service, node, Path::exists).await.map(|_| ())
+    pub async fn rebuild(
+        &self,
+        app: &str,
+        service: &str,
+        node: &str,
+    ) -> Result<(), AppChangeError> {
+        self.jobs.start_rebuild(app, service, node, Path::exists).await.map(|_| ())
     }
 }
 

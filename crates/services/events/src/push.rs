@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use synod_controller::StoreBackoff;
-use synod_jobs::{AppRecord, Residents};
+use synod_jobs::{AppRecord, NodeAppsWatch};
 use synod_spec::App;
 use synod_store::{BoxFuture, KeyspaceId, Store};
 use synod_task::{TaskKind, Tasks};
@@ -72,7 +72,7 @@ impl DeliveryService {
                     () = backoff.wait() => {}
                 }
             }
-            let mut local_apps = Residents::new(Arc::clone(&self.store), &self.node);
+            let mut local_apps = NodeAppsWatch::new(Arc::clone(&self.store), &self.node);
             let mut keyspaces = self.keyspaces.subscribe();
             let mut apps: BTreeMap<String, Arc<AppRecord>> = BTreeMap::new();
             let mut running: BTreeMap<String, AppTask> = BTreeMap::new();

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use synod_controller::{StoreBackoff, list};
 use synod_delivery::Checkpoint;
-use synod_jobs::{ChangeError, Jobs, ReadError, ServiceStatus, StatusWatch};
+use synod_jobs::{AppChangeError, AppReadError, Jobs, ServiceStatus, StatusWatch};
 use synod_spec::{App, Subscription};
 use synod_store::{
     Consistency, DeleteRange, Error, KeyRange, KeyspaceId, Op, RangeRequest, Store, Txn,
@@ -70,7 +70,7 @@ struct CutoverPause {
 #[derive(Debug, ThisError)]
 enum RebuildError {
     #[error(transparent)]
-    Change(#[from] ChangeError),
+    Change(#[from] AppChangeError),
     #[error(transparent)]
     Store(#[from] Error),
 }
@@ -194,7 +194,7 @@ impl RebuildController {
         changed
     }
 
-    async fn back_off(&self, backoff: &mut StoreBackoff, error: &ReadError) {
+    async fn back_off(&self, backoff: &mut StoreBackoff, error: &AppReadError) {
         tracing::warn!(app = self.app, %error, "its rebuilds can't be looked after yet");
         backoff.wait().await;
     }

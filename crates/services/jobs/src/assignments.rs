@@ -8,7 +8,7 @@ use synod_placement::{Instance, InstanceStatus, Job, JobState, ObservedInstance}
 use synod_spec::Kind;
 use synod_store::{Error as StoreError, Store};
 
-use crate::mirror::{Mirror, Scope};
+use crate::mirror::{JobsMirror, MirrorScope};
 use crate::{AppRecord, StatusWriter};
 
 /// An instance that is assigned to a node, with all that is needed to run it.
@@ -48,12 +48,12 @@ impl Assignment {
     /// Whether the instance fills the directory of a rebuild, and gets no requests until that is the current one.
     #[must_use]
     pub fn is_filling(&self) -> bool {
-        let is_made_so = self.instance.version == self.job.version
+        let matches_job = self.instance.version == self.job.version
             && self.instance.restart_nonce == self.job.restart_nonce;
-        is_made_so && self.job.directories.next == Some(self.instance.directory)
+        matches_job && self.job.directories.next == Some(self.instance.directory)
     }
 
-    fn is_same(&self, other: &Self) -> bool {
+    fn eq_ignoring_status(&self, other: &Self) -> bool {
         self.instance == other.instance && self.job == other.job && self.app == other.app
     }
 }
@@ -70,9 +70,9 @@ pub enum AssignmentChange {
     /// The instance is new here, or it, its job or its app changed.
     Set(Assignment),
     /// No job refers to these surroundings of the node any more, and none ever will again.
-    Unneeded {
+    EnvironmentUnused {
         /// Their id.
-        surroundings: String,
+        environment_id: String,
     },
     /// An app could not be read whole, and can be again: what runs of it here and is not assigned should
     /// stop.
@@ -83,19 +83,19 @@ pub enum AssignmentChange {
 ///
 /// What the agent owes in return: an instance that should stop is waited for until its status says
 /// [`Exited`](synod_placement::Phase::Exited), also if it was never started here.
-pub struct Assignments {
+pub struct AssignmentWatch {
     store: Arc<dyn Store>,
     node: String,
-    mirror: Mirror,
-    follow: RangeWatcher,
+    mirror: JobsMirror,
+    watcher: RangeWatcher,
     known: BTreeMap<(String, String), Assignment>,
     /// The apps that can't be read whole.
     unreadable: BTreeSet<String>,
     /// Those of the node's surroundings that jobs refer to.
-    surroundings: BTreeSet<String>,
+    environment_ids: BTreeSet<String>,
 }
 
-impl Assignments {
+impl AssignmentWatch {
     /// All that is assigned to `node` now, and what follows the changes from there on.
     ///
     /// # Errors
@@ -104,13 +104,14 @@ impl Assignments {
         store: Arc<dyn Store>,
         node: &str,
     ) -> Result<(Vec<Assignment>, Self), StoreError> {
-        let (mirror, follow) = Mirror::follow(store.clone(), Scope::All).await?;
-        let (known, unreadable, surroundings) = Default::default();
+        let (mirror, watcher) = JobsMirror::load_and_watch(store.clone(), MirrorScope::All).await?;
+        let (known, unreadable, environment_ids) = Default::default();
         let node = node.to_owned();
-        let mut assignments = Self { store, node, mirror, follow, known, unreadable, surroundings };
+        let mut assignments =
+            Self { store, node, mirror, watcher, known, unreadable, environment_ids };
         assignments.known = assignments.read();
         assignments.unreadable = assignments.read_unreadable();
-        assignments.surroundings = assignments.read_surroundings();
+        assignments.environment_ids = assignments.read_environment_ids();
         Ok((assignments.known.values().cloned().collect(), assignments))
     }
 
@@ -118,7 +119,7 @@ impl Assignments {
     /// one, or one that a later release wrote. What is wanted of it is not known then, and what runs of
     /// it should go on.
     #[must_use]
-    pub fn left_alone(&self, app: &str) -> Option<&BTreeMap<String, InstanceStatus>> {
+    pub fn statuses_if_unreadable(&self, app: &str) -> Option<&BTreeMap<String, InstanceStatus>> {
         let state = self.mirror.apps.get(app).filter(|state| !state.corrupt.is_empty())?;
         Some(&state.statuses)
     }
@@ -126,8 +127,8 @@ impl Assignments {
     /// Whether these surroundings of the node may still be of use: some job refers to them, or one may
     /// that can't be read.
     #[must_use]
-    pub fn may_need(&self, surroundings: &str) -> bool {
-        !self.unreadable.is_empty() || self.surroundings.contains(surroundings)
+    pub fn may_need_environment(&self, environment_id: &str) -> bool {
+        !self.unreadable.is_empty() || self.environment_ids.contains(environment_id)
     }
 
     /// The next changes, never none. When the watch was overtaken by compaction, or the store was away,
@@ -146,8 +147,8 @@ impl Assignments {
             if !changes.is_empty() {
                 return Ok(changes);
             }
-            match self.follow.try_next().await {
-                Ok(news) => drop(self.mirror.apply(&news)),
+            match self.watcher.try_next().await {
+                Ok(update) => drop(self.mirror.apply(&update)),
                 Err(error @ StoreError::Stopped { .. }) => return Err(error),
                 // It tries again.
                 Err(_) => {}
@@ -162,34 +163,38 @@ impl Assignments {
     }
 
     fn changes(&mut self) -> Vec<AssignmentChange> {
-        let now = self.read();
+        let current = self.read();
         let mut changes = Vec::new();
-        for (app, id) in self.known.keys().filter(|key| !now.contains_key(key)) {
+        for (app, id) in self.known.keys().filter(|key| !current.contains_key(key)) {
             changes.push(AssignmentChange::Removed { app: app.clone(), id: id.clone() });
         }
-        for (key, assignment) in &now {
-            if !self.known.get(key).is_some_and(|known| known.is_same(assignment)) {
+        for (key, assignment) in &current {
+            if !self.known.get(key).is_some_and(|known| known.eq_ignoring_status(assignment)) {
                 changes.push(AssignmentChange::Set(assignment.clone()));
             }
         }
-        self.known = now;
+        self.known = current;
         let unreadable = self.read_unreadable();
         let readable = self.unreadable.difference(&unreadable).cloned();
         changes.extend(readable.map(|app| AssignmentChange::Readable { app }));
         self.unreadable = unreadable;
         if self.unreadable.is_empty() {
-            let needed = self.read_surroundings();
-            let gone = self.surroundings.difference(&needed).cloned();
-            changes.extend(gone.map(|id| AssignmentChange::Unneeded { surroundings: id }));
-            self.surroundings = needed;
+            let needed = self.read_environment_ids();
+            let unused = self.environment_ids.difference(&needed).cloned();
+            changes.extend(
+                unused.map(|id| AssignmentChange::EnvironmentUnused { environment_id: id }),
+            );
+            self.environment_ids = needed;
         }
         changes
     }
 
-    fn read_surroundings(&self) -> BTreeSet<String> {
+    fn read_environment_ids(&self) -> BTreeSet<String> {
         let jobs = self.mirror.apps.values().flat_map(|state| state.jobs.values());
         let all = jobs.filter_map(|job| job.value.environment.as_ref());
-        all.filter(|one| one.node == self.node).map(|one| one.id.clone()).collect()
+        all.filter(|environment| environment.node == self.node)
+            .map(|environment| environment.id.clone())
+            .collect()
     }
 
     fn read_unreadable(&self) -> BTreeSet<String> {
@@ -198,15 +203,16 @@ impl Assignments {
     }
 
     fn read(&self) -> BTreeMap<(String, String), Assignment> {
-        let mut now = BTreeMap::new();
+        let mut current = BTreeMap::new();
         for (app, state) in &self.mirror.apps {
             if !state.corrupt.is_empty() {
-                let of_app = self.known.iter().filter(|((known, _), _)| known == app);
-                now.extend(of_app.map(|(key, assignment)| (key.clone(), assignment.clone())));
+                let previous = self.known.iter().filter(|((known, _), _)| known == app);
+                current.extend(previous.map(|(key, assignment)| (key.clone(), assignment.clone())));
                 continue;
             }
-            let here = state.instances.values().map(|instance| &instance.value);
-            for instance in here.filter(|instance| instance.node.as_ref() == Some(&self.node)) {
+            let instances = state.instances.values().map(|instance| &instance.value);
+            for instance in instances.filter(|instance| instance.node.as_ref() == Some(&self.node))
+            {
                 // Written in one transaction with the instance, or before it.
                 let Some(job) = state.jobs.get(&instance.service) else { continue };
                 let Some(record) = &state.record else { continue };
@@ -216,9 +222,9 @@ impl Assignments {
                     app: record.value.clone(),
                     status: state.statuses.get(&instance.id).cloned(),
                 };
-                now.insert((app.clone(), instance.id.clone()), assignment);
+                current.insert((app.clone(), instance.id.clone()), assignment);
             }
         }
-        now
+        current
     }
 }

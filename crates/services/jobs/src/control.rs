@@ -14,14 +14,14 @@ use std::time::Duration;
 use synod_controller::LoopCandidate;
 use synod_store::{BoxFuture, Error as StoreError, Store};
 
-use reign::Reign;
+use reconciler::JobReconciler;
 
 mod batch;
 mod ports;
-mod reign;
+mod reconciler;
 
 #[derive(Clone)]
-pub struct LoopOptions {
+pub struct ControlLoopOptions {
     /// Who runs it. No two processes that run at the same time share a name; a process that comes
     /// up again under its name goes on at once, without waiting for its former lease to end.
     pub holder: String,
@@ -33,7 +33,7 @@ pub struct LoopOptions {
     pub now_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
 }
 
-impl LoopOptions {
+impl ControlLoopOptions {
     /// The usual times: a lease of 5 s, and 10 s until a node counts as lost.
     #[must_use]
     pub fn new(
@@ -50,15 +50,15 @@ impl LoopOptions {
 }
 
 /// The loop that makes instances of jobs.
-pub struct Loop {
+pub struct ControlLoop {
     store: Arc<dyn Store>,
-    options: LoopOptions,
+    options: ControlLoopOptions,
 }
 
-impl Loop {
+impl ControlLoop {
     /// A loop over `store`; it does nothing until it is run.
     #[must_use]
-    pub fn new(store: Arc<dyn Store>, options: LoopOptions) -> Self {
+    pub fn new(store: Arc<dyn Store>, options: ControlLoopOptions) -> Self {
         Self { store, options }
     }
 
@@ -78,13 +78,13 @@ impl Loop {
                 holder: options.holder.clone(),
                 lease_ttl: options.lease_ttl,
             };
-            let reign = |epoch| async move {
-                match Reign::begin(store.clone(), options, epoch).await {
-                    Ok(mut reign) => reign.rule().await,
+            let reconciler = |epoch| async move {
+                match JobReconciler::load(store.clone(), options, epoch).await {
+                    Ok(mut reconciler) => reconciler.run().await,
                     Err(error) => error.into(),
                 }
             };
-            candidate.run(cancel, reign).await
+            candidate.run(cancel, reconciler).await
         })
     }
 }

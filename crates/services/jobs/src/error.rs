@@ -10,32 +10,32 @@ use crate::keys::CorruptValueError;
 
 /// Something was asked for by a name that nothing has.
 #[derive(Clone, Debug, PartialEq, Eq, ThisError)]
-pub struct NotFound {
+pub struct NotFoundError {
     /// What was looked for: `app` or `service`.
-    pub what: &'static str,
+    pub kind: &'static str,
     pub name: String,
     /// The most similar name that exists, if any is similar.
     pub nearest: Option<String>,
 }
 
-impl NotFound {
+impl NotFoundError {
     pub(crate) fn new<'a>(
-        what: &'static str,
+        kind: &'static str,
         name: &str,
         known: impl Iterator<Item = &'a String>,
     ) -> Self {
         let distance = |known: &String| strsim::damerau_levenshtein(name, known);
-        let near = known.map(|known| (distance(known), known));
+        let candidates = known.map(|known| (distance(known), known));
         // As many slips as a third of the word.
-        let near = near.filter(|(distance, _)| *distance <= name.len().div_ceil(3));
-        let nearest = near.min().map(|(_, known)| known.clone());
-        Self { what, name: name.to_owned(), nearest }
+        let candidates = candidates.filter(|(distance, _)| *distance <= name.len().div_ceil(3));
+        let nearest = candidates.min().map(|(_, known)| known.clone());
+        Self { kind, name: name.to_owned(), nearest }
     }
 }
 
-impl fmt::Display for NotFound {
+impl fmt::Display for NotFoundError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "there is no {} `{}`", self.what, self.name)?;
+        write!(f, "there is no {} `{}`", self.kind, self.name)?;
         match &self.nearest {
             Some(nearest) => write!(f, "; did you mean `{nearest}`?"),
             None => Ok(()),
@@ -45,13 +45,13 @@ impl fmt::Display for NotFound {
 
 /// Why an app could not be read.
 #[derive(Clone, Debug, ThisError)]
-pub enum ReadError {
+pub enum AppReadError {
     /// A value in the store cannot be read.
     #[error(transparent)]
     Corrupt(#[from] CorruptValueError),
     /// There is no such app.
     #[error(transparent)]
-    NotFound(#[from] NotFound),
+    NotFound(#[from] NotFoundError),
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -107,13 +107,13 @@ pub enum ApplyError {
     #[error(
         "the data directory cannot keep the environment of this call: {reason}; nothing was changed"
     )]
-    Unkept { reason: String },
+    SaveEnvironment { reason: String },
 }
 
 /// Why an app could not be taken down, or a service not be restarted or stopped. Nothing was
 /// changed, unless the store says that it does not know.
 #[derive(Clone, Debug, ThisError)]
-pub enum ChangeError {
+pub enum AppChangeError {
     /// Others kept changing the app at the same time.
     #[error("app `{app}` was changed by others at the same time; try again")]
     Conflict { app: String },
@@ -122,10 +122,10 @@ pub enum ChangeError {
     Corrupt(#[from] CorruptValueError),
     /// There is no such app or service.
     #[error(transparent)]
-    NotFound(#[from] NotFound),
+    NotFound(#[from] NotFoundError),
     /// The service's directory can't be filled anew, or not now.
     #[error("{service} cannot be rebuilt: {reason}")]
-    NotRebuilt { service: String, reason: String },
+    CannotRebuild { service: String, reason: String },
     /// The app is being taken down.
     #[error("app `{app}` is being taken down; apply it again to keep it")]
     Removing { app: String },
@@ -133,12 +133,12 @@ pub enum ChangeError {
     Store(#[from] StoreError),
 }
 
-impl From<ReadError> for ChangeError {
-    fn from(error: ReadError) -> Self {
+impl From<AppReadError> for AppChangeError {
+    fn from(error: AppReadError) -> Self {
         match error {
-            ReadError::Corrupt(error) => Self::Corrupt(error),
-            ReadError::NotFound(error) => Self::NotFound(error),
-            ReadError::Store(error) => Self::Store(error),
+            AppReadError::Corrupt(error) => Self::Corrupt(error),
+            AppReadError::NotFound(error) => Self::NotFound(error),
+            AppReadError::Store(error) => Self::Store(error),
         }
     }
 }

@@ -30,21 +30,21 @@ use synod_controller::RecordDecodeError;
 pub const NEWEST: u32 = 3;
 
 /// A value that is written down in a form of its own.
-pub trait Record: Sized {
+pub trait HasRepr: Sized {
     /// What is written.
-    type Form: Serialize + DeserializeOwned;
+    type Repr: Serialize + DeserializeOwned;
 
-    fn to_form(&self) -> Self::Form;
+    fn to_repr(&self) -> Self::Repr;
 
     /// The value that was written.
-    fn from_form(form: Self::Form) -> Self;
+    fn from_repr(repr: Self::Repr) -> Self;
 }
 
 /// What is written of a `T`.
-pub type FormOf<T> = <T as Record>::Form;
+pub type ReprOf<T> = <T as HasRepr>::Repr;
 
 /// A value with a key in the store.
-pub trait Stored: Record {
+pub trait StoredValue: HasRepr {
     /// The oldest format that can say all of it.
     fn format(&self) -> u32 {
         FIRST_FORMAT
@@ -59,42 +59,42 @@ pub trait Stored: Record {
     fn decode(bytes: &[u8]) -> Result<Self, RecordDecodeError>;
 }
 
-pub(crate) fn encode<T: Stored>(value: &T) -> serde_json::Result<Vec<u8>> {
-    synod_controller::encode(value.format(), &value.to_form())
+pub(crate) fn encode<T: StoredValue>(value: &T) -> serde_json::Result<Vec<u8>> {
+    synod_controller::encode(value.format(), &value.to_repr())
 }
 
 /// The value of bytes in any format up to ours.
-pub(crate) fn decode<T: Stored>(bytes: &[u8]) -> Result<T, RecordDecodeError> {
-    synod_controller::decode(NEWEST, bytes).map(T::from_form)
+pub(crate) fn decode<T: StoredValue>(bytes: &[u8]) -> Result<T, RecordDecodeError> {
+    synod_controller::decode(NEWEST, bytes).map(T::from_repr)
 }
 
 /// Writes a field in its form: `#[serde(with = "synod_jobs::format")]`.
 ///
 /// # Errors
 /// When the serializer fails.
-pub fn serialize<T: Record, S: Serializer>(value: &T, serializer: S) -> Result<S::Ok, S::Error> {
-    value.to_form().serialize(serializer)
+pub fn serialize<T: HasRepr, S: Serializer>(value: &T, serializer: S) -> Result<S::Ok, S::Error> {
+    value.to_repr().serialize(serializer)
 }
 
 /// Reads a field in its form: `#[serde(with = "synod_jobs::format")]`.
 ///
 /// # Errors
 /// When it is something else.
-pub fn deserialize<'de, T: Record, D: Deserializer<'de>>(deserializer: D) -> Result<T, D::Error> {
-    T::Form::deserialize(deserializer).map(T::from_form)
+pub fn deserialize<'de, T: HasRepr, D: Deserializer<'de>>(deserializer: D) -> Result<T, D::Error> {
+    T::Repr::deserialize(deserializer).map(T::from_repr)
 }
 
 /// What is written as it is.
 macro_rules! plain {
     ($($type:ty),*) => {$(
-        impl Record for $type {
-            type Form = Self;
+        impl HasRepr for $type {
+            type Repr = Self;
 
-            fn to_form(&self) -> Self {
+            fn to_repr(&self) -> Self {
                 self.clone()
             }
 
-            fn from_form(form: Self) -> Self {
+            fn from_repr(form: Self) -> Self {
                 form
             }
         }
@@ -103,43 +103,43 @@ macro_rules! plain {
 
 plain!(bool, u16, u32, u64, i32, String, IpAddr, PathBuf, Duration);
 
-impl<T: Record> Record for Vec<T> {
-    type Form = Vec<T::Form>;
+impl<T: HasRepr> HasRepr for Vec<T> {
+    type Repr = Vec<T::Repr>;
 
-    fn to_form(&self) -> Self::Form {
-        self.iter().map(T::to_form).collect()
+    fn to_repr(&self) -> Self::Repr {
+        self.iter().map(T::to_repr).collect()
     }
 
-    fn from_form(form: Self::Form) -> Self {
-        form.into_iter().map(T::from_form).collect()
-    }
-}
-
-impl<T: Record> Record for Option<T> {
-    type Form = Option<T::Form>;
-
-    fn to_form(&self) -> Self::Form {
-        self.as_ref().map(T::to_form)
-    }
-
-    fn from_form(form: Self::Form) -> Self {
-        form.map(T::from_form)
+    fn from_repr(repr: Self::Repr) -> Self {
+        repr.into_iter().map(T::from_repr).collect()
     }
 }
 
-impl<T: Record> Record for BTreeMap<String, T> {
-    type Form = BTreeMap<String, T::Form>;
+impl<T: HasRepr> HasRepr for Option<T> {
+    type Repr = Option<T::Repr>;
 
-    fn to_form(&self) -> Self::Form {
+    fn to_repr(&self) -> Self::Repr {
+        self.as_ref().map(T::to_repr)
+    }
+
+    fn from_repr(repr: Self::Repr) -> Self {
+        repr.map(T::from_repr)
+    }
+}
+
+impl<T: HasRepr> HasRepr for BTreeMap<String, T> {
+    type Repr = BTreeMap<String, T::Repr>;
+
+    fn to_repr(&self) -> Self::Repr {
         // `collect` would instantiate a sort for each value type, here and below.
-        let mut form = BTreeMap::new();
-        form.extend(self.iter().map(|(name, value)| (name.clone(), value.to_form())));
-        form
+        let mut repr = BTreeMap::new();
+        repr.extend(self.iter().map(|(name, value)| (name.clone(), value.to_repr())));
+        repr
     }
 
-    fn from_form(form: Self::Form) -> Self {
+    fn from_repr(repr: Self::Repr) -> Self {
         let mut map = Self::new();
-        map.extend(form.into_iter().map(|(name, form)| (name, T::from_form(form))));
+        map.extend(repr.into_iter().map(|(name, repr)| (name, T::from_repr(repr))));
         map
     }
 }
@@ -150,25 +150,25 @@ macro_rules! fields {
     ($value:ident { $($(#[$attribute:meta])* $field:ident: $type:ty),* $(,)? }) => {
         const _: () = {
             #[derive(serde::Serialize, serde::Deserialize)]
-            pub struct Form {
-                $($(#[$attribute])* $field: <$type as $crate::format::Record>::Form,)*
+            pub struct Repr {
+                $($(#[$attribute])* $field: <$type as $crate::format::HasRepr>::Repr,)*
             }
 
             $crate::format::schema!($value, struct {
-                $($(#[$attribute])* $field: <$type as $crate::format::Record>::Form,)*
+                $($(#[$attribute])* $field: <$type as $crate::format::HasRepr>::Repr,)*
             });
 
-            impl $crate::format::Record for $value {
-                type Form = Form;
+            impl $crate::format::HasRepr for $value {
+                type Repr = Repr;
 
-                fn to_form(&self) -> Form {
+                fn to_repr(&self) -> Repr {
                     let Self { $($field,)* } = self;
-                    Form { $($field: $crate::format::Record::to_form($field),)* }
+                    Repr { $($field: $crate::format::HasRepr::to_repr($field),)* }
                 }
 
-                fn from_form(form: Form) -> Self {
-                    let Form { $($field,)* } = form;
-                    Self { $($field: $crate::format::Record::from_form($field),)* }
+                fn from_repr(form: Repr) -> Self {
+                    let Repr { $($field,)* } = form;
+                    Self { $($field: $crate::format::HasRepr::from_repr($field),)* }
                 }
             }
         };
@@ -180,24 +180,24 @@ macro_rules! words {
     ($value:ident { $($variant:ident = $word:literal),* $(,)? }) => {
         const _: () = {
             #[derive(serde::Serialize, serde::Deserialize)]
-            pub enum Form {
+            pub enum Repr {
                 $(#[serde(rename = $word)] $variant,)*
             }
 
             $crate::format::schema!($value, enum { $(#[serde(rename = $word)] $variant,)* });
 
-            impl $crate::format::Record for $value {
-                type Form = Form;
+            impl $crate::format::HasRepr for $value {
+                type Repr = Repr;
 
-                fn to_form(&self) -> Form {
+                fn to_repr(&self) -> Repr {
                     match self {
-                        $(Self::$variant => Form::$variant,)*
+                        $(Self::$variant => Repr::$variant,)*
                     }
                 }
 
-                fn from_form(form: Form) -> Self {
+                fn from_repr(form: Repr) -> Self {
                     match form {
-                        $(Form::$variant => Self::$variant,)*
+                        $(Repr::$variant => Self::$variant,)*
                     }
                 }
             }
@@ -210,7 +210,7 @@ macro_rules! words {
 macro_rules! schema {
     ($value:ident, $keyword:tt $body:tt) => {
         #[cfg(feature = "schema")]
-        impl schemars::JsonSchema for Form {
+        impl schemars::JsonSchema for Repr {
             fn schema_name() -> std::borrow::Cow<'static, str> {
                 stringify!($value).into()
             }

@@ -13,10 +13,10 @@ impl MirroredApp {
     /// The one node that is responsible for the app, unless neither a job nor an instance names any.
     pub(crate) fn home(&self) -> Option<&str> {
         let placed = self.instances.values().filter_map(|instance| instance.value.node.as_deref());
-        self.home_surroundings().map(|home| home.node.as_str()).or_else(|| placed.min())
+        self.home_environment().map(|home| home.node.as_str()).or_else(|| placed.min())
     }
 
-    fn home_surroundings(&self) -> Option<&Surroundings> {
+    fn home_environment(&self) -> Option<&Surroundings> {
         let jobs = self.jobs.values().map(|job| &job.value);
         // Stopped and removed jobs may still name the node that the app has left.
         let pinned = jobs.filter(|job| job.environment.is_some());
@@ -24,18 +24,20 @@ impl MirroredApp {
     }
 
     /// The surroundings for jobs that are applied on `node` without any. They keep the app on one node.
-    pub(crate) fn default_surroundings(&self, node: &str) -> Surroundings {
-        let elsewhere = self.home_surroundings().filter(|home| home.node != node);
+    pub(crate) fn default_environment(&self, node: &str) -> Surroundings {
+        let elsewhere = self.home_environment().filter(|home| home.node != node);
         elsewhere.cloned().unwrap_or_else(|| Surroundings::daemon(node))
     }
 
     /// A node other than `node` on which the job runs.
     pub(crate) fn other_node<'a>(&'a self, job: &'a Job, node: &str) -> Option<&'a str> {
-        if let Some(surroundings) = &job.environment {
-            return Some(surroundings.node.as_str()).filter(|other| *other != node);
+        if let Some(environment) = &job.environment {
+            return Some(environment.node.as_str()).filter(|other| *other != node);
         }
         let instances = self.instances_of(&job.spec.name).into_iter();
-        instances.filter_map(|one| one.instance.node.as_deref()).find(|other| *other != node)
+        instances
+            .filter_map(|observed| observed.instance.node.as_deref())
+            .find(|other| *other != node)
     }
 
     /// Fails if running `app` on `node` would start services without the data that they have on another node.

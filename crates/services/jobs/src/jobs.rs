@@ -13,32 +13,32 @@ use synod_store::{
 };
 
 use crate::format;
-use crate::kept_directories::KeptDirectories;
 use crate::keys::{self, CorruptValueError};
-use crate::mirror::{Mirror, MirroredApp, Scope, Stored};
-use crate::plan::Plan;
+use crate::mirror::{JobsMirror, MirrorScope, MirroredApp, Versioned};
+use crate::plan::ApplyPlan;
+use crate::retained_directories::RetainedDirectories;
 use crate::version::version;
 use crate::{
-    AppOverview, AppRecord, AppState, AppStatus, Apply, ApplyError, Caller, ChangeError, Files,
-    NotFound, ReadError, StatusWatch,
+    AppChangeError, AppFingerprints, AppOverview, AppReadError, AppRecord, AppState, AppStatus,
+    ApplyError, ApplyParams, CallerEnvironment, NotFoundError, StatusWatch,
 };
 
-use desire::Desire;
+use diff::AppDiff;
 
-mod desire;
+mod diff;
 mod rebuild;
 
 /// How often an operation starts again when others change the same app meanwhile.
-const ATTEMPTS: usize = 16;
+const MAX_ATTEMPTS: usize = 16;
 
 /// Plans, applies, stops and shows apps. Keeps nothing but the store; cheap to clone.
 ///
 /// Each operation is one transaction that compares what it was reckoned from. It says what should
-/// be; [`Loop`](crate::Loop) and the agents make it so, and [`Jobs::watch_status`] tells when.
+/// be; [`ControlLoop`](crate::ControlLoop) and the agents make it so, and [`Jobs::watch_status`] tells when.
 #[derive(Clone)]
 pub struct Jobs {
     store: Arc<dyn Store>,
-    caller: Option<Arc<dyn Caller>>,
+    caller: Option<Arc<dyn CallerEnvironment>>,
     /// The node on which apps are applied, if there is no caller to name it.
     node: Option<Arc<str>>,
 }
@@ -53,7 +53,7 @@ impl Jobs {
     /// The same for somebody whose surroundings instances shall find, too. Without, they find those of
     /// the daemon that starts them.
     #[must_use]
-    pub fn called_by(&self, caller: Arc<dyn Caller>) -> Self {
+    pub fn with_caller(&self, caller: Arc<dyn CallerEnvironment>) -> Self {
         Self { store: self.store.clone(), caller: Some(caller), node: None }
     }
 
@@ -68,9 +68,9 @@ impl Jobs {
     ///
     /// # Errors
     /// When the app's name belongs to another manifest, its data is on another node, or the store fails.
-    pub async fn plan(&self, apply: &Apply) -> Result<Plan, ApplyError> {
-        let found = self.read_for(apply).await?;
-        Ok(Desire::new(apply, &found, self.caller.as_deref(), self.node.as_deref())?.plan)
+    pub async fn plan(&self, apply: &ApplyParams) -> Result<ApplyPlan, ApplyError> {
+        let snapshot = self.read_for_apply(apply).await?;
+        Ok(AppDiff::new(apply, &snapshot, self.caller.as_deref(), self.node.as_deref())?.plan)
     }
 
     /// Makes the manifest the app's truth. Services that did not change are not touched.
@@ -81,27 +81,30 @@ impl Jobs {
     ///
     /// # Errors
     /// When the app's name belongs to another manifest, its data is on another node, or the store fails.
-    pub fn apply<'a>(&'a self, apply: &'a Apply) -> BoxFuture<'a, Result<Plan, ApplyError>> {
+    pub fn apply<'a>(
+        &'a self,
+        apply: &'a ApplyParams,
+    ) -> BoxFuture<'a, Result<ApplyPlan, ApplyError>> {
         Box::pin(async move {
-            for _ in 0..ATTEMPTS {
-                let found = self.read_for(apply).await?;
-                let desire =
-                    Desire::new(apply, &found, self.caller.as_deref(), self.node.as_deref())?;
-                self.keep_surroundings(&desire).await?;
-                let mut change = Change::of(&apply.app.name, &found);
-                if let Some(record) = &desire.record {
+            for _ in 0..MAX_ATTEMPTS {
+                let snapshot = self.read_for_apply(apply).await?;
+                let diff =
+                    AppDiff::new(apply, &snapshot, self.caller.as_deref(), self.node.as_deref())?;
+                self.save_environments(&diff).await?;
+                let mut change = AppTxn::new(&apply.app.name, &snapshot);
+                if let Some(record) = &diff.record {
                     change.put(keys::app(&apply.app.name), record)?;
                 }
-                for job in &desire.jobs {
+                for job in &diff.jobs {
                     change.put(keys::job(&job.app, &job.spec.name), job)?;
                 }
-                for (instance, revision) in &desire.instances {
+                for (instance, revision) in &diff.instances {
                     let key = keys::instance(&instance.app, &instance.id);
                     change.compares.push(unchanged(key.clone(), *revision));
                     change.put(key, instance)?;
                 }
                 match self.commit(change).await {
-                    Ok(true) => return Ok(desire.plan),
+                    Ok(true) => return Ok(diff.plan),
                     Ok(false) => {}
                     Err(StoreError::Rejected(Refusal::TooManyOps { max })) => {
                         return Err(ApplyError::TooLarge { app: apply.app.name.clone(), max });
@@ -118,8 +121,8 @@ impl Jobs {
     ///
     /// # Errors
     /// When there is no such app, or the store fails.
-    pub async fn down(&self, app: &str) -> Result<(), ChangeError> {
-        self.change(app, |record, jobs| {
+    pub async fn down(&self, app: &str) -> Result<(), AppChangeError> {
+        self.update(app, |record, jobs| {
             record.state = AppState::Remove;
             jobs.iter_mut().for_each(|job| job.state = JobState::Remove);
             Ok(())
@@ -136,8 +139,8 @@ impl Jobs {
         &self,
         app: &str,
         service: Option<&str>,
-    ) -> Result<Vec<String>, ChangeError> {
-        self.restart_from(app, service, &Files::default()).await
+    ) -> Result<Vec<String>, AppChangeError> {
+        self.restart_with_files(app, service, &AppFingerprints::default()).await
     }
 
     /// The same where the files are known that the new instances run from: else the next [`Jobs::apply`] would
@@ -145,27 +148,27 @@ impl Jobs {
     ///
     /// # Errors
     /// As [`Jobs::restart`].
-    pub async fn restart_from(
+    pub async fn restart_with_files(
         &self,
         app: &str,
         service: Option<&str>,
-        files: &Files,
-    ) -> Result<Vec<String>, ChangeError> {
+        files: &AppFingerprints,
+    ) -> Result<Vec<String>, AppChangeError> {
         let mut restarted = Vec::new();
-        self.change(app, |record, jobs| {
+        self.update(app, |record, jobs| {
             restarted.clear();
-            stays(record)?;
-            let named = service.map(|name| find(jobs, name)).transpose()?;
+            ensure_not_removing(record)?;
+            let named = service.map(|name| find_job(jobs, name)).transpose()?;
             for (index, job) in jobs.iter_mut().enumerate() {
-                let is_meant = match named {
+                let is_selected = match named {
                     Some(named) => named == index,
                     None => job.state == JobState::Run,
                 };
-                if is_meant {
+                if is_selected {
                     job.restart_nonce += 1;
                     job.manual_restart_nonce = job.restart_nonce;
                     job.state = JobState::Run;
-                    run_from(job, record, files)?;
+                    refresh_fingerprints(job, record, files)?;
                     restarted.push(job.spec.name.clone());
                 }
             }
@@ -179,10 +182,10 @@ impl Jobs {
     ///
     /// # Errors
     /// When there is no such app or service, the app is being taken down, or the store fails.
-    pub async fn stop(&self, app: &str, service: &str) -> Result<(), ChangeError> {
-        self.change(app, |record, jobs| {
-            stays(record)?;
-            let index = find(jobs, service)?;
+    pub async fn stop(&self, app: &str, service: &str) -> Result<(), AppChangeError> {
+        self.update(app, |record, jobs| {
+            ensure_not_removing(record)?;
+            let index = find_job(jobs, service)?;
             jobs[index].state = JobState::Stop;
             Ok(())
         })
@@ -193,15 +196,15 @@ impl Jobs {
     ///
     /// # Errors
     /// When the store fails, or a value in it cannot be read.
-    pub fn apps(&self) -> BoxFuture<'_, Result<Vec<AppOverview>, ReadError>> {
+    pub fn apps(&self) -> BoxFuture<'_, Result<Vec<AppOverview>, AppReadError>> {
         Box::pin(async move {
-            let mirror = Mirror::load(&*self.store, Scope::All).await?;
+            let mirror = JobsMirror::load(&*self.store, MirrorScope::All).await?;
             let mut apps = Vec::new();
             for (name, state) in &mirror.apps {
                 match mirror.app(name) {
                     Ok(_) => {}
                     // Leftovers without a record are no app.
-                    Err(ReadError::NotFound(_)) => continue,
+                    Err(AppReadError::NotFound(_)) => continue,
                     Err(error) => return Err(error),
                 }
                 apps.extend(state.record.iter().map(|record| state.overview(&record.value)));
@@ -214,11 +217,11 @@ impl Jobs {
     ///
     /// # Errors
     /// When there is no such app, the store fails, or a value in it cannot be read.
-    pub fn status<'a>(&'a self, app: &'a str) -> BoxFuture<'a, Result<AppStatus, ReadError>> {
+    pub fn status<'a>(&'a self, app: &'a str) -> BoxFuture<'a, Result<AppStatus, AppReadError>> {
         Box::pin(async move {
-            let state = self.read(app).await?;
-            match &state.found.record {
-                Some(record) => Ok(state.found.status(&record.value, state.revision)),
+            let snapshot = self.read(app).await?;
+            match &snapshot.state.record {
+                Some(record) => Ok(snapshot.state.status(&record.value, snapshot.revision)),
                 None => Err(self.not_found(app).await?.into()),
             }
         })
@@ -228,7 +231,7 @@ impl Jobs {
     ///
     /// # Errors
     /// When there is no such app, the store fails, or a value in it cannot be read.
-    pub fn app<'a>(&'a self, app: &'a str) -> BoxFuture<'a, Result<App, ReadError>> {
+    pub fn app<'a>(&'a self, app: &'a str) -> BoxFuture<'a, Result<App, AppReadError>> {
         Box::pin(async move {
             let range = KeyRange::key(keys::app(app));
             let listed = list(&*self.store, SYNOD, &[range]).await?;
@@ -243,7 +246,7 @@ impl Jobs {
     ///
     /// # Errors
     /// When there is no such app, or the store fails.
-    pub async fn version(&self, app: &str) -> Result<Revision, ReadError> {
+    pub async fn version(&self, app: &str) -> Result<Revision, AppReadError> {
         let mut request = RangeRequest::new(SYNOD, KeyRange::key(keys::app(app)));
         request.keys_only = true;
         let found = self.store.range(request, Consistency::Linearizable).await?;
@@ -260,29 +263,29 @@ impl Jobs {
     pub fn watch_status<'a>(
         &'a self,
         app: &'a str,
-    ) -> BoxFuture<'a, Result<StatusWatch, ReadError>> {
+    ) -> BoxFuture<'a, Result<StatusWatch, AppReadError>> {
         Box::pin(async move { StatusWatch::open(self.store.clone(), app).await })
     }
 
-    async fn read(&self, app: &str) -> Result<Snapshot, ReadError> {
-        let mut mirror = Mirror::load(&*self.store, Scope::App(app)).await?;
-        let found = mirror.apps.remove(app).unwrap_or_default();
-        if let Some(corrupt) = found.corrupt.values().next() {
+    async fn read(&self, app: &str) -> Result<AppSnapshot, AppReadError> {
+        let mut mirror = JobsMirror::load(&*self.store, MirrorScope::App(app)).await?;
+        let state = mirror.apps.remove(app).unwrap_or_default();
+        if let Some(corrupt) = state.corrupt.values().next() {
             return Err(corrupt.clone().into());
         }
-        Ok(Snapshot { found, revision: mirror.revision, directories: BTreeMap::new() })
+        Ok(AppSnapshot { state, revision: mirror.revision, directories: BTreeMap::new() })
     }
 
     /// The same with the directories that services of the app had before, if it begins anew.
-    async fn read_for(&self, apply: &Apply) -> Result<Snapshot, ReadError> {
+    async fn read_for_apply(&self, apply: &ApplyParams) -> Result<AppSnapshot, AppReadError> {
         let name = &apply.app.name;
         let mut snapshot = self.read(name).await?;
-        let has_job = |service: &str| snapshot.found.jobs.contains_key(service);
+        let has_job = |service: &str| snapshot.state.jobs.contains_key(service);
         let new = apply.app.services.values().filter(|spec| !has_job(&spec.name));
         for spec in new.filter(|spec| spec.data.is_some()) {
             // A task works on the directory of the service that it prepares.
-            let shares = |job: &&Stored<Job>| job.value.spec.data == spec.data;
-            if let Some(owner) = snapshot.found.jobs.values().find(shares) {
+            let shares = |job: &&Versioned<Job>| job.value.spec.data == spec.data;
+            if let Some(owner) = snapshot.state.jobs.values().find(shares) {
                 let DataDirectories { current, newest, .. } = owner.value.directories;
                 let shared = DataDirectories { current, newest, ..DataDirectories::default() };
                 snapshot.directories.insert(spec.name.clone(), shared);
@@ -291,53 +294,53 @@ impl Jobs {
             let range = KeyRange::key(keys::directories(name, &spec.name));
             let listed = list(&*self.store, SYNOD, &[range]).await?;
             if let Some(kv) = listed.kvs.first() {
-                let kept: KeptDirectories = keys::decode(kv)?;
-                snapshot.directories.insert(spec.name.clone(), kept.of(spec));
+                let retained: RetainedDirectories = keys::decode(kv)?;
+                snapshot.directories.insert(spec.name.clone(), retained.restore_for(spec));
             }
         }
         Ok(snapshot)
     }
 
     /// That there is no such app, and which one may be meant.
-    async fn not_found(&self, app: &str) -> Result<NotFound, StoreError> {
-        let mirror = Mirror::load(&*self.store, Scope::All).await?;
+    async fn not_found(&self, app: &str) -> Result<NotFoundError, StoreError> {
+        let mirror = JobsMirror::load(&*self.store, MirrorScope::All).await?;
         let apps = mirror.apps.iter().filter(|(_, state)| state.record.is_some());
-        Ok(NotFound::new("app", app, apps.map(|(name, _)| name)))
+        Ok(NotFoundError::new("app", app, apps.map(|(name, _)| name)))
     }
 
     /// A job may refer to surroundings only once they are there.
-    async fn keep_surroundings(&self, desire: &Desire) -> Result<(), ApplyError> {
+    async fn save_environments(&self, diff: &AppDiff) -> Result<(), ApplyError> {
         let Some(caller) = &self.caller else { return Ok(()) };
         for caller in [&**caller, caller.with_daemon_environment()] {
-            let own = Some(caller.surroundings());
-            if desire.jobs.iter().any(|job| job.environment.as_ref() == own) {
-                let kept = caller.keep().await;
-                kept.map_err(|error| ApplyError::Unkept { reason: error.to_string() })?;
+            let reference = Some(caller.reference());
+            if diff.jobs.iter().any(|job| job.environment.as_ref() == reference) {
+                let saved = caller.save().await;
+                saved.map_err(|error| ApplyError::SaveEnvironment { reason: error.to_string() })?;
             }
         }
         Ok(())
     }
 
     /// Changes the record and the jobs of an app that is there.
-    async fn change(
+    async fn update(
         &self,
         app: &str,
-        mut edit: impl FnMut(&mut AppRecord, &mut [Job]) -> Result<(), ChangeError>,
-    ) -> Result<(), ChangeError> {
-        for _ in 0..ATTEMPTS {
+        mut edit: impl FnMut(&mut AppRecord, &mut [Job]) -> Result<(), AppChangeError>,
+    ) -> Result<(), AppChangeError> {
+        for _ in 0..MAX_ATTEMPTS {
             let snapshot = self.read(app).await?;
-            let Some(old) = &snapshot.found.record else {
+            let Some(old) = &snapshot.state.record else {
                 return Err(self.not_found(app).await?.into());
             };
             let mut record = (*old.value).clone();
-            let old_jobs = snapshot.found.jobs.values();
+            let old_jobs = snapshot.state.jobs.values();
             let mut jobs: Vec<Job> = old_jobs.map(|job| (*job.value).clone()).collect();
             edit(&mut record, &mut jobs)?;
-            let mut change = Change::of(app, &snapshot);
+            let mut change = AppTxn::new(app, &snapshot);
             if record != *old.value {
                 change.put(keys::app(app), &record)?;
             }
-            for (job, old) in jobs.iter().zip(snapshot.found.jobs.values()) {
+            for (job, old) in jobs.iter().zip(snapshot.state.jobs.values()) {
                 if *job != *old.value {
                     change.put(keys::job(app, &job.spec.name), job)?;
                 }
@@ -346,11 +349,11 @@ impl Jobs {
                 return Ok(());
             }
         }
-        Err(ChangeError::Conflict { app: app.to_owned() })
+        Err(AppChangeError::Conflict { app: app.to_owned() })
     }
 
     /// Whether the change was made; not when others were faster.
-    async fn commit(&self, change: Change) -> Result<bool, StoreError> {
+    async fn commit(&self, change: AppTxn) -> Result<bool, StoreError> {
         if change.puts.is_empty() {
             return Ok(true);
         }
@@ -360,31 +363,35 @@ impl Jobs {
 }
 
 /// What was found of an app, at one revision.
-struct Snapshot {
-    found: MirroredApp,
+struct AppSnapshot {
+    state: MirroredApp,
     revision: Revision,
     /// Those of services without a job, by name.
     directories: BTreeMap<String, DataDirectories>,
 }
 
 /// A transaction in the making: all that it was reckoned from must still be so.
-struct Change {
+struct AppTxn {
     compares: Vec<Compare>,
     puts: Vec<Op>,
 }
 
-impl Change {
-    fn of(app: &str, snapshot: &Snapshot) -> Self {
-        let record = snapshot.found.record.as_ref().map_or(Revision::ZERO, |r| r.revision);
+impl AppTxn {
+    fn new(app: &str, snapshot: &AppSnapshot) -> Self {
+        let record = snapshot.state.record.as_ref().map_or(Revision::ZERO, |r| r.revision);
         let mut compares = vec![unchanged(keys::app(app), record)];
         // Whoever adds a job changes the record too.
-        for (service, job) in &snapshot.found.jobs {
+        for (service, job) in &snapshot.state.jobs {
             compares.push(unchanged(keys::job(app, service), job.revision));
         }
         Self { compares, puts: Vec::new() }
     }
 
-    fn put<T: format::Stored>(&mut self, key: String, value: &T) -> Result<(), CorruptValueError> {
+    fn put<T: format::StoredValue>(
+        &mut self,
+        key: String,
+        value: &T,
+    ) -> Result<(), CorruptValueError> {
         let value = keys::encode(&key, value)?;
         self.puts.push(Op::Put(Put::new(SYNOD, key, value)));
         Ok(())
@@ -398,40 +405,45 @@ pub(crate) fn unchanged(key: String, revision: Revision) -> Compare {
 }
 
 /// Records the files that the job's next instances run from, as far as files were recorded.
-fn run_from(job: &mut Job, record: &mut AppRecord, files: &Files) -> Result<(), CorruptValueError> {
+fn refresh_fingerprints(
+    job: &mut Job,
+    record: &mut AppRecord,
+    files: &AppFingerprints,
+) -> Result<(), CorruptValueError> {
     let name = &job.spec.name;
-    if let (Some(known), Some(now)) = (record.sources.get_mut(name), files.sources.get(name)) {
-        known.renew(now);
+    if let (Some(recorded), Some(current)) = (record.sources.get_mut(name), files.sources.get(name))
+    {
+        recorded.refresh(current);
     }
-    if let (Some(known), Some(now)) = (record.builds.get_mut(name), files.builds.get(name)) {
-        known.clone_from(now);
-        job.version = version(&job.spec, Some(now))?;
+    if let (Some(recorded), Some(current)) = (record.builds.get_mut(name), files.builds.get(name)) {
+        recorded.clone_from(current);
+        job.version = version(&job.spec, Some(current))?;
     }
     Ok(())
 }
 
-fn stays(record: &AppRecord) -> Result<(), ChangeError> {
+fn ensure_not_removing(record: &AppRecord) -> Result<(), AppChangeError> {
     match record.state {
-        AppState::Remove => Err(ChangeError::Removing { app: record.app.name.clone() }),
+        AppState::Remove => Err(AppChangeError::Removing { app: record.app.name.clone() }),
         AppState::Run => Ok(()),
     }
 }
 
 /// The service's place in the list. One that is on its way out counts as gone.
-fn find(jobs: &[Job], service: &str) -> Result<usize, NotFound> {
-    let is_meant = |job: &Job| job.spec.name == service && job.state != JobState::Remove;
-    jobs.iter().position(is_meant).ok_or_else(|| {
-        let there: BTreeSet<_> = jobs.iter().map(|job| &job.spec.name).collect();
-        NotFound::new("service", service, there.into_iter().filter(|name| *name != service))
+fn find_job(jobs: &[Job], service: &str) -> Result<usize, NotFoundError> {
+    let is_selected = |job: &Job| job.spec.name == service && job.state != JobState::Remove;
+    jobs.iter().position(is_selected).ok_or_else(|| {
+        let existing: BTreeSet<_> = jobs.iter().map(|job| &job.spec.name).collect();
+        NotFoundError::new("service", service, existing.into_iter().filter(|name| *name != service))
     })
 }
 
-impl From<ReadError> for ApplyError {
-    fn from(error: ReadError) -> Self {
+impl From<AppReadError> for ApplyError {
+    fn from(error: AppReadError) -> Self {
         match error {
-            ReadError::Corrupt(error) => Self::Corrupt(error),
-            ReadError::NotFound(_) => unreachable!("applying looks for nothing by name"),
-            ReadError::Store(error) => Self::Store(error),
+            AppReadError::Corrupt(error) => Self::Corrupt(error),
+            AppReadError::NotFound(_) => unreachable!("applying looks for nothing by name"),
+            AppReadError::Store(error) => Self::Store(error),
         }
     }
 }

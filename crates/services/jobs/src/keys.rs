@@ -7,11 +7,11 @@
 //! |---|---|---|
 //! | `apps/<app>` | [`AppRecord`](crate::AppRecord) | [`Jobs`](crate::Jobs) |
 //! | `jobs/<app>/<service>` | [`Job`](synod_placement::Job) | [`Jobs`](crate::Jobs) |
-//! | `instances/<app>/<id>` | [`Instance`](synod_placement::Instance) | [`Loop`](crate::Loop) |
+//! | `instances/<app>/<id>` | [`Instance`](synod_placement::Instance) | [`ControlLoop`](crate::ControlLoop) |
 //! | `status/<app>/<id>` | [`InstanceStatus`](synod_placement::InstanceStatus) | the node's agent |
 //! | `nodes/<node>` | [`Node`](synod_placement::Node), under the node's lease | the node's agent |
-//! | `directories/<app>/<service>` | which directories a service had when its job vanished | [`Loop`](crate::Loop) |
-//! | `loops/jobs` | the holder's name, under its lease | the process whose [`Loop`](crate::Loop) runs |
+//! | `directories/<app>/<service>` | which directories a service had when its job vanished | [`ControlLoop`](crate::ControlLoop) |
+//! | `loops/jobs` | the holder's name, under its lease | the process whose [`ControlLoop`](crate::ControlLoop) runs |
 //!
 //! What vanishes for good is deleted by the loop: jobs, instances with their status, and apps. Directories stay on
 //! disk, and so does what is known of them.
@@ -19,7 +19,7 @@
 pub use synod_controller::CorruptValueError;
 use synod_store::{Bytes, KeyValue};
 
-use crate::format::{self, Stored};
+use crate::format::{self, StoredValue};
 
 /// The beginning of the keys of apps.
 pub const APPS: &str = "apps/";
@@ -86,7 +86,7 @@ pub fn node(node: &str) -> String {
 
 /// What a key stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Key<'a> {
+pub enum ObjectKey<'a> {
     App {
         /// Its name.
         app: &'a str,
@@ -110,7 +110,7 @@ pub enum Key<'a> {
     },
 }
 
-impl<'a> Key<'a> {
+impl<'a> ObjectKey<'a> {
     /// What `key` stands for; `None` when it is nothing of ours.
     #[must_use]
     pub fn parse(key: &'a [u8]) -> Option<Self> {
@@ -135,7 +135,7 @@ impl<'a> Key<'a> {
 ///
 /// # Errors
 /// When the value has no JSON form, such as a path that is not UTF-8.
-pub fn encode<T: Stored>(key: &str, value: &T) -> Result<Bytes, CorruptValueError> {
+pub fn encode<T: StoredValue>(key: &str, value: &T) -> Result<Bytes, CorruptValueError> {
     let bytes = format::encode(value).map_err(|error| CorruptValueError::new(key, &error))?;
     Ok(bytes.into())
 }
@@ -144,7 +144,7 @@ pub fn encode<T: Stored>(key: &str, value: &T) -> Result<Bytes, CorruptValueErro
 ///
 /// # Errors
 /// When the bytes are not a `T`, or one of a later release; the error names the key.
-pub fn decode<T: Stored>(kv: &KeyValue) -> Result<T, CorruptValueError> {
+pub fn decode<T: StoredValue>(kv: &KeyValue) -> Result<T, CorruptValueError> {
     T::decode(&kv.value).map_err(|error| CorruptValueError::new(kv.key.to_text_lossy(), &error))
 }
 
@@ -153,24 +153,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_read_back_as_it_was_made() {
-        let check = |key: String, expect: Key<'_>| {
-            assert_eq!(Key::parse(key.as_bytes()), Some(expect), "{key}");
+    fn keys_round_trip() {
+        let check = |key: String, expected: ObjectKey<'_>| {
+            assert_eq!(ObjectKey::parse(key.as_bytes()), Some(expected), "{key}");
         };
-        check(app("shop"), Key::App { app: "shop" });
-        check(job("shop", "order"), Key::Job { app: "shop", service: "order" });
-        check(instance("shop", "order-0-1"), Key::Instance { app: "shop", id: "order-0-1" });
-        check(status("shop", "order-0-1"), Key::Status { app: "shop", id: "order-0-1" });
-        check(node("laptop"), Key::Node { node: "laptop" });
+        check(app("shop"), ObjectKey::App { app: "shop" });
+        check(job("shop", "order"), ObjectKey::Job { app: "shop", service: "order" });
+        check(instance("shop", "order-0-1"), ObjectKey::Instance { app: "shop", id: "order-0-1" });
+        check(status("shop", "order-0-1"), ObjectKey::Status { app: "shop", id: "order-0-1" });
+        check(node("laptop"), ObjectKey::Node { node: "laptop" });
     }
 
     #[test]
-    fn keys_of_others_are_nobodys() {
+    fn ignores_foreign_keys() {
         for key in
             ["", "apps", "apps/", "apps/a/b", "jobs/a", "jobs//b", "jobs/a/b/c", "loops/jobs"]
         {
-            assert_eq!(Key::parse(key.as_bytes()), None, "{key}");
+            assert_eq!(ObjectKey::parse(key.as_bytes()), None, "{key}");
         }
-        assert_eq!(Key::parse(b"apps/\xff"), None);
+        assert_eq!(ObjectKey::parse(b"apps/\xff"), None);
     }
 }

@@ -6,28 +6,31 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 /// How many variables are named that changed to no effect.
-const NAMES_MAX: usize = 5;
+const MAX_LISTED_VARIABLES: usize = 5;
 
 /// What applying a manifest changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Plan {
+#[cfg_attr(feature = "schema", schemars(rename = "Plan"))]
+pub struct ApplyPlan {
     /// The app.
     pub app: String,
     /// Its services by name, then its routes by name; what stays as it is included.
-    pub rows: Vec<Row>,
+    pub rows: Vec<PlanRow>,
     /// Its subscriptions by name, then its schedules, its sagas, and how much of its events is kept. They are apart from the others, because the
     /// command line of the first release reads this too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub events: Vec<Row>,
+    pub events: Vec<PlanRow>,
     /// Variables of the caller that are not what they were when services that stay were started, and that
     /// the manifest does not name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub passed_over: Vec<String>,
+    #[serde(rename = "passed_over")]
+    pub ignored_variables: Vec<String>,
     /// Services that stay and have instances that followed a crash, with when the first of those was started, in
     /// milliseconds since the Unix epoch. What they run from may have been written since it was applied.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub started_anew: BTreeMap<String, u64>,
+    #[serde(rename = "started_anew")]
+    pub restarted_at_ms: BTreeMap<String, u64>,
     /// What else a person should know of it, in sentences.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
@@ -36,20 +39,20 @@ pub struct Plan {
 /// What becomes of one part of an app.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "PlanRow"))]
-pub struct Row {
+pub struct PlanRow {
     /// What it is.
-    pub target: Target,
+    pub target: PlanTarget,
     /// Its name.
     pub name: String,
     /// What becomes of it.
-    pub change: Change,
+    pub change: PlanChange,
 }
 
 /// What a row is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "PlanTarget"))]
 #[serde(rename_all = "kebab-case")]
-pub enum Target {
+pub enum PlanTarget {
     /// What the manifest says of the app as a whole.
     App,
     /// A way through the gateway.
@@ -68,7 +71,8 @@ pub enum Target {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", tag = "action")]
-pub enum Change {
+#[cfg_attr(feature = "schema", schemars(rename = "Change"))]
+pub enum PlanChange {
     /// It is new.
     Create,
     /// It is not in the manifest any more.
@@ -76,7 +80,8 @@ pub enum Change {
     /// The same manifest runs something else.
     Restart {
         /// Why.
-        why: String,
+        #[serde(rename = "why")]
+        reason: String,
     },
     /// It was stopped and is started.
     Start {
@@ -94,25 +99,25 @@ pub enum Change {
     },
 }
 
-impl Plan {
+impl ApplyPlan {
     /// Whether everything stays as it is.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.changes().next().is_none()
     }
 
-    fn changes(&self) -> impl Iterator<Item = &Row> {
+    fn changes(&self) -> impl Iterator<Item = &PlanRow> {
         let rows = self.rows.iter().chain(&self.events);
-        rows.filter(|row| row.change != Change::Unchanged)
+        rows.filter(|row| row.change != PlanChange::Unchanged)
     }
 
     #[must_use]
-    pub fn service(&self, name: &str) -> Option<&Row> {
-        self.rows.iter().find(|row| row.target == Target::Service && row.name == name)
+    pub fn service(&self, name: &str) -> Option<&PlanRow> {
+        self.rows.iter().find(|row| row.target == PlanTarget::Service && row.name == name)
     }
 }
 
-impl fmt::Display for Plan {
+impl fmt::Display for ApplyPlan {
     /// A line for each change; one that says so when there is none.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.is_empty() {
@@ -126,9 +131,9 @@ impl fmt::Display for Plan {
         for note in &self.notes {
             write!(f, "\n  {note}")?;
         }
-        let Some(first) = self.passed_over.first() else { return Ok(()) };
-        let names = self.passed_over.iter().take(NAMES_MAX).map(String::as_str);
-        let others = self.passed_over.len().saturating_sub(NAMES_MAX);
+        let Some(first) = self.ignored_variables.first() else { return Ok(()) };
+        let names = self.ignored_variables.iter().take(MAX_LISTED_VARIABLES).map(String::as_str);
+        let others = self.ignored_variables.len().saturating_sub(MAX_LISTED_VARIABLES);
         let others = if others > 0 { format!(" and {others} others") } else { String::new() };
         write!(
             f,
@@ -139,35 +144,39 @@ impl fmt::Display for Plan {
     }
 }
 
-impl fmt::Display for Row {
+impl fmt::Display for PlanRow {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let target = match self.target {
-            Target::App => "app",
-            Target::Route => "route",
-            Target::Saga => "saga",
-            Target::Schedule => "schedule",
-            Target::Service => "service",
-            Target::Subscription => "subscription",
+            PlanTarget::App => "app",
+            PlanTarget::Route => "route",
+            PlanTarget::Saga => "saga",
+            PlanTarget::Schedule => "schedule",
+            PlanTarget::Service => "service",
+            PlanTarget::Subscription => "subscription",
         };
         let name = &self.name;
         match &self.change {
-            Change::Create => write!(f, "create {target} {name}"),
-            Change::Remove => write!(f, "remove {target} {name}"),
-            Change::Restart { why } => write!(f, "restart {target} {name}: {why}"),
-            Change::Start { fields } if fields.is_empty() => write!(f, "start {target} {name}"),
-            Change::Start { fields } => {
+            PlanChange::Create => write!(f, "create {target} {name}"),
+            PlanChange::Remove => write!(f, "remove {target} {name}"),
+            PlanChange::Restart { reason } => write!(f, "restart {target} {name}: {reason}"),
+            PlanChange::Start { fields } if fields.is_empty() => write!(f, "start {target} {name}"),
+            PlanChange::Start { fields } => {
                 write!(f, "start {target} {name}: {} changed", fields.join(", "))
             }
-            Change::Unchanged => write!(f, "keep {target} {name}"),
-            Change::Update { fields, restarts } => {
+            PlanChange::Unchanged => write!(f, "keep {target} {name}"),
+            PlanChange::Update { fields, restarts } => {
                 write!(f, "update {target} {name}: {} changed", fields.join(", "))?;
                 match (self.target, restarts) {
-                    (Target::Service, true) => f.write_str("; its instances are replaced"),
-                    (Target::Service, false) => f.write_str("; its instances stay"),
-                    (Target::Saga, _) => f.write_str("; those that run go on as they began"),
-                    (Target::App | Target::Route | Target::Schedule | Target::Subscription, _) => {
-                        Ok(())
-                    }
+                    (PlanTarget::Service, true) => f.write_str("; its instances are replaced"),
+                    (PlanTarget::Service, false) => f.write_str("; its instances stay"),
+                    (PlanTarget::Saga, _) => f.write_str("; those that run go on as they began"),
+                    (
+                        PlanTarget::App
+                        | PlanTarget::Route
+                        | PlanTarget::Schedule
+                        | PlanTarget::Subscription,
+                        _,
+                    ) => Ok(()),
                 }
             }
         }

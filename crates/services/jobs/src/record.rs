@@ -34,7 +34,7 @@ pub enum AppState {
 
 /// A manifest to be made true; the body of `POST /v1/apply`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Apply {
+pub struct ApplyParams {
     /// The checked manifest.
     pub app: App,
     /// The fingerprint of what was built, by service. One that is missing here counts as

@@ -22,7 +22,7 @@ pub struct Sources {
 
 /// The files of an app's services, as somebody found them who has them restarted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Files {
+pub struct AppFingerprints {
     /// The fingerprint of what is built, by service.
     pub builds: BTreeMap<String, String>,
     /// The files that each service runs from.
@@ -33,17 +33,17 @@ impl Sources {
     /// Records `now` of what was recorded before. Any other file is none that was applied.
     ///
     /// What is gone, as on another branch, has changed once it is there again.
-    pub(crate) fn renew(&mut self, now: &Self) {
-        self.youngest_ms = now.youngest_ms;
-        for (path, print) in &mut self.files {
-            *print = now.files.get(path).map_or_else(|| "none".to_owned(), String::clone);
+    pub(crate) fn refresh(&mut self, current: &Self) {
+        self.youngest_ms = current.youngest_ms;
+        for (path, fingerprint) in &mut self.files {
+            *fingerprint = current.files.get(path).map_or_else(|| "none".to_owned(), String::clone);
         }
         for (tree, files) in &mut self.trees {
-            *files = now.trees.get(tree).cloned().unwrap_or_default();
+            *files = current.trees.get(tree).cloned().unwrap_or_default();
         }
         for (tree, steps) in &mut self.steps {
-            if let Some(now) = now.steps.get(tree) {
-                steps.clone_from(now);
+            if let Some(current) = current.steps.get(tree) {
+                steps.clone_from(current);
             }
         }
     }
@@ -54,19 +54,21 @@ impl Sources {
     /// both list, a file that came or went counts, of steps one that came.
     pub(crate) fn changed_since(&self, recorded: &Self) -> Option<String> {
         let files = self.files.iter();
-        let files = files.filter(|(path, print)| {
-            recorded.files.get(*path).is_some_and(|recorded| recorded != *print)
+        let files = files.filter(|(path, fingerprint)| {
+            recorded.files.get(*path).is_some_and(|recorded| recorded != *fingerprint)
         });
         let mut changed: BTreeSet<&str> = files.map(|(path, _)| path.as_str()).collect();
-        for (tree, now) in &self.trees {
+        for (tree, current) in &self.trees {
             let Some(before) = recorded.trees.get(tree) else { continue };
-            let paths = now.keys().chain(before.keys());
-            let paths = paths.filter(|path| now.get(*path) != before.get(*path));
+            let paths = current.keys().chain(before.keys());
+            let paths = paths.filter(|path| current.get(*path) != before.get(*path));
             changed.extend(paths.map(String::as_str));
         }
-        for (tree, now) in &self.steps {
+        for (tree, current) in &self.steps {
             let Some(before) = recorded.steps.get(tree) else { continue };
-            let differ = now.iter().filter(|(path, print)| before.get(*path) != Some(*print));
+            let differ = current
+                .iter()
+                .filter(|(path, fingerprint)| before.get(*path) != Some(*fingerprint));
             changed.extend(differ.map(|(path, _)| path.as_str()));
         }
         let first = changed.first()?;
@@ -81,20 +83,20 @@ impl Sources {
 mod tests {
     use super::*;
 
-    fn prints(text: &str) -> BTreeMap<String, String> {
+    fn fingerprints(text: &str) -> BTreeMap<String, String> {
         let pairs = text.split_whitespace().map(|pair| pair.split_once('=').unwrap());
-        pairs.map(|(path, print)| (path.to_owned(), print.to_owned())).collect()
+        pairs.map(|(path, fingerprint)| (path.to_owned(), fingerprint.to_owned())).collect()
     }
 
     fn sources(files: &str, trees: &[(&str, &str)]) -> Sources {
-        let trees = trees.iter().map(|(tree, files)| ((*tree).to_owned(), prints(files)));
-        Sources { files: prints(files), trees: trees.collect(), ..Sources::default() }
+        let trees = trees.iter().map(|(tree, files)| ((*tree).to_owned(), fingerprints(files)));
+        Sources { files: fingerprints(files), trees: trees.collect(), ..Sources::default() }
     }
 
     #[test]
-    fn what_differs_is_named_and_what_was_not_recorded_is_not() {
-        let check = |before: &Sources, now: &Sources, expected: Option<&str>| {
-            assert_eq!(now.changed_since(before).as_deref(), expected);
+    fn reports_changes_of_recorded_files_only() {
+        let check = |before: &Sources, current: &Sources, expected: Option<&str>| {
+            assert_eq!(current.changed_since(before).as_deref(), expected);
         };
         let before = sources("a.py=1 b.conf=1", &[("*.py", "a.py=1 lib/c.py=1")]);
         check(&before, &before, None);
@@ -109,13 +111,16 @@ mod tests {
     }
 
     #[test]
-    fn a_step_that_is_gone_is_nothing_to_do() {
+    fn removed_step_is_not_a_change() {
         let steps = |files| Sources {
-            steps: [("migrations".to_owned(), prints(files))].into(),
+            steps: [("migrations".to_owned(), fingerprints(files))].into(),
             ..Sources::default()
         };
-        let check = |now, expected: Option<&str>| {
-            assert_eq!(steps(now).changed_since(&steps("1.sql=1 2.sql=1")).as_deref(), expected);
+        let check = |current, expected: Option<&str>| {
+            assert_eq!(
+                steps(current).changed_since(&steps("1.sql=1 2.sql=1")).as_deref(),
+                expected
+            );
         };
         check("1.sql=1 2.sql=1", None);
         check("1.sql=1", None);
@@ -125,12 +130,12 @@ mod tests {
     }
 
     #[test]
-    fn only_what_was_recorded_is_renewed_and_what_is_gone_counts_when_it_is_back() {
+    fn refresh_updates_recorded_files_and_tracks_missing_ones() {
         let before = sources("a.py=1 b.conf=1", &[("*.py", "a.py=1 lib/c.py=1")]);
         let mut recorded = before.clone();
-        recorded.renew(&sources("a.py=2 d=1", &[("*.py", "a.py=2"), ("*.js", "x.js=1")]));
+        recorded.refresh(&sources("a.py=2 d=1", &[("*.py", "a.py=2"), ("*.js", "x.js=1")]));
         assert_eq!(recorded, sources("a.py=2 b.conf=none", &[("*.py", "a.py=2")]));
-        recorded.renew(&Sources::default());
+        recorded.refresh(&Sources::default());
         let changed = before.changed_since(&recorded);
         assert_eq!(changed.as_deref(), Some("a.py and 2 more"));
     }

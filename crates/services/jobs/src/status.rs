@@ -24,11 +24,11 @@ pub struct AppOverview {
     pub path: PathBuf,
     /// What should become of it.
     #[serde(with = "crate::format")]
-    #[cfg_attr(feature = "schema", schemars(with = "crate::format::FormOf<AppState>"))]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::format::ReprOf<AppState>"))]
     pub state: AppState,
     /// How each service stands, by name.
     #[serde(with = "crate::format")]
-    #[cfg_attr(feature = "schema", schemars(with = "crate::format::FormOf<Vec<JobSummary>>"))]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::format::ReprOf<Vec<JobSummary>>"))]
     pub services: Vec<JobSummary>,
 }
 
@@ -44,7 +44,7 @@ pub struct AppStatus {
     pub generation: u64,
     /// What should become of it.
     #[serde(with = "crate::format")]
-    #[cfg_attr(feature = "schema", schemars(with = "crate::format::FormOf<AppState>"))]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::format::ReprOf<AppState>"))]
     pub state: AppState,
     /// The revision of the store that this is read from.
     pub revision: u64,
@@ -54,7 +54,7 @@ pub struct AppStatus {
     #[serde(with = "crate::format")]
     #[cfg_attr(
         feature = "schema",
-        schemars(with = "crate::format::FormOf<BTreeMap<String, Route>>")
+        schemars(with = "crate::format::ReprOf<BTreeMap<String, Route>>")
     )]
     pub routes: BTreeMap<String, Route>,
 }
@@ -67,29 +67,29 @@ pub struct ServiceStatus {
     pub name: String,
     /// Whether it runs on or to completion.
     #[serde(with = "crate::format")]
-    #[cfg_attr(feature = "schema", schemars(with = "crate::format::FormOf<Kind>"))]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::format::ReprOf<Kind>"))]
     pub kind: Kind,
     /// What should become of it.
     #[serde(with = "crate::format")]
-    #[cfg_attr(feature = "schema", schemars(with = "crate::format::FormOf<JobState>"))]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::format::ReprOf<JobState>"))]
     pub desired: JobState,
     /// How it stands.
     #[serde(with = "crate::format")]
-    #[cfg_attr(feature = "schema", schemars(with = "crate::format::FormOf<JobSummary>"))]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::format::ReprOf<JobSummary>"))]
     pub summary: JobSummary,
     /// The version that should run.
     pub version: String,
     /// What must hold before an instance starts.
     #[serde(with = "crate::format")]
-    #[cfg_attr(feature = "schema", schemars(with = "crate::format::FormOf<Vec<Need>>"))]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::format::ReprOf<Vec<Need>>"))]
     pub needs: Vec<Need>,
     /// The ports, as declared.
     #[serde(with = "crate::format")]
-    #[cfg_attr(feature = "schema", schemars(with = "crate::format::FormOf<Vec<Port>>"))]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::format::ReprOf<Vec<Port>>"))]
     pub ports: Vec<Port>,
     /// Which directories its instances own, if it has data.
-    #[serde(default, with = "crate::format", skip_serializing_if = "is_as_named")]
-    #[cfg_attr(feature = "schema", schemars(with = "crate::format::FormOf<DataDirectories>"))]
+    #[serde(default, with = "crate::format", skip_serializing_if = "is_default")]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::format::ReprOf<DataDirectories>"))]
     pub directories: DataDirectories,
     /// Advanced by each restart, also one for edited files. It is no part of an answer.
     #[serde(skip)]
@@ -98,7 +98,7 @@ pub struct ServiceStatus {
     pub instances: Vec<InstanceReport>,
 }
 
-fn is_as_named(directories: &DataDirectories) -> bool {
+fn is_default(directories: &DataDirectories) -> bool {
     *directories == DataDirectories::default()
 }
 
@@ -108,13 +108,13 @@ fn is_as_named(directories: &DataDirectories) -> bool {
 pub struct InstanceReport {
     /// What is wanted.
     #[serde(with = "crate::format")]
-    #[cfg_attr(feature = "schema", schemars(with = "crate::format::FormOf<Instance>"))]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::format::ReprOf<Instance>"))]
     pub instance: Instance,
     /// What is; `None` until its agent has said something.
     #[serde(default, with = "crate::format")]
     #[cfg_attr(
         feature = "schema",
-        schemars(with = "crate::format::FormOf<Option<InstanceStatus>>")
+        schemars(with = "crate::format::ReprOf<Option<InstanceStatus>>")
     )]
     pub status: Option<InstanceStatus>,
 }
@@ -122,7 +122,7 @@ pub struct InstanceReport {
 impl InstanceReport {
     /// How it stands in a word, and why, as an instance of a service of this kind.
     #[must_use]
-    pub fn stand(&self, kind: Kind) -> (&'static str, Option<String>) {
+    pub fn state_and_reason(&self, kind: Kind) -> (&'static str, Option<String>) {
         let InstanceReport { instance, status } = self;
         let Some(status) = status else {
             return match instance.desired {

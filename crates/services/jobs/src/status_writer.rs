@@ -20,7 +20,7 @@ pub struct StatusUpdate {
 
 /// Why an agent could not write.
 #[derive(Clone, Debug, ThisError)]
-pub enum WriteError {
+pub enum StatusWriteError {
     /// The value has no form in the store.
     #[error(transparent)]
     Corrupt(#[from] CorruptValueError),
@@ -48,10 +48,11 @@ impl StatusWriter {
     ///
     /// # Errors
     /// When the store fails; some may be written.
-    pub async fn write(&self, updates: &[StatusUpdate]) -> Result<(), WriteError> {
-        let most = self.store.capabilities().max_ops.max(1);
-        for chunk in updates.chunks(most) {
-            let ops: Result<_, CorruptValueError> = chunk.iter().map(write_if_there).collect();
+    pub async fn write(&self, updates: &[StatusUpdate]) -> Result<(), StatusWriteError> {
+        let max_ops = self.store.capabilities().max_ops.max(1);
+        for chunk in updates.chunks(max_ops) {
+            let ops: Result<_, CorruptValueError> =
+                chunk.iter().map(put_if_instance_exists).collect();
             self.store.txn(Txn::new(ops?)).await?;
         }
         Ok(())
@@ -61,7 +62,7 @@ impl StatusWriter {
     ///
     /// # Errors
     /// When the store fails, or the lease is gone.
-    pub async fn write_node(&self, lease: LeaseId, node: &Node) -> Result<(), WriteError> {
+    pub async fn write_node(&self, lease: LeaseId, node: &Node) -> Result<(), StatusWriteError> {
         let key = keys::node(&node.name);
         let value = keys::encode(&key, node)?;
         let put = Put::new(SYNOD, key, value).with_lease(lease);
@@ -70,14 +71,14 @@ impl StatusWriter {
     }
 }
 
-fn write_if_there(update: &StatusUpdate) -> Result<Op, CorruptValueError> {
+fn put_if_instance_exists(update: &StatusUpdate) -> Result<Op, CorruptValueError> {
     let StatusUpdate { app, status } = update;
     let key = keys::status(app, &status.id);
     let value = keys::encode(&key, status)?;
-    let is_there = Compare {
+    let exists = Compare {
         keyspace: SYNOD,
         range: KeyRange::key(keys::instance(app, &status.id)),
         check: KeyCheck::CreateRevision(CompareOp::Greater, Revision::ZERO),
     };
-    Ok(Op::Txn(Txn::new(vec![Op::Put(Put::new(SYNOD, key, value))]).when(is_there)))
+    Ok(Op::Txn(Txn::new(vec![Op::Put(Put::new(SYNOD, key, value))]).when(exists)))
 }

@@ -11,7 +11,7 @@
 use synod_base::Digest;
 use synod_spec::{Health, Service};
 
-use crate::format::Record;
+use crate::format::HasRepr;
 use crate::keys::CorruptValueError;
 
 /// The version that runs `spec` as built with the fingerprint `build`.
@@ -42,19 +42,19 @@ pub(crate) fn version(spec: &Service, build: Option<&str>) -> Result<String, Cor
         reason: error.to_string(),
     };
     let fields = [
-        ("kind", text(kind)),
-        ("run", text(run)),
-        ("dir", text(dir)),
-        ("ports", text(ports)),
-        ("env", text(env)),
-        ("health", text(&as_first_written(health))),
-        ("stop", text(stop)),
+        ("kind", to_json(kind)),
+        ("run", to_json(run)),
+        ("dir", to_json(dir)),
+        ("ports", to_json(ports)),
+        ("env", to_json(env)),
+        ("health", to_json(&health_in_format_1(health))),
+        ("stop", to_json(stop)),
     ];
     let added = [
-        data.as_ref().map(|data| ("data", text(data))),
-        (!env_files.is_empty()).then(|| ("env_file", text(env_files))),
-        user.as_ref().map(|user| ("user", text(user))),
-        close_stdin.then(|| ("stdin", text(close_stdin))),
+        data.as_ref().map(|data| ("data", to_json(data))),
+        (!env_files.is_empty()).then(|| ("env_file", to_json(env_files))),
+        user.as_ref().map(|user| ("user", to_json(user))),
+        close_stdin.then(|| ("stdin", to_json(close_stdin))),
     ];
     let fields = fields.into_iter().chain(added.into_iter().flatten());
     let fields = fields.map(|(name, text)| Ok((name, text.map_err(corrupt)?)));
@@ -67,19 +67,19 @@ pub(crate) fn version(spec: &Service, build: Option<&str>) -> Result<String, Cor
 }
 
 /// The first release did not write down whether an interval was given or is the default.
-fn as_first_written(health: &Health) -> Health {
+fn health_in_format_1(health: &Health) -> Health {
     let mut health = health.clone();
     let Health { ready, live, start } = &mut health;
     [ready, live, start].into_iter().flatten().for_each(|probe| probe.interval_is_explicit = false);
     health
 }
 
-fn text<T: Record>(value: &T) -> serde_json::Result<String> {
-    serde_json::to_string(&value.to_form())
+fn to_json<T: HasRepr>(value: &T) -> serde_json::Result<String> {
+    serde_json::to_string(&value.to_repr())
 }
 
 /// The fields in which two specs differ, in the order of the manifest.
-pub(crate) fn changed(old: &Service, new: &Service) -> Vec<String> {
+pub(crate) fn changed_fields(old: &Service, new: &Service) -> Vec<String> {
     let Service {
         name,
         kind,
@@ -133,7 +133,7 @@ mod tests {
 
     /// What release 50ea954 gave. Another version here is a restart of everything there is.
     #[test]
-    fn services_of_the_first_release_keep_their_versions() {
+    fn versions_match_first_release() {
         let text = r#"
             app = "shop"
             [service.web]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
-use synod_jobs::format::Record;
+use synod_jobs::format::HasRepr;
 use synod_saga::{PlanStep, SagaPlan, StepKind};
 use synod_spec::{SagaAction, SagaSpec, SagaStep};
 
@@ -24,9 +24,9 @@ pub(crate) struct Definition {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "SagaDefinition"))]
 pub(crate) struct Form {
     #[serde(flatten)]
-    saga: <SagaSpec as Record>::Form,
+    saga: <SagaSpec as HasRepr>::Repr,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    nested: Vec<<SagaSpec as Record>::Form>,
+    nested: Vec<<SagaSpec as HasRepr>::Repr>,
 }
 
 impl Definition {
@@ -34,22 +34,22 @@ impl Definition {
     pub(crate) fn new(spec: SagaSpec, others: &BTreeMap<String, SagaSpec>) -> Self {
         let nested = nested(&spec, others);
         let form =
-            Form { saga: spec.to_form(), nested: nested.values().map(SagaSpec::to_form).collect() };
+            Form { saga: spec.to_repr(), nested: nested.values().map(SagaSpec::to_repr).collect() };
         let text = to_raw_value(&form).expect("text and numbers have a JSON form");
         Self { plan: Arc::new(plan(&spec)), spec, nested, text }
     }
 
     fn read(text: Box<RawValue>) -> serde_json::Result<Self> {
         let Form { saga, nested } = serde_json::from_str(text.get())?;
-        let spec = SagaSpec::from_form(saga);
-        let nested = nested.into_iter().map(SagaSpec::from_form);
+        let spec = SagaSpec::from_repr(saga);
+        let nested = nested.into_iter().map(SagaSpec::from_repr);
         let nested = nested.map(|saga| (saga.name.clone(), saga)).collect();
         Ok(Self { plan: Arc::new(plan(&spec)), spec, nested, text })
     }
 
     /// Whether both have the same steps, whatever the sagas do that those begin.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
-        let form = |one: &Self| serde_json::to_string(&one.spec.to_form()).ok();
+        let form = |one: &Self| serde_json::to_string(&one.spec.to_repr()).ok();
         form(self) == form(other)
     }
 

@@ -2,7 +2,7 @@
 
 use serde_json::value::RawValue;
 use synod_controller::CorruptValueError;
-use synod_jobs::ReadError;
+use synod_jobs::AppReadError;
 use synod_store::Error as StoreError;
 use thiserror::Error;
 
@@ -11,7 +11,7 @@ use thiserror::Error;
 pub enum SagaError {
     /// The manifest can't be read.
     #[error(transparent)]
-    App(#[from] ReadError),
+    App(#[from] AppReadError),
     /// Others changed it again and again.
     #[error("saga {id} was changed by others at the same time; try again")]
     Conflict { id: String },

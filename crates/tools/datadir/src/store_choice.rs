@@ -8,7 +8,7 @@ use std::{fmt, fs, io};
 
 use anyhow::{Context, Result};
 use synod_agent::offline;
-use synod_jobs::Assignments;
+use synod_jobs::AssignmentWatch;
 use synod_operation::{Failure, FailureKind};
 use synod_sys::file::{Durability, replace};
 use synod_sys::lock::LockFile;
@@ -179,7 +179,7 @@ async fn kinship(data_dir: &DataDir, old: &StoreUrl, new: &StoreUrl) -> Result<K
         _ if known == Some(found) => Kinship::Same,
         Some(node) => {
             let (assigned, _) =
-                Assignments::open(store.ports().0, node.trim()).await.map_err(unusable)?;
+                AssignmentWatch::open(store.ports().0, node.trim()).await.map_err(unusable)?;
             if assigned.is_empty() { Kinship::None } else { Kinship::Heir }
         }
         None => Kinship::None,

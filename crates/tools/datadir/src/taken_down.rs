@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::{fs, io};
 
 use anyhow::{Context, Result};
-use synod_jobs::{ChangeError, Jobs};
+use synod_jobs::{AppChangeError, Jobs};
 use synod_sys::file::{Durability, replace};
 
 use crate::data_dir::DataDir;
@@ -40,7 +40,7 @@ pub async fn carry_out(data_dir: &DataDir, jobs: &Jobs) -> Result<()> {
         let Ok(app) = note.file_name().into_string() else { continue };
         match jobs.down(&app).await {
             Ok(()) => tracing::info!(app, "taken down, as was asked for without a daemon"),
-            Err(ChangeError::NotFound(_)) => {}
+            Err(AppChangeError::NotFound(_)) => {}
             Err(error) => return Err(error.into()),
         }
         fs::remove_file(note.path())?;

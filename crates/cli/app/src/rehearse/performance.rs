@@ -13,7 +13,7 @@ use synod_daemon::launch;
 use synod_datadir::StoreChoice;
 use synod_isolation::DataCopy;
 use synod_isolation::sandbox::Sandbox;
-use synod_jobs::Apply;
+use synod_jobs::ApplyParams;
 use synod_operation::{FailureKind, Interrupts, kind_of};
 use synod_rehearsal::app::LOAD;
 use synod_rehearsal::app::aftermath::{Aftermath, Left};
@@ -214,7 +214,7 @@ impl Scene<'_> {
             Some(load) if with_load => load.restart.tries = Some(1),
             _ => drop(app.services.remove(LOAD)),
         }
-        let apply = Apply {
+        let apply = ApplyParams {
             app,
             builds: BTreeMap::new(),
             sources: BTreeMap::new(),

@@ -8,12 +8,12 @@ use synod_api::ApplyRequest;
 use synod_cli_session::Session;
 use synod_client::{Client, ResponseFuture};
 use synod_datadir::StoreChoice;
-use synod_jobs::Plan;
+use synod_jobs::ApplyPlan;
 use synod_operation::{Failure, FailureKind, kind_of};
 use synod_spec::App;
 
 /// [`Client::plan_app`] or [`Client::apply_app`].
-type Route = for<'a> fn(&'a Client, &ApplyRequest) -> ResponseFuture<'a, Plan>;
+type Route = for<'a> fn(&'a Client, &ApplyRequest) -> ResponseFuture<'a, ApplyPlan>;
 
 /// What the daemon answers, also where the manifest has moved since the last time.
 pub(super) async fn ask(
@@ -21,7 +21,7 @@ pub(super) async fn ask(
     client: &Client,
     route: Route,
     call: &mut ApplyRequest,
-) -> Result<Plan> {
+) -> Result<ApplyPlan> {
     match send(session, client, route, call).await {
         Err(error)
             if kind_of(&error) == FailureKind::Conflict
@@ -46,7 +46,7 @@ async fn send(
     client: &Client,
     route: Route,
     call: &mut ApplyRequest,
-) -> Result<Plan> {
+) -> Result<ApplyPlan> {
     loop {
         let answer = route(client, call).await;
         let Err(error) = answer else { return answer };

@@ -12,7 +12,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
 use anyhow::Result;
 use synod_client::Client;
-use synod_jobs::{Change, Plan, Sources, Target};
+use synod_jobs::{ApplyPlan, PlanChange, PlanTarget, Sources};
 use synod_spec::{App, Service};
 
 use crate::lost_data::undone;
@@ -23,12 +23,12 @@ pub(super) async fn add(
     app: &App,
     sources: &BTreeMap<String, Sources>,
     lost: &BTreeSet<String>,
-    plan: &mut Plan,
+    plan: &mut ApplyPlan,
 ) -> Result<Vec<String>> {
-    let stays = |change: &Change| *change == Change::Unchanged;
+    let stays = |change: &PlanChange| *change == PlanChange::Unchanged;
     let rows = plan.rows.iter_mut();
     let mut rows =
-        rows.filter(|row| row.target == Target::Service && stays(&row.change)).peekable();
+        rows.filter(|row| row.target == PlanTarget::Service && stays(&row.change)).peekable();
     let mut added = Vec::new();
     let status = match rows.peek() {
         Some(_) if !lost.is_empty() => Some(client.app(&app.name).show().await?),
@@ -36,7 +36,7 @@ pub(super) async fn add(
     };
     for row in rows {
         let service = app.services.get(&row.name).zip(sources.get(&row.name));
-        let started_ms = plan.started_anew.get(&row.name);
+        let started_ms = plan.restarted_at_ms.get(&row.name);
         let file = service.zip(started_ms).and_then(|((service, sources), started_ms)| {
             written_since(*started_ms, service, sources)
         });
@@ -46,7 +46,7 @@ pub(super) async fn add(
             (None, Some(owner)) => why_redone(owner),
             (None, None) => continue,
         };
-        row.change = Change::Restart { why };
+        row.change = PlanChange::Restart { reason: why };
         added.push(row.name.clone());
     }
     Ok(added)
@@ -57,7 +57,7 @@ pub(super) async fn replace(
     client: &Client,
     app: &App,
     sources: &BTreeMap<String, Sources>,
-    plan: &mut Plan,
+    plan: &mut ApplyPlan,
 ) -> Result<()> {
     for service in add(client, app, sources, &BTreeSet::new(), plan).await? {
         client.app(&app.name).restart_service(&service, None).await?;
@@ -66,13 +66,13 @@ pub(super) async fn replace(
 }
 
 /// Names tasks that run again because data is gone, and whose that was, in a plan that leaves them as they are.
-pub(super) fn name_redone(redone: &BTreeMap<String, String>, plan: &mut Plan) {
+pub(super) fn name_redone(redone: &BTreeMap<String, String>, plan: &mut ApplyPlan) {
     for row in &mut plan.rows {
-        if row.target == Target::Service
-            && row.change == Change::Unchanged
+        if row.target == PlanTarget::Service
+            && row.change == PlanChange::Unchanged
             && let Some(owner) = redone.get(&row.name)
         {
-            row.change = Change::Restart { why: why_redone(owner) };
+            row.change = PlanChange::Restart { reason: why_redone(owner) };
         }
     }
 }

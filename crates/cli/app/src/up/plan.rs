@@ -14,7 +14,7 @@ use synod_daemon::{DaemonOptions, launch};
 use synod_datadir::StoreChoice;
 use synod_events::{AppKeyspaces, Subscriptions};
 use synod_http::change_notes;
-use synod_jobs::{Apply, ApplyError, Change, Jobs, Plan, Row, Target};
+use synod_jobs::{ApplyError, ApplyParams, ApplyPlan, Jobs, PlanChange, PlanRow, PlanTarget};
 use synod_operation::{Failure, FailureKind};
 use synod_sagas::Sagas;
 use synod_spec::App;
@@ -39,12 +39,12 @@ pub(super) async fn run(session: &Session, app: App, force: bool) -> Result<Exit
         builds.retain(|name, _| stale.iter().all(|(service, _)| service != name));
         let sources = sources::find(&app, data_dir).sources;
         let on_save = false;
-        let apply = Apply { app, builds, sources, orphan_after_ms: None, force, on_save };
+        let apply = ApplyParams { app, builds, sources, orphan_after_ms: None, force, on_save };
         plan(session, ApplyRequest { apply, surroundings }).await?
     } else {
         all_new(&app)
     };
-    plan.passed_over.retain(|name| !named.contains(name));
+    plan.ignored_variables.retain(|name| !named.contains(name));
     let mut text = plan.to_string();
     for (service, command) in stale {
         text.push_str(&format!(
@@ -56,7 +56,7 @@ pub(super) async fn run(session: &Session, app: App, force: bool) -> Result<Exit
 }
 
 /// Asks the daemon, or its store where none runs: a daemon would start every app that it keeps.
-async fn plan(session: &Session, mut call: ApplyRequest) -> Result<Plan> {
+async fn plan(session: &Session, mut call: ApplyRequest) -> Result<ApplyPlan> {
     let client = Client::new(&session.data_dir.socket());
     if !client.is_up().await
         && let Ok(_lock) = LockFile::acquire(&session.data_dir.lock())
@@ -72,14 +72,14 @@ async fn plan(session: &Session, mut call: ApplyRequest) -> Result<Plan> {
     Ok(plan)
 }
 
-async fn of_store(session: &Session, call: ApplyRequest) -> Result<Plan> {
+async fn of_store(session: &Session, call: ApplyRequest) -> Result<ApplyPlan> {
     let ApplyRequest { apply, surroundings } = call;
     let tasks = Tasks::new();
     let kept = Kept::open(&session.data_dir, &DaemonOptions::default(), &tasks).await?;
     let mut jobs = Jobs::new(kept.store.clone());
     if let Some(environment) = surroundings {
         let known = KeptSurroundings::new(session.data_dir.path());
-        jobs = jobs.called_by(Arc::new(known.call(&kept.node, environment)?));
+        jobs = jobs.with_caller(Arc::new(known.call(&kept.node, environment)?));
     }
     // Nobody asks it for the time here.
     let keyspaces = AppKeyspaces::new(kept.store.clone());
@@ -90,13 +90,13 @@ async fn of_store(session: &Session, call: ApplyRequest) -> Result<Plan> {
         Err(ApplyError::PathConflict { existing, .. })
             if has_moved(session, &existing, &apply.app)? =>
         {
-            jobs.plan(&Apply { force: true, ..apply }).await
+            jobs.plan(&ApplyParams { force: true, ..apply }).await
         }
         plan => plan,
     };
     tasks.cancel();
     kept.close().await;
-    plan.map(|plan| Plan { notes, ..plan }).map_err(|error| {
+    plan.map(|plan| ApplyPlan { notes, ..plan }).map_err(|error| {
         let kind = match error {
             ApplyError::PathConflict { .. } | ApplyError::DataOnOtherNode { .. } => {
                 FailureKind::Conflict
@@ -108,18 +108,19 @@ async fn of_store(session: &Session, call: ApplyRequest) -> Result<Plan> {
 }
 
 /// What `up` does where there is no daemon yet.
-fn all_new(app: &App) -> Plan {
-    let row = |target, name: &String| Row { target, name: name.clone(), change: Change::Create };
-    let services = app.services.keys().map(|name| row(Target::Service, name));
-    let routes = app.routes.keys().map(|name| row(Target::Route, name));
-    let subscriptions = app.subscriptions.keys().map(|name| row(Target::Subscription, name));
-    let schedules = app.schedules.keys().map(|name| row(Target::Schedule, name));
-    Plan {
+fn all_new(app: &App) -> ApplyPlan {
+    let row =
+        |target, name: &String| PlanRow { target, name: name.clone(), change: PlanChange::Create };
+    let services = app.services.keys().map(|name| row(PlanTarget::Service, name));
+    let routes = app.routes.keys().map(|name| row(PlanTarget::Route, name));
+    let subscriptions = app.subscriptions.keys().map(|name| row(PlanTarget::Subscription, name));
+    let schedules = app.schedules.keys().map(|name| row(PlanTarget::Schedule, name));
+    ApplyPlan {
         app: app.name.clone(),
         rows: services.chain(routes).collect(),
         events: subscriptions.chain(schedules).collect(),
-        passed_over: Vec::new(),
-        started_anew: BTreeMap::new(),
+        ignored_variables: Vec::new(),
+        restarted_at_ms: BTreeMap::new(),
         notes: Vec::new(),
     }
 }

@@ -15,7 +15,7 @@ use synod_build::sources;
 use synod_build::watcher::Watcher;
 use synod_cli_session::{Session, manifest_file};
 use synod_client::Client;
-use synod_jobs::{Apply, Sources};
+use synod_jobs::{ApplyParams, Sources};
 use synod_operation::{FailureKind, Interrupts, kind_of};
 use synod_spec::App;
 use synod_term::Tone;
@@ -212,7 +212,7 @@ impl<'a> Saves<'a> {
                 let seen = self.seen(&app);
                 let (builds, sources) = Default::default();
                 let (orphan_after_ms, force, on_save) = (None, false, true);
-                let wanted = Apply { app, builds, sources, orphan_after_ms, force, on_save };
+                let wanted = ApplyParams { app, builds, sources, orphan_after_ms, force, on_save };
                 match builds::Turn::take(&seen, data_dir, terminal, interrupts).await {
                     Ok(turn) => {
                         apply(self.session, wanted, &seen, turn, When::Changed, interrupts).await

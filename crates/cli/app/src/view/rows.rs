@@ -154,7 +154,7 @@ impl InstanceRow {
 
     fn new(app: &str, service: &ServiceStatus, report: &InstanceReport, gateway_port: u16) -> Self {
         let InstanceReport { instance, status } = report;
-        let (state, reason) = report.stand(service.kind);
+        let (state, reason) = report.state_and_reason(service.kind);
         let offered = service.ports.iter().any(|port| port.protocol != synod_spec::Protocol::Tcp);
         let name = &service.name;
         let started_ms = status.as_ref().and_then(|status| status.started_ms);

@@ -7,7 +7,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use synod_jobs::Caller;
+use synod_jobs::CallerEnvironment;
 use synod_placement::{Job, Surroundings};
 use synod_spec::Service;
 use synod_store::BoxFuture;
@@ -172,8 +172,8 @@ impl Call {
     }
 }
 
-impl Caller for Call {
-    fn changed(&self, service: &Service, old: Option<&Surroundings>) -> Vec<String> {
+impl CallerEnvironment for Call {
+    fn changed_references(&self, service: &Service, old: Option<&Surroundings>) -> Vec<String> {
         match self.before(old) {
             Ok(before) => self.environment.changed(service, &before),
             // One that is lost was as good as empty.
@@ -181,16 +181,16 @@ impl Caller for Call {
         }
     }
 
-    fn unlike(&self, old: &Surroundings) -> Vec<String> {
+    fn changed_variables(&self, old: &Surroundings) -> Vec<String> {
         let before = self.before(Some(old));
         before.map_or_else(|_| Vec::new(), |before| self.environment.unlike(&before))
     }
 
-    fn has(&self, old: &Surroundings) -> bool {
+    fn is_saved(&self, old: &Surroundings) -> bool {
         self.before(Some(old)).is_ok()
     }
 
-    fn keep(&self) -> BoxFuture<'_, io::Result<()>> {
+    fn save(&self) -> BoxFuture<'_, io::Result<()>> {
         let (kept, id) = (self.kept.clone(), self.surroundings.id.clone());
         let environment = self.environment.clone();
         Box::pin(async move {
@@ -199,18 +199,18 @@ impl Caller for Call {
         })
     }
 
-    fn surroundings(&self) -> &Surroundings {
+    fn reference(&self) -> &Surroundings {
         &self.surroundings
     }
 
-    fn with_daemon_environment(&self) -> &dyn Caller {
+    fn with_daemon_environment(&self) -> &dyn CallerEnvironment {
         self.merged.as_deref().unwrap_or(self)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use synod_jobs::{Apply, Jobs, keys};
+    use synod_jobs::{ApplyParams, Jobs, keys};
     use synod_store::{Consistency, KeyRange, RangeRequest, SYNOD, Store};
     use synod_testkit::MemoryStore;
 
@@ -221,12 +221,12 @@ mod tests {
         CallerEnvironment { environment, ..CallerEnvironment::default() }
     }
 
-    fn apply(program: &str) -> Apply {
+    fn apply(program: &str) -> ApplyParams {
         let text = format!("app = 'a'\nservice.s.run = '{program}'");
         let options = synod_manifest::ManifestOptions::default();
         let app = synod_manifest::parse(&text, Path::new("/app.toml"), &options).unwrap();
         let (builds, sources) = Default::default();
-        Apply { app, builds, sources, orphan_after_ms: None, force: false, on_save: false }
+        ApplyParams { app, builds, sources, orphan_after_ms: None, force: false, on_save: false }
     }
 
     #[tokio::test]
@@ -247,7 +247,7 @@ mod tests {
             assert_eq!(environment_after(first, "one").await, kept.own);
 
             let caller = shell(&[("MODE", "new")]);
-            let up = || jobs.called_by(Arc::new(kept.call("n", caller.clone()).unwrap()));
+            let up = || jobs.with_caller(Arc::new(kept.call("n", caller.clone()).unwrap()));
             let merged = shell(&[("DB_PASS", "x"), ("MODE", "new")]);
             assert_eq!(*environment_after(up(), "one").await, merged);
             assert_eq!(*environment_after(up(), "two").await, caller);

@@ -380,7 +380,7 @@ pub(crate) fn probe(action: ProbeAction) -> Probe {
     }
 }
 
-fn put<T: synod_jobs::format::Stored>(key: &str, value: &T) -> Op {
+fn put<T: synod_jobs::format::StoredValue>(key: &str, value: &T) -> Op {
     Op::Put(Put::new(SYNOD, key, keys::encode(key, value).unwrap()))
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use synod_controller::{RangeUpdate, VersionedRecord};
 use synod_jobs::AppRecord;
-use synod_jobs::keys::{self, Key};
+use synod_jobs::keys::{self, ObjectKey};
 use synod_placement::{Instance, InstanceStatus, Job, Node};
 use synod_registry::{AddressKey, Registration, RegistrationKey};
 use synod_store::{Error, EventKind, KeyValue, Revision, Store};
@@ -172,21 +172,21 @@ impl Mirror {
             }
             taken.map(drop)
         } else {
-            match Key::parse(&kv.key) {
-                Some(Key::App { app }) => {
+            match ObjectKey::parse(&kv.key) {
+                Some(ObjectKey::App { app }) => {
                     let value = is_put.then(|| read_app(app, kv));
                     set(&mut self.apps, app.to_owned(), value)
                 }
-                Some(Key::Instance { app, id }) => {
+                Some(ObjectKey::Instance { app, id }) => {
                     set(&mut self.instances, pair(app, id), is_put.then(|| decode(kv)))
                 }
-                Some(Key::Job { app, service }) => {
+                Some(ObjectKey::Job { app, service }) => {
                     set(&mut self.jobs, pair(app, service), is_put.then(|| decode(kv)))
                 }
-                Some(Key::Status { app, id }) => {
+                Some(ObjectKey::Status { app, id }) => {
                     set(&mut self.statuses, pair(app, id), is_put.then(|| decode(kv)))
                 }
-                Some(Key::Node { node }) => {
+                Some(ObjectKey::Node { node }) => {
                     set(&mut self.nodes, node.to_owned(), is_put.then(|| decode(kv)))
                 }
                 None => return false,
@@ -226,7 +226,7 @@ fn set<K: Ord, V>(
     }
 }
 
-fn decode<T: synod_jobs::format::Stored>(kv: &KeyValue) -> Result<T, String> {
+fn decode<T: synod_jobs::format::StoredValue>(kv: &KeyValue) -> Result<T, String> {
     keys::decode(kv).map_err(|corrupt| corrupt.reason)
 }
 

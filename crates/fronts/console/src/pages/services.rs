@@ -231,7 +231,7 @@ async fn instances(
 impl Instance {
     fn new(service: &ServiceStatus, report: &InstanceReport, memory: Option<&u64>) -> Self {
         let InstanceReport { instance, status } = report;
-        let (word, reason) = report.stand(service.kind);
+        let (word, reason) = report.state_and_reason(service.kind);
         let running = status.as_ref().filter(|status| status.exit.is_none());
         let port = |(name, port): (&String, &u16)| Address {
             name: name.clone(),

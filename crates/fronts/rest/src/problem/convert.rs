@@ -2,7 +2,7 @@
 //! does not compile until it has its kind.
 
 use synod_events::{ProjectionError, SubscriptionError};
-use synod_jobs::{ApplyError, ChangeError, NotFound, ReadError};
+use synod_jobs::{AppChangeError, AppReadError, ApplyError, NotFoundError};
 use synod_sagas::SagaError;
 use synod_store::Error as StoreError;
 
@@ -85,9 +85,9 @@ impl From<synod_events::InvalidEventError> for Problem {
     }
 }
 
-impl From<NotFound> for Problem {
-    fn from(error: NotFound) -> Self {
-        let kind = match error.what {
+impl From<NotFoundError> for Problem {
+    fn from(error: NotFoundError) -> Self {
+        let kind = match error.kind {
             "service" => ProblemKind::ServiceNotFound,
             _ => ProblemKind::AppNotFound,
         };
@@ -95,12 +95,14 @@ impl From<NotFound> for Problem {
     }
 }
 
-impl From<ReadError> for Problem {
-    fn from(error: ReadError) -> Self {
+impl From<AppReadError> for Problem {
+    fn from(error: AppReadError) -> Self {
         match error {
-            ReadError::Corrupt(error) => Self::new(ProblemKind::UnreadableValue, error.to_string()),
-            ReadError::NotFound(error) => error.into(),
-            ReadError::Store(error) => error.into(),
+            AppReadError::Corrupt(error) => {
+                Self::new(ProblemKind::UnreadableValue, error.to_string())
+            }
+            AppReadError::NotFound(error) => error.into(),
+            AppReadError::Store(error) => error.into(),
         }
     }
 }
@@ -116,21 +118,21 @@ impl From<ApplyError> for Problem {
             ApplyError::Store(error) => error.into(),
             ApplyError::TakenDown { .. } => Self::new(ProblemKind::BeingRemoved, detail),
             ApplyError::TooLarge { .. } => Self::new(ProblemKind::TooLarge, detail),
-            ApplyError::Unkept { .. } => Self::new(ProblemKind::Internal, detail),
+            ApplyError::SaveEnvironment { .. } => Self::new(ProblemKind::Internal, detail),
         }
     }
 }
 
-impl From<ChangeError> for Problem {
-    fn from(error: ChangeError) -> Self {
+impl From<AppChangeError> for Problem {
+    fn from(error: AppChangeError) -> Self {
         let detail = error.to_string();
         match error {
-            ChangeError::Conflict { .. } => Self::new(ProblemKind::ChangedMeanwhile, detail),
-            ChangeError::Corrupt(_) => Self::new(ProblemKind::UnreadableValue, detail),
-            ChangeError::NotFound(error) => error.into(),
-            ChangeError::NotRebuilt { .. } => Self::new(ProblemKind::NotRebuilt, detail),
-            ChangeError::Removing { .. } => Self::new(ProblemKind::BeingRemoved, detail),
-            ChangeError::Store(error) => error.into(),
+            AppChangeError::Conflict { .. } => Self::new(ProblemKind::ChangedMeanwhile, detail),
+            AppChangeError::Corrupt(_) => Self::new(ProblemKind::UnreadableValue, detail),
+            AppChangeError::NotFound(error) => error.into(),
+            AppChangeError::CannotRebuild { .. } => Self::new(ProblemKind::NotRebuilt, detail),
+            AppChangeError::Removing { .. } => Self::new(ProblemKind::BeingRemoved, detail),
+            AppChangeError::Store(error) => error.into(),
         }
     }
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use synod_events::{AppKeyspaces, CloudEvent, PushRequest, PushResult, Subscriptions};
-use synod_jobs::{Apply, Jobs, StatusUpdate, StatusWriter, keys};
+use synod_jobs::{ApplyParams, Jobs, StatusUpdate, StatusWriter, keys};
 use synod_manifest::{ManifestOptions, parse};
 use synod_placement::{Desired, Instance, InstanceStatus, Phase};
 use synod_spec::App;
@@ -117,7 +117,7 @@ impl EventsHarness {
         let (builds, sources) = Default::default();
         let (orphan_after_ms, force, on_save) = (None, false, false);
         let app = self.app.clone();
-        let apply = Apply { app, builds, sources, orphan_after_ms, force, on_save };
+        let apply = ApplyParams { app, builds, sources, orphan_after_ms, force, on_save };
         Jobs::new(Arc::clone(&self.store)).apply(&apply).await.expect("it is applied");
         self.subscriptions.activate(&self.app).await.expect("they begin");
     }

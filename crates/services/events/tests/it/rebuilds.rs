@@ -20,7 +20,7 @@ async fn start_rebuild(manifest: &str) -> (EventsHarness, Jobs) {
     assert_eq!(harness.accept(3).await, ["list order/1 1", "list order/2 1", "list order/3 1"]);
     harness.set_instance("list", 0, Phase::Running, true).await;
     let jobs = Jobs::new(harness.store.clone());
-    assert_eq!(jobs.begin_rebuild("shop", "list", "here", |_| false).await.unwrap(), 1);
+    assert_eq!(jobs.start_rebuild("shop", "list", "here", |_| false).await.unwrap(), 1);
     (harness, jobs)
 }
 

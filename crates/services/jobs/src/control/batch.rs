@@ -4,40 +4,40 @@ use synod_placement::{Desired, Instance, Job, ReconcileAction};
 use synod_store::{Compare, DeleteRange, KeyCheck, KeyRange, Op, Put, SYNOD};
 
 use crate::jobs::unchanged;
-use crate::kept_directories::KeptDirectories;
 use crate::keys::{self, CorruptValueError};
-use crate::mirror::{MirroredApp, Stored};
+use crate::mirror::{MirroredApp, Versioned};
+use crate::retained_directories::RetainedDirectories;
 
 /// What a transaction must hold for the loop to get on at all: its guards and one action.
-const LEAST_OPS: usize = 8;
+const MIN_OPS: usize = 8;
 
 /// A transaction in the making.
-pub(super) struct Batch {
+pub(super) struct ActionBatch {
     pub(super) compares: Vec<Compare>,
     pub(super) ops: Vec<Op>,
-    most: usize,
+    max_ops: usize,
 }
 
-impl Batch {
+impl ActionBatch {
     /// An empty one that holds only `most` operations.
-    pub(super) fn new(most: usize) -> Self {
-        Self { compares: Vec::new(), ops: Vec::new(), most: most.max(LEAST_OPS) }
+    pub(super) fn new(max_ops: usize) -> Self {
+        Self { compares: Vec::new(), ops: Vec::new(), max_ops: max_ops.max(MIN_OPS) }
     }
 
     /// Makes everything after this hold only while the job is as it was seen.
-    pub(super) fn guard(&mut self, job: &Stored<Job>) {
+    pub(super) fn guard(&mut self, job: &Versioned<Job>) {
         let key = keys::job(&job.value.app, &job.value.spec.name);
         self.compares.push(unchanged(key, job.revision));
     }
 
     /// Whether another action surely fits: each takes up to two places in each list, and the epoch is
     /// compared, too.
-    pub(super) fn has_room(&self) -> bool {
-        self.ops.len().max(self.compares.len() + 1) + 3 <= self.most
+    pub(super) fn has_capacity(&self) -> bool {
+        self.ops.len().max(self.compares.len() + 1) + 3 <= self.max_ops
     }
 
     /// Takes in one action on a service of `app`.
-    pub(super) fn act(
+    pub(super) fn push(
         &mut self,
         app: &str,
         service: &str,
@@ -62,7 +62,7 @@ impl Batch {
             }
             ReconcileAction::RemoveJob => {
                 self.delete(KeyRange::key(keys::job(app, service)));
-                state.jobs.get(service).map_or(Ok(()), |job| self.keep_directories(&job.value))
+                state.jobs.get(service).map_or(Ok(()), |job| self.retain_directories(&job.value))
             }
             ReconcileAction::SetStandby { id, on_standby: rests } => {
                 self.edit(app, state, &id, |instance| instance.on_standby = rests)
@@ -79,11 +79,11 @@ impl Batch {
     }
 
     /// Keeps what is known of the directories of a job that vanishes, for the next one of its name.
-    fn keep_directories(&mut self, job: &Job) -> Result<(), CorruptValueError> {
+    fn retain_directories(&mut self, job: &Job) -> Result<(), CorruptValueError> {
         let Some(data) = job.spec.data.clone() else { return Ok(()) };
         let key = keys::directories(&job.app, &job.spec.name);
-        let kept = KeptDirectories { data, directories: job.directories.clone() };
-        let value = keys::encode(&key, &kept)?;
+        let retained = RetainedDirectories { data, directories: job.directories.clone() };
+        let value = keys::encode(&key, &retained)?;
         self.ops.push(Op::Put(Put::new(SYNOD, key, value)));
         Ok(())
     }

@@ -8,7 +8,7 @@ use synod_placement::{Desired, Instance, Job, ObservedInstance, PortHolder};
 use crate::mirror::MirroredApp;
 
 /// Who has ports that `job` is to have.
-pub(super) fn taken(state: &MirroredApp, job: &Job) -> Vec<PortHolder> {
+pub(super) fn port_holders(state: &MirroredApp, job: &Job) -> Vec<PortHolder> {
     let instances = state.instances.values().map(|stored| {
         let instance = &*stored.value;
         let observed = ObservedInstance { instance, status: state.statuses.get(&instance.id) };
@@ -20,26 +20,30 @@ pub(super) fn taken(state: &MirroredApp, job: &Job) -> Vec<PortHolder> {
 /// The ports of `service` for which alone an instance of another one waits.
 pub(super) fn claimed(state: &MirroredApp, service: &str) -> Vec<u16> {
     let mut claimed = Vec::new();
-    for waiting in waiting(state) {
+    for waiting in waiting_instances(state) {
         let Some(job) = state.jobs.get(&waiting.service) else { continue };
-        claimed.extend(PortHolder::ports_to_release(&taken(state, &job.value), waiting, service));
+        claimed.extend(PortHolder::ports_to_release(
+            &port_holders(state, &job.value),
+            waiting,
+            service,
+        ));
     }
     claimed
 }
 
 /// The services that wait for a port, and those that have one for which somebody waits.
-pub(super) fn concerned(state: &MirroredApp) -> BTreeSet<String> {
-    let mut found = BTreeSet::new();
-    for waiting in waiting(state) {
+pub(super) fn affected_services(state: &MirroredApp) -> BTreeSet<String> {
+    let mut services = BTreeSet::new();
+    for waiting in waiting_instances(state) {
         let job = state.jobs.get(&waiting.service);
-        let holders = job.map(|job| taken(state, &job.value)).unwrap_or_default();
-        found.extend(holders.into_iter().map(|holder| holder.service));
-        found.insert(waiting.service.clone());
+        let holders = job.map(|job| port_holders(state, &job.value)).unwrap_or_default();
+        services.extend(holders.into_iter().map(|holder| holder.service));
+        services.insert(waiting.service.clone());
     }
-    found
+    services
 }
 
-fn waiting(state: &MirroredApp) -> impl Iterator<Item = &Instance> {
+fn waiting_instances(state: &MirroredApp) -> impl Iterator<Item = &Instance> {
     let held = state.instances.values().map(|instance| &*instance.value);
     held.filter(|instance| instance.desired == Desired::Hold && PortHolder::blocks(instance))
 }

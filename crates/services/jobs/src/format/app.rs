@@ -8,10 +8,10 @@ use serde::{Serialize, Serializer};
 use synod_controller::RecordDecodeError;
 use synod_spec::{App, Retention, Route, RouteTarget, SagaSpec, Schedule, Service, Subscription};
 
-use super::{FIRST_FORMAT, Record, Stored, fields, service, words};
-use crate::{AppRecord, AppState, Apply, Sources};
+use super::{FIRST_FORMAT, HasRepr, StoredValue, fields, service, words};
+use crate::{AppRecord, AppState, ApplyParams, Sources};
 
-impl Stored for AppRecord {
+impl StoredValue for AppRecord {
     fn decode(bytes: &[u8]) -> Result<Self, RecordDecodeError> {
         super::decode(bytes)
     }
@@ -25,22 +25,22 @@ impl Stored for AppRecord {
 fn format(app: &App) -> u32 {
     let keeps_all = app.retention == Retention::default();
     let has_events = !app.subscriptions.is_empty() || !app.schedules.is_empty() || !keeps_all;
-    let least = if has_events || !app.sagas.is_empty() { 2 } else { FIRST_FORMAT };
-    app.services.values().map(service::format).fold(least, u32::max)
+    let minimum = if has_events || !app.sagas.is_empty() { 2 } else { FIRST_FORMAT };
+    app.services.values().map(service::format).fold(minimum, u32::max)
 }
 
 /// The body of `POST /v1/apply`. It names its format only past the first: a daemon of the first
 /// release refuses a body with a field that it does not know, and so an app that it would run wrong.
-impl Serialize for Apply {
+impl Serialize for ApplyParams {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         #[derive(Serialize)]
-        struct Form<'a> {
+        struct ApplyRepr<'a> {
             #[serde(skip_serializing_if = "Option::is_none")]
             format: Option<u32>,
-            app: <App as Record>::Form,
+            app: <App as HasRepr>::Repr,
             builds: &'a BTreeMap<String, String>,
             #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-            sources: <BTreeMap<String, Sources> as Record>::Form,
+            sources: <BTreeMap<String, Sources> as HasRepr>::Repr,
             orphan_after_ms: Option<u64>,
             #[serde(skip_serializing_if = "std::ops::Not::not")]
             force: bool,
@@ -49,9 +49,9 @@ impl Serialize for Apply {
         }
         let &Self { ref app, ref builds, ref sources, orphan_after_ms, force, on_save } = self;
         let format = Some(format(app)).filter(|format| *format > FIRST_FORMAT);
-        let (app, sources) = (app.to_form(), sources.to_form());
-        let form = Form { format, app, builds, sources, orphan_after_ms, force, on_save };
-        form.serialize(serializer)
+        let (app, sources) = (app.to_repr(), sources.to_repr());
+        let repr = ApplyRepr { format, app, builds, sources, orphan_after_ms, force, on_save };
+        repr.serialize(serializer)
     }
 }
 
@@ -100,11 +100,11 @@ fields!(App {
 
 fields!(Retention { age: Option<Duration>, bytes: Option<u64>, count: Option<u32> });
 
-type StoredRetention = <Retention as Record>::Form;
+type StoredRetention = <Retention as HasRepr>::Repr;
 
 /// An earlier release kept all.
 fn all() -> StoredRetention {
-    Retention::default().to_form()
+    Retention::default().to_repr()
 }
 
 fn is_all(StoredRetention { age, bytes, count }: &StoredRetention) -> bool {

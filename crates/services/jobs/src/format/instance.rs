@@ -11,9 +11,9 @@ use synod_placement::{
 };
 use synod_spec::Service;
 
-use super::{Record, Stored, fields, service, words};
+use super::{HasRepr, StoredValue, fields, service, words};
 
-impl Stored for Job {
+impl StoredValue for Job {
     fn decode(bytes: &[u8]) -> Result<Self, RecordDecodeError> {
         super::decode(bytes)
     }
@@ -23,19 +23,19 @@ impl Stored for Job {
     }
 }
 
-impl Stored for Instance {
+impl StoredValue for Instance {
     fn decode(bytes: &[u8]) -> Result<Self, RecordDecodeError> {
         super::decode(bytes)
     }
 }
 
-impl Stored for InstanceStatus {
+impl StoredValue for InstanceStatus {
     fn decode(bytes: &[u8]) -> Result<Self, RecordDecodeError> {
         super::decode(bytes)
     }
 }
 
-impl Stored for Node {
+impl StoredValue for Node {
     fn decode(bytes: &[u8]) -> Result<Self, RecordDecodeError> {
         super::decode(bytes)
     }
@@ -54,19 +54,19 @@ fields!(Job {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "surroundings")]
     environment: Option<Surroundings>,
-    #[serde(default, skip_serializing_if = "is_as_named")]
+    #[serde(default, skip_serializing_if = "is_default")]
     directories: DataDirectories,
 });
 
-fn is_as_named(form: &DirectoriesForm) -> bool {
-    *form == DirectoriesForm::default()
+fn is_default(repr: &DirectoriesRepr) -> bool {
+    *repr == DirectoriesRepr::default()
 }
 
 /// Which directories a service's instances own. What jobs without any were written as is its default.
 #[derive(Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Directories"))]
 #[serde(default)]
-pub struct DirectoriesForm {
+pub struct DirectoriesRepr {
     current: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<u32>,
@@ -79,17 +79,17 @@ pub struct DirectoriesForm {
     given_up: Option<String>,
 }
 
-impl Record for DataDirectories {
-    type Form = DirectoriesForm;
+impl HasRepr for DataDirectories {
+    type Repr = DirectoriesRepr;
 
-    fn to_form(&self) -> DirectoriesForm {
+    fn to_repr(&self) -> DirectoriesRepr {
         let Self { current, next, previous, unneeded, newest, abort_reason: given_up } =
             self.clone();
-        DirectoriesForm { current, next, previous, unneeded, newest, given_up }
+        DirectoriesRepr { current, next, previous, unneeded, newest, given_up }
     }
 
-    fn from_form(form: DirectoriesForm) -> Self {
-        let DirectoriesForm { current, next, previous, unneeded, newest, given_up } = form;
+    fn from_repr(repr: DirectoriesRepr) -> Self {
+        let DirectoriesRepr { current, next, previous, unneeded, newest, given_up } = repr;
         Self { current, next, previous, unneeded, newest, abort_reason: given_up }
     }
 }
@@ -181,7 +181,7 @@ fields!(Exit {
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "ExitCause"))]
 #[serde(rename_all = "kebab-case")]
-pub enum ExitCauseForm {
+pub enum ExitCauseRepr {
     Code(i32),
     OutOfMemory,
     Probe(String),
@@ -190,28 +190,28 @@ pub enum ExitCauseForm {
     StartFailed(String),
 }
 
-impl Record for ExitCause {
-    type Form = ExitCauseForm;
+impl HasRepr for ExitCause {
+    type Repr = ExitCauseRepr;
 
-    fn to_form(&self) -> ExitCauseForm {
+    fn to_repr(&self) -> ExitCauseRepr {
         match self.clone() {
-            Self::Code(code) => ExitCauseForm::Code(code),
-            Self::OutOfMemory => ExitCauseForm::OutOfMemory,
-            Self::Probe(answer) => ExitCauseForm::Probe(answer),
-            Self::ShimLost => ExitCauseForm::ShimLost,
-            Self::Signal(signal) => ExitCauseForm::Signal(signal),
-            Self::StartFailed(reason) => ExitCauseForm::StartFailed(reason),
+            Self::Code(code) => ExitCauseRepr::Code(code),
+            Self::OutOfMemory => ExitCauseRepr::OutOfMemory,
+            Self::Probe(message) => ExitCauseRepr::Probe(message),
+            Self::ShimLost => ExitCauseRepr::ShimLost,
+            Self::Signal(signal) => ExitCauseRepr::Signal(signal),
+            Self::StartFailed(reason) => ExitCauseRepr::StartFailed(reason),
         }
     }
 
-    fn from_form(form: ExitCauseForm) -> Self {
-        match form {
-            ExitCauseForm::Code(code) => Self::Code(code),
-            ExitCauseForm::OutOfMemory => Self::OutOfMemory,
-            ExitCauseForm::Probe(answer) => Self::Probe(answer),
-            ExitCauseForm::ShimLost => Self::ShimLost,
-            ExitCauseForm::Signal(signal) => Self::Signal(signal),
-            ExitCauseForm::StartFailed(reason) => Self::StartFailed(reason),
+    fn from_repr(repr: ExitCauseRepr) -> Self {
+        match repr {
+            ExitCauseRepr::Code(code) => Self::Code(code),
+            ExitCauseRepr::OutOfMemory => Self::OutOfMemory,
+            ExitCauseRepr::Probe(message) => Self::Probe(message),
+            ExitCauseRepr::ShimLost => Self::ShimLost,
+            ExitCauseRepr::Signal(signal) => Self::Signal(signal),
+            ExitCauseRepr::StartFailed(reason) => Self::StartFailed(reason),
         }
     }
 }

@@ -5,25 +5,25 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use synod_spec::{Listener, SagaAction, SagaSpec, SagaStep};
 
-use super::Record;
+use super::HasRepr;
 
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "SagaSpec"))]
-pub struct Form {
+pub struct SagaRepr {
     name: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     on: Option<String>,
     deadline_ms: u64,
-    steps: Vec<StepForm>,
+    steps: Vec<StepRepr>,
 }
 
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "SagaStepSpec"))]
-struct StepForm {
+struct StepRepr {
     name: String,
-    action: ActionForm,
+    action: ActionRepr,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    undo: Option<Place>,
+    undo: Option<CallTargetRepr>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     after: Vec<String>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -35,9 +35,9 @@ struct StepForm {
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "SagaAction"))]
 #[serde(rename_all = "snake_case")]
-enum ActionForm {
+enum ActionRepr {
     Approval(String),
-    Call(Place),
+    Call(CallTargetRepr),
     Expect(String),
     Publish(String),
     Saga(String),
@@ -49,20 +49,20 @@ enum ActionForm {
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(inline, with = "String"))]
-struct Place(Listener);
+struct CallTargetRepr(Listener);
 
-impl From<Place> for String {
-    fn from(Place(Listener { service, port, path }): Place) -> Self {
+impl From<CallTargetRepr> for String {
+    fn from(CallTargetRepr(Listener { service, port, path }): CallTargetRepr) -> Self {
         format!("{service}:{port}{path}")
     }
 }
 
-impl TryFrom<String> for Place {
+impl TryFrom<String> for CallTargetRepr {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
-        let parts = text.split_once(':').and_then(|(service, place)| {
-            let (port, path) = place.split_at_checked(place.find('/')?)?;
+        let parts = text.split_once(':').and_then(|(service, rest)| {
+            let (port, path) = rest.split_at_checked(rest.find('/')?)?;
             Some([service, port, path].map(str::to_owned))
         });
         let [service, port, path] =
@@ -75,36 +75,36 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-impl Record for SagaSpec {
-    type Form = Form;
+impl HasRepr for SagaSpec {
+    type Repr = SagaRepr;
 
-    fn to_form(&self) -> Form {
+    fn to_repr(&self) -> SagaRepr {
         let Self { name, on, deadline, steps } = self;
-        let steps = steps.iter().map(step_form).collect();
-        Form { name: name.clone(), on: on.clone(), deadline_ms: millis(*deadline), steps }
+        let steps = steps.iter().map(step_to_repr).collect();
+        SagaRepr { name: name.clone(), on: on.clone(), deadline_ms: millis(*deadline), steps }
     }
 
-    fn from_form(Form { name, on, deadline_ms, steps }: Form) -> Self {
-        let steps = steps.into_iter().map(step_of).collect();
+    fn from_repr(SagaRepr { name, on, deadline_ms, steps }: SagaRepr) -> Self {
+        let steps = steps.into_iter().map(step_from_repr).collect();
         Self { name, on, deadline: Duration::from_millis(deadline_ms), steps }
     }
 }
 
-fn step_form(step: &SagaStep) -> StepForm {
+fn step_to_repr(step: &SagaStep) -> StepRepr {
     let SagaStep { name, action, undo, after, is_pivot, retry_min, retry_max, timeout } = step;
     let action = match action {
-        SagaAction::Approval(question) => ActionForm::Approval(question.clone()),
-        SagaAction::Call(to) => ActionForm::Call(Place(to.clone())),
-        SagaAction::Expect(kind) => ActionForm::Expect(kind.clone()),
-        SagaAction::Publish(kind) => ActionForm::Publish(kind.clone()),
-        SagaAction::Saga(name) => ActionForm::Saga(name.clone()),
-        SagaAction::Sleep(pause) => ActionForm::SleepMs(millis(*pause)),
-        SagaAction::WaitFor(kind) => ActionForm::WaitFor(kind.clone()),
+        SagaAction::Approval(prompt) => ActionRepr::Approval(prompt.clone()),
+        SagaAction::Call(to) => ActionRepr::Call(CallTargetRepr(to.clone())),
+        SagaAction::Expect(kind) => ActionRepr::Expect(kind.clone()),
+        SagaAction::Publish(kind) => ActionRepr::Publish(kind.clone()),
+        SagaAction::Saga(name) => ActionRepr::Saga(name.clone()),
+        SagaAction::Sleep(duration) => ActionRepr::SleepMs(millis(*duration)),
+        SagaAction::WaitFor(kind) => ActionRepr::WaitFor(kind.clone()),
     };
-    StepForm {
+    StepRepr {
         name: name.clone(),
         action,
-        undo: undo.clone().map(Place),
+        undo: undo.clone().map(CallTargetRepr),
         after: after.clone(),
         pivot: *is_pivot,
         retry_ms: (millis(*retry_min), millis(*retry_max)),
@@ -112,21 +112,21 @@ fn step_form(step: &SagaStep) -> StepForm {
     }
 }
 
-fn step_of(form: StepForm) -> SagaStep {
-    let StepForm { name, action, undo, after, pivot, retry_ms, timeout_ms } = form;
+fn step_from_repr(repr: StepRepr) -> SagaStep {
+    let StepRepr { name, action, undo, after, pivot, retry_ms, timeout_ms } = repr;
     let action = match action {
-        ActionForm::Approval(question) => SagaAction::Approval(question),
-        ActionForm::Call(Place(to)) => SagaAction::Call(to),
-        ActionForm::Expect(kind) => SagaAction::Expect(kind),
-        ActionForm::Publish(kind) => SagaAction::Publish(kind),
-        ActionForm::Saga(name) => SagaAction::Saga(name),
-        ActionForm::SleepMs(pause) => SagaAction::Sleep(Duration::from_millis(pause)),
-        ActionForm::WaitFor(kind) => SagaAction::WaitFor(kind),
+        ActionRepr::Approval(prompt) => SagaAction::Approval(prompt),
+        ActionRepr::Call(CallTargetRepr(to)) => SagaAction::Call(to),
+        ActionRepr::Expect(kind) => SagaAction::Expect(kind),
+        ActionRepr::Publish(kind) => SagaAction::Publish(kind),
+        ActionRepr::Saga(name) => SagaAction::Saga(name),
+        ActionRepr::SleepMs(duration) => SagaAction::Sleep(Duration::from_millis(duration)),
+        ActionRepr::WaitFor(kind) => SagaAction::WaitFor(kind),
     };
     SagaStep {
         name,
         action,
-        undo: undo.map(|Place(undo)| undo),
+        undo: undo.map(|CallTargetRepr(undo)| undo),
         after,
         is_pivot: pivot,
         retry_min: Duration::from_millis(retry_ms.0),

@@ -10,7 +10,7 @@ use synod_spec::{
     Stop, Template, TemplateSegment, UpdateOrder,
 };
 
-use super::{FIRST_FORMAT, Record, fields, words};
+use super::{FIRST_FORMAT, HasRepr, fields, words};
 
 fields!(Service {
     name: String,
@@ -47,8 +47,8 @@ pub(super) fn format(service: &Service) -> u32 {
     }
     let Health { ready, live, start } = &service.health;
     let mut probes = [ready, live, start].into_iter().flatten();
-    let mut texts = service.run.iter().chain(service.env.values());
-    let is_new = service.data.is_some()
+    let mut templates = service.run.iter().chain(service.env.values());
+    let needs_format_2 = service.data.is_some()
         || service.update_order.is_some()
         || !service.env_files.is_empty()
         || service.user.is_some()
@@ -57,10 +57,10 @@ pub(super) fn format(service: &Service) -> u32 {
         || probes.any(|probe| {
             matches!(probe.action, ProbeAction::Exec { .. } | ProbeAction::Grpc { .. })
         })
-        || texts.any(|text| {
+        || templates.any(|text| {
             text.segments.iter().any(|part| matches!(part, TemplateSegment::Env { .. }))
         });
-    if is_new { 2 } else { FIRST_FORMAT }
+    if needs_format_2 { 2 } else { FIRST_FORMAT }
 }
 
 words!(UpdateOrder {
@@ -118,7 +118,7 @@ fields!(Probe {
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "ProbeAction"))]
 #[serde(rename_all = "kebab-case")]
-pub enum ProbeActionForm {
+pub enum ProbeActionRepr {
     Exec { command: String },
     Grpc { port: String, service: String },
     Http { port: String, path: String },
@@ -126,26 +126,26 @@ pub enum ProbeActionForm {
     Tcp { port: String },
 }
 
-impl Record for ProbeAction {
-    type Form = ProbeActionForm;
+impl HasRepr for ProbeAction {
+    type Repr = ProbeActionRepr;
 
-    fn to_form(&self) -> ProbeActionForm {
+    fn to_repr(&self) -> ProbeActionRepr {
         match self.clone() {
-            Self::Exec { command } => ProbeActionForm::Exec { command },
-            Self::Grpc { port, service } => ProbeActionForm::Grpc { port, service },
-            Self::Http { port, path } => ProbeActionForm::Http { port, path },
-            Self::Log { pattern } => ProbeActionForm::Log { pattern },
-            Self::Tcp { port } => ProbeActionForm::Tcp { port },
+            Self::Exec { command } => ProbeActionRepr::Exec { command },
+            Self::Grpc { port, service } => ProbeActionRepr::Grpc { port, service },
+            Self::Http { port, path } => ProbeActionRepr::Http { port, path },
+            Self::Log { pattern } => ProbeActionRepr::Log { pattern },
+            Self::Tcp { port } => ProbeActionRepr::Tcp { port },
         }
     }
 
-    fn from_form(form: ProbeActionForm) -> Self {
-        match form {
-            ProbeActionForm::Exec { command } => Self::Exec { command },
-            ProbeActionForm::Grpc { port, service } => Self::Grpc { port, service },
-            ProbeActionForm::Http { port, path } => Self::Http { port, path },
-            ProbeActionForm::Log { pattern } => Self::Log { pattern },
-            ProbeActionForm::Tcp { port } => Self::Tcp { port },
+    fn from_repr(repr: ProbeActionRepr) -> Self {
+        match repr {
+            ProbeActionRepr::Exec { command } => Self::Exec { command },
+            ProbeActionRepr::Grpc { port, service } => Self::Grpc { port, service },
+            ProbeActionRepr::Http { port, path } => Self::Http { port, path },
+            ProbeActionRepr::Log { pattern } => Self::Log { pattern },
+            ProbeActionRepr::Tcp { port } => Self::Tcp { port },
         }
     }
 }

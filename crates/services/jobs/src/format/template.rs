@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use synod_spec::{EndpointPart, Template, TemplateSegment};
 
-use super::{Record, fields, words};
+use super::{HasRepr, fields, words};
 
 fields!(Template {
     segments: Vec<TemplateSegment>,
@@ -19,48 +19,48 @@ words!(EndpointPart {
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Segment"))]
 #[serde(rename_all = "kebab-case")]
-pub enum SegmentForm {
+pub enum SegmentRepr {
     AppName,
     Env { name: String, default: Option<String> },
     InstanceId,
     InstancePort { port: String },
     InstanceSlot,
     Literal(String),
-    Route { route: String, part: <EndpointPart as Record>::Form },
-    Service { service: String, port: String, part: <EndpointPart as Record>::Form },
+    Route { route: String, part: <EndpointPart as HasRepr>::Repr },
+    Service { service: String, port: String, part: <EndpointPart as HasRepr>::Repr },
 }
 
-impl Record for TemplateSegment {
-    type Form = SegmentForm;
+impl HasRepr for TemplateSegment {
+    type Repr = SegmentRepr;
 
-    fn to_form(&self) -> SegmentForm {
+    fn to_repr(&self) -> SegmentRepr {
         match self.clone() {
-            Self::AppName => SegmentForm::AppName,
-            Self::Env { name, default } => SegmentForm::Env { name, default },
-            Self::InstanceId => SegmentForm::InstanceId,
-            Self::InstancePort { port } => SegmentForm::InstancePort { port },
-            Self::InstanceSlot => SegmentForm::InstanceSlot,
-            Self::Literal(text) => SegmentForm::Literal(text),
-            Self::Route { route, part } => SegmentForm::Route { route, part: part.to_form() },
+            Self::AppName => SegmentRepr::AppName,
+            Self::Env { name, default } => SegmentRepr::Env { name, default },
+            Self::InstanceId => SegmentRepr::InstanceId,
+            Self::InstancePort { port } => SegmentRepr::InstancePort { port },
+            Self::InstanceSlot => SegmentRepr::InstanceSlot,
+            Self::Literal(text) => SegmentRepr::Literal(text),
+            Self::Route { route, part } => SegmentRepr::Route { route, part: part.to_repr() },
             Self::Service { service, port, part } => {
-                SegmentForm::Service { service, port, part: part.to_form() }
+                SegmentRepr::Service { service, port, part: part.to_repr() }
             }
         }
     }
 
-    fn from_form(form: SegmentForm) -> Self {
-        match form {
-            SegmentForm::AppName => Self::AppName,
-            SegmentForm::Env { name, default } => Self::Env { name, default },
-            SegmentForm::InstanceId => Self::InstanceId,
-            SegmentForm::InstancePort { port } => Self::InstancePort { port },
-            SegmentForm::InstanceSlot => Self::InstanceSlot,
-            SegmentForm::Literal(text) => Self::Literal(text),
-            SegmentForm::Route { route, part } => {
-                Self::Route { route, part: EndpointPart::from_form(part) }
+    fn from_repr(repr: SegmentRepr) -> Self {
+        match repr {
+            SegmentRepr::AppName => Self::AppName,
+            SegmentRepr::Env { name, default } => Self::Env { name, default },
+            SegmentRepr::InstanceId => Self::InstanceId,
+            SegmentRepr::InstancePort { port } => Self::InstancePort { port },
+            SegmentRepr::InstanceSlot => Self::InstanceSlot,
+            SegmentRepr::Literal(text) => Self::Literal(text),
+            SegmentRepr::Route { route, part } => {
+                Self::Route { route, part: EndpointPart::from_repr(part) }
             }
-            SegmentForm::Service { service, port, part } => {
-                Self::Service { service, port, part: EndpointPart::from_form(part) }
+            SegmentRepr::Service { service, port, part } => {
+                Self::Service { service, port, part: EndpointPart::from_repr(part) }
             }
         }
     }

@@ -6,8 +6,8 @@ use synod_placement::{Job, JobState};
 use synod_spec::{App, Kind};
 use synod_store::{Compare, Op};
 
-use super::{Change, Jobs, find, stays};
-use crate::{ChangeError, keys};
+use super::{AppTxn, Jobs, ensure_not_removing, find_job};
+use crate::{AppChangeError, keys};
 
 impl Jobs {
     /// Begins to fill another directory of a service beside the current one, and returns its number. `is_there` says
@@ -16,37 +16,39 @@ impl Jobs {
     /// # Errors
     /// When the service can't have two instances that own different directories, a rebuild is under way, there is
     /// no such app or service, or the store fails.
-    pub async fn begin_rebuild(
+    pub async fn start_rebuild(
         &self,
         app: &str,
         service: &str,
         node: &str,
-        is_there: impl Fn(&Path) -> bool,
-    ) -> Result<u32, ChangeError> {
-        let mut begun = 0;
-        self.change(app, |record, jobs| {
-            stays(record)?;
-            let index = find(jobs, service)?;
+        exists: impl Fn(&Path) -> bool,
+    ) -> Result<u32, AppChangeError> {
+        let mut directory = 0;
+        self.update(app, |record, jobs| {
+            ensure_not_removing(record)?;
+            let index = find_job(jobs, service)?;
             let job = &mut jobs[index];
-            let refuse =
-                |reason: String| ChangeError::NotRebuilt { service: service.to_owned(), reason };
-            if let Some(reason) = obstacle(&record.app, job) {
-                return Err(refuse(reason));
+            let reject = |reason: String| AppChangeError::CannotRebuild {
+                service: service.to_owned(),
+                reason,
+            };
+            if let Some(reason) = rebuild_blocker(&record.app, job) {
+                return Err(reject(reason));
             }
-            let home = job.environment.as_ref().map(|surroundings| &surroundings.node);
+            let home = job.environment.as_ref().map(|environment| &environment.node);
             if let Some(home) = home.filter(|home| *home != node) {
-                return Err(refuse(format!("it runs on node {home}; ask the daemon there")));
+                return Err(reject(format!("it runs on node {home}; ask the daemon there")));
             }
             let spec = &job.spec;
             let is_taken =
-                |number| spec.numbered_data_dir(0, number).is_none_or(|path| is_there(&path));
-            begun = job.directories.start_rebuild(is_taken).ok_or_else(|| {
-                refuse("a rebuild is under way; `synod projection abort` ends it".to_owned())
+                |number| spec.numbered_data_dir(0, number).is_none_or(|path| exists(&path));
+            directory = job.directories.start_rebuild(is_taken).ok_or_else(|| {
+                reject("a rebuild is under way; `synod projection abort` ends it".to_owned())
             })?;
             Ok(())
         })
         .await?;
-        Ok(begun)
+        Ok(directory)
     }
 
     /// Makes the directory of a rebuild the current one, in one transaction with `ops`. `false` when `compares` do
@@ -60,14 +62,14 @@ impl Jobs {
         service: &str,
         number: u32,
         (compares, ops): (Vec<Compare>, Vec<Op>),
-    ) -> Result<bool, ChangeError> {
+    ) -> Result<bool, AppChangeError> {
         let snapshot = self.read(app).await?;
-        let Some(old) = snapshot.found.jobs.get(service) else { return Ok(false) };
+        let Some(old) = snapshot.state.jobs.get(service) else { return Ok(false) };
         let mut job = (*old.value).clone();
         if job.state != JobState::Run || !job.directories.finish_rebuild(number) {
             return Ok(false);
         }
-        let mut change = Change::of(app, &snapshot);
+        let mut change = AppTxn::new(app, &snapshot);
         change.put(keys::job(app, service), &job)?;
         change.compares.extend(compares);
         change.puts.extend(ops);
@@ -82,42 +84,43 @@ impl Jobs {
         &self,
         app: &str,
         service: &str,
-        why: &str,
-    ) -> Result<bool, ChangeError> {
-        let mut was_under_way = false;
-        self.change(app, |_, jobs| {
-            let index = find(jobs, service)?;
-            was_under_way = jobs[index].directories.abort_rebuild(why);
+        reason: &str,
+    ) -> Result<bool, AppChangeError> {
+        let mut was_in_progress = false;
+        self.update(app, |_, jobs| {
+            let index = find_job(jobs, service)?;
+            was_in_progress = jobs[index].directories.abort_rebuild(reason);
             Ok(())
         })
         .await?;
-        Ok(was_under_way)
+        Ok(was_in_progress)
     }
 
     /// Has the directory deleted that was current before the last rebuild. `false` when there is none.
     ///
     /// # Errors
     /// When there is no such app or service, or the store fails.
-    pub async fn prune_rebuild(&self, app: &str, service: &str) -> Result<bool, ChangeError> {
-        let mut had_one = false;
-        self.change(app, |_, jobs| {
-            let index = find(jobs, service)?;
-            had_one = jobs[index].directories.prune().is_some();
+    pub async fn prune_rebuild(&self, app: &str, service: &str) -> Result<bool, AppChangeError> {
+        let mut was_pruned = false;
+        self.update(app, |_, jobs| {
+            let index = find_job(jobs, service)?;
+            was_pruned = jobs[index].directories.prune().is_some();
             Ok(())
         })
         .await?;
-        Ok(had_one)
+        Ok(was_pruned)
     }
 }
 
 /// Why no second instance of the service can fill another directory, and what to do about it.
-fn obstacle(app: &App, job: &Job) -> Option<String> {
+fn rebuild_blocker(app: &App, job: &Job) -> Option<String> {
     let spec = &job.spec;
     if spec.data.is_none() {
         let reason = "it keeps nothing; name its directory in `data`. For rows in a shared database, see docs/projections.md";
         return Some(reason.to_owned());
     }
-    let mut listeners = app.subscriptions.values().filter_map(|one| one.to.as_ref());
+    let mut listeners =
+        app.subscriptions.values().filter_map(|subscription| subscription.to.as_ref());
     if !listeners.any(|to| to.service == spec.name) {
         return Some("no subscription delivers events to it, to make anything of".to_owned());
     }

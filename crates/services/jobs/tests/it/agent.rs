@@ -4,109 +4,112 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use synod_jobs::{Assignment, AssignmentChange, Assignments, StatusUpdate, StatusWriter};
+use synod_jobs::{Assignment, AssignmentChange, AssignmentWatch, StatusUpdate, StatusWriter};
 use synod_placement::{Desired, Exit, ExitCause, InstanceStatus, Node, Phase};
 use synod_spec::Kind;
 use synod_store::{LeaseId, Store};
 use tokio::task::JoinHandle;
 
-use crate::cluster::Cluster;
+use crate::cluster::JobsCluster;
 
 /// How many instances an agent takes.
 pub(crate) const CAPACITY: u32 = 20;
 
 /// What the agent did: `start order` and `stop order`, in order.
-pub(crate) type Diary = Arc<Mutex<Vec<String>>>;
+pub(crate) type ActionLog = Arc<Mutex<Vec<String>>>;
 
-pub(crate) struct Agent {
+pub(crate) struct FakeAgent {
     pub(crate) lease: LeaseId,
-    pub(crate) diary: Diary,
+    pub(crate) log: ActionLog,
     pub(crate) task: JoinHandle<()>,
 }
 
-impl Agent {
+impl FakeAgent {
     /// Starts an agent. Instances of the services in `fails` exit with code 3 that many times.
-    pub(crate) async fn start(cluster: &Cluster, node: &str, fails: &[(&str, u32)]) -> Self {
+    pub(crate) async fn start(cluster: &JobsCluster, node: &str, fails: &[(&str, u32)]) -> Self {
         let lease = cluster.store.lease_grant(None, Duration::from_secs(100_000)).await.unwrap().id;
-        let (known, assignments) = Assignments::open(cluster.store.clone(), node).await.unwrap();
+        let (initial, assignments) =
+            AssignmentWatch::open(cluster.store.clone(), node).await.unwrap();
         let (name, attributes) = (node.to_owned(), BTreeMap::new());
         let node = Node { name, eligible: true, capacity: CAPACITY, attributes };
         assignments.writer().write_node(lease, &node).await.unwrap();
-        let diary = Diary::default();
+        let log = ActionLog::default();
         let fails = fails.iter().map(|(name, times)| ((*name).to_owned(), *times)).collect();
-        let acting = Acting {
+        let worker = FakeAgentWorker {
             writer: assignments.writer(),
-            diary: diary.clone(),
-            fails,
+            log: log.clone(),
+            failures_left: fails,
             running: BTreeSet::new(),
             at_ms: cluster.now_ms(),
         };
-        Self { lease, diary, task: tokio::spawn(acting.run(known, assignments)) }
+        Self { lease, log, task: tokio::spawn(worker.run(initial, assignments)) }
     }
 
-    pub(crate) fn did(&self) -> Vec<String> {
-        self.diary.lock().unwrap().clone()
+    pub(crate) fn actions(&self) -> Vec<String> {
+        self.log.lock().unwrap().clone()
     }
 }
 
-struct Acting {
+struct FakeAgentWorker {
     writer: StatusWriter,
-    diary: Diary,
-    fails: BTreeMap<String, u32>,
+    log: ActionLog,
+    failures_left: BTreeMap<String, u32>,
     running: BTreeSet<String>,
     at_ms: u64,
 }
 
-impl Acting {
-    async fn run(mut self, known: Vec<Assignment>, mut assignments: Assignments) {
-        for assignment in known {
-            self.act(&assignment).await;
+impl FakeAgentWorker {
+    async fn run(mut self, initial: Vec<Assignment>, mut assignments: AssignmentWatch) {
+        for assignment in initial {
+            self.handle(&assignment).await;
         }
         while let Ok(changes) = assignments.next().await {
             for change in changes {
                 match change {
                     AssignmentChange::Removed { id, .. } => drop(self.running.remove(&id)),
-                    AssignmentChange::Set(assignment) => self.act(&assignment).await,
-                    AssignmentChange::Unneeded { .. } | AssignmentChange::Readable { .. } => {}
+                    AssignmentChange::Set(assignment) => self.handle(&assignment).await,
+                    AssignmentChange::EnvironmentUnused { .. }
+                    | AssignmentChange::Readable { .. } => {}
                 }
             }
         }
     }
 
-    async fn act(&mut self, assignment: &Assignment) {
+    async fn handle(&mut self, assignment: &Assignment) {
         let (id, service) = (&assignment.instance.id, &assignment.instance.service);
         match assignment.instance.desired {
             Desired::Run if self.running.insert(id.clone()) => {
-                self.diary.lock().unwrap().push(format!("start {service}"));
-                self.write(assignment, Phase::Running, false, None).await;
-                if let Some(times) = self.fails.get_mut(service).filter(|times| **times > 0) {
+                self.log.lock().unwrap().push(format!("start {service}"));
+                self.report(assignment, Phase::Running, false, None).await;
+                if let Some(times) = self.failures_left.get_mut(service).filter(|times| **times > 0)
+                {
                     *times -= 1;
-                    self.write(assignment, Phase::Exited, false, Some(3)).await;
+                    self.report(assignment, Phase::Exited, false, Some(3)).await;
                 } else if assignment.job.spec.kind == Kind::Task {
-                    self.write(assignment, Phase::Exited, false, Some(0)).await;
+                    self.report(assignment, Phase::Exited, false, Some(0)).await;
                 } else {
-                    self.write(assignment, Phase::Running, true, None).await;
+                    self.report(assignment, Phase::Running, true, None).await;
                 }
             }
             Desired::Stop if self.running.remove(id) => {
-                self.diary.lock().unwrap().push(format!("stop {service}"));
-                self.write(assignment, Phase::Exited, false, Some(0)).await;
+                self.log.lock().unwrap().push(format!("stop {service}"));
+                self.report(assignment, Phase::Exited, false, Some(0)).await;
             }
             _ => {}
         }
     }
 
-    async fn write(&self, of: &Assignment, phase: Phase, ready: bool, code: Option<i32>) {
+    async fn report(&self, assignment: &Assignment, phase: Phase, ready: bool, code: Option<i32>) {
         let exit = code.map(|code| Exit {
             cause: ExitCause::Code(code),
             failure: code != 0,
             at_ms: self.at_ms,
             unobserved: false,
         });
-        let fixed = of.job.spec.ports.iter();
+        let fixed = assignment.job.spec.ports.iter();
         let fixed = fixed.filter_map(|port| Some((port.name.clone(), port.number?)));
         let status = InstanceStatus {
-            id: of.instance.id.clone(),
+            id: assignment.instance.id.clone(),
             phase,
             ready,
             files_unchanged: false,
@@ -118,7 +121,7 @@ impl Acting {
             ready_ms: None,
             exit,
         };
-        let update = StatusUpdate { app: of.instance.app.clone(), status };
+        let update = StatusUpdate { app: assignment.instance.app.clone(), status };
         self.writer.write(&[update]).await.unwrap();
     }
 }

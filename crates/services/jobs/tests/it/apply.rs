@@ -2,23 +2,26 @@
 
 use std::path::Path;
 
-use synod_jobs::{Apply, ApplyError, Change, ChangeError, Sources, Target};
+use synod_jobs::{AppChangeError, ApplyError, ApplyParams, PlanChange, PlanTarget, Sources};
 use synod_manifest::ManifestOptions;
 use synod_placement::JobState;
 use synod_spec::NeedCondition;
 use synod_store::Store;
 
-use crate::cluster::{Cluster, app, needs, route, service, shop, task, text};
+use crate::cluster::{JobsCluster, app, literal, needs, route, service, shop, task};
 
-fn update(fields: &[&str], restarts: bool) -> Change {
-    Change::Update { fields: fields.iter().map(|field| (*field).to_owned()).collect(), restarts }
+fn update(fields: &[&str], restarts: bool) -> PlanChange {
+    PlanChange::Update {
+        fields: fields.iter().map(|field| (*field).to_owned()).collect(),
+        restarts,
+    }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_second_apply_of_the_same_changes_nothing() {
-    let cluster = Cluster::new();
+async fn apply_is_idempotent() {
+    let cluster = JobsCluster::new();
     let plan = cluster.jobs.plan(&shop()).await.unwrap();
-    assert!(plan.rows.iter().all(|row| row.change == Change::Create));
+    assert!(plan.rows.iter().all(|row| row.change == PlanChange::Create));
     assert_eq!(cluster.jobs.apply(&shop()).await.unwrap(), plan);
     let before = cluster.jobs.status("shop").await.unwrap();
     let again = cluster.jobs.apply(&shop()).await.unwrap();
@@ -29,23 +32,23 @@ async fn a_second_apply_of_the_same_changes_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn planning_writes_nothing() {
-    let cluster = Cluster::new();
+    let cluster = JobsCluster::new();
     let _ = cluster.jobs.plan(&shop()).await.unwrap();
     assert!(cluster.keys("").await.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_what_a_process_depends_on_restarts_it() {
-    let cluster = Cluster::new();
+async fn restarts_only_for_fields_that_affect_the_process() {
+    let cluster = JobsCluster::new();
     let others = || [service("stock"), task("seed")];
     let shop = |order| app("shop", [order].into_iter().chain(others()));
     cluster.jobs.apply(&shop(service("order"))).await.unwrap();
-    let check = async |edit: fn(&mut synod_spec::Service), expect: Change| {
+    let check = async |edit: fn(&mut synod_spec::Service), expected: PlanChange| {
         let mut order = service("order");
         edit(&mut order);
         let plan = cluster.jobs.plan(&shop(order)).await.unwrap();
-        assert_eq!(plan.service("order").unwrap().change, expect);
-        assert_eq!(plan.service("stock").unwrap().change, Change::Unchanged);
+        assert_eq!(plan.service("order").unwrap().change, expected);
+        assert_eq!(plan.service("stock").unwrap().change, PlanChange::Unchanged);
     };
     check(|order| order.instances = 3, update(&["instances"], false)).await;
     check(|order| order.restart.ok_exit = vec![0, 143], update(&["restart"], false)).await;
@@ -57,17 +60,17 @@ async fn only_what_a_process_depends_on_restarts_it() {
         *order = needs(order.clone(), &[("stock", NeedCondition::Ready)]);
     };
     check(stock, update(&["needs"], true)).await;
-    check(|order| order.run.push(text("--fast")), update(&["run"], true)).await;
+    check(|order| order.run.push(literal("--fast")), update(&["run"], true)).await;
     let env = |order: &mut synod_spec::Service| {
         order.instances = 2;
-        order.env.insert("MODE".into(), text("fast"));
+        order.env.insert("MODE".into(), literal("fast"));
     };
     check(env, update(&["instances", "env"], true)).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_service_that_is_told_another_address_says_so() {
-    let cluster = Cluster::new();
+async fn restarts_when_dependency_address_changes() {
+    let cluster = JobsCluster::new();
     let order = || needs(service("order"), &[("stock", NeedCondition::Ready)]);
     let mut shop = app("shop", [order(), service("stock")]);
     cluster.jobs.apply(&shop).await.unwrap();
@@ -80,8 +83,8 @@ async fn a_service_that_is_told_another_address_says_so() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_built_anew_restarts() {
-    let cluster = Cluster::new();
+async fn restarts_when_build_changes() {
+    let cluster = JobsCluster::new();
     let mut shop = app("shop", [service("order")]);
     let timeout = std::time::Duration::from_secs(60);
     let build = synod_spec::Build { command: "make".into(), timeout };
@@ -96,8 +99,8 @@ async fn what_was_built_anew_restarts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn routes_and_removed_services_have_their_rows() {
-    let cluster = Cluster::new();
+async fn plan_lists_routes_and_removed_services() {
+    let cluster = JobsCluster::new();
     let mut shop = app("shop", [service("order"), service("stock")]);
     shop.app.routes.insert("web".into(), route("web", "order"));
     cluster.jobs.apply(&shop).await.unwrap();
@@ -109,38 +112,44 @@ async fn routes_and_removed_services_have_their_rows() {
         "app shop:\n  remove service stock\n  create route api\n  update route web: path changed";
     assert_eq!(plan.to_string(), lines);
     let targets: Vec<_> = plan.rows.iter().map(|row| row.target).collect();
-    assert_eq!(targets, [Target::Service, Target::Service, Target::Route, Target::Route]);
+    assert_eq!(
+        targets,
+        [PlanTarget::Service, PlanTarget::Service, PlanTarget::Route, PlanTarget::Route]
+    );
     let json = serde_json::to_value(&plan.rows[1]).unwrap();
-    let expect = r#"{"target":"service","name":"stock","change":{"action":"remove"}}"#;
-    assert_eq!(json, serde_json::from_str::<serde_json::Value>(expect).unwrap());
+    let expected = r#"{"target":"service","name":"stock","change":{"action":"remove"}}"#;
+    assert_eq!(json, serde_json::from_str::<serde_json::Value>(expected).unwrap());
 }
 
 #[tokio::test(start_paused = true)]
-async fn subscriptions_and_schedules_have_their_rows_and_restart_nothing() {
-    let cluster = Cluster::new();
+async fn subscription_and_schedule_changes_restart_nothing() {
+    let cluster = JobsCluster::new();
     let manifest = |lines: &str| {
         let text = format!("app = 'shop'\n[service.mail]\nrun = 'x'\nports.http = 'auto'\n{lines}");
         let path = Path::new("/shop/app.toml");
         let app = synod_manifest::parse(&text, path, &ManifestOptions::default()).unwrap();
-        Apply { app, ..shop() }
+        ApplyParams { app, ..shop() }
     };
     let daily = "[schedule.s]\ncron = '@daily'\nevent = 'due'\n";
-    let told = "[subscription.told]\non = 'due'\nto = 'mail:/due'\n";
-    let both = manifest(&format!("{told}{daily}"));
+    let subscription = "[subscription.told]\non = 'due'\nto = 'mail:/due'\n";
+    let both = manifest(&format!("{subscription}{daily}"));
     cluster.jobs.apply(&both).await.unwrap();
     assert!(cluster.jobs.plan(&both).await.unwrap().is_empty(), "it is read as it was written");
     let (_, stored) = cluster.dump("apps/shop").await.remove(0);
     assert!(stored.starts_with(r#"{"format":2,"#), "the first release would tell nobody: {stored}");
 
-    let changed = manifest(&format!("{told}key = 'subject'\n{}", told.replace("told", "new")));
+    let changed = manifest(&format!(
+        "{subscription}key = 'subject'\n{}",
+        subscription.replace("told", "new")
+    ));
     let plan = cluster.jobs.apply(&changed).await.unwrap();
     let lines = "app shop:\n  create subscription new\n  update subscription told: key changed\n  remove schedule s";
     assert_eq!(plan.to_string(), lines);
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_name_from_two_paths_is_a_conflict_that_prints_both() {
-    let cluster = Cluster::new();
+async fn path_conflict_names_both_manifests() {
+    let cluster = JobsCluster::new();
     cluster.jobs.apply(&shop()).await.unwrap();
     let before = cluster.jobs.status("shop").await.unwrap();
     let mut other = shop();
@@ -154,14 +163,14 @@ async fn one_name_from_two_paths_is_a_conflict_that_prints_both() {
     let mut moved = other.clone();
     moved.force = true;
     let plan = cluster.jobs.apply(&moved).await.unwrap();
-    assert!(plan.rows.iter().all(|row| row.change == Change::Unchanged), "{plan}");
+    assert!(plan.rows.iter().all(|row| row.change == PlanChange::Unchanged), "{plan}");
     let apps = cluster.jobs.apps().await.unwrap();
     assert_eq!(apps[0].path, other.app.path);
 }
 
 #[tokio::test(start_paused = true)]
-async fn unknown_names_come_with_the_nearest_known_one() {
-    let cluster = Cluster::new();
+async fn suggests_closest_name() {
+    let cluster = JobsCluster::new();
     cluster.jobs.apply(&shop()).await.unwrap();
     let error = cluster.jobs.down("shpo").await.unwrap_err();
     assert_eq!(error.to_string(), "there is no app `shpo`; did you mean `shop`?");
@@ -172,26 +181,26 @@ async fn unknown_names_come_with_the_nearest_known_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_app_on_its_way_out_takes_an_apply_but_no_restart() {
-    let cluster = Cluster::new();
+async fn app_being_removed_accepts_apply_but_not_restart() {
+    let cluster = JobsCluster::new();
     cluster.jobs.apply(&shop()).await.unwrap();
     cluster.jobs.down("shop").await.unwrap();
     let error = cluster.jobs.restart("shop", None).await.unwrap_err();
-    assert!(matches!(error, ChangeError::Removing { .. }), "{error}");
+    assert!(matches!(error, AppChangeError::Removing { .. }), "{error}");
     let plan = cluster.jobs.apply(&shop()).await.unwrap();
-    assert!(plan.rows.iter().all(|row| row.change == Change::Create), "{plan}");
+    assert!(plan.rows.iter().all(|row| row.change == PlanChange::Create), "{plan}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_saved_file_starts_nothing_that_was_stopped_or_taken_down() {
-    let cluster = Cluster::new();
+async fn apply_on_save_starts_nothing_stopped() {
+    let cluster = JobsCluster::new();
     let mut saved = app("shop", [service("order"), service("web")]);
     cluster.jobs.apply(&saved).await.unwrap();
     cluster.jobs.stop("shop", "order").await.unwrap();
     saved.on_save = true;
-    saved.app.services.values_mut().for_each(|service| service.run.push(text("--fast")));
+    saved.app.services.values_mut().for_each(|service| service.run.push(literal("--fast")));
     let plan = cluster.jobs.apply(&saved).await.unwrap();
-    assert_eq!(plan.service("order").unwrap().change, Change::Unchanged);
+    assert_eq!(plan.service("order").unwrap().change, PlanChange::Unchanged);
     assert_eq!(plan.service("web").unwrap().change, update(&["run"], true));
     let status = cluster.jobs.status("shop").await.unwrap();
     let desired: Vec<_> = status.services.iter().map(|service| service.desired).collect();
@@ -199,15 +208,15 @@ async fn a_saved_file_starts_nothing_that_was_stopped_or_taken_down() {
     assert!(cluster.jobs.apply(&saved).await.unwrap().is_empty());
 
     cluster.jobs.down("shop").await.unwrap();
-    let refused = cluster.jobs.apply(&saved).await;
-    assert!(matches!(refused, Err(ApplyError::TakenDown { .. })), "{refused:?}");
+    let result = cluster.jobs.apply(&saved).await;
+    assert!(matches!(result, Err(ApplyError::TakenDown { .. })), "{result:?}");
     saved.on_save = false;
     cluster.jobs.apply(&saved).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
-async fn applies_at_the_same_time_all_happen_one_after_another() {
-    let cluster = Cluster::new();
+async fn concurrent_applies_are_serialized() {
+    let cluster = JobsCluster::new();
     let apply = |name: &str| {
         let jobs = cluster.jobs.clone();
         let shop = app("shop", [service(name)]);
@@ -225,25 +234,26 @@ async fn applies_at_the_same_time_all_happen_one_after_another() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_app_that_is_too_large_for_its_store_is_told_so() {
-    let cluster = Cluster::new();
+async fn rejects_app_too_large_for_store() {
+    let cluster = JobsCluster::new();
     let max = cluster.store.capabilities().max_ops;
     let services = (0..max).map(|n| service(&format!("s{n}")));
-    let refused = cluster.jobs.apply(&app("shop", services)).await;
-    assert!(matches!(refused, Err(ApplyError::TooLarge { max: named, .. }) if named == max));
+    let result = cluster.jobs.apply(&app("shop", services)).await;
+    assert!(matches!(result, Err(ApplyError::TooLarge { max: named, .. }) if named == max));
 }
 
-fn sources(print: &str) -> Sources {
-    let files = [("api.py".to_owned(), print.to_owned())].into();
+fn sources(fingerprint: &str) -> Sources {
+    let files = [("api.py".to_owned(), fingerprint.to_owned())].into();
     Sources { files, ..Sources::default() }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_changed_file_replaces_what_runs_from_it_and_runs_its_task_again() {
-    let cluster = Cluster::new();
+async fn changed_file_restarts_services_and_reruns_tasks() {
+    let cluster = JobsCluster::new();
     let mut shop = app("shop", [service("api"), task("migrate"), service("web")]);
-    let edit = |shop: &mut Apply, print: &str| {
-        shop.sources = ["api", "migrate"].map(|name| (name.to_owned(), sources(print))).into();
+    let edit = |shop: &mut ApplyParams, fingerprint: &str| {
+        shop.sources =
+            ["api", "migrate"].map(|name| (name.to_owned(), sources(fingerprint))).into();
     };
     cluster.jobs.apply(&shop).await.unwrap();
     let versions = async || {

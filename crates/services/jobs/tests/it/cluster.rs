@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_jobs::{AppStatus, Apply, Jobs, Loop, LoopOptions};
+use synod_jobs::{AppStatus, ApplyParams, ControlLoop, ControlLoopOptions, Jobs};
 use synod_spec::{
     App, Health, Kind, Need, NeedCondition, Port, Protocol, Restart, Route, RouteTarget, Service,
     Stop, Template, TemplateSegment,
@@ -17,15 +17,15 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 /// An upper bound, in the test's own time, on everything that is waited for.
-pub(crate) const DEADLINE: Duration = Duration::from_secs(600);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(600);
 
-pub(crate) struct Cluster {
+pub(crate) struct JobsCluster {
     pub(crate) store: Arc<MemoryStore>,
     pub(crate) jobs: Jobs,
     started: Instant,
 }
 
-impl Cluster {
+impl JobsCluster {
     pub(crate) fn new() -> Self {
         let store = Arc::new(MemoryStore::new());
         let jobs = Jobs::new(store.clone());
@@ -48,8 +48,8 @@ impl Cluster {
     ) -> (oneshot::Sender<()>, JoinHandle<()>) {
         let (cancel, cancelled) = oneshot::channel();
         let started = self.started;
-        let options = LoopOptions::new(holder, move || now_ms(started));
-        let control = Loop::new(store, options);
+        let options = ControlLoopOptions::new(holder, move || now_ms(started));
+        let control = ControlLoop::new(store, options);
         let run = async move {
             let cancelled = async { drop(cancelled.await) };
             control.run(Box::pin(cancelled)).await.expect("the store goes on");
@@ -58,28 +58,32 @@ impl Cluster {
     }
 
     /// Waits until the app stands so.
-    pub(crate) async fn until(&self, app: &str, test: impl Fn(&AppStatus) -> bool) -> AppStatus {
+    pub(crate) async fn wait_until(
+        &self,
+        app: &str,
+        predicate: impl Fn(&AppStatus) -> bool,
+    ) -> AppStatus {
         let mut watch = self.jobs.watch_status(app).await.unwrap();
         let mut last = None;
         let wait = async {
             loop {
                 last = watch.next().await.unwrap();
-                if let Some(status) = last.as_ref().filter(|status| test(status)) {
+                if let Some(status) = last.as_ref().filter(|status| predicate(status)) {
                     return status.clone();
                 }
             }
         };
-        match tokio::time::timeout(DEADLINE, wait).await {
+        match tokio::time::timeout(TIMEOUT, wait).await {
             Ok(status) => status,
             Err(_) => panic!("the app never stood so; in the end: {last:#?}"),
         }
     }
 
     /// Waits until there is no such app.
-    pub(crate) async fn until_gone(&self, app: &str) {
+    pub(crate) async fn wait_until_removed(&self, app: &str) {
         let mut watch = self.jobs.watch_status(app).await.unwrap();
         let wait = async { while watch.next().await.unwrap().is_some() {} };
-        tokio::time::timeout(DEADLINE, wait).await.expect("the app goes");
+        tokio::time::timeout(TIMEOUT, wait).await.expect("the app goes");
     }
 
     pub(crate) async fn put(&self, key: &str, value: &str) {
@@ -111,7 +115,7 @@ pub(crate) fn service(name: &str) -> Service {
     Service {
         name: name.into(),
         kind: Kind::Service,
-        run: vec![text("./server")],
+        run: vec![literal("./server")],
         dir: PathBuf::from("/shop"),
         data: None,
         build: None,
@@ -143,7 +147,7 @@ pub(crate) fn needs(mut service: Service, needs: &[(&str, NeedCondition)]) -> Se
     service
 }
 
-pub(crate) fn text(text: &str) -> Template {
+pub(crate) fn literal(text: &str) -> Template {
     Template { segments: vec![TemplateSegment::Literal(text.into())] }
 }
 
@@ -158,7 +162,7 @@ pub(crate) fn route(name: &str, service: &str) -> Route {
     }
 }
 
-pub(crate) fn app(name: &str, services: impl IntoIterator<Item = Service>) -> Apply {
+pub(crate) fn app(name: &str, services: impl IntoIterator<Item = Service>) -> ApplyParams {
     let services = services.into_iter().map(|service| (service.name.clone(), service));
     let app = App {
         name: name.into(),
@@ -170,7 +174,7 @@ pub(crate) fn app(name: &str, services: impl IntoIterator<Item = Service>) -> Ap
         schedules: BTreeMap::new(),
         retention: synod_spec::Retention::default(),
     };
-    Apply {
+    ApplyParams {
         app,
         builds: BTreeMap::new(),
         sources: BTreeMap::new(),
@@ -181,7 +185,7 @@ pub(crate) fn app(name: &str, services: impl IntoIterator<Item = Service>) -> Ap
 }
 
 /// stock and seed, order that needs both, web that needs order.
-pub(crate) fn shop() -> Apply {
+pub(crate) fn shop() -> ApplyParams {
     use NeedCondition::{Done, Ready};
     let order = needs(service("order"), &[("stock", Ready), ("seed", Done)]);
     let web = needs(service("web"), &[("order", Ready)]);

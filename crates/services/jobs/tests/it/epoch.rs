@@ -5,25 +5,25 @@ use std::time::Duration;
 use synod_jobs::AppStatus;
 use synod_store::{Consistency, KeyRange, RangeRequest, SYNOD, Store};
 
-use crate::agent::Agent;
-use crate::cluster::{Cluster, app, service};
+use crate::agent::FakeAgent;
+use crate::cluster::{JobsCluster, app, service};
 
-async fn holder(cluster: &Cluster) -> Option<(String, synod_store::LeaseId)> {
+async fn holder(cluster: &JobsCluster) -> Option<(String, synod_store::LeaseId)> {
     let request = RangeRequest::new(SYNOD, KeyRange::key("loops/jobs"));
     let read = cluster.store.range(request, Consistency::Linearizable).await.unwrap();
     let kv = read.kvs.first()?;
     Some((kv.value.to_text_lossy(), kv.lease?))
 }
 
-async fn bring_up(cluster: &Cluster, name: &str) {
+async fn bring_up(cluster: &JobsCluster, name: &str) {
     cluster.jobs.apply(&app(name, [service("web")])).await.unwrap();
-    cluster.until(name, AppStatus::is_settled).await;
+    cluster.wait_until(name, AppStatus::is_settled).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_second_loop_waits_and_goes_on_when_the_first_resigns() {
-    let cluster = Cluster::new();
-    let _agent = Agent::start(&cluster, "laptop", &[]).await;
+async fn standby_takes_over_when_holder_resigns() {
+    let cluster = JobsCluster::new();
+    let _agent = FakeAgent::start(&cluster, "laptop", &[]).await;
     let (cancel, first) = cluster.start_loop("first");
     bring_up(&cluster, "one").await;
     let _second = cluster.start_loop("second");
@@ -38,9 +38,9 @@ async fn the_second_loop_waits_and_goes_on_when_the_first_resigns() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn when_a_loop_is_killed_another_goes_on_after_its_lease() {
-    let cluster = Cluster::new();
-    let _agent = Agent::start(&cluster, "laptop", &[]).await;
+async fn standby_takes_over_after_lease_expires() {
+    let cluster = JobsCluster::new();
+    let _agent = FakeAgent::start(&cluster, "laptop", &[]).await;
     let (_cancel, first) = cluster.start_loop("first");
     bring_up(&cluster, "one").await;
     let _second = cluster.start_loop("second");
@@ -53,9 +53,9 @@ async fn when_a_loop_is_killed_another_goes_on_after_its_lease() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_same_holder_goes_on_at_once_after_it_was_killed() {
-    let cluster = Cluster::new();
-    let _agent = Agent::start(&cluster, "laptop", &[]).await;
+async fn restarted_holder_takes_over_immediately() {
+    let cluster = JobsCluster::new();
+    let _agent = FakeAgent::start(&cluster, "laptop", &[]).await;
     let (_cancel, first) = cluster.start_loop("laptop");
     bring_up(&cluster, "one").await;
     first.abort();
@@ -66,9 +66,9 @@ async fn the_same_holder_goes_on_at_once_after_it_was_killed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_loop_that_lost_its_epoch_unknowingly_writes_nothing() {
-    let cluster = Cluster::new();
-    let _agent = Agent::start(&cluster, "laptop", &[]).await;
+async fn stale_loop_is_fenced() {
+    let cluster = JobsCluster::new();
+    let _agent = FakeAgent::start(&cluster, "laptop", &[]).await;
     let _first = cluster.start_loop("first");
     bring_up(&cluster, "one").await;
     let (_, lease) = holder(&cluster).await.unwrap();
@@ -78,8 +78,8 @@ async fn a_loop_that_lost_its_epoch_unknowingly_writes_nothing() {
     cluster.jobs.apply(&app("two", [service("web")])).await.unwrap();
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert!(cluster.keys("instances/two/").await.is_empty(), "the usurper does nothing");
-    let usurped = synod_store::DeleteRange::new(SYNOD, KeyRange::key("loops/jobs"));
-    let free = synod_store::Txn::new(vec![synod_store::Op::Delete(usurped)]);
-    cluster.store.txn(free).await.unwrap();
-    cluster.until("two", AppStatus::is_settled).await;
+    let delete = synod_store::DeleteRange::new(SYNOD, KeyRange::key("loops/jobs"));
+    let release = synod_store::Txn::new(vec![synod_store::Op::Delete(delete)]);
+    cluster.store.txn(release).await.unwrap();
+    cluster.wait_until("two", AppStatus::is_settled).await;
 }

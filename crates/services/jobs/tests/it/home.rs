@@ -2,76 +2,83 @@
 
 use std::sync::Arc;
 
-use synod_jobs::{AppStatus, Apply, ApplyError, Jobs, Residents};
+use synod_jobs::{AppStatus, ApplyError, ApplyParams, Jobs, NodeAppsWatch};
 use synod_spec::Service;
 
-use crate::agent::Agent;
-use crate::caller::Around;
-use crate::cluster::{Cluster, app, service, text};
+use crate::agent::FakeAgent;
+use crate::caller_env::FakeCallerEnv;
+use crate::cluster::{JobsCluster, app, literal, service};
 
-fn up_on(cluster: &Cluster, node: &str) -> Jobs {
-    cluster.jobs.called_by(Arc::new(Around::new("1", node)))
+fn up_on(cluster: &JobsCluster, node: &str) -> Jobs {
+    cluster.jobs.with_caller(Arc::new(FakeCallerEnv::new("1", node)))
 }
 
-fn pair(name: &str) -> Service {
+fn with_two_instances(name: &str) -> Service {
     Service { instances: 2, ..service(name) }
 }
 
 fn database(name: &str) -> Service {
-    Service { data: Some(text("/srv/db")), ..service(name) }
+    Service { data: Some(literal("/srv/db")), ..service(name) }
 }
 
 /// The nodes that would deliver the app's events.
-async fn delivering(cluster: &Cluster) -> Vec<&'static str> {
+async fn delivering_nodes(cluster: &JobsCluster) -> Vec<&'static str> {
     let mut nodes = Vec::new();
     for node in ["a", "b"] {
-        if Residents::new(cluster.store.clone(), node).next().await.contains_key("shop") {
+        if NodeAppsWatch::new(cluster.store.clone(), node).next().await.contains_key("shop") {
             nodes.push(node);
         }
     }
     nodes
 }
 
-async fn until_all_on(cluster: &Cluster, node: &str) {
+async fn until_all_on(cluster: &JobsCluster, node: &str) {
     let is_done = |status: &AppStatus| {
         let mut instances = status.services.iter().flat_map(|service| &service.instances);
-        status.is_settled() && instances.all(|one| one.instance.node.as_deref() == Some(node))
+        status.is_settled() && instances.all(|report| report.instance.node.as_deref() == Some(node))
     };
-    cluster.until("shop", is_done).await;
-    assert_eq!(delivering(cluster).await, [node]);
+    cluster.wait_until("shop", is_done).await;
+    assert_eq!(delivering_nodes(cluster).await, [node]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_app_without_surroundings_stays_on_the_node_that_first_applied_it() {
-    let cluster = Cluster::new();
+async fn app_without_environment_stays_on_first_node() {
+    let cluster = JobsCluster::new();
     let _control = cluster.start_loop("a");
-    let _agents = [Agent::start(&cluster, "a", &[]).await, Agent::start(&cluster, "b", &[]).await];
-    cluster.jobs.on_node("b").apply(&app("shop", [pair("web")])).await.unwrap();
+    let _agents =
+        [FakeAgent::start(&cluster, "a", &[]).await, FakeAgent::start(&cluster, "b", &[]).await];
+    cluster.jobs.on_node("b").apply(&app("shop", [with_two_instances("web")])).await.unwrap();
     until_all_on(&cluster, "b").await;
-    let changed = Service { run: vec![text("./next")], ..pair("web") };
-    cluster.jobs.on_node("a").apply(&app("shop", [changed, pair("api")])).await.unwrap();
+    let changed = Service { run: vec![literal("./next")], ..with_two_instances("web") };
+    cluster
+        .jobs
+        .on_node("a")
+        .apply(&app("shop", [changed, with_two_instances("api")]))
+        .await
+        .unwrap();
     until_all_on(&cluster, "b").await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_app_that_names_no_node_has_one_home_and_the_next_apply_gathers_it() {
-    let cluster = Cluster::new();
+async fn unpinned_app_has_one_home_and_next_apply_pins_it() {
+    let cluster = JobsCluster::new();
     let _control = cluster.start_loop("a");
-    let _agents = [Agent::start(&cluster, "a", &[]).await, Agent::start(&cluster, "b", &[]).await];
-    let shop = app("shop", [pair("web")]);
+    let _agents =
+        [FakeAgent::start(&cluster, "a", &[]).await, FakeAgent::start(&cluster, "b", &[]).await];
+    let shop = app("shop", [with_two_instances("web")]);
     cluster.jobs.apply(&shop).await.unwrap();
-    cluster.until("shop", AppStatus::is_settled).await;
-    assert_eq!(delivering(&cluster).await, ["a"]);
+    cluster.wait_until("shop", AppStatus::is_settled).await;
+    assert_eq!(delivering_nodes(&cluster).await, ["a"]);
     cluster.jobs.on_node("b").apply(&shop).await.unwrap();
     until_all_on(&cluster, "b").await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_app_with_data_moves_only_with_force() {
+async fn app_with_data_moves_only_with_force() {
     for names_node in [true, false] {
-        let cluster = Cluster::new();
+        let cluster = JobsCluster::new();
         let _control = cluster.start_loop("a");
-        let _agent = Agent::start(&cluster, "a", &[]).await;
+        let _agent = FakeAgent::start(&cluster, "a", &[]).await;
         let first = if names_node { up_on(&cluster, "a") } else { cluster.jobs.clone() };
         first.apply(&app("shop", [database("db")])).await.unwrap();
         until_all_on(&cluster, "a").await;
@@ -87,8 +94,8 @@ async fn an_app_with_data_moves_only_with_force() {
         }
         assert_eq!(cluster.dump("jobs/").await, before);
 
-        second.apply(&Apply { force: true, ..renamed.clone() }).await.unwrap();
-        assert_eq!(delivering(&cluster).await, ["b"]);
+        second.apply(&ApplyParams { force: true, ..renamed.clone() }).await.unwrap();
+        assert_eq!(delivering_nodes(&cluster).await, ["b"]);
         second.apply(&renamed).await.unwrap();
     }
 }

@@ -2,8 +2,8 @@
 
 mod agent;
 mod apply;
-mod assign;
-mod caller;
+mod assignments;
+mod caller_env;
 mod cluster;
 mod corrupt;
 mod epoch;

@@ -4,12 +4,12 @@ use synod_jobs::{AppStatus, Jobs};
 use synod_placement::{JobState, ServiceState};
 use synod_testkit::FaultyStore;
 
-use crate::agent::Agent;
-use crate::cluster::{Cluster, app, service, text};
+use crate::agent::FakeAgent;
+use crate::cluster::{JobsCluster, app, literal, service};
 
 #[tokio::test(start_paused = true)]
-async fn an_apply_sees_a_stop_that_came_between() {
-    let cluster = Cluster::new();
+async fn apply_sees_concurrent_stop() {
+    let cluster = JobsCluster::new();
     let two = app("shop", [service("order"), service("stock")]);
     cluster.jobs.apply(&two).await.unwrap();
     let other = cluster.jobs.clone();
@@ -18,7 +18,7 @@ async fn an_apply_sees_a_stop_that_came_between() {
         other.stop("shop", "order").await.unwrap();
     });
     let mut changed = two;
-    changed.app.services.get_mut("stock").unwrap().run.push(text("--fast"));
+    changed.app.services.get_mut("stock").unwrap().run.push(literal("--fast"));
     let plan = Jobs::new(store).apply(&changed).await.unwrap();
     assert!(plan.to_string().contains("start service order"), "{plan}");
     let status = cluster.jobs.status("shop").await.unwrap();
@@ -26,8 +26,8 @@ async fn an_apply_sees_a_stop_that_came_between() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_two_first_applies_the_later_one_finds_the_earlier() {
-    let cluster = Cluster::new();
+async fn concurrent_first_applies_conflict() {
+    let cluster = JobsCluster::new();
     let other = cluster.jobs.clone();
     let store = FaultyStore::new(cluster.store.clone());
     store.before_put("apps/", async move {
@@ -40,9 +40,9 @@ async fn of_two_first_applies_the_later_one_finds_the_earlier() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_loop_starts_nothing_that_was_stopped_meanwhile() {
-    let cluster = Cluster::new();
-    let agent = Agent::start(&cluster, "laptop", &[]).await;
+async fn loop_sees_concurrent_stop() {
+    let cluster = JobsCluster::new();
+    let agent = FakeAgent::start(&cluster, "laptop", &[]).await;
     let other = cluster.jobs.clone();
     let store = FaultyStore::new(cluster.store.clone());
     store.before_put("instances/", async move {
@@ -50,14 +50,14 @@ async fn the_loop_starts_nothing_that_was_stopped_meanwhile() {
     });
     let _control = cluster.start_loop_on(store, "a");
     cluster.jobs.apply(&app("shop", [service("order"), service("stock")])).await.unwrap();
-    cluster.until("shop", AppStatus::is_settled).await;
-    assert_eq!(agent.did(), ["start stock"]);
+    cluster.wait_until("shop", AppStatus::is_settled).await;
+    assert_eq!(agent.actions(), ["start stock"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn more_than_fits_one_transaction_takes_several() {
-    let cluster = Cluster::new();
-    let agent = Agent::start(&cluster, "laptop", &[]).await;
+async fn splits_actions_across_transactions() {
+    let cluster = JobsCluster::new();
+    let agent = FakeAgent::start(&cluster, "laptop", &[]).await;
     let store = FaultyStore::new(cluster.store.clone());
     store.limit_ops(8);
     let _control = cluster.start_loop_on(store, "a");
@@ -66,9 +66,9 @@ async fn more_than_fits_one_transaction_takes_several() {
     let ready = |status: &AppStatus| {
         status.services.iter().all(|service| service.summary.state == ServiceState::Ready)
     };
-    cluster.until("shop", ready).await;
-    assert_eq!(agent.did().len(), 5);
+    cluster.wait_until("shop", ready).await;
+    assert_eq!(agent.actions().len(), 5);
     cluster.jobs.down("shop").await.unwrap();
-    cluster.until_gone("shop").await;
+    cluster.wait_until_removed("shop").await;
     assert!(cluster.keys("instances/").await.is_empty());
 }

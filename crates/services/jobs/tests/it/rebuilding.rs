@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
-use synod_jobs::{AppStatus, Apply, ChangeError};
+use synod_jobs::{AppChangeError, AppStatus, ApplyParams};
 use synod_placement::DataDirectories;
 use synod_spec::{Listener, OnDead, Service, StartAt, Subscription};
 
-use crate::agent::Agent;
-use crate::cluster::{Cluster, app, service, task, text};
+use crate::agent::FakeAgent;
+use crate::cluster::{JobsCluster, app, literal, service, task};
 
-fn model() -> Service {
-    Service { data: Some(text("/rows")), ..service("list") }
+fn read_model() -> Service {
+    Service { data: Some(literal("/rows")), ..service("list") }
 }
 
-fn shop(list: Service) -> Apply {
-    let prepare = Service { data: Some(text("/prepared")), ..task("prepare") };
+fn shop(list: Service) -> ApplyParams {
+    let prepare = Service { data: Some(literal("/prepared")), ..task("prepare") };
     let mut apply = app("shop", [list, prepare]);
     let to = Listener { service: "list".into(), port: "http".into(), path: "/".into() };
     let second = Duration::from_secs(1);
@@ -35,74 +35,78 @@ fn shop(list: Service) -> Apply {
     apply
 }
 
-async fn directories(cluster: &Cluster) -> DataDirectories {
+async fn directories(cluster: &JobsCluster) -> DataDirectories {
     let status = cluster.jobs.status("shop").await.unwrap();
-    status.services.iter().find(|one| one.name == "list").unwrap().directories.clone()
+    status.services.iter().find(|service| service.name == "list").unwrap().directories.clone()
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_rebuild_made_outlives_the_app_and_a_change_ends_one_that_is_under_way() {
-    let cluster = Cluster::new();
+async fn rebuilt_directory_persists_and_change_aborts_rebuild() {
+    let cluster = JobsCluster::new();
     let _control = cluster.start_loop("a");
-    let _agent = Agent::start(&cluster, "laptop", &[]).await;
-    cluster.jobs.apply(&shop(model())).await.unwrap();
-    cluster.until("shop", AppStatus::is_settled).await;
-    let begin = async || cluster.jobs.begin_rebuild("shop", "list", "here", |_| false).await;
-    assert_eq!(begin().await.unwrap(), 1);
+    let _agent = FakeAgent::start(&cluster, "laptop", &[]).await;
+    cluster.jobs.apply(&shop(read_model())).await.unwrap();
+    cluster.wait_until("shop", AppStatus::is_settled).await;
+    let start = async || cluster.jobs.start_rebuild("shop", "list", "here", |_| false).await;
+    assert_eq!(start().await.unwrap(), 1);
     let filled = |status: &AppStatus| status.services[0].instances.len() == 2;
-    cluster.until("shop", filled).await;
-    assert!(begin().await.unwrap_err().to_string().contains("is under way"));
-    assert!(cluster.jobs.apply(&shop(model())).await.unwrap().is_empty(), "nothing has changed");
+    cluster.wait_until("shop", filled).await;
+    assert!(start().await.unwrap_err().to_string().contains("is under way"));
+    assert!(
+        cluster.jobs.apply(&shop(read_model())).await.unwrap().is_empty(),
+        "nothing has changed"
+    );
 
     let finish = async |number| {
         cluster.jobs.finish_rebuild("shop", "list", number, Default::default()).await.unwrap()
     };
     assert!(!finish(2).await && finish(1).await && !finish(1).await);
-    cluster.until("shop", |status| !filled(status) && status.is_settled()).await;
+    cluster.wait_until("shop", |status| !filled(status) && status.is_settled()).await;
 
-    begin().await.unwrap();
-    let mut changed = model();
-    changed.run.push(text("--new"));
+    start().await.unwrap();
+    let mut changed = read_model();
+    changed.run.push(literal("--new"));
     cluster.jobs.apply(&shop(changed.clone())).await.unwrap();
     let now = directories(&cluster).await;
     assert_eq!((now.current, now.next, now.unneeded.as_slice()), (1, None, &[2][..]));
     assert!(now.abort_reason.unwrap().contains("was changed"));
 
-    begin().await.unwrap();
+    start().await.unwrap();
     cluster.jobs.down("shop").await.unwrap();
-    cluster.until_gone("shop").await;
+    cluster.wait_until_removed("shop").await;
     cluster.jobs.apply(&shop(changed.clone())).await.unwrap();
     let now = directories(&cluster).await;
     assert_eq!((now.current, now.next, now.newest), (1, None, 3));
     assert!(now.abort_reason.unwrap().contains("taken down"));
 
-    changed.data = Some(text("/elsewhere"));
+    changed.data = Some(literal("/elsewhere"));
     cluster.jobs.apply(&shop(changed)).await.unwrap();
     assert_eq!(directories(&cluster).await, DataDirectories::default());
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_cannot_have_two_directories_is_refused_with_a_remedy() {
-    let check = async |list: Service, remedy: &str| {
-        let cluster = Cluster::new();
+async fn rejects_unsupported_rebuild_with_hint() {
+    let check = async |list: Service, hint: &str| {
+        let cluster = JobsCluster::new();
         cluster.jobs.apply(&shop(list)).await.unwrap();
         let error =
-            cluster.jobs.begin_rebuild("shop", "list", "here", |_| false).await.unwrap_err();
-        assert!(matches!(error, ChangeError::NotRebuilt { .. }), "{error}");
-        assert!(error.to_string().contains(remedy), "{error}");
+            cluster.jobs.start_rebuild("shop", "list", "here", |_| false).await.unwrap_err();
+        assert!(matches!(error, AppChangeError::CannotRebuild { .. }), "{error}");
+        assert!(error.to_string().contains(hint), "{error}");
     };
     check(service("list"), "`data`").await;
-    check(Service { instances: 2, ..model() }, "give it one").await;
-    let mut fixed = model();
+    check(Service { instances: 2, ..read_model() }, "give it one").await;
+    let mut fixed = read_model();
     fixed.ports[0].number = Some(8080);
     check(fixed, "write \"auto\"").await;
-    check(Service { data: Some(text("/prepared")), ..model() }, "let the service do that").await;
+    check(Service { data: Some(literal("/prepared")), ..read_model() }, "let the service do that")
+        .await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_no_event_reaches_is_not_rebuilt() {
-    let cluster = Cluster::new();
-    cluster.jobs.apply(&app("shop", [model()])).await.unwrap();
-    let error = cluster.jobs.begin_rebuild("shop", "list", "here", |_| false).await.unwrap_err();
+async fn rejects_rebuild_without_subscription() {
+    let cluster = JobsCluster::new();
+    cluster.jobs.apply(&app("shop", [read_model()])).await.unwrap();
+    let error = cluster.jobs.start_rebuild("shop", "list", "here", |_| false).await.unwrap_err();
     assert!(error.to_string().contains("no subscription"), "{error}");
 }

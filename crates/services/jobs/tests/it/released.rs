@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use synod_jobs::format::Stored;
-use synod_jobs::keys::{self, Key};
+use synod_jobs::format::StoredValue;
+use synod_jobs::keys::{self, ObjectKey};
 use synod_jobs::{
-    AppOverview, AppRecord, AppStatus, Apply, Change, Loop, LoopOptions, Plan, Sources,
+    AppOverview, AppRecord, AppStatus, ApplyParams, ApplyPlan, ControlLoop, ControlLoopOptions,
+    PlanChange, Sources,
 };
 use synod_manifest::ManifestOptions;
 use synod_placement::{Instance, InstanceStatus, Job, Node};
@@ -19,34 +20,34 @@ use synod_spec::UpdateOrder;
 use synod_store::{Bytes, KeyValue, Revision};
 use tokio::time::Instant;
 
-use crate::cluster::{Cluster, app, service, text};
+use crate::cluster::{JobsCluster, app, literal, service};
 
-fn released(name: &str) -> String {
+fn read_golden(name: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../testdata/released").join(name);
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
 /// The lines after a request: its body, then its answer.
-fn said(request: &str) -> (String, String) {
-    let text = released("rest.txt");
+fn recorded_exchange(request: &str) -> (String, String) {
+    let text = read_golden("rest.txt");
     let mut lines = text.lines().skip_while(|line| *line != request).skip(1);
     let body = lines.next().unwrap().strip_prefix("> ").unwrap();
     (body.to_owned(), lines.next().unwrap().strip_prefix("< ").unwrap().to_owned())
 }
 
 /// The manifest as it was last applied.
-fn shop() -> Apply {
-    let text = released("shop.toml").replace("mark = \"one\"", "mark = \"two\"");
+fn shop() -> ApplyParams {
+    let text = read_golden("shop.toml").replace("mark = \"one\"", "mark = \"two\"");
     let path = Path::new("/srv/shop/shop.toml");
     let app = synod_manifest::parse(&text, path, &ManifestOptions::default()).unwrap();
-    let (body, _) = said("POST /v1/apply 200");
+    let (body, _) = recorded_exchange("POST /v1/apply 200");
     let body: serde_json::Value = serde_json::from_str(&body).unwrap();
     let builds = serde_json::from_value(body["builds"].clone()).unwrap();
     let (sources, orphan_after_ms) = (BTreeMap::new(), None);
-    Apply { app, builds, sources, orphan_after_ms, force: false, on_save: false }
+    ApplyParams { app, builds, sources, orphan_after_ms, force: false, on_save: false }
 }
 
-fn check_value<T: Stored>(key: &str, value: &str) {
+fn check_value<T: StoredValue>(key: &str, value: &str) {
     let kv = KeyValue {
         key: Bytes::from(key.as_bytes()),
         value: Bytes::from(value.as_bytes()),
@@ -60,16 +61,16 @@ fn check_value<T: Stored>(key: &str, value: &str) {
 }
 
 #[test]
-fn every_stored_value_is_read_and_written_again_as_it_was() {
+fn stored_values_round_trip() {
     let mut count = 0;
-    for line in (released("store.txt") + &released("0.2.0/store.txt")).lines() {
+    for line in (read_golden("store.txt") + &read_golden("0.2.0/store.txt")).lines() {
         let (key, value) = line.split_once(' ').unwrap();
-        match Key::parse(key.as_bytes()) {
-            Some(Key::App { .. }) => check_value::<AppRecord>(key, value),
-            Some(Key::Instance { .. }) => check_value::<Instance>(key, value),
-            Some(Key::Job { .. }) => check_value::<Job>(key, value),
-            Some(Key::Node { .. }) => check_value::<Node>(key, value),
-            Some(Key::Status { .. }) => check_value::<InstanceStatus>(key, value),
+        match ObjectKey::parse(key.as_bytes()) {
+            Some(ObjectKey::App { .. }) => check_value::<AppRecord>(key, value),
+            Some(ObjectKey::Instance { .. }) => check_value::<Instance>(key, value),
+            Some(ObjectKey::Job { .. }) => check_value::<Job>(key, value),
+            Some(ObjectKey::Node { .. }) => check_value::<Node>(key, value),
+            Some(ObjectKey::Status { .. }) => check_value::<InstanceStatus>(key, value),
             None => continue,
         }
         count += 1;
@@ -77,37 +78,37 @@ fn every_stored_value_is_read_and_written_again_as_it_was() {
     assert!(count > 60, "{count}");
 }
 
-fn check_answer<T: Serialize + DeserializeOwned>(request: &str) {
-    let (_, answer) = said(request);
-    let read: T = serde_json::from_str(&answer).unwrap();
-    assert_eq!(serde_json::to_string(&read).unwrap(), answer);
+fn check_response<T: Serialize + DeserializeOwned>(request: &str) {
+    let (_, response) = recorded_exchange(request);
+    let read: T = serde_json::from_str(&response).unwrap();
+    assert_eq!(serde_json::to_string(&read).unwrap(), response);
 }
 
 #[test]
-fn rest_bodies_stay_as_they_are() {
-    check_answer::<AppStatus>("GET /v1/apps/shop 200");
-    check_answer::<AppStatus>("GET /v1/apps/shop/watch 200");
-    check_answer::<Vec<AppOverview>>("GET /v1/apps 200");
-    check_answer::<Plan>("POST /v1/apply 200");
-    check_answer::<Plan>("POST /v1/plan 200");
+fn rest_bodies_round_trip() {
+    check_response::<AppStatus>("GET /v1/apps/shop 200");
+    check_response::<AppStatus>("GET /v1/apps/shop/watch 200");
+    check_response::<Vec<AppOverview>>("GET /v1/apps 200");
+    check_response::<ApplyPlan>("POST /v1/apply 200");
+    check_response::<ApplyPlan>("POST /v1/plan 200");
     // A daemon of the first release takes what this command line sends.
-    assert_eq!(serde_json::to_string(&shop()).unwrap(), said("POST /v1/apply 200").0);
+    assert_eq!(serde_json::to_string(&shop()).unwrap(), recorded_exchange("POST /v1/apply 200").0);
 }
 
 /// The jobs' versions are stored: reckoned otherwise, they would restart everything. And the files that
 /// services run from are recorded now, which the first release did not.
 #[tokio::test(start_paused = true)]
-async fn an_upgrade_changes_nothing_and_runs_no_finished_task_again() {
-    let cluster = Cluster::new();
-    for line in released("running.txt").lines().filter(|line| !line.starts_with("loops/")) {
+async fn upgrade_restarts_nothing() {
+    let cluster = JobsCluster::new();
+    for line in read_golden("running.txt").lines().filter(|line| !line.starts_with("loops/")) {
         let (key, value) = line.split_once(' ').unwrap();
         cluster.put(key, value).await;
     }
     let before = cluster.dump("instances/").await;
     // A minute after the first release wrote it.
-    let began = Instant::now();
-    let now_ms = move || 1_797_637_680_000 + u64::try_from(began.elapsed().as_millis()).unwrap();
-    let control = Loop::new(cluster.store.clone(), LoopOptions::new("new", now_ms));
+    let started = Instant::now();
+    let now_ms = move || 1_797_637_680_000 + u64::try_from(started.elapsed().as_millis()).unwrap();
+    let control = ControlLoop::new(cluster.store.clone(), ControlLoopOptions::new("new", now_ms));
     let _control = tokio::spawn(control.run(Box::pin(pending())));
     let mut shop = shop();
     let files = BTreeMap::from([("api.py".to_owned(), "print".to_owned())]);
@@ -115,13 +116,16 @@ async fn an_upgrade_changes_nothing_and_runs_no_finished_task_again() {
     shop.sources = shop.app.services.keys().map(|name| (name.clone(), sources.clone())).collect();
     let plan = cluster.jobs.apply(&shop).await.unwrap();
     // `up` starts what was stopped, and tries what had failed.
-    let changed = plan.rows.iter().filter(|row| row.change != Change::Unchanged);
+    let changed = plan.rows.iter().filter(|row| row.change != PlanChange::Unchanged);
     let changed: Vec<_> = changed.map(|row| row.name.as_str()).collect();
     assert_eq!(changed, ["flaky", "late", "missing"], "{plan}");
-    assert_eq!(plan.service("late").unwrap().change, Change::Start { fields: Vec::new() });
+    assert_eq!(plan.service("late").unwrap().change, PlanChange::Start { fields: Vec::new() });
     cluster
-        .until("shop", |status| {
-            status.services.iter().any(|one| one.name == "late" && !one.instances.is_empty())
+        .wait_until("shop", |status| {
+            status
+                .services
+                .iter()
+                .any(|service| service.name == "late" && !service.instances.is_empty())
         })
         .await;
     tokio::time::sleep(Duration::from_secs(60)).await;
@@ -136,8 +140,8 @@ async fn an_upgrade_changes_nothing_and_runs_no_finished_task_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_later_release_wrote_is_refused_with_a_remedy() {
-    let cluster = Cluster::new();
+async fn rejects_newer_format_with_hint() {
+    let cluster = JobsCluster::new();
     cluster.jobs.apply(&app("shop", [service("web")])).await.unwrap();
     let (key, value) = cluster.dump("jobs/shop/web").await.remove(0);
     let newer = format!(r#"{{"format":999,"value":{value}}}"#);
@@ -150,21 +154,21 @@ async fn what_a_later_release_wrote_is_refused_with_a_remedy() {
 /// The first release passes over fields that it does not know, and would start the new instance while
 /// the old one is at its files. So it must not be able to read such a job at all.
 #[tokio::test(start_paused = true)]
-async fn what_the_first_release_would_run_wrong_it_cannot_read() {
-    let cluster = Cluster::new();
+async fn first_release_cannot_read_format_2() {
+    let cluster = JobsCluster::new();
     let mut database = service("db");
-    database.data = Some(text("/srv/db"));
+    database.data = Some(literal("/srv/db"));
     database.update_order = Some(UpdateOrder::StopFirst);
-    let wanted = app("shop", [database.clone()]);
-    cluster.jobs.apply(&wanted).await.unwrap();
-    assert!(cluster.jobs.plan(&wanted).await.unwrap().is_empty(), "it is read as it was written");
+    let request = app("shop", [database.clone()]);
+    cluster.jobs.apply(&request).await.unwrap();
+    assert!(cluster.jobs.plan(&request).await.unwrap().is_empty(), "it is read as it was written");
     for key in ["apps/shop", "jobs/shop/db"] {
         let (_, value) = cluster.dump(key).await.remove(0);
         let value: serde_json::Value = serde_json::from_str(&value).unwrap();
         assert_eq!(value["format"], 2, "{key}");
         assert!(value["app"].is_null(), "{key} lacks what the first release wants");
     }
-    assert_eq!(serde_json::to_value(&wanted).unwrap()["format"], 2, "a field that it refuses");
+    assert_eq!(serde_json::to_value(&request).unwrap()["format"], 2, "a field that it refuses");
     database.data = None;
     database.update_order = None;
     cluster.jobs.apply(&app("shop", [database])).await.unwrap();
@@ -173,15 +177,15 @@ async fn what_the_first_release_would_run_wrong_it_cannot_read() {
 
 /// Release 0.2.0 would ignore the field, so it must refuse the app.
 #[tokio::test(start_paused = true)]
-async fn closing_stdin_replaces_instances_and_needs_the_third_format() {
-    let cluster = Cluster::new();
+async fn closing_stdin_restarts_and_needs_format_3() {
+    let cluster = JobsCluster::new();
     let mut web = service("web");
     cluster.jobs.apply(&app("shop", [web.clone()])).await.unwrap();
     web.close_stdin = true;
-    let wanted = app("shop", [web]);
-    let plan = cluster.jobs.apply(&wanted).await.unwrap();
-    let update = synod_jobs::Change::Update { fields: vec!["stdin".into()], restarts: true };
+    let request = app("shop", [web]);
+    let plan = cluster.jobs.apply(&request).await.unwrap();
+    let update = synod_jobs::PlanChange::Update { fields: vec!["stdin".into()], restarts: true };
     assert_eq!(plan.service("web").unwrap().change, update);
-    assert!(cluster.jobs.plan(&wanted).await.unwrap().is_empty());
-    assert_eq!(serde_json::to_value(&wanted).unwrap()["format"], 3);
+    assert!(cluster.jobs.plan(&request).await.unwrap().is_empty());
+    assert_eq!(serde_json::to_value(&request).unwrap()["format"], 3);
 }

@@ -5,211 +5,218 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use synod_jobs::{Loop, LoopOptions, keys};
+use synod_jobs::{ControlLoop, ControlLoopOptions, keys};
 use synod_placement::{Desired, Instance, JobState, ServiceState};
 use synod_spec::{NeedCondition, Port, Protocol, Service};
 use synod_store::{Op, Put, SYNOD, Store, Txn};
 use tokio::time::Instant;
 
-use crate::agent::Agent;
-use crate::cluster::{Cluster, app, needs, service, shop, task, text};
+use crate::agent::FakeAgent;
+use crate::cluster::{JobsCluster, app, literal, needs, service, shop, task};
 
-fn ids(status: &synod_jobs::AppStatus, service: &str) -> BTreeSet<String> {
+fn instance_ids(status: &synod_jobs::AppStatus, service: &str) -> BTreeSet<String> {
     let service = status.services.iter().find(|s| s.name == service).expect("it is there");
     service.instances.iter().map(|report| report.instance.id.clone()).collect()
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_app_comes_up_in_the_order_of_its_needs_and_goes_in_the_reverse() {
-    let cluster = Cluster::new();
+async fn starts_in_dependency_order_and_stops_in_reverse() {
+    let cluster = JobsCluster::new();
     let _control = cluster.start_loop("a");
-    let agent = Agent::start(&cluster, "laptop", &[]).await;
+    let agent = FakeAgent::start(&cluster, "laptop", &[]).await;
     cluster.jobs.apply(&shop()).await.unwrap();
-    let status = cluster.until("shop", synod_jobs::AppStatus::is_settled).await;
-    assert_eq!(agent.did(), ["start stock", "start seed", "start order", "start web"]);
+    let status = cluster.wait_until("shop", synod_jobs::AppStatus::is_settled).await;
+    assert_eq!(agent.actions(), ["start stock", "start seed", "start order", "start web"]);
     assert_eq!(cluster.keys("status/").await.len(), 4);
     let reports = status.services.iter().flat_map(|service| &service.instances);
     assert!(reports.clone().all(|report| report.instance.wait_reasons.is_empty()));
-    agent.diary.lock().unwrap().clear();
+    agent.log.lock().unwrap().clear();
     cluster.jobs.down("shop").await.unwrap();
-    cluster.until_gone("shop").await;
-    assert_eq!(agent.did(), ["stop web", "stop order", "stop stock"]);
+    cluster.wait_until_removed("shop").await;
+    assert_eq!(agent.actions(), ["stop web", "stop order", "stop stock"]);
     for prefix in ["apps/", "jobs/", "instances/", "status/"] {
         assert!(cluster.keys(prefix).await.is_empty(), "{prefix} is left");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_waits_says_for_what() {
-    let cluster = Cluster::new();
+async fn waiting_instance_reports_reason() {
+    let cluster = JobsCluster::new();
     let _control = cluster.start_loop("a");
-    let _agent = Agent::start(&cluster, "laptop", &[("seed", 1)]).await;
+    let _agent = FakeAgent::start(&cluster, "laptop", &[("seed", 1)]).await;
     let seed = task("seed");
     let web = needs(service("web"), &[("seed", NeedCondition::Done)]);
     cluster.jobs.apply(&app("shop", [seed, web])).await.unwrap();
     let line = "task seed failed: exited with code 3, retried after 1s";
-    let says = |status: &synod_jobs::AppStatus| {
+    let has_reason = |status: &synod_jobs::AppStatus| {
         let web = status.services.iter().find(|service| service.name == "web").unwrap();
         web.instances.iter().any(|report| report.instance.wait_reasons == [line])
     };
-    cluster.until("shop", says).await;
+    cluster.wait_until("shop", has_reason).await;
     let started = cluster.now_ms();
-    cluster.until("shop", synod_jobs::AppStatus::is_settled).await;
+    cluster.wait_until("shop", synod_jobs::AppStatus::is_settled).await;
     let waited = cluster.now_ms() - started;
     assert!((900..1_100).contains(&waited), "backed off {waited} ms");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_clock_that_is_set_back_stretches_no_wait() {
-    let cluster = Cluster::new();
+async fn clock_rewind_does_not_extend_backoff() {
+    let cluster = JobsCluster::new();
     let set_back_ms = Arc::new(AtomicU64::new(0));
     let (started, back_ms) = (Instant::now(), set_back_ms.clone());
     let now_ms = move || {
         let elapsed_ms = u64::try_from(started.elapsed().as_millis()).unwrap();
         1_000_000 + elapsed_ms - back_ms.load(Ordering::Relaxed)
     };
-    let control = Loop::new(cluster.store.clone(), LoopOptions::new("a", now_ms));
+    let control = ControlLoop::new(cluster.store.clone(), ControlLoopOptions::new("a", now_ms));
     tokio::spawn(control.run(Box::pin(std::future::pending())));
-    let _agent = Agent::start(&cluster, "laptop", &[("web", 1)]).await;
+    let _agent = FakeAgent::start(&cluster, "laptop", &[("web", 1)]).await;
     cluster.jobs.apply(&app("shop", [service("web")])).await.unwrap();
     let waits = |status: &synod_jobs::AppStatus| {
         let web = status.services.iter().flat_map(|service| &service.instances);
         web.clone().any(|report| !report.instance.wait_reasons.is_empty())
     };
-    cluster.until("shop", waits).await;
+    cluster.wait_until("shop", waits).await;
     set_back_ms.store(900_000, Ordering::Relaxed);
     // Whatever happens meanwhile makes the loop look at its clock again.
     cluster.jobs.apply(&app("other", [service("web")])).await.unwrap();
-    cluster.until("shop", synod_jobs::AppStatus::is_settled).await;
+    cluster.wait_until("shop", synod_jobs::AppStatus::is_settled).await;
     let waited = started.elapsed();
     assert!(waited < Duration::from_secs(2), "backed off {waited:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_touches_what_changed_and_nothing_else() {
-    let cluster = Cluster::new();
+async fn update_only_touches_changed_services() {
+    let cluster = JobsCluster::new();
     let _control = cluster.start_loop("a");
-    let agent = Agent::start(&cluster, "laptop", &[]).await;
+    let agent = FakeAgent::start(&cluster, "laptop", &[]).await;
     cluster.jobs.apply(&shop()).await.unwrap();
-    let before = cluster.until("shop", synod_jobs::AppStatus::is_settled).await;
+    let before = cluster.wait_until("shop", synod_jobs::AppStatus::is_settled).await;
     let mut changed = shop();
-    changed.app.services.get_mut("order").unwrap().env.insert("MODE".into(), text("fast"));
+    changed.app.services.get_mut("order").unwrap().env.insert("MODE".into(), literal("fast"));
     cluster.jobs.apply(&changed).await.unwrap();
     let after = cluster
-        .until("shop", |status| status.is_settled() && ids(status, "order").len() == 1)
+        .wait_until("shop", |status| {
+            status.is_settled() && instance_ids(status, "order").len() == 1
+        })
         .await;
-    assert!(ids(&before, "order").is_disjoint(&ids(&after, "order")));
+    assert!(instance_ids(&before, "order").is_disjoint(&instance_ids(&after, "order")));
     for service in ["stock", "seed", "web"] {
-        assert_eq!(ids(&before, service), ids(&after, service));
+        assert_eq!(instance_ids(&before, service), instance_ids(&after, service));
     }
-    let replaced = &agent.did()[4..];
+    let replaced = &agent.actions()[4..];
     assert_eq!(replaced, ["start order", "stop order"], "the new one first");
     changed.app.services.get_mut("order").unwrap().instances = 3;
     cluster.jobs.apply(&changed).await.unwrap();
     let scaled = cluster
-        .until("shop", |status| status.is_settled() && ids(status, "order").len() == 3)
+        .wait_until("shop", |status| {
+            status.is_settled() && instance_ids(status, "order").len() == 3
+        })
         .await;
-    assert!(ids(&scaled, "order").is_superset(&ids(&after, "order")), "none was restarted");
+    assert!(
+        instance_ids(&scaled, "order").is_superset(&instance_ids(&after, "order")),
+        "none was restarted"
+    );
 }
 
 /// The two wait for each other: `api` for the port, `web` for `api`.
 #[tokio::test(start_paused = true)]
-async fn a_fixed_port_goes_to_another_service_even_if_its_holder_needs_that_one() {
-    let cluster = Cluster::new();
+async fn fixed_port_moves_to_dependency_of_its_holder() {
+    let cluster = JobsCluster::new();
     let _control = cluster.start_loop("a");
-    let agent = Agent::start(&cluster, "laptop", &[("migrate", 1)]).await;
+    let agent = FakeAgent::start(&cluster, "laptop", &[("migrate", 1)]).await;
     let with_port = |mut service: Service, number| {
         service.ports = vec![Port { name: "http".into(), number, protocol: Protocol::Http }];
         service
     };
     cluster.jobs.apply(&app("shop", [with_port(service("web"), Some(9000))])).await.unwrap();
-    cluster.until("shop", synod_jobs::AppStatus::is_settled).await;
+    cluster.wait_until("shop", synod_jobs::AppStatus::is_settled).await;
 
     let web = needs(with_port(service("web"), None), &[("api", NeedCondition::Ready)]);
     let api = with_port(service("api"), Some(9000));
     let api = needs(api, &[("migrate", NeedCondition::Done)]);
     cluster.jobs.apply(&app("shop", [web, api, task("migrate")])).await.unwrap();
-    cluster.until("shop", synod_jobs::AppStatus::is_settled).await;
+    cluster.wait_until("shop", synod_jobs::AppStatus::is_settled).await;
     // The holder gives way when nothing else is missing, and not before.
-    let did = ["start migrate", "start migrate", "stop web", "start api", "start web"];
-    assert_eq!(agent.did()[1..], did);
+    let actions = ["start migrate", "start migrate", "stop web", "start api", "start web"];
+    assert_eq!(agent.actions()[1..], actions);
 }
 
 #[tokio::test(start_paused = true)]
-async fn stop_restart_and_apply_do_what_they_say() {
-    let cluster = Cluster::new();
+async fn restart_skips_stopped_service_and_apply_starts_it() {
+    let cluster = JobsCluster::new();
     let _control = cluster.start_loop("a");
-    let _agent = Agent::start(&cluster, "laptop", &[]).await;
+    let _agent = FakeAgent::start(&cluster, "laptop", &[]).await;
     let two = app("shop", [service("order"), service("stock")]);
     cluster.jobs.apply(&two).await.unwrap();
-    let first = cluster.until("shop", synod_jobs::AppStatus::is_settled).await;
+    let first = cluster.wait_until("shop", synod_jobs::AppStatus::is_settled).await;
 
     cluster.jobs.stop("shop", "order").await.unwrap();
-    let is = |name: &'static str, state: ServiceState| {
+    let has_state = |name: &'static str, state: ServiceState| {
         move |status: &synod_jobs::AppStatus| {
             let service = status.services.iter().find(|s| s.name == name).unwrap();
             service.summary.state == state && service.desired != JobState::Remove
         }
     };
-    let stopped = cluster.until("shop", is("order", ServiceState::Stopped)).await;
-    assert_eq!(ids(&stopped, "stock"), ids(&first, "stock"));
+    let stopped = cluster.wait_until("shop", has_state("order", ServiceState::Stopped)).await;
+    assert_eq!(instance_ids(&stopped, "stock"), instance_ids(&first, "stock"));
     assert_eq!(cluster.jobs.restart("shop", None).await.unwrap(), ["stock"]);
     let plan = cluster.jobs.apply(&two).await.unwrap();
     assert_eq!(plan.to_string(), "app shop:\n  start service order");
-    cluster.until("shop", is("order", ServiceState::Ready)).await;
-    let last = cluster.until("shop", is("stock", ServiceState::Ready)).await;
-    assert!(ids(&last, "stock").is_disjoint(&ids(&first, "stock")));
+    cluster.wait_until("shop", has_state("order", ServiceState::Ready)).await;
+    let last = cluster.wait_until("shop", has_state("stock", ServiceState::Ready)).await;
+    assert!(instance_ids(&last, "stock").is_disjoint(&instance_ids(&first, "stock")));
 }
 
 #[tokio::test(start_paused = true)]
-async fn ids_are_never_used_again_not_even_by_the_next_app_of_that_name() {
-    let cluster = Cluster::new();
+async fn instance_ids_are_never_reused() {
+    let cluster = JobsCluster::new();
     let _control = cluster.start_loop("a");
-    let _agent = Agent::start(&cluster, "laptop", &[]).await;
+    let _agent = FakeAgent::start(&cluster, "laptop", &[]).await;
     let mut seen = BTreeSet::new();
     for _ in 0..3 {
         for name in ["one", "two"] {
             cluster.jobs.apply(&app(name, [service("web")])).await.unwrap();
         }
         for name in ["one", "two"] {
-            let status = cluster.until(name, synod_jobs::AppStatus::is_settled).await;
-            for id in ids(&status, "web") {
+            let status = cluster.wait_until(name, synod_jobs::AppStatus::is_settled).await;
+            for id in instance_ids(&status, "web") {
                 assert!(seen.insert(id.clone()), "{id} again");
             }
             cluster.jobs.down(name).await.unwrap();
-            cluster.until_gone(name).await;
+            cluster.wait_until_removed(name).await;
         }
     }
     assert_eq!(seen.len(), 6);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_is_away_for_a_moment_loses_nothing_and_for_long_everything() {
-    let cluster = Cluster::new();
+async fn replaces_instances_of_lost_node_after_timeout() {
+    let cluster = JobsCluster::new();
     let _control = cluster.start_loop("a");
-    let away = Agent::start(&cluster, "away", &[]).await;
+    let away = FakeAgent::start(&cluster, "away", &[]).await;
     cluster.jobs.apply(&app("shop", [service("web")])).await.unwrap();
-    let before = cluster.until("shop", synod_jobs::AppStatus::is_settled).await;
+    let before = cluster.wait_until("shop", synod_jobs::AppStatus::is_settled).await;
     away.task.abort();
     cluster.store.lease_revoke(away.lease).await.unwrap();
     let lost_at = cluster.now_ms();
-    let other = Agent::start(&cluster, "other", &[]).await;
+    let other = FakeAgent::start(&cluster, "other", &[]).await;
     let moved = |status: &synod_jobs::AppStatus| {
-        status.is_settled() && ids(status, "web") != ids(&before, "web")
+        status.is_settled() && instance_ids(status, "web") != instance_ids(&before, "web")
     };
-    cluster.until("shop", moved).await;
+    cluster.wait_until("shop", moved).await;
     let waited = cluster.now_ms() - lost_at;
     assert!((10_000..11_000).contains(&waited), "lost after {waited} ms");
-    assert_eq!(other.did(), ["start web"]);
+    assert_eq!(other.actions(), ["start web"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_app_larger_than_one_transaction_comes_up_and_goes() {
-    let cluster = Cluster::new();
+async fn starts_and_removes_app_larger_than_one_transaction() {
+    let cluster = JobsCluster::new();
     let _control = cluster.start_loop("a");
     let agents = async |n: usize| {
         for node in 0..n {
-            Agent::start(&cluster, &format!("n{node}"), &[]).await;
+            FakeAgent::start(&cluster, &format!("n{node}"), &[]).await;
         }
     };
     agents(10).await;
@@ -217,48 +224,50 @@ async fn an_app_larger_than_one_transaction_comes_up_and_goes() {
     many.instances = cluster.store.capabilities().max_ops.min(190) as u32;
     let all = many.instances as usize;
     cluster.jobs.apply(&app("shop", [many])).await.unwrap();
-    let full =
-        |status: &synod_jobs::AppStatus| status.is_settled() && ids(status, "web").len() == all;
-    cluster.until("shop", full).await;
+    let full = |status: &synod_jobs::AppStatus| {
+        status.is_settled() && instance_ids(status, "web").len() == all
+    };
+    cluster.wait_until("shop", full).await;
     cluster.jobs.down("shop").await.unwrap();
-    cluster.until_gone("shop").await;
+    cluster.wait_until_removed("shop").await;
     assert!(cluster.keys("instances/").await.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
-async fn room_that_one_app_leaves_is_taken_by_another_that_waits() {
-    let cluster = Cluster::new();
+async fn waiting_app_takes_freed_capacity() {
+    let cluster = JobsCluster::new();
     let _control = cluster.start_loop("a");
-    let _agent = Agent::start(&cluster, "laptop", &[]).await;
+    let _agent = FakeAgent::start(&cluster, "laptop", &[]).await;
     let full = |name: &str| {
         let mut web = service("web");
         web.instances = crate::agent::CAPACITY;
         app(name, [web])
     };
     cluster.jobs.apply(&full("one")).await.unwrap();
-    cluster.until("one", synod_jobs::AppStatus::is_settled).await;
+    cluster.wait_until("one", synod_jobs::AppStatus::is_settled).await;
     cluster.jobs.apply(&full("two")).await.unwrap();
     let waits = |status: &synod_jobs::AppStatus| {
         let reason = status.services[0].summary.reason.as_deref();
         reason == Some("0 of 1 nodes fit: 1 full")
     };
-    cluster.until("two", waits).await;
+    cluster.wait_until("two", waits).await;
     cluster.jobs.down("one").await.unwrap();
-    cluster.until("two", synod_jobs::AppStatus::is_settled).await;
+    cluster.wait_until("two", synod_jobs::AppStatus::is_settled).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_apply_tries_what_failed_at_once_and_also_what_was_given_up() {
-    let cluster = Cluster::new();
+async fn apply_retries_failed_instances_immediately() {
+    let cluster = JobsCluster::new();
     let _control = cluster.start_loop("a");
-    let agent = Agent::start(&cluster, "laptop", &[("web", 7), ("seed", 3)]).await;
+    let agent = FakeAgent::start(&cluster, "laptop", &[("web", 7), ("seed", 3)]).await;
     let mut seed = task("seed");
     seed.restart.tries = Some(3);
     let shop = app("shop", [service("web"), seed, service("stock")]);
     cluster.jobs.apply(&shop).await.unwrap();
     let waits_long = |status: &synod_jobs::AppStatus| {
         let waits = |service: &str, text: &str| {
-            let service = status.services.iter().find(|one| one.name == service).unwrap();
+            let service =
+                status.services.iter().find(|candidate| candidate.name == service).unwrap();
             service
                 .instances
                 .iter()
@@ -266,22 +275,22 @@ async fn an_apply_tries_what_failed_at_once_and_also_what_was_given_up() {
         };
         waits("web", "restarts after 60s") && waits("seed", "given up after 3 tries")
     };
-    cluster.until("shop", waits_long).await;
-    agent.diary.lock().unwrap().clear();
+    cluster.wait_until("shop", waits_long).await;
+    agent.log.lock().unwrap().clear();
     let (applied_ms, plan) = (cluster.now_ms(), cluster.jobs.apply(&shop).await.unwrap());
     let lines = "app shop:\n  restart service seed: it failed, and is tried again\n  \
                  restart service web: it failed, and is tried again";
     assert_eq!(plan.to_string(), lines);
-    cluster.until("shop", synod_jobs::AppStatus::is_settled).await;
+    cluster.wait_until("shop", synod_jobs::AppStatus::is_settled).await;
     assert!(cluster.now_ms() - applied_ms < 100, "nobody waited");
-    let did: BTreeSet<_> = agent.did().into_iter().collect();
-    assert_eq!(did, ["start seed", "start web"].map(str::to_owned).into());
+    let actions: BTreeSet<_> = agent.actions().into_iter().collect();
+    assert_eq!(actions, ["start seed", "start web"].map(str::to_owned).into());
     assert!(cluster.jobs.apply(&shop).await.unwrap().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_apply_leaves_alone_what_rests() {
-    let cluster = Cluster::new();
+async fn apply_does_not_retry_standby_instance() {
+    let cluster = JobsCluster::new();
     let shop = app("shop", [service("web")]);
     cluster.jobs.apply(&shop).await.unwrap();
     let mut old = Instance {

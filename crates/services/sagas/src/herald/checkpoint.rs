@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::Serialize;
 use synod_controller::{CorruptValueError, FIRST_FORMAT, decode, encode};
 use synod_events::{AppKeyspaces, last_position};
-use synod_jobs::{Jobs, ReadError};
+use synod_jobs::{AppReadError, Jobs};
 use synod_keyspace::RETENTION_HOLDS;
 use synod_store::{
     Compare, CompareOp, DeleteRange, KeyCheck, KeyRange, KeyspaceId, Op, Put, Revision, SYNOD,
@@ -54,7 +54,7 @@ pub(crate) async fn sync(
         let mut checkpoint = load(store, keyspace).await?;
         let manifest = async { Ok((jobs.version(app).await?, jobs.app(app).await?)) };
         let (version, manifest) = match manifest.await {
-            Err(ReadError::NotFound(_)) => return Ok(checkpoint),
+            Err(AppReadError::NotFound(_)) => return Ok(checkpoint),
             found => found?,
         };
         if checkpoint.triggers.is_empty() && manifest.sagas.values().all(|saga| saga.on.is_none()) {

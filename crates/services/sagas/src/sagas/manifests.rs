@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use synod_jobs::{Jobs, ReadError};
+use synod_jobs::{AppReadError, Jobs};
 use synod_spec::App;
 use synod_store::Revision;
 
@@ -31,7 +31,7 @@ impl Manifests {
     }
 
     /// The newest one of an app.
-    pub(super) async fn of(&self, app: &str) -> Result<Arc<Manifest>, ReadError> {
+    pub(super) async fn of(&self, app: &str) -> Result<Arc<Manifest>, AppReadError> {
         let version = self.jobs.version(app).await?;
         let lock = || self.known.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((known, manifest)) = lock().get(app)

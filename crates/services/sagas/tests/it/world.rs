@@ -11,7 +11,7 @@ use synod_caller::{CallBody, CallOutcome, ServiceRequest};
 use synod_events::{
     AppKeyspaces, CloudEvent, PushRequest, PushResult, Subscriptions, last_position,
 };
-use synod_jobs::{Apply, Jobs};
+use synod_jobs::{ApplyParams, Jobs};
 use synod_manifest::{ManifestOptions, parse};
 use synod_sagas::{Begin, Decision, SagaError, Sagas, What, Which};
 use synod_spec::{App, Listener};
@@ -140,7 +140,7 @@ impl World {
     pub(crate) async fn apply(&self, app: App) {
         let (builds, sources) = Default::default();
         let (orphan_after_ms, force, on_save) = (None, false, false);
-        let apply = Apply { app, builds, sources, orphan_after_ms, force, on_save };
+        let apply = ApplyParams { app, builds, sources, orphan_after_ms, force, on_save };
         Jobs::new(Arc::clone(&self.store)).apply(&apply).await.expect("it is applied");
     }
 

@@ -9,7 +9,7 @@ use synod_api::{
     AppliedManifest, ApplyRequest, PendingWork, Quota, RestartBody, ServiceParams, ServiceUrls,
     Usage, UsageParams,
 };
-use synod_jobs::{AppOverview, AppStatus, Plan};
+use synod_jobs::{AppOverview, AppStatus, ApplyPlan};
 
 use super::{AppClient, ResponseFuture, discard, with_query};
 use crate::{Client, Lines, escaped};
@@ -19,11 +19,11 @@ impl Client {
         self.fetch("/v1/apps".into())
     }
 
-    pub fn plan_app(&self, request: &ApplyRequest) -> ResponseFuture<'_, Plan> {
+    pub fn plan_app(&self, request: &ApplyRequest) -> ResponseFuture<'_, ApplyPlan> {
         self.with_body(Method::POST, "/v1/plan".into(), request)
     }
 
-    pub fn apply_app(&self, request: &ApplyRequest) -> ResponseFuture<'_, Plan> {
+    pub fn apply_app(&self, request: &ApplyRequest) -> ResponseFuture<'_, ApplyPlan> {
         self.with_body(Method::POST, "/v1/apply".into(), request)
     }
 

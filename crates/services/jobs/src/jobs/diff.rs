@@ -8,21 +8,21 @@ use synod_placement::{
 use synod_spec::{App, Need, Service};
 use synod_store::Revision;
 
-use super::Snapshot;
-use crate::caller::{passed_over, surround, surround_anew};
-use crate::kept_directories::succeed;
+use super::AppSnapshot;
+use crate::caller_env::{choose_environment, ignored_variables, refresh_environment};
 use crate::keys::CorruptValueError;
 use crate::mirror::MirroredApp;
-use crate::plan::{Change, Plan, Row, Target};
-use crate::version::{changed, version};
-use crate::{AppRecord, AppState, Apply, ApplyError, Caller, Sources};
+use crate::plan::{ApplyPlan, PlanChange, PlanRow, PlanTarget};
+use crate::retained_directories::inherit_directories;
+use crate::version::{changed_fields, version};
+use crate::{AppRecord, AppState, ApplyError, ApplyParams, CallerEnvironment, Sources};
 
 mod events;
 
 /// What must be written to make a manifest true, and the same for people.
 #[derive(Debug)]
-pub(super) struct Desire {
-    pub(super) plan: Plan,
+pub(super) struct AppDiff {
+    pub(super) plan: ApplyPlan,
     /// The app's new record, unless it stays as it is.
     pub(super) record: Option<AppRecord>,
     /// The jobs that change.
@@ -31,20 +31,20 @@ pub(super) struct Desire {
     pub(super) instances: Vec<(Instance, Revision)>,
 }
 
-impl Desire {
+impl AppDiff {
     pub(super) fn new(
-        apply: &Apply,
-        snapshot: &Snapshot,
-        caller: Option<&dyn Caller>,
+        apply: &ApplyParams,
+        snapshot: &AppSnapshot,
+        caller: Option<&dyn CallerEnvironment>,
         node: Option<&str>,
     ) -> Result<Self, ApplyError> {
-        let default = node.map(|node| snapshot.found.default_surroundings(node));
-        let target = caller.map(Caller::surroundings).or(default.as_ref());
+        let default = node.map(|node| snapshot.state.default_environment(node));
+        let target = caller.map(CallerEnvironment::reference).or(default.as_ref());
         // Before the path is compared: the command line retries a path conflict with `force`.
         if let Some(target) = target.filter(|_| !apply.force) {
-            snapshot.found.check_move(&apply.app, &target.node)?;
+            snapshot.state.check_move(&apply.app, &target.node)?;
         }
-        let old = snapshot.found.record.as_ref().map(|record| &*record.value);
+        let old = snapshot.state.record.as_ref().map(|record| &*record.value);
         if let Some(old) = old.filter(|old| !apply.force && old.app.path != apply.app.path) {
             return Err(ApplyError::PathConflict {
                 app: apply.app.name.clone(),
@@ -56,83 +56,88 @@ impl Desire {
             return Err(ApplyError::TakenDown { app: apply.app.name.clone() });
         }
         let events = events::rows(&apply.app, old.map(|old| &old.app));
-        let plan = Plan {
+        let plan = ApplyPlan {
             app: apply.app.name.clone(),
             rows: Vec::new(),
             events,
-            passed_over: Vec::new(),
-            started_anew: BTreeMap::new(),
+            ignored_variables: Vec::new(),
+            restarted_at_ms: BTreeMap::new(),
             notes: Vec::new(),
         };
-        let mut desire = Self { plan, record: None, jobs: Vec::new(), instances: Vec::new() };
-        let builds = builds(apply, old);
-        desire.services(apply, &builds, snapshot, caller, target)?;
-        desire.routes(apply, old);
-        desire.record(apply, builds, old);
-        Ok(desire)
+        let mut diff = Self { plan, record: None, jobs: Vec::new(), instances: Vec::new() };
+        let builds = merge_builds(apply, old);
+        diff.diff_services(apply, &builds, snapshot, caller, target)?;
+        diff.diff_routes(apply, old);
+        diff.diff_record(apply, builds, old);
+        Ok(diff)
     }
 
-    fn services(
+    fn diff_services(
         &mut self,
-        apply: &Apply,
+        apply: &ApplyParams,
         builds: &BTreeMap<String, String>,
-        snapshot: &Snapshot,
-        caller: Option<&dyn Caller>,
+        snapshot: &AppSnapshot,
+        caller: Option<&dyn CallerEnvironment>,
         target: Option<&Surroundings>,
     ) -> Result<(), CorruptValueError> {
-        let there = &snapshot.found.jobs;
+        let existing = &snapshot.state.jobs;
         for (name, spec) in &apply.app.services {
             let build = builds.get(name).map(String::as_str);
-            let old = there.get(name);
+            let old = existing.get(name);
             let (mut change, mut job) =
-                service(apply, spec, build, &snapshot.found, caller, target)?;
+                diff_service(apply, spec, build, &snapshot.state, caller, target)?;
             if let (None, Some(job), Some(directories)) =
                 (old, &mut job, snapshot.directories.get(name))
             {
                 job.directories.clone_from(directories);
             }
-            let stays = old.is_some_and(|old| {
+            let keeps_instances = old.is_some_and(|old| {
                 let new = job.as_ref().unwrap_or(&old.value);
-                let made = |job: &Job| (job.version.clone(), job.restart_nonce);
-                old.value.state == JobState::Run && made(&old.value) == made(new)
+                let identity = |job: &Job| (job.version.clone(), job.restart_nonce);
+                old.value.state == JobState::Run && identity(&old.value) == identity(new)
             });
-            let anew = if stays { tried_anew(&snapshot.found, name) } else { Vec::new() };
-            if change == Change::Unchanged && !anew.is_empty() {
-                change = Change::Restart { why: "it failed, and is tried again".to_owned() };
+            let retried = if keeps_instances {
+                reset_failed_instances(&snapshot.state, name)
+            } else {
+                Vec::new()
+            };
+            if change == PlanChange::Unchanged && !retried.is_empty() {
+                change = PlanChange::Restart { reason: "it failed, and is tried again".to_owned() };
             }
-            if let Some(old) = old.filter(|_| !anew.is_empty()) {
-                job = surround_anew(job, &old.value, caller);
+            if let Some(old) = old.filter(|_| !retried.is_empty()) {
+                job = refresh_environment(job, &old.value, caller);
             }
-            if change == Change::Unchanged
-                && let Some(started_ms) = started_anew(&snapshot.found, name)
+            if change == PlanChange::Unchanged
+                && let Some(started_ms) = earliest_restart_ms(&snapshot.state, name)
             {
-                self.plan.started_anew.insert(name.clone(), started_ms);
+                self.plan.restarted_at_ms.insert(name.clone(), started_ms);
             }
-            self.instances.extend(anew);
-            self.row(Target::Service, name, change);
+            self.instances.extend(retried);
+            self.push_row(PlanTarget::Service, name, change);
             self.jobs.extend(job);
         }
-        for (name, old) in there.iter().filter(|(name, _)| !apply.app.services.contains_key(*name))
+        for (name, old) in
+            existing.iter().filter(|(name, _)| !apply.app.services.contains_key(*name))
         {
             // On its way out already: nothing new.
             if old.value.state != JobState::Remove {
-                self.row(Target::Service, name, Change::Remove);
+                self.push_row(PlanTarget::Service, name, PlanChange::Remove);
                 self.jobs.push(Job { state: JobState::Remove, ..(*old.value).clone() });
             }
         }
-        self.plan.passed_over = passed_over(&self.jobs, there, caller);
+        self.plan.ignored_variables = ignored_variables(&self.jobs, existing, caller);
         self.plan.rows.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(())
     }
 
-    fn routes(&mut self, apply: &Apply, old: Option<&AppRecord>) {
+    fn diff_routes(&mut self, apply: &ApplyParams, old: Option<&AppRecord>) {
         let mut rows = Vec::new();
         for (name, route) in &apply.app.routes {
             rows.push((
                 name,
                 match old.and_then(|old| old.app.routes.get(name)) {
-                    None => Change::Create,
-                    Some(old) if old == route => Change::Unchanged,
+                    None => PlanChange::Create,
+                    Some(old) if old == route => PlanChange::Unchanged,
                     Some(old) => {
                         let fields = [
                             ("host", old.host != route.host),
@@ -142,25 +147,30 @@ impl Desire {
                         ];
                         let fields = fields.iter().filter(|(_, changed)| *changed);
                         let fields = fields.map(|(field, _)| (*field).to_owned()).collect();
-                        Change::Update { fields, restarts: false }
+                        PlanChange::Update { fields, restarts: false }
                     }
                 },
             ));
         }
         let old = old.iter().flat_map(|old| old.app.routes.keys());
-        let gone = old.filter(|name| !apply.app.routes.contains_key(*name));
-        rows.extend(gone.map(|name| (name, Change::Remove)));
+        let removed = old.filter(|name| !apply.app.routes.contains_key(*name));
+        rows.extend(removed.map(|name| (name, PlanChange::Remove)));
         rows.sort_by_key(|(name, _)| *name);
         for (name, change) in rows {
-            self.row(Target::Route, name, change);
+            self.push_row(PlanTarget::Route, name, change);
         }
     }
 
-    fn record(&mut self, apply: &Apply, builds: BTreeMap<String, String>, old: Option<&AppRecord>) {
+    fn diff_record(
+        &mut self,
+        apply: &ApplyParams,
+        builds: BTreeMap<String, String>,
+        old: Option<&AppRecord>,
+    ) {
         let mut record = AppRecord {
             app: apply.app.clone(),
             builds,
-            sources: sources(apply, old),
+            sources: merge_sources(apply, old),
             orphan_after_ms: apply.orphan_after_ms,
             generation: old.map_or(0, |old| old.generation),
             state: AppState::Run,
@@ -172,13 +182,13 @@ impl Desire {
         }
     }
 
-    fn row(&mut self, target: Target, name: &str, change: Change) {
-        self.plan.rows.push(Row { target, name: name.to_owned(), change });
+    fn push_row(&mut self, target: PlanTarget, name: &str, change: PlanChange) {
+        self.plan.rows.push(PlanRow { target, name: name.to_owned(), change });
     }
 }
 
 /// What is built for each service that asks for it: as said now, else as it was.
-fn builds(apply: &Apply, old: Option<&AppRecord>) -> BTreeMap<String, String> {
+fn merge_builds(apply: &ApplyParams, old: Option<&AppRecord>) -> BTreeMap<String, String> {
     let built = apply.app.services.iter().filter(|(_, spec)| spec.build.is_some());
     let fingerprint =
         |name| apply.builds.get(name).or_else(|| old.and_then(|old| old.builds.get(name))).cloned();
@@ -186,7 +196,7 @@ fn builds(apply: &Apply, old: Option<&AppRecord>) -> BTreeMap<String, String> {
 }
 
 /// The files that each service runs from: as said now, else as they were.
-fn sources(apply: &Apply, old: Option<&AppRecord>) -> BTreeMap<String, Sources> {
+fn merge_sources(apply: &ApplyParams, old: Option<&AppRecord>) -> BTreeMap<String, Sources> {
     let known =
         |name| apply.sources.get(name).or_else(|| old.and_then(|old| old.sources.get(name)));
     let names = apply.app.services.keys();
@@ -194,16 +204,16 @@ fn sources(apply: &Apply, old: Option<&AppRecord>) -> BTreeMap<String, Sources> 
 }
 
 /// What becomes of one service, and its job if that changes.
-fn service(
-    apply: &Apply,
+fn diff_service(
+    apply: &ApplyParams,
     spec: &Service,
     build: Option<&str>,
-    found: &MirroredApp,
-    caller: Option<&dyn Caller>,
+    state: &MirroredApp,
+    caller: Option<&dyn CallerEnvironment>,
     target: Option<&Surroundings>,
-) -> Result<(Change, Option<Job>), CorruptValueError> {
-    let record = found.record.as_ref().map(|record| &*record.value);
-    let old = found.jobs.get(&spec.name);
+) -> Result<(PlanChange, Option<Job>), CorruptValueError> {
+    let record = state.record.as_ref().map(|record| &*record.value);
+    let old = state.jobs.get(&spec.name);
     let mut job = Job {
         app: apply.app.name.clone(),
         spec: spec.clone(),
@@ -215,65 +225,67 @@ fn service(
         directories: DataDirectories::default(),
     };
     let Some(old) = old.map(|old| &*old.value) else {
-        return Ok((Change::Create, Some(job)));
+        return Ok((PlanChange::Create, Some(job)));
     };
     if apply.on_save && old.state == JobState::Stop {
-        job.directories = succeed(&job, old);
+        job.directories = inherit_directories(&job, old);
         // Who stopped it may run it in a debugger. It starts later as it is known from now on.
         let is_same = old.spec == *spec;
         job.state = JobState::Stop;
         job.environment = if is_same { old.environment.clone() } else { job.environment };
-        return Ok((Change::Unchanged, Some(job).filter(|job| job != old)));
+        return Ok((PlanChange::Unchanged, Some(job).filter(|job| job != old)));
     }
     let file = changed_file(apply, record, &spec.name);
     let replaces = old.version != job.version;
     // A file is no part of the version, nor is what other services are; see `Sources`.
-    let address = new_address(apply, record, &old.spec, spec);
+    let address = dependency_with_new_address(apply, record, &old.spec, spec);
     let is_outdated = file.is_some() || address.is_some();
     job.restart_nonce += u64::from(is_outdated && !replaces);
-    let moves = target.is_some_and(|target| found.other_node(old, &target.node).is_some());
-    let around = surround(&mut job, old, caller, moves);
-    job.directories = succeed(&job, old);
+    let moves = target.is_some_and(|target| state.other_node(old, &target.node).is_some());
+    let env_changes = choose_environment(&mut job, old, caller, moves);
+    job.directories = inherit_directories(&job, old);
     if *old == job {
-        return Ok((Change::Unchanged, None));
+        return Ok((PlanChange::Unchanged, None));
     }
     if *old == (Job { environment: old.environment.clone(), ..job.clone() }) {
         // Only for instances that are yet to come.
-        return Ok((Change::Unchanged, Some(job)));
+        return Ok((PlanChange::Unchanged, Some(job)));
     }
-    let is_outdated = is_outdated || !around.is_empty();
-    let others: Vec<String> = file.into_iter().chain(around).collect();
-    let mut fields = changed(&old.spec, spec);
+    let is_outdated = is_outdated || !env_changes.is_empty();
+    let others: Vec<String> = file.into_iter().chain(env_changes).collect();
+    let mut fields = changed_fields(&old.spec, spec);
     let change = match old.state {
-        JobState::Remove => Change::Create,
+        JobState::Remove => PlanChange::Create,
         JobState::Run if fields.is_empty() => {
             let address = address.map(|needed| format!("the address of {needed}"));
             let others: Vec<String> = others.into_iter().chain(address).collect();
-            let is_built = others.is_empty();
-            let why = format!("{} changed", others.join(", "));
-            Change::Restart { why: if is_built { "it was built anew".to_owned() } else { why } }
+            let is_rebuilt = others.is_empty();
+            let reason = format!("{} changed", others.join(", "));
+            PlanChange::Restart {
+                reason: if is_rebuilt { "it was built anew".to_owned() } else { reason },
+            }
         }
         JobState::Run => {
             fields.extend(others);
-            Change::Update { fields, restarts: replaces || is_outdated }
+            PlanChange::Update { fields, restarts: replaces || is_outdated }
         }
         JobState::Stop => {
             fields.extend(others);
-            Change::Start { fields }
+            PlanChange::Start { fields }
         }
     };
     Ok((change, Some(job)))
 }
 
 /// The file that a service runs from and that changed since it was last applied.
-fn changed_file(apply: &Apply, record: Option<&AppRecord>, name: &str) -> Option<String> {
+fn changed_file(apply: &ApplyParams, record: Option<&AppRecord>, name: &str) -> Option<String> {
     apply.sources.get(name)?.changed_since(record?.sources.get(name)?)
 }
 
 /// The first service that this one needs whose address its instances may not have been told, since they are
 /// told those that the app had when they started.
-fn new_address<'a>(
-    apply: &Apply,
+fn dependency_with_new_address<'a>(
+    apply: &ApplyParams,
     record: Option<&AppRecord>,
     old: &Service,
     new: &'a Service,
@@ -283,16 +295,16 @@ fn new_address<'a>(
         Some((port.name.clone(), port.protocol))
     };
     let is_new = |need: &&Need| {
-        let now = port(&apply.app, &need.service);
+        let current = port(&apply.app, &need.service);
         let was_needed = old.needs.iter().any(|old| old.service == need.service);
         let before = record.filter(|_| was_needed);
-        now.is_some() && now != before.and_then(|record| port(&record.app, &need.service))
+        current.is_some() && current != before.and_then(|record| port(&record.app, &need.service))
     };
     new.needs.iter().find(is_new).map(|need| need.service.as_str())
 }
 
 /// The instances of a service that failed and wait, as if they never had: so they start at once.
-fn tried_anew(found: &MirroredApp, service: &str) -> Vec<(Instance, Revision)> {
+fn reset_failed_instances(state: &MirroredApp, service: &str) -> Vec<(Instance, Revision)> {
     let is_failing = |observed: &ObservedInstance<'_>| {
         let ObservedInstance { instance, .. } = observed;
         let has_failed = instance.failures > 0 || instance.not_before_ms > 0;
@@ -302,22 +314,22 @@ fn tried_anew(found: &MirroredApp, service: &str) -> Vec<(Instance, Revision)> {
             && !observed.is_done()
             && instance.desired != Desired::Stop
     };
-    let failing = found.instances_of(service).into_iter().filter(is_failing);
-    let anew = failing.filter_map(|observed| {
+    let failing = state.instances_of(service).into_iter().filter(is_failing);
+    let retried = failing.filter_map(|observed| {
         let instance = observed.instance.clone();
-        let revision = found.instances.get(&instance.id)?.revision;
+        let revision = state.instances.get(&instance.id)?.revision;
         Some((Instance { failures: 0, not_before_ms: 0, ..instance }, revision))
     });
-    anew.collect()
+    retried.collect()
 }
 
 /// When the first instance of a service was started of those that follow one that ended by itself, and may run from
 /// other files than were applied.
-fn started_anew(found: &MirroredApp, service: &str) -> Option<u64> {
-    let is_anew = |observed: &ObservedInstance<'_>| {
+fn earliest_restart_ms(state: &MirroredApp, service: &str) -> Option<u64> {
+    let is_restarted = |observed: &ObservedInstance<'_>| {
         observed.instance.restarts > 0 && observed.instance.desired == Desired::Run
     };
-    let anew = found.instances_of(service).into_iter().filter(is_anew);
-    let statuses = anew.filter_map(|observed| observed.status);
+    let restarted = state.instances_of(service).into_iter().filter(is_restarted);
+    let statuses = restarted.filter_map(|observed| observed.status);
     statuses.filter(|status| !status.files_unchanged).filter_map(|status| status.started_ms).min()
 }

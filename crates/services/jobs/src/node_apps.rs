@@ -6,26 +6,26 @@ use std::sync::Arc;
 use synod_controller::RangeWatcher;
 use synod_store::{BoxFuture, KeyRange, SYNOD, Store};
 
-use crate::mirror::{Mirror, MirroredApp};
+use crate::mirror::{JobsMirror, MirroredApp};
 use crate::{AppRecord, AppState, keys};
 
 /// Follows the apps whose `up` was called on a node, as they were last applied. One that is being taken down is
 /// none of them.
-pub struct Residents {
+pub struct NodeAppsWatch {
     node: String,
-    mirror: Mirror,
-    follow: RangeWatcher,
+    mirror: JobsMirror,
+    watcher: RangeWatcher,
     known: BTreeMap<String, Arc<AppRecord>>,
 }
 
-impl Residents {
+impl NodeAppsWatch {
     /// Follows the apps of `node`. Reads nothing until it is asked.
     #[must_use]
     pub fn new(store: Arc<dyn Store>, node: &str) -> Self {
         let ranges = [keys::APPS, keys::INSTANCES, keys::JOBS].map(KeyRange::prefix);
-        let follow = RangeWatcher::new(store, SYNOD, ranges);
+        let watcher = RangeWatcher::new(store, SYNOD, ranges);
         let (mirror, known) = Default::default();
-        Self { node: node.to_owned(), mirror, follow, known }
+        Self { node: node.to_owned(), mirror, watcher, known }
     }
 
     /// All of them, at first and then after each change. An app that can't be read stays as it was.
@@ -35,12 +35,12 @@ impl Residents {
     pub fn next(&mut self) -> BoxFuture<'_, &BTreeMap<String, Arc<AppRecord>>> {
         Box::pin(async move {
             loop {
-                let news = self.follow.next().await;
-                let is_first = news.is_snapshot();
-                self.mirror.apply(&news);
-                let now = self.read();
-                if is_first || now != self.known {
-                    self.known = now;
+                let update = self.watcher.next().await;
+                let is_first = update.is_snapshot();
+                self.mirror.apply(&update);
+                let current = self.read();
+                if is_first || current != self.known {
+                    self.known = current;
                     return &self.known;
                 }
             }

@@ -6,17 +6,17 @@ use synod_controller::RecordDecodeError;
 use synod_placement::{DataDirectories, Job};
 use synod_spec::{Service, Template};
 
-use crate::format::{Record, Stored};
+use crate::format::{HasRepr, StoredValue};
 
 /// Which directories a service had when its job vanished.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct KeptDirectories {
+pub(crate) struct RetainedDirectories {
     /// What the manifest named.
     pub(crate) data: Template,
     pub(crate) directories: DataDirectories,
 }
 
-impl Stored for KeptDirectories {
+impl StoredValue for RetainedDirectories {
     fn decode(bytes: &[u8]) -> Result<Self, RecordDecodeError> {
         crate::format::decode(bytes)
     }
@@ -24,28 +24,31 @@ impl Stored for KeptDirectories {
 
 /// The same as it is written.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Form {
-    data: <Template as Record>::Form,
-    directories: <DataDirectories as Record>::Form,
+pub(crate) struct RetainedDirectoriesRepr {
+    data: <Template as HasRepr>::Repr,
+    directories: <DataDirectories as HasRepr>::Repr,
 }
 
-impl Record for KeptDirectories {
-    type Form = Form;
+impl HasRepr for RetainedDirectories {
+    type Repr = RetainedDirectoriesRepr;
 
-    fn to_form(&self) -> Form {
-        Form { data: self.data.to_form(), directories: self.directories.to_form() }
+    fn to_repr(&self) -> RetainedDirectoriesRepr {
+        RetainedDirectoriesRepr {
+            data: self.data.to_repr(),
+            directories: self.directories.to_repr(),
+        }
     }
 
-    fn from_form(Form { data, directories }: Form) -> Self {
+    fn from_repr(RetainedDirectoriesRepr { data, directories }: RetainedDirectoriesRepr) -> Self {
         let (data, directories) =
-            (Template::from_form(data), DataDirectories::from_form(directories));
+            (Template::from_repr(data), DataDirectories::from_repr(directories));
         Self { data, directories }
     }
 }
 
-impl KeptDirectories {
+impl RetainedDirectories {
     /// Those of a service that begins anew. A rebuild that was under way then is not gone on with.
-    pub(crate) fn of(self, spec: &Service) -> DataDirectories {
+    pub(crate) fn restore_for(self, spec: &Service) -> DataDirectories {
         if spec.data.as_ref() != Some(&self.data) {
             return DataDirectories::default();
         }
@@ -57,13 +60,13 @@ impl KeptDirectories {
 
 /// Those of a job that takes the place of `old`. Rows that the old program made are of no use to a new one, so
 /// that a rebuild which is under way comes to nothing when the service changes.
-pub(crate) fn succeed(job: &Job, old: &Job) -> DataDirectories {
+pub(crate) fn inherit_directories(job: &Job, old: &Job) -> DataDirectories {
     if job.spec.data != old.spec.data {
         return DataDirectories::default();
     }
     let mut directories = old.directories.clone();
-    let made = |job: &Job| (job.version.clone(), job.restart_nonce, job.spec.instances);
-    if made(job) != made(old) {
+    let identity = |job: &Job| (job.version.clone(), job.restart_nonce, job.spec.instances);
+    if identity(job) != identity(old) {
         directories.abort_rebuild("the service was changed meanwhile");
     }
     directories

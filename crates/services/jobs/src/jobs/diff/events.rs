@@ -4,22 +4,22 @@ use std::collections::BTreeMap;
 
 use synod_spec::{App, Retention, SagaSpec, Schedule, Subscription};
 
-use crate::plan::{Change, Row, Target};
+use crate::plan::{PlanChange, PlanRow, PlanTarget};
 
 /// A row for each subscription, then for each schedule and each saga; those that stay as they are included. One more if another part
 /// of the events is kept than before.
-pub(super) fn rows(new: &App, old: Option<&App>) -> Vec<Row> {
+pub(super) fn rows(new: &App, old: Option<&App>) -> Vec<PlanRow> {
     let old_subscriptions = old.map(|old| &old.subscriptions);
     let subscriptions = compare(&new.subscriptions, old_subscriptions, subscription_fields);
     let schedules = compare(&new.schedules, old.map(|old| &old.schedules), schedule_fields);
-    let row = |target| move |(name, change)| Row { target, name, change };
-    let subscriptions = subscriptions.into_iter().map(row(Target::Subscription));
-    let schedules = schedules.into_iter().map(row(Target::Schedule));
+    let row = |target| move |(name, change)| PlanRow { target, name, change };
+    let subscriptions = subscriptions.into_iter().map(row(PlanTarget::Subscription));
+    let schedules = schedules.into_iter().map(row(PlanTarget::Schedule));
     let sagas = compare(&new.sagas, old.map(|old| &old.sagas), saga_fields);
-    let sagas = sagas.into_iter().map(row(Target::Saga));
+    let sagas = sagas.into_iter().map(row(PlanTarget::Saga));
     let fields = old.map_or_else(Vec::new, |old| retention_fields(old.retention, new.retention));
-    let change = Change::Update { fields, restarts: false };
-    let retention = Row { target: Target::App, name: new.name.clone(), change };
+    let change = PlanChange::Update { fields, restarts: false };
+    let retention = PlanRow { target: PlanTarget::App, name: new.name.clone(), change };
     let is_changed = old.is_some_and(|old| old.retention != new.retention);
     let events = subscriptions.chain(schedules).chain(sagas);
     events.chain(is_changed.then_some(retention)).collect()
@@ -36,26 +36,26 @@ fn retention_fields(old: Retention, new: Retention) -> Vec<String> {
 }
 
 /// The fields of a part, each with whether two of that name differ in it.
-type Fields<T> = fn(&T, &T) -> Vec<(&'static str, bool)>;
+type CompareFields<T> = fn(&T, &T) -> Vec<(&'static str, bool)>;
 
 fn compare<T: PartialEq>(
     new: &BTreeMap<String, T>,
     old: Option<&BTreeMap<String, T>>,
-    fields: Fields<T>,
-) -> BTreeMap<String, Change> {
+    fields: CompareFields<T>,
+) -> BTreeMap<String, PlanChange> {
     let change = |name, new| match old.and_then(|old| old.get(name)) {
-        None => Change::Create,
-        Some(old) if old == new => Change::Unchanged,
+        None => PlanChange::Create,
+        Some(old) if old == new => PlanChange::Unchanged,
         Some(old) => {
             let fields = fields(old, new).into_iter().filter(|(_, differs)| *differs);
             let fields = fields.map(|(field, _)| field.to_owned()).collect();
-            Change::Update { fields, restarts: false }
+            PlanChange::Update { fields, restarts: false }
         }
     };
     let mut changes: BTreeMap<_, _> =
         new.iter().map(|(name, new)| (name.clone(), change(name, new))).collect();
     for name in old.into_iter().flat_map(BTreeMap::keys) {
-        changes.entry(name.clone()).or_insert(Change::Remove);
+        changes.entry(name.clone()).or_insert(PlanChange::Remove);
     }
     changes
 }

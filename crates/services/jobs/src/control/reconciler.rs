@@ -13,73 +13,73 @@ use synod_spec::{Kind, Service};
 use synod_store::{Error as StoreError, EventKind, KeyValue, Store};
 use tokio::time::Instant;
 
-use super::LoopOptions;
-use super::batch::Batch;
+use super::ControlLoopOptions;
+use super::batch::ActionBatch;
 use super::ports;
 use crate::AppState;
-use crate::keys::Key;
-use crate::mirror::{Mirror, MirroredApp, Scope};
+use crate::keys::ObjectKey;
+use crate::mirror::{JobsMirror, MirrorScope, MirroredApp};
 
 /// A job: app and service.
 type JobName = (String, String);
 
 /// The loop while it holds the epoch.
-pub(super) struct Reign<'a> {
-    options: &'a LoopOptions,
+pub(super) struct JobReconciler<'a> {
+    options: &'a ControlLoopOptions,
     epoch: Epoch,
-    mirror: Mirror,
-    follow: RangeWatcher,
+    mirror: JobsMirror,
+    watcher: RangeWatcher,
     /// The most operations in a transaction.
-    most: usize,
+    max_ops: usize,
     /// What to reconsider: apps, and services of them.
     dirty: BTreeMap<String, BTreeSet<String>>,
     /// When to reconsider a job even if nothing changes. The machine's clock may be set back
     /// meanwhile, so these times are not of that one.
-    wakes: BTreeMap<JobName, Instant>,
+    timers: BTreeMap<JobName, Instant>,
     /// Jobs that wait for room on a node.
-    crowded: BTreeSet<JobName>,
+    unplaced: BTreeSet<JobName>,
     /// Nodes that have instances and are away, and since when.
-    away: BTreeMap<String, Instant>,
+    absent_since: BTreeMap<String, Instant>,
     /// When the next of them counts as lost.
     lost_at: Option<Instant>,
     /// Corrupt keys that were complained about.
     reported: BTreeSet<String>,
 }
 
-impl<'a> Reign<'a> {
-    pub(super) async fn begin(
+impl<'a> JobReconciler<'a> {
+    pub(super) async fn load(
         store: Arc<dyn Store>,
-        options: &'a LoopOptions,
+        options: &'a ControlLoopOptions,
         epoch: Epoch,
     ) -> Result<Self, StoreError> {
-        let most = store.capabilities().max_ops;
-        let (mirror, follow) = Mirror::follow(store, Scope::All).await?;
-        let (dirty, wakes, crowded, away, lost_at, reported) = Default::default();
-        let mut reign = Self {
+        let max_ops = store.capabilities().max_ops;
+        let (mirror, watcher) = JobsMirror::load_and_watch(store, MirrorScope::All).await?;
+        let (dirty, timers, unplaced, absent_since, lost_at, reported) = Default::default();
+        let mut reconciler = Self {
             options,
             epoch,
             mirror,
-            follow,
-            most,
+            watcher,
+            max_ops,
             dirty,
-            wakes,
-            crowded,
-            away,
+            timers,
+            unplaced,
+            absent_since,
             lost_at,
             reported,
         };
-        reign.mark_all();
-        Ok(reign)
+        reconciler.mark_all();
+        Ok(reconciler)
     }
 
     /// Reconsiders what changed until the reign ends.
-    pub(super) async fn rule(&mut self) -> RoundError {
+    pub(super) async fn run(&mut self) -> RoundError {
         loop {
-            let acted = match self.dirty.keys().next().cloned() {
-                Some(app) => self.act(&app).await,
+            let result = match self.dirty.keys().next().cloned() {
+                Some(app) => self.reconcile_app(&app).await,
                 None => self.advance().await,
             };
-            if let Err(interrupt) = acted {
+            if let Err(interrupt) = result {
                 return interrupt;
             }
         }
@@ -87,97 +87,99 @@ impl<'a> Reign<'a> {
 
     /// Waits for the next thing to happen, and takes note of it.
     async fn advance(&mut self) -> Result<(), RoundError> {
-        let wake = self.wakes.values().copied().chain(self.lost_at).min();
+        let wake = self.timers.values().copied().chain(self.lost_at).min();
         // The far end of time where nothing is to be waited for.
         let deadline = wake.unwrap_or_else(|| Instant::now() + Duration::from_secs(86_400));
         // Biased, so that what wakes considers the newest state.
         tokio::select! {
             biased;
-            news = self.follow.try_next() => self.on_news(&news?),
-            () = tokio::time::sleep_until(deadline) => self.on_wake(),
+            update = self.watcher.try_next() => self.on_update(&update?),
+            () = tokio::time::sleep_until(deadline) => self.on_timer(),
         }
         Ok(())
     }
 
-    fn on_news(&mut self, news: &RangeUpdate) {
-        if news.is_snapshot() {
-            self.mirror.apply(news);
+    fn on_update(&mut self, update: &RangeUpdate) {
+        if update.is_snapshot() {
+            self.mirror.apply(update);
             return self.mark_all();
         }
-        for (kind, kv) in news.changes() {
+        for (kind, kv) in update.changes() {
             self.on_change(kind, kv);
         }
-        self.mirror.revision = news.revision();
+        self.mirror.revision = update.revision();
     }
 
-    fn on_wake(&mut self) {
+    fn on_timer(&mut self) {
         let now = Instant::now();
         if self.lost_at.is_some_and(|at| at <= now) {
             self.lost_at = None;
             self.mark_all();
         }
-        let due: Vec<_> = self.wakes.iter().filter(|(_, at)| **at <= now).collect();
+        let due: Vec<_> = self.timers.iter().filter(|(_, at)| **at <= now).collect();
         let due: Vec<JobName> = due.into_iter().map(|(name, _)| name.clone()).collect();
         for name in due {
-            self.wakes.remove(&name);
-            self.mark(name);
+            self.timers.remove(&name);
+            self.mark_dirty(name);
         }
     }
 
     /// Takes note of a change: updates the copy, and marks the jobs that it may concern.
     fn on_change(&mut self, kind: EventKind, kv: &KeyValue) {
-        let Some(key) = Key::parse(&kv.key) else { return };
-        let service = |mirror: &Mirror, app: &str, id: &str| {
+        let Some(key) = ObjectKey::parse(&kv.key) else { return };
+        let service = |mirror: &JobsMirror, app: &str, id: &str| {
             let instance = mirror.apps.get(app)?.instances.get(id)?;
             Some(instance.value.service.clone())
         };
         // A deleted instance is known only before, a new one only after.
         let before = match key {
-            Key::Instance { app, id } | Key::Status { app, id } => service(&self.mirror, app, id),
+            ObjectKey::Instance { app, id } | ObjectKey::Status { app, id } => {
+                service(&self.mirror, app, id)
+            }
             _ => None,
         };
         self.mirror.on_change(kind, kv);
         match key {
-            Key::App { app } | Key::Job { app, .. } => self.mark_app(app),
-            Key::Instance { app, id } | Key::Status { app, id } => {
+            ObjectKey::App { app } | ObjectKey::Job { app, .. } => self.mark_app(app),
+            ObjectKey::Instance { app, id } | ObjectKey::Status { app, id } => {
                 if let Some(service) = before.or_else(|| service(&self.mirror, app, id)) {
-                    self.mark_around(app, &service);
+                    self.mark_related(app, &service);
                 }
                 if let Some(state) = self.mirror.apps.get(app) {
-                    let concerned = ports::concerned(state);
-                    self.dirty.entry(app.to_owned()).or_default().extend(concerned);
+                    let affected = ports::affected_services(state);
+                    self.dirty.entry(app.to_owned()).or_default().extend(affected);
                 }
-                if kind == EventKind::Delete || matches!(key, Key::Status { .. }) {
+                if kind == EventKind::Delete || matches!(key, ObjectKey::Status { .. }) {
                     // It may have made room.
-                    let crowded = std::mem::take(&mut self.crowded);
-                    crowded.into_iter().for_each(|name| self.mark(name));
+                    let unplaced = std::mem::take(&mut self.unplaced);
+                    unplaced.into_iter().for_each(|name| self.mark_dirty(name));
                 }
             }
-            Key::Node { .. } => self.mark_all(),
+            ObjectKey::Node { .. } => self.mark_all(),
         }
     }
 
     /// Marks a service, those that wait for it, and those that may stop once it has.
-    fn mark_around(&mut self, app: &str, service: &str) {
+    fn mark_related(&mut self, app: &str, service: &str) {
         let Some(state) = self.mirror.apps.get(app) else { return };
-        let mut concerned = BTreeSet::from([service.to_owned()]);
+        let mut affected = BTreeSet::from([service.to_owned()]);
         for (name, job) in &state.jobs {
             if job.value.spec.needs.iter().any(|need| need.service == service) {
-                concerned.insert(name.clone());
+                affected.insert(name.clone());
             }
         }
-        let mut ahead = vec![service];
-        while let Some(next) = ahead.pop() {
+        let mut stack = vec![service];
+        while let Some(next) = stack.pop() {
             for need in state.jobs.get(next).iter().flat_map(|job| &job.value.spec.needs) {
-                if concerned.insert(need.service.clone()) {
-                    ahead.push(&need.service);
+                if affected.insert(need.service.clone()) {
+                    stack.push(&need.service);
                 }
             }
         }
-        self.dirty.entry(app.to_owned()).or_default().extend(concerned);
+        self.dirty.entry(app.to_owned()).or_default().extend(affected);
     }
 
-    fn mark(&mut self, (app, service): JobName) {
+    fn mark_dirty(&mut self, (app, service): JobName) {
         self.dirty.entry(app).or_default().insert(service);
     }
 
@@ -195,33 +197,33 @@ impl<'a> Reign<'a> {
     }
 
     /// Reconsiders what is marked of an app, in one transaction.
-    async fn act(&mut self, app: &str) -> Result<(), RoundError> {
+    async fn reconcile_app(&mut self, app: &str) -> Result<(), RoundError> {
         let services = self.dirty.remove(app).unwrap_or_default();
         let Some(state) = self.mirror.apps.get(app).cloned() else { return Ok(()) };
-        if self.report(&state) {
+        if self.report_corrupt(&state) {
             return Ok(());
         }
-        let mut nodes = self.nodes();
-        let mut batch = Batch::new(self.most);
+        let mut nodes = self.node_loads();
+        let mut batch = ActionBatch::new(self.max_ops);
         for service in services {
             let name = (app.to_owned(), service);
-            if !batch.has_room() {
-                self.mark(name);
+            if !batch.has_capacity() {
+                self.mark_dirty(name);
                 continue;
             }
-            self.consider(&mut batch, &state, name, &mut nodes);
+            self.reconcile_job(&mut batch, &state, name, &mut nodes);
         }
-        let ends = state.record.as_ref().is_some_and(|r| r.value.state == AppState::Remove);
-        if ends && state.jobs.is_empty() && state.instances.is_empty() {
+        let is_removing = state.record.as_ref().is_some_and(|r| r.value.state == AppState::Remove);
+        if is_removing && state.jobs.is_empty() && state.instances.is_empty() {
             batch.remove_app(app, &state);
         }
         self.commit(batch).await
     }
 
     /// Adds what is to do for one job to the batch.
-    fn consider(
+    fn reconcile_job(
         &mut self,
-        batch: &mut Batch,
+        batch: &mut ActionBatch,
         state: &MirroredApp,
         name: JobName,
         nodes: &mut [NodeLoad],
@@ -243,8 +245,8 @@ impl<'a> Reign<'a> {
             let view = JobView {
                 job: &job.value,
                 instances,
-                must_release_data: lends_data(state, &job.value.spec, &needs),
-                port_holders: ports::taken(state, &job.value),
+                must_release_data: task_needs_data(state, &job.value.spec, &needs),
+                port_holders: ports::port_holders(state, &job.value),
                 ports_to_release: ports::claimed(state, service),
                 needs,
                 dependents: stopping_dependents(state, service),
@@ -253,63 +255,63 @@ impl<'a> Reign<'a> {
             };
             reconcile(&view, now_ms)
         };
-        let ReconcilePlan { actions, wake_at_ms, needs_capacity: wants_room } = plan;
+        let ReconcilePlan { actions, wake_at_ms, needs_capacity } = plan;
         match wake_at_ms {
             Some(at_ms) => {
                 let wait = Duration::from_millis(at_ms.saturating_sub(now_ms));
-                self.wakes.insert(name.clone(), Instant::now() + wait);
+                self.timers.insert(name.clone(), Instant::now() + wait);
             }
-            None => drop(self.wakes.remove(&name)),
+            None => drop(self.timers.remove(&name)),
         }
-        if wants_room {
-            self.crowded.insert(name.clone());
+        if needs_capacity {
+            self.unplaced.insert(name.clone());
         }
         for action in actions {
-            if !batch.has_room() {
-                self.mark(name);
+            if !batch.has_capacity() {
+                self.mark_dirty(name);
                 return;
             }
-            occupy(nodes, app, service, &action);
-            self.add(batch, state, &name, action);
+            reserve_capacity(nodes, app, service, &action);
+            self.add_action(batch, state, &name, action);
         }
     }
 
-    fn add(
+    fn add_action(
         &mut self,
-        batch: &mut Batch,
+        batch: &mut ActionBatch,
         state: &MirroredApp,
         name: &JobName,
         action: ReconcileAction,
     ) {
         let (app, service) = name;
         tracing::debug!(app, service, ?action, "reconcile");
-        if let Err(error) = batch.act(app, service, state, action) {
+        if let Err(error) = batch.push(app, service, state, action) {
             tracing::error!(%error, "an instance cannot be written");
         }
     }
 
     /// Ends instances that belong to no job.
-    fn remove_orphans(&mut self, batch: &mut Batch, state: &MirroredApp, name: &JobName) {
+    fn remove_orphans(&mut self, batch: &mut ActionBatch, state: &MirroredApp, name: &JobName) {
         for orphan in state.instances_of(&name.1) {
             let ObservedInstance { instance, .. } = orphan;
-            if !batch.has_room() {
-                return self.mark(name.clone());
+            if !batch.has_capacity() {
+                return self.mark_dirty(name.clone());
             }
             let id = instance.id.clone();
             let is_gone = orphan.is_exited() || instance.desired == Desired::Hold;
             let action = match instance.desired {
-                _ if is_gone || !self.is_there(instance.node.as_deref()) => {
+                _ if is_gone || !self.is_node_alive(instance.node.as_deref()) => {
                     ReconcileAction::Remove { id }
                 }
                 Desired::Stop => continue,
                 _ => ReconcileAction::Stop { id },
             };
-            self.add(batch, state, name, action);
+            self.add_action(batch, state, name, action);
         }
     }
 
     /// Writes the batch, and reads up to it.
-    async fn commit(&mut self, batch: Batch) -> Result<(), RoundError> {
+    async fn commit(&mut self, batch: ActionBatch) -> Result<(), RoundError> {
         if batch.ops.is_empty() {
             return Ok(());
         }
@@ -322,7 +324,7 @@ impl<'a> Reign<'a> {
 
     /// Whether something of the app cannot be read; complains about it once. Such an app is left
     /// alone: acting on half of what is known could stop what should run.
-    fn report(&mut self, state: &MirroredApp) -> bool {
+    fn report_corrupt(&mut self, state: &MirroredApp) -> bool {
         for (key, error) in &state.corrupt {
             if self.reported.insert(key.clone()) {
                 tracing::error!(%error, "an app is left as it is; delete or repair the value");
@@ -333,17 +335,17 @@ impl<'a> Reign<'a> {
 
     /// The nodes with what is on them. One that went away a moment ago is listed, but takes
     /// nothing new: its instances may well run on, and it may come back.
-    fn nodes(&mut self) -> Vec<NodeLoad> {
+    fn node_loads(&mut self) -> Vec<NodeLoad> {
         let now = Instant::now();
         let listed = self.mirror.nodes.values().cloned().map(|node| (node.name.clone(), node));
         let mut loads: BTreeMap<_, _> = listed.map(|(name, n)| (name, NodeLoad::new(n))).collect();
-        let (mut away, mut lost_at) = (BTreeMap::new(), None::<Instant>);
+        let (mut absent_since, mut lost_at) = (BTreeMap::new(), None::<Instant>);
         for state in self.mirror.apps.values() {
             for instance in state.instances.values().map(|instance| &instance.value) {
                 let Some(name) = &instance.node else { continue };
                 if !loads.contains_key(name) {
-                    let since = self.away.get(name).copied().unwrap_or(now);
-                    away.insert(name.clone(), since);
+                    let since = self.absent_since.get(name).copied().unwrap_or(now);
+                    absent_since.insert(name.clone(), since);
                     let at = since + self.options.lost_after;
                     if now < at {
                         lost_at = Some(lost_at.unwrap_or(at).min(at));
@@ -361,13 +363,13 @@ impl<'a> Reign<'a> {
                 }
             }
         }
-        (self.away, self.lost_at) = (away, lost_at);
+        (self.absent_since, self.lost_at) = (absent_since, lost_at);
         loads.into_values().collect()
     }
 
-    fn is_there(&self, node: Option<&str>) -> bool {
+    fn is_node_alive(&self, node: Option<&str>) -> bool {
         let lost = |name| {
-            let since = self.away.get(name).copied();
+            let since = self.absent_since.get(name).copied();
             since.is_some_and(|since| since + self.options.lost_after <= Instant::now())
         };
         node.is_some_and(|name| self.mirror.nodes.contains_key(name) || !lost(name))
@@ -389,19 +391,23 @@ fn stopping_dependents(state: &MirroredApp, service: &str) -> Vec<String> {
 }
 
 /// Whether a task that `spec` needs waits for a directory that the instances of `spec` own.
-fn lends_data(state: &MirroredApp, spec: &Service, needs: &BTreeMap<String, JobSummary>) -> bool {
+fn task_needs_data(
+    state: &MirroredApp,
+    spec: &Service,
+    needs: &BTreeMap<String, JobSummary>,
+) -> bool {
     needs.iter().any(|(name, summary)| {
         let task = state.jobs.get(name).map(|job| &job.value.spec);
         summary.kind == Kind::Task
             && summary.state == ServiceState::Starting
             && task.is_some_and(|task| {
-                task.directories().any(|own| spec.directories().any(|at| at == own))
+                task.directories().any(|task_dir| spec.directories().any(|dir| dir == task_dir))
             })
     })
 }
 
 /// Takes up the room that an action will need.
-fn occupy(nodes: &mut [NodeLoad], app: &str, service: &str, action: &ReconcileAction) {
+fn reserve_capacity(nodes: &mut [NodeLoad], app: &str, service: &str, action: &ReconcileAction) {
     let node = match action {
         ReconcileAction::Create(instance) => instance.node.as_ref(),
         ReconcileAction::Run { node, .. } => Some(node),

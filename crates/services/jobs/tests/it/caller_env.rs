@@ -1,0 +1,178 @@
+//! Whose surroundings instances have.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use synod_jobs::{AppStatus, ApplyError, ApplyPlan, CallerEnvironment, Jobs, PlanChange};
+use synod_placement::{Job, Surroundings};
+use synod_spec::Service;
+use synod_store::BoxFuture;
+
+use crate::agent::FakeAgent;
+use crate::cluster::{JobsCluster, app, literal, service};
+
+/// One whose variable `TOKEN` has a value, with a node that compares and keeps it.
+pub(crate) struct FakeCallerEnv {
+    reference: Surroundings,
+    is_changed: bool,
+    has_disk_space: bool,
+    saves: AtomicUsize,
+}
+
+impl FakeCallerEnv {
+    pub(crate) fn new(id: &str, node: &str) -> Self {
+        let reference = Surroundings { id: id.into(), node: node.into() };
+        Self { reference, is_changed: false, has_disk_space: true, saves: AtomicUsize::new(0) }
+    }
+
+    fn changed(id: &str) -> Self {
+        Self { is_changed: true, ..Self::new(id, "laptop") }
+    }
+}
+
+impl CallerEnvironment for FakeCallerEnv {
+    fn changed_references(&self, _: &Service, _: Option<&Surroundings>) -> Vec<String> {
+        if self.is_changed { vec!["TOKEN".into()] } else { Vec::new() }
+    }
+
+    fn changed_variables(&self, _: &Surroundings) -> Vec<String> {
+        vec!["EDITION".into()]
+    }
+
+    fn is_saved(&self, old: &Surroundings) -> bool {
+        old.id != "lost"
+    }
+
+    fn save(&self) -> BoxFuture<'_, io::Result<()>> {
+        self.saves.fetch_add(1, Ordering::Relaxed);
+        let saved =
+            if self.has_disk_space { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) };
+        Box::pin(async move { saved })
+    }
+
+    fn reference(&self) -> &Surroundings {
+        &self.reference
+    }
+
+    fn with_daemon_environment(&self) -> &dyn CallerEnvironment {
+        self
+    }
+}
+
+/// Applies `order` for a caller; returns what changed, the job, and whether the surroundings were kept.
+async fn apply(
+    cluster: &JobsCluster,
+    order: &Service,
+    caller: FakeCallerEnv,
+) -> (ApplyPlan, Job, bool) {
+    let caller = Arc::new(caller);
+    let jobs = cluster.jobs.with_caller(caller.clone());
+    let request = app("shop", [order.clone()]);
+    let planned = jobs.plan(&request).await.unwrap();
+    assert_eq!(caller.saves.load(Ordering::Relaxed), 0, "a plan keeps nothing");
+    let plan = jobs.apply(&request).await.unwrap();
+    assert_eq!(plan, planned);
+    (plan, job(cluster).await, caller.saves.load(Ordering::Relaxed) > 0)
+}
+
+async fn job(cluster: &JobsCluster) -> Job {
+    use synod_store::{KeyRange, RangeRequest, SYNOD, Store};
+    let key = KeyRange::key(synod_jobs::keys::job("shop", "order"));
+    let found = cluster.store.range(RangeRequest::new(SYNOD, key), Default::default()).await;
+    synod_jobs::keys::decode(&found.unwrap().kvs[0]).unwrap()
+}
+
+fn environment_id(job: &Job) -> &str {
+    job.environment.as_ref().map_or("", |reference| &reference.id)
+}
+
+#[tokio::test(start_paused = true)]
+async fn environment_changes_only_when_instances_are_replaced() {
+    let cluster = JobsCluster::new();
+    let mut order = service("order");
+    // As an earlier release left it, or a script that sends no environment.
+    cluster.jobs.apply(&app("shop", [order.clone()])).await.unwrap();
+    let before = job(&cluster).await;
+    assert_eq!(before.environment, None);
+
+    let (plan, filled, saved) = apply(&cluster, &order, FakeCallerEnv::new("a", "laptop")).await;
+    assert!(plan.is_empty() && saved, "it is for instances that are yet to come: {plan}");
+    assert_eq!((environment_id(&filled), filled.restart_nonce), ("a", before.restart_nonce));
+
+    let (plan, same, saved) = apply(&cluster, &order, FakeCallerEnv::new("b", "laptop")).await;
+    assert!(plan.is_empty() && !saved);
+    assert_eq!(same, filled);
+    assert!(plan.to_string().contains("EDITION changed in your shell"), "{plan}");
+    cluster.jobs.restart("shop", None).await.unwrap();
+    assert_eq!(environment_id(&job(&cluster).await), "a", "a restart keeps them");
+
+    let (plan, changed, _) = apply(&cluster, &order, FakeCallerEnv::changed("c")).await;
+    let reason = "variable TOKEN changed".to_owned();
+    assert_eq!(plan.service("order").unwrap().change, PlanChange::Restart { reason });
+    assert_eq!((environment_id(&changed), changed.restart_nonce), ("c", 2));
+
+    order.run.push(literal("--fast"));
+    let (_, replaced, _) = apply(&cluster, &order, FakeCallerEnv::new("d", "laptop")).await;
+    assert_eq!((environment_id(&replaced), replaced.restart_nonce), ("d", 2));
+
+    cluster.jobs.stop("shop", "order").await.unwrap();
+    let (_, started, _) = apply(&cluster, &order, FakeCallerEnv::new("e", "laptop")).await;
+    assert_eq!(environment_id(&started), "e", "nothing ran that could have kept them");
+
+    let (plan, moved, _) = apply(&cluster, &order, FakeCallerEnv::new("f", "desktop")).await;
+    assert!(plan.to_string().contains("restart service order: the node changed"), "{plan}");
+    assert_eq!((environment_id(&moved), moved.restart_nonce), ("f", 3));
+
+    order.run.pop();
+    let script = app("shop", [order.clone()]);
+    cluster.jobs.apply(&script).await.unwrap();
+    assert_eq!(job(&cluster).await.environment, None, "who sends none gets the daemon's");
+}
+
+/// What others need runs until they are gone, and an `up` in that time keeps it.
+#[tokio::test(start_paused = true)]
+async fn changed_variable_replaces_service_being_removed() {
+    let cluster = JobsCluster::new();
+    let order = service("order");
+    apply(&cluster, &order, FakeCallerEnv::new("a", "laptop")).await;
+    cluster.jobs.down("shop").await.unwrap();
+    let (_, job, _) = apply(&cluster, &order, FakeCallerEnv::changed("b")).await;
+    assert_eq!((environment_id(&job), job.restart_nonce), ("b", 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn job_never_refers_to_unsaved_environment() {
+    let cluster = JobsCluster::new();
+    let full = FakeCallerEnv { has_disk_space: false, ..FakeCallerEnv::new("a", "laptop") };
+    let jobs: Jobs = cluster.jobs.with_caller(Arc::new(full));
+    let result = jobs.apply(&app("shop", [service("order")])).await;
+    assert!(matches!(result, Err(ApplyError::SaveEnvironment { .. })), "{result:?}");
+    assert!(cluster.keys("").await.is_empty());
+
+    // And what is lost is left anew.
+    let order = service("order");
+    apply(&cluster, &order, FakeCallerEnv::new("lost", "laptop")).await;
+    let (plan, job, _) = apply(&cluster, &order, FakeCallerEnv::new("b", "laptop")).await;
+    assert!(plan.is_empty());
+    assert_eq!(environment_id(&job), "b");
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_service_is_retried_with_new_environment() {
+    let cluster = JobsCluster::new();
+    let _control = cluster.start_loop("a");
+    let _agent = FakeAgent::start(&cluster, "laptop", &[("order", 7)]).await;
+    let order = service("order");
+    apply(&cluster, &order, FakeCallerEnv::new("without", "laptop")).await;
+    let waits = |status: &AppStatus| {
+        let instances = &status.services[0].instances;
+        instances
+            .iter()
+            .any(|report| report.instance.wait_reasons.join("").contains("restarts after 60s"))
+    };
+    cluster.wait_until("shop", waits).await;
+    let (_, job, saved) = apply(&cluster, &order, FakeCallerEnv::new("with", "laptop")).await;
+    assert_eq!((environment_id(&job), job.restart_nonce, saved), ("with", 0, true));
+    cluster.wait_until("shop", AppStatus::is_settled).await;
+}
