@@ -25,7 +25,7 @@ use std::time::Duration;
 use synod_jobs::{Assignment, AssignmentChange, AssignmentWatch, StatusWriter};
 use synod_logs::SegmentLimits;
 use synod_placement::{Desired, InstanceStatus, Node, Phase};
-use synod_registry::{Addresses, NODE_LEASE_TTL, NodeLease, Registry};
+use synod_registry::{AddressStore, NODE_LEASE_TTL, NodeLease, Registry};
 use synod_shim::{InstanceDirectory, ShimLauncher};
 use synod_store::{BoxFuture, Error as StoreError, Store};
 use synod_task::{TaskKind, Tasks};
@@ -178,7 +178,7 @@ impl Agent {
                 TaskKind::long_running("statuses"),
                 async move { written.run(&writer).await },
             );
-            let book = Addresses::of_node(store.clone(), &options.node).watch(None).await?;
+            let book = AddressStore::for_node(store.clone(), &options.node).watch(None).await?;
             let (addresses, known) = watch::channel(Arc::new(book.entries().clone()));
             tasks.spawn(TaskKind::long_running("addresses"), book.publish(addresses));
 

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use synod_registry::{Address, AddressKey};
+use synod_registry::{AddressKey, StableAddress};
 use synod_spec::{App, EndpointPart, Port, Service, Template, TemplateSegment};
 use synod_sys::user::SystemUser;
 
 use crate::opentelemetry;
 
 /// The stable addresses that the gateway has bound.
-pub(crate) type AddressBook = BTreeMap<AddressKey, Address>;
+pub(crate) type AddressBook = BTreeMap<AddressKey, StableAddress>;
 
 /// What is set unless somebody says otherwise.
 const DEFAULTS: [(&str, &str); 1] = [
@@ -35,7 +35,7 @@ const OF_ONE_USER: [&str; 7] = [
 #[must_use]
 pub fn service_environment(
     app: &App,
-    addresses: &BTreeMap<AddressKey, Address>,
+    addresses: &BTreeMap<AddressKey, StableAddress>,
 ) -> BTreeMap<String, String> {
     let mut told = BTreeMap::new();
     for service in app.services.values() {
@@ -55,7 +55,7 @@ pub fn service_environment(
 #[must_use]
 pub fn service_urls(
     app: &App,
-    addresses: &BTreeMap<AddressKey, Address>,
+    addresses: &BTreeMap<AddressKey, StableAddress>,
 ) -> BTreeMap<String, BTreeMap<String, String>> {
     let urls = |service: &Service| {
         let ports = service.ports.iter().filter_map(|port| {
@@ -221,12 +221,12 @@ impl Surroundings<'_> {
         })
     }
 
-    fn address(&self, key: AddressKey) -> Result<Address, Missing> {
+    fn address(&self, key: AddressKey) -> Result<StableAddress, Missing> {
         self.addresses.get(&key).copied().ok_or(Missing(key))
     }
 }
 
-fn url(address: &Address, service: &Service, port: &Port) -> String {
+fn url(address: &StableAddress, service: &Service, port: &Port) -> String {
     format!("{}://{address}", service.url_scheme(port))
 }
 
@@ -318,7 +318,7 @@ mod tests {
     }
 
     fn book() -> AddressBook {
-        let address = |port| Address::from(SocketAddr::from(([127, 0, 0, 1], port)));
+        let address = |port| StableAddress::from(SocketAddr::from(([127, 0, 0, 1], port)));
         BTreeMap::from([
             (AddressKey::service("shop", "web", "http"), address(1)),
             (AddressKey::service("shop", "web", "admin"), address(2)),

@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use synod_controller::RangeWatcher;
-use synod_registry::{Address, AddressKey};
+use synod_registry::{AddressKey, StableAddress};
 use synod_store::{Error as StoreError, KeyRange, Revision, SYNOD, Store};
 use synod_task::{TaskKind, Tasks};
 use thiserror::Error as ThisError;
@@ -319,7 +319,7 @@ impl Follower {
         };
         self.bound.insert(key.clone(), bound);
         let was_first = self.mirror.was_first(key);
-        self.mirror.addresses.record(key, Address { was_first, ..bound.into() }).await?;
+        self.mirror.addresses.record(key, StableAddress { was_first, ..bound.into() }).await?;
         Ok(Ok(()))
     }
 

@@ -11,7 +11,7 @@ use synod_events::Subscriptions;
 use synod_jobs::Jobs;
 use synod_logs::LogReader;
 use synod_proxy::View;
-use synod_registry::Addresses;
+use synod_registry::AddressStore;
 use synod_sagas::Sagas;
 use synod_store::{BoxFuture, Cluster, KeyspaceId, Store};
 use synod_task::{TaskKind, Tasks};
@@ -92,7 +92,7 @@ pub struct Shared {
     pub(crate) parts: Parts,
     pub(crate) jobs: Jobs,
     pub(crate) logs: LogReader,
-    pub(crate) addresses: Addresses,
+    pub(crate) addresses: AddressStore,
     pub(crate) grants: Arc<Grants>,
     pub(crate) versions: Versions,
     pub(crate) tasks: Tasks,
@@ -115,7 +115,7 @@ impl Console {
         Ok(Self(Arc::new(Shared {
             jobs: Jobs::new(Arc::clone(&parts.store)),
             logs: LogReader::new(&parts.data_dir),
-            addresses: Addresses::of_node(Arc::clone(&parts.store), &parts.node),
+            addresses: AddressStore::for_node(Arc::clone(&parts.store), &parts.node),
             searches: Searches::default(),
             parts,
             grants,

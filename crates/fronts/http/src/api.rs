@@ -10,7 +10,7 @@ use synod_events::{AppKeyspaces, Subscriptions};
 use synod_jobs::Jobs;
 use synod_logs::LogReader;
 use synod_proxy::ServedSoFar;
-use synod_registry::{Addresses, Registry};
+use synod_registry::{AddressStore, Registry};
 use synod_rest::{Problem, ProblemKind};
 use synod_sagas::Sagas;
 use synod_serve::ConnectionMetrics;
@@ -44,7 +44,7 @@ pub struct Parts {
     /// What callers leave for the instances of their apps.
     pub surroundings: KeptSurroundings,
     /// Where services and routes are reached.
-    pub addresses: Addresses,
+    pub addresses: AddressStore,
     /// The members behind the store.
     pub cluster: ClusterApi,
     /// What the daemon says of itself.
@@ -117,7 +117,7 @@ impl Api {
         &self.shared.is_deserted
     }
 
-    pub(crate) fn addresses(&self) -> &Addresses {
+    pub(crate) fn addresses(&self) -> &AddressStore {
         &self.shared.parts.addresses
     }
 

@@ -6,7 +6,7 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderName, HeaderValue};
 use synod_api::{Registrations, ServiceParams};
-use synod_registry::Filter;
+use synod_registry::RegistryFilter;
 use synod_rest::{Json, Params, Problem, ProblemKind, WAIT_MAX, parse_wait};
 use synod_store::Revision;
 
@@ -21,7 +21,7 @@ pub(crate) async fn list(
     Params(query): Params<ServiceParams>,
 ) -> Result<Response, Problem> {
     let wait = query.wait.as_deref().map(parse_wait).transpose()?.unwrap_or(WAIT_DEFAULT);
-    let filter = Filter { app: query.app, service: query.service };
+    let filter = RegistryFilter { app: query.app, service: query.service };
     let listing = if query.index == 0 {
         api.registry().list(&filter).await?
     } else {

@@ -10,7 +10,7 @@ use http::header::{ACCEPT, CONTENT_TYPE, HOST};
 use http::{Request, StatusCode};
 use serde::{Deserialize, Serialize};
 use synod_http_client::{ClientBody, send_once};
-use synod_registry::{Filter, Health, Protocol, RegisteredPort, Registration};
+use synod_registry::{InstanceHealth, Protocol, RegisteredPort, Registration, RegistryFilter};
 use synod_rest::{Json, Params, Problem};
 use tokio::net::TcpStream;
 
@@ -40,9 +40,9 @@ pub(crate) async fn list(
     State(api): State<Api>,
     Params(query): Params<Query>,
 ) -> Result<Json<Vec<Target>>, Problem> {
-    let filter = Filter { app: query.app, service: None };
+    let filter = RegistryFilter { app: query.app, service: None };
     let found = api.registry().list(&filter).await?.registrations;
-    let taking = found.iter().filter(|one| one.health != Health::Draining);
+    let taking = found.iter().filter(|one| one.health != InstanceHealth::Draining);
     let asked: Vec<_> = taking.flat_map(ports).map(ask).collect();
     Ok(Json(join_all(asked).await.into_iter().flatten().collect()))
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anyhow::Result;
 use synod_caller::ServiceClient;
 use synod_events::{AppKeyspaces, Subscriptions};
-use synod_registry::{AddressCache, Addresses};
+use synod_registry::{AddressCache, AddressStore};
 use synod_sagas::Sagas;
 use synod_spec::Listener;
 use synod_task::{TaskKind, Tasks};
@@ -31,7 +31,7 @@ pub(crate) async fn start(
     if !has_streams {
         return Ok((subscriptions, sagas));
     }
-    let addresses = Addresses::of_node(store, &kept.node).watch(None).await?;
+    let addresses = AddressStore::for_node(store, &kept.node).watch(None).await?;
     let (published, known) = watch::channel(Arc::new(addresses.entries().clone()));
     tasks.spawn(TaskKind::long_running("addresses-of-listeners"), addresses.publish(published));
     let cache = AddressCache::new(known);

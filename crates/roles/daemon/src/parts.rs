@@ -16,7 +16,7 @@ use synod_logs::LogReader;
 use synod_operation::{Failure, FailureKind, Interrupts};
 use synod_otlp::platform::record_requests;
 use synod_proxy::{FailedConnection, OnFailedConnection, ServedSoFar, View};
-use synod_registry::{Addresses, Registry};
+use synod_registry::{AddressStore, Registry};
 use synod_rest::Token;
 use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
 use synod_store::{Consistency, KeyRange, RangeRequest, SYNOD};
@@ -163,7 +163,7 @@ impl Parts {
             logs: LogReader::new(data_dir.path()),
             telemetry: telemetry.clone(),
             surroundings,
-            addresses: Addresses::of_node(Arc::clone(store), node),
+            addresses: AddressStore::for_node(Arc::clone(store), node),
             health: health.clone(),
             rejected: rejected(Arc::clone(view)),
             served: served(Arc::clone(view)),

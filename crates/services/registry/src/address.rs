@@ -5,7 +5,7 @@
 //!
 //! Each node's gateway has records of its own, below `node-addresses/<node>/`: two nodes can't always
 //! have the same port. The first release had one record for all, below `addresses/`, and still looks
-//! there; [`Addresses::shared`] is for it.
+//! there; [`AddressStore::shared`] is for it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,11 +18,11 @@ use synod_store::{BoxFuture, DeleteRange, KeyRange, Op, Put, Revision, SYNOD, St
 
 use crate::Error;
 use crate::keys::{ADDRESSES, NODE_ADDRESSES, check_name};
-use crate::registry::{changed, read_all};
+use crate::registry::{commit_revision, decode_all};
 
 /// Where the gateway answers for a service's port or a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Address {
+pub struct StableAddress {
     pub host: IpAddr,
     pub port: u16,
     /// Whether the service's first port was reached there at some time, which is what programs are told as its URL.
@@ -30,7 +30,7 @@ pub struct Address {
     pub was_first: bool,
 }
 
-impl Address {
+impl StableAddress {
     /// Host and port in one.
     #[must_use]
     pub fn socket_addr(self) -> SocketAddr {
@@ -38,13 +38,13 @@ impl Address {
     }
 }
 
-impl From<SocketAddr> for Address {
+impl From<SocketAddr> for StableAddress {
     fn from(addr: SocketAddr) -> Self {
         Self { host: addr.ip(), port: addr.port(), was_first: false }
     }
 }
 
-impl fmt::Display for Address {
+impl fmt::Display for StableAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.socket_addr().fmt(f)
     }
@@ -86,7 +86,7 @@ impl AddressKey {
     }
 
     /// Refuses names that would make a key mean something else.
-    fn check(&self) -> Result<(), Error> {
+    fn validate(&self) -> Result<(), Error> {
         check_name("app", self.app())?;
         match self {
             Self::Route { route, .. } => check_name("route", route)?,
@@ -118,28 +118,28 @@ impl fmt::Display for AddressKey {
     }
 }
 
-impl VersionedRecord for Address {
+impl VersionedRecord for StableAddress {
     type Key = AddressKey;
 
     /// Of any node: whoever reads several nodes' records tells them apart by
-    /// [`Addresses::parse_key`].
+    /// [`AddressStore::parse_key`].
     fn parse_key(key: &str) -> Option<AddressKey> {
-        let of_node = || key.strip_prefix(NODE_ADDRESSES)?.split_once('/').map(|(_, path)| path);
-        AddressKey::parse(key.strip_prefix(ADDRESSES).or_else(of_node)?)
+        let node_path = || key.strip_prefix(NODE_ADDRESSES)?.split_once('/').map(|(_, path)| path);
+        AddressKey::parse(key.strip_prefix(ADDRESSES).or_else(node_path)?)
     }
 }
 
 /// The stable addresses of a node in the store. Only its gateway writes them.
 #[derive(Clone)]
-pub struct Addresses {
+pub struct AddressStore {
     store: Arc<dyn Store>,
     /// Above all of them.
     prefix: String,
 }
 
-impl Addresses {
+impl AddressStore {
     #[must_use]
-    pub fn of_node(store: Arc<dyn Store>, node: &str) -> Self {
+    pub fn for_node(store: Arc<dyn Store>, node: &str) -> Self {
         Self { store, prefix: format!("{NODE_ADDRESSES}{node}/") }
     }
 
@@ -156,11 +156,11 @@ impl Addresses {
     }
 
     fn path(&self, key: &AddressKey) -> Result<String, Error> {
-        key.check()?;
+        key.validate()?;
         Ok(format!("{}{key}", self.prefix))
     }
 
-    fn range_of(&self, app: Option<&str>) -> KeyRange {
+    fn key_range(&self, app: Option<&str>) -> KeyRange {
         let app = app.map_or_else(String::new, |app| format!("{app}/"));
         KeyRange::prefix(format!("{}{app}", self.prefix))
     }
@@ -168,21 +168,21 @@ impl Addresses {
     /// Where a port of a service is reached; `None` while the gateway has not bound it.
     ///
     /// # Errors
-    /// As [`Addresses::get`].
+    /// As [`AddressStore::get`].
     pub async fn service(
         &self,
         app: &str,
         service: &str,
         port: &str,
-    ) -> Result<Option<Address>, Error> {
+    ) -> Result<Option<StableAddress>, Error> {
         self.get(&AddressKey::service(app, service, port)).await
     }
 
     /// Where a route is reached; `None` while the gateway has not bound it.
     ///
     /// # Errors
-    /// As [`Addresses::get`].
-    pub async fn route(&self, app: &str, route: &str) -> Result<Option<Address>, Error> {
+    /// As [`AddressStore::get`].
+    pub async fn route(&self, app: &str, route: &str) -> Result<Option<StableAddress>, Error> {
         self.get(&AddressKey::route(app, route)).await
     }
 
@@ -190,10 +190,10 @@ impl Addresses {
     ///
     /// # Errors
     /// When the recorded value is [`Error::Corrupt`], a name is bad, or the store fails.
-    pub async fn get(&self, key: &AddressKey) -> Result<Option<Address>, Error> {
+    pub async fn get(&self, key: &AddressKey) -> Result<Option<StableAddress>, Error> {
         let found = list(&*self.store, SYNOD, &[KeyRange::key(self.path(key)?)]).await?;
         let Some(kv) = found.kvs.first() else { return Ok(None) };
-        let (_, address) = Address::result(kv)?;
+        let (_, address) = StableAddress::result(kv)?;
         Ok(Some(address))
     }
 
@@ -201,19 +201,22 @@ impl Addresses {
     ///
     /// # Errors
     /// When the store fails.
-    pub async fn list(&self, app: Option<&str>) -> Result<BTreeMap<AddressKey, Address>, Error> {
-        let found = list(&*self.store, SYNOD, &[self.range_of(app)]).await?;
-        Ok(read_all::<Address>(&found.kvs, &mut Vec::new()).collect())
+    pub async fn list(
+        &self,
+        app: Option<&str>,
+    ) -> Result<BTreeMap<AddressKey, StableAddress>, Error> {
+        let found = list(&*self.store, SYNOD, &[self.key_range(app)]).await?;
+        Ok(decode_all::<StableAddress>(&found.kvs, &mut Vec::new()).collect())
     }
 
     /// Records where something is reached.
     ///
     /// # Errors
     /// When a name is bad or the store fails.
-    pub async fn put(&self, key: &AddressKey, address: Address) -> Result<Revision, Error> {
+    pub async fn put(&self, key: &AddressKey, address: StableAddress) -> Result<Revision, Error> {
         let put = Put::new(SYNOD, self.path(key)?, address.encode());
-        let done = self.store.txn(Txn::new(vec![Op::Put(put)])).await?;
-        Ok(changed(&done).expect("a put changes its keyspace"))
+        let response = self.store.txn(Txn::new(vec![Op::Put(put)])).await?;
+        Ok(commit_revision(&response).expect("a put changes its keyspace"))
     }
 
     /// Forgets where something was reached; `None` when that was not known.
@@ -222,8 +225,8 @@ impl Addresses {
     /// When a name is bad or the store fails.
     pub async fn remove(&self, key: &AddressKey) -> Result<Option<Revision>, Error> {
         let delete = DeleteRange::new(SYNOD, KeyRange::key(self.path(key)?));
-        let done = self.store.txn(Txn::new(vec![Op::Delete(delete)])).await?;
-        Ok(changed(&done))
+        let response = self.store.txn(Txn::new(vec![Op::Delete(delete)])).await?;
+        Ok(commit_revision(&response))
     }
 
     /// A copy of all addresses, or of those of an app, that stays current.
@@ -233,12 +236,12 @@ impl Addresses {
     pub fn watch<'a>(
         &'a self,
         app: Option<&'a str>,
-    ) -> BoxFuture<'a, Result<RecordWatcher<Address>, Error>> {
+    ) -> BoxFuture<'a, Result<RecordWatcher<StableAddress>, Error>> {
         Box::pin(async move {
             let app_only = app.map(str::to_owned);
-            let wanted =
+            let filter =
                 move |key: &AddressKey| app_only.as_ref().is_none_or(|app| app == key.app());
-            Ok(RecordWatcher::start(Arc::clone(&self.store), self.range_of(app), wanted).await?)
+            Ok(RecordWatcher::start(Arc::clone(&self.store), self.key_range(app), filter).await?)
         })
     }
 }

@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use crate::{Address, AddressKey};
+use crate::{AddressKey, StableAddress};
 
 /// The latest addresses that a [watch](crate::Addresses::watch) has published.
 #[derive(Clone, Debug)]
-pub struct AddressCache(watch::Receiver<Arc<BTreeMap<AddressKey, Address>>>);
+pub struct AddressCache(watch::Receiver<Arc<BTreeMap<AddressKey, StableAddress>>>);
 
 impl AddressCache {
     #[must_use]
-    pub fn new(published: watch::Receiver<Arc<BTreeMap<AddressKey, Address>>>) -> Self {
+    pub fn new(published: watch::Receiver<Arc<BTreeMap<AddressKey, StableAddress>>>) -> Self {
         Self(published)
     }
 
@@ -22,6 +22,6 @@ impl AddressCache {
     #[must_use]
     pub fn service(&self, app: &str, service: &str, port: &str) -> Option<SocketAddr> {
         let key = AddressKey::service(app, service, port);
-        self.0.borrow().get(&key).copied().map(Address::socket_addr)
+        self.0.borrow().get(&key).copied().map(StableAddress::socket_addr)
     }
 }

@@ -7,7 +7,7 @@ use crate::{CorruptValueError, RegistrationKey};
 pub enum Error {
     /// A name that cannot be part of a key.
     #[error("{name:?} cannot be a {what}'s name: use lower-case letters, digits and dashes")]
-    BadName {
+    InvalidName {
         /// What was to be named.
         what: &'static str,
         name: String,

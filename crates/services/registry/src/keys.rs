@@ -14,11 +14,11 @@ pub(crate) const NODE_ADDRESSES: &str = "node-addresses/";
 
 /// Refuses a name that would make a key mean something else.
 pub(crate) fn check_name(what: &'static str, name: &str) -> Result<(), Error> {
-    let fits = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
-    if !name.is_empty() && name.chars().all(fits) {
+    let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
+    if !name.is_empty() && name.chars().all(is_allowed) {
         return Ok(());
     }
-    Err(Error::BadName { what, name: name.into() })
+    Err(Error::InvalidName { what, name: name.into() })
 }
 
 /// Returns the store key of a registration.

@@ -4,7 +4,7 @@
 //! a dead node's instances vanish without anyone tidying up. Readers have three ways in:
 //! [`Registry::list`] for now, [`Registry::changed_since`] for "call me when it differs" (the
 //! blocking query of `GET /v1/services`), and [`Registry::watch`] for a copy that stays current
-//! (the gateway). [`Addresses`] holds the other half of reachability: the loopback address that
+//! (the gateway). [`AddressStore`] holds the other half of reachability: the loopback address that
 //! stands for a whole service or route, whichever instances are behind it.
 //!
 //! The registry decides nothing. Whether an instance is healthy is the agent's knowledge, which of
@@ -21,13 +21,13 @@ mod registration;
 mod registration_key;
 mod registry;
 
-pub use address::{Address, AddressKey, Addresses};
+pub use address::{AddressKey, AddressStore, StableAddress};
 pub use address_cache::AddressCache;
 pub use error::Error;
 pub use node_lease::{NODE_LEASE_TTL, NodeLease};
-pub use registration::{Filter, Health, RegisteredPort, Registration};
+pub use registration::{InstanceHealth, RegisteredPort, Registration, RegistryFilter};
 pub use registration_key::RegistrationKey;
-pub use registry::{Listing, Registry};
+pub use registry::{Registry, RegistryListing};
 pub use synod_controller::{
     CorruptValueError, RecordChange, RecordChanges, RecordSnapshot, RecordWatcher, VersionedRecord,
 };

@@ -33,7 +33,7 @@ pub struct Registration {
     /// Its ports by name.
     pub ports: BTreeMap<String, RegisteredPort>,
     /// Whether to send it requests.
-    pub health: Health,
+    pub health: InstanceHealth,
     /// When it was registered, in milliseconds since the Unix epoch.
     pub since_ms: u64,
 }
@@ -59,7 +59,7 @@ pub struct RegisteredPort {
     /// The number.
     pub number: u16,
     /// What is spoken there.
-    #[serde(with = "ProtocolForm")]
+    #[serde(with = "ProtocolRepr")]
     pub protocol: Protocol,
 }
 
@@ -71,7 +71,7 @@ pub struct RegisteredPort {
     schemars(rename = "RegisteredProtocol")
 )]
 #[serde(remote = "Protocol", rename_all = "kebab-case")]
-enum ProtocolForm {
+enum ProtocolRepr {
     Grpc,
     Http,
     Tcp,
@@ -81,7 +81,7 @@ enum ProtocolForm {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "RegisteredHealth"))]
 #[serde(rename_all = "kebab-case")]
-pub enum Health {
+pub enum InstanceHealth {
     /// It is about to end: no new requests, those under way may finish.
     Draining,
     /// Its readiness probe fails.
@@ -109,14 +109,14 @@ impl VersionedRecord for Registration {
 
 /// Which registrations to see; what is `None` does not narrow.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Filter {
+pub struct RegistryFilter {
     /// Only those of this app.
     pub app: Option<String>,
     /// Only those of services of this name, in any app unless `app` is given too.
     pub service: Option<String>,
 }
 
-impl Filter {
+impl RegistryFilter {
     /// Everything.
     #[must_use]
     pub fn all() -> Self {

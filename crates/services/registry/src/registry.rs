@@ -10,7 +10,7 @@ use synod_store::{
 };
 
 use crate::keys::registration_path;
-use crate::{Error, Filter, Health, Registration, RegistrationKey};
+use crate::{Error, InstanceHealth, Registration, RegistrationKey, RegistryFilter};
 
 /// The registrations in the store. Cheap to clone.
 #[derive(Clone)]
@@ -20,7 +20,7 @@ pub struct Registry {
 
 /// The registrations that match a filter, as of a revision.
 #[derive(Clone, Debug)]
-pub struct Listing {
+pub struct RegistryListing {
     /// The store's revision when it was read; hand it to [`Registry::changed_since`] next time.
     pub revision: Revision,
     /// By app, service and instance.
@@ -47,8 +47,8 @@ impl Registry {
     ) -> Result<Revision, Error> {
         let path = registration_path(&registration.key())?;
         let put = Put::new(SYNOD, path, registration.encode()).with_lease(lease);
-        let done = self.store.txn(Txn::new(vec![Op::Put(put)])).await?;
-        Ok(changed(&done).expect("a put changes its keyspace"))
+        let response = self.store.txn(Txn::new(vec![Op::Put(put)])).await?;
+        Ok(commit_revision(&response).expect("a put changes its keyspace"))
     }
 
     /// Changes the health of a registration and nothing else; it stays on its lease.
@@ -64,7 +64,7 @@ impl Registry {
         app: &str,
         service: &str,
         instance: &str,
-        health: Health,
+        health: InstanceHealth,
     ) -> Result<Revision, Error> {
         let key = RegistrationKey::new(app, service, instance);
         let range = KeyRange::key(registration_path(&key)?);
@@ -76,8 +76,8 @@ impl Registry {
                 return Ok(kv.mod_revision);
             }
             registration.health = health;
-            let done = self.store.txn(rewrite(kv, &registration)).await?;
-            if let Some(revision) = changed(&done) {
+            let response = self.store.txn(rewrite(kv, &registration)).await?;
+            if let Some(revision) = commit_revision(&response) {
                 return Ok(revision);
             }
             // Another writer was faster: look again at what it wrote.
@@ -96,24 +96,27 @@ impl Registry {
     ) -> Result<Option<Revision>, Error> {
         let path = registration_path(&RegistrationKey::new(app, service, instance))?;
         let delete = DeleteRange::new(SYNOD, KeyRange::key(path));
-        let done = self.store.txn(Txn::new(vec![Op::Delete(delete)])).await?;
-        Ok(changed(&done))
+        let response = self.store.txn(Txn::new(vec![Op::Delete(delete)])).await?;
+        Ok(commit_revision(&response))
     }
 
     /// The registrations that match now.
     ///
     /// # Errors
     /// When the store fails.
-    pub fn list<'a>(&'a self, filter: &'a Filter) -> BoxFuture<'a, Result<Listing, Error>> {
+    pub fn list<'a>(
+        &'a self,
+        filter: &'a RegistryFilter,
+    ) -> BoxFuture<'a, Result<RegistryListing, Error>> {
         Box::pin(async move {
             let found = list(&*self.store, SYNOD, &[filter.range()]).await?;
             let mut corrupt = Vec::new();
-            let kvs = found.kvs.iter().filter(|kv| concerns(filter, kv));
-            let read = read_all::<Registration>(kvs, &mut corrupt);
+            let kvs = found.kvs.iter().filter(|kv| key_matches(filter, kv));
+            let read = decode_all::<Registration>(kvs, &mut corrupt);
             let mut registrations: Vec<_> = read.map(|(_, registration)| registration).collect();
             // The store's order is bytewise over whole paths, where `a-b/…` comes before `a/…`.
             registrations.sort_by_cached_key(Registration::key);
-            Ok(Listing { revision: found.revision, registrations, corrupt })
+            Ok(RegistryListing { revision: found.revision, registrations, corrupt })
         })
     }
 
@@ -130,18 +133,18 @@ impl Registry {
     /// When the store fails.
     pub fn changed_since<'a>(
         &'a self,
-        filter: &'a Filter,
+        filter: &'a RegistryFilter,
         revision: Revision,
         wait: Duration,
-    ) -> BoxFuture<'a, Result<Listing, Error>> {
+    ) -> BoxFuture<'a, Result<RegistryListing, Error>> {
         Box::pin(async move {
             let listing = self.list(filter).await?;
             if revision == Revision::ZERO || revision > listing.revision {
                 return Ok(listing);
             }
-            match tokio::time::timeout(wait, self.change_after(filter, revision)).await {
+            match tokio::time::timeout(wait, self.wait_for_change(filter, revision)).await {
                 // What was listed before the wait still stands.
-                Err(_over) => Ok(listing),
+                Err(_elapsed) => Ok(listing),
                 Ok(changed) => {
                     changed?;
                     self.list(filter).await
@@ -156,21 +159,25 @@ impl Registry {
     /// When the store fails.
     pub fn watch<'a>(
         &'a self,
-        filter: &'a Filter,
+        filter: &'a RegistryFilter,
     ) -> BoxFuture<'a, Result<RecordWatcher<Registration>, Error>> {
         Box::pin(async move {
             let (range, filter) = (filter.range(), filter.clone());
-            let wanted = move |key: &RegistrationKey| filter.matches(key);
-            Ok(RecordWatcher::start(Arc::clone(&self.store), range, wanted).await?)
+            let is_match = move |key: &RegistrationKey| filter.matches(key);
+            Ok(RecordWatcher::start(Arc::clone(&self.store), range, is_match).await?)
         })
     }
 
     /// Returns once the history after `revision` holds an event of the filter, or is gone.
-    async fn change_after(&self, filter: &Filter, revision: Revision) -> Result<(), Error> {
-        let mut follow = RangeWatcher::since(self.store.clone(), SYNOD, filter.range(), revision);
+    async fn wait_for_change(
+        &self,
+        filter: &RegistryFilter,
+        revision: Revision,
+    ) -> Result<(), Error> {
+        let mut watcher = RangeWatcher::since(self.store.clone(), SYNOD, filter.range(), revision);
         loop {
-            let news = follow.try_next().await?;
-            if news.is_snapshot() || news.changes().any(|(_, kv)| concerns(filter, kv)) {
+            let update = watcher.try_next().await?;
+            if update.is_snapshot() || update.changes().any(|(_, kv)| key_matches(filter, kv)) {
                 return Ok(());
             }
         }
@@ -178,7 +185,7 @@ impl Registry {
 }
 
 /// Whether a key belongs to a filter. One that cannot be taken apart does: it is to be reported.
-fn concerns(filter: &Filter, kv: &KeyValue) -> bool {
+fn key_matches(filter: &RegistryFilter, kv: &KeyValue) -> bool {
     let key = Registration::parse_key(&kv.key.to_text_lossy());
     key.is_none_or(|key| filter.matches(&key))
 }
@@ -195,18 +202,18 @@ fn rewrite(kv: &KeyValue, registration: &Registration) -> Txn {
 }
 
 /// The revision at which a transaction changed our keyspace, if it did.
-pub(crate) fn changed(done: &TxnResponse) -> Option<Revision> {
-    done.changed.iter().find(|(keyspace, _)| *keyspace == SYNOD).map(|(_, revision)| *revision)
+pub(crate) fn commit_revision(response: &TxnResponse) -> Option<Revision> {
+    response.changed.iter().find(|(keyspace, _)| *keyspace == SYNOD).map(|(_, revision)| *revision)
 }
 
 /// Reads versions of keys, putting aside and reporting those that are not usable.
-pub(crate) fn read_all<'a, R: VersionedRecord>(
+pub(crate) fn decode_all<'a, R: VersionedRecord>(
     kvs: impl IntoIterator<Item = &'a Arc<KeyValue>>,
     corrupt: &mut Vec<CorruptValueError>,
 ) -> impl Iterator<Item = (R::Key, R)> {
     kvs.into_iter().filter_map(|kv| {
         let read =
             R::result(kv).inspect_err(|corrupt| tracing::warn!(%corrupt, "skipping a value"));
-        read.map_err(|bad| corrupt.push(bad)).ok()
+        read.map_err(|error| corrupt.push(error)).ok()
     })
 }

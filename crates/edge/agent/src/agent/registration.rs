@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_registry::{Filter, Health, RegisteredPort, Registration};
+use synod_registry::{InstanceHealth, RegisteredPort, Registration, RegistryFilter};
 use synod_spec::Kind;
 use synod_store::LeaseId;
 use synod_sys::clock::now_ms;
@@ -28,7 +28,7 @@ pub(crate) struct RegistryEntry {
     /// `None` for a task, which serves nobody.
     registration: Option<Registration>,
     /// What the registry holds, as far as we know.
-    held: Option<(LeaseId, Health, IpAddr)>,
+    held: Option<(LeaseId, InstanceHealth, IpAddr)>,
     /// Whether an entry of an earlier agent may be there.
     may_be_held: bool,
     again_at: Option<Instant>,
@@ -49,7 +49,7 @@ impl RegistryEntry {
             version: record.version.clone(),
             address: IpAddr::V4(Ipv4Addr::LOCALHOST),
             ports: ports.collect(),
-            health: Health::Failing,
+            health: InstanceHealth::Failing,
             since_ms: now_ms(),
         });
         Self { context, registration, held: None, may_be_held: was_started, again_at: None }
@@ -59,7 +59,7 @@ impl RegistryEntry {
     /// asked again.
     pub(crate) async fn recall(&mut self) {
         let Some(registration) = &mut self.registration else { return };
-        let of_service = Filter::service(&registration.app, &registration.service);
+        let of_service = RegistryFilter::service(&registration.app, &registration.service);
         let Ok(listing) = self.context.registry.list(&of_service).await else { return };
         let own = listing.registrations.iter().find(|one| one.instance == registration.instance);
         registration.address = own.map_or(registration.address, |own| own.address);
@@ -79,7 +79,7 @@ impl RegistryEntry {
         if !ready && self.held.is_none() && !self.may_be_held {
             return;
         }
-        let health = if ready { Health::Passing } else { Health::Failing };
+        let health = if ready { InstanceHealth::Passing } else { InstanceHealth::Failing };
         let wanted = (self.context.lease.id(), health, registration.address);
         if self.held == Some(wanted) || self.again_at.is_some_and(|at| at > Instant::now()) {
             return;
@@ -126,7 +126,7 @@ impl RegistryEntry {
             match self
                 .context
                 .registry
-                .set_health(&key.app, &key.service, &key.instance, Health::Draining)
+                .set_health(&key.app, &key.service, &key.instance, InstanceHealth::Draining)
                 .await
             {
                 Ok(revision) => self.context.gateway.until_applied(revision).await,

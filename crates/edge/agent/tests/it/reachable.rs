@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use synod_placement::Phase;
-use synod_registry::{Filter, Health, Listing, Registry};
+use synod_registry::{InstanceHealth, Registry, RegistryFilter, RegistryListing};
 use synod_spec::ProbeAction;
 use synod_store::{Revision, Store};
 use tokio::net::TcpListener;
@@ -11,12 +11,13 @@ use tokio::time::timeout;
 
 use crate::world::{APP, SOON, World, port, probe};
 
-async fn registered(world: &World, is: impl Fn(&Listing) -> bool) -> Listing {
+async fn registered(world: &World, is: impl Fn(&RegistryListing) -> bool) -> RegistryListing {
     let registry = Registry::new(Arc::new(world.store.clone()));
     let mut revision = Revision::ZERO;
     let waited = timeout(SOON, async {
         loop {
-            let listing = registry.changed_since(&Filter::app(APP), revision, SOON).await.unwrap();
+            let listing =
+                registry.changed_since(&RegistryFilter::app(APP), revision, SOON).await.unwrap();
             if is(&listing) {
                 return listing;
             }
@@ -39,12 +40,12 @@ async fn an_instance_is_asked_to_end_only_after_the_gateway_has_heard_of_it() {
     let status = world.until("web-0-1", |status| status.ready).await;
     let listing = registered(&world, |listing| !listing.registrations.is_empty()).await;
     let entry = &listing.registrations[0];
-    assert_eq!((entry.health, entry.instance.as_str()), (Health::Passing, "web-0-1"));
+    assert_eq!((entry.health, entry.instance.as_str()), (InstanceHealth::Passing, "web-0-1"));
     assert_eq!(entry.socket_addr("http").unwrap().port(), status.ports["http"]);
 
     world.stop("web-0-1").await;
     let listing = registered(&world, |listing| {
-        listing.registrations.iter().any(|entry| entry.health == Health::Draining)
+        listing.registrations.iter().any(|entry| entry.health == InstanceHealth::Draining)
     })
     .await;
     let draining = world.until("web-0-1", |status| status.phase >= Phase::Draining).await;

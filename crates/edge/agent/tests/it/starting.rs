@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use synod_agent::instance_environment;
 use synod_placement::{Desired, ExitCause, Instance, Phase};
-use synod_registry::{AddressKey, Addresses};
+use synod_registry::{AddressKey, AddressStore};
 use synod_spec::{Kind, Template, TemplateSegment};
 use synod_store::{KeyRange, RangeRequest, SYNOD, Store};
 
@@ -167,7 +167,7 @@ async fn a_taken_port_is_named_with_the_remedy() {
 async fn a_port_of_another_instance_is_waited_for() {
     let world = World::new().await;
     let free = synod_testkit::reserved_address().port();
-    let addresses = Addresses::of_node(std::sync::Arc::new(world.store.clone()), "local");
+    let addresses = AddressStore::for_node(std::sync::Arc::new(world.store.clone()), "local");
     for name in ["web", "api"] {
         // A start would wait for it.
         let address = "127.0.0.1:4711".parse::<std::net::SocketAddr>().unwrap().into();
@@ -203,7 +203,7 @@ async fn an_instance_waits_for_the_addresses_it_refers_to() {
     assert!(status.reason.unwrap().contains("route home"));
 
     let store = std::sync::Arc::new(world.store.clone());
-    let addresses = Addresses::of_node(store, "local");
+    let addresses = AddressStore::for_node(store, "local");
     let address = "127.0.0.1:4711".parse::<std::net::SocketAddr>().unwrap().into();
     addresses.put(&AddressKey::route(APP, "home"), address).await.unwrap();
     let status = world.until("web-0-1", |status| status.ready).await;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use synod_controller::VersionedRecord;
 use synod_jobs::keys;
-use synod_registry::{Address, AddressKey, Addresses};
+use synod_registry::{AddressKey, AddressStore, StableAddress};
 use synod_store::{
     Compare, DeleteRange, Error as StoreError, KeyCheck, KeyRange, Op, SYNOD, Store, Txn,
 };
@@ -22,12 +22,12 @@ pub(super) struct AddressBook {
     own: Page,
     shared: Page,
     /// Of other nodes, by key of the store. Some may be on this machine, and down for a moment.
-    others: BTreeMap<String, Address>,
+    others: BTreeMap<String, StableAddress>,
 }
 
 struct Page {
-    store: Addresses,
-    known: BTreeMap<AddressKey, Address>,
+    store: AddressStore,
+    known: BTreeMap<AddressKey, StableAddress>,
 }
 
 impl AddressBook {
@@ -36,8 +36,8 @@ impl AddressBook {
         let page = |store| Page { store, known: BTreeMap::new() };
         Self {
             store: store.clone(),
-            own: page(Addresses::of_node(store.clone(), node)),
-            shared: page(Addresses::shared(store.clone())),
+            own: page(AddressStore::for_node(store.clone(), node)),
+            shared: page(AddressStore::shared(store.clone())),
             others: BTreeMap::new(),
         }
     }
@@ -56,8 +56,8 @@ impl AddressBook {
         text: &str,
         value: Option<&[u8]>,
     ) -> Option<Result<bool, String>> {
-        let key = Address::parse_key(text)?;
-        let read = value.map(|value| Address::decode(&key, value)).transpose();
+        let key = StableAddress::parse_key(text)?;
+        let read = value.map(|value| StableAddress::decode(&key, value)).transpose();
         let address = *read.as_ref().unwrap_or(&None);
         let is_news = if self.own.store.parse_key(text).is_some() {
             // Else it is only the echo of our own write.
@@ -75,12 +75,12 @@ impl AddressBook {
     }
 
     /// Where this gateway answered, if it did.
-    pub(super) fn own(&self, key: &AddressKey) -> Option<Address> {
+    pub(super) fn own(&self, key: &AddressKey) -> Option<StableAddress> {
         self.own.known.get(key).copied()
     }
 
     /// Where a gateway of the first release answered, if one did.
-    pub(super) fn shared(&self, key: &AddressKey) -> Option<Address> {
+    pub(super) fn shared(&self, key: &AddressKey) -> Option<StableAddress> {
         self.shared.known.get(key).copied()
     }
 
@@ -89,7 +89,7 @@ impl AddressBook {
         &'a self,
         app: &'a str,
         service: &'a str,
-    ) -> impl Iterator<Item = (&'a str, Address)> {
+    ) -> impl Iterator<Item = (&'a str, StableAddress)> {
         self.own.known.iter().filter_map(move |(key, address)| match key {
             AddressKey::Service { app: its, service: name, port } => {
                 (its == app && name == service).then_some((&**port, *address))
@@ -113,7 +113,7 @@ impl AddressBook {
     pub(super) async fn record(
         &mut self,
         key: &AddressKey,
-        address: Address,
+        address: StableAddress,
     ) -> Result<(), StoreError> {
         let before = self.own(key);
         if writes_shared(self.shared(key), before, address) {
@@ -136,7 +136,7 @@ impl AddressBook {
         &mut self,
         is_gone: impl Fn(&str) -> bool,
     ) -> Result<(), StoreError> {
-        let app_of = |text: &str| Address::parse_key(text).map(|key| key.app().to_owned());
+        let app_of = |text: &str| StableAddress::parse_key(text).map(|key| key.app().to_owned());
         let gone = self.others.keys().filter_map(|text| Some((text.clone(), app_of(text)?)));
         let gone: Vec<_> = gone.filter(|(_, app)| is_gone(app)).collect();
         for (text, app) in gone {
@@ -152,14 +152,14 @@ impl AddressBook {
 }
 
 impl Page {
-    fn set(&mut self, key: AddressKey, address: Option<Address>) -> Option<Address> {
+    fn set(&mut self, key: AddressKey, address: Option<StableAddress>) -> Option<StableAddress> {
         match address {
             Some(address) => self.known.insert(key, address),
             None => self.known.remove(&key),
         }
     }
 
-    async fn put(&mut self, key: &AddressKey, address: Address) -> Result<(), StoreError> {
+    async fn put(&mut self, key: &AddressKey, address: StableAddress) -> Result<(), StoreError> {
         done(self.store.put(key, address).await)?;
         self.known.insert(key.clone(), address);
         Ok(())
@@ -175,7 +175,11 @@ impl Page {
 }
 
 /// Whether the shared record is ours to write: nobody has, or it says where we were `before`.
-fn writes_shared(shared: Option<Address>, before: Option<Address>, now: Address) -> bool {
+fn writes_shared(
+    shared: Option<StableAddress>,
+    before: Option<StableAddress>,
+    now: StableAddress,
+) -> bool {
     shared.is_none() || shared == before && shared != Some(now)
 }
 
@@ -200,7 +204,7 @@ mod tests {
     #[test]
     fn the_shared_record_follows_the_node_that_it_names() {
         let [a, b, c] =
-            [1, 2, 3].map(|port| Address::from(SocketAddr::from(([127, 0, 0, 1], port))));
+            [1, 2, 3].map(|port| StableAddress::from(SocketAddr::from(([127, 0, 0, 1], port))));
         for (shared, before, now, want) in [
             (None, None, a, true),
             (None, Some(a), a, true),

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use synod_placement::{Desired, Exit, ExitCause, Instance, InstanceStatus, JobState, Phase};
-use synod_registry::{AddressKey, Health, Registration};
+use synod_registry::{AddressKey, InstanceHealth, Registration};
 use synod_routing::{
     ClusterIndex, HostPattern, HttpRoute, ListenerConfig, RouteTable, RouteTarget, RouteTimeout,
     RoutingConfig, UnreadyInstance, UpstreamCluster, UpstreamEndpoint, UpstreamProtocol,
@@ -216,9 +216,9 @@ fn cluster(mirror: &Mirror, app: &App, service: &Service, port: &Port) -> Upstre
             continue;
         }
         match registration.health {
-            Health::Draining => leaving.push(address),
-            Health::Failing => {}
-            Health::Passing => {
+            InstanceHealth::Draining => leaving.push(address),
+            InstanceHealth::Failing => {}
+            InstanceHealth::Passing => {
                 serving.insert(&*registration.instance);
                 endpoints
                     .push(UpstreamEndpoint { instance: registration.instance.clone(), address });

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use synod_jobs::keys;
 use synod_proxy::{Gateway, GatewayOptions};
 use synod_registry::{
-    Address, AddressKey, Addresses, Health, Protocol, RegisteredPort, Registration,
+    AddressKey, AddressStore, InstanceHealth, Protocol, RegisteredPort, Registration, StableAddress,
 };
 use synod_store::{
     Consistency, DeleteRange, KeyRange, Op, Put, RangeRequest, Revision, SYNOD, Store, Txn,
@@ -76,7 +76,7 @@ impl World {
         soon(self.gateway.applied().wait_for(|applied| *applied >= revision)).await.unwrap();
     }
 
-    async fn register(&self, service: &str, address: SocketAddr, health: Health) {
+    async fn register(&self, service: &str, address: SocketAddr, health: InstanceHealth) {
         self.write(registration(service, address, health)).await;
     }
 
@@ -84,12 +84,12 @@ impl World {
         get(SocketAddr::from(([127, 0, 0, 1], self.gateway.port())), host, path).await
     }
 
-    async fn address(&self, key: &AddressKey) -> Option<Address> {
-        Addresses::of_node(self.store.clone(), NODE).get(key).await.unwrap()
+    async fn address(&self, key: &AddressKey) -> Option<StableAddress> {
+        AddressStore::for_node(self.store.clone(), NODE).get(key).await.unwrap()
     }
 }
 
-fn registration(service: &str, address: SocketAddr, health: Health) -> Op {
+fn registration(service: &str, address: SocketAddr, health: InstanceHealth) -> Op {
     let port = RegisteredPort { number: address.port(), protocol: Protocol::Http };
     let registration = Registration {
         app: "shop".into(),
@@ -161,8 +161,8 @@ async fn services_and_routes_are_reached_by_name_and_by_stable_address() {
     let world = World::new().await;
     let routes = [route("all", "/", &[("web", 1)]), route("api", "/api", &[("stock", 1)])];
     world.put("apps/shop", &shop(&routes)).await;
-    world.register("web", says("web").await, Health::Passing).await;
-    world.register("stock", says("stock").await, Health::Passing).await;
+    world.register("web", says("web").await, InstanceHealth::Passing).await;
+    world.register("stock", says("stock").await, InstanceHealth::Passing).await;
     for (host, path, want) in [
         ("shop.localhost", "/", "web"),
         ("shop.localhost", "/api/7", "stock"),
@@ -191,7 +191,7 @@ async fn stalled_upload(host: &str, routes: &[Value]) -> Option<u64> {
     let world = World::new().await;
     let listener = tokio::net::TcpListener::bind(any_port()).await.unwrap();
     world.put("apps/shop", &shop(routes)).await;
-    world.register("web", listener.local_addr().unwrap(), Health::Passing).await;
+    world.register("web", listener.local_addr().unwrap(), InstanceHealth::Passing).await;
     let mut client = TcpStream::connect(("127.0.0.1", world.gateway.port())).await.unwrap();
     let post = format!("POST / HTTP/1.1\r\nHost: {host}\r\nContent-Length: 9\r\n\r\n<");
     client.write_all(post.as_bytes()).await.unwrap();
@@ -235,7 +235,7 @@ async fn a_stated_timeout_is_for_the_whole_request() {
 #[tokio::test]
 async fn what_a_lost_node_has_recorded_goes_with_the_app() {
     let world = World::new().await;
-    let lost = Addresses::of_node(world.store.clone(), "lost");
+    let lost = AddressStore::for_node(world.store.clone(), "lost");
     world.put("apps/shop", &shop(&[])).await;
     lost.put(&stock(), SocketAddr::from(([127, 0, 0, 1], 20_000)).into()).await.unwrap();
     // It may return as long as there is something to return to, readable or not.
@@ -282,10 +282,10 @@ async fn a_draining_instance_gets_nothing_once_its_revision_is_applied() {
     world.put("apps/shop", &shop(&[])).await;
     let address = says("ok").await;
     for (health, want) in [
-        (Health::Passing, 200),
-        (Health::Draining, 503),
-        (Health::Passing, 200),
-        (Health::Failing, 503),
+        (InstanceHealth::Passing, 200),
+        (InstanceHealth::Draining, 503),
+        (InstanceHealth::Passing, 200),
+        (InstanceHealth::Failing, 503),
     ] {
         world.register("stock", address, health).await;
         assert_eq!(world.get("stock.shop.localhost", "/").await.0, want, "{health:?}");
@@ -299,13 +299,13 @@ async fn a_revision_is_told_once_what_it_withdrew_has_answered() {
     let world = World::new().await;
     world.put("apps/shop", &shop(&[])).await;
     let (upstream, mut has_request, release) = holding().await;
-    world.register("stock", upstream, Health::Passing).await;
+    world.register("stock", upstream, InstanceHealth::Passing).await;
     let asked = world.get("stock.shop.localhost", "/");
     let withdrawn = async {
         soon(has_request.wait_for(|has| *has)).await.unwrap();
         let before = *world.gateway.applied().borrow();
-        world.write_only(registration("stock", upstream, Health::Draining)).await;
-        let web = registration("web", says("web").await, Health::Passing);
+        world.write_only(registration("stock", upstream, InstanceHealth::Draining)).await;
+        let web = registration("web", says("web").await, InstanceHealth::Passing);
         let last = world.write_only(web).await;
         // What came after the withdrawal is in use, so the gateway would have told by now.
         soon(async { while world.get("web.shop.localhost", "/").await.0 != 200 {} }).await;
@@ -323,11 +323,11 @@ async fn a_request_without_end_is_not_waited_for_for_ever() {
     let world = World::with(Arc::new(MemoryStore::default()), Duration::from_millis(1)).await;
     world.put("apps/shop", &shop(&[])).await;
     let (upstream, mut has_request, release) = holding().await;
-    world.register("stock", upstream, Health::Passing).await;
+    world.register("stock", upstream, InstanceHealth::Passing).await;
     let asked = world.get("stock.shop.localhost", "/");
     let withdrawn = async {
         soon(has_request.wait_for(|has| *has)).await.unwrap();
-        world.register("stock", upstream, Health::Draining).await;
+        world.register("stock", upstream, InstanceHealth::Draining).await;
         release.send(true).unwrap();
     };
     let (answer, ()) = tokio::join!(asked, withdrawn);
@@ -345,12 +345,12 @@ async fn an_event_stream_does_not_keep_its_instance_from_ending() {
         read_to_end(&mut socket).await;
     })
     .await;
-    world.register("stock", upstream, Health::Passing).await;
+    world.register("stock", upstream, InstanceHealth::Passing).await;
     let gateway = SocketAddr::from(([127, 0, 0, 1], world.gateway.port()));
     let mut client = TcpStream::connect(gateway).await.unwrap();
     client.write_all(b"GET / HTTP/1.1\r\nHost: stock.shop.localhost\r\n\r\n").await.unwrap();
     read_until(&mut client, "data: 1").await;
-    world.register("stock", upstream, Health::Draining).await;
+    world.register("stock", upstream, InstanceHealth::Draining).await;
     read_until(&mut client, "0\r\n\r\n").await;
 }
 
@@ -407,7 +407,7 @@ async fn who_knows_a_service_by_a_port_that_is_gone_still_reaches_it() {
     };
     let told = address(&old).await;
     // It calls its port `http`, and nobody waits for the instance that has the new name.
-    world.register("stock", says("stock").await, Health::Passing).await;
+    world.register("stock", says("stock").await, InstanceHealth::Passing).await;
     assert_eq!(get(told, "a", "/").await, (200, "stock".into()));
 
     world.put("apps/shop", &with_port(&new)).await;
@@ -451,7 +451,7 @@ async fn gateways_on_one_store_have_addresses_of_their_own() {
     record["app"]["name"] = json!(name);
     let stock = AddressKey::service(&name, "stock", "http");
     // As the first release left it.
-    let shared = Addresses::shared(store.clone());
+    let shared = AddressStore::shared(store.clone());
     let before = reserved_address();
     shared.put(&stock, before.into()).await.unwrap();
     let app = Put::new(SYNOD, format!("apps/{name}"), record.to_string());
@@ -461,7 +461,7 @@ async fn gateways_on_one_store_have_addresses_of_their_own() {
     let ours = first.address(&stock).await.unwrap().socket_addr();
     assert_eq!(ours, before, "links stay valid");
     let second = World::of_node("n2", store.clone(), Duration::from_secs(3600)).await;
-    let its = Addresses::of_node(store.clone(), "n2").get(&stock).await.unwrap().unwrap();
+    let its = AddressStore::for_node(store.clone(), "n2").get(&stock).await.unwrap().unwrap();
     assert_ne!(its, before.into());
     for address in [before, its.socket_addr()] {
         assert_eq!(get(address, "a", "/").await.0, 503);
@@ -509,10 +509,10 @@ async fn a_restart_is_waited_for_and_a_stop_is_not() {
     world.put(&keys::instance("shop", "stock-0-1"), &instance(1, "run")).await;
     assert_eq!(world.get("stock.shop.localhost", "/").await.0, 503, "it has only begun");
     let old = says("old").await;
-    world.register("stock", old, Health::Passing).await;
+    world.register("stock", old, InstanceHealth::Passing).await;
 
     world.put(&keys::instance("shop", "stock-0-1"), &instance(1, "stop")).await;
-    world.register("stock", old, Health::Draining).await;
+    world.register("stock", old, InstanceHealth::Draining).await;
     let asked = world.get("stock.shop.localhost", "/");
     let replaced = async {
         soon(async {
@@ -525,7 +525,7 @@ async fn a_restart_is_waited_for_and_a_stop_is_not() {
         let next = instance(2, "run");
         world.put(&keys::instance("shop", "stock-0-2"), &next).await;
         world.delete(&keys::instance("shop", "stock-0-1")).await;
-        world.register("stock", says("new").await, Health::Passing).await;
+        world.register("stock", says("new").await, InstanceHealth::Passing).await;
     };
     let (answer, ()) = tokio::join!(asked, replaced);
     assert_eq!(answer, (200, "new".to_owned()));
@@ -550,7 +550,7 @@ async fn what_is_not_usable_is_left_out_and_told() {
     ];
     world.put("apps/shop", &shop(&routes)).await;
     world.put("apps/torn", &json!({"app": 7})).await;
-    world.register("stock", says("stock").await, Health::Passing).await;
+    world.register("stock", says("stock").await, InstanceHealth::Passing).await;
     assert_eq!(world.get("shop.localhost", "/").await, (200, "stock".to_owned()));
     let told = world.gateway.status();
     let reason = |object: &str| {
@@ -574,7 +574,10 @@ async fn an_app_that_is_gone_leaves_no_listener_and_no_address() {
     let address = world.address(&stock()).await.unwrap();
     world.delete("apps/shop").await;
     assert_eq!(world.address(&stock()).await, None);
-    assert_eq!(Addresses::of_node(world.store.clone(), NODE).list(None).await.unwrap().len(), 0);
+    assert_eq!(
+        AddressStore::for_node(world.store.clone(), NODE).list(None).await.unwrap().len(),
+        0
+    );
     assert_eq!(world.get("shop.localhost", "/").await.0, 404);
     soon(async {
         while TcpStream::connect(address.socket_addr()).await.is_ok() {
@@ -594,7 +597,7 @@ async fn tcp_ports_are_reached_by_their_address() {
         read_until(&mut socket, "ping\n").await;
         socket.write_all(b"pong\n").await.unwrap();
     });
-    world.register("stock", echo.await, Health::Passing).await;
+    world.register("stock", echo.await, InstanceHealth::Passing).await;
     let address = world.address(&stock()).await.unwrap();
     let mut socket = TcpStream::connect(address.socket_addr()).await.unwrap();
     socket.write_all(b"ping\n").await.unwrap();
@@ -606,7 +609,7 @@ async fn shutdown_answers_what_has_begun() {
     let world = World::new().await;
     world.put("apps/shop", &shop(&[])).await;
     let (upstream, mut has_request, release) = holding().await;
-    world.register("stock", upstream, Health::Passing).await;
+    world.register("stock", upstream, InstanceHealth::Passing).await;
     let idle_address = SocketAddr::from(([127, 0, 0, 1], world.gateway.port()));
     let mut idle = TcpStream::connect(idle_address).await.unwrap();
     let asked = world.get("stock.shop.localhost", "/");
@@ -637,7 +640,7 @@ async fn a_taken_gateway_port_is_an_error() {
 async fn a_gateway_overtaken_by_compaction_forgets_what_is_gone() {
     let world = World::new().await;
     world.put("apps/shop", &shop(&[])).await;
-    world.register("stock", says("stock").await, Health::Passing).await;
+    world.register("stock", says("stock").await, InstanceHealth::Passing).await;
     // Nothing here yields to the watch, so all of it is compacted away unseen.
     let gone = DeleteRange::new(SYNOD, KeyRange::prefix("registry/"));
     world.write_only(Op::Delete(gone)).await;
@@ -651,7 +654,7 @@ async fn a_gateway_overtaken_by_compaction_forgets_what_is_gone() {
 async fn loopback_endpoints_of_another_node_are_used_only_in_the_same_network() {
     let world = World::of_node("n2", Arc::new(MemoryStore::default()), Duration::ZERO).await;
     world.put("apps/shop", &shop(&[])).await;
-    world.register("web", says("web").await, Health::Passing).await;
+    world.register("web", says("web").await, InstanceHealth::Passing).await;
     for (own, other, expected) in [
         (json!({}), json!({}), (503, "web-0-1 runs on node n1")),
         (json!({"network": "a"}), json!({}), (503, "web-0-1 runs on node n1")),

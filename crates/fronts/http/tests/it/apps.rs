@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
-use synod_registry::{Address, AddressKey, Addresses};
+use synod_registry::{AddressKey, AddressStore, StableAddress};
 
 use crate::home::{End, Home, plain, shop};
 
@@ -146,8 +146,8 @@ async fn the_environment_names_what_the_gateway_has_bound() {
     let home = Home::new().await;
     home.apply_shop().await;
     let key = AddressKey::service("shop", "stock", "http");
-    let address = Address::from(SocketAddr::from((Ipv4Addr::LOCALHOST, 20_001)));
-    let addresses = Addresses::of_node(Arc::new(home.store.clone()), "local");
+    let address = StableAddress::from(SocketAddr::from((Ipv4Addr::LOCALHOST, 20_001)));
+    let addresses = AddressStore::for_node(Arc::new(home.store.clone()), "local");
     addresses.put(&key, address).await.expect("written");
     let environment = home.get("/v1/apps/shop/environment").await.json();
     let wanted = json!({

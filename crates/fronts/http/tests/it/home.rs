@@ -21,7 +21,7 @@ use synod_logs::LogReader;
 use synod_manifest::ManifestOptions;
 use synod_member::Member;
 use synod_proxy::{Served, ServedSoFar};
-use synod_registry::{Addresses, Registry};
+use synod_registry::{AddressStore, Registry};
 use synod_rest::Token;
 use synod_sagas::Sagas;
 use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
@@ -83,7 +83,7 @@ impl Home {
             ),
             sagas: Sagas::new(port.clone(), Arc::new(|| 1)),
             registry: Registry::new(port.clone()),
-            addresses: Addresses::of_node(port, "local"),
+            addresses: AddressStore::for_node(port, "local"),
             logs: LogReader::new(&dir.path().join("data")),
             telemetry: telemetry.clone(),
             surroundings: KeptSurroundings::new(&dir.path().join("data")),

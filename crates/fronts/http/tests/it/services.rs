@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use http::Method;
 use serde_json::json;
-use synod_registry::{Health, Protocol, RegisteredPort, Registration};
+use synod_registry::{InstanceHealth, Protocol, RegisteredPort, Registration};
 use synod_store::{LeaseId, Store};
 
 use crate::home::{Home, Whole, plain};
@@ -25,7 +25,7 @@ pub(crate) fn registration(service: &str, instance: &str) -> Registration {
         version: "v".into(),
         address: IpAddr::V4(Ipv4Addr::LOCALHOST),
         ports: BTreeMap::from([("http".into(), port)]),
-        health: Health::Passing,
+        health: InstanceHealth::Passing,
         since_ms: 1,
     }
 }

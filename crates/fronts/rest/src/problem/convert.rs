@@ -144,7 +144,7 @@ impl From<synod_registry::Error> for Problem {
             Refused::Corrupt(error) => Self::new(ProblemKind::UnreadableValue, error.to_string()),
             Refused::Store(error) => error.into(),
             // Reading names nothing, and only agents change registrations.
-            Refused::BadName { .. } | Refused::NotRegistered(_) => {
+            Refused::InvalidName { .. } | Refused::NotRegistered(_) => {
                 Self::new(ProblemKind::Internal, error.to_string())
             }
         }

@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
-use synod_registry::{Address, AddressKey, Addresses, Error, RecordChange};
+use synod_registry::{AddressKey, AddressStore, Error, RecordChange, StableAddress};
 
-use crate::World;
+use crate::RegistryFixture;
 
-fn address(text: &str) -> Address {
+fn address(text: &str) -> StableAddress {
     text.parse::<std::net::SocketAddr>().unwrap().into()
 }
 
 #[tokio::test]
-async fn an_address_is_found_by_service_port_or_route_until_it_is_removed() {
-    let world = World::new().await;
-    let addresses = Addresses::of_node(Arc::new(world.store.clone()), "n1");
+async fn puts_gets_and_removes_addresses() {
+    let fixture = RegistryFixture::new().await;
+    let addresses = AddressStore::for_node(Arc::new(fixture.store.clone()), "n1");
     let stock = AddressKey::service("shop", "stock", "http");
     let payments = AddressKey::route("shop", "payments");
     addresses.put(&stock, address("127.0.0.1:4001")).await.unwrap();
@@ -33,8 +33,8 @@ async fn an_address_is_found_by_service_port_or_route_until_it_is_removed() {
 
 #[tokio::test]
 async fn addresses_are_listed_and_watched_by_app() {
-    let world = World::new().await;
-    let addresses = Addresses::of_node(Arc::new(world.store.clone()), "n1");
+    let fixture = RegistryFixture::new().await;
+    let addresses = AddressStore::for_node(Arc::new(fixture.store.clone()), "n1");
     let mine = AddressKey::service("shop", "stock", "http");
     let other = AddressKey::service("shop-two", "stock", "http");
     addresses.put(&mine, address("127.0.0.1:1")).await.unwrap();
@@ -43,40 +43,42 @@ async fn addresses_are_listed_and_watched_by_app() {
     let listed = addresses.list(Some("shop")).await.unwrap();
     assert!(listed.into_keys().eq([mine.clone()]));
 
-    let mut follow = addresses.watch(Some("shop")).await.unwrap();
+    let mut watcher = addresses.watch(Some("shop")).await.unwrap();
     addresses.put(&other, address("127.0.0.1:3")).await.unwrap();
     addresses.put(&mine, address("[::1]:4")).await.unwrap();
-    let changes = follow.next().await.changes;
-    let [RecordChange::Put(key, at)] = &changes[..] else { panic!("one change, not {changes:?}") };
-    assert_eq!((key, at.to_string().as_str()), (&mine, "[::1]:4"));
+    let changes = watcher.next().await.changes;
+    let [RecordChange::Put(key, addr)] = &changes[..] else {
+        panic!("one change, not {changes:?}")
+    };
+    assert_eq!((key, addr.to_string().as_str()), (&mine, "[::1]:4"));
 }
 
 #[tokio::test]
-async fn an_address_that_cannot_be_read_is_an_error_by_name_and_absent_from_lists() {
-    let world = World::new().await;
-    let addresses = Addresses::of_node(Arc::new(world.store.clone()), "n1");
-    world.write("node-addresses/n1/shop/route/web", r#"{"host":"nowhere","port":1}"#).await;
+async fn rejects_corrupt_address_and_invalid_name() {
+    let fixture = RegistryFixture::new().await;
+    let addresses = AddressStore::for_node(Arc::new(fixture.store.clone()), "n1");
+    fixture.write("node-addresses/n1/shop/route/web", r#"{"host":"nowhere","port":1}"#).await;
     let error = addresses.route("shop", "web").await.unwrap_err();
     assert!(error.to_string().contains("`node-addresses/n1/shop/route/web`"), "{error}");
     assert!(addresses.list(None).await.unwrap().is_empty());
 
     let bad = addresses.put(&AddressKey::route("shop", "a/b"), address("127.0.0.1:1")).await;
-    assert!(matches!(bad, Err(Error::BadName { what: "route", .. })));
+    assert!(matches!(bad, Err(Error::InvalidName { what: "route", .. })));
 }
 
 #[tokio::test]
 async fn nodes_have_their_own_addresses() {
-    let world = World::new().await;
-    let store: Arc<dyn synod_store::Store> = Arc::new(world.store.clone());
-    let [first, second] = ["n1", "n2"].map(|node| Addresses::of_node(store.clone(), node));
-    let shared = Addresses::shared(store);
+    let fixture = RegistryFixture::new().await;
+    let store: Arc<dyn synod_store::Store> = Arc::new(fixture.store.clone());
+    let [first, second] = ["n1", "n2"].map(|node| AddressStore::for_node(store.clone(), node));
+    let shared = AddressStore::shared(store);
     let web = AddressKey::route("shop", "web");
     let all = [(&first, "127.0.0.1:1"), (&second, "127.0.0.1:2"), (&shared, "127.0.0.1:3")];
-    for (addresses, at) in all {
-        addresses.put(&web, address(at)).await.unwrap();
+    for (addresses, addr) in all {
+        addresses.put(&web, address(addr)).await.unwrap();
     }
-    for (addresses, at) in all {
-        assert_eq!(addresses.get(&web).await.unwrap(), Some(address(at)));
+    for (addresses, addr) in all {
+        assert_eq!(addresses.get(&web).await.unwrap(), Some(address(addr)));
         assert_eq!(addresses.list(None).await.unwrap().len(), 1);
     }
     assert_eq!(first.parse_key("node-addresses/n1/shop/route/web"), Some(web.clone()));

@@ -1,29 +1,29 @@
 //! The registry over an in-memory store, through its public interface.
 
 mod addresses;
-mod follow;
 mod listing;
 mod node_lease;
 mod registrations;
 mod released;
+mod watch;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_registry::{Health, Protocol, RegisteredPort, Registration, Registry};
+use synod_registry::{InstanceHealth, Protocol, RegisteredPort, Registration, Registry};
 use synod_store::{LeaseId, Op, Put, Revision, SYNOD, Store, Txn};
 use synod_testkit::MemoryStore;
 
 /// A registry, the store under it, and a lease to register under.
-struct World {
+struct RegistryFixture {
     store: MemoryStore,
     registry: Registry,
     lease: LeaseId,
 }
 
-impl World {
+impl RegistryFixture {
     async fn new() -> Self {
         let store = MemoryStore::new();
         let lease = store.lease_grant(None, Duration::from_secs(10)).await.unwrap().id;
@@ -52,11 +52,11 @@ fn registration(app: &str, service: &str, instance: &str) -> Registration {
         version: "1".into(),
         address: IpAddr::V4(Ipv4Addr::LOCALHOST),
         ports: BTreeMap::from([("http".into(), http)]),
-        health: Health::Passing,
+        health: InstanceHealth::Passing,
         since_ms: 1,
     }
 }
 
 fn ids<'a>(registrations: impl IntoIterator<Item = &'a Registration>) -> Vec<&'a str> {
-    registrations.into_iter().map(|it| it.instance.as_str()).collect()
+    registrations.into_iter().map(|entry| entry.instance.as_str()).collect()
 }
