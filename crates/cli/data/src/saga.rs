@@ -13,7 +13,7 @@ use synod_api::{SagaDecision, SagaDecisionDetails, SagaListParams};
 use synod_cli_session::{Session, of_apps};
 use synod_client::decode_saga;
 use synod_operation::{Failure, FailureKind, kind_of};
-use synod_sagas::View;
+use synod_sagas::SagaView;
 use synod_term::{Exit, Output};
 use tokio::time::sleep;
 
@@ -198,7 +198,7 @@ async fn obey(session: &Session, asked: &Asked, args: &SagaArgs) -> Result<Exit>
         }
         SagaVerb::Start { saga, input, key, wait } => {
             let saga = start(asked, saga, key.as_deref(), input, *wait).await?;
-            if let View { id, ended_ms: None, .. } = decode_saga(&saga)? {
+            if let SagaView { id, ended_ms: None, .. } = decode_saga(&saga)? {
                 let message = format!("it goes on; `synod saga show {id}` shows how it stands");
                 session.terminal.say(&message);
             }

@@ -13,7 +13,9 @@ use synod_rest::{
     Body, Json, Params, Problem, ProblemKind, RawBody, WAIT_MAX, is_name, json_response,
     parse_wait, routes,
 };
-use synod_sagas::{Begin, Decision, RestoredDecision, RestoredReport, What, Which};
+use synod_sagas::{
+    DecisionRequest, DefinitionSource, RestoredDecision, RestoredReport, SagaFilter, StartRequest,
+};
 use synod_store::{Op, Put};
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -69,7 +71,7 @@ async fn begin_named(
     headers: HeaderMap,
     RawBody(body): RawBody,
 ) -> Result<Response, Problem> {
-    begin(&api, &whose, What::Named(saga), input(&body)?, &patience, &headers).await
+    begin(&api, &whose, DefinitionSource::Named(saga), input(&body)?, &patience, &headers).await
 }
 
 /// What a saga is given; nothing is null.
@@ -115,13 +117,13 @@ async fn begin_given(
         return Err(Problem::new(ProblemKind::InvalidBody, detail));
     }
     let input = input.unwrap_or_else(|| RawValue::NULL.to_owned());
-    begin(&api, &whose, What::Given { name, saga }, input, &patience, &headers).await
+    begin(&api, &whose, DefinitionSource::Inline { name, saga }, input, &patience, &headers).await
 }
 
 async fn begin(
     api: &AppApi,
     whose: &Whose,
-    what: What,
+    what: DefinitionSource,
     input: Box<RawValue>,
     patience: &SagaWaitParams,
     headers: &HeaderMap,
@@ -132,8 +134,8 @@ async fn begin(
     let room = [Op::Put(Put::new(whose.keyspace, "", input.get()))];
     let admitted = api.keyspaces().admit(whose.keyspace, &room).await;
     admitted.map_err(|error| whose.refused(error))?;
-    let begin = Begin { what, key, input };
-    let id = api.sagas().begin(&whose.app, whose.keyspace, begin).await?;
+    let begin = StartRequest { source: what, key, input };
+    let id = api.sagas().start(&whose.app, whose.keyspace, begin).await?;
     answer(api, whose, &id, wait).await.map_err(|_| {
         let detail = format!("saga {id} has begun, and how it stands can't be read now: ask later");
         Problem::new(ProblemKind::OutcomeUnknown, detail)
@@ -196,7 +198,7 @@ async fn list(
         return Err(Problem::new(ProblemKind::BadQuery, detail));
     }
     let limit = limit.unwrap_or(LIMIT_DEFAULT).clamp(1, LIMIT_MAX);
-    let sagas = api.sagas().list(whose.keyspace, &Which { state, saga, limit }).await?;
+    let sagas = api.sagas().list(whose.keyspace, &SagaFilter { state, saga, limit }).await?;
     Ok(Json(SagaList { sagas }))
 }
 
@@ -228,12 +230,12 @@ async fn decide(
         return Err(Problem::new(ProblemKind::InvalidBody, detail));
     }
     let decision = match decision {
-        SagaDecision::Approve => Decision::Approve { step, answer: given },
-        SagaDecision::GiveUp => Decision::GiveUp,
-        SagaDecision::Refuse => Decision::Refuse { step, reason },
-        SagaDecision::Retry => Decision::Retry { step, input },
-        SagaDecision::Skip => Decision::Skip { step },
-        SagaDecision::Undo => Decision::Undo,
+        SagaDecision::Approve => DecisionRequest::Approve { step, response: given },
+        SagaDecision::GiveUp => DecisionRequest::GiveUp,
+        SagaDecision::Refuse => DecisionRequest::Refuse { step, reason },
+        SagaDecision::Retry => DecisionRequest::Retry { step, input },
+        SagaDecision::Skip => DecisionRequest::Skip { step },
+        SagaDecision::Undo => DecisionRequest::Undo,
     };
     if renew {
         api.sagas().renew(&whose.app, whose.keyspace, &saga).await?;

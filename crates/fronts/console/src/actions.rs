@@ -4,7 +4,7 @@ use axum::Extension;
 use axum::extract::{Path, State};
 use http::{StatusCode, Uri};
 use synod_events::DeadLetterResolution as OfLetter;
-use synod_sagas::Decision as OfSaga;
+use synod_sagas::DecisionRequest as OfSaga;
 use synod_store::Position;
 use synod_sys::clock::now_us;
 use synod_telemetry::Event;
@@ -95,7 +95,7 @@ async fn perform(console: &Console, action: &str, asked: &Link) -> Result<String
 
 fn of_saga(action: &str, step: Option<String>) -> Result<(OfSaga, &'static str), Trouble> {
     Ok(match action {
-        "approve" => (OfSaga::Approve { step, answer: None }, "approved"),
+        "approve" => (OfSaga::Approve { step, response: None }, "approved"),
         "give-up" => (OfSaga::GiveUp, "gave up"),
         "refuse" => (OfSaga::Refuse { step, reason: None }, "refused"),
         "retry" => (OfSaga::Retry { step, input: None }, "retried"),

@@ -39,7 +39,7 @@ pub(crate) async fn start(
     let caller = ServiceClient::new(Arc::new(address));
     let post = synod_events::http_transport(caller.clone());
     let mut deliveries = subscriptions.delivery_service(&kept.node, post);
-    deliveries.extension = sagas.conductor(synod_sagas::by_http(caller));
+    deliveries.extension = sagas.orchestrator(synod_sagas::http_transport(caller));
     let _on_it = programs.enter();
     tasks.spawn_boxed(
         TaskKind::long_running("deliveries").graceful(),

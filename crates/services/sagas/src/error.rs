@@ -20,7 +20,7 @@ pub enum SagaError {
     Corrupt(#[from] CorruptValueError),
     /// It is not kept any more.
     #[error("saga {id} has ended, and `[events]` of the manifest let its result go")]
-    Gone { id: String },
+    Expired { id: String },
     /// What the request says is no saga.
     #[error("{reason}")]
     Invalid {
@@ -29,16 +29,16 @@ pub enum SagaError {
     },
     /// The decision does not fit.
     #[error("{reason}")]
-    Misfit { reason: String },
-    #[error("there is no saga {id:?}{near}")]
+    NotApplicable { reason: String },
+    #[error("there is no saga {id:?}{hint}")]
     NotFound {
         id: String,
         /// A similar name, if that is known.
-        near: String,
+        hint: String,
     },
     /// The key was used with another input, or other steps.
     #[error("saga {id} was begun with this key and another input, or other steps")]
-    Reused { id: String },
+    KeyReused { id: String },
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The input, or an answer, is too long.
@@ -53,12 +53,12 @@ pub enum SagaError {
 }
 
 impl SagaError {
-    pub(crate) fn no_saga(id: &str) -> Self {
-        let near = match id.contains('.') {
+    pub(crate) fn not_found(id: &str) -> Self {
+        let hint = match id.contains('.') {
             true => String::new(),
             false => format!("; an id begins with the saga's name, as in checkout.{id}"),
         };
-        Self::NotFound { id: id.to_owned(), near }
+        Self::NotFound { id: id.to_owned(), hint }
     }
 }
 

@@ -6,7 +6,7 @@ use synod_store::{Digest, Position};
 const KEY_LEN_MAX: usize = 100;
 
 /// The id of a saga that began with this key: the same request has the same id. It can stand in a path as it is.
-pub(crate) fn of_key(saga: &str, key: &str) -> String {
+pub(crate) fn from_key(saga: &str, key: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._:-".contains(&byte);
     if (1..=KEY_LEN_MAX).contains(&key.len()) && key.bytes().all(is_plain) {
         return format!("{saga}.{key}");
@@ -17,13 +17,13 @@ pub(crate) fn of_key(saga: &str, key: &str) -> String {
 }
 
 /// An id of which there is no other one. Later ones come later.
-pub(crate) fn new(saga: &str, now_ms: u64) -> String {
+pub(crate) fn generate(saga: &str, now_ms: u64) -> String {
     let random = synod_sys::random::hex(5).unwrap_or_default();
     format!("{saga}.{now_ms:011x}{random}")
 }
 
 /// The id of the saga that a step begins, after it has begun so many that were undone.
-pub(crate) fn of_step(parent: &str, step: &str, restarts: u32) -> String {
+pub(crate) fn from_step(parent: &str, step: &str, restarts: u32) -> String {
     match restarts {
         0 => format!("{parent},{step}"),
         _ => format!("{parent},{step}~{}", u64::from(restarts) + 1),
@@ -37,7 +37,7 @@ pub(crate) fn restarts(id: &str) -> u32 {
 }
 
 /// The beginning of the ids of all sagas that this one began, and of those that they did.
-pub(crate) fn below(parent: &str) -> String {
+pub(crate) fn nested_prefix(parent: &str) -> String {
     format!("{parent},")
 }
 
@@ -47,13 +47,13 @@ pub(crate) fn parent(id: &str) -> Option<&str> {
 }
 
 /// The id of the saga that an event begins. Events of one subject begin one each.
-pub(crate) fn of_event(saga: &str, subject: Option<&str>, position: Position) -> String {
-    let key = subject.map_or_else(|| format!("{saga}."), |subject| of_key(saga, subject));
+pub(crate) fn from_event(saga: &str, subject: Option<&str>, position: Position) -> String {
+    let key = subject.map_or_else(|| format!("{saga}."), |subject| from_key(saga, subject));
     format!("{key}~{position}")
 }
 
-/// Whether [`of_event`] made this id for the event at `position`.
-pub(crate) fn is_of_event(id: &str, position: Position) -> bool {
+/// Whether [`from_event`] made this id for the event at `position`.
+pub(crate) fn is_from_event(id: &str, position: Position) -> bool {
     parent(id).is_none() && id.ends_with(&format!("~{position}"))
 }
 
@@ -76,17 +76,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_makes_an_id_that_can_stand_in_a_path() {
-        assert_eq!(of_key("checkout", "order-17"), "checkout.order-17");
+    fn ids_are_path_safe_and_parse_back() {
+        assert_eq!(from_key("checkout", "order-17"), "checkout.order-17");
         assert_eq!(subject("checkout.order-17"), "order-17");
-        let begun = of_event("checkout", Some("order-17"), Position::new(9));
-        assert_eq!((&*begun, subject(&begun)), ("checkout.order-17~9", "order-17"));
-        let odd = of_key("checkout", "order/17 ä");
-        assert_eq!((odd.len(), odd.starts_with("checkout.~")), (42, true), "{odd}");
-        assert_ne!(odd, of_key("checkout", "order/18 ä"));
-        assert_ne!(new("a", 1), new("a", 1));
-        assert_eq!(parent(&of_step("a.1", "refund", 1)), Some("a.1"));
+        let triggered = from_event("checkout", Some("order-17"), Position::new(9));
+        assert_eq!((&*triggered, subject(&triggered)), ("checkout.order-17~9", "order-17"));
+        let hashed = from_key("checkout", "order/17 ä");
+        assert_eq!((hashed.len(), hashed.starts_with("checkout.~")), (42, true), "{hashed}");
+        assert_ne!(hashed, from_key("checkout", "order/18 ä"));
+        assert_ne!(generate("a", 1), generate("a", 1));
+        assert_eq!(parent(&from_step("a.1", "refund", 1)), Some("a.1"));
         assert_eq!(parent("a.1"), None);
-        assert_eq!([0, 1, 7].map(|count| restarts(&of_step("a.1~9", "refund", count))), [0, 1, 7]);
+        assert_eq!(
+            [0, 1, 7].map(|count| restarts(&from_step("a.1~9", "refund", count))),
+            [0, 1, 7]
+        );
     }
 }

@@ -16,30 +16,33 @@
 //! A saga that has ended is an event, `synod.saga.done` or `synod.saga.undone`, in a stream of its own. So it takes no
 //! memory, and others can listen to it.
 
-mod ask;
 mod clock;
-mod conductor;
 mod definition;
-mod ear;
-mod ended;
-mod ends;
+mod end_event;
+mod end_waiters;
 mod error;
-mod herald;
+mod event_matcher;
 mod id;
+mod idempotency;
 mod nested_ends;
+mod orchestrator;
 mod record;
+mod repr;
 mod restore;
 mod running_pages;
 mod sagas;
 mod start;
-mod trial;
+mod step_call;
+mod trigger_consumer;
 mod undo;
 mod view;
-mod words;
 
-pub use ask::{Post, by_http};
 pub use error::SagaError;
-pub use sagas::{Begin, Decision, Rejected, RestoredDecision, RestoredReport, Sagas, What, Which};
+pub use idempotency::{CompareIds, IdMismatch, IdempotencyReport, check_idempotency};
+pub use sagas::{
+    DecisionRequest, DefinitionSource, RejectedSaga, RestoredDecision, RestoredReport, SagaFilter,
+    Sagas, StartRequest,
+};
 pub use sagas::{RunningSaga, SagaCounts, TriggerBacklog};
-pub use trial::{Differ, Names, Tried, try_out};
-pub use view::{StepView, View};
+pub use step_call::{StepTransport, http_transport};
+pub use view::{SagaView, StepView};

@@ -10,7 +10,7 @@ use synod_store::{
 };
 
 use crate::id;
-use crate::record::{self, Record};
+use crate::record::{self, SagaRecord};
 
 pub(crate) fn key(id: &str) -> String {
     format!("nested-ends/{id}")
@@ -20,7 +20,7 @@ pub(crate) fn key(id: &str) -> String {
 pub(crate) fn on_end(
     keyspace: KeyspaceId,
     id: &str,
-    record: &Record,
+    record: &SagaRecord,
     end: &CloudEvent,
 ) -> Option<Op> {
     if id::parent(id).is_some() {
@@ -29,8 +29,9 @@ pub(crate) fn on_end(
     }
     let steps = &record.definition.spec.steps;
     let has_nested = steps.iter().any(|step| matches!(step.action, SagaAction::Saga(_)));
-    has_nested
-        .then(|| Op::Delete(DeleteRange::new(keyspace, KeyRange::prefix(key(&id::below(id))))))
+    has_nested.then(|| {
+        Op::Delete(DeleteRange::new(keyspace, KeyRange::prefix(key(&id::nested_prefix(id)))))
+    })
 }
 
 /// Stores a copy, unless the outermost saga has ended: nothing would delete it then.
@@ -51,6 +52,6 @@ pub(crate) async fn read(
     if id::parent(id).is_none() {
         return Ok(None);
     }
-    let found = synod_controller::list(store, keyspace, &[KeyRange::key(key(id))]).await?;
-    Ok(found.kvs.first().and_then(|kv| serde_json::from_slice(&kv.value).ok()))
+    let response = synod_controller::list(store, keyspace, &[KeyRange::key(key(id))]).await?;
+    Ok(response.kvs.first().and_then(|kv| serde_json::from_slice(&kv.value).ok()))
 }

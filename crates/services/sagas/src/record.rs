@@ -10,48 +10,49 @@ use synod_spec::SagaAction;
 use synod_store::{KeyValue, Position};
 
 use crate::clock::{Timebase, Timestamp};
-use crate::definition::{Definition, Definitions};
+use crate::definition::{DefinitionCache, SagaDefinition};
 use crate::id;
-use crate::words::{StageForm, TurnForm};
+use crate::repr::{AbortReasonRepr, StageRepr};
 
 /// The beginning of the keys of sagas that run.
-pub(crate) const SAGAS: &str = "sagas/";
+pub(crate) const SAGAS_PREFIX: &str = "sagas/";
 /// The beginning of the keys that name those that are stuck.
-pub(crate) const STUCK: &str = "stuck/";
+pub(crate) const STUCK_PREFIX: &str = "stuck/";
 /// How often a change starts again when others change the same meanwhile.
-pub(crate) const ATTEMPTS: usize = 32;
+pub(crate) const MAX_WRITE_ATTEMPTS: usize = 32;
 /// The key that says which events have begun the sagas that they begin.
-pub(crate) const HEARD: &str = "sagas-heard";
+pub(crate) const CHECKPOINT_KEY: &str = "sagas-heard";
 
 /// A saga with all that belongs to it.
 #[derive(Clone, Debug)]
-pub(crate) struct Record {
-    pub(crate) definition: Arc<Definition>,
+pub(crate) struct SagaRecord {
+    pub(crate) definition: Arc<SagaDefinition>,
     pub(crate) input: Box<RawValue>,
     /// The input with which it began, if somebody has changed it since.
-    pub(crate) given: Option<Box<RawValue>>,
+    pub(crate) original_input: Option<Box<RawValue>>,
     /// What the steps of the saga had answered that began it, if one did: an object by their names.
-    pub(crate) above: Option<Box<RawValue>>,
+    pub(crate) parent_responses: Option<Box<RawValue>>,
     /// What it is about, where its id does not tell.
     pub(crate) subject: Option<Box<str>>,
     /// What was said when the step was refused for which it is undone.
-    pub(crate) refusal: Option<Box<str>>,
+    pub(crate) refused_reason: Option<Box<str>>,
     /// The last event of the app when it began: what it waits for comes after that.
-    pub(crate) from: Position,
+    pub(crate) start_position: Position,
     /// Whether the store says that it is stuck.
-    pub(crate) is_marked: bool,
+    pub(crate) is_marked_stuck: bool,
     /// The timebase of its times. Release 0.2.0 stores none.
     pub(crate) timebase: Option<Timebase>,
     pub(crate) saga: SagaMachine,
-    pub(crate) told: Vec<Told>,
+    pub(crate) details: Vec<StepDetails>,
 }
 
 /// What is known of a step beside its journal.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Told {
+pub(crate) struct StepDetails {
     /// When it began.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) begun_ms: Option<u64>,
+    #[serde(rename = "begun_ms")]
+    pub(crate) started_ms: Option<u64>,
     /// How often somebody was asked to do or undo it.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub(crate) attempts: u32,
@@ -60,7 +61,8 @@ pub(crate) struct Told {
     pub(crate) restarts: u32,
     /// What was answered when it was done.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) answer: Option<Box<RawValue>>,
+    #[serde(rename = "answer")]
+    pub(crate) response: Option<Box<RawValue>>,
     /// Why it was not done or undone the last time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) reason: Option<String>,
@@ -84,20 +86,25 @@ pub(crate) struct EarlyEvent {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Form {
+struct StoredSaga {
     saga: Box<RawValue>,
     input: Box<RawValue>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    given: Option<Box<RawValue>>,
+    #[serde(rename = "given")]
+    original_input: Option<Box<RawValue>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    above: Option<Box<RawValue>>,
+    #[serde(rename = "above")]
+    parent_responses: Option<Box<RawValue>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     subject: Option<Box<str>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    refusal: Option<Box<str>>,
-    begun_ms: u64,
+    #[serde(rename = "refusal")]
+    refused_reason: Option<Box<str>>,
+    #[serde(rename = "begun_ms")]
+    started_ms: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    turned: Option<TurnForm>,
+    #[serde(rename = "turned")]
+    abort_reason: Option<AbortReasonRepr>,
     from: u64,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     marked: bool,
@@ -107,27 +114,30 @@ struct Form {
     resumed_ms: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     timebase: Option<Timebase>,
-    steps: Vec<EntryForm>,
+    steps: Vec<StoredStep>,
 }
 
 #[derive(Serialize, Deserialize)]
-struct EntryForm {
-    stage: StageForm,
+struct StoredStep {
+    stage: StageRepr,
     since_ms: u64,
     #[serde(default, skip_serializing_if = "is_zero")]
     failures: u32,
     #[serde(default, skip_serializing_if = "is_never")]
     next_ms: u64,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    away: bool,
+    #[serde(rename = "away")]
+    unavailable: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     held: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     overdue: bool,
     /// It was skipped or restored, and may have been done.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    open: bool,
-    told: Told,
+    #[serde(rename = "open")]
+    may_be_done: bool,
+    #[serde(rename = "told")]
+    details: StepDetails,
 }
 
 fn is_zero(number: &u32) -> bool {
@@ -139,32 +149,33 @@ fn is_never(number: &u64) -> bool {
 }
 
 pub(crate) fn key(id: &str) -> String {
-    format!("{SAGAS}{id}")
+    format!("{SAGAS_PREFIX}{id}")
 }
 
-impl Record {
+impl SagaRecord {
     /// One that begins now.
     pub(crate) fn new(
-        definition: Arc<Definition>,
+        definition: Arc<SagaDefinition>,
         input: Box<RawValue>,
-        from: Position,
+        start_position: Position,
         now: Timestamp,
     ) -> Self {
         let saga = SagaMachine::new(Arc::clone(&definition.plan), now.ms);
-        let told = vec![Told::default(); definition.spec.steps.len()];
-        let (given, above, subject, refusal, is_marked) = (None, None, None, None, false);
+        let details = vec![StepDetails::default(); definition.spec.steps.len()];
+        let (original_input, parent_responses, subject, refused_reason, is_marked_stuck) =
+            (None, None, None, None, false);
         Self {
             definition,
             input,
-            given,
-            above,
+            original_input,
+            parent_responses,
             subject,
-            refusal,
-            from,
-            is_marked,
+            refused_reason,
+            start_position,
+            is_marked_stuck,
             timebase: Some(now.timebase),
             saga,
-            told,
+            details,
         }
     }
 
@@ -174,8 +185,10 @@ impl Record {
             Some(0) => return false,
             Some(jump_ms) => {
                 self.saga.shift(jump_ms);
-                for begun_ms in self.told.iter_mut().filter_map(|told| told.begun_ms.as_mut()) {
-                    *begun_ms = begun_ms.saturating_add_signed(jump_ms);
+                for started_ms in
+                    self.details.iter_mut().filter_map(|details| details.started_ms.as_mut())
+                {
+                    *started_ms = started_ms.saturating_add_signed(jump_ms);
                 }
             }
             None => {}
@@ -185,7 +198,7 @@ impl Record {
     }
 
     /// The same about this subject.
-    pub(crate) fn about(self, id: &str, subject: Option<&str>) -> Self {
+    pub(crate) fn with_subject(self, id: &str, subject: Option<&str>) -> Self {
         let subject = subject.filter(|subject| *subject != id::subject(id)).map(Into::into);
         Self { subject, ..self }
     }
@@ -196,99 +209,102 @@ impl Record {
     }
 
     /// The id of the saga that a step begins, if it begins one.
-    pub(crate) fn child(&self, id: &str, step: usize) -> Option<String> {
+    pub(crate) fn child_id(&self, id: &str, step: usize) -> Option<String> {
         let spec = &self.definition.spec.steps[step];
         let is_nested = matches!(spec.action, SagaAction::Saga(_));
-        is_nested.then(|| id::of_step(id, &spec.name, self.told[step].restarts))
+        is_nested.then(|| id::from_step(id, &spec.name, self.details[step].restarts))
     }
 
-    pub(crate) fn write(&self) -> Vec<u8> {
-        let SagaJournal {
-            started_ms: begun_ms,
-            abort_reason: turned,
-            is_restored,
-            resumed_ms,
-            steps,
-        } = self.saga.journal();
-        let steps = steps.iter().zip(&self.told).map(|(entry, told)| {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let SagaJournal { started_ms, abort_reason, is_restored, resumed_ms, steps } =
+            self.saga.journal();
+        let steps = steps.iter().zip(&self.details).map(|(entry, details)| {
             let StepEntry { failures, next_ms, since_ms, is_overdue: overdue, .. } = *entry;
-            let (away, held, open) = (entry.is_unavailable, entry.is_held, entry.may_be_done);
-            let (stage, told) = (StageForm(entry.stage), told.clone());
-            EntryForm { stage, since_ms, failures, next_ms, away, held, overdue, open, told }
+            let (unavailable, held, may_be_done) =
+                (entry.is_unavailable, entry.is_held, entry.may_be_done);
+            let (stage, details) = (StageRepr(entry.stage), details.clone());
+            StoredStep {
+                stage,
+                since_ms,
+                failures,
+                next_ms,
+                unavailable,
+                held,
+                overdue,
+                may_be_done,
+                details,
+            }
         });
-        let form = Form {
-            saga: self.definition.text.clone(),
+        let stored = StoredSaga {
+            saga: self.definition.json.clone(),
             input: self.input.clone(),
-            given: self.given.clone(),
-            above: self.above.clone(),
+            original_input: self.original_input.clone(),
+            parent_responses: self.parent_responses.clone(),
             subject: self.subject.clone(),
-            refusal: self.refusal.clone(),
-            begun_ms: *begun_ms,
-            turned: turned.map(TurnForm::from),
-            from: self.from.get(),
-            marked: self.is_marked,
+            refused_reason: self.refused_reason.clone(),
+            started_ms: *started_ms,
+            abort_reason: abort_reason.map(AbortReasonRepr::from),
+            from: self.start_position.get(),
+            marked: self.is_marked_stuck,
             restored: *is_restored,
             resumed_ms: *resumed_ms,
             timebase: self.timebase,
             steps: steps.collect(),
         };
-        encode(FIRST_FORMAT, &form).expect("text and numbers have a JSON form")
+        encode(FIRST_FORMAT, &stored).expect("text and numbers have a JSON form")
     }
 
-    pub(crate) fn read(
+    pub(crate) fn decode(
         kv: &KeyValue,
-        definitions: &mut Definitions,
+        definitions: &mut DefinitionCache,
     ) -> Result<Self, CorruptValueError> {
         let corrupt = |reason: &dyn std::fmt::Display| {
             CorruptValueError::new(kv.key.to_text_lossy(), &reason)
         };
-        let form: Form = decode(FIRST_FORMAT, &kv.value).map_err(|error| corrupt(&error))?;
-        let definition = definitions.read(form.saga).map_err(|error| corrupt(&error))?;
-        if form.steps.len() != definition.plan.steps.len() {
+        let stored: StoredSaga =
+            decode(FIRST_FORMAT, &kv.value).map_err(|error| corrupt(&error))?;
+        let definition = definitions.get_or_decode(stored.saga).map_err(|error| corrupt(&error))?;
+        if stored.steps.len() != definition.plan.steps.len() {
             return Err(corrupt(&"it has other steps than its definition"));
         }
-        let count = form.steps.len();
-        let (mut steps, mut told) = (Vec::with_capacity(count), Vec::with_capacity(count));
-        for entry in form.steps {
-            let EntryForm { stage: StageForm(stage), since_ms, failures, next_ms, .. } = entry;
-            let (is_away, is_held, may_be_done) = (entry.away, entry.held, entry.open);
+        let count = stored.steps.len();
+        let (mut steps, mut details) = (Vec::with_capacity(count), Vec::with_capacity(count));
+        for entry in stored.steps {
+            let StoredStep { stage: StageRepr(stage), since_ms, failures, next_ms, .. } = entry;
+            let (is_unavailable, is_held, may_be_done) =
+                (entry.unavailable, entry.held, entry.may_be_done);
             steps.push(StepEntry {
                 stage,
                 failures,
                 next_ms,
                 since_ms,
-                is_unavailable: is_away,
+                is_unavailable,
                 is_held,
                 is_overdue: entry.overdue,
                 may_be_done,
             });
-            told.push(entry.told);
+            details.push(entry.details);
         }
-        let (begun_ms, turned) = (form.begun_ms, form.turned.map(Into::into));
-        let (is_restored, resumed_ms) = (form.restored, form.resumed_ms);
-        let journal = SagaJournal {
-            started_ms: begun_ms,
-            abort_reason: turned,
-            is_restored,
-            resumed_ms,
-            steps,
-        };
+        let (started_ms, abort_reason) = (stored.started_ms, stored.abort_reason.map(Into::into));
+        let (is_restored, resumed_ms) = (stored.restored, stored.resumed_ms);
+        let journal = SagaJournal { started_ms, abort_reason, is_restored, resumed_ms, steps };
         let saga = SagaMachine::resume(Arc::clone(&definition.plan), journal);
-        let (input, given, from) = (form.input, form.given, Position::new(form.from));
-        let (above, is_marked) = (form.above, form.marked);
-        let (subject, refusal) = (form.subject, form.refusal);
+        let (input, original_input, start_position) =
+            (stored.input, stored.original_input, Position::new(stored.from));
+        let (parent_responses, is_marked_stuck) = (stored.parent_responses, stored.marked);
+        let (subject, refused_reason) = (stored.subject, stored.refused_reason);
         Ok(Self {
             definition,
             input,
-            given,
-            above,
+            original_input,
+            parent_responses,
             subject,
-            refusal,
-            from,
-            is_marked,
-            timebase: form.timebase,
+            refused_reason,
+            start_position,
+            is_marked_stuck,
+            timebase: stored.timebase,
             saga,
-            told,
+            details,
         })
     }
 }
@@ -300,9 +316,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sagas_of_release_0_2_0_are_written_back_unchanged() {
+    fn round_trips_records_of_0_2_0() {
         let store = include_str!("../../../../testdata/released/0.2.0/store.txt");
-        let sagas: Vec<_> = store.lines().filter(|line| line.starts_with(SAGAS)).collect();
+        let sagas: Vec<_> = store.lines().filter(|line| line.starts_with(SAGAS_PREFIX)).collect();
         assert!(!sagas.is_empty());
         for line in sagas {
             let (key, value) = line.split_once(' ').unwrap();
@@ -314,8 +330,8 @@ mod tests {
                 version: 1,
                 lease: None,
             };
-            let record = Record::read(&kv, &mut Definitions::default()).unwrap();
-            assert_eq!(String::from_utf8(record.write()).unwrap(), value);
+            let record = SagaRecord::decode(&kv, &mut DefinitionCache::default()).unwrap();
+            assert_eq!(String::from_utf8(record.encode()).unwrap(), value);
         }
     }
 }

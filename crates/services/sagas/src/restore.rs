@@ -9,21 +9,21 @@ use synod_store::{KeyRange, KeyValue, KeyspaceId, Position, Revision, Store};
 
 use crate::error::SagaError;
 use crate::id;
-use crate::record::Record;
+use crate::record::SagaRecord;
 
 /// The latest restore of a keyspace. The default stands for none, and affects no saga.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Restore {
+pub(crate) struct RestoreMarker {
     revision: Revision,
     /// The last event in the backup.
     position: Position,
 }
 
-impl Restore {
+impl RestoreMarker {
     pub(crate) async fn read(store: &dyn Store, keyspace: KeyspaceId) -> Result<Self, SagaError> {
-        let found =
+        let response =
             synod_controller::list(store, keyspace, &[KeyRange::key(RESTORE_MARKER)]).await?;
-        let Some(kv) = found.kvs.first() else { return Ok(Self::default()) };
+        let Some(kv) = response.kvs.first() else { return Ok(Self::default()) };
         let position = kv.value.to_text_lossy().parse::<u64>();
         let position = position.map_err(|error| CorruptValueError::new(RESTORE_MARKER, &error))?;
         Ok(Self { revision: kv.mod_revision, position: Position::new(position) })
@@ -42,11 +42,11 @@ impl Restore {
     }
 
     /// Suspends the saga stored in `kv` if the backup contained it, or contained the event that has just started it.
-    pub(crate) fn apply(self, id: &str, kv: &KeyValue, record: &mut Record) {
-        let is_from_backlog = Position::ZERO < record.from
-            && record.from <= self.position
+    pub(crate) fn apply(self, id: &str, kv: &KeyValue, record: &mut SagaRecord) {
+        let is_from_backlog = Position::ZERO < record.start_position
+            && record.start_position <= self.position
             && kv.mod_revision == kv.create_revision
-            && id::is_of_event(id, record.from);
+            && id::is_from_event(id, record.start_position);
         if kv.mod_revision < self.revision || is_from_backlog {
             record.saga.mark_restored();
         }

@@ -4,32 +4,33 @@ use std::sync::Arc;
 
 use synod_store::{Error, KeyRange, KeyValue, KeyspaceId, Store};
 
-use crate::definition::Definitions;
-use crate::record::{Record, SAGAS};
+use crate::definition::DefinitionCache;
+use crate::record::{SAGAS_PREFIX, SagaRecord};
 
 /// Sagas that are parsed before other tasks get a turn.
 const PAGE_LEN: usize = 64;
 
 /// Parses the unfinished sagas a page at a time. Skips corrupt records, which the conductor reports.
 pub(crate) struct RunningPages {
-    left: std::vec::IntoIter<Arc<KeyValue>>,
-    definitions: Definitions,
+    remaining: std::vec::IntoIter<Arc<KeyValue>>,
+    definitions: DefinitionCache,
 }
 
 impl RunningPages {
     pub(crate) async fn read(store: &dyn Store, keyspace: KeyspaceId) -> Result<Self, Error> {
-        let found = synod_controller::list(store, keyspace, &[KeyRange::prefix(SAGAS)]).await?;
-        Ok(Self { left: found.kvs.into_iter(), definitions: Definitions::default() })
+        let response =
+            synod_controller::list(store, keyspace, &[KeyRange::prefix(SAGAS_PREFIX)]).await?;
+        Ok(Self { remaining: response.kvs.into_iter(), definitions: DefinitionCache::default() })
     }
 
-    pub(crate) async fn next(&mut self) -> Option<Vec<(String, Record)>> {
-        if self.left.as_slice().is_empty() {
+    pub(crate) async fn next(&mut self) -> Option<Vec<(String, SagaRecord)>> {
+        if self.remaining.as_slice().is_empty() {
             return None;
         }
         tokio::task::yield_now().await;
-        let records = self.left.by_ref().take(PAGE_LEN).filter_map(|kv| {
-            let id = kv.key.to_text_lossy().strip_prefix(SAGAS)?.to_owned();
-            Some((id, Record::read(&kv, &mut self.definitions).ok()?))
+        let records = self.remaining.by_ref().take(PAGE_LEN).filter_map(|kv| {
+            let id = kv.key.to_text_lossy().strip_prefix(SAGAS_PREFIX)?.to_owned();
+            Some((id, SagaRecord::decode(&kv, &mut self.definitions).ok()?))
         });
         Some(records.collect())
     }

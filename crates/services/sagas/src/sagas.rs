@@ -2,9 +2,9 @@
 //!
 //! All of that happens in the store, where the conductor sees it: it makes no difference where that is.
 
-mod changes;
-mod lists;
-mod manifests;
+mod decisions;
+mod list;
+mod manifest_cache;
 mod renewal;
 mod restored;
 
@@ -24,28 +24,28 @@ use synod_store::{
 use synod_text::did_you_mean;
 use tokio::time::timeout;
 
-use crate::ask::Post;
 use crate::clock::SagaClock;
-use crate::conductor::Conductor;
-use crate::definition::{Definition, Definitions};
-use crate::ended;
-use crate::ends::Ends;
+use crate::definition::{DefinitionCache, SagaDefinition};
+use crate::end_event;
+use crate::end_waiters::EndWaiters;
 use crate::error::{SagaError, check_len};
-use crate::herald::Herald;
 use crate::id;
-use crate::record::{Record, key};
-use crate::start::{Found, Given, INPUT_BYTES, begin};
-use crate::view::View;
+use crate::orchestrator::Orchestrator;
+use crate::record::{SagaRecord, key};
+use crate::start::{MAX_INPUT_BYTES, SagaPresence, StartParams, start_saga};
+use crate::step_call::StepTransport;
+use crate::trigger_consumer::TriggerConsumer;
+use crate::view::SagaView;
 
-pub use changes::Decision;
-pub use lists::Which;
-pub use lists::pending::{RunningSaga, SagaCounts, TriggerBacklog};
-use manifests::Manifests;
-pub use restored::{Rejected, RestoredDecision, RestoredReport};
+pub use decisions::DecisionRequest;
+pub use list::SagaFilter;
+pub use list::pending::{RunningSaga, SagaCounts, TriggerBacklog};
+use manifest_cache::ManifestCache;
+pub use restored::{RejectedSaga, RestoredDecision, RestoredReport};
 
 #[derive(Debug)]
-pub struct Begin {
-    pub what: What,
+pub struct StartRequest {
+    pub source: DefinitionSource,
     /// What tells this request from others: the same one again begins nothing.
     pub key: Option<String>,
     /// What its services are given.
@@ -53,9 +53,9 @@ pub struct Begin {
 }
 
 #[derive(Debug)]
-pub enum What {
+pub enum DefinitionSource {
     /// What the request says: an object with the keys of `[saga.<name>]`.
-    Given {
+    Inline {
         name: String,
         /// The object.
         saga: Value,
@@ -69,15 +69,15 @@ pub enum What {
 pub struct Sagas {
     store: Arc<dyn Store>,
     clock: SagaClock,
-    manifests: Manifests,
-    ends: Ends,
+    manifests: ManifestCache,
+    end_waiters: EndWaiters,
 }
 
 impl Sagas {
     #[must_use]
     pub fn new(store: Arc<dyn Store>, now_ms: UnixClock) -> Self {
-        let manifests = Manifests::new(Jobs::new(Arc::clone(&store)));
-        Self { store, clock: SagaClock::new(now_ms), manifests, ends: Ends::default() }
+        let manifests = ManifestCache::new(Jobs::new(Arc::clone(&store)));
+        Self { store, clock: SagaClock::new(now_ms), manifests, end_waiters: EndWaiters::default() }
     }
 
     /// Measures durations with `uptime_ms`, which counts from the start of `boot`, so that setting the wall
@@ -89,21 +89,22 @@ impl Sagas {
 
     /// What drives the sagas of each app that lives here.
     #[must_use]
-    pub fn conductor(&self, post: Post) -> AppExtension {
-        let (store, ends) = (Arc::clone(&self.store), self.ends.clone());
+    pub fn orchestrator(&self, transport: StepTransport) -> AppExtension {
+        let (store, end_waiters) = (Arc::clone(&self.store), self.end_waiters.clone());
         let clock = self.clock.clone();
         Arc::new(move |resident| {
-            let herald = Herald::new(Arc::clone(&store), &resident, clock.clone());
-            let teller = ends.teller(resident.keyspace);
-            let conductor = Conductor::new(
+            let trigger_consumer =
+                TriggerConsumer::new(Arc::clone(&store), &resident, clock.clone());
+            let notifier = end_waiters.notifier(resident.keyspace);
+            let orchestrator = Orchestrator::new(
                 Arc::clone(&store),
-                Arc::clone(&post),
+                Arc::clone(&transport),
                 resident,
-                teller,
+                notifier,
                 clock.clone(),
             );
             Box::pin(async move {
-                tokio::join!(herald.run(), conductor.run());
+                tokio::join!(trigger_consumer.run(), orchestrator.run());
             })
         })
     }
@@ -112,68 +113,75 @@ impl Sagas {
     ///
     /// # Errors
     /// When there is no such saga, its input does not fit, or the store fails.
-    pub fn begin<'a>(
+    pub fn start<'a>(
         &'a self,
         app: &'a str,
         keyspace: KeyspaceId,
-        Begin { what, key, input }: Begin,
+        StartRequest { source, key, input }: StartRequest,
     ) -> BoxFuture<'a, Result<String, SagaError>> {
         Box::pin(async move {
-            check_len("input", &input, INPUT_BYTES)?;
+            check_len("input", &input, MAX_INPUT_BYTES)?;
             // The steps of the manifest may change between a request and its repetition.
-            let has_steps = matches!(what, What::Given { .. });
-            let definition = self.definition(app, what).await?;
+            let is_inline = matches!(source, DefinitionSource::Inline { .. });
+            let definition = self.definition(app, source).await?;
             let (name, now) = (&definition.spec.name, self.clock.now());
             let id = match &key {
-                Some(key) => id::of_key(name, key),
-                None => id::new(name, now.ms),
+                Some(key) => id::from_key(name, key),
+                None => id::generate(name, now.ms),
             };
             let text = input.get().to_owned();
-            let subject = key.filter(|key| is_subject(key));
-            let given = Given { input, above: None, subject, rerun: None };
-            let found = begin(&*self.store, keyspace, &id, Arc::clone(&definition), given, now);
-            let known = match found.await? {
-                Found::Runs { is_new: true } | Found::Past => return Ok(id),
-                Found::Runs { is_new: false } => match self.read(keyspace, &id).await? {
+            let subject = key.filter(|key| is_valid_subject(key));
+            let params = StartParams { input, parent_responses: None, subject, rerun: None };
+            let status =
+                start_saga(&*self.store, keyspace, &id, Arc::clone(&definition), params, now);
+            let existing = match status.await? {
+                SagaPresence::Running { is_new: true } | SagaPresence::NotUndoable => {
+                    return Ok(id);
+                }
+                SagaPresence::Running { is_new: false } => match self.read(keyspace, &id).await? {
                     Some((_, record)) => record,
                     // It has ended meanwhile.
-                    None => match ended::read(&*self.store, keyspace, &id).await? {
-                        Some(ended) => ended.record(&id)?,
+                    None => match end_event::read(&*self.store, keyspace, &id).await? {
+                        Some(ended) => ended.to_record(&id)?,
                         None => return Ok(id),
                     },
                 },
-                Found::Ended(ended) => ended.record(&id)?,
+                SagaPresence::Ended(ended) => ended.to_record(&id)?,
             };
-            let input = known.given.as_ref().unwrap_or(&known.input).get();
+            let input = existing.original_input.as_ref().unwrap_or(&existing.input).get();
             let is_same = same_json(input.as_bytes(), text.as_bytes());
-            if is_same && (!has_steps || known.definition.is_like(&definition)) {
+            if is_same && (!is_inline || existing.definition.has_same_spec(&definition)) {
                 return Ok(id);
             }
-            Err(SagaError::Reused { id })
+            Err(SagaError::KeyReused { id })
         })
     }
 
-    async fn definition(&self, app: &str, what: What) -> Result<Arc<Definition>, SagaError> {
-        let app = self.manifests.of(app).await?;
-        let (name, saga) = match what {
-            What::Given { name, saga } => (name, saga),
-            What::Named(name) => {
-                if let Some(known) = app.sagas.get(&name) {
-                    return Ok(Arc::clone(known));
+    async fn definition(
+        &self,
+        app: &str,
+        source: DefinitionSource,
+    ) -> Result<Arc<SagaDefinition>, SagaError> {
+        let app = self.manifests.get(app).await?;
+        let (name, saga) = match source {
+            DefinitionSource::Inline { name, saga } => (name, saga),
+            DefinitionSource::Named(name) => {
+                if let Some(existing) = app.sagas.get(&name) {
+                    return Ok(Arc::clone(existing));
                 }
-                let near = did_you_mean(&name, app.sagas.keys().map(String::as_str));
-                return Err(SagaError::NotFound { id: name, near });
+                let hint = did_you_mean(&name, app.sagas.keys().map(String::as_str));
+                return Err(SagaError::NotFound { id: name, hint });
             }
         };
         let saga: Result<SagaSpec, _> = parse_saga_json(&app.app, &name, &saga);
-        saga.map(|saga| Arc::new(Definition::new(saga, &app.app.sagas))).map_err(|problems| {
-            let told = problems.iter().map(|problem| {
+        saga.map(|saga| Arc::new(SagaDefinition::new(saga, &app.app.sagas))).map_err(|problems| {
+            let messages = problems.iter().map(|problem| {
                 let help =
                     problem.help.as_ref().map_or_else(String::new, |help| format!(" ({help})"));
                 let key = if problem.key.is_empty() { "the saga" } else { &problem.key };
                 format!("{key}: {}{help}", problem.message)
             });
-            SagaError::Invalid { reason: told.collect::<Vec<_>>().join("; ") }
+            SagaError::Invalid { reason: messages.collect::<Vec<_>>().join("; ") }
         })
     }
 
@@ -190,13 +198,13 @@ impl Sagas {
             // One that ends between two looks is found by the third.
             for _ in 0..2 {
                 if let Some((_, record)) = self.read(keyspace, id).await? {
-                    return Ok(View::new(id, &record, None).to_json());
+                    return Ok(SagaView::new(id, &record, None).to_json());
                 }
-                if let Some(ended) = ended::read(&*self.store, keyspace, id).await? {
+                if let Some(ended) = end_event::read(&*self.store, keyspace, id).await? {
                     return Ok(ended.view);
                 }
             }
-            Err(SagaError::no_saga(id))
+            Err(SagaError::not_found(id))
         })
     }
 
@@ -211,8 +219,9 @@ impl Sagas {
         wait: Duration,
     ) -> BoxFuture<'a, Result<Box<RawValue>, SagaError>> {
         Box::pin(async move {
-            let has_ended = !wait.is_zero() && timeout(wait, self.end(keyspace, id)).await.is_ok();
-            if has_ended && let Some(ended) = ended::read(&*self.store, keyspace, id).await? {
+            let has_ended =
+                !wait.is_zero() && timeout(wait, self.wait_for_end(keyspace, id)).await.is_ok();
+            if has_ended && let Some(ended) = end_event::read(&*self.store, keyspace, id).await? {
                 return Ok(ended.view);
             }
             self.show(keyspace, id).await
@@ -220,8 +229,8 @@ impl Sagas {
     }
 
     /// Waits until a saga has ended, also while the store fails.
-    async fn end(&self, keyspace: KeyspaceId, id: &str) {
-        while let Some(end) = self.ends.of(keyspace, id) {
+    async fn wait_for_end(&self, keyspace: KeyspaceId, id: &str) {
+        while let Some(end) = self.end_waiters.subscribe(keyspace, id) {
             // It may have ended before.
             match self.read(keyspace, id).await {
                 Ok(None) => return,
@@ -230,12 +239,12 @@ impl Sagas {
                 Err(_) => break,
             }
         }
-        let mut follow =
+        let mut watch =
             RangeWatcher::new(Arc::clone(&self.store), keyspace, [KeyRange::key(key(id))]);
         loop {
-            let news = follow.next().await;
-            let last = news.changes().last().map(|(kind, _)| kind);
-            if last == Some(EventKind::Delete) || (news.is_snapshot() && last.is_none()) {
+            let update = watch.next().await;
+            let last = update.changes().last().map(|(kind, _)| kind);
+            if last == Some(EventKind::Delete) || (update.is_snapshot() && last.is_none()) {
                 return;
             }
         }
@@ -245,16 +254,16 @@ impl Sagas {
         &self,
         keyspace: KeyspaceId,
         id: &str,
-    ) -> Result<Option<(Arc<KeyValue>, Record)>, SagaError> {
+    ) -> Result<Option<(Arc<KeyValue>, SagaRecord)>, SagaError> {
         let request = RangeRequest::new(keyspace, KeyRange::key(key(id)));
         let found = self.store.range(request, Consistency::Linearizable).await?;
         let Some(kv) = found.kvs.into_iter().next() else { return Ok(None) };
-        let record = Record::read(&kv, &mut Definitions::default())?;
+        let record = SagaRecord::decode(&kv, &mut DefinitionCache::default())?;
         Ok(Some((kv, record)))
     }
 }
 
 /// Whether events can have a key as their subject.
-fn is_subject(key: &str) -> bool {
+fn is_valid_subject(key: &str) -> bool {
     CloudEvent::new("1", "/sagas", "key").and_then(|event| event.with("subject", key)).is_ok()
 }

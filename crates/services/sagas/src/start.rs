@@ -11,73 +11,77 @@ use synod_store::{
 };
 
 use crate::clock::Timestamp;
-use crate::definition::Definition;
-use crate::ended::{self, Ended};
+use crate::definition::SagaDefinition;
+use crate::end_event::{self, EndedSaga};
 use crate::error::SagaError;
 use crate::id;
-use crate::record::{Record, key};
+use crate::record::{SagaRecord, key};
 
 /// So that what a saga was given and what its steps answer fit into one value.
-pub(crate) const INPUT_BYTES: usize = 512 << 10;
+pub(crate) const MAX_INPUT_BYTES: usize = 512 << 10;
 
 /// What is there of a saga that was to begin, or to be undone.
-pub(crate) enum Found {
-    Ended(Ended),
+pub(crate) enum SagaPresence {
+    Ended(EndedSaga),
     /// It can't be undone any more.
-    Past,
+    NotUndoable,
     /// It goes on.
-    Runs {
+    Running {
         /// Whether it did not before.
         is_new: bool,
     },
 }
 
 /// What a saga is given.
-pub(crate) struct Given {
+pub(crate) struct StartParams {
     pub(crate) input: Box<RawValue>,
     /// What the steps of the saga have answered that begins it, if one does.
-    pub(crate) above: Option<Box<RawValue>>,
+    pub(crate) parent_responses: Option<Box<RawValue>>,
     pub(crate) subject: Option<String>,
     /// Set if the parent was restored from a backup, so that this saga may have run before: the direction to run in.
     pub(crate) rerun: Option<StepDirection>,
 }
 
 /// Begins a saga, unless it runs or has ended.
-pub(crate) async fn begin(
+pub(crate) async fn start_saga(
     store: &dyn Store,
     keyspace: KeyspaceId,
     id: &str,
-    definition: Arc<Definition>,
-    Given { input, above, subject, rerun }: Given,
+    definition: Arc<SagaDefinition>,
+    StartParams { input, parent_responses, subject, rerun }: StartParams,
     now: Timestamp,
-) -> Result<Found, SagaError> {
-    let from = match definition.awaits().next() {
+) -> Result<SagaPresence, SagaError> {
+    let start_position = match definition.awaited_events().next() {
         Some(_) => last_position(store, keyspace).await?,
         None => Position::ZERO,
     };
-    let mut record = Record { above, ..Record::new(definition, input, from, now) };
-    if let Some(way) = rerun {
+    let mut record =
+        SagaRecord { parent_responses, ..SagaRecord::new(definition, input, start_position, now) };
+    if let Some(direction) = rerun {
         record.saga.mark_restored();
-        match way {
+        match direction {
             StepDirection::Do => record.saga.resume_restored(now.ms),
             StepDirection::Undo => {
                 record.saga.apply(now.ms, SagaInput::Decision(synod_saga::OperatorDecision::Undo))
             }
         }
     }
-    begin_from(store, keyspace, id, record.about(id, subject.as_deref())).await
+    insert_record(store, keyspace, id, record.with_subject(id, subject.as_deref())).await
 }
 
 /// The same for one that hears events from its own position on.
-pub(crate) async fn begin_from(
+pub(crate) async fn insert_record(
     store: &dyn Store,
     keyspace: KeyspaceId,
     id: &str,
-    record: Record,
-) -> Result<Found, SagaError> {
+    record: SagaRecord,
+) -> Result<SagaPresence, SagaError> {
     let key = key(id);
     let is_new = Compare { keyspace, range: KeyRange::key(&*key), check: KeyCheck::Absent };
-    let ops = vec![ended::never(keyspace, id), Op::Put(Put::new(keyspace, key, record.write()))];
+    let ops = vec![
+        end_event::require_none(keyspace, id),
+        Op::Put(Put::new(keyspace, key, record.encode())),
+    ];
     let txn = Txn::new(ops).when(is_new);
     // A nested saga is part of work that was already admitted.
     let result = match id::parent(id) {
@@ -85,10 +89,10 @@ pub(crate) async fn begin_from(
         None => store.txn(txn).await,
     };
     match result {
-        Ok(done) => Ok(Found::Runs { is_new: done.succeeded }),
+        Ok(response) => Ok(SagaPresence::Running { is_new: response.succeeded }),
         Err(StoreError::Rejected(Refused::StreamRevision { .. })) => {
-            let ended = ended::read(store, keyspace, id).await?;
-            ended.map(Found::Ended).ok_or_else(|| SagaError::Gone { id: id.to_owned() })
+            let ended = end_event::read(store, keyspace, id).await?;
+            ended.map(SagaPresence::Ended).ok_or_else(|| SagaError::Expired { id: id.to_owned() })
         }
         Err(error) => Err(error.into()),
     }

@@ -15,52 +15,54 @@ use synod_store::{
 };
 
 use crate::clock::Timestamp;
-use crate::definition::{Definition, Definitions};
-use crate::ended;
+use crate::definition::{DefinitionCache, SagaDefinition};
+use crate::end_event;
 use crate::error::SagaError;
-use crate::record::{ATTEMPTS, Record, key};
-use crate::restore::Restore;
-use crate::start::{Found, begin_from};
+use crate::record::{MAX_WRITE_ATTEMPTS, SagaRecord, key};
+use crate::restore::RestoreMarker;
+use crate::start::{SagaPresence, insert_record};
 
 /// Has a saga undone that runs, or was done.
-pub(crate) async fn take_back(
+pub(crate) async fn undo_saga(
     store: &dyn Store,
     keyspace: KeyspaceId,
     id: &str,
     now: Timestamp,
-) -> Result<Found, SagaError> {
+) -> Result<SagaPresence, SagaError> {
     let key = key(id);
-    for _ in 0..ATTEMPTS {
+    for _ in 0..MAX_WRITE_ATTEMPTS {
         let found = synod_controller::list(store, keyspace, &[KeyRange::key(&*key)]).await?;
         let mut ops = Vec::new();
         let (check, mut record) = match found.kvs.first() {
             Some(kv) => {
-                let mut record = Record::read(kv, &mut Definitions::default())?;
-                Restore::read(store, keyspace).await?.apply(id, kv, &mut record);
+                let mut record = SagaRecord::decode(kv, &mut DefinitionCache::default())?;
+                RestoreMarker::read(store, keyspace).await?.apply(id, kv, &mut record);
                 (KeyCheck::ModRevision(CompareOp::Equal, kv.mod_revision), record)
             }
             None => {
-                let Some(ended) = ended::read(store, keyspace, id).await? else {
-                    return Err(SagaError::no_saga(id));
+                let Some(ended) = end_event::read(store, keyspace, id).await? else {
+                    return Err(SagaError::not_found(id));
                 };
-                if !matches!(&*ended.outline().state, "done" | "given-up") {
-                    return Ok(Found::Ended(ended));
+                if !matches!(&*ended.summary().state, "done" | "given-up") {
+                    return Ok(SagaPresence::Ended(ended));
                 }
-                ops.push(ended::at(keyspace, id, ended.times));
-                (KeyCheck::Absent, ended.record(id)?)
+                ops.push(end_event::require_count(keyspace, id, ended.end_count));
+                (KeyCheck::Absent, ended.to_record(id)?)
             }
         };
         record.rebase(now.timebase);
-        match is_turned_back(&record) {
+        match is_undoing(&record) {
             true if record.saga.journal().is_restored => record.saga.resume_restored(now.ms),
-            true => return Ok(Found::Runs { is_new: false }),
-            false if !record.saga.can_be_undone() => return Ok(Found::Past),
+            true => return Ok(SagaPresence::Running { is_new: false }),
+            false if !record.saga.can_be_undone() => return Ok(SagaPresence::NotUndoable),
             false => record.saga.apply(now.ms, SagaInput::Decision(core::OperatorDecision::Undo)),
         }
-        ops.push(Op::Put(Put::new(keyspace, &*key, record.write())));
-        let is_same = Compare { keyspace, range: KeyRange::key(&*key), check };
-        match AppKeyspaces::commit_reserved(store, Txn::new(ops).when(is_same)).await {
-            Ok(done) if done.succeeded => return Ok(Found::Runs { is_new: false }),
+        ops.push(Op::Put(Put::new(keyspace, &*key, record.encode())));
+        let is_unchanged = Compare { keyspace, range: KeyRange::key(&*key), check };
+        match AppKeyspaces::commit_reserved(store, Txn::new(ops).when(is_unchanged)).await {
+            Ok(response) if response.succeeded => {
+                return Ok(SagaPresence::Running { is_new: false });
+            }
             Ok(_) | Err(StoreError::Rejected(Refused::StreamRevision { .. })) => {}
             Err(error) => return Err(error.into()),
         }
@@ -69,28 +71,30 @@ pub(crate) async fn take_back(
 }
 
 /// Has the saga of a step undone. One that has not begun is begun as undone, so that it does not begin when that comes late.
-pub(crate) async fn take_back_step(
+pub(crate) async fn undo_nested(
     store: &dyn Store,
     keyspace: KeyspaceId,
     id: &str,
     name: &str,
     now: Timestamp,
-) -> Result<Found, SagaError> {
+) -> Result<SagaPresence, SagaError> {
     let saga =
         SagaSpec { name: name.to_owned(), on: None, deadline: Duration::ZERO, steps: vec![] };
-    let nothing = Arc::new(Definition::new(saga, &BTreeMap::new()));
-    for _ in 0..ATTEMPTS {
-        match take_back(store, keyspace, id, now).await {
+    let empty = Arc::new(SagaDefinition::new(saga, &BTreeMap::new()));
+    for _ in 0..MAX_WRITE_ATTEMPTS {
+        match undo_saga(store, keyspace, id, now).await {
             Err(SagaError::NotFound { .. }) => {}
-            found => return found,
+            result => return result,
         }
-        let (nothing, input) = (Arc::clone(&nothing), RawValue::NULL.to_owned());
-        let mut record = Record::new(nothing, input, Position::ZERO, now);
+        let (empty, input) = (Arc::clone(&empty), RawValue::NULL.to_owned());
+        let mut record = SagaRecord::new(empty, input, Position::ZERO, now);
         record.saga.apply(now.ms, SagaInput::Decision(core::OperatorDecision::Undo));
-        match begin_from(store, keyspace, id, record).await {
-            Ok(Found::Runs { is_new: true }) => return Ok(Found::Runs { is_new: true }),
+        match insert_record(store, keyspace, id, record).await {
+            Ok(SagaPresence::Running { is_new: true }) => {
+                return Ok(SagaPresence::Running { is_new: true });
+            }
             // It was done or undone, and nobody knows.
-            Err(SagaError::Gone { .. }) => return Ok(Found::Past),
+            Err(SagaError::Expired { .. }) => return Ok(SagaPresence::NotUndoable),
             Ok(_) => {}
             Err(error) => return Err(error),
         }
@@ -98,6 +102,6 @@ pub(crate) async fn take_back_step(
     Err(SagaError::Conflict { id: id.to_owned() })
 }
 
-pub(crate) fn is_turned_back(record: &Record) -> bool {
+pub(crate) fn is_undoing(record: &SagaRecord) -> bool {
     !matches!(record.saga.journal().abort_reason, None | Some(AbortReason::GivenUp))
 }

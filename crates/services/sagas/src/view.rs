@@ -7,8 +7,8 @@ use serde_json::value::{RawValue, to_raw_value};
 use synod_saga::{AbortReason, SagaState, StepEntry, StepStage};
 use synod_spec::SagaAction;
 
-use crate::record::{Record, Told};
-use crate::words::word;
+use crate::record::{SagaRecord, StepDetails};
+use crate::repr::stage_name;
 
 const RESTORED: &str = "restored from a backup, and may have continued or finished after that backup; \
     check the services, then run `synod saga retry`, `undo` or `give-up` with its id or with --restored";
@@ -16,7 +16,7 @@ const RESTORED: &str = "restored from a backup, and may have continued or finish
 /// A saga as people and programs see it. Times are in milliseconds since the Unix epoch.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Saga"))]
-pub struct View {
+pub struct SagaView {
     /// What tells it from all others of the app.
     pub id: String,
     /// `running`, `done`, `undone`, `stuck` or `given-up`.
@@ -30,7 +30,8 @@ pub struct View {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
     /// When it began.
-    pub begun_ms: u64,
+    #[serde(rename = "begun_ms")]
+    pub started_ms: u64,
     /// When it is undone, unless it has reached its pivot or its end.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline_ms: Option<u64>,
@@ -47,10 +48,12 @@ pub struct View {
     pub input: Box<RawValue>,
     /// What it was given when it began, if somebody has changed it since.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub given: Option<Box<RawValue>>,
+    #[serde(rename = "given")]
+    pub original_input: Option<Box<RawValue>>,
     /// What the steps of the saga had answered that began it, if one did.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub above: Option<Box<RawValue>>,
+    #[serde(rename = "above")]
+    pub parent_responses: Option<Box<RawValue>>,
     /// Its steps, in the order of the definition.
     pub steps: Vec<StepView>,
     /// What it does, as it is stored: it keeps what it began with.
@@ -79,7 +82,8 @@ pub struct StepView {
     pub attempts: u32,
     /// When it began.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub begun_ms: Option<u64>,
+    #[serde(rename = "begun_ms")]
+    pub started_ms: Option<u64>,
     /// Since when it is in this state.
     pub since_ms: u64,
     /// When it is tried again, after a failure.
@@ -87,32 +91,33 @@ pub struct StepView {
     pub next_ms: Option<u64>,
     /// What was answered when it was done.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub answer: Option<Box<RawValue>>,
+    #[serde(rename = "answer")]
+    pub response: Option<Box<RawValue>>,
     /// Why it was not done or undone the last time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
 
-impl View {
-    pub(crate) fn new(id: &str, record: &Record, ended_ms: Option<u64>) -> Self {
-        let Record { definition, input, given, above, saga, .. } = record;
+impl SagaView {
+    pub(crate) fn new(id: &str, record: &SagaRecord, ended_ms: Option<u64>) -> Self {
+        let SagaRecord { definition, input, original_input, parent_responses, saga, .. } = record;
         let journal = saga.journal();
         Self {
             id: id.to_owned(),
-            state: state(saga.state()).into(),
+            state: state_name(saga.state()).into(),
             saga: definition.spec.name.clone(),
             subject: record.subject.clone(),
-            why: why(id, record),
-            begun_ms: journal.started_ms,
+            why: explain_state(id, record),
+            started_ms: journal.started_ms,
             deadline_ms: saga.undo_deadline_ms(),
             restored: journal.is_restored,
             resumed_ms: journal.resumed_ms,
             ended_ms,
             input: input.clone(),
-            given: given.clone(),
-            above: above.clone(),
+            original_input: original_input.clone(),
+            parent_responses: parent_responses.clone(),
             steps: (0..journal.steps.len()).map(|step| StepView::new(id, record, step)).collect(),
-            definition: definition.text.clone(),
+            definition: definition.json.clone(),
         }
     }
 
@@ -122,29 +127,29 @@ impl View {
 }
 
 impl StepView {
-    fn new(id: &str, record: &Record, number: usize) -> Self {
-        let step = &record.definition.spec.steps[number];
-        let (entry, told) = (&record.saga.journal().steps[number], &record.told[number]);
+    fn new(id: &str, record: &SagaRecord, index: usize) -> Self {
+        let step = &record.definition.spec.steps[index];
+        let (entry, details) = (&record.saga.journal().steps[index], &record.details[index]);
         let StepEntry { stage, since_ms, next_ms, failures, .. } = *entry;
-        let Told { begun_ms, attempts, answer, reason, .. } = told.clone();
+        let StepDetails { started_ms, attempts, response, reason, .. } = details.clone();
         Self {
             name: step.name.clone(),
-            state: word(stage).into(),
+            state: stage_name(stage).into(),
             may_be_done: (stage == StepStage::Skipped || entry.may_be_done)
                 .then_some(entry.may_be_done),
-            action: action(&step.action),
-            saga: begun_ms.and_then(|_| record.child(id, number)),
+            action: describe_action(&step.action),
+            saga: started_ms.and_then(|_| record.child_id(id, index)),
             attempts,
-            begun_ms,
+            started_ms,
             since_ms,
             next_ms: (failures > 0 && !entry.is_held).then_some(next_ms),
-            answer,
+            response,
             reason,
         }
     }
 }
 
-pub(crate) fn state(state: SagaState) -> &'static str {
+pub(crate) fn state_name(state: SagaState) -> &'static str {
     match state {
         SagaState::Done => "done",
         SagaState::GivenUp => "given-up",
@@ -154,23 +159,23 @@ pub(crate) fn state(state: SagaState) -> &'static str {
     }
 }
 
-fn action(action: &SagaAction) -> String {
+fn describe_action(action: &SagaAction) -> String {
     match action {
-        SagaAction::Approval(question) => format!("approval: {question}"),
+        SagaAction::Approval(prompt) => format!("approval: {prompt}"),
         SagaAction::Call(to) => format!("call {}:{}", to.service, to.path),
         SagaAction::Expect(kind) => format!("expect {kind}"),
         SagaAction::Publish(kind) => format!("publish {kind}"),
         SagaAction::Saga(name) => format!("saga {name}"),
-        SagaAction::Sleep(pause) => format!("sleep {}", humantime::format_duration(*pause)),
+        SagaAction::Sleep(duration) => format!("sleep {}", humantime::format_duration(*duration)),
         SagaAction::WaitFor(kind) => format!("wait for {kind}"),
     }
 }
 
 /// Why it is undone, given up or stuck, what was left out of it, or whom it waits for.
-fn why(id: &str, record: &Record) -> Option<String> {
-    let Record { definition, saga, told, .. } = record;
+fn explain_state(id: &str, record: &SagaRecord) -> Option<String> {
+    let SagaRecord { definition, saga, details, .. } = record;
     let name = |step: usize| definition.spec.steps[step].name.as_str();
-    let said = |step: usize| match &told[step].reason {
+    let reason_suffix = |step: usize| match &details[step].reason {
         Some(reason) => format!(": {reason}"),
         None => String::new(),
     };
@@ -181,28 +186,28 @@ fn why(id: &str, record: &Record) -> Option<String> {
         return Some(format!(
             "{} was refused, but an earlier attempt may have succeeded (`skip` the step if it did, `undo` the saga if not){}",
             name(pivot),
-            said(pivot)
+            reason_suffix(pivot)
         ));
     }
     if saga.state() == SagaState::Stuck {
         let entries = &saga.journal().steps;
         let step = entries.iter().position(StepEntry::is_stuck)?;
-        if definition.expects() {
+        if definition.is_expect_only() {
             let within = humantime::format_duration(definition.spec.deadline);
             let late = (0..entries.len()).filter(|step| entries[*step].is_stuck()).map(name);
             let late = late.collect::<Vec<_>>().join(" and ");
             return Some(format!("{late} did not come within {within}"));
         }
         let StepEntry { stage, failures, is_held, is_overdue, .. } = entries[step];
-        let what = if stage == StepStage::Undoing { "undoing " } else { "" };
-        let how = match (is_held, failures) {
-            (true, _) if record.child(id, step).is_some() => "waits for a decision".to_owned(),
+        let prefix = if stage == StepStage::Undoing { "undoing " } else { "" };
+        let problem = match (is_held, failures) {
+            (true, _) if record.child_id(id, step).is_some() => "waits for a decision".to_owned(),
             (true, _) => "was refused, and waits for a decision".to_owned(),
             (false, _) if is_overdue => {
                 let limit = humantime::format_duration(definition.spec.deadline);
                 match &definition.spec.steps[step].action {
-                    SagaAction::Approval(question) if stage == StepStage::Running => {
-                        format!("was not approved within {limit}: {question}")
+                    SagaAction::Approval(prompt) if stage == StepStage::Running => {
+                        format!("was not approved within {limit}: {prompt}")
                     }
                     SagaAction::WaitFor(kind) if stage == StepStage::Running => {
                         format!("received no {kind} event within {limit}")
@@ -213,14 +218,14 @@ fn why(id: &str, record: &Record) -> Option<String> {
             (false, 0) => "finds nobody".to_owned(),
             (false, failures) => format!("has failed {failures} times"),
         };
-        return Some(format!("{what}{} {how}{}", name(step), said(step)));
+        return Some(format!("{prefix}{} {problem}{}", name(step), reason_suffix(step)));
     }
     if saga.state() == SagaState::Running && saga.journal().abort_reason.is_none() {
-        let open =
-            (0..told.len()).filter(|step| saga.journal().steps[*step].stage == StepStage::Running);
+        let open = (0..details.len())
+            .filter(|step| saga.journal().steps[*step].stage == StepStage::Running);
         let waits = open.filter_map(|step| match &definition.spec.steps[step].action {
-            SagaAction::Approval(question) => Some(format!("{} asks: {question}", name(step))),
-            _ => Some(format!("{} waits for saga {}", name(step), record.child(id, step)?)),
+            SagaAction::Approval(prompt) => Some(format!("{} asks: {prompt}", name(step))),
+            _ => Some(format!("{} waits for saga {}", name(step), record.child_id(id, step)?)),
         });
         let waits = waits.collect::<Vec<_>>().join("; ");
         return (!waits.is_empty()).then_some(waits);
@@ -237,9 +242,9 @@ fn why(id: &str, record: &Record) -> Option<String> {
             let deadline = humantime::format_duration(definition.spec.deadline);
             format!("it was not done within {deadline}")
         }
-        AbortReason::Refused(step) => match &record.refusal {
-            Some(refusal) => format!("{} was refused: {refusal}", name(step)),
-            None => format!("{} was refused{}", name(step), said(step)),
+        AbortReason::Refused(step) => match &record.refused_reason {
+            Some(reason) => format!("{} was refused: {reason}", name(step)),
+            None => format!("{} was refused{}", name(step), reason_suffix(step)),
         },
         AbortReason::UndoRequested => "somebody had it undone".to_owned(),
     })

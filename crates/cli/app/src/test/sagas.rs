@@ -11,7 +11,7 @@ use synod_caller::ServiceClient;
 use synod_client::Client;
 use synod_operation::{Failure, FailureKind};
 use synod_rehearsal::difference;
-use synod_sagas::{Names, Tried, by_http, try_out};
+use synod_sagas::{IdMismatch, IdempotencyReport, check_idempotency, http_transport};
 use synod_spec::{App, Listener, SagaAction, SagaSpec};
 use synod_term::Terminal;
 use synod_text::did_you_mean;
@@ -58,7 +58,7 @@ pub(super) async fn are_safe(
     let known = addresses(&client.addresses(app).await);
     let address =
         move |_: &str, to: &Listener| known.get(&(to.service.clone(), to.port.clone())).copied();
-    let post = by_http(ServiceClient::new(Arc::new(address)));
+    let post = http_transport(ServiceClient::new(Arc::new(address)));
     let mut are_safe = true;
     terminal.say("the services do this for real, with the data that they have");
     for (saga, input) in sagas {
@@ -80,8 +80,8 @@ pub(super) async fn are_safe(
             .filter(|step| matches!(step.action, SagaAction::Call(_)) && step.undo.is_some())
             .map(|step| step.name.clone())
             .collect();
-        let Tried { harms, unseen, failed } =
-            try_out(app, saga, input, Arc::clone(&post), differ).await;
+        let IdempotencyReport { violations: harms, steps_without_id: unseen, failed } =
+            check_idempotency(app, saga, input, Arc::clone(&post), differ).await;
         for (step, how) in &harms {
             terminal.data(&format!("{name}: {step} {how}"))?;
         }
@@ -122,7 +122,7 @@ fn addresses(urls: &ServiceUrls) -> BTreeMap<(String, String), SocketAddr> {
     ports.collect()
 }
 
-fn differ(first: &[u8], second: &[u8]) -> Option<Names> {
+fn differ(first: &[u8], second: &[u8]) -> Option<IdMismatch> {
     let found = difference(first, second)?;
-    Some(Names { field: found.field, first: found.first, second: found.second })
+    Some(IdMismatch { field: found.field, first: found.first, second: found.second })
 }

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use synod_api::SagaDecision;
 use synod_cli_session::Session;
-use synod_sagas::Rejected;
+use synod_sagas::RejectedSaga;
 use synod_term::{Exit, Output};
 
 use crate::app_client::Asked;
@@ -20,7 +20,7 @@ pub(super) async fn decide(
         Output::Json => terminal.data(&serde_json::to_string_pretty(&report)?)?,
         Output::Table => report.decided.iter().try_for_each(|id| terminal.data(id))?,
     }
-    for Rejected { id, reason } in &report.rejected {
+    for RejectedSaga { id, reason } in &report.rejected {
         terminal.say(&format!("saga {id} is unchanged: {reason}"));
     }
     let decided = report.decided.len();

@@ -7,7 +7,7 @@ use synod_cli_session::Session;
 use synod_cli_session::log_lines::shown;
 use synod_correlate::printable;
 use synod_logs::{LogLine, LogQuery, LogReader};
-use synod_sagas::{StepView, View};
+use synod_sagas::{SagaView, StepView};
 use synod_term::{Cell, Table, Terminal, Tone, moment_ms};
 
 use super::json::compact;
@@ -31,7 +31,7 @@ fn took(from_ms: u64, to_ms: u64) -> String {
     humantime::format_duration(Duration::from_millis(to_ms.saturating_sub(from_ms))).to_string()
 }
 
-pub(super) fn table(sagas: Vec<View>, terminal: &Terminal) -> String {
+pub(super) fn table(sagas: Vec<SagaView>, terminal: &Terminal) -> String {
     let mut table = Table::new(["SAGA", "STATE", "SINCE", "TOOK", "STEP", "WHY"]);
     for saga in sagas {
         // Of one that has ended, the step that kept it from being done.
@@ -40,11 +40,11 @@ pub(super) fn table(sagas: Vec<View>, terminal: &Terminal) -> String {
             None => !is_over(&step.state),
         };
         let present = saga.steps.iter().find(is_present);
-        let took = saga.ended_ms.map(|ended_ms| took(saga.begun_ms, ended_ms));
+        let took = saga.ended_ms.map(|ended_ms| took(saga.started_ms, ended_ms));
         table.row([
             Cell::whole(saga.id),
             toned(&saga.state),
-            moment_ms(saga.begun_ms).into(),
+            moment_ms(saga.started_ms).into(),
             took.unwrap_or_default().into(),
             present.map_or("", |step| &*step.name).into(),
             saga.why.unwrap_or_default().into(),
@@ -59,13 +59,13 @@ fn is_over(state: &str) -> bool {
 }
 
 /// Returns the name of the step that was skipped most recently.
-pub(super) fn last_skipped(saga: &View) -> Option<&str> {
+pub(super) fn last_skipped(saga: &SagaView) -> Option<&str> {
     let skipped = saga.steps.iter().filter(|step| step.state == "skipped");
     skipped.max_by_key(|step| step.since_ms).map(|step| &*step.name)
 }
 
 /// All of it, with what services printed that names it.
-pub(super) async fn details(saga: &View, session: &Session, app: &str) -> Result<String> {
+pub(super) async fn details(saga: &SagaView, session: &Session, app: &str) -> Result<String> {
     let terminal = &session.terminal;
     let painted = terminal.for_data();
     let mut head = Table::new(["", ""]);
@@ -73,10 +73,10 @@ pub(super) async fn details(saga: &View, session: &Session, app: &str) -> Result
     row("saga", Cell::whole(&*saga.id));
     let why = saga.why.as_ref().map_or_else(String::new, |why| format!(": {why}"));
     row("state", format!("{}{why}", saga.state).into());
-    let ended = saga.ended_ms.map(|ended_ms| format!(", took {}", took(saga.begun_ms, ended_ms)));
-    row("began", (moment_ms(saga.begun_ms) + &ended.unwrap_or_default()).into());
+    let ended = saga.ended_ms.map(|ended_ms| format!(", took {}", took(saga.started_ms, ended_ms)));
+    row("began", (moment_ms(saga.started_ms) + &ended.unwrap_or_default()).into());
     if let Some(deadline_ms) = saga.deadline_ms {
-        let after = took(saga.begun_ms, deadline_ms);
+        let after = took(saga.started_ms, deadline_ms);
         row("deadline", format!("{}, after {after}", moment_ms(deadline_ms)).into());
     }
     row("input", printable(&compact(&saga.input), false).into());
@@ -92,7 +92,7 @@ pub(super) async fn details(saga: &View, session: &Session, app: &str) -> Result
     Ok(lines.join("\n"))
 }
 
-fn steps(saga: &View, terminal: &Terminal) -> Table<6> {
+fn steps(saga: &SagaView, terminal: &Terminal) -> Table<6> {
     let mut table = Table::new(["STEP", "STATE", "SINCE", "ASKED", "WHAT", "ANSWER"]);
     for step in &saga.steps {
         let mut said = step.reason.clone().unwrap_or_default();
@@ -100,12 +100,12 @@ fn steps(saga: &View, terminal: &Terminal) -> Table<6> {
             said += &format!("; again at {}", moment_ms(next_ms));
         }
         if said.is_empty() {
-            said = step.answer.as_deref().map_or_else(String::new, compact);
+            said = step.response.as_deref().map_or_else(String::new, compact);
         }
         table.row([
             Cell::whole(&*step.name),
             toned(&step.state),
-            step.begun_ms.map_or_else(String::new, |_| moment_ms(step.since_ms)).into(),
+            step.started_ms.map_or_else(String::new, |_| moment_ms(step.since_ms)).into(),
             step.attempts.to_string().into(),
             (&*step.action).into(),
             printable(&said, terminal.is_colored()).into(),
@@ -115,9 +115,9 @@ fn steps(saga: &View, terminal: &Terminal) -> Table<6> {
 }
 
 /// Lines of services that name the saga.
-async fn printed(saga: &View, session: &Session, app: &str) -> Result<Vec<String>> {
+async fn printed(saga: &SagaView, session: &Session, app: &str) -> Result<Vec<String>> {
     let reader = LogReader::new(session.data_dir.path());
-    let query = LogQuery { since_ms: Some(saga.begun_ms), ..LogQuery::new(app) };
+    let query = LogQuery { since_ms: Some(saga.started_ms), ..LogQuery::new(app) };
     let mut lines = reader.query(query).context("the logs cannot be read")?;
     let end_ms = saga.ended_ms.map_or(u64::MAX, |ended_ms| ended_ms + LINES_AFTER_MS);
     let mut found = Vec::new();

@@ -5,7 +5,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use synod_correlate::{between, details, names, plain};
 use synod_logs::LogQuery;
-use synod_sagas::{SagaError, Which};
+use synod_sagas::{SagaError, SagaFilter};
 use synod_sys::clock::now_us;
 use synod_text::truncate;
 
@@ -74,7 +74,8 @@ pub(super) async fn list(console: Console, frame: Frame) -> Page {
     let names = console.jobs.app(&frame.app).await?.sagas.into_keys().collect();
     let mut sagas = Vec::new();
     if let Some(keyspace) = console.keyspace(&frame.app).await? {
-        let which = Which { state: frame.owned("state"), saga: frame.owned("saga"), limit: LISTED };
+        let which =
+            SagaFilter { state: frame.owned("state"), saga: frame.owned("saga"), limit: LISTED };
         for saga in console.parts.sagas.list(keyspace, &which).await? {
             sagas.push(serde_json::from_str(saga.get())?);
         }
@@ -89,7 +90,7 @@ pub(super) async fn show(console: Console, mut frame: Frame) -> Page {
         .await?
         .ok_or_else(|| Trouble::not_found("This app has no sagas."))?;
     let saga: Saga = match console.parts.sagas.show(keyspace, frame.text("id")).await {
-        Err(error @ (SagaError::NotFound { .. } | SagaError::Gone { .. })) => {
+        Err(error @ (SagaError::NotFound { .. } | SagaError::Expired { .. })) => {
             return Err(Trouble::not_found(error.to_string()));
         }
         shown => serde_json::from_str(shown?.get())?,

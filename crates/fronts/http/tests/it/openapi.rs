@@ -255,7 +255,7 @@ impl<'a> Tour<'a> {
             Arc::new(move |_| Box::pin(std::future::ready(taken())));
         let mut deliveries = home.subscriptions.delivery_service("here", post);
         deliveries.extension =
-            home.sagas.conductor(Arc::new(|_, _, _| Box::pin(std::future::pending())));
+            home.sagas.orchestrator(Arc::new(|_, _, _| Box::pin(std::future::pending())));
         tokio::spawn(deliveries.run(home.tasks.child()));
         let mut tour = Self { contract, home, base: "/v1", token: SECRET.into(), programs: None };
         let surroundings = json!({ "environment": { "MODE": "slow" } });

@@ -151,7 +151,7 @@ impl<'a> Operation<'a> {
         for (status, description) in
             [(200, "The saga has ended."), (202, "The saga has not ended.")]
         {
-            self = self.json::<synod_sagas::View>(status);
+            self = self.json::<synod_sagas::SagaView>(status);
             self.response(status)["description"] = json!(description);
         }
         self

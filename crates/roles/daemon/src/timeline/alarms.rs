@@ -11,7 +11,7 @@ use synod_diagnosis::DiskFacts;
 use synod_events::AppKeyspaces;
 use synod_jobs::Jobs;
 use synod_proxy::View;
-use synod_sagas::{Sagas, Which};
+use synod_sagas::{SagaFilter, Sagas};
 use synod_telemetry::{Event, Telemetry};
 
 /// Disks, and how full apps are, tell nobody when they change.
@@ -65,9 +65,9 @@ impl Watched {
                 let text = "are nearly as many as fit; new ones will be refused".to_owned();
                 alarms.insert((Some(app.clone()), format!("the keys of {app}")), text);
             }
-            let which = Which { state: Some("stuck".into()), saga: None, limit: SAGAS_MAX };
+            let which = SagaFilter { state: Some("stuck".into()), saga: None, limit: SAGAS_MAX };
             for saga in self.sagas.list(keyspace, &which).await? {
-                let synod_sagas::View { id, why, .. } = synod_client::decode_saga(&saga)?;
+                let synod_sagas::SagaView { id, why, .. } = synod_client::decode_saga(&saga)?;
                 let why = why.map(|why| format!(": {why}")).unwrap_or_default();
                 alarms.insert((Some(app.clone()), format!("saga {id}")), format!("is stuck{why}"));
             }

@@ -7,10 +7,10 @@ use synod_spec::{SagaAction, SagaSpec};
 use synod_store::{KeyRange, KeyspaceId};
 
 use super::Sagas;
-use crate::definition::Definition;
+use crate::definition::SagaDefinition;
 use crate::error::SagaError;
 use crate::id;
-use crate::record::{ATTEMPTS, SAGAS, key};
+use crate::record::{MAX_WRITE_ATTEMPTS, SAGAS_PREFIX, key};
 
 impl Sagas {
     /// Has a saga, and those that it begins, take `call` and `undo` from the steps of the same names in the present
@@ -19,22 +19,23 @@ impl Sagas {
     /// # Errors
     /// When the manifest has no saga of its name, or the store fails.
     pub async fn renew(&self, app: &str, keyspace: KeyspaceId, id: &str) -> Result<(), SagaError> {
-        let manifest = self.manifests.of(app).await?;
-        let present = &manifest.app.sagas;
+        let manifest = self.manifests.get(app).await?;
+        let current = &manifest.app.sagas;
         let Some((_, record)) = self.read(keyspace, id).await? else { return Ok(()) };
-        let Definition { spec, nested, .. } = &*record.definition;
-        if !nested.keys().chain([&spec.name]).any(|name| present.contains_key(name)) {
+        let SagaDefinition { spec, nested, .. } = &*record.definition;
+        if !nested.keys().chain([&spec.name]).any(|name| current.contains_key(name)) {
             let reason = format!(
                 "the manifest has no saga {:?}; if it was renamed, put the name back and run `synod up` first",
                 spec.name
             );
-            return Err(SagaError::Misfit { reason });
+            return Err(SagaError::NotApplicable { reason });
         }
-        self.renew_one(keyspace, id, present).await?;
-        let below = KeyRange::prefix(key(&id::below(id)));
-        for kv in synod_controller::list(&*self.store, keyspace, &[below]).await?.kvs {
+        self.renew_one(keyspace, id, current).await?;
+        let nested_range = KeyRange::prefix(key(&id::nested_prefix(id)));
+        for kv in synod_controller::list(&*self.store, keyspace, &[nested_range]).await?.kvs {
             let key = kv.key.to_text_lossy();
-            self.renew_one(keyspace, key.strip_prefix(SAGAS).unwrap_or_default(), present).await?;
+            self.renew_one(keyspace, key.strip_prefix(SAGAS_PREFIX).unwrap_or_default(), current)
+                .await?;
         }
         Ok(())
     }
@@ -43,15 +44,15 @@ impl Sagas {
         &self,
         keyspace: KeyspaceId,
         id: &str,
-        present: &BTreeMap<String, SagaSpec>,
+        current: &BTreeMap<String, SagaSpec>,
     ) -> Result<(), SagaError> {
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_WRITE_ATTEMPTS {
             let Some((kv, mut record)) = self.read_for_update(keyspace, id).await? else {
                 return Ok(());
             };
-            let Definition { spec, nested, .. } = &*record.definition;
-            let nested = nested.iter().map(|(name, saga)| (name.clone(), renewed(saga, present)));
-            let definition = Definition::new(renewed(spec, present), &nested.collect());
+            let SagaDefinition { spec, nested, .. } = &*record.definition;
+            let nested = nested.iter().map(|(name, saga)| (name.clone(), renewed(saga, current)));
+            let definition = SagaDefinition::new(renewed(spec, current), &nested.collect());
             record.definition = Arc::new(definition);
             if self.replace(keyspace, id, kv.mod_revision, &record).await? {
                 return Ok(());
@@ -61,9 +62,9 @@ impl Sagas {
     }
 }
 
-fn renewed(saga: &SagaSpec, present: &BTreeMap<String, SagaSpec>) -> SagaSpec {
+fn renewed(saga: &SagaSpec, current: &BTreeMap<String, SagaSpec>) -> SagaSpec {
     let mut saga = saga.clone();
-    let steps = present.get(&saga.name).map_or(&[][..], |saga| &saga.steps);
+    let steps = current.get(&saga.name).map_or(&[][..], |saga| &saga.steps);
     for step in &mut saga.steps {
         let Some(new) = steps.iter().find(|new| new.name == step.name) else { continue };
         if let (SagaAction::Call(to), SagaAction::Call(new)) = (&mut step.action, &new.action) {

@@ -7,12 +7,12 @@ use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use synod_store::{KeyRange, KeyValue, KeyspaceId};
 
-use super::{Decision, Sagas};
-use crate::definition::Definitions;
+use super::{DecisionRequest, Sagas};
+use crate::definition::DefinitionCache;
 use crate::error::SagaError;
 use crate::id;
-use crate::record::{Record, SAGAS, key};
-use crate::restore::Restore;
+use crate::record::{SAGAS_PREFIX, SagaRecord, key};
+use crate::restore::RestoreMarker;
 
 /// Concurrent decisions share a commit.
 const CONCURRENCY: usize = 64;
@@ -34,13 +34,13 @@ pub struct RestoredReport {
     /// The ids of the sagas to which the decision was applied.
     pub decided: Vec<String>,
     /// The sagas to which it could not be applied.
-    pub rejected: Vec<Rejected>,
+    pub rejected: Vec<RejectedSaga>,
 }
 
 /// A saga to which a decision could not be applied.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "RejectedSaga"))]
-pub struct Rejected {
+pub struct RejectedSaga {
     pub id: String,
     pub reason: String,
 }
@@ -56,9 +56,9 @@ impl Sagas {
         decision: RestoredDecision,
     ) -> Result<RestoredReport, SagaError> {
         let decision = &match decision {
-            RestoredDecision::GiveUp => Decision::GiveUp,
-            RestoredDecision::Retry => Decision::Retry { step: None, input: None },
-            RestoredDecision::Undo => Decision::Undo,
+            RestoredDecision::GiveUp => DecisionRequest::GiveUp,
+            RestoredDecision::Retry => DecisionRequest::Retry { step: None, input: None },
+            RestoredDecision::Undo => DecisionRequest::Undo,
         };
         let mut results = stream::iter(self.restored_roots(keyspace, "").await?)
             .map(|id| async move { (self.decide(keyspace, &id, decision).await, id) })
@@ -67,7 +67,9 @@ impl Sagas {
         while let Some((result, id)) = results.next().await {
             match result {
                 Ok(()) => report.decided.push(id),
-                Err(SagaError::Misfit { reason }) => report.rejected.push(Rejected { id, reason }),
+                Err(SagaError::NotApplicable { reason }) => {
+                    report.rejected.push(RejectedSaga { id, reason })
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -80,11 +82,11 @@ impl Sagas {
         keyspace: KeyspaceId,
         id: &str,
     ) -> Result<(), SagaError> {
-        let retry = Decision::Retry { step: None, input: None };
-        for child in self.restored_roots(keyspace, &id::below(id)).await? {
+        let retry = DecisionRequest::Retry { step: None, input: None };
+        for child in self.restored_roots(keyspace, &id::nested_prefix(id)).await? {
             match Box::pin(self.decide(keyspace, &child, &retry)).await {
                 // A concurrent decision came first.
-                Ok(()) | Err(SagaError::Misfit { .. }) => {}
+                Ok(()) | Err(SagaError::NotApplicable { .. }) => {}
                 Err(error) => return Err(error),
             }
         }
@@ -100,11 +102,11 @@ impl Sagas {
         let found =
             synod_controller::list(&*self.store, keyspace, &[KeyRange::prefix(key(prefix))])
                 .await?;
-        let restore = Restore::read(&*self.store, keyspace).await?;
-        let (mut ids, mut definitions) = (BTreeSet::new(), Definitions::default());
+        let restore = RestoreMarker::read(&*self.store, keyspace).await?;
+        let (mut ids, mut definitions) = (BTreeSet::new(), DefinitionCache::default());
         for kv in &found.kvs {
-            let id = kv.key.to_text_lossy().split_off(SAGAS.len());
-            let mut record = Record::read(kv, &mut definitions)?;
+            let id = kv.key.to_text_lossy().split_off(SAGAS_PREFIX.len());
+            let mut record = SagaRecord::decode(kv, &mut definitions)?;
             restore.apply(&id, kv, &mut record);
             if record.saga.journal().is_restored {
                 ids.insert(id);
@@ -119,9 +121,9 @@ impl Sagas {
         &self,
         keyspace: KeyspaceId,
         id: &str,
-    ) -> Result<Option<(Arc<KeyValue>, Record)>, SagaError> {
+    ) -> Result<Option<(Arc<KeyValue>, SagaRecord)>, SagaError> {
         let Some((kv, mut record)) = self.read(keyspace, id).await? else { return Ok(None) };
-        Restore::read(&*self.store, keyspace).await?.apply(id, &kv, &mut record);
+        RestoreMarker::read(&*self.store, keyspace).await?.apply(id, &kv, &mut record);
         Ok(Some((kv, record)))
     }
 }

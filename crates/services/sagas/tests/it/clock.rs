@@ -4,10 +4,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use serde_json::json;
-use synod_sagas::Decision;
+use synod_sagas::DecisionRequest;
 use tokio::time::{Instant, sleep};
 
-use crate::world::World;
+use crate::test_app::SagaTestApp;
 
 const JUMPS_MS: [i64; 2] = [-3_600_000, 3_600_000];
 const SAGAS: &str = "
@@ -24,79 +24,79 @@ steps = [{ name = 'boss', approval = 'Ship it?' }, { name = 'pack', sleep = '5m'
 ";
 
 /// Checks that the sleep and the deadline of `slow.1` end on time.
-async fn check_durations(mut world: World, started: Instant) {
-    world.serve(&["/labels"]).await;
+async fn check_durations(mut app: SagaTestApp, started: Instant) {
+    app.serve(&["/labels"]).await;
     assert_eq!(started.elapsed().as_secs(), 300);
-    world.serve(&["/refunds"]).await;
+    app.serve(&["/refunds"]).await;
     assert_eq!(started.elapsed().as_secs(), 600);
-    let view = world.end("slow.1").await;
+    let view = app.wait_for_end("slow.1").await;
     let took_ms = view["ended_ms"].as_u64().unwrap() - view["begun_ms"].as_u64().unwrap();
     assert_eq!(took_ms / 1000, 600);
 }
 
-async fn start(world: &mut World) -> Instant {
+async fn start(app: &mut SagaTestApp) -> Instant {
     let started = Instant::now();
-    world.begin("slow", "1", json!(null)).await.unwrap();
-    world.serve(&["/charges"]).await;
+    app.start("slow", "1", json!(null)).await.unwrap();
+    app.serve(&["/charges"]).await;
     sleep(Duration::from_secs(100)).await;
     started
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_saga_that_starts_after_a_jump_has_its_full_deadline() {
+async fn saga_started_after_jump_has_full_deadline() {
     for jump_ms in JUMPS_MS {
-        let mut world = World::new(SAGAS).await;
-        world.is_quiet().await;
-        world.jump_ms.store(jump_ms, Ordering::Relaxed);
-        let started = start(&mut world).await;
-        check_durations(world, started).await;
+        let mut app = SagaTestApp::new(SAGAS).await;
+        app.assert_idle().await;
+        app.jump_ms.store(jump_ms, Ordering::Relaxed);
+        let started = start(&mut app).await;
+        check_durations(app, started).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_running_saga_keeps_its_sleep_and_deadline() {
+async fn jump_preserves_sleep_and_deadline() {
     for jump_ms in JUMPS_MS {
-        let mut world = World::new(SAGAS).await;
-        let started = start(&mut world).await;
-        world.jump_ms.store(jump_ms, Ordering::Relaxed);
-        check_durations(world, started).await;
+        let mut app = SagaTestApp::new(SAGAS).await;
+        let started = start(&mut app).await;
+        app.jump_ms.store(jump_ms, Ordering::Relaxed);
+        check_durations(app, started).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_jump_while_no_daemon_runs_changes_nothing() {
+async fn jump_during_downtime_preserves_durations() {
     for jump_ms in JUMPS_MS {
-        let mut world = World::new(SAGAS).await;
-        let started = start(&mut world).await;
-        let rest = world.crash().await;
-        rest.jump_ms.store(jump_ms, Ordering::Relaxed);
-        check_durations(World::over(rest, SAGAS).await, started).await;
+        let mut app = SagaTestApp::new(SAGAS).await;
+        let started = start(&mut app).await;
+        let stopped = app.crash().await;
+        stopped.jump_ms.store(jump_ms, Ordering::Relaxed);
+        check_durations(SagaTestApp::restart(stopped, SAGAS).await, started).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reboot_after_a_jump_changes_nothing() {
+async fn reboot_after_jump_preserves_durations() {
     for jump_ms in JUMPS_MS {
-        let mut world = World::new(SAGAS).await;
-        let started = start(&mut world).await;
-        world.jump_ms.store(jump_ms, Ordering::Relaxed);
+        let mut app = SagaTestApp::new(SAGAS).await;
+        let started = start(&mut app).await;
+        app.jump_ms.store(jump_ms, Ordering::Relaxed);
         sleep(Duration::from_secs(100)).await;
-        let mut rest = world.crash().await;
-        rest.boot += 1;
-        check_durations(World::over(rest, SAGAS).await, started).await;
+        let mut stopped = app.crash().await;
+        stopped.boot += 1;
+        check_durations(SagaTestApp::restart(stopped, SAGAS).await, started).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_decision_right_after_a_jump_is_in_time() {
+async fn decision_after_jump_preserves_durations() {
     for jump_ms in JUMPS_MS {
-        let mut world = World::new(SAGAS).await;
-        let id = world.begin("approved", "1", json!(null)).await.unwrap();
-        world.is_quiet().await;
-        world.jump_ms.store(jump_ms, Ordering::Relaxed);
+        let mut app = SagaTestApp::new(SAGAS).await;
+        let id = app.start("approved", "1", json!(null)).await.unwrap();
+        app.assert_idle().await;
+        app.jump_ms.store(jump_ms, Ordering::Relaxed);
         let approved = Instant::now();
-        world.decide(&id, Decision::Approve { step: None, answer: None }).await.unwrap();
-        assert_eq!(world.end(&id).await["state"], "done");
+        app.decide(&id, DecisionRequest::Approve { step: None, response: None }).await.unwrap();
+        assert_eq!(app.wait_for_end(&id).await["state"], "done");
         assert_eq!(approved.elapsed().as_secs(), 300);
     }
 }

@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use serde_json::json;
 use synod_caller::CallOutcome;
-use synod_sagas::Decision;
+use synod_sagas::DecisionRequest;
 use synod_testkit::{FaultyStore, WritePhase};
 
-use crate::world::{Asked, World, nth_saga_write};
+use crate::test_app::{PendingCall, SagaTestApp, nth_saga_write};
 
 const ID: &str = "story.1";
 
@@ -20,7 +20,7 @@ const CHAIN: &str = "[saga.story]\nsteps = [\n\
     { name = 'pay', call = 'payment:/pay', undo = 'payment:/pay/undo' },\n\
     { name = 'ship', call = 'shipping:/ship', pivot = true },\n\
     { name = 'tell', publish = 'story.told' }]";
-const BESIDE: &str = "[saga.story]\nsteps = [{ name = 'boss', approval = 'May we?' },\n\
+const PARALLEL: &str = "[saga.story]\nsteps = [{ name = 'boss', approval = 'May we?' },\n\
     { name = 'take', call = 'stock:/take', undo = 'stock:/take/undo', after = [] },\n\
     { name = 'ship', call = 'shipping:/ship', undo = 'shipping:/ship/undo', after = ['take'] },\n\
     { name = 'pay', call = 'payment:/pay', undo = 'payment:/pay/undo', after = ['take'] }]";
@@ -31,215 +31,258 @@ const NESTED: &str = "[saga.inner]\nsteps = [\n\
     { name = 'pay', call = 'payment:/pay', undo = 'payment:/pay/undo' }]";
 
 #[derive(Clone, Copy, Debug)]
-enum Fate {
+enum RequestFault {
     /// Nobody is there.
-    Absent,
+    Unavailable,
     /// The service is at it.
     Busy,
     /// It takes effect, and its answer is lost.
-    Mute,
+    ResponseLost,
     /// It is refused. The next one need not be.
     Refused,
     /// It arrives when the saga has ended.
-    Stray,
+    Delayed,
     /// The service does not let the caller in.
-    Unknown,
+    Unauthorized,
 }
 
 #[derive(Clone, Debug)]
-enum Mishap {
+enum DaemonFault {
     /// The daemon dies before or after a request takes effect.
     CrashAtCall(WritePhase),
     /// The daemon dies before or after a write.
     CrashAtWrite(WritePhase),
     /// People decide while a write is on its way.
-    Decided(WritePhase, Vec<Decision>),
+    ConcurrentDecisions(WritePhase, Vec<DecisionRequest>),
     /// A write fails, or its answer is lost.
-    Failure(WritePhase),
+    WriteFailure(WritePhase),
 }
 
 /// Services that follow `docs/sagas.md`.
 #[derive(Debug, Default)]
-struct Services {
+struct FakeServices {
     /// What becomes of the first requests for these paths.
-    fates: Vec<(&'static str, Fate)>,
+    faults: Vec<(&'static str, RequestFault)>,
     /// Whether a step stands; one that was undone stays so.
     rows: BTreeMap<String, bool>,
-    strays: Vec<String>,
+    delayed: Vec<String>,
     log: Vec<String>,
 }
 
-impl Services {
-    fn take(&mut self, path: &str) {
+impl FakeServices {
+    fn apply(&mut self, path: &str) {
         match path.strip_suffix("/undo") {
             Some(step) => drop(self.rows.insert(step.to_owned(), false)),
             None => drop(self.rows.entry(path.to_owned()).or_insert(true)),
         }
     }
 
-    fn serve(&mut self, asked: Asked) {
-        let path = asked.to.path.clone();
-        let place = self.fates.iter().position(|(known, _)| *known == path);
-        let fate = place.map(|place| self.fates.remove(place).1);
-        self.log.push(format!("{path} {fate:?}"));
+    fn serve(&mut self, request: PendingCall) {
+        let path = request.to.path.clone();
+        let index = self.faults.iter().position(|(known, _)| *known == path);
+        let fault = index.map(|index| self.faults.remove(index).1);
+        self.log.push(format!("{path} {fault:?}"));
         // A service that has done a step does not refuse it.
         let is_done = self.rows.get(&path) == Some(&true);
-        match fate {
-            Some(Fate::Absent) => {
-                asked.reply(CallOutcome::Unavailable { reason: "it is away".into() })
+        match fault {
+            Some(RequestFault::Unavailable) => {
+                request.finish_with(CallOutcome::Unavailable { reason: "it is away".into() })
             }
-            Some(Fate::Busy) => asked.answer(425, ""),
-            Some(Fate::Mute) => self.take(&path),
-            Some(Fate::Refused) if !is_done => asked.answer(409, ""),
-            Some(Fate::Stray) => self.strays.push(path),
-            Some(Fate::Unknown) => asked.answer(401, ""),
-            Some(Fate::Refused) | None => {
-                self.take(&path);
-                asked.answer(200, "");
+            Some(RequestFault::Busy) => request.respond(425, ""),
+            Some(RequestFault::ResponseLost) => self.apply(&path),
+            Some(RequestFault::Refused) if !is_done => request.respond(409, ""),
+            Some(RequestFault::Delayed) => self.delayed.push(path),
+            Some(RequestFault::Unauthorized) => request.respond(401, ""),
+            Some(RequestFault::Refused) | None => {
+                self.apply(&path);
+                request.respond(200, "");
             }
         }
     }
 }
 
 /// Runs a story with a mishap after so many writes or requests. False when it has not that many.
-async fn run(lines: &str, fates: &[(&'static str, Fate)], mishap: &Mishap, nth: usize) -> bool {
+async fn run(
+    manifest: &str,
+    request_faults: &[(&'static str, RequestFault)],
+    daemon_fault: &DaemonFault,
+    nth: usize,
+) -> bool {
     let store = FaultyStore::in_memory();
-    let mut world = World::on(Arc::clone(&store) as _, lines).await;
-    let mut services = Services { fates: fates.to_vec(), ..Services::default() };
-    world.begin("story", "1", json!(1)).await.unwrap();
-    let mut trap = match *mishap {
-        Mishap::CrashAtCall(_) => store.hold_txn(WritePhase::Before, nth_saga_write(usize::MAX)),
-        Mishap::CrashAtWrite(at) | Mishap::Decided(at, _) | Mishap::Failure(at) => {
-            store.hold_txn(at, nth_saga_write(nth))
+    let mut app = SagaTestApp::with_store(Arc::clone(&store) as _, manifest).await;
+    let mut services = FakeServices { faults: request_faults.to_vec(), ..FakeServices::default() };
+    app.start("story", "1", json!(1)).await.unwrap();
+    let mut held_write = match *daemon_fault {
+        DaemonFault::CrashAtCall(_) => {
+            store.hold_txn(WritePhase::Before, nth_saga_write(usize::MAX))
         }
+        DaemonFault::CrashAtWrite(phase)
+        | DaemonFault::ConcurrentDecisions(phase, _)
+        | DaemonFault::WriteFailure(phase) => store.hold_txn(phase, nth_saga_write(nth)),
     };
-    let (mut has_happened, mut calls, mut pauses) = (false, 0, 0);
+    let (mut is_injected, mut calls, mut idle_rounds) = (false, 0, 0);
     // The write of a daemon that died never returns.
-    let mut _dead = None;
+    let mut _abandoned_write = None;
     let end = loop {
-        let asked = tokio::select! {
+        let request = tokio::select! {
             biased;
-            held = &mut trap, if !has_happened => Err(held.expect("the store is there")),
-            asked = world.soon() => Ok(asked),
+            held = &mut held_write, if !is_injected => Err(held.expect("the store is there")),
+            request = app.try_next_request() => Ok(request),
         };
-        match (asked, mishap) {
-            (Err(held), Mishap::CrashAtWrite(_)) => {
-                (has_happened, _dead) = (true, Some(held));
-                world = World::over(world.crash().await, lines).await;
+        match (request, daemon_fault) {
+            (Err(held), DaemonFault::CrashAtWrite(_)) => {
+                (is_injected, _abandoned_write) = (true, Some(held));
+                app = SagaTestApp::restart(app.crash().await, manifest).await;
             }
-            (Err(held), Mishap::Decided(_, decisions)) => {
-                has_happened = true;
+            (Err(held), DaemonFault::ConcurrentDecisions(_, decisions)) => {
+                is_injected = true;
                 for decision in decisions {
                     // Not each one fits at each moment.
-                    let _ = world.decide(ID, decision.clone()).await;
+                    let _ = app.decide(ID, decision.clone()).await;
                 }
                 held.resume();
             }
-            (Err(_), _) => has_happened = true,
-            (Ok(Some(asked)), Mishap::CrashAtCall(at)) if calls == nth && !has_happened => {
-                has_happened = true;
-                if *at == WritePhase::After {
-                    services.take(&asked.to.path);
+            (Err(_), _) => is_injected = true,
+            (Ok(Some(request)), DaemonFault::CrashAtCall(phase))
+                if calls == nth && !is_injected =>
+            {
+                is_injected = true;
+                if *phase == WritePhase::After {
+                    services.apply(&request.to.path);
                 }
-                world = World::over(world.crash().await, lines).await;
+                app = SagaTestApp::restart(app.crash().await, manifest).await;
             }
-            (Ok(Some(asked)), _) => {
+            (Ok(Some(request)), _) => {
                 calls += 1;
-                services.serve(asked);
+                services.serve(request);
             }
             (Ok(None), _) => {
-                let view = world.show(ID).await;
-                pauses += 1;
-                if !view["ended_ms"].is_null() || pauses > 30 {
+                let view = app.show(ID).await;
+                idle_rounds += 1;
+                if !view["ended_ms"].is_null() || idle_rounds > 30 {
                     break view;
                 }
                 // Apart, since this write may be the one that is held.
-                let (sagas, keyspace) = (world.sagas.clone(), world.keyspace().await);
-                let approve = Decision::Approve { step: None, answer: None };
+                let (sagas, keyspace) = (app.sagas.clone(), app.keyspace().await);
+                let approve = DecisionRequest::Approve { step: None, response: None };
                 tokio::spawn(async move { sagas.decide(keyspace, ID, &approve).await });
             }
         }
     };
-    std::mem::take(&mut services.strays).iter().for_each(|path| services.take(path));
-    let case = format!("{mishap:?} at {nth}: {services:?}\n{end}");
-    let standing = services.rows.values().filter(|stands| **stands).count();
-    let told = world.kinds().await.iter().filter(|kind| *kind == "story.told").count();
+    std::mem::take(&mut services.delayed).iter().for_each(|path| services.apply(path));
+    let case = format!("{daemon_fault:?} at {nth}: {services:?}\n{end}");
+    let in_effect = services.rows.values().filter(|is_done| **is_done).count();
+    let published = app.event_types().await.iter().filter(|kind| *kind == "story.told").count();
     match end["state"].as_str().unwrap() {
-        "done" => assert_eq!((standing, told), (3, usize::from(lines == CHAIN)), "{case}"),
-        "undone" => assert_eq!((standing, told), (0, 0), "{case}"),
+        "done" => assert_eq!((in_effect, published), (3, usize::from(manifest == CHAIN)), "{case}"),
+        "undone" => assert_eq!((in_effect, published), (0, 0), "{case}"),
         // Past the pivot it can't be taken back.
-        "given-up" => assert!(lines == CHAIN && end["steps"][2]["state"] != "waiting", "{case}"),
+        "given-up" => assert!(manifest == CHAIN && end["steps"][2]["state"] != "waiting", "{case}"),
         _ => panic!("it has not ended: {case}"),
     }
-    assert_eq!(world.keys().await, Vec::<String>::new(), "{case}");
-    world.crash().await;
-    has_happened
+    assert_eq!(app.keys().await, Vec::<String>::new(), "{case}");
+    app.crash().await;
+    is_injected
 }
 
-async fn check(lines: &str, fates: &[(&'static str, Fate)]) {
+async fn check_all_fault_points(manifest: &str, request_faults: &[(&'static str, RequestFault)]) {
     let decisions = [
-        vec![Decision::Approve { step: None, answer: None }],
-        vec![Decision::GiveUp, Decision::Undo],
-        vec![Decision::Retry { step: None, input: None }],
-        vec![Decision::Undo],
+        vec![DecisionRequest::Approve { step: None, response: None }],
+        vec![DecisionRequest::GiveUp, DecisionRequest::Undo],
+        vec![DecisionRequest::Retry { step: None, input: None }],
+        vec![DecisionRequest::Undo],
     ];
-    for at in [WritePhase::Before, WritePhase::After] {
-        let decided = decisions.iter().map(|decisions| Mishap::Decided(at, decisions.clone()));
-        let others = [Mishap::CrashAtCall(at), Mishap::CrashAtWrite(at), Mishap::Failure(at)];
-        for mishap in others.into_iter().chain(decided) {
+    for phase in [WritePhase::Before, WritePhase::After] {
+        let decided = decisions
+            .iter()
+            .map(|decisions| DaemonFault::ConcurrentDecisions(phase, decisions.clone()));
+        let others = [
+            DaemonFault::CrashAtCall(phase),
+            DaemonFault::CrashAtWrite(phase),
+            DaemonFault::WriteFailure(phase),
+        ];
+        for daemon_fault in others.into_iter().chain(decided) {
             let mut nth = 0;
-            while run(lines, fates, &mishap, nth).await {
+            while run(manifest, request_faults, &daemon_fault, nth).await {
                 nth += 1;
             }
-            assert!(nth >= 2, "{mishap:?} happened {nth} times");
+            assert!(nth >= 2, "{daemon_fault:?} happened {nth} times");
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn s1_s2_a_step_that_comes_after_its_undo_does_nothing_at_each_crash_point() {
-    check(CHAIN, &[("/pay", Fate::Stray), ("/pay", Fate::Refused)]).await;
+async fn s1_s2_step_after_its_undo_has_no_effect() {
+    check_all_fault_points(
+        CHAIN,
+        &[("/pay", RequestFault::Delayed), ("/pay", RequestFault::Refused)],
+    )
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn s3_what_is_asked_twice_takes_effect_once_at_each_crash_point() {
-    check(CHAIN, &[("/take", Fate::Mute), ("/ship", Fate::Mute)]).await;
-    check(CHAIN, &[("/ship", Fate::Refused), ("/pay/undo", Fate::Mute)]).await;
+async fn s3_repeated_request_takes_effect_once() {
+    check_all_fault_points(
+        CHAIN,
+        &[("/take", RequestFault::ResponseLost), ("/ship", RequestFault::ResponseLost)],
+    )
+    .await;
+    check_all_fault_points(
+        CHAIN,
+        &[("/ship", RequestFault::Refused), ("/pay/undo", RequestFault::ResponseLost)],
+    )
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn s4_s5_s20_an_undo_is_asked_until_it_is_done_at_each_crash_point() {
-    let fails = ("/take/undo", Fate::Unknown);
-    check(CHAIN, &[("/pay", Fate::Refused), fails, fails, fails]).await;
+async fn s4_s5_s20_retries_undo_until_done() {
+    let fails = ("/take/undo", RequestFault::Unauthorized);
+    check_all_fault_points(CHAIN, &[("/pay", RequestFault::Refused), fails, fails, fails]).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn s6_a_refused_step_that_may_have_been_done_is_undone_at_each_crash_point() {
-    check(CHAIN, &[("/pay", Fate::Unknown), ("/pay", Fate::Refused)]).await;
+async fn s6_undoes_refused_step_in_doubt() {
+    check_all_fault_points(
+        CHAIN,
+        &[("/pay", RequestFault::Unauthorized), ("/pay", RequestFault::Refused)],
+    )
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn s7_what_runs_beside_a_refused_step_is_undone_at_each_crash_point() {
-    check(BESIDE, &[("/pay", Fate::Refused)]).await;
-    check(BESIDE, &[("/ship", Fate::Mute), ("/pay", Fate::Absent), ("/pay", Fate::Refused)]).await;
+async fn s7_undoes_steps_parallel_to_refused_step() {
+    check_all_fault_points(PARALLEL, &[("/pay", RequestFault::Refused)]).await;
+    check_all_fault_points(
+        PARALLEL,
+        &[
+            ("/ship", RequestFault::ResponseLost),
+            ("/pay", RequestFault::Unavailable),
+            ("/pay", RequestFault::Refused),
+        ],
+    )
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn s8_s12_no_answer_is_lost_at_each_crash_point() {
-    check(CHAIN, &[("/pay", Fate::Busy), ("/ship", Fate::Absent)]).await;
-    check(BESIDE, &[]).await;
+async fn s8_s12_loses_no_response() {
+    check_all_fault_points(
+        CHAIN,
+        &[("/pay", RequestFault::Busy), ("/ship", RequestFault::Unavailable)],
+    )
+    .await;
+    check_all_fault_points(PARALLEL, &[]).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn s9_the_deadline_has_all_undone_at_each_crash_point() {
-    let lines = BESIDE.replace("steps = [", "deadline = '1s'\nsteps = [");
-    let fails = ("/pay", Fate::Stray);
-    check(&lines, &[fails, fails, fails, fails]).await;
+async fn s9_deadline_undoes_all_steps() {
+    let manifest = PARALLEL.replace("steps = [", "deadline = '1s'\nsteps = [");
+    let fails = ("/pay", RequestFault::Delayed);
+    check_all_fault_points(&manifest, &[fails, fails, fails, fails]).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn s21_a_nested_saga_is_done_or_undone_with_its_parent_at_each_crash_point() {
-    check(NESTED, &[]).await;
-    check(NESTED, &[("/pay", Fate::Refused)]).await;
-    check(NESTED, &[("/ship", Fate::Refused)]).await;
+async fn s21_nested_saga_follows_parent() {
+    check_all_fault_points(NESTED, &[]).await;
+    check_all_fault_points(NESTED, &[("/pay", RequestFault::Refused)]).await;
+    check_all_fault_points(NESTED, &[("/ship", RequestFault::Refused)]).await;
 }

@@ -5,55 +5,55 @@ use std::time::Duration;
 use serde_json::json;
 use serde_json::value::RawValue;
 use synod_saga::STUCK_AFTER;
-use synod_sagas::{Begin, Decision, SagaError, What};
+use synod_sagas::{DecisionRequest, DefinitionSource, SagaError, StartRequest};
 use tokio::time::{Instant, sleep};
 
-use crate::world::{CHECKOUT, World, outline};
+use crate::test_app::{CHECKOUT, SagaTestApp, summarize};
 
 /// Restarts the daemon while the pivot of `checkout.7` is in flight.
-async fn interrupted_pivot() -> World {
-    let mut world = World::new(CHECKOUT).await;
-    world.begin("checkout", "7", json!(1)).await.unwrap();
-    world.serve(&["/reservations", "/charges"]).await;
-    let _in_flight = world.asks("/parcels").await;
-    let rest = world.crash().await;
+async fn interrupted_pivot() -> SagaTestApp {
+    let mut app = SagaTestApp::new(CHECKOUT).await;
+    app.start("checkout", "7", json!(1)).await.unwrap();
+    app.serve(&["/reservations", "/charges"]).await;
+    let _in_flight = app.expect_request("/parcels").await;
+    let stopped = app.crash().await;
     sleep(Duration::from_secs(10)).await;
-    World::over(rest, CHECKOUT).await
+    SagaTestApp::restart(stopped, CHECKOUT).await
 }
 
 #[tokio::test(start_paused = true)]
-async fn pivot_refused_after_an_unanswered_attempt_is_retried() {
-    let mut world = interrupted_pivot().await;
-    world.asks("/parcels").await.answer(409, "being processed");
-    world.serve(&["/parcels"]).await;
-    assert_eq!(world.end("checkout.7").await["state"], "done");
+async fn retries_pivot_refused_after_lost_response() {
+    let mut app = interrupted_pivot().await;
+    app.expect_request("/parcels").await.respond(409, "being processed");
+    app.serve(&["/parcels"]).await;
+    assert_eq!(app.wait_for_end("checkout.7").await["state"], "done");
 }
 
 #[tokio::test(start_paused = true)]
 async fn final_refusal_of_the_pivot_needs_no_operator() {
-    let mut world = interrupted_pivot().await;
-    world.asks("/parcels").await.answer(409, r#"{"final":false}"#);
-    world.asks("/parcels").await.answer(422, r#"{"detail":"no address","final":true}"#);
-    world.serve(&["/refunds", "/reservations/undo"]).await;
-    assert_eq!(world.end("checkout.7").await["state"], "undone");
+    let mut app = interrupted_pivot().await;
+    app.expect_request("/parcels").await.respond(409, r#"{"final":false}"#);
+    app.expect_request("/parcels").await.respond(422, r#"{"detail":"no address","final":true}"#);
+    app.serve(&["/refunds", "/reservations/undo"]).await;
+    assert_eq!(app.wait_for_end("checkout.7").await["state"], "undone");
 }
 
 #[tokio::test(start_paused = true)]
 async fn operator_confirms_a_lasting_refusal_of_the_pivot() {
-    let mut world = interrupted_pivot().await;
+    let mut app = interrupted_pivot().await;
     for _ in 0..STUCK_AFTER {
-        let request = world.asks("/parcels").await;
-        world.decide("checkout.7", Decision::Undo).await.unwrap_err();
-        request.answer(422, "no such address");
+        let request = app.expect_request("/parcels").await;
+        app.decide("checkout.7", DecisionRequest::Undo).await.unwrap_err();
+        request.respond(422, "no such address");
     }
     sleep(Duration::from_secs(3600)).await;
-    world.is_quiet().await;
-    let why = world.show("checkout.7").await["why"].to_string();
-    assert!(why.contains("an earlier attempt may have succeeded"), "{why}");
-    world.decide("checkout.7", Decision::Undo).await.unwrap();
-    world.serve(&["/refunds", "/reservations/undo"]).await;
+    app.assert_idle().await;
+    let reason = app.show("checkout.7").await["why"].to_string();
+    assert!(reason.contains("an earlier attempt may have succeeded"), "{reason}");
+    app.decide("checkout.7", DecisionRequest::Undo).await.unwrap();
+    app.serve(&["/refunds", "/reservations/undo"]).await;
     assert_eq!(
-        outline(&world.end("checkout.7").await),
+        summarize(&app.wait_for_end("checkout.7").await),
         "undone: reserve=undone pay=undone ship=refused"
     );
 }
@@ -61,98 +61,99 @@ async fn operator_confirms_a_lasting_refusal_of_the_pivot() {
 #[tokio::test(start_paused = true)]
 async fn queued_requests_are_dropped_when_no_longer_needed() {
     let short = CHECKOUT.replace("checkout]", "short]\ndeadline = '30s'");
-    let mut world = World::new(&format!("{CHECKOUT}\n{short}")).await;
+    let mut app = SagaTestApp::new(&format!("{CHECKOUT}\n{short}")).await;
     let mut in_flight = Vec::new();
     for key in 0..256 {
-        world.begin("checkout", &key.to_string(), json!(1)).await.unwrap();
-        in_flight.push(world.asks("/reservations").await);
+        app.start("checkout", &key.to_string(), json!(1)).await.unwrap();
+        in_flight.push(app.expect_request("/reservations").await);
     }
-    world.begin("short", "late", json!(1)).await.unwrap();
+    app.start("short", "late", json!(1)).await.unwrap();
     for key in ["given-up", "undone", "skipped", "wanted"] {
-        world.begin("checkout", key, json!(1)).await.unwrap();
+        app.start("checkout", key, json!(1)).await.unwrap();
     }
-    world.is_quiet().await;
-    world.decide("checkout.given-up", Decision::GiveUp).await.unwrap();
-    world.decide("checkout.undone", Decision::Undo).await.unwrap();
-    world.decide("checkout.skipped", Decision::Skip { step: None }).await.unwrap();
-    let _charge = world.asks("/charges").await;
-    world.is_quiet().await;
-    in_flight.into_iter().for_each(|request| request.answer(422, ""));
-    let next = world.asks("/reservations").await;
+    app.assert_idle().await;
+    app.decide("checkout.given-up", DecisionRequest::GiveUp).await.unwrap();
+    app.decide("checkout.undone", DecisionRequest::Undo).await.unwrap();
+    app.decide("checkout.skipped", DecisionRequest::Skip { step: None }).await.unwrap();
+    let _charge = app.expect_request("/charges").await;
+    app.assert_idle().await;
+    in_flight.into_iter().for_each(|request| request.respond(422, ""));
+    let next = app.expect_request("/reservations").await;
     assert_eq!(next.header("synod-saga"), "checkout.wanted");
-    world.is_quiet().await;
+    app.assert_idle().await;
     for id in ["checkout.undone", "short.late"] {
-        assert_eq!(world.stands(id).await, "undone: reserve=waiting pay=waiting ship=waiting");
+        assert_eq!(app.summary(id).await, "undone: reserve=waiting pay=waiting ship=waiting");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn undo_in_progress_for_longer_than_the_deadline_is_stuck_and_retried() {
-    let mut world = World::new(&CHECKOUT.replace("steps", "deadline = '5s'\nsteps")).await;
-    let id = world.begin("checkout", "7", json!(1)).await.unwrap();
-    world.serve(&["/reservations"]).await;
-    world.asks("/charges").await.answer(402, "");
+async fn slow_undo_is_stuck_and_retried() {
+    let mut app = SagaTestApp::new(&CHECKOUT.replace("steps", "deadline = '5s'\nsteps")).await;
+    let id = app.start("checkout", "7", json!(1)).await.unwrap();
+    app.serve(&["/reservations"]).await;
+    app.expect_request("/charges").await.respond(402, "");
     let start = Instant::now();
     for (seconds, state) in [(3, "running"), (8, "stuck")] {
         while start.elapsed() < Duration::from_secs(seconds) {
-            world.asks("/reservations/undo").await.answer(425, "");
+            app.expect_request("/reservations/undo").await.respond(425, "");
         }
-        assert_eq!(world.show(&id).await["state"], state);
+        assert_eq!(app.show(&id).await["state"], state);
     }
-    world.serve(&["/reservations/undo"]).await;
-    world.end(&id).await;
-    assert_eq!(world.kinds().await, ["synod.saga.stuck", "synod.saga.undone"]);
+    app.serve(&["/reservations/undo"]).await;
+    app.wait_for_end(&id).await;
+    assert_eq!(app.event_types().await, ["synod.saga.stuck", "synod.saga.undone"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn repeated_decision_without_a_step_changes_nothing() {
-    let lines =
+    let manifest =
         "[saga.ask]\nsteps = [{ name = 'a', approval = 'A?' }, { name = 'b', approval = 'B?' }]";
-    let mut world = World::new(lines).await;
-    let approve = |step| Decision::Approve { step, answer: None };
-    for (key, decision) in [("approved", approve(None)), ("skipped", Decision::Skip { step: None })]
+    let mut app = SagaTestApp::new(manifest).await;
+    let approve = |step| DecisionRequest::Approve { step, response: None };
+    for (key, decision) in
+        [("approved", approve(None)), ("skipped", DecisionRequest::Skip { step: None })]
     {
-        let id = world.begin("ask", key, json!(1)).await.unwrap();
-        world.is_quiet().await;
-        world.decide(&id, decision.clone()).await.unwrap();
-        world.is_quiet().await;
-        let error = world.decide(&id, decision).await.unwrap_err().to_string();
+        let id = app.start("ask", key, json!(1)).await.unwrap();
+        app.assert_idle().await;
+        app.decide(&id, decision.clone()).await.unwrap();
+        app.assert_idle().await;
+        let error = app.decide(&id, decision).await.unwrap_err().to_string();
         assert!(error.contains(&format!("already {key} step a")), "{error}");
-        world.decide(&id, approve(Some("b".into()))).await.unwrap();
-        assert_eq!(world.end(&id).await["state"], "done");
+        app.decide(&id, approve(Some("b".into()))).await.unwrap();
+        assert_eq!(app.wait_for_end(&id).await["state"], "done");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn inputs_are_compared_by_value_with_exact_numbers() {
-    let mut world = World::new(CHECKOUT).await;
-    let (sagas, keyspace) = (world.sagas.clone(), world.keyspace().await);
-    let begin = |input: &str| {
-        let (what, key) = (What::Named("checkout".into()), Some("7".into()));
+    let mut app = SagaTestApp::new(CHECKOUT).await;
+    let (sagas, keyspace) = (app.sagas.clone(), app.keyspace().await);
+    let start = |input: &str| {
+        let (source, key) = (DefinitionSource::Named("checkout".into()), Some("7".into()));
         let input = RawValue::from_string(input.into()).unwrap();
-        sagas.begin("shop", keyspace, Begin { what, key, input })
+        sagas.start("shop", keyspace, StartRequest { source, key, input })
     };
     let check = async || {
-        begin(r#"{"to":"ann","wei":100000000000000000001}"#).await.unwrap();
-        begin(r#"{ "wei": 100000000000000000001, "to": "ann" }"#).await.unwrap();
-        let other = begin(r#"{"to":"ann","wei":100000000000000000002}"#).await;
-        assert!(matches!(other, Err(SagaError::Reused { .. })), "{other:?}");
+        start(r#"{"to":"ann","wei":100000000000000000001}"#).await.unwrap();
+        start(r#"{ "wei": 100000000000000000001, "to": "ann" }"#).await.unwrap();
+        let other = start(r#"{"to":"ann","wei":100000000000000000002}"#).await;
+        assert!(matches!(other, Err(SagaError::KeyReused { .. })), "{other:?}");
     };
     check().await;
-    world.serve(&["/reservations", "/charges", "/parcels"]).await;
-    world.end("checkout.7").await;
+    app.serve(&["/reservations", "/charges", "/parcels"]).await;
+    app.wait_for_end("checkout.7").await;
     check().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn approval_long_after_the_previous_one_needs_no_step() {
-    let lines =
+async fn later_approval_needs_no_step_name() {
+    let manifest =
         "[saga.a]\nsteps = [{ name = 'one', approval = '?' }, { name = 'two', approval = '?' }]";
-    let world = World::new(lines).await;
-    let id = world.begin("a", "1", json!(1)).await.unwrap();
+    let app = SagaTestApp::new(manifest).await;
+    let id = app.start("a", "1", json!(1)).await.unwrap();
     for seconds in [1, 400] {
         sleep(Duration::from_secs(seconds)).await;
-        world.decide(&id, Decision::Approve { step: None, answer: None }).await.unwrap();
+        app.decide(&id, DecisionRequest::Approve { step: None, response: None }).await.unwrap();
     }
-    assert_eq!(world.end(&id).await["state"], "done");
+    assert_eq!(app.wait_for_end(&id).await["state"], "done");
 }

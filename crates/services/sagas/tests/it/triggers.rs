@@ -8,11 +8,11 @@ use serde_json::json;
 use synod_controller::{FIRST_FORMAT, encode, list};
 use synod_events::{AppKeyspaces, CloudEvent, last_position};
 use synod_keyspace::{Command, RequestOrigin};
-use synod_sagas::Decision;
+use synod_sagas::DecisionRequest;
 use synod_store::{Append, DeleteRange, KeyRange, KeyspaceId, Op, Position, Put, Store, Txn};
 use tokio::time::sleep;
 
-use crate::world::{CHECKOUT, World};
+use crate::test_app::{CHECKOUT, SagaTestApp};
 
 const BILL: &str =
     "[saga.bill]\non = 'placed'\nsteps = [{ name = 'pay', call = 'payment:/old' }]\n";
@@ -23,14 +23,14 @@ const NESTED: &str = "[events]\nkeep_count = 1\n\
     [saga.order]\nsteps = [{ name = 'bill', saga = 'bill' }, { name = 'boss', approval = 'Ok?' }]";
 
 /// The app's keyspace, which stays usable while no daemon runs.
-struct Storage {
+struct AppStorage {
     store: Arc<dyn Store>,
     keyspace: KeyspaceId,
 }
 
-impl Storage {
-    async fn of(world: &World) -> Self {
-        Self { store: Arc::clone(&world.store), keyspace: world.keyspace().await }
+impl AppStorage {
+    async fn new(app: &SagaTestApp) -> Self {
+        Self { store: Arc::clone(&app.store), keyspace: app.keyspace().await }
     }
 
     async fn apply(&self, command: Command) {
@@ -53,7 +53,7 @@ impl Storage {
         }
     }
 
-    async fn hold(&self) -> Option<String> {
+    async fn retention_hold(&self) -> Option<String> {
         let range = [KeyRange::key("retention-holds/triggers")];
         let found = list(&*self.store, self.keyspace, &range).await.unwrap();
         found.kvs.first().map(|kv| kv.value.to_text_lossy())
@@ -68,11 +68,11 @@ impl Storage {
 }
 
 /// Responds to all calls until none comes. Returns `SAGA PATH` for each, and checks that none is repeated.
-async fn calls(world: &mut World) -> BTreeSet<String> {
+async fn serve_all(app: &mut SagaTestApp) -> BTreeSet<String> {
     let mut calls = BTreeSet::new();
-    while let Some(call) = world.soon().await {
+    while let Some(call) = app.try_next_request().await {
         assert!(calls.insert(format!("{} {}", call.header("synod-saga"), call.to.path)));
-        call.answer(200, "");
+        call.respond(200, "");
     }
     calls
 }
@@ -82,161 +82,165 @@ fn old_calls(positions: impl Iterator<Item = u64>) -> BTreeSet<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_backlog_starts_its_old_saga_once_after_a_rename_a_removal_or_a_new_type() {
+async fn backlog_uses_old_definition_after_manifest_change() {
     let new = BILL.replace("/old", "/new");
-    for (lines, later) in [
+    for (manifest, later) in [
         (new.replace("bill", "billing"), Some("billing")),
         (new.replace("placed", "paid"), None),
         (String::new(), None),
     ] {
-        let world = World::new(BILL).await;
-        world.is_heard().await;
-        let (storage, sagas) = (Storage::of(&world).await, world.sagas.clone());
-        let rest = world.crash().await;
+        let app = SagaTestApp::new(BILL).await;
+        app.wait_for_triggers().await;
+        let (storage, sagas) = (AppStorage::new(&app).await, app.sagas.clone());
+        let stopped = app.crash().await;
         storage.publish(150).await;
         let backlog = sagas.backlog(storage.keyspace).await.unwrap();
         assert_eq!((backlog.events["bill"], backlog.is_partial), (150, false));
-        let mut world = World::over(rest, &lines).await;
-        world.sagas.sync_triggers("shop", storage.keyspace).await.unwrap();
+        let mut app = SagaTestApp::restart(stopped, &manifest).await;
+        app.sagas.sync_triggers("shop", storage.keyspace).await.unwrap();
         storage.publish(1).await;
         let mut expected = old_calls(1..=150);
         expected.extend(later.map(|name| format!("{name}.~151 /new")));
-        assert_eq!(calls(&mut world).await, expected);
-        assert_eq!(storage.hold().await.is_none(), lines.is_empty());
-        World::over(world.crash().await, &lines).await.is_quiet().await;
+        assert_eq!(serve_all(&mut app).await, expected);
+        assert_eq!(storage.retention_hold().await.is_none(), manifest.is_empty());
+        SagaTestApp::restart(app.crash().await, &manifest).await.assert_idle().await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_backlog_starts_many_sagas_per_commit() {
-    let lines = BILL.replace("call = 'payment:/old'", "approval = 'Ok?'");
-    let world = World::new(&lines).await;
-    world.is_heard().await;
-    let storage = Storage::of(&world).await;
-    let rest = world.crash().await;
+async fn backlog_starts_many_sagas_per_commit() {
+    let manifest = BILL.replace("call = 'payment:/old'", "approval = 'Ok?'");
+    let app = SagaTestApp::new(&manifest).await;
+    app.wait_for_triggers().await;
+    let storage = AppStorage::new(&app).await;
+    let stopped = app.crash().await;
     storage.publish(300).await;
-    let world = World::over(rest, &lines).await;
-    world.is_there("bill.~300").await;
-    let found = list(&*world.store, storage.keyspace, &[KeyRange::prefix("sagas/")]).await.unwrap();
+    let app = SagaTestApp::restart(stopped, &manifest).await;
+    app.wait_until_started("bill.~300").await;
+    let found = list(&*app.store, storage.keyspace, &[KeyRange::prefix("sagas/")]).await.unwrap();
     let commits: BTreeSet<_> = found.kvs.iter().map(|kv| kv.create_revision).collect();
     assert_eq!((found.kvs.len(), commits.len()), (300, 3));
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outdated_checkpoint_of_the_previous_release_starts_nothing_twice() {
-    let mut world = World::new(BILL).await;
-    world.is_heard().await;
-    let storage = Storage::of(&world).await;
+async fn stale_legacy_checkpoint_starts_nothing_twice() {
+    let mut app = SagaTestApp::new(BILL).await;
+    app.wait_for_triggers().await;
+    let storage = AppStorage::new(&app).await;
     storage.publish(2).await;
-    assert_eq!(calls(&mut world).await, old_calls(1..=2));
-    let rest = world.crash().await;
+    assert_eq!(serve_all(&mut app).await, old_calls(1..=2));
+    let stopped = app.crash().await;
     let old = json!({ "to": 0, "from": { "bill": 0 }, "on": { "bill": "placed" } });
     let put = Put::new(storage.keyspace, "sagas-heard", encode(FIRST_FORMAT, &old).unwrap());
     storage.write(Op::Put(put)).await;
     storage.publish(2).await;
-    assert_eq!(calls(&mut World::over(rest, BILL).await).await, old_calls(5..=6));
+    assert_eq!(serve_all(&mut SagaTestApp::restart(stopped, BILL).await).await, old_calls(5..=6));
 }
 
 #[tokio::test(start_paused = true)]
-async fn starts_wait_for_space_across_restarts_and_hold_their_events() {
-    let mut world = World::new(BILL).await;
-    world.is_heard().await;
-    let storage = Storage::of(&world).await;
-    let free = AppKeyspaces::free_bytes(&*world.store, storage.keyspace).await.unwrap();
+async fn starts_wait_for_space_and_hold_events() {
+    let mut app = SagaTestApp::new(BILL).await;
+    app.wait_for_triggers().await;
+    let storage = AppStorage::new(&app).await;
+    let free = AppKeyspaces::free_bytes(&*app.store, storage.keyspace).await.unwrap();
     storage.write(Op::Put(Put::new(storage.keyspace, "filler", vec![0_u8; free as usize]))).await;
     storage.publish(3).await;
     for _ in 0..2 {
-        world.is_quiet().await;
-        world = World::over(world.crash().await, &BILL.replace("bill", "billing")).await;
+        app.assert_idle().await;
+        app = SagaTestApp::restart(app.crash().await, &BILL.replace("bill", "billing")).await;
     }
-    assert!(world.sagas.counts(storage.keyspace).await.unwrap().are_starts_paused);
-    assert_eq!(storage.hold().await.as_deref(), Some("0"));
+    assert!(app.sagas.counts(storage.keyspace).await.unwrap().are_starts_paused);
+    assert_eq!(storage.retention_hold().await.as_deref(), Some("0"));
     storage.delete("filler").await;
-    assert_eq!(calls(&mut world).await, old_calls(1..=3));
-    assert!(!world.sagas.counts(storage.keyspace).await.unwrap().are_starts_paused);
-    assert_eq!(storage.hold().await.as_deref(), Some("6"), "it passes the end events too");
+    assert_eq!(serve_all(&mut app).await, old_calls(1..=3));
+    assert!(!app.sagas.counts(storage.keyspace).await.unwrap().are_starts_paused);
+    assert_eq!(
+        storage.retention_hold().await.as_deref(),
+        Some("6"),
+        "it passes the end events too"
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn sagas_finish_and_are_undone_in_a_full_keyspace() {
     for (decision, undos, state) in [
-        (Decision::Approve { step: None, answer: None }, &[][..], "done"),
-        (Decision::Refuse { step: None, reason: None }, &["/refunds"], "undone"),
-        (Decision::Undo, &["/refunds"], "undone"),
-        (Decision::GiveUp, &[], "given-up"),
+        (DecisionRequest::Approve { step: None, response: None }, &[][..], "done"),
+        (DecisionRequest::Refuse { step: None, reason: None }, &["/refunds"], "undone"),
+        (DecisionRequest::Undo, &["/refunds"], "undone"),
+        (DecisionRequest::GiveUp, &[], "given-up"),
     ] {
-        let mut world = World::new(NESTED).await;
-        let storage = Storage::of(&world).await;
-        let id = world.begin("order", "1", json!(1)).await.unwrap();
+        let mut app = SagaTestApp::new(NESTED).await;
+        let storage = AppStorage::new(&app).await;
+        let id = app.start("order", "1", json!(1)).await.unwrap();
         storage.exhaust_quota().await;
-        world.serve(&["/charges"]).await;
-        world.is_quiet().await;
+        app.serve(&["/charges"]).await;
+        app.assert_idle().await;
         storage.exhaust_quota().await;
-        world.decide(&id, decision).await.unwrap();
-        world.serve(undos).await;
-        assert_eq!(world.end(&id).await["state"], state);
+        app.decide(&id, decision).await.unwrap();
+        app.serve(undos).await;
+        assert_eq!(app.wait_for_end(&id).await["state"], state);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn nested_sagas_are_undone_after_retention_removed_their_ends() {
+async fn undoes_nested_sagas_after_retention() {
     for is_upgraded in [false, true] {
-        let mut world = World::new(NESTED).await;
-        let storage = Storage::of(&world).await;
-        let id = world.begin("order", "1", json!(1)).await.unwrap();
-        world.serve(&["/charges"]).await;
-        world.is_quiet().await;
+        let mut app = SagaTestApp::new(NESTED).await;
+        let storage = AppStorage::new(&app).await;
+        let id = app.start("order", "1", json!(1)).await.unwrap();
+        app.serve(&["/charges"]).await;
+        app.assert_idle().await;
         if is_upgraded {
             storage.delete("nested-ends/").await;
-            world = World::over(world.crash().await, NESTED).await;
-            world.is_quiet().await;
+            app = SagaTestApp::restart(app.crash().await, NESTED).await;
+            app.assert_idle().await;
         }
         storage.publish(1).await;
         let (keyspace, from, below) = (storage.keyspace, Position::ZERO, Position::new(3));
         storage.apply(Command::DropRecords { keyspace, from, below, bytes: 0 }).await;
-        world.decide(&id, Decision::Undo).await.unwrap();
-        world.serve(&["/refunds"]).await;
-        assert_eq!(world.end(&id).await["state"], "undone");
-        assert!(!world.keys().await.iter().any(|key| key.starts_with("nested-ends/")));
+        app.decide(&id, DecisionRequest::Undo).await.unwrap();
+        app.serve(&["/refunds"]).await;
+        assert_eq!(app.wait_for_end(&id).await["state"], "undone");
+        assert!(!app.keys().await.iter().any(|key| key.starts_with("nested-ends/")));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn end_events_that_clients_publish_are_not_listed_and_end_no_saga() {
-    let mut world = World::new(CHECKOUT).await;
-    let id = world.begin("checkout", "1", json!(1)).await.unwrap();
-    world.publish("synod.saga.done", &id, json!({})).await;
-    world.serve(&["/reservations", "/charges", "/parcels"]).await;
-    world.end(&id).await;
-    world.publish("synod.saga.undone", &id, json!({ "id": id, "state": "undone" })).await;
-    world.publish("synod.saga.done", "checkout.2", json!({})).await;
-    assert_eq!(world.list(None).await, ["checkout.1 done"]);
-    assert_eq!(world.show(&id).await["state"], "done");
+async fn ignores_end_events_published_by_clients() {
+    let mut app = SagaTestApp::new(CHECKOUT).await;
+    let id = app.start("checkout", "1", json!(1)).await.unwrap();
+    app.publish("synod.saga.done", &id, json!({})).await;
+    app.serve(&["/reservations", "/charges", "/parcels"]).await;
+    app.wait_for_end(&id).await;
+    app.publish("synod.saga.undone", &id, json!({ "id": id, "state": "undone" })).await;
+    app.publish("synod.saga.done", "checkout.2", json!({})).await;
+    assert_eq!(app.list(None).await, ["checkout.1 done"]);
+    assert_eq!(app.show(&id).await["state"], "done");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_running_saga_needs_the_services_that_would_undo_its_nested_sagas() {
-    let mut world = World::new(NESTED).await;
-    let keyspace = world.keyspace().await;
-    world.begin("order", "1", json!(1)).await.unwrap();
-    world.serve(&["/charges"]).await;
+async fn needed_services_include_nested_undos() {
+    let mut app = SagaTestApp::new(NESTED).await;
+    let keyspace = app.keyspace().await;
+    app.start("order", "1", json!(1)).await.unwrap();
+    app.serve(&["/charges"]).await;
     sleep(Duration::from_secs(1)).await;
-    assert_eq!(world.sagas.counts(keyspace).await.unwrap().running, 1);
-    let running = world.sagas.running(keyspace).await.unwrap();
+    assert_eq!(app.sagas.counts(keyspace).await.unwrap().running, 1);
+    let running = app.sagas.running(keyspace).await.unwrap();
     assert_eq!(running[0].services, BTreeSet::from(["payment".to_owned()]));
 }
 
 #[tokio::test(start_paused = true)]
 async fn progress_is_written_without_the_definitions() {
-    let mut world = World::new(BILL).await;
-    world.is_quiet().await;
-    let storage = Storage::of(&world).await;
+    let mut app = SagaTestApp::new(BILL).await;
+    app.assert_idle().await;
+    let storage = AppStorage::new(&app).await;
     let read = async || {
         list(&*storage.store, storage.keyspace, &[KeyRange::prefix("sagas-")]).await.unwrap().kvs
     };
     let before = read().await;
     storage.publish(1).await;
-    world.serve(&["/old"]).await;
+    app.serve(&["/old"]).await;
     let written: Vec<_> = read().await.into_iter().filter(|kv| !before.contains(kv)).collect();
     assert_eq!(written.len(), 1);
     assert!(!written[0].value.to_text_lossy().contains("/old"));

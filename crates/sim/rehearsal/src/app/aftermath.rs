@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use synod_client::Client;
 use synod_events::{DeadLetter, DeliveryFailure, SubscriptionStatus};
 use synod_operation::Interrupts;
-use synod_sagas::{StepView, View};
+use synod_sagas::{SagaView, StepView};
 use synod_spec::{App, Listener, SagaAction, SagaStep};
 use tokio::time::{Instant, sleep};
 
@@ -107,7 +107,7 @@ impl<'a> Aftermath<'a> {
         Ok(left)
     }
 
-    fn judge_saga(&mut self, saga: &View, left: &mut Left) {
+    fn judge_saga(&mut self, saga: &SagaView, left: &mut Left) {
         let steps: Vec<&StepView> = saga.steps.iter().filter(|step| is_under_way(step)).collect();
         let failing: Vec<&StepView> =
             steps.iter().copied().filter(|step| self.has_failed_again(saga, step)).collect();
@@ -141,14 +141,14 @@ impl<'a> Aftermath<'a> {
         self.add(stuck, left);
     }
 
-    fn has_failed_again(&mut self, saga: &View, step: &StepView) -> bool {
+    fn has_failed_again(&mut self, saga: &SagaView, step: &StepView) -> bool {
         let key = (saga.id.clone(), step.name.clone());
         let (attempts, next_ms) = *self.first.entry(key).or_insert((step.attempts, step.next_ms));
         step.attempts > attempts && step.next_ms.is_some() && step.next_ms != next_ms
     }
 
     /// Whether a step may end while it is watched, without a person or an event.
-    fn goes_on(&self, saga: &View, step: &StepView) -> bool {
+    fn goes_on(&self, saga: &SagaView, step: &StepView) -> bool {
         let is_soon = |from_ms: u64, time| from_ms.saturating_add(millis(time)) < self.until_ms;
         let (verb, rest) = step.action.split_once(' ').unwrap_or_default();
         match verb {
@@ -159,7 +159,7 @@ impl<'a> Aftermath<'a> {
             // It is stuck when its time is over.
             "expect" => {
                 let spec = self.app.sagas.get(&saga.saga);
-                spec.is_some_and(|spec| is_soon(saga.begun_ms, spec.deadline))
+                spec.is_some_and(|spec| is_soon(saga.started_ms, spec.deadline))
             }
             "sleep" => {
                 humantime::parse_duration(rest).is_ok_and(|time| is_soon(step.since_ms, time))
@@ -169,7 +169,7 @@ impl<'a> Aftermath<'a> {
     }
 
     /// Whom the manifest names for what a step does now.
-    fn called(&self, saga: &View, step: &StepView) -> Option<&'a Listener> {
+    fn called(&self, saga: &SagaView, step: &StepView) -> Option<&'a Listener> {
         let steps = &self.app.sagas.get(&saga.saga)?.steps;
         match steps.iter().find(|spec| spec.name == step.name)? {
             SagaStep { undo, .. } if step.state == "undoing" => undo.as_ref(),

@@ -1,10 +1,10 @@
-//! An app's sagas. A saga is returned as the JSON of a [`synod_sagas::View`], which `--output json` prints.
+//! An app's sagas. A saga is returned as the JSON of a [`synod_sagas::SagaView`], which `--output json` prints.
 
 use anyhow::{Context, Result};
 use http::Method;
 use serde_json::value::RawValue;
 use synod_api::{SagaDecision, SagaDecisionDetails, SagaList, SagaListParams, SagaWaitParams};
-use synod_sagas::{RestoredReport, View};
+use synod_sagas::{RestoredReport, SagaView};
 
 use super::{AppClient, ResponseFuture, with_query};
 use crate::escaped;
@@ -46,7 +46,11 @@ impl<'a> AppClient<'a> {
     }
 
     /// Lists and decodes the sagas in one state.
-    pub fn list_sagas_in_state(self, state: &str, limit: usize) -> ResponseFuture<'a, Vec<View>> {
+    pub fn list_sagas_in_state(
+        self,
+        state: &str,
+        limit: usize,
+    ) -> ResponseFuture<'a, Vec<SagaView>> {
         let params =
             SagaListParams { state: Some(state.to_owned()), saga: None, limit: Some(limit) };
         Box::pin(async move {
@@ -55,6 +59,6 @@ impl<'a> AppClient<'a> {
     }
 }
 
-pub fn decode_saga(json: &RawValue) -> Result<View> {
+pub fn decode_saga(json: &RawValue) -> Result<SagaView> {
     serde_json::from_slice(json.get().as_bytes()).context("the saga is not understood")
 }

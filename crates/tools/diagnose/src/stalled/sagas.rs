@@ -2,7 +2,7 @@
 
 use synod_client::Client;
 use synod_diagnosis::{Cause, Reason};
-use synod_sagas::View;
+use synod_sagas::SagaView;
 
 /// So many are named of each app.
 const NAMED_MAX: usize = 5;
@@ -22,7 +22,7 @@ pub(super) async fn stuck(client: &Client, app: &str) -> Vec<Cause> {
 }
 
 /// Either all of `sagas` are restored, or none is.
-fn cause(app: &str, sagas: &[View], is_partial: bool) -> Option<Cause> {
+fn cause(app: &str, sagas: &[SagaView], is_partial: bool) -> Option<Cause> {
     let (state, remedy) = if sagas.first()?.restored {
         ("stuck after a restore", RESTORED_REMEDY)
     } else {
@@ -34,7 +34,7 @@ fn cause(app: &str, sagas: &[View], is_partial: bool) -> Option<Cause> {
         1 => "a saga that is".to_owned(),
         count => format!("{count} sagas that are"),
     };
-    let reason = |View { id, why, restored, .. }: &View| Reason {
+    let reason = |SagaView { id, why, restored, .. }: &SagaView| Reason {
         text: match why {
             _ if *restored => format!("{id} may have continued or finished after the backup"),
             Some(why) => format!("{id}: {why}"),

@@ -15,19 +15,19 @@ use synod_store::{
 };
 
 use super::Sagas;
-use crate::definition::Definitions;
-use crate::ended::{self, KINDS};
+use crate::definition::DefinitionCache;
+use crate::end_event::{self, EVENT_TYPE_PREFIX};
 use crate::error::SagaError;
-use crate::record::{Record, SAGAS, STUCK, key};
-use crate::view::View;
+use crate::record::{SAGAS_PREFIX, STUCK_PREFIX, SagaRecord, key};
+use crate::view::SagaView;
 
 const PAGE_BYTES: usize = 256 << 10;
 /// So many events are looked at together, and so many times. Who publishes much has few ends of sagas among them.
-const WINDOW: u64 = 1000;
-const WINDOWS_MAX: usize = 50;
+const SCAN_WINDOW: u64 = 1000;
+const MAX_SCAN_WINDOWS: usize = 50;
 
 #[derive(Clone, Debug, Default)]
-pub struct Which {
+pub struct SagaFilter {
     /// Those in this state alone.
     pub state: Option<String>,
     /// Those of this name alone.
@@ -36,8 +36,8 @@ pub struct Which {
     pub limit: usize,
 }
 
-impl Which {
-    fn wants(&self, state: &str, saga: &str) -> bool {
+impl SagaFilter {
+    fn matches(&self, state: &str, saga: &str) -> bool {
         self.state.as_ref().is_none_or(|wanted| wanted == state)
             && self.saga.as_ref().is_none_or(|wanted| wanted == saga)
     }
@@ -45,11 +45,11 @@ impl Which {
 
 /// Whether a saga is among the stuck ones. One that somebody has decided about while the app was down may be marked and go
 /// on, or be stuck without a mark.
-fn is_listed_first(record: &Record, view: &View) -> bool {
-    record.is_marked && view.state == "stuck"
+fn is_listed_first(record: &SagaRecord, view: &SagaView) -> bool {
+    record.is_marked_stuck && view.state == "stuck"
 }
 
-fn begin_after(range: &mut KeyRange, last: &KeyValue) {
+fn start_after(range: &mut KeyRange, last: &KeyValue) {
     if let KeyRange::Span(first, _) = range {
         *first = [&*last.key, &[0]].concat().into();
     }
@@ -64,24 +64,24 @@ impl Sagas {
     pub fn list<'a>(
         &'a self,
         keyspace: KeyspaceId,
-        which: &'a Which,
+        filter: &'a SagaFilter,
     ) -> BoxFuture<'a, Result<Vec<Box<RawValue>>, SagaError>> {
         Box::pin(async move {
-            let mut found = Vec::new();
-            if which.state.as_deref().is_none_or(|state| state == "stuck") {
-                self.add_stuck(keyspace, which, &mut found).await?;
+            let mut views = Vec::new();
+            if filter.state.as_deref().is_none_or(|state| state == "stuck") {
+                self.add_stuck(keyspace, filter, &mut views).await?;
             }
-            if which.state.as_deref().is_none_or(|state| state == "running") {
-                self.add_running(keyspace, which, &mut found).await?;
+            if filter.state.as_deref().is_none_or(|state| state == "running") {
+                self.add_running(keyspace, filter, &mut views).await?;
             }
-            if which
+            if filter
                 .state
                 .as_deref()
                 .is_none_or(|state| matches!(state, "done" | "given-up" | "undone"))
             {
-                self.add_ended(keyspace, which, &mut found).await?;
+                self.add_ended(keyspace, filter, &mut views).await?;
             }
-            Ok(found)
+            Ok(views)
         })
     }
 
@@ -99,26 +99,26 @@ impl Sagas {
     async fn add_stuck(
         &self,
         keyspace: KeyspaceId,
-        which: &Which,
-        found: &mut Vec<Box<RawValue>>,
+        filter: &SagaFilter,
+        views: &mut Vec<Box<RawValue>>,
     ) -> Result<(), SagaError> {
-        let mut range = KeyRange::prefix(STUCK);
-        while found.len() < which.limit {
-            let page = self.range(keyspace, range.clone(), which.limit).await?;
+        let mut range = KeyRange::prefix(STUCK_PREFIX);
+        while views.len() < filter.limit {
+            let page = self.range(keyspace, range.clone(), filter.limit).await?;
             let Some(last) = page.last() else { break };
             for kv in &page {
                 let key = kv.key.to_text_lossy();
-                let id = key.strip_prefix(STUCK).unwrap_or_default();
+                let id = key.strip_prefix(STUCK_PREFIX).unwrap_or_default();
                 let Some((_, record)) = self.read(keyspace, id).await? else { continue };
-                let view = View::new(id, &record, None);
-                if is_listed_first(&record, &view) && which.wants(&view.state, &view.saga) {
-                    found.push(view.to_json());
+                let view = SagaView::new(id, &record, None);
+                if is_listed_first(&record, &view) && filter.matches(&view.state, &view.saga) {
+                    views.push(view.to_json());
                 }
-                if found.len() >= which.limit {
+                if views.len() >= filter.limit {
                     break;
                 }
             }
-            begin_after(&mut range, last);
+            start_after(&mut range, last);
         }
         Ok(())
     }
@@ -126,23 +126,28 @@ impl Sagas {
     async fn add_running(
         &self,
         keyspace: KeyspaceId,
-        which: &Which,
-        found: &mut Vec<Box<RawValue>>,
+        filter: &SagaFilter,
+        views: &mut Vec<Box<RawValue>>,
     ) -> Result<(), SagaError> {
-        let (mut range, mut definitions) = (KeyRange::prefix(SAGAS), Definitions::default());
-        while found.len() < which.limit {
-            let page = self.range(keyspace, range.clone(), which.limit).await?;
+        let (mut range, mut definitions) =
+            (KeyRange::prefix(SAGAS_PREFIX), DefinitionCache::default());
+        while views.len() < filter.limit {
+            let page = self.range(keyspace, range.clone(), filter.limit).await?;
             let Some(last) = page.last() else { break };
             for kv in &page {
-                let record = Record::read(kv, &mut definitions)?;
+                let record = SagaRecord::decode(kv, &mut definitions)?;
                 let key = kv.key.to_text_lossy();
-                let view = View::new(key.strip_prefix(SAGAS).unwrap_or_default(), &record, None);
-                let is_new = !is_listed_first(&record, &view) && found.len() < which.limit;
-                if is_new && which.wants(&view.state, &view.saga) {
-                    found.push(view.to_json());
+                let view = SagaView::new(
+                    key.strip_prefix(SAGAS_PREFIX).unwrap_or_default(),
+                    &record,
+                    None,
+                );
+                let is_new = !is_listed_first(&record, &view) && views.len() < filter.limit;
+                if is_new && filter.matches(&view.state, &view.saga) {
+                    views.push(view.to_json());
                 }
             }
-            begin_after(&mut range, last);
+            start_after(&mut range, last);
         }
         Ok(())
     }
@@ -150,41 +155,43 @@ impl Sagas {
     async fn add_ended(
         &self,
         keyspace: KeyspaceId,
-        which: &Which,
-        found: &mut Vec<Box<RawValue>>,
+        filter: &SagaFilter,
+        views: &mut Vec<Box<RawValue>>,
     ) -> Result<(), SagaError> {
         let mut end = last_position(&*self.store, keyspace).await?.get();
         // A saga that is taken back runs again, and ends again. Its last end counts.
         let mut seen = BTreeSet::new();
-        for _ in 0..WINDOWS_MAX {
-            if found.len() >= which.limit {
+        for _ in 0..MAX_SCAN_WINDOWS {
+            if views.len() >= filter.limit {
                 break;
             }
             end = position_at_or_before(&*self.store, keyspace, end).await?;
-            let begin = end.saturating_sub(WINDOW);
-            let events = self.events(keyspace, begin, end).await?;
+            let start = end.saturating_sub(SCAN_WINDOW);
+            let events = self.events(keyspace, start, end).await?;
             for record in events.iter().rev() {
                 let kind = String::from_utf8_lossy(&record.record.kind);
-                let Some(state) = kind.strip_prefix(KINDS).filter(|state| *state != "stuck") else {
+                let Some(state) =
+                    kind.strip_prefix(EVENT_TYPE_PREFIX).filter(|state| *state != "stuck")
+                else {
                     continue;
                 };
                 let Ok(event) = CloudEvent::from_record(record) else { continue };
                 let saga = event.source().rsplit('/').next().unwrap_or_default();
                 let Some(id) = event.attribute("correlationid") else { continue };
                 // Clients can publish the type, but cannot write to the saga's stream.
-                if *record.stream == *ended::stream(&id).as_bytes()
+                if *record.stream == *end_event::stream(&id).as_bytes()
                     && let EventData::Json(view) = event.data()
                     && seen.insert(id.to_string())
-                    && which.wants(state, saga)
+                    && filter.matches(state, saga)
                     && self.range(keyspace, KeyRange::key(key(&id)), 1).await?.is_empty()
                 {
-                    found.push(view.clone());
+                    views.push(view.clone());
                 }
-                if found.len() >= which.limit {
+                if views.len() >= filter.limit {
                     return Ok(());
                 }
             }
-            end = begin;
+            end = start;
             if end == 0 {
                 break;
             }
@@ -196,10 +203,10 @@ impl Sagas {
     async fn events(
         &self,
         keyspace: KeyspaceId,
-        begin: u64,
+        start: u64,
         end: u64,
     ) -> Result<Vec<Arc<StoredRecord>>, StoreError> {
-        let (mut after, mut events) = (Position::new(begin), Vec::new());
+        let (mut after, mut events) = (Position::new(start), Vec::new());
         while after.get() < end {
             let (pick, wait) = (RecordSelector::After(after), Duration::ZERO);
             let request = RecordsRequest { keyspace, selector: pick, bytes_max: PAGE_BYTES, wait };
@@ -207,7 +214,9 @@ impl Sagas {
                 Ok(page) if page.records.is_empty() => break,
                 Ok(page) => {
                     after = page.next;
-                    events.extend(page.records.into_iter().filter(|one| one.position.get() <= end));
+                    events.extend(
+                        page.records.into_iter().filter(|record| record.position.get() <= end),
+                    );
                 }
                 Err(StoreError::Rejected(Refused::RecordsDropped { oldest })) => {
                     after = Position::new(oldest.get() - 1);

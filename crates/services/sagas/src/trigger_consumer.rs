@@ -29,32 +29,39 @@ use tokio::time::{Instant, sleep};
 
 use crate::clock::SagaClock;
 use crate::error::SagaError;
-use checkpoint::Checkpoint;
-use starts::Start;
+use checkpoint::TriggerCheckpoint;
+use starts::TriggeredStart;
 
 const PAGE_BYTES: usize = 256 << 10;
 /// How long a read waits for new events.
-const WAIT: Duration = Duration::from_secs(60);
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the checkpoint may lag behind events that start nothing. Retention waits for the checkpoint.
 const SAVE_DELAY: Duration = Duration::from_secs(1);
 /// How often a full keyspace is checked for space.
 const SPACE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Starts the sagas of one app.
-pub(crate) struct Herald {
+pub(crate) struct TriggerConsumer {
     store: Arc<dyn Store>,
     app: watch::Receiver<Arc<App>>,
-    name: String,
+    app_name: String,
     keyspace: KeyspaceId,
     clock: SagaClock,
-    ends: Tasks,
+    tasks: Tasks,
 }
 
-impl Herald {
+impl TriggerConsumer {
     pub(crate) fn new(store: Arc<dyn Store>, resident: &LocalApp, clock: SagaClock) -> Self {
         let app = resident.app.clone();
-        let name = app.borrow().name.clone();
-        Self { store, app, name, keyspace: resident.keyspace, clock, ends: resident.tasks.child() }
+        let app_name = app.borrow().name.clone();
+        Self {
+            store,
+            app,
+            app_name,
+            keyspace: resident.keyspace,
+            clock,
+            tasks: resident.tasks.child(),
+        }
     }
 
     /// Runs until the app or the daemon ends.
@@ -65,10 +72,10 @@ impl Herald {
             apps.mark_unchanged();
             tokio::select! {
                 biased;
-                () = self.ends.cancelled() => return,
+                () = self.tasks.cancelled() => return,
                 changed = apps.changed() => if changed.is_err() { return },
                 never = &mut backfill => match never {},
-                never = self.serve() => match never {},
+                never = self.consume_with_retry() => match never {},
             }
         }
     }
@@ -81,36 +88,41 @@ impl Herald {
         while has_retention
             && let Err(error) = backfill::copy_nested_ends(&*self.store, self.keyspace).await
         {
-            tracing::warn!(app = self.name, %error, "cannot copy the ends of nested sagas; retrying");
+            tracing::warn!(app = self.app_name, %error, "cannot copy the ends of nested sagas; retrying");
             backoff.wait().await;
         }
         future::pending().await
     }
 
-    async fn serve(&self) -> Infallible {
+    async fn consume_with_retry(&self) -> Infallible {
         let mut backoff = StoreBackoff::default();
         loop {
-            if let Err(error) = self.follow().await {
-                tracing::warn!(app = self.name, %error, "cannot start sagas from events; retrying");
+            if let Err(error) = self.consume().await {
+                tracing::warn!(app = self.app_name, %error, "cannot start sagas from events; retrying");
                 backoff.wait().await;
             }
         }
     }
 
     /// Processes events from the stored checkpoint on. Returns when another writer has changed the checkpoint.
-    async fn follow(&self) -> Result<(), SagaError> {
-        let mut checkpoint = checkpoint::sync(&self.store, &self.name, self.keyspace).await?;
+    async fn consume(&self) -> Result<(), SagaError> {
+        let mut checkpoint = checkpoint::sync(&self.store, &self.app_name, self.keyspace).await?;
         let triggers = checkpoint.parse()?;
-        let (mut after, mut saved) = (checkpoint.triggers.to, Instant::now());
+        let (mut after, mut saved_at) = (checkpoint.triggers.processed_through, Instant::now());
         while !checkpoint.triggers.is_empty() {
-            let wait = if after > checkpoint.triggers.to { SAVE_DELAY } else { WAIT };
+            let wait = if after > checkpoint.triggers.processed_through {
+                SAVE_DELAY
+            } else {
+                LONG_POLL_TIMEOUT
+            };
             let page = self.read(after, wait).await?;
             after = page.next.get();
             let starts = starts::find(&triggers, &page.records);
-            let is_late = after > checkpoint.triggers.to && saved.elapsed() >= SAVE_DELAY;
+            let is_save_due =
+                after > checkpoint.triggers.processed_through && saved_at.elapsed() >= SAVE_DELAY;
             let is_committed = if !starts.is_empty() {
                 self.start_all(&mut checkpoint, &starts, after).await?
-            } else if is_late || checkpoint.triggers.expires_at(after) {
+            } else if is_save_due || checkpoint.triggers.expires_at(after) {
                 self.commit(&mut checkpoint, Vec::new(), after).await?
             } else {
                 continue;
@@ -118,7 +130,7 @@ impl Herald {
             if !is_committed {
                 return Ok(());
             }
-            saved = Instant::now();
+            saved_at = Instant::now();
         }
         future::pending().await
     }
@@ -130,7 +142,7 @@ impl Herald {
             match self.store.records(request, Consistency::Linearizable).await {
                 Err(Error::Rejected(Refused::RecordsDropped { oldest })) => {
                     tracing::warn!(
-                        app = self.name,
+                        app = self.app_name,
                         first = after + 1,
                         last = oldest.get() - 1,
                         "retention removed the events at these positions before they could start \
@@ -146,18 +158,18 @@ impl Herald {
     /// Starts the sagas of the events up to position `last`, waiting for space. Returns false after a conflict.
     async fn start_all(
         &self,
-        checkpoint: &mut Checkpoint,
-        mut left: &[Start],
+        checkpoint: &mut TriggerCheckpoint,
+        mut remaining: &[TriggeredStart],
         last: u64,
     ) -> Result<bool, Error> {
-        while let Some(next) = left.first() {
+        while let Some(next) = remaining.first() {
             let free_bytes = AppKeyspaces::free_bytes(&*self.store, self.keyspace).await?;
-            let ops = starts::batch(left, self.keyspace, free_bytes, self.clock.now());
-            left = &left[ops.len()..];
+            let ops = starts::batch(remaining, self.keyspace, free_bytes, self.clock.now());
+            remaining = &remaining[ops.len()..];
             let is_committed = if ops.is_empty() {
                 self.pause(checkpoint, next).await?
             } else {
-                let to = left.first().map_or(last, |start| start.event.position.get() - 1);
+                let to = remaining.first().map_or(last, |start| start.event.position.get() - 1);
                 self.commit(checkpoint, ops, to).await?
             };
             if !is_committed {
@@ -168,7 +180,11 @@ impl Herald {
     }
 
     /// Records that `next` waits for space, and sleeps until the next check. Returns false after a conflict.
-    async fn pause(&self, checkpoint: &mut Checkpoint, next: &Start) -> Result<bool, Error> {
+    async fn pause(
+        &self,
+        checkpoint: &mut TriggerCheckpoint,
+        next: &TriggeredStart,
+    ) -> Result<bool, Error> {
         if !checkpoint.triggers.is_paused {
             let (mut triggers, position) = (checkpoint.triggers.clone(), next.event.position.get());
             triggers.advance(position - 1);
@@ -177,7 +193,7 @@ impl Herald {
                 return Ok(false);
             }
             tracing::warn!(
-                app = self.name,
+                app = self.app_name,
                 saga = next.definition.spec.name,
                 position,
                 "the app's storage is full, so events from this position on wait to start their \
@@ -191,7 +207,7 @@ impl Herald {
     /// Commits a batch of starts and advances the checkpoint to position `to`. Returns false after a conflict.
     async fn commit(
         &self,
-        checkpoint: &mut Checkpoint,
+        checkpoint: &mut TriggerCheckpoint,
         ops: Vec<Op>,
         to: u64,
     ) -> Result<bool, Error> {

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use synod_saga::{AbortReason, StepStage};
 
-const STAGES: [(StepStage, &str); 9] = [
+const STAGE_NAMES: [(StepStage, &str); 9] = [
     (StepStage::Done, "done"),
     (StepStage::Unknown, "unknown"),
     (StepStage::Running, "running"),
@@ -15,27 +15,27 @@ const STAGES: [(StepStage, &str); 9] = [
     (StepStage::Waiting, "waiting"),
 ];
 
-pub(crate) fn word(stage: StepStage) -> &'static str {
-    let found = STAGES.iter().find(|(known, _)| *known == stage);
+pub(crate) fn stage_name(stage: StepStage) -> &'static str {
+    let found = STAGE_NAMES.iter().find(|(known, _)| *known == stage);
     found.expect("each stage has a word").1
 }
 
 /// How far a step is, as a word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "&'static str")]
-pub(crate) struct StageForm(pub(crate) StepStage);
+pub(crate) struct StageRepr(pub(crate) StepStage);
 
-impl From<StageForm> for &'static str {
-    fn from(StageForm(stage): StageForm) -> Self {
-        word(stage)
+impl From<StageRepr> for &'static str {
+    fn from(StageRepr(stage): StageRepr) -> Self {
+        stage_name(stage)
     }
 }
 
-impl TryFrom<String> for StageForm {
+impl TryFrom<String> for StageRepr {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
-        let found = STAGES.iter().find(|(_, word)| *word == text);
+        let found = STAGE_NAMES.iter().find(|(_, name)| *name == text);
         found
             .map(|(stage, _)| Self(*stage))
             .ok_or_else(|| format!("{text:?} is no stage of a step"))
@@ -45,7 +45,7 @@ impl TryFrom<String> for StageForm {
 /// Why a saga is undone, or goes on no more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum TurnForm {
+pub(crate) enum AbortReasonRepr {
     #[serde(rename = "given-up")]
     GivenUp,
     Late,
@@ -53,9 +53,9 @@ pub(crate) enum TurnForm {
     Wanted,
 }
 
-impl From<AbortReason> for TurnForm {
-    fn from(turn: AbortReason) -> Self {
-        match turn {
+impl From<AbortReason> for AbortReasonRepr {
+    fn from(reason: AbortReason) -> Self {
+        match reason {
             AbortReason::GivenUp => Self::GivenUp,
             AbortReason::DeadlineExceeded => Self::Late,
             AbortReason::Refused(step) => Self::Refused(step),
@@ -64,13 +64,13 @@ impl From<AbortReason> for TurnForm {
     }
 }
 
-impl From<TurnForm> for AbortReason {
-    fn from(form: TurnForm) -> Self {
-        match form {
-            TurnForm::GivenUp => Self::GivenUp,
-            TurnForm::Late => Self::DeadlineExceeded,
-            TurnForm::Refused(step) => Self::Refused(step),
-            TurnForm::Wanted => Self::UndoRequested,
+impl From<AbortReasonRepr> for AbortReason {
+    fn from(repr: AbortReasonRepr) -> Self {
+        match repr {
+            AbortReasonRepr::GivenUp => Self::GivenUp,
+            AbortReasonRepr::Late => Self::DeadlineExceeded,
+            AbortReasonRepr::Refused(step) => Self::Refused(step),
+            AbortReasonRepr::Wanted => Self::UndoRequested,
         }
     }
 }
@@ -80,20 +80,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_word_is_read_as_it_was_written() {
-        for (stage, word) in STAGES {
-            let json = serde_json::to_string(&StageForm(stage)).unwrap();
-            assert_eq!(json, format!("{word:?}"));
-            assert_eq!(serde_json::from_str::<StageForm>(&json).unwrap(), StageForm(stage));
+    fn names_round_trip() {
+        for (stage, name) in STAGE_NAMES {
+            let json = serde_json::to_string(&StageRepr(stage)).unwrap();
+            assert_eq!(json, format!("{name:?}"));
+            assert_eq!(serde_json::from_str::<StageRepr>(&json).unwrap(), StageRepr(stage));
         }
-        for (turn, text) in [
+        for (reason, text) in [
             (AbortReason::GivenUp, r#""given-up""#),
             (AbortReason::DeadlineExceeded, r#""late""#),
             (AbortReason::Refused(2), r#"{"refused":2}"#),
             (AbortReason::UndoRequested, r#""wanted""#),
         ] {
-            assert_eq!(serde_json::to_string(&TurnForm::from(turn)).unwrap(), text);
-            assert_eq!(AbortReason::from(serde_json::from_str::<TurnForm>(text).unwrap()), turn);
+            assert_eq!(serde_json::to_string(&AbortReasonRepr::from(reason)).unwrap(), text);
+            assert_eq!(
+                AbortReason::from(serde_json::from_str::<AbortReasonRepr>(text).unwrap()),
+                reason
+            );
         }
     }
 }

@@ -14,14 +14,14 @@ use synod_store::{
 };
 
 use crate::id;
-use crate::record::Record;
+use crate::record::SagaRecord;
 
 const PAGE_BYTES: usize = 256 << 10;
 /// How long the store is asked to wait for news.
-const WAIT: Duration = Duration::from_secs(60);
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Reads what comes after a position, as soon as there is something.
-pub(crate) async fn read(
+pub(crate) async fn read_events(
     store: Arc<dyn Store>,
     keyspace: KeyspaceId,
     mut after: Position,
@@ -29,9 +29,10 @@ pub(crate) async fn read(
     let mut backoff = StoreBackoff::default();
     loop {
         let (pick, bytes_max) = (RecordSelector::After(after), PAGE_BYTES);
-        let request = RecordsRequest { keyspace, selector: pick, bytes_max, wait: WAIT };
+        let request =
+            RecordsRequest { keyspace, selector: pick, bytes_max, wait: LONG_POLL_TIMEOUT };
         match store.records(request, Consistency::Linearizable).await {
-            Ok(found) => return found,
+            Ok(response) => return response,
             Err(Error::Rejected(Refused::RecordsDropped { oldest })) => {
                 after = Position::new(oldest.get() - 1);
             }
@@ -45,7 +46,7 @@ pub(crate) async fn read(
 
 /// Which sagas expect events that need not name them.
 #[derive(Debug, Default)]
-pub(crate) struct Expected {
+pub(crate) struct EventMatcher {
     /// Every type that a saga has waited for. Events of other types are not decoded.
     kinds: BTreeSet<Vec<u8>>,
     /// The names of sagas, by the types that they expect.
@@ -54,19 +55,19 @@ pub(crate) struct Expected {
     aliases: BTreeSet<(String, Arc<str>)>,
 }
 
-impl Expected {
+impl EventMatcher {
     /// A saga runs.
-    pub(crate) fn add(&mut self, id: &Arc<str>, record: &Record) {
+    pub(crate) fn add(&mut self, id: &Arc<str>, record: &SagaRecord) {
         let definition = &record.definition;
-        self.kinds.extend(definition.awaits().map(|(_, kind)| kind.as_bytes().to_vec()));
-        for (_, kind) in definition.awaits().filter(|_| definition.expects()) {
+        self.kinds.extend(definition.awaited_events().map(|(_, kind)| kind.as_bytes().to_vec()));
+        for (_, kind) in definition.awaited_events().filter(|_| definition.is_expect_only()) {
             self.names.entry(kind.to_owned()).or_default().insert(definition.spec.name.clone());
         }
         self.aliases.extend(alias(id, record));
     }
 
     /// It runs no more.
-    pub(crate) fn remove(&mut self, id: &Arc<str>, record: &Record) {
+    pub(crate) fn remove(&mut self, id: &Arc<str>, record: &SagaRecord) {
         if let Some(alias) = alias(id, record) {
             self.aliases.remove(&alias);
         }
@@ -83,7 +84,7 @@ impl Expected {
 
     /// The sagas that an event may be for: the one that its attribute `correlationid` names, and those that expect such an
     /// event of the same correlation or subject.
-    pub(crate) fn sagas(&self, record: &StoredRecord) -> Vec<(String, CloudEvent)> {
+    pub(crate) fn candidates(&self, record: &StoredRecord) -> Vec<(String, CloudEvent)> {
         const ATTRIBUTE: &[u8] = b"correlationid";
         if !self.kinds.contains(&*record.record.kind) {
             return Vec::new();
@@ -99,20 +100,20 @@ impl Expected {
         let correlation = event.attribute("correlationid").map(Cow::into_owned);
         let keys = BTreeSet::from_iter(correlation.as_deref().into_iter().chain(event.subject()));
         let names = names.into_iter().flatten();
-        let expecting = names.flat_map(|name| keys.iter().map(|key| id::of_key(name, key)));
+        let expecting = names.flat_map(|name| keys.iter().map(|key| id::from_key(name, key)));
         let expecting = expecting.flat_map(|id| self.with_aliased(id));
         let ids: Vec<_> = correlation.iter().cloned().chain(expecting).collect();
         ids.into_iter().map(|id| (id, event.clone())).collect()
     }
 }
 
-fn alias(id: &Arc<str>, record: &Record) -> Option<(String, Arc<str>)> {
-    let subject = record.subject.as_deref().filter(|_| record.definition.expects())?;
-    Some((id::of_key(&record.definition.spec.name, subject), Arc::clone(id)))
+fn alias(id: &Arc<str>, record: &SagaRecord) -> Option<(String, Arc<str>)> {
+    let subject = record.subject.as_deref().filter(|_| record.definition.is_expect_only())?;
+    Some((id::from_key(&record.definition.spec.name, subject), Arc::clone(id)))
 }
 
 /// What an event has in common with those that belong to it.
-pub(crate) fn correlation(event: &CloudEvent) -> Option<String> {
-    let named = event.attribute("correlationid").map(Cow::into_owned);
-    named.or_else(|| event.subject().map(str::to_owned))
+pub(crate) fn correlation_key(event: &CloudEvent) -> Option<String> {
+    let correlation_id = event.attribute("correlationid").map(Cow::into_owned);
+    correlation_id.or_else(|| event.subject().map(str::to_owned))
 }

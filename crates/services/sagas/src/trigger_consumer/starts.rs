@@ -8,56 +8,59 @@ use serde_json::value::RawValue;
 use synod_events::write_record_json;
 use synod_store::{Compare, KeyCheck, KeyRange, KeyspaceId, Op, Put, StoredRecord, Txn};
 
-use super::triggers::Trigger;
+use super::triggers::SagaTrigger;
 use crate::clock::Timestamp;
-use crate::definition::Definition;
-use crate::record::{Record, key};
-use crate::start::INPUT_BYTES;
-use crate::{ear, ended, id};
+use crate::definition::SagaDefinition;
+use crate::record::{SagaRecord, key};
+use crate::start::MAX_INPUT_BYTES;
+use crate::{end_event, event_matcher, id};
 
 /// Bounds on one commit. The last saga may exceed the bytes.
 const BATCH_LEN: usize = 128;
 const BATCH_BYTES: u64 = 1 << 20;
 
 /// A saga that an event starts.
-pub(super) struct Start {
+pub(super) struct TriggeredStart {
     id: String,
     subject: Option<String>,
     is_restored: bool,
-    pub(super) definition: Arc<Definition>,
+    pub(super) definition: Arc<SagaDefinition>,
     pub(super) event: Arc<StoredRecord>,
 }
 
 /// Returns the sagas that these events start, in their order. Of several starts with one id, the first counts.
-pub(super) fn find(triggers: &[Trigger], events: &[Arc<StoredRecord>]) -> Vec<Start> {
+pub(super) fn find(triggers: &[SagaTrigger], events: &[Arc<StoredRecord>]) -> Vec<TriggeredStart> {
     let mut ids = BTreeSet::new();
-    let starts = events
-        .iter()
-        .flat_map(|event| triggers.iter().filter_map(move |trigger| Start::new(trigger, event)));
+    let starts = events.iter().flat_map(|event| {
+        triggers.iter().filter_map(move |trigger| TriggeredStart::new(trigger, event))
+    });
     starts.filter(|start| ids.insert(start.id.clone())).collect()
 }
 
 /// Returns one operation for each of the first starts that fit into a commit and into `free_bytes`. An operation does
 /// nothing if its saga runs, and fails the transaction if its saga has ended.
 pub(super) fn batch(
-    starts: &[Start],
+    starts: &[TriggeredStart],
     keyspace: KeyspaceId,
     free_bytes: u64,
     now: Timestamp,
 ) -> Vec<Op> {
     let (mut ops, mut bytes) = (Vec::new(), 0);
-    for Start { id, subject, is_restored, definition, event } in starts.iter().take(BATCH_LEN) {
-        let mut record = Record::new(Arc::clone(definition), input(event), event.position, now);
+    for TriggeredStart { id, subject, is_restored, definition, event } in
+        starts.iter().take(BATCH_LEN)
+    {
+        let mut record = SagaRecord::new(Arc::clone(definition), input(event), event.position, now);
         if *is_restored {
             record.saga.mark_restored();
         }
-        let (key, value) = (key(id), record.about(id, subject.as_deref()).write());
+        let (key, value) = (key(id), record.with_subject(id, subject.as_deref()).encode());
         bytes += (key.len() + value.len()) as u64;
         if bytes > free_bytes {
             break;
         }
         let is_new = Compare { keyspace, range: KeyRange::key(&*key), check: KeyCheck::Absent };
-        let start = vec![ended::never(keyspace, id), Op::Put(Put::new(keyspace, key, value))];
+        let start =
+            vec![end_event::require_none(keyspace, id), Op::Put(Put::new(keyspace, key, value))];
         ops.push(Op::Txn(Txn::new(start).when(is_new)));
         if bytes >= BATCH_BYTES {
             break;
@@ -66,13 +69,13 @@ pub(super) fn batch(
     ops
 }
 
-impl Start {
-    fn new(trigger: &Trigger, record: &Arc<StoredRecord>) -> Option<Self> {
+impl TriggeredStart {
+    fn new(trigger: &SagaTrigger, record: &Arc<StoredRecord>) -> Option<Self> {
         let event = trigger.matches(record)?;
         let definition = Arc::clone(&trigger.definition);
         let name = &definition.spec.name;
-        let id = if definition.expects() {
-            let Some(correlation) = ear::correlation(&event) else {
+        let id = if definition.is_expect_only() {
+            let Some(correlation) = event_matcher::correlation_key(&event) else {
                 tracing::warn!(
                     saga = name,
                     event = event.id(),
@@ -80,12 +83,12 @@ impl Start {
                 );
                 return None;
             };
-            id::of_key(name, &correlation)
+            id::from_key(name, &correlation)
         } else {
-            id::of_event(name, event.subject(), record.position)
+            id::from_event(name, event.subject(), record.position)
         };
         let subject = event.subject().map(str::to_owned);
-        let is_restored = event.is_restored() && !definition.expects();
+        let is_restored = event.is_restored() && !definition.is_expect_only();
         Some(Self { id, subject, is_restored, definition, event: Arc::clone(record) })
     }
 }
@@ -94,7 +97,7 @@ impl Start {
 fn input(record: &StoredRecord) -> Box<RawValue> {
     let mut json = Vec::new();
     write_record_json(record, &mut json);
-    if json.len() > INPUT_BYTES {
+    if json.len() > MAX_INPUT_BYTES {
         let position = record.position.to_string();
         json = json!({ "position": position, "type": record.record.kind.to_text_lossy() })
             .to_string()

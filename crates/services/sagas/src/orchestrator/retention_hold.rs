@@ -7,14 +7,14 @@ use std::time::Duration;
 use synod_events::AppKeyspaces;
 use synod_store::{DeleteRange, KeyRange, Op, Position, Put, Txn};
 
-use super::{Conductor, Done};
+use super::{Orchestrator, WorkResult};
 
 const KEY: &str = "retention-holds/waits";
 /// The minimum time between two writes of the key.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
-pub(super) struct Hold {
+pub(super) struct RetentionHold {
     pub(super) state: HoldState,
     /// For sagas that received an event and may not have stored it yet, the position before that event.
     unsaved: BTreeMap<Arc<str>, Position>,
@@ -30,7 +30,7 @@ pub(super) enum HoldState {
     Writing,
 }
 
-impl Hold {
+impl RetentionHold {
     pub(super) fn on_listed(&mut self) {
         if self.state == HoldState::Loading {
             self.state = HoldState::Unknown;
@@ -42,10 +42,10 @@ impl Hold {
     }
 }
 
-impl Conductor {
+impl Orchestrator {
     /// Starts a write of the hold if it is out of date.
     pub(super) fn update_hold(&mut self) {
-        let Hold { state, unsaved } = &mut self.hold;
+        let RetentionHold { state, unsaved } = &mut self.hold;
         if matches!(state, HoldState::Loading | HoldState::Writing) {
             return;
         }
@@ -68,7 +68,7 @@ impl Conductor {
             if needed.is_some() || result.is_err() {
                 tokio::time::sleep(INTERVAL).await;
             }
-            Done::Hold(result.map_or(HoldState::Unknown, |_| HoldState::Stored(needed)))
+            WorkResult::Hold(result.map_or(HoldState::Unknown, |_| HoldState::Stored(needed)))
         }));
     }
 }

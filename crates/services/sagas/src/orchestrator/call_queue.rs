@@ -6,8 +6,8 @@ use std::sync::Arc;
 use synod_saga::{SagaInput, StepOutcome, StepRequest};
 use synod_spec::Listener;
 
-use super::{Conductor, Done};
-use crate::ask;
+use super::{Orchestrator, WorkResult};
+use crate::step_call;
 
 /// How many requests a service gets at once.
 const CONCURRENCY: usize = 256;
@@ -20,41 +20,41 @@ pub(super) struct CallQueue {
     waiting: VecDeque<(Arc<str>, StepRequest)>,
 }
 
-impl Conductor {
-    pub(super) fn send_or_queue(&mut self, id: Arc<str>, ask: StepRequest, to: Listener) {
+impl Orchestrator {
+    pub(super) fn send_or_queue(&mut self, id: Arc<str>, request: StepRequest, to: Listener) {
         let running = self.running.get_mut(&id).expect("only running sagas make requests");
         let queue = self.queues.entry(to.service.clone()).or_default();
         if queue.in_flight >= CONCURRENCY {
-            running.queued.push(ask);
-            queue.waiting.push_back((id, ask));
+            running.queued.push(request);
+            queue.waiting.push_back((id, request));
             return;
         }
         queue.in_flight += 1;
-        self.calls += 1;
-        let call = ask::call(&id, &running.record, ask, running.version);
-        let (post, app) = (Arc::clone(&self.post), Arc::clone(&self.name));
+        self.calls_in_flight += 1;
+        let call = step_call::build_request(&id, &running.record, request, running.version);
+        let (transport, app) = (Arc::clone(&self.transport), Arc::clone(&self.app_name));
         self.work.push(Box::pin(async move {
-            let response = post(app, to.clone(), call).await;
-            let heard = ask::heard(ask, &to, response);
-            Done::Answered { id, service: to.service, heard }
+            let response = transport(app, to.clone(), call).await;
+            let result = step_call::parse_response(request, &to, response);
+            WorkResult::Response { id, service: to.service, result }
         }));
     }
 
     /// Gives the slot of a finished request to the oldest queued request that is still needed.
     pub(super) fn release_slot(&mut self, service: &str) {
-        self.calls -= 1;
+        self.calls_in_flight -= 1;
         self.queues.get_mut(service).expect("the request took a slot").in_flight -= 1;
-        while !self.leaves
+        while !self.is_stopping
             && let Some(queue) = self.queues.get_mut(service)
             && queue.in_flight < CONCURRENCY
-            && let Some((id, ask)) = queue.waiting.pop_front()
+            && let Some((id, request)) = queue.waiting.pop_front()
         {
             if let Some(running) = self.running.get_mut(&id)
-                && let Some(index) = running.queued.iter().position(|queued| *queued == ask)
+                && let Some(index) = running.queued.iter().position(|queued| *queued == request)
             {
                 running.queued.remove(index);
                 // The saga may have been renewed, and call another service now.
-                self.ask(&id, ask);
+                self.dispatch(&id, request);
             }
         }
     }
@@ -66,14 +66,14 @@ impl Conductor {
             self.queues.values_mut().flat_map(|queue| queue.waiting.drain(..)).collect();
         for (id, _) in queued {
             let Some(running) = self.running.get_mut(&id) else { continue };
-            for StepRequest { step, direction: way, .. } in std::mem::take(&mut running.queued) {
+            for StepRequest { step, direction, .. } in std::mem::take(&mut running.queued) {
                 running.step(
                     now_ms,
                     &id,
-                    SagaInput::Response { step, direction: way, outcome: StepOutcome::Unavailable },
+                    SagaInput::Response { step, direction, outcome: StepOutcome::Unavailable },
                 );
             }
-            self.go_on(&id);
+            self.drive(&id);
         }
     }
 }

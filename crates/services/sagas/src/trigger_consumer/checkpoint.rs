@@ -1,4 +1,4 @@
-//! Loads and stores an app's [`Triggers`]. Both `up` and the herald write them, so every write compares the revision.
+//! Loads and stores an app's [`TriggerSet`]. Both `up` and the herald write them, so every write compares the revision.
 
 use std::sync::Arc;
 
@@ -12,35 +12,42 @@ use synod_store::{
     Store, Txn,
 };
 
-use super::triggers::{Trigger, Triggers};
+use super::triggers::{SagaTrigger, TriggerSet};
 use crate::error::SagaError;
-use crate::record::HEARD;
+use crate::record::CHECKPOINT_KEY;
 
 /// The key of the triggers' definitions. They are large and rarely change, so progress is written without them.
-const DEFINITIONS: &str = "sagas-triggers";
+const DEFINITIONS_KEY: &str = "sagas-triggers";
 
 /// The triggers as they are stored.
-pub(crate) struct Checkpoint {
-    pub(crate) triggers: Triggers,
+pub(crate) struct TriggerCheckpoint {
+    pub(crate) triggers: TriggerSet,
     keyspace: KeyspaceId,
     /// `None` while the key is absent.
     revision: Option<Revision>,
 }
 
-pub(crate) async fn load(store: &dyn Store, keyspace: KeyspaceId) -> Result<Checkpoint, SagaError> {
-    let ranges = [KeyRange::key(HEARD), KeyRange::key(DEFINITIONS)];
-    let found = synod_controller::list(store, keyspace, &ranges).await?;
-    let find = |key: &str| found.kvs.iter().find(|kv| *kv.key == *key.as_bytes());
-    let mut triggers = Triggers::default();
-    if let Some(kv) = find(HEARD) {
+pub(crate) async fn load(
+    store: &dyn Store,
+    keyspace: KeyspaceId,
+) -> Result<TriggerCheckpoint, SagaError> {
+    let ranges = [KeyRange::key(CHECKPOINT_KEY), KeyRange::key(DEFINITIONS_KEY)];
+    let response = synod_controller::list(store, keyspace, &ranges).await?;
+    let find = |key: &str| response.kvs.iter().find(|kv| *kv.key == *key.as_bytes());
+    let mut triggers = TriggerSet::default();
+    if let Some(kv) = find(CHECKPOINT_KEY) {
         triggers = decode(FIRST_FORMAT, &kv.value)
-            .map_err(|error| CorruptValueError::new(HEARD, &error))?;
+            .map_err(|error| CorruptValueError::new(CHECKPOINT_KEY, &error))?;
     }
-    if let Some(kv) = find(DEFINITIONS) {
+    if let Some(kv) = find(DEFINITIONS_KEY) {
         triggers.definitions = serde_json::from_slice(&kv.value)
-            .map_err(|error| CorruptValueError::new(DEFINITIONS, &error))?;
+            .map_err(|error| CorruptValueError::new(DEFINITIONS_KEY, &error))?;
     }
-    Ok(Checkpoint { triggers, keyspace, revision: find(HEARD).map(|kv| kv.mod_revision) })
+    Ok(TriggerCheckpoint {
+        triggers,
+        keyspace,
+        revision: find(CHECKPOINT_KEY).map(|kv| kv.mod_revision),
+    })
 }
 
 /// Updates the stored triggers to the app's stored manifest, and returns them.
@@ -48,14 +55,14 @@ pub(crate) async fn sync(
     store: &Arc<dyn Store>,
     app: &str,
     keyspace: KeyspaceId,
-) -> Result<Checkpoint, SagaError> {
+) -> Result<TriggerCheckpoint, SagaError> {
     let (jobs, store) = (Jobs::new(Arc::clone(store)), &**store);
     loop {
         let mut checkpoint = load(store, keyspace).await?;
         let manifest = async { Ok((jobs.version(app).await?, jobs.app(app).await?)) };
         let (version, manifest) = match manifest.await {
             Err(AppReadError::NotFound(_)) => return Ok(checkpoint),
-            found => found?,
+            result => result?,
         };
         if checkpoint.triggers.is_empty() && manifest.sagas.values().all(|saga| saga.on.is_none()) {
             return Ok(checkpoint);
@@ -72,11 +79,11 @@ pub(crate) async fn sync(
         let range = KeyRange::key(synod_jobs::keys::app(app));
         let check = KeyCheck::ModRevision(CompareOp::Equal, version);
         let write = match triggers.definitions.is_empty() {
-            true => Op::Delete(DeleteRange::new(keyspace, KeyRange::key(DEFINITIONS))),
-            false => Op::Put(Put::new(keyspace, DEFINITIONS, definitions)),
+            true => Op::Delete(DeleteRange::new(keyspace, KeyRange::key(DEFINITIONS_KEY))),
+            false => Op::Put(Put::new(keyspace, DEFINITIONS_KEY, definitions)),
         };
         let txn = Txn::new(vec![write]).when(Compare { keyspace: SYNOD, range, check });
-        let first = triggers.to + 1;
+        let first = triggers.processed_through + 1;
         if checkpoint.commit(store, triggers, txn).await? {
             for saga in dropped {
                 tracing::warn!(
@@ -93,24 +100,24 @@ pub(crate) async fn sync(
     }
 }
 
-impl Checkpoint {
-    pub(super) fn parse(&self) -> Result<Vec<Trigger>, CorruptValueError> {
-        self.triggers.parse().map_err(|error| CorruptValueError::new(HEARD, &error))
+impl TriggerCheckpoint {
+    pub(super) fn parse(&self) -> Result<Vec<SagaTrigger>, CorruptValueError> {
+        self.triggers.parse().map_err(|error| CorruptValueError::new(CHECKPOINT_KEY, &error))
     }
 
     /// Returns the condition that the stored triggers are still these.
     pub(super) fn unchanged(&self) -> Compare {
         let check = self
             .revision
-            .map_or(KeyCheck::Absent, |at| KeyCheck::ModRevision(CompareOp::Equal, at));
-        Compare { keyspace: self.keyspace, range: KeyRange::key(HEARD), check }
+            .map_or(KeyCheck::Absent, |revision| KeyCheck::ModRevision(CompareOp::Equal, revision));
+        Compare { keyspace: self.keyspace, range: KeyRange::key(CHECKPOINT_KEY), check }
     }
 
     /// Stores `triggers` and their retention hold atomically with `txn`. Returns false after a conflict.
     pub(super) async fn commit(
         &mut self,
         store: &dyn Store,
-        triggers: Triggers,
+        triggers: TriggerSet,
         mut txn: Txn,
     ) -> Result<bool, synod_store::Error> {
         let keyspace = self.keyspace;
@@ -118,9 +125,9 @@ impl Checkpoint {
             true => Op::Delete(DeleteRange::new(keyspace, KeyRange::key(key))),
             false => Op::Put(Put::new(keyspace, key, value)),
         };
-        txn.then.push(write(HEARD, to_bytes(&triggers)));
+        txn.then.push(write(CHECKPOINT_KEY, to_bytes(&triggers)));
         let hold = format!("{RETENTION_HOLDS}triggers");
-        txn.then.push(write(&hold, triggers.to.to_string().into_bytes()));
+        txn.then.push(write(&hold, triggers.processed_through.to_string().into_bytes()));
         let response = AppKeyspaces::commit_reserved(store, txn.when(self.unchanged())).await?;
         if response.succeeded {
             let changed = response.changed.iter().find(|(changed, _)| *changed == keyspace);

@@ -12,14 +12,15 @@ use synod_events::CloudEvent;
 use synod_spec::SagaSpec;
 use synod_store::StoredRecord;
 
-use crate::definition::{Definition, Definitions};
+use crate::definition::{DefinitionCache, SagaDefinition};
 use crate::id;
 
 /// The stored triggers of an app, and their progress.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Triggers {
+pub(crate) struct TriggerSet {
     /// All events up to this position have started their sagas.
-    pub(super) to: u64,
+    #[serde(rename = "to")]
+    pub(super) processed_through: u64,
     /// The last position before each current trigger was declared, by saga name.
     from: BTreeMap<String, u64>,
     /// The event type of each current trigger.
@@ -29,7 +30,7 @@ pub(crate) struct Triggers {
     #[serde(skip)]
     pub(super) definitions: BTreeMap<String, Box<RawValue>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    retired: Vec<Retired>,
+    retired: Vec<RetiredTrigger>,
     /// Whether the next start waits for space.
     #[serde(default, rename = "paused", skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_paused: bool,
@@ -37,20 +38,20 @@ pub(crate) struct Triggers {
 
 /// A trigger that has left the manifest. It applies to the positions after `from`, up to `until`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Retired {
+struct RetiredTrigger {
     from: u64,
     until: u64,
     definition: Box<RawValue>,
 }
 
 /// A current or retired trigger with its parsed definition.
-pub(super) struct Trigger {
+pub(super) struct SagaTrigger {
     from: u64,
     until: u64,
-    pub(super) definition: Arc<Definition>,
+    pub(super) definition: Arc<SagaDefinition>,
 }
 
-impl Triggers {
+impl TriggerSet {
     pub(super) fn is_empty(&self) -> bool {
         self.from.is_empty() && self.retired.is_empty()
     }
@@ -59,7 +60,7 @@ impl Triggers {
     /// to be dropped with unprocessed events, because their definitions were not stored.
     pub(super) fn declare(&mut self, sagas: &BTreeMap<String, SagaSpec>, last: u64) -> Vec<String> {
         let mut old = std::mem::take(self);
-        self.to = if old.is_empty() { last } else { old.to };
+        self.processed_through = if old.is_empty() { last } else { old.processed_through };
         (self.retired, self.is_paused) = (old.retired, old.is_paused);
         for (name, saga) in sagas {
             let Some(on) = &saga.on else { continue };
@@ -67,12 +68,16 @@ impl Triggers {
             let from = if is_same { old.from.remove(name) } else { None };
             self.from.insert(name.clone(), from.unwrap_or(last));
             self.on.insert(name.clone(), on.clone());
-            self.definitions.insert(name.clone(), Definition::new(saga.clone(), sagas).text);
+            self.definitions.insert(name.clone(), SagaDefinition::new(saga.clone(), sagas).json);
         }
         let mut dropped = Vec::new();
-        for (name, from) in old.from.into_iter().filter(|(_, from)| old.to.max(*from) < last) {
+        for (name, from) in
+            old.from.into_iter().filter(|(_, from)| old.processed_through.max(*from) < last)
+        {
             match old.definitions.remove(&name) {
-                Some(definition) => self.retired.push(Retired { from, until: last, definition }),
+                Some(definition) => {
+                    self.retired.push(RetiredTrigger { from, until: last, definition })
+                }
                 None => dropped.push(name),
             }
         }
@@ -86,25 +91,26 @@ impl Triggers {
 
     /// Records that all events up to position `to` have started their sagas.
     pub(super) fn advance(&mut self, to: u64) {
-        self.to = to;
+        self.processed_through = to;
         self.retired.retain(|retired| retired.until > to);
     }
 
-    pub(super) fn parse(&self) -> serde_json::Result<Vec<Trigger>> {
-        let retired = self.retired.iter().map(|one| (one.from, one.until, &one.definition));
+    pub(super) fn parse(&self) -> serde_json::Result<Vec<SagaTrigger>> {
+        let retired =
+            self.retired.iter().map(|trigger| (trigger.from, trigger.until, &trigger.definition));
         let current = self
             .from
             .iter()
             .filter_map(|(name, from)| Some((*from, u64::MAX, self.definitions.get(name)?)));
-        let mut definitions = Definitions::default();
+        let mut definitions = DefinitionCache::default();
         let parsed = retired.chain(current).map(|(from, until, text)| {
-            Ok(Trigger { from, until, definition: definitions.read(text.clone())? })
+            Ok(SagaTrigger { from, until, definition: definitions.get_or_decode(text.clone())? })
         });
         parsed.collect()
     }
 }
 
-impl Trigger {
+impl SagaTrigger {
     /// Returns the record's event if it starts this saga. The saga's own events do not.
     pub(super) fn matches(&self, record: &StoredRecord) -> Option<CloudEvent> {
         let SagaSpec { name, on, .. } = &self.definition.spec;

@@ -9,22 +9,22 @@ use std::sync::Arc;
 use synod_store::Position;
 
 /// A saga shares a cursor that is at most this many events away.
-const NEAR: u64 = 2048;
+const MAX_SHARING_DISTANCE: u64 = 2048;
 const CURSORS_MAX: usize = 24;
 
-type Ids = BTreeSet<Arc<str>>;
+type SagaIds = BTreeSet<Arc<str>>;
 
 #[derive(Debug, Default)]
-pub(super) struct Cursors {
+pub(super) struct EventCursors {
     /// The sagas that need the events after each position.
-    cursors: BTreeMap<Position, Ids>,
+    cursors: BTreeMap<Position, SagaIds>,
     /// Sagas that have no cursor yet, oldest first.
     added: BTreeSet<(Position, Arc<str>)>,
     /// The positions after which a read is in flight.
     reading: BTreeSet<Position>,
 }
 
-impl Cursors {
+impl EventCursors {
     /// Adds a saga that needs the events after `from`.
     pub(super) fn add(&mut self, id: &Arc<str>, from: Position) {
         self.added.insert((from, Arc::clone(id)));
@@ -55,25 +55,31 @@ impl Cursors {
 
     /// Sharing an older cursor may double what a saga has to read. So each further cursor is half as far behind as
     /// the one before, and together they read the history at most twice.
-    fn cursor_for(&mut self, from: Position, newest: Position) -> &mut Ids {
+    fn cursor_for(&mut self, from: Position, newest: Position) -> &mut SagaIds {
         let is_full = self.cursors.len() >= CURSORS_MAX;
-        let is_within = |at: Position, max: u64| is_full || at.get().abs_diff(from.get()) <= max;
-        let older = self.cursors.range(..=from).next_back().map(|(at, _)| *at);
-        if let Some(at) = older.filter(|at| is_within(*at, NEAR.max(newest.get() - from.get()))) {
-            return self.cursors.entry(at).or_default();
+        let is_within =
+            |position: Position, max: u64| is_full || position.get().abs_diff(from.get()) <= max;
+        let older = self.cursors.range(..=from).next_back().map(|(position, _)| *position);
+        if let Some(position) = older.filter(|position| {
+            is_within(*position, MAX_SHARING_DISTANCE.max(newest.get() - from.get()))
+        }) {
+            return self.cursors.entry(position).or_default();
         }
         // Sagas ignore events that they have seen, so a cursor can move back.
-        let newer = self.cursors.range(from..).next().map(|(at, _)| *at);
-        let moved = newer.filter(|at| is_within(*at, NEAR)).and_then(|at| self.cursors.remove(&at));
+        let newer = self.cursors.range(from..).next().map(|(position, _)| *position);
+        let moved = newer
+            .filter(|position| is_within(*position, MAX_SHARING_DISTANCE))
+            .and_then(|position| self.cursors.remove(&position));
         self.cursors.entry(from).or_insert(moved.unwrap_or_default())
     }
 
     /// Moves every cursor within a page that was read to the end of that page.
     pub(super) fn advance(&mut self, after: Position, next: Position) {
         self.reading.remove(&after);
-        while let Some((&at, _)) = self.cursors.range(after..).next().filter(|(at, _)| **at < next)
+        while let Some((&position, _)) =
+            self.cursors.range(after..).next().filter(|(position, _)| **position < next)
         {
-            let mut moved = self.cursors.remove(&at).unwrap_or_default();
+            let mut moved = self.cursors.remove(&position).unwrap_or_default();
             let merged = self.cursors.entry(next).or_default();
             if merged.len() < moved.len() {
                 std::mem::swap(merged, &mut moved);
@@ -93,14 +99,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sagas_of_all_ages_read_the_history_at_most_twice() {
+    fn reads_history_at_most_twice() {
         for last in [30_000, 3_000_000] {
-            let mut cursors = Cursors::default();
+            let mut cursors = EventCursors::default();
             for from in (0..=last).rev().step_by(500) {
                 cursors.add(&from.to_string().into(), Position::new(from));
             }
             let mut reads = cursors.start_reads();
-            assert!(last - reads.last().unwrap().get() <= NEAR);
+            assert!(last - reads.last().unwrap().get() <= MAX_SHARING_DISTANCE);
             let mut events = 0;
             while !reads.is_empty() {
                 for after in reads.into_iter().filter(|after| after.get() < last) {

@@ -10,43 +10,43 @@ use synod_store::KeyspaceId;
 use tokio::sync::oneshot::{Receiver, Sender, channel};
 
 /// Who waits for each saga.
-type Waiting = HashMap<String, Vec<Sender<()>>>;
+type WaitersBySaga = HashMap<String, Vec<Sender<()>>>;
 
 /// Those who wait, by the keyspaces whose conductor is here.
 #[derive(Clone, Default)]
-pub(crate) struct Ends(Arc<Mutex<BTreeMap<KeyspaceId, Waiting>>>);
+pub(crate) struct EndWaiters(Arc<Mutex<BTreeMap<KeyspaceId, WaitersBySaga>>>);
 
-impl Ends {
+impl EndWaiters {
     /// Has those who wait in this keyspace told, as long as what is returned is there.
-    pub(crate) fn teller(&self, keyspace: KeyspaceId) -> Teller {
-        self.lock().insert(keyspace, Waiting::new());
-        Teller { ends: self.clone(), keyspace }
+    pub(crate) fn notifier(&self, keyspace: KeyspaceId) -> EndNotifier {
+        self.lock().insert(keyspace, WaitersBySaga::new());
+        EndNotifier { waiters: self.clone(), keyspace }
     }
 
     /// Tells when a saga ends, or fails when it may have ended unseen. `None` where nobody would tell.
-    pub(crate) fn of(&self, keyspace: KeyspaceId, id: &str) -> Option<Receiver<()>> {
-        let mut told = self.lock();
+    pub(crate) fn subscribe(&self, keyspace: KeyspaceId, id: &str) -> Option<Receiver<()>> {
+        let mut keyspaces = self.lock();
         let (sender, receiver) = channel();
-        let waiting = told.get_mut(&keyspace)?.entry(id.to_owned()).or_default();
+        let waiting = keyspaces.get_mut(&keyspace)?.entry(id.to_owned()).or_default();
         waiting.retain(|sender| !sender.is_closed());
         waiting.push(sender);
         Some(receiver)
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<KeyspaceId, Waiting>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<KeyspaceId, WaitersBySaga>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// What tells those who wait in one keyspace.
-pub(crate) struct Teller {
-    ends: Ends,
+pub(crate) struct EndNotifier {
+    waiters: EndWaiters,
     keyspace: KeyspaceId,
 }
 
-impl Teller {
-    pub(crate) fn ended(&self, id: &str) {
-        let waiting = self.ends.lock().get_mut(&self.keyspace).and_then(|all| all.remove(id));
+impl EndNotifier {
+    pub(crate) fn notify(&self, id: &str) {
+        let waiting = self.waiters.lock().get_mut(&self.keyspace).and_then(|all| all.remove(id));
         for sender in waiting.into_iter().flatten() {
             // Whoever has gone does not mind.
             let _ = sender.send(());
@@ -54,14 +54,14 @@ impl Teller {
     }
 
     /// Some may have ended unseen.
-    pub(crate) fn lost_sight(&self) {
-        self.ends.lock().insert(self.keyspace, Waiting::new());
+    pub(crate) fn reset(&self) {
+        self.waiters.lock().insert(self.keyspace, WaitersBySaga::new());
     }
 }
 
-impl Drop for Teller {
+impl Drop for EndNotifier {
     fn drop(&mut self) {
-        self.ends.lock().remove(&self.keyspace);
+        self.waiters.lock().remove(&self.keyspace);
     }
 }
 
@@ -73,20 +73,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_waits_is_told_or_has_to_look_again() {
-        let ends = Ends::default();
-        assert!(ends.of(SYNOD, "a.1").is_none(), "nobody would tell");
-        let teller = ends.teller(SYNOD);
-        let wait = |id| ends.of(SYNOD, id).expect("somebody tells");
+    fn waiters_are_notified_or_closed() {
+        let waiters = EndWaiters::default();
+        assert!(waiters.subscribe(SYNOD, "a.1").is_none(), "nobody would tell");
+        let notifier = waiters.notifier(SYNOD);
+        let wait = |id| waiters.subscribe(SYNOD, id).expect("somebody tells");
         let (mut first, mut second, mut other) = (wait("a.1"), wait("a.1"), wait("a.2"));
-        teller.ended("a.1");
+        notifier.notify("a.1");
         assert!(first.try_recv().is_ok() && second.try_recv().is_ok());
         assert_eq!(other.try_recv(), Err(TryRecvError::Empty));
-        teller.lost_sight();
+        notifier.reset();
         assert_eq!(other.try_recv(), Err(TryRecvError::Closed));
         let mut last = wait("a.2");
-        drop(teller);
+        drop(notifier);
         assert_eq!(last.try_recv(), Err(TryRecvError::Closed));
-        assert!(ends.of(SYNOD, "a.2").is_none());
+        assert!(waiters.subscribe(SYNOD, "a.2").is_none());
     }
 }

@@ -13,7 +13,7 @@ use synod_events::{
 };
 use synod_jobs::{ApplyParams, Jobs};
 use synod_manifest::{ManifestOptions, parse};
-use synod_sagas::{Begin, Decision, SagaError, Sagas, What, Which};
+use synod_sagas::{DecisionRequest, DefinitionSource, SagaError, SagaFilter, Sagas, StartRequest};
 use synod_spec::{App, Listener};
 use synod_store::{
     Append, BoxFuture, Consistency, KeyRange, KeyspaceId, Op, Position, RangeRequest,
@@ -25,7 +25,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
 /// 2023-11-14T22:13:20Z, when each test begins.
-const BEGAN_MS: u64 = 1_700_000_000_000;
+const START_MS: u64 = 1_700_000_000_000;
 
 /// The saga that most tests are about.
 pub(crate) const CHECKOUT: &str = "[saga.checkout]\nsteps = [\n\
@@ -34,20 +34,20 @@ pub(crate) const CHECKOUT: &str = "[saga.checkout]\nsteps = [\n\
     { name = 'ship', call = 'shipping:/parcels', pivot = true },\n]";
 
 /// Something that a service is asked.
-pub(crate) struct Asked {
+pub(crate) struct PendingCall {
     pub(crate) to: Listener,
     pub(crate) call: ServiceRequest,
-    answer: oneshot::Sender<CallOutcome>,
+    responder: oneshot::Sender<CallOutcome>,
 }
 
-impl Asked {
-    pub(crate) fn answer(self, status: u16, body: &str) {
+impl PendingCall {
+    pub(crate) fn respond(self, status: u16, body: &str) {
         let body = CallBody::Complete(body.to_owned().into());
-        self.reply(CallOutcome::Response { status, retry_after: None, location: None, body });
+        self.finish_with(CallOutcome::Response { status, retry_after: None, location: None, body });
     }
 
-    pub(crate) fn reply(self, answer: CallOutcome) {
-        let _ = self.answer.send(answer);
+    pub(crate) fn finish_with(self, response: CallOutcome) {
+        let _ = self.responder.send(response);
     }
 
     pub(crate) fn header(&self, name: &str) -> &str {
@@ -60,81 +60,87 @@ impl Asked {
 }
 
 /// What is left when a daemon has ended.
-pub(crate) struct Rest {
+pub(crate) struct StoppedApp {
     store: Arc<dyn Store>,
-    began: Instant,
+    started: Instant,
     pub(crate) jump_ms: Arc<AtomicI64>,
     pub(crate) boot: u32,
 }
 
-pub(crate) struct World {
+pub(crate) struct SagaTestApp {
     pub(crate) store: Arc<dyn Store>,
-    began: Instant,
+    started: Instant,
     /// How far the wall clock has been set.
     pub(crate) jump_ms: Arc<AtomicI64>,
     boot: u32,
     pub(crate) sagas: Sagas,
-    pub(crate) app: App,
-    asked: mpsc::UnboundedReceiver<Asked>,
+    pub(crate) spec: App,
+    requests: mpsc::UnboundedReceiver<PendingCall>,
     /// Which subscription was told of which type of events. One that is called `silent` never answers.
-    pub(crate) told: mpsc::UnboundedReceiver<String>,
+    pub(crate) delivered: mpsc::UnboundedReceiver<String>,
     tasks: Tasks,
 }
 
-impl World {
-    pub(crate) async fn new(lines: &str) -> Self {
-        Self::on(Arc::new(MemoryStore::new()), lines).await
+impl SagaTestApp {
+    pub(crate) async fn new(manifest: &str) -> Self {
+        Self::with_store(Arc::new(MemoryStore::new()), manifest).await
     }
 
-    pub(crate) async fn on(store: Arc<dyn Store>, lines: &str) -> Self {
-        Self::over(Rest { store, began: Instant::now(), jump_ms: Arc::default(), boot: 0 }, lines)
-            .await
+    pub(crate) async fn with_store(store: Arc<dyn Store>, manifest: &str) -> Self {
+        Self::restart(
+            StoppedApp { store, started: Instant::now(), jump_ms: Arc::default(), boot: 0 },
+            manifest,
+        )
+        .await
     }
 
     /// Another daemon, over what an earlier one left.
-    pub(crate) async fn over(Rest { store, began, jump_ms, boot }: Rest, lines: &str) -> Self {
+    pub(crate) async fn restart(
+        StoppedApp { store, started, jump_ms, boot }: StoppedApp,
+        manifest: &str,
+    ) -> Self {
         let mut text = "app = 'shop'\n".to_owned();
         for service in ["payment", "shipping", "stock"] {
             text += &format!("[service.{service}]\nrun = 'x'\nports.http = 'auto'\n");
         }
-        let app = parse(&(text + lines), Path::new("/app.toml"), &ManifestOptions::default());
-        let app = app.expect("a manifest");
-        let uptime_ms = move || u64::try_from(began.elapsed().as_millis()).unwrap();
+        let spec = parse(&(text + manifest), Path::new("/app.toml"), &ManifestOptions::default());
+        let spec = spec.expect("a manifest");
+        let uptime_ms = move || u64::try_from(started.elapsed().as_millis()).unwrap();
         let jump = Arc::clone(&jump_ms);
         let now_ms =
-            move || (BEGAN_MS + uptime_ms()).saturating_add_signed(jump.load(Ordering::Relaxed));
+            move || (START_MS + uptime_ms()).saturating_add_signed(jump.load(Ordering::Relaxed));
         let keyspaces = AppKeyspaces::new(Arc::clone(&store));
         let subscriptions =
             Subscriptions::new(Arc::clone(&store), keyspaces, Arc::new(now_ms.clone()));
         let sagas =
             Sagas::new(Arc::clone(&store), Arc::new(now_ms)).with_uptime(boot, Arc::new(uptime_ms));
-        let (sender, asked) = mpsc::unbounded_channel();
-        let post = move |_, to, call| {
-            let (answer, answered) = oneshot::channel();
-            let _ = sender.send(Asked { to, call, answer });
+        let (sender, requests) = mpsc::unbounded_channel();
+        let transport = move |_, to, call| {
+            let (response, receiver) = oneshot::channel();
+            let _ = sender.send(PendingCall { to, call, responder: response });
             let broken = || CallOutcome::ConnectionFailed { reason: "gone".into() };
-            let answer = async move { answered.await.unwrap_or_else(|_| broken()) };
-            Box::pin(answer) as BoxFuture<'static, CallOutcome>
+            let response = async move { receiver.await.unwrap_or_else(|_| broken()) };
+            Box::pin(response) as BoxFuture<'static, CallOutcome>
         };
         let tasks = Tasks::new();
-        let (listener, told) = mpsc::unbounded_channel();
-        let listen = move |PushRequest { subscription, event, .. }: PushRequest| {
-            let told = format!("{} {}", subscription.name, event.kind());
+        let (listener, delivered) = mpsc::unbounded_channel();
+        let deliver = move |PushRequest { subscription, event, .. }: PushRequest| {
+            let delivered = format!("{} {}", subscription.name, event.kind());
             let listener = listener.clone();
             Box::pin(async move {
-                if told.starts_with("silent ") {
+                if delivered.starts_with("silent ") {
                     std::future::pending::<()>().await;
                 }
-                let _ = listener.send(told);
+                let _ = listener.send(delivered);
                 PushResult::Response { status: 200, retry_after: None, text: String::new() }
             }) as BoxFuture<'static, PushResult>
         };
-        let mut deliveries = subscriptions.delivery_service("here", Arc::new(listen));
-        deliveries.extension = sagas.conductor(Arc::new(post));
+        let mut deliveries = subscriptions.delivery_service("here", Arc::new(deliver));
+        deliveries.extension = sagas.orchestrator(Arc::new(transport));
         tokio::spawn(deliveries.run(tasks.child()));
-        let world = Self { store, began, jump_ms, boot, sagas, app, asked, told, tasks };
-        world.apply(world.app.clone()).await;
-        world
+        let app = Self { store, started, jump_ms, boot, sagas, spec, requests, delivered, tasks };
+        app.apply(app.spec.clone()).await;
+        app
     }
 
     pub(crate) async fn apply(&self, app: App) {
@@ -148,27 +154,31 @@ impl World {
         AppKeyspaces::new(Arc::clone(&self.store)).get_or_create("shop").await.unwrap()
     }
 
-    pub(crate) async fn begin(
+    pub(crate) async fn start(
         &self,
         saga: &str,
         key: &str,
         input: Value,
     ) -> Result<String, SagaError> {
-        self.begin_what(What::Named(saga.into()), key, input).await
+        self.start_from(DefinitionSource::Named(saga.into()), key, input).await
     }
 
-    pub(crate) async fn begin_what(
+    pub(crate) async fn start_from(
         &self,
-        what: What,
+        source: DefinitionSource,
         key: &str,
         input: Value,
     ) -> Result<String, SagaError> {
         let key = (!key.is_empty()).then(|| key.to_owned());
         let input = RawValue::from_string(input.to_string()).unwrap();
-        self.sagas.begin("shop", self.keyspace().await, Begin { what, key, input }).await
+        self.sagas.start("shop", self.keyspace().await, StartRequest { source, key, input }).await
     }
 
-    pub(crate) async fn decide(&self, id: &str, decision: Decision) -> Result<(), SagaError> {
+    pub(crate) async fn decide(
+        &self,
+        id: &str,
+        decision: DecisionRequest,
+    ) -> Result<(), SagaError> {
         self.sagas.decide(self.keyspace().await, id, &decision).await
     }
 
@@ -177,20 +187,20 @@ impl World {
         serde_json::from_str(view.get()).unwrap()
     }
 
-    pub(crate) async fn end(&self, id: &str) -> Value {
+    pub(crate) async fn wait_for_end(&self, id: &str) -> Value {
         let wait = Duration::from_secs(48 * 3600);
         let view = self.sagas.wait(self.keyspace().await, id, wait).await.expect("it is there");
         serde_json::from_str(view.get()).unwrap()
     }
 
     /// `STATE: STEP=STATE …`
-    pub(crate) async fn stands(&self, id: &str) -> String {
-        outline(&self.show(id).await)
+    pub(crate) async fn summary(&self, id: &str) -> String {
+        summarize(&self.show(id).await)
     }
 
     pub(crate) async fn list(&self, state: Option<&str>) -> Vec<String> {
-        let which = Which { state: state.map(str::to_owned), saga: None, limit: 10 };
-        let found = self.sagas.list(self.keyspace().await, &which).await.unwrap();
+        let filter = SagaFilter { state: state.map(str::to_owned), saga: None, limit: 10 };
+        let found = self.sagas.list(self.keyspace().await, &filter).await.unwrap();
         let id = |view: Box<RawValue>| {
             let view: Value = serde_json::from_str(view.get()).unwrap();
             format!("{} {}", view["id"].as_str().unwrap(), view["state"].as_str().unwrap())
@@ -207,7 +217,7 @@ impl World {
     }
 
     /// Publishes an event that names no saga.
-    pub(crate) async fn tell(&self, kind: &str, subject: &str, data: Value) {
+    pub(crate) async fn publish_with_subject(&self, kind: &str, subject: &str, data: Value) {
         let id = format!("{}", last_position(&*self.store, self.keyspace().await).await.unwrap());
         let event = CloudEvent::new(&id, "/test", kind).unwrap().with("subject", subject).unwrap();
         let event = event.with_data("application/json", data.to_string().as_bytes()).unwrap();
@@ -216,7 +226,7 @@ impl World {
     }
 
     /// Publishes an event with a subject and a `correlationid`.
-    pub(crate) async fn tell_of(&self, kind: &str, subject: &str, correlation: &str) {
+    pub(crate) async fn publish_correlated(&self, kind: &str, subject: &str, correlation: &str) {
         let event = CloudEvent::new(&format!("{kind}/{subject}"), "/test", kind).unwrap();
         let event = event.with("subject", subject).unwrap();
         let event = event.with("correlationid", correlation).unwrap();
@@ -227,8 +237,8 @@ impl World {
     /// The types of the events in a stream.
     pub(crate) async fn stream(&self, name: &str) -> Vec<String> {
         let records = self.records().await.into_iter();
-        let records = records.filter(|one| *one.stream == *name.as_bytes());
-        records.map(|one| one.record.kind.to_text_lossy()).collect()
+        let records = records.filter(|appended| *appended.stream == *name.as_bytes());
+        records.map(|appended| appended.record.kind.to_text_lossy()).collect()
     }
 
     /// All keys that the app has.
@@ -239,8 +249,8 @@ impl World {
     }
 
     /// The types of all events that the app has.
-    pub(crate) async fn kinds(&self) -> Vec<String> {
-        self.records().await.iter().map(|one| one.record.kind.to_text_lossy()).collect()
+    pub(crate) async fn event_types(&self) -> Vec<String> {
+        self.records().await.iter().map(|appended| appended.record.kind.to_text_lossy()).collect()
     }
 
     async fn records(&self) -> Vec<Arc<StoredRecord>> {
@@ -251,14 +261,14 @@ impl World {
     }
 
     /// Waits until there is a saga.
-    pub(crate) async fn is_there(&self, id: &str) {
+    pub(crate) async fn wait_until_started(&self, id: &str) {
         while self.sagas.show(self.keyspace().await, id).await.is_err() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
 
     /// Waits until events can begin sagas.
-    pub(crate) async fn is_heard(&self) {
+    pub(crate) async fn wait_for_triggers(&self) {
         let keyspace = self.keyspace().await;
         let range = RangeRequest::new(keyspace, KeyRange::key("sagas-heard"));
         while self
@@ -274,58 +284,58 @@ impl World {
     }
 
     /// What a service is asked next.
-    pub(crate) async fn next(&mut self) -> Asked {
-        let next = timeout(Duration::from_secs(24 * 3600), self.asked.recv());
+    pub(crate) async fn next_request(&mut self) -> PendingCall {
+        let next = timeout(Duration::from_secs(24 * 3600), self.requests.recv());
         next.await.expect("somebody is asked").expect("the conductor goes on")
     }
 
     /// The next one, which must ask for this path.
-    pub(crate) async fn asks(&mut self, path: &str) -> Asked {
-        let asked = self.next().await;
-        assert_eq!(asked.to.path, path);
-        asked
+    pub(crate) async fn expect_request(&mut self, path: &str) -> PendingCall {
+        let request = self.next_request().await;
+        assert_eq!(request.to.path, path);
+        request
     }
 
     /// Services do what they are asked for, in this order.
     pub(crate) async fn serve(&mut self, paths: &[&str]) {
         for path in paths {
-            self.asks(path).await.answer(200, &json!({ "did": path }).to_string());
+            self.expect_request(path).await.respond(200, &json!({ "did": path }).to_string());
         }
     }
 
     /// Services fail until one is asked for this path, and does it.
     pub(crate) async fn serve_until(&mut self, path: &str) {
         loop {
-            let asked = self.next().await;
-            if asked.to.path == path {
-                return asked.answer(200, "");
+            let request = self.next_request().await;
+            if request.to.path == path {
+                return request.respond(200, "");
             }
-            asked.answer(500, "");
+            request.respond(500, "");
         }
     }
 
     /// Nobody is asked anything for a while.
-    pub(crate) async fn is_quiet(&mut self) {
-        let more = timeout(Duration::from_secs(20), self.asked.recv()).await;
-        assert_eq!(more.ok().flatten().map(|asked| asked.to.path), None);
+    pub(crate) async fn assert_idle(&mut self) {
+        let more = timeout(Duration::from_secs(20), self.requests.recv()).await;
+        assert_eq!(more.ok().flatten().map(|request| request.to.path), None);
     }
 
     /// The next request, if one comes soon.
-    pub(crate) async fn soon(&mut self) -> Option<Asked> {
-        timeout(Duration::from_secs(40), self.asked.recv()).await.ok().flatten()
+    pub(crate) async fn try_next_request(&mut self) -> Option<PendingCall> {
+        timeout(Duration::from_secs(40), self.requests.recv()).await.ok().flatten()
     }
 
     /// The daemon dies.
-    pub(crate) async fn crash(self) -> Rest {
-        let Self { store, began, jump_ms, boot, tasks, asked, .. } = self;
-        drop(asked);
+    pub(crate) async fn crash(self) -> StoppedApp {
+        let Self { store, started, jump_ms, boot, tasks, requests, .. } = self;
+        drop(requests);
         let _ = tasks.shutdown(Duration::ZERO).await;
-        Rest { store, began, jump_ms, boot }
+        StoppedApp { store, started, jump_ms, boot }
     }
 }
 
 /// `STATE: STEP=STATE …`
-pub(crate) fn outline(view: &Value) -> String {
+pub(crate) fn summarize(view: &Value) -> String {
     let steps = view["steps"].as_array().unwrap().iter();
     let steps = steps.map(|step| {
         format!(" {}={}", step["name"].as_str().unwrap(), step["state"].as_str().unwrap())

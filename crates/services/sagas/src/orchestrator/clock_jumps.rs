@@ -1,15 +1,15 @@
 //! Shifts the times of running sagas when the wall clock is set.
 
-use super::Conductor;
+use super::Orchestrator;
 
-impl Conductor {
+impl Orchestrator {
     /// Moves all sagas to the current timebase, if it has changed. They are also written, because the
     /// jump cannot be detected after a reboot.
     pub(super) fn follow_wall_clock(&mut self) {
         let timebase = self.clock.now().timebase;
         let Some(jump_ms) = timebase.jump_ms(self.timebase).filter(|ms| *ms != 0) else { return };
         tracing::info!(
-            app = &*self.name,
+            app = &*self.app_name,
             jump_ms,
             "the wall clock was set; shifting saga deadlines"
         );
@@ -19,7 +19,7 @@ impl Conductor {
             running.is_dirty |= running.record.rebase(timebase);
         }
         for id in self.running.keys().cloned().collect::<Vec<_>>() {
-            self.go_on(&id);
+            self.drive(&id);
         }
     }
 }

@@ -10,7 +10,7 @@ use synod_store::{
 };
 
 use super::{PAGE_BYTES, checkpoint};
-use crate::definition::Definition;
+use crate::definition::SagaDefinition;
 use crate::error::SagaError;
 
 const PAGES_MAX: usize = 64;
@@ -19,13 +19,13 @@ const PAGES_MAX: usize = 64;
 pub(crate) async fn count(
     store: &dyn Store,
     keyspace: KeyspaceId,
-) -> Result<(Vec<(Arc<Definition>, u64)>, bool), SagaError> {
+) -> Result<(Vec<(Arc<SagaDefinition>, u64)>, bool), SagaError> {
     let checkpoint = checkpoint::load(store, keyspace).await?;
     let mut counts: Vec<_> = checkpoint.parse()?.into_iter().map(|trigger| (trigger, 0)).collect();
     if counts.is_empty() {
         return Ok((Vec::new(), false));
     }
-    let mut after = Position::new(checkpoint.triggers.to);
+    let mut after = Position::new(checkpoint.triggers.processed_through);
     let last = last_position(store, keyspace).await?;
     for _ in 0..PAGES_MAX {
         if after >= last {
@@ -41,7 +41,8 @@ pub(crate) async fn count(
             page => page?,
         };
         for (trigger, count) in &mut counts {
-            *count += page.records.iter().filter_map(|one| trigger.matches(one)).count() as u64;
+            *count +=
+                page.records.iter().filter_map(|record| trigger.matches(record)).count() as u64;
         }
         after = page.next;
     }

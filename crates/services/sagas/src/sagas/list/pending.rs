@@ -7,10 +7,10 @@ use synod_spec::{SagaAction, SagaStep};
 use synod_store::{BoxFuture, Consistency, KeyRange, KeyspaceId, RangeRequest};
 
 use crate::error::SagaError;
-use crate::herald::{backlog, checkpoint};
-use crate::record::{Record, SAGAS, STUCK};
+use crate::record::{SAGAS_PREFIX, STUCK_PREFIX, SagaRecord};
 use crate::running_pages::RunningPages;
 use crate::sagas::Sagas;
+use crate::trigger_consumer::{backlog, checkpoint};
 
 /// The numbers of an app's unfinished sagas, including nested ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -55,8 +55,8 @@ impl Sagas {
             request.count_only = true;
             self.store.range(request, Consistency::Linearizable)
         };
-        let all = count(SAGAS).await?.count as u64;
-        let stuck = count(STUCK).await?.count as u64;
+        let all = count(SAGAS_PREFIX).await?.count as u64;
+        let stuck = count(STUCK_PREFIX).await?.count as u64;
         let are_starts_paused = checkpoint::load(&*self.store, keyspace).await?.triggers.is_paused;
         Ok(SagaCounts { running: all.saturating_sub(stuck), stuck, are_starts_paused })
     }
@@ -70,17 +70,17 @@ impl Sagas {
         keyspace: KeyspaceId,
     ) -> BoxFuture<'_, Result<Vec<RunningSaga>, SagaError>> {
         Box::pin(async move {
-            let (mut pages, mut found) =
+            let (mut pages, mut sagas) =
                 (RunningPages::read(&*self.store, keyspace).await?, Vec::new());
             while let Some(page) = pages.next().await {
-                found.extend(page.into_iter().map(|(id, record)| RunningSaga {
+                sagas.extend(page.into_iter().map(|(id, record)| RunningSaga {
                     id,
                     saga: record.definition.spec.name.clone(),
                     is_stuck: record.saga.state() == SagaState::Stuck,
                     services: needed_services(&record),
                 }));
             }
-            Ok(found)
+            Ok(sagas)
         })
     }
 
@@ -94,15 +94,15 @@ impl Sagas {
     ) -> BoxFuture<'_, Result<TriggerBacklog, SagaError>> {
         Box::pin(async move {
             let (sagas, is_partial) = backlog::count(&*self.store, keyspace).await?;
-            let mut found = TriggerBacklog { is_partial, ..TriggerBacklog::default() };
+            let mut summary = TriggerBacklog { is_partial, ..TriggerBacklog::default() };
             for (definition, count) in sagas {
                 let (spec, nested) = (&definition.spec, &definition.nested);
-                *found.events.entry(spec.name.clone()).or_default() += count;
+                *summary.events.entry(spec.name.clone()).or_default() += count;
                 let steps = nested.values().chain([spec]).flat_map(|saga| &saga.steps);
                 let services = steps.flat_map(|step| services(step, true, true));
-                found.services.entry(spec.name.clone()).or_default().extend(services);
+                summary.services.entry(spec.name.clone()).or_default().extend(services);
             }
-            Ok(found)
+            Ok(summary)
         })
     }
 
@@ -115,7 +115,7 @@ impl Sagas {
     }
 }
 
-fn needed_services(record: &Record) -> BTreeSet<String> {
+fn needed_services(record: &SagaRecord) -> BTreeSet<String> {
     let (definition, journal) = (&record.definition, record.saga.journal());
     let is_past_pivot =
         definition.plan.pivot().is_some_and(|pivot| journal.steps[pivot].stage == StepStage::Done);
@@ -127,14 +127,14 @@ fn needed_services(record: &Record) -> BTreeSet<String> {
         let has_effect =
             matches!(entry.stage, StepStage::Done | StepStage::Undoing) || entry.may_be_done;
         let may_undo = !is_past_pivot && (may_call || has_effect);
-        let (mut left, mut seen) = (vec![step], BTreeSet::new());
-        while let Some(step) = left.pop() {
+        let (mut remaining, mut seen) = (vec![step], BTreeSet::new());
+        while let Some(step) = remaining.pop() {
             needed.extend(services(step, may_call, may_undo));
             if let SagaAction::Saga(name) = &step.action
                 && let Some(nested) = definition.nested.get(name)
                 && seen.insert(name)
             {
-                left.extend(&nested.steps);
+                remaining.extend(&nested.steps);
             }
         }
     }

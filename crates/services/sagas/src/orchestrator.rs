@@ -1,0 +1,663 @@
+//! Drives the sagas of one app.
+//!
+//! One task has all of them. Each has one write on its way at a time, which compares the version that it follows: who
+//! decides about a saga writes there too, and so would another conductor. Whoever is to be asked is asked when the write
+//! is done.
+
+mod active_saga;
+mod call_queue;
+mod clock_jumps;
+mod cursors;
+mod retention_hold;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use serde_json::value::RawValue;
+use synod_controller::{RangeUpdate, RangeWatcher};
+use synod_events::{AppKeyspaces, CloudEvent, EventData, LocalApp, UnixClock, sleep_until};
+use synod_saga::{SagaInput, SagaState, StepDirection, StepOutcome, StepRequest, StepStage};
+use synod_spec::{App, SagaAction, SagaSpec};
+use synod_store::{
+    BoxFuture, Error, EventKind, KeyRange, KeyValue, KeyspaceId, Position, RecordsResponse,
+    Revision, Store, Txn,
+};
+use synod_task::Tasks;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+
+use crate::clock::{SagaClock, Timebase, Timestamp};
+use crate::definition::{DefinitionCache, SagaDefinition};
+use crate::end_event::{self, EndSummary};
+use crate::end_waiters::EndNotifier;
+use crate::error::SagaError;
+use crate::event_matcher::{self, EventMatcher};
+use crate::id;
+use crate::record::{SAGAS_PREFIX, SagaRecord};
+use crate::restore::RestoreMarker;
+use crate::start::{SagaPresence, StartParams, start_saga};
+use crate::step_call::{self, StepResult, StepTransport};
+use crate::undo::undo_nested;
+use crate::view::SagaView;
+use active_saga::{ActiveSaga, ReceivedEvent, SagaWrite};
+use call_queue::CallQueue;
+use cursors::EventCursors;
+use retention_hold::{HoldState, RetentionHold};
+
+/// When so many sagas wait for a service that is away, this long passes from one look to the next.
+const POLL_SPACING_MS: u64 = 4;
+/// How long the end waits for services that are at work.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long a store is left alone that failed.
+const WRITE_RETRY_DELAY_MS: u64 = 500;
+/// How often that is told.
+const WARNING_INTERVAL_MS: u64 = 10_000;
+
+enum WorkResult {
+    /// A service answered, or is away.
+    Response {
+        id: Arc<str>,
+        service: String,
+        result: StepResult,
+    },
+    /// The saga that a step has done or undone goes on by itself.
+    NestedRunning,
+    NestedResult {
+        id: Arc<str>,
+        result: StepResult,
+    },
+    Hold(HoldState),
+    EventsRead {
+        after: Position,
+        page: RecordsResponse,
+    },
+    BackoffElapsed {
+        id: Arc<str>,
+    },
+    Written {
+        id: Arc<str>,
+        /// The new version; `None` when others were first.
+        version: Result<Option<Revision>, Error>,
+        end: Option<SagaState>,
+    },
+}
+
+/// Drives the sagas of one app.
+pub(crate) struct Orchestrator {
+    app: watch::Receiver<Arc<App>>,
+    app_name: Arc<str>,
+    keyspace: KeyspaceId,
+    store: Arc<dyn Store>,
+    transport: StepTransport,
+    /// Of each service.
+    queues: BTreeMap<String, CallQueue>,
+    clock: SagaClock,
+    /// The timebase of `now_ms` and of all sagas in `running`.
+    timebase: Timebase,
+    now_ms: UnixClock,
+    tasks: Tasks,
+    definitions: DefinitionCache,
+    /// Boxed, since the nodes of a map are half empty.
+    running: BTreeMap<Arc<str>, Box<ActiveSaga>>,
+    /// Those that have ended here, until the store's news say so too.
+    ended: BTreeMap<Arc<str>, Revision>,
+    /// Tells of them who waits in this process.
+    end_notifier: EndNotifier,
+    timers: BTreeSet<(u64, Arc<str>)>,
+    work: FuturesUnordered<BoxFuture<'static, WorkResult>>,
+    /// Who waits with which step for a service that was away.
+    waiting: BTreeMap<String, BTreeSet<(Arc<str>, usize)>>,
+    /// How many services are at work.
+    calls_in_flight: usize,
+    restore: RestoreMarker,
+    cursors: EventCursors,
+    hold: RetentionHold,
+    matcher: EventMatcher,
+    /// Nobody is asked any more.
+    is_stopping: bool,
+    /// When people were last told that the store fails.
+    warned_ms: Option<u64>,
+}
+
+impl Orchestrator {
+    /// One for an app that lives here.
+    #[must_use]
+    pub(crate) fn new(
+        store: Arc<dyn Store>,
+        transport: StepTransport,
+        resident: LocalApp,
+        end_notifier: EndNotifier,
+        clock: SagaClock,
+    ) -> Self {
+        let LocalApp { app, keyspace, tasks } = resident;
+        let timebase = clock.now().timebase;
+        let app_name = app.borrow().name.as_str().into();
+        let (definitions, running, ended, timers, work, cursors, matcher) = Default::default();
+        let (queues, waiting, warned_ms, is_stopping) = Default::default();
+        let (calls_in_flight, restore) = (0, RestoreMarker::default());
+        Self {
+            app,
+            app_name,
+            keyspace,
+            store,
+            transport,
+            queues,
+            now_ms: clock.in_timebase(timebase),
+            clock,
+            timebase,
+            tasks,
+            definitions,
+            running,
+            ended,
+            end_notifier,
+            timers,
+            work,
+            waiting,
+            calls_in_flight,
+            restore,
+            cursors,
+            hold: RetentionHold::default(),
+            matcher,
+            is_stopping,
+            warned_ms,
+        }
+    }
+
+    /// Drives them until the app or the daemon ends, and then hears out who is at work.
+    pub(crate) async fn run(mut self) {
+        let ranges = [KeyRange::prefix(SAGAS_PREFIX)];
+        let mut watch = RangeWatcher::new(Arc::clone(&self.store), self.keyspace, ranges);
+        let tasks = self.tasks.child();
+        loop {
+            self.follow_wall_clock();
+            let now_ms = Arc::clone(&self.now_ms);
+            self.start_event_reads();
+            self.update_hold();
+            let wake_at_ms = self.timers.first().map(|(at_ms, _)| *at_ms);
+            tokio::select! {
+                biased;
+                () = tasks.cancelled() => break,
+                Some(completed) = self.work.next() => self.on_work_result(completed),
+                update = watch.next() => {
+                    if update.is_snapshot() {
+                        tokio::select! {
+                            () = tasks.cancelled() => break,
+                            () = self.check_restore() => {}
+                        }
+                    }
+                    self.on_watch_update(&update);
+                }
+                () = sleep_until(wake_at_ms, &now_ms) => self.fire_timers(),
+            }
+        }
+        self.is_stopping = true;
+        self.follow_wall_clock();
+        self.cancel_queued();
+        let deadline = Instant::now() + SHUTDOWN_TIMEOUT;
+        while self.calls_in_flight > 0 || self.running.values().any(|saga| saga.is_writing) {
+            let Ok(Some(completed)) = timeout_at(deadline, self.work.next()).await else { break };
+            self.on_work_result(completed);
+        }
+    }
+
+    /// A restore under a running daemon ends the watch, and invalidates all state in memory.
+    async fn check_restore(&mut self) {
+        let restore = RestoreMarker::read_with_retry(&*self.store, self.keyspace).await;
+        if std::mem::replace(&mut self.restore, restore) != restore {
+            (self.running, self.ended, self.timers, self.waiting) = Default::default();
+            (self.work, self.calls_in_flight, self.queues) = Default::default();
+            (self.cursors, self.matcher, self.hold) = Default::default();
+        }
+    }
+
+    fn fire_timers(&mut self) {
+        let now_ms = (self.now_ms)();
+        while let Some((at_ms, id)) = self.timers.first().cloned()
+            && at_ms <= now_ms
+        {
+            self.timers.pop_first();
+            if let Some(running) = self.running.get_mut(&id) {
+                running.wake_at_ms = None;
+                running.step(now_ms, &id, SagaInput::Timeout);
+            }
+            self.drive(&id);
+        }
+    }
+
+    fn on_watch_update(&mut self, update: &RangeUpdate) {
+        if update.is_snapshot() {
+            let stored_keys: BTreeSet<String> =
+                update.changes().map(|(_, kv)| kv.key.to_text_lossy()).collect();
+            let is_stored = |id: &str| stored_keys.contains(&crate::record::key(id));
+            self.end_notifier.reset();
+            self.hold.on_listed();
+            self.ended.retain(|id, _| is_stored(id));
+            let deleted = self.running.keys().filter(|id| !is_stored(id)).cloned();
+            deleted.collect::<Vec<_>>().iter().for_each(|id| self.on_deleted(id));
+        }
+        for (kind, kv) in update.changes() {
+            let key = kv.key.to_text_lossy();
+            let Some(id) = key.strip_prefix(SAGAS_PREFIX) else { continue };
+            let id: Arc<str> = id.into();
+            let end = self.ended.get(&id).copied().unwrap_or_default();
+            match kind {
+                EventKind::Delete => {
+                    self.end_notifier.notify(&id);
+                    self.ended.remove(&id);
+                    self.on_deleted(&id);
+                }
+                EventKind::Put if kv.mod_revision <= end => {}
+                EventKind::Put => self.on_put(&id, kv),
+            }
+        }
+    }
+
+    /// Takes note of what the store has of a saga.
+    fn on_put(&mut self, id: &Arc<str>, kv: &Arc<KeyValue>) {
+        let now_ms = (self.now_ms)();
+        let version = kv.mod_revision;
+        if let Some(running) = self.running.get_mut(id) {
+            if version <= running.version {
+                return;
+            }
+            if running.is_writing {
+                (running.newer, running.is_deleted) = (Some(Arc::clone(kv)), false);
+                return;
+            }
+            if running.confirm_write(kv) {
+                return self.drive(id);
+            }
+        }
+        let mut record = match SagaRecord::decode(kv, &mut self.definitions) {
+            Ok(record) => record,
+            Err(error) => {
+                tracing::error!(app = &*self.app_name, %error, "a saga stands still");
+                return;
+            }
+        };
+        let is_rebased = record.rebase(self.timebase);
+        let was_suspended = record.saga.journal().is_restored && record.is_marked_stuck;
+        self.restore.apply(id, kv, &mut record);
+        match self.running.get_mut(id) {
+            Some(running) => running.replace_record(now_ms, id, record, version),
+            None => {
+                self.matcher.add(id, &record);
+                let mut running = Box::new(ActiveSaga::new(record, version));
+                running.is_dirty =
+                    is_rebased || running.record.saga.journal().is_restored && !was_suspended;
+                if running.awaits_events {
+                    self.cursors.add(id, running.record.start_position);
+                }
+                running.step(now_ms, id, SagaInput::Timeout);
+                self.running.insert(Arc::clone(id), running);
+            }
+        }
+        self.drive(id);
+    }
+
+    /// Stores what has changed of a saga, or asks whom it is time to ask.
+    fn drive(&mut self, id: &Arc<str>) {
+        let now_ms = (self.now_ms)();
+        let Some(running) = self.running.get_mut(id) else { return };
+        running.drop_obsolete(now_ms, id);
+        running.publish(now_ms, id);
+        let mut requests = running.take_committed_requests();
+        if let Some(SagaWrite { txn, end }) = running.prepare_write(now_ms, id, self.keyspace) {
+            let (store, id, keyspace) = (Arc::clone(&self.store), Arc::clone(id), self.keyspace);
+            self.work.push(Box::pin(async move {
+                let version = write(&*store, keyspace, txn).await;
+                WorkResult::Written { id, version, end }
+            }));
+        }
+        requests.extend(running.take_requests_if_saved());
+        let wake_at_ms = running.record.saga.next_timeout();
+        if wake_at_ms != running.wake_at_ms {
+            let before = std::mem::replace(&mut running.wake_at_ms, wake_at_ms);
+            before.map(|at_ms| self.timers.remove(&(at_ms, Arc::clone(id))));
+            wake_at_ms.map(|at_ms| self.timers.insert((at_ms, Arc::clone(id))));
+        }
+        for request in requests {
+            if !self.is_stopping {
+                self.dispatch(id, request);
+            }
+        }
+    }
+
+    fn dispatch(&mut self, id: &Arc<str>, request: StepRequest) {
+        let record = &self.running[id].record;
+        let step = &record.definition.spec.steps[request.step];
+        let to = match (&step.action, request.direction) {
+            (SagaAction::Call(to), StepDirection::Do) => Some(to),
+            (_, StepDirection::Do) => None,
+            (_, StepDirection::Undo) => step.undo.as_ref(),
+        };
+        let id = Arc::clone(id);
+        if let Some(to) = to.cloned() {
+            self.send_or_queue(id, request, to);
+        } else if let (SagaAction::Saga(name), Some(child)) =
+            (&step.action, record.child_id(&id, request.step))
+        {
+            let parent_responses = String::from_utf8(step_call::encode_responses(record, |_| true))
+                .expect("it is JSON");
+            let parent_responses =
+                Some(RawValue::from_string(parent_responses).expect("it is JSON"));
+            let subject = Some(record.subject(&id).to_owned());
+            let rerun = record.saga.journal().resumed_ms.map(|_| request.direction);
+            let params =
+                StartParams { input: record.input.clone(), parent_responses, subject, rerun };
+            let define = |sagas: &BTreeMap<String, SagaSpec>| {
+                Some(Arc::new(SagaDefinition::new(sagas.get(name)?.clone(), sagas)))
+            };
+            let definition =
+                define(&record.definition.nested).or_else(|| define(&self.app.borrow().sagas));
+            self.dispatch_nested(id, request, name.clone(), definition, child, params);
+        }
+    }
+
+    /// Has the saga of a step done or undone.
+    fn dispatch_nested(
+        &mut self,
+        id: Arc<str>,
+        request: StepRequest,
+        name: String,
+        definition: Option<Arc<SagaDefinition>>,
+        child: String,
+        params: StartParams,
+    ) {
+        let (store, keyspace) = (Arc::clone(&self.store), self.keyspace);
+        let now = Timestamp { ms: (self.now_ms)(), timebase: self.timebase };
+        self.calls_in_flight += 1;
+        self.work.push(Box::pin(async move {
+            let StepRequest { step, direction, .. } = request;
+            let status = match (direction, definition) {
+                // A nested saga that is missing from the backup may have run after it.
+                (StepDirection::Undo, Some(definition)) if params.rerun.is_some() => {
+                    match start_saga(&*store, keyspace, &child, definition, params, now).await {
+                        Ok(_) | Err(SagaError::Expired { .. }) => {
+                            undo_nested(&*store, keyspace, &child, &name, now).await
+                        }
+                        Err(error) => Err(error),
+                    }
+                }
+                (StepDirection::Undo, _) => {
+                    undo_nested(&*store, keyspace, &child, &name, now).await
+                }
+                (StepDirection::Do, Some(definition)) => {
+                    start_saga(&*store, keyspace, &child, definition, params, now).await
+                }
+                (StepDirection::Do, None) => {
+                    let reason = format!("the manifest has no saga {name:?} any more");
+                    let unknown = StepOutcome::Unknown { retry_after: None };
+                    return WorkResult::NestedResult {
+                        id,
+                        result: StepResult::failed(step, direction, unknown, &reason),
+                    };
+                }
+            };
+            match status {
+                Ok(SagaPresence::Running { .. }) => WorkResult::NestedRunning,
+                Ok(SagaPresence::NotUndoable) => {
+                    let reason = format!("saga {child} can't be undone any more");
+                    WorkResult::NestedResult {
+                        id,
+                        result: StepResult::failed(step, direction, StepOutcome::Refused, &reason),
+                    }
+                }
+                Ok(SagaPresence::Ended(ended)) => WorkResult::NestedResult {
+                    id,
+                    result: nested_result(step, direction, &child, &ended.summary()),
+                },
+                Err(error) => {
+                    let unknown = StepOutcome::Unknown { retry_after: None };
+                    let result = StepResult::failed(step, direction, unknown, &error.to_string());
+                    WorkResult::NestedResult { id, result }
+                }
+            }
+        }));
+    }
+
+    fn on_work_result(&mut self, completed: WorkResult) {
+        let now_ms = (self.now_ms)();
+        match completed {
+            WorkResult::Response { id, service, result } => {
+                self.release_slot(&service);
+                self.on_response(now_ms, &id, service, result);
+            }
+            WorkResult::NestedRunning => self.calls_in_flight -= 1,
+            WorkResult::NestedResult { id, result } => {
+                self.calls_in_flight -= 1;
+                self.on_result(&id, result);
+            }
+            WorkResult::Hold(state) => self.hold.state = state,
+            WorkResult::EventsRead { after, page } => self.on_read(after, &page),
+            WorkResult::BackoffElapsed { id } => {
+                self.running.get_mut(&id).into_iter().for_each(|saga| saga.is_halted = false);
+                self.drive(&id);
+            }
+            WorkResult::Written { id, version, end } => self.on_written(now_ms, &id, version, end),
+        }
+    }
+
+    /// A service that is away is looked for by few of those who wait for it. Once it answers, each answer calls two more.
+    fn on_response(&mut self, now_ms: u64, id: &Arc<str>, service: String, mut result: StepResult) {
+        let (step, is_unavailable) = (result.step, result.outcome == StepOutcome::Unavailable);
+        if is_unavailable && !self.app.borrow().services.contains_key(&service) {
+            result.reason = Some(format!("the app has no service {service} any more"));
+        }
+        if let Some(running) = self.running.get_mut(id) {
+            running.on_result(now_ms, id, result);
+            if is_unavailable {
+                let waiting = self.waiting.entry(service).or_default();
+                waiting.insert((Arc::clone(id), step));
+                if running.record.saga.journal().steps[step].is_unavailable {
+                    let delay_ms = POLL_SPACING_MS * waiting.len() as u64;
+                    running.record.saga.defer_poll(step, now_ms + delay_ms);
+                }
+                return self.drive(id);
+            }
+        }
+        self.drive(id);
+        let Some(waiting) = self.waiting.get_mut(&service).filter(|_| !is_unavailable) else {
+            return;
+        };
+        waiting.remove(&(Arc::clone(id), step));
+        let next = [waiting.pop_first(), waiting.pop_first()];
+        if waiting.is_empty() {
+            self.waiting.remove(&service);
+        }
+        for (id, step) in next.into_iter().flatten() {
+            if let Some(running) = self.running.get_mut(&id) {
+                running.record.saga.poll_now(step);
+                running.step(now_ms, &id, SagaInput::Timeout);
+            }
+            self.drive(&id);
+        }
+    }
+
+    fn on_result(&mut self, id: &Arc<str>, result: StepResult) {
+        if let Some(running) = self.running.get_mut(id) {
+            running.on_result((self.now_ms)(), id, result);
+        }
+        self.drive(id);
+    }
+
+    fn on_written(
+        &mut self,
+        now_ms: u64,
+        id: &Arc<str>,
+        version: Result<Option<Revision>, Error>,
+        end: Option<SagaState>,
+    ) {
+        let Some(running) = self.running.get_mut(id) else { return };
+        match version {
+            Ok(Some(version)) => {
+                running.on_written(version);
+                if let Some(end) = end {
+                    return self.on_end(now_ms, id, end);
+                }
+            }
+            // What others wrote comes with the store's news.
+            Ok(None) => running.on_write_failed(true),
+            Err(error) => {
+                if self.warned_ms.is_none_or(|warned_ms| warned_ms + WARNING_INTERVAL_MS <= now_ms)
+                {
+                    self.warned_ms = Some(now_ms);
+                    tracing::warn!(app = &*self.app_name, saga = &**id, %error, "it can't be stored; trying again");
+                }
+                running.on_write_failed(false);
+                let (id, now) = (Arc::clone(id), Arc::clone(&self.now_ms));
+                self.work.push(Box::pin(async move {
+                    sleep_until(Some(now_ms + WRITE_RETRY_DELAY_MS), &now).await;
+                    WorkResult::BackoffElapsed { id }
+                }));
+            }
+        }
+        if running.is_deleted {
+            return self.on_deleted(id);
+        }
+        if let Some(newer) = running.newer.take() {
+            self.on_put(id, &newer);
+        }
+        self.drive(id);
+    }
+
+    fn remove(&mut self, id: &Arc<str>) -> Option<Box<ActiveSaga>> {
+        let running = self.running.remove(id)?;
+        running.wake_at_ms.map(|at_ms| self.timers.remove(&(at_ms, Arc::clone(id))));
+        self.matcher.remove(id, &running.record);
+        if running.awaits_events {
+            self.cursors.remove(id, running.record.start_position);
+        }
+        Some(running)
+    }
+
+    /// The store has a saga no more. It has ended: by a write of which nothing was heard yet or ever, or elsewhere.
+    fn on_deleted(&mut self, id: &Arc<str>) {
+        let Some(running) = self.running.get_mut(id) else { return };
+        if running.is_writing {
+            running.is_deleted = true;
+            return;
+        }
+        self.remove(id);
+        if let Some((parent, step, direction)) = self.parent(id) {
+            // Asked again, it finds how that was.
+            let outcome = StepOutcome::InProgress { retry_after: None };
+            self.on_result(
+                &parent,
+                StepResult { step, direction, outcome, response: None, reason: None, event: None },
+            );
+        }
+    }
+
+    /// The saga that began this one, if it runs, with the step and what is wanted of it.
+    fn parent(&self, id: &str) -> Option<(Arc<str>, usize, StepDirection)> {
+        let (parent, running) = self.running.get_key_value(id::parent(id)?)?;
+        let record = &running.record;
+        let started_this =
+            |step: &usize| record.child_id(parent, *step).is_some_and(|child| child == id);
+        let step = (0..record.details.len()).find(started_this)?;
+        let direction = match record.saga.journal().steps[step].stage {
+            StepStage::Undoing => StepDirection::Undo,
+            _ => StepDirection::Do,
+        };
+        Some((Arc::clone(parent), step, direction))
+    }
+
+    /// A saga has ended. Whoever began it hears of it.
+    fn on_end(&mut self, now_ms: u64, id: &Arc<str>, end: SagaState) {
+        let Some(mut running) = self.remove(id) else { return };
+        if !running.is_deleted {
+            self.ended.insert(Arc::clone(id), running.version);
+        }
+        // Somebody has it undone already.
+        if let Some(newer) =
+            running.newer.take().filter(|newer| newer.mod_revision > running.version)
+        {
+            self.ended.remove(id);
+            self.on_put(id, &newer);
+        }
+        let Some((parent, step, direction)) = self.parent(id) else { return };
+        let view = SagaView::new(id, &running.record, Some(now_ms)).to_json();
+        let result = nested_result(step, direction, id, &end_event::parse_summary(&view));
+        // It was done while somebody wanted it undone: that request finds it so.
+        if (direction, end) != (StepDirection::Undo, SagaState::Done) {
+            self.on_result(&parent, result);
+        }
+    }
+
+    /// Reads on, if somebody waits for events.
+    fn start_event_reads(&mut self) {
+        for after in self.cursors.start_reads() {
+            let read = event_matcher::read_events(Arc::clone(&self.store), self.keyspace, after);
+            self.work
+                .push(Box::pin(async move { WorkResult::EventsRead { after, page: read.await } }));
+        }
+    }
+
+    fn on_read(&mut self, after: Position, page: &RecordsResponse) {
+        let now_ms = (self.now_ms)();
+        self.cursors.advance(after, page.next);
+        for record in &page.records {
+            for (id, event) in self.matcher.candidates(record) {
+                if self.cursors.is_at(&id, page.next) {
+                    self.on_event(now_ms, &id, record.position, &event);
+                }
+            }
+        }
+    }
+
+    /// An event came that may be for this saga.
+    fn on_event(&mut self, now_ms: u64, id: &str, position: Position, event: &CloudEvent) {
+        let Some((id, running)) = self.running.get_key_value(id) else { return };
+        let id = Arc::clone(id);
+        if position <= running.record.start_position {
+            return;
+        }
+        let data = match event.data() {
+            EventData::Json(json) => json.clone(),
+            _ => RawValue::NULL.to_owned(),
+        };
+        let running = self.running.get_mut(&id).expect("it was there");
+        self.hold.on_event(&id, position);
+        running.on_event(
+            now_ms,
+            &id,
+            ReceivedEvent { position, kind: event.kind().to_owned(), data },
+        );
+        self.drive(&id);
+    }
+}
+
+/// What the end of a saga means for the step that it was.
+fn nested_result(
+    step: usize,
+    direction: StepDirection,
+    child: &str,
+    summary: &EndSummary,
+) -> StepResult {
+    match (direction, &*summary.state) {
+        (StepDirection::Do, "done") => StepResult::done(step, direction, Some(summary.responses())),
+        (_, "given-up") => {
+            let reason = format!("saga {child} was given up, and what it did stands");
+            StepResult::failed(step, direction, StepOutcome::Abandoned, &reason)
+        }
+        (StepDirection::Undo, _) => StepResult::done(step, direction, None),
+        _ => {
+            let reason = summary.reason.as_deref().unwrap_or("it was undone");
+            StepResult::failed(step, direction, StepOutcome::Refused, reason)
+        }
+    }
+}
+
+async fn write(
+    store: &dyn Store,
+    keyspace: KeyspaceId,
+    txn: Txn,
+) -> Result<Option<Revision>, Error> {
+    let response = AppKeyspaces::commit_reserved(store, txn).await?;
+    let changed = response.changed.iter().find(|(changed, _)| *changed == keyspace);
+    Ok(changed.filter(|_| response.succeeded).map(|(_, revision)| *revision))
+}

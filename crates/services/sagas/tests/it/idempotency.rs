@@ -1,0 +1,141 @@
+//! Services that are safe to repeat, and others.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+use synod_caller::{CallBody, CallOutcome, ServiceRequest};
+use synod_manifest::{ManifestOptions, parse};
+use synod_sagas::{IdMismatch, IdempotencyReport, StepTransport, check_idempotency};
+use synod_spec::Listener;
+
+/// What a service gets wrong.
+#[derive(Clone, Copy, PartialEq)]
+enum ServiceBug {
+    /// It makes a thing for each request.
+    Duplicates,
+    /// It forgets what was undone, and does it when it comes late.
+    ForgetsUndo,
+    /// It makes a thing for each request, and says where in a header.
+    DuplicatesWithLocation,
+    None,
+    /// It knows a request again, and refuses it.
+    RefusesRepeat,
+    /// It undoes only what it has done.
+    StrictUndo,
+}
+
+/// A service that keeps what it did for whom. `None` is undone.
+struct FakeBank {
+    bug: ServiceBug,
+    last_id: u64,
+    resources: BTreeMap<String, Option<u64>>,
+    /// The sagas that have passed their pivot.
+    confirmed: Vec<String>,
+}
+
+impl FakeBank {
+    fn handle(&mut self, to: &Listener, call: &ServiceRequest) -> (u16, Option<String>, Value) {
+        let saga = call.headers["synod-saga"].to_str().unwrap().to_owned();
+        let known = self.resources.get(&saga).copied();
+        if to.path == "/tell" {
+            self.confirmed.push(saga);
+            return (204, None, Value::Null);
+        }
+        if to.path == "/undo" {
+            // What is confirmed can't be cancelled.
+            if self.confirmed.contains(&saga) {
+                return (409, None, json!("it is too late"));
+            }
+            if self.bug == ServiceBug::StrictUndo && known.flatten().is_none() {
+                return (404, None, json!("there is none"));
+            }
+            if self.bug == ServiceBug::ForgetsUndo {
+                self.resources.remove(&saga);
+            } else {
+                self.resources.insert(saga, None);
+            }
+            return (204, None, Value::Null);
+        }
+        let is_new =
+            matches!(self.bug, ServiceBug::Duplicates | ServiceBug::DuplicatesWithLocation)
+                || known.is_none();
+        match known.filter(|_| !is_new) {
+            Some(_) if self.bug == ServiceBug::RefusesRepeat => {
+                return (409, None, json!("it is there already"));
+            }
+            Some(None) => return (200, None, json!({ "id": 0, "state": "undone" })),
+            Some(Some(id)) => return (200, None, json!({ "id": id, "state": "done" })),
+            None => self.last_id += 1,
+        }
+        self.resources.insert(saga, Some(self.last_id));
+        match self.bug {
+            ServiceBug::DuplicatesWithLocation => {
+                (201, Some(format!("/things/{}", self.last_id)), json!("made"))
+            }
+            _ => (201, None, json!({ "id": self.last_id, "state": "done" })),
+        }
+    }
+}
+
+fn compare_ids(first: &[u8], second: &[u8]) -> Option<IdMismatch> {
+    let id = |body| serde_json::from_slice::<Value>(body).ok()?.get("id").map(Value::to_string);
+    let (first, second) = (id(first)?, id(second)?);
+    (first != second).then(|| IdMismatch { field: "id".into(), first, second })
+}
+
+async fn run_check(bug: ServiceBug) -> IdempotencyReport {
+    let text = "app = 'shop'\nservice.bank = { run = 'x', ports.http = 'auto' }\n[saga.pay]\ndeadline = '2h'\nsteps = [\n\
+        { name = 'pay', call = 'bank:/do', undo = 'bank:/undo' }, { name = 'wait', sleep = '1h' },\n\
+        { name = 'tell', call = 'bank:/tell', pivot = true } ]";
+    let app = parse(text, Path::new("/app.toml"), &ManifestOptions::default()).expect("a manifest");
+    let service =
+        Mutex::new(FakeBank { bug, last_id: 0, resources: BTreeMap::new(), confirmed: Vec::new() });
+    let transport: StepTransport = Arc::new(move |_, to, call| {
+        let (status, location, body) = service.lock().unwrap().handle(&to, &call);
+        let text = if body.is_null() { String::new() } else { body.to_string() };
+        let body = CallBody::Complete(text.into());
+        Box::pin(async move { CallOutcome::Response { status, retry_after: None, location, body } })
+    });
+    check_idempotency(
+        "shop",
+        app.sagas["pay"].clone(),
+        RawValue::NULL.to_owned(),
+        transport,
+        compare_ids,
+    )
+    .await
+}
+
+#[tokio::test]
+async fn reports_non_idempotent_steps() {
+    assert_eq!(
+        run_check(ServiceBug::None).await,
+        IdempotencyReport { steps_without_id: vec!["tell".into()], ..IdempotencyReport::default() }
+    );
+    for (bug, expected) in [
+        (
+            ServiceBug::Duplicates,
+            &["done twice: `id` was 1, then 2", "undone before", "again after its undo"][..],
+        ),
+        (ServiceBug::ForgetsUndo, &["undone before", "again after its undo: `id` was 1, then 3"]),
+        (
+            ServiceBug::DuplicatesWithLocation,
+            &[
+                "done twice: `Location` was /things/1, then /things/2",
+                "undone before",
+                "again after",
+            ],
+        ),
+        (ServiceBug::RefusesRepeat, &["asked for again: answered 409: \"it is there already\""]),
+        (ServiceBug::StrictUndo, &["never done: answered 404", "undone twice: answered 404"]),
+    ] {
+        let IdempotencyReport { violations, failed, .. } = run_check(bug).await;
+        assert_eq!((violations.len(), failed), (expect.len(), None), "{violations:?}");
+        for ((step, message), expected) in violations.iter().zip(expected) {
+            assert!(step == "pay" && message.contains(expect), "{message:?} has no {expected:?}");
+        }
+    }
+}
