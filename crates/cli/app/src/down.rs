@@ -250,7 +250,7 @@ async fn await_end(
         }
         break;
     }
-    synod_agent::forget(session.data_dir.path(), app)?;
+    synod_agent::remove_start_records(session.data_dir.path(), app)?;
     session.terminal.say(&format!("{app} is down"));
     Ok(())
 }

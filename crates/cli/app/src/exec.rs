@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::Result;
 use clap::Args;
-use synod_agent::offline::{self, Running};
+use synod_agent::offline::{self, RunningInstance};
 use synod_cli_session::manifest_file::Own;
 use synod_cli_session::named::{self, Named};
 use synod_cli_session::{Session, block_on};
@@ -97,11 +97,11 @@ fn beside(session: &Session, word: &str, program: &str) -> Result<Command> {
     let (Named { app, service }, instance) = found.expect("it was found");
     let dir = session.data_dir.path();
     if let Some(instance) = instance
-        && let Ok(command) = synod_agent::beside(dir, &app, &instance, program)
+        && let Ok(command) = synod_agent::instance_command(dir, &app, &instance, program)
     {
         return Ok(command);
     }
-    synod_agent::beside_last(dir, &app, &service, program).map_err(|error| {
+    synod_agent::last_instance_command(dir, &app, &service, program).map_err(|error| {
         let why = match error.kind() {
             ErrorKind::NotFound => {
                 "it was not started yet; `synod ps` shows what it waits for".to_owned()
@@ -136,7 +136,7 @@ async fn find(session: &Session, word: &str) -> Result<(Named, Option<String>)> 
 
 /// The same among the instances that run on without a daemon, or with one that does not answer. A service that is named in full may have run before.
 fn without_daemon(
-    running: &[Running],
+    running: &[RunningInstance],
     word: &str,
     own: Option<Own>,
 ) -> Result<(Named, Option<String>)> {
@@ -144,9 +144,10 @@ fn without_daemon(
         Some((app, service)) => (Some(app.to_owned()), service),
         None => (own.and_then(|own| own.app), word),
     };
-    let is_meant =
-        |one: &&Running| one.service == service && app.as_ref().is_none_or(|app| *app == one.app);
-    let meant: Vec<&Running> = running.iter().filter(is_meant).collect();
+    let is_meant = |one: &&RunningInstance| {
+        one.service == service && app.as_ref().is_none_or(|app| *app == one.app)
+    };
+    let meant: Vec<&RunningInstance> = running.iter().filter(is_meant).collect();
     let apps: BTreeSet<&str> = meant.iter().map(|one| one.app.as_str()).collect();
     if apps.len() > 1 {
         let names: Vec<String> = apps.iter().map(|app| format!("{app}/{service}")).collect();

@@ -118,7 +118,7 @@ impl Follow {
         let wanted = reports.filter(|report| report.instance.desired == Desired::Run);
         wanted.filter_map(|report| report.status.as_ref()).any(|told| {
             let is_ready = told.ready && told.phase == Phase::Running;
-            is_ready && offline::has_ended(data_dir.path(), &self.app, &told.id)
+            is_ready && offline::has_exited(data_dir.path(), &self.app, &told.id)
         })
     }
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::Result;
 use clap::Args;
 use serde::Serialize;
-use synod_agent::offline::{self, Running};
+use synod_agent::offline::{self, RunningInstance};
 use synod_agent::variable_name;
 use synod_cli_session::manifest_file::{self, Own};
 use synod_cli_session::{Session, named, of_apps};
@@ -190,7 +190,7 @@ fn of_directory(session: &Session, only: &[String]) -> Result<PsView> {
         return Ok(PsView::without_daemon(&running));
     }
     let apps: BTreeSet<String> = running.iter().map(|one| one.app.clone()).collect();
-    let is_meant = |word: &str, one: &Running| {
+    let is_meant = |word: &str, one: &RunningInstance| {
         let app = manifest_file::app_name(word).unwrap_or_else(|| word.to_owned());
         if apps.contains(&app) {
             return one.app == app;

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
-use synod_agent::CallerEnvironment;
+use synod_agent::SuppliedEnvironment;
 use synod_build::builds::{self, When};
 use synod_cli_session::manifest_file::{self, ManifestArgs};
 use synod_cli_session::{Session, block_on};
@@ -109,7 +109,7 @@ struct Prepared {
     stage: Stage,
     app: App,
     load: Load,
-    surroundings: CallerEnvironment,
+    surroundings: SuppliedEnvironment,
     spared: BTreeSet<String>,
     copy: DataCopy,
     /// The network of the sandbox, if there is a sandbox.

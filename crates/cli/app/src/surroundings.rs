@@ -6,7 +6,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use anyhow::Result;
-use synod_agent::{CallerEnvironment, references};
+use synod_agent::{SuppliedEnvironment, references};
 use synod_manifest::parse_env_file;
 use synod_operation::{Failure, FailureKind};
 use synod_spec::{App, Service};
@@ -18,7 +18,7 @@ const OF_THE_MACHINE: [&str; 10] =
 
 /// The environment of this process, with what the files say that the manifest means. Every variable that is
 /// missing has been shown when this fails.
-pub(crate) fn gather(app: &App, terminal: &Terminal) -> Result<CallerEnvironment> {
+pub(crate) fn gather(app: &App, terminal: &Terminal) -> Result<SuppliedEnvironment> {
     let mut caller = of_process();
     let names = named(app);
     let has_files = app.services.values().any(|service| !service.env_files.is_empty());
@@ -39,7 +39,7 @@ pub(crate) fn gather(app: &App, terminal: &Terminal) -> Result<CallerEnvironment
 
 /// The same with what the manifest and the files of its `env_file` say, and nothing else of this process or of
 /// `.env`.
-pub(crate) fn of_manifest(app: &App, terminal: &Terminal) -> Result<CallerEnvironment> {
+pub(crate) fn of_manifest(app: &App, terminal: &Terminal) -> Result<SuppliedEnvironment> {
     let mut caller = of_process();
     caller.environment.retain(|name, _| OF_THE_MACHINE.contains(&name.as_str()));
     add_files(app, &mut caller, terminal)?;
@@ -52,18 +52,18 @@ pub(crate) fn of_manifest(app: &App, terminal: &Terminal) -> Result<CallerEnviro
     Ok(caller)
 }
 
-fn of_process() -> CallerEnvironment {
+fn of_process() -> SuppliedEnvironment {
     let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
         Some((name.into_string().ok()?, value.into_string().ok()?))
     };
     let environment = std::env::vars_os().filter_map(text).collect();
     let open_files = Some(synod_sys::limit::initial_open_files());
     let umask = synod_sys::limit::umask();
-    CallerEnvironment { environment, open_files, umask, ..CallerEnvironment::default() }
+    SuppliedEnvironment { environment, open_files, umask, ..SuppliedEnvironment::default() }
 }
 
 /// Adds what the files of each service's `env_file` say.
-fn add_files(app: &App, caller: &mut CallerEnvironment, terminal: &Terminal) -> Result<()> {
+fn add_files(app: &App, caller: &mut SuppliedEnvironment, terminal: &Terminal) -> Result<()> {
     for service in app.services.values().filter(|service| !service.env_files.is_empty()) {
         let added = env_files(service, caller)?;
         if service.ports.is_empty() && added.contains_key("PORT") {
@@ -96,7 +96,7 @@ fn dotenv(app: &App, environment: &Variables) -> Result<Variables> {
 }
 
 /// What the files of a service's `env_file` say, one after the other.
-fn env_files(service: &Service, caller: &CallerEnvironment) -> Result<Variables> {
+fn env_files(service: &Service, caller: &SuppliedEnvironment) -> Result<Variables> {
     let mut all = Variables::new();
     for path in &service.env_files {
         let key = format!("service.{}.env_file", service.name);
@@ -139,7 +139,7 @@ fn unreadable(key: &str, path: &Path, error: &io::Error) -> Failure {
 /// Refuses references to what is set nowhere; every one has been shown then.
 fn refuse_unset(
     app: &App,
-    caller: &CallerEnvironment,
+    caller: &SuppliedEnvironment,
     terminal: &Terminal,
     remedy: impl Fn(&str) -> String,
 ) -> Result<()> {

@@ -35,8 +35,8 @@ fn declared_to_running(bencher: divan::Bencher<'_, '_>) {
     let data = tempfile::tempdir().unwrap();
     let store = MemoryStore::new();
     let tasks = Tasks::new();
-    let follows = watch::Sender::new(Revision::new(u64::MAX));
-    let gateway = GatewayProgress { routed: follows.subscribe(), applied: follows.subscribe() };
+    let revision = watch::Sender::new(Revision::new(u64::MAX));
+    let gateway = GatewayProgress { routed: revision.subscribe(), applied: revision.subscribe() };
     let options =
         AgentOptions::new("local", data.path(), Arc::new(store.clone()), gateway, tasks.child());
     runtime.block_on(async {
@@ -53,19 +53,19 @@ fn declared_to_running(bencher: divan::Bencher<'_, '_>) {
     };
     bencher.with_inputs(next).bench_local_values(|serial| {
         runtime.block_on(run(&store, serial));
-        Ended { runtime: &runtime, store: &store, serial }
+        StopOnDrop { runtime: &runtime, store: &store, serial }
     });
     runtime.block_on(tasks.shutdown(Duration::from_secs(10))).0.clear();
 }
 
 /// Ends an instance when dropped, which divan does outside the measured time.
-struct Ended<'a> {
+struct StopOnDrop<'a> {
     runtime: &'a Runtime,
     store: &'a MemoryStore,
     serial: u64,
 }
 
-impl Drop for Ended<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.runtime.block_on(stop(self.store, self.serial));
     }
@@ -160,7 +160,7 @@ async fn run(store: &MemoryStore, serial: u64) {
     let mut statuses = watch_status(store, serial).await;
     let instance = instance(serial, Desired::Run);
     put(store, &keys::instance("bench", &instance.id), &instance).await;
-    until(&mut statuses, Phase::Running).await;
+    wait_for_phase(&mut statuses, Phase::Running).await;
 }
 
 async fn stop(store: &MemoryStore, serial: u64) {
@@ -168,7 +168,7 @@ async fn stop(store: &MemoryStore, serial: u64) {
     let instance = instance(serial, Desired::Stop);
     let key = keys::instance("bench", &instance.id);
     put(store, &key, &instance).await;
-    until(&mut statuses, Phase::Exited).await;
+    wait_for_phase(&mut statuses, Phase::Exited).await;
     let keys = [key, keys::status("bench", &instance.id)];
     let delete = |key| Op::Delete(DeleteRange::new(SYNOD, KeyRange::key(key)));
     store.txn(Txn::new(keys.map(delete).into())).await.unwrap();
@@ -179,7 +179,7 @@ async fn watch_status(store: &MemoryStore, serial: u64) -> Watch {
     store.watch(WatchRequest { keyspace: SYNOD, range, from: None }).await.unwrap()
 }
 
-async fn until(statuses: &mut Watch, phase: Phase) {
+async fn wait_for_phase(statuses: &mut Watch, phase: Phase) {
     loop {
         for event in statuses.next().await.unwrap().events {
             let status: InstanceStatus = keys::decode(&event.kv).unwrap();

@@ -6,12 +6,12 @@
 //! what it finds there.
 
 mod context;
+mod data_cleanup;
 mod gateway_progress;
 mod instance;
 mod ports;
 mod registration;
-mod statuses;
-mod unneeded;
+mod status_queue;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -33,40 +33,40 @@ use thiserror::Error as ThisError;
 use tokio::sync::{mpsc, watch};
 
 use crate::assignment_record::AssignmentRecord;
-use crate::current_process::this_program;
-use crate::last;
-use crate::pass::Passes;
-use crate::probe::Roster;
-use crate::surroundings::KeptSurroundings;
-use context::Context;
+use crate::caller_env::EnvironmentStore;
+use crate::current_process::current_executable;
+use crate::last_start;
+use crate::probe::ProbeRegistry;
+use crate::token::TokenRegistry;
+use context::AgentContext;
 pub use gateway_progress::GatewayProgress;
-use instance::{InstanceTask, Wanted};
-use ports::Ports;
-use statuses::Statuses;
+use instance::{DesiredMode, InstanceTask};
+use ports::PortAllocator;
+use status_queue::StatusQueue;
 
 /// The most instances that one node takes; each holds a few descriptors of the daemon.
 const CAPACITY: u32 = 1000;
 /// Instances that ended and whose end the loop has not seen; each task sends one message.
-const FINISHED_AHEAD: usize = 64;
+const FINISHED_QUEUE_CAPACITY: usize = 64;
 
 /// Drives the instances of one node. See [`Agent::run`].
 pub struct Agent {
-    context: Arc<Context>,
+    context: Arc<AgentContext>,
     tasks: Tasks,
-    assignments: BTreeMap<Key, Assignment>,
-    running: BTreeMap<Key, Running>,
+    assignments: BTreeMap<InstanceKey, Assignment>,
+    running: BTreeMap<InstanceKey, InstanceTaskHandle>,
     /// Instances that ended, by when they were made: they stay ended.
-    ended: BTreeMap<Key, u64>,
-    finished: mpsc::Sender<Key>,
+    exited: BTreeMap<InstanceKey, u64>,
+    finished: mpsc::Sender<InstanceKey>,
 }
 
 /// An instance's app and id.
-type Key = (String, String);
+type InstanceKey = (String, String);
 
 /// A task that drives an instance.
-struct Running {
+struct InstanceTaskHandle {
     created_ms: u64,
-    wanted: watch::Sender<Wanted>,
+    desired: watch::Sender<DesiredMode>,
 }
 
 /// What an [`Agent`] needs to know.
@@ -80,18 +80,18 @@ pub struct AgentOptions {
     /// How far the gateway follows the registry.
     pub gateway: GatewayProgress,
     /// Where to say that an instance may be gone.
-    pub roster: Roster,
+    pub probes: ProbeRegistry,
     /// The port that the gateway has for itself, which no instance can have.
     pub gateway_port: Option<u16>,
     /// Where to say which instances may ask for what their apps have in Synod, and what tells them where.
-    pub passes: Option<Passes>,
+    pub tokens: Option<TokenRegistry>,
     /// Where the agent's tasks belong: a node of its own. Cancelling it ends the agent and leaves
     /// the instances running.
     pub tasks: Tasks,
     /// The program and first arguments that run [`synod_shim::main`].
     pub shim: Vec<OsString>,
     /// What instances inherit.
-    pub surroundings: KeptSurroundings,
+    pub environments: EnvironmentStore,
     /// How much output a slot keeps.
     pub log_limits: SegmentLimits,
     /// How long the node's keys outlive the agent.
@@ -111,15 +111,15 @@ impl AgentOptions {
         let data_dir = data_dir.into();
         Self {
             node: node.into(),
-            surroundings: KeptSurroundings::new(&data_dir),
+            environments: EnvironmentStore::new(&data_dir),
             data_dir,
             store,
             gateway,
-            roster: Roster::default(),
+            probes: ProbeRegistry::default(),
             gateway_port: None,
-            passes: None,
+            tokens: None,
             tasks,
-            shim: vec![this_program().into(), "shim".into()],
+            shim: vec![current_executable().into(), "shim".into()],
             log_limits: SegmentLimits::default(),
             lease_ttl: NODE_LEASE_TTL,
         }
@@ -156,34 +156,34 @@ impl Agent {
             // Shims have other working directories.
             options.data_dir = std::path::absolute(&options.data_dir)
                 .map_err(|source| Error::DataDir { path: options.data_dir, source })?;
-            make_directories(&options.data_dir)?;
+            create_directories(&options.data_dir)?;
             let tasks = options.tasks.clone();
-            let _end = CancelOnDrop(tasks.clone());
+            let _cancel_guard = CancelOnDrop(tasks.clone());
             let store = options.store.clone();
             let lease = Arc::new(NodeLease::grant(store.clone(), options.lease_ttl).await?);
-            let (found, mut assignments) =
+            let (assigned, mut assignments) =
                 AssignmentWatch::open(store.clone(), &options.node).await?;
             let writer = assignments.writer();
-            let statuses = Arc::new(Statuses::default());
+            let statuses = Arc::new(StatusQueue::default());
 
-            let kept = lease.clone();
-            tasks.spawn(
-                TaskKind::long_running("node-lease"),
-                async move { kept.keep_alive().await },
-            );
-            let node = announce(options.node.clone(), lease.clone(), writer.clone());
+            let renewed_lease = lease.clone();
+            tasks.spawn(TaskKind::long_running("node-lease"), async move {
+                renewed_lease.keep_alive().await
+            });
+            let node = register_node(options.node.clone(), lease.clone(), writer.clone());
             tasks.spawn(TaskKind::long_running("node-record"), node);
-            let written = statuses.clone();
-            tasks.spawn(
-                TaskKind::long_running("statuses"),
-                async move { written.run(&writer).await },
-            );
-            let book = AddressStore::for_node(store.clone(), &options.node).watch(None).await?;
-            let (addresses, known) = watch::channel(Arc::new(book.entries().clone()));
-            tasks.spawn(TaskKind::long_running("addresses"), book.publish(addresses));
+            let status_queue = statuses.clone();
+            tasks.spawn(TaskKind::long_running("statuses"), async move {
+                status_queue.run(&writer).await
+            });
+            let address_watch =
+                AddressStore::for_node(store.clone(), &options.node).watch(None).await?;
+            let (addresses, addresses_rx) =
+                watch::channel(Arc::new(address_watch.entries().clone()));
+            tasks.spawn(TaskKind::long_running("addresses"), address_watch.publish(addresses));
 
-            let (finished, mut ends) = mpsc::channel(FINISHED_AHEAD);
-            let context = Arc::new(Context {
+            let (finished, mut finished_rx) = mpsc::channel(FINISHED_QUEUE_CAPACITY);
+            let context = Arc::new(AgentContext {
                 node: options.node,
                 logs: options.data_dir.join("logs"),
                 data_dir: options.data_dir,
@@ -191,32 +191,32 @@ impl Agent {
                 registry: Registry::new(store),
                 lease,
                 statuses,
-                addresses: known,
+                addresses: addresses_rx,
                 gateway: options.gateway,
-                roster: options.roster,
-                surroundings: options.surroundings,
+                probes: options.probes,
+                environments: options.environments,
                 log_limits: options.log_limits,
-                passes: options.passes,
-                ports: Arc::new(Ports::new(options.gateway_port)),
+                tokens: options.tokens,
+                ports: Arc::new(PortAllocator::new(options.gateway_port)),
             });
             let mut agent = Self {
                 context,
                 tasks,
                 assignments: BTreeMap::new(),
                 running: BTreeMap::new(),
-                ended: BTreeMap::new(),
+                exited: BTreeMap::new(),
                 finished,
             };
-            agent.context.surroundings.remove_left(|id| assignments.may_need_environment(id));
-            agent.begin(found, &assignments)?;
-            if let Some(passes) = &agent.context.passes {
-                passes.are_complete();
+            agent.context.environments.remove_unused(|id| assignments.may_need_environment(id));
+            agent.recover(assigned, &assignments)?;
+            if let Some(passes) = &agent.context.tokens {
+                passes.mark_recovered();
             }
             loop {
                 // Ends first: an instance may be followed by another of its id.
                 tokio::select! {
                     biased;
-                    ended = ends.recv() => {
+                    ended = finished_rx.recv() => {
                         agent.on_finished(&ended.expect("the agent keeps a sender"));
                     }
                     changes = assignments.next() => {
@@ -230,57 +230,63 @@ impl Agent {
     }
 
     /// Takes up what is assigned and what is found on disk.
-    fn begin(&mut self, assigned: Vec<Assignment>, known: &AssignmentWatch) -> Result<(), Error> {
+    fn recover(
+        &mut self,
+        assigned: Vec<Assignment>,
+        assignments: &AssignmentWatch,
+    ) -> Result<(), Error> {
         for assignment in assigned {
             let key = (assignment.instance.app.clone(), assignment.instance.id.clone());
             self.assignments.insert(key, assignment);
         }
         let instances = self.context.data_dir.join("instances");
-        let failed = |source| Error::DataDir { path: instances, source };
-        for directory in InstanceDirectory::all(&self.context.data_dir).map_err(failed)? {
-            self.take_up(&directory, known);
+        let to_error = |source| Error::DataDir { path: instances, source };
+        for directory in InstanceDirectory::all(&self.context.data_dir).map_err(to_error)? {
+            self.adopt(&directory, assignments);
         }
-        let keys: Vec<Key> = self.assignments.keys().cloned().collect();
+        let keys: Vec<InstanceKey> = self.assignments.keys().cloned().collect();
         for key in keys {
             let service = self.assignments[&key].job.spec.name.clone();
             self.delete_unneeded(&key.0, &service);
-            self.settle(&key);
+            self.sync_instance(&key);
         }
         Ok(())
     }
 
     /// Takes up an instance that was started before.
-    fn take_up(&mut self, directory: &InstanceDirectory, known: &AssignmentWatch) {
+    fn adopt(&mut self, directory: &InstanceDirectory, assignments: &AssignmentWatch) {
         let Some(key) = directory.names() else { return };
         let record = directory.assignment::<AssignmentRecord>().unwrap_or_else(|error| {
             let path = directory.path().display();
             tracing::warn!(%path, %error, "an instance's record can't be read");
             None
         });
-        let left_alone = known.statuses_if_unreadable(&key.0);
+        let unreadable_app = assignments.statuses_if_unreadable(&key.0);
         let Some(record) = record else {
             // What is assigned is looked for when it is settled.
-            if left_alone.is_none() && !self.assignments.contains_key(&key) {
-                let task = self.task(&key, 0, Wanted::Stop, None);
-                self.spawn(key, async move { task.run_unrecorded(None).await });
+            if unreadable_app.is_none() && !self.assignments.contains_key(&key) {
+                let task = self.create_task(&key, 0, DesiredMode::Stop, None);
+                self.spawn(key, async move { task.run_without_record(None).await });
             }
             return;
         };
         let assignment = self.assignments.get(&key);
-        let assignment = assignment.filter(|one| one.instance.created_ms == record.created_ms);
-        let (wanted, before) = match (assignment, left_alone) {
-            (Some(assignment), _) => (wanted(assignment), assignment.status.clone()),
+        let assignment =
+            assignment.filter(|assignment| assignment.instance.created_ms == record.created_ms);
+        let (desired, last_status) = match (assignment, unreadable_app) {
+            (Some(assignment), _) => (desired_mode(assignment), assignment.status.clone()),
             (None, Some(statuses)) => {
-                let before = statuses.get(&key.1).cloned();
+                let last_status = statuses.get(&key.1).cloned();
                 // Whether its directory is the current one by now is not known; until it is, nothing changes.
-                let fills = before.as_ref().is_some_and(|status| status.standby.is_some());
-                (if fills { Wanted::Fill } else { Wanted::Run }, before)
+                let is_rebuilding =
+                    last_status.as_ref().is_some_and(|status| status.standby.is_some());
+                (if is_rebuilding { DesiredMode::Rebuild } else { DesiredMode::Run }, last_status)
             }
-            (None, None) => (Wanted::Stop, None),
+            (None, None) => (DesiredMode::Stop, None),
         };
-        let mut task = self.task(&key, record.created_ms, wanted, before);
-        task.admit(&record.service.name, record.created_ms);
-        self.spawn(key, async move { task.run_found(record).await });
+        let mut task = self.create_task(&key, record.created_ms, desired, last_status);
+        task.register_token(&record.service.name, record.created_ms);
+        self.spawn(key, async move { task.run_adopted(record).await });
     }
 
     fn on_change(&mut self, change: AssignmentChange) {
@@ -299,93 +305,105 @@ impl Agent {
                 self.delete_unneeded(&key.0, &service);
                 key
             }
-            AssignmentChange::EnvironmentUnused { environment_id: surroundings } => {
-                return self.context.surroundings.remove(&surroundings);
+            AssignmentChange::EnvironmentUnused { environment_id: environment } => {
+                return self.context.environments.remove(&environment);
             }
             AssignmentChange::Readable { app } => {
-                let of_app = self.running.keys().filter(|key| key.0 == app);
-                return of_app.cloned().collect::<Vec<_>>().iter().for_each(|key| self.settle(key));
+                let app_keys = self.running.keys().filter(|key| key.0 == app);
+                return app_keys
+                    .cloned()
+                    .collect::<Vec<_>>()
+                    .iter()
+                    .for_each(|key| self.sync_instance(key));
             }
         };
-        self.settle(&key);
+        self.sync_instance(&key);
     }
 
-    fn on_finished(&mut self, key: &Key) {
+    fn on_finished(&mut self, key: &InstanceKey) {
         if let Some(task) = self.running.remove(key) {
-            self.ended.insert(key.clone(), task.created_ms);
+            self.exited.insert(key.clone(), task.created_ms);
         }
         if let Some(ended) = self.assignments.get(key) {
             self.delete_unneeded(&key.0, &ended.job.spec.name);
         }
-        self.settle(key);
+        self.sync_instance(key);
     }
 
     /// Makes an instance's task and directory match its assignment.
-    fn settle(&mut self, key: &Key) {
+    fn sync_instance(&mut self, key: &InstanceKey) {
         let assignment = self.assignments.get(key);
         let created_ms = assignment.map(|assignment| assignment.instance.created_ms);
         if let Some(task) = self.running.get(key) {
             // The record of this very instance says what is wanted; without it, that it ends.
             let same = created_ms == Some(task.created_ms);
-            let now = match assignment.filter(|_| same) {
-                Some(one) if one.instance.desired == Desired::Hold => return,
-                Some(one) => wanted(one),
-                None => Wanted::Stop,
+            let next = match assignment.filter(|_| same) {
+                Some(assignment) if assignment.instance.desired == Desired::Hold => return,
+                Some(assignment) => desired_mode(assignment),
+                None => DesiredMode::Stop,
             };
-            task.wanted.send_if_modified(|wanted| {
-                let before = *wanted;
-                *wanted = before.then(now);
-                *wanted != before
+            task.desired.send_if_modified(|desired| {
+                let previous = *desired;
+                *desired = previous.transition_to(next);
+                *desired != previous
             });
             return;
         }
-        let has_ended = self.ended.get(key).copied();
-        let is_another = has_ended.is_some() && has_ended != created_ms;
-        if is_another {
-            self.ended.remove(key);
-            remove(&InstanceDirectory::new(&self.context.data_dir, &key.0, &key.1));
+        let exited_created_ms = self.exited.get(key).copied();
+        let is_replaced = exited_created_ms.is_some() && exited_created_ms != created_ms;
+        if is_replaced {
+            self.exited.remove(key);
+            remove_directory(&InstanceDirectory::new(&self.context.data_dir, &key.0, &key.1));
         }
         let Some(assignment) = assignment.cloned() else { return };
         // What was last written may be of the one before it.
-        let before = assignment.status.clone().filter(|_| !is_another);
-        let over = before.as_ref().is_some_and(|status| status.phase == Phase::Exited);
-        if self.ended.contains_key(key) || over || assignment.instance.desired == Desired::Hold {
+        let previous = assignment.status.clone().filter(|_| !is_replaced);
+        let has_exited = previous.as_ref().is_some_and(|status| status.phase == Phase::Exited);
+        if self.exited.contains_key(key)
+            || has_exited
+            || assignment.instance.desired == Desired::Hold
+        {
             return;
         }
-        let task = self.task(key, assignment.instance.created_ms, wanted(&assignment), before);
-        self.spawn(key.clone(), async move { task.run_unrecorded(Some(assignment)).await });
+        let task = self.create_task(
+            key,
+            assignment.instance.created_ms,
+            desired_mode(&assignment),
+            previous,
+        );
+        self.spawn(key.clone(), async move { task.run_without_record(Some(assignment)).await });
     }
 
-    fn task(
+    fn create_task(
         &mut self,
-        key: &Key,
+        key: &InstanceKey,
         created_ms: u64,
-        wanted: Wanted,
-        before: Option<InstanceStatus>,
+        desired: DesiredMode,
+        last_status: Option<InstanceStatus>,
     ) -> InstanceTask {
-        let (wanted, receiver) = watch::channel(wanted);
-        self.running.insert(key.clone(), Running { created_ms, wanted });
+        let (desired, receiver) = watch::channel(desired);
+        self.running.insert(key.clone(), InstanceTaskHandle { created_ms, desired });
         let (app, id) = key;
-        InstanceTask::new(self.context.clone(), app, id, receiver, before)
+        InstanceTask::new(self.context.clone(), app, id, receiver, last_status)
     }
 
-    fn spawn(&self, key: Key, task: impl Future<Output = ()> + Send + 'static) {
+    fn spawn(&self, key: InstanceKey, task: impl Future<Output = ()> + Send + 'static) {
         // The loop learns of the end also when the task panics.
-        let end = SendOnDrop { finished: self.finished.clone(), key, tasks: self.tasks.clone() };
+        let guard = SendOnDrop { finished: self.finished.clone(), key, tasks: self.tasks.clone() };
         self.tasks.spawn(TaskKind::transient("instance"), async move {
-            let _end = end;
+            let _guard = guard;
             task.await;
         });
     }
 }
 
-fn wanted(assignment: &Assignment) -> Wanted {
+fn desired_mode(assignment: &Assignment) -> DesiredMode {
     match assignment.instance.desired {
-        Desired::Run if assignment.is_filling() => Wanted::Fill,
-        Desired::Run if assignment.instance.on_standby => Wanted::Rest,
-        Desired::Run => Wanted::Run,
-        Desired::Stop if assignment.may_finish() => Wanted::Finish,
-        Desired::Hold | Desired::Stop => Wanted::Stop,
+        Desired::Run if assignment.is_filling() => DesiredMode::Rebuild,
+        Desired::Run if assignment.instance.on_standby => DesiredMode::Standby,
+        Desired::Run => DesiredMode::Run,
+        Desired::Stop if assignment.may_finish() => DesiredMode::Finish,
+        Desired::Hold | Desired::Stop => DesiredMode::Stop,
     }
 }
 
@@ -399,8 +417,8 @@ impl Drop for CancelOnDrop {
 }
 
 struct SendOnDrop {
-    finished: mpsc::Sender<Key>,
-    key: Key,
+    finished: mpsc::Sender<InstanceKey>,
+    key: InstanceKey,
     tasks: Tasks,
 }
 
@@ -425,7 +443,7 @@ fn network_id() -> Option<String> {
 }
 
 /// Keeps the node's record under its lease, also when that is replaced.
-async fn announce(name: String, lease: Arc<NodeLease>, writer: StatusWriter) {
+async fn register_node(name: String, lease: Arc<NodeLease>, writer: StatusWriter) {
     let containment = synod_sys::cgroup::containment().to_string();
     let mut attributes = BTreeMap::from([
         ("arch".to_owned(), std::env::consts::ARCH.to_owned()),
@@ -439,7 +457,7 @@ async fn announce(name: String, lease: Arc<NodeLease>, writer: StatusWriter) {
         let id = *current.borrow_and_update();
         while let Err(error) = writer.write_node(id, &node).await {
             tracing::warn!(%error, node = node.name, "the node's record was not written");
-            tokio::time::sleep(context::STORE_AGAIN).await;
+            tokio::time::sleep(context::STORE_RETRY_DELAY).await;
             if current.has_changed().unwrap_or(false) {
                 break;
             }
@@ -450,19 +468,19 @@ async fn announce(name: String, lease: Arc<NodeLease>, writer: StatusWriter) {
     }
 }
 
-fn remove(directory: &InstanceDirectory) {
-    if let Err(error) = last::retire(directory) {
+fn remove_directory(directory: &InstanceDirectory) {
+    if let Err(error) = last_start::archive_and_remove(directory) {
         let path = directory.path().display();
         tracing::warn!(%path, %error, "an instance's directory was not removed");
     }
 }
 
-fn make_directories(data_dir: &Path) -> Result<(), Error> {
+fn create_directories(data_dir: &Path) -> Result<(), Error> {
     for name in ["instances", "logs"] {
         let path = data_dir.join(name);
-        let made = fs::create_dir_all(&path)
+        let result = fs::create_dir_all(&path)
             .and_then(|()| fs::set_permissions(&path, Permissions::from_mode(0o700)));
-        made.map_err(|source| Error::DataDir { path, source })?;
+        result.map_err(|source| Error::DataDir { path, source })?;
     }
     Ok(())
 }

@@ -10,42 +10,42 @@ use std::path::Path;
 use synod_jobs::{Assignment, Sources};
 
 /// Whether nobody has written the files of the assigned service since they were applied.
-pub(crate) async fn runs_as_applied(assignment: &Assignment) -> bool {
+pub(crate) async fn files_unchanged(assignment: &Assignment) -> bool {
     let spec = &assignment.job.spec;
     let Some(sources) = assignment.app.sources.get(&spec.name).cloned() else { return false };
     let dir = spec.dir.clone();
-    let look = move || {
-        let youngest_ms = youngest_ms(&dir, &sources);
-        youngest_ms.is_some_and(|now| sources.youngest_ms.is_some_and(|applied| now <= applied))
+    let check = move || {
+        let latest_ms = latest_change_ms(&dir, &sources);
+        latest_ms.is_some_and(|now| sources.youngest_ms.is_some_and(|applied| now <= applied))
     };
     // Blocking work that ends by itself soon, so it needs no place in the task tree.
-    tokio::task::spawn_blocking(look).await.unwrap_or(false)
+    tokio::task::spawn_blocking(check).await.unwrap_or(false)
 }
 
 /// When the youngest of these files was changed, in milliseconds since the Unix epoch. `None` when one is gone, or
 /// when there are so many that only their directories are recorded.
 #[must_use]
-pub fn youngest_ms(dir: &Path, sources: &Sources) -> Option<u64> {
-    let mut youngest_ms = 0;
-    let mut look = |name: &str| {
+pub fn latest_change_ms(dir: &Path, sources: &Sources) -> Option<u64> {
+    let mut latest_ms = 0;
+    let mut visit = |name: &str| {
         let is_file = !name.is_empty() && !name.ends_with('/');
         let meta = fs::metadata(dir.join(name)).ok().filter(|_| is_file)?;
         // Nobody can set this time back, as that of a file's bytes.
         let changed_ms = u64::try_from(meta.ctime() * 1000 + meta.ctime_nsec() / 1_000_000);
-        youngest_ms = youngest_ms.max(changed_ms.ok()?);
+        latest_ms = latest_ms.max(changed_ms.ok()?);
         Some(())
     };
-    for (name, print) in &sources.files {
+    for (name, fingerprint) in &sources.files {
         // What a service watches may be missing.
-        if print != "none" || dir.join(name).exists() {
-            look(name)?;
+        if fingerprint != "none" || dir.join(name).exists() {
+            visit(name)?;
         }
     }
     for (tree, files) in &sources.trees {
         // An entry that is called as its tree stands for installed packages.
-        files.keys().filter(|name| *name != tree).try_for_each(|name| look(name))?;
+        files.keys().filter(|name| *name != tree).try_for_each(|name| visit(name))?;
     }
-    Some(youngest_ms)
+    Some(latest_ms)
 }
 
 #[cfg(test)]
@@ -55,28 +55,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_youngest_file_is_known_unless_one_is_not() {
+    fn latest_change_requires_all_files() {
         let dir = tempfile::tempdir().expect("a directory");
         let write = |name: &str| fs::write(dir.path().join(name), name).expect("it writes");
         ["a.py", "b.py"].into_iter().for_each(write);
-        let prints =
-            |name: &str, print: &str| BTreeMap::from([(name.to_owned(), print.to_owned())]);
+        let fingerprints = |name: &str, fingerprint: &str| {
+            BTreeMap::from([(name.to_owned(), fingerprint.to_owned())])
+        };
         let packages = "packages of .venv";
         let trees = [("*.py", "b.py"), (packages, packages)];
-        let trees = trees.map(|(tree, name)| (tree.to_owned(), prints(name, "1")));
+        let trees = trees.map(|(tree, name)| (tree.to_owned(), fingerprints(name, "1")));
         let mut sources =
-            Sources { files: prints("a.py", "1"), trees: trees.into(), ..Sources::default() };
-        sources.files.extend(prints("config.json", "none"));
-        let youngest = |sources: &Sources| youngest_ms(dir.path(), sources);
-        let first = youngest(&sources).expect("all are there");
-        while youngest(&sources) == Some(first) {
+            Sources { files: fingerprints("a.py", "1"), trees: trees.into(), ..Sources::default() };
+        sources.files.extend(fingerprints("config.json", "none"));
+        let latest = |sources: &Sources| latest_change_ms(dir.path(), sources);
+        let first = latest(&sources).expect("all are there");
+        while latest(&sources) == Some(first) {
             write("config.json");
         }
-        assert!(youngest(&sources) > Some(first));
+        assert!(latest(&sources) > Some(first));
 
-        let many = [("*.js".to_owned(), prints("lib/", "1"))];
-        assert_eq!(youngest(&Sources { trees: many.into(), ..sources.clone() }), None);
+        let many = [("*.js".to_owned(), fingerprints("lib/", "1"))];
+        assert_eq!(latest(&Sources { trees: many.into(), ..sources.clone() }), None);
         fs::remove_file(dir.path().join("b.py")).expect("it is there");
-        assert_eq!(youngest(&sources), None);
+        assert_eq!(latest(&sources), None);
     }
 }

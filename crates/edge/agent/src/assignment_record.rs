@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use synod_jobs::Assignment;
 use synod_spec::Service;
 
-use crate::remains::Remains;
+use crate::process_set::ProcessSet;
 
 /// What was started, enough to take it up again after a restart, and to clean up after it when its
 /// shim is gone.
@@ -21,7 +21,7 @@ pub(crate) struct AssignmentRecord {
     pub(crate) instance: String,
     pub(crate) slot: u32,
     /// The number of the directory that it owns, if its service has data.
-    #[serde(default, skip_serializing_if = "is_as_named")]
+    #[serde(default, skip_serializing_if = "is_zero")]
     pub(crate) directory: u32,
     /// When the instance was made; tells it from a later one of the same id.
     pub(crate) created_ms: u64,
@@ -32,10 +32,10 @@ pub(crate) struct AssignmentRecord {
     pub(crate) ports: BTreeMap<String, u16>,
     /// Flat, as the first release wrote it.
     #[serde(flatten)]
-    pub(crate) remains: Remains,
+    pub(crate) processes: ProcessSet,
 }
 
-fn is_as_named(directory: &u32) -> bool {
+fn is_zero(directory: &u32) -> bool {
     *directory == 0
 }
 
@@ -44,7 +44,7 @@ impl AssignmentRecord {
     pub(crate) fn new(
         assignment: &Assignment,
         ports: BTreeMap<String, u16>,
-        remains: Remains,
+        processes: ProcessSet,
     ) -> Self {
         let instance = &assignment.instance;
         Self {
@@ -56,7 +56,7 @@ impl AssignmentRecord {
             service: assignment.job.spec.clone(),
             version: instance.version.clone(),
             ports,
-            remains,
+            processes,
         }
     }
 }

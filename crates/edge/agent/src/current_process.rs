@@ -13,6 +13,6 @@ pub(crate) fn inherited_environment() -> BTreeMap<String, String> {
 }
 
 /// This program, even after an upgrade has replaced its file.
-pub(crate) fn this_program() -> PathBuf {
+pub(crate) fn current_executable() -> PathBuf {
     "/proc/self/exe".into()
 }

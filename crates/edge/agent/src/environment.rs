@@ -19,7 +19,7 @@ const DEFAULTS: [(&str, &str); 1] = [
 ];
 
 /// Where one user's programs keep their files, and speak to each other.
-const OF_ONE_USER: [&str; 7] = [
+const PER_USER_VARIABLES: [&str; 7] = [
     "DBUS_SESSION_BUS_ADDRESS",
     "MAIL",
     "XDG_CACHE_HOME",
@@ -37,17 +37,17 @@ pub fn service_environment(
     app: &App,
     addresses: &BTreeMap<AddressKey, StableAddress>,
 ) -> BTreeMap<String, String> {
-    let mut told = BTreeMap::new();
+    let mut variables = BTreeMap::new();
     for service in app.services.values() {
         let Some(port) = service.ports.first() else { continue };
         let key = AddressKey::service(&app.name, &service.name, &port.name);
         let Some(address) = addresses.get(&key) else { continue };
         let name = variable_name(&service.name);
-        told.insert(format!("{name}_URL"), url(address, service, port));
-        told.insert(format!("{name}_HOST"), address.host.to_string());
-        told.insert(format!("{name}_PORT"), address.port.to_string());
+        variables.insert(format!("{name}_URL"), url(address, service, port));
+        variables.insert(format!("{name}_HOST"), address.host.to_string());
+        variables.insert(format!("{name}_PORT"), address.port.to_string());
     }
-    told
+    variables
 }
 
 /// Where each port of an app's services is reached, whichever instances there are: by service and port. What is not
@@ -68,7 +68,7 @@ pub fn service_urls(
 }
 
 /// Who the instance is and what it may refer to.
-pub(crate) struct Surroundings<'a> {
+pub(crate) struct EnvironmentBuilder<'a> {
     pub(crate) app: &'a App,
     pub(crate) service: &'a Service,
     pub(crate) instance: &'a str,
@@ -82,14 +82,14 @@ pub(crate) struct Surroundings<'a> {
     /// What is there before Synod and the manifest add to it.
     pub(crate) inherited: &'a BTreeMap<String, String>,
     /// Where it asks Synod, and as whom, unless the manifest has given these names another meaning.
-    pub(crate) pass: &'a BTreeMap<String, String>,
+    pub(crate) api_variables: &'a BTreeMap<String, String>,
 }
 
 /// An address that is referred to and not there yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Missing(pub(crate) AddressKey);
+pub(crate) struct UnboundAddress(pub(crate) AddressKey);
 
-impl std::fmt::Display for Missing {
+impl std::fmt::Display for UnboundAddress {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match &self.0 {
             AddressKey::Route { route, .. } => {
@@ -102,42 +102,42 @@ impl std::fmt::Display for Missing {
     }
 }
 
-impl Surroundings<'_> {
+impl EnvironmentBuilder<'_> {
     /// The program and its arguments.
-    pub(crate) fn command(&self) -> Result<Vec<String>, Missing> {
-        self.service.run.iter().map(|template| self.fill(template)).collect()
+    pub(crate) fn command(&self) -> Result<Vec<String>, UnboundAddress> {
+        self.service.run.iter().map(|template| self.render(template)).collect()
     }
 
     /// The whole environment: what is inherited, then what every instance is told, then what the
     /// manifest says; the later wins.
-    pub(crate) fn environment(&self) -> Result<BTreeMap<String, String>, Missing> {
+    pub(crate) fn environment(&self) -> Result<BTreeMap<String, String>, UnboundAddress> {
         let mut environment = self.inherited.clone();
         if let Some(user) = self.user {
-            become_user(&mut environment, user);
+            set_login_variables(&mut environment, user);
         }
         for (name, value) in DEFAULTS {
             environment.entry(name.to_owned()).or_insert_with(|| value.to_owned());
         }
         environment.extend(self.injected());
-        for (name, value) in self.pass {
+        for (name, value) in self.api_variables {
             environment.entry(name.clone()).or_insert_with(|| value.clone());
         }
         for (key, template) in &self.service.env {
-            environment.insert(key.clone(), self.fill(template)?);
+            environment.insert(key.clone(), self.render(template)?);
         }
-        let who = [&*self.app.name, &*self.service.name, self.instance];
-        opentelemetry::tell(&mut environment, self.pass, who);
+        let identity = [&*self.app.name, &*self.service.name, self.instance];
+        opentelemetry::inject(&mut environment, self.api_variables, identity);
         Ok(environment)
     }
 
     /// The addresses of the app's services that are told to every instance and not there yet.
-    pub(crate) fn unbound(&self) -> Option<Missing> {
+    pub(crate) fn unbound(&self) -> Option<UnboundAddress> {
         let keys = self.app.services.values().filter_map(|service| self.default_key(service));
-        keys.into_iter().find(|key| !self.addresses.contains_key(key)).map(Missing)
+        keys.into_iter().find(|key| !self.addresses.contains_key(key)).map(UnboundAddress)
     }
 
     fn injected(&self) -> BTreeMap<String, String> {
-        let mut told = BTreeMap::from([
+        let mut variables = BTreeMap::from([
             ("SYNOD_APP".to_owned(), self.app.name.clone()),
             ("SYNOD_SERVICE".to_owned(), self.service.name.clone()),
             ("SYNOD_INSTANCE".to_owned(), self.instance.to_owned()),
@@ -149,17 +149,17 @@ impl Surroundings<'_> {
         for (name, directory) in directories {
             let text =
                 directory.and_then(|directory| directory.into_os_string().into_string().ok());
-            told.extend(text.map(|directory| (name.to_owned(), directory)));
+            variables.extend(text.map(|directory| (name.to_owned(), directory)));
         }
-        told.extend(service_environment(self.app, self.addresses));
+        variables.extend(service_environment(self.app, self.addresses));
         for (index, port) in self.service.ports.iter().enumerate() {
             let Some(number) = self.ports.get(&port.name) else { continue };
             if index == 0 {
-                told.insert("PORT".to_owned(), number.to_string());
+                variables.insert("PORT".to_owned(), number.to_string());
             }
-            told.insert(format!("PORT_{}", variable_name(&port.name)), number.to_string());
+            variables.insert(format!("PORT_{}", variable_name(&port.name)), number.to_string());
         }
-        told
+        variables
     }
 
     fn default_key(&self, service: &Service) -> Option<AddressKey> {
@@ -167,7 +167,7 @@ impl Surroundings<'_> {
         Some(AddressKey::service(&self.app.name, &service.name, &port.name))
     }
 
-    fn fill(&self, template: &Template) -> Result<String, Missing> {
+    fn render(&self, template: &Template) -> Result<String, UnboundAddress> {
         let mut text = String::new();
         for segment in &template.segments {
             match segment {
@@ -195,7 +195,7 @@ impl Surroundings<'_> {
         Ok(text)
     }
 
-    fn route(&self, route: &str, part: EndpointPart) -> Result<String, Missing> {
+    fn route(&self, route: &str, part: EndpointPart) -> Result<String, UnboundAddress> {
         let address = self.address(AddressKey::route(&self.app.name, route))?;
         Ok(match part {
             EndpointPart::Host => address.host.to_string(),
@@ -207,7 +207,12 @@ impl Surroundings<'_> {
         })
     }
 
-    fn service(&self, service: &str, port: &str, part: EndpointPart) -> Result<String, Missing> {
+    fn service(
+        &self,
+        service: &str,
+        port: &str,
+        part: EndpointPart,
+    ) -> Result<String, UnboundAddress> {
         let address = self.address(AddressKey::service(&self.app.name, service, port))?;
         let service = self.app.services.get(service);
         let spec = service.and_then(|service| {
@@ -221,8 +226,8 @@ impl Surroundings<'_> {
         })
     }
 
-    fn address(&self, key: AddressKey) -> Result<StableAddress, Missing> {
-        self.addresses.get(&key).copied().ok_or(Missing(key))
+    fn address(&self, key: AddressKey) -> Result<StableAddress, UnboundAddress> {
+        self.addresses.get(&key).copied().ok_or(UnboundAddress(key))
     }
 }
 
@@ -231,8 +236,8 @@ fn url(address: &StableAddress, service: &Service, port: &Port) -> String {
 }
 
 /// What a login as this user would set, and nothing that points to somebody else's files.
-fn become_user(environment: &mut BTreeMap<String, String>, user: &SystemUser) {
-    environment.retain(|name, _| !OF_ONE_USER.contains(&name.as_str()));
+fn set_login_variables(environment: &mut BTreeMap<String, String>, user: &SystemUser) {
+    environment.retain(|name, _| !PER_USER_VARIABLES.contains(&name.as_str()));
     let (home, shell) = (user.home.to_string_lossy(), user.shell.to_string_lossy());
     for (name, value) in
         [("HOME", &*home), ("LOGNAME", &*user.name), ("SHELL", &*shell), ("USER", &*user.name)]
@@ -317,7 +322,7 @@ mod tests {
         }
     }
 
-    fn book() -> AddressBook {
+    fn address_book() -> AddressBook {
         let address = |port| StableAddress::from(SocketAddr::from(([127, 0, 0, 1], port)));
         BTreeMap::from([
             (AddressKey::service("shop", "web", "http"), address(1)),
@@ -332,16 +337,16 @@ mod tests {
     fn environment(
         env: &[(&str, TemplateSegment)],
         addresses: &AddressBook,
-    ) -> Result<BTreeMap<String, String>, Missing> {
+    ) -> Result<BTreeMap<String, String>, UnboundAddress> {
         environment_as(None, &[], env, addresses)
     }
 
     fn environment_as(
         user: Option<&SystemUser>,
-        more: &[&str],
+        extra_inherited: &[&str],
         env: &[(&str, TemplateSegment)],
         addresses: &AddressBook,
-    ) -> Result<BTreeMap<String, String>, Missing> {
+    ) -> Result<BTreeMap<String, String>, UnboundAddress> {
         let app = app();
         let mut service = app.services["web"].clone();
         for (key, segment) in env {
@@ -352,15 +357,16 @@ mod tests {
         service.data = Some(Template { segments: slots });
         let ports = BTreeMap::from([("http".into(), 8001), ("admin".into(), 8002)]);
         let inherited = ["HOME=/h", "PORT=x", "XDG_RUNTIME_DIR=/run/user/0"];
-        let inherited = inherited.into_iter().chain(more.iter().copied());
+        let inherited = inherited.into_iter().chain(extra_inherited.iter().copied());
         let pair = |entry: &str| {
             let (name, value) = entry.split_once('=').unwrap();
             (name.to_owned(), value.to_owned())
         };
         let inherited = inherited.map(pair).collect();
-        let pass = [("SYNOD_URL", "http://127.0.0.1:9"), ("SYNOD_TOKEN", "t")];
-        let pass = pass.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-        let surroundings = Surroundings {
+        let api_variables = [("SYNOD_URL", "http://127.0.0.1:9"), ("SYNOD_TOKEN", "t")];
+        let api_variables =
+            api_variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let builder = EnvironmentBuilder {
             app: &app,
             service: &service,
             instance: "web-1-9",
@@ -370,17 +376,18 @@ mod tests {
             addresses,
             user,
             inherited: &inherited,
-            pass: &pass,
+            api_variables: &api_variables,
         };
-        surroundings.environment()
+        builder.environment()
     }
 
     #[test]
-    fn every_instance_is_told_who_it_is_and_where_the_others_are() {
-        let told = environment(&[], &book()).unwrap();
-        let told: Vec<_> = told.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    fn injects_identity_and_service_addresses() {
+        let variables = environment(&[], &address_book()).unwrap();
+        let variables: Vec<_> =
+            variables.iter().map(|(key, value)| format!("{key}={value}")).collect();
         assert_eq!(
-            told.join(" "),
+            variables.join(" "),
             "HOME=/h ORDER_DB_HOST=127.0.0.1 ORDER_DB_PORT=3 ORDER_DB_URL=tcp://127.0.0.1:3 \
              OTEL_EXPORTER_OTLP_ENDPOINT=http://127.0.0.1:9 OTEL_EXPORTER_OTLP_HEADERS=authorization=Bearer%20t \
              OTEL_EXPORTER_OTLP_PROTOCOL=http/protobuf OTEL_LOGS_EXPORTER=otlp OTEL_METRICS_EXPORTER=otlp \
@@ -394,17 +401,21 @@ mod tests {
     }
 
     #[test]
-    fn what_a_user_says_wins_over_what_synod_sets() {
-        let off = environment_as(None, &["PYTHONUNBUFFERED="], &[], &book()).unwrap();
+    fn user_variables_override_defaults() {
+        let off = environment_as(None, &["PYTHONUNBUFFERED="], &[], &address_book()).unwrap();
         assert_eq!(off["PYTHONUNBUFFERED"], "");
-        let theirs = environment_as(None, &["SYNOD_URL=theirs"], &[], &book()).unwrap();
+        let theirs = environment_as(None, &["SYNOD_URL=theirs"], &[], &address_book()).unwrap();
         assert_eq!(theirs["SYNOD_URL"], "theirs");
-        let of_manifest = [("OTEL_SDK_DISABLED", TemplateSegment::Literal("true".into()))];
-        for told in [
-            environment_as(None, &["OTEL_SERVICE_NAME=theirs"], &[], &book()).unwrap(),
-            environment_as(None, &[], &of_manifest, &book()).unwrap(),
+        let from_manifest = [("OTEL_SDK_DISABLED", TemplateSegment::Literal("true".into()))];
+        for variables in [
+            environment_as(None, &["OTEL_SERVICE_NAME=theirs"], &[], &address_book()).unwrap(),
+            environment_as(None, &[], &from_manifest, &address_book()).unwrap(),
         ] {
-            assert_eq!(told.keys().filter(|name| name.starts_with("OTEL_")).count(), 1, "{told:?}");
+            assert_eq!(
+                variables.keys().filter(|name| name.starts_with("OTEL_")).count(),
+                1,
+                "{variables:?}"
+            );
         }
         let home = ("HOME", TemplateSegment::Literal("/other".into()));
         let postgres = SystemUser {
@@ -413,16 +424,17 @@ mod tests {
             home: "/var/lib/postgresql".into(),
             shell: "/bin/bash".into(),
         };
-        let told = environment_as(Some(&postgres), &["USER=root"], &[], &book()).unwrap();
-        let names = ["HOME", "LOGNAME", "SHELL", "USER"].map(|name| told[name].as_str());
+        let variables =
+            environment_as(Some(&postgres), &["USER=root"], &[], &address_book()).unwrap();
+        let names = ["HOME", "LOGNAME", "SHELL", "USER"].map(|name| variables[name].as_str());
         assert_eq!(names, ["/var/lib/postgresql", "postgres", "/bin/bash", "postgres"]);
-        assert!(!told.contains_key("XDG_RUNTIME_DIR"));
-        let told = environment_as(Some(&postgres), &[], &[home], &book()).unwrap();
-        assert_eq!(told["HOME"], "/other");
+        assert!(!variables.contains_key("XDG_RUNTIME_DIR"));
+        let variables = environment_as(Some(&postgres), &[], &[home], &address_book()).unwrap();
+        assert_eq!(variables["HOME"], "/other");
     }
 
     #[test]
-    fn references_are_filled_in() {
+    fn resolves_references() {
         let route = |route: &str, part| TemplateSegment::Route { route: route.into(), part };
         let admin =
             |part| TemplateSegment::Service { service: "web".into(), port: "admin".into(), part };
@@ -438,15 +450,15 @@ mod tests {
             (TemplateSegment::AppName, "shop"),
         ] {
             // The manifest's own value wins over what is injected.
-            let told = environment(&[("PORT", segment.clone())], &book()).unwrap();
-            assert_eq!(told["PORT"], expected, "{segment:?}");
+            let variables = environment(&[("PORT", segment.clone())], &address_book()).unwrap();
+            assert_eq!(variables["PORT"], expected, "{segment:?}");
         }
     }
 
     #[test]
-    fn only_what_is_referred_to_must_be_there() {
-        let told = environment(&[], &AddressBook::new()).unwrap();
-        assert!(!told.contains_key("WEB_URL") && told["PORT"] == "8001");
+    fn only_referenced_addresses_are_required() {
+        let variables = environment(&[], &AddressBook::new()).unwrap();
+        assert!(!variables.contains_key("WEB_URL") && variables["PORT"] == "8001");
         let home = TemplateSegment::Route { route: "home".into(), part: EndpointPart::Url };
         let missing = environment(&[("HOME_URL", home)], &AddressBook::new()).unwrap_err();
         assert_eq!(missing.to_string(), "waits for the gateway to bind route home");

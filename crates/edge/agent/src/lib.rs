@@ -7,43 +7,44 @@
 //! - [`Agent`] is the daemon's side: assignments in, statuses and registrations out.
 //! - [`synod_shim`] is the other side: one small process per instance that outlives the daemon, writes the
 //!   instance's log and records how it ended.
-//! - [`Companion`] keeps a program that the daemon itself needs, under a shim, too.
-//! - [`beside()`] runs other programs just as an instance runs.
+//! - [`SystemProcess`] keeps a program that the daemon itself needs, under a shim, too.
+//! - [`instance_command()`] runs other programs just as an instance runs.
 //! - [`offline`] stops instances without a daemon.
 
 mod agent;
 mod applied_files;
 mod assignment_record;
-mod beside;
-mod companion;
+mod caller_env;
 mod current_process;
 mod environment;
-mod last;
+mod instance_command;
+mod last_start;
 mod lost;
 pub mod offline;
 mod one_line;
 mod opentelemetry;
-mod pass;
 mod probe;
+mod process_set;
 #[cfg(test)]
 mod released;
-mod remains;
 mod run_as;
 mod start_check;
-mod surroundings;
+mod system_process;
+mod token;
 mod usage;
 
 pub use agent::{Agent, AgentOptions, Error, GatewayProgress};
-pub use applied_files::youngest_ms;
-pub use beside::beside;
-pub use companion::Companion;
-pub use environment::{service_environment, service_urls, variable_name};
-pub use last::{beside_last, forget};
-pub use lost::tell_lost;
-pub use pass::{Holder, Passes};
-pub use probe::Roster;
-pub use run_as::check_users;
-pub use surroundings::{
-    Call, CallerEnvironment, KeptSurroundings, Reference, instance_environment, references,
+pub use applied_files::latest_change_ms;
+pub use caller_env::{
+    ApplyCaller, EnvReference, EnvironmentStore, SuppliedEnvironment, instance_environment,
+    references,
 };
+pub use environment::{service_environment, service_urls, variable_name};
+pub use instance_command::instance_command;
+pub use last_start::{last_instance_command, remove_start_records};
+pub use lost::report_lost_instances;
+pub use probe::ProbeRegistry;
+pub use run_as::check_users;
+pub use system_process::SystemProcess;
+pub use token::{TokenOwner, TokenRegistry};
 pub use usage::{InstanceUsage, UsageReader};

@@ -15,7 +15,7 @@ use crate::offline::has_shim;
 ///
 /// # Errors
 /// When the store fails.
-pub async fn tell_lost(
+pub async fn report_lost_instances(
     store: Arc<dyn Store>,
     node: &str,
     data_dir: &Path,

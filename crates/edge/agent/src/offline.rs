@@ -15,19 +15,19 @@ use synod_shim::{BlockingLink, InstanceDirectory};
 use synod_sys::process::Process;
 
 use crate::assignment_record::AssignmentRecord;
-use crate::remains::Remains;
+use crate::process_set::ProcessSet;
 
-pub use running::{Running, running};
+pub use running::{RunningInstance, running};
 
 /// The longest grace that a manifest gives, for an instance whose own can't be read.
 const GRACE_MAX: Duration = Duration::from_secs(3600);
 /// How long past its grace an instance may take to be gone before its shim is killed too.
-const OVERTIME: Duration = Duration::from_secs(5);
-const LOOK: Duration = Duration::from_millis(10);
+const SHIM_STOP_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// An instance that no longer runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stopped {
+pub struct StoppedInstance {
     /// The instance's id.
     pub instance: String,
     /// Whether it was running.
@@ -60,7 +60,7 @@ pub fn is_running(data_dir: &Path, app: &str) -> io::Result<bool> {
 
 /// Whether this instance was started on this node, and its process is gone.
 #[must_use]
-pub fn has_ended(data_dir: &Path, app: &str, id: &str) -> bool {
+pub fn has_exited(data_dir: &Path, app: &str, id: &str) -> bool {
     let started = InstanceDirectory::new(data_dir, app, id).start().ok().flatten();
     started.is_some_and(|started| !Process::from(started.instance).is_running())
 }
@@ -75,22 +75,26 @@ pub(crate) fn has_shim(directory: &InstanceDirectory) -> bool {
 ///
 /// # Errors
 /// When the data directory can't be read, or a process can't be ended; the others are.
-pub fn stop_all(data_dir: &Path, app: &str, grace: Option<Duration>) -> io::Result<Vec<Stopped>> {
+pub fn stop_all(
+    data_dir: &Path,
+    app: &str,
+    grace: Option<Duration>,
+) -> io::Result<Vec<StoppedInstance>> {
     let mut stops = Vec::new();
     for directory in InstanceDirectory::of_app(data_dir, app)? {
         // All are asked before any is waited for.
-        let remains = Remains::find(&directory);
-        let link = ask(&directory, grace).ok();
-        stops.push((directory, remains, link));
+        let processes = ProcessSet::find(&directory);
+        let link = request_stop(&directory, grace).ok();
+        stops.push((directory, processes, link));
     }
     let mut stopped = Vec::new();
     let mut failed = None;
-    for (directory, remains, link) in stops {
+    for (directory, processes, link) in stops {
         let was_running = link.is_some();
-        match end(&directory, remains, link, grace) {
+        match wait_and_kill(&directory, processes, link, grace) {
             Ok(()) => {
                 let instance = directory.names().map(|(_, id)| id).unwrap_or_default();
-                stopped.push(Stopped { instance, was_running });
+                stopped.push(StoppedInstance { instance, was_running });
             }
             Err(error) => failed = Some(error),
         }
@@ -104,28 +108,32 @@ pub fn stop_all(data_dir: &Path, app: &str, grace: Option<Duration>) -> io::Resu
 /// # Errors
 /// When something can't be ended.
 pub(crate) fn stop(directory: &InstanceDirectory, grace: Option<Duration>) -> io::Result<()> {
-    let remains = Remains::find(directory);
-    end(directory, remains, ask(directory, grace).ok(), grace)
+    let processes = ProcessSet::find(directory);
+    wait_and_kill(directory, processes, request_stop(directory, grace).ok(), grace)
 }
 
 /// Waits for the end of what was asked to end, and sees to it that nothing is left.
-fn end(
+fn wait_and_kill(
     directory: &InstanceDirectory,
-    remains: Option<Remains>,
+    processes: Option<ProcessSet>,
     link: Option<BlockingLink>,
     grace: Option<Duration>,
 ) -> io::Result<()> {
     if let Some(link) = link {
         let record = directory.assignment::<AssignmentRecord>().ok().flatten();
-        let own = record.map_or(GRACE_MAX, |record| record.service.stop.grace);
+        let own_grace = record.map_or(GRACE_MAX, |record| record.service.stop.grace);
         // Until it has ended, or its shim leaves, or does neither for too long.
-        link.statuses(grace.unwrap_or(own) + OVERTIME).find(|status| status.exit.is_some());
+        link.statuses(grace.unwrap_or(own_grace) + SHIM_STOP_TIMEOUT)
+            .find(|status| status.exit.is_some());
         wait_for_shim(directory);
     }
-    remains.map_or(Ok(()), |remains| remains.clear(directory))
+    processes.map_or(Ok(()), |processes| processes.kill_all(directory))
 }
 
-fn ask(directory: &InstanceDirectory, grace: Option<Duration>) -> io::Result<BlockingLink> {
+fn request_stop(
+    directory: &InstanceDirectory,
+    grace: Option<Duration>,
+) -> io::Result<BlockingLink> {
     let grace_ms = grace.map(|grace| grace.as_millis().try_into().unwrap_or(u64::MAX));
     BlockingLink::connect(directory, Some(Request::Stop { grace_ms, reason: StopReason::Asked }))
 }
@@ -134,8 +142,8 @@ fn ask(directory: &InstanceDirectory, grace: Option<Duration>) -> io::Result<Blo
 fn wait_for_shim(directory: &InstanceDirectory) {
     let Ok(Some(started)) = directory.start() else { return };
     let shim = Process::from(started.shim);
-    let deadline = Instant::now() + OVERTIME;
+    let deadline = Instant::now() + SHIM_STOP_TIMEOUT;
     while shim.is_running() && Instant::now() < deadline {
-        thread::sleep(LOOK);
+        thread::sleep(POLL_INTERVAL);
     }
 }

@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reason_is_one_short_line() {
+    fn escapes_and_truncates() {
         assert_eq!(one_line(" grün\n\x1b[2J\u{9b}2J\t "), "grün\\n\\u{1b}[2J\\u{9b}2J");
         let long = one_line(&"ä".repeat(2_000));
         assert_eq!((long.chars().count(), long.ends_with('…')), (CHARS_MAX + 1, true));

@@ -7,16 +7,20 @@ pub(crate) const PREFIX: &str = "OTEL_";
 
 /// Adds where an instance sends to, and as whom, to its environment. Who has set any variable of OpenTelemetry's has
 /// seen to it: half of one setting and half of another would lead nowhere.
-pub(crate) fn tell(
+pub(crate) fn inject(
     environment: &mut BTreeMap<String, String>,
-    pass: &BTreeMap<String, String>,
+    api_variables: &BTreeMap<String, String>,
     [app, service, instance]: [&str; 3],
 ) {
-    let (Some(url), Some(token)) = (pass.get("SYNOD_URL"), pass.get("SYNOD_TOKEN")) else { return };
+    let (Some(url), Some(token)) =
+        (api_variables.get("SYNOD_URL"), api_variables.get("SYNOD_TOKEN"))
+    else {
+        return;
+    };
     if environment.keys().any(|name| name.starts_with(PREFIX)) {
         return;
     }
-    let told = [
+    let variables = [
         ("EXPORTER_OTLP_ENDPOINT", url.clone()),
         // Values are encoded as in URLs. Names are in small letters, since gRPC takes no others.
         ("EXPORTER_OTLP_HEADERS", headers(token)),
@@ -30,13 +34,14 @@ pub(crate) fn tell(
         ("SERVICE_NAME", service.to_owned()),
         ("TRACES_EXPORTER", "otlp".to_owned()),
     ];
-    environment.extend(told.map(|(name, value)| (format!("{PREFIX}{name}"), value)));
+    environment.extend(variables.map(|(name, value)| (format!("{PREFIX}{name}"), value)));
 }
 
 /// Whether these variables are the ones that an instance was told, as in a shell that it has opened.
-pub(crate) fn is_told(environment: &BTreeMap<String, String>) -> bool {
-    let told = environment.get("OTEL_EXPORTER_OTLP_HEADERS");
-    told.is_some() && told == environment.get("SYNOD_TOKEN").map(|token| headers(token)).as_ref()
+pub(crate) fn is_injected(environment: &BTreeMap<String, String>) -> bool {
+    let actual = environment.get("OTEL_EXPORTER_OTLP_HEADERS");
+    actual.is_some()
+        && actual == environment.get("SYNOD_TOKEN").map(|token| headers(token)).as_ref()
 }
 
 fn headers(token: &str) -> String {

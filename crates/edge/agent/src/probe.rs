@@ -3,15 +3,15 @@
 //! `start` must pass once before anything else is asked; an instance that does not pass it by its
 //! deadline has failed. Then `ready` and `live` are asked side by side: the first decides whether
 //! the instance takes requests, the second whether it goes on. One that is well is asked rarely, and at
-//! once when somebody doubts it ([`Roster::doubt`]). All probing of an instance is one future,
+//! once when somebody doubts it ([`ProbeRegistry::request_probe`]). All probing of an instance is one future,
 //! [`Prober::run`], that lives in the instance's own task.
 
-mod ask;
 mod exec;
 mod grpc;
 mod mask;
-mod roster;
-mod waits;
+mod registry;
+mod schedule;
+mod target;
 
 use std::future::pending;
 use std::net::IpAddr;
@@ -23,27 +23,27 @@ use synod_sys::clock::now_ms;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
-pub(crate) use ask::Target;
-pub use roster::Roster;
+pub use registry::ProbeRegistry;
+pub(crate) use target::ProbeTarget;
 
-use ask::Trouble;
-use roster::Place;
-use waits::{Taken, Waits};
+use registry::ProbeRegistration;
+use schedule::{ProbeOutcome, ProbeSchedule};
+use target::HealthCheckError;
 
 /// How long an instance that never took a connection is merely starting. Later it may listen elsewhere, and
 /// somebody should look.
-const LISTENS_MAX: Duration = Duration::from_secs(10);
+const LISTEN_GRACE: Duration = Duration::from_secs(10);
 /// However many doubt an instance, it is asked no sooner after its last answer.
-const DOUBT_PAUSE: Duration = Duration::from_millis(100);
+const MIN_RECHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A service that has no probe counts as ready once it has run for so long: most of what cannot
 /// start ends sooner, and must not be taken for ready in between.
-const UNPROBED_MIN: Duration = Duration::from_millis(500);
+const UNPROBED_READY_DELAY: Duration = Duration::from_millis(500);
 /// The other common reason why a program never listens.
 const STDIN_HINT: &str = "; if it waits for the end of its standard input, set stdin = \"closed\"";
 
 /// What the probes say of an instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Verdict {
+pub(crate) struct HealthState {
     /// Whether it takes requests.
     pub(crate) ready: bool,
     /// Why it is not ready, or how a probe fails.
@@ -53,12 +53,12 @@ pub(crate) struct Verdict {
     /// Where it takes connections, if it was reached.
     pub(crate) address: Option<IpAddr>,
     /// Whether it ever said anything.
-    heard: bool,
+    has_responded: bool,
 }
 
 /// What is known of an instance that was probed before.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Before {
+pub(crate) struct PreviousHealth {
     /// Whether it was ready, and so has started.
     pub(crate) ready: bool,
 }
@@ -66,9 +66,9 @@ pub(crate) struct Before {
 pub(crate) struct Prober {
     kind: Kind,
     health: Health,
-    target: Target,
-    place: Place,
-    verdict: watch::Sender<Verdict>,
+    target: ProbeTarget,
+    registration: ProbeRegistration,
+    state: watch::Sender<HealthState>,
     started: Instant,
 }
 
@@ -78,26 +78,26 @@ impl Prober {
     pub(crate) fn new(
         kind: Kind,
         health: Health,
-        target: Target,
-        before: Before,
-        roster: &Roster,
-    ) -> (Self, watch::Receiver<Verdict>) {
-        let Before { ready } = before;
+        target: ProbeTarget,
+        previous: PreviousHealth,
+        registry: &ProbeRegistry,
+    ) -> (Self, watch::Receiver<HealthState>) {
+        let PreviousHealth { ready } = previous;
         let health = Health { start: health.start.filter(|_| !ready), ..health };
-        let first = Verdict { ready, heard: ready, ..Verdict::default() };
-        let (verdict, said) = watch::channel(first);
-        let place =
-            roster.enter(&target.app, (&target.service, target.directory), &target.instance);
+        let initial = HealthState { ready, has_responded: ready, ..HealthState::default() };
+        let (state, receiver) = watch::channel(initial);
+        let registration =
+            registry.register(&target.app, (&target.service, target.directory), &target.instance);
         if ready {
-            place.passed();
+            registration.record_success();
         }
-        (Self { kind, health, target, place, verdict, started: Instant::now() }, said)
+        (Self { kind, health, target, registration, state, started: Instant::now() }, receiver)
     }
 
     /// Asks until the instance has failed, and then does nothing. Never returns.
     pub(crate) async fn run(self) {
         if let Some(start) = &self.health.start
-            && let Err(reason) = self.until_started(start).await
+            && let Err(reason) = self.run_start_probe(start).await
         {
             self.fail("start", &reason);
             return pending().await;
@@ -117,108 +117,113 @@ impl Prober {
         tokio::join!(ready, live);
     }
 
-    async fn until_started(&self, probe: &Probe) -> Result<(), String> {
+    async fn run_start_probe(&self, probe: &Probe) -> Result<(), String> {
         let deadline = self.started + probe.grace;
-        let mut last = "no answer yet".to_owned();
-        let asking = async {
-            let mut waits = Waits::new(probe.interval, probe.interval);
-            while let Err(trouble) = self.ask(probe).await {
-                last.clone_from(&trouble.text);
-                self.say(|verdict| verdict.reason = self.reason("start", &trouble, verdict));
-                sleep(waits.next(Taken::Not)).await;
+        let mut last_error = "no answer yet".to_owned();
+        let probing = async {
+            let mut schedule = ProbeSchedule::new(probe.interval, probe.interval);
+            while let Err(error) = self.probe_once(probe).await {
+                last_error.clone_from(&error.text);
+                self.update(|state| state.reason = self.reason("start", &error, state));
+                sleep(schedule.next_delay(ProbeOutcome::Unready)).await;
             }
         };
         tokio::select! {
             biased;
-            () = asking => Ok(()),
-            () = sleep_until(deadline) => Err(format!("{last} (for {:?})", probe.grace)),
+            () = probing => Ok(()),
+            () = sleep_until(deadline) => Err(format!("{last_error} (for {:?})", probe.grace)),
         }
     }
 
     async fn assume_ready(&self) {
         if self.kind == Kind::Service {
-            if self.health.start.is_none() && !self.verdict.borrow().ready {
-                let reason = format!("has no probe; ready once it has run for {UNPROBED_MIN:?}");
-                self.say(|verdict| verdict.reason = Some(reason));
+            if self.health.start.is_none() && !self.state.borrow().ready {
+                let reason =
+                    format!("has no probe; ready once it has run for {UNPROBED_READY_DELAY:?}");
+                self.update(|state| state.reason = Some(reason));
                 let ran_ms = now_ms().saturating_sub(self.target.started_ms);
-                sleep(UNPROBED_MIN.saturating_sub(Duration::from_millis(ran_ms))).await;
+                sleep(UNPROBED_READY_DELAY.saturating_sub(Duration::from_millis(ran_ms))).await;
             }
-            self.place.passed();
-            self.say(|verdict| (verdict.ready, verdict.reason) = (true, None));
-            self.locate().await;
+            self.registration.record_success();
+            self.update(|state| (state.ready, state.reason) = (true, None));
+            self.track_address().await;
         }
         pending::<()>().await;
     }
 
     /// For an instance that nobody asks by a connection: finds out where it takes them when one has failed.
-    async fn locate(&self) {
-        let mut doubts = self.place.doubts();
-        while doubts.changed().await.is_ok() {
-            let address = self.target.locate().await;
-            self.say(|verdict| verdict.address = address.or(verdict.address));
-            sleep(DOUBT_PAUSE).await;
+    async fn track_address(&self) {
+        let mut rechecks = self.registration.rechecks();
+        while rechecks.changed().await.is_ok() {
+            let address = self.target.find_address().await;
+            self.update(|state| state.address = address.or(state.address));
+            sleep(MIN_RECHECK_INTERVAL).await;
         }
     }
 
     async fn watch_ready(&self, probe: &Probe) {
         let once = matches!(probe.action, ProbeAction::Log { .. });
-        if once && self.verdict.borrow().ready {
+        if once && self.state.borrow().ready {
             // It passed before a restart of ours, and the line may be gone from the log.
-            return self.locate().await;
+            return self.track_address().await;
         }
-        let mut waits = Waits::new(probe.interval, self.health.ready_interval());
-        let mut doubts = self.place.doubts();
+        let mut schedule = ProbeSchedule::new(probe.interval, self.health.ready_interval());
+        let mut rechecks = self.registration.rechecks();
         let mut failures = 0;
         loop {
-            doubts.mark_unchanged();
-            let taken = match self.ask(probe).await {
+            rechecks.mark_unchanged();
+            let outcome = match self.probe_once(probe).await {
                 Ok(address) => {
                     failures = 0;
-                    self.place.passed();
-                    self.say(|verdict| {
-                        (verdict.ready, verdict.reason, verdict.heard) = (true, None, true);
-                        verdict.address = address.or(verdict.address);
+                    self.registration.record_success();
+                    self.update(|state| {
+                        (state.ready, state.reason, state.has_responded) = (true, None, true);
+                        state.address = address.or(state.address);
                     });
                     if once {
-                        return self.locate().await;
+                        return self.track_address().await;
                     }
-                    Taken::Well
+                    ProbeOutcome::Passed
                 }
-                Err(trouble) => {
-                    failures += u32::from(self.counts(probe));
-                    let is_lost = failures >= probe.failure_threshold;
-                    let serves = is_lost && self.place.failed(trouble.failure);
-                    self.say(|verdict| {
-                        verdict.ready = if is_lost { serves } else { verdict.ready };
-                        verdict.reason = self.reason("ready", &trouble, verdict);
-                        verdict.heard |= trouble.failure == ProbeFailure::Unhealthy;
+                Err(error) => {
+                    failures += u32::from(self.is_past_grace(probe));
+                    let over_threshold = failures >= probe.failure_threshold;
+                    let serves = over_threshold && self.registration.record_failure(error.failure);
+                    self.update(|state| {
+                        state.ready = if over_threshold { serves } else { state.ready };
+                        state.reason = self.reason("ready", &error, state);
+                        state.has_responded |= error.failure == ProbeFailure::Unhealthy;
                     });
-                    if self.verdict.borrow().ready { Taken::Slowly } else { Taken::Not }
+                    if self.state.borrow().ready {
+                        ProbeOutcome::Degraded
+                    } else {
+                        ProbeOutcome::Unready
+                    }
                 }
             };
-            let wait = waits.next(taken);
-            match taken {
-                Taken::Well => until_doubted(wait, &mut doubts).await,
-                Taken::Slowly | Taken::Not => sleep(wait).await,
+            let wait = schedule.next_delay(outcome);
+            match outcome {
+                ProbeOutcome::Passed => sleep_or_recheck(wait, &mut rechecks).await,
+                ProbeOutcome::Degraded | ProbeOutcome::Unready => sleep(wait).await,
             }
         }
     }
 
     async fn watch_live(&self, probe: &Probe) {
         let every = self.health.live_interval();
-        let mut doubts = self.place.doubts();
+        let mut rechecks = self.registration.rechecks();
         let mut failures = 0;
         loop {
-            doubts.mark_unchanged();
-            match self.ask(probe).await {
+            rechecks.mark_unchanged();
+            match self.probe_once(probe).await {
                 Ok(_) => {
                     failures = 0;
-                    until_doubted(every, &mut doubts).await;
+                    sleep_or_recheck(every, &mut rechecks).await;
                 }
-                Err(trouble) => {
-                    failures += u32::from(self.counts(probe));
+                Err(error) => {
+                    failures += u32::from(self.is_past_grace(probe));
                     if failures >= probe.failure_threshold.max(1) {
-                        self.fail("live", &trouble.text);
+                        self.fail("live", &error.text);
                         return pending().await;
                     }
                     sleep(probe.interval).await;
@@ -227,74 +232,77 @@ impl Prober {
         }
     }
 
-    fn counts(&self, probe: &Probe) -> bool {
+    fn is_past_grace(&self, probe: &Probe) -> bool {
         self.started.elapsed() >= probe.grace
     }
 
     /// Why it is not ready, if that is worth a word: that a server does not listen yet is not.
-    fn reason(&self, role: &str, trouble: &Trouble, verdict: &Verdict) -> Option<String> {
-        let Trouble { failure, text } = trouble;
-        if *failure != ProbeFailure::Refused || verdict.heard {
+    fn reason(&self, role: &str, error: &HealthCheckError, state: &HealthState) -> Option<String> {
+        let HealthCheckError { failure, text } = error;
+        if *failure != ProbeFailure::Refused || state.has_responded {
             return Some(format!("{role}: {text}"));
         }
-        let has_time = self.started.elapsed() < LISTENS_MAX;
+        let in_grace = self.started.elapsed() < LISTEN_GRACE;
         let stdin = if self.target.close_stdin { "" } else { STDIN_HINT };
-        (!has_time).then(|| format!("{role}: {text}; a service finds its port in $PORT{stdin}"))
+        (!in_grace).then(|| format!("{role}: {text}; a service finds its port in $PORT{stdin}"))
     }
 
-    async fn ask(&self, probe: &Probe) -> Result<Option<IpAddr>, Trouble> {
+    async fn probe_once(&self, probe: &Probe) -> Result<Option<IpAddr>, HealthCheckError> {
         if let ProbeAction::Log { pattern } = &probe.action {
             // Waiting for a line has no timeout of its own.
-            let question = self.target.question(&probe.action);
-            self.say(|verdict| {
-                if !verdict.ready {
-                    verdict.reason = Some(format!("waits for {question}"));
+            let description = self.target.describe(&probe.action);
+            self.update(|state| {
+                if !state.ready {
+                    state.reason = Some(format!("waits for {description}"));
                 }
             });
-            let printed = self.target.printed(pattern).await;
-            return printed.map(|()| None).map_err(Trouble::unasked);
+            let printed = self.target.wait_for_log_line(pattern).await;
+            return printed.map(|()| None).map_err(HealthCheckError::no_response);
         }
-        match tokio::time::timeout(probe.timeout, self.target.ask(&probe.action)).await {
-            Ok(answer) => answer,
+        match tokio::time::timeout(probe.timeout, self.target.probe(&probe.action)).await {
+            Ok(result) => result,
             Err(_) => {
-                let question = self.target.question(&probe.action);
-                let did_not = match probe.action {
+                let description = self.target.describe(&probe.action);
+                let problem = match probe.action {
                     ProbeAction::Exec { .. } => "did not end",
                     _ => "was not answered",
                 };
-                Err(Trouble::unasked(format!("{question} {did_not} within {:?}", probe.timeout)))
+                Err(HealthCheckError::no_response(format!(
+                    "{description} {problem} within {:?}",
+                    probe.timeout
+                )))
             }
         }
     }
 
     fn fail(&self, probe: &str, reason: &str) {
-        self.say(|verdict| {
-            verdict.ready = false;
-            verdict.reason = Some(format!("{probe}: {reason}"));
-            verdict.failed = Some(format!("{probe}: {reason}"));
+        self.update(|state| {
+            state.ready = false;
+            state.reason = Some(format!("{probe}: {reason}"));
+            state.failed = Some(format!("{probe}: {reason}"));
         });
     }
 
-    fn say(&self, change: impl FnOnce(&mut Verdict)) {
-        self.verdict.send_if_modified(|verdict| {
-            let before = verdict.clone();
-            change(verdict);
-            *verdict != before
+    fn update(&self, change: impl FnOnce(&mut HealthState)) {
+        self.state.send_if_modified(|state| {
+            let before = state.clone();
+            change(state);
+            *state != before
         });
     }
 }
 
 /// Waits, but no longer than until somebody doubts that the instance is well.
-async fn until_doubted(wait: Duration, doubts: &mut watch::Receiver<()>) {
-    let least = DOUBT_PAUSE.min(wait);
-    sleep(least).await;
+async fn sleep_or_recheck(wait: Duration, rechecks: &mut watch::Receiver<()>) {
+    let min_wait = MIN_RECHECK_INTERVAL.min(wait);
+    sleep(min_wait).await;
     // Without anybody who could doubt, the time decides.
-    let _ = tokio::time::timeout(wait - least, doubts.changed()).await;
+    let _ = tokio::time::timeout(wait - min_wait, rechecks.changed()).await;
 }
 
 /// A `traceparent` that is in no sample: else most of what services tell of traces would be about probes. Without
 /// randomness it is not sound, and passed over.
-fn untraced() -> String {
+fn unsampled_traceparent() -> String {
     let [trace, span] = [16, 8].map(|bytes| synod_sys::random::hex(bytes).unwrap_or_default());
     format!("00-{trace}-{span}-00")
 }

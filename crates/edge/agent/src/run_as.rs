@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use synod_spec::App;
 use synod_sys::user::{self, SystemUser, UserCredentials};
 
-use crate::start_check::StartError;
+use crate::start_check::InstanceStartError;
 
 /// The user that a manifest names.
 #[derive(Clone, Debug)]
-pub(crate) struct RunAs {
+pub(crate) struct ServiceUser {
     pub(crate) user: SystemUser,
 }
 
@@ -20,29 +20,34 @@ pub(crate) struct RunAs {
 pub async fn check_users(app: &App) -> Result<(), String> {
     for service in app.services.values() {
         let Some(name) = &service.user else { continue };
-        RunAs::find(name).await.map_err(|error| format!("service {}: {error}", service.name))?;
+        ServiceUser::find(name)
+            .await
+            .map_err(|error| format!("service {}: {error}", service.name))?;
     }
     Ok(())
 }
 
-impl RunAs {
+impl ServiceUser {
     /// Finds the user, and makes sure that this process can start programs in that name.
-    pub(crate) async fn find(name: &str) -> Result<Self, StartError> {
-        let asked = name.to_owned();
-        let found = tokio::task::spawn_blocking(move || Self::find_blocking(&asked)).await;
-        found.unwrap_or_else(|lost| {
-            Err(StartError::UsersUnreadable { name: name.to_owned(), source: lost.into() })
+    pub(crate) async fn find(name: &str) -> Result<Self, InstanceStartError> {
+        let owned_name = name.to_owned();
+        let found = tokio::task::spawn_blocking(move || Self::find_blocking(&owned_name)).await;
+        found.unwrap_or_else(|error| {
+            Err(InstanceStartError::UserLookupFailed {
+                name: name.to_owned(),
+                source: error.into(),
+            })
         })
     }
 
-    /// As [`RunAs::find`]. A directory service may take seconds.
-    pub(crate) fn find_blocking(name: &str) -> Result<Self, StartError> {
+    /// As [`ServiceUser::find`]. A directory service may take seconds.
+    pub(crate) fn find_blocking(name: &str) -> Result<Self, InstanceStartError> {
         let found = SystemUser::find(name).map_err(|source| {
             let name = name.to_owned();
-            StartError::UsersUnreadable { name, source }
+            InstanceStartError::UserLookupFailed { name, source }
         })?;
-        let user = found.ok_or_else(|| StartError::UserUnknown(name.to_owned()))?;
-        check_right(&user, user::id())?;
+        let user = found.ok_or_else(|| InstanceStartError::UserUnknown(name.to_owned()))?;
+        check_can_switch(&user, user::id())?;
         Ok(Self { user })
     }
 
@@ -52,20 +57,20 @@ impl RunAs {
     }
 
     /// Those directories of a `PATH` that the user may enter: the others are passed over, as a shell does.
-    pub(crate) fn open_path(&self, path: &str) -> String {
-        let is_open = |directory: &&str| {
+    pub(crate) fn accessible_path(&self, path: &str) -> String {
+        let is_accessible = |directory: &&str| {
             self.credentials()
                 .is_none_or(|user| user.first_inaccessible(Path::new(directory)).is_none())
         };
-        path.split(':').filter(is_open).collect::<Vec<_>>().join(":")
+        path.split(':').filter(is_accessible).collect::<Vec<_>>().join(":")
     }
 
     /// Makes sure that the user may enter a directory. The kernel's own refusal would not say which one on the
     /// way there is closed.
-    pub(crate) fn check_way(&self, directory: &Path) -> Result<(), StartError> {
+    pub(crate) fn check_access(&self, directory: &Path) -> Result<(), InstanceStartError> {
         let closed = self.credentials().and_then(|user| user.first_inaccessible(directory));
         closed.map_or(Ok(()), |closed| {
-            Err(StartError::Closed {
+            Err(InstanceStartError::DirectoryAccessDenied {
                 name: self.user.name.clone(),
                 closed,
                 to: directory.to_owned(),
@@ -75,28 +80,29 @@ impl RunAs {
 
     /// Makes sure that the user may enter and change the directory of `data`. One that is new, or still
     /// empty as after a start without `user`, is given to the user.
-    pub(crate) fn take_data(&self, directory: &Path) -> Result<(), StartError> {
+    pub(crate) fn prepare_data_dir(&self, directory: &Path) -> Result<(), InstanceStartError> {
         let Some(user) = self.credentials() else { return Ok(()) };
-        let refused = |source| StartError::DataRefused { dir: directory.to_owned(), source };
-        if directory.read_dir().map_err(refused)?.next().is_none() {
+        let to_error =
+            |source| InstanceStartError::DataUnavailable { dir: directory.to_owned(), source };
+        if directory.read_dir().map_err(to_error)?.next().is_none() {
             std::os::unix::fs::chown(directory, Some(user.user), Some(user.group))
-                .map_err(refused)?;
+                .map_err(to_error)?;
         }
-        self.check_way(directory.parent().unwrap_or(directory))?;
+        self.check_access(directory.parent().unwrap_or(directory))?;
         if user.may_write(directory) {
             return Ok(());
         }
         let (name, dir) = (self.user.name.clone(), PathBuf::from(directory));
-        Err(StartError::DataOfAnother { name, dir })
+        Err(InstanceStartError::DataNotWritable { name, dir })
     }
 }
 
 /// Only root may start programs in the name of another.
-fn check_right(user: &SystemUser, own: u32) -> Result<(), StartError> {
-    if own == 0 || own == user.credentials.user {
+fn check_can_switch(user: &SystemUser, current_uid: u32) -> Result<(), InstanceStartError> {
+    if current_uid == 0 || current_uid == user.credentials.user {
         return Ok(());
     }
-    Err(StartError::UserRefused(user.name.clone()))
+    Err(InstanceStartError::RootRequired(user.name.clone()))
 }
 
 #[cfg(test)]
@@ -104,12 +110,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_root_runs_services_as_somebody_else() {
+    fn only_root_can_switch_user() {
         let root = SystemUser::find("root").unwrap().unwrap();
         let other = SystemUser::find("nobody").unwrap().unwrap();
         let own = other.credentials.user;
-        assert!(check_right(&other, 0).is_ok() && check_right(&other, own).is_ok());
-        let refused = check_right(&root, own).unwrap_err().to_string();
+        assert!(check_can_switch(&other, 0).is_ok() && check_can_switch(&other, own).is_ok());
+        let refused = check_can_switch(&root, own).unwrap_err().to_string();
         assert!(refused.contains("run as root") && refused.contains("sudo synod up"), "{refused}");
     }
 }

@@ -11,16 +11,16 @@ use thiserror::Error;
 
 /// Why an instance can't be started.
 #[derive(Debug, Error)]
-pub(crate) enum StartError {
+pub(crate) enum InstanceStartError {
     #[error("user {name} may not enter {closed}, and {to} is there; move it to where {name} may, or open \
         the way with `chmod o+x {closed}`", closed = .closed.display(), to = .to.display())]
-    Closed { name: String, closed: PathBuf, to: PathBuf },
+    DirectoryAccessDenied { name: String, closed: PathBuf, to: PathBuf },
     #[error("the directory {dir} of `data` belongs to another user than {name}, who may not write there; \
         `chown -R {name} {dir}` hands it over", dir = .dir.display())]
-    DataOfAnother { name: String, dir: PathBuf },
+    DataNotWritable { name: String, dir: PathBuf },
     #[error("the directory {dir} of `data` cannot be owned ({source}); `data` names a directory on \
         a local disk that this user may read, or that can be made", dir = .dir.display())]
-    DataRefused { dir: PathBuf, source: io::Error },
+    DataUnavailable { dir: PathBuf, source: io::Error },
     #[error("its directory {dir} is missing; create it or correct `dir`", dir = .0.display())]
     DirectoryMissing(PathBuf),
     #[error("it has no command to run")]
@@ -28,7 +28,7 @@ pub(crate) enum StartError {
     #[error("no free port was found: {0}")]
     NoPort(io::Error),
     #[error("the environment that `synod up` left for it cannot be read ({0}); `synod up` again")]
-    NoSurroundings(io::Error),
+    EnvironmentUnreadable(io::Error),
     #[error("{program} may not be executed; make it executable with `chmod +x`",
         program = .0.display())]
     NotExecutable(PathBuf),
@@ -38,23 +38,23 @@ pub(crate) enum StartError {
         "port {name} ({number}) is taken{by}; end what listens there, choose another number, or \
          let Synod choose with \"auto\""
     )]
-    PortTaken { name: String, number: u16, by: String },
+    PortInUse { name: String, number: u16, by: String },
     #[error(
         "port {name} ({number}) is that of Synod's own gateway; choose another number, let Synod \
          choose with \"auto\", or move the gateway with `SYNOD_GATEWAY_PORT=NUMBER synod daemon \
          restart`"
     )]
-    PortOfGateway { name: String, number: u16 },
+    PortUsedByGateway { name: String, number: u16 },
     #[error("port {name} ({number}) may not be used: {source}")]
-    PortRefused { name: String, number: u16, source: io::Error },
+    BindFailed { name: String, number: u16, source: io::Error },
     #[error(
         "{0}, the program of `run`, is no program that can be started; correct that variable, and `synod up` \
          again"
     )]
-    ProgramOfCaller(String),
+    InvalidProgramVariable(String),
     // Neither says where: the value of PATH is the caller's, and reasons get into the store.
     #[error("program {0} of PATH may not be executed; make its file executable with `chmod +x`")]
-    ProgramClosedInPath(String),
+    NotExecutableInPath(String),
     #[error(
         "program {0} was not found in PATH; install it or give its path (`synod env` shows that PATH)"
     )]
@@ -66,25 +66,26 @@ pub(crate) enum StartError {
         "it is to run as {0}, which only root can arrange, and this daemon is not root's; run `sudo \
         synod up`, or leave `user` out"
     )]
-    UserRefused(String),
+    RootRequired(String),
     #[error(
         "there is no user {0} on this machine; install what brings it, make it with `useradd \
         --system {0}`, or correct `user`"
     )]
     UserUnknown(String),
     #[error("whether there is a user {name} could not be found out: {source}")]
-    UsersUnreadable { name: String, source: io::Error },
+    UserLookupFailed { name: String, source: io::Error },
 }
 
-impl StartError {
+impl InstanceStartError {
     /// The same in the words of `run` where a variable of the caller names the program: reasons get into the
     /// store, and values do not.
-    pub(crate) fn without_values(self, run: &[Template]) -> Self {
-        let is_value = |segment: &TemplateSegment| matches!(segment, TemplateSegment::Env { .. });
-        let of_caller = run.first().filter(|word| word.segments.iter().any(is_value));
-        match (self, of_caller) {
+    pub(crate) fn redact(self, run: &[Template]) -> Self {
+        let is_env_reference =
+            |segment: &TemplateSegment| matches!(segment, TemplateSegment::Env { .. });
+        let from_env = run.first().filter(|word| word.segments.iter().any(is_env_reference));
+        match (self, from_env) {
             (error @ Self::DirectoryMissing(_), _) | (error, None) => error,
-            (_, Some(word)) => Self::ProgramOfCaller(word.to_string()),
+            (_, Some(word)) => Self::InvalidProgramVariable(word.to_string()),
         }
     }
 }
@@ -94,34 +95,37 @@ pub(crate) fn find_program(
     program: &str,
     dir: &Path,
     path: Option<&str>,
-) -> Result<PathBuf, StartError> {
+) -> Result<PathBuf, InstanceStartError> {
     if !dir.is_dir() {
-        return Err(StartError::DirectoryMissing(dir.to_owned()));
+        return Err(InstanceStartError::DirectoryMissing(dir.to_owned()));
     }
     if program.is_empty() {
-        return Err(StartError::NoCommand);
+        return Err(InstanceStartError::NoCommand);
     }
     if program.contains('/') {
         let file = dir.join(program);
         return match is_executable(&file) {
             Some(true) => Ok(file),
-            Some(false) => Err(StartError::NotExecutable(file)),
-            None => Err(StartError::ProgramMissing { program: file, dir: dir.to_owned() }),
+            Some(false) => Err(InstanceStartError::NotExecutable(file)),
+            None => Err(InstanceStartError::ProgramMissing { program: file, dir: dir.to_owned() }),
         };
     }
     let path = path.unwrap_or("/usr/local/bin:/usr/bin:/bin");
-    let mut is_refused = false;
+    let mut found_non_executable = false;
     for directory in path.split(':').filter(|directory| !directory.is_empty()) {
         let file = dir.join(directory).join(program);
         match is_executable(&file) {
             Some(true) => return Ok(file),
-            Some(false) => is_refused = true,
+            Some(false) => found_non_executable = true,
             None => {}
         }
     }
-    let why =
-        if is_refused { StartError::ProgramClosedInPath } else { StartError::ProgramNotInPath };
-    Err(why(program.to_owned()))
+    let to_error = if found_non_executable {
+        InstanceStartError::NotExecutableInPath
+    } else {
+        InstanceStartError::ProgramNotInPath
+    };
+    Err(to_error(program.to_owned()))
 }
 
 /// A number for each port: the manifest's, if nobody listens there, or a free one that is not among
@@ -129,7 +133,7 @@ pub(crate) fn find_program(
 pub(crate) fn choose_ports(
     ports: &[Port],
     used: impl Fn(u16) -> bool,
-) -> Result<BTreeMap<String, u16>, StartError> {
+) -> Result<BTreeMap<String, u16>, InstanceStartError> {
     let mut chosen = BTreeMap::new();
     for port in ports {
         let number = match port.number {
@@ -138,7 +142,7 @@ pub(crate) fn choose_ports(
                 number
             }
             None => loop {
-                let number = synod_sys::port::free().map_err(StartError::NoPort)?;
+                let number = synod_sys::port::free().map_err(InstanceStartError::NoPort)?;
                 if !used(number) && !chosen.values().any(|&other| other == number) {
                     break number;
                 }
@@ -149,16 +153,16 @@ pub(crate) fn choose_ports(
     Ok(chosen)
 }
 
-fn check_port(name: &str, number: u16) -> Result<(), StartError> {
+fn check_port(name: &str, number: u16) -> Result<(), InstanceStartError> {
     let name = name.to_owned();
     match synod_sys::port::check(number) {
         Ok(()) => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
             let by = synod_sys::port::listener(number);
             let by = by.map_or_else(String::new, |pid| format!(" by process {pid}"));
-            Err(StartError::PortTaken { name, number, by })
+            Err(InstanceStartError::PortInUse { name, number, by })
         }
-        Err(source) => Err(StartError::PortRefused { name, number, source }),
+        Err(source) => Err(InstanceStartError::BindFailed { name, number, source }),
     }
 }
 
@@ -177,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_is_found_in_the_path_or_below_the_directory() {
+    fn finds_program_in_path_or_directory() {
         let dir = tempfile::tempdir().unwrap();
         let program = dir.path().join("tool");
         fs::write(&program, "#!/bin/sh\n").unwrap();
@@ -199,20 +203,20 @@ mod tests {
     }
 
     #[test]
-    fn a_program_that_the_environment_names_is_not_told() {
+    fn redacts_program_from_environment() {
         let find = || find_program("s3cret", Path::new("/"), Some("/no/such")).unwrap_err();
         let tool = TemplateSegment::Env { name: "TOOL".into(), default: None };
-        let of_caller = [Template { segments: vec![tool] }];
-        let told = find().without_values(&of_caller).to_string();
-        assert!(told.contains("${env.TOOL}") && !told.contains("s3cret"), "{told}");
+        let from_env = [Template { segments: vec![tool] }];
+        let message = find().redact(&from_env).to_string();
+        assert!(message.contains("${env.TOOL}") && !message.contains("s3cret"), "{message}");
         let literal = [Template { segments: vec![TemplateSegment::Literal("s3cret".into())] }];
-        assert!(find().without_values(&literal).to_string().contains("s3cret"));
+        assert!(find().redact(&literal).to_string().contains("s3cret"));
     }
 
     #[test]
-    fn ports_are_the_manifests_or_free_ones() {
-        let taken = TcpListener::bind("127.0.0.1:0").unwrap();
-        let number = taken.local_addr().unwrap().port();
+    fn chooses_fixed_or_free_ports() {
+        let outcome = TcpListener::bind("127.0.0.1:0").unwrap();
+        let number = outcome.local_addr().unwrap().port();
         let port =
             |name: &str, number| Port { name: name.into(), number, protocol: Protocol::Http };
         let error = choose_ports(&[port("http", Some(number))], |_| false).unwrap_err();

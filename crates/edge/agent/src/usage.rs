@@ -14,7 +14,7 @@ use synod_sys::usage::{self, ResourceUsage};
 use crate::assignment_record::AssignmentRecord;
 
 /// How long what was read is good.
-const FRESH: Duration = Duration::from_millis(500);
+const CACHE_TTL: Duration = Duration::from_millis(500);
 
 /// An instance that runs on this node, and what it takes with all that it has started.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,16 +31,16 @@ pub struct InstanceUsage {
 #[derive(Clone, Debug)]
 pub struct UsageReader {
     data_dir: PathBuf,
-    last: Arc<Mutex<Option<Reading>>>,
+    cache: Arc<Mutex<Option<UsageSample>>>,
 }
 
-type Reading = (Instant, Vec<InstanceUsage>);
+type UsageSample = (Instant, Vec<InstanceUsage>);
 
 impl UsageReader {
     /// Reads nothing yet.
     #[must_use]
     pub fn new(data_dir: &Path) -> Self {
-        Self { data_dir: data_dir.to_owned(), last: Arc::default() }
+        Self { data_dir: data_dir.to_owned(), cache: Arc::default() }
     }
 
     /// The instances that run, and when that was read. Blocks.
@@ -49,10 +49,10 @@ impl UsageReader {
     /// When the data directory can't be read.
     pub fn read(&self) -> io::Result<(Instant, Vec<InstanceUsage>)> {
         // What panics meanwhile leaves the last reading.
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        match &*last {
-            Some(reading) if reading.0.elapsed() < FRESH => Ok(reading.clone()),
-            _ => Ok(last.insert((Instant::now(), read(&self.data_dir)?)).clone()),
+        let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        match &*cache {
+            Some(sample) if sample.0.elapsed() < CACHE_TTL => Ok(sample.clone()),
+            _ => Ok(cache.insert((Instant::now(), read(&self.data_dir)?)).clone()),
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use synod_agent::CallerEnvironment;
+use synod_agent::SuppliedEnvironment;
 use synod_jobs::{ApplyParams, Sources};
 use synod_spec::App;
 
@@ -36,7 +36,7 @@ pub struct ApplyBody {
     pub orphan_after_ms: Option<u64>,
     /// What the instances inherit; the daemon's own environment where it is missing.
     #[serde(default)]
-    pub surroundings: Option<CallerEnvironment>,
+    pub surroundings: Option<SuppliedEnvironment>,
     /// Whether the manifest takes the place of another one that has the app's name, and whether the app may
     /// move away from the node that has its data.
     #[serde(default)]
@@ -53,7 +53,7 @@ pub struct ApplyRequest {
     pub apply: ApplyParams,
     /// `None` for a 0.1.0 daemon.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub surroundings: Option<CallerEnvironment>,
+    pub surroundings: Option<SuppliedEnvironment>,
 }
 
 /// URLs by service and port.

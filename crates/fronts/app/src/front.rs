@@ -4,7 +4,7 @@ use axum::Router;
 use axum::extract::{Request, State};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
-use synod_agent::{Holder, Passes};
+use synod_agent::{TokenOwner, TokenRegistry};
 use synod_rest::{Problem, ProblemKind, bearer, with_defaults};
 use synod_serve::{
     FrontConnection, Http2Options, HttpOptions, HttpService, HttpStream, RequestExecutor,
@@ -28,7 +28,7 @@ const CONNECTION_WINDOW: u32 = 4 << 20;
 #[derive(Clone)]
 pub struct AppFront {
     api: AppApi,
-    passes: Passes,
+    passes: TokenRegistry,
     groups: Groups,
     router: Router,
 }
@@ -37,7 +37,7 @@ impl AppApi {
     /// The part of the API that an app's programs may use, for those who have one of these tokens; and what else they
     /// find `beside` it, where a request has its [`Source`] as an extension.
     #[must_use]
-    pub fn front(&self, passes: Passes, beside: Router) -> AppFront {
+    pub fn front(&self, passes: TokenRegistry, beside: Router) -> AppFront {
         let router = with_defaults(routes_below("/v1", self).merge(beside))
             .layer(from_fn_with_state((passes.clone(), self.clone()), check))
             .with_state(());
@@ -68,7 +68,7 @@ impl synod_serve::Front for AppFront {
 
 /// Notes whose request it is, or refuses it.
 async fn check(
-    State((passes, api)): State<(Passes, AppApi)>,
+    State((passes, api)): State<(TokenRegistry, AppApi)>,
     mut request: Request,
     next: Next,
 ) -> Response {
@@ -77,20 +77,20 @@ async fn check(
         return Problem::new(ProblemKind::Unauthorized, detail).into_response();
     };
     let known = |token| {
-        let holder = passes.holder(token)?;
-        let Holder { app, service, instance } = (*holder).clone();
+        let holder = passes.owner(token)?;
+        let TokenOwner { app, service, instance } = (*holder).clone();
         Some(Source { app, service, instance })
     };
     let mut source = known(token);
     if source.is_none() {
-        source = match passes.app(token) {
+        source = match passes.verify_app_token(token) {
             Some(app) => {
                 let is_there = api.jobs().version(&app).await.is_ok();
                 is_there.then(|| Source { app, ..Source::default() })
             }
             None => {
                 // After a restart of the daemon the instances that run are taken up first.
-                passes.complete().await;
+                passes.wait_recovered().await;
                 known(token)
             }
         };

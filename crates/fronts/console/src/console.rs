@@ -5,7 +5,7 @@ use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use synod_agent::{KeptSurroundings, UsageReader};
+use synod_agent::{EnvironmentStore, UsageReader};
 use synod_diagnosis::Cause;
 use synod_events::Subscriptions;
 use synod_jobs::Jobs;
@@ -51,7 +51,7 @@ pub struct Parts {
     /// What instances take of the machine.
     pub usages: UsageReader,
     /// What callers have left for the instances of their apps.
-    pub surroundings: KeptSurroundings,
+    pub surroundings: EnvironmentStore,
     /// Finds causes.
     pub why: Why,
 }

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use synod_agent::KeptSurroundings;
+use synod_agent::EnvironmentStore;
 use synod_controller::RangeWatcher;
 use synod_jobs::{AppRecord, AppState, keys};
 use synod_placement::Job;
@@ -47,7 +47,7 @@ impl Versions {
     }
 
     /// Keeps each version that is applied, for ever.
-    pub(crate) async fn keep(self, store: Arc<dyn Store>, surroundings: KeptSurroundings) {
+    pub(crate) async fn keep(self, store: Arc<dyn Store>, surroundings: EnvironmentStore) {
         let mut follow =
             RangeWatcher::new(Arc::clone(&store), SYNOD, [KeyRange::prefix(keys::APPS)]);
         loop {
@@ -69,7 +69,8 @@ impl Versions {
                 let add = move || {
                     let mut settings = Settings::of(&record);
                     for job in jobs.kvs.iter().filter_map(|kv| keys::decode::<Job>(kv).ok()) {
-                        settings.add_callers(&job.spec.name, &surroundings.named(&job));
+                        settings
+                            .add_callers(&job.spec.name, &surroundings.referenced_variables(&job));
                     }
                     versions.add(&record.app.name, &settings, at_us)
                 };

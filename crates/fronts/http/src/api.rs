@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::Router;
-use synod_agent::{CallerEnvironment, KeptSurroundings, UsageReader};
+use synod_agent::{EnvironmentStore, SuppliedEnvironment, UsageReader};
 use synod_api::{DaemonInfo, RejectedObject};
 use synod_app::{AppApi, WAITS_MAX};
 use synod_events::{AppKeyspaces, Subscriptions};
@@ -42,7 +42,7 @@ pub struct Parts {
     /// Spans, logs, metrics and events of this node.
     pub telemetry: Telemetry,
     /// What callers leave for the instances of their apps.
-    pub surroundings: KeptSurroundings,
+    pub surroundings: EnvironmentStore,
     /// Where services and routes are reached.
     pub addresses: AddressStore,
     /// The members behind the store.
@@ -173,14 +173,14 @@ impl Api {
         &self.shared.parts.sagas
     }
 
-    pub(crate) fn surroundings(&self) -> &KeptSurroundings {
+    pub(crate) fn surroundings(&self) -> &EnvironmentStore {
         &self.shared.parts.surroundings
     }
 
     /// The apps, for one whose surroundings came along.
-    pub(crate) fn jobs_for(&self, caller: Option<CallerEnvironment>) -> Result<Jobs, Problem> {
+    pub(crate) fn jobs_for(&self, caller: Option<SuppliedEnvironment>) -> Result<Jobs, Problem> {
         let Some(environment) = caller else { return Ok(self.jobs().on_node(&self.health().node)) };
-        let call = self.surroundings().call(&self.health().node, environment);
+        let call = self.surroundings().caller(&self.health().node, environment);
         let call = call.map_err(|error| Problem::new(ProblemKind::Internal, error.to_string()))?;
         Ok(self.jobs().with_caller(Arc::new(call)))
     }

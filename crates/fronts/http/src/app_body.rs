@@ -1,6 +1,6 @@
 //! The body of plan and apply.
 
-use synod_agent::{CallerEnvironment, Reference, references};
+use synod_agent::{EnvReference, SuppliedEnvironment, references};
 use synod_api::ApplyBody;
 use synod_jobs::ApplyParams;
 use synod_jobs::format::NEWEST;
@@ -10,8 +10,8 @@ use synod_spec::App;
 /// What is to be applied, and for whom. Who sends no surroundings has the daemon's `own`.
 pub(crate) fn validate(
     body: ApplyBody,
-    own: &CallerEnvironment,
-) -> Result<(ApplyParams, Option<CallerEnvironment>), Problem> {
+    own: &SuppliedEnvironment,
+) -> Result<(ApplyParams, Option<SuppliedEnvironment>), Problem> {
     let ApplyBody { format, app, builds, sources, orphan_after_ms, surroundings, force, on_save } =
         body;
     if let Some(format) = format.filter(|format| *format > NEWEST) {
@@ -68,10 +68,10 @@ fn check(app: &App) -> Result<(), String> {
 }
 
 /// What a manifest takes from its caller, the caller has to send.
-fn check_surroundings(app: &App, given: &CallerEnvironment) -> Result<(), String> {
+fn check_surroundings(app: &App, given: &SuppliedEnvironment) -> Result<(), String> {
     for (name, service) in &app.services {
         let unset = references(service).find(|reference| given.value(*reference).is_none());
-        if let Some(Reference { name: variable, .. }) = unset {
+        if let Some(EnvReference { name: variable, .. }) = unset {
             return Err(format!(
                 "service {name} refers to ${{env.{variable}}}, which is not set; send it in \
                  `surroundings.environment`"

@@ -6,7 +6,7 @@ use axum::extract::State;
 use axum::response::Response;
 use bytes::Bytes;
 use http::StatusCode;
-use synod_agent::{CallerEnvironment, check_users, service_environment, service_urls};
+use synod_agent::{SuppliedEnvironment, check_users, service_environment, service_urls};
 use synod_api::{AffectedServices, AppliedManifest, ApplyBody, RestartBody, ServiceUrls};
 use synod_jobs::{AppFingerprints, AppOverview, AppStatus, ApplyParams, ApplyPlan, StatusWatch};
 use synod_rest::{
@@ -28,8 +28,8 @@ fn accepted(services: Vec<String>) -> Accepted {
 async fn runnable(
     api: &Api,
     body: ApplyBody,
-) -> Result<(ApplyParams, Option<CallerEnvironment>), Problem> {
-    let (apply, caller) = app_body::validate(body, api.surroundings().own())?;
+) -> Result<(ApplyParams, Option<SuppliedEnvironment>), Problem> {
+    let (apply, caller) = app_body::validate(body, api.surroundings().daemon_environment())?;
     let checked =
         check_users(&apply.app).await.and_then(|()| api.subscriptions().check(&apply.app));
     checked.map_err(|reason| Problem::new(ProblemKind::Unsupported, reason))?;

@@ -14,7 +14,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use anyhow::{Context, Result};
-use synod_agent::{Companion, offline};
+use synod_agent::{SystemProcess, offline};
 use synod_base::Backoff;
 use synod_datadir::DataDir;
 use synod_proxy::{BindError, Setup, Steering, TrustedProxies, View};
@@ -106,7 +106,7 @@ impl DataPlane {
         let kept = found.take_if(|found| is_kept(found));
         let next = home.numbers()?.last().map_or(1, |newest| newest + 1);
         let number = kept.as_ref().map_or(next, |(number, _)| *number);
-        tasks.spawn(KEEPER, home.companion(number)?.keep());
+        tasks.spawn(KEEPER, home.companion(number)?.supervise());
         for before in home.numbers()?.into_iter().filter(|before| *before != number) {
             // A daemon that died may have left others. The one that was found serves until the next one does.
             if found.as_ref().is_none_or(|(found, _)| *found != before) {
@@ -177,14 +177,14 @@ impl Home {
         self.directory.join(number.to_string()).join("control.sock")
     }
 
-    fn companion(&self, number: u32) -> Result<Companion> {
+    fn companion(&self, number: u32) -> Result<SystemProcess> {
         let text = |path: &Path| {
             path.to_str().map(str::to_owned).context("the data directory's name is no text")
         };
         let mut args = vec!["--data-dir".into(), text(&self.data_dir)?];
         args.extend(["proxy".into(), "--control".into(), text(&self.socket(number))?]);
         let directory = self.directory.join(number.to_string());
-        Ok(Companion::new("proxy", directory, args).alone())
+        Ok(SystemProcess::new("proxy", directory, args).main_process_only())
     }
 
     /// The newest data plane that serves, and its number. One that was never begun ends as soon as it is left.
@@ -209,7 +209,7 @@ impl Home {
     async fn clear(self, number: u32) {
         let cleared = async {
             let companion = self.companion(number)?;
-            companion.ended().await;
+            companion.wait().await;
             companion.stop().await?;
             fs::remove_dir_all(self.directory.join(number.to_string())).map_err(anyhow::Error::from)
         };

@@ -6,7 +6,9 @@ use std::time::Duration;
 use std::{fs, process};
 
 use anyhow::{Context, Result, anyhow};
-use synod_agent::{Agent, AgentOptions, GatewayProgress, Roster, UsageReader, tell_lost};
+use synod_agent::{
+    Agent, AgentOptions, GatewayProgress, ProbeRegistry, UsageReader, report_lost_instances,
+};
 use synod_api::{DaemonInfo, RejectedObject};
 use synod_console::Console;
 use synod_datadir::{DataDir, taken_down};
@@ -58,9 +60,9 @@ impl Parts {
         let nothing = RangeRequest::new(SYNOD, KeyRange::key("\0"));
         store.range(nothing, Consistency::Linearizable).await?;
         let edge = tasks.child();
-        let roster = Roster::default();
+        let roster = ProbeRegistry::default();
         let probed = roster.clone();
-        let doubt = move |failed: FailedConnection<'_>| probed.doubt(failed.instance);
+        let doubt = move |failed: FailedConnection<'_>| probed.request_probe(failed.instance);
         let trusted = trusted_proxies::choose(data_dir, args.trusted_proxies.as_deref())?;
         // The data plane has something for it as soon as it is there.
         let telemetry = Telemetry::open(&data_dir.telemetry(), synod_telemetry::Options::default());
@@ -82,7 +84,7 @@ impl Parts {
         let health = health(node, data_plane.port(), api_address.map(|address| address.port()));
 
         taken_down::carry_out(data_dir, &Jobs::new(Arc::clone(store))).await?;
-        if let Err(error) = tell_lost(Arc::clone(store), node, data_dir.path()).await {
+        if let Err(error) = report_lost_instances(Arc::clone(store), node, data_dir.path()).await {
             tracing::warn!(%error, "instances that are gone may still be called ready");
         }
         // The directory's lock lets one process at a time be this holder, so that a daemon which
@@ -103,9 +105,9 @@ impl Parts {
             edge.child(),
         );
         options.gateway_port = Some(data_plane.port());
-        options.roster = roster;
-        options.passes = Some(programs.passes().clone());
-        let surroundings = options.surroundings.clone();
+        options.probes = roster;
+        options.tokens = Some(programs.passes().clone());
+        let surroundings = options.environments.clone();
         tasks.spawn(TaskKind::long_running("agent"), Agent::run(options));
 
         let (subscriptions, sagas) = events::start(kept, now_ms, &programs, &tasks).await?;

@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::ops::Range;
 
 use anyhow::{Context, Result};
-use synod_agent::Passes;
+use synod_agent::TokenRegistry;
 use synod_app::AppFront;
 use synod_datadir::DataDir;
 use synod_proxy::View;
@@ -35,9 +35,10 @@ fn port(data_dir: &DataDir) -> Option<u16> {
 pub fn told(data_dir: &DataDir, app: &str) -> Result<BTreeMap<String, String>> {
     let port = port(data_dir).context("no daemon listens for programs")?;
     let url = format!("http://{}:{port}", Ipv4Addr::LOCALHOST);
-    let passes = Passes::new(data_dir.path(), url).context("the key of tokens is not usable")?;
+    let passes =
+        TokenRegistry::new(data_dir.path(), url).context("the key of tokens is not usable")?;
     let is_current = data_dir.path().join(EXPIRING_TOKENS).exists();
-    Ok(if is_current { passes.of_app(app) } else { passes.of_app_for_old_daemon(app) })
+    Ok(if is_current { passes.app_variables(app) } else { passes.legacy_app_variables(app) })
 }
 
 /// Listens where the last daemon did, which the instances that run were told. Its data plane has kept the socket;
@@ -75,7 +76,7 @@ pub(crate) fn bind(data_dir: &DataDir, view: &View) -> Result<()> {
 /// store as one.
 pub(crate) struct Programs {
     listener: FrontListener,
-    passes: Passes,
+    passes: TokenRegistry,
     thread: Thread,
 }
 
@@ -88,7 +89,7 @@ impl Programs {
             FrontListener::inherited(socket.into())?
         };
         let address = listener.address().context("a TCP listener has an address")?;
-        let passes = Passes::new(data_dir.path(), format!("http://{address}"))
+        let passes = TokenRegistry::new(data_dir.path(), format!("http://{address}"))
             .context("the key of instances' tokens is not usable")?;
         let marker = data_dir.path().join(EXPIRING_TOKENS);
         fs::write(&marker, "").with_context(|| format!("cannot write {}", marker.display()))?;
@@ -96,7 +97,7 @@ impl Programs {
     }
 
     /// The tokens of those who ask.
-    pub(crate) fn passes(&self) -> &Passes {
+    pub(crate) fn passes(&self) -> &TokenRegistry {
         &self.passes
     }
 

@@ -22,7 +22,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
-use synod_agent::youngest_ms;
+use synod_agent::latest_change_ms;
 use synod_base::Digest;
 use synod_datadir::DataDir;
 use synod_jobs::Sources;
@@ -69,7 +69,7 @@ pub fn find(app: &App, data_dir: &DataDir) -> Found {
         finder.watch();
         let mut sources = finder.sources;
         // One that was written meanwhile may have been read before.
-        let youngest_ms = youngest_ms(&service.dir, &sources);
+        let youngest_ms = latest_change_ms(&service.dir, &sources);
         sources.youngest_ms = youngest_ms.filter(|youngest_ms| *youngest_ms <= begun_ms);
         found.sources.insert(service.name.clone(), sources);
     }

@@ -16,7 +16,7 @@ use std::{fs, io};
 use anyhow::{Context, Result};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
-use synod_agent::Companion;
+use synod_agent::SystemProcess;
 use synod_crypto::{ClusterCa, MemberKey};
 use synod_member::{InitialCluster, OpenMemberError};
 use synod_operation::{Failure, FailureKind};
@@ -77,7 +77,7 @@ impl LocalCluster {
     pub fn keep(&self, tasks: &Tasks) -> Result<()> {
         self.check_room()?;
         for member in &self.members {
-            tasks.spawn(KEEPER, self.companion(member)?.keep());
+            tasks.spawn(KEEPER, self.companion(member)?.supervise());
         }
         Ok(())
     }
@@ -122,7 +122,7 @@ impl LocalCluster {
         let members = self.members.iter().map(|member| self.companion(member));
         let members = members.collect::<Result<Vec<_>>>()?;
         // All at once, since none has anything to hand over to the others.
-        let stopped = join_all(members.into_iter().map(Companion::stop)).await;
+        let stopped = join_all(members.into_iter().map(SystemProcess::stop)).await;
         let stopped: io::Result<()> = stopped.into_iter().collect();
         stopped.context("a member on this machine does not end")
     }
@@ -142,7 +142,7 @@ impl LocalCluster {
         Ok(processes)
     }
 
-    fn companion(&self, member: &Member) -> Result<Companion> {
+    fn companion(&self, member: &Member) -> Result<SystemProcess> {
         let text = |path: &Path| {
             path.to_str().map(str::to_owned).context("the data directory's name is no text")
         };
@@ -161,7 +161,7 @@ impl LocalCluster {
         ];
         let mut args = vec!["--data-dir".into(), text(data_dir.path())?, "server".into()];
         args.extend(flags.into_iter().flat_map(|(flag, value)| [flag.into(), value]));
-        Ok(Companion::new(&member.name, self.directory.join(&member.name), args))
+        Ok(SystemProcess::new(&member.name, self.directory.join(&member.name), args))
     }
 
     /// Gives each member a certificate of the cluster's own authority.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use anyhow::Result;
-use synod_agent::CallerEnvironment;
+use synod_agent::SuppliedEnvironment;
 use synod_operation::{Failure, FailureKind};
 use synod_spec::{App, Service, Template, TemplateSegment};
 
@@ -13,7 +13,7 @@ use crate::{is_allowed, resolve};
 /// Fails if `run`, `env` or `env_file` of any service names one of the resolved `directories`.
 pub fn refuse_references(
     app: &App,
-    caller: &CallerEnvironment,
+    caller: &SuppliedEnvironment,
     directories: &BTreeSet<PathBuf>,
     allowed: &[String],
 ) -> Result<()> {
@@ -53,7 +53,7 @@ pub fn refuse_references(
 }
 
 /// The service's arguments and variables, each with the name that `--allow` takes for it.
-fn settings(service: &Service, caller: &CallerEnvironment) -> Vec<(String, String)> {
+fn settings(service: &Service, caller: &SuppliedEnvironment) -> Vec<(String, String)> {
     let expand = |segment: &TemplateSegment| match segment {
         TemplateSegment::Env { name, default } => {
             let value = caller.environment.get(name).or_else(|| caller.dotenv.get(name));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use serde_json::Value;
-use synod_agent::CallerEnvironment;
+use synod_agent::SuppliedEnvironment;
 use synod_api::ApplyRequest;
 use synod_client::Client;
 use synod_daemon::launch;
@@ -58,7 +58,7 @@ pub(super) struct Performance<'a> {
     pub(super) copy: &'a DataCopy,
     pub(super) sandbox: Option<&'a Sandbox>,
     pub(super) app: &'a App,
-    pub(super) surroundings: &'a CallerEnvironment,
+    pub(super) surroundings: &'a SuppliedEnvironment,
     /// What outside the app it may use.
     pub(super) allowed: &'a [String],
     pub(super) files: &'a Files,

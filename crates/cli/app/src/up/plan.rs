@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::Result;
-use synod_agent::KeptSurroundings;
+use synod_agent::EnvironmentStore;
 use synod_api::ApplyRequest;
 use synod_build::{builds, sources};
 use synod_cli_session::Session;
@@ -78,8 +78,8 @@ async fn of_store(session: &Session, call: ApplyRequest) -> Result<ApplyPlan> {
     let kept = Kept::open(&session.data_dir, &DaemonOptions::default(), &tasks).await?;
     let mut jobs = Jobs::new(kept.store.clone());
     if let Some(environment) = surroundings {
-        let known = KeptSurroundings::new(session.data_dir.path());
-        jobs = jobs.with_caller(Arc::new(known.call(&kept.node, environment)?));
+        let known = EnvironmentStore::new(session.data_dir.path());
+        jobs = jobs.with_caller(Arc::new(known.caller(&kept.node, environment)?));
     }
     // Nobody asks it for the time here.
     let keyspaces = AppKeyspaces::new(kept.store.clone());

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use jiff::Timestamp;
 use serde::Serialize;
-use synod_agent::offline::Running;
+use synod_agent::offline::RunningInstance;
 use synod_api::{DaemonHealth, RejectedObject};
 use synod_jobs::{AppState, AppStatus, InstanceReport, ServiceStatus};
 use synod_placement::{Desired, JobSummary, ServiceState};
@@ -77,7 +77,7 @@ pub(crate) struct Tally {
 
 impl PsView {
     /// What runs on this machine where no daemon tells more.
-    pub(crate) fn without_daemon(running: &[Running]) -> Self {
+    pub(crate) fn without_daemon(running: &[RunningInstance]) -> Self {
         let instances = running.iter().map(InstanceRow::without_daemon).collect();
         Self { instances, ..Self::default() }
     }
@@ -128,7 +128,7 @@ impl InstanceRow {
         rows.collect()
     }
 
-    fn without_daemon(running: &Running) -> Self {
+    fn without_daemon(running: &RunningInstance) -> Self {
         Self {
             app: running.app.clone(),
             service: running.service.clone(),

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 /// How long a gateway may take. It gives up what it waits for itself before, and is started again within
 /// that time if it dies.
-const SILENCE_MAX: Duration = Duration::from_secs(15);
+const GATEWAY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The revisions that the gateway has come to. When their senders are gone, there is no gateway, and
 /// nobody waits for it.
@@ -24,20 +24,22 @@ pub struct GatewayProgress {
 
 impl GatewayProgress {
     /// Waits until the gateway reaches what `revision` names.
-    pub(crate) async fn until_routed(&self, revision: Revision) {
-        reached(self.routed.clone(), revision).await;
+    pub(crate) async fn wait_routed(&self, revision: Revision) {
+        wait_for_revision(self.routed.clone(), revision).await;
     }
 
     /// Waits until the gateway is done with what `revision` took out.
-    pub(crate) async fn until_applied(&self, revision: Revision) {
-        reached(self.applied.clone(), revision).await;
+    pub(crate) async fn wait_applied(&self, revision: Revision) {
+        wait_for_revision(self.applied.clone(), revision).await;
     }
 }
 
-async fn reached(mut progress: watch::Receiver<Revision>, revision: Revision) {
+async fn wait_for_revision(mut progress: watch::Receiver<Revision>, revision: Revision) {
     let reached = progress.wait_for(|reached| *reached >= revision);
     // Without a gateway there is nobody to wait for.
-    if timeout(SILENCE_MAX, reached).await.is_err() {
-        tracing::warn!("the gateway has said nothing for {SILENCE_MAX:?}, and is not waited for");
+    if timeout(GATEWAY_TIMEOUT, reached).await.is_err() {
+        tracing::warn!(
+            "the gateway has said nothing for {GATEWAY_TIMEOUT:?}, and is not waited for"
+        );
     }
 }

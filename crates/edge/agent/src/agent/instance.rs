@@ -1,7 +1,7 @@
 //! One instance's life: prepared, started, watched over, ended.
 
+mod adopt;
 mod data;
-mod found;
 mod launch;
 
 use std::collections::BTreeMap;
@@ -21,52 +21,53 @@ use synod_sys::process::Process;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::context::Context;
-use super::ports::HeldPorts;
+use super::context::AgentContext;
+use super::ports::PortReservation;
 use super::registration::RegistryEntry;
-use crate::applied_files::runs_as_applied;
+use crate::applied_files::files_unchanged;
 use crate::assignment_record::AssignmentRecord;
 use crate::one_line::one_line;
-use crate::pass::{Holder, Pass};
-use crate::probe::{Before, Prober, Target, Verdict};
-use crate::remains::Remains;
+use crate::probe::{HealthState, PreviousHealth, ProbeTarget, Prober};
+use crate::process_set::ProcessSet;
+use crate::token::{InstanceToken, TokenOwner};
 
 /// What is said of an instance whose program has ended by itself, and others of it have not.
-const LEFT: &str = "its program has ended, and what that left in the background ends, too";
+const ORPHANS_REASON: &str =
+    "its program has ended, and what that left in the background ends, too";
 /// What is said of an instance that could take requests.
-const FILLS: &str = "fills another directory, and takes over when it has caught up";
-const RESTS: &str = "takes over again should the new one fail at its start";
+const REBUILD_REASON: &str = "fills another directory, and takes over when it has caught up";
+const STANDBY_REASON: &str = "takes over again should the new one fail at its start";
 /// How long a shim may take to answer before that is said.
-const ANSWER_SOON: Duration = Duration::from_millis(500);
+const SLOW_SHIM_THRESHOLD: Duration = Duration::from_millis(500);
 /// How long past its grace an instance may take to be gone before its shim is given up.
-const OVERTIME: Duration = Duration::from_secs(10);
+const SHIM_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// From one attempt to clear up what does not end to the next.
-const CLEAR_AGAIN: Duration = Duration::from_secs(1);
+const KILL_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// What should become of an instance that has a task. Moves only forward, but that one that rests may run again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Wanted {
+pub(crate) enum DesiredMode {
     /// It fills the directory of a rebuild, and gets no requests.
-    Fill,
+    Rebuild,
     Run,
     /// It runs on without requests.
-    Rest,
+    Standby,
     /// It does not start, but runs to its end if it has started.
     Finish,
     Stop,
 }
 
-impl Wanted {
+impl DesiredMode {
     /// What should become of it when `next` is asked for.
-    pub(crate) fn then(self, next: Self) -> Self {
-        if (self, next) == (Self::Rest, Self::Run) { next } else { self.max(next) }
+    pub(crate) fn transition_to(self, next: Self) -> Self {
+        if (self, next) == (Self::Standby, Self::Run) { next } else { self.max(next) }
     }
 
     /// Why it gets no requests, though it could take them.
-    fn aside(self) -> Option<&'static str> {
+    fn standby_reason(self) -> Option<&'static str> {
         match self {
-            Self::Fill => Some(FILLS),
-            Self::Rest => Some(RESTS),
+            Self::Rebuild => Some(REBUILD_REASON),
+            Self::Standby => Some(STANDBY_REASON),
             Self::Finish | Self::Run | Self::Stop => None,
         }
     }
@@ -74,31 +75,31 @@ impl Wanted {
 
 /// Takes one instance through its life.
 pub(crate) struct InstanceTask {
-    context: Arc<Context>,
+    context: Arc<AgentContext>,
     app: String,
     id: String,
     directory: InstanceDirectory,
-    wanted: watch::Receiver<Wanted>,
+    desired: watch::Receiver<DesiredMode>,
     status: InstanceStatus,
     /// The last status written, or on its way.
-    told: Option<InstanceStatus>,
+    reported: Option<InstanceStatus>,
     /// How its output can't be kept.
-    log_trouble: Option<String>,
+    log_error: Option<String>,
     /// Its ports, from when they are chosen to its end.
-    ports: Option<HeldPorts>,
+    ports: Option<PortReservation>,
     /// Its right to ask Synod, from before its start to its end.
-    pass: Option<Pass>,
+    token: Option<InstanceToken>,
 }
 
 /// Why watching over an instance ended.
-enum Turn {
+enum MonitorOutcome {
     /// It ended by itself.
-    Ended(ExitRecord),
+    Exited(ExitRecord),
     /// The connection to its shim is gone.
-    Lost,
-    Failed(String),
+    Disconnected,
+    ProbeFailed(String),
     /// It is not wanted any more.
-    Unwanted,
+    StopRequested,
 }
 
 impl InstanceTask {
@@ -108,13 +109,13 @@ impl InstanceTask {
     }
 
     pub(crate) fn new(
-        context: Arc<Context>,
+        context: Arc<AgentContext>,
         app: &str,
         id: &str,
-        wanted: watch::Receiver<Wanted>,
-        before: Option<InstanceStatus>,
+        desired: watch::Receiver<DesiredMode>,
+        previous: Option<InstanceStatus>,
     ) -> Self {
-        let fresh = InstanceStatus {
+        let initial = InstanceStatus {
             id: id.to_owned(),
             phase: Phase::Starting,
             ready: false,
@@ -132,20 +133,20 @@ impl InstanceTask {
             context,
             app: app.to_owned(),
             id: id.to_owned(),
-            wanted,
-            status: before.clone().unwrap_or(fresh),
-            told: before,
-            log_trouble: None,
+            desired,
+            status: previous.clone().unwrap_or(initial),
+            reported: previous,
+            log_error: None,
             ports: None,
-            pass: None,
+            token: None,
         }
     }
 
     /// Lets the instance ask Synod from now on.
-    pub(crate) fn admit(&mut self, service: &str, created_ms: u64) {
+    pub(crate) fn register_token(&mut self, service: &str, created_ms: u64) {
         let (app, instance) = (self.app.clone(), self.id.clone());
-        let holder = Holder { app, service: service.to_owned(), instance };
-        self.pass = self.context.passes.as_ref().map(|passes| passes.admit(holder, created_ms));
+        let owner = TokenOwner { app, service: service.to_owned(), instance };
+        self.token = self.context.tokens.as_ref().map(|tokens| tokens.issue(owner, created_ms));
     }
 
     /// Starts an instance that never was, and sees it to its end.
@@ -153,10 +154,10 @@ impl InstanceTask {
         match self.launch(&assignment).await {
             Ok((link, status, record)) => {
                 if assignment.instance.restarts > 0 {
-                    self.status.files_unchanged = runs_as_applied(&assignment).await;
+                    self.status.files_unchanged = files_unchanged(&assignment).await;
                 }
                 let entry = RegistryEntry::new(self.context.clone(), &record, false);
-                self.run(link, status, &record, entry, Before::default()).await;
+                self.run(link, status, &record, entry, PreviousHealth::default()).await;
             }
             Err(exit) => self.finish(exit),
         }
@@ -169,12 +170,12 @@ impl InstanceTask {
         status: ShimStatus,
         record: &AssignmentRecord,
         mut entry: RegistryEntry,
-        before: Before,
+        previous: PreviousHealth,
     ) {
         if self.ports.is_none() {
-            self.ports = Some(self.context.ports.hold(&self.name(), record.ports.clone()));
+            self.ports = Some(self.context.ports.reserve(&self.name(), record.ports.clone()));
         }
-        let target = Target {
+        let target = ProbeTarget {
             app: self.app.clone(),
             service: record.service.name.clone(),
             instance: self.id.clone(),
@@ -183,75 +184,80 @@ impl InstanceTask {
             started_ms: status.started_ms,
             logs: LogReader::new(&self.context.data_dir),
             data_dir: self.context.data_dir.clone(),
-            mark: record.remains.mark.clone(),
+            mark: record.processes.mark.clone(),
             close_stdin: record.service.close_stdin,
         };
         let service = &record.service;
-        let (prober, mut verdict) =
-            Prober::new(service.kind, service.health.clone(), target, before, &self.context.roster);
+        let (prober, mut health) = Prober::new(
+            service.kind,
+            service.health.clone(),
+            target,
+            previous,
+            &self.context.probes,
+        );
         let mut probing: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(prober.run());
         self.status.ports.clone_from(&record.ports);
         self.status.started_ms = Some(status.started_ms);
         self.on_shim_status(&status);
-        let mut ended = status.exit.clone();
+        let mut exited = status.exit.clone();
         let mut stopping = status.stopping;
         let exit = loop {
-            if let Some(exit) = ended.take() {
+            if let Some(exit) = exited.take() {
                 break exit;
             }
             if stopping {
-                break self.until_ended(&mut link, record).await;
+                break self.wait_for_exit(&mut link, record).await;
             }
-            self.on_verdict(&verdict.borrow_and_update());
-            let turn = {
-                let watching = self.watch_over(&mut link, &mut entry, &mut verdict);
+            self.on_health(&health.borrow_and_update());
+            let outcome = {
+                let monitoring = self.monitor(&mut link, &mut entry, &mut health);
                 tokio::select! {
-                    turn = watching => turn,
+                    outcome = monitoring => outcome,
                     () = probing.as_mut() => unreachable!("probing never ends"),
                 }
             };
-            if matches!(turn, Turn::Failed(_) | Turn::Unwanted) {
+            if matches!(outcome, MonitorOutcome::ProbeFailed(_) | MonitorOutcome::StopRequested) {
                 // The connection of a probe that is under way would keep a server with one worker from
                 // the requests that are waited for.
                 probing = Box::pin(pending());
             }
-            match turn {
-                Turn::Ended(exit) => ended = Some(exit),
-                Turn::Failed(reason) => {
-                    self.serve_no_more();
+            match outcome {
+                MonitorOutcome::Exited(exit) => exited = Some(exit),
+                MonitorOutcome::ProbeFailed(reason) => {
+                    self.mark_unready();
                     self.status.reason = Some(reason.clone());
                     entry.sync(false).await;
                     self.stop(&mut link, StopReason::Probe(reason)).await;
                     stopping = true;
                 }
-                Turn::Unwanted => {
-                    self.serve_no_more();
+                MonitorOutcome::StopRequested => {
+                    self.mark_unready();
                     self.status.reason = None;
                     self.status.phase = Phase::Draining;
-                    self.tell();
+                    self.report_status();
                     entry.drain().await;
                     self.stop(&mut link, StopReason::Asked).await;
                     stopping = true;
                 }
-                Turn::Lost => match self.adopt(&mut entry).await {
-                    Adoption::Running(again, status) => {
-                        link = *again;
-                        (ended, stopping) = (status.exit, status.stopping);
+                MonitorOutcome::Disconnected => match self.adopt(&mut entry).await {
+                    Adoption::Running(new_link, status) => {
+                        link = *new_link;
+                        (exited, stopping) = (status.exit, status.stopping);
                     }
-                    Adoption::Ended(exit) => ended = Some(exit),
+                    Adoption::Ended(exit) => exited = Some(exit),
                     Adoption::Lost => {
-                        self.serve_no_more();
+                        self.mark_unready();
                         entry.sync(false).await;
-                        self.clear(&record.remains).await;
-                        ended = Some(lost());
+                        self.kill_orphans(&record.processes).await;
+                        exited = Some(shim_lost_exit());
                     }
                 },
             }
         };
         link.forget().await;
-        entry.leave().await;
+        entry.deregister().await;
         self.ports = None;
-        self.finish(self.exit(record, exit));
+        self.finish(self.classify_exit(record, exit));
     }
 
     /// Takes up a shim that was started before. While it does not answer, its instance is taken for what it was
@@ -259,114 +265,120 @@ impl InstanceTask {
     async fn adopt(&mut self, entry: &mut RegistryEntry) -> Adoption {
         let directory = self.directory.clone();
         let mut adopted = pin!(ShimLink::adopt(&directory));
-        if let Ok(adoption) = timeout(ANSWER_SOON, &mut adopted).await {
+        if let Ok(adoption) = timeout(SLOW_SHIM_THRESHOLD, &mut adopted).await {
             return adoption;
         }
         let started = directory.start().ok().flatten();
-        let runs = started.is_some_and(|started| Process::from(started.instance).is_running());
-        self.status.ready &= runs;
-        self.status.standby = self.status.standby.filter(|_| runs);
+        let is_running =
+            started.is_some_and(|started| Process::from(started.instance).is_running());
+        self.status.ready &= is_running;
+        self.status.standby = self.status.standby.filter(|_| is_running);
         self.status.reason = Some("its shim does not answer yet".to_owned());
         entry.sync(self.status.ready).await;
-        self.tell();
+        self.report_status();
         tokio::select! {
             biased;
             adoption = &mut adopted => return adoption,
-            () = self.until_wanted(Wanted::Stop) => {}
+            () = self.wait_for_mode(DesiredMode::Stop) => {}
         }
         // Nobody else can end it.
-        timeout(OVERTIME, adopted).await.unwrap_or(Adoption::Lost)
+        timeout(SHIM_STOP_TIMEOUT, adopted).await.unwrap_or(Adoption::Lost)
     }
 
     /// Watches over an instance that runs, and tells what changes, until something has to be done.
-    async fn watch_over(
+    async fn monitor(
         &mut self,
         link: &mut ShimLink,
         entry: &mut RegistryEntry,
-        verdict: &mut watch::Receiver<Verdict>,
-    ) -> Turn {
+        health: &mut watch::Receiver<HealthState>,
+    ) -> MonitorOutcome {
         let mut lease = self.context.lease.subscribe();
         loop {
-            if *self.wanted.borrow_and_update() == Wanted::Stop {
-                return Turn::Unwanted;
+            if *self.desired.borrow_and_update() == DesiredMode::Stop {
+                return MonitorOutcome::StopRequested;
             }
-            entry.locate(verdict.borrow().address);
+            entry.set_address(health.borrow().address);
             entry.sync(self.status.ready).await;
             // Who is told to be ready can be reached.
-            self.tell();
+            self.report_status();
             tokio::select! {
                 biased;
                 status = link.next() => match status {
-                    Some(ShimStatus { exit: Some(exit), .. }) => return Turn::Ended(exit),
+                    Some(ShimStatus { exit: Some(exit), .. }) => return MonitorOutcome::Exited(exit),
                     Some(status) => {
                         self.on_shim_status(&status);
-                        self.on_verdict(&verdict.borrow());
+                        self.on_health(&health.borrow());
                     }
-                    None => return Turn::Lost,
+                    None => return MonitorOutcome::Disconnected,
                 },
-                _ = self.wanted.changed() => self.on_verdict(&verdict.borrow()),
-                _ = verdict.changed() => {
-                    let verdict = verdict.borrow_and_update().clone();
-                    if let Some(reason) = verdict.failed {
-                        return Turn::Failed(reason);
+                _ = self.desired.changed() => self.on_health(&health.borrow()),
+                _ = health.changed() => {
+                    let health = health.borrow_and_update().clone();
+                    if let Some(reason) = health.failed {
+                        return MonitorOutcome::ProbeFailed(reason);
                     }
-                    self.on_verdict(&verdict);
+                    self.on_health(&health);
                 }
                 _ = lease.changed() => {}
-                () = entry.again() => {}
+                () = entry.retry_due() => {}
             }
         }
     }
 
     fn on_shim_status(&mut self, status: &ShimStatus) {
         // What its program left behind serves nobody.
-        let is_ending = status.stopping || status.process.is_none();
-        self.status.phase = if is_ending { Phase::Stopping } else { Phase::Running };
+        let is_stopping = status.stopping || status.process.is_none();
+        self.status.phase = if is_stopping { Phase::Stopping } else { Phase::Running };
         self.status.pid = status.process.map(|process| process.pid);
-        self.log_trouble = status.log_trouble.as_ref().map(|trouble| {
+        self.log_error = status.log_trouble.as_ref().map(|error| {
             let dropped = status.dropped_lines;
-            format!("its output can't be kept, {dropped} lines are lost: {trouble}")
+            format!("its output can't be kept, {dropped} lines are lost: {error}")
         });
     }
 
-    fn on_verdict(&mut self, verdict: &Verdict) {
+    fn on_health(&mut self, health: &HealthState) {
         let is_running = self.status.phase == Phase::Running;
-        let is_well = verdict.ready && is_running;
-        let aside = self.wanted.borrow().aside();
-        self.status.ready = is_well && aside.is_none();
-        let address = verdict.address.unwrap_or(Ipv4Addr::LOCALHOST.into());
-        self.status.standby = (is_well && aside.is_some()).then_some(address);
+        let is_healthy = health.ready && is_running;
+        let standby_reason = self.desired.borrow().standby_reason();
+        self.status.ready = is_healthy && standby_reason.is_none();
+        let address = health.address.unwrap_or(Ipv4Addr::LOCALHOST.into());
+        self.status.standby = (is_healthy && standby_reason.is_some()).then_some(address);
         if self.status.ready {
             self.status.ready_ms.get_or_insert_with(now_ms);
         }
-        let reason = if is_running { verdict.reason.clone() } else { Some(LEFT.to_owned()) };
-        let reason = reason.or_else(|| self.status.standby.and(aside).map(str::to_owned));
-        self.status.reason = reason.or_else(|| self.log_trouble.clone());
+        let reason =
+            if is_running { health.reason.clone() } else { Some(ORPHANS_REASON.to_owned()) };
+        let reason = reason.or_else(|| self.status.standby.and(standby_reason).map(str::to_owned));
+        self.status.reason = reason.or_else(|| self.log_error.clone());
     }
 
-    fn serve_no_more(&mut self) {
+    fn mark_unready(&mut self) {
         (self.status.ready, self.status.standby) = (false, None);
     }
 
     /// Asks the shim to end the instance.
     async fn stop(&mut self, link: &mut ShimLink, reason: StopReason) {
         self.status.phase = Phase::Stopping;
-        self.tell();
+        self.report_status();
         // A shim that is gone is found out by whoever waits for the end.
         let _ = link.stop(reason).await;
     }
 
     /// Waits for the end of an instance that was asked to end.
-    async fn until_ended(&mut self, link: &mut ShimLink, record: &AssignmentRecord) -> ExitRecord {
-        let deadline = Instant::now() + record.service.stop.grace + OVERTIME;
+    async fn wait_for_exit(
+        &mut self,
+        link: &mut ShimLink,
+        record: &AssignmentRecord,
+    ) -> ExitRecord {
+        let deadline = Instant::now() + record.service.stop.grace + SHIM_STOP_TIMEOUT;
         loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            match timeout(left, link.next()).await {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            match timeout(remaining, link.next()).await {
                 Ok(Some(ShimStatus { exit: Some(exit), .. })) => return exit,
                 Ok(Some(_)) => {}
-                Ok(None) => match adopt_by(deadline, &self.directory).await {
-                    Adoption::Running(again, status) => {
-                        *link = *again;
+                Ok(None) => match adopt_with_deadline(deadline, &self.directory).await {
+                    Adoption::Running(new_link, status) => {
+                        *link = *new_link;
                         match status.exit {
                             Some(exit) => return exit,
                             None => self.stop(link, StopReason::Asked).await,
@@ -374,14 +386,14 @@ impl InstanceTask {
                     }
                     Adoption::Ended(exit) => return exit,
                     Adoption::Lost => {
-                        self.clear(&record.remains).await;
-                        return ExitRecord { asked: true, ..lost() };
+                        self.kill_orphans(&record.processes).await;
+                        return ExitRecord { asked: true, ..shim_lost_exit() };
                     }
                 },
                 Err(_) => {
                     tracing::warn!(instance = self.id, "its shim does not end it; both are killed");
-                    self.clear(&record.remains).await;
-                    return ExitRecord { asked: true, ..lost() };
+                    self.kill_orphans(&record.processes).await;
+                    return ExitRecord { asked: true, ..shim_lost_exit() };
                 }
             }
         }
@@ -389,59 +401,60 @@ impl InstanceTask {
 
     /// Kills what is left of an instance whose shim is gone. Returns when nothing is, and not before:
     /// the next one in its slot must not find it there.
-    async fn clear(&mut self, remains: &Remains) {
+    async fn kill_orphans(&mut self, processes: &ProcessSet) {
         loop {
-            let (remains, directory) = (remains.clone(), self.directory.clone());
+            let (processes, directory) = (processes.clone(), self.directory.clone());
             // Blocking work that ends by itself within seconds, so it needs no place in the task tree.
-            let cleared = tokio::task::spawn_blocking(move || remains.clear(&directory)).await;
-            let Err(error) = cleared.unwrap_or_else(|lost| Err(lost.into())) else { return };
+            let result = tokio::task::spawn_blocking(move || processes.kill_all(&directory)).await;
+            let Err(error) = result.unwrap_or_else(|error| Err(error.into())) else { return };
             let reason = Some(one_line(&error.to_string()));
             if self.status.reason != reason {
                 tracing::error!(instance = self.id, %error, "what is left of it does not end");
             }
-            self.serve_no_more();
+            self.mark_unready();
             self.status.phase = Phase::Stopping;
             self.status.reason = reason;
-            self.tell();
-            sleep(CLEAR_AGAIN).await;
+            self.report_status();
+            sleep(KILL_RETRY_DELAY).await;
         }
     }
 
-    fn exit(&self, record: &AssignmentRecord, exit: ExitRecord) -> Exit {
-        let well = matches!(&exit.cause, ExitCause::Code(code)
+    fn classify_exit(&self, record: &AssignmentRecord, exit: ExitRecord) -> Exit {
+        let succeeded = matches!(&exit.cause, ExitCause::Code(code)
             if record.service.restart.ok_exit.contains(code));
-        let failure = !exit.asked && !well;
+        let failure = !exit.asked && !succeeded;
         Exit { failure, cause: exit.cause, at_ms: exit.at_ms, unobserved: false }
     }
 
     /// The end, in the status.
     fn finish(&mut self, exit: Exit) {
         tracing::info!(instance = self.id, cause = ?exit.cause, "instance ended");
-        self.serve_no_more();
+        self.mark_unready();
         self.status.phase = Phase::Exited;
         self.status.reason = None;
         self.status.pid = None;
         self.status.exit = Some(exit);
-        self.tell();
+        self.report_status();
     }
 
     /// Has the status written, unless it is known. The first end that was told is the right one: what is
     /// found out later only says what an earlier agent has tidied up.
-    fn tell(&mut self) {
-        let is_over = self.told.as_ref().is_some_and(|told| told.phase == Phase::Exited);
-        if !is_over && self.told.as_ref() != Some(&self.status) {
-            self.told = Some(self.status.clone());
+    fn report_status(&mut self) {
+        let has_exited =
+            self.reported.as_ref().is_some_and(|reported| reported.phase == Phase::Exited);
+        if !has_exited && self.reported.as_ref() != Some(&self.status) {
+            self.reported = Some(self.status.clone());
             self.context.statuses.set(&self.app, self.status.clone());
         }
     }
 }
 
 /// As [`ShimLink::adopt`], for a shim that has to answer by then.
-async fn adopt_by(deadline: Instant, directory: &InstanceDirectory) -> Adoption {
+async fn adopt_with_deadline(deadline: Instant, directory: &InstanceDirectory) -> Adoption {
     timeout_at(deadline, ShimLink::adopt(directory)).await.unwrap_or(Adoption::Lost)
 }
 
 /// The end of an instance whose shim is gone.
-fn lost() -> ExitRecord {
+fn shim_lost_exit() -> ExitRecord {
     ExitRecord { cause: ExitCause::ShimLost, asked: false, at_ms: now_ms() }
 }

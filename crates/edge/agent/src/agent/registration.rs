@@ -11,31 +11,35 @@ use synod_store::LeaseId;
 use synod_sys::clock::now_ms;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::context::{Context, STORE_AGAIN};
+use super::context::{AgentContext, STORE_RETRY_DELAY};
 use crate::assignment_record::AssignmentRecord;
 
 /// How long the way out of the registry may take before an instance is ended without it.
-const LEAVE_MAX: Duration = Duration::from_secs(5);
+const DEREGISTER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an instance waits for the gateway before it is called ready, or not ready, without it.
-const ROUTED_MAX: Duration = Duration::from_secs(2);
+const ROUTING_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the gateway may take to be done with an instance. It gives requests 5 seconds to be
 /// answered; the rest is for a busy machine, since ending the instance without its word may cost a
 /// request.
-const DRAIN_MAX: Duration = Duration::from_secs(15);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(crate) struct RegistryEntry {
-    context: Arc<Context>,
+    context: Arc<AgentContext>,
     /// `None` for a task, which serves nobody.
     registration: Option<Registration>,
     /// What the registry holds, as far as we know.
-    held: Option<(LeaseId, InstanceHealth, IpAddr)>,
+    registered: Option<(LeaseId, InstanceHealth, IpAddr)>,
     /// Whether an entry of an earlier agent may be there.
-    may_be_held: bool,
-    again_at: Option<Instant>,
+    may_be_registered: bool,
+    retry_at: Option<Instant>,
 }
 
 impl RegistryEntry {
-    pub(crate) fn new(context: Arc<Context>, record: &AssignmentRecord, was_started: bool) -> Self {
+    pub(crate) fn new(
+        context: Arc<AgentContext>,
+        record: &AssignmentRecord,
+        was_started: bool,
+    ) -> Self {
         let serves = record.service.kind == Kind::Service;
         let ports = record.service.ports.iter().filter_map(|port| {
             let number = *record.ports.get(&port.name)?;
@@ -52,21 +56,28 @@ impl RegistryEntry {
             health: InstanceHealth::Failing,
             since_ms: now_ms(),
         });
-        Self { context, registration, held: None, may_be_held: was_started, again_at: None }
+        Self {
+            context,
+            registration,
+            registered: None,
+            may_be_registered: was_started,
+            retry_at: None,
+        }
     }
 
     /// Takes over where an earlier agent found the instance, so that no request goes elsewhere until it is
     /// asked again.
-    pub(crate) async fn recall(&mut self) {
+    pub(crate) async fn restore_address(&mut self) {
         let Some(registration) = &mut self.registration else { return };
-        let of_service = RegistryFilter::service(&registration.app, &registration.service);
-        let Ok(listing) = self.context.registry.list(&of_service).await else { return };
-        let own = listing.registrations.iter().find(|one| one.instance == registration.instance);
+        let filter = RegistryFilter::service(&registration.app, &registration.service);
+        let Ok(listing) = self.context.registry.list(&filter).await else { return };
+        let own =
+            listing.registrations.iter().find(|entry| entry.instance == registration.instance);
         registration.address = own.map_or(registration.address, |own| own.address);
     }
 
     /// Where the instance takes connections, once that is known.
-    pub(crate) fn locate(&mut self, address: Option<IpAddr>) {
+    pub(crate) fn set_address(&mut self, address: Option<IpAddr>) {
         if let (Some(registration), Some(address)) = (&mut self.registration, address) {
             registration.address = address;
         }
@@ -76,21 +87,23 @@ impl RegistryEntry {
     /// has no entry.
     pub(crate) async fn sync(&mut self, ready: bool) {
         let Some(registration) = &mut self.registration else { return };
-        if !ready && self.held.is_none() && !self.may_be_held {
+        if !ready && self.registered.is_none() && !self.may_be_registered {
             return;
         }
         let health = if ready { InstanceHealth::Passing } else { InstanceHealth::Failing };
-        let wanted = (self.context.lease.id(), health, registration.address);
-        if self.held == Some(wanted) || self.again_at.is_some_and(|at| at > Instant::now()) {
+        let desired = (self.context.lease.id(), health, registration.address);
+        if self.registered == Some(desired)
+            || self.retry_at.is_some_and(|retry_at| retry_at > Instant::now())
+        {
             return;
         }
         registration.health = health;
-        self.again_at = None;
-        match self.context.registry.register(wanted.0, registration).await {
+        self.retry_at = None;
+        match self.context.registry.register(desired.0, registration).await {
             Ok(revision) => {
-                self.held = Some(wanted);
-                let routed = self.context.gateway.until_routed(revision);
-                if timeout(ROUTED_MAX, routed).await.is_err() {
+                self.registered = Some(desired);
+                let routed = self.context.gateway.wait_routed(revision);
+                if timeout(ROUTING_TIMEOUT, routed).await.is_err() {
                     let instance = &registration.instance;
                     tracing::warn!(
                         instance,
@@ -101,15 +114,15 @@ impl RegistryEntry {
             }
             Err(error) => {
                 tracing::warn!(%error, instance = registration.instance, "not registered");
-                self.again_at = Some(Instant::now() + STORE_AGAIN);
+                self.retry_at = Some(Instant::now() + STORE_RETRY_DELAY);
             }
         }
     }
 
     /// Completes when [`RegistryEntry::sync`] should be tried again.
-    pub(crate) async fn again(&self) {
-        match self.again_at {
-            Some(at) => sleep_until(at).await,
+    pub(crate) async fn retry_due(&self) {
+        match self.retry_at {
+            Some(retry_at) => sleep_until(retry_at).await,
             None => pending().await,
         }
     }
@@ -117,7 +130,7 @@ impl RegistryEntry {
     /// Tells the gateway to send no new requests, and waits until it says that those it sent are
     /// answered, up to a limit.
     pub(crate) async fn drain(&mut self) {
-        if self.held.is_none() && !self.may_be_held {
+        if self.registered.is_none() && !self.may_be_registered {
             return;
         }
         let Some(registration) = &self.registration else { return };
@@ -129,31 +142,31 @@ impl RegistryEntry {
                 .set_health(&key.app, &key.service, &key.instance, InstanceHealth::Draining)
                 .await
             {
-                Ok(revision) => self.context.gateway.until_applied(revision).await,
+                Ok(revision) => self.context.gateway.wait_applied(revision).await,
                 Err(error) => tracing::debug!(%error, "not registered any more"),
             }
         };
-        if timeout(DRAIN_MAX, drained).await.is_err() {
+        if timeout(DRAIN_TIMEOUT, drained).await.is_err() {
             tracing::warn!(instance = key.instance, "the gateway did not follow in time");
         }
     }
 
     /// Takes the entry out of the registry.
-    pub(crate) async fn leave(&mut self) {
-        if self.held.is_none() && !self.may_be_held {
+    pub(crate) async fn deregister(&mut self) {
+        if self.registered.is_none() && !self.may_be_registered {
             return;
         }
         let Some(registration) = &self.registration else { return };
         let key = registration.key();
-        let left = async {
+        let deregistered = async {
             while let Err(error) =
                 self.context.registry.deregister(&key.app, &key.service, &key.instance).await
             {
                 tracing::warn!(%error, instance = key.instance, "not taken out of the registry");
-                tokio::time::sleep(STORE_AGAIN).await;
+                tokio::time::sleep(STORE_RETRY_DELAY).await;
             }
         };
         // Past that the entry ends with the node's lease, or is replaced at the next start.
-        let _ = timeout(LEAVE_MAX, left).await;
+        let _ = timeout(DEREGISTER_TIMEOUT, deregistered).await;
     }
 }

@@ -11,7 +11,7 @@ use crate::assignment_record::AssignmentRecord;
 
 /// An instance that runs, as the files of its directory tell.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Running {
+pub struct RunningInstance {
     pub app: String,
     pub service: String,
     /// The instance's id.
@@ -33,19 +33,21 @@ pub struct Running {
 ///
 /// # Errors
 /// When the data directory can't be read.
-pub fn running(data_dir: &Path) -> io::Result<Vec<Running>> {
+pub fn running(data_dir: &Path) -> io::Result<Vec<RunningInstance>> {
     let directories = InstanceDirectory::all(data_dir)?;
-    let mut found: Vec<Running> =
+    let mut instances: Vec<RunningInstance> =
         directories.iter().filter(|directory| has_shim(directory)).filter_map(read).collect();
-    let order = |one: &Running| (one.app.clone(), one.service.clone(), one.slot, one.created_ms);
-    found.sort_unstable_by_key(order);
-    Ok(found)
+    let order = |instance: &RunningInstance| {
+        (instance.app.clone(), instance.service.clone(), instance.slot, instance.created_ms)
+    };
+    instances.sort_unstable_by_key(order);
+    Ok(instances)
 }
 
-fn read(directory: &InstanceDirectory) -> Option<Running> {
+fn read(directory: &InstanceDirectory) -> Option<RunningInstance> {
     let record: AssignmentRecord = directory.assignment().ok()??;
     let start = directory.start().ok()??;
-    Some(Running {
+    Some(RunningInstance {
         app: record.app,
         service: record.service.name,
         id: record.instance,

@@ -9,7 +9,7 @@ use synod_sys::signal::Signal;
 use synod_sys::spawn;
 use tokio::net::unix::pipe;
 
-use super::ask::Trouble;
+use super::target::HealthCheckError;
 
 /// As much of the last line is kept.
 const LINE_BYTES_MAX: usize = 4096;
@@ -18,9 +18,9 @@ const PIPE_BYTES: usize = 1 << 16;
 
 /// The processes of a command, which end with this: when the command has ended, when its time is over, or
 /// when nobody asks the instance any more.
-struct Group(u32);
+struct ProcessGroupGuard(u32);
 
-impl Drop for Group {
+impl Drop for ProcessGroupGuard {
     fn drop(&mut self) {
         // None may be left.
         let _ = signal_group(self.0, Signal::KILL);
@@ -29,8 +29,10 @@ impl Drop for Group {
 
 /// Gives the command to `shell` and waits for its end. If that is no good one, the last line of its output
 /// says why.
-pub(super) async fn run(command: &str, mut shell: Command) -> Result<(), Trouble> {
-    let failed = |error: io::Error| Trouble::unasked(format!("`{command}` can't be run: {error}"));
+pub(super) async fn run(command: &str, mut shell: Command) -> Result<(), HealthCheckError> {
+    let failed = |error: io::Error| {
+        HealthCheckError::no_response(format!("`{command}` can't be run: {error}"))
+    };
     let (read, write) = spawn::pipe().map_err(failed)?;
     let output = pipe::Receiver::from_owned_fd(read).map_err(failed)?;
     let mut child = {
@@ -43,13 +45,13 @@ pub(super) async fn run(command: &str, mut shell: Command) -> Result<(), Trouble
         // Our ends of the pipe are closed with it.
         tokio::process::Command::from(shell).spawn().map_err(failed)?
     };
-    let group = child.id().map(Group);
+    let group = child.id().map(ProcessGroupGuard);
     let mut last = LastLine::default();
     let status = loop {
         tokio::select! {
             biased;
             status = child.wait() => break status.map_err(failed)?,
-            readable = output.readable(), if !last.is_over => {
+            readable = output.readable(), if !last.is_eof => {
                 readable.map_err(failed)?;
                 last.read(&output);
             }
@@ -61,12 +63,12 @@ pub(super) async fn run(command: &str, mut shell: Command) -> Result<(), Trouble
     if status.success() {
         return Ok(());
     }
-    Err(Trouble::declined(last.text().unwrap_or_else(|| {
-        let how = match status.code() {
+    Err(HealthCheckError::unhealthy(last.text().unwrap_or_else(|| {
+        let outcome = match status.code() {
             Some(code) => format!("exited with code {code}"),
             None => "was killed".to_owned(),
         };
-        format!("`{command}` {how}")
+        format!("`{command}` {outcome}")
     })))
 }
 
@@ -75,7 +77,7 @@ pub(super) async fn run(command: &str, mut shell: Command) -> Result<(), Trouble
 struct LastLine {
     line: Vec<u8>,
     is_complete: bool,
-    is_over: bool,
+    is_eof: bool,
 }
 
 impl LastLine {
@@ -84,10 +86,10 @@ impl LastLine {
         let mut chunk = [0; 4096];
         for _ in 0..PIPE_BYTES / chunk.len() {
             match output.try_read(&mut chunk) {
-                Ok(0) => return self.is_over = true,
+                Ok(0) => return self.is_eof = true,
                 Ok(count) => self.add(&chunk[..count]),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
-                Err(_) => return self.is_over = true,
+                Err(_) => return self.is_eof = true,
             }
         }
     }
@@ -120,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_line_that_says_something_is_kept() {
+    fn keeps_last_non_blank_line() {
         for (chunks, expected) in [
             (&["a\nb", "c\n"][..], Some("bc")),
             (&["a\n", " \n\n"], Some("a")),
@@ -139,7 +141,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_command_passes_or_says_why_not() {
+    async fn reports_command_failure() {
         let run = async |command| {
             let mut shell = Command::new("/bin/sh");
             shell.current_dir("/").env("X", "why");

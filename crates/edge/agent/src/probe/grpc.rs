@@ -7,29 +7,29 @@ use http::{HeaderMap, Request, StatusCode, header};
 use prost::Message;
 use tokio::net::TcpStream;
 
-use super::ask::Trouble;
+use super::target::HealthCheckError;
 
 /// As much of an answer as is read; the message takes two bytes.
-const ANSWER_BYTES_MAX: usize = 4096;
+const RESPONSE_BYTES_MAX: usize = 4096;
 /// Before each message: whether it is compressed, and its length in four bytes.
 const PREFIX_BYTES: usize = 5;
 
 /// `HealthCheckRequest`.
 #[derive(Message)]
-struct Question {
+struct HealthCheckRequest {
     #[prost(string, tag = "1")]
     service: String,
 }
 
 /// `HealthCheckResponse`.
 #[derive(Message)]
-struct Answer {
+struct HealthCheckResponse {
     #[prost(enumeration = "Status", tag = "1")]
     status: i32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
-enum Status {
+enum ServingStatus {
     Unknown = 0,
     Serving = 1,
     NotServing = 2,
@@ -37,42 +37,46 @@ enum Status {
 }
 
 /// Asks how `service`, or for an empty name the whole server, is.
-pub(super) async fn check(stream: TcpStream, port: u16, service: &str) -> Result<(), Trouble> {
-    let (mut client, connection) = h2::client::handshake(stream).await.map_err(broken)?;
-    let asking = async {
-        let question = frame(&Question { service: service.to_owned() });
+pub(super) async fn check(
+    stream: TcpStream,
+    port: u16,
+    service: &str,
+) -> Result<(), HealthCheckError> {
+    let (mut client, connection) = h2::client::handshake(stream).await.map_err(transport_error)?;
+    let call = async {
+        let message = frame(&HealthCheckRequest { service: service.to_owned() });
         client = client.ready().await?;
         let (response, mut body) = client.send_request(request(port), false)?;
-        body.send_data(question, true)?;
+        body.send_data(message, true)?;
         let (head, mut body) = response.await?.into_parts();
-        let mut answer = BytesMut::new();
+        let mut received = BytesMut::new();
         while let Some(chunk) = body.data().await {
             let chunk = chunk?;
             body.flow_control().release_capacity(chunk.len())?;
-            if answer.len() + chunk.len() > ANSWER_BYTES_MAX {
+            if received.len() + chunk.len() > RESPONSE_BYTES_MAX {
                 break;
             }
-            answer.extend_from_slice(&chunk);
+            received.extend_from_slice(&chunk);
         }
         // An answer without a message has the status in its head.
         let trailers = match head.headers.contains_key("grpc-status") {
             true => head.headers,
             false => body.trailers().await?.unwrap_or_default(),
         };
-        Ok::<_, h2::Error>((head.status, answer.freeze(), trailers))
+        Ok::<_, h2::Error>((head.status, received.freeze(), trailers))
     };
     // When the connection ends, what waits for an answer is told so.
     let driving = async {
         let _ = connection.await;
         pending::<()>().await;
     };
-    let answer = tokio::select! {
+    let received = tokio::select! {
         biased;
-        answer = asking => answer,
+        received = call => received,
         () = driving => unreachable!("driving never ends"),
     };
-    let (status, answer, trailers) = answer.map_err(broken)?;
-    judge(status, &answer, &trailers, service).map_err(Trouble::declined)
+    let (status, received, trailers) = received.map_err(transport_error)?;
+    interpret_response(status, &received, &trailers, service).map_err(HealthCheckError::unhealthy)
 }
 
 fn request(port: u16) -> Request<()> {
@@ -81,24 +85,24 @@ fn request(port: u16) -> Request<()> {
         .header(header::CONTENT_TYPE, "application/grpc")
         .header(header::TE, "trailers")
         .header(header::USER_AGENT, "synod-probe")
-        .header("traceparent", super::untraced())
+        .header("traceparent", super::unsampled_traceparent())
         .body(())
         .expect("all parts are valid")
 }
 
-fn frame(question: &Question) -> Bytes {
-    let length = question.encoded_len();
+fn frame(message: &HealthCheckRequest) -> Bytes {
+    let length = message.encoded_len();
     let mut bytes = BytesMut::with_capacity(PREFIX_BYTES + length);
     bytes.put_u8(0);
     bytes.put_u32(u32::try_from(length).expect("a manifest is short"));
-    question.encode(&mut bytes).expect("there is room");
+    message.encode(&mut bytes).expect("there is room");
     bytes.freeze()
 }
 
 /// What an answer says, as in the health checking protocol and gRPC's status codes.
-fn judge(
+fn interpret_response(
     status: StatusCode,
-    answer: &[u8],
+    response: &[u8],
     trailers: &HeaderMap,
     service: &str,
 ) -> Result<(), String> {
@@ -115,20 +119,21 @@ fn judge(
         }
         None => return Err(format!("answered {}, and not by gRPC", status.as_u16())),
     }
-    let message = answer.get(PREFIX_BYTES..).unwrap_or_default();
-    match Answer::decode(message).map(|answer| answer.status()) {
-        Ok(Status::Serving) => Ok(()),
-        Ok(Status::NotServing) => Err("answered NOT_SERVING".to_owned()),
-        Ok(Status::ServiceUnknown) => Err(format!("does not know service {service:?}")),
-        Ok(Status::Unknown) => Err("answered UNKNOWN".to_owned()),
+    let message = response.get(PREFIX_BYTES..).unwrap_or_default();
+    match HealthCheckResponse::decode(message).map(|response| response.status()) {
+        Ok(ServingStatus::Serving) => Ok(()),
+        Ok(ServingStatus::NotServing) => Err("answered NOT_SERVING".to_owned()),
+        Ok(ServingStatus::ServiceUnknown) => Err(format!("does not know service {service:?}")),
+        Ok(ServingStatus::Unknown) => Err("answered UNKNOWN".to_owned()),
         Err(_) => Err("gave no answer of a health service".to_owned()),
     }
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "it maps errors")]
-fn broken(error: h2::Error) -> Trouble {
-    let judge = if error.is_io() { Trouble::unasked } else { Trouble::declined };
-    judge(format!("got no answer by HTTP/2: {error}"))
+fn transport_error(error: h2::Error) -> HealthCheckError {
+    let to_error =
+        if error.is_io() { HealthCheckError::no_response } else { HealthCheckError::unhealthy };
+    to_error(format!("got no answer by HTTP/2: {error}"))
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use synod_shim::InstanceDirectory;
 use synod_spec::TemplateSegment;
 
 use crate::assignment_record::AssignmentRecord;
-use crate::surroundings::instance_environment;
+use crate::caller_env::instance_environment;
 
 /// Shorter values, such as ports and `false`, occur in any message by chance.
 const VALUE_BYTES_MIN: usize = 6;
@@ -31,9 +31,9 @@ const PUBLIC: [&str; 11] = [
 ];
 
 /// Texts to hide, longest first, each with its replacement.
-pub(super) struct Mask(Vec<(String, String)>);
+pub(super) struct SecretMask(Vec<(String, String)>);
 
-impl Mask {
+impl SecretMask {
     /// Reads the variables of an instance. Blocks.
     pub(super) fn load(data_dir: &Path, app: &str, instance: &str) -> io::Result<Self> {
         let directory = InstanceDirectory::new(data_dir, app, instance);
@@ -69,13 +69,13 @@ impl Mask {
     /// Replaces every occurrence, also where two overlap.
     pub(super) fn apply(&self, output: &str) -> String {
         let (mut masked, mut hidden_until) = (String::new(), 0);
-        for (at, character) in output.char_indices() {
-            match self.0.iter().find(|(text, _)| output[at..].starts_with(text)) {
-                Some((text, replacement)) if at + text.len() > hidden_until => {
+        for (index, character) in output.char_indices() {
+            match self.0.iter().find(|(text, _)| output[index..].starts_with(text)) {
+                Some((text, replacement)) if index + text.len() > hidden_until => {
                     masked.push_str(replacement);
-                    hidden_until = at + text.len();
+                    hidden_until = index + text.len();
                 }
-                _ if at >= hidden_until => masked.push(character),
+                _ if index >= hidden_until => masked.push(character),
                 _ => {}
             }
         }
@@ -115,7 +115,7 @@ mod tests {
             ("URL", "postgres://me:p%40ß%@db/shop"),
             ("NO_PASSWORD", "redis://me:@cache"),
         ];
-        let mask = Mask::new(variables.map(|(name, value)| (name.into(), value.into())));
+        let mask = SecretMask::new(variables.map(|(name, value)| (name.into(), value.into())));
         for (output, expected) in [
             ("db:5432 - no response", "db:5432 - no response"),
             ("ä abcdef, abcdef", "ä ${A}, ${A}"),

@@ -9,20 +9,20 @@ use tokio::net::TcpListener;
 use super::*;
 
 /// A server that answers each connection with the next of some texts, the last one for ever.
-async fn server(answers: &'static [&'static str]) -> Target {
+async fn server(responses: &'static [&'static str]) -> ProbeTarget {
     let listener = TcpListener::bind(synod_testkit::reserved_address()).await.unwrap();
     let number = listener.local_addr().unwrap().port();
     tokio::spawn(async move {
         for number in 0.. {
             let (mut stream, _) = listener.accept().await.unwrap();
-            let answer = answers[number.min(answers.len() - 1)];
+            let response = responses[number.min(responses.len() - 1)];
             // What was asked is read first: closing a socket with unread bytes resets it.
             let mut request = [0; 1024];
             let _ = stream.read(&mut request).await;
-            let _ = stream.write_all(answer.as_bytes()).await;
+            let _ = stream.write_all(response.as_bytes()).await;
         }
     });
-    Target {
+    ProbeTarget {
         app: "shop".into(),
         service: "web".into(),
         instance: "web-0-1".into(),
@@ -55,15 +55,15 @@ const GOOD: &str = "HTTP/1.1 204 No Content\r\n\r\n";
 const BAD: &str = "HTTP/1.1 500 Oh\r\ncontent-length: 9\r\n\r\nno stock\n";
 
 #[test]
-fn probes_are_in_no_sample() {
-    let header = untraced();
+fn probes_are_unsampled() {
+    let header = unsampled_traceparent();
     assert!(header.len() == 55 && header.ends_with("-00"), "{header}");
-    assert_ne!(header, untraced());
+    assert_ne!(header, unsampled_traceparent());
 }
 
 #[tokio::test]
-async fn answers_are_judged_by_their_status() {
-    for (answer, expected) in [
+async fn http_status_decides_result() {
+    for (response, expected) in [
         (GOOD, Ok(())),
         ("HTTP/1.0 302 Found\r\n\r\n", Ok(())),
         (BAD, Err("answered 500: no stock")),
@@ -72,28 +72,37 @@ async fn answers_are_judged_by_their_status() {
         ("SSH-2.0-server\r\n", Err("got no HTTP answer")),
         ("", Err("got no HTTP answer")),
     ] {
-        let answer: &'static str = answer;
-        let target = server(Box::leak(Box::new([answer]))).await;
-        let question = target.question(&http());
-        let said = target.ask(&http()).await;
-        let said = said.map_err(|trouble| trouble.text);
+        let response: &'static str = response;
+        let target = server(Box::leak(Box::new([response]))).await;
+        let description = target.describe(&http());
+        let result = target.probe(&http()).await;
+        let result = result.map_err(|error| error.text);
         let expected = expected.map(|()| Some(Ipv4Addr::LOCALHOST.into()));
-        assert_eq!(said, expected.map_err(|answer| format!("{question} {answer}")), "{answer}");
+        assert_eq!(
+            result,
+            expected.map_err(|response| format!("{description} {response}")),
+            "{response}"
+        );
     }
 }
 
 #[tokio::test]
-async fn readiness_is_lost_after_failures_in_a_row_and_found_again_at_once() {
+async fn unready_after_consecutive_failures_and_ready_after_one_success() {
     let target = server(&[BAD, GOOD, BAD, GOOD, BAD, BAD, BAD, GOOD]).await;
     let health = Health { ready: Some(probe(3)), live: None, start: None };
-    let (prober, mut verdict) =
-        Prober::new(Kind::Service, health, target, Before::default(), &Roster::default());
-    assert!(!verdict.borrow().ready);
+    let (prober, mut state) = Prober::new(
+        Kind::Service,
+        health,
+        target,
+        PreviousHealth::default(),
+        &ProbeRegistry::default(),
+    );
+    assert!(!state.borrow().ready);
     let mut changes = vec![false];
     let seen = async {
         while changes.len() < 4 {
-            verdict.changed().await.unwrap();
-            let ready = verdict.borrow_and_update().ready;
+            state.changed().await.unwrap();
+            let ready = state.borrow_and_update().ready;
             if changes.last() != Some(&ready) {
                 changes.push(ready);
             }
@@ -105,19 +114,24 @@ async fn readiness_is_lost_after_failures_in_a_row_and_found_again_at_once() {
     }
     // One failure between two passes did not count.
     assert_eq!(changes, [false, true, false, true]);
-    let last = verdict.borrow().clone();
+    let last = state.borrow().clone();
     assert_eq!((last.reason, last.failed), (None, None));
 }
 
 #[tokio::test]
-async fn nothing_else_is_asked_before_start_has_passed() {
+async fn start_probe_runs_before_others() {
     let target = server(&[BAD, BAD, GOOD, BAD]).await;
     let start = Probe { grace: Duration::from_secs(30), ..probe(1) };
     let health = Health { ready: None, live: Some(probe(1)), start: Some(start) };
-    let (prober, mut verdict) =
-        Prober::new(Kind::Service, health, target, Before::default(), &Roster::default());
+    let (prober, mut state) = Prober::new(
+        Kind::Service,
+        health,
+        target,
+        PreviousHealth::default(),
+        &ProbeRegistry::default(),
+    );
     tokio::select! {
-        failed = verdict.wait_for(|verdict| verdict.failed.is_some()) => {
+        failed = state.wait_for(|state| state.failed.is_some()) => {
             let reason = failed.unwrap().failed.clone().unwrap();
             // Two failures of `start` were borne, the first of `live` was not.
             assert!(reason.starts_with("live: GET /up"), "{reason}");
@@ -127,129 +141,161 @@ async fn nothing_else_is_asked_before_start_has_passed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_start_that_never_passes_fails_at_its_deadline() {
-    let target = Target { ports: BTreeMap::new(), ..server(&[GOOD]).await };
+async fn start_probe_fails_at_deadline() {
+    let target = ProbeTarget { ports: BTreeMap::new(), ..server(&[GOOD]).await };
     let start =
         Probe { grace: Duration::from_secs(7), interval: Duration::from_secs(1), ..probe(1) };
     let health = Health { ready: None, live: None, start: Some(start) };
-    let begun = Instant::now();
-    let (prober, mut verdict) =
-        Prober::new(Kind::Service, health, target, Before::default(), &Roster::default());
+    let started = Instant::now();
+    let (prober, mut state) = Prober::new(
+        Kind::Service,
+        health,
+        target,
+        PreviousHealth::default(),
+        &ProbeRegistry::default(),
+    );
     tokio::select! {
-        failed = verdict.wait_for(|verdict| verdict.failed.is_some()) => {
+        failed = state.wait_for(|state| state.failed.is_some()) => {
             assert!(failed.unwrap().failed.as_ref().unwrap().contains("(for 7s)"));
         }
         () = prober.run() => {}
     }
-    assert_eq!(begun.elapsed(), Duration::from_secs(7));
+    assert_eq!(started.elapsed(), Duration::from_secs(7));
 }
 
 #[tokio::test(start_paused = true)]
-async fn live_failures_in_its_grace_do_not_count() {
-    let target = Target { ports: BTreeMap::new(), ..server(&[GOOD]).await };
+async fn ignores_live_failures_during_grace() {
+    let target = ProbeTarget { ports: BTreeMap::new(), ..server(&[GOOD]).await };
     let live =
         Probe { grace: Duration::from_secs(60), interval: Duration::from_secs(1), ..probe(2) };
     let health = Health { ready: None, live: Some(live), start: None };
-    let begun = Instant::now();
-    let (prober, mut verdict) =
-        Prober::new(Kind::Service, health, target, Before::default(), &Roster::default());
+    let started = Instant::now();
+    let (prober, mut state) = Prober::new(
+        Kind::Service,
+        health,
+        target,
+        PreviousHealth::default(),
+        &ProbeRegistry::default(),
+    );
     tokio::select! {
-        _ = verdict.wait_for(|verdict| verdict.failed.is_some()) => {}
+        _ = state.wait_for(|state| state.failed.is_some()) => {}
         () = prober.run() => {}
     }
-    assert!(begun.elapsed() >= Duration::from_secs(61), "{:?}", begun.elapsed());
+    assert!(started.elapsed() >= Duration::from_secs(61), "{:?}", started.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_service_without_probes_is_ready_once_it_has_run_for_a_moment() {
-    let target = Target { started_ms: now_ms(), ..server(&[BAD]).await };
+async fn service_without_probes_is_ready_after_delay() {
+    let target = ProbeTarget { started_ms: now_ms(), ..server(&[BAD]).await };
     let health = Health { ready: None, live: None, start: None };
-    let begun = Instant::now();
-    let (prober, mut verdict) =
-        Prober::new(Kind::Service, health.clone(), target, Before::default(), &Roster::default());
-    assert!(!verdict.borrow().ready);
+    let started = Instant::now();
+    let (prober, mut state) = Prober::new(
+        Kind::Service,
+        health.clone(),
+        target,
+        PreviousHealth::default(),
+        &ProbeRegistry::default(),
+    );
+    assert!(!state.borrow().ready);
     tokio::select! {
-        _ = verdict.wait_for(|verdict| verdict.ready) => {}
+        _ = state.wait_for(|state| state.ready) => {}
         () = prober.run() => {}
     }
-    assert!(begun.elapsed() <= UNPROBED_MIN && !begun.elapsed().is_zero());
+    assert!(started.elapsed() <= UNPROBED_READY_DELAY && !started.elapsed().is_zero());
 
     // One that has run for long, as after a restart of the daemon, need not wait.
-    let begun = Instant::now();
+    let started = Instant::now();
     let target = server(&[BAD]).await;
-    let (prober, mut verdict) =
-        Prober::new(Kind::Service, health.clone(), target, Before::default(), &Roster::default());
+    let (prober, mut state) = Prober::new(
+        Kind::Service,
+        health.clone(),
+        target,
+        PreviousHealth::default(),
+        &ProbeRegistry::default(),
+    );
     tokio::select! {
-        _ = verdict.wait_for(|verdict| verdict.ready) => {}
+        _ = state.wait_for(|state| state.ready) => {}
         () = prober.run() => {}
     }
-    assert!(begun.elapsed() < UNPROBED_MIN);
+    assert!(started.elapsed() < UNPROBED_READY_DELAY);
 
     let target = server(&[BAD]).await;
-    let (prober, mut verdict) =
-        Prober::new(Kind::Task, health, target, Before::default(), &Roster::default());
+    let (prober, mut state) = Prober::new(
+        Kind::Task,
+        health,
+        target,
+        PreviousHealth::default(),
+        &ProbeRegistry::default(),
+    );
     tokio::select! {
-        _ = verdict.changed() => panic!("a task takes no requests"),
+        _ = state.changed() => panic!("a task takes no requests"),
         () = prober.run() => {}
-        () = sleep(UNPROBED_MIN * 10) => {}
+        () = sleep(UNPROBED_READY_DELAY * 10) => {}
     }
 }
 
 #[tokio::test]
-async fn a_line_counts_although_the_clock_was_set_back_since_the_start() {
+async fn log_probe_ignores_clock_set_back() {
     use synod_logs::{LogWriter, SegmentLimits, Stream, slot_directory};
     let dir = tempfile::tempdir().unwrap();
     let slot = slot_directory(&dir.path().join("logs"), "shop", "web", 0);
     let mut log = LogWriter::new(slot, SegmentLimits::default(), "web-0-1".into());
     log.print(1_000_000, Stream::Stdout, b"up\n{\"msg\":\"started\",\"port\":3000}\n");
     let logs = LogReader::new(dir.path());
-    let target = Target { started_ms: 3_600_000, logs, ..server(&[GOOD]).await };
+    let target = ProbeTarget { started_ms: 3_600_000, logs, ..server(&[GOOD]).await };
     for pattern in ["^up$", "^started$", "started.*3000"] {
-        let seen = tokio::time::timeout(Duration::from_secs(30), target.printed(pattern));
+        let seen = tokio::time::timeout(Duration::from_secs(30), target.wait_for_log_line(pattern));
         assert_eq!(seen.await.expect(pattern), Ok(()));
     }
 }
 
 /// An instance that was ready, and how it is doing after a time.
-async fn after(time: Duration, target: Target, health: Health) -> Verdict {
-    let before = Before { ready: true };
-    let (prober, verdict) = Prober::new(Kind::Service, health, target, before, &Roster::default());
+async fn health_after(time: Duration, target: ProbeTarget, health: Health) -> HealthState {
+    let previous = PreviousHealth { ready: true };
+    let (prober, state) =
+        Prober::new(Kind::Service, health, target, previous, &ProbeRegistry::default());
     tokio::select! {
         () = prober.run() => unreachable!("probing never ends"),
-        () = sleep(time) => verdict.borrow().clone(),
+        () = sleep(time) => state.borrow().clone(),
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_last_instance_takes_requests_however_slow_it_is() {
+async fn last_instance_serves_despite_timeouts() {
     // Connections to it succeed, and nobody ever answers.
     let listener = TcpListener::bind(synod_testkit::reserved_address()).await.unwrap();
     let number = listener.local_addr().unwrap().port();
-    let target = Target { ports: BTreeMap::from([("http".into(), number)]), ..server(&[""]).await };
+    let target =
+        ProbeTarget { ports: BTreeMap::from([("http".into(), number)]), ..server(&[""]).await };
     let health = Health { ready: Some(probe(1)), live: None, start: None };
-    let verdict = after(Duration::from_secs(60), target.clone(), health.clone()).await;
-    assert!(verdict.ready && verdict.reason.unwrap().contains("not answered within 5s"));
+    let state = health_after(Duration::from_secs(60), target.clone(), health.clone()).await;
+    assert!(state.ready && state.reason.unwrap().contains("not answered within 5s"));
 
     drop(listener);
-    let verdict = after(Duration::from_secs(60), target, health).await;
-    assert!(!verdict.ready && verdict.reason.unwrap().contains("nobody listens there"));
+    let state = health_after(Duration::from_secs(60), target, health).await;
+    assert!(!state.ready && state.reason.unwrap().contains("nobody listens there"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_does_not_listen_yet_is_no_trouble_until_it_takes_long() {
-    let target = Target { ports: BTreeMap::new(), ..server(&[""]).await };
+async fn reports_refused_connections_only_after_grace() {
+    let target = ProbeTarget { ports: BTreeMap::new(), ..server(&[""]).await };
     let health = Health { ready: Some(probe(1)), live: None, start: None };
-    let (prober, verdict) =
-        Prober::new(Kind::Service, health, target, Before::default(), &Roster::default());
-    let looking = async {
-        sleep(LISTENS_MAX - Duration::from_millis(1)).await;
-        let early = verdict.borrow().clone();
+    let (prober, state) = Prober::new(
+        Kind::Service,
+        health,
+        target,
+        PreviousHealth::default(),
+        &ProbeRegistry::default(),
+    );
+    let sampling = async {
+        sleep(LISTEN_GRACE - Duration::from_millis(1)).await;
+        let early = state.borrow().clone();
         sleep(Duration::from_secs(1)).await;
-        (early, verdict.borrow().clone())
+        (early, state.borrow().clone())
     };
     let (early, late) = tokio::select! {
         () = prober.run() => unreachable!("probing never ends"),
-        seen = looking => seen,
+        seen = sampling => seen,
     };
     assert_eq!((early.ready, early.reason), (false, None));
     let reason = late.reason.unwrap();
@@ -257,42 +303,43 @@ async fn a_server_that_does_not_listen_yet_is_no_trouble_until_it_takes_long() {
 }
 
 #[tokio::test]
-async fn an_instance_that_is_doubted_is_asked_at_once() {
+async fn requested_probe_runs_at_once() {
     let target = server(&[GOOD, BAD]).await;
-    let roster = Roster::default();
+    let registry = ProbeRegistry::default();
     let hourly = Probe { interval: Duration::from_secs(3600), ..probe(1) };
     let health = Health { ready: Some(hourly), live: None, start: None };
-    let (prober, mut verdict) =
-        Prober::new(Kind::Service, health, target, Before::default(), &roster);
-    let asked = async {
-        verdict.wait_for(|verdict| verdict.ready).await.unwrap();
-        roster.doubt("web-0-1");
-        verdict.wait_for(|verdict| !verdict.ready).await.unwrap();
+    let (prober, mut state) =
+        Prober::new(Kind::Service, health, target, PreviousHealth::default(), &registry);
+    let probed = async {
+        state.wait_for(|state| state.ready).await.unwrap();
+        registry.request_probe("web-0-1");
+        state.wait_for(|state| !state.ready).await.unwrap();
     };
     tokio::select! {
         () = prober.run() => unreachable!("probing never ends"),
-        asked = tokio::time::timeout(Duration::from_secs(30), asked) => asked.unwrap(),
+        probed = tokio::time::timeout(Duration::from_secs(30), probed) => probed.unwrap(),
     }
 }
 
 #[tokio::test]
-async fn a_server_on_the_other_loopback_address_is_found() {
+async fn finds_server_on_ipv6_loopback() {
     let Ok(listener) = TcpListener::bind("[::1]:0").await else { return };
     let number = listener.local_addr().unwrap().port();
-    let target = Target { ports: BTreeMap::from([("http".into(), number)]), ..server(&[""]).await };
-    let found = target.ask(&ProbeAction::Tcp { port: "http".into() }).await;
+    let target =
+        ProbeTarget { ports: BTreeMap::from([("http".into(), number)]), ..server(&[""]).await };
+    let found = target.probe(&ProbeAction::Tcp { port: "http".into() }).await;
     assert_eq!(found.unwrap(), Some(Ipv6Addr::LOCALHOST.into()));
-    assert_eq!(target.locate().await, Some(Ipv6Addr::LOCALHOST.into()));
+    assert_eq!(target.find_address().await, Some(Ipv6Addr::LOCALHOST.into()));
 }
 
 #[tokio::test]
-async fn a_response_body_is_masked_before_it_is_shortened() {
+async fn masks_response_body_before_truncating() {
     let (dir, secret) = (tempfile::tempdir().unwrap(), "s3cret".repeat(30));
     let response: &str = format!("HTTP/1.1 500 Oh\r\n\r\nbad key {secret}").leak();
-    let target = Target { data_dir: dir.path().into(), ..server(vec![response].leak()).await };
+    let target = ProbeTarget { data_dir: dir.path().into(), ..server(vec![response].leak()).await };
     let directory = InstanceDirectory::new(dir.path(), &target.app, &target.instance);
     directory.create().unwrap();
     directory.write_environment(&BTreeMap::from([("KEY".into(), secret)])).unwrap();
-    let reason = target.ask(&http()).await.unwrap_err().text;
+    let reason = target.probe(&http()).await.unwrap_err().text;
     assert!(reason.ends_with("answered 500: bad key ${KEY}"), "{reason}");
 }

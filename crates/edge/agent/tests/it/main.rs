@@ -1,12 +1,12 @@
 //! The agent with real shims and processes, over an in-memory store.
 
-mod ending;
-mod owning;
+mod data_directories;
+mod harness;
+mod missing_records;
 mod probing;
-mod reachable;
+mod registration;
 mod released;
 mod restarting;
 mod starting;
-mod unrecorded;
+mod stopping;
 mod users;
-mod world;

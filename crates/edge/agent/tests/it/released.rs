@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use synod_placement::{Desired, ExitCause, Phase};
 use synod_sys::process::Process;
 
-use crate::world::{World, instance, until};
+use crate::harness::{AgentHarness, instance, poll_until};
 
 /// A shim of the first release, with an instance that sleeps.
 struct OldShim {
@@ -24,9 +24,9 @@ struct OldShim {
 
 impl OldShim {
     /// Leaves the records of an instance that runs, taken from `testdata/released`.
-    fn start(world: &World, id: &str) -> Self {
+    fn start(harness: &AgentHarness, id: &str) -> Self {
         let sleeper = Command::new("sleep").arg("1000").process_group(0).spawn().unwrap();
-        let directory = world.instance_dir(id);
+        let directory = harness.instance_dir(id);
         fs::create_dir_all(&directory).unwrap();
         let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../testdata/released");
         let found = fs::read_dir(released.join("instances")).unwrap().flatten();
@@ -67,48 +67,48 @@ impl OldShim {
     /// Serves one daemon until it has forgotten the instance; returns all that it said.
     fn serve(mut self) -> Vec<String> {
         let (mut stream, _) = self.listener.accept().unwrap();
-        let say = |stream: &mut UnixStream, line: String| writeln!(stream, "{line}").unwrap();
+        let send = |stream: &mut UnixStream, line: String| writeln!(stream, "{line}").unwrap();
         let lines = BufReader::new(stream.try_clone().unwrap()).lines();
-        let mut heard = Vec::new();
+        let mut received = Vec::new();
         for line in lines.map_while(Result::ok) {
-            heard.push(line.clone());
+            received.push(line.clone());
             match line.as_str() {
                 r#"{"type":"hello","protocol":1,"role":"daemon"}"# => {
-                    say(&mut stream, self.status("hello", false, "null"));
+                    send(&mut stream, self.status("hello", false, "null"));
                 }
                 r#"{"type":"stop","grace_ms":null,"reason":"asked"}"# => {
-                    say(&mut stream, self.status("status", true, "null"));
+                    send(&mut stream, self.status("status", true, "null"));
                     self.sleeper.kill().unwrap();
                     self.sleeper.wait().unwrap();
                     let exit = r#"{"cause":{"signal":15},"asked":true,"at_ms":1797637262796}"#;
                     fs::write(self.directory.join("exit.json"), exit).unwrap();
-                    say(&mut stream, self.status("status", true, exit));
+                    send(&mut stream, self.status("status", true, exit));
                 }
                 r#"{"type":"forget"}"# => break,
-                _ => say(&mut stream, r#"{"type":"refused","reason":"not a request"}"#.to_owned()),
+                _ => send(&mut stream, r#"{"type":"refused","reason":"not a request"}"#.to_owned()),
             }
         }
-        heard
+        received
     }
 }
 
 #[tokio::test]
-async fn an_instance_of_the_first_release_is_taken_up_and_ended() {
-    let mut world = World::without_agent();
-    let service = world.command(&["sleep", "1000"]);
-    world.assign("web-0-1", &service).await;
-    let shim = OldShim::start(&world, "web-0-1");
+async fn adopts_and_stops_first_release_instance() {
+    let mut harness = AgentHarness::without_agent();
+    let service = harness.command(&["sleep", "1000"]);
+    harness.assign("web-0-1", &service).await;
+    let shim = OldShim::start(&harness, "web-0-1");
     let pid = shim.sleeper.id();
     let shim = thread::spawn(move || shim.serve());
 
-    world.start_agent();
-    let status = world.until("web-0-1", |status| status.ready).await;
+    harness.start_agent();
+    let status = harness.wait_for_status("web-0-1", |status| status.ready).await;
     assert_eq!((status.phase, status.pid), (Phase::Running, Some(pid)));
-    world.write_instance(&instance("web-0-1", "web", Desired::Stop)).await;
-    let exit = world.until_exited("web-0-1").await.exit.unwrap();
+    harness.write_instance(&instance("web-0-1", "web", Desired::Stop)).await;
+    let exit = harness.wait_for_exit("web-0-1").await.exit.unwrap();
     assert_eq!((exit.cause, exit.failure), (ExitCause::Signal(15), false));
-    until("the daemon does not let the shim go", || shim.is_finished()).await;
-    let heard = shim.join().unwrap();
-    assert_eq!(heard.len(), 3, "{heard:?}");
-    world.end().await;
+    poll_until("the daemon does not let the shim go", || shim.is_finished()).await;
+    let received = shim.join().unwrap();
+    assert_eq!(received.len(), 3, "{received:?}");
+    harness.shutdown().await;
 }

@@ -9,7 +9,7 @@ use synod_placement::ExitCause;
 use synod_spec::Service;
 use synod_sys::user::SystemUser;
 
-use crate::world::{World, text};
+use crate::harness::{AgentHarness, text};
 
 /// On every system, and the owner of nothing.
 const OTHER: &str = "nobody";
@@ -24,72 +24,74 @@ fn is_root() -> bool {
     is_root
 }
 
-async fn refusal(world: &World, id: &str, service: &Service) -> String {
-    world.assign(id, service).await;
-    let exit = world.until_exited(id).await.exit.unwrap();
+async fn start_failure(harness: &AgentHarness, id: &str, service: &Service) -> String {
+    harness.assign(id, service).await;
+    let exit = harness.wait_for_exit(id).await.exit.unwrap();
     let ExitCause::StartFailed(reason) = exit.cause else { panic!("{exit:?}") };
     reason
 }
 
 #[tokio::test]
-async fn a_user_that_cannot_be_is_refused_with_the_remedy() {
-    let world = World::new().await;
-    let of = |user: &str| Service { user: Some(user.into()), ..world.script("echo started") };
-    let reason = refusal(&world, "web-0-1", &of("no-such-user")).await;
+async fn rejects_unusable_user() {
+    let harness = AgentHarness::new().await;
+    let service_as =
+        |user: &str| Service { user: Some(user.into()), ..harness.script("echo started") };
+    let reason = start_failure(&harness, "web-0-1", &service_as("no-such-user")).await;
     assert!(reason.contains("no user no-such-user") && reason.contains("useradd"), "{reason}");
     if synod_sys::user::id() != 0 {
-        let reason = refusal(&world, "web-0-2", &of(OTHER)).await;
+        let reason = start_failure(&harness, "web-0-2", &service_as(OTHER)).await;
         assert!(reason.contains("sudo synod up"), "{reason}");
     }
-    assert!(world.printed().await.is_empty());
-    world.end().await;
+    assert!(harness.output().await.is_empty());
+    harness.shutdown().await;
 }
 
 #[tokio::test]
-async fn an_instance_runs_as_its_user_who_owns_its_data() {
+async fn runs_as_user_and_chowns_data() {
     if !is_root() {
         return;
     }
-    let world = World::new().await;
+    let harness = AgentHarness::new().await;
     let other = SystemUser::find(OTHER).unwrap().unwrap();
-    let data = world.work_dir().join("pgdata");
-    let mut service = world.script("echo $(id -un) $HOME $USER; touch $SYNOD_DATA/file; echo made");
+    let data = harness.work_dir().join("pgdata");
+    let mut service =
+        harness.script("echo $(id -un) $HOME $USER; touch $SYNOD_DATA/file; echo made");
     service.user = Some(OTHER.into());
     service.data = Some(text(data.to_str().unwrap()));
 
     // As root's home is.
-    fs::set_permissions(world.work_dir(), Permissions::from_mode(0o700)).unwrap();
-    let reason = refusal(&world, "web-0-1", &service).await;
-    let dir = world.work_dir().display().to_string();
+    fs::set_permissions(harness.work_dir(), Permissions::from_mode(0o700)).unwrap();
+    let reason = start_failure(&harness, "web-0-1", &service).await;
+    let dir = harness.work_dir().display().to_string();
     assert!(reason.contains(&format!("chmod o+x {dir}")), "{reason}");
-    fs::set_permissions(world.work_dir(), Permissions::from_mode(0o755)).unwrap();
+    fs::set_permissions(harness.work_dir(), Permissions::from_mode(0o755)).unwrap();
 
     // Made by the start that was refused, or by one as root: as long as it is empty it is handed over.
     std::os::unix::fs::chown(&data, Some(0), Some(0)).unwrap();
-    world.assign("web-0-2", &service).await;
-    world.until_printed("made").await;
-    world.until_exited("web-0-2").await;
-    let told = &world.printed().await[0];
-    assert_eq!(*told, format!("{OTHER} {} {OTHER}", other.home.display()));
+    harness.assign("web-0-2", &service).await;
+    harness.wait_for_line("made").await;
+    harness.wait_for_exit("web-0-2").await;
+    let output = &harness.output().await[0];
+    assert_eq!(*output, format!("{OTHER} {} {OTHER}", other.home.display()));
     let owner = |name: &str| fs::metadata(data.join(name)).unwrap().uid();
     assert_eq!([owner("."), owner("file")], [other.credentials.user; 2]);
-    assert_eq!(fs::metadata(world.data_dir().join("logs/shop/web/0")).unwrap().uid(), 0);
+    assert_eq!(fs::metadata(harness.data_dir().join("logs/shop/web/0")).unwrap().uid(), 0);
 
     std::os::unix::fs::chown(&data, Some(0), Some(0)).unwrap();
-    let reason = refusal(&world, "web-0-3", &service).await;
+    let reason = start_failure(&harness, "web-0-3", &service).await;
     assert!(reason.contains(&format!("chown -R {OTHER} {}", data.display())), "{reason}");
-    world.end().await;
+    harness.shutdown().await;
 }
 
 #[tokio::test]
-async fn what_it_prints_to_has_a_name_that_its_user_may_open() {
+async fn user_can_open_dev_stdout_and_stderr() {
     if !is_root() {
         return;
     }
-    let world = World::new().await;
-    let script = world.script("echo out > /dev/stdout; echo err > /dev/stderr");
-    world.assign("web-0-1", &Service { user: Some(OTHER.into()), ..script }).await;
-    assert_eq!(world.until_printed("out").await.stream, Stream::Stdout);
-    assert_eq!(world.until_printed("err").await.stream, Stream::Stderr);
-    world.end().await;
+    let harness = AgentHarness::new().await;
+    let script = harness.script("echo out > /dev/stdout; echo err > /dev/stderr");
+    harness.assign("web-0-1", &Service { user: Some(OTHER.into()), ..script }).await;
+    assert_eq!(harness.wait_for_line("out").await.stream, Stream::Stdout);
+    assert_eq!(harness.wait_for_line("err").await.stream, Stream::Stderr);
+    harness.shutdown().await;
 }

@@ -10,7 +10,7 @@ use std::time::SystemTime;
 
 use bytes::{Buf, BytesMut};
 use httparse::{EMPTY_HEADER, Request, Status};
-use synod_agent::Passes;
+use synod_agent::TokenRegistry;
 use synod_events::CloudEvent;
 use synod_rest::{BODY_BYTES_MAX, token_of};
 use synod_serve::ConnectionIo;
@@ -58,7 +58,7 @@ enum Parsed<'a> {
 pub(crate) async fn serve(
     io: &mut ConnectionIo,
     api: &AppApi,
-    passes: &Passes,
+    passes: &TokenRegistry,
     groups: &Groups,
 ) -> Option<BytesMut> {
     let mut received = BytesMut::new();
@@ -105,12 +105,12 @@ async fn fill(
 /// The answer's body; `None` when the usual way has to say what is wrong.
 async fn publish(
     api: &AppApi,
-    passes: &Passes,
+    passes: &TokenRegistry,
     groups: &Groups,
     token: &[u8],
     body: &[u8],
 ) -> Option<Vec<u8>> {
-    let holder = passes.holder(token)?;
+    let holder = passes.owner(token)?;
     let event = CloudEvent::from_json(body).ok()?;
     let whose = Whose::program(api, &holder.app).await.ok()?;
     let published = publish::publish_one(api, groups, &whose, &event).await.ok()?;

@@ -12,7 +12,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
-use synod_agent::{KeptSurroundings, UsageReader};
+use synod_agent::{EnvironmentStore, UsageReader};
 use synod_api::{DaemonInfo, RejectedObject};
 use synod_events::{AppKeyspaces, Subscriptions};
 use synod_http::{Api, ClusterApi, Parts};
@@ -86,7 +86,7 @@ impl Home {
             addresses: AddressStore::for_node(port, "local"),
             logs: LogReader::new(&dir.path().join("data")),
             telemetry: telemetry.clone(),
-            surroundings: KeptSurroundings::new(&dir.path().join("data")),
+            surroundings: EnvironmentStore::new(&dir.path().join("data")),
             health: DaemonInfo {
                 version: "1.2.3".into(),
                 pid: 4711,

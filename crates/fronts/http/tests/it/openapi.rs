@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http::Request;
 use http_body_util::Full;
 use serde_json::{Value, json};
-use synod_agent::Passes;
+use synod_agent::TokenRegistry;
 use synod_app::AppFront;
 use synod_events::PushResult;
 use synod_serve::{ConnectionIo, Front as _, FrontConnection};
@@ -265,8 +265,9 @@ impl<'a> Tour<'a> {
     }
 
     fn become_a_program(&mut self) {
-        let passes = Passes::new(self.home.dir.path(), "http://127.0.0.1:1".into()).expect("a key");
-        self.token = passes.of_app("bank").remove("SYNOD_TOKEN").expect("a token");
+        let passes =
+            TokenRegistry::new(self.home.dir.path(), "http://127.0.0.1:1".into()).expect("a key");
+        self.token = passes.app_variables("bank").remove("SYNOD_TOKEN").expect("a token");
         self.programs = Some(self.home.api.app_api().front(passes, Router::new()));
     }
 

@@ -8,7 +8,7 @@ use http::Request;
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use synod_agent::Passes;
+use synod_agent::TokenRegistry;
 use synod_serve::{ConnectionIo, Front as _, FrontConnection};
 use synod_telemetry::Source;
 
@@ -22,8 +22,8 @@ async fn who(request: Asked) -> String {
 async fn http2_is_spoken_and_who_asks_is_known_beside_the_api() {
     let home = Home::new().await;
     home.apply_shop().await;
-    let passes = Passes::new(home.dir.path(), "http://127.0.0.1:1".into()).expect("a key");
-    let token = passes.of_app("shop").remove("SYNOD_TOKEN").expect("a token");
+    let passes = TokenRegistry::new(home.dir.path(), "http://127.0.0.1:1".into()).expect("a key");
+    let token = passes.app_variables("shop").remove("SYNOD_TOKEN").expect("a token");
     let front = home.api.app_api().front(passes, Router::new().route("/who", get(who)));
     let (client, server) = tokio::io::duplex(4096);
     tokio::spawn(front.serve(FrontConnection::new(ConnectionIo::Pipe(server))));

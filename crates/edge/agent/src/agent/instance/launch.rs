@@ -19,53 +19,59 @@ use synod_sys::signal::Signal;
 use synod_sys::user::SystemUser;
 use tokio::time::{Instant, timeout_at};
 
-use super::{InstanceTask, Wanted, lost};
+use super::{DesiredMode, InstanceTask, shim_lost_exit};
 use crate::assignment_record::AssignmentRecord;
-use crate::environment::{Missing, Surroundings};
+use crate::caller_env::{EnvReference, SuppliedEnvironment, references};
+use crate::environment::{EnvironmentBuilder, UnboundAddress};
 use crate::one_line::one_line;
-use crate::pass::Pass;
-use crate::remains::Remains;
-use crate::run_as::RunAs;
-use crate::start_check::{StartError, find_program};
-use crate::surroundings::{CallerEnvironment, Reference, references};
+use crate::process_set::ProcessSet;
+use crate::run_as::ServiceUser;
+use crate::start_check::{InstanceStartError, find_program};
+use crate::token::InstanceToken;
 
 /// How long a start waits for addresses that nothing refers to but every instance is told.
-const ADDRESSES_MAX: Duration = Duration::from_secs(1);
+const OPTIONAL_ADDRESS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A running instance: its shim, how it stood first, and the record of it.
-pub(super) type Launched = (ShimLink, ShimStatus, AssignmentRecord);
+pub(super) type LaunchedInstance = (ShimLink, ShimStatus, AssignmentRecord);
 
 impl InstanceTask {
     /// Starts the instance, or says how it ended without.
-    pub(super) async fn launch(&mut self, assignment: &Assignment) -> Result<Launched, Exit> {
-        if *self.wanted.borrow_and_update() >= Wanted::Finish {
-            return Err(not_started());
+    pub(super) async fn launch(
+        &mut self,
+        assignment: &Assignment,
+    ) -> Result<LaunchedInstance, Exit> {
+        if *self.desired.borrow_and_update() >= DesiredMode::Finish {
+            return Err(cancelled_exit());
         }
         if !assignment.is_current() {
             // It is about to be replaced; its job is no longer what it was made for.
-            self.until_unwanted().await;
-            return Err(not_started());
+            self.start_cancelled().await;
+            return Err(cancelled_exit());
         }
         let service = &assignment.job.spec;
         let run_as = match &service.user {
-            Some(name) => Some(RunAs::find(name).await.map_err(|error| failed(&error))?),
+            Some(name) => {
+                Some(ServiceUser::find(name).await.map_err(|error| start_failed_exit(&error))?)
+            }
             None => None,
         };
-        let owned = self.own_data(assignment, run_as.as_ref()).await;
-        let Some(data) = owned.map_err(|error| failed(&error))? else {
-            return Err(not_started());
+        let lock = self.lock_data_dir(assignment, run_as.as_ref()).await;
+        let Some(data) = lock.map_err(|error| start_failed_exit(&error))? else {
+            return Err(cancelled_exit());
         };
-        self.admit(&service.name, assignment.instance.created_ms);
+        self.register_token(&service.name, assignment.instance.created_ms);
         let prepared = self.prepare(assignment, run_as.as_ref()).await;
-        let Some((spec, record, caller)) = prepared.map_err(|error| failed(&error))? else {
-            return Err(not_started());
+        let Some((spec, record, caller)) = prepared.map_err(|error| start_failed_exit(&error))?
+        else {
+            return Err(cancelled_exit());
         };
         let started = self.start(&spec, &record, &caller, data).await;
         match started {
             Ok((link, status)) => Ok((link, status, record)),
             Err(error) => {
-                self.clear(&record.remains).await;
-                Err(failed(&error))
+                self.kill_orphans(&record.processes).await;
+                Err(start_failed_exit(&error))
             }
         }
     }
@@ -74,29 +80,30 @@ impl InstanceTask {
     async fn prepare(
         &mut self,
         assignment: &Assignment,
-        run_as: Option<&RunAs>,
-    ) -> Result<Option<(ShimSpec, AssignmentRecord, Arc<CallerEnvironment>)>, StartError> {
+        run_as: Option<&ServiceUser>,
+    ) -> Result<Option<(ShimSpec, AssignmentRecord, Arc<SuppliedEnvironment>)>, InstanceStartError>
+    {
         let service = &assignment.job.spec;
-        let Some(ports) = self.take_ports(&service.ports).await? else { return Ok(None) };
-        let around = self.context.surroundings.of(assignment.job.environment.as_ref());
-        let around = around.map_err(StartError::NoSurroundings)?;
+        let Some(ports) = self.reserve_ports(&service.ports).await? else { return Ok(None) };
+        let caller = self.context.environments.load(assignment.job.environment.as_ref());
+        let caller = caller.map_err(InstanceStartError::EnvironmentUnreadable)?;
         let user = run_as.map(|run_as| &run_as.user);
         let Some((command, mut environment)) =
-            self.surroundings(assignment, &around, &ports, user).await
+            self.resolve_command(assignment, &caller, &ports, user).await
         else {
             return Ok(None);
         };
-        let remains = Remains::prepare().map_err(StartError::NoPort)?;
-        let record = AssignmentRecord::new(assignment, ports, remains);
-        environment.insert(MARK.to_owned(), record.remains.mark.clone());
-        let program = match find(service, &command, &environment, run_as) {
+        let processes = ProcessSet::create().map_err(InstanceStartError::NoPort)?;
+        let record = AssignmentRecord::new(assignment, ports, processes);
+        environment.insert(MARK.to_owned(), record.processes.mark.clone());
+        let program = match resolve_program(service, &command, &environment, run_as) {
             Ok(program) => program,
             Err(error) => {
                 // `synod env` shows in what it was looked for.
                 if let Err(error) = self.write_records(&record, &environment) {
                     tracing::warn!(instance = self.id, %error, "how it was to start is not kept");
                 }
-                self.clear(&record.remains).await;
+                self.kill_orphans(&record.processes).await;
                 return Err(error);
             }
         };
@@ -111,45 +118,45 @@ impl InstanceTask {
             args: command,
             environment,
             working_directory: service.dir.clone(),
-            cgroup: record.remains.cgroup.clone(),
+            cgroup: record.processes.cgroup.clone(),
             stop_signal: signal.get(),
             stop_grace_ms: millis(service.stop.grace),
             orphan_after_ms: assignment.app.orphan_after_ms,
-            credentials: run_as.and_then(RunAs::credentials).cloned().map(Into::into),
+            credentials: run_as.and_then(ServiceUser::credentials).cloned().map(Into::into),
             // Some programs end with their input: watchers, and servers with a prompt.
             open_input: service.kind == Kind::Service && !service.close_stdin,
             is_service: service.kind == Kind::Service,
-            open_files: Some(around.open_files.unwrap_or_else(initial_open_files)),
-            umask: around.umask,
+            open_files: Some(caller.open_files.unwrap_or_else(initial_open_files)),
+            umask: caller.umask,
             is_alone: false,
         };
-        Ok(Some((spec, record, around)))
+        Ok(Some((spec, record, caller)))
     }
 
     /// Chooses the ports. Waits while another instance has a fixed one, as after a service was renamed. `None`
     /// when the instance is not wanted any more.
-    async fn take_ports(
+    async fn reserve_ports(
         &mut self,
-        wanted: &[Port],
-    ) -> Result<Option<BTreeMap<String, u16>>, StartError> {
+        requested: &[Port],
+    ) -> Result<Option<BTreeMap<String, u16>>, InstanceStartError> {
         let mut freed = self.context.ports.freed();
         loop {
             freed.mark_unchanged();
-            match self.context.ports.choose(&self.name(), wanted) {
+            match self.context.ports.allocate(&self.name(), requested) {
                 Ok(held) => {
                     let numbers = held.numbers.clone();
                     self.ports = Some(held);
                     return Ok(Some(numbers));
                 }
-                Err(error @ StartError::PortHeld { .. }) => {
+                Err(error @ InstanceStartError::PortHeld { .. }) => {
                     self.status.reason = Some(error.to_string());
-                    self.tell();
+                    self.report_status();
                 }
                 Err(error) => return Err(error),
             }
             tokio::select! {
                 biased;
-                () = self.until_unwanted() => return Ok(None),
+                () = self.start_cancelled() => return Ok(None),
                 _ = freed.changed() => {}
             }
         }
@@ -157,21 +164,21 @@ impl InstanceTask {
 
     /// The command and environment, once every address in them is there. `None` when the instance
     /// is not wanted any more.
-    async fn surroundings(
+    async fn resolve_command(
         &mut self,
         assignment: &Assignment,
-        around: &CallerEnvironment,
+        caller: &SuppliedEnvironment,
         ports: &BTreeMap<String, u16>,
         user: Option<&SystemUser>,
     ) -> Option<(Vec<String>, BTreeMap<String, String>)> {
         let mut addresses = self.context.addresses.clone();
-        let told_by = Instant::now() + ADDRESSES_MAX;
-        let service = around.fill(&assignment.job.spec);
-        let inherited = around.inherited(&service.name);
-        let pass = self.pass.as_ref().map(Pass::environment).unwrap_or_default();
+        let optional_deadline = Instant::now() + OPTIONAL_ADDRESS_TIMEOUT;
+        let service = caller.substitute(&assignment.job.spec);
+        let inherited = caller.inherited(&service.name);
+        let api_variables = self.token.as_ref().map(InstanceToken::environment).unwrap_or_default();
         loop {
             let book = addresses.borrow_and_update().clone();
-            let surroundings = Surroundings {
+            let builder = EnvironmentBuilder {
                 app: &assignment.app.app,
                 service: &service,
                 instance: &self.id,
@@ -181,55 +188,57 @@ impl InstanceTask {
                 addresses: &book,
                 user,
                 inherited: &inherited,
-                pass: &pass,
+                api_variables: &api_variables,
             };
-            let command = surroundings.command();
-            let environment = surroundings.environment();
-            let (missing, until) = match (command, environment, surroundings.unbound()) {
+            let command = builder.command();
+            let environment = builder.environment();
+            let (missing, deadline) = match (command, environment, builder.unbound()) {
                 (Ok(command), Ok(environment), None) => return Some((command, environment)),
-                (Ok(command), Ok(environment), Some(_)) if Instant::now() >= told_by => {
+                (Ok(command), Ok(environment), Some(_)) if Instant::now() >= optional_deadline => {
                     return Some((command, environment));
                 }
-                (Ok(_), Ok(_), Some(missing)) => (missing, Some(told_by)),
+                (Ok(_), Ok(_), Some(missing)) => (missing, Some(optional_deadline)),
                 (Err(missing), ..) | (_, Err(missing), _) => (missing, None),
             };
-            self.wait_for(&missing);
+            self.report_waiting(&missing);
             let changed = async {
-                match until {
-                    Some(until) => drop(timeout_at(until, addresses.changed()).await),
+                match deadline {
+                    Some(deadline) => drop(timeout_at(deadline, addresses.changed()).await),
                     None => drop(addresses.changed().await),
                 }
             };
             tokio::select! {
                 biased;
-                () = self.until_unwanted() => return None,
+                () = self.start_cancelled() => return None,
                 () = changed => {}
             }
         }
     }
 
-    fn wait_for(&mut self, missing: &Missing) {
+    fn report_waiting(&mut self, missing: &UnboundAddress) {
         self.status.reason = Some(missing.to_string());
-        self.tell();
+        self.report_status();
     }
 
     async fn start(
         &mut self,
         spec: &ShimSpec,
         record: &AssignmentRecord,
-        caller: &CallerEnvironment,
+        caller: &SuppliedEnvironment,
         data: Option<DirectoryLock>,
     ) -> Result<(ShimLink, ShimStatus), std::io::Error> {
         self.status.reason = None;
         self.write_records(record, &spec.environment)?;
         // A value from `.env` may be only a part of a variable or of an argument.
         let values: BTreeMap<_, _> = references(&record.service)
-            .filter_map(|one| Some((one.name, caller.value(Reference { default: None, ..one })?)))
+            .filter_map(|reference| {
+                Some((reference.name, caller.value(EnvReference { default: None, ..reference })?))
+            })
             .collect();
         if !values.is_empty() {
             self.directory.write_references(&values)?;
         }
-        self.context.driver.start(spec, &record.remains.mark, data).await
+        self.context.driver.start(spec, &record.processes.mark, data).await
     }
 
     fn write_records(
@@ -243,12 +252,12 @@ impl InstanceTask {
     }
 
     /// Completes once the instance should no longer start.
-    pub(super) async fn until_unwanted(&mut self) {
-        self.until_wanted(Wanted::Finish).await;
+    pub(super) async fn start_cancelled(&mut self) {
+        self.wait_for_mode(DesiredMode::Finish).await;
     }
 
-    pub(super) async fn until_wanted(&mut self, least: Wanted) {
-        if self.wanted.wait_for(|wanted| *wanted >= least).await.is_err() {
+    pub(super) async fn wait_for_mode(&mut self, mode: DesiredMode) {
+        if self.desired.wait_for(|desired| *desired >= mode).await.is_err() {
             // The agent is ending, and this task with it.
             pending::<()>().await;
         }
@@ -256,27 +265,27 @@ impl InstanceTask {
 }
 
 /// The file of the program, which the instance's user can reach.
-fn find(
+fn resolve_program(
     service: &Service,
     command: &[String],
     environment: &BTreeMap<String, String>,
-    run_as: Option<&RunAs>,
-) -> Result<PathBuf, StartError> {
+    run_as: Option<&ServiceUser>,
+) -> Result<PathBuf, InstanceStartError> {
     let program = command.first().map(String::as_str).unwrap_or_default();
     let path = environment.get("PATH").map(|path| match run_as {
-        Some(run_as) => run_as.open_path(path),
+        Some(run_as) => run_as.accessible_path(path),
         None => path.clone(),
     });
-    let told = |error: StartError| error.without_values(&service.run);
-    let program = find_program(program, &service.dir, path.as_deref()).map_err(told)?;
+    let redact = |error: InstanceStartError| error.redact(&service.run);
+    let program = find_program(program, &service.dir, path.as_deref()).map_err(redact)?;
     if let Some(run_as) = run_as {
-        run_as.check_way(&service.dir)?;
-        run_as.check_way(program.parent().unwrap_or(&program)).map_err(told)?;
+        run_as.check_access(&service.dir)?;
+        run_as.check_access(program.parent().unwrap_or(&program)).map_err(redact)?;
     }
     Ok(program)
 }
 
-fn failed(error: &impl std::fmt::Display) -> Exit {
+fn start_failed_exit(error: &impl std::fmt::Display) -> Exit {
     let reason = one_line(&error.to_string());
     Exit {
         cause: ExitCause::StartFailed(reason),
@@ -287,9 +296,9 @@ fn failed(error: &impl std::fmt::Display) -> Exit {
 }
 
 /// The end of an instance that was stopped before it was started.
-fn not_started() -> Exit {
-    let never = ExitCause::StartFailed("it was stopped before it was started".into());
-    Exit { cause: never, failure: false, at_ms: lost().at_ms, unobserved: false }
+fn cancelled_exit() -> Exit {
+    let cause = ExitCause::StartFailed("it was stopped before it was started".into());
+    Exit { cause, failure: false, at_ms: shim_lost_exit().at_ms, unobserved: false }
 }
 
 fn millis(duration: Duration) -> u64 {

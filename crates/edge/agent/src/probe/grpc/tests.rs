@@ -5,9 +5,9 @@ use tokio::net::TcpListener;
 use super::*;
 
 /// What a server answers: a message, if there is one, and the status of the call.
-type Said = (Option<&'static [u8]>, &'static str);
+type MockResponse = (Option<&'static [u8]>, &'static str);
 
-fn answer(mut respond: SendResponse<Bytes>, (message, status): Said) {
+fn send_response(mut respond: SendResponse<Bytes>, (message, status): MockResponse) {
     let head = Response::builder().header(header::CONTENT_TYPE, "application/grpc");
     let Some(message) = message else {
         // What gRPC calls "trailers only".
@@ -23,7 +23,10 @@ fn answer(mut respond: SendResponse<Bytes>, (message, status): Said) {
 }
 
 /// Asks a server that answers so; returns the answer, and what was asked.
-async fn ask(service: &str, said: Said) -> (Result<(), String>, (String, Vec<u8>)) {
+async fn check_mock(
+    service: &str,
+    response: MockResponse,
+) -> (Result<(), String>, (String, Vec<u8>)) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let serving = tokio::spawn(async move {
@@ -32,43 +35,47 @@ async fn ask(service: &str, said: Said) -> (Result<(), String>, (String, Vec<u8>
         let (request, respond) = connection.accept().await.unwrap().unwrap();
         let (head, mut body) = request.into_parts();
         let reading = async {
-            let mut asked = Vec::new();
+            let mut request_body = Vec::new();
             while let Some(chunk) = body.data().await {
-                asked.extend_from_slice(&chunk.unwrap());
+                request_body.extend_from_slice(&chunk.unwrap());
             }
-            answer(respond, said);
-            asked
+            send_response(respond, response);
+            request_body
         };
         let driving = async { while connection.accept().await.is_some() {} };
-        let (asked, ()) = tokio::join!(reading, driving);
-        (format!("{} {}", head.method, head.uri.path()), asked)
+        let (request_body, ()) = tokio::join!(reading, driving);
+        (format!("{} {}", head.method, head.uri.path()), request_body)
     });
     let stream = TcpStream::connect(address).await.unwrap();
-    let answer = check(stream, address.port(), service).await.map_err(|trouble| trouble.text);
-    (answer, serving.await.unwrap())
+    let result = check(stream, address.port(), service).await.map_err(|error| error.text);
+    (result, serving.await.unwrap())
 }
 
 #[tokio::test]
-async fn the_health_service_is_asked_and_understood_as_its_protocol_says() {
-    let (answer, (call, asked)) = ask("shop.Orders", (Some(&[0, 0, 0, 0, 2, 8, 1]), "0")).await;
-    assert_eq!((answer, call.as_str()), (Ok(()), "POST /grpc.health.v1.Health/Check"));
-    assert_eq!(asked, b"\0\0\0\0\x0d\x0a\x0bshop.Orders");
+async fn follows_health_protocol() {
+    let (result, (call, request_body)) =
+        check_mock("shop.Orders", (Some(&[0, 0, 0, 0, 2, 8, 1]), "0")).await;
+    assert_eq!((result, call.as_str()), (Ok(()), "POST /grpc.health.v1.Health/Check"));
+    assert_eq!(request_body, b"\0\0\0\0\x0d\x0a\x0bshop.Orders");
 
-    let (answer, (_, asked)) = ask("", (Some(&[0, 0, 0, 0, 2, 8, 2]), "0")).await;
-    assert_eq!((answer.unwrap_err().as_str(), &*asked), ("answered NOT_SERVING", &[0; 5][..]));
-    for (said, expected) in [
+    let (result, (_, request_body)) = check_mock("", (Some(&[0, 0, 0, 0, 2, 8, 2]), "0")).await;
+    assert_eq!(
+        (result.unwrap_err().as_str(), &*request_body),
+        ("answered NOT_SERVING", &[0; 5][..])
+    );
+    for (response, expected) in [
         // Fields that have their default are not sent: UNKNOWN.
         ((Some(&[0, 0, 0, 0, 0][..]), "0"), "answered UNKNOWN"),
         ((None, "5"), "does not know service \"x\""),
         ((None, "12"), "has no health service"),
         ((None, "14"), "answered with gRPC status 14 why"),
     ] {
-        assert_eq!(ask("x", said).await.0.unwrap_err(), expected);
+        assert_eq!(check_mock("x", response).await.0.unwrap_err(), expected);
     }
 }
 
 #[tokio::test]
-async fn a_server_of_another_protocol_is_said_to_be_one() {
+async fn reports_non_http2_server() {
     use tokio::io::AsyncWriteExt;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -77,11 +84,11 @@ async fn a_server_of_another_protocol_is_said_to_be_one() {
         stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await.unwrap();
         stream
     };
-    let asking = async {
+    let probing = async {
         let stream = TcpStream::connect(address).await.unwrap();
         check(stream, address.port(), "").await
     };
-    let (_stream, answer) = tokio::join!(serving, asking);
-    let text = answer.unwrap_err().text;
+    let (_stream, result) = tokio::join!(serving, probing);
+    let text = result.unwrap_err().text;
     assert!(text.starts_with("got no answer by HTTP/2: "), "{text}");
 }

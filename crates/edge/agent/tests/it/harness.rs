@@ -25,11 +25,11 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 /// Far more than anything here takes; only a failure waits for it.
-pub(crate) const SOON: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) const APP: &str = "shop";
 
-pub(crate) struct World {
+pub(crate) struct AgentHarness {
     dir: TempDir,
     pub(crate) store: MemoryStore,
     /// Up to where the gateway sends requests, and up to where it is done with what was withdrawn.
@@ -40,12 +40,12 @@ pub(crate) struct World {
     agent: Option<Tasks>,
 }
 
-impl World {
+impl AgentHarness {
     /// A node whose gateway follows at once, with its agent running.
     pub(crate) async fn new() -> Self {
-        let mut world = Self::without_agent();
-        world.start_agent();
-        world
+        let mut harness = Self::without_agent();
+        harness.start_agent();
+        harness
     }
 
     pub(crate) fn without_agent() -> Self {
@@ -81,7 +81,7 @@ impl World {
     /// Ends the agent as a killed daemon would: at once, telling nobody.
     pub(crate) async fn kill_agent(&mut self) {
         let tasks = self.agent.take().unwrap();
-        assert!(tasks.shutdown(SOON).await.0.is_empty());
+        assert!(tasks.shutdown(TIMEOUT).await.0.is_empty());
     }
 
     pub(crate) fn data_dir(&self) -> PathBuf {
@@ -178,7 +178,7 @@ impl World {
     }
 
     /// Deletes an instance's record and status, as the loop does with ended ones.
-    pub(crate) async fn forget(&self, id: &str) {
+    pub(crate) async fn remove_instance(&self, id: &str) {
         let keys = [keys::instance(APP, id), keys::status(APP, id)];
         let delete = |key| Op::Delete(DeleteRange::new(SYNOD, KeyRange::key(key)));
         self.store.txn(Txn::new(keys.map(delete).into())).await.unwrap();
@@ -191,18 +191,18 @@ impl World {
     }
 
     /// The first status of an instance, from now on, that is as asked.
-    pub(crate) async fn until(
+    pub(crate) async fn wait_for_status(
         &self,
         id: &str,
-        is: impl Fn(&InstanceStatus) -> bool,
+        condition: impl Fn(&InstanceStatus) -> bool,
     ) -> InstanceStatus {
         let range = KeyRange::key(keys::status(APP, id));
         let request = WatchRequest { keyspace: SYNOD, range, from: None };
         let mut watch = self.store.watch(request).await.unwrap();
-        let waited = timeout(SOON, async {
+        let waited = timeout(TIMEOUT, async {
             loop {
                 if let Some(status) = self.status(id).await
-                    && is(&status)
+                    && condition(&status)
                 {
                     return status;
                 }
@@ -215,16 +215,16 @@ impl World {
         }
     }
 
-    pub(crate) async fn until_running(&self, id: &str) -> InstanceStatus {
-        self.until(id, |status| {
+    pub(crate) async fn wait_for_running(&self, id: &str) -> InstanceStatus {
+        self.wait_for_status(id, |status| {
             assert_ne!(status.phase, Phase::Exited, "{status:?}");
             status.phase == Phase::Running
         })
         .await
     }
 
-    pub(crate) async fn until_exited(&self, id: &str) -> InstanceStatus {
-        self.until(id, |status| status.phase == Phase::Exited).await
+    pub(crate) async fn wait_for_exit(&self, id: &str) -> InstanceStatus {
+        self.wait_for_status(id, |status| status.phase == Phase::Exited).await
     }
 
     pub(crate) fn logs(&self) -> LogReader {
@@ -232,7 +232,7 @@ impl World {
     }
 
     /// The first line, from the beginning of the log, that contains a text.
-    pub(crate) async fn until_printed(&self, part: &str) -> LogLine {
+    pub(crate) async fn wait_for_line(&self, part: &str) -> LogLine {
         let query = LogQuery { follow: true, ..LogQuery::new(APP) };
         let mut lines = self.logs().query(query).unwrap();
         let found = async {
@@ -243,11 +243,11 @@ impl World {
                 }
             }
         };
-        timeout(SOON, found).await.unwrap_or_else(|_| panic!("{part} is not printed"))
+        timeout(TIMEOUT, found).await.unwrap_or_else(|_| panic!("{part} is not printed"))
     }
 
     /// What was printed but for standard error.
-    pub(crate) async fn printed(&self) -> Vec<String> {
+    pub(crate) async fn output(&self) -> Vec<String> {
         let mut lines = self.logs().query(LogQuery::new(APP)).unwrap();
         let mut texts = Vec::new();
         while let Some(line) = lines.next().await.unwrap() {
@@ -264,7 +264,7 @@ impl World {
     }
 
     /// The process id of an instance's shim.
-    pub(crate) fn shim(&self, id: &str) -> u32 {
+    pub(crate) fn shim_pid(&self, id: &str) -> u32 {
         let text = fs::read(self.instance_dir(id).join("start.json")).unwrap();
         let record: serde_json::Value = serde_json::from_slice(&text).unwrap();
         record["shim"]["pid"].as_u64().unwrap().try_into().unwrap()
@@ -272,18 +272,18 @@ impl World {
 
     /// The processes that work in this world's directories: all shims, and all instances that did
     /// not change theirs.
-    pub(crate) fn left(&self) -> Vec<u32> {
+    pub(crate) fn running_pids(&self) -> Vec<u32> {
         let root = fs::canonicalize(self.dir.path()).unwrap();
         let pids = fs::read_dir("/proc").unwrap().flatten().filter_map(|entry| {
             let pid = entry.file_name().to_str()?.parse().ok()?;
-            let place = fs::read_link(entry.path().join("cwd")).ok()?;
-            place.starts_with(&root).then_some(pid)
+            let cwd = fs::read_link(entry.path().join("cwd")).ok()?;
+            cwd.starts_with(&root).then_some(pid)
         });
         pids.filter(|pid| Process::find(*pid).is_some()).collect()
     }
 
     /// Removes every instance, and checks that nothing of them is left on the machine.
-    pub(crate) async fn end(mut self) {
+    pub(crate) async fn shutdown(mut self) {
         if self.agent.is_none() {
             self.start_agent();
         }
@@ -291,8 +291,8 @@ impl World {
         let delete = Op::Delete(DeleteRange::new(SYNOD, all));
         self.store.txn(Txn::new(vec![delete])).await.unwrap();
         let instances = self.data_dir().join("instances");
-        until("processes or directories are left", || {
-            self.left().is_empty()
+        poll_until("processes or directories are left", || {
+            self.running_pids().is_empty()
                 && fs::read_dir(&instances).is_ok_and(|mut entries| entries.next().is_none())
         })
         .await;
@@ -300,7 +300,7 @@ impl World {
     }
 }
 
-impl Drop for World {
+impl Drop for AgentHarness {
     fn drop(&mut self) {
         // Also a test that failed leaves nothing running.
         let _ = offline::stop_all(&self.data_dir(), APP, Some(Duration::ZERO));
@@ -308,23 +308,23 @@ impl Drop for World {
 }
 
 /// Waits for what nothing tells of: processes of others and their files.
-pub(crate) async fn until(what: &str, is: impl Fn() -> bool) {
-    let looking = async {
-        while !is() {
+pub(crate) async fn poll_until(message: &str, condition: impl Fn() -> bool) {
+    let polling = async {
+        while !condition() {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    assert!(timeout(SOON, looking).await.is_ok(), "{what}");
+    assert!(timeout(TIMEOUT, polling).await.is_ok(), "{message}");
 }
 
-/// As [`until`], for what has to be asked for.
-pub(crate) async fn until_async(what: &str, is: impl AsyncFn() -> bool) {
-    let looking = async {
-        while !is().await {
+/// As [`poll_until`], for what has to be asked for.
+pub(crate) async fn poll_until_async(message: &str, condition: impl AsyncFn() -> bool) {
+    let polling = async {
+        while !condition().await {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    assert!(timeout(SOON, looking).await.is_ok(), "{what}");
+    assert!(timeout(TIMEOUT, polling).await.is_ok(), "{message}");
 }
 
 fn job(service: &Service) -> Job {

@@ -6,69 +6,70 @@ use synod_shim::Adoption;
 use synod_spec::{Health, Probe, ProbeAction};
 use synod_sys::clock::now_ms;
 
-use super::{InstanceTask, lost};
+use super::{InstanceTask, shim_lost_exit};
 use crate::agent::registration::RegistryEntry;
 use crate::assignment_record::AssignmentRecord;
-use crate::last;
+use crate::last_start;
 use crate::offline;
-use crate::probe::Before;
-use crate::remains::Remains;
+use crate::probe::PreviousHealth;
+use crate::process_set::ProcessSet;
 
 impl InstanceTask {
     /// Takes up an instance that an earlier agent started, and sees it to its end.
-    pub(crate) async fn run_found(mut self, record: AssignmentRecord) {
+    pub(crate) async fn run_adopted(mut self, record: AssignmentRecord) {
         let mut entry = RegistryEntry::new(self.context.clone(), &record, true);
         // Before anything else: who wants one of them waits for this instance.
-        self.ports = Some(self.context.ports.hold(&self.name(), record.ports.clone()));
-        let before = Before {
+        self.ports = Some(self.context.ports.reserve(&self.name(), record.ports.clone()));
+        let previous = PreviousHealth {
             ready: self
-                .told
+                .reported
                 .as_ref()
                 .is_some_and(|status| status.ready || status.standby.is_some()),
         };
         match self.adopt(&mut entry).await {
             Adoption::Running(link, status) => {
                 tracing::info!(instance = self.id, "instance taken up");
-                clear_probes(&record).await;
-                entry.recall().await;
-                self.run(*link, status, &record, entry, before).await;
+                kill_stale_probes(&record).await;
+                entry.restore_address().await;
+                self.run(*link, status, &record, entry, previous).await;
             }
-            found => {
-                let exit = match found {
+            adoption => {
+                let exit = match adoption {
                     Adoption::Ended(exit) => exit,
-                    _ => lost(),
+                    _ => shim_lost_exit(),
                 };
-                self.clear(&record.remains).await;
-                entry.leave().await;
-                self.finish(Exit { unobserved: true, ..self.exit(&record, exit) });
+                self.kill_orphans(&record.processes).await;
+                entry.deregister().await;
+                self.finish(Exit { unobserved: true, ..self.classify_exit(&record, exit) });
             }
         }
     }
 
     /// Starts an instance of which there is no record, or a damaged one. If it ran before it may still do,
     /// and a second one beside it would work on the same files. So its processes are looked for first.
-    pub(crate) async fn run_unrecorded(mut self, assignment: Option<Assignment>) {
-        let found = self.find().await;
+    pub(crate) async fn run_without_record(mut self, assignment: Option<Assignment>) {
+        let found = self.find_processes().await;
         let never_ran = self.status.pid.is_none() && self.status.exit.is_none();
         match (found, assignment) {
-            (Some(remains), Some(assignment)) => {
-                let record = AssignmentRecord::new(&assignment, self.status.ports.clone(), remains);
+            (Some(processes), Some(assignment)) => {
+                let record =
+                    AssignmentRecord::new(&assignment, self.status.ports.clone(), processes);
                 // For the next agent, which can do without as this one can.
                 let _ = self.directory.create();
                 let _ = self.directory.write_assignment(&record);
-                self.admit(&record.service.name, record.created_ms);
-                return self.run_found(record).await;
+                self.register_token(&record.service.name, record.created_ms);
+                return self.run_adopted(record).await;
             }
             (None, Some(assignment)) if never_ran => {
                 // What lies there is not of this one.
-                let _ = last::retire(&self.directory);
+                let _ = last_start::archive_and_remove(&self.directory);
                 return self.run_new(assignment).await;
             }
-            (Some(remains), None) => {
+            (Some(processes), None) => {
                 let directory = self.directory.clone();
                 // What does not end when it is asked to is killed below.
                 let _ = tokio::task::spawn_blocking(move || offline::stop(&directory, None)).await;
-                self.clear(&remains).await;
+                self.kill_orphans(&processes).await;
             }
             (None, _) => {}
         }
@@ -77,25 +78,26 @@ impl InstanceTask {
         self.finish(Exit { cause, failure: true, at_ms, unobserved: true });
     }
 
-    async fn find(&self) -> Option<Remains> {
+    async fn find_processes(&self) -> Option<ProcessSet> {
         if self.status.pid.is_none() && !self.directory.path().exists() {
             return None;
         }
         let (directory, pid) = (self.directory.clone(), self.status.pid);
         let (app, id) = (self.app.clone(), self.id.clone());
-        let find =
-            move || Remains::find(&directory).or_else(|| Remains::of_instance(pid?, &app, &id));
+        let find = move || {
+            ProcessSet::find(&directory).or_else(|| ProcessSet::from_instance_pid(pid?, &app, &id))
+        };
         tokio::task::spawn_blocking(find).await.ok().flatten()
     }
 }
 
 /// The commands of probes end with the agent that asks, unless that was killed.
-async fn clear_probes(record: &AssignmentRecord) {
+async fn kill_stale_probes(record: &AssignmentRecord) {
     let Health { ready, live, start } = &record.service.health;
     let is_command = |probe: &Probe| matches!(probe.action, ProbeAction::Exec { .. });
     if [ready, live, start].into_iter().flatten().any(is_command) {
-        let remains = record.remains.clone();
+        let processes = record.processes.clone();
         // Blocking work that ends by itself within seconds, so it needs no place in the task tree.
-        let _ = tokio::task::spawn_blocking(move || remains.clear_probes()).await;
+        let _ = tokio::task::spawn_blocking(move || processes.kill_probes()).await;
     }
 }

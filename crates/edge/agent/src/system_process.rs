@@ -17,61 +17,61 @@ use synod_sys::process::Process;
 use synod_sys::signal::Signal;
 use tokio::time::{Instant, sleep};
 
-use crate::current_process::{inherited_environment, this_program};
-use crate::last;
+use crate::current_process::{current_executable, inherited_environment};
+use crate::last_start;
 use crate::offline;
-use crate::remains::Remains;
+use crate::process_set::ProcessSet;
 
 /// From one end to the next start: first little, so that a kill is hardly noticed.
 const BACKOFF: Backoff = Backoff::from_millis(50, 5_000);
 /// Who ran for so long did not fail at its start.
-const RAN_WELL: Duration = Duration::from_secs(10);
+const BACKOFF_RESET: Duration = Duration::from_secs(10);
 /// From the signal to end to the kill.
 const GRACE: Duration = Duration::from_secs(10);
 
 /// This very program with other arguments, kept running beside the daemon.
 #[derive(Clone, Debug)]
-pub struct Companion {
+pub struct SystemProcess {
     name: String,
     directory: PathBuf,
     args: Vec<String>,
-    is_alone: bool,
+    main_process_only: bool,
 }
 
-impl Companion {
+impl SystemProcess {
     /// `directory` is for this companion alone: it gets the records, and the output in `logs/`. An
     /// existing one says what runs already, whatever its arguments were.
     #[must_use]
     pub fn new(name: &str, directory: PathBuf, args: Vec<String>) -> Self {
-        Self { name: name.to_owned(), directory, args, is_alone: false }
+        Self { name: name.to_owned(), directory, args, main_process_only: false }
     }
 
     /// The same for a program that may start a daemon: that is no part of it.
     #[must_use]
-    pub fn alone(self) -> Self {
-        Self { is_alone: true, ..self }
+    pub fn main_process_only(self) -> Self {
+        Self { main_process_only: true, ..self }
     }
 
     /// Sees to it that it runs, for ever: takes it up if it does, and starts it again whenever it
     /// ends.
     ///
     /// Cancel safety: may be dropped at any time; the program runs on.
-    pub async fn keep(self) {
-        let (mut pause, mut before) = (BACKOFF.min, None);
+    pub async fn supervise(self) {
+        let (mut delay, mut previous) = (BACKOFF.min, None);
         loop {
-            let began = Instant::now();
-            match self.run_once(before.take()).await {
+            let started = Instant::now();
+            match self.run_once(previous.take()).await {
                 Ok((cause, link)) => {
                     tracing::warn!(name = self.name, ?cause, "ended; it is started again");
-                    before = link;
+                    previous = link;
                 }
                 Err(error) => tracing::warn!(name = self.name, %error, "could not be started"),
             }
-            if began.elapsed() > RAN_WELL {
-                pause = BACKOFF.min;
+            if started.elapsed() > BACKOFF_RESET {
+                delay = BACKOFF.min;
             }
-            sleep(pause).await;
-            pause = BACKOFF.after(pause);
+            sleep(delay).await;
+            delay = BACKOFF.after(delay);
         }
     }
 
@@ -80,12 +80,14 @@ impl Companion {
     /// # Errors
     /// When the record of it can't be read.
     pub fn process(&self) -> io::Result<Option<Process>> {
-        Ok(self.records().start()?.map(|start| start.instance.into()))
+        Ok(self.shim_directory().start()?.map(|start| start.instance.into()))
     }
 
     /// Waits until it has ended by itself, and does not start it again.
-    pub async fn ended(&self) {
-        while let Adoption::Running(mut link, mut status) = ShimLink::adopt(&self.records()).await {
+    pub async fn wait(&self) {
+        while let Adoption::Running(mut link, mut status) =
+            ShimLink::adopt(&self.shim_directory()).await
+        {
             while status.exit.is_none()
                 && let Some(next) = link.next().await
             {
@@ -103,12 +105,12 @@ impl Companion {
     /// # Errors
     /// When it can't be ended.
     pub async fn stop(self) -> io::Result<()> {
-        let directory = self.records();
+        let directory = self.shim_directory();
         // Blocking work that ends by itself within seconds, so it needs no place in the task tree.
         tokio::task::spawn_blocking(move || offline::stop(&directory, Some(GRACE))).await?
     }
 
-    fn records(&self) -> InstanceDirectory {
+    fn shim_directory(&self) -> InstanceDirectory {
         InstanceDirectory::at(self.directory.join("run"))
     }
 
@@ -116,15 +118,15 @@ impl Companion {
     /// run `before` stays until the next one is there: one of them notices when this daemon dies.
     async fn run_once(
         &self,
-        before: Option<ShimLink>,
+        previous: Option<ShimLink>,
     ) -> io::Result<(ExitCause, Option<ShimLink>)> {
-        let (mut link, mut status) = match before {
-            Some(mut before) => {
+        let (mut link, mut status) = match previous {
+            Some(mut previous) => {
                 let started = self.start(true).await;
-                before.forget().await;
+                previous.forget().await;
                 started?
             }
-            None => match ShimLink::adopt(&self.records()).await {
+            None => match ShimLink::adopt(&self.shim_directory()).await {
                 Adoption::Running(link, status) => (*link, status),
                 Adoption::Ended(_) | Adoption::Lost => self.start(false).await?,
             },
@@ -142,46 +144,46 @@ impl Companion {
     }
 
     /// Starts it. Unless the run before `is_over`, what is left of that is ended.
-    async fn start(&self, is_over: bool) -> io::Result<(ShimLink, ShimStatus)> {
-        let records = self.records();
-        let remains = tokio::task::spawn_blocking({
-            let (records, is_alone) = (records.clone(), self.is_alone);
+    async fn start(&self, has_exited: bool) -> io::Result<(ShimLink, ShimStatus)> {
+        let directory = self.shim_directory();
+        let processes = tokio::task::spawn_blocking({
+            let (directory, main_process_only) = (directory.clone(), self.main_process_only);
             move || {
-                if !is_over {
-                    offline::stop(&records, Some(Duration::ZERO))?;
+                if !has_exited {
+                    offline::stop(&directory, Some(Duration::ZERO))?;
                 }
                 // The next one leaves records of its own.
-                last::retire(&records)?;
-                records.create()?;
-                let mut remains = Remains::prepare()?;
-                if is_alone {
+                last_start::archive_and_remove(&directory)?;
+                directory.create()?;
+                let mut processes = ProcessSet::create()?;
+                if main_process_only {
                     // What it starts would be in it, too.
-                    remains.leave_group();
+                    processes.remove_cgroup();
                 }
-                records.write_assignment(&remains)?;
-                io::Result::Ok(remains)
+                directory.write_assignment(&processes)?;
+                io::Result::Ok(processes)
             }
         });
-        let remains = remains.await??;
-        let program = this_program();
-        let spec = self.spec(&program, &remains);
+        let processes = processes.await??;
+        let program = current_executable();
+        let spec = self.spec(&program, &processes);
         let driver = ShimLauncher::new(vec![program.into(), "shim".into()]);
-        driver.start(&spec, &remains.mark, None).await
+        driver.start(&spec, &processes.mark, None).await
     }
 
-    fn spec(&self, program: &Path, remains: &Remains) -> ShimSpec {
+    fn spec(&self, program: &Path, processes: &ProcessSet) -> ShimSpec {
         let mut environment: BTreeMap<String, String> = inherited_environment();
-        environment.insert(MARK.to_owned(), remains.mark.clone());
+        environment.insert(MARK.to_owned(), processes.mark.clone());
         ShimSpec {
             instance: self.name.clone(),
-            directory: self.records().path().to_owned(),
+            directory: self.shim_directory().path().to_owned(),
             log_directory: self.directory.join("logs"),
             log_limits: SegmentLimits::default(),
             program: program.to_owned(),
             args: ["synod"].map(str::to_owned).into_iter().chain(self.args.clone()).collect(),
             environment,
             working_directory: self.directory.clone(),
-            cgroup: remains.cgroup.clone(),
+            cgroup: processes.cgroup.clone(),
             stop_signal: Signal::TERM.get(),
             stop_grace_ms: u64::try_from(GRACE.as_millis()).unwrap_or(u64::MAX),
             orphan_after_ms: None,
@@ -191,7 +193,7 @@ impl Companion {
             // It needs as many as there are.
             open_files: None,
             umask: None,
-            is_alone: self.is_alone,
+            is_alone: self.main_process_only,
         }
     }
 }

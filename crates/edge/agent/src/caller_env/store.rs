@@ -13,7 +13,7 @@ use synod_spec::Service;
 use synod_store::BoxFuture;
 use synod_sys::file::{Durability, replace};
 
-use super::{CallerEnvironment, references};
+use super::{SuppliedEnvironment, references};
 use crate::current_process::inherited_environment;
 
 /// How many random bytes an id has.
@@ -21,53 +21,54 @@ const ID_BYTES: usize = 8;
 
 /// The surroundings that a node keeps. Clones are the same.
 #[derive(Clone, Debug)]
-pub struct KeptSurroundings {
+pub struct EnvironmentStore {
     directory: PathBuf,
     /// Those of this process, for jobs that were applied without any.
-    own: Arc<CallerEnvironment>,
+    daemon: Arc<SuppliedEnvironment>,
     /// The ids of those that an earlier daemon has left.
-    left: Arc<[String]>,
+    preexisting: Arc<[String]>,
 }
 
-impl KeptSurroundings {
+impl EnvironmentStore {
     /// Those of a daemon's data directory. Must be called before anybody can apply an app to that daemon:
     /// what is there by then, and no job refers to, is removed.
     #[must_use]
     pub fn new(data_dir: &Path) -> Self {
         let directory = data_dir.join("surroundings");
         let environment = inherited_environment();
-        let own = Arc::new(CallerEnvironment { environment, ..CallerEnvironment::default() });
+        let daemon =
+            Arc::new(SuppliedEnvironment { environment, ..SuppliedEnvironment::default() });
         // Who can't list them can't remove them either.
-        let left = ids(&directory).unwrap_or_default().into();
-        Self { directory, own, left }
+        let preexisting = ids(&directory).unwrap_or_default().into();
+        Self { directory, daemon, preexisting }
     }
 
     /// Those of this process.
     #[must_use]
-    pub fn own(&self) -> &CallerEnvironment {
-        &self.own
+    pub fn daemon_environment(&self) -> &SuppliedEnvironment {
+        &self.daemon
     }
 
     /// One who applies a manifest on the node of that name.
     ///
     /// # Errors
     /// When the system has no randomness.
-    pub fn call(&self, node: &str, environment: CallerEnvironment) -> io::Result<Call> {
+    pub fn caller(&self, node: &str, environment: SuppliedEnvironment) -> io::Result<ApplyCaller> {
         let mut merged = environment.clone();
-        for (name, value) in &self.own.environment {
+        for (name, value) in &self.daemon.environment {
             merged.environment.entry(name.clone()).or_insert_with(|| value.clone());
         }
-        let merged = Some(Box::new(self.new_call(node, merged)?));
-        Ok(Call { merged, ..self.new_call(node, environment)? })
+        let merged = Some(Box::new(self.new_caller(node, merged)?));
+        Ok(ApplyCaller { merged, ..self.new_caller(node, environment)? })
     }
 
-    fn new_call(&self, node: &str, environment: CallerEnvironment) -> io::Result<Call> {
+    fn new_caller(&self, node: &str, environment: SuppliedEnvironment) -> io::Result<ApplyCaller> {
         let id = synod_sys::random::hex(ID_BYTES)?;
-        let surroundings = Surroundings { id, node: node.to_owned() };
-        Ok(Call {
-            kept: self.clone(),
+        let reference = Surroundings { id, node: node.to_owned() };
+        Ok(ApplyCaller {
+            environments: self.clone(),
             environment,
-            surroundings,
+            reference,
             merged: None,
             last_read: Mutex::default(),
         })
@@ -77,26 +78,30 @@ impl KeptSurroundings {
     ///
     /// # Errors
     /// When its surroundings are gone, or can't be read.
-    pub(crate) fn of(&self, job: Option<&Surroundings>) -> io::Result<Arc<CallerEnvironment>> {
-        match job.filter(|surroundings| !surroundings.is_daemon()) {
-            Some(surroundings) => Ok(Arc::new(self.read(&surroundings.id)?)),
-            None => Ok(self.own.clone()),
+    pub(crate) fn load(
+        &self,
+        reference: Option<&Surroundings>,
+    ) -> io::Result<Arc<SuppliedEnvironment>> {
+        match reference.filter(|reference| !reference.is_daemon()) {
+            Some(reference) => Ok(Arc::new(self.read(&reference.id)?)),
+            None => Ok(self.daemon.clone()),
         }
     }
 
     /// The variables that a job takes from its caller by name: by `${env.NAME}` and by `env_file`. None where they are
     /// kept no longer, or on another node.
     #[must_use]
-    pub fn named(&self, job: &Job) -> BTreeMap<String, String> {
-        let Ok(caller) = self.of(job.environment.as_ref()) else { return BTreeMap::new() };
-        let referred = references(&job.spec).filter_map(|one| Some((one.name, caller.value(one)?)));
-        let all = referred.chain(caller.added(&job.spec.name));
+    pub fn referenced_variables(&self, job: &Job) -> BTreeMap<String, String> {
+        let Ok(caller) = self.load(job.environment.as_ref()) else { return BTreeMap::new() };
+        let referred = references(&job.spec)
+            .filter_map(|reference| Some((reference.name, caller.value(reference)?)));
+        let all = referred.chain(caller.env_file_variables(&job.spec.name));
         all.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }
 
     /// Removes what an earlier daemon has left and nobody needs.
-    pub(crate) fn remove_left(&self, may_need: impl Fn(&str) -> bool) {
-        self.left.iter().filter(|id| !may_need(id)).for_each(|id| self.remove(id));
+    pub(crate) fn remove_unused(&self, may_need: impl Fn(&str) -> bool) {
+        self.preexisting.iter().filter(|id| !may_need(id)).for_each(|id| self.remove(id));
     }
 
     pub(crate) fn remove(&self, id: &str) {
@@ -118,13 +123,13 @@ impl KeptSurroundings {
         }
     }
 
-    fn read(&self, id: &str) -> io::Result<CallerEnvironment> {
+    fn read(&self, id: &str) -> io::Result<SuppliedEnvironment> {
         // The parser's own words would quote the value that it does not understand.
         serde_json::from_slice(&fs::read(self.path(id)?)?)
             .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "the file is damaged"))
     }
 
-    fn write(&self, id: &str, environment: &CallerEnvironment) -> io::Result<()> {
+    fn write(&self, id: &str, environment: &SuppliedEnvironment) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
         replace(&self.path(id)?, &serde_json::to_vec(environment)?, Durability::Durable)
     }
@@ -147,60 +152,63 @@ fn ids(directory: &Path) -> io::Result<Vec<String>> {
 
 /// One who applies a manifest, with the environment that came along.
 #[derive(Debug)]
-pub struct Call {
-    kept: KeptSurroundings,
-    environment: CallerEnvironment,
-    surroundings: Surroundings,
+pub struct ApplyCaller {
+    environments: EnvironmentStore,
+    environment: SuppliedEnvironment,
+    reference: Surroundings,
     /// The same with the daemon's variables added; `None` if this has them already.
-    merged: Option<Box<Call>>,
+    merged: Option<Box<ApplyCaller>>,
     /// Most services of an app were made by the same `up`.
-    last_read: Mutex<Option<(String, Arc<CallerEnvironment>)>>,
+    last_read: Mutex<Option<(String, Arc<SuppliedEnvironment>)>>,
 }
 
-impl Call {
-    fn before(&self, old: Option<&Surroundings>) -> io::Result<Arc<CallerEnvironment>> {
-        let Some(old) = old else { return self.kept.of(None) };
+impl ApplyCaller {
+    fn load_previous(&self, old: Option<&Surroundings>) -> io::Result<Arc<SuppliedEnvironment>> {
+        let Some(old) = old else { return self.environments.load(None) };
         let mut last = self.last_read.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((id, environment)) = &*last
             && *id == old.id
         {
             return Ok(environment.clone());
         }
-        let read = self.kept.of(Some(old))?;
+        let read = self.environments.load(Some(old))?;
         *last = Some((old.id.clone(), read.clone()));
         Ok(read)
     }
 }
 
-impl CallerEnvironment for Call {
+impl CallerEnvironment for ApplyCaller {
     fn changed_references(&self, service: &Service, old: Option<&Surroundings>) -> Vec<String> {
-        match self.before(old) {
-            Ok(before) => self.environment.changed(service, &before),
+        match self.load_previous(old) {
+            Ok(previous) => self.environment.changed_for_service(service, &previous),
             // One that is lost was as good as empty.
-            Err(_) => self.environment.changed(service, &CallerEnvironment::default()),
+            Err(_) => {
+                self.environment.changed_for_service(service, &SuppliedEnvironment::default())
+            }
         }
     }
 
     fn changed_variables(&self, old: &Surroundings) -> Vec<String> {
-        let before = self.before(Some(old));
-        before.map_or_else(|_| Vec::new(), |before| self.environment.unlike(&before))
+        let previous = self.load_previous(Some(old));
+        previous
+            .map_or_else(|_| Vec::new(), |previous| self.environment.changed_variables(&previous))
     }
 
     fn is_saved(&self, old: &Surroundings) -> bool {
-        self.before(Some(old)).is_ok()
+        self.load_previous(Some(old)).is_ok()
     }
 
     fn save(&self) -> BoxFuture<'_, io::Result<()>> {
-        let (kept, id) = (self.kept.clone(), self.surroundings.id.clone());
+        let (environments, id) = (self.environments.clone(), self.reference.id.clone());
         let environment = self.environment.clone();
         Box::pin(async move {
             // It waits for the disk, but ends by itself.
-            tokio::task::spawn_blocking(move || kept.write(&id, &environment)).await?
+            tokio::task::spawn_blocking(move || environments.write(&id, &environment)).await?
         })
     }
 
     fn reference(&self) -> &Surroundings {
-        &self.surroundings
+        &self.reference
     }
 
     fn with_daemon_environment(&self) -> &dyn CallerEnvironment {
@@ -216,9 +224,9 @@ mod tests {
 
     use super::*;
 
-    fn shell(pairs: &[(&str, &str)]) -> CallerEnvironment {
+    fn shell(pairs: &[(&str, &str)]) -> SuppliedEnvironment {
         let environment = pairs.iter().map(|&(name, value)| (name.into(), value.into())).collect();
-        CallerEnvironment { environment, ..CallerEnvironment::default() }
+        SuppliedEnvironment { environment, ..SuppliedEnvironment::default() }
     }
 
     fn apply(program: &str) -> ApplyParams {
@@ -230,24 +238,25 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_service_keeps_the_daemons_variables_until_it_is_replaced() {
+    async fn service_keeps_daemon_variables_until_replaced() {
         for names_node in [false, true] {
             let (dir, store) = (tempfile::tempdir().unwrap(), Arc::new(MemoryStore::new()));
-            let own = Arc::new(shell(&[("DB_PASS", "x"), ("MODE", "old")]));
-            let kept = KeptSurroundings { own, ..KeptSurroundings::new(dir.path()) };
+            let daemon = Arc::new(shell(&[("DB_PASS", "x"), ("MODE", "old")]));
+            let environments = EnvironmentStore { daemon, ..EnvironmentStore::new(dir.path()) };
             let environment_after = async |jobs: Jobs, program: &str| {
                 jobs.apply(&apply(program)).await.unwrap();
                 let request = RangeRequest::new(SYNOD, KeyRange::key(keys::job("a", "s")));
                 let found = store.range(request, Consistency::Linearizable).await.unwrap();
                 let job: Job = keys::decode(&found.kvs[0]).unwrap();
-                kept.of(job.environment.as_ref()).unwrap()
+                environments.load(job.environment.as_ref()).unwrap()
             };
             let jobs = Jobs::new(store.clone());
             let first = if names_node { jobs.on_node("n") } else { jobs.clone() };
-            assert_eq!(environment_after(first, "one").await, kept.own);
+            assert_eq!(environment_after(first, "one").await, environments.daemon);
 
             let caller = shell(&[("MODE", "new")]);
-            let up = || jobs.with_caller(Arc::new(kept.call("n", caller.clone()).unwrap()));
+            let up =
+                || jobs.with_caller(Arc::new(environments.caller("n", caller.clone()).unwrap()));
             let merged = shell(&[("DB_PASS", "x"), ("MODE", "new")]);
             assert_eq!(*environment_after(up(), "one").await, merged);
             assert_eq!(*environment_after(up(), "two").await, caller);

@@ -10,18 +10,18 @@ use synod_spec::{Service, Template, TemplateSegment};
 use crate::opentelemetry;
 
 /// Who an instance is. Only Synod says so, and not the shell of an instance in which `synod up` was called.
-const IDENTITY: [&str; 6] =
+const IDENTITY_VARIABLES: [&str; 6] =
     ["SYNOD_APP", "SYNOD_DATA", "SYNOD_INSTANCE", "SYNOD_SERVICE", "SYNOD_SLOT", MARK];
 
 /// Where an instance asks Synod, and as whom. A manifest may give these names another meaning; a shell that has
 /// them is another instance's.
-const PASS: [&str; 2] = ["SYNOD_TOKEN", "SYNOD_URL"];
+const API_VARIABLES: [&str; 2] = ["SYNOD_TOKEN", "SYNOD_URL"];
 
 /// The environment of who applies a manifest, and what files beside the manifest add to it. Fields are only
 /// ever added, with a default: it is sent and kept in this form.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Surroundings"))]
-pub struct CallerEnvironment {
+pub struct SuppliedEnvironment {
     /// The environment itself.
     pub environment: BTreeMap<String, String>,
     /// What `.env` says. References find it where the environment has nothing by that name.
@@ -41,28 +41,28 @@ pub struct CallerEnvironment {
 
 /// A `${env.NAME}` of a manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Reference<'a> {
+pub struct EnvReference<'a> {
     pub name: &'a str,
     /// What stands for it where it is not set, or empty.
     pub default: Option<&'a str>,
 }
 
 /// The references of a service to its caller's environment.
-pub fn references(service: &Service) -> impl Iterator<Item = Reference<'_>> {
+pub fn references(service: &Service) -> impl Iterator<Item = EnvReference<'_>> {
     let texts = service.run.iter().chain(service.env.values());
     texts.flat_map(|text| &text.segments).filter_map(|segment| match segment {
         TemplateSegment::Env { name, default } => {
-            Some(Reference { name, default: default.as_deref() })
+            Some(EnvReference { name, default: default.as_deref() })
         }
         _ => None,
     })
 }
 
-impl CallerEnvironment {
+impl SuppliedEnvironment {
     /// The value of a reference; `None` where there is none.
     #[must_use]
-    pub fn value<'a>(&'a self, reference: Reference<'a>) -> Option<&'a str> {
-        let Reference { name, default } = reference;
+    pub fn value<'a>(&'a self, reference: EnvReference<'a>) -> Option<&'a str> {
+        let EnvReference { name, default } = reference;
         let set = self.environment.get(name).or_else(|| self.dotenv.get(name)).map(String::as_str);
         match default {
             Some(default) => set.filter(|value| !value.is_empty()).or(Some(default)),
@@ -71,11 +71,11 @@ impl CallerEnvironment {
     }
 
     /// The service with the values of its references to the environment in their place.
-    pub(crate) fn fill(&self, service: &Service) -> Service {
+    pub(crate) fn substitute(&self, service: &Service) -> Service {
         let fill = |text: &Template| {
             let segments = text.segments.iter().map(|segment| match segment {
                 TemplateSegment::Env { name, default } => {
-                    let reference = Reference { name, default: default.as_deref() };
+                    let reference = EnvReference { name, default: default.as_deref() };
                     TemplateSegment::Literal(self.value(reference).unwrap_or_default().to_owned())
                 }
                 other => other.clone(),
@@ -91,43 +91,47 @@ impl CallerEnvironment {
 
     /// What an instance inherits, before Synod and the manifest add to it.
     pub(crate) fn inherited(&self, service: &str) -> BTreeMap<String, String> {
-        let sends_as_other = opentelemetry::is_told(&self.environment);
-        let is_others = |name: &str| {
-            IDENTITY.contains(&name)
-                || PASS.contains(&name)
-                || sends_as_other && name.starts_with(opentelemetry::PREFIX)
+        let has_injected_otel = opentelemetry::is_injected(&self.environment);
+        let is_instance_specific = |name: &str| {
+            IDENTITY_VARIABLES.contains(&name)
+                || API_VARIABLES.contains(&name)
+                || has_injected_otel && name.starts_with(opentelemetry::PREFIX)
         };
-        let own = self.environment.iter().filter(|(name, _)| !is_others(name));
+        let own = self.environment.iter().filter(|(name, _)| !is_instance_specific(name));
         let own = own.map(|(name, value)| (name.clone(), value.clone()));
-        let added = self.added(service).map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let added = self
+            .env_file_variables(service)
+            .map(|(name, value)| (name.to_owned(), value.to_owned()));
         own.chain(added).collect()
     }
 
     /// What the service's files add. Where it listens is Synod's to say.
-    pub(super) fn added(&self, service: &str) -> impl Iterator<Item = (&str, &str)> {
-        let of_service = self.env_files.get(service).into_iter().flatten();
-        let is_synods =
-            |name: &str| name == "PORT" || name.starts_with("PORT_") || IDENTITY.contains(&name);
-        let added = of_service.filter(move |(name, _)| !is_synods(name));
+    pub(super) fn env_file_variables(&self, service: &str) -> impl Iterator<Item = (&str, &str)> {
+        let variables = self.env_files.get(service).into_iter().flatten();
+        let is_reserved = |name: &str| {
+            name == "PORT" || name.starts_with("PORT_") || IDENTITY_VARIABLES.contains(&name)
+        };
+        let added = variables.filter(move |(name, _)| !is_reserved(name));
         added.map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
     /// The variables that somebody seems to have set since `old`.
-    pub(super) fn unlike(&self, old: &Self) -> Vec<String> {
+    pub(super) fn changed_variables(&self, old: &Self) -> Vec<String> {
         let now = self.environment.iter();
         let new = now.filter(|(name, value)| old.environment.get(*name) != Some(*value));
-        new.filter(|(name, _)| !is_of_a_terminal(name)).map(|(name, _)| name.clone()).collect()
+        new.filter(|(name, _)| !is_session_variable(name)).map(|(name, _)| name.clone()).collect()
     }
 
     /// The variables that the service's manifest names and that have another value than in `old`.
-    pub(super) fn changed(&self, service: &Service, old: &Self) -> Vec<String> {
-        let referred = references(service).filter(|one| self.value(*one) != old.value(*one));
+    pub(super) fn changed_for_service(&self, service: &Service, old: &Self) -> Vec<String> {
+        let referred =
+            references(service).filter(|reference| self.value(*reference) != old.value(*reference));
         let mut changed: BTreeSet<&str> = referred.map(|reference| reference.name).collect();
         let name = service.name.as_str();
         // Where the files themselves are new, that says enough.
         if old.env_files.contains_key(name) && self.env_files.contains_key(name) {
-            let now: BTreeSet<_> = self.added(name).collect();
-            let before: BTreeSet<_> = old.added(name).collect();
+            let now: BTreeSet<_> = self.env_file_variables(name).collect();
+            let before: BTreeSet<_> = old.env_file_variables(name).collect();
             changed.extend(now.symmetric_difference(&before).map(|(name, _)| *name));
         }
         changed.into_iter().map(str::to_owned).collect()
@@ -135,7 +139,7 @@ impl CallerEnvironment {
 }
 
 /// Whether a variable differs from one terminal, login or shell to the next without anybody's doing.
-fn is_of_a_terminal(name: &str) -> bool {
+fn is_session_variable(name: &str) -> bool {
     const NAMES: [&str; 26] = [
         "COLORTERM",
         "COLUMNS",
@@ -190,7 +194,7 @@ fn is_of_a_terminal(name: &str) -> bool {
 }
 
 /// Names alone: values are nobody's business.
-impl fmt::Debug for CallerEnvironment {
+impl fmt::Debug for SuppliedEnvironment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set().entries(self.environment.keys()).finish()
     }
@@ -217,19 +221,20 @@ mod tests {
         own: &[(&str, &str)],
         dotenv: &[(&str, &str)],
         file: &[(&str, &str)],
-    ) -> CallerEnvironment {
+    ) -> SuppliedEnvironment {
         let env_files = BTreeMap::from([("s".to_owned(), pairs(file))]);
         let (environment, dotenv) = (pairs(own), pairs(dotenv));
-        CallerEnvironment { environment, dotenv, env_files, open_files: None, umask: None }
+        SuppliedEnvironment { environment, dotenv, env_files, open_files: None, umask: None }
     }
 
     #[test]
-    fn a_reference_is_the_callers_then_that_of_dotenv_then_its_default() {
+    fn resolves_from_environment_then_dotenv_then_default() {
         let service = service(
             "run = 'x ${env.A} ${env.B} ${env.C:-c}'\n[service.s.env]\nE = '<${env.E:-e}>'\nF = '<${env.F}>'",
         );
-        let around = caller(&[("A", "1"), ("E", ""), ("F", "")], &[("A", "2"), ("B", "2")], &[]);
-        let filled = around.fill(&service);
+        let environment =
+            caller(&[("A", "1"), ("E", ""), ("F", "")], &[("A", "2"), ("B", "2")], &[]);
+        let filled = environment.substitute(&service);
         let words: Vec<_> = filled.run.iter().map(|word| word.as_literal().unwrap()).collect();
         assert_eq!(words, ["x", "1", "2", "c"]);
         let env = filled.env.values().map(ToString::to_string).collect::<Vec<_>>();
@@ -237,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn files_add_variables_but_never_those_that_synod_sets() {
+    fn env_files_cannot_set_reserved_variables() {
         let own = [
             ("HOME", "/h"),
             ("A", "own"),
@@ -256,18 +261,18 @@ mod tests {
             ("SYNOD_APP", "x"),
         ];
         let inherited = caller(&own, &[("D", "d")], &file).inherited("s");
-        let wanted =
+        let expected =
             [("A", "file"), ("HOME", "/h"), ("PORT", "1"), ("PORTAL", "p"), ("SYNOD_URL", "u")];
-        assert_eq!(inherited, pairs(&wanted));
+        assert_eq!(inherited, pairs(&expected));
     }
 
     #[test]
-    fn only_what_the_manifest_names_counts_as_changed() {
+    fn only_referenced_variables_count_as_changed() {
         let service =
             service("run = 'x ${env.A}'\nenv_file = 'x.env'\nenv = { B = '${env.B:-1}' }");
         let old = caller(&[("A", "1"), ("C", "1")], &[], &[("F", "1"), ("G", "1"), ("PORT", "1")]);
-        let check = |new: CallerEnvironment, names: &[&str]| {
-            assert_eq!(new.changed(&service, &old), names);
+        let check = |new: SuppliedEnvironment, names: &[&str]| {
+            assert_eq!(new.changed_for_service(&service, &old), names);
         };
         check(old.clone(), &[]);
         let file = [("F", "1"), ("G", "1")];
@@ -279,15 +284,15 @@ mod tests {
     }
 
     #[test]
-    fn another_terminal_is_no_change_that_anybody_made() {
+    fn ignores_session_variables() {
         let old = caller(&[("TOKEN", "1"), ("SHLVL", "1"), ("GONE", "1")], &[], &[]);
         let new =
             [("PATH", "/x"), ("TOKEN", "2"), ("SHLVL", "2"), ("SSH_TTY", "pts/1"), ("_", "x")];
-        assert_eq!(caller(&new, &[], &[]).unlike(&old), ["TOKEN"]);
+        assert_eq!(caller(&new, &[], &[]).changed_variables(&old), ["TOKEN"]);
     }
 
     #[test]
-    fn it_prints_no_value() {
+    fn debug_omits_values() {
         assert_eq!(format!("{:?}", caller(&[("A", "secret")], &[], &[])), "{\"A\"}");
     }
 }

@@ -10,8 +10,8 @@ use synod_shim::InstanceDirectory;
 use synod_sys::spawn::configure_child;
 
 use crate::assignment_record::AssignmentRecord;
-use crate::run_as::RunAs;
-use crate::surroundings::instance_environment;
+use crate::caller_env::instance_environment;
+use crate::run_as::ServiceUser;
 
 /// A command that has the directory, the environment and the user of an instance that runs on this node or has just
 /// ended there. What it reads and prints, and in which process group it is, the caller decides.
@@ -20,7 +20,7 @@ use crate::surroundings::instance_environment;
 ///
 /// # Errors
 /// `NotFound` when the instance is not there; otherwise when its records can't be read, or its user has gone.
-pub fn beside(
+pub fn instance_command(
     data_dir: &Path,
     app: &str,
     instance: &str,
@@ -33,9 +33,9 @@ pub fn beside(
         let text = format!("instance {instance} does not run here");
         return Err(io::Error::new(io::ErrorKind::NotFound, text));
     };
-    let run_as = record.service.user.as_deref().map(RunAs::find_blocking).transpose();
+    let run_as = record.service.user.as_deref().map(ServiceUser::find_blocking).transpose();
     let run_as = run_as.map_err(io::Error::other)?;
-    let credentials = run_as.as_ref().and_then(RunAs::credentials).cloned();
+    let credentials = run_as.as_ref().and_then(ServiceUser::credentials).cloned();
     let mut command = Command::new(program);
     command.env_clear().envs(environment);
     configure_child(&mut command, &record.service.dir, credentials)?;

@@ -1,12 +1,12 @@
 //! The caller's surroundings: what an instance inherits from the `synod up` that made it.
 //!
 //! A daemon is started once, by a shell that is closed long ago. So an apply brings the environment of its
-//! caller along ([`CallerEnvironment`]), the node keeps it ([`KeptSurroundings`]), and the job that it is for
+//! caller along ([`SuppliedEnvironment`]), the node keeps it ([`EnvironmentStore`]), and the job that it is for
 //! names it by a random id. Values are in files that only this user can read. They never get into the store,
 //! the log, an answer or an argument.
 
 mod caller;
-mod kept;
+mod store;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,8 +15,8 @@ use std::path::Path;
 
 use synod_shim::{InstanceDirectory, MARK};
 
-pub use caller::{CallerEnvironment, Reference, references};
-pub use kept::{Call, KeptSurroundings};
+pub use caller::{EnvReference, SuppliedEnvironment, references};
+pub use store::{ApplyCaller, EnvironmentStore};
 
 /// The whole environment that an instance was started with, if it runs on this node or has just ended
 /// there: what it inherited, what Synod told it, and what its manifest says.
@@ -36,7 +36,7 @@ pub fn instance_environment(
         Some(environment) => environment,
         None => match directory.start()? {
             // An earlier release started it, and kept no record.
-            Some(start) => told_by_kernel(start.instance.pid)?,
+            Some(start) => read_proc_environ(start.instance.pid)?,
             None => return Ok(None),
         },
     };
@@ -45,7 +45,7 @@ pub fn instance_environment(
 }
 
 /// What a process was given at its start, as far as it has not written over it.
-fn told_by_kernel(pid: u32) -> io::Result<BTreeMap<String, String>> {
+fn read_proc_environ(pid: u32) -> io::Result<BTreeMap<String, String>> {
     let bytes = fs::read(format!("/proc/{pid}/environ"))?;
     let texts = bytes.split(|byte| *byte == 0).filter_map(|entry| str::from_utf8(entry).ok());
     let pairs = texts.filter_map(|text| text.split_once('='));

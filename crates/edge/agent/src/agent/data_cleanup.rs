@@ -14,11 +14,11 @@ impl Agent {
     /// Deletes what a service needs no more. What somebody owns yet is looked at again when an instance of the
     /// service has ended.
     pub(super) fn delete_unneeded(&self, app: &str, service: &str) {
-        let of_service = self
-            .assignments
-            .iter()
-            .filter(|((of_app, _), one)| of_app == app && one.job.spec.name == service);
-        let paths: Vec<PathBuf> = of_service.flat_map(|(_, one)| unneeded(one)).collect();
+        let assignments = self.assignments.iter().filter(|((assigned_app, _), assignment)| {
+            assigned_app == app && assignment.job.spec.name == service
+        });
+        let paths: Vec<PathBuf> =
+            assignments.flat_map(|(_, assignment)| unneeded_paths(assignment)).collect();
         if paths.is_empty() {
             return;
         }
@@ -30,7 +30,7 @@ impl Agent {
     }
 }
 
-fn unneeded(assignment: &Assignment) -> Vec<PathBuf> {
+fn unneeded_paths(assignment: &Assignment) -> Vec<PathBuf> {
     let Assignment { instance, job, .. } = assignment;
     let numbers = job.directories.unneeded.iter();
     let paths = numbers.filter_map(|number| job.spec.numbered_data_dir(instance.slot, *number));
@@ -38,8 +38,8 @@ fn unneeded(assignment: &Assignment) -> Vec<PathBuf> {
 }
 
 fn delete(path: &Path) {
-    let deleted = DirectoryLock::acquire(path).and_then(|owned| match owned {
-        Some(_owned) => fs::remove_dir_all(path).map(|()| true),
+    let deleted = DirectoryLock::acquire(path).and_then(|lock| match lock {
+        Some(_lock) => fs::remove_dir_all(path).map(|()| true),
         None => Ok(false),
     });
     let path = path.display();

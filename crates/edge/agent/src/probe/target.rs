@@ -15,11 +15,11 @@ use synod_spec::ProbeAction;
 use tokio::net::TcpStream;
 use tokio::task::spawn_blocking;
 
-use super::mask::Mask;
+use super::mask::SecretMask;
 use super::{exec, grpc};
-use crate::beside::beside;
+use crate::instance_command::instance_command;
 use crate::one_line::one_line;
-use crate::remains::Remains;
+use crate::process_set::ProcessSet;
 
 /// How long to wait for the body of an error response, which often names the cause.
 const BODY_TIMEOUT: Duration = Duration::from_millis(50);
@@ -28,7 +28,7 @@ const QUOTE_CHARS_MAX: usize = 120;
 
 /// Why an instance did not pass.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Trouble {
+pub(crate) struct HealthCheckError {
     pub(crate) failure: ProbeFailure,
     /// The same in one line.
     pub(crate) text: String,
@@ -36,7 +36,7 @@ pub(crate) struct Trouble {
 
 /// Where an instance is asked.
 #[derive(Clone, Debug)]
-pub(crate) struct Target {
+pub(crate) struct ProbeTarget {
     pub(crate) app: String,
     pub(crate) service: String,
     pub(crate) instance: String,
@@ -52,40 +52,47 @@ pub(crate) struct Target {
     pub(crate) close_stdin: bool,
 }
 
-impl Target {
+impl ProbeTarget {
     /// The question in words.
-    pub(crate) fn question(&self, action: &ProbeAction) -> String {
+    pub(crate) fn describe(&self, action: &ProbeAction) -> String {
         match action {
             ProbeAction::Exec { command } => format!("`{command}`"),
-            ProbeAction::Grpc { port, .. } => format!("health on port {}", self.named(port)),
-            ProbeAction::Http { port, path } => format!("GET {path} on port {}", self.named(port)),
+            ProbeAction::Grpc { port, .. } => format!("health on port {}", self.port_label(port)),
+            ProbeAction::Http { port, path } => {
+                format!("GET {path} on port {}", self.port_label(port))
+            }
             ProbeAction::Log { pattern } => format!("a line that matches `{pattern}`"),
-            ProbeAction::Tcp { port } => format!("a connection to port {}", self.named(port)),
+            ProbeAction::Tcp { port } => format!("a connection to port {}", self.port_label(port)),
         }
     }
 
     /// Asks once. Returns the address at which the instance was reached, if it was asked there.
-    pub(crate) async fn ask(&self, action: &ProbeAction) -> Result<Option<IpAddr>, Trouble> {
-        let asked = match action {
-            ProbeAction::Exec { command } => self.run(command).await.map(|()| None),
-            ProbeAction::Grpc { port, service } => self.check(port, service).await,
-            ProbeAction::Http { port, path } => self.get(port, path).await,
-            ProbeAction::Log { pattern } => {
-                self.printed(pattern).await.map(|()| None).map_err(Trouble::unasked)
-            }
+    pub(crate) async fn probe(
+        &self,
+        action: &ProbeAction,
+    ) -> Result<Option<IpAddr>, HealthCheckError> {
+        let result = match action {
+            ProbeAction::Exec { command } => self.probe_exec(command).await.map(|()| None),
+            ProbeAction::Grpc { port, service } => self.probe_grpc(port, service).await,
+            ProbeAction::Http { port, path } => self.probe_http(port, path).await,
+            ProbeAction::Log { pattern } => self
+                .wait_for_log_line(pattern)
+                .await
+                .map(|()| None)
+                .map_err(HealthCheckError::no_response),
             ProbeAction::Tcp { port } => self.connect(port).await.map(|(_, address)| Some(address)),
         };
-        asked.map_err(|trouble| {
+        result.map_err(|error| {
             let text = match action {
-                ProbeAction::Exec { .. } | ProbeAction::Log { .. } => trouble.text,
-                _ => format!("{} {}", self.question(action), trouble.text),
+                ProbeAction::Exec { .. } | ProbeAction::Log { .. } => error.text,
+                _ => format!("{} {}", self.describe(action), error.text),
             };
-            Trouble { text: one_line(&text), ..trouble }
+            HealthCheckError { text: one_line(&text), ..error }
         })
     }
 
     /// The address at which the instance takes connections to one of its ports, if there is one.
-    pub(crate) async fn locate(&self) -> Option<IpAddr> {
+    pub(crate) async fn find_address(&self) -> Option<IpAddr> {
         for port in self.ports.keys() {
             if let Ok((_, address)) = self.connect(port).await {
                 return Some(address);
@@ -95,7 +102,7 @@ impl Target {
     }
 
     /// Waits until a line that matches was printed.
-    pub(crate) async fn printed(&self, pattern: &str) -> Result<(), String> {
+    pub(crate) async fn wait_for_log_line(&self, pattern: &str) -> Result<(), String> {
         let regex = Regex::new(pattern).map_err(|error| format!("`{pattern}`: {error}"))?;
         let query = LogQuery {
             services: vec![self.service.clone()],
@@ -120,29 +127,35 @@ impl Target {
         pending().await
     }
 
-    async fn run(&self, command: &str) -> Result<(), Trouble> {
+    async fn probe_exec(&self, command: &str) -> Result<(), HealthCheckError> {
         let (data_dir, app) = (self.data_dir.clone(), self.app.clone());
         let instance = self.instance.clone();
         // Blocking work that ends by itself, so it needs no place in the task tree.
-        let shell = spawn_blocking(move || beside(&data_dir, &app, &instance, "/bin/sh")).await;
-        let shell = shell.unwrap_or_else(|lost| Err(lost.into()));
-        let failed = |error| Trouble::unasked(format!("`{command}` can't be run: {error}"));
+        let shell =
+            spawn_blocking(move || instance_command(&data_dir, &app, &instance, "/bin/sh")).await;
+        let shell = shell.unwrap_or_else(|error| Err(error.into()));
+        let failed =
+            |error| HealthCheckError::no_response(format!("`{command}` can't be run: {error}"));
         let mut shell = shell.map_err(failed)?;
-        Remains::mark_probe(&self.mark, &mut shell);
+        ProcessSet::mark_probe(&self.mark, &mut shell);
         self.mask_failure(exec::run(command, shell).await).await
     }
 
-    async fn mask_failure(&self, result: Result<(), Trouble>) -> Result<(), Trouble> {
-        let Err(Trouble { failure, text }) = result else { return Ok(()) };
-        Err(Trouble { failure, text: self.mask(text).await })
+    async fn mask_failure(
+        &self,
+        result: Result<(), HealthCheckError>,
+    ) -> Result<(), HealthCheckError> {
+        let Err(HealthCheckError { failure, text }) = result else { return Ok(()) };
+        Err(HealthCheckError { failure, text: self.mask(text).await })
     }
 
     /// Removes the caller's values from text that the instance or a check produced.
     async fn mask(&self, output: String) -> String {
         let (data_dir, app) = (self.data_dir.clone(), self.app.clone());
         let instance = self.instance.clone();
-        let mask = move || Mask::load(&data_dir, &app, &instance).map(|mask| mask.apply(&output));
-        let masked = spawn_blocking(mask).await.unwrap_or_else(|lost| Err(lost.into()));
+        let mask =
+            move || SecretMask::load(&data_dir, &app, &instance).map(|mask| mask.apply(&output));
+        let masked = spawn_blocking(mask).await.unwrap_or_else(|error| Err(error.into()));
         masked.unwrap_or_else(|error| {
             format!("(output hidden: cannot read the instance's environment: {})", error.kind())
         })
@@ -157,17 +170,21 @@ impl Target {
         format!(": {quoted}")
     }
 
-    async fn check(&self, port: &str, service: &str) -> Result<Option<IpAddr>, Trouble> {
+    async fn probe_grpc(
+        &self,
+        port: &str,
+        service: &str,
+    ) -> Result<Option<IpAddr>, HealthCheckError> {
         let (stream, address) = self.connect(port).await?;
         let number = self.ports.get(port).copied().unwrap_or_default();
         self.mask_failure(grpc::check(stream, number, service).await).await?;
         Ok(Some(address))
     }
 
-    async fn get(&self, port: &str, path: &str) -> Result<Option<IpAddr>, Trouble> {
+    async fn probe_http(&self, port: &str, path: &str) -> Result<Option<IpAddr>, HealthCheckError> {
         let (stream, address) = self.connect(port).await?;
         let host = format!("localhost:{}", self.ports.get(port).copied().unwrap_or_default());
-        let traceparent = super::untraced();
+        let traceparent = super::unsampled_traceparent();
         let headers = [
             ("host", &*host),
             ("user-agent", "synod-probe"),
@@ -177,20 +194,20 @@ impl Target {
         let response = StatusProbe::get(stream, path, &headers).await;
         let response = response.map_err(|error| match error {
             // A server that has too many connections closes some without a response.
-            ProbeError::Closed => Trouble::unasked("got no HTTP answer".into()),
-            ProbeError::Io(error) => Trouble::unasked(format!("failed: {error}")),
-            ProbeError::NotHttp => Trouble::declined("got no HTTP answer".into()),
+            ProbeError::Closed => HealthCheckError::no_response("got no HTTP answer".into()),
+            ProbeError::Io(error) => HealthCheckError::no_response(format!("failed: {error}")),
+            ProbeError::NotHttp => HealthCheckError::unhealthy("got no HTTP answer".into()),
         })?;
         let status = response.status;
         if (200..400).contains(&status) {
             return Ok(Some(address));
         }
         let quote = self.quote(&response.body_start(BODY_TIMEOUT).await).await;
-        Err(Trouble::declined(format!("answered {status}{quote}")))
+        Err(HealthCheckError::unhealthy(format!("answered {status}{quote}")))
     }
 
     /// Many a development server listens on `::1` only, where browsers find it as `localhost`.
-    async fn connect(&self, port: &str) -> Result<(TcpStream, IpAddr), Trouble> {
+    async fn connect(&self, port: &str) -> Result<(TcpStream, IpAddr), HealthCheckError> {
         let number = self.ports.get(port).copied().unwrap_or_default();
         let mut refused = false;
         for address in [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()] {
@@ -202,29 +219,29 @@ impl Target {
                 Err(error) if error.kind() != io::ErrorKind::ConnectionRefused => {
                     // Without IPv6 its address can't be asked, which is as good as refused.
                     if !refused {
-                        return Err(Trouble::unasked(format!("failed: {error}")));
+                        return Err(HealthCheckError::no_response(format!("failed: {error}")));
                     }
                 }
                 _ => refused = true,
             }
         }
         let text = "failed: nobody listens there".to_owned();
-        Err(Trouble { failure: ProbeFailure::Refused, text })
+        Err(HealthCheckError { failure: ProbeFailure::Refused, text })
     }
 
-    fn named(&self, port: &str) -> String {
+    fn port_label(&self, port: &str) -> String {
         self.ports.get(port).map_or_else(|| port.to_owned(), u16::to_string)
     }
 }
 
-impl Trouble {
+impl HealthCheckError {
     /// The instance answered, and not well.
-    pub(super) fn declined(text: String) -> Self {
+    pub(super) fn unhealthy(text: String) -> Self {
         Self { failure: ProbeFailure::Unhealthy, text }
     }
 
     /// It could not be asked, or said nothing.
-    pub(super) fn unasked(text: String) -> Self {
+    pub(super) fn no_response(text: String) -> Self {
         Self { failure: ProbeFailure::NoResponse, text }
     }
 }

@@ -13,18 +13,18 @@ use std::process::Command;
 
 use synod_shim::InstanceDirectory;
 
-use crate::beside::beside;
+use crate::instance_command::instance_command;
 
 /// What tells how an instance was started.
 const RECORDS: [&str; 2] = ["assignment.json", "environment.json"];
 
-fn kept(data_dir: &Path) -> PathBuf {
+fn archive_dir(data_dir: &Path) -> PathBuf {
     data_dir.join("last")
 }
 
 /// Removes the directory of an instance, but keeps the records of how it was started.
-pub(crate) fn retire(directory: &InstanceDirectory) -> io::Result<()> {
-    if let Err(error) = keep(directory) {
+pub(crate) fn archive_and_remove(directory: &InstanceDirectory) -> io::Result<()> {
+    if let Err(error) = archive(directory) {
         let path = directory.path().display();
         tracing::warn!(%path, %error, "how an instance was started is not known any more");
     }
@@ -32,7 +32,7 @@ pub(crate) fn retire(directory: &InstanceDirectory) -> io::Result<()> {
 }
 
 /// Keeps what tells how the instance of this directory was started. Earlier releases tell less.
-fn keep(directory: &InstanceDirectory) -> io::Result<()> {
+fn archive(directory: &InstanceDirectory) -> io::Result<()> {
     let path = directory.path();
     if !RECORDS.iter().all(|name| path.join(name).exists()) {
         return Ok(());
@@ -42,40 +42,37 @@ fn keep(directory: &InstanceDirectory) -> io::Result<()> {
     };
     // An id is `<service>-<slot>-<revision>`.
     let Some(service) = id.rsplitn(3, '-').nth(2) else { return Ok(()) };
-    let last = InstanceDirectory::new(&kept(data_dir), &app, service);
+    let last = InstanceDirectory::new(&archive_dir(data_dir), &app, service);
     // The environment is for its user's eyes only.
     DirBuilder::new().recursive(true).mode(0o700).create(last.path())?;
     RECORDS.iter().try_for_each(|name| fs::rename(path.join(name), last.path().join(name)))
 }
 
-/// As [`beside`], for the last instance of a service that has none now.
+/// As [`instance_command`], for the last instance of a service that has none now.
 ///
 /// # Errors
 /// `NotFound` when there was none since the app came up; otherwise when its records can't be read.
-pub fn beside_last(
+pub fn last_instance_command(
     data_dir: &Path,
     app: &str,
     service: &str,
     program: impl AsRef<OsStr>,
 ) -> io::Result<Command> {
-    beside(&kept(data_dir), app, service, program)
+    instance_command(&archive_dir(data_dir), app, service, program)
 }
 
 /// Forgets how the services of an app were started, once it is down.
 ///
 /// # Errors
 /// When the records can't be removed.
-pub fn forget(data_dir: &Path, app: &str) -> io::Result<()> {
+pub fn remove_start_records(data_dir: &Path, app: &str) -> io::Result<()> {
     const ATTEMPTS: usize = 10;
-    let remove = || fs::remove_dir_all(kept(data_dir).join("instances").join(app));
+    let remove = || fs::remove_dir_all(archive_dir(data_dir).join("instances").join(app));
     // The agent may be putting the records of the last instances there at this moment.
-    let is_overtaken = |removed: &io::Result<()>| {
+    let lost_race = |removed: &io::Result<()>| {
         removed.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::DirectoryNotEmpty)
     };
-    match (0..ATTEMPTS)
-        .map(|_| remove())
-        .find(|removed| !is_overtaken(removed))
-        .unwrap_or_else(remove)
+    match (0..ATTEMPTS).map(|_| remove()).find(|removed| !lost_race(removed)).unwrap_or_else(remove)
     {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
@@ -87,19 +84,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_outlive_their_instance_until_the_app_is_down() {
+    fn keeps_records_until_app_is_down() {
         let dir = tempfile::tempdir().unwrap();
         let directory = InstanceDirectory::new(dir.path(), "shop", "pay-next-0-12");
         directory.create().unwrap();
         for name in RECORDS {
             fs::write(directory.path().join(name), name).unwrap();
         }
-        retire(&directory).unwrap();
+        archive_and_remove(&directory).unwrap();
         assert!(!directory.path().exists());
-        let last = InstanceDirectory::new(&kept(dir.path()), "shop", "pay-next");
+        let last = InstanceDirectory::new(&archive_dir(dir.path()), "shop", "pay-next");
         assert!(RECORDS.iter().all(|name| last.path().join(name).exists()));
-        forget(dir.path(), "shop").unwrap();
-        forget(dir.path(), "shop").unwrap();
+        remove_start_records(dir.path(), "shop").unwrap();
+        remove_start_records(dir.path(), "shop").unwrap();
         assert!(!last.path().exists());
     }
 }
