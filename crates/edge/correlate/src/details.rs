@@ -16,7 +16,7 @@ const FIELDS_MAX: usize = 8;
 const SLOW_US: u64 = 1_000_000;
 
 /// Fields that every line of a logger has, or that say what the line's place in the trace says already.
-const USUAL: [&str; 16] = [
+const BOILERPLATE_FIELDS: [&str; 16] = [
     "@timestamp",
     "hostname",
     "pid",
@@ -34,10 +34,10 @@ const USUAL: [&str; 16] = [
     "v",
     "log.record.uid",
 ];
-const USUAL_PREFIXES: [&str; 3] = ["code.", "exception.", "otel"];
+const BOILERPLATE_PREFIXES: [&str; 3] = ["code.", "exception.", "otel"];
 
 /// What the frames of libraries and runtimes have in them.
-const FOREIGN: [&str; 7] = [
+const LIBRARY_MARKERS: [&str; 7] = [
     "/site-packages/",
     "/dist-packages/",
     "/lib/python",
@@ -53,8 +53,8 @@ type Attributes = Map<String, Value>;
 #[must_use]
 pub fn title(span: &Span) -> String {
     if span.is_error {
-        let why = failure(span).map_or_else(String::new, |why| format!(": {why}"));
-        return format!("{} failed{why}", span.name);
+        let reason = failure(span).map_or_else(String::new, |reason| format!(": {reason}"));
+        return format!("{} failed{reason}", span.name);
     }
     let title = match subject(span) {
         // Statements are named by their first word.
@@ -71,33 +71,37 @@ pub fn title(span: &Span) -> String {
 /// What a span worked on, unless its name says so: a statement, a URL or a path.
 #[must_use]
 pub fn subject(span: &Span) -> Option<String> {
-    let said = |names: &[&str]| first(&span.attributes, names);
+    let attribute = |names: &[&str]| first_attribute(&span.attributes, names);
     let subject = match &*span.kind {
         "server" if !span.is_error && span.duration_us < SLOW_US => None,
-        "server" => said(&["url.path", "http.target"]),
-        _ => said(&["db.query.text", "db.statement", "url.full", "http.url"]),
+        "server" => attribute(&["url.path", "http.target"]),
+        _ => attribute(&["db.query.text", "db.statement", "url.full", "http.url"]),
     };
-    subject.filter(|subject| !span.name.ends_with(subject)).map(|text| brief(&text, SUBJECT_MAX))
+    subject.filter(|subject| !span.name.ends_with(subject)).map(|text| one_line(&text, SUBJECT_MAX))
 }
 
 /// The status of its answer by HTTP.
 #[must_use]
 pub fn status(span: &Span) -> Option<u16> {
-    first(&span.attributes, &["http.response.status_code", "http.status_code"])?.parse().ok()
+    first_attribute(&span.attributes, &["http.response.status_code", "http.status_code"])?
+        .parse()
+        .ok()
 }
 
 /// Why a span failed, as far as it says.
 #[must_use]
 pub fn failure(span: &Span) -> Option<String> {
-    let said = Some(span.status_message.clone()).filter(|message| !message.is_empty());
-    said.or_else(|| status(span).map(|status| status.to_string()))
-        .or_else(|| first(&span.attributes, &["error.type"]))
+    let status_message = Some(span.status_message.clone()).filter(|message| !message.is_empty());
+    status_message
+        .or_else(|| status(span).map(|status| status.to_string()))
+        .or_else(|| first_attribute(&span.attributes, &["error.type"]))
 }
 
 /// The kind and message of an exception, if the attributes tell of one.
 #[must_use]
-pub fn thrown(attributes: &Attributes) -> Option<String> {
-    let parts = ["exception.type", "exception.message"].map(|name| first(attributes, &[name]));
+pub fn exception_summary(attributes: &Attributes) -> Option<String> {
+    let parts =
+        ["exception.type", "exception.message"].map(|name| first_attribute(attributes, &[name]));
     let parts: Vec<String> = parts.into_iter().flatten().collect();
     (!parts.is_empty()).then(|| parts.join(": "))
 }
@@ -108,37 +112,39 @@ pub(crate) fn frame(attributes: &Attributes) -> Option<String> {
     // Python writes the innermost last, the others first.
     let python = lines.clone().rev().filter(|line| line.starts_with("File \""));
     let mut frames = python.chain(lines.filter(|line| line.starts_with("at ")));
-    let own = frames.clone().find(|line| !FOREIGN.iter().any(|part| line.contains(part)));
-    own.or_else(|| frames.next()).map(|line| brief(line, SUBJECT_MAX))
+    let app_frame =
+        frames.clone().find(|line| !LIBRARY_MARKERS.iter().any(|part| line.contains(part)));
+    app_frame.or_else(|| frames.next()).map(|line| one_line(line, SUBJECT_MAX))
 }
 
 /// What tells an exception from others. Logs and spans word its kind and message differently.
-pub(crate) fn identity(attributes: &Attributes) -> Option<String> {
-    frame(attributes).or_else(|| thrown(attributes))
+pub(crate) fn exception_key(attributes: &Attributes) -> Option<String> {
+    frame(attributes).or_else(|| exception_summary(attributes))
 }
 
 /// The fields of a log line that say something, each behind a space.
 #[must_use]
 pub fn fields<'a>(all: impl IntoIterator<Item = (&'a String, &'a Value)>) -> String {
-    let is_usual = |name: &str| {
-        USUAL.contains(&name) || USUAL_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+    let is_boilerplate = |name: &str| {
+        BOILERPLATE_FIELDS.contains(&name)
+            || BOILERPLATE_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
     };
-    let telling = all.into_iter().filter(|(name, _)| !is_usual(name)).take(FIELDS_MAX);
+    let informative = all.into_iter().filter(|(name, _)| !is_boilerplate(name)).take(FIELDS_MAX);
     let field = |(name, value): (&String, &Value)| {
-        format!(" {name}={}", brief(&value.to_string(), VALUE_MAX))
+        format!(" {name}={}", one_line(&value.to_string(), VALUE_MAX))
     };
-    telling.map(field).collect()
+    informative.map(field).collect()
 }
 
 /// The first of these attributes that says anything.
 #[must_use]
-pub fn first(attributes: &Attributes, names: &[&str]) -> Option<String> {
+pub fn first_attribute(attributes: &Attributes, names: &[&str]) -> Option<String> {
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     names.iter().filter_map(|name| attributes.get(*name)).map(text).find(|text| !text.is_empty())
 }
 
 /// In one line of at most so many characters.
-fn brief(text: &str, max: usize) -> String {
+fn one_line(text: &str, max: usize) -> String {
     let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
     synod_text::truncate(&line, max)
 }
@@ -148,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_innermost_frame_of_the_program_itself_is_found() {
+    fn finds_innermost_application_frame() {
         let check = |stack: &str, expect: Option<&str>| {
             let attributes = Map::from_iter([("exception.stacktrace".to_owned(), stack.into())]);
             assert_eq!(frame(&attributes).as_deref(), expect);

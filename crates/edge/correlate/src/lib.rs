@@ -4,14 +4,14 @@
 //! show them as one, and this crate has what they share. It draws nothing.
 
 pub mod details;
+mod line_search;
 mod printable;
-mod printed;
 mod records;
-mod said;
+mod span_message;
 mod tree;
 
-pub use printable::{plain, printable};
-pub use printed::{between, names, printed};
-pub use records::{APART_MAX_US, as_line, as_lines, drop_printed, is_printed_as, severity};
-pub use said::{Said, said_in};
-pub use tree::Tree;
+pub use line_search::{lines_between, mentions, trace_lines};
+pub use printable::{plain_text, printable};
+pub use records::{DUPLICATE_WINDOW_US, as_line, as_lines, drop_printed, is_printed_as, severity};
+pub use span_message::{SpanMessage, messages_by_span};
+pub use tree::SpanTree;

@@ -5,39 +5,39 @@
 /// read, is shown escaped.
 #[must_use]
 pub fn printable(line: &str, colored: bool) -> String {
-    let mut shown = String::with_capacity(line.len());
+    let mut output = String::with_capacity(line.len());
     let mut rest = line;
     while let Some(character) = rest.chars().next() {
         let length = sgr_len(rest).unwrap_or(character.len_utf8());
         let (part, after) = rest.split_at(length);
         match character {
             '\x1b' if length > 1 && !colored => {}
-            '\x1b' if length > 1 => shown.push_str(part),
-            '\t' => shown.push('\t'),
+            '\x1b' if length > 1 => output.push_str(part),
+            '\t' => output.push('\t'),
             '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => {
-                shown.extend(character.escape_unicode());
+                output.extend(character.escape_unicode());
             }
-            _ if character.is_control() => shown.extend(character.escape_default()),
-            _ => shown.push(character),
+            _ if character.is_control() => output.extend(character.escape_default()),
+            _ => output.push(character),
         }
         rest = after;
     }
-    if shown.contains('\x1b') && !shown.ends_with(RESET) {
-        shown.push_str(RESET);
+    if output.contains('\x1b') && !output.ends_with(RESET) {
+        output.push_str(RESET);
     }
-    shown
+    output
 }
 
 /// The line for a page: without the sequences that steer a terminal, and printable.
 #[must_use]
-pub fn plain(line: &str) -> String {
+pub fn plain_text(line: &str) -> String {
     let mut parts = line.split('\x1b');
     let mut text = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         let after = match part.as_bytes().first() {
             Some(b'[') => part[1..]
-                .trim_start_matches(|one| matches!(one, ' '..='?'))
-                .strip_prefix(|one| matches!(one, '@'..='~')),
+                .trim_start_matches(|c| matches!(c, ' '..='?'))
+                .strip_prefix(|c| matches!(c, '@'..='~')),
             // A title or a link, up to a bell or to the next sequence.
             Some(b']') => Some(part.split_once('\x07').map_or("", |(_, after)| after)),
             Some(b'(' | b')') => part.get(2..),
@@ -63,13 +63,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_gets_the_text_between_sequences() {
+    fn plain_text_strips_escape_sequences() {
         let line = "\x1b[01;31m\x1b[Kgrep\x1b[m \x1b(B\x1b[?25l\x1b]8;;http://a\x1b\\link\x1b]8;;\x07 \x1bx";
-        assert_eq!(plain(line), "grep link \\u{1b}x");
+        assert_eq!(plain_text(line), "grep link \\u{1b}x");
     }
 
     #[test]
-    fn only_colours_reach_the_terminal() {
+    fn printable_keeps_only_colors() {
         assert_eq!(printable("a\x1b[1;31mb\tc", true), "a\x1b[1;31mb\tc\x1b[0m");
         assert_eq!(printable("a\x1b[1;31mb\x1b[0m", false), "ab");
         for colored in [false, true] {

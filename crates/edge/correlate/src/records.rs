@@ -7,21 +7,22 @@ use synod_telemetry::Log;
 use crate::{details, printable};
 
 /// A record and the line that was printed of it are at most so far apart, in microseconds.
-pub const APART_MAX_US: u64 = 2_000_000;
+pub const DUPLICATE_WINDOW_US: u64 = 2_000_000;
 
 /// Removes the record that was printed as this line, if there is one. The oldest record is the first.
 pub fn drop_printed(logs: &mut Vec<Log>, line: &LogLine) {
-    let from = logs.partition_point(|log| log.at_us.saturating_add(APART_MAX_US) < line.at_us);
-    let is_near = |log: &&Log| log.at_us <= line.at_us + APART_MAX_US;
+    let from =
+        logs.partition_point(|log| log.at_us.saturating_add(DUPLICATE_WINDOW_US) < line.at_us);
+    let is_near = |log: &&Log| log.at_us <= line.at_us + DUPLICATE_WINDOW_US;
     // `INFO order paid` has the records `order` and `order paid` in it, and is the longer one.
-    let mut same: Option<(usize, usize)> = None;
-    for (place, log) in logs[from..].iter().take_while(is_near).enumerate() {
-        if same.is_none_or(|(_, len)| len < log.text.len()) && is_printed_as(log, line) {
-            same = Some((place, log.text.len()));
+    let mut best: Option<(usize, usize)> = None;
+    for (index, log) in logs[from..].iter().take_while(is_near).enumerate() {
+        if best.is_none_or(|(_, len)| len < log.text.len()) && is_printed_as(log, line) {
+            best = Some((index, log.text.len()));
         }
     }
-    if let Some((place, _)) = same {
-        logs.remove(from + place);
+    if let Some((index, _)) = best {
+        logs.remove(from + index);
     }
 }
 
@@ -39,33 +40,34 @@ fn has_words(text: &str, words: &str) -> bool {
     if text.contains('\x1b') || words.contains('\x1b') {
         return has_words(&printable(text, false), &printable(words, false));
     }
-    let is_letter = |one: char| one.is_alphanumeric() || one == '_';
+    let is_letter = |c: char| c.is_alphanumeric() || c == '_';
     let is_joined =
         |left: &str, right: &str| left.ends_with(is_letter) && right.starts_with(is_letter);
     !words.is_empty()
-        && text.match_indices(words).any(|(at, _)| {
-            !is_joined(&text[..at], words) && !is_joined(words, &text[at + words.len()..])
+        && text.match_indices(words).any(|(index, _)| {
+            !is_joined(&text[..index], words) && !is_joined(words, &text[index + words.len()..])
         })
 }
 
 /// A record as a logger would have printed it, with its further lines and an exception's stack below.
 #[must_use]
 pub fn as_lines(log: &Log) -> Vec<LogLine> {
-    let thrown = details::thrown(&log.attributes).map(|thrown| format!(": {thrown}"));
+    let exception =
+        details::exception_summary(&log.attributes).map(|exception| format!(": {exception}"));
     let fields = details::fields(&log.attributes);
     let first = split(&log.text).next().unwrap_or_default();
     // An exception's message may have several lines too.
-    let said = format!("{first}{}", thrown.unwrap_or_default());
-    let mut said = split(&said);
-    let head = as_line(log, format!("{}{fields}", said.next().unwrap_or_default()));
+    let message = format!("{first}{}", exception.unwrap_or_default());
+    let mut message = split(&message);
+    let head = as_line(log, format!("{}{fields}", message.next().unwrap_or_default()));
     let stack = log.attributes.get("exception.stacktrace").and_then(Value::as_str);
-    let below = |text: &str| LogLine {
+    let continuation = |text: &str| LogLine {
         level: None,
         fields: Default::default(),
         ..as_line(log, text.to_owned())
     };
-    let rest = said.chain(split(&log.text).skip(1)).chain(split(stack.unwrap_or_default()));
-    std::iter::once(head).chain(rest.map(below)).collect()
+    let rest = message.chain(split(&log.text).skip(1)).chain(split(stack.unwrap_or_default()));
+    std::iter::once(head).chain(rest.map(continuation)).collect()
 }
 
 /// The lines of a text. A carriage return ends one too: what stands before it in a line is not shown.
@@ -122,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_found_anywhere_in_a_line_as_whole_words() {
+    fn matches_record_at_word_boundaries() {
         for (text, printed, expect) in [
             ("order paid", "INFO order paid", true),
             ("order paid", "level=info msg=\"order paid\" order=7", true),
@@ -141,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_of_several_lines_is_shown_as_those() {
+    fn splits_multiline_record() {
         let lines = as_lines(&record("bad answer\r\nHTTP/1.1 502\n\none\rtwo\r\n"));
         let texts: Vec<_> = lines.iter().map(|line| &*line.text).collect();
         assert_eq!(texts, ["bad answer", "HTTP/1.1 502", "", "one", "two"]);

@@ -7,51 +7,51 @@ use std::ops::Range;
 use synod_telemetry::{Span, SpanId};
 
 /// Spans by their places in a trace.
-pub struct Tree<'a> {
+pub struct SpanTree<'a> {
     spans: &'a [Span],
-    parts: Vec<Vec<usize>>,
-    tops: Vec<usize>,
+    children: Vec<Vec<usize>>,
+    roots: Vec<usize>,
 }
 
-impl<'a> Tree<'a> {
+impl<'a> SpanTree<'a> {
     /// The tree of spans that stand in the order in which they began.
     #[must_use]
     pub fn new(spans: &'a [Span]) -> Self {
         let by_id: HashMap<SpanId, usize> =
-            spans.iter().enumerate().map(|(number, span)| (span.span_id, number)).collect();
-        let mut parts: Vec<Vec<usize>> = vec![Vec::new(); spans.len()];
-        let mut tops = Vec::new();
-        for (number, span) in spans.iter().enumerate() {
+            spans.iter().enumerate().map(|(index, span)| (span.span_id, index)).collect();
+        let mut children: Vec<Vec<usize>> = vec![Vec::new(); spans.len()];
+        let mut roots = Vec::new();
+        for (index, span) in spans.iter().enumerate() {
             match span.parent_id.and_then(|parent| by_id.get(&parent)) {
-                Some(parent) if *parent != number => parts[*parent].push(number),
-                _ => tops.push(number),
+                Some(parent) if *parent != index => children[*parent].push(index),
+                _ => roots.push(index),
             }
         }
         // A root comes before those whose parents are missing.
-        tops.sort_by_key(|top| spans[*top].parent_id.is_some());
-        Self { spans, parts, tops }
+        roots.sort_by_key(|root| spans[*root].parent_id.is_some());
+        Self { spans, children, roots }
     }
 
     /// The spans whose parent this one is.
     #[must_use]
-    pub fn parts(&self, number: usize) -> &[usize] {
-        &self.parts[number]
+    pub fn children(&self, index: usize) -> &[usize] {
+        &self.children[index]
     }
 
     /// The depth and place of each span, each behind its parent.
     #[must_use]
-    pub fn in_order(&self) -> Vec<(usize, usize)> {
-        let mut is_there = vec![false; self.spans.len()];
+    pub fn preorder(&self) -> Vec<(usize, usize)> {
+        let mut visited = vec![false; self.spans.len()];
         let mut order = Vec::with_capacity(self.spans.len());
         // Those of a circle are reached from none of the others.
-        for top in self.tops.iter().copied().chain(0..self.spans.len()) {
-            let mut next = vec![(0, top)];
-            while let Some((depth, number)) = next.pop() {
-                if std::mem::replace(&mut is_there[number], true) {
+        for root in self.roots.iter().copied().chain(0..self.spans.len()) {
+            let mut stack = vec![(0, root)];
+            while let Some((depth, index)) = stack.pop() {
+                if std::mem::replace(&mut visited[index], true) {
                     continue;
                 }
-                order.push((depth, number));
-                next.extend(self.parts[number].iter().rev().map(|part| (depth + 1, *part)));
+                order.push((depth, index));
+                stack.extend(self.children[index].iter().rev().map(|child| (depth + 1, *child)));
             }
         }
         order
@@ -62,32 +62,32 @@ impl<'a> Tree<'a> {
     /// The path goes back from the end of the longest top span, always into the part that ended last.
     #[must_use]
     pub fn critical_path(&self) -> Vec<Vec<Range<u64>>> {
-        let mut own = vec![Vec::new(); self.spans.len()];
-        let top = self.tops.iter().copied().max_by_key(|top| self.spans[*top].duration_us);
-        let mut next: Vec<_> = top
-            .map(|top| (top, self.spans[top].start_us..self.spans[top].end_us()))
+        let mut segments = vec![Vec::new(); self.spans.len()];
+        let root = self.roots.iter().copied().max_by_key(|root| self.spans[*root].duration_us);
+        let mut stack: Vec<_> = root
+            .map(|root| (root, self.spans[root].start_us..self.spans[root].end_us()))
             .into_iter()
             .collect();
-        while let Some((number, time)) = next.pop() {
-            let mut parts = self.parts[number].clone();
-            parts.sort_by_key(|part| Reverse(self.spans[*part].end_us()));
+        while let Some((index, time)) = stack.pop() {
+            let mut children = self.children[index].clone();
+            children.sort_by_key(|child| Reverse(self.spans[*child].end_us()));
             let mut until_us = time.end;
-            for part in parts {
-                let span = &self.spans[part];
+            for child in children {
+                let span = &self.spans[child];
                 // Only the first may have outlasted its parent; any other ran beside a part that is on the path.
-                let is_beside = span.end_us() > until_us && until_us < time.end;
+                let is_concurrent = span.end_us() > until_us && until_us < time.end;
                 let within = span.start_us.max(time.start)..span.end_us().min(until_us);
-                if is_beside || within.is_empty() {
+                if is_concurrent || within.is_empty() {
                     continue;
                 }
-                own[number].push(within.end..until_us);
+                segments[index].push(within.end..until_us);
                 until_us = within.start;
-                next.push((part, within));
+                stack.push((child, within));
             }
-            own[number].push(time.start..until_us);
-            own[number].retain(|time| !time.is_empty());
+            segments[index].push(time.start..until_us);
+            segments[index].retain(|time| !time.is_empty());
         }
-        own
+        segments
     }
 }
 
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn the_critical_path_leaves_out_what_ran_beside_it() {
+    fn critical_path_skips_concurrent_spans() {
         let spans = [
             span(1, 0, 0..100),
             span(2, 1, 10..30),
@@ -115,19 +115,19 @@ mod tests {
             span(4, 1, 45..60),
             span(5, 3, 50..120),
         ];
-        let path = Tree::new(&spans).critical_path();
+        let path = SpanTree::new(&spans).critical_path();
         let path: Vec<Vec<_>> = path
             .iter()
-            .map(|own| own.iter().map(|time| (time.start, time.end)).collect())
+            .map(|segments| segments.iter().map(|time| (time.start, time.end)).collect())
             .collect();
         let root = vec![(90, 100), (30, 40), (0, 10)];
         assert_eq!(path, [root, vec![(10, 30)], vec![(40, 50)], vec![], vec![(50, 90)]]);
     }
 
     #[test]
-    fn spans_in_a_circle_have_an_order_and_no_path() {
+    fn cycle_has_order_but_no_critical_path() {
         let spans = [span(1, 2, 0..10), span(2, 1, 0..10)];
-        assert_eq!(Tree::new(&spans).in_order(), [(0, 0), (1, 1)]);
-        assert!(Tree::new(&spans).critical_path().iter().all(Vec::is_empty));
+        assert_eq!(SpanTree::new(&spans).preorder(), [(0, 0), (1, 1)]);
+        assert!(SpanTree::new(&spans).critical_path().iter().all(Vec::is_empty));
     }
 }

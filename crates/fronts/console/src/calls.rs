@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use synod_correlate::{Tree, details};
+use synod_correlate::{SpanTree, details};
 use synod_spec::{App, Kind, Listener, SagaAction};
 use synod_telemetry::{Span, Status, Trace, TraceQuery};
 
@@ -183,7 +183,7 @@ fn listeners(app: &App) -> impl Iterator<Item = (Party, &Listener)> {
 
 impl Sample {
     fn add(&mut self, app: &App, addresses: &HashMap<String, String>, trace: &Trace) {
-        let tree = Tree::new(&trace.spans);
+        let tree = SpanTree::new(&trace.spans);
         let by_id: HashMap<_, _> = trace.spans.iter().map(|span| (span.span_id, span)).collect();
         let trace_us = trace.spans[0].start_us;
         let own = trace.spans.iter().filter(|span| span.app == app.name);
@@ -204,7 +204,7 @@ impl Sample {
                 let seen = self.incoming.entry(span.service.clone()).or_default().entry(from);
                 seen.or_default().add(span, trace_us);
             }
-            let is_unanswered = span.kind == "client" && tree.parts(number).is_empty();
+            let is_unanswered = span.kind == "client" && tree.children(number).is_empty();
             if let Some(to) = server(span, addresses).filter(|_| is_unanswered) {
                 let seen = self.outgoing.entry(span.service.clone()).or_default().entry(to);
                 seen.or_default().add(span, trace_us);
@@ -215,7 +215,7 @@ impl Sample {
 
 /// Whether a server's span is the one that a program made of the request for which the gateway made `parent`.
 fn is_same_request(parent: &Span, span: &Span) -> bool {
-    let path = |span: &Span| details::first(&span.attributes, &["url.path"]);
+    let path = |span: &Span| details::first_attribute(&span.attributes, &["url.path"]);
     (&parent.app, &parent.service, &*parent.kind) == (&span.app, &span.service, "server")
         && path(span).is_none_or(|own| Some(own) == path(parent))
 }
@@ -231,7 +231,7 @@ fn caller(app: &App, span: &Span, parent: Option<&Span>) -> Option<Party> {
             false => Party::Outside(format!("{}/{}", parent.app, parent.service)),
         });
     }
-    let path = details::first(&span.attributes, &["url.path"]).unwrap_or_default();
+    let path = details::first_attribute(&span.attributes, &["url.path"]).unwrap_or_default();
     let is_there =
         |to: &Listener| to.service == span.service && to.path.split('?').next() == Some(&path);
     let ours =
@@ -241,7 +241,7 @@ fn caller(app: &App, span: &Span, parent: Option<&Span>) -> Option<Party> {
 
 /// Whom a client's span asks.
 fn server(span: &Span, addresses: &HashMap<String, String>) -> Option<Party> {
-    let said = |names: &[&str]| details::first(&span.attributes, names);
+    let said = |names: &[&str]| details::first_attribute(&span.attributes, names);
     let of_url =
         || Some(said(&["url.full", "http.url"])?.split('/').nth(2)?.rsplit('@').next()?.to_owned());
     let named = said(&["server.address", "net.peer.name"]).map(|host| {

@@ -14,7 +14,7 @@ use axum::extract::{Request, State};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use http::header;
-use synod_correlate::{as_lines, details, drop_printed, plain, severity};
+use synod_correlate::{as_lines, details, drop_printed, plain_text, severity};
 use synod_logs::{Level, LogFilter, LogLine, LogLines, LogQuery, trace_id};
 use synod_sys::clock::now_us;
 use synod_task::TaskKind;
@@ -92,7 +92,7 @@ pub(crate) async fn stream(
         tokio::select! {
             () = to.closed() => {}
             ended = feed.run() => if let Err(trouble) = ended {
-                feed.send("trouble", plain(&trouble.text.0)).await;
+                feed.send("trouble", plain_text(&trouble.text.0)).await;
             }
         }
     });
@@ -115,7 +115,7 @@ pub(crate) async fn download(
         while part.len() < 1 << 16
             && let Some(line) = lines.next().await?
         {
-            let text = plain(line.printed.as_ref().unwrap_or(&line.text));
+            let text = plain_text(line.printed.as_ref().unwrap_or(&line.text));
             let _ = writeln!(
                 part,
                 "{} {}/{} {text}",
@@ -345,5 +345,5 @@ fn field(text: &str) -> std::borrow::Cow<'_, str> {
     if text.len() <= TEXT_MAX && text.bytes().all(|byte| (b' '..=b'~').contains(&byte)) {
         return text.into();
     }
-    plain(&truncate(text, TEXT_MAX)).replace('\t', "    ").into()
+    plain_text(&truncate(text, TEXT_MAX)).replace('\t', "    ").into()
 }

@@ -65,7 +65,7 @@ pub(crate) async fn show(
         );
         return Err(Problem::new(ProblemKind::TraceNotFound, detail));
     };
-    let printed = synod_correlate::printed(api.logs(), &trace).await.map_err(|error| {
+    let printed = synod_correlate::trace_lines(api.logs(), &trace).await.map_err(|error| {
         Problem::new(ProblemKind::Internal, format!("the logs cannot be read: {error}"))
     })?;
     Ok(TelemetryJson(TelemetryResult { data: TraceDetails { trace, logs, printed }, kept }))

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use synod_api::LogRecordParams;
 use synod_client::Client;
-use synod_correlate::{APART_MAX_US, as_line, drop_printed, severity};
+use synod_correlate::{DUPLICATE_WINDOW_US, as_line, drop_printed, severity};
 use synod_logs::{LogQuery, LogReader};
 use synod_telemetry::Log;
 
@@ -108,10 +108,11 @@ impl Records {
     /// Leaves out those that the query finds among the printed lines, too.
     async fn unprinted(&self, mut logs: Vec<Log>) -> std::io::Result<Vec<Log>> {
         let Some(first) = logs.first() else { return Ok(logs) };
-        let since_ms = Some(first.at_us.saturating_sub(APART_MAX_US) / 1000);
+        let since_ms = Some(first.at_us.saturating_sub(DUPLICATE_WINDOW_US) / 1000);
         let query = LogQuery { since_ms, tail: None, follow: false, ..self.query.clone() };
         let mut lines = self.reader.query(query)?;
-        while let Some(until_us) = logs.last().map(|log| log.at_us.saturating_add(APART_MAX_US))
+        while let Some(until_us) =
+            logs.last().map(|log| log.at_us.saturating_add(DUPLICATE_WINDOW_US))
             && let Some(line) = lines.next().await?
             && line.at_us <= until_us
         {

@@ -5,7 +5,7 @@ use anyhow::{Context, Result};
 use serde::Deserialize;
 use serde_json::Value;
 use synod_api::TraceDetails;
-use synod_correlate::{Tree, details, printable, said_in};
+use synod_correlate::{SpanTree, details, messages_by_span, printable};
 use synod_logs::Level;
 use synod_telemetry::{Span, Trace};
 use synod_term::{Cell, Table, Terminal, Tone, moment_us};
@@ -41,9 +41,9 @@ fn render(details: TraceDetails, terminal: &Terminal, width: usize) -> Vec<Strin
     if is_cut {
         head += "; it has more spans than are shown";
     }
-    let mut said_in = said_in(&spans, logs, printed);
+    let mut said_in = messages_by_span(&spans, logs, printed);
     let mut table = Table::new(["AT", "TOOK", "", "SERVICE", "SPAN"]);
-    for (depth, number) in Tree::new(&spans).in_order() {
+    for (depth, number) in SpanTree::new(&spans).preorder() {
         let span = &spans[number];
         let indent = "  ".repeat(depth.min(DEPTH_MAX));
         let at = |at_us: u64| took(at_us.saturating_sub(start_us));

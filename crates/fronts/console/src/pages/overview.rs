@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use askama::Template;
-use synod_correlate::plain;
+use synod_correlate::plain_text;
 use synod_diagnosis::{Cause, Reason};
 use synod_logs::trace_id;
 
@@ -114,7 +114,7 @@ impl Problem {
         let of_app = frame.link("/").with("app", app);
         let service = cause.service.as_deref();
         let step = |Reason { text, at_ms, command }| Step {
-            text: plain(&text),
+            text: plain_text(&text),
             at: at_ms.map(At::ms),
             more: command.and_then(|command: String| page_of(&command, of_app.clone())),
         };
@@ -135,10 +135,10 @@ impl Problem {
             }
         }
         Self {
-            wrong: plain(&cause.problem),
+            wrong: plain_text(&cause.problem),
             link,
             why,
-            remedy: Prose(plain(&cause.remedy)),
+            remedy: Prose(plain_text(&cause.remedy)),
             change: own.and_then(|service| last_change(heads, service, frame.window.until_us)),
         }
     }

@@ -3,7 +3,7 @@
 use askama::Template;
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use synod_correlate::{between, details, names, plain};
+use synod_correlate::{details, lines_between, mentions, plain_text};
 use synod_logs::LogQuery;
 use synod_sagas::{SagaError, SagaFilter};
 use synod_sys::clock::now_us;
@@ -116,11 +116,11 @@ async fn printed(
     let until_us = step.end_ms() * 1000 + SECOND_US / 10;
     let time = (begun_ms * 1000).max(until_us.saturating_sub(MINUTE_US))..=until_us;
     let query = LogQuery { services: vec![service.to_owned()], ..LogQuery::new(&*frame.app) };
-    let lines = between(&console.logs, query, time, &|line| names(line, &saga.id)).await?;
+    let lines = lines_between(&console.logs, query, time, &|line| mentions(line, &saga.id)).await?;
     let last = lines[lines.len().saturating_sub(LINES_MAX)..].iter();
     let text =
         |line: &synod_logs::LogLine| format!("{}{}", line.text, details::fields(&line.fields));
-    Ok(last.map(|line| (At(line.at_us), plain(&truncate(&text(line), 400)))).collect())
+    Ok(last.map(|line| (At(line.at_us), plain_text(&truncate(&text(line), 400)))).collect())
 }
 
 impl Sagas {

@@ -6,7 +6,8 @@ use std::ops::Range;
 use askama::Template;
 use serde_json::{Map, Value};
 use synod_correlate::{
-    Said, Tree, as_lines, between, details, drop_printed, names, plain, printed, said_in,
+    SpanMessage, SpanTree, as_lines, details, drop_printed, line_search, lines_between, mentions,
+    messages_by_span, plain_text,
 };
 use synod_diagnosis::SLOW_MS;
 use synod_logs::{Level, LogLine, LogQuery};
@@ -65,7 +66,7 @@ struct Row<'a> {
     critical: Vec<(f32, f32)>,
     /// Of one with parts: what is folded after a click, and whether it is folded now.
     fold: Option<(String, bool)>,
-    said: Vec<Said>,
+    said: Vec<SpanMessage>,
 }
 
 /// Names and values.
@@ -100,8 +101,8 @@ pub(super) async fn show(console: Console, mut frame: Frame) -> Page {
     let spans = &trace.spans;
     let time = spans[0].start_us..spans.iter().map(Span::end_us).max().unwrap_or_default();
     frame.is_live = now_us() < time.end.saturating_add(LATE_US);
-    let tree = Tree::new(spans);
-    let order = tree.in_order();
+    let tree = SpanTree::new(spans);
+    let order = tree.preorder();
     // A failure begins where it lies deepest.
     let deepest = order
         .iter()
@@ -128,7 +129,7 @@ pub(super) async fn show(console: Console, mut frame: Frame) -> Page {
             problems.push(Problem::new(cause, &frame, &[]));
         }
     }
-    let printed = printed(&console.logs, &trace).await?;
+    let printed = trace_lines(&console.logs, &trace).await?;
     // Where no line names the trace, those of the service tell most.
     let (name, value) = if logs.is_empty() && printed.is_empty() {
         ("service", chosen.service.clone())
@@ -136,7 +137,7 @@ pub(super) async fn show(console: Console, mut frame: Frame) -> Page {
         ("trace", id.to_string())
     };
     let lines = frame.link("/logs").with(name, value).with("since", time.start / 1000);
-    let said = said_in(spans, logs, printed);
+    let said = messages_by_span(spans, logs, printed);
     let nearby = nearby(&console, &frame, chosen, id).await?;
     render(&Waterfall {
         rows: rows(spans, &tree, &order, said, &time, frame.text("fold")),
@@ -156,9 +157,9 @@ pub(super) async fn show(console: Console, mut frame: Frame) -> Page {
 
 fn rows<'a>(
     spans: &'a [Span],
-    tree: &Tree<'_>,
+    tree: &SpanTree<'_>,
     order: &[(usize, usize)],
-    mut said: HashMap<usize, Vec<Said>>,
+    mut said: HashMap<usize, Vec<SpanMessage>>,
     time: &Range<u64>,
     folded: &str,
 ) -> Vec<Row<'a>> {
@@ -175,7 +176,7 @@ fn rows<'a>(
             continue;
         }
         let span = &spans[number];
-        let fold = (!tree.parts(number).is_empty()).then(|| {
+        let fold = (!tree.children(number).is_empty()).then(|| {
             let (id, mut after) = (span.span_id.to_string(), folded.clone());
             let is_folded = after.remove(&*id) || !after.insert(&id);
             (Vec::from_iter(after).join("."), is_folded)
@@ -183,7 +184,7 @@ fn rows<'a>(
         hidden_below =
             if fold.as_ref().is_some_and(|(_, is_folded)| *is_folded) { depth } else { usize::MAX };
         let mut said = said.remove(&number).unwrap_or_default();
-        said.iter_mut().for_each(|said| said.text = plain(&truncate(&said.text, 400)));
+        said.iter_mut().for_each(|said| said.text = plain_text(&truncate(&said.text, 400)));
         rows.push(Row {
             span,
             depth: depth.min(16),
@@ -215,7 +216,7 @@ async fn nearby(
         LogQuery { services: vec![span.service.clone()], instance, ..LogQuery::new(&*span.app) };
     let (id, time) = (id.to_string(), span.start_us..=span.end_us().saturating_add(SECOND_US / 20));
     let is_unnamed = |line: &LogLine| {
-        !names(line, &id)
+        !mentions(line, &id)
             && !line.fields.keys().any(|name| name.to_ascii_lowercase().starts_with("trace"))
     };
     let records = RecordQuery {
@@ -227,13 +228,16 @@ async fn nearby(
     };
     let mut records = console.ask(move |telemetry| telemetry.logs(&records)).await?.logs;
     records.retain(|log| log.trace_id.is_none());
-    let mut lines = between(&console.logs, query, time, &is_unnamed).await?;
+    let mut lines = lines_between(&console.logs, query, time, &is_unnamed).await?;
     lines.iter().for_each(|line| drop_printed(&mut records, line));
     lines.extend(records.iter().filter_map(|log| as_lines(log).into_iter().next()));
     lines.sort_by_key(|line| line.at_us);
     let shown = |line: &LogLine| {
         let tone = if line.told_level() == Some(Level::Error) { "bad" } else { "" };
-        (tone, plain(&truncate(&format!("{}{}", line.text, details::fields(&line.fields)), 400)))
+        (
+            tone,
+            plain_text(&truncate(&format!("{}{}", line.text, details::fields(&line.fields)), 400)),
+        )
     };
     // The end of a stack says what was thrown.
     Ok(lines[lines.len().saturating_sub(NEARBY_MAX)..].iter().map(shown).collect())
@@ -244,7 +248,7 @@ impl Waterfall<'_> {
         self.rows.chunks(ROWS_TOGETHER)
     }
 
-    fn tone(&self, said: &Said) -> &'static str {
+    fn tone(&self, said: &SpanMessage) -> &'static str {
         match said.level {
             Some(Level::Error) => "bad",
             Some(_) => "busy",

@@ -13,19 +13,19 @@ use synod_telemetry::{Span, Trace};
 const LINES_MAX: usize = 1000;
 
 /// What is printed so soon after the end still belongs to a trace.
-const AFTER_US: u64 = 5_000_000;
+const TRACE_GRACE_US: u64 = 5_000_000;
 
 /// In the logs of so many apps.
 const APPS_MAX: usize = 8;
 
 /// How long the lines of an app are looked through.
-const WITHIN: Duration = Duration::from_secs(2);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What the instances of its apps printed with the trace's id while it went on.
 ///
 /// # Errors
 /// When the logs can't be read.
-pub fn printed<'a>(
+pub fn trace_lines<'a>(
     reader: &'a LogReader,
     trace: &'a Trace,
 ) -> BoxFuture<'a, io::Result<Vec<LogLine>>> {
@@ -38,9 +38,11 @@ pub fn printed<'a>(
         // An app's name becomes a path, and what services say is no name.
         let known = reader.services()?;
         for app in apps.into_iter().filter(|app| known.contains_key(*app)).take(APPS_MAX) {
-            let time = start_us..=end_us.saturating_add(AFTER_US);
-            found
-                .extend(between(reader, LogQuery::new(app), time, &|line| names(line, &id)).await?);
+            let time = start_us..=end_us.saturating_add(TRACE_GRACE_US);
+            found.extend(
+                lines_between(reader, LogQuery::new(app), time, &|line| mentions(line, &id))
+                    .await?,
+            );
         }
         found.truncate(LINES_MAX);
         Ok(found)
@@ -51,7 +53,7 @@ pub fn printed<'a>(
 ///
 /// # Errors
 /// When the logs can't be read.
-pub fn between<'a>(
+pub fn lines_between<'a>(
     reader: &'a LogReader,
     query: LogQuery,
     time_us: RangeInclusive<u64>,
@@ -73,7 +75,7 @@ pub fn between<'a>(
             Ok::<_, io::Error>(())
         };
         // What was found by then is worth more than an error.
-        if let Ok(read) = tokio::time::timeout(WITHIN, reading).await {
+        if let Ok(read) = tokio::time::timeout(SEARCH_TIMEOUT, reading).await {
             read?;
         }
         Ok(found)
@@ -82,7 +84,7 @@ pub fn between<'a>(
 
 /// Whether a line has an id in its text or in one of its fields.
 #[must_use]
-pub fn names(line: &LogLine, id: &str) -> bool {
+pub fn mentions(line: &LogLine, id: &str) -> bool {
     line.text.contains(id)
         || line.fields.values().any(|value| value.as_str().is_some_and(|text| text.contains(id)))
 }

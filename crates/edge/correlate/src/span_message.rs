@@ -1,0 +1,115 @@
+//! What was said during a trace, span by span.
+
+use std::collections::{HashMap, HashSet};
+
+use synod_logs::{Level, LogLine};
+use synod_telemetry::view::SpanEvent;
+use synod_telemetry::{Log, Span, SpanId};
+
+use crate::{details, is_printed_as};
+
+/// An event of a span, a record of an SDK, or a printed line.
+#[derive(Clone, Debug)]
+pub struct SpanMessage {
+    /// When, in microseconds since 1970.
+    pub at_us: u64,
+    /// Who said it.
+    pub service: String,
+    /// What, with its fields.
+    pub text: String,
+    /// Set for warnings and errors.
+    pub level: Option<Level>,
+    /// Where an exception was thrown.
+    pub frame: Option<String>,
+    span: Option<SpanId>,
+}
+
+/// What was said in each span, by its place among `spans`, the oldest first.
+#[must_use]
+pub fn messages_by_span(
+    spans: &[Span],
+    logs: Vec<Log>,
+    printed: Vec<LogLine>,
+) -> HashMap<usize, Vec<SpanMessage>> {
+    assign_to_spans(spans, deduplicate(spans, logs, printed))
+}
+
+impl SpanMessage {
+    /// `known` are the exceptions that spans tell of.
+    fn from_record(log: Log, known: &HashSet<String>) -> Self {
+        let (prefix, level) = match log.severity {
+            17.. => ("ERROR ", Some(Level::Error)),
+            13..17 => ("WARN ", Some(Level::Warn)),
+            _ => ("", None),
+        };
+        let is_known =
+            details::exception_key(&log.attributes).is_some_and(|it| known.contains(&it));
+        let exception = details::exception_summary(&log.attributes).filter(|_| !is_known);
+        let frame = exception.as_ref().and_then(|_| details::frame(&log.attributes));
+        let exception = exception.map_or_else(String::new, |exception| format!(": {exception}"));
+        let text = format!("{prefix}{}{exception}{}", log.text, details::fields(&log.attributes));
+        Self { at_us: log.at_us, span: log.span_id, service: log.service, text, level, frame }
+    }
+
+    fn from_line(line: LogLine) -> Self {
+        let (prefix, level) = match line.level {
+            Some(Level::Error) => ("ERROR ", Some(Level::Error)),
+            Some(Level::Warn) => ("WARN ", Some(Level::Warn)),
+            _ => ("", None),
+        };
+        let span = ["span_id", "spanId", "spanid"]
+            .iter()
+            .find_map(|name| line.fields.get(*name)?.as_str()?.parse().ok());
+        Self {
+            at_us: line.at_us,
+            span,
+            service: line.service,
+            text: format!("{prefix}{}{}", line.text, details::fields(&line.fields)),
+            level,
+            frame: None,
+        }
+    }
+
+    fn from_event(service: &str, event: &SpanEvent) -> Self {
+        let is_exception = event.name == "exception";
+        let text = details::exception_summary(&event.attributes)
+            .unwrap_or_else(|| format!("{}{}", event.name, details::fields(&event.attributes)));
+        let frame = details::frame(&event.attributes);
+        let level = is_exception.then_some(Level::Error);
+        Self { at_us: event.at_us, span: None, service: service.to_owned(), text, level, frame }
+    }
+}
+
+/// What was logged and printed. Many loggers do both with each line, and then it is told once.
+fn deduplicate(spans: &[Span], logs: Vec<Log>, mut printed: Vec<LogLine>) -> Vec<SpanMessage> {
+    for log in &logs {
+        if let Some(duplicate) = printed.iter().position(|line| is_printed_as(log, line)) {
+            printed.remove(duplicate);
+        }
+    }
+    let events = spans.iter().flat_map(|span| &span.events);
+    let known = events.filter_map(|event| details::exception_key(&event.attributes)).collect();
+    let logged = logs.into_iter().map(|log| SpanMessage::from_record(log, &known));
+    logged.chain(printed.into_iter().map(SpanMessage::from_line)).collect()
+}
+
+/// A line that names no span belongs to the last one of its service that had
+/// begun, or to the first of all.
+fn assign_to_spans(spans: &[Span], messages: Vec<SpanMessage>) -> HashMap<usize, Vec<SpanMessage>> {
+    let by_id: HashMap<SpanId, usize> =
+        spans.iter().enumerate().map(|(index, span)| (span.span_id, index)).collect();
+    let mut by_span: HashMap<usize, Vec<SpanMessage>> = HashMap::new();
+    for message in messages {
+        let named = message.span.and_then(|span| by_id.get(&span).copied());
+        let is_during =
+            |span: &Span| span.service == message.service && span.start_us <= message.at_us;
+        let index = named.or_else(|| spans.iter().rposition(is_during)).unwrap_or(0);
+        by_span.entry(index).or_default().push(message);
+    }
+    for (index, span) in spans.iter().enumerate().filter(|(_, span)| !span.events.is_empty()) {
+        let events = span.events.iter().map(|event| SpanMessage::from_event(&span.service, event));
+        by_span.entry(index).or_default().extend(events);
+    }
+    by_span.values_mut().for_each(|messages| messages.sort_by_key(|message| message.at_us));
+    by_span
+}
