@@ -12,7 +12,7 @@ use synod_cli_session::manifest_file::{self, Own};
 use synod_cli_session::{Session, log_lines, named, of_apps};
 use synod_client::Client;
 use synod_daemon::launch::{self, GLANCE_MAX};
-use synod_logs::{Level, LogFilter, LogLine, LogQuery, LogReader, trace_id};
+use synod_logs::{LogFilter, LogLevel, LogLine, LogQuery, LogReader, trace_id};
 use synod_operation::{Failure, FailureKind, Interrupts, kind_of};
 use synod_telemetry::Log;
 use synod_term::{Exit, Output, Terminal};
@@ -57,7 +57,7 @@ pub struct LogsArgs {
     /// Show only lines of this level or above: trace, debug, info, warn or error. Lines without a
     /// level are omitted
     #[arg(long, value_name = "LEVEL", value_parser = level)]
-    level: Option<Level>,
+    level: Option<LogLevel>,
 
     /// Show only lines that contain this text; case is ignored, except in OpenTelemetry log records
     #[arg(long, value_name = "TEXT")]
@@ -283,8 +283,8 @@ fn among(kept: &Kept, args: &LogsArgs) -> Result<Option<Which>> {
     Ok(Some((app, words.into_iter().map(|(_, service)| service.to_owned()).collect())))
 }
 
-fn level(word: &str) -> Result<Level, &'static str> {
-    Level::parse(word).ok_or("write trace, debug, info, warn or error")
+fn level(word: &str) -> Result<LogLevel, &'static str> {
+    LogLevel::parse(word).ok_or("write trace, debug, info, warn or error")
 }
 
 fn trace(word: &str) -> Result<String, &'static str> {

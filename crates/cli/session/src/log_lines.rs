@@ -1,7 +1,7 @@
 //! Formats the log lines of services.
 
 use synod_correlate::printable;
-use synod_logs::{Level, LogLine};
+use synod_logs::{LogLevel, LogLine};
 use synod_term::{Terminal, Tone, moment_us};
 
 /// A line as people read it: when, who, how important, what. `None` for one that only says that the line
@@ -14,8 +14,8 @@ pub fn shown(line: &LogLine, terminal: &Terminal) -> Option<String> {
     let who = format!("{}/{}", line.service, line.slot);
     let mut text = format!("{} {} ", terminal.paint(Tone::Faint, &time), who);
     let level = match line.level {
-        Some(Level::Error) => Some((Tone::Bad, "ERROR")),
-        Some(Level::Warn) => Some((Tone::Busy, "WARN")),
+        Some(LogLevel::Error) => Some((Tone::Bad, "ERROR")),
+        Some(LogLevel::Warn) => Some((Tone::Busy, "WARN")),
         _ => None,
     };
     if let Some((tone, word)) = level {
@@ -38,7 +38,7 @@ fn last_state(text: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use synod_logs::Stream;
+    use synod_logs::LogStream;
 
     use super::*;
     use synod_term::ColorChoice;
@@ -51,13 +51,13 @@ mod tests {
             service: "web".into(),
             slot: 0,
             instance: "web-0-1".into(),
-            stream: Stream::Stdout,
+            stream: LogStream::Stdout,
             text: text.into(),
             level: None,
             fields: [].into(),
             continues,
             continued,
-            printed: None,
+            raw: None,
         };
         let check = |line: LogLine, expect: Option<&str>| {
             let shown = shown(&line, &terminal);

@@ -1,7 +1,7 @@
 //! Log records of SDKs among printed lines. Many loggers do both with each line.
 
 use serde_json::Value;
-use synod_logs::{Level, LogLine, Stream};
+use synod_logs::{LogLevel, LogLine, LogStream};
 use synod_telemetry::Log;
 
 use crate::{details, printable};
@@ -78,7 +78,8 @@ fn split(text: &str) -> impl Iterator<Item = &str> {
 /// A record as a line that says `text`.
 #[must_use]
 pub fn as_line(log: &Log, text: String) -> LogLine {
-    const LEVELS: [Level; 5] = [Level::Error, Level::Warn, Level::Info, Level::Debug, Level::Trace];
+    const LEVELS: [LogLevel; 5] =
+        [LogLevel::Error, LogLevel::Warn, LogLevel::Info, LogLevel::Debug, LogLevel::Trace];
     // Instances are called SERVICE-SLOT-NUMBER.
     let slot = log.instance.rsplit('-').nth(1).and_then(|slot| slot.parse().ok());
     let trace = log.trace_id.map(|id| ("trace_id".to_owned(), id.to_string().into()));
@@ -87,25 +88,25 @@ pub fn as_line(log: &Log, text: String) -> LogLine {
         service: log.service.clone(),
         slot: slot.unwrap_or_default(),
         instance: log.instance.clone(),
-        stream: Stream::Stdout,
+        stream: LogStream::Stdout,
         text,
         level: LEVELS.into_iter().find(|level| severity(*level) <= log.severity),
         fields: trace.into_iter().collect(),
         continues: false,
         continued: false,
-        printed: None,
+        raw: None,
     }
 }
 
 /// Where a level begins among OTLP's numbers.
 #[must_use]
-pub fn severity(level: Level) -> u8 {
+pub fn severity(level: LogLevel) -> u8 {
     match level {
-        Level::Trace => 1,
-        Level::Debug => 5,
-        Level::Info => 9,
-        Level::Warn => 13,
-        Level::Error => 17,
+        LogLevel::Trace => 1,
+        LogLevel::Debug => 5,
+        LogLevel::Info => 9,
+        LogLevel::Warn => 13,
+        LogLevel::Error => 17,
     }
 }
 

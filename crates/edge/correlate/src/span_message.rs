@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use synod_logs::{Level, LogLine};
+use synod_logs::{LogLevel, LogLine};
 use synod_telemetry::view::SpanEvent;
 use synod_telemetry::{Log, Span, SpanId};
 
@@ -18,7 +18,7 @@ pub struct SpanMessage {
     /// What, with its fields.
     pub text: String,
     /// Set for warnings and errors.
-    pub level: Option<Level>,
+    pub level: Option<LogLevel>,
     /// Where an exception was thrown.
     pub frame: Option<String>,
     span: Option<SpanId>,
@@ -38,8 +38,8 @@ impl SpanMessage {
     /// `known` are the exceptions that spans tell of.
     fn from_record(log: Log, known: &HashSet<String>) -> Self {
         let (prefix, level) = match log.severity {
-            17.. => ("ERROR ", Some(Level::Error)),
-            13..17 => ("WARN ", Some(Level::Warn)),
+            17.. => ("ERROR ", Some(LogLevel::Error)),
+            13..17 => ("WARN ", Some(LogLevel::Warn)),
             _ => ("", None),
         };
         let is_known =
@@ -53,8 +53,8 @@ impl SpanMessage {
 
     fn from_line(line: LogLine) -> Self {
         let (prefix, level) = match line.level {
-            Some(Level::Error) => ("ERROR ", Some(Level::Error)),
-            Some(Level::Warn) => ("WARN ", Some(Level::Warn)),
+            Some(LogLevel::Error) => ("ERROR ", Some(LogLevel::Error)),
+            Some(LogLevel::Warn) => ("WARN ", Some(LogLevel::Warn)),
             _ => ("", None),
         };
         let span = ["span_id", "spanId", "spanid"]
@@ -75,7 +75,7 @@ impl SpanMessage {
         let text = details::exception_summary(&event.attributes)
             .unwrap_or_else(|| format!("{}{}", event.name, details::fields(&event.attributes)));
         let frame = details::frame(&event.attributes);
-        let level = is_exception.then_some(Level::Error);
+        let level = is_exception.then_some(LogLevel::Error);
         Self { at_us: event.at_us, span: None, service: service.to_owned(), text, level, frame }
     }
 }

@@ -1,7 +1,7 @@
 //! Which lines a query wants by what they say.
 
-use crate::line::{Level, LogLine};
-use crate::record::Stream;
+use crate::line::{LogLevel, LogLine};
+use crate::record::LogStream;
 
 /// How far into a plain line its level is looked for: behind the time, the process and the logger's name.
 const HEAD_BYTES: usize = 120;
@@ -10,7 +10,7 @@ const HEAD_BYTES: usize = 120;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogFilter {
     /// Only lines at least as important. Those that tell no level are not wanted.
-    pub level: Option<Level>,
+    pub level: Option<LogLevel>,
     /// Only lines with this text in them, in either case of ASCII.
     pub text: Option<String>,
     /// Only lines that name this trace; see [`trace_id`].
@@ -27,17 +27,20 @@ pub fn trace_id(word: &str) -> Option<String> {
 
 /// The levels of the last lines of a slot: what is indented under a line is as important as that.
 #[derive(Debug, Default)]
-pub(crate) struct Levels {
-    last: Vec<(String, Stream, Option<Level>)>,
+pub(crate) struct LevelTracker {
+    last: Vec<(String, LogStream, Option<LogLevel>)>,
 }
 
 impl LogFilter {
-    pub(crate) fn wants(&self, levels: &mut Levels, line: &LogLine) -> bool {
+    pub(crate) fn matches(&self, levels: &mut LevelTracker, line: &LogLine) -> bool {
         // Every line is looked at, for the sake of those that follow it.
-        let level = self.level.is_some().then(|| levels.of(line)).flatten();
-        let printed = line.printed.as_ref().unwrap_or(&line.text);
-        self.level.is_none_or(|least| level.is_some_and(|level| level >= least))
-            && [&self.text, &self.trace].into_iter().flatten().all(|text| contains(printed, text))
+        let level = self.level.is_some().then(|| levels.track(line)).flatten();
+        let printed = line.raw.as_ref().unwrap_or(&line.text);
+        self.level.is_none_or(|min| level.is_some_and(|level| level >= min))
+            && [&self.text, &self.trace]
+                .into_iter()
+                .flatten()
+                .all(|text| contains_ignore_ascii_case(printed, text))
     }
 
     /// Whether every line is wanted.
@@ -46,12 +49,12 @@ impl LogFilter {
     }
 }
 
-impl Levels {
-    fn of(&mut self, line: &LogLine) -> Option<Level> {
-        if line.stream == Stream::Synod {
-            return Some(Level::Warn);
+impl LevelTracker {
+    fn track(&mut self, line: &LogLine) -> Option<LogLevel> {
+        if line.stream == LogStream::Synod {
+            return Some(LogLevel::Warn);
         }
-        let is_same = |(instance, stream, _): &(String, Stream, _)| {
+        let is_same = |(instance, stream, _): &(String, LogStream, _)| {
             *instance == line.instance && *stream == line.stream
         };
         let index = self.last.iter().position(is_same).unwrap_or_else(|| {
@@ -61,8 +64,8 @@ impl Levels {
             self.last.len() - 1
         });
         let last = &mut self.last[index].2;
-        if line.level.is_some() || !goes_on(&line.text) {
-            *last = line.level.or_else(|| of_text(&line.text));
+        if line.level.is_some() || !is_continuation(&line.text) {
+            *last = line.level.or_else(|| detect_level(&line.text));
         }
         *last
     }
@@ -71,53 +74,54 @@ impl Levels {
 impl LogLine {
     /// The level that it tells by itself, in a field or in its first words.
     #[must_use]
-    pub fn told_level(&self) -> Option<Level> {
-        self.level.or_else(|| of_text(&self.text))
+    pub fn detected_level(&self) -> Option<LogLevel> {
+        self.level.or_else(|| detect_level(&self.text))
     }
 }
 
 /// Whether a plain line belongs to the one before it.
-fn goes_on(text: &str) -> bool {
-    const MORE: [&str; 5] = [" CONTEXT: ", " DETAIL: ", " HINT: ", " QUERY: ", " STATEMENT: "];
+fn is_continuation(text: &str) -> bool {
+    const POSTGRES_CONTINUATIONS: [&str; 5] =
+        [" CONTEXT: ", " DETAIL: ", " HINT: ", " QUERY: ", " STATEMENT: "];
     let is_indented = text.starts_with(|first: char| first.is_whitespace() || first == '}');
-    is_indented || text.is_empty() || MORE.iter().any(|word| text.contains(word))
+    is_indented || text.is_empty() || POSTGRES_CONTINUATIONS.iter().any(|word| text.contains(word))
 }
 
 /// The level that a plain line tells: `ERROR`, `[error]`, `level=error`, `error:`, or an exception's name at its start.
-fn of_text(text: &str) -> Option<Level> {
+fn detect_level(text: &str) -> Option<LogLevel> {
     let end = (0..=text.len().min(HEAD_BYTES)).rev().find(|end| text.is_char_boundary(*end))?;
     let head = &text[..end];
     let first = head.split([' ', ':', '(']).next().unwrap_or_default();
     if first.contains("Error") || first.contains("Exception") || first == "Traceback" {
-        return Some(Level::Error);
+        return Some(LogLevel::Error);
     }
     if let Some((_, level)) = head.split_once("level=") {
         let word = level.split([' ', '"']).find(|word| !word.is_empty())?;
-        return Level::parse(word);
+        return LogLevel::parse(word);
     }
     let mut before = ' ';
     let mut words = head.split_inclusive(|character: char| !character.is_ascii_alphabetic());
     words.find_map(|part| {
         let word = part.trim_end_matches(|character: char| !character.is_ascii_alphabetic());
         let after = part[word.len()..].chars().next().unwrap_or(' ');
-        let sign = std::mem::replace(&mut before, after);
+        let preceding = std::mem::replace(&mut before, after);
         // A colour ends with an m.
-        let shouted = word.trim_start_matches('m');
-        let is_shouted = shouted.len() > 2 && shouted.bytes().all(|byte| byte.is_ascii_uppercase());
+        let upper = word.trim_start_matches('m');
+        let is_upper = upper.len() > 2 && upper.bytes().all(|byte| byte.is_ascii_uppercase());
         match word {
-            _ if is_shouted => match shouted {
-                "LOG" => Some(Level::Info),
-                shouted => Level::parse(shouted),
+            _ if is_upper => match upper {
+                "LOG" => Some(LogLevel::Info),
+                upper => LogLevel::parse(upper),
             },
-            _ if sign == '[' && after == ']' => Level::parse(word),
-            "error" | "fatal" | "panic" | "warning" if after == ':' => Level::parse(word),
+            _ if preceding == '[' && after == ']' => LogLevel::parse(word),
+            "error" | "fatal" | "panic" | "warning" if after == ':' => LogLevel::parse(word),
             _ => None,
         }
     })
 }
 
 /// Whether the text is there, in either case of ASCII.
-fn contains(line: &str, text: &str) -> bool {
+fn contains_ignore_ascii_case(line: &str, text: &str) -> bool {
     let mut windows = line.as_bytes().windows(text.len().max(1));
     text.is_empty() || windows.any(|window| window.eq_ignore_ascii_case(text.as_bytes()))
 }
@@ -127,8 +131,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plain_lines_tell_their_level_in_many_ways() {
-        use Level::{Error, Info, Warn};
+    fn detects_level_of_plain_lines() {
+        use LogLevel::{Error, Info, Warn};
         for (text, level) in [
             ("2026-12-24 15:57:19.523 UTC [29411] ERROR:  could not extend file", Some(Error)),
             ("2026-12-24 15:57:18.721 UTC [29354] LOG:  listening", Some(Info)),
@@ -145,12 +149,12 @@ mod tests {
             ("no error here", None),
             ("", None),
         ] {
-            assert_eq!(of_text(text), level, "{text}");
+            assert_eq!(detect_level(text), level, "{text}");
         }
     }
 
     #[test]
-    fn a_trace_is_named_by_its_id_or_a_traceparent() {
+    fn parses_trace_id_and_traceparent() {
         let id = "4bf92f3577b34da6a3ce929d0e0e4736";
         assert_eq!(trace_id(&id.to_uppercase()).as_deref(), Some(id));
         assert_eq!(trace_id(&format!("00-{id}-00f067aa0ba902b7-01")).as_deref(), Some(id));

@@ -12,16 +12,16 @@ mod cursor;
 mod filter;
 mod join;
 mod line;
-mod open_segment;
 mod query;
 mod record;
 mod segment;
+mod segment_reader;
 mod writer;
 
 pub use filter::{LogFilter, trace_id};
-pub use line::{Level, LogLine};
+pub use line::{LogLevel, LogLine};
 pub use query::{LogLines, LogQuery, LogReader};
-pub use record::Stream;
+pub use record::LogStream;
 pub use segment::{SegmentLimits, slot_directory};
 pub use writer::LogWriter;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::record::{Record, Stream};
+use crate::record::{LogStream, SegmentRecord};
 
 /// A line of an instance's output.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -20,12 +20,12 @@ pub struct LogLine {
     /// The instance.
     pub instance: String,
     /// Where it came from.
-    pub stream: Stream,
+    pub stream: LogStream,
     /// What was printed; of a structured line, its message. Bytes that are no UTF-8 are replaced.
     pub text: String,
     /// How important a structured line says that it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub level: Option<Level>,
+    pub level: Option<LogLevel>,
     /// What else a structured line says.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub fields: BTreeMap<String, Value>,
@@ -38,14 +38,14 @@ pub struct LogLine {
     pub continued: bool,
     /// The whole of a line that was taken apart, as it was printed. Only where it is read.
     #[serde(skip)]
-    pub printed: Option<String>,
+    pub raw: Option<String>,
 }
 
 /// How important a line is, least first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "LogLevel"))]
 #[serde(rename_all = "kebab-case")]
-pub enum Level {
+pub enum LogLevel {
     /// For following every step.
     Trace,
     /// For finding faults.
@@ -58,7 +58,7 @@ pub enum Level {
     Error,
 }
 
-impl Level {
+impl LogLevel {
     /// The level that a word of common logging libraries means.
     #[must_use]
     pub fn parse(word: &str) -> Option<Self> {
@@ -74,7 +74,7 @@ impl Level {
     }
 
     /// The level of a value: a word, or a number as pino and bunyan write them.
-    fn of(value: &Value) -> Option<Self> {
+    fn from_json(value: &Value) -> Option<Self> {
         match value {
             Value::String(word) => Self::parse(word),
             Value::Number(number) => Some(match number.as_u64()? {
@@ -91,7 +91,12 @@ impl Level {
 
 impl LogLine {
     /// A line, or a part of one, which is never taken apart.
-    pub(crate) fn new(service: &str, slot: u32, record: &Record<'_>, continued: bool) -> Self {
+    pub(crate) fn new(
+        service: &str,
+        slot: u32,
+        record: &SegmentRecord<'_>,
+        continued: bool,
+    ) -> Self {
         let mut line = Self {
             at_us: record.at_us,
             service: service.to_owned(),
@@ -103,22 +108,22 @@ impl LogLine {
             fields: BTreeMap::new(),
             continues: record.continues,
             continued,
-            printed: None,
+            raw: None,
         };
         if !line.continues && !line.continued {
-            line.take_apart();
+            line.parse_json();
         }
         line
     }
 
     /// A word of ours between the lines.
     pub(crate) fn notice(service: &str, slot: u32, at_us: u64, instance: &str, text: &str) -> Self {
-        let (stream, continues, line) = (Stream::Synod, false, text.as_bytes());
-        Self::new(service, slot, &Record { at_us, stream, continues, instance, line }, false)
+        let (stream, continues, line) = (LogStream::Synod, false, text.as_bytes());
+        Self::new(service, slot, &SegmentRecord { at_us, stream, continues, instance, line }, false)
     }
 
     /// Takes a line that is a JSON object with a message apart. Any other stays as it is.
-    fn take_apart(&mut self) {
+    fn parse_json(&mut self) {
         if !self.text.starts_with('{') {
             return;
         }
@@ -132,13 +137,13 @@ impl LogLine {
             return;
         };
         for key in ["level", "severity", "lvl"] {
-            if let Some(level) = fields.get(key).and_then(Level::of) {
+            if let Some(level) = fields.get(key).and_then(LogLevel::from_json) {
                 fields.remove(key);
                 self.level = Some(level);
                 break;
             }
         }
-        self.printed = Some(std::mem::replace(&mut self.text, message));
+        self.raw = Some(std::mem::replace(&mut self.text, message));
         self.fields = fields;
     }
 }
@@ -148,9 +153,9 @@ mod tests {
     use super::*;
 
     fn read(printed: &str) -> LogLine {
-        let record = Record {
+        let record = SegmentRecord {
             at_us: 7,
-            stream: Stream::Stdout,
+            stream: LogStream::Stdout,
             continues: false,
             instance: "web-0-1",
             line: printed.as_bytes(),
@@ -159,19 +164,19 @@ mod tests {
     }
 
     #[test]
-    fn a_json_object_with_a_message_is_taken_apart() {
+    fn parses_json_object_with_message() {
         let line = read(r#"{"level":"WARN","msg":"slow","took_ms":812,"at":{"x":1}}"#);
-        assert_eq!((line.text.as_str(), line.level), ("slow", Some(Level::Warn)));
+        assert_eq!((line.text.as_str(), line.level), ("slow", Some(LogLevel::Warn)));
         assert_eq!(line.fields["took_ms"], 812);
         assert_eq!(line.fields.len(), 2);
-        assert!(line.printed.is_some_and(|printed| printed.starts_with(r#"{"level":"WARN""#)));
+        assert!(line.raw.is_some_and(|printed| printed.starts_with(r#"{"level":"WARN""#)));
         let line = read(r#"{"severity":50,"message":"gone"}"#);
-        assert_eq!((line.text.as_str(), line.level), ("gone", Some(Level::Error)));
+        assert_eq!((line.text.as_str(), line.level), ("gone", Some(LogLevel::Error)));
         assert!(line.fields.is_empty());
     }
 
     #[test]
-    fn anything_else_stays_as_it_was_printed() {
+    fn leaves_other_lines_unchanged() {
         for printed in ["plain", "{not json}", r#"{"level":"info"}"#, r#"["msg"]"#, ""] {
             let line = read(printed);
             assert_eq!((line.text.as_str(), line.level), (printed, None));

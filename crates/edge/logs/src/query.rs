@@ -10,14 +10,14 @@ use std::time::Duration;
 use synod_sys::directory::DirectoryWatch;
 use tokio::sync::mpsc;
 
-use crate::cursor::Cursor;
-use crate::filter::{Levels, LogFilter};
+use crate::cursor::SlotCursor;
+use crate::filter::{LevelTracker, LogFilter};
 use crate::line::LogLine;
-use crate::record::Stream;
+use crate::record::LogStream;
 
 /// Lines that wait for a slow reader. Past them reading the segments pauses; nothing is lost, for
 /// they are on disk.
-const LINES_AHEAD: usize = 256;
+const CHANNEL_CAPACITY: usize = 256;
 /// A longer tail is cut to this: its lines are held in memory until the last one is known.
 const TAIL_LINES_MAX: usize = 100_000;
 
@@ -37,9 +37,9 @@ pub struct LogQuery {
     /// Whether to go on with lines as they are printed.
     pub follow: bool,
     /// Whether a line whose beginning came before its end was there comes again at its end, whole.
-    pub whole: bool,
+    pub whole_lines: bool,
     /// While following, how long lines may wait to be read together with those that come after them.
-    pub gathering: Duration,
+    pub batch_delay: Duration,
 }
 
 impl LogQuery {
@@ -80,17 +80,17 @@ impl LogReader {
     /// # Errors
     /// When the system is out of threads or descriptors, or, to follow, of watches.
     pub fn query(&self, query: LogQuery) -> io::Result<LogLines> {
-        let (send, lines) = mpsc::channel(LINES_AHEAD);
-        let (ended, end) = synod_sys::spawn::pipe()?;
-        let mut merge = Merge::new(self.logs.clone(), query)?;
+        let (sender, lines) = mpsc::channel(CHANNEL_CAPACITY);
+        let (cancelled, cancel) = synod_sys::spawn::pipe()?;
+        let mut merge = SlotMerger::new(self.logs.clone(), query)?;
         // A thread, because files and their changes are waited for by blocking. It ends with
         // `LogLines`.
         std::thread::Builder::new().name("synod-logs".into()).spawn(move || {
-            if let Err(error) = merge.run(&send, &ended) {
-                let _ = send.blocking_send(Err(error));
+            if let Err(error) = merge.run(&sender, &cancelled) {
+                let _ = sender.blocking_send(Err(error));
             }
         })?;
-        Ok(LogLines { lines, _end: end })
+        Ok(LogLines { lines, _cancel: cancel })
     }
 }
 
@@ -99,7 +99,7 @@ impl LogReader {
 pub struct LogLines {
     lines: mpsc::Receiver<io::Result<LogLine>>,
     /// Closing it wakes the reading thread.
-    _end: OwnedFd,
+    _cancel: OwnedFd,
 }
 
 impl LogLines {
@@ -115,69 +115,73 @@ impl LogLines {
 }
 
 /// The slots of a query and their next lines.
-struct Merge {
+struct SlotMerger {
     logs: PathBuf,
     query: LogQuery,
-    slots: BTreeMap<PathBuf, Slot>,
+    slots: BTreeMap<PathBuf, SlotReader>,
     watch: Option<DirectoryWatch>,
 }
 
-struct Slot {
-    cursor: Cursor,
+struct SlotReader {
+    cursor: SlotCursor,
     next: Option<LogLine>,
-    levels: Levels,
+    levels: LevelTracker,
     /// Whether its end was reached since the last change.
-    dry: bool,
+    exhausted: bool,
 }
 
 /// The reader went away.
-struct Gone;
+struct ReceiverDropped;
 
-impl Merge {
+impl SlotMerger {
     fn new(logs: PathBuf, query: LogQuery) -> io::Result<Self> {
         let watch = if query.follow { Some(DirectoryWatch::new()?) } else { None };
         Ok(Self { logs, query, slots: BTreeMap::new(), watch })
     }
 
-    fn run(&mut self, to: &mpsc::Sender<io::Result<LogLine>>, ended: &OwnedFd) -> io::Result<()> {
-        self.find_slots(Start::Queried)?;
-        if self.send_past(to)?.is_err() {
+    fn run(
+        &mut self,
+        sender: &mpsc::Sender<io::Result<LogLine>>,
+        cancelled: &OwnedFd,
+    ) -> io::Result<()> {
+        self.find_slots(StartPosition::FromQuery)?;
+        if self.send_existing(sender)?.is_err() {
             return Ok(());
         }
         for slot in self.slots.values_mut() {
-            slot.cursor.go_on();
-            slot.dry = false;
+            slot.cursor.clear_end();
+            slot.exhausted = false;
         }
         while self.watch.is_some() {
             // Slots that are new now have printed everything since the query began.
-            self.find_slots(Start::Beginning)?;
-            if self.send_all(to)?.is_err() {
+            self.find_slots(StartPosition::Beginning)?;
+            if self.send_all(sender)?.is_err() {
                 return Ok(());
             }
             let watch = self.watch.as_ref().expect("the loop's condition");
-            watch.wait(ended.as_fd(), None)?;
+            watch.wait(cancelled.as_fd(), None)?;
             // Each round lists all directories of the app, so a timer bounds how often a busy one causes that.
-            std::thread::sleep(self.query.gathering);
-            if to.is_closed() {
+            std::thread::sleep(self.query.batch_delay);
+            if sender.is_closed() {
                 return Ok(());
             }
-            self.slots.values_mut().for_each(|slot| slot.dry = false);
+            self.slots.values_mut().for_each(|slot| slot.exhausted = false);
         }
         Ok(())
     }
 
     /// Sends what is there at the start.
-    fn send_past(
+    fn send_existing(
         &mut self,
-        to: &mpsc::Sender<io::Result<LogLine>>,
-    ) -> io::Result<Result<(), Gone>> {
-        let Some(tail) = self.query.tail else { return self.send_all(to) };
+        sender: &mpsc::Sender<io::Result<LogLine>>,
+    ) -> io::Result<Result<(), ReceiverDropped>> {
+        let Some(tail) = self.query.tail else { return self.send_all(sender) };
         let tail = tail.min(TAIL_LINES_MAX);
         let mut last = VecDeque::new();
         // Words of ours take no line's place.
-        let is_printed = |line: &LogLine| line.stream != Stream::Synod;
+        let is_printed = |line: &LogLine| line.stream != LogStream::Synod;
         let mut printed = 0;
-        while let Some(line) = self.next(to)? {
+        while let Some(line) = self.next(sender)? {
             printed += usize::from(is_printed(&line));
             last.push_back(line);
             while printed > tail {
@@ -185,33 +189,36 @@ impl Merge {
             }
         }
         for line in last {
-            if to.blocking_send(Ok(line)).is_err() {
-                return Ok(Err(Gone));
+            if sender.blocking_send(Ok(line)).is_err() {
+                return Ok(Err(ReceiverDropped));
             }
         }
         Ok(Ok(()))
     }
 
-    fn send_all(&mut self, to: &mpsc::Sender<io::Result<LogLine>>) -> io::Result<Result<(), Gone>> {
-        while let Some(line) = self.next(to)? {
-            if to.blocking_send(Ok(line)).is_err() {
-                return Ok(Err(Gone));
+    fn send_all(
+        &mut self,
+        sender: &mpsc::Sender<io::Result<LogLine>>,
+    ) -> io::Result<Result<(), ReceiverDropped>> {
+        while let Some(line) = self.next(sender)? {
+            if sender.blocking_send(Ok(line)).is_err() {
+                return Ok(Err(ReceiverDropped));
             }
         }
         Ok(Ok(()))
     }
 
     /// The earliest wanted line that no slot has given yet.
-    fn next(&mut self, to: &mpsc::Sender<io::Result<LogLine>>) -> io::Result<Option<LogLine>> {
+    fn next(&mut self, sender: &mpsc::Sender<io::Result<LogLine>>) -> io::Result<Option<LogLine>> {
         for slot in self.slots.values_mut() {
             // A flood of lines that nobody wants must not outlive the reader.
-            while slot.next.is_none() && !slot.dry && !to.is_closed() {
+            while slot.next.is_none() && !slot.exhausted && !sender.is_closed() {
                 match slot.cursor.next()? {
-                    Some(line) if wants(&self.query, &mut slot.levels, &line) => {
+                    Some(line) if matches_query(&self.query, &mut slot.levels, &line) => {
                         slot.next = Some(line);
                     }
                     Some(_) => {}
-                    None => slot.dry = true,
+                    None => slot.exhausted = true,
                 }
             }
         }
@@ -221,45 +228,54 @@ impl Merge {
     }
 
     /// Takes up slots that are there and not read yet.
-    fn find_slots(&mut self, start: Start) -> io::Result<()> {
+    fn find_slots(&mut self, start: StartPosition) -> io::Result<()> {
         // Watched before they are looked into, so that what appears in between is noticed.
         if let Some(watch) = &self.watch {
             fs::create_dir_all(&self.logs)?;
             watch.add(&self.logs)?;
         }
         let app = self.logs.join(&self.query.app);
-        self.watch_if_there(&app)?;
+        self.watch_if_exists(&app)?;
         for (service, directory) in directories(&app)? {
-            let wanted = &self.query.services;
-            if !wanted.is_empty() && !wanted.contains(&service) {
+            let services = &self.query.services;
+            if !services.is_empty() && !services.contains(&service) {
                 continue;
             }
-            self.watch_if_there(&directory)?;
+            self.watch_if_exists(&directory)?;
             for (name, directory) in directories(&directory)? {
                 let Ok(number) = name.parse() else { continue };
                 if self.slots.contains_key(&directory) {
                     continue;
                 }
-                self.watch_if_there(&directory)?;
-                let mut cursor =
-                    Cursor::new(directory.clone(), service.clone(), number, self.query.whole);
-                if let Start::Queried = start {
+                self.watch_if_exists(&directory)?;
+                let mut cursor = SlotCursor::new(
+                    directory.clone(),
+                    service.clone(),
+                    number,
+                    self.query.whole_lines,
+                );
+                if let StartPosition::FromQuery = start {
                     self.seek(&mut cursor)?;
-                    cursor.end_here()?;
+                    cursor.set_end()?;
                     if self.query.follow {
                         cursor.watch_skipped()?;
                     }
                 }
                 self.slots.insert(
                     directory,
-                    Slot { cursor, next: None, levels: Levels::default(), dry: false },
+                    SlotReader {
+                        cursor,
+                        next: None,
+                        levels: LevelTracker::default(),
+                        exhausted: false,
+                    },
                 );
             }
         }
         Ok(())
     }
 
-    fn seek(&self, cursor: &mut Cursor) -> io::Result<()> {
+    fn seek(&self, cursor: &mut SlotCursor) -> io::Result<()> {
         match (self.query.tail, self.query.since_ms) {
             // Other lines may follow the ones asked for, so counting is for later.
             (Some(tail), _) if self.query.instance.is_none() && self.query.filter.is_empty() => {
@@ -270,7 +286,7 @@ impl Merge {
         }
     }
 
-    fn watch_if_there(&self, directory: &Path) -> io::Result<()> {
+    fn watch_if_exists(&self, directory: &Path) -> io::Result<()> {
         let Some(watch) = &self.watch else { return Ok(()) };
         match watch.add(directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -281,17 +297,17 @@ impl Merge {
 
 /// Where to begin in a slot.
 #[derive(Clone, Copy)]
-enum Start {
+enum StartPosition {
     /// At the beginning of what is kept.
     Beginning,
     /// Where the query says.
-    Queried,
+    FromQuery,
 }
 
-fn wants(query: &LogQuery, levels: &mut Levels, line: &LogLine) -> bool {
+fn matches_query(query: &LogQuery, levels: &mut LevelTracker, line: &LogLine) -> bool {
     query.since_ms.is_none_or(|since_ms| line.at_us / 1000 >= since_ms)
         && query.instance.as_ref().is_none_or(|instance| *instance == line.instance)
-        && query.filter.wants(levels, line)
+        && query.filter.matches(levels, line)
 }
 
 /// The directories in a directory, by name; none when it does not exist.

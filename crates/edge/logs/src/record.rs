@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "LogStream"))]
 #[serde(rename_all = "kebab-case")]
-pub enum Stream {
+pub enum LogStream {
     /// Standard error.
     Stderr,
     /// Standard output.
@@ -34,11 +34,11 @@ pub(crate) const LINE_BYTES_MAX: usize = 64 << 10;
 pub(crate) const PIECE_BYTES_MIN: usize = LINE_BYTES_MAX - 3;
 
 /// How many of the first `most` bytes of `text` are whole characters; all of them where it is no UTF-8.
-pub(crate) fn whole_characters(text: &[u8], most: usize) -> usize {
-    let text = &text[..most.min(text.len())];
+pub(crate) fn utf8_prefix_len(text: &[u8], max: usize) -> usize {
+    let text = &text[..max.min(text.len())];
     let last = text.iter().rev().take(4).position(|byte| byte & 0xc0 != 0x80);
-    let Some(behind) = last else { return text.len() };
-    let start = text.len() - 1 - behind;
+    let Some(continuation_bytes) = last else { return text.len() };
+    let start = text.len() - 1 - continuation_bytes;
     let length = match text[start] {
         0xc2..=0xdf => 2,
         0xe0..=0xef => 3,
@@ -50,24 +50,24 @@ pub(crate) fn whole_characters(text: &[u8], most: usize) -> usize {
 
 /// A record, borrowing from the segment's bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Record<'a> {
+pub(crate) struct SegmentRecord<'a> {
     /// Microseconds since the Unix epoch.
     pub(crate) at_us: u64,
-    pub(crate) stream: Stream,
+    pub(crate) stream: LogStream,
     /// Whether the printed line goes on in the next record.
     pub(crate) continues: bool,
     pub(crate) instance: &'a str,
     pub(crate) line: &'a [u8],
 }
 
-impl<'a> Record<'a> {
+impl<'a> SegmentRecord<'a> {
     /// Appends the record with its line break.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         debug_assert!(!self.line.contains(&b'\n'), "a record is one line");
         let stream = match self.stream {
-            Stream::Stderr => 'e',
-            Stream::Stdout => 'o',
-            Stream::Synod => 's',
+            LogStream::Stderr => 'e',
+            LogStream::Stdout => 'o',
+            LogStream::Synod => 's',
         };
         let mark = if self.continues { "+" } else { "" };
         let head = format!("{} {stream}{mark} {} ", self.at_us, self.instance);
@@ -83,11 +83,11 @@ impl<'a> Record<'a> {
         let mut text = || std::str::from_utf8(parts.next()?).ok();
         let at_us = text()?.parse().ok()?;
         let (stream, continues) = match text()? {
-            "e" => (Stream::Stderr, false),
-            "e+" => (Stream::Stderr, true),
-            "o" => (Stream::Stdout, false),
-            "o+" => (Stream::Stdout, true),
-            "s" => (Stream::Synod, false),
+            "e" => (LogStream::Stderr, false),
+            "e+" => (LogStream::Stderr, true),
+            "o" => (LogStream::Stdout, false),
+            "o+" => (LogStream::Stdout, true),
+            "s" => (LogStream::Synod, false),
             _ => return None,
         };
         let instance = text()?;
@@ -103,10 +103,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_format_stays_what_it_is() {
-        let record = Record {
+    fn format_is_stable() {
+        let record = SegmentRecord {
             at_us: 1_764_000_000_123_456,
-            stream: Stream::Stdout,
+            stream: LogStream::Stdout,
             continues: true,
             instance: "web-0-7",
             line: b"listening on  40123",
@@ -117,41 +117,41 @@ mod tests {
     }
 
     #[test]
-    fn characters_stay_whole() {
+    fn never_splits_characters() {
         let text = "aü€🦀".as_bytes();
         let lengths = [0, 1, 1, 3, 3, 3, 6, 6, 6, 6, 10, 10];
-        for (most, length) in lengths.into_iter().enumerate() {
-            assert_eq!(whole_characters(text, most), length, "{most}");
+        for (max, length) in lengths.into_iter().enumerate() {
+            assert_eq!(utf8_prefix_len(text, max), length, "{max}");
         }
-        assert_eq!(whole_characters(b"\x80\x80\x80\x80\x80", 5), 5);
-        assert_eq!(whole_characters(b"\xff\xff", 2), 2);
+        assert_eq!(utf8_prefix_len(b"\x80\x80\x80\x80\x80", 5), 5);
+        assert_eq!(utf8_prefix_len(b"\xff\xff", 2), 2);
     }
 
     #[test]
-    fn what_is_no_record_is_told() {
+    fn rejects_invalid_records() {
         for bytes in [&b""[..], b"12", b"12 o web-0-1", b"x o web-0-1 y", b"1 q web-0-1 y", b"\xff"]
         {
-            assert_eq!(Record::parse(bytes), None, "{bytes:?}");
+            assert_eq!(SegmentRecord::parse(bytes), None, "{bytes:?}");
         }
     }
 
     proptest! {
         #[test]
-        fn records_survive_encoding(
+        fn records_round_trip(
             at_us: u64,
             stream in prop_oneof![
-                Just((Stream::Stderr, false)), Just((Stream::Stdout, true)),
-                Just((Stream::Synod, false)), Just((Stream::Stdout, false)),
+                Just((LogStream::Stderr, false)), Just((LogStream::Stdout, true)),
+                Just((LogStream::Synod, false)), Just((LogStream::Stdout, false)),
             ],
             instance in "[a-z][a-z0-9-]{0,20}",
             line in proptest::collection::vec(any::<u8>().prop_filter("line", |b| *b != b'\n'), 0..80),
         ) {
             let (stream, continues) = stream;
-            let record = Record { at_us, stream, continues, instance: &instance, line: &line };
+            let record = SegmentRecord { at_us, stream, continues, instance: &instance, line: &line };
             let mut bytes = Vec::new();
             record.encode(&mut bytes);
             prop_assert_eq!(bytes.pop(), Some(b'\n'));
-            prop_assert_eq!(Record::parse(&bytes), Some(record));
+            prop_assert_eq!(SegmentRecord::parse(&bytes), Some(record));
         }
     }
 }

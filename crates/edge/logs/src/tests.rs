@@ -6,15 +6,15 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use super::*;
-use crate::cursor::Cursor;
+use crate::cursor::SlotCursor;
 use crate::record::LINE_BYTES_MAX;
 use crate::segment::segments;
 
-struct Node {
+struct TestLogs {
     data: TempDir,
 }
 
-impl Node {
+impl TestLogs {
     fn new() -> Self {
         Self { data: tempfile::tempdir().unwrap() }
     }
@@ -30,7 +30,7 @@ impl Node {
     fn print(&self, service: &str, slot: u32, lines: &[(u64, &str)]) {
         let mut writer = self.writer(service, slot, SegmentLimits::default());
         for (at_us, line) in lines {
-            writer.print(*at_us, Stream::Stdout, format!("{line}\n").as_bytes());
+            writer.print(*at_us, LogStream::Stdout, format!("{line}\n").as_bytes());
         }
     }
 
@@ -48,7 +48,7 @@ impl Node {
     }
 }
 
-fn shop() -> LogQuery {
+fn query_all() -> LogQuery {
     LogQuery::new("shop")
 }
 
@@ -60,149 +60,152 @@ fn append(directory: &Path, bytes: &[u8]) {
 
 #[tokio::test]
 async fn slots_are_merged_by_time() {
-    let node = Node::new();
-    node.print("web", 0, &[(1_000, "a"), (4_000, "d")]);
-    node.print("web", 1, &[(2_000, "b")]);
-    node.print("api", 0, &[(3_000, "c"), (5_000, "e")]);
-    assert_eq!(node.read(shop()).await, ["a", "b", "c", "d", "e"]);
-    assert_eq!(node.read(LogQuery { tail: Some(3), ..shop() }).await, ["c", "d", "e"]);
-    assert_eq!(node.read(LogQuery { since_ms: Some(3), ..shop() }).await, ["c", "d", "e"]);
-    let web = LogQuery { services: vec!["web".into()], tail: Some(2), ..shop() };
-    assert_eq!(node.read(web).await, ["b", "d"]);
-    let one = LogQuery { instance: Some("api-0-1".into()), tail: Some(1), ..shop() };
-    assert_eq!(node.read(one).await, ["e"]);
-    assert!(node.read(LogQuery::new("other")).await.is_empty());
-    let services = LogReader::new(node.data.path()).services().unwrap();
+    let logs = TestLogs::new();
+    logs.print("web", 0, &[(1_000, "a"), (4_000, "d")]);
+    logs.print("web", 1, &[(2_000, "b")]);
+    logs.print("api", 0, &[(3_000, "c"), (5_000, "e")]);
+    assert_eq!(logs.read(query_all()).await, ["a", "b", "c", "d", "e"]);
+    assert_eq!(logs.read(LogQuery { tail: Some(3), ..query_all() }).await, ["c", "d", "e"]);
+    assert_eq!(logs.read(LogQuery { since_ms: Some(3), ..query_all() }).await, ["c", "d", "e"]);
+    let web = LogQuery { services: vec!["web".into()], tail: Some(2), ..query_all() };
+    assert_eq!(logs.read(web).await, ["b", "d"]);
+    let one = LogQuery { instance: Some("api-0-1".into()), tail: Some(1), ..query_all() };
+    assert_eq!(logs.read(one).await, ["e"]);
+    assert!(logs.read(LogQuery::new("other")).await.is_empty());
+    let services = LogReader::new(logs.data.path()).services().unwrap();
     assert_eq!(services, [("shop".into(), ["api".into(), "web".into()].into())].into());
 }
 
 #[tokio::test]
-async fn old_segments_make_room_and_reading_goes_over_their_borders() {
-    let node = Node::new();
+async fn rotates_segments_and_reads_across_them() {
+    let logs = TestLogs::new();
     let limits = SegmentLimits { segment_bytes: 200, segments: 3 };
-    let mut writer = node.writer("web", 0, limits);
+    let mut writer = logs.writer("web", 0, limits);
     for number in 0..100 {
-        writer.print(number * 1000, Stream::Stdout, format!("line {number}\n").as_bytes());
+        writer.print(number * 1000, LogStream::Stdout, format!("line {number}\n").as_bytes());
     }
-    assert_eq!(segments(&node.slot("web", 0)).unwrap().len(), 3);
-    let kept = node.read(shop()).await;
+    assert_eq!(segments(&logs.slot("web", 0)).unwrap().len(), 3);
+    let kept = logs.read(query_all()).await;
     assert!(kept.len() >= 10 && kept.len() < 40, "{}", kept.len());
     let first = 100 - kept.len();
     let expected: Vec<_> = (first..100).map(|number| format!("line {number}")).collect();
     assert_eq!(kept, expected);
     for tail in [0, 1, 7, 12, kept.len(), 1000] {
-        let lines = node.read(LogQuery { tail: Some(tail), ..shop() }).await;
+        let lines = logs.read(LogQuery { tail: Some(tail), ..query_all() }).await;
         assert_eq!(lines, kept[kept.len() - tail.min(kept.len())..], "tail {tail}");
     }
     for since in [0, 85, 93, 99, 100] {
-        let lines = node.read(LogQuery { since_ms: Some(since), ..shop() }).await;
+        let lines = logs.read(LogQuery { since_ms: Some(since), ..query_all() }).await;
         let since = usize::try_from(since).unwrap().max(first);
         assert_eq!(lines, expected[since - first..], "since {since}");
     }
 }
 
 #[tokio::test]
-async fn a_large_batch_is_spread_over_segments() {
-    let node = Node::new();
+async fn splits_large_batch_across_segments() {
+    let logs = TestLogs::new();
     let limits = SegmentLimits { segment_bytes: 1000, segments: 3 };
-    let mut writer = node.writer("web", 0, limits);
+    let mut writer = logs.writer("web", 0, limits);
     let lines: Vec<_> = (0..500).map(|number| format!("line {number}")).collect();
-    writer.print(1, Stream::Stdout, format!("{}\n", lines.join("\n")).as_bytes());
-    let kept = node.read(shop()).await;
+    writer.print(1, LogStream::Stdout, format!("{}\n", lines.join("\n")).as_bytes());
+    let kept = logs.read(query_all()).await;
     assert!(kept.len() > 50 && kept.len() < 150, "{}", kept.len());
     assert_eq!(kept, lines[500 - kept.len()..]);
-    for sequence in segments(&node.slot("web", 0)).unwrap() {
-        let path = super::segment::segment_path(&node.slot("web", 0), sequence);
+    for sequence in segments(&logs.slot("web", 0)).unwrap() {
+        let path = super::segment::segment_path(&logs.slot("web", 0), sequence);
         assert!(fs::metadata(path).unwrap().len() < 1100);
     }
 }
 
 #[tokio::test]
-async fn a_restarted_writer_goes_on_where_the_last_one_ended() {
-    let node = Node::new();
-    node.print("web", 0, &[(1, "before")]);
-    node.print("web", 0, &[(2, "after")]);
-    assert_eq!(segments(&node.slot("web", 0)).unwrap(), [0]);
-    assert_eq!(node.read(shop()).await, ["before", "after"]);
+async fn new_writer_appends_to_last_segment() {
+    let logs = TestLogs::new();
+    logs.print("web", 0, &[(1, "before")]);
+    logs.print("web", 0, &[(2, "after")]);
+    assert_eq!(segments(&logs.slot("web", 0)).unwrap(), [0]);
+    assert_eq!(logs.read(query_all()).await, ["before", "after"]);
 }
 
 #[tokio::test]
-async fn a_torn_record_is_passed_over() {
-    let node = Node::new();
-    node.print("web", 0, &[(1, "whole")]);
-    append(&node.slot("web", 0), b"2 o web-0-1 to");
-    assert_eq!(node.read(shop()).await, ["whole"]);
+async fn skips_torn_record() {
+    let logs = TestLogs::new();
+    logs.print("web", 0, &[(1, "whole")]);
+    append(&logs.slot("web", 0), b"2 o web-0-1 to");
+    assert_eq!(logs.read(query_all()).await, ["whole"]);
     // The torn text is closed and stays a record of what there is of it.
-    node.print("web", 0, &[(3, "next")]);
-    assert_eq!(node.read(shop()).await, ["whole", "to", "next"]);
-    append(&node.slot("web", 0), b"\xff\xfenonsense\n");
-    node.print("web", 0, &[(4, "last")]);
-    assert_eq!(node.read(LogQuery { since_ms: Some(0), ..shop() }).await.last().unwrap(), "last");
+    logs.print("web", 0, &[(3, "next")]);
+    assert_eq!(logs.read(query_all()).await, ["whole", "to", "next"]);
+    append(&logs.slot("web", 0), b"\xff\xfenonsense\n");
+    logs.print("web", 0, &[(4, "last")]);
+    assert_eq!(
+        logs.read(LogQuery { since_ms: Some(0), ..query_all() }).await.last().unwrap(),
+        "last"
+    );
 }
 
 #[tokio::test]
-async fn following_goes_on_over_new_lines_segments_and_slots() {
-    let node = Node::new();
-    let mut lines = node.query(LogQuery { follow: true, ..shop() });
+async fn follows_new_lines_segments_and_slots() {
+    let logs = TestLogs::new();
+    let mut lines = logs.query(LogQuery { follow: true, ..query_all() });
     let limits = SegmentLimits { segment_bytes: 64, segments: 2 };
-    let mut writer = node.writer("web", 0, limits);
+    let mut writer = logs.writer("web", 0, limits);
     for number in 0..20 {
-        writer.print(number, Stream::Stderr, format!("line {number}\n").as_bytes());
+        writer.print(number, LogStream::Stderr, format!("line {number}\n").as_bytes());
         let line = lines.next().await.unwrap().unwrap();
-        assert_eq!((line.text, line.stream), (format!("line {number}"), Stream::Stderr));
+        assert_eq!((line.text, line.stream), (format!("line {number}"), LogStream::Stderr));
     }
-    node.print("api", 3, &[(99, "another slot")]);
+    logs.print("api", 3, &[(99, "another slot")]);
     let line = lines.next().await.unwrap().unwrap();
     assert_eq!((line.text.as_str(), line.service.as_str(), line.slot), ("another slot", "api", 3));
 }
 
 #[tokio::test]
-async fn a_follower_that_starts_late_first_gets_the_tail() {
-    let node = Node::new();
-    node.print("web", 0, &[(1, "one"), (2, "two"), (3, "three")]);
-    let mut lines = node.query(LogQuery { follow: true, tail: Some(1), ..shop() });
+async fn follower_gets_tail_first() {
+    let logs = TestLogs::new();
+    logs.print("web", 0, &[(1, "one"), (2, "two"), (3, "three")]);
+    let mut lines = logs.query(LogQuery { follow: true, tail: Some(1), ..query_all() });
     assert_eq!(lines.next().await.unwrap().unwrap().text, "three");
-    node.print("web", 0, &[(4, "four")]);
+    logs.print("web", 0, &[(4, "four")]);
     assert_eq!(lines.next().await.unwrap().unwrap().text, "four");
 }
 
 #[tokio::test]
-async fn lines_are_put_together_from_what_was_read_and_written() {
-    let node = Node::new();
-    let mut writer = node.writer("web", 0, SegmentLimits::default());
-    writer.print(1, Stream::Stdout, b"hel");
-    writer.print(1, Stream::Stderr, b"oops\n");
-    writer.print(2, Stream::Stdout, b"lo\r\n\nno end");
+async fn reassembles_split_lines() {
+    let logs = TestLogs::new();
+    let mut writer = logs.writer("web", 0, SegmentLimits::default());
+    writer.print(1, LogStream::Stdout, b"hel");
+    writer.print(1, LogStream::Stderr, b"oops\n");
+    writer.print(2, LogStream::Stdout, b"lo\r\n\nno end");
     writer.finish(3);
     let long = "ü".repeat(LINE_BYTES_MAX + 5);
-    writer.print(4, Stream::Stdout, long.as_bytes());
-    writer.print(4, Stream::Stdout, b"\n");
-    let stored = fs::read(super::segment::segment_path(&node.slot("web", 0), 0)).unwrap();
+    writer.print(4, LogStream::Stdout, long.as_bytes());
+    writer.print(4, LogStream::Stdout, b"\n");
+    let stored = fs::read(super::segment::segment_path(&logs.slot("web", 0), 0)).unwrap();
     assert!(stored.split(|&byte| byte == b'\n').all(|record| record.len() < LINE_BYTES_MAX + 99));
-    assert_eq!(node.read(shop()).await, ["oops", "hello", "", "no end", &long]);
-    assert_eq!(node.read(LogQuery { tail: Some(1), ..shop() }).await, [&*long]);
+    assert_eq!(logs.read(query_all()).await, ["oops", "hello", "", "no end", &long]);
+    assert_eq!(logs.read(LogQuery { tail: Some(1), ..query_all() }).await, [&*long]);
 }
 
 #[tokio::test]
-async fn a_line_whose_end_does_not_come_is_read_in_parts_and_later_as_one() {
-    let node = Node::new();
-    let mut writer = node.writer("web", 0, SegmentLimits::default());
-    let mut follower = node.query(LogQuery { follow: true, ..shop() });
-    let mut probe = node.query(LogQuery { follow: true, whole: true, ..shop() });
+async fn incomplete_line_is_read_in_parts_then_whole() {
+    let logs = TestLogs::new();
+    let mut writer = logs.writer("web", 0, SegmentLimits::default());
+    let mut follower = logs.query(LogQuery { follow: true, ..query_all() });
+    let mut probe = logs.query(LogQuery { follow: true, whole_lines: true, ..query_all() });
     // The end of the character is still to come, and a carriage return may belong to the line's end.
-    for (printed, shown) in [(&b"fetching \xc3"[..], "fetching "), (b"\xbc 10%\r", "ü 10%")] {
-        writer.print(1, Stream::Stdout, printed);
-        let due = writer.next_unfinished().unwrap();
-        writer.write_unfinished(2, due.checked_sub(Duration::from_millis(1)).unwrap());
-        writer.write_unfinished(2, due);
-        assert_eq!(writer.next_unfinished(), None);
+    for (printed, expected) in [(&b"fetching \xc3"[..], "fetching "), (b"\xbc 10%\r", "ü 10%")] {
+        writer.print(1, LogStream::Stdout, printed);
+        let due = writer.next_flush().unwrap();
+        writer.flush_partial(2, due.checked_sub(Duration::from_millis(1)).unwrap());
+        writer.flush_partial(2, due);
+        assert_eq!(writer.next_flush(), None);
         let part = follower.next().await.unwrap().unwrap();
-        assert_eq!((part.text.as_str(), part.continues), (shown, true));
-        assert!(probe.next().await.unwrap().unwrap().text.ends_with(shown));
+        assert_eq!((part.text.as_str(), part.continues), (expected, true));
+        assert!(probe.next().await.unwrap().unwrap().text.ends_with(expected));
     }
-    assert_eq!(node.read(shop()).await, ["fetching ü 10%"]);
-    writer.print(3, Stream::Stderr, b"between\n");
-    writer.print(4, Stream::Stdout, b"\r100%\n");
+    assert_eq!(logs.read(query_all()).await, ["fetching ü 10%"]);
+    writer.print(3, LogStream::Stderr, b"between\n");
+    writer.print(4, LogStream::Stdout, b"\r100%\n");
     for text in ["between", "\r\r100%"] {
         let line = follower.next().await.unwrap().unwrap();
         assert_eq!((line.text.as_str(), line.continues), (text, false));
@@ -212,38 +215,38 @@ async fn a_line_whose_end_does_not_come_is_read_in_parts_and_later_as_one() {
     for text in whole {
         assert_eq!(probe.next().await.unwrap().unwrap().text, text);
     }
-    assert_eq!(node.read(shop()).await, whole);
-    assert_eq!(node.read(LogQuery { tail: Some(1), ..shop() }).await, whole[1..]);
+    assert_eq!(logs.read(query_all()).await, whole);
+    assert_eq!(logs.read(LogQuery { tail: Some(1), ..query_all() }).await, whole[1..]);
 }
 
 #[tokio::test]
-async fn a_question_that_an_instance_ended_at_stays_in_its_place() {
-    let node = Node::new();
-    let mut writer = node.writer("web", 0, SegmentLimits::default());
-    writer.print(1, Stream::Stdout, b"go on? ");
-    let due = writer.next_unfinished().unwrap();
-    writer.write_unfinished(2, due);
+async fn unterminated_last_line_keeps_its_position() {
+    let logs = TestLogs::new();
+    let mut writer = logs.writer("web", 0, SegmentLimits::default());
+    writer.print(1, LogStream::Stdout, b"go on? ");
+    let due = writer.next_flush().unwrap();
+    writer.flush_partial(2, due);
     writer.finish(3);
-    let mut next = LogWriter::new(node.slot("web", 0), SegmentLimits::default(), "web-0-2".into());
-    next.print(4, Stream::Stdout, b"started\n");
-    assert_eq!(node.read(shop()).await, ["go on? ", "started"]);
-    assert_eq!(node.read(LogQuery { tail: Some(1), ..shop() }).await, ["started"]);
+    let mut next = LogWriter::new(logs.slot("web", 0), SegmentLimits::default(), "web-0-2".into());
+    next.print(4, LogStream::Stdout, b"started\n");
+    assert_eq!(logs.read(query_all()).await, ["go on? ", "started"]);
+    assert_eq!(logs.read(LogQuery { tail: Some(1), ..query_all() }).await, ["started"]);
 }
 
 #[tokio::test]
-async fn a_tail_begins_with_whole_lines_also_over_a_border() {
-    let node = Node::new();
-    let mut writer = node.writer("web", 0, SegmentLimits { segment_bytes: 40, segments: 9 });
+async fn tail_starts_at_line_boundary_across_segments() {
+    let logs = TestLogs::new();
+    let mut writer = logs.writer("web", 0, SegmentLimits { segment_bytes: 40, segments: 9 });
     for part in ["one ", "two ", "three "] {
-        writer.print(1, Stream::Stdout, part.as_bytes());
-        let due = writer.next_unfinished().unwrap();
-        writer.write_unfinished(1, due);
+        writer.print(1, LogStream::Stdout, part.as_bytes());
+        let due = writer.next_flush().unwrap();
+        writer.flush_partial(1, due);
     }
-    writer.print(2, Stream::Stdout, b"four\nnext\n");
-    assert!(segments(&node.slot("web", 0)).unwrap().len() > 1);
+    writer.print(2, LogStream::Stdout, b"four\nnext\n");
+    assert!(segments(&logs.slot("web", 0)).unwrap().len() > 1);
     let lines = ["one two three four", "next"];
     for tail in 0..3 {
-        let read = node.read(LogQuery { tail: Some(tail), ..shop() }).await;
+        let read = logs.read(LogQuery { tail: Some(tail), ..query_all() }).await;
         assert_eq!(read, lines[2 - tail..], "tail {tail}");
     }
 }
@@ -251,25 +254,25 @@ async fn a_tail_begins_with_whole_lines_also_over_a_border() {
 /// While an instance replaces another, both write. One of the first release goes on in the segment that it
 /// began with, whatever the other one does.
 #[tokio::test]
-async fn each_writer_of_a_slot_is_read_to_its_end() {
-    let node = Node::new();
+async fn follows_all_writers_of_slot() {
+    let logs = TestLogs::new();
     let limits = SegmentLimits { segment_bytes: 200, segments: 3 };
-    let mut old = node.writer("web", 0, limits);
-    old.print(1, Stream::Stdout, b"old 0\n");
-    let first = super::segment::segment_path(&node.slot("web", 0), 0);
+    let mut old = logs.writer("web", 0, limits);
+    old.print(1, LogStream::Stdout, b"old 0\n");
+    let first = super::segment::segment_path(&logs.slot("web", 0), 0);
     let mut released = OpenOptions::new().append(true).open(first).unwrap();
-    let mut early = node.query(LogQuery { follow: true, ..shop() });
+    let mut early = logs.query(LogQuery { follow: true, ..query_all() });
     assert_eq!(early.next().await.unwrap().unwrap().text, "old 0");
     let mut followers = vec![early];
-    let mut new = node.writer("web", 0, limits);
+    let mut new = logs.writer("web", 0, limits);
     for round in 0..40 {
-        if followers.len() == 1 && segments(&node.slot("web", 0)).unwrap().len() == 2 {
-            let mut late = node.query(LogQuery { follow: true, tail: Some(1), ..shop() });
+        if followers.len() == 1 && segments(&logs.slot("web", 0)).unwrap().len() == 2 {
+            let mut late = logs.query(LogQuery { follow: true, tail: Some(1), ..query_all() });
             late.next().await.unwrap().unwrap();
             followers.push(late);
         }
-        new.print(2, Stream::Stdout, format!("new {round}\n").as_bytes());
-        old.print(2, Stream::Stdout, format!("old {round}\n").as_bytes());
+        new.print(2, LogStream::Stdout, format!("new {round}\n").as_bytes());
+        old.print(2, LogStream::Stdout, format!("old {round}\n").as_bytes());
         writeln!(released, "2 o web-0-0 released {round}").unwrap();
         for follower in &mut followers {
             let mut texts = Vec::new();
@@ -282,23 +285,23 @@ async fn each_writer_of_a_slot_is_read_to_its_end() {
     }
     assert_eq!(followers.len(), 2);
     // Of two that write now, none does so where its lines go unseen.
-    let kept = node.read(shop()).await;
+    let kept = logs.read(query_all()).await;
     assert!(kept.ends_with(&["new 39".into(), "old 39".into()]), "{kept:?}");
 }
 
 #[tokio::test]
-async fn a_reader_that_is_too_slow_is_told_what_it_misses() {
-    let node = Node::new();
+async fn slow_reader_gets_gap_notice() {
+    let logs = TestLogs::new();
     let limits = SegmentLimits { segment_bytes: 100, segments: 2 };
-    let mut writer = node.writer("web", 0, limits);
-    writer.print(1, Stream::Stdout, b"first\n");
-    let mut cursor = Cursor::new(node.slot("web", 0), "web".into(), 0, false);
+    let mut writer = logs.writer("web", 0, limits);
+    writer.print(1, LogStream::Stdout, b"first\n");
+    let mut cursor = SlotCursor::new(logs.slot("web", 0), "web".into(), 0, false);
     assert_eq!(cursor.next().unwrap().unwrap().text, "first");
     for number in 0..50 {
-        writer.print(2, Stream::Stdout, format!("line {number}\n").as_bytes());
+        writer.print(2, LogStream::Stdout, format!("line {number}\n").as_bytes());
     }
     let rest: Vec<_> = std::iter::from_fn(|| cursor.next().unwrap()).collect();
-    let gap = rest.iter().position(|line| line.stream == Stream::Synod).unwrap();
+    let gap = rest.iter().position(|line| line.stream == LogStream::Synod).unwrap();
     assert!(rest[gap].text.starts_with("lines are missing here"), "{:?}", rest[gap]);
     assert_eq!(rest.last().unwrap().text, "line 49");
     let texts =
@@ -307,72 +310,72 @@ async fn a_reader_that_is_too_slow_is_told_what_it_misses() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_written_is_counted_and_told() {
-    let node = Node::new();
-    let directory = node.slot("web", 0);
-    let mut writer = node.writer("web", 0, SegmentLimits::default());
+async fn counts_and_reports_dropped_lines() {
+    let logs = TestLogs::new();
+    let directory = logs.slot("web", 0);
+    let mut writer = logs.writer("web", 0, SegmentLimits::default());
     // A file where the directory should be refuses every write, also for root.
     fs::create_dir_all(directory.parent().unwrap()).unwrap();
     fs::write(&directory, "").unwrap();
-    writer.print(1, Stream::Stdout, b"one\ntwo\n");
-    writer.print(2, Stream::Stdout, b"three\n");
+    writer.print(1, LogStream::Stdout, b"one\ntwo\n");
+    writer.print(2, LogStream::Stdout, b"three\n");
     assert_eq!(writer.dropped(), 3);
     fs::remove_file(&directory).unwrap();
-    writer.print(3, Stream::Stdout, b"four\n");
+    writer.print(3, LogStream::Stdout, b"four\n");
     assert_eq!(writer.dropped(), 3);
-    let lines = node.read(shop()).await;
+    let lines = logs.read(query_all()).await;
     assert!(lines[0].starts_with("3 lines are missing here: "), "{lines:?}");
     assert_eq!(lines[1..], ["four"]);
 }
 
 /// A query for what is there ends, however fast more is printed.
 #[tokio::test]
-async fn a_query_ends_where_the_log_ended_when_it_began() {
-    let node = Node::new();
-    node.print("web", 0, &[(1_000, "a"), (2_000, "b")]);
-    let slot = node.slot("web", 0);
-    let mut cursor = Cursor::new(slot.clone(), "web".into(), 0, false);
-    cursor.end_here().unwrap();
+async fn query_stops_at_initial_end() {
+    let logs = TestLogs::new();
+    logs.print("web", 0, &[(1_000, "a"), (2_000, "b")]);
+    let slot = logs.slot("web", 0);
+    let mut cursor = SlotCursor::new(slot.clone(), "web".into(), 0, false);
+    cursor.set_end().unwrap();
     let limits = SegmentLimits { segment_bytes: 1, segments: 9 };
-    let mut writer = node.writer("web", 0, limits);
+    let mut writer = logs.writer("web", 0, limits);
     for text in ["c", "d"] {
-        writer.print(3_000, Stream::Stdout, format!("{text}\n").as_bytes());
+        writer.print(3_000, LogStream::Stdout, format!("{text}\n").as_bytes());
     }
     assert!(segments(&slot).unwrap().len() > 1, "the later lines are in segments of their own");
-    let rest = |cursor: &mut Cursor| -> Vec<String> {
+    let rest = |cursor: &mut SlotCursor| -> Vec<String> {
         std::iter::from_fn(|| cursor.next().unwrap()).map(|line| line.text).collect()
     };
     assert_eq!(rest(&mut cursor), ["a", "b"]);
-    cursor.go_on();
+    cursor.clear_end();
     assert_eq!(rest(&mut cursor), ["c", "d"]);
 
     // The same through the front door, where the printing never pauses.
-    let over = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
+    let done = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
     let printing = {
-        let mut writer = node.writer("web", 1, SegmentLimits::default());
-        let over = over.clone();
+        let mut writer = logs.writer("web", 1, SegmentLimits::default());
+        let done = done.clone();
         let lines = "0123456789\n".repeat(5_000);
         std::thread::spawn(move || {
-            while !over.load(std::sync::atomic::Ordering::Relaxed) {
-                writer.print(4_000, Stream::Stdout, lines.as_bytes());
+            while !done.load(std::sync::atomic::Ordering::Relaxed) {
+                writer.print(4_000, LogStream::Stdout, lines.as_bytes());
             }
         })
     };
     let read = async {
         for tail in [Some(2), None] {
-            let mut lines = node.query(LogQuery { tail, ..shop() });
+            let mut lines = logs.query(LogQuery { tail, ..query_all() });
             while lines.next().await.unwrap().is_some() {}
         }
     };
     let ended = tokio::time::timeout(std::time::Duration::from_secs(20), read).await;
-    over.store(true, std::sync::atomic::Ordering::Relaxed);
+    done.store(true, std::sync::atomic::Ordering::Relaxed);
     printing.join().unwrap();
     ended.expect("reading ends though printing does not");
 }
 
 #[tokio::test]
-async fn lines_are_chosen_by_what_they_say() {
-    let node = Node::new();
+async fn filters_by_level_text_and_trace() {
+    let logs = TestLogs::new();
     let trace = "4bf92f3577b34da6a3ce929d0e0e4736";
     let lines = [
         r#"{"level":"info","msg":"paid","n":1}"#.to_owned(),
@@ -384,18 +387,19 @@ async fn lines_are_chosen_by_what_they_say() {
         "KeyError: 'card'".to_owned(),
         "GET / 200".to_owned(),
     ];
-    let lines: Vec<_> = (1..).map(|at| at * 1000).zip(lines.iter().map(String::as_str)).collect();
-    node.print("web", 0, &lines);
-    let read = async |filter, tail| node.read(LogQuery { filter, tail, ..shop() }).await;
+    let lines: Vec<_> =
+        (1..).map(|index| index * 1000).zip(lines.iter().map(String::as_str)).collect();
+    logs.print("web", 0, &lines);
+    let read = async |filter, tail| logs.read(LogQuery { filter, tail, ..query_all() }).await;
     let level = |level| LogFilter { level: Some(level), ..LogFilter::default() };
-    let trouble = [lines[4].1, lines[5].1, lines[6].1];
-    assert_eq!(read(level(Level::Error), None).await, trouble);
-    assert_eq!(read(level(Level::Warn), None).await[..2], ["late", lines[4].1]);
+    let errors = [lines[4].1, lines[5].1, lines[6].1];
+    assert_eq!(read(level(LogLevel::Error), None).await, errors);
+    assert_eq!(read(level(LogLevel::Warn), None).await[..2], ["late", lines[4].1]);
     // The last ones that are wanted, and not those among the last ones.
-    assert_eq!(read(level(Level::Warn), Some(4)).await[0], "late");
-    let of_trace = LogFilter { trace: Some(trace.into()), ..LogFilter::default() };
-    assert_eq!(read(of_trace.clone(), None).await, ["late", lines[2].1, "asked"]);
-    assert_eq!(read(LogFilter { text: Some("LATE".into()), ..of_trace }, None).await, ["late"]);
+    assert_eq!(read(level(LogLevel::Warn), Some(4)).await[0], "late");
+    let by_trace = LogFilter { trace: Some(trace.into()), ..LogFilter::default() };
+    assert_eq!(read(by_trace.clone(), None).await, ["late", lines[2].1, "asked"]);
+    assert_eq!(read(LogFilter { text: Some("LATE".into()), ..by_trace }, None).await, ["late"]);
     // A field counts, too.
     let text = LogFilter { text: Some("\"n\":1".into()), ..LogFilter::default() };
     assert_eq!(read(text, None).await, ["paid"]);

@@ -12,11 +12,11 @@ use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::record::{LINE_BYTES_MAX, PIECE_BYTES_MIN, Record, Stream, whole_characters};
+use crate::record::{LINE_BYTES_MAX, LogStream, PIECE_BYTES_MIN, SegmentRecord, utf8_prefix_len};
 use crate::segment::{SegmentLimits, segment_path, segments};
 
 /// A line that is not ended for so long is written as far as it is there.
-const UNFINISHED_MAX: Duration = Duration::from_secs(1);
+const PARTIAL_FLUSH_DELAY: Duration = Duration::from_secs(1);
 
 /// The log of one instance, written to its slot's segments.
 #[derive(Debug)]
@@ -24,9 +24,9 @@ pub struct LogWriter {
     directory: PathBuf,
     limits: SegmentLimits,
     instance: String,
-    segment: Option<Segment>,
-    stdout: Partial,
-    stderr: Partial,
+    segment: Option<ActiveSegment>,
+    stdout: PartialLine,
+    stderr: PartialLine,
     /// Lines dropped since the last one that was written, and why.
     missing: Option<(u64, String)>,
     dropped: u64,
@@ -34,16 +34,16 @@ pub struct LogWriter {
 
 /// What a stream has printed of a line that is not ended, and was not written.
 #[derive(Debug, Default)]
-struct Partial {
+struct PartialLine {
     text: Vec<u8>,
     /// When to write it all the same.
     due: Option<Instant>,
     /// Whether the line's beginning was written, and its end has to follow.
-    is_begun: bool,
+    is_started: bool,
 }
 
 #[derive(Debug)]
-struct Segment {
+struct ActiveSegment {
     sequence: u64,
     file: File,
     bytes: u64,
@@ -58,8 +58,8 @@ impl LogWriter {
             limits,
             instance,
             segment: None,
-            stdout: Partial::default(),
-            stderr: Partial::default(),
+            stdout: PartialLine::default(),
+            stderr: PartialLine::default(),
             missing: None,
             dropped: 0,
         }
@@ -71,50 +71,51 @@ impl LogWriter {
     }
 
     /// Why the last lines could not be written; `None` while all is well.
-    pub fn trouble(&self) -> Option<&str> {
+    pub fn last_error(&self) -> Option<&str> {
         self.missing.as_ref().map(|(_, reason)| reason.as_str())
     }
 
     /// Takes what the instance printed, and writes the lines that it completes.
-    pub fn print(&mut self, at_us: u64, stream: Stream, bytes: &[u8]) {
-        let Partial { mut text, mut due, mut is_begun } = std::mem::take(self.partial(stream));
+    pub fn print(&mut self, at_us: u64, stream: LogStream, bytes: &[u8]) {
+        let PartialLine { mut text, mut due, mut is_started } =
+            std::mem::take(self.partial(stream));
         text.extend_from_slice(bytes);
-        let mut batch = Batch::default();
+        let mut batch = RecordBatch::default();
         let mut rest = &text[..];
         while let Some(end) = rest.iter().position(|&byte| byte == b'\n') {
             let line = rest[..end].strip_suffix(b"\r").unwrap_or(&rest[..end]);
             batch.push_line(at_us, stream, &self.instance, line);
             rest = &rest[end + 1..];
-            (due, is_begun) = (None, false);
+            (due, is_started) = (None, false);
         }
         let rest = batch.push_pieces(at_us, stream, &self.instance, rest);
-        if presentable(rest) > 0 {
-            due.get_or_insert_with(|| Instant::now() + UNFINISHED_MAX);
+        if flushable_len(rest) > 0 {
+            due.get_or_insert_with(|| Instant::now() + PARTIAL_FLUSH_DELAY);
         }
-        *self.partial(stream) = Partial { text: rest.to_vec(), due, is_begun };
+        *self.partial(stream) = PartialLine { text: rest.to_vec(), due, is_started };
         self.write(at_us, batch);
     }
 
-    /// When [`LogWriter::write_unfinished`] has something to do.
-    pub fn next_unfinished(&self) -> Option<Instant> {
+    /// When [`LogWriter::flush_partial`] has something to do.
+    pub fn next_flush(&self) -> Option<Instant> {
         [self.stdout.due, self.stderr.due].into_iter().flatten().min()
     }
 
     /// Writes the beginnings of lines whose end does not come, so that a question or a step that takes
     /// long is seen.
-    pub fn write_unfinished(&mut self, at_us: u64, now: Instant) {
-        let mut batch = Batch::default();
-        for stream in [Stream::Stdout, Stream::Stderr] {
+    pub fn flush_partial(&mut self, at_us: u64, now: Instant) {
+        let mut batch = RecordBatch::default();
+        for stream in [LogStream::Stdout, LogStream::Stderr] {
             let partial = self.partial(stream);
             if partial.due.is_none_or(|due| due > now) {
                 continue;
             }
-            (partial.due, partial.is_begun) = (None, true);
-            let rest = partial.text.split_off(presentable(&partial.text));
+            (partial.due, partial.is_started) = (None, true);
+            let rest = partial.text.split_off(flushable_len(&partial.text));
             let mut text = std::mem::replace(&mut partial.text, rest);
             // The last record must not seem to be cut for its length.
             if text.len() >= PIECE_BYTES_MIN {
-                let rest = text.split_off(whole_characters(&text, PIECE_BYTES_MIN / 2));
+                let rest = text.split_off(utf8_prefix_len(&text, PIECE_BYTES_MIN / 2));
                 batch.push(at_us, stream, true, &self.instance, &text);
                 text = rest;
             }
@@ -126,33 +127,33 @@ impl LogWriter {
     }
 
     /// Says something about the instance, between its own lines.
-    pub fn note(&mut self, at_us: u64, text: &str) {
-        let mut batch = Batch::default();
-        batch.push(at_us, Stream::Synod, false, &self.instance, text.as_bytes());
+    pub fn notice(&mut self, at_us: u64, text: &str) {
+        let mut batch = RecordBatch::default();
+        batch.push(at_us, LogStream::Synod, false, &self.instance, text.as_bytes());
         self.write(at_us, batch);
     }
 
     /// Writes what was printed without a line break at the end. A line that was begun is ended, or readers
     /// would wait for its end and give it behind all that the next instance prints.
     pub fn finish(&mut self, at_us: u64) {
-        for stream in [Stream::Stdout, Stream::Stderr] {
+        for stream in [LogStream::Stdout, LogStream::Stderr] {
             let partial = self.partial(stream);
-            if partial.is_begun || !partial.text.is_empty() {
+            if partial.is_started || !partial.text.is_empty() {
                 self.print(at_us, stream, b"\n");
             }
         }
-        self.write(at_us, Batch::default());
+        self.write(at_us, RecordBatch::default());
     }
 
-    fn partial(&mut self, stream: Stream) -> &mut Partial {
+    fn partial(&mut self, stream: LogStream) -> &mut PartialLine {
         match stream {
-            Stream::Stderr => &mut self.stderr,
-            Stream::Stdout | Stream::Synod => &mut self.stdout,
+            LogStream::Stderr => &mut self.stderr,
+            LogStream::Stdout | LogStream::Synod => &mut self.stdout,
         }
     }
 
-    fn write(&mut self, at_us: u64, batch: Batch) {
-        let Batch { bytes } = self.with_notice(at_us, batch);
+    fn write(&mut self, at_us: u64, batch: RecordBatch) {
+        let RecordBatch { bytes } = self.with_notice(at_us, batch);
         let mut rest = &bytes[..];
         while !rest.is_empty() {
             match self.append(rest) {
@@ -177,11 +178,11 @@ impl LogWriter {
     }
 
     /// Puts what is missing before this batch in front of it.
-    fn with_notice(&self, at_us: u64, batch: Batch) -> Batch {
+    fn with_notice(&self, at_us: u64, batch: RecordBatch) -> RecordBatch {
         let Some((lines, reason)) = &self.missing else { return batch };
         let text = format!("{lines} lines are missing here: {reason}");
-        let mut with_notice = Batch::default();
-        with_notice.push(at_us, Stream::Synod, false, &self.instance, text.as_bytes());
+        let mut with_notice = RecordBatch::default();
+        with_notice.push(at_us, LogStream::Synod, false, &self.instance, text.as_bytes());
         with_notice.bytes.extend_from_slice(&batch.bytes);
         with_notice
     }
@@ -190,10 +191,10 @@ impl LogWriter {
     fn append(&mut self, records: &[u8]) -> io::Result<usize> {
         let limit = self.limits.segment_bytes;
         let segment = self.open()?;
-        let room = usize::try_from(limit.saturating_sub(segment.bytes)).unwrap_or(usize::MAX);
-        let beyond = room.saturating_sub(1).min(records.len());
-        let end = records[beyond..].iter().position(|&byte| byte == b'\n');
-        let piece = &records[..end.map_or(records.len(), |end| beyond + end + 1)];
+        let capacity = usize::try_from(limit.saturating_sub(segment.bytes)).unwrap_or(usize::MAX);
+        let last_fitting = capacity.saturating_sub(1).min(records.len());
+        let end = records[last_fitting..].iter().position(|&byte| byte == b'\n');
+        let piece = &records[..end.map_or(records.len(), |end| last_fitting + end + 1)];
         match segment.file.write_all(piece) {
             Ok(()) => {
                 segment.bytes += piece.len() as u64;
@@ -208,7 +209,7 @@ impl LogWriter {
     }
 
     /// The segment to write to now.
-    fn open(&mut self) -> io::Result<&mut Segment> {
+    fn open(&mut self) -> io::Result<&mut ActiveSegment> {
         let is_current = match &mut self.segment {
             Some(segment) => segment.is_current(&self.directory, self.limits)?,
             None => false,
@@ -222,7 +223,7 @@ impl LogWriter {
         Ok(self.segment.as_mut().expect("set above"))
     }
 
-    fn next_segment(&self, at_least: Option<u64>) -> io::Result<Segment> {
+    fn next_segment(&self, at_least: Option<u64>) -> io::Result<ActiveSegment> {
         fs::create_dir_all(&self.directory)?;
         let present = segments(&self.directory)?;
         let newest = present.last().copied().unwrap_or(0);
@@ -238,7 +239,7 @@ impl LogWriter {
         Ok(segment)
     }
 
-    fn open_segment(&self, sequence: u64) -> io::Result<Segment> {
+    fn open_segment(&self, sequence: u64) -> io::Result<ActiveSegment> {
         let path = segment_path(&self.directory, sequence);
         let mut options = OpenOptions::new();
         options.read(true).append(true).create(true).mode(0o600);
@@ -254,11 +255,11 @@ impl LogWriter {
             file.write_all(b"\n")?;
             bytes += 1;
         }
-        Ok(Segment { sequence, file, bytes })
+        Ok(ActiveSegment { sequence, file, bytes })
     }
 }
 
-impl Segment {
+impl ActiveSegment {
     /// Whether it has room and is the newest. Another instance of the slot may fill it as well, begin the
     /// next one, and remove this one.
     fn is_current(&mut self, directory: &Path, limits: SegmentLimits) -> io::Result<bool> {
@@ -272,12 +273,12 @@ impl Segment {
 
 /// Records to be written together.
 #[derive(Debug, Default)]
-struct Batch {
+struct RecordBatch {
     bytes: Vec<u8>,
 }
 
-impl Batch {
-    fn push_line(&mut self, at_us: u64, stream: Stream, instance: &str, line: &[u8]) {
+impl RecordBatch {
+    fn push_line(&mut self, at_us: u64, stream: LogStream, instance: &str, line: &[u8]) {
         let rest = self.push_pieces(at_us, stream, instance, line);
         self.push(at_us, stream, false, instance, rest);
     }
@@ -286,27 +287,34 @@ impl Batch {
     fn push_pieces<'a>(
         &mut self,
         at_us: u64,
-        stream: Stream,
+        stream: LogStream,
         instance: &str,
         line: &'a [u8],
     ) -> &'a [u8] {
         let mut rest = line;
         while rest.len() > LINE_BYTES_MAX {
-            let (piece, after) = rest.split_at(whole_characters(rest, LINE_BYTES_MAX));
+            let (piece, after) = rest.split_at(utf8_prefix_len(rest, LINE_BYTES_MAX));
             self.push(at_us, stream, true, instance, piece);
             rest = after;
         }
         rest
     }
 
-    fn push(&mut self, at_us: u64, stream: Stream, continues: bool, instance: &str, line: &[u8]) {
-        Record { at_us, stream, continues, instance, line }.encode(&mut self.bytes);
+    fn push(
+        &mut self,
+        at_us: u64,
+        stream: LogStream,
+        continues: bool,
+        instance: &str,
+        line: &[u8],
+    ) {
+        SegmentRecord { at_us, stream, continues, instance, line }.encode(&mut self.bytes);
     }
 }
 
 /// How much of an unfinished line can be shown: its last character may be there in part, and a carriage
 /// return may belong to its end.
-fn presentable(text: &[u8]) -> usize {
-    let whole = &text[..whole_characters(text, text.len())];
+fn flushable_len(text: &[u8]) -> usize {
+    let whole = &text[..utf8_prefix_len(text, text.len())];
     whole.strip_suffix(b"\r").unwrap_or(whole).len()
 }

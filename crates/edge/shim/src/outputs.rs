@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-use synod_logs::{LogWriter, Stream};
+use synod_logs::{LogStream, LogWriter};
 use synod_sys::clock::now_us;
 use synod_sys::spawn;
 
@@ -15,7 +15,7 @@ const TURN_BYTES: usize = 1 << 20;
 /// The ends to read, until the last process that could write is gone.
 #[derive(Debug)]
 pub(crate) struct Outputs {
-    open: Vec<(Stream, File)>,
+    open: Vec<(LogStream, File)>,
     chunk: Vec<u8>,
 }
 
@@ -24,7 +24,7 @@ impl Outputs {
     pub(crate) fn new() -> io::Result<(Self, [OwnedFd; 2])> {
         let (out, stdout) = spawn::pipe()?;
         let (err, stderr) = spawn::pipe()?;
-        let open = vec![(Stream::Stdout, File::from(out)), (Stream::Stderr, File::from(err))];
+        let open = vec![(LogStream::Stdout, File::from(out)), (LogStream::Stderr, File::from(err))];
         for (_, file) in &open {
             synod_sys::poll::set_nonblocking(file)?;
         }

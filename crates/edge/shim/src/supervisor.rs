@@ -395,7 +395,7 @@ impl Supervisor {
             let names = family.iter().filter_map(|one| process::name(one.process.pid));
             let names: Vec<String> = names.collect();
             if !names.is_empty() {
-                self.log.note(now_us(), &left_behind(&names));
+                self.log.notice(now_us(), &left_behind(&names));
             }
         }
         self.tell_to_end(now);
@@ -466,7 +466,7 @@ impl Supervisor {
     fn next_time(&self) -> Option<Instant> {
         let orphan_at = self.orphan_at();
         let look_at = self.main.and(self.memory_kills.next_look());
-        let unfinished_at = self.log.next_unfinished();
+        let unfinished_at = self.log.next_flush();
         [self.kill_at, self.tell_at, orphan_at, self.record_at, look_at, unfinished_at]
             .into_iter()
             .flatten()
@@ -498,7 +498,7 @@ impl Supervisor {
             self.record_at = may_pass.then(|| now + RECORD_AGAIN);
         }
         self.memory_kills.look(now);
-        self.log.write_unfinished(now_us(), now);
+        self.log.flush_partial(now_us(), now);
     }
 
     /// Kills everything that the instance consists of.
@@ -510,7 +510,7 @@ impl Supervisor {
         if is_asked && !std::mem::replace(&mut self.kill_told, true) {
             // Else nobody would know why a database finds its files as after a crash. That may have run below a
             // program that ended sooner.
-            self.log.note(now_us(), if self.hurries { KILLED_SOONER } else { KILLED });
+            self.log.notice(now_us(), if self.hurries { KILLED_SOONER } else { KILLED });
         }
         if let Some(main) = self.main {
             self.killed = true;
@@ -549,8 +549,8 @@ impl Supervisor {
     }
 
     fn tell_log_trouble(&mut self) {
-        if self.log.trouble() != self.told_trouble.as_deref() {
-            self.told_trouble = self.log.trouble().map(str::to_owned);
+        if self.log.last_error() != self.told_trouble.as_deref() {
+            self.told_trouble = self.log.last_error().map(str::to_owned);
             self.tell_daemons();
         }
     }
@@ -571,7 +571,7 @@ impl Supervisor {
             stopping: self.stop.is_some(),
             exit: if self.ended { self.exit.clone() } else { None },
             dropped_lines: self.log.dropped(),
-            log_trouble: self.log.trouble().map(str::to_owned),
+            log_trouble: self.log.last_error().map(str::to_owned),
         }
     }
 }

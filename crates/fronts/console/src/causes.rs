@@ -3,7 +3,7 @@
 
 use synod_correlate::{as_lines, severity};
 use synod_diagnosis::{Cause, Reason};
-use synod_logs::{Level, LogFilter, LogQuery};
+use synod_logs::{LogFilter, LogLevel, LogQuery};
 use synod_sys::clock::now_us;
 use synod_telemetry::{LogQuery as RecordQuery, TraceId};
 use synod_text::truncate;
@@ -40,7 +40,7 @@ async fn last_error(console: &Console, cause: &Cause) -> Option<Reason> {
     let printed = LogQuery {
         services: vec![service.clone()],
         since_ms: Some(since_us / 1000),
-        filter: LogFilter { level: Some(Level::Error), ..LogFilter::default() },
+        filter: LogFilter { level: Some(LogLevel::Error), ..LogFilter::default() },
         tail: Some(20),
         ..LogQuery::new(&*app)
     };
@@ -48,7 +48,7 @@ async fn last_error(console: &Console, cause: &Cause) -> Option<Reason> {
     let logged = RecordQuery {
         app: Some(app),
         service: Some(service),
-        severity_min: Some(severity(Level::Error)),
+        severity_min: Some(severity(LogLevel::Error)),
         since_us: Some(since_us),
         limit: 1,
         ..RecordQuery::default()
@@ -58,7 +58,7 @@ async fn last_error(console: &Console, cause: &Cause) -> Option<Reason> {
     let mut lines = console.logs.query(printed).ok()?;
     while let Some(line) = lines.next().await.ok()? {
         // The frames of a stack tell no level themselves.
-        if line.told_level() == Some(Level::Error)
+        if line.detected_level() == Some(LogLevel::Error)
             && last.as_ref().is_none_or(|last| last.at_us <= line.at_us)
         {
             last = Some(line);

@@ -15,7 +15,7 @@ use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use http::header;
 use synod_correlate::{as_lines, details, drop_printed, plain_text, severity};
-use synod_logs::{Level, LogFilter, LogLine, LogLines, LogQuery, trace_id};
+use synod_logs::{LogFilter, LogLevel, LogLine, LogLines, LogQuery, trace_id};
 use synod_sys::clock::now_us;
 use synod_task::TaskKind;
 use synod_telemetry::{Log, LogQuery as RecordQuery};
@@ -49,7 +49,7 @@ const REMEMBERED_MAX: usize = 5000;
 /// The lines that the address of a page asks for.
 pub(crate) fn query(frame: &Frame) -> Result<LogQuery, Trouble> {
     let level = frame.get("level").map(|word| {
-        Level::parse(word)
+        LogLevel::parse(word)
             .ok_or_else(|| Trouble::bad(format!("`{word}` is no level, such as `warn`.")))
     });
     let trace = frame.get("trace").map(|word| {
@@ -115,7 +115,7 @@ pub(crate) async fn download(
         while part.len() < 1 << 16
             && let Some(line) = lines.next().await?
         {
-            let text = plain_text(line.printed.as_ref().unwrap_or(&line.text));
+            let text = plain_text(line.raw.as_ref().unwrap_or(&line.text));
             let _ = writeln!(
                 part,
                 "{} {}/{} {text}",
@@ -174,7 +174,7 @@ impl Feed {
             since_ms,
             tail: None,
             follow: true,
-            gathering: GATHERING,
+            batch_delay: GATHERING,
             ..self.query.clone()
         })?;
         let mut records_due = Instant::now() + RECORDS_EVERY;
@@ -316,9 +316,9 @@ fn key(log: &Log) -> (u64, String, String) {
 
 /// Milliseconds since the Unix epoch with the zone's minutes east of Greenwich, level, who, trace, text and fields.
 fn row(line: &LogLine) -> String {
-    let level = match line.told_level() {
-        Some(Level::Error) => "error",
-        Some(Level::Warn) => "warn",
+    let level = match line.detected_level() {
+        Some(LogLevel::Error) => "error",
+        Some(LogLevel::Warn) => "warn",
         _ => "",
     };
     let named = ["trace_id", "traceId", "traceid", "traceparent"].iter();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::response::Response;
 use synod_api::LogLineParams;
-use synod_logs::{Level, LogFilter, LogQuery, trace_id};
+use synod_logs::{LogFilter, LogLevel, LogQuery, trace_id};
 use synod_rest::{AppName, Params, Problem, ProblemKind, is_name, log_response};
 
 use crate::api::Api;
@@ -25,7 +25,7 @@ pub(crate) async fn read(
         Problem::new(ProblemKind::BadQuery, format!("{name}={value:?} is not {wanted}"))
     };
     let level = query.level.as_deref().map(|word| {
-        Level::parse(word).ok_or_else(|| bad("level", word, "trace, debug, info, warn or error"))
+        LogLevel::parse(word).ok_or_else(|| bad("level", word, "trace, debug, info, warn or error"))
     });
     let trace = query.trace.as_deref().map(|word| {
         trace_id(word).ok_or_else(|| bad("trace", word, "the id of a trace, 32 hexadecimal digits"))
@@ -40,8 +40,8 @@ pub(crate) async fn read(
         filter,
         tail: query.tail,
         follow: query.follow,
-        whole: false,
-        gathering: Duration::ZERO,
+        whole_lines: false,
+        batch_delay: Duration::ZERO,
     };
     let lines = api.logs().query(query).map_err(|error| {
         Problem::new(ProblemKind::Internal, format!("the logs cannot be read: {error}"))

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use synod_logs::{LogLine, Stream};
+use synod_logs::{LogLine, LogStream};
 
 /// A stack is printed at once with its line. What comes so much later is about something else.
 const GAP_MAX_US: u64 = 1_000_000;
@@ -39,12 +39,12 @@ impl NamedLines {
 
     /// Whether a line names the trace itself.
     pub(crate) fn is_named(&self, line: &LogLine) -> bool {
-        let printed = line.printed.as_ref().unwrap_or(&line.text).to_ascii_lowercase();
+        let printed = line.raw.as_ref().unwrap_or(&line.text).to_ascii_lowercase();
         self.words.iter().all(|word| printed.contains(word))
     }
 
     pub(crate) fn picks(&mut self, line: &LogLine) -> bool {
-        let key = (line.instance.clone(), line.stream == Stream::Stderr);
+        let key = (line.instance.clone(), line.stream == LogStream::Stderr);
         let last = self.last.remove(&key);
         let last = last.filter(|last| last.goes_on_with(line));
         if last.is_none() && !self.is_named(line) {
@@ -68,7 +68,7 @@ impl Last {
             || kind.ends_with("Error")
             || kind.ends_with("Exception");
         let is_near = line.at_us.saturating_sub(self.at_us) <= GAP_MAX_US;
-        line.continued || is_of_stack && is_near && line.printed.is_none()
+        line.continued || is_of_stack && is_near && line.raw.is_none()
     }
 }
 

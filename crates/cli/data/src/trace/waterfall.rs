@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use synod_api::TraceDetails;
 use synod_correlate::{SpanTree, details, messages_by_span, printable};
-use synod_logs::Level;
+use synod_logs::LogLevel;
 use synod_telemetry::{Span, Trace};
 use synod_term::{Cell, Table, Terminal, Tone, moment_us};
 
@@ -65,7 +65,7 @@ fn render(details: TraceDetails, terminal: &Terminal, width: usize) -> Vec<Strin
         for said in said_in.remove(&number).unwrap_or_default() {
             let text = format!("{indent}  {}", said.text.trim_end());
             let cell = match said.level {
-                Some(Level::Error) => Cell::toned(&*text, Tone::Bad),
+                Some(LogLevel::Error) => Cell::toned(&*text, Tone::Bad),
                 Some(_) => Cell::toned(&*text, Tone::Busy),
                 None => Cell::from(&*text),
             };

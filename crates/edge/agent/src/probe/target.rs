@@ -110,13 +110,13 @@ impl ProbeTarget {
             instance: Some(self.instance.clone()),
             follow: true,
             // What the pattern describes may be printed in parts.
-            whole: true,
+            whole_lines: true,
             ..LogQuery::new(&self.app)
         };
         let failed = |error: std::io::Error| format!("the log can't be read: {error}");
         let mut lines = self.logs.query(query).map_err(failed)?;
         while let Some(line) = lines.next().await.map_err(failed)? {
-            if [Some(&line.text), line.printed.as_ref()]
+            if [Some(&line.text), line.raw.as_ref()]
                 .into_iter()
                 .flatten()
                 .any(|text| regex.is_match(text))

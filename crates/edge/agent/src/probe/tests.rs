@@ -236,11 +236,11 @@ async fn service_without_probes_is_ready_after_delay() {
 
 #[tokio::test]
 async fn log_probe_ignores_clock_set_back() {
-    use synod_logs::{LogWriter, SegmentLimits, Stream, slot_directory};
+    use synod_logs::{LogStream, LogWriter, SegmentLimits, slot_directory};
     let dir = tempfile::tempdir().unwrap();
     let slot = slot_directory(&dir.path().join("logs"), "shop", "web", 0);
     let mut log = LogWriter::new(slot, SegmentLimits::default(), "web-0-1".into());
-    log.print(1_000_000, Stream::Stdout, b"up\n{\"msg\":\"started\",\"port\":3000}\n");
+    log.print(1_000_000, LogStream::Stdout, b"up\n{\"msg\":\"started\",\"port\":3000}\n");
     let logs = LogReader::new(dir.path());
     let target = ProbeTarget { started_ms: 3_600_000, logs, ..server(&[GOOD]).await };
     for pattern in ["^up$", "^started$", "started.*3000"] {

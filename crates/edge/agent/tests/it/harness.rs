@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use synod_agent::{Agent, AgentOptions, GatewayProgress, offline};
 use synod_jobs::{AppRecord, AppState, keys};
-use synod_logs::{LogLine, LogQuery, LogReader, SegmentLimits, Stream};
+use synod_logs::{LogLine, LogQuery, LogReader, LogStream, SegmentLimits};
 use synod_placement::{DataDirectories, Desired, Instance, InstanceStatus, Job, JobState, Phase};
 use synod_spec::{
     App, Health, Kind, Port, Probe, ProbeAction, Protocol, Restart, Service, Stop, Template,
@@ -252,7 +252,7 @@ impl AgentHarness {
         let mut texts = Vec::new();
         while let Some(line) = lines.next().await.unwrap() {
             // Shells report on standard error which of their children died.
-            if line.stream != Stream::Stderr {
+            if line.stream != LogStream::Stderr {
                 texts.push(line.text);
             }
         }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use synod_agent::offline;
 use synod_jobs::keys;
-use synod_logs::{SegmentLimits, Stream};
+use synod_logs::{LogStream, SegmentLimits};
 use synod_placement::{Desired, ExitCause, InstanceStatus, Phase};
 use synod_spec::{Kind, ProbeAction, Service};
 use synod_store::{KeyRange, SYNOD, Store, WatchRequest};
@@ -166,7 +166,7 @@ async fn stops_daemonized_program_and_logs_reason() {
     let exit = harness.wait_for_exit("web-0-1").await.exit.unwrap();
     assert_eq!((exit.cause, exit.failure), (ExitCause::Code(0), false));
     let note = harness.wait_for_line("in the background").await;
-    assert!(note.stream == Stream::Synod && note.text.contains("sh"), "{note:?}");
+    assert!(note.stream == LogStream::Synod && note.text.contains("sh"), "{note:?}");
     harness.wait_for_line("asked").await;
     harness.shutdown().await;
 }

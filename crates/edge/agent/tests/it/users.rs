@@ -4,7 +4,7 @@ use std::fs::{self, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
-use synod_logs::Stream;
+use synod_logs::LogStream;
 use synod_placement::ExitCause;
 use synod_spec::Service;
 use synod_sys::user::SystemUser;
@@ -91,7 +91,7 @@ async fn user_can_open_dev_stdout_and_stderr() {
     let harness = AgentHarness::new().await;
     let script = harness.script("echo out > /dev/stdout; echo err > /dev/stderr");
     harness.assign("web-0-1", &Service { user: Some(OTHER.into()), ..script }).await;
-    assert_eq!(harness.wait_for_line("out").await.stream, Stream::Stdout);
-    assert_eq!(harness.wait_for_line("err").await.stream, Stream::Stderr);
+    assert_eq!(harness.wait_for_line("out").await.stream, LogStream::Stdout);
+    assert_eq!(harness.wait_for_line("err").await.stream, LogStream::Stderr);
     harness.shutdown().await;
 }

@@ -10,7 +10,7 @@ use synod_correlate::{
     messages_by_span, plain_text,
 };
 use synod_diagnosis::SLOW_MS;
-use synod_logs::{Level, LogLine, LogQuery};
+use synod_logs::{LogLevel, LogLine, LogQuery};
 use synod_sys::clock::now_us;
 use synod_telemetry::{LogQuery as RecordQuery, Span, Trace, TraceId};
 use synod_text::truncate;
@@ -233,7 +233,7 @@ async fn nearby(
     lines.extend(records.iter().filter_map(|log| as_lines(log).into_iter().next()));
     lines.sort_by_key(|line| line.at_us);
     let shown = |line: &LogLine| {
-        let tone = if line.told_level() == Some(Level::Error) { "bad" } else { "" };
+        let tone = if line.detected_level() == Some(LogLevel::Error) { "bad" } else { "" };
         (
             tone,
             plain_text(&truncate(&format!("{}{}", line.text, details::fields(&line.fields)), 400)),
@@ -250,7 +250,7 @@ impl Waterfall<'_> {
 
     fn tone(&self, said: &SpanMessage) -> &'static str {
         match said.level {
-            Some(Level::Error) => "bad",
+            Some(LogLevel::Error) => "bad",
             Some(_) => "busy",
             None => "",
         }

@@ -7,7 +7,7 @@ use synod_api::LogRecordParams;
 use synod_client::Client;
 use synod_correlate::printable;
 use synod_diagnosis::{SpanException, matches_rule};
-use synod_logs::{Level, LogLine, Stream};
+use synod_logs::{LogLevel, LogLine, LogStream};
 use synod_telemetry::Log;
 
 /// ERROR, as OTLP counts.
@@ -29,12 +29,12 @@ pub(super) async fn errors(client: &Client, params: LogRecordParams) -> Vec<LogL
             .unwrap_or_default(),
         service: log.service,
         instance: log.instance,
-        stream: Stream::Stderr,
-        level: Some(Level::Error),
+        stream: LogStream::Stderr,
+        level: Some(LogLevel::Error),
         fields: BTreeMap::new(),
         continues: false,
         continued: false,
-        printed: None,
+        raw: None,
     });
     lines.collect()
 }
@@ -67,7 +67,7 @@ pub(super) fn thrown(attributes: &Map<String, Value>) -> Option<SpanException> {
 pub(super) fn text(line: &LogLine) -> String {
     // The fields of other lines are often what clients have sent.
     let error =
-        line.level.is_none_or(|level| level >= Level::Warn).then(|| error_in(line)).flatten();
+        line.level.is_none_or(|level| level >= LogLevel::Warn).then(|| error_in(line)).flatten();
     printable(
         &error.map_or_else(|| line.text.clone(), |error| format!("{}: {error}", line.text)),
         false,

@@ -8,7 +8,7 @@ use synod_client::Client;
 use synod_diagnosis::{
     Cause, Reason, RequestSpan, RequestTrace, SpanRole, SystemFacts, TraceLogLine, explain_line,
 };
-use synod_logs::{Level, LogFilter, LogLine, LogQuery, LogReader};
+use synod_logs::{LogFilter, LogLevel, LogLine, LogQuery, LogReader};
 use synod_operation::{Failure, FailureKind};
 use synod_telemetry::Span as TracedSpan;
 
@@ -87,8 +87,8 @@ pub(super) async fn add_printed(
                 service: service.to_owned(),
                 at_us: line.at_us,
                 text: text(&line),
-                is_error: line.level >= Some(Level::Error),
-                has_trace_id: line.printed.as_ref().unwrap_or(&line.text).contains(&trace.id),
+                is_error: line.level >= Some(LogLevel::Error),
+                has_trace_id: line.raw.as_ref().unwrap_or(&line.text).contains(&trace.id),
             });
         }
     }
@@ -153,7 +153,7 @@ async fn by_lines(client: &Client, reader: &LogReader, trace: &str) -> Result<Ve
         return Err(Failure::new(FailureKind::NotFound, message).into());
     };
     // What failed first has most likely made the others fail.
-    let is_bad = |line: &LogLine| line.level >= Some(Level::Error);
+    let is_bad = |line: &LogLine| line.level >= Some(LogLevel::Error);
     let Some((app, bad)) = lines.iter().find(|(_, line)| is_bad(line)) else {
         let why = Reason {
             text: format!("{} lines name it, and none is an error", lines.len()),

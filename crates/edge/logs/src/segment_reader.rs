@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use crate::record::{LINE_BYTES_MAX, Record, Stream};
+use crate::record::{LINE_BYTES_MAX, LogStream, SegmentRecord};
 use crate::segment::segment_path;
 
 const CHUNK_BYTES: usize = 64 << 10;
@@ -15,7 +15,7 @@ const RECORD_BYTES_MAX: usize = LINE_BYTES_MAX + 4096;
 
 /// A segment's file and a place in it.
 #[derive(Debug)]
-pub(crate) struct OpenSegment {
+pub(crate) struct SegmentReader {
     sequence: u64,
     file: File,
     /// Where in the file `chunk[start..]` begins.
@@ -24,7 +24,7 @@ pub(crate) struct OpenSegment {
     start: usize,
 }
 
-impl OpenSegment {
+impl SegmentReader {
     /// At the beginning; `None` when there is no such segment any more.
     pub(crate) fn open(directory: &Path, sequence: u64) -> io::Result<Option<Self>> {
         match File::open(segment_path(directory, sequence)) {
@@ -56,7 +56,7 @@ impl OpenSegment {
         while let Some(line) = self.line_length()?
             && self.offset + (line as u64) < length
         {
-            self.pass(line);
+            self.skip_line(line);
         }
         Ok(())
     }
@@ -65,44 +65,44 @@ impl OpenSegment {
     /// number. Lines whose end is not here begin there or behind it, too.
     pub(crate) fn tail_start(&mut self, lines: usize) -> io::Result<(u64, usize)> {
         let mut starts = VecDeque::new();
-        let mut open: Vec<(Stream, String, u64)> = Vec::new();
+        let mut open: Vec<(LogStream, String, u64)> = Vec::new();
         loop {
-            let here = self.offset;
+            let offset = self.offset;
             let next = self.next_record(|record| {
-                let is_same = |(stream, instance, _): &(Stream, String, u64)| {
+                let is_same = |(stream, instance, _): &(LogStream, String, u64)| {
                     *stream == record.stream && instance == record.instance
                 };
                 let found = open.iter().position(is_same);
                 match (found, record.continues) {
                     (Some(_), true) => None,
                     (Some(index), false) => Some(open.swap_remove(index).2),
-                    (None, false) => Some(here),
+                    (None, false) => Some(offset),
                     (None, true) => {
-                        open.push((record.stream, record.instance.to_owned(), here));
+                        open.push((record.stream, record.instance.to_owned(), offset));
                         None
                     }
                 }
             })?;
-            let Some(ended) = next else { break };
-            starts.extend(ended);
+            let Some(line_start) = next else { break };
+            starts.extend(line_start);
             if starts.len() > lines {
                 starts.pop_front();
             }
         }
-        let begun = open.iter().map(|(_, _, start)| *start);
-        let start = starts.iter().copied().chain(begun).min().unwrap_or(self.offset);
+        let open_starts = open.iter().map(|(_, _, start)| *start);
+        let start = starts.iter().copied().chain(open_starts).min().unwrap_or(self.offset);
         Ok((start, starts.len()))
     }
 
     /// Reads on to the next record; what is none is passed over.
     pub(crate) fn next_record<T>(
         &mut self,
-        mut read: impl FnMut(&Record<'_>) -> T,
+        mut read: impl FnMut(&SegmentRecord<'_>) -> T,
     ) -> io::Result<Option<T>> {
         while let Some(length) = self.line_length()? {
             let line = &self.chunk[self.start..self.start + length];
-            let record = Record::parse(line).map(|record| read(&record));
-            self.pass(length);
+            let record = SegmentRecord::parse(line).map(|record| read(&record));
+            self.skip_line(length);
             if record.is_some() {
                 return Ok(record);
             }
@@ -111,7 +111,7 @@ impl OpenSegment {
     }
 
     /// Moves over a line of so many bytes and its line break.
-    fn pass(&mut self, length: usize) {
+    fn skip_line(&mut self, length: usize) {
         self.advance(length + 1);
     }
 
@@ -147,10 +147,10 @@ impl OpenSegment {
     fn fill(&mut self) -> io::Result<bool> {
         self.chunk.drain(..self.start);
         self.start = 0;
-        let held = self.chunk.len();
-        self.chunk.resize(held + CHUNK_BYTES, 0);
-        let read = self.file.read_at(&mut self.chunk[held..], self.offset + held as u64);
-        self.chunk.truncate(held + read.as_ref().map_or(0, |&count| count));
+        let buffered = self.chunk.len();
+        self.chunk.resize(buffered + CHUNK_BYTES, 0);
+        let read = self.file.read_at(&mut self.chunk[buffered..], self.offset + buffered as u64);
+        self.chunk.truncate(buffered + read.as_ref().map_or(0, |&count| count));
         Ok(read? > 0)
     }
 }
