@@ -19,7 +19,7 @@ use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use synod_proxy::{Options, Proxy};
+use synod_proxy::{Proxy, ProxyOptions};
 use synod_routing::{
     ClusterIndex, HostPattern, HttpRoute, ListenerConfig, RouteTable, RouteTarget, RoutingConfig,
     UpstreamCluster, UpstreamEndpoint, UpstreamProtocol,
@@ -32,7 +32,7 @@ const CONNECTIONS: usize = 32;
 /// How many requests a comparison sends to each role.
 const REQUESTS: usize = 100_000;
 /// What a load may take before it is given up.
-const DEADLINE: Duration = Duration::from_secs(120);
+const LOAD_TIMEOUT: Duration = Duration::from_secs(120);
 const REQUEST: &[u8] = b"GET /orders/7?full=1 HTTP/1.1\r\nHost: shop.localhost:8080\r\n\
     User-Agent: request_cost\r\nAccept: application/json\r\nAccept-Encoding: gzip\r\n\
     Authorization: Bearer 0123456789abcdef\r\n\r\n";
@@ -50,7 +50,7 @@ fn main() {
         ["load", target, requests, ref pids @ ..] if !pids.is_empty() => {
             let pids: Vec<u32> = pids.iter().map(|pid| pid.parse().unwrap()).collect();
             let load = load(target.parse().unwrap(), requests.parse().unwrap(), &pids);
-            let load = async { tokio::time::timeout(DEADLINE, load).await };
+            let load = async { tokio::time::timeout(LOAD_TIMEOUT, load).await };
             runtime.block_on(load).expect("the load ends in time");
         }
         _ => panic!(
@@ -66,8 +66,8 @@ fn compare() {
         let (mut child, address) = start(&[role, &endpoint]);
         let pid = child.id().to_string();
         println!("{role}");
-        let me = std::env::current_exe().unwrap();
-        let load = Command::new(me).args(["load", &address, &REQUESTS.to_string(), &pid]).status();
+        let exe = std::env::current_exe().unwrap();
+        let load = Command::new(exe).args(["load", &address, &REQUESTS.to_string(), &pid]).status();
         child.kill().unwrap();
         child.wait().unwrap();
         assert!(load.unwrap().success());
@@ -78,8 +78,8 @@ fn compare() {
 
 /// Starts one of the roles and returns the address it prints.
 fn start(args: &[&str]) -> (Child, String) {
-    let me = std::env::current_exe().unwrap();
-    let mut child = Command::new(me).args(args).stdout(Stdio::piped()).spawn().unwrap();
+    let exe = std::env::current_exe().unwrap();
+    let mut child = Command::new(exe).args(args).stdout(Stdio::piped()).spawn().unwrap();
     let mut line = String::new();
     BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
     (child, line.trim().to_owned())
@@ -90,19 +90,19 @@ async fn upstream() {
     let port = std::env::var("PORT").map_or(0, |port| port.parse().unwrap());
     let listener = TcpListener::bind(("127.0.0.1", port)).await.unwrap();
     println!("{}", listener.local_addr().unwrap());
-    let mut answer = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\n\
+    let mut response = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\n\
         Date: Mon, 01 Jan 2024 00:00:00 GMT\r\nContent-Length: 120\r\n\r\n"
         .to_vec();
-    answer.extend(BODY);
+    response.extend(BODY);
     loop {
         let (mut socket, _) = listener.accept().await.unwrap();
-        let answer = answer.clone();
+        let response = response.clone();
         tokio::spawn(async move {
             socket.set_nodelay(true).unwrap();
             let mut buffer = [0; 4096];
             // Every request arrives in one piece.
             while socket.read(&mut buffer).await.is_ok_and(|count| count > 0) {
-                if socket.write_all(&answer).await.is_err() {
+                if socket.write_all(&response).await.is_err() {
                     return;
                 }
             }
@@ -143,9 +143,10 @@ async fn proxy(endpoint: SocketAddr) {
     };
     let listeners = BTreeMap::from([("main".to_owned(), ListenerConfig::Http(table))]);
     let config = RoutingConfig::new(1, listeners, vec![cluster]).unwrap();
-    let any = SocketAddr::from(([127, 0, 0, 1], 0));
+    let any_port = SocketAddr::from(([127, 0, 0, 1], 0));
     let tasks = Tasks::new();
-    let proxy = Proxy::start([("main", any)], config, Options::default(), &tasks).unwrap();
+    let proxy =
+        Proxy::start([("main", any_port)], config, ProxyOptions::default(), &tasks).unwrap();
     println!("{}", proxy.address("main").unwrap());
     std::future::pending::<()>().await;
 }
@@ -157,19 +158,20 @@ async fn load(target: SocketAddr, requests: usize, pids: &[u32]) {
         socket.set_nodelay(true).unwrap();
         sockets.push(socket);
     }
-    let each = requests.div_ceil(CONNECTIONS);
+    let per_connection = requests.div_ceil(CONNECTIONS);
     // Connections to the endpoint open and buffers grow before anything is measured.
-    let (sockets, _) = send_on_all(sockets, each.div_ceil(10)).await;
-    let cpu_before: Duration = pids.iter().map(|pid| cpu(*pid)).sum();
+    let (sockets, _) = send_on_all(sockets, per_connection.div_ceil(10)).await;
+    let cpu_before: Duration = pids.iter().map(|pid| cpu_time(*pid)).sum();
     let user_before: f64 = pids.iter().map(|pid| user_seconds(*pid)).sum();
-    let begin = Instant::now();
-    let (_sockets, mut took) = send_on_all(sockets, each).await;
-    let elapsed = begin.elapsed();
-    let cpu = pids.iter().map(|pid| cpu(*pid)).sum::<Duration>() - cpu_before;
+    let start = Instant::now();
+    let (_sockets, mut latencies) = send_on_all(sockets, per_connection).await;
+    let elapsed = start.elapsed();
+    let cpu = pids.iter().map(|pid| cpu_time(*pid)).sum::<Duration>() - cpu_before;
     let user = pids.iter().map(|pid| user_seconds(*pid)).sum::<f64>() - user_before;
-    took.sort_unstable();
-    let count = took.len() as f64;
-    let at = |share: f64| took[((count - 1.0) * share) as usize].as_secs_f64() * 1e3;
+    latencies.sort_unstable();
+    let count = latencies.len() as f64;
+    let quantile_ms =
+        |quantile: f64| latencies[((count - 1.0) * quantile) as usize].as_secs_f64() * 1e3;
     let rss: u64 = pids.iter().map(|pid| rss_kib(*pid)).sum();
     // In fixed places rather than in full: the figures are not that exact.
     println!(
@@ -178,28 +180,31 @@ async fn load(target: SocketAddr, requests: usize, pids: &[u32]) {
         count / elapsed.as_secs_f64(),
         cpu.as_secs_f64() * 1e6 / count,
         user * 1e6 / count,
-        at(0.50),
-        at(0.99),
+        quantile_ms(0.50),
+        quantile_ms(0.99),
         rss as f64 / 1024.0,
     );
 }
 
 /// Sends `each` requests on every connection, and returns how long each of them took.
-async fn send_on_all(sockets: Vec<TcpStream>, each: usize) -> (Vec<TcpStream>, Vec<Duration>) {
+async fn send_on_all(
+    sockets: Vec<TcpStream>,
+    per_connection: usize,
+) -> (Vec<TcpStream>, Vec<Duration>) {
     let clients: Vec<_> =
-        sockets.into_iter().map(|socket| tokio::spawn(client(socket, each))).collect();
-    let (mut sockets, mut took) = (Vec::new(), Vec::new());
+        sockets.into_iter().map(|socket| tokio::spawn(client(socket, per_connection))).collect();
+    let (mut sockets, mut latencies) = (Vec::new(), Vec::new());
     for client in clients {
-        let (socket, of_client) = client.await.unwrap();
+        let (socket, client_latencies) = client.await.unwrap();
         sockets.push(socket);
-        took.extend(of_client);
+        latencies.extend(client_latencies);
     }
-    (sockets, took)
+    (sockets, latencies)
 }
 
 /// Sends one request after the other.
 async fn client(mut socket: TcpStream, requests: usize) -> (TcpStream, Vec<Duration>) {
-    let mut took = Vec::with_capacity(requests);
+    let mut latencies = Vec::with_capacity(requests);
     let mut buffer = vec![0; 4096];
     for _ in 0..requests {
         let sent = Instant::now();
@@ -211,19 +216,19 @@ async fn client(mut socket: TcpStream, requests: usize) -> (TcpStream, Vec<Durat
             length += count;
         }
         assert!(buffer.starts_with(b"HTTP/1.1 200"));
-        took.push(sent.elapsed());
+        latencies.push(sent.elapsed());
     }
-    (socket, took)
+    (socket, latencies)
 }
 
 /// The CPU time of a process: the first number of each thread's `schedstat`, in nanoseconds.
-fn cpu(pid: u32) -> Duration {
-    let of_thread = |thread: io::Result<std::fs::DirEntry>| {
+fn cpu_time(pid: u32) -> Duration {
+    let thread_nanos = |thread: io::Result<std::fs::DirEntry>| {
         let stat = std::fs::read_to_string(thread.ok()?.path().join("schedstat")).ok()?;
         stat.split(' ').next()?.parse::<u64>().ok()
     };
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap();
-    Duration::from_nanos(threads.filter_map(of_thread).sum())
+    Duration::from_nanos(threads.filter_map(thread_nanos).sum())
 }
 
 /// The time a process spent outside the kernel, by the clock's ticks of 10 ms.

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// What a listener has served so far. Counters only grow; gauges are counts of now.
 #[derive(Debug, Default)]
-pub struct Counters {
+pub struct ListenerCounters {
     /// Answers by the first digit of their status: 1xx at index 0 to 5xx at index 4.
-    answers: [AtomicU64; 5],
+    responses: [AtomicU64; 5],
     requests_in_flight: AtomicU64,
     connections_open: AtomicU64,
     connections: AtomicU64,
@@ -15,9 +15,9 @@ pub struct Counters {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counts {
+pub struct ListenerStats {
     /// Answers by the first digit of their status: 1xx at index 0 to 5xx at index 4.
-    pub answers: [u64; 5],
+    pub responses: [u64; 5],
     /// Requests whose answer is not complete yet.
     pub requests_in_flight: u64,
     pub connections_open: u64,
@@ -27,12 +27,12 @@ pub struct Counts {
     pub retries: u64,
 }
 
-impl Counters {
+impl ListenerCounters {
     #[must_use]
-    pub fn counts(&self) -> Counts {
+    pub fn stats(&self) -> ListenerStats {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        Counts {
-            answers: std::array::from_fn(|class| load(&self.answers[class])),
+        ListenerStats {
+            responses: std::array::from_fn(|class| load(&self.responses[class])),
             requests_in_flight: load(&self.requests_in_flight),
             connections_open: load(&self.connections_open),
             connections: load(&self.connections),
@@ -40,39 +40,39 @@ impl Counters {
         }
     }
 
-    pub(crate) fn answered(&self, status: u16) {
+    pub(crate) fn record_response(&self, status: u16) {
         let class = usize::from(status / 100).clamp(1, 5) - 1;
-        self.answers[class].fetch_add(1, Ordering::Relaxed);
+        self.responses[class].fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn retried(&self) {
+    pub(crate) fn record_retry(&self) {
         self.retries.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn connected(self: &Arc<Self>) -> Held {
+    pub(crate) fn track_connection(self: &Arc<Self>) -> GaugeGuard {
         self.connections.fetch_add(1, Ordering::Relaxed);
-        Held::new(self, |counters| &counters.connections_open)
+        GaugeGuard::new(self, |counters| &counters.connections_open)
     }
 
-    pub(crate) fn requested(self: &Arc<Self>) -> Held {
-        Held::new(self, |counters| &counters.requests_in_flight)
+    pub(crate) fn track_request(self: &Arc<Self>) -> GaugeGuard {
+        GaugeGuard::new(self, |counters| &counters.requests_in_flight)
     }
 }
 
 /// Counts as one in a gauge until it is dropped.
-pub(crate) struct Held {
-    counters: Arc<Counters>,
-    gauge: fn(&Counters) -> &AtomicU64,
+pub(crate) struct GaugeGuard {
+    counters: Arc<ListenerCounters>,
+    gauge: fn(&ListenerCounters) -> &AtomicU64,
 }
 
-impl Held {
-    fn new(counters: &Arc<Counters>, gauge: fn(&Counters) -> &AtomicU64) -> Self {
+impl GaugeGuard {
+    fn new(counters: &Arc<ListenerCounters>, gauge: fn(&ListenerCounters) -> &AtomicU64) -> Self {
         gauge(counters).fetch_add(1, Ordering::Relaxed);
         Self { counters: counters.clone(), gauge }
     }
 }
 
-impl Drop for Held {
+impl Drop for GaugeGuard {
     fn drop(&mut self) {
         (self.gauge)(&self.counters).fetch_sub(1, Ordering::Relaxed);
     }

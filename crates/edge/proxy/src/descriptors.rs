@@ -14,28 +14,28 @@ use tokio::net::TcpStream;
 
 /// The part of all descriptors that is kept, and as many more for connections to endpoints: clients that are
 /// let in want an answer.
-const KEPT_PART: u64 = 8;
-const KEPT_MAX: u64 = 256;
+const RESERVE_DIVISOR: u64 = 8;
+const RESERVED_MAX: u64 = 256;
 /// How often to look for room while there is none.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// From these numbers on descriptors are not for these.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Bounds {
+struct DescriptorLimits {
     clients: u64,
     endpoints: u64,
 }
 
-impl Bounds {
+impl DescriptorLimits {
     fn new(open_files_max: u64) -> Self {
-        let kept = (open_files_max / KEPT_PART).min(KEPT_MAX);
-        Self { clients: open_files_max - 2 * kept, endpoints: open_files_max - kept }
+        let reserved = (open_files_max / RESERVE_DIVISOR).min(RESERVED_MAX);
+        Self { clients: open_files_max - 2 * reserved, endpoints: open_files_max - reserved }
     }
 
     /// Those of this process, whose limit is raised before it serves.
-    fn own() -> Self {
-        static OWN: OnceLock<Bounds> = OnceLock::new();
-        *OWN.get_or_init(|| Self::new(synod_sys::limit::open_files()))
+    fn current() -> Self {
+        static LIMITS: OnceLock<DescriptorLimits> = OnceLock::new();
+        *LIMITS.get_or_init(|| Self::new(synod_sys::limit::open_files()))
     }
 }
 
@@ -44,17 +44,18 @@ impl Bounds {
 ///
 /// # Errors
 /// When the client can't be served.
-pub(crate) async fn settle(
+pub(crate) async fn admit_client(
     client: TcpStream,
-    leave: impl Future<Output = ()>,
+    cancelled: impl Future<Output = ()>,
 ) -> io::Result<TcpStream> {
-    static TOLD: Once = Once::new();
-    let is_low = |descriptor: RawFd| number(descriptor) < Bounds::own().clients;
+    static WARN_ONCE: Once = Once::new();
+    let is_low = |descriptor: RawFd| number(descriptor) < DescriptorLimits::current().clients;
     if is_low(client.as_raw_fd()) {
         return Ok(client);
     }
-    TOLD.call_once(|| tracing::warn!("clients have all open files that they may; others wait"));
-    let mut leave = pin!(leave);
+    WARN_ONCE
+        .call_once(|| tracing::warn!("clients have all open files that they may; others wait"));
+    let mut cancelled = pin!(cancelled);
     loop {
         // It gets the lowest number that is free.
         if let Ok(copy) = client.as_fd().try_clone_to_owned()
@@ -65,15 +66,15 @@ pub(crate) async fn settle(
         }
         tokio::select! {
             biased;
-            () = &mut leave => return Ok(client),
-            () = tokio::time::sleep(LOOK) => {}
+            () = &mut cancelled => return Ok(client),
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }
 }
 
 /// Refuses a connection to an endpoint that has one of those that are kept.
-pub(crate) fn spare(endpoint: &impl AsRawFd) -> io::Result<()> {
-    if number(endpoint.as_raw_fd()) < Bounds::own().endpoints {
+pub(crate) fn check_unreserved(endpoint: &impl AsRawFd) -> io::Result<()> {
+    if number(endpoint.as_raw_fd()) < DescriptorLimits::current().endpoints {
         return Ok(());
     }
     Err(io::Error::other("the gateway has too many open files"))
@@ -88,10 +89,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn some_are_kept_whatever_the_limit() {
+    fn reserve_scales_with_limit() {
         for (max, clients, endpoints) in [(0, 0, 0), (256, 192, 224), (1 << 20, 1048064, 1048320)] {
-            assert_eq!(Bounds::new(max), Bounds { clients, endpoints }, "{max}");
+            assert_eq!(
+                DescriptorLimits::new(max),
+                DescriptorLimits { clients, endpoints },
+                "{max}"
+            );
         }
-        assert_eq!(Bounds::new(u64::MAX).endpoints, u64::MAX - KEPT_MAX);
+        assert_eq!(DescriptorLimits::new(u64::MAX).endpoints, u64::MAX - RESERVED_MAX);
     }
 }

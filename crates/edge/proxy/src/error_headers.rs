@@ -10,7 +10,7 @@ pub(crate) const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status"
 pub(crate) const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 
 /// The end of an answer by gRPC that was cut off. Callers try again on this status, and drop half a message.
-pub(crate) fn cut_off() -> HeaderMap {
+pub(crate) fn grpc_truncation_trailers() -> HeaderMap {
     let message = "the connection to the instance ended before its answer";
     HeaderMap::from_iter([
         (GRPC_STATUS, HeaderValue::from_static("14")),

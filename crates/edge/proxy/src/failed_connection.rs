@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// How long an instance that goes on failing is not told of again.
-const AGAIN: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An instance that refused a connection, closed one before it responded, or returned a 5xx status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,11 +28,11 @@ pub struct OnFailedConnection(Arc<dyn Fn(FailedConnection<'_>) + Send + Sync>);
 
 impl OnFailedConnection {
     /// Calls `told`, while a request waits: it must not block.
-    pub fn new(told: impl Fn(FailedConnection<'_>) + Send + Sync + 'static) -> Self {
-        Self(Arc::new(told))
+    pub fn new(callback: impl Fn(FailedConnection<'_>) + Send + Sync + 'static) -> Self {
+        Self(Arc::new(callback))
     }
 
-    pub(crate) fn tell(&self, failed: FailedConnection<'_>) {
+    pub(crate) fn call(&self, failed: FailedConnection<'_>) {
         (self.0)(failed);
     }
 }
@@ -45,13 +45,13 @@ impl fmt::Debug for OnFailedConnection {
 
 /// When an instance was last told of.
 #[derive(Default)]
-pub(crate) struct Told(Mutex<Option<Instant>>);
+pub(crate) struct ReportThrottle(Mutex<Option<Instant>>);
 
-impl Told {
+impl ReportThrottle {
     /// Whether it is time to tell of it; then it counts as done.
-    pub(crate) fn is_due(&self) -> bool {
+    pub(crate) fn try_acquire(&self) -> bool {
         let mut last = self.0.lock();
-        let is_due = last.is_none_or(|last| last.elapsed() >= AGAIN);
+        let is_due = last.is_none_or(|last| last.elapsed() >= REPORT_INTERVAL);
         if is_due {
             *last = Some(Instant::now());
         }

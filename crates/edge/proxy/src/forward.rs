@@ -17,25 +17,26 @@ use synod_routing::{
 };
 use tokio::time::Instant;
 
-use crate::abandoned::Abandoned;
-use crate::answer::answer;
-use crate::asked::Asked;
-use crate::deadline::Deadline;
+use crate::abandoned::AbandonedRequest;
+use crate::deadline::RequestDeadline;
 use crate::downstream::Downstream;
-use crate::expectation::hear_interim;
-use crate::hold::{Failed, Hope, Wait, take_patience};
-use crate::index;
-use crate::link::Upgrade;
-use crate::pool::{Lease, Unavailable, Want};
-use crate::request_body::{Kept, RequestBody};
-use crate::response_body::{Content, InFlight, ResponseBody, UpstreamBody};
+use crate::error_response::error_response;
+use crate::expect_continue::forward_interim_responses;
+use crate::hold::{AttemptError, HoldWaiter, RetryWindow, take_hold_timeout};
+use crate::index_page;
+use crate::link::UpgradeStatus;
+use crate::pool::{CheckoutError, ConnectionLease, ReusePolicy};
+use crate::request_body::{BodyReplay, RequestBody};
+use crate::request_state::RequestState;
+use crate::response_body::{ActiveRequestGuard, ProxyResponseBody, ResponseContent, UpstreamBody};
 use crate::sanitize::{
-    Sanitized, X_FORWARDED_FOR, X_FORWARDED_HOST, X_FORWARDED_PROTO, sanitize, strip_response,
+    SanitizedRequest, X_FORWARDED_FOR, X_FORWARDED_HOST, X_FORWARDED_PROTO, sanitize,
+    strip_response,
 };
-use crate::sequel::Sequel;
-use crate::snapshot::{Picked, Snapshot};
-use crate::spans::{End, Request as Begun};
-use crate::traffic::Tally;
+use crate::snapshot::{ConfigSnapshot, PickedEndpoint};
+use crate::spans::{RequestInfo as Begun, SpanOutcome};
+use crate::traffic::RouteCounters;
+use crate::truncation::TruncationReporter;
 use crate::tunnel;
 
 /// How many endpoints are tried before a request is given up, while none has seen any of it.
@@ -46,102 +47,117 @@ const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 pub(crate) async fn forward(
     downstream: Arc<Downstream>,
     request: Request<Incoming>,
-) -> Response<ResponseBody> {
-    let in_flight =
-        InFlight { link: downstream.link.clone(), _held: downstream.counters.requested() };
-    let (parts, body) = request.into_parts();
-    let mut asked = Asked::new(&parts, body, &downstream);
-    let number = asked.number;
-    let begun = begin(&downstream, &parts);
-    let mut way = None;
-    let (has_span, handled) = {
-        let open =
-            Open { downstream: &downstream, begun: &begun, asked: &mut asked, way: &mut way };
-        let handled = handle(&downstream, parts, open.asked, &begun, open.way).await;
-        (open.close(&handled), handled)
+) -> Response<ProxyResponseBody> {
+    let in_flight = ActiveRequestGuard {
+        link: downstream.link.clone(),
+        _gauge: downstream.counters.track_request(),
     };
-    let (mut response, status) = match handled {
+    let (parts, body) = request.into_parts();
+    let mut state = RequestState::new(&parts, body, &downstream);
+    let number = state.number;
+    let info = request_info(&downstream, &parts);
+    let mut route = None;
+    let (has_span, result) = {
+        let guard = RecordingGuard {
+            downstream: &downstream,
+            info: &info,
+            state: &mut state,
+            route: &mut route,
+        };
+        let result = handle(&downstream, parts, guard.state, &info, guard.route).await;
+        (guard.finish(&result), result)
+    };
+    let (mut response, status) = match result {
         Ok(response) => {
             let status = response.status();
             (response, status.as_u16())
         }
         Err(cause) => {
             tracing::debug!(listener = &*downstream.listener, %cause, "request not served");
-            let manner = asked.manner(&cause, downstream.peer).await;
-            (answer(&cause, manner), cause.status())
+            let options = state.prepare_error_response(&cause, downstream.peer).await;
+            (error_response(&cause, options), cause.status())
         }
     };
     // After an accepted upgrade this changes nothing.
     if let Some(link) = &downstream.link {
-        link.answer_upgrade(number, Upgrade::Declined);
+        link.resolve_upgrade(number, UpgradeStatus::Declined);
         link.interim.finish(number).await;
     }
-    downstream.counters.answered(status);
+    downstream.counters.record_response(status);
     if status >= 500 {
-        begun.trace.name_in(response.headers_mut());
+        info.trace.add_response_header(response.headers_mut());
     }
-    let sequel =
-        way.map(|way| Sequel { downstream, request: begun, tally: way.tally, status, has_span });
-    response.map(|content| ResponseBody::new(content, sequel, in_flight))
+    let reporter = route.map(|route| TruncationReporter {
+        downstream,
+        request: info,
+        counters: route.counters,
+        status,
+        has_span,
+    });
+    response.map(|content| ProxyResponseBody::new(content, reporter, in_flight))
 }
 
 /// Notes what its span will say of a request.
-fn begin(downstream: &Downstream, parts: &Parts) -> Begun {
-    let (begun, shared) = (Instant::now(), &downstream.shared);
-    let trace = shared.spans.trace(&parts.headers, begun, || shared.random());
-    Begun { begun, method: parts.method.clone(), uri: parts.uri.clone(), trace }
+fn request_info(downstream: &Downstream, parts: &Parts) -> Begun {
+    let (started_at, shared) = (Instant::now(), &downstream.shared);
+    let trace = shared.spans.trace(&parts.headers, started_at, || shared.random());
+    Begun { started_at, method: parts.method.clone(), uri: parts.uri.clone(), trace }
 }
 
 /// A request that is not counted yet. The library drops it when its client leaves, and it is counted then.
-struct Open<'a> {
+struct RecordingGuard<'a> {
     downstream: &'a Downstream,
-    begun: &'a Begun,
-    asked: &'a mut Asked,
-    way: &'a mut Option<Way>,
+    info: &'a Begun,
+    state: &'a mut RequestState,
+    route: &'a mut Option<RouteMatch>,
 }
 
-impl Open<'_> {
+impl RecordingGuard<'_> {
     /// Its answer begins; whether it has a span.
-    fn close(self, handled: &Result<Response<Content>, ErrorCause>) -> bool {
-        let has_span = match handled {
-            Ok(response) => self.tell(response.status().as_u16(), None),
-            Err(cause) => self.tell(cause.status(), Some((cause.code(), cause))),
+    fn finish(self, result: &Result<Response<ResponseContent>, ErrorCause>) -> bool {
+        let has_span = match result {
+            Ok(response) => self.record(response.status().as_u16(), None),
+            Err(cause) => self.record(cause.status(), Some((cause.code(), cause))),
         };
         std::mem::forget(self);
         has_span
     }
 
     /// Counts it, and makes its span if it is to have one.
-    fn tell(&self, status: u16, cause: Option<(&'static str, &dyn Display)>) -> bool {
+    fn record(&self, status: u16, cause: Option<(&'static str, &dyn Display)>) -> bool {
         let shared = &self.downstream.shared;
-        let took = self.begun.begun.elapsed();
-        let tally = self.way.as_ref().map_or(&shared.traffic.stray, |way| &*way.tally);
-        tally.count(status, took);
-        let (instance, course) = (self.instance(), self.asked.course);
-        shared.spans.end(self.begun, &End { tally, instance, status, took, course, cause })
+        let elapsed = self.info.started_at.elapsed();
+        let counters =
+            self.route.as_ref().map_or(&shared.traffic.unrouted, |route| &*route.counters);
+        counters.record(status, elapsed);
+        let (instance, attempts) = (self.instance(), self.state.attempts);
+        shared.spans.record(
+            self.info,
+            &SpanOutcome { counters, instance, status, elapsed, attempts, cause },
+        )
     }
 
     fn instance(&self) -> Option<&str> {
-        Some(self.way.as_ref()?.instance(self.asked.course.endpoint?))
+        Some(self.route.as_ref()?.instance(self.state.attempts.endpoint?))
     }
 }
 
-impl Drop for Open<'_> {
+impl Drop for RecordingGuard<'_> {
     #[cold]
     fn drop(&mut self) {
-        let begun = self.begun.begun;
-        if self.asked.held.is_some() {
-            self.asked.course.held = begun.elapsed();
+        let started_at = self.info.started_at;
+        if self.state.hold_cause.is_some() {
+            self.state.attempts.hold_time = started_at.elapsed();
         }
-        let half_closed = self.downstream.link.as_ref().and_then(|link| link.half_closed());
-        let abandoned = Abandoned {
-            asked: self.asked,
-            service: self.way.as_ref().map_or("", Way::service),
+        let half_closed = self.downstream.link.as_ref().and_then(|link| link.half_closed_at());
+        let abandoned = AbandonedRequest {
+            state: self.state,
+            service: self.route.as_ref().map_or("", RouteMatch::service),
             instance: self.instance(),
-            begun,
-            left: half_closed.unwrap_or_else(Instant::now),
+            started_at,
+            disconnected_at: half_closed.unwrap_or_else(Instant::now),
         };
-        self.tell(abandoned.status(), Some((Abandoned::CODE, &abandoned)));
+        self.record(abandoned.status(), Some((AbandonedRequest::CODE, &abandoned)));
     }
 }
 
@@ -149,88 +165,92 @@ impl Drop for Open<'_> {
 async fn handle(
     downstream: &Downstream,
     mut parts: Parts,
-    asked: &mut Asked,
-    begun: &Begun,
-    found: &mut Option<Way>,
-) -> Result<Response<Content>, ErrorCause> {
-    let number = asked.number;
+    state: &mut RequestState,
+    info: &Begun,
+    last_route: &mut Option<RouteMatch>,
+) -> Result<Response<ResponseContent>, ErrorCause> {
+    let number = state.number;
     let mut is_websocket = false;
     if let Some(link) = &downstream.link {
-        if let Some(refusal) = link.head_refusal(number) {
-            return Err(refusal.into());
+        if let Some(rejection) = link.head_error(number) {
+            return Err(rejection.into());
         }
-        is_websocket = link.is_upgrade_asked(number);
+        is_websocket = link.is_upgrade_pending(number);
     }
     let limits = downstream.shared.options.limits;
-    let Sanitized { host, is_forwarded } = sanitize(&mut parts, limits, downstream.is_trusted)?;
-    asked.on_behalf(&host, is_forwarded);
-    begun.trace.tell(&mut parts.headers);
-    let way = match Way::find(downstream, &parts.uri, &host) {
-        Ok(way) => found.insert(way),
-        Err(cause) => return index::instead_of(cause, &parts, &host, asked, downstream),
+    let SanitizedRequest { host, is_forwarded } =
+        sanitize(&mut parts, limits, downstream.is_trusted)?;
+    state.set_target(&host, is_forwarded);
+    info.trace.inject(&mut parts.headers);
+    let route = match RouteMatch::find(downstream, &parts.uri, &host) {
+        Ok(route) => last_route.insert(route),
+        Err(cause) => {
+            return index_page::serve_as_fallback(cause, &parts, &host, state, downstream);
+        }
     };
     let upgrade = match parts.extensions.remove::<OnUpgrade>() {
         upgrade @ Some(_) if is_websocket => upgrade,
         _ => None,
     };
-    let is_stream = asks_for_stream(&parts.headers);
-    asked.may_be_silent = is_stream && !parts.headers.contains_key(GRPC_TIMEOUT);
-    let progress = asked.progress.clone();
-    let timeout = way.timeout.filter(|_| !is_stream);
-    let deadline = timeout.and_then(|timeout| Deadline::new(timeout, begun.begun, &progress));
+    let is_stream = is_stream_request(&parts.headers);
+    state.may_idle = is_stream && !parts.headers.contains_key(GRPC_TIMEOUT);
+    let progress = state.progress.clone();
+    let timeout = route.timeout.filter(|_| !is_stream);
+    let deadline =
+        timeout.and_then(|timeout| RequestDeadline::new(timeout, info.started_at, &progress));
     let accepts_trailers = parts.headers.contains_key(header::TE);
     let method = parts.method.clone();
-    let mut outbound = Outbound::new(parts, host, asked, downstream, upgrade.is_some());
+    let mut outbound = OutboundRequest::new(parts, host, state, downstream, upgrade.is_some());
 
-    let answered = {
-        let exchange = pin!(outbound.exchange(way, downstream));
+    let result = {
+        let exchange = pin!(outbound.exchange(route, downstream));
         match &deadline {
             None => Ok(exchange.await),
             Some(deadline) => {
-                let answered = downstream.alarm.before(|| deadline.for_head(), exchange).await;
-                answered.ok_or(deadline.timeout().duration())
+                let result = downstream.timer.timeout_at(|| deadline.for_head(), exchange).await;
+                result.ok_or(deadline.timeout().duration())
             }
         }
     };
-    let answered = answered.unwrap_or_else(|after| {
+    let result = result.unwrap_or_else(|after| {
         // Who was held all the time was never at an endpoint that could be late.
-        let Some(held) = outbound.asked.held.take() else {
-            return Err(ErrorCause::Timeout { service: way.service().to_owned(), after });
+        let Some(hold_cause) = outbound.state.hold_cause.take() else {
+            return Err(ErrorCause::Timeout { service: route.service().to_owned(), after });
         };
-        outbound.asked.course.held = after;
-        Err(held)
+        outbound.state.attempts.hold_time = after;
+        Err(hold_cause)
     });
-    let (response, lease) = answered.map_err(|cause| {
+    let (response, lease) = result.map_err(|cause| {
         let cause = reported_cause(cause, outbound.interrupted.take());
         // The endpoint's failure may only be the echo of the client's.
-        let refusal = downstream.link.as_ref().and_then(|link| link.body_refusal(number));
-        refusal.map_or(cause, ErrorCause::BadRequest)
+        let rejection = downstream.link.as_ref().and_then(|link| link.body_error(number));
+        rejection.map_or(cause, ErrorCause::BadRequest)
     })?;
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-        return switch(downstream, number, way, response, upgrade);
+        return switch_protocols(downstream, number, route, response, upgrade);
     }
     let (mut parts, body) = response.into_parts();
     parts.version = Version::HTTP_11;
-    strip_response(&mut parts).map_err(|fault| way.broke_off(fault.to_string()))?;
-    if asked.closes() {
+    strip_response(&mut parts).map_err(|error| route.invalid_response(error.to_string()))?;
+    if state.must_close() {
         // An early answer: what is left of the request may or may not be read.
         parts.headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
-    let deadline = deadline.filter(|_| !is_stream_in(&parts.headers, &header::CONTENT_TYPE));
+    let deadline = deadline.filter(|_| !has_stream_type(&parts.headers, &header::CONTENT_TYPE));
     let content_type = parts.headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
     let is_endless = content_type.is_some_and(|media_type| is_endless(method.as_str(), media_type));
-    let departure = is_endless.then(|| lease.departure());
+    let drain_timer = is_endless.then(|| lease.drain_timer());
     let has_grpc_trailers =
         downstream.link.is_none() && content_type.is_some_and(has_grpc_trailers);
     let is_chunked = !parts.headers.contains_key(header::CONTENT_LENGTH) && is_unsized(&body);
-    let mut body = UpstreamBody::new(body, lease, progress, deadline, departure);
-    if let Some(link) = asked.http11.as_ref().filter(|_| accepts_trailers && is_chunked) {
-        body.leave_trailers_in(link.trailers.clone());
+    let mut body = UpstreamBody::new(body, lease, progress, deadline, drain_timer);
+    if let Some(link) = state.http11.as_ref().filter(|_| accepts_trailers && is_chunked) {
+        body.set_trailer_slot(link.trailers.clone());
     }
     if has_grpc_trailers {
         body = body.with_grpc_trailers();
     }
-    Ok(Response::from_parts(parts, Content::Upstream(body)))
+    Ok(Response::from_parts(parts, ResponseContent::Upstream(body)))
 }
 
 /// A request must not be reported as unsent if an earlier, `interrupted` attempt may have reached an instance.
@@ -247,29 +267,29 @@ fn is_unsized(body: &impl Body) -> bool {
 
 /// Whether the answer may have nothing to say for long. Many servers send not even its head before the
 /// first event.
-fn asks_for_stream(headers: &HeaderMap) -> bool {
-    is_stream_in(headers, &header::ACCEPT) || is_stream_in(headers, &header::CONTENT_TYPE)
+fn is_stream_request(headers: &HeaderMap) -> bool {
+    has_stream_type(headers, &header::ACCEPT) || has_stream_type(headers, &header::CONTENT_TYPE)
 }
 
-fn is_stream_in(headers: &HeaderMap, name: &HeaderName) -> bool {
+fn has_stream_type(headers: &HeaderMap, name: &HeaderName) -> bool {
     headers.get(name).is_some_and(|value| is_stream(value.as_bytes()))
 }
 
 /// Where a request goes, by the configuration that was the newest when it was asked.
-struct Way {
-    snapshot: Arc<Snapshot>,
+struct RouteMatch {
+    snapshot: Arc<ConfigSnapshot>,
     cluster: ClusterIndex,
     timeout: Option<RouteTimeout>,
     /// Where it is counted.
-    tally: Arc<Tally>,
+    counters: Arc<RouteCounters>,
 }
 
-impl Way {
+impl RouteMatch {
     fn find(downstream: &Downstream, uri: &Uri, host: &HeaderValue) -> Result<Self, ErrorCause> {
         let snapshot = downstream.shared.snapshot.load_full();
         // `OPTIONS *` has no path to normalize.
-        let normal = if uri.path() == "*" { "*".into() } else { normalize(uri.path())? };
-        let path = as_matched(&normal);
+        let normalized = if uri.path() == "*" { "*".into() } else { normalize(uri.path())? };
+        let path = as_matched(&normalized);
         let host = RequestHost::parse(host.to_str().map_err(|_| BadRequestError::HostInvalid)?)?;
         let no_route = || ErrorCause::NoRoute {
             host: host.name().to_owned(),
@@ -280,15 +300,15 @@ impl Way {
             return Err(no_route());
         };
         let route = table.find(host.name(), &path).ok_or_else(no_route)?;
-        table.check_slashes(host.name(), &normal, route)?;
+        table.check_slashes(host.name(), &normalized, route)?;
         let cluster = route.pick(downstream.shared.random()).ok_or_else(no_route)?;
         let timeout = route.timeout;
-        let tally = snapshot.tally(cluster, &route.name).clone();
-        Ok(Self { snapshot, cluster, timeout, tally })
+        let counters = snapshot.counters(cluster, &route.name).clone();
+        Ok(Self { snapshot, cluster, timeout, counters })
     }
 
     /// The endpoint whose turn it is.
-    fn pick(&self) -> Result<Picked<'_>, Failed> {
+    fn pick(&self) -> Result<PickedEndpoint<'_>, AttemptError> {
         self.snapshot.pick(self.cluster)
     }
 
@@ -297,12 +317,12 @@ impl Way {
     }
 
     /// The endpoint at a place of the cluster.
-    fn instance(&self, place: usize) -> &str {
-        &self.snapshot.config.cluster(self.cluster).endpoints[place].instance
+    fn instance(&self, index: usize) -> &str {
+        &self.snapshot.config.cluster(self.cluster).endpoints[index].instance
     }
 
     /// Whoever answered did it in a way that can't be passed on.
-    fn broke_off(&self, reason: String) -> ErrorCause {
+    fn invalid_response(&self, reason: String) -> ErrorCause {
         let service = self.service().to_owned();
         ErrorCause::UpstreamFailed { service, instance: "the instance".into(), reason }
     }
@@ -314,27 +334,27 @@ impl Way {
 }
 
 /// A request on its way out, kept so that it can be sent again while that is safe.
-struct Outbound<'a> {
+struct OutboundRequest<'a> {
     method: Method,
     uri: Uri,
     headers: HeaderMap,
     host: HeaderValue,
-    asked: &'a mut Asked,
+    state: &'a mut RequestState,
     is_upgrade: bool,
     /// Whether it may be sent although an endpoint may have seen it.
-    is_repeatable: bool,
+    is_retryable: bool,
     /// What went out of the body, for an endpoint that may say that it did nothing with it.
-    kept: Option<Kept>,
-    want: Want,
+    replay: Option<BodyReplay>,
+    reuse: ReusePolicy,
     /// The failure of an attempt that was retried although an instance may have received it.
     interrupted: Option<Box<ErrorCause>>,
 }
 
-impl<'a> Outbound<'a> {
+impl<'a> OutboundRequest<'a> {
     fn new(
         parts: Parts,
         host: HeaderValue,
-        asked: &'a mut Asked,
+        state: &'a mut RequestState,
         downstream: &Downstream,
         is_upgrade: bool,
     ) -> Self {
@@ -347,19 +367,19 @@ impl<'a> Outbound<'a> {
             headers.entry(X_FORWARDED_HOST).or_insert_with(|| host.clone());
         }
         // Only what changes nothing (RFC 9110 §9.2.1): a DELETE that is done twice answers 404.
-        let is_repeatable = asked.progress.is_empty() && !is_upgrade && parts.method.is_safe();
-        let want = if is_repeatable { Want::Any } else { Want::Sound };
+        let is_retryable = state.progress.is_empty() && !is_upgrade && parts.method.is_safe();
+        let reuse = if is_retryable { ReusePolicy::Any } else { ReusePolicy::Probed };
         let Parts { method, uri, .. } = parts;
         Self {
             method,
             uri,
             headers,
             host,
-            asked,
+            state,
             is_upgrade,
-            is_repeatable,
-            kept: None,
-            want,
+            is_retryable,
+            replay: None,
+            reuse,
             interrupted: None,
         }
     }
@@ -370,30 +390,31 @@ impl<'a> Outbound<'a> {
     /// found anew.
     async fn exchange(
         &mut self,
-        way: &mut Way,
+        route: &mut RouteMatch,
         downstream: &Downstream,
-    ) -> Result<(Response<Incoming>, Lease), ErrorCause> {
-        let mut wait = downstream.shared.hold.wait(&downstream.tunnels);
-        if let Some(max) = take_patience(&mut self.headers) {
-            wait.shorten(max);
+    ) -> Result<(Response<Incoming>, ConnectionLease), ErrorCause> {
+        let mut waiter = downstream.shared.hold.waiter(&downstream.tunnels);
+        if let Some(max) = take_hold_timeout(&mut self.headers) {
+            waiter.limit_timeout(max);
         }
         loop {
-            let Failed { cause, hope } = match self.try_endpoints(way, downstream, &mut wait).await
-            {
-                Ok(answered) => return Ok(answered),
-                Err(failed) => failed,
-            };
-            self.asked.held = Some(cause.clone());
+            let AttemptError { cause, retry } =
+                match self.try_endpoints(route, downstream, &mut waiter).await {
+                    Ok(result) => return Ok(result),
+                    Err(failed) => failed,
+                };
+            self.state.hold_cause = Some(cause.clone());
             let since = Instant::now();
             // Apart, since hardly any request needs the room for it.
-            let is_worth_it = Box::pin(wait.is_worth_it(way.snapshot.number, hope)).await;
-            self.asked.held = None;
-            self.asked.course.held += since.elapsed();
-            if !is_worth_it {
+            let should_retry =
+                Box::pin(waiter.wait_for_retry(route.snapshot.generation, retry)).await;
+            self.state.hold_cause = None;
+            self.state.attempts.hold_time += since.elapsed();
+            if !should_retry {
                 return Err(cause);
             }
-            self.asked.course.endpoint = None;
-            *way = Way::find(downstream, &self.uri, &self.host)?;
+            self.state.attempts.endpoint = None;
+            *route = RouteMatch::find(downstream, &self.uri, &self.host)?;
         }
     }
 
@@ -402,40 +423,40 @@ impl<'a> Outbound<'a> {
     /// endpoint, if none saw it or it is repeatable.
     async fn try_endpoints(
         &mut self,
-        way: &Way,
+        route: &RouteMatch,
         downstream: &Downstream,
-        wait: &mut Wait<'_>,
-    ) -> Result<(Response<Incoming>, Lease), Failed> {
-        let mut endpoints_left = way.endpoints_max();
+        waiter: &mut HoldWaiter<'_>,
+    ) -> Result<(Response<Incoming>, ConnectionLease), AttemptError> {
+        let mut endpoints_left = route.endpoints_max();
         loop {
-            let picked = way.pick()?;
-            self.asked.course.endpoint = Some(picked.place);
-            wait.turn().await;
-            let failed = match picked.bucket.lease(self.want).await {
+            let endpoint = route.pick()?;
+            self.state.attempts.endpoint = Some(endpoint.index);
+            waiter.wait_for_turn().await;
+            let failed = match endpoint.pool.lease(self.reuse).await {
                 Ok(mut lease) => {
-                    wait.leave();
-                    let may_repeat = lease.is_reused() && self.want != Want::New;
-                    match self.send(&picked, &mut lease, may_repeat).await {
+                    waiter.release_permit();
+                    let may_retry = lease.is_reused() && self.reuse != ReusePolicy::New;
+                    match self.send(&endpoint, &mut lease, may_retry).await {
                         Ok(response) => return Ok((response, lease)),
-                        Err(failed) if failed.hope == Hope::None => return Err(failed),
+                        Err(failed) if failed.retry == RetryWindow::None => return Err(failed),
                         Err(failed) => {
-                            downstream.counters.retried();
-                            self.asked.course.retries += 1;
+                            downstream.counters.record_retry();
+                            self.state.attempts.retries += 1;
                             // If the endpoint is dying, a new connection would end like this one.
-                            self.want = Want::New;
-                            if may_repeat {
+                            self.reuse = ReusePolicy::New;
+                            if may_retry {
                                 continue;
                             }
                             failed
                         }
                     }
                 }
-                Err(Unavailable::Overloaded) => picked.overloaded(),
-                Err(unavailable) => picked.refused(unavailable.to_string()),
+                Err(CheckoutError::Overloaded) => endpoint.overloaded(),
+                Err(unavailable) => endpoint.connect_failed(unavailable.to_string()),
             };
             tracing::debug!(cause = %failed.cause, "endpoint passed over");
             endpoints_left = endpoints_left.saturating_sub(1);
-            if endpoints_left == 0 || picked.bucket.visits().is_closed() {
+            if endpoints_left == 0 || endpoint.pool.in_flight().is_closed() {
                 return Err(failed);
             }
         }
@@ -445,62 +466,67 @@ impl<'a> Outbound<'a> {
     /// unless it can be repeated.
     async fn send(
         &mut self,
-        to: &Picked<'_>,
-        lease: &mut Lease,
-        may_repeat: bool,
-    ) -> Result<Response<Incoming>, Failed> {
-        let is_repeatable = may_repeat && self.is_repeatable;
-        let may_be_unprocessed = to.bucket.protocol() == UpstreamProtocol::Http2;
-        let request = self.request(to, is_repeatable || may_be_unprocessed)?;
+        endpoint: &PickedEndpoint<'_>,
+        lease: &mut ConnectionLease,
+        may_retry: bool,
+    ) -> Result<Response<Incoming>, AttemptError> {
+        let is_retryable = may_retry && self.is_retryable;
+        let may_be_unprocessed = endpoint.pool.protocol() == UpstreamProtocol::Http2;
+        let request = self.build_request(endpoint, is_retryable || may_be_unprocessed)?;
         let mut error = match lease.send(request).await {
             Ok(response) => {
                 if response.status().is_server_error() {
                     // Triggers its health checks, which run only rarely while they pass.
-                    to.tell_failure();
+                    endpoint.report_failure();
                 }
                 return Ok(response);
             }
             Err(error) => error,
         };
-        let cause = failure(to, error.error());
+        let cause = upstream_failure(endpoint, error.error());
         match error.take_message() {
             // None of it was sent.
-            Some(request) => self.take_back(request),
+            Some(request) => self.restore(request),
             None if is_unprocessed(error.error()) && self.rewind() => {}
-            None if is_repeatable && is_connection_end(error.error()) => {
+            None if is_retryable && is_connection_closed(error.error()) => {
                 self.interrupted = Some(Box::new(cause.clone()));
             }
             None => {
-                if is_connection_end(error.error()) {
-                    to.tell_failure();
+                if is_connection_closed(error.error()) {
+                    endpoint.report_failure();
                 }
                 return Err(cause.into());
             }
         }
         lease.retire();
-        if !may_repeat {
-            to.tell_failure();
+        if !may_retry {
+            endpoint.report_failure();
         }
-        Err(Failed { cause, hope: to.bucket.hope() })
+        Err(AttemptError { cause, retry: endpoint.pool.retry_window() })
     }
 
     /// The request as the endpoint is to get it. It is given away unless `keep`.
-    fn request(&mut self, to: &Picked<'_>, keep: bool) -> Result<Request<RequestBody>, ErrorCause> {
-        let mut body = self.asked.body.take().unwrap_or_else(RequestBody::empty);
-        if keep {
-            self.kept = body.keep().or(self.kept.take());
+    fn build_request(
+        &mut self,
+        endpoint: &PickedEndpoint<'_>,
+        keep_copy: bool,
+    ) -> Result<Request<RequestBody>, ErrorCause> {
+        let mut body = self.state.body.take().unwrap_or_else(RequestBody::empty);
+        if keep_copy {
+            self.replay = body.enable_replay().or(self.replay.take());
         }
         // An HTTP/2 client may announce both a length and trailers. HTTP/1.1 has trailers only after chunks.
         let has_trailers = self.headers.contains_key(header::TRAILER)
-            && !self.asked.is_http1
+            && !self.state.is_http1
             && !body.is_end_stream();
         let is_chunked = is_unsized(&body) || has_trailers;
         let mut request = Request::new(body);
-        hear_interim(&mut request, self.asked);
+        forward_interim_responses(&mut request, self.state);
         *request.method_mut() = self.method.clone();
-        let headers = if keep { self.headers.clone() } else { std::mem::take(&mut self.headers) };
+        let headers =
+            if keep_copy { self.headers.clone() } else { std::mem::take(&mut self.headers) };
         *request.headers_mut() = headers;
-        if to.bucket.protocol() == UpstreamProtocol::Http2 {
+        if endpoint.pool.protocol() == UpstreamProtocol::Http2 {
             request.headers_mut().remove(header::HOST);
             *request.uri_mut() = self.absolute_uri()?;
             *request.version_mut() = Version::HTTP_2;
@@ -527,19 +553,19 @@ impl<'a> Outbound<'a> {
     }
 
     /// The request was not sent at all.
-    fn take_back(&mut self, request: Request<RequestBody>) {
+    fn restore(&mut self, request: Request<RequestBody>) {
         let (parts, mut body) = request.into_parts();
-        body.leave_trailers_in(None);
+        body.set_trailer_slot(None);
         self.headers = parts.headers;
-        self.asked.body = Some(body);
+        self.state.body = Some(body);
     }
 
     /// Makes the request whole again after it was sent. False when too much of its body is gone.
     fn rewind(&mut self) -> bool {
-        if let Some(kept) = &self.kept {
-            self.asked.body = kept.again();
+        if let Some(replay) = &self.replay {
+            self.state.body = replay.restart();
         }
-        self.asked.progress.is_empty() || self.asked.body.is_some()
+        self.state.progress.is_empty() || self.state.body.is_some()
     }
 
     fn absolute_uri(&self) -> Result<Uri, ErrorCause> {
@@ -551,12 +577,12 @@ impl<'a> Outbound<'a> {
     }
 }
 
-fn failure(picked: &Picked<'_>, error: &hyper::Error) -> ErrorCause {
+fn upstream_failure(endpoint: &PickedEndpoint<'_>, error: &hyper::Error) -> ErrorCause {
     let mut reason = error.to_string();
     if let Some(source) = std::error::Error::source(error) {
         reason = format!("{reason}: {source}");
     }
-    let (service, instance) = (picked.cluster.service.clone(), picked.instance.to_owned());
+    let (service, instance) = (endpoint.cluster.service.clone(), endpoint.instance.to_owned());
     ErrorCause::UpstreamFailed { service, instance, reason }
 }
 
@@ -571,31 +597,31 @@ fn is_unprocessed(error: &hyper::Error) -> bool {
 }
 
 /// Whether the connection ended rather than the answer being unreadable.
-fn is_connection_end(error: &hyper::Error) -> bool {
+fn is_connection_closed(error: &hyper::Error) -> bool {
     let source = std::error::Error::source(error);
     let is_io = source.is_some_and(<dyn std::error::Error>::is::<std::io::Error>);
     error.is_canceled() || error.is_closed() || error.is_incomplete_message() || is_io
 }
 
 /// Answers a granted upgrade and joins the two connections.
-fn switch(
+fn switch_protocols(
     downstream: &Downstream,
     number: u64,
-    way: &Way,
+    route: &RouteMatch,
     mut response: Response<Incoming>,
     upgrade: Option<OnUpgrade>,
-) -> Result<Response<Content>, ErrorCause> {
+) -> Result<Response<ResponseContent>, ErrorCause> {
     let (Some(client), Some(link)) = (upgrade, &downstream.link) else {
-        return Err(way.broke_off("it switched protocols unasked".into()));
+        return Err(route.invalid_response("it switched protocols unasked".into()));
     };
     let endpoint = hyper::upgrade::on(&mut response);
-    tunnel::join(&downstream.tunnels, client, endpoint, downstream.counters.requested());
-    link.answer_upgrade(number, Upgrade::Accepted);
+    tunnel::spawn(&downstream.tunnels, client, endpoint, downstream.counters.track_request());
+    link.resolve_upgrade(number, UpgradeStatus::Accepted);
     let (mut parts, _) = response.into_parts();
-    strip_response(&mut parts).map_err(|fault| way.broke_off(fault.to_string()))?;
+    strip_response(&mut parts).map_err(|error| route.invalid_response(error.to_string()))?;
     parts.headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
     parts.headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
-    Ok(Response::from_parts(parts, Content::Own(None)))
+    Ok(Response::from_parts(parts, ResponseContent::Local(None)))
 }
 
 #[cfg(test)]
@@ -603,7 +629,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_are_small_futures() {
+    fn request_future_is_small() {
         fn size<F: std::future::Future>(
             _: impl Fn(Arc<Downstream>, Request<Incoming>) -> F,
         ) -> usize {

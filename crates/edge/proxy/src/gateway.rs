@@ -9,11 +9,11 @@
 //! An object that is not usable is left out, with a line in [`Gateway::status`], and the rest
 //! applies.
 
-mod acknowledged;
 mod address_book;
 mod compile;
 mod mirror;
 mod ports;
+mod revision_publisher;
 mod routes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,17 +32,17 @@ use synod_task::{TaskKind, Tasks};
 use thiserror::Error as ThisError;
 use tokio::sync::watch;
 
-use self::acknowledged::Acknowledged;
 use self::compile::compile;
-use self::mirror::Mirror;
-pub use self::routes::Routes;
+use self::mirror::StoreMirror;
+use self::revision_publisher::RevisionPublisher;
+pub use self::routes::GatewayRoutes;
 use crate::downstream::GATEWAY;
-use crate::{BindError, Counts, Options, Proxy, RequestSpan, Served};
+use crate::{ListenerStats, Proxy, ProxyBindError, ProxyOptions, RequestSpan, RouteStats};
 
 const FOLLOW: TaskKind = TaskKind::long_running("gateway");
 
 /// Listeners by their names.
-pub type Inherited = BTreeMap<String, TcpListener>;
+pub type InheritedListeners = BTreeMap<String, TcpListener>;
 
 /// How a gateway is set up.
 #[derive(Clone, Debug)]
@@ -52,23 +52,23 @@ pub struct GatewayOptions {
     /// Where people reach apps. Port 0 takes a free one.
     pub address: SocketAddr,
     /// The proxy's limits and deadlines.
-    pub proxy: Options,
+    pub proxy: ProxyOptions,
 }
 
 impl GatewayOptions {
     /// A gateway of `node` at `address`, with the usual limits.
     pub fn new(node: impl Into<String>, address: SocketAddr) -> Self {
-        Self { node: node.into(), address, proxy: Options::default() }
+        Self { node: node.into(), address, proxy: ProxyOptions::default() }
     }
 }
 
 /// Why a gateway did not start.
 #[derive(Debug, ThisError)]
 #[non_exhaustive]
-pub enum StartError {
+pub enum GatewayStartError {
     /// Its own listener cannot be bound.
     #[error(transparent)]
-    Bind(#[from] BindError),
+    Bind(#[from] ProxyBindError),
     /// The state cannot be read.
     #[error("the gateway cannot read the store")]
     Store(#[from] StoreError),
@@ -76,7 +76,7 @@ pub enum StartError {
 
 /// An object that is not applied, and why.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rejected {
+pub struct RejectedObject {
     /// The object: its key in the store, or the route or address within an app.
     pub object: String,
     /// What is wrong with it, and what to do.
@@ -91,12 +91,12 @@ pub struct Gateway {
     /// Held until the end: while requests are still answered, nobody is to take our silence for
     /// consent.
     applied: Arc<watch::Sender<Revision>>,
-    rejected: Arc<watch::Sender<Vec<Rejected>>>,
+    rejected: Arc<watch::Sender<Vec<RejectedObject>>>,
     listeners: Arc<watch::Sender<BTreeMap<String, SocketAddr>>>,
     /// Whether another gateway has the listeners.
     is_retired: Arc<AtomicBool>,
     /// Beside the proxy's tasks, so that it can end before them.
-    following: Tasks,
+    sync_tasks: Tasks,
 }
 
 impl Gateway {
@@ -109,55 +109,54 @@ impl Gateway {
         store: Arc<dyn Store>,
         options: GatewayOptions,
         tasks: Tasks,
-    ) -> Result<Self, StartError> {
-        Self::succeed(store, options, Inherited::new(), tasks).await
+    ) -> Result<Self, GatewayStartError> {
+        Self::start_with_listeners(store, options, InheritedListeners::new(), tasks).await
     }
 
     /// The same in the place of another gateway, with the listeners that are left of it.
     ///
     /// # Errors
     /// As for [`start`](Self::start).
-    pub async fn succeed(
+    pub async fn start_with_listeners(
         store: Arc<dyn Store>,
         options: GatewayOptions,
-        mut inherited: Inherited,
+        mut inherited: InheritedListeners,
         tasks: Tasks,
-    ) -> Result<Self, StartError> {
+    ) -> Result<Self, GatewayStartError> {
         // From its first request on it knows the routes, and denies none that is there.
         let mut follow = RangeWatcher::new(store.clone(), SYNOD, [KeyRange::all()]);
-        let mut mirror = Mirror::new(&store, &options.node);
+        let mut mirror = StoreMirror::new(&store, &options.node);
         mirror.apply(&follow.try_next().await?);
         let proxy = Proxy::start([], compile(&mirror).config, options.proxy, &tasks)?;
-        let address = match inherited.remove(GATEWAY) {
-            Some(socket) => proxy.accept_on(GATEWAY, socket).map_err(|source| BindError {
-                name: GATEWAY.to_owned(),
-                address: options.address,
-                source,
-            })?,
-            None => proxy.listen(GATEWAY, options.address)?,
-        };
+        let address =
+            match inherited.remove(GATEWAY) {
+                Some(socket) => proxy.accept_on(GATEWAY, socket).map_err(|source| {
+                    ProxyBindError { name: GATEWAY.to_owned(), address: options.address, source }
+                })?,
+                None => proxy.listen(GATEWAY, options.address)?,
+            };
         let proxy = Arc::new(proxy);
         let routed = Arc::new(watch::Sender::new(Revision::ZERO));
         let applied = Arc::new(watch::Sender::new(Revision::ZERO));
         let rejected = Arc::new(watch::Sender::new(Vec::new()));
         let listeners = Arc::new(watch::Sender::new(BTreeMap::new()));
         let is_retired = Arc::<AtomicBool>::default();
-        let mut follower = Follower {
+        let mut sync = GatewaySync {
             mirror,
             proxy: proxy.clone(),
             inherited,
             bound: BTreeMap::new(),
-            acknowledged: Acknowledged::new(Arc::clone(&routed), Arc::clone(&applied)),
+            revisions: RevisionPublisher::new(Arc::clone(&routed), Arc::clone(&applied)),
             rejected: Arc::clone(&rejected),
             listeners: Arc::clone(&listeners),
             is_retired: Arc::clone(&is_retired),
         };
-        follower.apply().await?;
+        sync.apply().await?;
         // Nobody wants what is left.
-        follower.inherited.clear();
-        let following = tasks.child();
-        following.spawn(FOLLOW, follower.run(follow));
-        Ok(Self { proxy, address, routed, applied, rejected, listeners, is_retired, following })
+        sync.inherited.clear();
+        let sync_tasks = tasks.child();
+        sync_tasks.spawn(FOLLOW, sync.run(follow));
+        Ok(Self { proxy, address, routed, applied, rejected, listeners, is_retired, sync_tasks })
     }
 
     #[must_use]
@@ -174,7 +173,7 @@ impl Gateway {
 
     /// The revision of the store that is applied: requests are routed by every change up to it, and
     /// the endpoints that those changes withdrew have answered what they had, or have used up
-    /// [`Options::withdrawal_max`]. Whoever waits for a revision may end what it withdrew.
+    /// [`ProxyOptions::drain_timeout`]. Whoever waits for a revision may end what it withdrew.
     #[must_use]
     pub fn applied(&self) -> watch::Receiver<Revision> {
         self.applied.subscribe()
@@ -182,13 +181,13 @@ impl Gateway {
 
     /// The objects that are not applied.
     #[must_use]
-    pub fn status(&self) -> Vec<Rejected> {
+    pub fn status(&self) -> Vec<RejectedObject> {
         self.rejected.borrow().clone()
     }
 
     /// The same, and when it changes.
     #[must_use]
-    pub fn rejected(&self) -> watch::Receiver<Vec<Rejected>> {
+    pub fn rejected(&self) -> watch::Receiver<Vec<RejectedObject>> {
         self.rejected.subscribe()
     }
 
@@ -200,8 +199,8 @@ impl Gateway {
 
     /// Whether HTTP is spoken at a listener.
     #[must_use]
-    pub fn speaks_http(&self, listener: &str) -> bool {
-        self.proxy.speaks_http(listener)
+    pub fn is_http(&self, listener: &str) -> bool {
+        self.proxy.is_http(listener)
     }
 
     /// The socket of a listener, for another process.
@@ -214,14 +213,14 @@ impl Gateway {
 
     /// What each listener has served, by its name: `gateway`, or the address it stands for.
     #[must_use]
-    pub fn counts(&self) -> BTreeMap<String, Counts> {
-        self.proxy.counts()
+    pub fn listener_stats(&self) -> BTreeMap<String, ListenerStats> {
+        self.proxy.listener_stats()
     }
 
     /// What each service was asked since this was last called, and the spans of requests.
     #[must_use]
-    pub fn take_traffic(&self) -> (Vec<Served>, Vec<RequestSpan>) {
-        (self.proxy.take_served(), self.proxy.take_spans())
+    pub fn take_traffic(&self) -> (Vec<RouteStats>, Vec<RequestSpan>) {
+        (self.proxy.take_route_stats(), self.proxy.take_spans())
     }
 
     /// Stops accepting, and completes when the last connection has ended by itself. Requests of those that
@@ -235,34 +234,34 @@ impl Gateway {
     /// over. The recorded addresses stay, so that a restart takes them again.
     pub async fn shutdown(&self, deadline: Duration) {
         // The tree logs who was cut off.
-        let _ = self.following.shutdown(deadline).await;
+        let _ = self.sync_tasks.shutdown(deadline).await;
         self.proxy.shutdown(deadline).await;
     }
 }
 
-struct Follower {
+struct GatewaySync {
     proxy: Arc<Proxy>,
-    mirror: Mirror,
+    mirror: StoreMirror,
     /// Listeners of the gateway before this one, until they are asked for.
-    inherited: Inherited,
+    inherited: InheritedListeners,
     bound: BTreeMap<AddressKey, SocketAddr>,
-    acknowledged: Acknowledged,
-    rejected: Arc<watch::Sender<Vec<Rejected>>>,
+    revisions: RevisionPublisher,
+    rejected: Arc<watch::Sender<Vec<RejectedObject>>>,
     listeners: Arc<watch::Sender<BTreeMap<String, SocketAddr>>>,
     is_retired: Arc<AtomicBool>,
 }
 
-impl Follower {
+impl GatewaySync {
     /// Follows for ever.
     async fn run(mut self, mut follow: RangeWatcher) {
         loop {
-            let news = tokio::select! {
+            let update = tokio::select! {
                 biased;
-                () = self.acknowledged.next() => continue,
-                news = follow.next() => news,
+                () = self.revisions.publish_next() => continue,
+                update = follow.next() => update,
             };
-            if !self.mirror.apply(&news) {
-                self.acknowledged.reached(self.mirror.revision());
+            if !self.mirror.apply(&update) {
+                self.revisions.set_routed(self.mirror.revision());
             } else if let Err(error) = self.apply().await {
                 follow.resync(&error);
             }
@@ -274,37 +273,40 @@ impl Follower {
     async fn apply(&mut self) -> Result<(), StoreError> {
         let compiled = compile(&self.mirror);
         let mut rejected = compiled.rejected;
-        self.acknowledged.withdrawn(self.proxy.apply(compiled.config));
+        self.revisions.add_withdrawal(self.proxy.apply(compiled.config));
         if self.is_retired.load(Ordering::Relaxed) {
             // The addresses are another's.
-            self.acknowledged.reached(self.mirror.revision());
+            self.revisions.set_routed(self.mirror.revision());
             return Ok(());
         }
-        self.close_unwanted(&compiled.addresses).await?;
+        self.close_stale_listeners(&compiled.addresses).await?;
         for key in &compiled.addresses {
             if let Err(reason) = self.ensure_bound(key).await? {
-                rejected.push(Rejected { object: key.to_string(), reason });
+                rejected.push(RejectedObject { object: key.to_string(), reason });
             }
         }
         self.replace_rejected(rejected);
         let listeners = self.proxy.addresses();
-        self.listeners.send_if_modified(|told| {
-            let is_news = *told != listeners;
-            *told = listeners;
-            is_news
+        self.listeners.send_if_modified(|current| {
+            let is_changed = *current != listeners;
+            *current = listeners;
+            is_changed
         });
-        self.acknowledged.reached(self.mirror.revision());
+        self.revisions.set_routed(self.mirror.revision());
         Ok(())
     }
 
-    async fn close_unwanted(&mut self, wanted: &BTreeSet<AddressKey>) -> Result<(), StoreError> {
-        let unbound = self.bound.keys().filter(|key| !wanted.contains(*key));
-        let unbound: Vec<_> = unbound.cloned().collect();
-        for key in unbound {
+    async fn close_stale_listeners(
+        &mut self,
+        desired: &BTreeSet<AddressKey>,
+    ) -> Result<(), StoreError> {
+        let stale = self.bound.keys().filter(|key| !desired.contains(*key));
+        let stale: Vec<_> = stale.cloned().collect();
+        for key in stale {
             self.bound.remove(&key);
-            self.proxy.unlisten(&key.to_string());
+            self.proxy.close_listener(&key.to_string());
         }
-        self.mirror.forget(wanted).await
+        self.mirror.prune_addresses(desired).await
     }
 
     /// Binds the listener for `key` unless it is bound, and records where. The inner error says
@@ -323,7 +325,7 @@ impl Follower {
         Ok(Ok(()))
     }
 
-    fn bind(&mut self, key: &AddressKey) -> Result<SocketAddr, BindError> {
+    fn bind(&mut self, key: &AddressKey) -> Result<SocketAddr, ProxyBindError> {
         let name = key.to_string();
         if let Some(socket) = self.inherited.remove(&name)
             && let Ok(bound) = self.proxy.accept_on(&name, socket)
@@ -333,15 +335,15 @@ impl Follower {
         ports::bind(&self.proxy, key, &self.mirror.addresses)
     }
 
-    fn replace_rejected(&self, rejected: Vec<Rejected>) {
+    fn replace_rejected(&self, rejected: Vec<RejectedObject>) {
         self.rejected.send_if_modified(|current| {
-            let news = rejected.iter().filter(|one| !current.contains(one));
-            for Rejected { object, reason } in news {
+            let added = rejected.iter().filter(|object| !current.contains(object));
+            for RejectedObject { object, reason } in added {
                 tracing::warn!(object, reason, "not applied");
             }
-            let is_news = *current != rejected;
+            let is_changed = *current != rejected;
             *current = rejected;
-            is_news
+            is_changed
         });
     }
 }

@@ -10,25 +10,25 @@ use http::{HeaderMap, StatusCode, header};
 use parking_lot::Mutex;
 
 use crate::sanitize::strip_hop_by_hop;
-use crate::trailing::write_fields;
+use crate::trailer_writer::write_fields;
 
 /// The most bytes that wait for a client. Further interim answers are dropped.
-const WAITING_MAX: usize = 64 * 1024;
+const QUEUED_BYTES_MAX: usize = 64 * 1024;
 
 /// The interim answers of one connection.
 #[derive(Debug, Default)]
-pub(crate) struct Interim(Mutex<State>);
+pub(crate) struct InterimQueue(Mutex<InterimQueueState>);
 
 #[derive(Debug, Default)]
-struct State {
-    waiting: Vec<u8>,
+struct InterimQueueState {
+    queued: Vec<u8>,
     /// How many requests have their final answer.
-    answered: u64,
+    finished: u64,
     /// The connection's task, in which both its writer and its handler run.
-    task: Option<Waker>,
+    waker: Option<Waker>,
 }
 
-impl Interim {
+impl InterimQueue {
     /// Queues an interim answer to request `number`, unless that has its final answer.
     pub(crate) fn push(&self, number: u64, status: StatusCode, headers: &HeaderMap) {
         let mut headers = headers.clone();
@@ -38,43 +38,43 @@ impl Interim {
         let mut head = format!("HTTP/1.1 {} {reason}\r\n", status.as_str()).into_bytes();
         write_fields(&headers, &mut head);
         let mut state = self.0.lock();
-        if number >= state.answered && state.waiting.len() + head.len() <= WAITING_MAX {
-            state.waiting.append(&mut head);
+        if number >= state.finished && state.queued.len() + head.len() <= QUEUED_BYTES_MAX {
+            state.queued.append(&mut head);
             state.wake();
         }
     }
 
     /// The bytes to write before any others. `task` is woken when there are more.
-    pub(crate) fn take(&self, task: &Waker) -> Vec<u8> {
+    pub(crate) fn take(&self, waker: &Waker) -> Vec<u8> {
         let mut state = self.0.lock();
-        state.register(task);
-        if !state.waiting.is_empty() {
+        state.register(waker);
+        if !state.queued.is_empty() {
             // The handler may wait for this.
             state.wake();
         }
-        std::mem::take(&mut state.waiting)
+        std::mem::take(&mut state.queued)
     }
 
     /// Accepts no more for request `number`, and waits until the connection has taken the rest.
     pub(crate) async fn finish(&self, number: u64) {
         poll_fn(|cx| {
             let mut state = self.0.lock();
-            state.answered = number + 1;
+            state.finished = number + 1;
             state.register(cx.waker());
-            if state.waiting.is_empty() { Poll::Ready(()) } else { Poll::Pending }
+            if state.queued.is_empty() { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
     }
 }
 
-impl State {
-    fn register(&mut self, task: &Waker) {
-        self.task.get_or_insert_with(|| task.clone()).clone_from(task);
+impl InterimQueueState {
+    fn register(&mut self, waker: &Waker) {
+        self.waker.get_or_insert_with(|| waker.clone()).clone_from(waker);
     }
 
     fn wake(&self) {
-        if let Some(task) = &self.task {
-            task.wake_by_ref();
+        if let Some(waker) = &self.waker {
+            waker.wake_by_ref();
         }
     }
 }

@@ -20,55 +20,58 @@
 //! that takes no connection is passed over, for that request).
 
 mod abandoned;
-mod alarm;
-mod answer;
-mod asked;
+mod coalesce;
 mod counters;
 mod deadline;
-mod departure;
 mod descriptors;
 mod downstream;
+mod drain_timer;
 mod error_headers;
-mod expectation;
+mod error_response;
+mod expect_continue;
 mod failed_connection;
 mod forward;
 mod gateway;
 mod hold;
-mod index;
-mod inspected;
+mod in_flight;
+mod index_page;
+mod inspected_stream;
 mod interim;
-mod joined;
 mod link;
 mod options;
-mod per_second;
 mod plane;
 mod pool;
 mod proxy;
+mod rate_limit;
 mod request_body;
+mod request_state;
 mod response_body;
+mod reusable_timer;
 mod rewind;
 mod sanitize;
-mod sequel;
 mod serve;
 mod shared;
 mod snapshot;
 mod spans;
 mod spawner;
 mod traffic;
-mod trailing;
+mod trailer_writer;
+mod truncation;
 mod tunnel;
-mod visits;
 mod withdrawal;
 
-pub use counters::{Counters, Counts};
+pub use counters::{ListenerCounters, ListenerStats};
 pub use failed_connection::{FailedConnection, OnFailedConnection};
-pub use gateway::{Gateway, GatewayOptions, Inherited, Rejected, Routes, StartError};
-pub use options::Options;
-pub use plane::{
-    Absence, Lately, Plane, PlaneError, Reviver, SLICE_US, Setup, StandIn, Steering, View,
+pub use gateway::{
+    Gateway, GatewayOptions, GatewayRoutes, GatewayStartError, InheritedListeners, RejectedObject,
 };
-pub use proxy::{BindError, Proxy};
+pub use options::ProxyOptions;
+pub use plane::{
+    ControlConnection, DaemonLiveness, DaemonRestarter, DataPlane, DataPlaneError, DataPlaneSetup,
+    DataPlaneView, FallbackProxy, RecentTraffic, SLICE_US,
+};
+pub use proxy::{Proxy, ProxyBindError};
 pub use spans::RequestSpan;
 pub use synod_routing::{TrustedProxies, TrustedProxiesError};
-pub use traffic::{LATENCY_BOUNDS_US, Served, ServedSoFar, UNANSWERED, is_failure};
+pub use traffic::{LATENCY_BOUNDS_US, NO_RESPONSE, RouteStats, TrafficTotals, is_failure};
 pub use withdrawal::Withdrawal;

@@ -5,16 +5,16 @@
 //! while the data plane is away, new connections wait in the system's queue, and its successor takes
 //! them from there.
 
-mod lately;
-mod line;
+mod channel;
+mod control;
+mod fallback;
+mod hang_detector;
 mod message;
 mod process;
-mod pulse;
-mod stand_in;
-mod steering;
+mod recent_traffic;
 
-pub use lately::{Lately, SLICE_US};
-pub use message::Setup;
-pub use process::{Absence, Plane, PlaneError, Reviver};
-pub use stand_in::StandIn;
-pub use steering::{Steering, View};
+pub use control::{ControlConnection, DataPlaneView};
+pub use fallback::FallbackProxy;
+pub use message::DataPlaneSetup;
+pub use process::{DaemonLiveness, DaemonRestarter, DataPlane, DataPlaneError};
+pub use recent_traffic::{RecentTraffic, SLICE_US};

@@ -1,6 +1,6 @@
 //! Connections to endpoints, kept for the next request.
 //!
-//! A pool is a map from endpoint and protocol to a [`Bucket`]; a configuration holds the buckets of
+//! A pool is a map from endpoint and protocol to a [`EndpointPool`]; a configuration holds the buckets of
 //! its endpoints, so that a request does not look anything up. HTTP/1.1 connections serve one
 //! request at a time: the newest idle one is taken, so that the rest grows old and goes. HTTP/2
 //! connections are shared by up to [`STREAMS_MAX`] requests.
@@ -30,128 +30,132 @@ use synod_task::{TaskKind, Tasks};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-use crate::departure::Departure;
+use crate::coalesce::UpstreamSocket;
 use crate::descriptors;
-use crate::failed_connection::Told;
-use crate::hold::Hope;
-use crate::joined::Joined;
+use crate::drain_timer::DrainTimer;
+use crate::failed_connection::ReportThrottle;
+use crate::hold::RetryWindow;
+use crate::in_flight::InFlightCounter;
 use crate::request_body::RequestBody;
-use crate::spawner::Spawner;
-use crate::trailing::{Trailers, Trailing};
-use crate::visits::Visits;
-use crate::{OnFailedConnection, Options};
+use crate::spawner::Http2Spawner;
+use crate::trailer_writer::{TrailerSlot, TrailerWriter};
+use crate::{OnFailedConnection, ProxyOptions};
 
 /// The most requests at once on one HTTP/2 connection. Servers commonly allow 100.
 const STREAMS_MAX: usize = 100;
 /// How long it takes at most until the configuration does without an endpoint that has ended.
-const LEAVING_MAX: Duration = Duration::from_secs(1);
+const REMOVAL_DELAY_MAX: Duration = Duration::from_secs(1);
 /// Flow-control windows for HTTP/2: what one request and one connection may buffer.
 pub(crate) const STREAM_WINDOW: u32 = 64 * 1024;
 pub(crate) const CONNECTION_WINDOW: u32 = 1024 * 1024;
 
-const DRIVE: TaskKind = TaskKind::transient("proxy-upstream");
+const CONNECTION_TASK: TaskKind = TaskKind::transient("proxy-upstream");
 
 /// All buckets, by endpoint and protocol.
-pub(crate) struct Pool {
-    buckets: Mutex<HashMap<(SocketAddr, UpstreamProtocol), Weak<Bucket>>>,
-    options: Arc<Options>,
+pub(crate) struct UpstreamPool {
+    endpoints: Mutex<HashMap<(SocketAddr, UpstreamProtocol), Weak<EndpointPool>>>,
+    options: Arc<ProxyOptions>,
     tasks: Tasks,
 }
 
-impl Pool {
-    pub(crate) fn new(options: Arc<Options>, tasks: Tasks) -> Self {
-        Self { buckets: Mutex::default(), options, tasks }
+impl UpstreamPool {
+    pub(crate) fn new(options: Arc<ProxyOptions>, tasks: Tasks) -> Self {
+        Self { endpoints: Mutex::default(), options, tasks }
     }
 
     /// The bucket of an endpoint. It lives while a configuration or a request holds it. One that
     /// was withdrawn stays so: an endpoint that comes back gets another.
-    pub(crate) fn bucket(&self, address: SocketAddr, protocol: UpstreamProtocol) -> Arc<Bucket> {
-        let mut buckets = self.buckets.lock();
-        buckets.retain(|_, bucket| bucket.strong_count() > 0);
-        let entry = buckets.entry((address, protocol)).or_default();
-        if let Some(bucket) = entry.upgrade().filter(|bucket| !bucket.visits.is_closed()) {
-            return bucket;
+    pub(crate) fn endpoint(
+        &self,
+        address: SocketAddr,
+        protocol: UpstreamProtocol,
+    ) -> Arc<EndpointPool> {
+        let mut pools = self.endpoints.lock();
+        pools.retain(|_, pool| pool.strong_count() > 0);
+        let entry = pools.entry((address, protocol)).or_default();
+        if let Some(pool) = entry.upgrade().filter(|pool| !pool.in_flight.is_closed()) {
+            return pool;
         }
-        let bucket = Arc::new(Bucket {
+        let pool = Arc::new(EndpointPool {
             address,
             protocol,
             idle: Mutex::default(),
             shared: tokio::sync::Mutex::default(),
-            slots: Arc::new(Semaphore::new(self.options.upstream_requests_max)),
-            visits: Visits::default(),
-            leaving: watch::Sender::default(),
-            born: Instant::now(),
-            failure: Told::default(),
+            permits: Arc::new(Semaphore::new(self.options.upstream_requests_max)),
+            in_flight: InFlightCounter::default(),
+            draining: watch::Sender::default(),
+            created_at: Instant::now(),
+            failure_throttle: ReportThrottle::default(),
             options: self.options.clone(),
             tasks: self.tasks.clone(),
         });
-        *entry = Arc::downgrade(&bucket);
-        bucket
+        *entry = Arc::downgrade(&pool);
+        pool
     }
 
     /// The endpoint is about to be told to end.
-    pub(crate) fn leave(&self, address: SocketAddr, protocol: UpstreamProtocol) {
-        let bucket = self.buckets.lock().get(&(address, protocol)).and_then(Weak::upgrade);
-        if let Some(bucket) = bucket {
-            bucket.leaving.send_replace(true);
+    pub(crate) fn mark_draining(&self, address: SocketAddr, protocol: UpstreamProtocol) {
+        let pool = self.endpoints.lock().get(&(address, protocol)).and_then(Weak::upgrade);
+        if let Some(pool) = pool {
+            pool.draining.send_replace(true);
         }
     }
 
-    pub(crate) fn hold_max(&self) -> Duration {
-        self.options.hold_max
+    pub(crate) fn hold_timeout(&self) -> Duration {
+        self.options.hold_timeout
     }
 
     /// Closes connections that were idle for too long.
     pub(crate) fn sweep(&self) {
-        let buckets: Vec<_> = self.buckets.lock().values().filter_map(Weak::upgrade).collect();
+        let pools: Vec<_> = self.endpoints.lock().values().filter_map(Weak::upgrade).collect();
         let now = Instant::now();
-        for bucket in buckets {
-            bucket.idle.lock().retain(|idle| bucket.is_fresh(idle, now));
+        for pool in pools {
+            pool.idle.lock().retain(|idle| pool.is_fresh(idle, now));
         }
     }
 }
 
 /// The connections to one endpoint.
-pub(crate) struct Bucket {
+pub(crate) struct EndpointPool {
     address: SocketAddr,
     protocol: UpstreamProtocol,
-    idle: Mutex<Vec<Idle>>,
-    shared: tokio::sync::Mutex<Vec<Shared>>,
-    slots: Arc<Semaphore>,
+    idle: Mutex<Vec<IdleHttp1Connection>>,
+    shared: tokio::sync::Mutex<Vec<Http2Connection>>,
+    permits: Arc<Semaphore>,
     /// From before a request waits for a slot to the last byte of its answer.
-    visits: Visits,
+    in_flight: InFlightCounter,
     /// Whether it is about to be told to end.
-    leaving: watch::Sender<bool>,
+    draining: watch::Sender<bool>,
     /// When the endpoint entered the configuration.
-    born: Instant,
-    failure: Told,
-    options: Arc<Options>,
+    created_at: Instant,
+    failure_throttle: ReportThrottle,
+    options: Arc<ProxyOptions>,
     tasks: Tasks,
 }
 
 /// An HTTP/1.1 connection without a request.
-struct Idle {
-    connection: Connection,
+struct IdleHttp1Connection {
+    connection: Http1Connection,
     since: Instant,
 }
 
-struct Connection {
+struct Http1Connection {
     sender: http1::SendRequest<RequestBody>,
     /// The same socket, to look for a close that the connection's task has not seen yet.
     probe: net::TcpStream,
-    trailers: Trailers,
-    born: Instant,
+    trailers: TrailerSlot,
+    created_at: Instant,
 }
 
 /// An HTTP/2 connection.
-struct Shared {
+struct Http2Connection {
     sender: http2::SendRequest<RequestBody>,
-    load: Arc<Load>,
-    born: Instant,
+    load: Arc<Http2Load>,
+    created_at: Instant,
 }
 
 #[derive(Default)]
-struct Load {
+struct Http2Load {
     streams: AtomicUsize,
     /// Its peer takes no more requests on it, though it may still answer those that it has.
     is_retired: AtomicBool,
@@ -159,18 +163,18 @@ struct Load {
 
 /// Which connections will do for a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Want {
+pub(crate) enum ReusePolicy {
     /// Any that is not known to be closed: the request can be sent again.
     Any,
     /// Only a new one.
     New,
     /// One whose socket says that it is open: the request cannot be sent again.
-    Sound,
+    Probed,
 }
 
 /// Why no connection could be had.
 #[derive(Debug)]
-pub(crate) enum Unavailable {
+pub(crate) enum CheckoutError {
     Connect(io::Error),
     Handshake(hyper::Error),
     Overloaded,
@@ -178,7 +182,7 @@ pub(crate) enum Unavailable {
     Withdrawn,
 }
 
-impl fmt::Display for Unavailable {
+impl fmt::Display for CheckoutError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Connect(error) => error.fmt(f),
@@ -189,7 +193,7 @@ impl fmt::Display for Unavailable {
     }
 }
 
-impl Bucket {
+impl EndpointPool {
     pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
@@ -200,70 +204,73 @@ impl Bucket {
 
     /// Whether it may help to ask again after the endpoint took no connection. A new one may not
     /// listen yet; one that ended is about to leave the configuration.
-    pub(crate) fn hope(&self) -> Hope {
-        if self.born.elapsed() < self.options.listen_max {
-            Hope::Until((self.born + self.options.listen_max).into())
+    pub(crate) fn retry_window(&self) -> RetryWindow {
+        if self.created_at.elapsed() < self.options.listen_timeout {
+            RetryWindow::Until((self.created_at + self.options.listen_timeout).into())
         } else {
-            Hope::Within(LEAVING_MAX)
+            RetryWindow::Within(REMOVAL_DELAY_MAX)
         }
     }
 
     /// Whom to tell that the endpoint fails, if that is news.
-    pub(crate) fn on_failure(&self) -> Option<&OnFailedConnection> {
-        let told = self.options.on_failed_connection.as_ref()?;
-        (!self.visits.is_closed() && self.failure.is_due()).then_some(told)
+    pub(crate) fn failure_callback(&self) -> Option<&OnFailedConnection> {
+        let callback = self.options.on_failed_connection.as_ref()?;
+        (!self.in_flight.is_closed() && self.failure_throttle.try_acquire()).then_some(callback)
     }
 
     /// A connection for one request.
-    pub(crate) async fn lease(self: &Arc<Self>, want: Want) -> Result<Lease, Unavailable> {
-        let visit = self.visit().ok_or(Unavailable::Withdrawn)?;
-        let slot = match self.slots.clone().try_acquire_owned() {
-            Ok(slot) => slot,
-            Err(_) => self.wait_for_slot().await?,
+    pub(crate) async fn lease(
+        self: &Arc<Self>,
+        reuse: ReusePolicy,
+    ) -> Result<ConnectionLease, CheckoutError> {
+        let guard = self.track_request().ok_or(CheckoutError::Withdrawn)?;
+        let permit = match self.permits.clone().try_acquire_owned() {
+            Ok(permit) => permit,
+            Err(_) => self.wait_for_permit().await?,
         };
         // The handshakes are large futures, for which a request on an idle connection needs no room.
-        let carrier = match self.protocol {
-            UpstreamProtocol::Http2 => Box::pin(self.share()).await?,
-            UpstreamProtocol::Http1 | UpstreamProtocol::Tcp => match self.take_idle(want) {
-                Some(connection) => Carrier::Reused(connection),
-                None => Carrier::New(Box::pin(self.open()).await?),
+        let transport = match self.protocol {
+            UpstreamProtocol::Http2 => Box::pin(self.reserve_http2_stream()).await?,
+            UpstreamProtocol::Http1 | UpstreamProtocol::Tcp => match self.take_idle(reuse) {
+                Some(connection) => LeasedTransport::Reused(connection),
+                None => LeasedTransport::New(Box::pin(self.open_http1()).await?),
             },
         };
-        Ok(Lease { carrier, visit, _slot: slot })
+        Ok(ConnectionLease { transport, guard, _permit: permit })
     }
 
-    fn visit(self: &Arc<Self>) -> Option<Visit> {
-        self.visits.enter().then(|| Visit(self.clone()))
+    fn track_request(self: &Arc<Self>) -> Option<EndpointGuard> {
+        self.in_flight.try_enter().then(|| EndpointGuard(self.clone()))
     }
 
     /// Lets no new request in, and turns those away that wait for a slot. Idle connections are
     /// closed, so that an endpoint which waits for their end before its own does not wait for us.
     pub(crate) fn withdraw(&self) {
-        self.visits.close();
-        self.slots.close();
+        self.in_flight.close();
+        self.permits.close();
         self.idle.lock().clear();
     }
 
     /// The requests that are here.
-    pub(crate) fn visits(&self) -> &Visits {
-        &self.visits
+    pub(crate) fn in_flight(&self) -> &InFlightCounter {
+        &self.in_flight
     }
 
-    async fn wait_for_slot(&self) -> Result<OwnedSemaphorePermit, Unavailable> {
-        let slot = self.slots.clone().acquire_owned();
-        let slot = tokio::time::timeout(self.options.connect_timeout, slot).await;
-        slot.map_err(|_| Unavailable::Overloaded)?.map_err(|_| Unavailable::Withdrawn)
+    async fn wait_for_permit(&self) -> Result<OwnedSemaphorePermit, CheckoutError> {
+        let permit = self.permits.clone().acquire_owned();
+        let permit = tokio::time::timeout(self.options.connect_timeout, permit).await;
+        permit.map_err(|_| CheckoutError::Overloaded)?.map_err(|_| CheckoutError::Withdrawn)
     }
 
-    fn take_idle(&self, want: Want) -> Option<Connection> {
-        if want == Want::New {
+    fn take_idle(&self, reuse: ReusePolicy) -> Option<Http1Connection> {
+        if reuse == ReusePolicy::New {
             return None;
         }
         let now = Instant::now();
         let mut idle = self.idle.lock();
         while let Some(candidate) = idle.pop() {
             if self.is_fresh(&candidate, now)
-                && (want == Want::Any || candidate.connection.is_silent())
+                && (reuse == ReusePolicy::Any || candidate.connection.is_reusable())
             {
                 return Some(candidate.connection);
             }
@@ -271,53 +278,53 @@ impl Bucket {
         None
     }
 
-    fn is_fresh(&self, idle: &Idle, now: Instant) -> bool {
+    fn is_fresh(&self, idle: &IdleHttp1Connection, now: Instant) -> bool {
         !idle.connection.sender.is_closed()
             && now.duration_since(idle.since) < self.options.upstream_idle_timeout
-            && self.is_young(idle.connection.born, now)
+            && self.is_below_max_age(idle.connection.created_at, now)
     }
 
-    fn is_young(&self, born: Instant, now: Instant) -> bool {
-        now.duration_since(born) < self.options.upstream_age_max
+    fn is_below_max_age(&self, created_at: Instant, now: Instant) -> bool {
+        now.duration_since(created_at) < self.options.upstream_age_max
     }
 
-    async fn connect(&self) -> Result<TcpStream, Unavailable> {
-        connect(self.address, self.options.connect_timeout).await.map_err(Unavailable::Connect)
+    async fn connect(&self) -> Result<TcpStream, CheckoutError> {
+        connect(self.address, self.options.connect_timeout).await.map_err(CheckoutError::Connect)
     }
 
-    async fn open(&self) -> Result<Connection, Unavailable> {
+    async fn open_http1(&self) -> Result<Http1Connection, CheckoutError> {
         let socket = self.connect().await?;
-        let probe = socket.as_fd().try_clone_to_owned().map_err(Unavailable::Connect)?;
-        descriptors::spare(&probe).map_err(Unavailable::Connect)?;
-        let trailers = Trailers::default();
-        let io = Trailing::new(Joined::new(socket), trailers.clone());
+        let probe = socket.as_fd().try_clone_to_owned().map_err(CheckoutError::Connect)?;
+        descriptors::check_unreserved(&probe).map_err(CheckoutError::Connect)?;
+        let trailers = TrailerSlot::default();
+        let io = TrailerWriter::new(UpstreamSocket::new(socket), trailers.clone());
         let handshake = http1::Builder::new().handshake(TokioIo::new(io)).await;
-        let (sender, connection) = handshake.map_err(Unavailable::Handshake)?;
+        let (sender, connection) = handshake.map_err(CheckoutError::Handshake)?;
         // Its errors reach whoever waits for an answer; an idle one has nobody to tell.
-        self.tasks.spawn(DRIVE, async { drop(connection.with_upgrades().await) });
-        Ok(Connection { sender, probe: probe.into(), trailers, born: Instant::now() })
+        self.tasks.spawn(CONNECTION_TASK, async { drop(connection.with_upgrades().await) });
+        Ok(Http1Connection { sender, probe: probe.into(), trailers, created_at: Instant::now() })
     }
 
     /// A place on a shared connection. The lock is held while one opens, so that a burst of first
     /// requests does not open one each.
-    async fn share(&self) -> Result<Carrier, Unavailable> {
-        let mut all = self.shared.lock().await;
+    async fn reserve_http2_stream(&self) -> Result<LeasedTransport, CheckoutError> {
+        let mut connections = self.shared.lock().await;
         let now = Instant::now();
-        all.retain(|shared| {
+        connections.retain(|shared| {
             let is_used = shared.load.streams.load(Ordering::Relaxed) > 0;
             let is_open =
                 !shared.sender.is_closed() && !shared.load.is_retired.load(Ordering::Relaxed);
-            is_open && (is_used || self.is_young(shared.born, now))
+            is_open && (is_used || self.is_below_max_age(shared.created_at, now))
         });
-        let free = all.iter().find(|shared| {
+        let free = connections.iter().find(|shared| {
             let streams = shared.load.streams.load(Ordering::Relaxed);
-            streams < STREAMS_MAX && self.is_young(shared.born, now)
+            streams < STREAMS_MAX && self.is_below_max_age(shared.created_at, now)
         });
         if let Some(shared) = free {
-            return Ok(shared.carrier());
+            return Ok(shared.reserve_stream());
         }
         let socket = self.connect().await?;
-        let handshake = http2::Builder::new(Spawner::new(self.tasks.clone()))
+        let handshake = http2::Builder::new(Http2Spawner::new(self.tasks.clone()))
             .timer(TokioTimer::new())
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
@@ -326,12 +333,12 @@ impl Bucket {
             .keep_alive_timeout(Duration::from_secs(10))
             .handshake(TokioIo::new(socket))
             .await;
-        let (sender, connection) = handshake.map_err(Unavailable::Handshake)?;
-        self.tasks.spawn(DRIVE, async { drop(connection.await) });
-        let shared = Shared { sender, load: Arc::default(), born: Instant::now() };
-        let carrier = shared.carrier();
-        all.push(shared);
-        Ok(carrier)
+        let (sender, connection) = handshake.map_err(CheckoutError::Handshake)?;
+        self.tasks.spawn(CONNECTION_TASK, async { drop(connection.await) });
+        let shared = Http2Connection { sender, load: Arc::default(), created_at: Instant::now() };
+        let transport = shared.reserve_stream();
+        connections.push(shared);
+        Ok(transport)
     }
 }
 
@@ -339,7 +346,7 @@ impl Bucket {
 pub(crate) async fn connect(address: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     // Before it waits, as many may do at once.
-    descriptors::spare(&socket)?;
+    descriptors::check_unreserved(&socket)?;
     let socket = tokio::time::timeout(timeout, socket.connect(address)).await;
     let socket = socket.map_err(|_| {
         io::Error::new(io::ErrorKind::TimedOut, format!("no connection within {timeout:?}"))
@@ -348,57 +355,57 @@ pub(crate) async fn connect(address: SocketAddr, timeout: Duration) -> io::Resul
     Ok(socket)
 }
 
-impl Connection {
+impl Http1Connection {
     /// Whether the socket has nothing to say: no end, no error, no unasked bytes.
-    fn is_silent(&self) -> bool {
+    fn is_reusable(&self) -> bool {
         let peeked = self.probe.peek(&mut [0]);
         matches!(peeked, Err(error) if error.kind() == io::ErrorKind::WouldBlock)
     }
 }
 
-impl Shared {
-    fn carrier(&self) -> Carrier {
+impl Http2Connection {
+    fn reserve_stream(&self) -> LeasedTransport {
         self.load.streams.fetch_add(1, Ordering::Relaxed);
-        Carrier::Stream(self.sender.clone(), Stream(self.load.clone()))
+        LeasedTransport::Stream(self.sender.clone(), Http2StreamGuard(self.load.clone()))
     }
 }
 
 /// Counts as one of a connection's requests until it is dropped.
-struct Stream(Arc<Load>);
+struct Http2StreamGuard(Arc<Http2Load>);
 
-impl Drop for Stream {
+impl Drop for Http2StreamGuard {
     fn drop(&mut self) {
         self.0.streams.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 /// Counts as one of an endpoint's requests until it is dropped.
-struct Visit(Arc<Bucket>);
+struct EndpointGuard(Arc<EndpointPool>);
 
-impl Drop for Visit {
+impl Drop for EndpointGuard {
     fn drop(&mut self) {
-        self.0.visits.leave();
+        self.0.in_flight.leave();
     }
 }
 
 /// A connection that is one request's until it is given back. Dropping it closes it, unless it is
 /// shared.
-pub(crate) struct Lease {
-    carrier: Carrier,
-    visit: Visit,
-    _slot: OwnedSemaphorePermit,
+pub(crate) struct ConnectionLease {
+    transport: LeasedTransport,
+    guard: EndpointGuard,
+    _permit: OwnedSemaphorePermit,
 }
 
-enum Carrier {
-    New(Connection),
-    Reused(Connection),
-    Stream(http2::SendRequest<RequestBody>, Stream),
+enum LeasedTransport {
+    New(Http1Connection),
+    Reused(Http1Connection),
+    Stream(http2::SendRequest<RequestBody>, Http2StreamGuard),
 }
 
-impl Lease {
+impl ConnectionLease {
     /// Whether it carried a request before, so that its peer may have closed it meanwhile.
     pub(crate) fn is_reused(&self) -> bool {
-        !matches!(self.carrier, Carrier::New(_))
+        !matches!(self.transport, LeasedTransport::New(_))
     }
 
     /// Sends the request. The error holds the request when none of it was sent.
@@ -406,50 +413,52 @@ impl Lease {
         &mut self,
         mut request: Request<RequestBody>,
     ) -> Result<Response<Incoming>, TrySendError<Request<RequestBody>>> {
-        match &mut self.carrier {
-            Carrier::New(connection) | Carrier::Reused(connection) => {
+        match &mut self.transport {
+            LeasedTransport::New(connection) | LeasedTransport::Reused(connection) => {
                 // Its task may not have noticed yet that it is done with the request before.
                 if !connection.sender.is_ready() {
                     // An error shows again, with the request, when sending.
                     let _ = connection.sender.ready().await;
                 }
                 if request.headers().contains_key(header::TRANSFER_ENCODING) {
-                    request.body_mut().leave_trailers_in(Some(connection.trailers.clone()));
+                    request.body_mut().set_trailer_slot(Some(connection.trailers.clone()));
                 }
                 connection.sender.try_send_request(request).await
             }
-            Carrier::Stream(sender, _) => sender.try_send_request(request).await,
+            LeasedTransport::Stream(sender, _) => sender.try_send_request(request).await,
         }
     }
 
     /// When an answer without an end has to end, for the sake of its endpoint.
-    pub(crate) fn departure(&self) -> Departure {
-        let bucket = &self.visit.0;
-        Departure::new(bucket.leaving.subscribe(), &bucket.options)
+    pub(crate) fn drain_timer(&self) -> DrainTimer {
+        let pool = &self.guard.0;
+        DrainTimer::new(pool.draining.subscribe(), &pool.options)
     }
 
     /// Gives its connection to no further request. Others that share it go on.
     pub(crate) fn retire(&self) {
-        if let Carrier::Stream(_, stream) = &self.carrier {
+        if let LeasedTransport::Stream(_, stream) = &self.transport {
             stream.0.is_retired.store(true, Ordering::Relaxed);
         }
     }
 
     /// Keeps the connection for another request. Only after the answer's last byte, and when all
     /// of the request was sent.
-    pub(crate) fn give_back(self) {
-        let (Carrier::New(connection) | Carrier::Reused(connection)) = self.carrier else {
+    pub(crate) fn release(self) {
+        let (LeasedTransport::New(connection) | LeasedTransport::Reused(connection)) =
+            self.transport
+        else {
             return;
         };
-        let bucket = &self.visit.0;
+        let pool = &self.guard.0;
         let now = Instant::now();
-        if connection.sender.is_closed() || !bucket.is_young(connection.born, now) {
+        if connection.sender.is_closed() || !pool.is_below_max_age(connection.created_at, now) {
             return;
         }
-        let mut idle = bucket.idle.lock();
+        let mut idle = pool.idle.lock();
         // Looked at under the lock, under which a withdrawal closes what is idle.
-        if !bucket.visits.is_closed() && idle.len() < bucket.options.upstream_idle_max {
-            idle.push(Idle { connection, since: now });
+        if !pool.in_flight.is_closed() && idle.len() < pool.options.upstream_idle_max {
+            idle.push(IdleHttp1Connection { connection, since: now });
         }
     }
 }

@@ -16,55 +16,55 @@ use thiserror::Error as ThisError;
 use tokio::net::TcpListener;
 
 use crate::descriptors;
-use crate::downstream::Entrance;
-use crate::hold::Hold;
-use crate::pool::Pool;
+use crate::downstream::ListenerContext;
+use crate::hold::HoldQueue;
+use crate::pool::UpstreamPool;
 use crate::serve::serve;
-use crate::shared::Shared;
-use crate::snapshot::Snapshot;
-use crate::spans::Spans;
-use crate::traffic::Traffic;
-use crate::{Counters, Counts, Options, RequestSpan, Served, Withdrawal};
+use crate::shared::ProxyState;
+use crate::snapshot::ConfigSnapshot;
+use crate::spans::SpanRecorder;
+use crate::traffic::TrafficCounters;
+use crate::{ListenerCounters, ListenerStats, ProxyOptions, RequestSpan, RouteStats, Withdrawal};
 
 const ACCEPT: TaskKind = TaskKind::long_running("proxy-accept").graceful();
 const CONNECTION: TaskKind = TaskKind::transient("proxy-connection").graceful();
 const SWEEP: TaskKind = TaskKind::long_running("proxy-sweep");
 /// How long connections that nobody uses any more get to be closed.
-const UPSTREAMS_DEADLINE: Duration = Duration::from_secs(1);
+const UPSTREAM_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often old connections to endpoints are looked for.
-const SWEEP_EVERY: Duration = Duration::from_secs(2);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 /// How often a proxy without listeners looks whether its last connection has ended.
-const RETIRED_LOOK: Duration = Duration::from_millis(250);
+const RETIRE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a listener rests when no connection can be accepted, such as for want of descriptors.
-const ACCEPT_REST: Duration = Duration::from_millis(50);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
 /// Listeners, what is done with what arrives there, and the connections behind.
 ///
 /// A listener is bound by name; the configuration says by the same name what it does. What arrives
 /// at a listener that the configuration does not know is answered with 404.
 pub struct Proxy {
-    shared: Arc<Shared>,
-    listeners: Mutex<BTreeMap<String, Bound>>,
-    applying: Mutex<()>,
+    shared: Arc<ProxyState>,
+    listeners: Mutex<BTreeMap<String, BoundListener>>,
+    apply_lock: Mutex<()>,
     /// Above the listeners, which are above their connections.
     tasks: Tasks,
     /// Above what accepts, which may end before the connections do.
-    doors: Tasks,
-    upstreams: Tasks,
+    accept_tasks: Tasks,
+    upstream_tasks: Tasks,
 }
 
-struct Bound {
+struct BoundListener {
     socket: Arc<TcpListener>,
     address: SocketAddr,
-    counters: Arc<Counters>,
+    counters: Arc<ListenerCounters>,
     tasks: Tasks,
-    door: Tasks,
+    accept_tasks: Tasks,
 }
 
 /// Why a listener could not be bound.
 #[derive(Debug, ThisError)]
 #[error("listener `{name}` cannot be bound to {address}; free the port or choose another")]
-pub struct BindError {
+pub struct ProxyBindError {
     pub name: String,
     pub address: SocketAddr,
     #[source]
@@ -82,24 +82,25 @@ impl Proxy {
     pub fn start<'a>(
         listeners: impl IntoIterator<Item = (&'a str, SocketAddr)>,
         config: RoutingConfig,
-        options: Options,
+        options: ProxyOptions,
         tasks: &Tasks,
-    ) -> Result<Self, BindError> {
+    ) -> Result<Self, ProxyBindError> {
         let options = Arc::new(options);
-        let upstreams = tasks.child();
-        let pool = Pool::new(options.clone(), upstreams.clone());
-        let random = AtomicU64::new(options.seed.unwrap_or_else(some_seed));
-        let (spans, traffic) = (Spans::default(), Traffic::default());
-        let snapshot = ArcSwap::from_pointee(Snapshot::new(config, None, &pool, &traffic, 0));
-        let hold = Hold::new(&options);
-        let shared = Arc::new(Shared { snapshot, options, hold, spans, traffic, pool, random });
+        let upstream_tasks = tasks.child();
+        let pool = UpstreamPool::new(options.clone(), upstream_tasks.clone());
+        let rng_state = AtomicU64::new(options.seed.unwrap_or_else(random_seed));
+        let (spans, traffic) = (SpanRecorder::default(), TrafficCounters::default());
+        let snapshot = ArcSwap::from_pointee(ConfigSnapshot::new(config, None, &pool, &traffic, 0));
+        let hold = HoldQueue::new(&options);
+        let shared =
+            Arc::new(ProxyState { snapshot, options, hold, spans, traffic, pool, rng_state });
         let this = Self {
             shared,
             listeners: Mutex::default(),
-            applying: Mutex::default(),
+            apply_lock: Mutex::default(),
             tasks: tasks.child(),
-            doors: tasks.child(),
-            upstreams,
+            accept_tasks: tasks.child(),
+            upstream_tasks,
         };
         for (name, address) in listeners {
             if let Err(error) = this.listen(name, address) {
@@ -116,21 +117,21 @@ impl Proxy {
     /// meet a withdrawn one.
     pub fn apply(&self, config: RoutingConfig) -> Withdrawal {
         // One after the other: each withdraws what the one before it used.
-        let _applying = self.applying.lock();
-        let turn = usize::try_from(self.shared.random() >> 33).unwrap_or_default();
-        let before = self.shared.snapshot.load_full();
-        let Shared { pool, traffic, .. } = &*self.shared;
-        let snapshot = Snapshot::new(config, Some(&before), pool, traffic, turn);
+        let _guard = self.apply_lock.lock();
+        let initial_cursor = usize::try_from(self.shared.random() >> 33).unwrap_or_default();
+        let previous = self.shared.snapshot.load_full();
+        let ProxyState { pool, traffic, .. } = &*self.shared;
+        let snapshot = ConfigSnapshot::new(config, Some(&previous), pool, traffic, initial_cursor);
         let snapshot = Arc::new(snapshot);
         // First swapped, then withdrawn: who is turned away finds a configuration without it.
         self.shared.snapshot.store(snapshot.clone());
-        self.shared.hold.swapped(snapshot.number);
+        self.shared.hold.notify_config_change(snapshot.generation);
         for cluster in snapshot.config.clusters() {
             for &address in &cluster.draining {
-                self.shared.pool.leave(address, cluster.protocol);
+                self.shared.pool.mark_draining(address, cluster.protocol);
             }
         }
-        Withdrawal::new(before.without(&snapshot), self.shared.options.withdrawal_max)
+        Withdrawal::new(previous.removed_in(&snapshot), self.shared.options.drain_timeout)
     }
 
     /// The revision of the state that the configuration in use was made from.
@@ -147,10 +148,10 @@ impl Proxy {
     ///
     /// # Panics
     /// Outside a tokio runtime.
-    pub fn listen(&self, name: &str, address: SocketAddr) -> Result<SocketAddr, BindError> {
-        self.unlisten(name);
+    pub fn listen(&self, name: &str, address: SocketAddr) -> Result<SocketAddr, ProxyBindError> {
+        self.close_listener(name);
         let bound = std::net::TcpListener::bind(address);
-        bound.and_then(|socket| self.accept_on(name, socket)).map_err(|source| BindError {
+        bound.and_then(|socket| self.accept_on(name, socket)).map_err(|source| ProxyBindError {
             name: name.to_owned(),
             address,
             source,
@@ -165,29 +166,29 @@ impl Proxy {
     /// # Panics
     /// Outside a tokio runtime.
     pub fn accept_on(&self, name: &str, socket: std::net::TcpListener) -> io::Result<SocketAddr> {
-        self.unlisten(name);
+        self.close_listener(name);
         socket.set_nonblocking(true)?;
         let socket = Arc::new(TcpListener::from_std(socket)?);
         let address = socket.local_addr()?;
-        let counters = Arc::new(Counters::default());
-        let (tasks, door) = (self.tasks.child(), self.doors.child());
-        let entrance = Entrance {
+        let counters = Arc::new(ListenerCounters::default());
+        let (tasks, accept_tasks) = (self.tasks.child(), self.accept_tasks.child());
+        let context = ListenerContext {
             shared: self.shared.clone(),
             listener: name.into(),
             counters: counters.clone(),
             tasks: tasks.clone(),
-            door: door.clone(),
+            accept_tasks: accept_tasks.clone(),
         };
-        door.spawn(ACCEPT, accept(socket.clone(), entrance));
-        let bound = Bound { socket, address, counters, tasks, door };
+        accept_tasks.spawn(ACCEPT, accept(socket.clone(), context));
+        let bound = BoundListener { socket, address, counters, tasks, accept_tasks };
         self.listeners.lock().insert(name.to_owned(), bound);
         Ok(address)
     }
 
     /// Closes a listener. Its connections end when their requests are answered.
-    pub fn unlisten(&self, name: &str) {
+    pub fn close_listener(&self, name: &str) {
         if let Some(bound) = self.listeners.lock().remove(name) {
-            bound.door.cancel();
+            bound.accept_tasks.cancel();
             bound.tasks.cancel();
         }
     }
@@ -196,15 +197,15 @@ impl Proxy {
     /// connection has ended, however long that takes.
     pub async fn retire(&self) {
         self.listeners.lock().clear();
-        self.doors.cancel();
+        self.accept_tasks.cancel();
         while self.tasks.running().iter().any(|task| *task != SWEEP.name) {
-            tokio::time::sleep(RETIRED_LOOK).await;
+            tokio::time::sleep(RETIRE_POLL_INTERVAL).await;
         }
     }
 
     /// Whether the configuration in use has HTTP spoken at a listener.
     #[must_use]
-    pub fn speaks_http(&self, name: &str) -> bool {
+    pub fn is_http(&self, name: &str) -> bool {
         matches!(self.shared.snapshot.load().config.listener(name), Some(ListenerConfig::Http(_)))
     }
 
@@ -231,14 +232,14 @@ impl Proxy {
 
     /// What each listener has served.
     #[must_use]
-    pub fn counts(&self) -> BTreeMap<String, Counts> {
+    pub fn listener_stats(&self) -> BTreeMap<String, ListenerStats> {
         let listeners = self.listeners.lock();
-        listeners.iter().map(|(name, bound)| (name.clone(), bound.counters.counts())).collect()
+        listeners.iter().map(|(name, bound)| (name.clone(), bound.counters.stats())).collect()
     }
 
     /// What each service was asked since this was last called.
     #[must_use]
-    pub fn take_served(&self) -> Vec<Served> {
+    pub fn take_route_stats(&self) -> Vec<RouteStats> {
         self.shared.traffic.take()
     }
 
@@ -252,14 +253,14 @@ impl Proxy {
     /// left.
     pub async fn shutdown(&self, deadline: Duration) {
         self.listeners.lock().clear();
-        self.doors.cancel();
+        self.accept_tasks.cancel();
         // The tree logs who was cut off.
         let _ = self.tasks.shutdown(deadline).await;
-        let _ = self.upstreams.shutdown(UPSTREAMS_DEADLINE).await;
+        let _ = self.upstream_tasks.shutdown(UPSTREAM_SHUTDOWN_TIMEOUT).await;
     }
 
     fn cancel(&self) {
-        self.doors.cancel();
+        self.accept_tasks.cancel();
         self.tasks.cancel();
     }
 
@@ -275,40 +276,42 @@ impl Drop for Proxy {
 }
 
 /// A number that differs from process to process, from the keys that hash maps are seeded with.
-fn some_seed() -> u64 {
+fn random_seed() -> u64 {
     use std::hash::{BuildHasher, RandomState};
     RandomState::new().hash_one(0)
 }
 
-async fn sweep(shared: Arc<Shared>) {
-    let mut ticks = tokio::time::interval(SWEEP_EVERY);
+async fn sweep(shared: Arc<ProxyState>) {
+    let mut ticks = tokio::time::interval(SWEEP_INTERVAL);
     loop {
         ticks.tick().await;
         shared.pool.sweep();
     }
 }
 
-async fn accept(socket: Arc<TcpListener>, entrance: Entrance) {
+async fn accept(socket: Arc<TcpListener>, context: ListenerContext) {
     loop {
         let accepted = tokio::select! {
             biased;
-            () = entrance.door.cancelled() => return,
+            () = context.accept_tasks.cancelled() => return,
             accepted = socket.accept() => accepted,
         };
         let accepted = match accepted {
-            Ok((client, _)) => descriptors::settle(client, entrance.door.cancelled()).await,
+            Ok((client, _)) => {
+                descriptors::admit_client(client, context.accept_tasks.cancelled()).await
+            }
             Err(error) => Err(error),
         };
         match accepted {
             Ok(client) => {
-                entrance.tasks.spawn(CONNECTION, serve(entrance.clone(), client));
+                context.tasks.spawn(CONNECTION, serve(context.clone(), client));
             }
             Err(error) => {
-                tracing::warn!(listener = &*entrance.listener, %error, "cannot accept");
+                tracing::warn!(listener = &*context.listener, %error, "cannot accept");
                 tokio::select! {
                     biased;
-                    () = entrance.door.cancelled() => return,
-                    () = tokio::time::sleep(ACCEPT_REST) => {}
+                    () = context.accept_tasks.cancelled() => return,
+                    () = tokio::time::sleep(ACCEPT_BACKOFF) => {}
                 }
             }
         }

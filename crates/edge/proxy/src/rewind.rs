@@ -11,70 +11,75 @@ use parking_lot::Mutex;
 
 /// How much of a body is kept. Calls are small as a rule, and an upload that is larger has an endpoint that
 /// reads it.
-const KEPT_MAX: usize = 64 * 1024;
+const BUFFER_MAX: usize = 64 * 1024;
 /// What a piece counts for beside its bytes: it holds on to the buffer in which it came.
-const PIECE_COST: usize = 64;
+const CHUNK_OVERHEAD: usize = 64;
 
-/// Hands a body to one [`Reader`] after the other. When it is dropped, nothing is kept any more.
-pub(crate) struct Rewind<B = Incoming>(Arc<Mutex<Source<B>>>);
+/// Hands a body to one [`RewindReader`] after the other. When it is dropped, nothing is kept any more.
+pub(crate) struct RewindHandle<B = Incoming>(Arc<Mutex<RewindState<B>>>);
 
 /// Reads the body from its beginning, until there is another reader.
-pub(crate) struct Reader<B = Incoming> {
-    source: Arc<Mutex<Source<B>>>,
-    number: usize,
+pub(crate) struct RewindReader<B = Incoming> {
+    source: Arc<Mutex<RewindState<B>>>,
+    generation: usize,
 }
 
-struct Source<B> {
+struct RewindState<B> {
     /// What was not read yet. `None` after its end.
     rest: Option<B>,
     /// What was read of it, or nothing when that was too much.
-    kept: Option<Vec<Bytes>>,
+    buffer: Option<Vec<Bytes>>,
     cost: usize,
     /// How many pieces the present reader had of what is kept.
-    read: usize,
+    position: usize,
     /// The number of the present reader.
-    reader: usize,
+    generation: usize,
 }
 
-impl<B> Rewind<B> {
-    pub(crate) fn new(body: B) -> (Self, Reader<B>) {
-        let source =
-            Source { rest: Some(body), kept: Some(Vec::new()), cost: 0, read: 0, reader: 0 };
+impl<B> RewindHandle<B> {
+    pub(crate) fn new(body: B) -> (Self, RewindReader<B>) {
+        let source = RewindState {
+            rest: Some(body),
+            buffer: Some(Vec::new()),
+            cost: 0,
+            position: 0,
+            generation: 0,
+        };
         let source = Arc::new(Mutex::new(source));
-        (Self(Arc::clone(&source)), Reader { source, number: 0 })
+        (Self(Arc::clone(&source)), RewindReader { source, generation: 0 })
     }
 
     /// A reader in place of the one before. `None` when too much was read to be kept.
-    pub(crate) fn again(&self) -> Option<Reader<B>> {
+    pub(crate) fn restart(&self) -> Option<RewindReader<B>> {
         let mut source = self.0.lock();
-        source.kept.as_ref()?;
-        source.read = 0;
-        source.reader += 1;
-        Some(Reader { source: Arc::clone(&self.0), number: source.reader })
+        source.buffer.as_ref()?;
+        source.position = 0;
+        source.generation += 1;
+        Some(RewindReader { source: Arc::clone(&self.0), generation: source.generation })
     }
 }
 
-impl<B> Source<B> {
-    fn ahead(&self) -> &[Bytes] {
-        self.kept.as_ref().map_or(&[], |kept| &kept[self.read..])
+impl<B> RewindState<B> {
+    fn unread_chunks(&self) -> &[Bytes] {
+        self.buffer.as_ref().map_or(&[], |buffer| &buffer[self.position..])
     }
 
-    fn keep<E>(&mut self, frame: &Result<Frame<Bytes>, E>) {
-        let Some(kept) = &mut self.kept else { return };
+    fn buffer_frame<E>(&mut self, frame: &Result<Frame<Bytes>, E>) {
+        let Some(buffer) = &mut self.buffer else { return };
         let data = frame.as_ref().ok().and_then(Frame::data_ref);
-        self.cost += data.map_or(0, |data| data.len() + PIECE_COST);
+        self.cost += data.map_or(0, |data| data.len() + CHUNK_OVERHEAD);
         match data {
-            Some(data) if self.cost <= KEPT_MAX => {
-                kept.push(data.clone());
-                self.read = kept.len();
+            Some(data) if self.cost <= BUFFER_MAX => {
+                buffer.push(data.clone());
+                self.position = buffer.len();
             }
             // Too much, an error, or trailers, which hardly any request has.
-            _ => self.kept = None,
+            _ => self.buffer = None,
         }
     }
 }
 
-impl<B: Body<Data = Bytes> + Unpin> Body for Reader<B> {
+impl<B: Body<Data = Bytes> + Unpin> Body for RewindReader<B> {
     type Data = Bytes;
     type Error = B::Error;
 
@@ -84,21 +89,21 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Reader<B> {
     ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
         let is_last_reader = Arc::strong_count(&self.source) == 1;
         let mut source = self.source.lock();
-        if source.reader != self.number {
+        if source.generation != self.generation {
             // Whoever polls is about to hear that its stream is closed.
             return Poll::Pending;
         }
-        if let Some(piece) = source.ahead().first().cloned() {
-            source.read += 1;
-            return Poll::Ready(Some(Ok(Frame::data(piece))));
+        if let Some(chunk) = source.unread_chunks().first().cloned() {
+            source.position += 1;
+            return Poll::Ready(Some(Ok(Frame::data(chunk))));
         }
         if is_last_reader {
-            source.kept = None;
+            source.buffer = None;
         }
         let Some(rest) = &mut source.rest else { return Poll::Ready(None) };
         let frame = ready!(Pin::new(rest).poll_frame(cx));
         match &frame {
-            Some(frame) => source.keep(frame),
+            Some(frame) => source.buffer_frame(frame),
             None => source.rest = None,
         }
         Poll::Ready(frame)
@@ -106,15 +111,15 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Reader<B> {
 
     fn is_end_stream(&self) -> bool {
         let source = self.source.lock();
-        source.ahead().is_empty() && source.rest.as_ref().is_none_or(Body::is_end_stream)
+        source.unread_chunks().is_empty() && source.rest.as_ref().is_none_or(Body::is_end_stream)
     }
 
     fn size_hint(&self) -> SizeHint {
         let source = self.source.lock();
-        let ahead: usize = source.ahead().iter().map(Bytes::len).sum();
-        let ahead = u64::try_from(ahead).unwrap_or(u64::MAX);
+        let buffered_len: usize = source.unread_chunks().iter().map(Bytes::len).sum();
+        let buffered_len = u64::try_from(buffered_len).unwrap_or(u64::MAX);
         let exact = source.rest.as_ref().map_or(Some(0), |rest| rest.size_hint().exact());
-        exact.map_or_else(SizeHint::default, |rest| SizeHint::with_exact(rest + ahead))
+        exact.map_or_else(SizeHint::default, |rest| SizeHint::with_exact(rest + buffered_len))
     }
 }
 
@@ -127,9 +132,9 @@ mod tests {
 
     use super::*;
 
-    fn body(pieces: &[&'static [u8]]) -> impl Body<Data = Bytes, Error = Infallible> + Unpin {
-        let frame = |&piece| Ok(Frame::data(Bytes::from_static(piece)));
-        StreamBody::new(stream::iter(pieces.iter().map(frame).collect::<Vec<_>>()))
+    fn body(chunks: &[&'static [u8]]) -> impl Body<Data = Bytes, Error = Infallible> + Unpin {
+        let frame = |&chunk| Ok(Frame::data(Bytes::from_static(chunk)));
+        StreamBody::new(stream::iter(chunks.iter().map(frame).collect::<Vec<_>>()))
     }
 
     async fn next(reader: &mut (impl Body<Data = Bytes, Error = Infallible> + Unpin)) -> Bytes {
@@ -137,27 +142,27 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_reader_begins_at_the_beginning_and_ends_the_one_before() {
-        let (rewind, mut first) = Rewind::new(body(&[b"a", b"b", b"c"]));
+    async fn new_reader_restarts_and_invalidates_previous() {
+        let (rewind, mut first) = RewindHandle::new(body(&[b"a", b"b", b"c"]));
         assert_eq!(next(&mut first).await, "a");
         assert_eq!(next(&mut first).await, "b");
-        let mut second = rewind.again().unwrap();
+        let mut second = rewind.restart().unwrap();
         assert!(first.frame().now_or_never().is_none());
         assert_eq!(next(&mut second).await, "a");
-        let third = rewind.again().unwrap();
+        let third = rewind.restart().unwrap();
         assert_eq!(third.collect().await.unwrap().to_bytes(), "abc");
-        let fourth = rewind.again().unwrap();
+        let fourth = rewind.restart().unwrap();
         assert_eq!(fourth.collect().await.unwrap().to_bytes(), "abc");
     }
 
     #[tokio::test]
-    async fn a_large_body_is_read_once() {
-        const HALF: &[u8] = &[7; KEPT_MAX / 2];
-        let (rewind, mut reader) = Rewind::new(body(&[HALF, HALF, b"end"]));
+    async fn large_body_cannot_be_replayed() {
+        const HALF: &[u8] = &[7; BUFFER_MAX / 2];
+        let (rewind, mut reader) = RewindHandle::new(body(&[HALF, HALF, b"end"]));
         next(&mut reader).await;
-        assert!(rewind.again().is_some());
-        let (rewind, reader) = Rewind::new(body(&[HALF, HALF, b"end"]));
-        assert_eq!(reader.collect().await.unwrap().to_bytes().len(), KEPT_MAX + 3);
-        assert!(rewind.again().is_none());
+        assert!(rewind.restart().is_some());
+        let (rewind, reader) = RewindHandle::new(body(&[HALF, HALF, b"end"]));
+        assert_eq!(reader.collect().await.unwrap().to_bytes().len(), BUFFER_MAX + 3);
+        assert!(rewind.restart().is_none());
     }
 }

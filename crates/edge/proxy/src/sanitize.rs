@@ -19,7 +19,7 @@ pub(crate) const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwa
 pub(crate) const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 
 /// What a sound request is known by.
-pub(crate) struct Sanitized {
+pub(crate) struct SanitizedRequest {
     /// The host as it was given. The Host header is left as it is.
     pub(crate) host: HeaderValue,
     /// Whether a proxy, or somebody in its name, has said on whose behalf it is.
@@ -32,7 +32,7 @@ pub(crate) fn sanitize(
     parts: &mut Parts,
     limits: HeadLimits,
     is_trusted: bool,
-) -> Result<Sanitized, BadRequestError> {
+) -> Result<SanitizedRequest, BadRequestError> {
     if parts.method == Method::CONNECT {
         return Err(BadRequestError::ConnectMethod);
     }
@@ -45,7 +45,7 @@ pub(crate) fn sanitize(
         join_repeated(&mut parts.headers)?;
     }
     let is_forwarded = strip_request(&mut parts.headers, is_trusted)?;
-    Ok(Sanitized { host, is_forwarded })
+    Ok(SanitizedRequest { host, is_forwarded })
 }
 
 /// HTTP/2 clients send each cookie in a line of its own, which programs for HTTP/1.1 read as one
@@ -68,19 +68,19 @@ fn join_repeated(headers: &mut HeaderMap) -> Result<(), BadRequestError> {
 /// The one host of the request.
 fn host(parts: &Parts) -> Result<HeaderValue, BadRequestError> {
     let mut values = parts.headers.get_all(header::HOST).iter();
-    let given = values.next();
+    let host_header = values.next();
     if values.next().is_some() {
         return Err(BadRequestError::HostRepeated);
     }
     // The inspector has compared an absolute target's with the header.
     let authority = parts.uri.authority().filter(|_| parts.version == Version::HTTP_2);
     let Some(authority) = authority else {
-        return given.cloned().ok_or(BadRequestError::HostMissing);
+        return host_header.cloned().ok_or(BadRequestError::HostMissing);
     };
     let host = RequestHost::parse(authority.as_str())?;
-    if let Some(given) = given {
-        let given = given.to_str().map_err(|_| BadRequestError::HostInvalid)?;
-        if !RequestHost::parse(given)?.is_same_origin(&host, 80) {
+    if let Some(host_header) = host_header {
+        let host_header = host_header.to_str().map_err(|_| BadRequestError::HostInvalid)?;
+        if !RequestHost::parse(host_header)?.is_same_origin(&host, 80) {
             return Err(BadRequestError::HostMismatch);
         }
     }
@@ -93,13 +93,13 @@ fn rewrite_target(parts: &mut Parts) -> Result<(), BadRequestError> {
     if path == "*" && parts.method == Method::OPTIONS {
         return Ok(());
     }
-    let normal = as_forwarded(path)?;
-    if matches!(normal, std::borrow::Cow::Borrowed(_)) && parts.uri.authority().is_none() {
+    let normalized = as_forwarded(path)?;
+    if matches!(normalized, std::borrow::Cow::Borrowed(_)) && parts.uri.authority().is_none() {
         return Ok(());
     }
     let target = match parts.uri.query() {
-        Some(query) => format!("{normal}?{query}"),
-        None => normal.into_owned(),
+        Some(query) => format!("{normalized}?{query}"),
+        None => normalized.into_owned(),
     };
     let target = PathAndQuery::try_from(target).map_err(|_| BadRequestError::TargetInvalid)?;
     parts.uri = Uri::from(target);
@@ -160,7 +160,7 @@ pub(crate) fn strip_hop_by_hop(headers: &mut HeaderMap) {
     });
 }
 
-/// Removes what `Connection` names.
+/// Removes what `Http1Connection` names.
 fn strip_nominated(headers: &mut HeaderMap) -> Result<(), BadRequestError> {
     if !headers.contains_key(header::CONNECTION) {
         return Ok(());
@@ -183,10 +183,11 @@ fn strip_nominated(headers: &mut HeaderMap) -> Result<(), BadRequestError> {
     Ok(())
 }
 
-fn strip(headers: &mut HeaderMap, mut ends_here: impl FnMut(&str, HeaderRule) -> bool) {
-    // Most requests have nothing to remove, or a single `Connection`.
-    let mut is_next = |name: &&HeaderName| ends_here(name.as_str(), header_rule(name.as_str()));
-    while let Some(name) = headers.keys().find(&mut is_next) {
+fn strip(headers: &mut HeaderMap, mut should_remove: impl FnMut(&str, HeaderRule) -> bool) {
+    // Most requests have nothing to remove, or a single `Http1Connection`.
+    let mut is_removed =
+        |name: &&HeaderName| should_remove(name.as_str(), header_rule(name.as_str()));
+    while let Some(name) = headers.keys().find(&mut is_removed) {
         let name = name.clone();
         headers.remove(&name);
     }

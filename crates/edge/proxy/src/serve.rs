@@ -14,13 +14,13 @@ use synod_task::Tasks;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
-use crate::alarm::Alarm;
-use crate::downstream::{Downstream, Entrance};
+use crate::downstream::{Downstream, ListenerContext};
 use crate::forward::forward;
-use crate::inspected::Inspected;
+use crate::inspected_stream::InspectedStream;
 use crate::pool::{CONNECTION_WINDOW, STREAM_WINDOW};
-use crate::spawner::Spawner;
-use crate::trailing::Trailing;
+use crate::reusable_timer::ReusableTimer;
+use crate::spawner::Http2Spawner;
+use crate::trailer_writer::TrailerWriter;
 use crate::tunnel;
 
 /// How an HTTP/2 client begins (RFC 9113 §3.4).
@@ -33,47 +33,50 @@ const STREAMS_MAX: u32 = 200;
 
 /// Serves a connection until it ends, or until the listener is told to and its requests are
 /// answered.
-pub(crate) async fn serve(entrance: Entrance, mut socket: TcpStream) {
-    let _held = entrance.counters.connected();
+pub(crate) async fn serve(context: ListenerContext, mut socket: TcpStream) {
+    let _gauge = context.counters.track_connection();
     // A socket that cannot be set is about to fail anyway.
     let _ = socket.set_nodelay(true);
-    if entrance.is_tcp() {
+    if context.is_tcp() {
         tokio::select! {
             biased;
-            () = entrance.tasks.cancelled() => {}
-            () = tunnel::relay(&entrance, socket) => {}
+            () = context.tasks.cancelled() => {}
+            () = tunnel::relay(&context, socket) => {}
         }
         return;
     }
     let Ok(peer) = socket.peer_addr() else { return };
     let peer = peer.ip().to_canonical();
     let Ok(peer_name) = HeaderValue::try_from(peer.to_string()) else { return };
-    let mut first = BytesMut::new();
-    let begun = tokio::select! {
+    let mut initial_bytes = BytesMut::new();
+    let is_http2 = tokio::select! {
         biased;
-        () = entrance.tasks.cancelled() => return,
-        begun = tokio::time::timeout(
-            entrance.shared.options.head_timeout,
-            speaks_http2(&mut socket, &mut first),
-        ) => begun,
+        () = context.tasks.cancelled() => return,
+        is_http2 = tokio::time::timeout(
+            context.shared.options.head_timeout,
+            detect_http2(&mut socket, &mut initial_bytes),
+        ) => is_http2,
     };
     let mut downstream = Downstream {
-        is_trusted: entrance.shared.options.trusted_proxies.contains(peer),
-        shared: entrance.shared,
-        listener: entrance.listener,
-        counters: entrance.counters,
+        is_trusted: context.shared.options.trusted_proxies.contains(peer),
+        shared: context.shared,
+        listener: context.listener,
+        counters: context.counters,
         peer,
         peer_name,
-        alarm: Alarm::default(),
+        timer: ReusableTimer::default(),
         link: None,
-        tunnels: entrance.tasks.clone(),
+        tunnels: context.tasks.clone(),
     };
-    match begun {
+    match is_http2 {
         // Boxed, so that connections of HTTP/1.1 have no room for it.
-        Ok(Some(true)) => Box::pin(serve_http2(downstream, entrance.door, socket, first)).await,
+        Ok(Some(true)) => {
+            Box::pin(serve_http2(downstream, context.accept_tasks, socket, initial_bytes)).await
+        }
         Ok(Some(false)) => {
             downstream.link = Some(Arc::default());
-            serve_http1(downstream, entrance.tasks, entrance.door, socket, first).await;
+            serve_http1(downstream, context.tasks, context.accept_tasks, socket, initial_bytes)
+                .await;
         }
         // The client left, or said nothing that could be answered.
         Ok(None) | Err(_) => {}
@@ -81,13 +84,13 @@ pub(crate) async fn serve(entrance: Entrance, mut socket: TcpStream) {
 }
 
 /// Reads until it is clear whether the client speaks HTTP/2; `None` when it left before.
-async fn speaks_http2(socket: &mut TcpStream, first: &mut BytesMut) -> Option<bool> {
+async fn detect_http2(socket: &mut TcpStream, initial_bytes: &mut BytesMut) -> Option<bool> {
     loop {
-        if socket.read_buf(first).await.ok()? == 0 {
+        if socket.read_buf(initial_bytes).await.ok()? == 0 {
             return None;
         }
-        let common = first.len().min(PREFACE.len());
-        if first[..common] != PREFACE[..common] {
+        let common = initial_bytes.len().min(PREFACE.len());
+        if initial_bytes[..common] != PREFACE[..common] {
             return Some(false);
         }
         if common == PREFACE.len() {
@@ -99,22 +102,23 @@ async fn speaks_http2(socket: &mut TcpStream, first: &mut BytesMut) -> Option<bo
 async fn serve_http1(
     downstream: Downstream,
     tasks: Tasks,
-    door: Tasks,
+    accept_tasks: Tasks,
     socket: TcpStream,
-    first: BytesMut,
+    initial_bytes: BytesMut,
 ) {
     let link = downstream.link.clone().unwrap_or_default();
     let options = downstream.shared.options.clone();
     let trailers = link.trailers.clone();
-    let io = Trailing::new(Inspected::http1(socket, first, link, &options), trailers);
+    let io =
+        TrailerWriter::new(InspectedStream::http1(socket, initial_bytes, link, &options), trailers);
     let downstream = Arc::new(downstream);
     let service = service_fn(move |request| {
-        let (downstream, door) = (downstream.clone(), door.clone());
+        let (downstream, accept_tasks) = (downstream.clone(), accept_tasks.clone());
         // The library keeps the room for this future while the connection is idle.
         Box::pin(async move {
             let mut response = forward(downstream, request).await;
             // The client hears of it before it sends the next request, which could be lost otherwise.
-            if door.is_cancelled() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
+            if accept_tasks.is_cancelled() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
             Ok::<_, Infallible>(response)
@@ -130,16 +134,21 @@ async fn serve_http1(
     let mut connection = pin!(connection);
     tokio::select! {
         biased;
-        ended = connection.as_mut() => return log_end(ended),
+        result = connection.as_mut() => return log_connection_error(result),
         () = tasks.cancelled() => connection.as_mut().graceful_shutdown(),
     }
-    log_end(connection.await);
+    log_connection_error(connection.await);
 }
 
-async fn serve_http2(downstream: Downstream, door: Tasks, socket: TcpStream, first: BytesMut) {
+async fn serve_http2(
+    downstream: Downstream,
+    accept_tasks: Tasks,
+    socket: TcpStream,
+    initial_bytes: BytesMut,
+) {
     let options = downstream.shared.options.clone();
-    let io = Inspected::http2(socket, first, &options);
-    let streams = Spawner::new(downstream.tunnels.clone());
+    let io = InspectedStream::http2(socket, initial_bytes, &options);
+    let streams = Http2Spawner::new(downstream.tunnels.clone());
     let downstream = Arc::new(downstream);
     let service = service_fn(move |request| {
         let downstream = downstream.clone();
@@ -159,14 +168,14 @@ async fn serve_http2(downstream: Downstream, door: Tasks, socket: TcpStream, fir
     let mut connection = pin!(connection);
     tokio::select! {
         biased;
-        ended = connection.as_mut() => return log_end(ended),
-        () = door.cancelled() => connection.as_mut().graceful_shutdown(),
+        result = connection.as_mut() => return log_connection_error(result),
+        () = accept_tasks.cancelled() => connection.as_mut().graceful_shutdown(),
     }
-    log_end(connection.await);
+    log_connection_error(connection.await);
 }
 
-fn log_end(ended: hyper::Result<()>) {
-    if let Err(error) = ended {
+fn log_connection_error(result: hyper::Result<()>) {
+    if let Err(error) = result {
         tracing::debug!(%error, "a client's connection ended early");
     }
 }

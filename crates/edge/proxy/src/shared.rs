@@ -5,29 +5,29 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 
-use crate::Options;
-use crate::hold::Hold;
-use crate::pool::Pool;
-use crate::snapshot::Snapshot;
-use crate::spans::Spans;
-use crate::traffic::Traffic;
+use crate::ProxyOptions;
+use crate::hold::HoldQueue;
+use crate::pool::UpstreamPool;
+use crate::snapshot::ConfigSnapshot;
+use crate::spans::SpanRecorder;
+use crate::traffic::TrafficCounters;
 
 /// What every request needs.
-pub(crate) struct Shared {
-    pub(crate) snapshot: ArcSwap<Snapshot>,
-    pub(crate) options: Arc<Options>,
-    pub(crate) hold: Hold,
-    pub(crate) spans: Spans,
-    pub(crate) traffic: Traffic,
-    pub(crate) pool: Pool,
-    pub(crate) random: AtomicU64,
+pub(crate) struct ProxyState {
+    pub(crate) snapshot: ArcSwap<ConfigSnapshot>,
+    pub(crate) options: Arc<ProxyOptions>,
+    pub(crate) hold: HoldQueue,
+    pub(crate) spans: SpanRecorder,
+    pub(crate) traffic: TrafficCounters,
+    pub(crate) pool: UpstreamPool,
+    pub(crate) rng_state: AtomicU64,
 }
 
-impl Shared {
+impl ProxyState {
     /// The next number of a sequence that looks random (SplitMix64).
     pub(crate) fn random(&self) -> u64 {
         const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
-        let mut z = self.random.fetch_add(STEP, Ordering::Relaxed).wrapping_add(STEP);
+        let mut z = self.rng_state.fetch_add(STEP, Ordering::Relaxed).wrapping_add(STEP);
         z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         z ^ (z >> 31)

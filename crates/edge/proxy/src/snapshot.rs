@@ -10,91 +10,91 @@ use synod_routing::{
 use tokio::time::Instant;
 
 use crate::FailedConnection;
-use crate::hold::{Failed, Hope};
-use crate::pool::{Bucket, Pool};
-use crate::traffic::{Tally, Traffic};
+use crate::hold::{AttemptError, RetryWindow};
+use crate::pool::{EndpointPool, UpstreamPool};
+use crate::traffic::{RouteCounters, TrafficCounters};
 
 /// A configuration made ready for requests.
-pub(crate) struct Snapshot {
+pub(crate) struct ConfigSnapshot {
     pub(crate) config: RoutingConfig,
     /// Later ones have greater numbers.
-    pub(crate) number: u64,
-    balancers: Vec<Balancer>,
+    pub(crate) generation: u64,
+    balancers: Vec<ClusterBalancer>,
 }
 
 /// A cluster's connections and whose turn it is.
-struct Balancer {
-    buckets: Vec<Arc<Bucket>>,
+struct ClusterBalancer {
+    pools: Vec<Arc<EndpointPool>>,
     cursor: AtomicUsize,
     /// What is counted of it, for each route that leads here.
-    tallies: Vec<Arc<Tally>>,
+    route_counters: Vec<Arc<RouteCounters>>,
     /// Since when there has been no endpoint, after there was one.
-    vacant_since: Option<Instant>,
+    empty_since: Option<Instant>,
     /// Whether another try may help when there is none.
-    hope: Hope,
+    retry: RetryWindow,
 }
 
-pub(crate) struct Picked<'a> {
+pub(crate) struct PickedEndpoint<'a> {
     pub(crate) cluster: &'a UpstreamCluster,
     pub(crate) instance: &'a str,
     /// Its place in the cluster.
-    pub(crate) place: usize,
-    pub(crate) bucket: &'a Arc<Bucket>,
+    pub(crate) index: usize,
+    pub(crate) pool: &'a Arc<EndpointPool>,
 }
 
-impl Picked<'_> {
+impl PickedEndpoint<'_> {
     /// It took no connection, for this reason.
-    pub(crate) fn refused(&self, reason: String) -> Failed {
-        self.tell_failure();
+    pub(crate) fn connect_failed(&self, reason: String) -> AttemptError {
+        self.report_failure();
         let (service, instance) = (self.cluster.service.clone(), self.instance.to_owned());
         let cause = ErrorCause::ConnectFailed { service, instance, reason };
-        Failed { cause, hope: self.bucket.hope() }
+        AttemptError { cause, retry: self.pool.retry_window() }
     }
 
     /// Tells whoever wants to know that it failed. One that was withdrawn is known to end.
-    pub(crate) fn tell_failure(&self) {
-        if let Some(told) = self.bucket.on_failure() {
+    pub(crate) fn report_failure(&self) {
+        if let Some(callback) = self.pool.failure_callback() {
             let (service, instance) = (&*self.cluster.service, self.instance);
-            told.tell(FailedConnection { service, instance, address: self.bucket.address() });
+            callback.call(FailedConnection { service, instance, address: self.pool.address() });
         }
     }
 
     /// It serves as many requests as it may.
-    pub(crate) fn overloaded(&self) -> Failed {
+    pub(crate) fn overloaded(&self) -> AttemptError {
         let (service, instance) = (self.cluster.service.clone(), self.instance.to_owned());
         ErrorCause::Overloaded { service, instance }.into()
     }
 }
 
-impl Snapshot {
+impl ConfigSnapshot {
     /// Makes `config` ready, which follows on `before`. Turns begin at `turn`, so that frequent
     /// changes do not favour the first endpoints.
     pub(crate) fn new(
         config: RoutingConfig,
-        before: Option<&Self>,
-        pool: &Pool,
-        traffic: &Traffic,
-        turn: usize,
+        previous: Option<&Self>,
+        pool: &UpstreamPool,
+        traffic: &TrafficCounters,
+        initial_cursor: usize,
     ) -> Self {
         let balancer = |cluster: &UpstreamCluster| {
-            let vacant_since = match cluster.endpoints.is_empty() {
-                true => before.and_then(|before| before.vacant_since(&cluster.service)),
+            let empty_since = match cluster.endpoints.is_empty() {
+                true => previous.and_then(|previous| previous.empty_since(&cluster.service)),
                 false => None,
             };
-            Balancer {
-                buckets: cluster
+            ClusterBalancer {
+                pools: cluster
                     .endpoints
                     .iter()
-                    .map(|endpoint| pool.bucket(endpoint.address, cluster.protocol))
+                    .map(|endpoint| pool.endpoint(endpoint.address, cluster.protocol))
                     .collect(),
-                cursor: AtomicUsize::new(turn),
-                tallies: Vec::new(),
-                vacant_since,
-                hope: match vacant_since {
+                cursor: AtomicUsize::new(initial_cursor),
+                route_counters: Vec::new(),
+                empty_since,
+                retry: match empty_since {
                     Some(since) if cluster.is_being_replaced => {
-                        Hope::Until(since + pool.hold_max())
+                        RetryWindow::Until(since + pool.hold_timeout())
                     }
-                    _ => Hope::None,
+                    _ => RetryWindow::None,
                 },
             }
         };
@@ -105,48 +105,55 @@ impl Snapshot {
         });
         for route in tables.flat_map(RouteTable::routes) {
             for ClusterIndex(id) in route.targets.iter().map(|target| target.cluster) {
-                let tallies = &mut balancers[id].tallies;
-                if tallies.iter().all(|known| known.route() != route.name) {
-                    tallies.push(traffic.tally(&config.clusters()[id].service, &route.name));
+                let route_counters = &mut balancers[id].route_counters;
+                if route_counters.iter().all(|counters| counters.route() != route.name) {
+                    route_counters
+                        .push(traffic.counters(&config.clusters()[id].service, &route.name));
                 }
             }
         }
-        Self { config, number: before.map_or(0, |before| before.number + 1), balancers }
+        Self {
+            config,
+            generation: previous.map_or(0, |previous| previous.generation + 1),
+            balancers,
+        }
     }
 
     /// Since when a service has had no endpoint, if that begins now or did before. `None` for one that
     /// never had any.
-    fn vacant_since(&self, service: &str) -> Option<Instant> {
-        let place = self.config.clusters().iter().position(|cluster| cluster.service == service)?;
-        let balancer = &self.balancers[place];
-        if balancer.buckets.is_empty() { balancer.vacant_since } else { Some(Instant::now()) }
+    fn empty_since(&self, service: &str) -> Option<Instant> {
+        let index = self.config.clusters().iter().position(|cluster| cluster.service == service)?;
+        let balancer = &self.balancers[index];
+        if balancer.pools.is_empty() { balancer.empty_since } else { Some(Instant::now()) }
     }
 
     /// The endpoints that `newer` does without.
-    pub(crate) fn without(&self, newer: &Self) -> Vec<Arc<Bucket>> {
-        let kept: HashSet<_> = newer.buckets().map(Arc::as_ptr).collect();
-        let mut gone: Vec<_> = self.buckets().collect();
-        gone.retain(|bucket| !kept.contains(&Arc::as_ptr(bucket)));
-        gone.into_iter().cloned().collect()
+    pub(crate) fn removed_in(&self, newer: &Self) -> Vec<Arc<EndpointPool>> {
+        let retained: HashSet<_> = newer.pools().map(Arc::as_ptr).collect();
+        let mut removed: Vec<_> = self.pools().collect();
+        removed.retain(|pool| !retained.contains(&Arc::as_ptr(pool)));
+        removed.into_iter().cloned().collect()
     }
 
-    fn buckets(&self) -> impl Iterator<Item = &Arc<Bucket>> {
-        self.balancers.iter().flat_map(|balancer| &balancer.buckets)
+    fn pools(&self) -> impl Iterator<Item = &Arc<EndpointPool>> {
+        self.balancers.iter().flat_map(|balancer| &balancer.pools)
     }
 
     /// The endpoint whose turn it is.
-    pub(crate) fn pick(&self, id: ClusterIndex) -> Result<Picked<'_>, Failed> {
+    pub(crate) fn pick(&self, id: ClusterIndex) -> Result<PickedEndpoint<'_>, AttemptError> {
         let cluster = self.config.cluster(id);
         let balancer = &self.balancers[id.0];
         let picked = cluster.pick(balancer.cursor.fetch_add(1, Ordering::Relaxed));
-        let place = picked.map_err(|cause| Failed { cause, hope: balancer.hope })?;
-        let instance = &cluster.endpoints[place].instance;
-        Ok(Picked { cluster, instance, place, bucket: &balancer.buckets[place] })
+        let index = picked.map_err(|cause| AttemptError { cause, retry: balancer.retry })?;
+        let instance = &cluster.endpoints[index].instance;
+        Ok(PickedEndpoint { cluster, instance, index, pool: &balancer.pools[index] })
     }
 
     /// What is counted of a cluster that was found by this route.
-    pub(crate) fn tally(&self, id: ClusterIndex, route: &str) -> &Arc<Tally> {
-        let mut tallies = self.balancers[id.0].tallies.iter();
-        tallies.find(|tally| tally.route() == route).expect("each route has one for its targets")
+    pub(crate) fn counters(&self, id: ClusterIndex, route: &str) -> &Arc<RouteCounters> {
+        let mut route_counters = self.balancers[id.0].route_counters.iter();
+        route_counters
+            .find(|counters| counters.route() == route)
+            .expect("each route has one for its targets")
     }
 }

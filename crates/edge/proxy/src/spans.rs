@@ -18,8 +18,8 @@ use synod_routing::TraceContext;
 use synod_sys::clock::unix_time;
 use tokio::time::Instant;
 
-use crate::per_second::PerSecond;
-use crate::traffic::{Tally, is_failure};
+use crate::rate_limit::PerSecondLimit;
+use crate::traffic::{RouteCounters, is_failure};
 
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
@@ -28,22 +28,22 @@ const X_SYNOD_TRACE: HeaderName = HeaderName::from_static("x-synod-trace");
 /// The cause of an answer that began and did not end.
 pub(crate) const CUT_OFF: &str = "cut_off";
 /// From when on an answer is slow.
-pub(crate) const SLOW: Duration = Duration::from_secs(1);
+pub(crate) const SLOW_THRESHOLD: Duration = Duration::from_secs(1);
 /// How many spans of each kind are made in a second.
-const PER_SECOND: u32 = 100;
+const SPANS_PER_SECOND: u32 = 100;
 /// How many more each service and route has for failures and slow answers, which the others can't use up.
 const RESERVE_PER_SECOND: u32 = 5;
 /// How many wait to be fetched.
-const WAITING_MAX: usize = 1000;
+const BUFFERED_MAX: usize = 1000;
 /// How much is told of a path, in bytes.
 const PATH_MAX: usize = 1024;
 
 /// How it went with a request so far.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Course {
+pub(crate) struct AttemptSummary {
     /// The place of the endpoint that was asked last in its cluster.
     pub(crate) endpoint: Option<usize>,
-    pub(crate) held: Duration,
+    pub(crate) hold_time: Duration,
     /// How often it was sent again.
     pub(crate) retries: u32,
 }
@@ -64,10 +64,11 @@ pub struct RequestSpan {
     pub method: String,
     /// The path, without a query.
     pub path: String,
-    /// The answer's status; [`UNANSWERED`](crate::UNANSWERED) or 499 where the client left before.
+    /// The answer's status; [`NO_RESPONSE`](crate::NO_RESPONSE) or 499 where the client left before.
     pub status: u16,
     /// When it came, in microseconds since the Unix epoch.
-    pub begun_us: u64,
+    #[serde(rename = "begun_us")]
+    pub started_us: u64,
     /// How long it took until its answer began or it was given up, in microseconds.
     pub took_us: u64,
     /// How much of that it waited for an instance, in microseconds.
@@ -87,16 +88,16 @@ impl RequestSpan {
 }
 
 /// Spans that are to be fetched.
-pub(crate) struct Spans {
+pub(crate) struct SpanRecorder {
     epoch: Instant,
-    sampled: PerSecond,
-    failed: PerSecond,
-    slow: PerSecond,
-    waiting: Mutex<VecDeque<RequestSpan>>,
+    sampled: PerSecondLimit,
+    failed: PerSecondLimit,
+    slow: PerSecondLimit,
+    buffer: Mutex<VecDeque<RequestSpan>>,
 }
 
 /// A request's place in its trace.
-pub(crate) struct Trace {
+pub(crate) struct RequestTrace {
     /// With the gateway's own span.
     context: TraceContext,
     parent: Option<[u8; 8]>,
@@ -105,81 +106,83 @@ pub(crate) struct Trace {
 }
 
 /// What a span says of a request from its beginning on.
-pub(crate) struct Request {
-    pub(crate) begun: Instant,
+pub(crate) struct RequestInfo {
+    pub(crate) started_at: Instant,
     pub(crate) method: Method,
     pub(crate) uri: Uri,
-    pub(crate) trace: Trace,
+    pub(crate) trace: RequestTrace,
 }
 
 /// What became of a request.
-pub(crate) struct End<'a> {
-    pub(crate) tally: &'a Tally,
+pub(crate) struct SpanOutcome<'a> {
+    pub(crate) counters: &'a RouteCounters,
     pub(crate) instance: Option<&'a str>,
     pub(crate) status: u16,
-    pub(crate) took: Duration,
-    pub(crate) course: Course,
+    pub(crate) elapsed: Duration,
+    pub(crate) attempts: AttemptSummary,
     /// A word for programs, and a line.
     pub(crate) cause: Option<(&'static str, &'a dyn Display)>,
 }
 
-impl Default for Spans {
+impl Default for SpanRecorder {
     fn default() -> Self {
         let (sampled, failed, slow) = Default::default();
-        Self { epoch: Instant::now(), sampled, failed, slow, waiting: Mutex::default() }
+        Self { epoch: Instant::now(), sampled, failed, slow, buffer: Mutex::default() }
     }
 }
 
-impl Spans {
+impl SpanRecorder {
     /// Finds the trace that a request belongs to, or begins one.
     pub(crate) fn trace(
         &self,
         headers: &HeaderMap,
         now: Instant,
         random: impl Fn() -> u64,
-    ) -> Trace {
-        let given = given(headers);
-        let is_sampled = given.is_none_or(|given| given.is_sampled);
-        let trace = given.map_or_else(
+    ) -> RequestTrace {
+        let incoming = extract_context(headers);
+        let is_sampled = incoming.is_none_or(|incoming| incoming.is_sampled);
+        let trace = incoming.map_or_else(
             || {
                 let (high, low) = (random(), random());
                 // Never all zeros, whatever is drawn.
                 (u128::from(high) << 64 | u128::from(low | 1)).to_be_bytes()
             },
-            |given| given.trace,
+            |incoming| incoming.trace,
         );
         let span = (random() | 1).to_be_bytes();
-        Trace {
+        RequestTrace {
             context: TraceContext { trace, span, is_sampled },
-            parent: given.map(|given| given.span),
-            is_in_sample: is_sampled && self.sampled.pass(self.second(now), PER_SECOND),
+            parent: incoming.map(|incoming| incoming.span),
+            is_in_sample: is_sampled
+                && self.sampled.try_acquire(self.second(now), SPANS_PER_SECOND),
         }
     }
 
     /// Makes a span of a request that has its answer or gets none, if it is to have one; whether it is.
-    pub(crate) fn end(&self, request: &Request, end: &End<'_>) -> bool {
-        let second = || self.second(request.begun + end.took);
-        let has_failed = is_failure(end.status) || end.cause.is_some();
-        let is_slow = end.took >= SLOW;
-        let is_wanted = request.trace.is_in_sample
-            || has_failed && self.failed.pass(second(), PER_SECOND)
-            || is_slow && self.slow.pass(second(), PER_SECOND)
-            || (has_failed || is_slow) && end.tally.reserve.pass(second(), RESERVE_PER_SECOND);
-        if !is_wanted {
+    pub(crate) fn record(&self, request: &RequestInfo, outcome: &SpanOutcome<'_>) -> bool {
+        let second = || self.second(request.started_at + outcome.elapsed);
+        let has_failed = is_failure(outcome.status) || outcome.cause.is_some();
+        let is_slow = outcome.elapsed >= SLOW_THRESHOLD;
+        let should_record = request.trace.is_in_sample
+            || has_failed && self.failed.try_acquire(second(), SPANS_PER_SECOND)
+            || is_slow && self.slow.try_acquire(second(), SPANS_PER_SECOND)
+            || (has_failed || is_slow)
+                && outcome.counters.span_reserve.try_acquire(second(), RESERVE_PER_SECOND);
+        if !should_record {
             return false;
         }
-        let span = request.span(end);
-        let mut waiting = self.waiting.lock();
-        if waiting.len() == WAITING_MAX {
-            waiting.pop_front();
+        let span = request.span(outcome);
+        let mut buffer = self.buffer.lock();
+        if buffer.len() == BUFFERED_MAX {
+            buffer.pop_front();
         }
-        waiting.push_back(span);
+        buffer.push_back(span);
         true
     }
 
     /// The spans that were made since this was last called.
     pub(crate) fn take(&self) -> Vec<RequestSpan> {
-        std::mem::take(&mut *self.waiting.lock()).into()
+        std::mem::take(&mut *self.buffer.lock()).into()
     }
 
     fn second(&self, now: Instant) -> u32 {
@@ -187,9 +190,9 @@ impl Spans {
     }
 }
 
-impl Trace {
+impl RequestTrace {
     /// Has whoever gets these headers go on with the trace.
-    pub(crate) fn tell(&self, headers: &mut HeaderMap) {
+    pub(crate) fn inject(&self, headers: &mut HeaderMap) {
         // A span that may never be made would cut the trace in two.
         if self.parent.is_some() && !self.is_in_sample {
             return;
@@ -203,7 +206,7 @@ impl Trace {
     }
 
     /// Names the trace in an answer, so that its client can ask what became of it.
-    pub(crate) fn name_in(&self, headers: &mut HeaderMap) {
+    pub(crate) fn add_response_header(&self, headers: &mut HeaderMap) {
         let id = format!("{:032x}", u128::from_be_bytes(self.context.trace));
         let id = HeaderValue::try_from(id).expect("hex digits may stand in a header");
         headers.insert(X_SYNOD_TRACE, id);
@@ -211,7 +214,7 @@ impl Trace {
 
     /// Prepares for a later span, which the sample has no room for. With `random` it is a part of the one
     /// that was made.
-    pub(crate) fn go_on(&mut self, random: Option<u64>) {
+    pub(crate) fn prepare_follow_up(&mut self, random: Option<u64>) {
         self.is_in_sample = false;
         if let Some(random) = random {
             let span = (random | 1).to_be_bytes();
@@ -220,36 +223,36 @@ impl Trace {
     }
 }
 
-impl Request {
-    fn span(&self, end: &End<'_>) -> RequestSpan {
+impl RequestInfo {
+    fn span(&self, outcome: &SpanOutcome<'_>) -> RequestSpan {
         let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         let now = unix_time();
         let path = self.uri.path();
-        let is_end = |at: &usize| path.is_char_boundary(*at);
-        let length = (0..=path.len().min(PATH_MAX)).rev().find(is_end).unwrap_or_default();
-        let Trace { context, parent, .. } = &self.trace;
+        let is_boundary = |index: &usize| path.is_char_boundary(*index);
+        let length = (0..=path.len().min(PATH_MAX)).rev().find(is_boundary).unwrap_or_default();
+        let RequestTrace { context, parent, .. } = &self.trace;
         RequestSpan {
             trace: context.trace,
             span: context.span,
             parent: *parent,
-            service: end.tally.service().to_owned(),
-            route: end.tally.route().to_owned(),
-            instance: end.instance.map(str::to_owned),
+            service: outcome.counters.service().to_owned(),
+            route: outcome.counters.route().to_owned(),
+            instance: outcome.instance.map(str::to_owned),
             method: self.method.to_string(),
             path: path[..length].to_owned(),
-            status: end.status,
-            begun_us: micros(now.saturating_sub(self.begun.elapsed())),
-            took_us: micros(end.took),
-            held_us: micros(end.course.held),
-            retries: end.course.retries,
-            cause: end.cause.map(|(code, line)| (code.to_owned(), line.to_string())),
+            status: outcome.status,
+            started_us: micros(now.saturating_sub(self.started_at.elapsed())),
+            took_us: micros(outcome.elapsed),
+            held_us: micros(outcome.attempts.hold_time),
+            retries: outcome.attempts.retries,
+            cause: outcome.cause.map(|(code, message)| (code.to_owned(), message.to_string())),
         }
     }
 }
 
 /// The trace that the headers name, if they name one.
-fn given(headers: &HeaderMap) -> Option<TraceContext> {
-    let mut given = headers.get_all(TRACEPARENT).iter();
-    let (Some(given), None) = (given.next(), given.next()) else { return None };
-    TraceContext::parse(given.as_bytes())
+fn extract_context(headers: &HeaderMap) -> Option<TraceContext> {
+    let mut incoming = headers.get_all(TRACEPARENT).iter();
+    let (Some(incoming), None) = (incoming.next(), incoming.next()) else { return None };
+    TraceContext::parse(incoming.as_bytes())
 }

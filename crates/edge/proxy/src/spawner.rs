@@ -9,17 +9,17 @@ const STREAM: TaskKind = TaskKind::transient("proxy-stream").graceful();
 
 /// Starts tasks below one node of the tree.
 #[derive(Clone)]
-pub(crate) struct Spawner {
+pub(crate) struct Http2Spawner {
     tasks: Tasks,
 }
 
-impl Spawner {
+impl Http2Spawner {
     pub(crate) fn new(tasks: Tasks) -> Self {
         Self { tasks }
     }
 }
 
-impl<F> Executor<F> for Spawner
+impl<F> Executor<F> for Http2Spawner
 where
     F: Future + Send + 'static,
     F::Output: TaskOutput,

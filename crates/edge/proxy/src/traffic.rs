@@ -12,15 +12,15 @@ use std::time::{Duration, SystemTime};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::per_second::PerSecond;
+use crate::rate_limit::PerSecondLimit;
 
 /// In the place of a status: the service kept its client waiting until that left.
-pub const UNANSWERED: u16 = 0;
+pub const NO_RESPONSE: u16 = 0;
 
 /// Whether a request with this status counts against its service.
 #[must_use]
 pub fn is_failure(status: u16) -> bool {
-    status >= 500 || status == UNANSWERED
+    status >= 500 || status == NO_RESPONSE
 }
 
 /// Up to which latencies, in microseconds, requests are counted together; longer ones are, too.
@@ -30,20 +30,21 @@ pub const LATENCY_BOUNDS_US: [u64; 14] = [
 ];
 
 /// How many statuses of each class are counted: those with a meaning, and in the last place all others.
-const STATUSES: [usize; 5] = [5, 10, 10, 33, 13];
-/// All of those, and [`UNANSWERED`] behind them.
-const STATUSES_ALL: usize = 72;
+const SLOTS_PER_CLASS: [usize; 5] = [5, 10, 10, 33, 13];
+/// All of those, and [`NO_RESPONSE`] behind them.
+const STATUS_SLOTS: usize = 72;
 
 /// What a service was asked by one route, from some moment on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Served {
+pub struct RouteStats {
     /// `<app>/<service>`; empty for requests that reached none.
     pub service: String,
     /// The route; empty where the service was asked at its own address.
     pub route: String,
     /// How many answers had each status. 199, 299 and so on stand for all others of their class, and
-    /// 499 also for clients that left early. Those that waited in vain are at [`UNANSWERED`].
-    pub answers: BTreeMap<u16, u64>,
+    /// 499 also for clients that left early. Those that waited in vain are at [`NO_RESPONSE`].
+    #[serde(rename = "answers")]
+    pub responses: BTreeMap<u16, u64>,
     /// How many answers began within each of [`LATENCY_BOUNDS_US`] and not within the one before; the last
     /// number is that of later ones.
     pub latencies: Vec<u64>,
@@ -51,62 +52,66 @@ pub struct Served {
     pub sum_us: u64,
 }
 
-impl Served {
+impl RouteStats {
     /// All requests.
     #[must_use]
     pub fn requests(&self) -> u64 {
-        self.answers.values().sum()
+        self.responses.values().sum()
     }
 
     /// Those that count against the service.
     #[must_use]
     pub fn failures(&self) -> u64 {
-        self.answers.iter().filter(|(status, _)| is_failure(**status)).map(|(_, count)| count).sum()
+        self.responses
+            .iter()
+            .filter(|(status, _)| is_failure(**status))
+            .map(|(_, count)| count)
+            .sum()
     }
 
     /// Adds what was counted later.
-    pub fn add(&mut self, more: &Self) {
-        for (status, count) in &more.answers {
-            *self.answers.entry(*status).or_default() += count;
+    pub fn add(&mut self, other: &Self) {
+        for (status, count) in &other.responses {
+            *self.responses.entry(*status).or_default() += count;
         }
         self.latencies.resize(LATENCY_BOUNDS_US.len() + 1, 0);
-        for (sum, count) in self.latencies.iter_mut().zip(&more.latencies) {
+        for (sum, count) in self.latencies.iter_mut().zip(&other.latencies) {
             *sum += count;
         }
-        self.sum_us += more.sum_us;
+        self.sum_us += other.sum_us;
     }
 }
 
 /// What all services were asked from some moment on.
 #[derive(Clone, Debug)]
-pub struct ServedSoFar {
+pub struct TrafficTotals {
     /// By service and route.
-    pub services: Vec<Served>,
+    pub services: Vec<RouteStats>,
     /// Up to when that is known. Later it is told again as soon as there is more, within a second or so.
-    pub until: SystemTime,
+    pub updated_at: SystemTime,
 }
 
 /// The counters of one service and route.
 #[derive(Debug)]
-pub(crate) struct Tally {
+pub(crate) struct RouteCounters {
     service: String,
     route: String,
-    answers: [AtomicU64; STATUSES_ALL],
+    responses: [AtomicU64; STATUS_SLOTS],
     latencies: [AtomicU64; LATENCY_BOUNDS_US.len() + 1],
     sum_us: AtomicU64,
     /// For its spans when others have used up the common bounds.
-    pub(crate) reserve: PerSecond,
+    pub(crate) span_reserve: PerSecondLimit,
 }
 
-impl Tally {
+impl RouteCounters {
     fn new(service: &str, route: &str) -> Self {
         Self {
             service: service.to_owned(),
             route: route.to_owned(),
-            answers: std::array::from_fn(|_| AtomicU64::new(0)),
+            responses: std::array::from_fn(|_| AtomicU64::new(0)),
             latencies: std::array::from_fn(|_| AtomicU64::new(0)),
             sum_us: AtomicU64::new(0),
-            reserve: PerSecond::default(),
+            span_reserve: PerSecondLimit::default(),
         }
     }
 
@@ -121,86 +126,88 @@ impl Tally {
     }
 
     /// Counts an answer that began after `took`.
-    pub(crate) fn count(&self, status: u16, took: Duration) {
-        let took = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        let latency = LATENCY_BOUNDS_US.partition_point(|bound| *bound < took);
-        self.answers[place(status)].fetch_add(1, Ordering::Relaxed);
-        self.latencies[latency].fetch_add(1, Ordering::Relaxed);
-        self.sum_us.fetch_add(took, Ordering::Relaxed);
+    pub(crate) fn record(&self, status: u16, elapsed: Duration) {
+        let elapsed = u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX);
+        let bucket = LATENCY_BOUNDS_US.partition_point(|bound| *bound < elapsed);
+        self.responses[status_slot(status)].fetch_add(1, Ordering::Relaxed);
+        self.latencies[bucket].fetch_add(1, Ordering::Relaxed);
+        self.sum_us.fetch_add(elapsed, Ordering::Relaxed);
     }
 
     /// What was counted since this was last called, if there is anything.
-    fn take(&self) -> Option<Served> {
+    fn take(&self) -> Option<RouteStats> {
         let take = |counter: &AtomicU64| match counter.load(Ordering::Relaxed) {
             0 => 0,
             _ => counter.swap(0, Ordering::Relaxed),
         };
-        let statuses = (1..).zip(STATUSES).flat_map(|(class, of_class)| {
+        let statuses = (1..).zip(SLOTS_PER_CLASS).flat_map(|(class, slots)| {
             let status = move |nth| {
-                if nth + 1 == of_class { class * 100 + 99 } else { class * 100 + nth as u16 }
+                if nth + 1 == slots { class * 100 + 99 } else { class * 100 + nth as u16 }
             };
-            (0..of_class).map(status)
+            (0..slots).map(status)
         });
-        let statuses = statuses.chain([UNANSWERED]);
-        let answers = statuses.zip(&self.answers).map(|(status, counter)| (status, take(counter)));
-        let answers: BTreeMap<u16, u64> = answers.filter(|(_, count)| *count > 0).collect();
-        let served = Served {
+        let statuses = statuses.chain([NO_RESPONSE]);
+        let responses =
+            statuses.zip(&self.responses).map(|(status, counter)| (status, take(counter)));
+        let responses: BTreeMap<u16, u64> = responses.filter(|(_, count)| *count > 0).collect();
+        let stats = RouteStats {
             service: self.service.clone(),
             route: self.route.clone(),
-            answers,
+            responses,
             latencies: self.latencies.iter().map(take).collect(),
             sum_us: take(&self.sum_us),
         };
         // A request may be counted in part; the rest is told next time.
-        let is_any = !served.answers.is_empty() || served.latencies.iter().any(|count| *count > 0);
-        is_any.then_some(served)
+        let has_counts =
+            !stats.responses.is_empty() || stats.latencies.iter().any(|count| *count > 0);
+        has_counts.then_some(stats)
     }
 }
 
 /// Where a status is counted.
-fn place(status: u16) -> usize {
-    if status == UNANSWERED {
-        return STATUSES_ALL - 1;
+fn status_slot(status: u16) -> usize {
+    if status == NO_RESPONSE {
+        return STATUS_SLOTS - 1;
     }
     let class = usize::from(status / 100).clamp(1, 5) - 1;
-    let before: usize = STATUSES[..class].iter().sum();
-    before + usize::from(status % 100).min(STATUSES[class] - 1)
+    let class_offset: usize = SLOTS_PER_CLASS[..class].iter().sum();
+    class_offset + usize::from(status % 100).min(SLOTS_PER_CLASS[class] - 1)
 }
 
 #[derive(Debug)]
-pub(crate) struct Traffic {
+pub(crate) struct TrafficCounters {
     /// By service and route.
-    tallies: Mutex<BTreeMap<(String, String), Arc<Tally>>>,
+    by_route: Mutex<BTreeMap<(String, String), Arc<RouteCounters>>>,
     /// Of requests that no route answers to, or that are not sound.
-    pub(crate) stray: Tally,
+    pub(crate) unrouted: RouteCounters,
 }
 
-impl Default for Traffic {
+impl Default for TrafficCounters {
     fn default() -> Self {
-        Self { tallies: Mutex::default(), stray: Tally::new("", "") }
+        Self { by_route: Mutex::default(), unrouted: RouteCounters::new("", "") }
     }
 }
 
-impl Traffic {
+impl TrafficCounters {
     /// The counters of a service and route, which may be there already.
-    pub(crate) fn tally(&self, service: &str, route: &str) -> Arc<Tally> {
-        let mut tallies = self.tallies.lock();
+    pub(crate) fn counters(&self, service: &str, route: &str) -> Arc<RouteCounters> {
+        let mut by_route = self.by_route.lock();
         let key = (service.to_owned(), route.to_owned());
-        tallies.entry(key).or_insert_with(|| Arc::new(Tally::new(service, route))).clone()
+        by_route.entry(key).or_insert_with(|| Arc::new(RouteCounters::new(service, route))).clone()
     }
 
     /// What was counted since this was last called.
-    pub(crate) fn take(&self) -> Vec<Served> {
-        let mut tallies = self.tallies.lock();
-        let mut served = Vec::new();
-        tallies.retain(|_, tally| {
+    pub(crate) fn take(&self) -> Vec<RouteStats> {
+        let mut by_route = self.by_route.lock();
+        let mut stats = Vec::new();
+        by_route.retain(|_, counters| {
             // Looked at first: who has it may count until then.
-            let is_in_use = Arc::strong_count(tally) > 1;
-            served.extend(tally.take());
+            let is_in_use = Arc::strong_count(counters) > 1;
+            stats.extend(counters.take());
             is_in_use
         });
-        served.extend(self.stray.take());
-        served
+        stats.extend(self.unrouted.take());
+        stats
     }
 }
 
@@ -209,13 +216,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_status_has_a_place_or_shares_that_of_its_class() {
-        let tally = Tally::new("shop/order", "site");
+    fn groups_uncommon_statuses_by_class() {
+        let counters = RouteCounters::new("shop/order", "site");
         for status in [100, 200, 204, 226, 404, 429, 431, 451, 499, 500, 511, 599] {
-            tally.count(status, Duration::from_millis(1));
+            counters.record(status, Duration::from_millis(1));
         }
-        let served = tally.take().unwrap();
-        let want = [
+        let stats = counters.take().unwrap();
+        let expected = [
             (100, 1),
             (200, 1),
             (204, 1),
@@ -228,22 +235,22 @@ mod tests {
             (511, 1),
             (599, 1),
         ];
-        assert_eq!(served.answers, BTreeMap::from(want));
-        assert_eq!((served.latencies[1], served.sum_us, served.requests()), (12, 12_000, 12));
-        assert_eq!(tally.take(), None);
+        assert_eq!(stats.responses, BTreeMap::from(expected));
+        assert_eq!((stats.latencies[1], stats.sum_us, stats.requests()), (12, 12_000, 12));
+        assert_eq!(counters.take(), None);
     }
 
     #[test]
-    fn counters_outlast_a_configuration_and_go_when_none_has_them() {
-        let traffic = Traffic::default();
-        let before = traffic.tally("shop/order", "");
-        before.count(200, Duration::from_secs(11));
-        let after = traffic.tally("shop/order", "");
-        after.count(200, Duration::ZERO);
+    fn counters_are_shared_and_removed_when_unused() {
+        let traffic = TrafficCounters::default();
+        let before = traffic.counters("shop/order", "");
+        before.record(200, Duration::from_secs(11));
+        let after = traffic.counters("shop/order", "");
+        after.record(200, Duration::ZERO);
         drop((before, after));
-        let served = traffic.take();
-        assert_eq!((served.len(), served[0].requests()), (1, 2));
-        assert_eq!((served[0].latencies[0], served[0].latencies[14]), (1, 1));
-        assert!(traffic.tallies.lock().is_empty());
+        let stats = traffic.take();
+        assert_eq!((stats.len(), stats[0].requests()), (1, 2));
+        assert_eq!((stats[0].latencies[0], stats[0].latencies[14]), (1, 1));
+        assert!(traffic.by_route.lock().is_empty());
     }
 }

@@ -7,19 +7,19 @@ use synod_task::{TaskKind, Tasks};
 use tokio::io::{Interest, Ready, copy_bidirectional};
 use tokio::net::TcpStream;
 
-use crate::Options;
-use crate::counters::Held;
-use crate::downstream::Entrance;
-use crate::hold::{Failed, Wait};
+use crate::ProxyOptions;
+use crate::counters::GaugeGuard;
+use crate::downstream::ListenerContext;
+use crate::hold::{AttemptError, HoldWaiter};
 use crate::pool::connect;
-use crate::snapshot::Snapshot;
+use crate::snapshot::ConfigSnapshot;
 
 const TUNNEL: TaskKind = TaskKind::transient("proxy-tunnel");
 
 /// Joins two connections once both have switched protocols.
-pub(crate) fn join(tasks: &Tasks, client: OnUpgrade, endpoint: OnUpgrade, held: Held) {
+pub(crate) fn spawn(tasks: &Tasks, client: OnUpgrade, endpoint: OnUpgrade, gauge: GaugeGuard) {
     tasks.spawn(TUNNEL, async move {
-        let _held = held;
+        let _gauge = gauge;
         // Either side may vanish before the switch is complete; the other is then closed.
         let (Ok(client), Ok(endpoint)) = tokio::join!(client, endpoint) else { return };
         let (mut client, mut endpoint) = (TokioIo::new(client), TokioIo::new(endpoint));
@@ -30,30 +30,30 @@ pub(crate) fn join(tasks: &Tasks, client: OnUpgrade, endpoint: OnUpgrade, held: 
 
 /// Copies a TCP client's bytes to an endpoint and back. Without one the client is closed, which is
 /// all that bytes can say; while the only one is replaced the client waits.
-pub(crate) async fn relay(entrance: &Entrance, mut client: TcpStream) {
-    let Some(mut endpoint) = connect_any(entrance, &client).await else { return };
+pub(crate) async fn relay(context: &ListenerContext, mut client: TcpStream) {
+    let Some(mut endpoint) = connect_any(context, &client).await else { return };
     let _ = copy_bidirectional(&mut client, &mut endpoint).await;
 }
 
-async fn connect_any(entrance: &Entrance, client: &TcpStream) -> Option<TcpStream> {
-    let shared = &entrance.shared;
-    let mut wait = shared.hold.wait(&entrance.tasks);
+async fn connect_any(context: &ListenerContext, client: &TcpStream) -> Option<TcpStream> {
+    let shared = &context.shared;
+    let mut waiter = shared.hold.waiter(&context.tasks);
     loop {
         let snapshot = shared.snapshot.load_full();
-        let Some(&ListenerConfig::Tcp(cluster)) = snapshot.config.listener(&entrance.listener)
+        let Some(&ListenerConfig::Tcp(cluster)) = snapshot.config.listener(&context.listener)
         else {
             return None;
         };
-        let Failed { cause, hope } =
-            match try_each(&snapshot, cluster, &shared.options, &wait).await {
+        let AttemptError { cause, retry } =
+            match try_endpoints(&snapshot, cluster, &shared.options, &waiter).await {
                 Ok(endpoint) => return Some(endpoint),
-                Err(vain) => vain,
+                Err(error) => error,
             };
-        if !wait.is_worth_it(snapshot.number, hope).await {
+        if !waiter.wait_for_retry(snapshot.generation, retry).await {
             tracing::debug!(%cause, "no endpoint for a connection");
             return None;
         }
-        if has_left(client).await {
+        if has_disconnected(client).await {
             return None;
         }
     }
@@ -61,7 +61,7 @@ async fn connect_any(entrance: &Entrance, client: &TcpStream) -> Option<TcpStrea
 
 /// Whether a client that waits has closed its side. Those that lose patience come again and again, and all
 /// that had left would stand before the next instance, too.
-async fn has_left(client: &TcpStream) -> bool {
+async fn has_disconnected(client: &TcpStream) -> bool {
     tokio::select! {
         biased;
         ready = client.ready(Interest::READABLE) => ready.is_ok_and(Ready::is_read_closed),
@@ -70,24 +70,24 @@ async fn has_left(client: &TcpStream) -> bool {
 }
 
 /// A connection to the first endpoint that takes one.
-async fn try_each(
-    snapshot: &Snapshot,
+async fn try_endpoints(
+    snapshot: &ConfigSnapshot,
     cluster: ClusterIndex,
-    options: &Options,
-    wait: &Wait<'_>,
-) -> Result<TcpStream, Failed> {
-    let mut left = snapshot.config.cluster(cluster).endpoints.len();
+    options: &ProxyOptions,
+    waiter: &HoldWaiter<'_>,
+) -> Result<TcpStream, AttemptError> {
+    let mut remaining = snapshot.config.cluster(cluster).endpoints.len();
     loop {
         let picked = snapshot.pick(cluster)?;
-        wait.turn().await;
-        let error = match connect(picked.bucket.address(), options.connect_timeout).await {
+        waiter.wait_for_turn().await;
+        let error = match connect(picked.pool.address(), options.connect_timeout).await {
             Ok(endpoint) => return Ok(endpoint),
             Err(error) => error,
         };
         tracing::debug!(instance = picked.instance, %error, "endpoint passed over");
-        left = left.saturating_sub(1);
-        if left == 0 {
-            return Err(picked.refused(error.to_string()));
+        remaining = remaining.saturating_sub(1);
+        if remaining == 0 {
+            return Err(picked.connect_failed(error.to_string()));
         }
     }
 }

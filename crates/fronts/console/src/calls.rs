@@ -323,7 +323,7 @@ impl Seen {
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
-    use synod_proxy::{Lately, Served};
+    use synod_proxy::{RecentTraffic, RouteStats};
 
     use super::*;
     use crate::settings::tests::record;
@@ -351,10 +351,15 @@ mod tests {
         let answers = [(200, 90), (500, 30)].into();
         let slices = [(
             NOW_US - 10 * SECOND_US,
-            vec![Served { service: "shop/web".into(), answers, ..Served::default() }],
+            vec![RouteStats {
+                service: "shop/web".into(),
+                responses: answers,
+                ..RouteStats::default()
+            }],
         )];
         let window = Window { since_us: NOW_US - 300 * SECOND_US, until_us: NOW_US, is_live: true };
-        let traffic = Traffic::new(window, &Lately { since_us: 0, slices: slices.into() }, &[]);
+        let traffic =
+            Traffic::new(window, &RecentTraffic { since_us: 0, slices: slices.into() }, &[]);
         let asked = |service, path: &str| (service, "server", json!({ "url.path": path }));
         let query = [("worker", "client", json!({ "server.address": "db", "server.port": 5432 }))];
         let mut traces = vec![

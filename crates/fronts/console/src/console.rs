@@ -10,7 +10,7 @@ use synod_diagnosis::Cause;
 use synod_events::Subscriptions;
 use synod_jobs::Jobs;
 use synod_logs::LogReader;
-use synod_proxy::View;
+use synod_proxy::DataPlaneView;
 use synod_registry::AddressStore;
 use synod_sagas::Sagas;
 use synod_store::{BoxFuture, Cluster, KeyspaceId, Store};
@@ -46,7 +46,7 @@ pub struct Parts {
     /// Spans, logs, metrics and the timeline.
     pub telemetry: Telemetry,
     /// What the data plane tells.
-    pub view: Arc<View>,
+    pub view: Arc<DataPlaneView>,
     pub gateway_port: u16,
     /// What instances take of the machine.
     pub usages: UsageReader,

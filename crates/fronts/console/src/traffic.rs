@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use synod_proxy::{LATENCY_BOUNDS_US, Lately, SLICE_US, Served, is_failure};
+use synod_proxy::{LATENCY_BOUNDS_US, RecentTraffic, RouteStats, SLICE_US, is_failure};
 use synod_telemetry::{MetricQuery, Series, quantile};
 
 use crate::chart::{Chart, Line, Mark};
@@ -68,7 +68,8 @@ impl Traffic {
         app: &str,
         window: Window,
     ) -> Result<Self, Trouble> {
-        let lately = console.parts.view.lately(app, window.first_us().min(now_since_us(window)));
+        let lately =
+            console.parts.view.recent_traffic(app, window.first_us().min(now_since_us(window)));
         let mut kept = Vec::new();
         if window.first_us() < lately.since_us {
             for name in series::OF_GATEWAY {
@@ -87,7 +88,7 @@ impl Traffic {
         Ok(Self::new(window, &lately, &kept))
     }
 
-    pub(crate) fn new(window: Window, lately: &Lately, kept: &[Series]) -> Self {
+    pub(crate) fn new(window: Window, lately: &RecentTraffic, kept: &[Series]) -> Self {
         let mut traffic = Self { window, ways: BTreeMap::new(), now_us: 0 };
         let mut counted_since_us = lately.since_us;
         for (at_us, slice) in lately.slices.iter().filter(|(at_us, _)| *at_us < window.until_us) {
@@ -249,9 +250,9 @@ impl Course {
 }
 
 impl Counts {
-    fn of(served: &Served) -> Self {
+    fn of(served: &RouteStats) -> Self {
         let mut counts = Self::default();
-        served.answers.iter().for_each(|(status, count)| counts.answer(*status, *count as f64));
+        served.responses.iter().for_each(|(status, count)| counts.answer(*status, *count as f64));
         counts.take(&served.latencies);
         counts
     }
@@ -311,9 +312,12 @@ mod tests {
             "name": "synod.requests", "unit": "", "kind": "sum", "app": "shop", "service": "web", "instance": "",
             "attributes": { "route": "", "status": 200 }, "points": points,
         }]);
-        let failed =
-            Served { service: "shop/web".into(), answers: [(503, 15)].into(), ..Served::default() };
-        let lately = Lately { since_us: at(75), slices: [(at(290), vec![failed])].into() };
+        let failed = RouteStats {
+            service: "shop/web".into(),
+            responses: [(503, 15)].into(),
+            ..RouteStats::default()
+        };
+        let lately = RecentTraffic { since_us: at(75), slices: [(at(290), vec![failed])].into() };
         let window = Window { since_us: at(0), until_us: at(300), is_live: true };
         let traffic =
             Traffic::new(window, &lately, &serde_json::from_value::<Vec<_>>(kept).unwrap());

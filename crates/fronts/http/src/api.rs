@@ -9,7 +9,7 @@ use synod_app::{AppApi, WAITS_MAX};
 use synod_events::{AppKeyspaces, Subscriptions};
 use synod_jobs::Jobs;
 use synod_logs::LogReader;
-use synod_proxy::ServedSoFar;
+use synod_proxy::TrafficTotals;
 use synod_registry::{AddressStore, Registry};
 use synod_rest::{Problem, ProblemKind};
 use synod_sagas::Sagas;
@@ -52,7 +52,7 @@ pub struct Parts {
     /// What the gateway does not apply now.
     pub rejected: Arc<dyn Fn() -> Vec<RejectedObject> + Send + Sync>,
     /// What services were asked since the daemon began.
-    pub served: Arc<dyn Fn() -> ServedSoFar + Send + Sync>,
+    pub served: Arc<dyn Fn() -> TrafficTotals + Send + Sync>,
     /// What instances take of the machine.
     pub usages: UsageReader,
     /// The connections of all fronts.
@@ -125,7 +125,7 @@ impl Api {
         (self.shared.parts.rejected)()
     }
 
-    pub(crate) fn served(&self) -> ServedSoFar {
+    pub(crate) fn served(&self) -> TrafficTotals {
         (self.shared.parts.served)()
     }
 

@@ -6,7 +6,7 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::header::CONTENT_TYPE;
 use synod_api::{InstanceUse, Usage};
-use synod_proxy::{LATENCY_BOUNDS_US, Served};
+use synod_proxy::{LATENCY_BOUNDS_US, RouteStats};
 use synod_rest::Problem;
 use synod_serve::MetricsPage;
 use synod_store::{DurationHistogram, Error, SYNOD};
@@ -27,11 +27,11 @@ pub(crate) async fn page(State(api): State<Api>) -> Result<Response, Problem> {
     Ok(([(CONTENT_TYPE, MetricsPage::CONTENT_TYPE)], page.into_text()).into_response())
 }
 
-fn requests(page: &mut MetricsPage, served: &[Served]) {
+fn requests(page: &mut MetricsPage, served: &[RouteStats]) {
     let name = "synod_requests_total";
     page.family(name, "counter", "Requests through the gateway and services' addresses.");
     for one in served {
-        for (status, count) in &one.answers {
+        for (status, count) in &one.responses {
             let status = match status % 100 {
                 // All that have no number of their own.
                 99 => format!("{}xx", status / 100),
@@ -49,7 +49,7 @@ fn requests(page: &mut MetricsPage, served: &[Served]) {
 }
 
 /// Both are empty for requests that reached no service, and the route for those at its own address.
-fn labels(served: &Served) -> [(&'static str, &str); 3] {
+fn labels(served: &RouteStats) -> [(&'static str, &str); 3] {
     let (app, service) = served.service.split_once('/').unwrap_or_default();
     [("app", app), ("service", service), ("route", &served.route)]
 }

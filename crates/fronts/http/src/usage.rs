@@ -7,7 +7,7 @@ use axum::extract::State;
 use synod_agent::InstanceUsage;
 use synod_api::{InstanceUse, ServiceUsage, Usage, UsageParams};
 use synod_jobs::{AppReadError, InstanceReport};
-use synod_proxy::{LATENCY_BOUNDS_US, Served, ServedSoFar};
+use synod_proxy::{LATENCY_BOUNDS_US, RouteStats, TrafficTotals};
 use synod_rest::{Json, Params, Problem, ProblemKind};
 
 use crate::api::Api;
@@ -23,7 +23,7 @@ pub(crate) async fn usage(
 pub(crate) async fn read(
     api: &Api,
     only: Option<&str>,
-    served: &ServedSoFar,
+    served: &TrafficTotals,
 ) -> Result<Usage, Problem> {
     let reader = api.usages().clone();
     let read = tokio::task::spawn_blocking(move || reader.read()).await;
@@ -46,7 +46,7 @@ pub(crate) async fn read(
         for service in status.services {
             let name = format!("{app}/{}", service.name);
             let latencies = vec![0; LATENCY_BOUNDS_US.len() + 1];
-            let mut sum = Served { latencies, ..Served::default() };
+            let mut sum = RouteStats { latencies, ..RouteStats::default() };
             served.services.iter().filter(|one| one.service == name).for_each(|one| sum.add(one));
             let instances = service.instances.iter().filter(|report| is_there(report));
             let instances = instances.map(|report| {
@@ -64,7 +64,7 @@ pub(crate) async fn read(
     }
     Ok(Usage {
         at_ms: since_epoch_ms(SystemTime::now().checked_sub(at.elapsed()).unwrap_or(UNIX_EPOCH)),
-        counted_ms: since_epoch_ms(served.until),
+        counted_ms: since_epoch_ms(served.updated_at),
         latency_bounds_us: LATENCY_BOUNDS_US.to_vec(),
         services,
     })

@@ -17,7 +17,9 @@ use anyhow::{Context, Result};
 use synod_agent::{SystemProcess, offline};
 use synod_base::Backoff;
 use synod_datadir::DataDir;
-use synod_proxy::{BindError, Setup, Steering, TrustedProxies, View};
+use synod_proxy::{
+    ControlConnection, DataPlaneSetup, DataPlaneView, ProxyBindError, TrustedProxies,
+};
 use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
 use synod_store::{Consistency, KeyRange, RangeRequest, Revision, SYNOD, Store};
 use synod_sys::process::Process;
@@ -57,7 +59,7 @@ const LET_GO_MAX: Duration = Duration::from_secs(1);
 
 /// What the daemon has of its data plane.
 pub struct DataPlane {
-    view: Arc<View>,
+    view: Arc<DataPlaneView>,
     port: u16,
     home: Home,
     tasks: Tasks,
@@ -77,7 +79,7 @@ impl DataPlane {
         args: &DaemonOptions,
         kept: &Kept,
         trusted_proxies: &TrustedProxies,
-        view: View,
+        view: DataPlaneView,
         metrics: &ConnectionMetrics,
         tasks: &Tasks,
     ) -> Result<Self> {
@@ -86,12 +88,12 @@ impl DataPlane {
         let view = Arc::new(view);
         let mut found = home.find(&view).await?;
         programs::bind(data_dir, &view)?;
-        let before = view.gateway();
+        let before = view.gateway_address();
         let (port, is_moved) = listen(data_dir, args, &view)?;
 
         let store = home.directory.join("store.sock");
         self::store(&store, kept, &tasks).await?.start(metrics, &tasks);
-        let setup = Setup {
+        let setup = DataPlaneSetup {
             program: program()?,
             node: kept.node.clone(),
             store,
@@ -101,8 +103,9 @@ impl DataPlane {
         // One that has seen more than there is would wait for that: somebody has put back an older copy of the store.
         let revision = revision(&*kept.store).await?;
         let is_ahead = *view.routed().borrow() > revision;
-        let is_kept =
-            |found: &(u32, Steering)| !is_moved && !is_ahead && found.1.setup() == Some(&setup);
+        let is_kept = |found: &(u32, ControlConnection)| {
+            !is_moved && !is_ahead && found.1.setup() == Some(&setup)
+        };
         let kept = found.take_if(|found| is_kept(found));
         let next = home.numbers()?.last().map_or(1, |newest| newest + 1);
         let number = kept.as_ref().map_or(next, |(number, _)| *number);
@@ -116,7 +119,7 @@ impl DataPlane {
         }
         let steer =
             Steer { view: view.clone(), setup, home: home.clone(), number, tasks: tasks.clone() };
-        let only = |found: (u32, Steering)| found.1;
+        let only = |found: (u32, ControlConnection)| found.1;
         tasks.spawn(STEERING, steer.run(kept.map(only), found.map(only)));
         if let Some(left) = before.filter(|left| left.port() != port) {
             // Who moves the gateway may move it back at once.
@@ -130,7 +133,7 @@ impl DataPlane {
         self.port
     }
 
-    pub fn view(&self) -> &Arc<View> {
+    pub fn view(&self) -> &Arc<DataPlaneView> {
         &self.view
     }
 
@@ -139,7 +142,7 @@ impl DataPlane {
     pub async fn settle(&self) {
         // What can't be known is left as it is.
         if offline::is_any_running(&self.home.data_dir).unwrap_or(true) {
-            let _ = timeout(BEGIN_MAX, self.view.served()).await;
+            let _ = timeout(BEGIN_MAX, self.view.wait_until_serving()).await;
         }
     }
 
@@ -188,14 +191,14 @@ impl Home {
     }
 
     /// The newest data plane that serves, and its number. One that was never begun ends as soon as it is left.
-    async fn find(&self, view: &View) -> Result<Option<(u32, Steering)>> {
+    async fn find(&self, view: &DataPlaneView) -> Result<Option<(u32, ControlConnection)>> {
         for number in self.numbers()?.into_iter().rev() {
             let taken_up = timeout(TAKE_UP_MAX, async {
-                let mut steering = Steering::connect(&self.socket(number), number).await?;
-                if !steering.serves() {
+                let mut steering = ControlConnection::connect(&self.socket(number), number).await?;
+                if !steering.is_serving() {
                     return Err(io::ErrorKind::NotConnected.into());
                 }
-                steering.take_up(view).await?;
+                steering.adopt(view).await?;
                 io::Result::Ok(steering)
             });
             if let Ok(Ok(steering)) = taken_up.await {
@@ -252,8 +255,8 @@ pub fn processes(data_dir: &DataDir) -> Result<Vec<Process>> {
 
 /// Steers whichever process the data plane is.
 struct Steer {
-    view: Arc<View>,
-    setup: Setup,
+    view: Arc<DataPlaneView>,
+    setup: DataPlaneSetup,
     home: Home,
     number: u32,
     tasks: Tasks,
@@ -261,7 +264,11 @@ struct Steer {
 
 impl Steer {
     /// Steers `current`, or the next one as soon as it serves. Until then `before` has the connections.
-    async fn run(self, mut current: Option<Steering>, mut before: Option<Steering>) {
+    async fn run(
+        self,
+        mut current: Option<ControlConnection>,
+        mut before: Option<ControlConnection>,
+    ) {
         let (mut failures, mut give_up) = (0, Instant::now() + START_MAX);
         loop {
             let give_up_now = before.is_none().then_some(give_up);
@@ -287,7 +294,7 @@ impl Steer {
                     tokio::select! {
                         biased;
                         () = self.tasks.cancelled() => return,
-                        followed = steering.follow(&self.view) => followed,
+                        followed = steering.monitor(&self.view) => followed,
                     }
                 }
                 Err(error) => Err(error),
@@ -303,7 +310,7 @@ impl Steer {
     /// Completes when `current` serves; without one it is the next that comes.
     async fn next(
         &self,
-        current: &mut Option<Steering>,
+        current: &mut Option<ControlConnection>,
         give_up: Option<Instant>,
     ) -> io::Result<()> {
         let steering = match current {
@@ -311,13 +318,13 @@ impl Steer {
             None => current.insert(self.connect(give_up).await),
         };
         if steering.setup() != Some(&self.setup) {
-            steering.begin(self.setup.clone(), &self.view).await?;
+            steering.start(self.setup.clone(), &self.view).await?;
         }
-        steering.keep(&self.view).await
+        steering.send_daemon_listener(&self.view).await
     }
 
     /// Waits for it. From `give_up` on callers are told that it is not there.
-    async fn connect(&self, give_up: Option<Instant>) -> Steering {
+    async fn connect(&self, give_up: Option<Instant>) -> ControlConnection {
         let mut pause = POLL.min;
         let mut stand_in = None;
         loop {
@@ -327,10 +334,10 @@ impl Steer {
                      messages",
                     self.home.directory.join(self.number.to_string()).join("logs").display()
                 );
-                stand_in = self.view.stand_in(&reason, &self.tasks).ok();
+                stand_in = self.view.start_fallback(&reason, &self.tasks).ok();
             }
             if let Ok(steering) =
-                Steering::connect(&self.home.socket(self.number), self.number).await
+                ControlConnection::connect(&self.home.socket(self.number), self.number).await
             {
                 if let Some(stand_in) = stand_in {
                     let retired = timeout(STAND_IN_MAX, stand_in.retire());
@@ -345,23 +352,23 @@ impl Steer {
 }
 
 /// Completes when the one before has ended, which nobody has told it to; for ever when there is none.
-async fn ended(before: &mut Option<Steering>, view: &View) {
+async fn ended(before: &mut Option<ControlConnection>, view: &DataPlaneView) {
     match before {
-        Some(steering) => steering.outlast(view).await,
+        Some(steering) => steering.wait_for_exit(view).await,
         None => pending().await,
     }
     *before = None;
 }
 
 /// The gateway's port, and whether it is another one than that of the data plane which runs.
-fn listen(data_dir: &DataDir, args: &DaemonOptions, view: &View) -> Result<(u16, bool)> {
-    let ours = view.gateway().map(|address| address.port());
+fn listen(data_dir: &DataDir, args: &DaemonOptions, view: &DataPlaneView) -> Result<(u16, bool)> {
+    let ours = view.gateway_address().map(|address| address.port());
     let choice = Choice::new(data_dir, args.gateway_port, ours)?;
     let is_moved = ours != Some(choice.port());
     if is_moved {
-        view.move_gateway(bind(&choice)?);
+        view.set_gateway_listener(bind(&choice)?);
     }
-    let port = view.gateway().context("the gateway does not listen")?.port();
+    let port = view.gateway_address().context("the gateway does not listen")?.port();
     choice.remember(data_dir, port);
     Ok((port, is_moved))
 }
@@ -377,7 +384,7 @@ fn bind(choice: &Choice) -> Result<TcpListener> {
     let (name, address) = ("gateway".to_owned(), choice.address());
     let bound = TcpListener::bind(address);
     bound
-        .map_err(|source| BindError { name, address, source })
+        .map_err(|source| ProxyBindError { name, address, source })
         .context("the gateway could not start")
 }
 

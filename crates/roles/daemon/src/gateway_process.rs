@@ -8,7 +8,7 @@ use synod_agent::offline;
 use synod_datadir::DataDir;
 use synod_operation::Interrupts;
 use synod_process::{log_to_stderr, runtime};
-use synod_proxy::{Absence, Plane, Reviver};
+use synod_proxy::{DaemonLiveness, DaemonRestarter, DataPlane};
 use synod_task::Tasks;
 
 use crate::launch::succession;
@@ -32,7 +32,7 @@ pub fn run(data_dir: &DataDir, control: &Path) -> Result<()> {
         let mut interrupts = Interrupts::new()?;
         let restarter = DaemonRestarter(data_dir.clone());
         let tasks = Tasks::new();
-        let mut plane = Plane::new(control, tasks.clone())?;
+        let mut plane = DataPlane::new(control, tasks.clone())?;
         let ended = tokio::select! {
             biased;
             () = interrupts.next() => Ok(()),
@@ -47,12 +47,12 @@ pub fn run(data_dir: &DataDir, control: &Path) -> Result<()> {
 /// Starts the daemon of a data directory again after a crash.
 struct DaemonRestarter(DataDir);
 
-impl Reviver for DaemonRestarter {
-    fn absence(&self) -> Absence {
+impl DaemonRestarter for DaemonRestarter {
+    fn liveness(&self) -> DaemonLiveness {
         succession::absence(&self.0)
     }
 
-    fn revive(&self) {
+    fn restart(&self) {
         tracing::warn!("the daemon is gone; it is started again");
         if let Err(error) = succession::follow(&self.0) {
             tracing::warn!("the daemon could not be started: {error:#}");

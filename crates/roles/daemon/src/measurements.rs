@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use synod_agent::UsageReader;
 use synod_otlp::platform::{record_traffic, record_usage};
-use synod_proxy::View;
+use synod_proxy::DataPlaneView;
 use synod_task::Tasks;
 use synod_telemetry::Telemetry;
 use tokio::time::{MissedTickBehavior, interval};
@@ -15,7 +15,12 @@ use tokio::time::{MissedTickBehavior, interval};
 const EVERY: Duration = Duration::from_secs(30);
 
 /// Measures until `tasks` are cancelled, and then keeps the last counts.
-pub(crate) async fn run(view: Arc<View>, usages: UsageReader, telemetry: Telemetry, tasks: Tasks) {
+pub(crate) async fn run(
+    view: Arc<DataPlaneView>,
+    usages: UsageReader,
+    telemetry: Telemetry,
+    tasks: Tasks,
+) {
     let start = SystemTime::now();
     let mut told = SystemTime::UNIX_EPOCH;
     let mut ticks = interval(EVERY);
@@ -27,8 +32,8 @@ pub(crate) async fn run(view: Arc<View>, usages: UsageReader, telemetry: Telemet
         };
         let served = view.traffic();
         // While nobody asks for anything, the last counts hold.
-        if served.until != told {
-            told = served.until;
+        if served.updated_at != told {
+            told = served.updated_at;
             record_traffic(&telemetry, &served.services, start);
         }
         if ends {

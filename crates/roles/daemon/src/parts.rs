@@ -17,7 +17,7 @@ use synod_jobs::{ControlLoop, ControlLoopOptions, Jobs};
 use synod_logs::LogReader;
 use synod_operation::{Failure, FailureKind, Interrupts};
 use synod_otlp::platform::record_requests;
-use synod_proxy::{FailedConnection, OnFailedConnection, ServedSoFar, View};
+use synod_proxy::{DataPlaneView, FailedConnection, OnFailedConnection, TrafficTotals};
 use synod_registry::{AddressStore, Registry};
 use synod_rest::Token;
 use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
@@ -67,7 +67,7 @@ impl Parts {
         // The data plane has something for it as soon as it is there.
         let telemetry = Telemetry::open(&data_dir.telemetry(), synod_telemetry::Options::default());
         let telemetry = telemetry.context("what happens cannot be kept")?;
-        let view = View::new(OnFailedConnection::new(doubt));
+        let view = DataPlaneView::new(OnFailedConnection::new(doubt));
         let forwarder = otlp_backend::start(data_dir, args, &tasks)?;
         let view = view.with_spans({
             let (telemetry, forwarder) = (telemetry.clone(), forwarder.clone());
@@ -227,7 +227,7 @@ impl Parts {
 }
 
 /// What the gateway does not apply, whenever it is asked.
-fn rejected(view: Arc<View>) -> Arc<dyn Fn() -> Vec<RejectedObject> + Send + Sync> {
+fn rejected(view: Arc<DataPlaneView>) -> Arc<dyn Fn() -> Vec<RejectedObject> + Send + Sync> {
     Arc::new(move || {
         let rejected = view.rejected().into_iter();
         rejected.map(|one| RejectedObject { object: one.object, reason: one.reason }).collect()
@@ -235,7 +235,7 @@ fn rejected(view: Arc<View>) -> Arc<dyn Fn() -> Vec<RejectedObject> + Send + Syn
 }
 
 /// What services were asked, whenever it is wanted.
-fn served(view: Arc<View>) -> Arc<dyn Fn() -> ServedSoFar + Send + Sync> {
+fn served(view: Arc<DataPlaneView>) -> Arc<dyn Fn() -> TrafficTotals + Send + Sync> {
     Arc::new(move || view.traffic())
 }
 

@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use synod_agent::TokenRegistry;
 use synod_app::AppFront;
 use synod_datadir::DataDir;
-use synod_proxy::View;
+use synod_proxy::DataPlaneView;
 use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
 use synod_task::Tasks;
 use tokio::runtime::{EnterGuard, Runtime};
@@ -43,8 +43,8 @@ pub fn told(data_dir: &DataDir, app: &str) -> Result<BTreeMap<String, String>> {
 
 /// Listens where the last daemon did, which the instances that run were told. Its data plane has kept the socket;
 /// without one the port is bound anew.
-pub(crate) fn bind(data_dir: &DataDir, view: &View) -> Result<()> {
-    if view.kept()?.is_some() {
+pub(crate) fn bind(data_dir: &DataDir, view: &DataPlaneView) -> Result<()> {
+    if view.daemon_listener()?.is_some() {
         return Ok(());
     }
     let path = data_dir.path().join(PORT);
@@ -66,7 +66,7 @@ pub(crate) fn bind(data_dir: &DataDir, view: &View) -> Result<()> {
         fs::write(&path, port.to_string())
             .with_context(|| format!("cannot write {}", path.display()))?;
     }
-    view.keep(socket);
+    view.set_daemon_listener(socket);
     Ok(())
 }
 
@@ -81,9 +81,9 @@ pub(crate) struct Programs {
 }
 
 impl Programs {
-    pub(crate) fn listen(data_dir: &DataDir, view: &View) -> Result<Self> {
+    pub(crate) fn listen(data_dir: &DataDir, view: &DataPlaneView) -> Result<Self> {
         let thread = Thread::start()?;
-        let socket = view.kept()?.context("it was bound before")?;
+        let socket = view.daemon_listener()?.context("it was bound before")?;
         let listener = {
             let _on_it = thread.enter();
             FrontListener::inherited(socket.into())?

@@ -15,7 +15,7 @@ use synod_controller::RangeWatcher;
 use synod_events::AppKeyspaces;
 use synod_jobs::{AppReadError, AppStatus, Jobs, ServiceStatus};
 use synod_placement::{Exit, JobState};
-use synod_proxy::View;
+use synod_proxy::DataPlaneView;
 use synod_sagas::Sagas;
 use synod_store::{Cluster, KeyRange, SYNOD, Store};
 use synod_task::{TaskKind, Tasks};
@@ -33,7 +33,7 @@ pub(crate) struct Told {
     pub(crate) data_dir: PathBuf,
     pub(crate) keyspaces: AppKeyspaces,
     pub(crate) sagas: Sagas,
-    pub(crate) view: Arc<View>,
+    pub(crate) view: Arc<DataPlaneView>,
     pub(crate) gateway_port: u16,
 }
 

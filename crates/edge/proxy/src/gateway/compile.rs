@@ -12,21 +12,21 @@ use synod_routing::{
 };
 use synod_spec::{App, Port, Protocol as Spoken, ROUTE_TIMEOUT, Service};
 
-use super::Rejected;
-use super::mirror::Mirror;
+use super::RejectedObject;
+use super::mirror::StoreMirror;
 use crate::downstream::GATEWAY;
 
 /// What the proxy should do, and what of the objects it cannot.
-pub(super) struct Compiled {
+pub(super) struct CompiledConfig {
     pub(super) config: RoutingConfig,
     /// What should have a stable listener, named by its text.
     pub(super) addresses: BTreeSet<AddressKey>,
-    pub(super) rejected: Vec<Rejected>,
+    pub(super) rejected: Vec<RejectedObject>,
 }
 
 /// Compiles the objects. What is not usable is left out and told.
-pub(super) fn compile(mirror: &Mirror) -> Compiled {
-    let mut compiler = Compiler::new(mirror);
+pub(super) fn compile(mirror: &StoreMirror) -> CompiledConfig {
+    let mut compiler = ConfigCompiler::new(mirror);
     for record in mirror.apps().values() {
         compiler.add_services(&record.app);
         compiler.add_routes(&record.app);
@@ -34,29 +34,29 @@ pub(super) fn compile(mirror: &Mirror) -> Compiled {
     compiler.finish()
 }
 
-struct Compiler<'a> {
-    mirror: &'a Mirror,
+struct ConfigCompiler<'a> {
+    mirror: &'a StoreMirror,
     clusters: Vec<UpstreamCluster>,
     /// By app, service and port.
     cluster_ids: BTreeMap<(&'a str, &'a str, &'a str), ClusterIndex>,
     listeners: BTreeMap<String, ListenerConfig>,
     addresses: BTreeSet<AddressKey>,
-    public: Vec<HttpRoute>,
+    public_routes: Vec<HttpRoute>,
     /// Who answers to a host and path already.
-    answering: BTreeMap<(String, String), String>,
-    rejected: Vec<Rejected>,
+    owners: BTreeMap<(String, String), String>,
+    rejected: Vec<RejectedObject>,
 }
 
-impl<'a> Compiler<'a> {
-    fn new(mirror: &'a Mirror) -> Self {
+impl<'a> ConfigCompiler<'a> {
+    fn new(mirror: &'a StoreMirror) -> Self {
         Self {
             mirror,
             clusters: Vec::new(),
             cluster_ids: BTreeMap::new(),
             listeners: BTreeMap::new(),
             addresses: BTreeSet::new(),
-            public: Vec::new(),
-            answering: BTreeMap::new(),
+            public_routes: Vec::new(),
+            owners: BTreeMap::new(),
             rejected: mirror.unreadable().collect(),
         }
     }
@@ -65,43 +65,49 @@ impl<'a> Compiler<'a> {
         for service in app.services.values() {
             for port in &service.ports {
                 let id = ClusterIndex(self.clusters.len());
-                let cluster = cluster(self.mirror, app, service, port);
+                let cluster = build_cluster(self.mirror, app, service, port);
                 self.clusters.push(cluster);
                 self.cluster_ids.insert((&app.name, &service.name, &port.name), id);
-                self.listen_for(app, service, &port.name, port);
+                self.add_port_listener(app, service, &port.name, port);
             }
-            self.keep_former(app, service);
+            self.alias_removed_ports(app, service);
             if let Some(port) = web_port(service) {
                 let id = self.cluster_ids[&(&*app.name, &*service.name, port)];
                 let host = format!("{}.{}.localhost", service.name, app.name);
-                let route = HttpRoute { host: HostPattern::parse(&host), ..only(id) };
-                self.publish(route, &host, format!("service {}/{}", app.name, service.name));
+                let route = HttpRoute { host: HostPattern::parse(&host), ..catch_all_route(id) };
+                self.add_public_route(
+                    route,
+                    &host,
+                    format!("service {}/{}", app.name, service.name),
+                );
             }
         }
     }
 
     /// Who was told the address of a port that is gone, as `<NAME>_URL`, reaches what that means now. Of any other port
     /// nobody knows which of several has taken its place.
-    fn keep_former(&mut self, app: &App, service: &Service) {
+    fn alias_removed_ports(&mut self, app: &App, service: &Service) {
         let Some(first) = service.ports.first() else { return };
         let is_only = service.ports.len() == 1;
-        let known = self.mirror.addresses.ports_of(&app.name, &service.name);
-        for (former, address) in known {
-            let is_gone = service.ports.iter().all(|port| port.name != former);
-            if is_gone && (is_only || address.was_first) {
-                self.listen_for(app, service, former, first);
+        let known = self.mirror.addresses.service_ports(&app.name, &service.name);
+        for (old_name, address) in known {
+            let is_removed = service.ports.iter().all(|port| port.name != old_name);
+            if is_removed && (is_only || address.was_first) {
+                self.add_port_listener(app, service, old_name, first);
             }
         }
     }
 
     /// Has the address of one port lead to another one, or to itself.
-    fn listen_for(&mut self, app: &App, service: &Service, name: &str, port: &Port) {
+    fn add_port_listener(&mut self, app: &App, service: &Service, name: &str, port: &Port) {
         let id = self.cluster_ids[&(&*app.name, &*service.name, &*port.name)];
         let listener = match port.protocol {
             Spoken::Tcp => ListenerConfig::Tcp(id),
-            Spoken::Grpc | Spoken::Http => ListenerConfig::Http(RouteTable::new([only(id)])),
+            Spoken::Grpc | Spoken::Http => {
+                ListenerConfig::Http(RouteTable::new([catch_all_route(id)]))
+            }
         };
-        self.listen(AddressKey::service(&app.name, &service.name, name), listener);
+        self.add_listener(AddressKey::service(&app.name, &service.name, name), listener);
     }
 
     fn add_routes(&mut self, app: &'a App) {
@@ -110,7 +116,7 @@ impl<'a> Compiler<'a> {
             let targets = match self.targets(app, route) {
                 Ok(targets) => targets,
                 Err(reason) => {
-                    self.rejected.push(Rejected { object, reason });
+                    self.rejected.push(RejectedObject { object, reason });
                     continue;
                 }
             };
@@ -123,22 +129,28 @@ impl<'a> Compiler<'a> {
             };
             let private = HttpRoute { host: HostPattern::Any, ..compiled.clone() };
             let key = AddressKey::route(&app.name, &route.name);
-            self.listen(key, ListenerConfig::Http(RouteTable::new([private])));
-            self.publish(compiled, &route.host, object);
+            self.add_listener(key, ListenerConfig::Http(RouteTable::new([private])));
+            self.add_public_route(compiled, &route.host, object);
         }
     }
 
     fn targets(&self, app: &App, route: &synod_spec::Route) -> Result<Vec<RouteTarget>, String> {
         let mut targets = Vec::new();
-        for to in &route.to {
-            let key = (&*app.name, &*to.service, &*to.port);
+        for destination in &route.to {
+            let key = (&*app.name, &*destination.service, &*destination.port);
             let Some(&cluster) = self.cluster_ids.get(&key) else {
-                return Err(format!("service {} has no port {}", to.service, to.port));
+                return Err(format!(
+                    "service {} has no port {}",
+                    destination.service, destination.port
+                ));
             };
             if self.clusters[cluster.0].protocol == UpstreamProtocol::Tcp {
-                return Err(format!("port {} of {} does not speak HTTP", to.port, to.service));
+                return Err(format!(
+                    "port {} of {} does not speak HTTP",
+                    destination.port, destination.service
+                ));
             }
-            targets.push(RouteTarget { cluster, weight: to.weight });
+            targets.push(RouteTarget { cluster, weight: destination.weight });
         }
         if targets.iter().all(|target| target.weight == 0) {
             return Err("no target has a weight above 0".into());
@@ -146,45 +158,45 @@ impl<'a> Compiler<'a> {
         Ok(targets)
     }
 
-    fn listen(&mut self, key: AddressKey, listener: ListenerConfig) {
+    fn add_listener(&mut self, key: AddressKey, listener: ListenerConfig) {
         self.listeners.insert(key.to_string(), listener);
         self.addresses.insert(key);
     }
 
     /// Adds a route to the gateway's listener, unless another has its host and path.
-    fn publish(&mut self, route: HttpRoute, host: &str, object: String) {
-        let place = (host.to_ascii_lowercase(), route.path.trim_end_matches('/').to_owned());
-        if let Some(other) = self.answering.get(&place) {
+    fn add_public_route(&mut self, route: HttpRoute, host: &str, object: String) {
+        let key = (host.to_ascii_lowercase(), route.path.trim_end_matches('/').to_owned());
+        if let Some(other) = self.owners.get(&key) {
             let reason = format!("{other} answers to {host}{} already", route.path);
-            self.rejected.push(Rejected { object, reason });
+            self.rejected.push(RejectedObject { object, reason });
             return;
         }
-        self.answering.insert(place, object);
-        self.public.push(route);
+        self.owners.insert(key, object);
+        self.public_routes.push(route);
     }
 
-    fn finish(mut self) -> Compiled {
-        let table = RouteTable::new(std::mem::take(&mut self.public));
+    fn finish(mut self) -> CompiledConfig {
+        let table = RouteTable::new(std::mem::take(&mut self.public_routes));
         self.listeners.insert(GATEWAY.to_owned(), ListenerConfig::Http(table));
         let revision = self.mirror.revision().get();
         let config = RoutingConfig::new(revision, self.listeners, self.clusters)
             .expect("targets come from the clusters compiled with them");
-        Compiled { config, addresses: self.addresses, rejected: self.rejected }
+        CompiledConfig { config, addresses: self.addresses, rejected: self.rejected }
     }
 }
 
 /// The default limits silence. A manifest that states another time limits the whole request.
-fn timeout(time: Duration) -> Option<RouteTimeout> {
-    match time {
+fn timeout(duration: Duration) -> Option<RouteTimeout> {
+    match duration {
         Duration::ZERO => None,
-        ROUTE_TIMEOUT => Some(RouteTimeout::Idle(time)),
-        _ => Some(RouteTimeout::Total(time)),
+        ROUTE_TIMEOUT => Some(RouteTimeout::Idle(duration)),
+        _ => Some(RouteTimeout::Total(duration)),
     }
 }
 
 /// A route of everything to one cluster. No manifest can give it more time, and sagas and subscriptions have
 /// timeouts of their own, so its answers may take any time.
-fn only(cluster: ClusterIndex) -> HttpRoute {
+fn catch_all_route(cluster: ClusterIndex) -> HttpRoute {
     HttpRoute {
         name: String::new(),
         host: HostPattern::Any,
@@ -200,9 +212,14 @@ fn web_port(service: &Service) -> Option<&str> {
     first(Spoken::Http).or_else(|| first(Spoken::Grpc)).map(|port| &*port.name)
 }
 
-fn cluster(mirror: &Mirror, app: &App, service: &Service, port: &Port) -> UpstreamCluster {
+fn build_cluster(
+    mirror: &StoreMirror,
+    app: &App,
+    service: &Service,
+    port: &Port,
+) -> UpstreamCluster {
     let mut endpoints = Vec::new();
-    let mut leaving = Vec::new();
+    let mut draining = Vec::new();
     let mut serving = BTreeSet::new();
     let mut unreachable = Vec::new();
     for registration in mirror.registrations(&app.name, &service.name) {
@@ -216,7 +233,7 @@ fn cluster(mirror: &Mirror, app: &App, service: &Service, port: &Port) -> Upstre
             continue;
         }
         match registration.health {
-            InstanceHealth::Draining => leaving.push(address),
+            InstanceHealth::Draining => draining.push(address),
             InstanceHealth::Failing => {}
             InstanceHealth::Passing => {
                 serving.insert(&*registration.instance);
@@ -225,9 +242,9 @@ fn cluster(mirror: &Mirror, app: &App, service: &Service, port: &Port) -> Upstre
             }
         }
     }
-    let is_replaced = endpoints.is_empty() && is_replaced(mirror, app, service);
-    let mut absent = absent(mirror, app, service, &serving);
-    absent.extend(unreachable);
+    let is_being_replaced = endpoints.is_empty() && is_being_replaced(mirror, app, service);
+    let mut unready_reasons = unready_reasons(mirror, app, service, &serving);
+    unready_reasons.extend(unreachable);
     let protocol = match port.protocol {
         Spoken::Grpc => UpstreamProtocol::Http2,
         Spoken::Http => UpstreamProtocol::Http1,
@@ -237,9 +254,9 @@ fn cluster(mirror: &Mirror, app: &App, service: &Service, port: &Port) -> Upstre
         service: format!("{}/{}", app.name, service.name),
         protocol,
         endpoints,
-        draining: leaving,
-        unready_reasons: absent,
-        is_being_replaced: is_replaced,
+        draining,
+        unready_reasons,
+        is_being_replaced,
     }
 }
 
@@ -248,18 +265,22 @@ fn address(instance: &Registration, service: &Service, port: &Port) -> Option<So
     if instance.ports.contains_key(&port.name) {
         return instance.socket_addr(&port.name);
     }
-    let is_new =
-        |own: &&Port| own.protocol == port.protocol && !instance.ports.contains_key(&own.name);
-    let is_gone = |name: &str| service.ports.iter().all(|port| port.name != name);
-    let mut gone =
-        instance.ports.iter().filter(|(name, was)| was.protocol == port.protocol && is_gone(name));
+    let is_new = |declared: &&Port| {
+        declared.protocol == port.protocol && !instance.ports.contains_key(&declared.name)
+    };
+    let is_removed = |name: &str| service.ports.iter().all(|port| port.name != name);
+    let mut removed = instance
+        .ports
+        .iter()
+        .filter(|(name, registered)| registered.protocol == port.protocol && is_removed(name));
     // Those that were added come last, as a rule.
-    let nth = service.ports.iter().filter(is_new).position(|own| own.name == port.name)?;
-    instance.socket_addr(gone.nth(nth)?.0)
+    let nth =
+        service.ports.iter().filter(is_new).position(|declared| declared.name == port.name)?;
+    instance.socket_addr(removed.nth(nth)?.0)
 }
 
 /// Whether one of the instances, none of which takes requests, is being replaced.
-fn is_replaced(mirror: &Mirror, app: &App, service: &Service) -> bool {
+fn is_being_replaced(mirror: &StoreMirror, app: &App, service: &Service) -> bool {
     let Some(job) = mirror.job(&app.name, &service.name) else { return false };
     if job.state != JobState::Run {
         return false;
@@ -274,30 +295,37 @@ fn is_replaced(mirror: &Mirror, app: &App, service: &Service) -> bool {
     }
     let mut newest: BTreeMap<u32, &Instance> = BTreeMap::new();
     let instances = mirror.instances(&app.name, &service.name);
-    let serves = |instance: &&Instance| {
+    let is_desired = |instance: &&Instance| {
         instance.slot < job.spec.instances && Some(instance.directory) != job.directories.next
     };
-    for instance in instances.filter(serves) {
-        let place = newest.entry(instance.slot).or_insert(instance);
-        if instance.serial() > place.serial() {
-            *place = instance;
+    for instance in instances.filter(is_desired) {
+        let entry = newest.entry(instance.slot).or_insert(instance);
+        if instance.serial() > entry.serial() {
+            *entry = instance;
         }
     }
     newest.into_values().any(|instance| {
         let exit = mirror.status(&app.name, &instance.id).and_then(|status| status.exit.as_ref());
         let registrations = mirror.registrations(&app.name, &service.name);
-        let absentee = UnreadyInstance {
+        let unready = UnreadyInstance {
             is_stopping: instance.desired == Desired::Stop,
             has_failed: instance.failures > 0 || exit.is_some_and(|exit| exit.failure),
             // Only who was ready once is registered.
-            was_ready: registrations.into_iter().any(|one| one.instance == instance.id),
+            was_ready: registrations
+                .into_iter()
+                .any(|registration| registration.instance == instance.id),
         };
-        absentee.is_being_replaced()
+        unready.is_being_replaced()
     })
 }
 
 /// Why the instances that do not serve do not, a line each.
-fn absent(mirror: &Mirror, app: &App, service: &Service, serving: &BTreeSet<&str>) -> Vec<String> {
+fn unready_reasons(
+    mirror: &StoreMirror,
+    app: &App,
+    service: &Service,
+    serving: &BTreeSet<&str>,
+) -> Vec<String> {
     let job = mirror.job(&app.name, &service.name);
     match job.map(|job| job.state) {
         Some(JobState::Stop) => return vec!["it is stopped; restart it".into()],
@@ -309,10 +337,12 @@ fn absent(mirror: &Mirror, app: &App, service: &Service, serving: &BTreeSet<&str
     let next = job.and_then(|job| job.directories.next);
     let others = others.filter(|instance| Some(instance.directory) != next);
     let others = others.filter(|instance| !serving.contains(&*instance.id));
-    others.map(|instance| why(instance, mirror.status(&app.name, &instance.id))).collect()
+    others
+        .map(|instance| unready_reason(instance, mirror.status(&app.name, &instance.id)))
+        .collect()
 }
 
-fn why(instance: &Instance, status: Option<&InstanceStatus>) -> String {
+fn unready_reason(instance: &Instance, status: Option<&InstanceStatus>) -> String {
     let id = &instance.id;
     match (instance.desired, status) {
         (Desired::Stop, _) => format!("{id} is stopping"),
@@ -324,7 +354,7 @@ fn why(instance: &Instance, status: Option<&InstanceStatus>) -> String {
         (Desired::Run, None) => format!("{id} is about to start"),
         (Desired::Run, Some(status)) => match status.phase {
             Phase::Draining | Phase::Stopping => format!("{id} is stopping"),
-            Phase::Exited => format!("{id} {}", ended(status.exit.as_ref())),
+            Phase::Exited => format!("{id} {}", describe_exit(status.exit.as_ref())),
             Phase::Running | Phase::Starting => match &status.reason {
                 Some(reason) => format!("{id} is not ready: {reason}"),
                 None => format!("{id} is starting"),
@@ -333,12 +363,12 @@ fn why(instance: &Instance, status: Option<&InstanceStatus>) -> String {
     }
 }
 
-fn ended(exit: Option<&Exit>) -> String {
+fn describe_exit(exit: Option<&Exit>) -> String {
     match exit.map(|exit| &exit.cause) {
         None => "ended".into(),
         Some(ExitCause::Code(code)) => format!("exited with code {code}"),
         Some(ExitCause::OutOfMemory) => "ran out of memory".into(),
-        Some(ExitCause::Probe(answer)) => format!("was killed: {answer}"),
+        Some(ExitCause::Probe(reason)) => format!("was killed: {reason}"),
         Some(ExitCause::ShimLost) => "ended with its shim".into(),
         Some(ExitCause::Signal(signal)) => format!("died of signal {signal}"),
         Some(ExitCause::StartFailed(reason)) => format!("could not be started: {reason}"),

@@ -10,11 +10,11 @@ use synod_placement::{Instance, InstanceStatus, Job, Node};
 use synod_registry::{AddressKey, Registration, RegistrationKey};
 use synod_store::{Error, EventKind, KeyValue, Revision, Store};
 
-use super::Rejected;
-use super::address_book::AddressBook;
+use super::RejectedObject;
+use super::address_book::GatewayAddressBook;
 
 /// A copy of the objects, at one revision. Pairs are app and name.
-pub(super) struct Mirror {
+pub(super) struct StoreMirror {
     /// The name of the gateway's own node.
     node: String,
     revision: Revision,
@@ -24,12 +24,12 @@ pub(super) struct Mirror {
     instances: BTreeMap<(String, String), Instance>,
     statuses: BTreeMap<(String, String), InstanceStatus>,
     registrations: BTreeMap<RegistrationKey, Registration>,
-    pub(super) addresses: AddressBook,
+    pub(super) addresses: GatewayAddressBook,
     /// What cannot be read, by key.
     unreadable: BTreeMap<String, String>,
 }
 
-impl Mirror {
+impl StoreMirror {
     /// A copy of nothing, for the gateway of a node.
     pub(super) fn new(store: &Arc<dyn Store>, node: &str) -> Self {
         Self {
@@ -41,22 +41,22 @@ impl Mirror {
             instances: BTreeMap::new(),
             statuses: BTreeMap::new(),
             registrations: BTreeMap::new(),
-            addresses: AddressBook::new(store, node),
+            addresses: GatewayAddressBook::new(store, node),
             unreadable: BTreeMap::new(),
         }
     }
 
     /// Takes in news; true when they matter here.
-    pub(super) fn apply(&mut self, news: &RangeUpdate) -> bool {
-        if news.is_snapshot() {
+    pub(super) fn apply(&mut self, update: &RangeUpdate) -> bool {
+        if update.is_snapshot() {
             self.clear();
         }
-        let mut matters = news.is_snapshot();
-        for (kind, kv) in news.changes() {
-            matters |= self.take(kv, kind);
+        let mut is_relevant = update.is_snapshot();
+        for (kind, kv) in update.changes() {
+            is_relevant |= self.apply_change(kv, kind);
         }
-        self.revision = news.revision();
-        matters
+        self.revision = update.revision();
+        is_relevant
     }
 
     fn clear(&mut self) {
@@ -131,17 +131,20 @@ impl Mirror {
 
     /// Deletes the addresses that nobody asks for any more: those of apps that are gone, also on other nodes, and
     /// of routes that are not `wanted`. A service may come back, and others remember where it was.
-    pub(super) async fn forget(&mut self, wanted: &BTreeSet<AddressKey>) -> Result<(), Error> {
+    pub(super) async fn prune_addresses(
+        &mut self,
+        desired: &BTreeSet<AddressKey>,
+    ) -> Result<(), Error> {
         let Self { apps, unreadable, .. } = self;
         // One that can't be read is there.
         let is_gone =
             |app: &str| !apps.contains_key(app) && !unreadable.contains_key(&keys::app(app));
-        for key in self.addresses.keys().difference(wanted) {
+        for key in self.addresses.keys().difference(desired) {
             if matches!(key, AddressKey::Route { .. }) || is_gone(key.app()) {
-                self.addresses.forget(key).await?;
+                self.addresses.remove(key).await?;
             }
         }
-        self.addresses.forget_others(is_gone).await
+        self.addresses.prune_other_nodes(is_gone).await
     }
 
     /// Whether programs are told this address as that of its service, or were.
@@ -153,28 +156,29 @@ impl Mirror {
             || self.addresses.own(key).is_some_and(|known| known.was_first)
     }
 
-    pub(super) fn unreadable(&self) -> impl Iterator<Item = Rejected> {
+    pub(super) fn unreadable(&self) -> impl Iterator<Item = RejectedObject> {
         self.unreadable
             .iter()
-            .map(|(key, reason)| Rejected { object: key.clone(), reason: reason.clone() })
+            .map(|(key, reason)| RejectedObject { object: key.clone(), reason: reason.clone() })
     }
 
     /// Takes in one version of a key; true when it matters here.
-    fn take(&mut self, kv: &KeyValue, kind: EventKind) -> bool {
-        let text = kv.key.to_text_lossy();
+    fn apply_change(&mut self, kv: &KeyValue, kind: EventKind) -> bool {
+        let store_key = kv.key.to_text_lossy();
         let is_put = kind == EventKind::Put;
-        let read = if let Some(key) = Registration::parse_key(&text) {
+        let result = if let Some(key) = Registration::parse_key(&store_key) {
             let value = is_put.then(|| Registration::decode(&key, &kv.value));
             set(&mut self.registrations, key, value)
-        } else if let Some(taken) = self.addresses.take(&text, is_put.then_some(&*kv.value)) {
-            if taken == Ok(false) && !self.unreadable.contains_key(&text) {
+        } else if let Some(applied) = self.addresses.apply(&store_key, is_put.then_some(&*kv.value))
+        {
+            if applied == Ok(false) && !self.unreadable.contains_key(&store_key) {
                 return false;
             }
-            taken.map(drop)
+            applied.map(drop)
         } else {
             match ObjectKey::parse(&kv.key) {
                 Some(ObjectKey::App { app }) => {
-                    let value = is_put.then(|| read_app(app, kv));
+                    let value = is_put.then(|| decode_app(app, kv));
                     set(&mut self.apps, app.to_owned(), value)
                 }
                 Some(ObjectKey::Instance { app, id }) => {
@@ -192,9 +196,9 @@ impl Mirror {
                 None => return false,
             }
         };
-        match read {
-            Ok(()) => drop(self.unreadable.remove(&text)),
-            Err(reason) => drop(self.unreadable.insert(text, reason)),
+        match result {
+            Ok(()) => drop(self.unreadable.remove(&store_key)),
+            Err(reason) => drop(self.unreadable.insert(store_key, reason)),
         }
         true
     }
@@ -230,7 +234,7 @@ fn decode<T: synod_jobs::format::StoredValue>(kv: &KeyValue) -> Result<T, String
     keys::decode(kv).map_err(|corrupt| corrupt.reason)
 }
 
-fn read_app(name: &str, kv: &KeyValue) -> Result<AppRecord, String> {
+fn decode_app(name: &str, kv: &KeyValue) -> Result<AppRecord, String> {
     let record: AppRecord = decode(kv)?;
     if record.app.name == name {
         return Ok(record);

@@ -10,20 +10,20 @@ use std::ops::Range;
 
 use synod_registry::AddressKey;
 
-use super::address_book::AddressBook;
-use crate::{BindError, Proxy};
+use super::address_book::GatewayAddressBook;
+use crate::{Proxy, ProxyBindError};
 
 const PORTS: Range<u16> = 20_000..30_000;
 /// How many places are tried. Others may hold some of them; nobody holds all of so many.
-const TRIES: u16 = 1_000;
+const ATTEMPTS_MAX: u16 = 1_000;
 
 /// Binds the listener that stands for `key`: where it was recorded, or where its name leads. No port
 /// that was promised to somebody is chosen anew.
 pub(super) fn bind(
     proxy: &Proxy,
     key: &AddressKey,
-    recorded: &AddressBook,
-) -> Result<SocketAddr, BindError> {
+    recorded: &GatewayAddressBook,
+) -> Result<SocketAddr, ProxyBindError> {
     let name = key.to_string();
     if let Some(own) = recorded.own(key) {
         match proxy.listen(&name, own.socket_addr()) {
@@ -40,15 +40,15 @@ pub(super) fn bind(
         // Else it is the address of another node on this machine.
         return Ok(bound);
     }
-    let taken = recorded.ports();
-    let mut last = None;
-    for port in candidates(&name).filter(|port| !taken.contains(port)) {
+    let reserved = recorded.reserved_ports();
+    let mut last_error = None;
+    for port in candidates(&name).filter(|port| !reserved.contains(port)) {
         match proxy.listen(&name, SocketAddr::from((Ipv4Addr::LOCALHOST, port))) {
             Ok(bound) => return Ok(bound),
-            Err(error) => last = Some(error),
+            Err(error) => last_error = Some(error),
         }
     }
-    last.map_or_else(|| proxy.listen(&name, SocketAddr::from((Ipv4Addr::LOCALHOST, 0))), Err)
+    last_error.map_or_else(|| proxy.listen(&name, SocketAddr::from((Ipv4Addr::LOCALHOST, 0))), Err)
 }
 
 /// The ports to try for a name, in order.
@@ -59,7 +59,7 @@ fn candidates(name: &str) -> impl Iterator<Item = u16> {
     });
     let count = PORTS.end - PORTS.start;
     let first = u16::try_from(hash % u64::from(count)).unwrap_or_default();
-    (0..TRIES).map(move |n| PORTS.start + (first + n) % count)
+    (0..ATTEMPTS_MAX).map(move |n| PORTS.start + (first + n) % count)
 }
 
 #[cfg(test)]

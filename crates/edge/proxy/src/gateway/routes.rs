@@ -6,26 +6,26 @@ use synod_controller::RangeWatcher;
 use synod_routing::{ListenerConfig, RouteTable, RoutingConfig};
 use synod_store::{Error, KeyRange, SYNOD, Store};
 
-use super::Rejected;
+use super::RejectedObject;
 use super::compile::compile;
-use super::mirror::Mirror;
+use super::mirror::StoreMirror;
 use crate::downstream::GATEWAY;
 
 /// What a gateway makes of the store at one moment.
-pub struct Routes {
+pub struct GatewayRoutes {
     /// All its listeners and clusters.
     pub config: RoutingConfig,
     /// What it leaves out.
-    pub rejected: Vec<Rejected>,
+    pub rejected: Vec<RejectedObject>,
 }
 
-impl Routes {
+impl GatewayRoutes {
     /// Those of the gateway of `node`.
     ///
     /// # Errors
     /// When the store can't be read.
     pub async fn read(store: &Arc<dyn Store>, node: &str) -> Result<Self, Error> {
-        let mut mirror = Mirror::new(store, node);
+        let mut mirror = StoreMirror::new(store, node);
         mirror.apply(
             &RangeWatcher::new(Arc::clone(store), SYNOD, [KeyRange::all()]).try_next().await?,
         );

@@ -8,11 +8,11 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Rejected, RequestSpan, Served};
+use crate::{RejectedObject, RequestSpan, RouteStats};
 
 /// What a data plane is begun with. One that was begun with something else is replaced.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Setup {
+pub struct DataPlaneSetup {
     /// Which build of the program it is.
     pub program: String,
     pub node: String,
@@ -29,9 +29,11 @@ pub struct Setup {
 #[serde(rename_all = "kebab-case")]
 pub(super) enum ToPlane {
     /// Serve by what the store says.
-    Begin(Setup),
+    #[serde(rename = "begin")]
+    Start(DataPlaneSetup),
     /// The listener that comes with this is the daemon's own: keep a copy for the next one.
-    Keep,
+    #[serde(rename = "keep")]
+    KeepDaemonListener,
     /// The listener that comes with this is yours.
     Listener { name: String },
     /// Say about once a second what was served. Only for one that [can](ToDaemon::Hello).
@@ -47,7 +49,8 @@ pub(super) enum ToPlane {
 #[serde(rename_all = "kebab-case")]
 pub(super) enum ToDaemon {
     /// It serves, and has told all its listeners.
-    Begun,
+    #[serde(rename = "begun")]
+    Started,
     Closed {
         name: String,
     },
@@ -59,7 +62,7 @@ pub(super) enum ToDaemon {
     },
     /// First of all: what it was begun with, if it was, and whether another one serves in its place.
     Hello {
-        setup: Option<Setup>,
+        setup: Option<DataPlaneSetup>,
         #[serde(default)]
         is_retired: bool,
         /// Whether it says what was served, when it is [asked to](ToPlane::Observe).
@@ -67,7 +70,8 @@ pub(super) enum ToDaemon {
         can_observe: bool,
     },
     /// The listener of a daemon before, which was to be kept, comes with this.
-    Kept,
+    #[serde(rename = "kept")]
+    DaemonListener,
     /// A copy of the listener comes with this. Where no HTTP is spoken nothing can be answered.
     Listener {
         name: String,
@@ -81,11 +85,12 @@ pub(super) enum ToDaemon {
         applied: u64,
     },
     /// What it does not apply.
-    Rejected(Vec<Rejected>),
+    Rejected(Vec<RejectedObject>),
     /// What was served since it was last told.
-    Served {
+    #[serde(rename = "served")]
+    Traffic {
         #[serde(default)]
-        services: Vec<Served>,
+        services: Vec<RouteStats>,
         #[serde(default)]
         spans: Vec<RequestSpan>,
     },

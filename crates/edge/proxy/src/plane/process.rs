@@ -22,39 +22,40 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout};
 
-use super::line::{Receiver, Sender, split};
-use super::message::{Setup, ToDaemon, ToPlane};
+use super::channel::{ControlReceiver, ControlSender, split};
+use super::message::{DataPlaneSetup, ToDaemon, ToPlane};
 use crate::{
-    FailedConnection, Gateway, GatewayOptions, Inherited, OnFailedConnection, Rejected, StartError,
+    FailedConnection, Gateway, GatewayOptions, GatewayStartError, InheritedListeners,
+    OnFailedConnection, RejectedObject,
 };
 
 /// How often to look whether a daemon that has gone is dead: the system may take long to free what it had.
-const DEAD_LOOK: Duration = Duration::from_millis(20);
-const DEAD_LOOK_MAX: Duration = Duration::from_secs(1);
+const DAEMON_POLL_MIN: Duration = Duration::from_millis(20);
+const DAEMON_POLL_MAX: Duration = Duration::from_secs(1);
 /// How long one that was started is waited for before the next one is.
-const REVIVE: Backoff = Backoff::from_millis(5_000, 60_000);
+const RESTART_BACKOFF: Backoff = Backoff::from_millis(5_000, 60_000);
 /// How often to look for the store of the next daemon. What changes is routed only from then on.
-const STORE_LOOK: Duration = Duration::from_millis(500);
+const STORE_RETRY_MAX: Duration = Duration::from_millis(500);
 /// How often to look whether the data directory is still there.
-const LOOK: Duration = Duration::from_secs(10);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// How long one that has never served waits while there is a daemon, which may have another one.
-const UNUSED_MAX: Duration = Duration::from_secs(30);
+const UNUSED_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a daemon is told what was served, and how much of it by one message: what is longer is slow to read.
-const OBSERVED: Duration = Duration::from_secs(1);
+const TRAFFIC_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const SERVICES_PER_MESSAGE: usize = 100;
 const SPANS_PER_MESSAGE: usize = 20;
 /// How many failed connections wait to be told; of more it is enough to hear later.
-const FAILED_MAX: usize = 64;
+const FAILURE_QUEUE_SIZE: usize = 64;
 
 /// Why a data plane ended that was not asked to.
 #[derive(Debug, ThisError)]
-pub enum PlaneError {
+pub enum DataPlaneError {
     /// Its socket can't be used.
     #[error("the daemon can't be heard")]
-    Line(#[from] io::Error),
+    ControlSocket(#[from] io::Error),
     /// It can't serve.
     #[error(transparent)]
-    Start(#[from] StartError),
+    Start(#[from] GatewayStartError),
     /// The store is not there.
     #[error("the store can't be reached")]
     Store(#[from] StoreError),
@@ -62,48 +63,48 @@ pub enum PlaneError {
 
 /// What is known of a daemon that is not connected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Absence {
+pub enum DaemonLiveness {
     /// It died, and another one is to follow.
     Died,
     /// It ended as it should, or somebody else starts the next one.
-    Ended,
+    Stopped,
     /// There is one: it begins or ends, or the system has yet to free what it had.
-    Held,
+    Running,
 }
 
 /// Starts daemons in the place of those that died.
-pub trait Reviver: Sync {
+pub trait DaemonRestarter: Sync {
     /// Why there is no daemon now.
-    fn absence(&self) -> Absence;
+    fn liveness(&self) -> DaemonLiveness;
 
     /// Starts the next daemon.
-    fn revive(&self);
+    fn restart(&self);
 
     /// Whether anything runs that is reached through the data plane.
     fn is_needed(&self) -> bool;
 }
 
 /// A data plane that waits for its daemon, or serves.
-pub struct Plane {
+pub struct DataPlane {
     socket: PathBuf,
     /// The device and inode of `socket` as this one made it.
-    made: (u64, u64),
+    socket_id: (u64, u64),
     listener: UnixListener,
     tasks: Tasks,
-    serving: Option<Serving>,
+    serving: Option<RunningGateway>,
     /// Whether another one serves now. Later daemons are still told how far this one is.
     is_retired: bool,
     /// The daemon's own listener, for the next one.
-    kept: Mutex<Option<TcpListener>>,
-    failed: (mpsc::Sender<ToDaemon>, mpsc::Receiver<ToDaemon>),
+    daemon_listener: Mutex<Option<TcpListener>>,
+    failures: (mpsc::Sender<ToDaemon>, mpsc::Receiver<ToDaemon>),
 }
 
-struct Serving {
-    setup: Setup,
+struct RunningGateway {
+    setup: DataPlaneSetup,
     gateway: Gateway,
 }
 
-impl Plane {
+impl DataPlane {
     /// Waits for a daemon at `socket`, in a directory that is private. Works below `tasks`.
     ///
     /// # Errors
@@ -114,16 +115,16 @@ impl Plane {
             _ => {}
         }
         let listener = UnixListener::bind(ShortPath::new(socket)?.path())?;
-        let failed = mpsc::channel(FAILED_MAX);
+        let failures = mpsc::channel(FAILURE_QUEUE_SIZE);
         Ok(Self {
             socket: socket.to_owned(),
-            made: identity(&fs::metadata(socket)?),
+            socket_id: file_id(&fs::metadata(socket)?),
             listener,
             tasks,
             serving: None,
             is_retired: false,
-            kept: Mutex::default(),
-            failed,
+            daemon_listener: Mutex::default(),
+            failures,
         })
     }
 
@@ -135,14 +136,14 @@ impl Plane {
     /// When it can't serve.
     pub fn run<'a>(
         &'a mut self,
-        reviver: &'a dyn Reviver,
-    ) -> BoxFuture<'a, Result<(), PlaneError>> {
+        restarter: &'a dyn DaemonRestarter,
+    ) -> BoxFuture<'a, Result<(), DataPlaneError>> {
         Box::pin(async move {
             loop {
                 let daemon = tokio::select! {
                     biased;
-                    () = retired(self.serving.as_ref().filter(|_| self.is_retired)) => None,
-                    daemon = self.next_daemon(reviver) => daemon,
+                    () = drain_gateway(self.serving.as_ref().filter(|_| self.is_retired)) => None,
+                    daemon = self.next_daemon(restarter) => daemon,
                 };
                 let Some(daemon) = daemon else { return Ok(()) };
                 let (sender, mut receiver) = split(daemon);
@@ -161,128 +162,138 @@ impl Plane {
     }
 
     /// The next daemon; `None` when none is to be expected.
-    async fn next_daemon(&self, reviver: &dyn Reviver) -> Option<UnixStream> {
+    async fn next_daemon(&self, restarter: &dyn DaemonRestarter) -> Option<UnixStream> {
         let since = Instant::now();
-        let (mut pause, mut pause_max) = (DEAD_LOOK, DEAD_LOOK_MAX);
+        let (mut delay, mut delay_max) = (DAEMON_POLL_MIN, DAEMON_POLL_MAX);
         loop {
-            match timeout(pause, self.listener.accept()).await {
+            match timeout(delay, self.listener.accept()).await {
                 Ok(Ok((stream, _))) => return Some(stream),
                 Ok(Err(error)) => {
                     tracing::warn!(%error, "the daemon can't be heard");
-                    sleep(pause).await;
+                    sleep(delay).await;
                 }
                 Err(_) => {}
             }
-            if !self.is_in_place() {
+            if !self.is_socket_valid() {
                 return None;
             }
-            let is_first = pause_max == DEAD_LOOK_MAX;
-            pause = match reviver.absence() {
-                _ if self.is_retired => LOOK,
-                Absence::Held if self.serving.is_some() || since.elapsed() < UNUSED_MAX => {
-                    Backoff::new(DEAD_LOOK, pause_max).after(pause)
+            let is_first = delay_max == DAEMON_POLL_MAX;
+            delay = match restarter.liveness() {
+                _ if self.is_retired => IDLE_POLL_INTERVAL,
+                DaemonLiveness::Running
+                    if self.serving.is_some() || since.elapsed() < UNUSED_TIMEOUT =>
+                {
+                    Backoff::new(DAEMON_POLL_MIN, delay_max).after(delay)
                 }
-                Absence::Died if is_first || reviver.is_needed() => {
-                    reviver.revive();
-                    pause_max = REVIVE.max;
-                    REVIVE.after(pause)
+                DaemonLiveness::Died if is_first || restarter.is_needed() => {
+                    restarter.restart();
+                    delay_max = RESTART_BACKOFF.max;
+                    RESTART_BACKOFF.after(delay)
                 }
-                Absence::Ended if self.serving.is_some() && reviver.is_needed() => {
-                    if pause == LOOK {
+                DaemonLiveness::Stopped if self.serving.is_some() && restarter.is_needed() => {
+                    if delay == IDLE_POLL_INTERVAL {
                         // Whoever connects hears at once that no daemon is about to come.
-                        self.kept.lock().take();
+                        self.daemon_listener.lock().take();
                     }
-                    LOOK
+                    IDLE_POLL_INTERVAL
                 }
-                Absence::Died | Absence::Ended | Absence::Held => return None,
+                DaemonLiveness::Died | DaemonLiveness::Stopped | DaemonLiveness::Running => {
+                    return None;
+                }
             };
         }
     }
 
     /// Where the socket is gone, so is the data directory. Where it is another's, two were started at once when a
     /// daemon died, and one that does not serve yet is not missed.
-    fn is_in_place(&self) -> bool {
+    fn is_socket_valid(&self) -> bool {
         fs::metadata(&self.socket)
-            .is_ok_and(|found| self.serving.is_some() || identity(&found) == self.made)
+            .is_ok_and(|metadata| self.serving.is_some() || file_id(&metadata) == self.socket_id)
     }
 
     /// Does what the daemon says, and tells it what there is to tell. Returns once that is gone: whether this data
     /// plane is replaced, and no connection is left.
     async fn serve(
         &mut self,
-        sender: &Sender,
-        receiver: &mut Receiver,
-    ) -> Result<bool, PlaneError> {
+        sender: &ControlSender,
+        receiver: &mut ControlReceiver,
+    ) -> Result<bool, DataPlaneError> {
         let setup = self.serving.as_ref().map(|serving| serving.setup.clone());
         let hello = ToDaemon::Hello { setup, is_retired: self.is_retired, can_observe: true };
-        let kept = self.kept.lock().as_ref().map(TcpListener::try_clone).transpose()?;
-        let mut is_well = sender.send(&hello, None).await.is_ok();
-        if let Some(kept) = kept {
-            is_well = is_well && sender.send(&ToDaemon::Kept, Some(kept.as_fd())).await.is_ok();
+        let daemon_listener =
+            self.daemon_listener.lock().as_ref().map(TcpListener::try_clone).transpose()?;
+        let mut is_connected = sender.send(&hello, None).await.is_ok();
+        if let Some(daemon_listener) = daemon_listener {
+            is_connected = is_connected
+                && sender
+                    .send(&ToDaemon::DaemonListener, Some(daemon_listener.as_fd()))
+                    .await
+                    .is_ok();
         }
-        let mut inherited = Inherited::new();
-        let mut report = self.serving.as_ref().map(|serving| Report::new(&serving.gateway));
-        let mut observed = None;
+        let mut inherited = InheritedListeners::new();
+        let mut reporter =
+            self.serving.as_ref().map(|serving| GatewayReporter::new(&serving.gateway));
+        let mut traffic_ticks = None;
         loop {
-            if let (Some(report), Some(serving)) = (&mut report, &self.serving)
-                && report.send(sender, &serving.gateway).await.is_err()
+            if let (Some(reporter), Some(serving)) = (&mut reporter, &self.serving)
+                && reporter.send(sender, &serving.gateway).await.is_err()
             {
-                is_well = false;
+                is_connected = false;
             }
-            if !is_well {
+            if !is_connected {
                 return Ok(false);
             }
-            let order = tokio::select! {
+            let command = tokio::select! {
                 biased;
-                () = retired(self.serving.as_ref().filter(|_| self.is_retired)) => {
-                    if let (true, Some(serving)) = (observed.is_some(), &self.serving) {
+                () = drain_gateway(self.serving.as_ref().filter(|_| self.is_retired)) => {
+                    if let (true, Some(serving)) = (traffic_ticks.is_some(), &self.serving) {
                         // Whoever is gone meanwhile misses little.
-                        let _ = tell_traffic(sender, &serving.gateway).await;
+                        let _ = send_traffic(sender, &serving.gateway).await;
                     }
                     return Ok(true);
                 }
-                order = receiver.receive() => order,
-                () = tick(&mut observed) => {
+                command = receiver.receive() => command,
+                () = tick(&mut traffic_ticks) => {
                     if let Some(serving) = &self.serving {
-                        is_well = tell_traffic(sender, &serving.gateway).await.is_ok();
+                        is_connected = send_traffic(sender, &serving.gateway).await.is_ok();
                     }
                     continue;
                 }
-                () = changed(&mut report) => continue,
-                Some(failed) = self.failed.1.recv() => {
-                    is_well = sender.send(&failed, None).await.is_ok();
+                () = wait_for_change(&mut reporter) => continue,
+                Some(failed) = self.failures.1.recv() => {
+                    is_connected = sender.send(&failed, None).await.is_ok();
                     continue;
                 }
             };
-            match order {
-                Ok(Some(ToPlane::Keep)) => {
-                    *self.kept.lock() = Some(receiver.descriptor()?.into());
+            match command {
+                Ok(Some(ToPlane::KeepDaemonListener)) => {
+                    *self.daemon_listener.lock() = Some(receiver.take_descriptor()?.into());
                 }
                 Ok(Some(ToPlane::Listener { name })) => {
-                    inherited.insert(name, TcpListener::from(receiver.descriptor()?));
+                    inherited.insert(name, TcpListener::from(receiver.take_descriptor()?));
                 }
-                Ok(Some(ToPlane::Begin(setup))) => {
-                    let begin = self.begin(setup, std::mem::take(&mut inherited));
+                Ok(Some(ToPlane::Start(setup))) => {
+                    let start = self.start_gateway(setup, std::mem::take(&mut inherited));
                     let serving = tokio::select! {
-                        serving = begin => serving?,
-                        () = until_given_up(sender, receiver) => return Ok(false),
+                        serving = start => serving?,
+                        () = respond_to_pings(sender, receiver) => return Ok(false),
                     };
-                    report = Some(Report::new(&serving.gateway));
+                    reporter = Some(GatewayReporter::new(&serving.gateway));
                     self.serving = Some(serving);
                 }
                 Ok(Some(ToPlane::Observe)) => {
-                    let mut ticks = interval(OBSERVED);
+                    let mut ticks = interval(TRAFFIC_REPORT_INTERVAL);
                     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-                    observed = Some(ticks);
+                    traffic_ticks = Some(ticks);
                 }
                 Ok(Some(ToPlane::Ping)) => {
-                    is_well = sender.send(&ToDaemon::Pong, None).await.is_ok();
+                    is_connected = sender.send(&ToDaemon::Pong, None).await.is_ok();
                 }
                 Ok(Some(ToPlane::Retire)) if self.serving.is_none() => return Ok(true),
                 Ok(Some(ToPlane::Retire)) => {
                     self.is_retired = true;
                     // This is the other one's affair.
-                    self.kept.lock().take();
+                    self.daemon_listener.lock().take();
                 }
                 Ok(None) => return Ok(false),
                 Err(error) => return Err(error.into()),
@@ -290,37 +301,42 @@ impl Plane {
         }
     }
 
-    async fn begin(&self, setup: Setup, inherited: Inherited) -> Result<Serving, PlaneError> {
-        let at = format!("unix:{}", setup.store.display());
-        let mut store = synod_remote::RemoteOptions::new([at]);
+    async fn start_gateway(
+        &self,
+        setup: DataPlaneSetup,
+        inherited: InheritedListeners,
+    ) -> Result<RunningGateway, DataPlaneError> {
+        let address = format!("unix:{}", setup.store.display());
+        let mut store = synod_remote::RemoteOptions::new([address]);
         store.tasks = self.tasks.child();
-        store.backoff_max = STORE_LOOK;
+        store.backoff_max = STORE_RETRY_MAX;
         let store = Arc::new(RemoteStore::connect(store).await?);
-        let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-        let mut options = GatewayOptions::new(&*setup.node, any);
+        let any_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+        let mut options = GatewayOptions::new(&*setup.node, any_port);
         options.proxy.trusted_proxies = setup.trusted_proxies.parse().unwrap_or_default();
-        let failed = self.failed.0.clone();
-        let tell = move |one: FailedConnection<'_>| {
+        let failed = self.failures.0.clone();
+        let on_failure = move |failure: FailedConnection<'_>| {
             // Who fails goes on failing, and is told of again.
             let _ = failed.try_send(ToDaemon::Failed {
-                service: one.service.to_owned(),
-                instance: one.instance.to_owned(),
-                address: one.address,
+                service: failure.service.to_owned(),
+                instance: failure.instance.to_owned(),
+                address: failure.address,
             });
         };
-        options.proxy.on_failed_connection = Some(OnFailedConnection::new(tell));
-        let gateway = Gateway::succeed(store, options, inherited, self.tasks.child()).await?;
-        Ok(Serving { setup, gateway })
+        options.proxy.on_failed_connection = Some(OnFailedConnection::new(on_failure));
+        let gateway =
+            Gateway::start_with_listeners(store, options, inherited, self.tasks.child()).await?;
+        Ok(RunningGateway { setup, gateway })
     }
 }
 
 /// What tells a file from others for as long as it is open.
-fn identity(file: &fs::Metadata) -> (u64, u64) {
+fn file_id(file: &fs::Metadata) -> (u64, u64) {
     (file.dev(), file.ino())
 }
 
 /// Says that it is there for as long as the daemon waits for it to begin.
-async fn until_given_up(sender: &Sender, receiver: &mut Receiver) {
+async fn respond_to_pings(sender: &ControlSender, receiver: &mut ControlReceiver) {
     while let Ok(Some(ToPlane::Ping)) = receiver.receive().await {
         if sender.send(&ToDaemon::Pong, None).await.is_err() {
             return;
@@ -329,7 +345,7 @@ async fn until_given_up(sender: &Sender, receiver: &mut Receiver) {
 }
 
 /// Completes when one that accepts no more has no connection left.
-async fn retired(serving: Option<&Serving>) {
+async fn drain_gateway(serving: Option<&RunningGateway>) {
     match serving {
         Some(serving) => serving.gateway.retire().await,
         None => pending().await,
@@ -337,75 +353,77 @@ async fn retired(serving: Option<&Serving>) {
 }
 
 /// Completes when it is time again; never when nobody wants to know.
-async fn tick(observed: &mut Option<Interval>) {
-    let Some(ticks) = observed else { return pending().await };
+async fn tick(traffic_ticks: &mut Option<Interval>) {
+    let Some(ticks) = traffic_ticks else { return pending().await };
     ticks.tick().await;
 }
 
 /// Tells what was served since the last time, if anything was.
-async fn tell_traffic(sender: &Sender, gateway: &Gateway) -> io::Result<()> {
+async fn send_traffic(sender: &ControlSender, gateway: &Gateway) -> io::Result<()> {
     let (services, spans) = gateway.take_traffic();
-    for some in services.chunks(SERVICES_PER_MESSAGE) {
-        let served = ToDaemon::Served { services: some.to_vec(), spans: Vec::new() };
-        sender.send(&served, None).await?;
+    for batch in services.chunks(SERVICES_PER_MESSAGE) {
+        let message = ToDaemon::Traffic { services: batch.to_vec(), spans: Vec::new() };
+        sender.send(&message, None).await?;
     }
-    for some in spans.chunks(SPANS_PER_MESSAGE) {
-        let served = ToDaemon::Served { services: Vec::new(), spans: some.to_vec() };
-        sender.send(&served, None).await?;
+    for batch in spans.chunks(SPANS_PER_MESSAGE) {
+        let message = ToDaemon::Traffic { services: Vec::new(), spans: batch.to_vec() };
+        sender.send(&message, None).await?;
     }
     Ok(())
 }
 
 /// What a daemon was told of the gateway, which is the same as long as nothing changes.
-struct Report {
+struct GatewayReporter {
     routed: watch::Receiver<Revision>,
     applied: watch::Receiver<Revision>,
-    rejected: watch::Receiver<Vec<Rejected>>,
+    rejected: watch::Receiver<Vec<RejectedObject>>,
     listeners: watch::Receiver<BTreeMap<String, SocketAddr>>,
-    told: BTreeMap<String, SocketAddr>,
-    has_begun: bool,
+    sent_listeners: BTreeMap<String, SocketAddr>,
+    has_sent_started: bool,
 }
 
-impl Report {
+impl GatewayReporter {
     fn new(gateway: &Gateway) -> Self {
-        let mut report = Self {
+        let mut reporter = Self {
             routed: gateway.routed(),
             applied: gateway.applied(),
             rejected: gateway.rejected(),
             listeners: gateway.listeners(),
-            told: BTreeMap::new(),
-            has_begun: false,
+            sent_listeners: BTreeMap::new(),
+            has_sent_started: false,
         };
-        report.routed.mark_changed();
-        report.rejected.mark_changed();
-        report.listeners.mark_changed();
-        report
+        reporter.routed.mark_changed();
+        reporter.rejected.mark_changed();
+        reporter.listeners.mark_changed();
+        reporter
     }
 
     /// Sends what is new.
-    async fn send(&mut self, sender: &Sender, gateway: &Gateway) -> io::Result<()> {
+    async fn send(&mut self, sender: &ControlSender, gateway: &Gateway) -> io::Result<()> {
         if has_changed(&self.listeners) {
             let listeners = self.listeners.borrow_and_update().clone();
-            for name in self.told.keys().filter(|name| !listeners.contains_key(*name)) {
+            for name in self.sent_listeners.keys().filter(|name| !listeners.contains_key(*name)) {
                 sender.send(&ToDaemon::Closed { name: name.clone() }, None).await?;
             }
-            for name in listeners.keys().filter(|name| self.told.get(*name) != listeners.get(*name))
+            for name in listeners
+                .keys()
+                .filter(|name| self.sent_listeners.get(*name) != listeners.get(*name))
             {
                 // One copy at a time, since there may be few descriptors left.
                 let Some(socket) = gateway.socket(name)? else { continue };
-                let speaks_http = gateway.speaks_http(name);
+                let speaks_http = gateway.is_http(name);
                 let listener = ToDaemon::Listener { name: name.clone(), speaks_http };
                 sender.send(&listener, Some(socket.as_fd())).await?;
             }
-            self.told = listeners;
+            self.sent_listeners = listeners;
         }
         if has_changed(&self.routed) || has_changed(&self.applied) {
             let routed = self.routed.borrow_and_update().get();
             let applied = self.applied.borrow_and_update().get();
             sender.send(&ToDaemon::Progress { routed, applied }, None).await?;
         }
-        if !std::mem::replace(&mut self.has_begun, true) {
-            sender.send(&ToDaemon::Begun, None).await?;
+        if !std::mem::replace(&mut self.has_sent_started, true) {
+            sender.send(&ToDaemon::Started, None).await?;
         }
         if has_changed(&self.rejected) {
             let rejected = self.rejected.borrow_and_update().clone();
@@ -420,14 +438,14 @@ fn has_changed<T>(receiver: &watch::Receiver<T>) -> bool {
 }
 
 /// Completes when there is something to tell.
-async fn changed(report: &mut Option<Report>) {
-    let Some(report) = report else { return pending().await };
+async fn wait_for_change(reporter: &mut Option<GatewayReporter>) {
+    let Some(reporter) = reporter else { return pending().await };
     // What has changed has yet to be sent.
     let is_alive = tokio::select! {
-        changed = report.routed.changed() => changed.map(|()| report.routed.mark_changed()),
-        changed = report.applied.changed() => changed.map(|()| report.applied.mark_changed()),
-        changed = report.rejected.changed() => changed.map(|()| report.rejected.mark_changed()),
-        changed = report.listeners.changed() => changed.map(|()| report.listeners.mark_changed()),
+        changed = reporter.routed.changed() => changed.map(|()| reporter.routed.mark_changed()),
+        changed = reporter.applied.changed() => changed.map(|()| reporter.applied.mark_changed()),
+        changed = reporter.rejected.changed() => changed.map(|()| reporter.rejected.mark_changed()),
+        changed = reporter.listeners.changed() => changed.map(|()| reporter.listeners.mark_changed()),
     };
     if is_alive.is_err() {
         // The gateway has ended; the process is about to.

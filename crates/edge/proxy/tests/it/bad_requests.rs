@@ -2,37 +2,37 @@
 
 use tokio::io::AsyncWriteExt;
 
-use crate::world::{World, echo, read_to_end, read_until, split};
+use crate::support::{TestProxy, echo_endpoint, parse_response, read_to_end, read_until};
 
 /// What a row expects.
-enum Want {
+enum ExpectedOutcome {
     /// This status, and the connection closed.
-    Refused(u16),
+    Rejected(u16),
     /// Passed on; the endpoint saw this text.
-    Seen(&'static str),
+    Forwarded(&'static str),
     /// Passed on; the endpoint did not see this text.
-    Unseen(&'static str),
+    Stripped(&'static str),
 }
-use Want::{Refused, Seen, Unseen};
+use ExpectedOutcome::{Forwarded, Rejected, Stripped};
 
-async fn check(rows: &[(&str, String, Want)]) {
-    let world = World::new(&[echo().await]);
-    for (name, request, want) in rows {
-        let answer = world.raw(request.as_bytes()).await;
-        let (status, body) = split(&answer);
-        match want {
-            Refused(code) => {
-                assert_eq!(status, *code, "{name}: {answer}");
-                assert!(answer.contains("x-synod-cause: bad_request"), "{name}: {answer}");
-                assert!(answer.contains("connection: close"), "{name}: {answer}");
-                assert_eq!(answer.matches("HTTP/1.1 ").count(), 1, "{name}: {answer}");
+async fn check(cases: &[(&str, String, ExpectedOutcome)]) {
+    let fixture = TestProxy::new(&[echo_endpoint().await]);
+    for (name, request, expected) in cases {
+        let response = fixture.send_raw(request.as_bytes()).await;
+        let (status, body) = parse_response(&response);
+        match expected {
+            Rejected(code) => {
+                assert_eq!(status, *code, "{name}: {response}");
+                assert!(response.contains("x-synod-cause: bad_request"), "{name}: {response}");
+                assert!(response.contains("connection: close"), "{name}: {response}");
+                assert_eq!(response.matches("HTTP/1.1 ").count(), 1, "{name}: {response}");
             }
-            Seen(text) => {
-                assert_eq!(status, 200, "{name}: {answer}");
+            Forwarded(text) => {
+                assert_eq!(status, 200, "{name}: {response}");
                 assert!(body.contains(text), "{name}: {body:?} lacks {text:?}");
             }
-            Unseen(text) => {
-                assert_eq!(status, 200, "{name}: {answer}");
+            Stripped(text) => {
+                assert_eq!(status, 200, "{name}: {response}");
                 assert!(!body.contains(text), "{name}: {body:?} holds {text:?}");
             }
         }
@@ -57,7 +57,7 @@ fn host(lines: &str) -> String {
 }
 
 #[tokio::test]
-async fn framing_has_one_reading() {
+async fn rejects_ambiguous_framing() {
     let chunked = "Transfer-Encoding: chunked\r\n";
     let smuggled = "GET /smuggled HTTP/1.1\r\nHost: a\r\n\r\n";
     let zero = "0\r\n\r\n";
@@ -68,7 +68,7 @@ async fn framing_has_one_reading() {
                 "Content-Length: 5\r\nTransfer-Encoding: chunked\r\n",
                 &(zero.to_owned() + smuggled),
             ),
-            Refused(400),
+            Rejected(400),
         ),
         (
             "TE then CL",
@@ -76,213 +76,218 @@ async fn framing_has_one_reading() {
                 "Transfer-Encoding: chunked\r\nContent-Length: 5\r\n",
                 &(zero.to_owned() + smuggled),
             ),
-            Refused(400),
+            Rejected(400),
         ),
         (
             "TE identity, chunked",
             post("Transfer-Encoding: identity, chunked\r\n", zero),
-            Refused(400),
+            Rejected(400),
         ),
-        ("TE twice", post(&chunked.repeat(2), zero), Refused(400)),
-        ("TE xchunked", post("Transfer-Encoding: xchunked\r\n", zero), Refused(400)),
+        ("TE twice", post(&chunked.repeat(2), zero), Rejected(400)),
+        ("TE xchunked", post("Transfer-Encoding: xchunked\r\n", zero), Rejected(400)),
         (
             "TE chunked, identity",
             post("Transfer-Encoding: chunked, identity\r\n", zero),
-            Refused(400),
+            Rejected(400),
         ),
-        ("TE with a vertical tab", post("Transfer-Encoding: \x0bchunked\r\n", zero), Refused(400)),
-        ("space before the colon", post("Transfer-Encoding : chunked\r\n", zero), Refused(400)),
+        ("TE with a vertical tab", post("Transfer-Encoding: \x0bchunked\r\n", zero), Rejected(400)),
+        ("space before the colon", post("Transfer-Encoding : chunked\r\n", zero), Rejected(400)),
         (
             "HTTP/1.0 with TE",
             format!("POST / HTTP/1.0\r\nHost: a\r\n{chunked}\r\n{zero}"),
-            Refused(400),
+            Rejected(400),
         ),
-        ("CL twice", post("Content-Length: 2\r\nContent-Length: 2\r\n", "ab"), Refused(400)),
-        ("CL 2, 2", post("Content-Length: 2, 2\r\n", "ab"), Refused(400)),
-        ("CL differing", post("Content-Length: 2\r\nContent-Length: 3\r\n", "abc"), Refused(400)),
-        ("CL +2", post("Content-Length: +2\r\n", "ab"), Refused(400)),
-        ("CL -1", post("Content-Length: -1\r\n", ""), Refused(400)),
-        ("CL 0x2", post("Content-Length: 0x2\r\n", "ab"), Refused(400)),
-        ("CL empty", post("Content-Length:\r\n", ""), Refused(400)),
-        ("obs-fold", get("X: a\r\n b\r\n"), Refused(400)),
-        ("bare LF", "GET / HTTP/1.1\nHost: a\n\n".into(), Refused(400)),
-        ("bare LF in the head", "GET / HTTP/1.1\r\nHost: a\nX: y\r\n\r\n".into(), Refused(400)),
-        ("bare CR in a value", get("X: a\rb\r\n"), Refused(400)),
-        ("NUL in a value", get("X: a\0b\r\n"), Refused(400)),
-        ("empty name", get(": x\r\n"), Refused(400)),
-        ("no colon", get("x\r\n"), Refused(400)),
-        ("doubled spaces", "GET  /  HTTP/1.1\r\nHost: a\r\n\r\n".into(), Refused(400)),
-        ("chunked", post(chunked, "2\r\nab\r\n1\r\nc\r\n0\r\n\r\n"), Seen("\n\nabc")),
-        ("chunk extension is dropped", post(chunked, "2;a=b\r\nab\r\n0\r\n\r\n"), Seen("\n\nab")),
-        ("chunk extension with a bare LF", post(chunked, "2;a=b\nab\r\n0\r\n\r\n"), Refused(400)),
+        ("CL twice", post("Content-Length: 2\r\nContent-Length: 2\r\n", "ab"), Rejected(400)),
+        ("CL 2, 2", post("Content-Length: 2, 2\r\n", "ab"), Rejected(400)),
+        ("CL differing", post("Content-Length: 2\r\nContent-Length: 3\r\n", "abc"), Rejected(400)),
+        ("CL +2", post("Content-Length: +2\r\n", "ab"), Rejected(400)),
+        ("CL -1", post("Content-Length: -1\r\n", ""), Rejected(400)),
+        ("CL 0x2", post("Content-Length: 0x2\r\n", "ab"), Rejected(400)),
+        ("CL empty", post("Content-Length:\r\n", ""), Rejected(400)),
+        ("obs-fold", get("X: a\r\n b\r\n"), Rejected(400)),
+        ("bare LF", "GET / HTTP/1.1\nHost: a\n\n".into(), Rejected(400)),
+        ("bare LF in the head", "GET / HTTP/1.1\r\nHost: a\nX: y\r\n\r\n".into(), Rejected(400)),
+        ("bare CR in a value", get("X: a\rb\r\n"), Rejected(400)),
+        ("NUL in a value", get("X: a\0b\r\n"), Rejected(400)),
+        ("empty name", get(": x\r\n"), Rejected(400)),
+        ("no colon", get("x\r\n"), Rejected(400)),
+        ("doubled spaces", "GET  /  HTTP/1.1\r\nHost: a\r\n\r\n".into(), Rejected(400)),
+        ("chunked", post(chunked, "2\r\nab\r\n1\r\nc\r\n0\r\n\r\n"), Forwarded("\n\nabc")),
+        (
+            "chunk extension is dropped",
+            post(chunked, "2;a=b\r\nab\r\n0\r\n\r\n"),
+            Forwarded("\n\nab"),
+        ),
+        ("chunk extension with a bare LF", post(chunked, "2;a=b\nab\r\n0\r\n\r\n"), Rejected(400)),
         (
             "chunk size overflow",
             post(chunked, "fffffffffffffffff\r\nab\r\n0\r\n\r\n"),
-            Refused(400),
+            Rejected(400),
         ),
-        ("chunk size 0x2", post(chunked, "0x2\r\nab\r\n0\r\n\r\n"), Refused(400)),
-        ("chunk without CRLF", post(chunked, "2\r\nab0\r\n\r\n"), Refused(400)),
-        ("chunk with a bare LF", post(chunked, "2\nab\r\n0\r\n\r\n"), Refused(400)),
+        ("chunk size 0x2", post(chunked, "0x2\r\nab\r\n0\r\n\r\n"), Rejected(400)),
+        ("chunk without CRLF", post(chunked, "2\r\nab0\r\n\r\n"), Rejected(400)),
+        ("chunk with a bare LF", post(chunked, "2\nab\r\n0\r\n\r\n"), Rejected(400)),
         (
             "trailer content-length is dropped",
             post(
                 "Transfer-Encoding: chunked\r\nTrailer: Content-Length, X-Sum\r\n",
                 "0\r\nContent-Length: 3\r\nX-Sum: 7\r\n\r\n",
             ),
-            Unseen("trailer content-length"),
+            Stripped("trailer content-length"),
         ),
         (
             "GET with a body keeps it",
             "GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n\r\n\
              2\r\nab\r\n0\r\n\r\n"
                 .into(),
-            Seen("\n\nab"),
+            Forwarded("\n\nab"),
         ),
-        ("an empty line before the request", format!("\r\n{}", get("")), Seen("GET /x")),
+        ("an empty line before the request", format!("\r\n{}", get("")), Forwarded("GET /x")),
     ])
     .await;
 }
 
 #[tokio::test]
-async fn the_host_is_one_and_plain() {
+async fn requires_single_valid_host() {
     check(&[
-        ("no Host", host(""), Refused(400)),
-        ("no Host in HTTP/1.0", "GET / HTTP/1.0\r\n\r\n".into(), Refused(400)),
-        ("two Hosts", host("Host: a\r\nHost: b\r\n"), Refused(400)),
-        ("two equal Hosts", host("Host: a\r\nHost: a\r\n"), Refused(400)),
-        ("Host a@b", host("Host: a@b\r\n"), Refused(400)),
-        ("Host a:8x", host("Host: a:8x\r\n"), Refused(400)),
-        ("Host a/b", host("Host: a/b\r\n"), Refused(400)),
+        ("no Host", host(""), Rejected(400)),
+        ("no Host in HTTP/1.0", "GET / HTTP/1.0\r\n\r\n".into(), Rejected(400)),
+        ("two Hosts", host("Host: a\r\nHost: b\r\n"), Rejected(400)),
+        ("two equal Hosts", host("Host: a\r\nHost: a\r\n"), Rejected(400)),
+        ("Host a@b", host("Host: a@b\r\n"), Rejected(400)),
+        ("Host a:8x", host("Host: a:8x\r\n"), Rejected(400)),
+        ("Host a/b", host("Host: a/b\r\n"), Rejected(400)),
         (
             "absolute target of another host",
             "GET http://b/x HTTP/1.1\r\nHost: a\r\n\r\n".into(),
-            Refused(400),
+            Rejected(400),
         ),
         (
             "absolute target of the same host",
             "GET http://a/x?y HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n".into(),
-            Seen("GET /x?y\n"),
+            Forwarded("GET /x?y\n"),
         ),
-        ("Host is passed on", host("Host: a:81\r\n"), Seen("\nhost: a:81\n")),
+        ("Host is passed on", host("Host: a:81\r\n"), Forwarded("\nhost: a:81\n")),
     ])
     .await;
 }
 
 #[tokio::test]
-async fn paths_have_one_spelling() {
+async fn normalizes_paths() {
     check(&[
-        ("dot segments", path("/a/../admin"), Seen("GET /admin\n")),
-        ("encoded dot segments", path("/a/%2e%2e/admin"), Seen("GET /admin\n")),
-        ("double slash", path("//admin"), Seen("GET /admin\n")),
-        ("an address in a path", path("/x/https://a.b/c"), Seen("GET /x/https://a.b/c\n")),
-        ("backslash", path("/a\\..\\admin"), Seen("GET /admin\n")),
-        ("encoded slash to elsewhere", path("/a%2f..%2fadmin"), Refused(400)),
-        ("encoded slash in a name", path("/@a%2fb"), Seen("GET /@a%2fb\n")),
-        ("encoded backslash", path("/a%5c..%5cadmin"), Refused(400)),
-        ("encoded NUL", path("/a%00"), Refused(400)),
-        ("dots with a parameter", path("/a/..;/admin"), Seen("GET /admin\n")),
-        ("parameter", path("/admin;x=1"), Seen("GET /admin;x=1\n")),
-        ("fragment", path("/admin#f"), Refused(400)),
-        ("encoded letter", path("/%61dmin"), Seen("GET /%61dmin\n")),
-        ("broken escape", path("/a%zz"), Refused(400)),
-        ("the query stays as it is", path("/a/../b?c=/../%zz"), Seen("GET /b?c=/../%zz\n")),
+        ("dot segments", path("/a/../admin"), Forwarded("GET /admin\n")),
+        ("encoded dot segments", path("/a/%2e%2e/admin"), Forwarded("GET /admin\n")),
+        ("double slash", path("//admin"), Forwarded("GET /admin\n")),
+        ("an address in a path", path("/x/https://a.b/c"), Forwarded("GET /x/https://a.b/c\n")),
+        ("backslash", path("/a\\..\\admin"), Forwarded("GET /admin\n")),
+        ("encoded slash to elsewhere", path("/a%2f..%2fadmin"), Rejected(400)),
+        ("encoded slash in a name", path("/@a%2fb"), Forwarded("GET /@a%2fb\n")),
+        ("encoded backslash", path("/a%5c..%5cadmin"), Rejected(400)),
+        ("encoded NUL", path("/a%00"), Rejected(400)),
+        ("dots with a parameter", path("/a/..;/admin"), Forwarded("GET /admin\n")),
+        ("parameter", path("/admin;x=1"), Forwarded("GET /admin;x=1\n")),
+        ("fragment", path("/admin#f"), Rejected(400)),
+        ("encoded letter", path("/%61dmin"), Forwarded("GET /%61dmin\n")),
+        ("broken escape", path("/a%zz"), Rejected(400)),
+        ("the query stays as it is", path("/a/../b?c=/../%zz"), Forwarded("GET /b?c=/../%zz\n")),
     ])
     .await;
 }
 
 #[tokio::test]
-async fn headers_of_this_connection_end_here() {
+async fn filters_and_limits_headers() {
     let huge = format!("X: {}\r\n", "y".repeat(70 * 1024));
     let many: String = (0..200).map(|n| format!("X-{n}: y\r\n")).collect();
-    let just: String = (0..95).map(|n| format!("X-{n}: y\r\n")).collect();
+    let within_limit: String = (0..95).map(|n| format!("X-{n}: y\r\n")).collect();
     let nominating = |token: &str, lines: &str| {
         format!("GET /x HTTP/1.1\r\nHost: a\r\nConnection: close, {token}\r\n{lines}\r\n")
     };
     check(&[
-        ("nominated", nominating("X-Id", "X-Id: 7\r\n"), Unseen("x-id")),
+        ("nominated", nominating("X-Id", "X-Id: 7\r\n"), Stripped("x-id")),
         (
             "identity is not stripped",
             nominating("Authorization", "Authorization: me\r\n"),
-            Seen("authorization: me"),
+            Forwarded("authorization: me"),
         ),
         (
             "forwarding is not stripped",
             nominating("X-Forwarded-For", ""),
-            Seen("x-forwarded-for: 127.0.0.1"),
+            Forwarded("x-forwarded-for: 127.0.0.1"),
         ),
-        ("Host nominated", nominating("Host", ""), Refused(400)),
-        ("Keep-Alive", get("Keep-Alive: timeout=5\r\n"), Unseen("keep-alive")),
-        ("Proxy-Connection", get("Proxy-Connection: close\r\n"), Unseen("proxy-connection")),
-        ("Proxy-Authorization", get("Proxy-Authorization: x\r\n"), Unseen("proxy-auth")),
-        ("TE gzip", get("TE: gzip\r\n"), Unseen("te: ")),
-        ("TE trailers", get("TE: gzip, trailers\r\n"), Seen("\nte: trailers\n")),
-        ("Upgrade foo", nominating("Upgrade", "Upgrade: foo\r\n"), Unseen("upgrade")),
+        ("Host nominated", nominating("Host", ""), Rejected(400)),
+        ("Keep-Alive", get("Keep-Alive: timeout=5\r\n"), Stripped("keep-alive")),
+        ("Proxy-Connection", get("Proxy-Connection: close\r\n"), Stripped("proxy-connection")),
+        ("Proxy-Authorization", get("Proxy-Authorization: x\r\n"), Stripped("proxy-auth")),
+        ("TE gzip", get("TE: gzip\r\n"), Stripped("te: ")),
+        ("TE trailers", get("TE: gzip, trailers\r\n"), Forwarded("\nte: trailers\n")),
+        ("Upgrade foo", nominating("Upgrade", "Upgrade: foo\r\n"), Stripped("upgrade")),
         (
             "Upgrade h2c",
             nominating("Upgrade, HTTP2-Settings", "Upgrade: h2c\r\nHTTP2-Settings: AAMA\r\n"),
-            Unseen("http2-settings"),
+            Stripped("http2-settings"),
         ),
-        ("underscore", get("X_Id: 7\r\n"), Unseen("x_id")),
-        ("obs-text passes", get("X: caf\u{e9}\r\n"), Seen("x: caf\u{e9}")),
-        ("200 headers", get(&many), Refused(431)),
-        ("97 headers", get(&just), Seen("x-94: y")),
-        ("70 KB header", get(&huge), Refused(431)),
-        ("CONNECT", "CONNECT a:80 HTTP/1.1\r\nHost: a\r\n\r\n".into(), Refused(405)),
+        ("underscore", get("X_Id: 7\r\n"), Stripped("x_id")),
+        ("obs-text passes", get("X: caf\u{e9}\r\n"), Forwarded("x: caf\u{e9}")),
+        ("200 headers", get(&many), Rejected(431)),
+        ("97 headers", get(&within_limit), Forwarded("x-94: y")),
+        ("70 KB header", get(&huge), Rejected(431)),
+        ("CONNECT", "CONNECT a:80 HTTP/1.1\r\nHost: a\r\n\r\n".into(), Rejected(405)),
         (
             "spoofed address",
             get("X-Forwarded-For: 8.8.8.8\r\n"),
-            Seen("x-forwarded-for: 127.0.0.1\n"),
+            Forwarded("x-forwarded-for: 127.0.0.1\n"),
         ),
-        ("spoofed host", get("X-Forwarded-Host: evil\r\n"), Seen("x-forwarded-host: a\n")),
+        ("spoofed host", get("X-Forwarded-Host: evil\r\n"), Forwarded("x-forwarded-host: a\n")),
         (
             "spoofed protocol",
             get("X-Forwarded-Proto: https\r\n"),
-            Seen("x-forwarded-proto: http\n"),
+            Forwarded("x-forwarded-proto: http\n"),
         ),
-        ("Forwarded", get("Forwarded: for=8.8.8.8\r\n"), Unseen("8.8.8.8")),
-        ("X-Real-IP", get("X-Real-IP: 8.8.8.8\r\n"), Unseen("8.8.8.8")),
+        ("Forwarded", get("Forwarded: for=8.8.8.8\r\n"), Stripped("8.8.8.8")),
+        ("X-Real-IP", get("X-Real-IP: 8.8.8.8\r\n"), Stripped("8.8.8.8")),
     ])
     .await;
 }
 
 #[tokio::test]
-async fn a_refusal_takes_its_turn_among_pipelined_answers() {
-    let world = World::new(&[echo().await]);
+async fn rejection_keeps_pipeline_order() {
+    let fixture = TestProxy::new(&[echo_endpoint().await]);
     let good = "POST /one HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\nab";
-    let answer = world.raw(format!("{good}{good}GET / HTTP/1.1\r\n\r\n{good}").as_bytes()).await;
-    let order: Vec<_> = answer.matches("HTTP/1.1 ").collect();
-    assert_eq!(order.len(), 3, "{answer}");
-    assert_eq!(answer.matches("HTTP/1.1 200").count(), 2, "{answer}");
-    assert!(answer.rfind("HTTP/1.1 400") > answer.rfind("HTTP/1.1 200"), "{answer}");
-    assert!(answer.contains("the host header is missing"), "{answer}");
+    let response =
+        fixture.send_raw(format!("{good}{good}GET / HTTP/1.1\r\n\r\n{good}").as_bytes()).await;
+    let order: Vec<_> = response.matches("HTTP/1.1 ").collect();
+    assert_eq!(order.len(), 3, "{response}");
+    assert_eq!(response.matches("HTTP/1.1 200").count(), 2, "{response}");
+    assert!(response.rfind("HTTP/1.1 400") > response.rfind("HTTP/1.1 200"), "{response}");
+    assert!(response.contains("the host header is missing"), "{response}");
 }
 
 #[tokio::test]
-async fn a_stand_in_cannot_be_had_by_asking_for_it() {
-    let world = World::new(&[echo().await]);
-    let (status, body) = world.get("refused", "/").await;
+async fn client_cannot_forge_placeholder_request() {
+    let fixture = TestProxy::new(&[echo_endpoint().await]);
+    let (status, body) = fixture.get("refused", "/").await;
     assert_eq!(status, 200);
     assert!(body.contains("host: refused"), "{body}");
 }
 
 #[tokio::test]
-async fn a_head_that_comes_too_slowly_is_refused() {
-    let options = synod_proxy::Options {
+async fn times_out_slow_head() {
+    let options = synod_proxy::ProxyOptions {
         head_timeout: std::time::Duration::from_millis(50),
         ..Default::default()
     };
-    let config = crate::world::config(&[], synod_routing::UpstreamProtocol::Http1, None);
-    let world = World::with(config, options);
-    let mut socket = world.connect().await;
+    let config = crate::support::config(&[], synod_routing::UpstreamProtocol::Http1, None);
+    let fixture = TestProxy::with_config(config, options);
+    let mut socket = fixture.connect().await;
     socket.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n").await.unwrap();
-    let answer = read_to_end(&mut socket).await;
-    assert!(answer.starts_with("HTTP/1.1 408"), "{answer}");
+    let response = read_to_end(&mut socket).await;
+    assert!(response.starts_with("HTTP/1.1 408"), "{response}");
 }
 
 #[tokio::test]
-async fn a_silent_connection_is_closed_but_a_waiting_one_is_not() {
+async fn idle_timeout_ignores_pending_request() {
     let (release, released) = tokio::sync::watch::channel(false);
-    let upstream = crate::world::serve(move |_| {
+    let upstream = crate::support::serve(move |_| {
         let mut released = released.clone();
         async move {
             released.wait_for(|open| *open).await.unwrap();
@@ -290,17 +295,18 @@ async fn a_silent_connection_is_closed_but_a_waiting_one_is_not() {
         }
     })
     .await;
-    let options = synod_proxy::Options {
+    let options = synod_proxy::ProxyOptions {
         idle_timeout: std::time::Duration::from_millis(30),
         ..Default::default()
     };
-    let world = World::with(crate::world::only_for("a", &[upstream]), options);
-    let mut waiting = world.connect().await;
+    let fixture =
+        TestProxy::with_config(crate::support::config_for_host("a", &[upstream]), options);
+    let mut waiting = fixture.connect().await;
     waiting.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
     // Begun later and closed for silence: by then the waiting one has been silent for longer.
-    let mut silent = world.connect().await;
-    silent.write_all(b"OPTIONS /none HTTP/1.1\r\nHost: b\r\n\r\n").await.unwrap();
-    assert!(read_to_end(&mut silent).await.starts_with("HTTP/1.1 404"));
+    let mut idle = fixture.connect().await;
+    idle.write_all(b"OPTIONS /none HTTP/1.1\r\nHost: b\r\n\r\n").await.unwrap();
+    assert!(read_to_end(&mut idle).await.starts_with("HTTP/1.1 404"));
     release.send(true).unwrap();
     read_until(&mut waiting, "late").await;
     assert_eq!(read_to_end(&mut waiting).await, "", "and then it is closed for silence");

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use synod_proxy::Options;
+use synod_proxy::ProxyOptions;
 use synod_routing::{
     ClusterIndex, ListenerConfig, RouteTable, RouteTarget, RoutingConfig, UpstreamProtocol,
 };
@@ -12,16 +12,16 @@ use synod_testkit::reserved_address;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 
-use crate::world::{
-    OK, World, cluster, config, holding, read_to_end, read_until, route, says, scripted, soon,
-    split,
+use crate::support::{
+    OK_RESPONSE, TestProxy, cluster, config, gated_endpoint, parse_response, read_to_end,
+    read_until, route, scripted_endpoint, text_endpoint, with_timeout,
 };
 
 const POST: &[u8] =
     b"POST / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: 2\r\n\r\nhi";
 
 /// A service whose only instance is being replaced.
-fn replaced(protocol: UpstreamProtocol, timeout: Option<Duration>) -> RoutingConfig {
+fn replacing_config(protocol: UpstreamProtocol, timeout: Option<Duration>) -> RoutingConfig {
     let target = RouteTarget { cluster: ClusterIndex(0), weight: 1 };
     let listener = match protocol {
         UpstreamProtocol::Tcp => ListenerConfig::Tcp(ClusterIndex(0)),
@@ -37,7 +37,7 @@ fn replaced(protocol: UpstreamProtocol, timeout: Option<Duration>) -> RoutingCon
 }
 
 /// The same service once the next instance is ready.
-fn back(protocol: UpstreamProtocol, address: SocketAddr) -> RoutingConfig {
+fn ready_config(protocol: UpstreamProtocol, address: SocketAddr) -> RoutingConfig {
     let listener = ListenerConfig::Tcp(ClusterIndex(0));
     match protocol {
         UpstreamProtocol::Tcp => {
@@ -50,24 +50,29 @@ fn back(protocol: UpstreamProtocol, address: SocketAddr) -> RoutingConfig {
 }
 
 /// A proxy whose service has just lost its only instance.
-async fn world(protocol: UpstreamProtocol, timeout: Option<Duration>, options: Options) -> World {
-    let world = World::with(back(protocol, says("before").await), options);
-    world.proxy.apply(replaced(protocol, timeout));
-    world
+async fn proxy_during_replacement(
+    protocol: UpstreamProtocol,
+    timeout: Option<Duration>,
+    options: ProxyOptions,
+) -> TestProxy {
+    let fixture =
+        TestProxy::with_config(ready_config(protocol, text_endpoint("before").await), options);
+    fixture.proxy.apply(replacing_config(protocol, timeout));
+    fixture
 }
 
-async fn until_held(world: &World, count: u64) {
-    soon(async {
-        while world.proxy.counts()["main"].requests_in_flight < count {
+async fn wait_for_held_requests(fixture: &TestProxy, count: u64) {
+    with_timeout(async {
+        while fixture.proxy.listener_stats()["main"].requests_in_flight < count {
             tokio::task::yield_now().await;
         }
     })
     .await;
 }
 
-async fn until_open(world: &World, count: u64) {
-    soon(async {
-        while world.proxy.counts()["main"].connections_open != count {
+async fn wait_for_open_connections(fixture: &TestProxy, count: u64) {
+    with_timeout(async {
+        while fixture.proxy.listener_stats()["main"].connections_open != count {
             tokio::task::yield_now().await;
         }
     })
@@ -76,153 +81,163 @@ async fn until_open(world: &World, count: u64) {
 
 #[tokio::test]
 async fn requests_wait_for_the_next_instance() {
-    let world = world(UpstreamProtocol::Http1, None, Options::default()).await;
-    let mut clients = [world.connect().await, world.connect().await];
+    let fixture =
+        proxy_during_replacement(UpstreamProtocol::Http1, None, ProxyOptions::default()).await;
+    let mut clients = [fixture.connect().await, fixture.connect().await];
     for client in &mut clients {
         client.write_all(POST).await.unwrap();
     }
-    until_held(&world, 2).await;
+    wait_for_held_requests(&fixture, 2).await;
     // News of something else changes nothing.
-    world.proxy.apply(replaced(UpstreamProtocol::Http1, None));
-    world.proxy.apply(back(UpstreamProtocol::Http1, says("back").await));
+    fixture.proxy.apply(replacing_config(UpstreamProtocol::Http1, None));
+    fixture.proxy.apply(ready_config(UpstreamProtocol::Http1, text_endpoint("back").await));
     for client in &mut clients {
-        let (status, body) = split(&read_to_end(client).await);
+        let (status, body) = parse_response(&read_to_end(client).await);
         assert_eq!((status, &*body), (200, "back"));
     }
 }
 
 #[tokio::test]
 async fn connections_to_tcp_ports_wait_for_the_next_instance() {
-    let world = world(UpstreamProtocol::Tcp, None, Options::default()).await;
-    let mut client = world.connect().await;
+    let fixture =
+        proxy_during_replacement(UpstreamProtocol::Tcp, None, ProxyOptions::default()).await;
+    let mut client = fixture.connect().await;
     client.write_all(b"ping\n").await.unwrap();
-    until_open(&world, 1).await;
-    let upstream = scripted(|_, mut socket| async move {
+    wait_for_open_connections(&fixture, 1).await;
+    let upstream = scripted_endpoint(|_, mut socket| async move {
         read_until(&mut socket, "ping\n").await;
         socket.write_all(b"pong\n").await.unwrap();
     });
-    world.proxy.apply(back(UpstreamProtocol::Tcp, upstream.await));
+    fixture.proxy.apply(ready_config(UpstreamProtocol::Tcp, upstream.await));
     assert_eq!(read_to_end(&mut client).await, "pong\n");
 }
 
 #[tokio::test]
-async fn the_wait_counts_from_the_loss_of_the_last_instance() {
-    let options = Options { hold_max: Duration::from_millis(100), ..Options::default() };
-    let world = world(UpstreamProtocol::Http1, None, options).await;
-    let (status, body) = split(&world.raw(POST).await);
+async fn hold_timeout_starts_when_last_instance_is_lost() {
+    let options =
+        ProxyOptions { hold_timeout: Duration::from_millis(100), ..ProxyOptions::default() };
+    let fixture = proxy_during_replacement(UpstreamProtocol::Http1, None, options).await;
+    let (status, body) = parse_response(&fixture.send_raw(POST).await);
     assert_eq!(status, 503);
     assert!(body.contains("no ready instance of shop/stock: stock-0-3 restarts"), "{body}");
     // Now the service has been away for too long, so that nobody waits any more.
-    world.proxy.apply(replaced(UpstreamProtocol::Http1, None));
-    let begun = std::time::Instant::now();
-    let tries = 20;
-    for _ in 0..tries {
-        assert_eq!(split(&world.raw(POST).await).0, 503);
+    fixture.proxy.apply(replacing_config(UpstreamProtocol::Http1, None));
+    let start = std::time::Instant::now();
+    let attempts = 20;
+    for _ in 0..attempts {
+        assert_eq!(parse_response(&fixture.send_raw(POST).await).0, 503);
     }
-    assert!(begun.elapsed() < Duration::from_millis(100) * tries, "each waited anew");
+    assert!(start.elapsed() < Duration::from_millis(100) * attempts, "each waited anew");
 }
 
 #[tokio::test]
-async fn a_request_waits_no_longer_than_its_own_time() {
-    let time = Some(Duration::from_millis(50));
-    let world = world(UpstreamProtocol::Http1, time, Options::default()).await;
-    let (status, body) = split(&world.raw(POST).await);
+async fn route_timeout_limits_hold() {
+    let timeout = Some(Duration::from_millis(50));
+    let fixture =
+        proxy_during_replacement(UpstreamProtocol::Http1, timeout, ProxyOptions::default()).await;
+    let (status, body) = parse_response(&fixture.send_raw(POST).await);
     assert_eq!(status, 503, "no instance was slow: {body}");
     assert!(body.contains("no ready instance of shop/stock"), "{body}");
 }
 
 #[tokio::test]
-async fn nobody_waits_for_a_service_that_only_begins() {
-    let world = World::with(replaced(UpstreamProtocol::Http1, None), Options::default());
-    assert_eq!(split(&world.raw(POST).await).0, 503);
+async fn does_not_hold_during_first_start() {
+    let fixture = TestProxy::with_config(
+        replacing_config(UpstreamProtocol::Http1, None),
+        ProxyOptions::default(),
+    );
+    assert_eq!(parse_response(&fixture.send_raw(POST).await).0, 503);
 }
 
 #[tokio::test]
-async fn only_so_many_wait() {
-    let options = Options { held_max: 1, ..Options::default() };
-    let world = world(UpstreamProtocol::Http1, None, options).await;
-    let mut first = world.connect().await;
+async fn limits_number_of_held_requests() {
+    let options = ProxyOptions { held_max: 1, ..ProxyOptions::default() };
+    let fixture = proxy_during_replacement(UpstreamProtocol::Http1, None, options).await;
+    let mut first = fixture.connect().await;
     first.write_all(POST).await.unwrap();
-    until_held(&world, 1).await;
-    assert_eq!(split(&world.raw(POST).await).0, 503);
-    world.proxy.apply(back(UpstreamProtocol::Http1, says("back").await));
-    assert_eq!(split(&read_to_end(&mut first).await).0, 200);
+    wait_for_held_requests(&fixture, 1).await;
+    assert_eq!(parse_response(&fixture.send_raw(POST).await).0, 503);
+    fixture.proxy.apply(ready_config(UpstreamProtocol::Http1, text_endpoint("back").await));
+    assert_eq!(parse_response(&read_to_end(&mut first).await).0, 200);
 }
 
 #[tokio::test]
-async fn who_is_served_leaves_its_place_to_others() {
-    let options = Options { held_max: 1, ..Options::default() };
-    let world = world(UpstreamProtocol::Http1, None, options).await;
-    let (mut first, mut second) = (world.connect().await, world.connect().await);
+async fn released_request_frees_its_slot() {
+    let options = ProxyOptions { held_max: 1, ..ProxyOptions::default() };
+    let fixture = proxy_during_replacement(UpstreamProtocol::Http1, None, options).await;
+    let (mut first, mut second) = (fixture.connect().await, fixture.connect().await);
     first.write_all(POST).await.unwrap();
-    until_held(&world, 1).await;
-    let (slow, mut has_request, release) = holding().await;
-    world.proxy.apply(back(UpstreamProtocol::Http1, slow));
-    soon(has_request.wait_for(|got| *got)).await.unwrap();
+    wait_for_held_requests(&fixture, 1).await;
+    let (slow, mut has_request, release) = gated_endpoint().await;
+    fixture.proxy.apply(ready_config(UpstreamProtocol::Http1, slow));
+    with_timeout(has_request.wait_for(|received| *received)).await.unwrap();
     // It is replaced before it has answered.
-    world.proxy.apply(replaced(UpstreamProtocol::Http1, None));
+    fixture.proxy.apply(replacing_config(UpstreamProtocol::Http1, None));
     second.write_all(POST).await.unwrap();
-    until_held(&world, 2).await;
-    world.proxy.apply(back(UpstreamProtocol::Http1, says("back").await));
-    assert_eq!(split(&read_to_end(&mut second).await), (200, "back".to_owned()));
+    wait_for_held_requests(&fixture, 2).await;
+    fixture.proxy.apply(ready_config(UpstreamProtocol::Http1, text_endpoint("back").await));
+    assert_eq!(parse_response(&read_to_end(&mut second).await), (200, "back".to_owned()));
     release.send_replace(true);
-    assert_eq!(split(&read_to_end(&mut first).await).0, 200);
+    assert_eq!(parse_response(&read_to_end(&mut first).await).0, 200);
 }
 
 #[tokio::test]
-async fn a_connection_that_was_given_up_waits_no_longer() {
-    let options = Options { held_max: 1, ..Options::default() };
-    let world = world(UpstreamProtocol::Tcp, None, options).await;
-    let mut first = world.connect().await;
+async fn closed_connection_frees_its_slot() {
+    let options = ProxyOptions { held_max: 1, ..ProxyOptions::default() };
+    let fixture = proxy_during_replacement(UpstreamProtocol::Tcp, None, options).await;
+    let mut first = fixture.connect().await;
     first.write_all(b"never answered").await.unwrap();
-    until_open(&world, 1).await;
+    wait_for_open_connections(&fixture, 1).await;
     drop(first);
-    until_open(&world, 0).await;
-    let mut second = world.connect().await;
-    until_open(&world, 1).await;
-    let upstream = scripted(|number, mut socket| async move {
+    wait_for_open_connections(&fixture, 0).await;
+    let mut second = fixture.connect().await;
+    wait_for_open_connections(&fixture, 1).await;
+    let upstream = scripted_endpoint(|number, mut socket| async move {
         socket.write_all(format!("connection {number}").as_bytes()).await.unwrap();
     });
-    world.proxy.apply(back(UpstreamProtocol::Tcp, upstream.await));
+    fixture.proxy.apply(ready_config(UpstreamProtocol::Tcp, upstream.await));
     assert_eq!(read_to_end(&mut second).await, "connection 0");
 }
 
 #[tokio::test]
-async fn who_waits_does_not_keep_the_proxy_from_ending() {
-    let world = world(UpstreamProtocol::Http1, None, Options::default()).await;
-    let mut client = world.connect().await;
+async fn held_requests_do_not_block_shutdown() {
+    let fixture =
+        proxy_during_replacement(UpstreamProtocol::Http1, None, ProxyOptions::default()).await;
+    let mut client = fixture.connect().await;
     client.write_all(POST).await.unwrap();
-    until_held(&world, 1).await;
-    let ended = world.proxy.shutdown(Duration::from_secs(3600));
-    let ((), answer) = soon(async { tokio::join!(ended, read_to_end(&mut client)) }).await;
-    assert_eq!(split(&answer).0, 503);
+    wait_for_held_requests(&fixture, 1).await;
+    let shutdown = fixture.proxy.shutdown(Duration::from_secs(3600));
+    let ((), response) =
+        with_timeout(async { tokio::join!(shutdown, read_to_end(&mut client)) }).await;
+    assert_eq!(parse_response(&response).0, 503);
 }
 
 #[tokio::test]
-async fn an_instance_that_does_not_listen_yet_is_waited_for() {
+async fn waits_for_new_instance_to_listen() {
     let address = reserved_address();
-    let world = World::new(&[address]);
-    let mut client = world.connect().await;
+    let fixture = TestProxy::new(&[address]);
+    let mut client = fixture.connect().await;
     client.write_all(POST).await.unwrap();
-    until_held(&world, 1).await;
+    wait_for_held_requests(&fixture, 1).await;
     let listener = TcpListener::bind(address).await.unwrap();
     let serving = async {
         let (mut socket, _) = listener.accept().await.unwrap();
         read_until(&mut socket, "hi").await;
-        socket.write_all(OK).await.unwrap();
+        socket.write_all(OK_RESPONSE).await.unwrap();
     };
-    let ((), answer) = soon(async { tokio::join!(serving, read_to_end(&mut client)) }).await;
-    assert_eq!(split(&answer), (200, "ok".to_owned()));
+    let ((), response) =
+        with_timeout(async { tokio::join!(serving, read_to_end(&mut client)) }).await;
+    assert_eq!(parse_response(&response), (200, "ok".to_owned()));
 }
 
 #[tokio::test]
-async fn a_request_that_an_ended_instance_refused_goes_to_the_next() {
+async fn retries_refused_request_on_next_instance() {
     let gone = reserved_address();
-    let world = World::new(&[gone]);
-    let mut client = world.connect().await;
+    let fixture = TestProxy::new(&[gone]);
+    let mut client = fixture.connect().await;
     client.write_all(POST).await.unwrap();
-    until_held(&world, 1).await;
-    world.proxy.apply(replaced(UpstreamProtocol::Http1, None));
-    world.proxy.apply(back(UpstreamProtocol::Http1, says("next").await));
-    assert_eq!(split(&read_to_end(&mut client).await), (200, "next".to_owned()));
+    wait_for_held_requests(&fixture, 1).await;
+    fixture.proxy.apply(replacing_config(UpstreamProtocol::Http1, None));
+    fixture.proxy.apply(ready_config(UpstreamProtocol::Http1, text_endpoint("next").await));
+    assert_eq!(parse_response(&read_to_end(&mut client).await), (200, "next".to_owned()));
 }

@@ -3,29 +3,30 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use synod_proxy::Options;
+use synod_proxy::ProxyOptions;
 use synod_routing::{ClusterIndex, ListenerConfig, RoutingConfig, UpstreamProtocol};
 use synod_testkit::reserved_address;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
-use crate::world::{
-    OK, World, cluster, config, holding, read_to_end, read_until, says, scripted, soon,
+use crate::support::{
+    OK_RESPONSE, TestProxy, cluster, config, gated_endpoint, read_to_end, read_until,
+    scripted_endpoint, text_endpoint, with_timeout,
 };
 
 /// Longer than any test.
-const LONG: Duration = Duration::from_secs(3600);
+const LONG_TIMEOUT: Duration = Duration::from_secs(3600);
 const GET: &[u8] = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n";
 
 #[tokio::test]
-async fn a_request_keeps_the_configuration_it_began_with() {
-    let (old, mut has_request, release) = holding().await;
-    let world = World::new(&[old]);
-    let mut socket = world.connect().await;
+async fn request_keeps_its_original_config() {
+    let (old, mut has_request, release) = gated_endpoint().await;
+    let fixture = TestProxy::new(&[old]);
+    let mut socket = fixture.connect().await;
     socket.write_all(GET).await.unwrap();
-    soon(has_request.wait_for(|has| *has)).await.unwrap();
-    world.proxy.apply(config(&[says("new").await], UpstreamProtocol::Http1, None));
+    with_timeout(has_request.wait_for(|received| *received)).await.unwrap();
+    fixture.proxy.apply(config(&[text_endpoint("new").await], UpstreamProtocol::Http1, None));
     release.send(true).unwrap();
     assert!(read_until(&mut socket, "ok").await.starts_with("HTTP/1.1 200"));
     socket.write_all(GET).await.unwrap();
@@ -33,117 +34,122 @@ async fn a_request_keeps_the_configuration_it_began_with() {
 }
 
 #[tokio::test]
-async fn a_withdrawal_is_over_when_the_last_request_is_answered() {
-    let [(old, mut old_asked, old_release), (kept, mut kept_asked, kept_release)] =
-        [holding().await, holding().await];
-    let options = Options { withdrawal_max: LONG, ..Options::default() };
-    let world = World::with(config(&[old, kept], UpstreamProtocol::Http1, None), options);
-    let mut clients = [world.connect().await, world.connect().await];
+async fn withdrawal_completes_with_last_request() {
+    let [(old, mut old_has_request, old_release), (kept, mut kept_has_request, kept_release)] =
+        [gated_endpoint().await, gated_endpoint().await];
+    let options = ProxyOptions { drain_timeout: LONG_TIMEOUT, ..ProxyOptions::default() };
+    let fixture =
+        TestProxy::with_config(config(&[old, kept], UpstreamProtocol::Http1, None), options);
+    let mut clients = [fixture.connect().await, fixture.connect().await];
     for client in &mut clients {
         client.write_all(GET).await.unwrap();
     }
-    soon(old_asked.wait_for(|asked| *asked)).await.unwrap();
-    soon(kept_asked.wait_for(|asked| *asked)).await.unwrap();
+    with_timeout(old_has_request.wait_for(|received| *received)).await.unwrap();
+    with_timeout(kept_has_request.wait_for(|received| *received)).await.unwrap();
 
-    let withdrawal = world.proxy.apply(config(&[kept], UpstreamProtocol::Http1, None));
-    assert!(!withdrawal.is_over());
-    assert!(world.proxy.apply(config(&[kept], UpstreamProtocol::Http1, None)).is_over());
+    let withdrawal = fixture.proxy.apply(config(&[kept], UpstreamProtocol::Http1, None));
+    assert!(!withdrawal.is_drained());
+    assert!(fixture.proxy.apply(config(&[kept], UpstreamProtocol::Http1, None)).is_drained());
     // The request at the endpoint that stays began with the old configuration, and does not count.
     old_release.send(true).unwrap();
-    soon(withdrawal.over()).await;
+    with_timeout(withdrawal.drained()).await;
     kept_release.send(true).unwrap();
     for client in &mut clients {
         read_until(client, "ok").await;
     }
     // Nor does a connection that waits for its next request.
-    assert!(world.proxy.apply(config(&[], UpstreamProtocol::Http1, None)).is_over());
+    assert!(fixture.proxy.apply(config(&[], UpstreamProtocol::Http1, None)).is_drained());
 }
 
 #[tokio::test]
-async fn a_request_that_waits_for_a_withdrawn_endpoint_goes_elsewhere() {
-    let (old, mut has_request, release) = holding().await;
-    let options = Options { upstream_requests_max: 1, connect_timeout: LONG, ..Options::default() };
-    let world = World::with(config(&[old], UpstreamProtocol::Http1, None), options);
-    let mut first = world.connect().await;
+async fn reroutes_request_queued_for_withdrawn_endpoint() {
+    let (old, mut has_request, release) = gated_endpoint().await;
+    let options = ProxyOptions {
+        upstream_requests_max: 1,
+        connect_timeout: LONG_TIMEOUT,
+        ..ProxyOptions::default()
+    };
+    let fixture = TestProxy::with_config(config(&[old], UpstreamProtocol::Http1, None), options);
+    let mut first = fixture.connect().await;
     first.write_all(GET).await.unwrap();
-    soon(has_request.wait_for(|has| *has)).await.unwrap();
-    let mut second = world.connect().await;
+    with_timeout(has_request.wait_for(|received| *received)).await.unwrap();
+    let mut second = fixture.connect().await;
     second.write_all(GET).await.unwrap();
-    soon(async {
-        while world.proxy.counts()["main"].requests_in_flight < 2 {
+    with_timeout(async {
+        while fixture.proxy.listener_stats()["main"].requests_in_flight < 2 {
             tokio::task::yield_now().await;
         }
     })
     .await;
-    world.proxy.apply(config(&[says("new").await], UpstreamProtocol::Http1, None));
+    fixture.proxy.apply(config(&[text_endpoint("new").await], UpstreamProtocol::Http1, None));
     read_until(&mut second, "new").await;
     release.send(true).unwrap();
     read_until(&mut first, "ok").await;
 }
 
 #[tokio::test]
-async fn a_request_is_not_sent_again_to_a_withdrawn_endpoint() {
-    let (got, mut has_second) = watch::channel(false);
-    let (end, ended) = watch::channel(false);
-    let old = scripted(move |_, mut socket| {
-        let (got, mut ended) = (got.clone(), ended.clone());
+async fn does_not_retry_on_withdrawn_endpoint() {
+    let (received, mut has_second) = watch::channel(false);
+    let (close, closed) = watch::channel(false);
+    let old = scripted_endpoint(move |_, mut socket| {
+        let (received, mut closed) = (received.clone(), closed.clone());
         async move {
             read_until(&mut socket, "\r\n\r\n").await;
-            socket.write_all(OK).await.unwrap();
+            socket.write_all(OK_RESPONSE).await.unwrap();
             read_until(&mut socket, "\r\n\r\n").await;
-            got.send_replace(true);
-            ended.wait_for(|ended| *ended).await.unwrap();
+            received.send_replace(true);
+            closed.wait_for(|closed| *closed).await.unwrap();
         }
     })
     .await;
-    let world = World::new(&[old]);
-    let mut client = world.connect().await;
+    let fixture = TestProxy::new(&[old]);
+    let mut client = fixture.connect().await;
     client.write_all(GET).await.unwrap();
     read_until(&mut client, "ok").await;
     client.write_all(GET).await.unwrap();
-    soon(has_second.wait_for(|got| *got)).await.unwrap();
-    world.proxy.apply(config(&[says("new").await], UpstreamProtocol::Http1, None));
-    end.send(true).unwrap();
+    with_timeout(has_second.wait_for(|received| *received)).await.unwrap();
+    fixture.proxy.apply(config(&[text_endpoint("new").await], UpstreamProtocol::Http1, None));
+    close.send(true).unwrap();
     read_until(&mut client, "new").await;
 }
 
 #[tokio::test]
-async fn a_request_that_a_dying_endpoint_broke_off_goes_to_the_next() {
+async fn retries_on_next_endpoint_after_connection_closes() {
     // It answers once, and breaks off whatever comes after, on new connections too.
-    let dying = scripted(|number, mut socket| async move {
+    let dying = scripted_endpoint(|number, mut socket| async move {
         read_until(&mut socket, "\r\n\r\n").await;
         if number == 0 {
-            socket.write_all(OK).await.unwrap();
+            socket.write_all(OK_RESPONSE).await.unwrap();
             read_until(&mut socket, "\r\n\r\n").await;
         }
     })
     .await;
-    let world = World::new(&[dying, says("other").await]);
-    let mut client = world.connect().await;
-    for answer in ["ok", "other", "other"] {
+    let fixture = TestProxy::new(&[dying, text_endpoint("other").await]);
+    let mut client = fixture.connect().await;
+    for response in ["ok", "other", "other"] {
         client.write_all(GET).await.unwrap();
-        read_until(&mut client, answer).await;
+        read_until(&mut client, response).await;
     }
-    assert_eq!(world.proxy.counts()["main"].retries, 1);
+    assert_eq!(fixture.proxy.listener_stats()["main"].retries, 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn swaps_under_load_fail_no_request() {
-    let endpoints = [says("even").await, says("odd").await];
-    let world = World::new(&endpoints[..1]);
+    let endpoints = [text_endpoint("even").await, text_endpoint("odd").await];
+    let fixture = TestProxy::new(&endpoints[..1]);
     let (stop, stopped) = watch::channel(false);
     let mut clients = Vec::new();
     for _ in 0..8 {
-        let (address, stopped) = (world.address, stopped.clone());
+        let (address, stopped) = (fixture.address, stopped.clone());
         clients.push(tokio::spawn(async move {
             let mut socket = TcpStream::connect(address).await.unwrap();
             let mut served = 0;
             while !*stopped.borrow() {
                 socket.write_all(GET).await.unwrap();
-                let answer = read_until(&mut socket, "\r\n\r\n").await;
-                assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
-                if answer.ends_with("\r\n\r\n") {
-                    read_until(&mut socket, if answer.contains("h: 3") { "odd" } else { "even" })
+                let response = read_until(&mut socket, "\r\n\r\n").await;
+                assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+                if response.ends_with("\r\n\r\n") {
+                    read_until(&mut socket, if response.contains("h: 3") { "odd" } else { "even" })
                         .await;
                 }
                 served += 1;
@@ -151,11 +157,15 @@ async fn swaps_under_load_fail_no_request() {
             served
         }));
     }
-    let served = || world.proxy.counts()["main"].answers[1];
-    for turn in 0..200 {
+    let served = || fixture.proxy.listener_stats()["main"].responses[1];
+    for round in 0..200 {
         let before = served();
-        world.proxy.apply(config(&endpoints[turn % 2..=turn % 2], UpstreamProtocol::Http1, None));
-        soon(async {
+        fixture.proxy.apply(config(
+            &endpoints[round % 2..=round % 2],
+            UpstreamProtocol::Http1,
+            None,
+        ));
+        with_timeout(async {
             while served() < before + 5 {
                 tokio::task::yield_now().await;
             }
@@ -172,66 +182,69 @@ async fn swaps_under_load_fail_no_request() {
 }
 
 #[tokio::test]
-async fn listeners_come_and_go() {
-    let world = World::new(&[says("ok").await]);
-    let address = world.proxy.listen("second", reserved_address()).unwrap();
+async fn adds_and_removes_listeners() {
+    let fixture = TestProxy::new(&[text_endpoint("ok").await]);
+    let address = fixture.proxy.listen("second", reserved_address()).unwrap();
     let mut socket = TcpStream::connect(address).await.unwrap();
     socket.write_all(GET).await.unwrap();
-    let answer = read_until(&mut socket, "no_route").await;
-    assert!(answer.starts_with("HTTP/1.1 404"), "{answer}");
-    world.proxy.unlisten("second");
-    assert_eq!(world.proxy.address("second"), None);
+    let response = read_until(&mut socket, "no_route").await;
+    assert!(response.starts_with("HTTP/1.1 404"), "{response}");
+    fixture.proxy.close_listener("second");
+    assert_eq!(fixture.proxy.address("second"), None);
     // Its idle connection is closed, and so is its port.
     read_to_end(&mut socket).await;
-    soon(async {
+    with_timeout(async {
         while TcpStream::connect(address).await.is_ok() {
             tokio::task::yield_now().await;
         }
     })
     .await;
-    assert_eq!(world.get("a", "/").await.0, 200);
+    assert_eq!(fixture.get("a", "/").await.0, 200);
 }
 
 #[tokio::test]
-async fn a_taken_port_is_reported_with_its_listener() {
-    let world = World::new(&[]);
-    let error = world.proxy.listen("second", world.address).unwrap_err();
-    let want = format!("listener `second` cannot be bound to {}", world.address);
-    assert!(error.to_string().starts_with(&want), "{error}");
+async fn bind_error_names_listener() {
+    let fixture = TestProxy::new(&[]);
+    let error = fixture.proxy.listen("second", fixture.address).unwrap_err();
+    let expected = format!("listener `second` cannot be bound to {}", fixture.address);
+    assert!(error.to_string().starts_with(&expected), "{error}");
 }
 
 #[tokio::test]
-async fn shutdown_answers_what_has_begun_and_takes_nothing_new() {
-    let (upstream, mut has_request, release) = holding().await;
-    let world = World::new(&[upstream]);
-    let mut idle = world.connect().await;
-    let mut socket = world.connect().await;
+async fn shutdown_finishes_requests_and_stops_accepting() {
+    let (upstream, mut has_request, release) = gated_endpoint().await;
+    let fixture = TestProxy::new(&[upstream]);
+    let mut idle = fixture.connect().await;
+    let mut socket = fixture.connect().await;
     socket.write_all(GET).await.unwrap();
-    soon(has_request.wait_for(|has| *has)).await.unwrap();
-    let ended = async {
+    with_timeout(has_request.wait_for(|received| *received)).await.unwrap();
+    let clients = async {
         assert_eq!(read_to_end(&mut idle).await, "");
         release.send(true).unwrap();
-        let answer = read_to_end(&mut socket).await;
-        assert!(answer.ends_with("ok"), "{answer}");
+        let response = read_to_end(&mut socket).await;
+        assert!(response.ends_with("ok"), "{response}");
     };
-    soon(async { tokio::join!(world.proxy.shutdown(crate::world::SOON), ended) }).await;
-    assert!(TcpStream::connect(world.address).await.is_err());
+    with_timeout(async {
+        tokio::join!(fixture.proxy.shutdown(crate::support::TEST_TIMEOUT), clients)
+    })
+    .await;
+    assert!(TcpStream::connect(fixture.address).await.is_err());
 }
 
 #[tokio::test]
-async fn shutdown_cuts_off_what_outlives_its_deadline() {
-    let (upstream, mut has_request, _release) = holding().await;
-    let world = World::new(&[upstream]);
-    let mut socket = world.connect().await;
+async fn shutdown_aborts_requests_after_deadline() {
+    let (upstream, mut has_request, _release) = gated_endpoint().await;
+    let fixture = TestProxy::new(&[upstream]);
+    let mut socket = fixture.connect().await;
     socket.write_all(GET).await.unwrap();
-    soon(has_request.wait_for(|has| *has)).await.unwrap();
-    soon(world.proxy.shutdown(Duration::from_millis(20))).await;
+    with_timeout(has_request.wait_for(|received| *received)).await.unwrap();
+    with_timeout(fixture.proxy.shutdown(Duration::from_millis(20))).await;
     assert_eq!(read_to_end(&mut socket).await, "");
 }
 
 #[tokio::test]
 async fn tcp_listeners_copy_bytes() {
-    let upstream = scripted(|_, mut socket| async move {
+    let upstream = scripted_endpoint(|_, mut socket| async move {
         socket.write_all(b"220 hello\n").await.unwrap();
         read_until(&mut socket, "quit\n").await;
         socket.write_all(b"bye\n").await.unwrap();
@@ -239,9 +252,11 @@ async fn tcp_listeners_copy_bytes() {
     .await;
     let listeners = BTreeMap::from([("main".to_owned(), ListenerConfig::Tcp(ClusterIndex(0)))]);
     let clusters = vec![cluster("shop/db", &[upstream], UpstreamProtocol::Tcp)];
-    let world =
-        World::with(RoutingConfig::new(1, listeners, clusters).unwrap(), Default::default());
-    let mut socket = world.connect().await;
+    let fixture = TestProxy::with_config(
+        RoutingConfig::new(1, listeners, clusters).unwrap(),
+        Default::default(),
+    );
+    let mut socket = fixture.connect().await;
     read_until(&mut socket, "hello\n").await;
     socket.write_all(b"quit\n").await.unwrap();
     assert_eq!(read_to_end(&mut socket).await, "bye\n");

@@ -4,14 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use synod_proxy::Options;
+use synod_proxy::ProxyOptions;
 use synod_routing::UpstreamProtocol;
 use synod_testkit::reserved_address;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
-use crate::world::{World, config, read_to_end, read_until, says, scripted, soon};
+use crate::support::{
+    TestProxy, config, read_to_end, read_until, scripted_endpoint, text_endpoint, with_timeout,
+};
 
 const OK: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 
@@ -28,7 +30,7 @@ fn get() -> &'static str {
 async fn connections_are_reused() {
     let connections = Arc::new(AtomicUsize::new(0));
     let counter = connections.clone();
-    let upstream = scripted(move |number, mut socket| {
+    let upstream = scripted_endpoint(move |number, mut socket| {
         counter.store(number + 1, Ordering::Relaxed);
         async move {
             loop {
@@ -38,9 +40,9 @@ async fn connections_are_reused() {
         }
     })
     .await;
-    let world = World::new(&[upstream]);
+    let fixture = TestProxy::new(&[upstream]);
     for _ in 0..3 {
-        let mut socket = world.connect().await;
+        let mut socket = fixture.connect().await;
         for _ in 0..3 {
             socket.write_all(get().as_bytes()).await.unwrap();
             read_until(&mut socket, "ok").await;
@@ -50,8 +52,10 @@ async fn connections_are_reused() {
 }
 
 /// An endpoint that answers once per connection, reads the next request and closes without a word.
-async fn closes_on_the_second(requests: watch::Sender<usize>) -> std::net::SocketAddr {
-    scripted(move |_, mut socket| {
+async fn endpoint_closing_on_second_request(
+    requests: watch::Sender<usize>,
+) -> std::net::SocketAddr {
+    scripted_endpoint(move |_, mut socket| {
         let requests = requests.clone();
         async move {
             read_until(&mut socket, "\r\n\r\n").await;
@@ -65,36 +69,36 @@ async fn closes_on_the_second(requests: watch::Sender<usize>) -> std::net::Socke
 }
 
 #[tokio::test]
-async fn a_repeatable_request_survives_a_close_without_answer() {
-    let (requests, seen) = watch::channel(0);
-    let world = World::new(&[closes_on_the_second(requests).await]);
-    let mut socket = world.connect().await;
+async fn retries_safe_request_after_close() {
+    let (requests, request_count) = watch::channel(0);
+    let fixture = TestProxy::new(&[endpoint_closing_on_second_request(requests).await]);
+    let mut socket = fixture.connect().await;
     socket.write_all(get().as_bytes()).await.unwrap();
     read_until(&mut socket, "ok").await;
     socket.write_all(get().as_bytes()).await.unwrap();
-    let answer = read_until(&mut socket, "ok").await;
-    assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
-    assert_eq!(*seen.borrow(), 3, "the second request was sent twice");
-    assert_eq!(world.proxy.counts()["main"].retries, 1);
+    let response = read_until(&mut socket, "ok").await;
+    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+    assert_eq!(*request_count.borrow(), 3, "the second request was sent twice");
+    assert_eq!(fixture.proxy.listener_stats()["main"].retries, 1);
 }
 
 #[tokio::test]
-async fn a_request_that_may_have_been_seen_is_not_repeated() {
-    let (requests, seen) = watch::channel(0);
-    let world = World::new(&[closes_on_the_second(requests).await]);
-    let mut socket = world.connect().await;
+async fn does_not_retry_unsafe_request() {
+    let (requests, request_count) = watch::channel(0);
+    let fixture = TestProxy::new(&[endpoint_closing_on_second_request(requests).await]);
+    let mut socket = fixture.connect().await;
     socket.write_all(get().as_bytes()).await.unwrap();
     read_until(&mut socket, "ok").await;
     let post = "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\nab";
-    let answer = exchange(&mut socket, post).await;
-    assert!(answer.starts_with("HTTP/1.1 502"), "{answer}");
-    assert_eq!(*seen.borrow(), 2);
+    let response = exchange(&mut socket, post).await;
+    assert!(response.starts_with("HTTP/1.1 502"), "{response}");
+    assert_eq!(*request_count.borrow(), 2);
 }
 
 #[tokio::test]
-async fn a_request_that_may_not_be_repeated_avoids_a_closed_connection() {
+async fn unsafe_request_avoids_closed_connection() {
     let (closed, mut is_closed) = watch::channel(false);
-    let upstream = scripted(move |number, mut socket| {
+    let upstream = scripted_endpoint(move |number, mut socket| {
         let closed = closed.clone();
         async move {
             read_until(&mut socket, "\r\n\r\n").await;
@@ -108,50 +112,55 @@ async fn a_request_that_may_not_be_repeated_avoids_a_closed_connection() {
         }
     })
     .await;
-    let world = World::new(&[upstream]);
-    let mut socket = world.connect().await;
+    let fixture = TestProxy::new(&[upstream]);
+    let mut socket = fixture.connect().await;
     socket.write_all(get().as_bytes()).await.unwrap();
     read_until(&mut socket, "ok").await;
-    soon(is_closed.wait_for(|closed| *closed)).await.unwrap();
+    with_timeout(is_closed.wait_for(|closed| *closed)).await.unwrap();
     let post = "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\nab";
     socket.write_all(post.as_bytes()).await.unwrap();
-    let answer = read_until(&mut socket, "ok").await;
-    assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+    let response = read_until(&mut socket, "ok").await;
+    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
 }
 
 #[tokio::test]
-async fn an_endpoint_that_is_gone_is_passed_over() {
-    let gone = reserved_address();
-    let world = World::new(&[gone, says("here").await]);
+async fn skips_unreachable_endpoint() {
+    let unreachable = reserved_address();
+    let fixture = TestProxy::new(&[unreachable, text_endpoint("here").await]);
     for _ in 0..4 {
-        assert_eq!(world.get("a", "/").await, (200, "here".to_owned()));
+        assert_eq!(fixture.get("a", "/").await, (200, "here".to_owned()));
     }
-    let options = Options { listen_max: Duration::ZERO, ..Options::default() };
-    let alone = World::with(config(&[gone], UpstreamProtocol::Http1, None), options);
-    let answer = alone.raw(b"GET / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").await;
-    assert!(answer.starts_with("HTTP/1.1 503"), "{answer}");
-    assert!(answer.contains("x-synod-cause: connect_failed"), "{answer}");
-    assert!(answer.contains("stock-0 of shop/stock took no connection"), "{answer}");
+    let options = ProxyOptions { listen_timeout: Duration::ZERO, ..ProxyOptions::default() };
+    let single_endpoint =
+        TestProxy::with_config(config(&[unreachable], UpstreamProtocol::Http1, None), options);
+    let response = single_endpoint
+        .send_raw(b"GET / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
+        .await;
+    assert!(response.starts_with("HTTP/1.1 503"), "{response}");
+    assert!(response.contains("x-synod-cause: connect_failed"), "{response}");
+    assert!(response.contains("stock-0 of shop/stock took no connection"), "{response}");
 }
 
 #[tokio::test]
-async fn requests_over_the_cap_of_an_endpoint_are_refused_in_time() {
-    let upstream = scripted(|_, mut socket| async move { drop(read_to_end(&mut socket).await) });
-    let options = Options {
+async fn rejects_requests_over_concurrency_limit() {
+    let upstream =
+        scripted_endpoint(|_, mut socket| async move { drop(read_to_end(&mut socket).await) });
+    let options = ProxyOptions {
         upstream_requests_max: 1,
         connect_timeout: Duration::from_millis(50),
-        ..Options::default()
+        ..ProxyOptions::default()
     };
-    let world = World::with(config(&[upstream.await], UpstreamProtocol::Http1, None), options);
-    let mut first = world.connect().await;
+    let fixture =
+        TestProxy::with_config(config(&[upstream.await], UpstreamProtocol::Http1, None), options);
+    let mut first = fixture.connect().await;
     first.write_all(get().as_bytes()).await.unwrap();
-    soon(async {
-        while world.proxy.counts()["main"].requests_in_flight == 0 {
+    with_timeout(async {
+        while fixture.proxy.listener_stats()["main"].requests_in_flight == 0 {
             tokio::task::yield_now().await;
         }
     })
     .await;
-    let (status, body) = world.get("a", "/").await;
+    let (status, body) = fixture.get("a", "/").await;
     assert_eq!(status, 503);
     assert!(body.contains("overloaded"), "{body}");
 }

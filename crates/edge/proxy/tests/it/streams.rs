@@ -5,41 +5,44 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use synod_proxy::Options;
+use synod_proxy::ProxyOptions;
 use synod_routing::{RouteTimeout, RoutingConfig, UpstreamProtocol};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use crate::world::{StillClock, World, cluster, limited, read_to_end, read_until, scripted};
+use crate::support::{
+    FrozenClock, TestProxy, cluster, config_with_timeout, read_to_end, read_until,
+    scripted_endpoint,
+};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Not too long by itself.
-const A_WHILE: Duration = Duration::from_secs(20);
+const BELOW_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// An endpoint that says what it is told to, and tells what it hears.
-struct Endpoint {
+struct ManualEndpoint {
     address: SocketAddr,
-    says: UnboundedSender<&'static str>,
-    hears: UnboundedReceiver<String>,
+    outgoing: UnboundedSender<&'static str>,
+    incoming: UnboundedReceiver<String>,
 }
 
-impl Endpoint {
+impl ManualEndpoint {
     async fn new() -> Self {
-        let (says, said) = unbounded_channel::<&'static str>();
-        let (heard, hears) = unbounded_channel();
-        let ends = Mutex::new(Some((said, heard)));
-        let address = scripted(move |_, mut socket| {
-            let (mut said, heard) = ends.lock().take().expect("one connection");
+        let (outgoing, outgoing_rx) = unbounded_channel::<&'static str>();
+        let (incoming_tx, incoming) = unbounded_channel();
+        let channels = Mutex::new(Some((outgoing_rx, incoming_tx)));
+        let address = scripted_endpoint(move |_, mut socket| {
+            let (mut outgoing_rx, incoming_tx) = channels.lock().take().expect("one connection");
             async move {
                 let mut bytes = [0; 1024];
                 loop {
                     tokio::select! {
-                        Some(part) = said.recv() => socket.write_all(part.as_bytes()).await.unwrap(),
+                        Some(part) = outgoing_rx.recv() => socket.write_all(part.as_bytes()).await.unwrap(),
                         count = socket.read(&mut bytes) => match count {
                             Ok(count @ 1..) => {
                                 let text = String::from_utf8_lossy(&bytes[..count]).into_owned();
-                                drop(heard.send(text));
+                                drop(incoming_tx.send(text));
                             }
                             _ => return,
                         },
@@ -48,191 +51,198 @@ impl Endpoint {
             }
         })
         .await;
-        Self { address, says, hears }
+        Self { address, outgoing, incoming }
     }
 
-    fn say(&self, part: &'static str) {
-        self.says.send(part).unwrap();
+    fn send(&self, part: &'static str) {
+        self.outgoing.send(part).unwrap();
     }
 
-    async fn hear(&mut self, end: &str) {
-        let mut all = String::new();
-        while !all.ends_with(end) {
-            all += &self.hears.recv().await.expect("more is heard");
+    async fn receive_until(&mut self, suffix: &str) {
+        let mut received = String::new();
+        while !received.ends_with(suffix) {
+            received += &self.incoming.recv().await.expect("more is heard");
         }
     }
 
     /// A client behind a route with a timeout, whose request has arrived.
-    async fn asked(&mut self, request: &str) -> (World, TcpStream) {
-        self.asked_within(RouteTimeout::Idle(TIMEOUT), request).await
+    async fn start_request(&mut self, request: &str) -> (TestProxy, TcpStream) {
+        self.start_request_with_timeout(RouteTimeout::Idle(TIMEOUT), request).await
     }
 
-    async fn asked_within(&mut self, timeout: RouteTimeout, request: &str) -> (World, TcpStream) {
-        let config = limited(&[self.address], UpstreamProtocol::Http1, Some(timeout));
-        let world = World::with(config, Options::default());
-        let mut client = world.connect().await;
+    async fn start_request_with_timeout(
+        &mut self,
+        timeout: RouteTimeout,
+        request: &str,
+    ) -> (TestProxy, TcpStream) {
+        let config = config_with_timeout(&[self.address], UpstreamProtocol::Http1, Some(timeout));
+        let fixture = TestProxy::with_config(config, ProxyOptions::default());
+        let mut client = fixture.connect().await;
         client.write_all(request.as_bytes()).await.unwrap();
-        self.hear(request.rsplit("\r\n").next().filter(|body| !body.is_empty()).unwrap_or("\r\n"))
-            .await;
-        (world, client)
+        self.receive_until(
+            request.rsplit("\r\n").next().filter(|body| !body.is_empty()).unwrap_or("\r\n"),
+        )
+        .await;
+        (fixture, client)
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_lives_while_it_moves() {
-    let clock = StillClock::new();
-    let mut endpoint = Endpoint::new().await;
-    let (_world, mut client) = endpoint.asked("GET / HTTP/1.1\r\nHost: a\r\n\r\n").await;
-    clock.pass(A_WHILE).await;
-    endpoint.say("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n");
+async fn response_progress_resets_idle_timeout() {
+    let clock = FrozenClock::new();
+    let mut endpoint = ManualEndpoint::new().await;
+    let (_fixture, mut client) = endpoint.start_request("GET / HTTP/1.1\r\nHost: a\r\n\r\n").await;
+    clock.advance(BELOW_TIMEOUT).await;
+    endpoint.send("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n");
     read_until(&mut client, "\r\n\r\n").await;
     for _ in 0..4 {
-        clock.pass(A_WHILE).await;
-        endpoint.say("4\r\npart\r\n");
+        clock.advance(BELOW_TIMEOUT).await;
+        endpoint.send("4\r\npart\r\n");
         read_until(&mut client, "part\r\n").await;
     }
-    clock.pass(TIMEOUT).await;
+    clock.advance(TIMEOUT).await;
     assert_eq!(read_to_end(&mut client).await, "", "it was silent for too long");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_may_take_as_long_as_it_moves_and_its_answer_has_the_time_after() {
-    let clock = StillClock::new();
-    let mut endpoint = Endpoint::new().await;
+async fn upload_progress_resets_idle_timeout() {
+    let clock = FrozenClock::new();
+    let mut endpoint = ManualEndpoint::new().await;
     let post = "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\n\r\n.";
-    let (_world, mut client) = endpoint.asked(post).await;
+    let (_fixture, mut client) = endpoint.start_request(post).await;
     for _ in 0..4 {
-        clock.pass(A_WHILE).await;
+        clock.advance(BELOW_TIMEOUT).await;
         client.write_all(b".").await.unwrap();
-        endpoint.hear(".").await;
+        endpoint.receive_until(".").await;
     }
-    clock.pass(A_WHILE).await;
-    endpoint.say("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok");
+    clock.advance(BELOW_TIMEOUT).await;
+    endpoint.send("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok");
     read_until(&mut client, "ok").await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_that_stops_half_way_is_given_up() {
-    let clock = StillClock::new();
-    let mut endpoint = Endpoint::new().await;
+async fn stalled_upload_times_out() {
+    let clock = FrozenClock::new();
+    let mut endpoint = ManualEndpoint::new().await;
     let post = "POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 5\r\n\r\n.";
-    let (_world, mut client) = endpoint.asked(post).await;
-    clock.pass(TIMEOUT).await;
-    let answer = read_until(&mut client, "}\n").await;
-    assert!(answer.starts_with("HTTP/1.1 504"), "{answer}");
-    assert!(answer.contains("shop/stock did not answer within 30s"), "{answer}");
+    let (_fixture, mut client) = endpoint.start_request(post).await;
+    clock.advance(TIMEOUT).await;
+    let response = read_until(&mut client, "}\n").await;
+    assert!(response.starts_with("HTTP/1.1 504"), "{response}");
+    assert!(response.contains("shop/stock did not answer within 30s"), "{response}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_timeout_for_the_whole_ends_what_still_moves() {
-    let clock = StillClock::new();
-    let mut endpoint = Endpoint::new().await;
+async fn total_timeout_ignores_progress() {
+    let clock = FrozenClock::new();
+    let mut endpoint = ManualEndpoint::new().await;
     let post = "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\n.";
-    let (_world, mut client) = endpoint.asked_within(RouteTimeout::Total(TIMEOUT), post).await;
-    clock.pass(A_WHILE).await;
+    let (_fixture, mut client) =
+        endpoint.start_request_with_timeout(RouteTimeout::Total(TIMEOUT), post).await;
+    clock.advance(BELOW_TIMEOUT).await;
     client.write_all(b".").await.unwrap();
-    endpoint.hear(".").await;
-    endpoint.say("HTTP/1.1 200 OK\r\nContent-Length: 8\r\n\r\npart");
+    endpoint.receive_until(".").await;
+    endpoint.send("HTTP/1.1 200 OK\r\nContent-Length: 8\r\n\r\npart");
     read_until(&mut client, "part").await;
-    clock.pass(A_WHILE).await;
-    endpoint.say("rest");
+    clock.advance(BELOW_TIMEOUT).await;
+    endpoint.send("rest");
     assert_eq!(read_to_end(&mut client).await, "");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_timeout_for_uploads_leaves_the_answer_any_time() {
+async fn upload_timeout_does_not_limit_response() {
     let chunked = "Transfer-Encoding: chunked\r\n\r\n1\r\n.\r\n0\r\nx: y\r\n\r\n";
     for rest in ["\r\n", "Content-Length: 1\r\n\r\n.", chunked] {
-        let clock = StillClock::new();
-        let mut endpoint = Endpoint::new().await;
-        let config = limited(
+        let clock = FrozenClock::new();
+        let mut endpoint = ManualEndpoint::new().await;
+        let config = config_with_timeout(
             &[endpoint.address],
             UpstreamProtocol::Http1,
             Some(RouteTimeout::Upload(TIMEOUT)),
         );
-        let world = World::with(config, Options::default());
-        let mut client = world.connect().await;
+        let fixture = TestProxy::with_config(config, ProxyOptions::default());
+        let mut client = fixture.connect().await;
         client.write_all(format!("POST / HTTP/1.1\r\nHost: a\r\n{rest}").as_bytes()).await.unwrap();
-        endpoint.hear(&rest[rest.len().saturating_sub(5)..]).await;
-        clock.pass(TIMEOUT * 10).await;
-        endpoint.say("HTTP/1.1 200 OK\r\nContent-Length: 8\r\n\r\npart");
+        endpoint.receive_until(&rest[rest.len().saturating_sub(5)..]).await;
+        clock.advance(TIMEOUT * 10).await;
+        endpoint.send("HTTP/1.1 200 OK\r\nContent-Length: 8\r\n\r\npart");
         read_until(&mut client, "part").await;
-        clock.pass(TIMEOUT * 10).await;
-        endpoint.say("rest");
+        clock.advance(TIMEOUT * 10).await;
+        endpoint.send("rest");
         read_until(&mut client, "rest").await;
     }
 }
 
 /// Many servers send the head of an event stream, or of an answer by gRPC, with the first message.
 #[tokio::test(start_paused = true)]
-async fn streams_may_be_silent() {
+async fn streams_never_time_out() {
     let headers = ["Accept: text/event-stream", "Content-Type: application/grpc", "X: y"];
     let timeouts = [RouteTimeout::Idle(TIMEOUT), RouteTimeout::Total(TIMEOUT)];
     for (header, timeout) in headers.into_iter().flat_map(|one| timeouts.map(|other| (one, other)))
     {
-        let clock = StillClock::new();
-        let mut endpoint = Endpoint::new().await;
+        let clock = FrozenClock::new();
+        let mut endpoint = ManualEndpoint::new().await;
         let get = format!("GET / HTTP/1.1\r\nHost: a\r\n{header}\r\n\r\n");
-        let (_world, mut client) = endpoint.asked_within(timeout, &get).await;
+        let (_fixture, mut client) = endpoint.start_request_with_timeout(timeout, &get).await;
         if header != "X: y" {
-            clock.pass(TIMEOUT * 10).await;
+            clock.advance(TIMEOUT * 10).await;
         }
-        endpoint.say(
+        endpoint.send(
             "HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nTransfer-Encoding: chunked\r\n\r\n",
         );
         read_until(&mut client, "\r\n\r\n").await;
-        clock.pass(TIMEOUT * 10).await;
-        endpoint.say("5\r\nevent\r\n");
+        clock.advance(TIMEOUT * 10).await;
+        endpoint.send("5\r\nevent\r\n");
         read_until(&mut client, "event").await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn events_end_when_their_instance_is_to_end_and_not_when_it_is_only_withdrawn() {
-    let clock = StillClock::new();
-    let mut endpoint = Endpoint::new().await;
-    let (world, mut client) = endpoint.asked("GET / HTTP/1.1\r\nHost: a\r\n\r\n").await;
-    endpoint.say(
+async fn event_stream_closes_only_when_instance_drains() {
+    let clock = FrozenClock::new();
+    let mut endpoint = ManualEndpoint::new().await;
+    let (fixture, mut client) = endpoint.start_request("GET / HTTP/1.1\r\nHost: a\r\n\r\n").await;
+    endpoint.send(
         "HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nTransfer-Encoding: chunked\r\n\r\n",
     );
     read_until(&mut client, "\r\n\r\n").await;
     let mut cluster = cluster("shop/stock", &[], UpstreamProtocol::Http1);
-    world.proxy.apply(RoutingConfig::new(2, BTreeMap::new(), vec![cluster.clone()]).unwrap());
-    clock.pass(TIMEOUT * 10).await;
-    endpoint.say("5\r\nevent\r\n");
+    fixture.proxy.apply(RoutingConfig::new(2, BTreeMap::new(), vec![cluster.clone()]).unwrap());
+    clock.advance(TIMEOUT * 10).await;
+    endpoint.send("5\r\nevent\r\n");
     read_until(&mut client, "event\r\n").await;
 
     cluster.draining.push(endpoint.address);
-    world.proxy.apply(RoutingConfig::new(3, BTreeMap::new(), vec![cluster]).unwrap());
-    endpoint.say("5\r\nevent\r\n");
+    fixture.proxy.apply(RoutingConfig::new(3, BTreeMap::new(), vec![cluster]).unwrap());
+    endpoint.send("5\r\nevent\r\n");
     read_until(&mut client, "event\r\n").await;
-    let Options { withdrawal_max, last_words, .. } = Options::default();
-    clock.pass(withdrawal_max).await;
-    endpoint.say("4\r\nlast\r\n");
+    let ProxyOptions { drain_timeout, stream_grace_period, .. } = ProxyOptions::default();
+    clock.advance(drain_timeout).await;
+    endpoint.send("4\r\nlast\r\n");
     read_until(&mut client, "last\r\n").await;
-    clock.pass(last_words).await;
+    clock.advance(stream_grace_period).await;
     read_until(&mut client, "0\r\n\r\n").await;
-    assert_eq!(endpoint.hears.recv().await, None, "its connection has ended");
+    assert_eq!(endpoint.incoming.recv().await, None, "its connection has ended");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_websocket_may_be_silent() {
-    let clock = StillClock::new();
-    let mut endpoint = Endpoint::new().await;
+async fn idle_websocket_stays_open() {
+    let clock = FrozenClock::new();
+    let mut endpoint = ManualEndpoint::new().await;
     let upgrade = "GET / HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n";
-    let (_world, mut client) = endpoint.asked(upgrade).await;
-    endpoint.say(
+    let (_fixture, mut client) = endpoint.start_request(upgrade).await;
+    endpoint.send(
         "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n",
     );
     read_until(&mut client, "\r\n\r\n").await;
     for _ in 0..5 {
-        clock.pass(Options::default().idle_timeout).await;
+        clock.advance(ProxyOptions::default().idle_timeout).await;
     }
     client.write_all(b"hello").await.unwrap();
-    endpoint.hear("hello").await;
+    endpoint.receive_until("hello").await;
     for _ in 0..5 {
-        clock.pass(Options::default().idle_timeout).await;
+        clock.advance(ProxyOptions::default().idle_timeout).await;
     }
-    endpoint.say("bye");
+    endpoint.send("bye");
     read_until(&mut client, "bye").await;
 }

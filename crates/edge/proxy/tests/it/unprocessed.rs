@@ -2,13 +2,15 @@
 
 use std::net::SocketAddr;
 
-use synod_proxy::Options;
+use synod_proxy::ProxyOptions;
 use synod_routing::UpstreamProtocol;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::TcpStream;
 
 use crate::http2::frame;
-use crate::world::{World, config, echo, read_to_end, scripted, soon, split};
+use crate::support::{
+    TestProxy, config, echo_endpoint, parse_response, read_to_end, scripted_endpoint, with_timeout,
+};
 
 const RST_STREAM: u8 = 3;
 const SETTINGS: u8 = 4;
@@ -16,7 +18,7 @@ const GOAWAY: u8 = 7;
 
 /// Reads the first request to its end.
 async fn read_request(socket: &mut TcpStream) {
-    soon(async {
+    with_timeout(async {
         socket.read_exact(&mut [0; 24]).await.unwrap();
         loop {
             let mut head = [0; 9];
@@ -34,9 +36,9 @@ async fn read_request(socket: &mut TcpStream) {
 
 /// An endpoint that answers the first request with a frame and the end of the connection, and the others
 /// with what they are.
-async fn first_answers(kind: u8, stream: u8, payload: &'static [u8]) -> SocketAddr {
-    let echo = echo().await;
-    scripted(move |number, mut socket| async move {
+async fn endpoint_failing_once(kind: u8, stream: u8, payload: &'static [u8]) -> SocketAddr {
+    let echo = echo_endpoint().await;
+    scripted_endpoint(move |number, mut socket| async move {
         if number > 0 {
             let mut echo = TcpStream::connect(echo).await.unwrap();
             drop(copy_bidirectional(&mut socket, &mut echo).await);
@@ -52,21 +54,23 @@ async fn first_answers(kind: u8, stream: u8, payload: &'static [u8]) -> SocketAd
 }
 
 #[tokio::test]
-async fn a_request_is_sent_again_if_the_endpoint_did_nothing_with_it_and_only_then() {
-    for (name, kind, stream, payload, want) in [
+async fn retries_only_unprocessed_requests() {
+    for (name, kind, stream, payload, expected) in [
         ("GOAWAY without it", GOAWAY, 0, &[0, 0, 0, 0, 0, 0, 0, 0][..], 200),
         ("GOAWAY for too many calls", GOAWAY, 0, &[0, 0, 0, 0, 0, 0, 0, 11], 200),
         ("GOAWAY after it", GOAWAY, 0, &[0, 0, 0, 1, 0, 0, 0, 0], 502),
         ("REFUSED_STREAM", RST_STREAM, 1, &[0, 0, 0, 7], 200),
         ("CANCEL", RST_STREAM, 1, &[0, 0, 0, 8], 502),
     ] {
-        let endpoint = first_answers(kind, stream, payload).await;
-        let world =
-            World::with(config(&[endpoint], UpstreamProtocol::Http2, None), Options::default());
+        let endpoint = endpoint_failing_once(kind, stream, payload).await;
+        let fixture = TestProxy::with_config(
+            config(&[endpoint], UpstreamProtocol::Http2, None),
+            ProxyOptions::default(),
+        );
         let post =
             "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 4\r\nConnection: close\r\n\r\nbody";
-        let (status, seen) = split(&world.raw(post.as_bytes()).await);
-        assert_eq!(status, want, "{name}: {seen}");
-        assert_eq!(seen.ends_with("\n\nbody"), want == 200, "{name}: {seen}");
+        let (status, echoed) = parse_response(&fixture.send_raw(post.as_bytes()).await);
+        assert_eq!(status, expected, "{name}: {echoed}");
+        assert_eq!(echoed.ends_with("\n\nbody"), expected == 200, "{name}: {echoed}");
     }
 }

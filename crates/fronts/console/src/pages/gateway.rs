@@ -2,7 +2,7 @@
 
 use askama::Template;
 use http::Uri;
-use synod_proxy::{Rejected, Routes};
+use synod_proxy::{GatewayRoutes, RejectedObject};
 use synod_routing::{
     HostPattern, HttpRoute, RequestHost, RouteTimeout, as_matched, has_path_prefix, normalize,
 };
@@ -19,7 +19,7 @@ struct Gateway {
     frame: Frame,
     port: u16,
     rules: Vec<Rule>,
-    rejected: Vec<Rejected>,
+    rejected: Vec<RejectedObject>,
     test: Option<Test>,
 }
 
@@ -54,7 +54,7 @@ struct Test {
 
 pub(super) async fn show(console: Console, frame: Frame) -> Page {
     frame.needs_app()?;
-    let routes = Routes::read(&console.parts.store, &console.parts.node).await?;
+    let routes = GatewayRoutes::read(&console.parts.store, &console.parts.node).await?;
     let traffic = Traffic::read(&console, &frame.app, frame.window).await?;
     let mut rules = Vec::new();
     for route in routes.public().routes() {
@@ -93,7 +93,7 @@ pub(super) async fn show(console: Console, frame: Frame) -> Page {
     })
 }
 
-fn targets(routes: &Routes, route: &HttpRoute) -> Vec<Target> {
+fn targets(routes: &GatewayRoutes, route: &HttpRoute) -> Vec<Target> {
     let all: u64 = route.targets.iter().map(|target| u64::from(target.weight)).sum();
     let targets = route.targets.iter().map(|target| {
         let cluster = routes.config.cluster(target.cluster);
@@ -110,7 +110,7 @@ fn targets(routes: &Routes, route: &HttpRoute) -> Vec<Target> {
 }
 
 /// Goes the gateway's way with a URL, and sends nothing. A path alone is one of the app's own host.
-fn test(routes: &Routes, url: &str, app: &str) -> Result<Test, String> {
+fn test(routes: &GatewayRoutes, url: &str, app: &str) -> Result<Test, String> {
     let url = url.split('#').next().unwrap_or_default();
     let url = match url {
         _ if url.starts_with('/') => format!("http://{app}.localhost{url}"),
@@ -169,7 +169,7 @@ fn test(routes: &Routes, url: &str, app: &str) -> Result<Test, String> {
     })
 }
 
-fn called(routes: &Routes, route: &HttpRoute) -> String {
+fn called(routes: &GatewayRoutes, route: &HttpRoute) -> String {
     let first = targets(routes, route).into_iter().next();
     let (app, service) = first.map(|target| (target.app, target.service)).unwrap_or_default();
     match route.name.is_empty() {

@@ -20,7 +20,7 @@ use synod_jobs::Jobs;
 use synod_logs::LogReader;
 use synod_manifest::ManifestOptions;
 use synod_member::Member;
-use synod_proxy::{Served, ServedSoFar};
+use synod_proxy::{RouteStats, TrafficTotals};
 use synod_registry::{AddressStore, Registry};
 use synod_rest::Token;
 use synod_sagas::Sagas;
@@ -103,8 +103,14 @@ impl Home {
                 let answers = [(200, 2), (499, 1), (503, 1)].into();
                 let latencies = vec![1, 0, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
                 let (service, route) = ("shop/web".into(), "site".into());
-                let served = Served { service, route, answers, latencies, sum_us: 12_500_000 };
-                ServedSoFar { services: vec![served], until: UNIX_EPOCH }
+                let served = RouteStats {
+                    service,
+                    route,
+                    responses: answers,
+                    latencies,
+                    sum_us: 12_500_000,
+                };
+                TrafficTotals { services: vec![served], updated_at: UNIX_EPOCH }
             }),
             usages: UsageReader::new(&dir.path().join("data")),
             connections: ConnectionMetrics::default(),

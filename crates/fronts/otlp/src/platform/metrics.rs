@@ -9,14 +9,14 @@ use synod_otlp_proto::metrics::v1::{
     AggregationTemporality, Gauge, Histogram, HistogramDataPoint, Metric, NumberDataPoint,
     ResourceMetrics, ScopeMetrics, Sum,
 };
-use synod_proxy::{LATENCY_BOUNDS_US, Served};
+use synod_proxy::{LATENCY_BOUNDS_US, RouteStats};
 use synod_telemetry::{Batch, Source, Telemetry};
 
 use super::attributes::{app_and_service, number, text};
 
 /// Records request counts and latencies that have accumulated since `start`. The routes of a service
 /// must be adjacent.
-pub fn record_traffic(telemetry: &Telemetry, routes: &[Served], start: SystemTime) {
+pub fn record_traffic(telemetry: &Telemetry, routes: &[RouteStats], start: SystemTime) {
     for service in routes.chunk_by(|one, next| one.service == next.service) {
         let (app, name) = app_and_service(&service[0].service);
         keep(telemetry, [app, name, ""], requests(service, unix_ns(start), now_ns()));
@@ -37,9 +37,9 @@ fn keep(telemetry: &Telemetry, [app, service, instance]: [&str; 3], metrics: Vec
 }
 
 /// What a service was asked by each of its routes.
-fn requests(routes: &[Served], began_ns: u64, now_ns: u64) -> Vec<Metric> {
+fn requests(routes: &[RouteStats], began_ns: u64, now_ns: u64) -> Vec<Metric> {
     let answers = routes.iter().flat_map(|one| {
-        one.answers.iter().map(|(status, count)| NumberDataPoint {
+        one.responses.iter().map(|(status, count)| NumberDataPoint {
             attributes: vec![text("route", &one.route), number("status", (*status).into())],
             start_time_unix_nano: began_ns,
             ..point(now_ns, *count)
@@ -122,10 +122,10 @@ mod tests {
         let telemetry = telemetry.expect("an empty directory");
         let mut latencies = vec![0; LATENCY_BOUNDS_US.len() + 1];
         latencies[0] = 3;
-        let served = Served {
+        let served = RouteStats {
             service: "shop/web".into(),
             route: "site".into(),
-            answers: [(200, 2), (503, 1)].into(),
+            responses: [(200, 2), (503, 1)].into(),
             latencies,
             sum_us: 900,
         };

@@ -5,7 +5,7 @@ use synod_otlp_proto::resource::v1::Resource;
 use synod_otlp_proto::trace::v1::span::SpanKind;
 use synod_otlp_proto::trace::v1::status::StatusCode;
 use synod_otlp_proto::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
-use synod_proxy::{RequestSpan, UNANSWERED};
+use synod_proxy::{NO_RESPONSE, RequestSpan};
 use synod_telemetry::{Batch, Telemetry};
 
 use super::attributes::{app_and_service, number, text};
@@ -52,7 +52,7 @@ fn of_request(span: RequestSpan) -> Span {
     // By the names that OpenTelemetry has for them.
     let mut attributes =
         vec![text("http.request.method", &span.method), text("url.path", &span.path)];
-    if span.status != UNANSWERED {
+    if span.status != NO_RESPONSE {
         attributes.push(number("http.response.status_code", span.status.into()));
     }
     if !span.route.is_empty() {
@@ -71,7 +71,7 @@ fn of_request(span: RequestSpan) -> Span {
         attributes.push(text("synod.reason", &message));
     }
     let failed = || Status { code: StatusCode::Error.into(), message };
-    let begun = span.begun_us * 1000;
+    let begun = span.started_us * 1000;
     Span {
         trace_id: span.trace.into(),
         span_id: span.span.into(),
@@ -120,7 +120,7 @@ mod tests {
             method: "GET".into(),
             path: "/v1/orders/7/items".into(),
             status: 503,
-            begun_us: 5,
+            started_us: 5,
             took_us: 2000,
             held_us: 1500,
             cause: Some(("connect_failed".into(), "it took no connection".into())),
@@ -146,7 +146,7 @@ mod tests {
 
     #[test]
     fn a_request_without_an_answer_has_failed_and_has_no_status() {
-        let span = of_request(RequestSpan { status: UNANSWERED, ..failed() });
+        let span = of_request(RequestSpan { status: NO_RESPONSE, ..failed() });
         assert!(span.status.is_some());
         assert!(span.attributes.iter().all(|one| one.key != "http.response.status_code"));
         assert_eq!(of_request(RequestSpan { status: 499, ..failed() }).status, None);
@@ -169,7 +169,7 @@ mod tests {
         let telemetry = telemetry.expect("an empty directory");
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         let begun_us = now.expect("after 1970").as_micros().try_into().expect("not that late");
-        record_requests(&telemetry, None, vec![RequestSpan { begun_us, ..failed() }]);
+        record_requests(&telemetry, None, vec![RequestSpan { started_us: begun_us, ..failed() }]);
         let query = TraceQuery { service: Some("order".into()), ..TraceQuery::default() };
         let found = telemetry.traces(&query).expect("an answer").traces;
         assert_eq!(found.len(), 1, "{found:?}");

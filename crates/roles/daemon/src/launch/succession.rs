@@ -14,7 +14,7 @@ use std::{env, io};
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use synod_datadir::DataDir;
-use synod_proxy::Absence;
+use synod_proxy::DaemonLiveness;
 use synod_sys::file::{Durability, replace};
 use synod_sys::lock::LockFile;
 
@@ -68,11 +68,11 @@ pub(crate) fn is_arranged(data_dir: &DataDir) -> bool {
 }
 
 /// Why no daemon is heard.
-pub(crate) fn absence(data_dir: &DataDir) -> Absence {
+pub(crate) fn absence(data_dir: &DataDir) -> DaemonLiveness {
     match LockFile::holder(&data_dir.lock()) {
-        Ok(Some(_)) => Absence::Held,
-        _ if is_arranged(data_dir) => Absence::Died,
-        _ => Absence::Ended,
+        Ok(Some(_)) => DaemonLiveness::Running,
+        _ if is_arranged(data_dir) => DaemonLiveness::Died,
+        _ => DaemonLiveness::Stopped,
     }
 }
 

@@ -10,7 +10,7 @@ use synod_diagnose::disks;
 use synod_diagnosis::DiskFacts;
 use synod_events::AppKeyspaces;
 use synod_jobs::Jobs;
-use synod_proxy::View;
+use synod_proxy::DataPlaneView;
 use synod_sagas::{SagaFilter, Sagas};
 use synod_telemetry::{Event, Telemetry};
 
@@ -29,7 +29,7 @@ pub(super) struct Watched {
     pub(super) jobs: Jobs,
     pub(super) keyspaces: AppKeyspaces,
     pub(super) sagas: Sagas,
-    pub(super) view: Arc<View>,
+    pub(super) view: Arc<DataPlaneView>,
 }
 
 /// What is wrong, by the app and the thing.

@@ -10,16 +10,16 @@ use synod_sys::process::{self, Process};
 use synod_sys::signal::Signal;
 use tokio::time::sleep;
 
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often to look whether one that was killed is gone.
-const GONE_LOOK: Duration = Duration::from_millis(1);
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Looks at a process that owes an answer.
-pub(super) struct Pulse {
+pub(super) struct HangDetector {
     process: Option<Process>,
 }
 
-impl Pulse {
+impl HangDetector {
     /// Without an id the process never stands still.
     pub(super) fn new(pid: Option<u32>) -> Self {
         Self { process: pid.and_then(Process::find) }
@@ -27,26 +27,27 @@ impl Pulse {
 
     /// Completes when the process was found so many times in a row to have done nothing since the look before. The
     /// looks count and not the time, in which this process may have been stopped as well.
-    pub(super) async fn stands_still(&self, looks: u32) {
-        let (mut before, mut still) = (None, 0);
-        while still < looks {
-            sleep(LOOK).await;
-            let turns =
+    pub(super) async fn wait_for_hang(&self, polls: u32) {
+        let (mut previous, mut idle_polls) = (None, 0);
+        while idle_polls < polls {
+            sleep(POLL_INTERVAL).await;
+            let switches =
                 self.process.and_then(|process| process::context_switches_if_idle(process.pid));
-            still = if turns.is_some() && turns == before { still + 1 } else { 0 };
-            before = turns;
+            idle_polls =
+                if switches.is_some() && switches == previous { idle_polls + 1 } else { 0 };
+            previous = switches;
         }
     }
 
     /// Kills it, and waits until it has let go of what it had.
-    pub(super) async fn end(&self) {
+    pub(super) async fn kill(&self) {
         let Some(process) = self.process else { return };
         if let Err(error) = process.signal(Signal::KILL) {
             tracing::warn!(%error, "the data plane can't be ended");
             return;
         }
         while process.is_running() {
-            sleep(GONE_LOOK).await;
+            sleep(EXIT_POLL_INTERVAL).await;
         }
     }
 }

@@ -7,20 +7,20 @@ use tokio::sync::Notify;
 /// Counts requests, and can be closed to more. One number holds both, so that no request slips in
 /// beside the closing.
 #[derive(Default)]
-pub(crate) struct Visits {
+pub(crate) struct InFlightCounter {
     /// Twice the requests, and one once closed.
     state: AtomicUsize,
-    left: Notify,
+    finished: Notify,
 }
 
 const CLOSED: usize = 1;
-const VISIT: usize = 2;
+const ONE_REQUEST: usize = 2;
 
-impl Visits {
-    /// Counts one more request unless closed. [`Visits::leave`] must follow when this is true.
+impl InFlightCounter {
+    /// Counts one more request unless closed. [`InFlightCounter::leave`] must follow when this is true.
     #[must_use]
-    pub(crate) fn enter(&self) -> bool {
-        let is_open = self.state.fetch_add(VISIT, Ordering::AcqRel) & CLOSED == 0;
+    pub(crate) fn try_enter(&self) -> bool {
+        let is_open = self.state.fetch_add(ONE_REQUEST, Ordering::AcqRel) & CLOSED == 0;
         if !is_open {
             self.leave();
         }
@@ -28,8 +28,8 @@ impl Visits {
     }
 
     pub(crate) fn leave(&self) {
-        if self.state.fetch_sub(VISIT, Ordering::AcqRel) & CLOSED != 0 {
-            self.left.notify_waiters();
+        if self.state.fetch_sub(ONE_REQUEST, Ordering::AcqRel) & CLOSED != 0 {
+            self.finished.notify_waiters();
         }
     }
 
@@ -42,18 +42,18 @@ impl Visits {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.state.load(Ordering::Acquire) < VISIT
+        self.state.load(Ordering::Acquire) < ONE_REQUEST
     }
 
-    /// Completes once there is no request. Only after [`Visits::close`], or it may miss the moment.
-    pub(crate) async fn emptied(&self) {
+    /// Completes once there is no request. Only after [`InFlightCounter::close`], or it may miss the moment.
+    pub(crate) async fn wait_until_empty(&self) {
         loop {
             // Made before the look, so that it hears of whoever leaves after.
-            let left = self.left.notified();
+            let notified = self.finished.notified();
             if self.is_empty() {
                 return;
             }
-            left.await;
+            notified.await;
         }
     }
 }

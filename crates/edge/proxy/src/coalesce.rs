@@ -11,10 +11,10 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 /// The most bytes that are copied together.
-const JOINED_MAX: usize = 1024;
+const COALESCE_MAX: usize = 1024;
 
 /// Writes `bufs`, joined where they are small.
-pub(crate) fn poll_write_joined(
+pub(crate) fn poll_write_coalesced(
     socket: &mut TcpStream,
     cx: &mut Context<'_>,
     bufs: &[IoSlice<'_>],
@@ -24,10 +24,10 @@ pub(crate) fn poll_write_joined(
         return socket.poll_write(cx, only);
     }
     let length: usize = bufs.iter().map(|buf| buf.len()).sum();
-    if length > JOINED_MAX {
+    if length > COALESCE_MAX {
         return socket.poll_write_vectored(cx, bufs);
     }
-    let mut joined = [0; JOINED_MAX];
+    let mut joined = [0; COALESCE_MAX];
     let mut end = 0;
     for buf in bufs {
         joined[end..end + buf.len()].copy_from_slice(buf);
@@ -41,33 +41,33 @@ pub(crate) fn poll_write_joined(
 /// A service may answer before it has read the whole request, and close: "too large" is often said
 /// so. What is still written then fails, though the answer lies ready to be read. So what cannot be
 /// written is dropped instead, and reading decides how the request ended.
-pub(crate) struct Joined {
+pub(crate) struct UpstreamSocket {
     socket: TcpStream,
     /// A write failed.
-    is_deaf: bool,
+    write_failed: bool,
 }
 
-impl Joined {
+impl UpstreamSocket {
     pub(crate) fn new(socket: TcpStream) -> Self {
-        Self { socket, is_deaf: false }
+        Self { socket, write_failed: false }
     }
 
-    fn or_dropped(
+    fn ignore_write_error(
         &mut self,
-        wrote: Poll<io::Result<usize>>,
-        wanted: usize,
+        result: Poll<io::Result<usize>>,
+        len: usize,
     ) -> Poll<io::Result<usize>> {
-        match wrote {
+        match result {
             Poll::Ready(Err(_)) => {
-                self.is_deaf = true;
-                Poll::Ready(Ok(wanted))
+                self.write_failed = true;
+                Poll::Ready(Ok(len))
             }
-            wrote => wrote,
+            result => result,
         }
     }
 }
 
-impl AsyncRead for Joined {
+impl AsyncRead for UpstreamSocket {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -75,7 +75,7 @@ impl AsyncRead for Joined {
     ) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
         ready!(Pin::new(&mut self.socket).poll_read(cx, buf))?;
-        if self.is_deaf && buf.filled().len() == before {
+        if self.write_failed && buf.filled().len() == before {
             // The system has told the reset to the writer. An answer that ends with the connection
             // must not look complete.
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
@@ -84,17 +84,17 @@ impl AsyncRead for Joined {
     }
 }
 
-impl AsyncWrite for Joined {
+impl AsyncWrite for UpstreamSocket {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if self.is_deaf {
+        if self.write_failed {
             return Poll::Ready(Ok(buf.len()));
         }
-        let wrote = Pin::new(&mut self.socket).poll_write(cx, buf);
-        self.or_dropped(wrote, buf.len())
+        let result = Pin::new(&mut self.socket).poll_write(cx, buf);
+        self.ignore_write_error(result, buf.len())
     }
 
     fn poll_write_vectored(
@@ -102,12 +102,12 @@ impl AsyncWrite for Joined {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let wanted = bufs.iter().map(|buf| buf.len()).sum();
-        if self.is_deaf {
-            return Poll::Ready(Ok(wanted));
+        let len = bufs.iter().map(|buf| buf.len()).sum();
+        if self.write_failed {
+            return Poll::Ready(Ok(len));
         }
-        let wrote = poll_write_joined(&mut self.socket, cx, bufs);
-        self.or_dropped(wrote, wanted)
+        let result = poll_write_coalesced(&mut self.socket, cx, bufs);
+        self.ignore_write_error(result, len)
     }
 
     fn is_write_vectored(&self) -> bool {

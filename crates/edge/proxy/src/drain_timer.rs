@@ -10,23 +10,23 @@ use std::task::{Context, Poll};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::Options;
+use crate::ProxyOptions;
 
 /// Completes when an endpoint was told to end and has had time to end its streams itself.
-pub(crate) struct Departure(Pin<Box<dyn Future<Output = ()> + Send>>);
+pub(crate) struct DrainTimer(Pin<Box<dyn Future<Output = ()> + Send>>);
 
-impl Departure {
+impl DrainTimer {
     /// `leaving` turns true when the endpoint is about to be told.
-    pub(crate) fn new(mut leaving: watch::Receiver<bool>, options: &Options) -> Self {
-        let time = options.withdrawal_max + options.last_words;
+    pub(crate) fn new(mut draining: watch::Receiver<bool>, options: &ProxyOptions) -> Self {
+        let delay = options.drain_timeout + options.stream_grace_period;
         Self(Box::pin(async move {
             // The sender lives as long as the answer's connection.
-            let _ = leaving.wait_for(|is_leaving| *is_leaving).await;
-            sleep(time).await;
+            let _ = draining.wait_for(|is_draining| *is_draining).await;
+            sleep(delay).await;
         }))
     }
 
-    pub(crate) fn poll_over(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    pub(crate) fn poll_expired(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.0.as_mut().poll(cx)
     }
 }

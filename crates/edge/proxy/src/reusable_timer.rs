@@ -13,14 +13,14 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 /// A timer that one request after the other uses. Requests at the same time get their own.
 #[derive(Default)]
-pub(crate) struct Alarm {
-    unused: Mutex<Option<Pin<Box<Sleep>>>>,
+pub(crate) struct ReusableTimer {
+    cached: Mutex<Option<Pin<Box<Sleep>>>>,
 }
 
-impl Alarm {
+impl ReusableTimer {
     /// What `future` gives, or `None` when it is not there before `deadline`, which may be put off
     /// meanwhile.
-    pub(crate) async fn before<F: Future + ?Sized>(
+    pub(crate) async fn timeout_at<F: Future + ?Sized>(
         &self,
         deadline: impl Fn() -> Instant,
         mut future: Pin<&mut F>,
@@ -32,8 +32,8 @@ impl Alarm {
             }
             let deadline = deadline();
             let timer = timer.get_or_insert_with(|| {
-                let unused = self.unused.lock().take();
-                unused.unwrap_or_else(|| Box::pin(sleep_until(deadline)))
+                let cached = self.cached.lock().take();
+                cached.unwrap_or_else(|| Box::pin(sleep_until(deadline)))
             });
             if timer.deadline() > deadline {
                 timer.as_mut().reset(deadline);
@@ -48,7 +48,7 @@ impl Alarm {
         })
         .await;
         if timer.is_some() {
-            *self.unused.lock() = timer;
+            *self.cached.lock() = timer;
         }
         output
     }
@@ -66,33 +66,36 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn each_request_has_its_own_deadline() {
-        let alarm = Alarm::default();
-        let begin = Instant::now();
-        let after = |millis| move || begin + Duration::from_millis(millis);
-        assert_eq!(alarm.before(after(0), pin!(ready(1))).await, Some(1));
+        let timer = ReusableTimer::default();
+        let start = Instant::now();
+        let after = |millis| move || start + Duration::from_millis(millis);
+        assert_eq!(timer.timeout_at(after(0), pin!(ready(1))).await, Some(1));
         // The timer set for 500 ms is kept, and is right for none of those that follow.
-        let answered = alarm.before(after(500), pin!(sleep(Duration::from_millis(10)))).await;
-        assert_eq!(answered, Some(()));
-        assert_eq!(alarm.before(after(200), pin!(pending::<()>())).await, None);
-        assert_eq!(begin.elapsed().as_millis(), 200);
-        let answered = alarm.before(after(900), pin!(sleep(Duration::from_millis(400)))).await;
-        assert_eq!(answered, Some(()));
-        assert_eq!(alarm.before(after(2000), pin!(pending::<()>())).await, None);
-        assert_eq!(begin.elapsed().as_millis(), 2000);
+        let output = timer.timeout_at(after(500), pin!(sleep(Duration::from_millis(10)))).await;
+        assert_eq!(output, Some(()));
+        assert_eq!(timer.timeout_at(after(200), pin!(pending::<()>())).await, None);
+        assert_eq!(start.elapsed().as_millis(), 200);
+        let output = timer.timeout_at(after(900), pin!(sleep(Duration::from_millis(400)))).await;
+        assert_eq!(output, Some(()));
+        assert_eq!(timer.timeout_at(after(2000), pin!(pending::<()>())).await, None);
+        assert_eq!(start.elapsed().as_millis(), 2000);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn requests_at_once_do_not_share_a_timer() {
-        let alarm = Alarm::default();
-        let begin = Instant::now();
+    async fn concurrent_requests_use_separate_timers() {
+        let timer = ReusableTimer::default();
+        let start = Instant::now();
         let (first, second) = (pin!(pending::<()>()), pin!(pending::<()>()));
-        let early = alarm.before(|| begin + Duration::from_millis(100), first);
-        let late = alarm.before(|| begin + Duration::from_millis(300), second);
-        let ended = async |request: Pin<&mut dyn Future<Output = Option<()>>>| {
+        let early = timer.timeout_at(|| start + Duration::from_millis(100), first);
+        let late = timer.timeout_at(|| start + Duration::from_millis(300), second);
+        let millis_until_timeout = async |request: Pin<&mut dyn Future<Output = Option<()>>>| {
             assert_eq!(request.await, None);
-            begin.elapsed().as_millis()
+            start.elapsed().as_millis()
         };
         let (early, late) = (pin!(early), pin!(late));
-        assert_eq!(tokio::join!(ended(early), ended(late)), (100, 300));
+        assert_eq!(
+            tokio::join!(millis_until_timeout(early), millis_until_timeout(late)),
+            (100, 300)
+        );
     }
 }

@@ -19,29 +19,29 @@ const READ_SIZE: usize = 4096;
 const MESSAGE_SIZE_MAX: usize = 16 << 20;
 
 #[derive(Debug)]
-pub(super) struct Sender(Arc<UnixStream>);
+pub(super) struct ControlSender(Arc<UnixStream>);
 
 #[derive(Debug)]
-pub(super) struct Receiver {
+pub(super) struct ControlReceiver {
     stream: Arc<UnixStream>,
     inbox: Vec<u8>,
     descriptors: VecDeque<OwnedFd>,
 }
 
-pub(super) async fn connect(path: &Path) -> io::Result<(Sender, Receiver)> {
+pub(super) async fn connect(path: &Path) -> io::Result<(ControlSender, ControlReceiver)> {
     Ok(split(UnixStream::connect(ShortPath::new(path)?.path()).await?))
 }
 
-pub(super) fn split(stream: UnixStream) -> (Sender, Receiver) {
+pub(super) fn split(stream: UnixStream) -> (ControlSender, ControlReceiver) {
     let stream = Arc::new(stream);
     let receiver =
-        Receiver { stream: stream.clone(), inbox: Vec::new(), descriptors: VecDeque::new() };
-    (Sender(stream), receiver)
+        ControlReceiver { stream: stream.clone(), inbox: Vec::new(), descriptors: VecDeque::new() };
+    (ControlSender(stream), receiver)
 }
 
-impl Sender {
+impl ControlSender {
     /// The process at the other end, where the system tells.
-    pub(super) fn peer(&self) -> Option<u32> {
+    pub(super) fn peer_pid(&self) -> Option<u32> {
         u32::try_from(self.0.peer_cred().ok()?.pid()?).ok()
     }
 
@@ -51,23 +51,23 @@ impl Sender {
     pub(super) async fn send(
         &self,
         message: &impl Serialize,
-        mut passed: Option<BorrowedFd<'_>>,
+        mut fd: Option<BorrowedFd<'_>>,
     ) -> io::Result<()> {
         let mut line = serde_json::to_vec(message)?;
         line.push(b'\n');
         let mut rest = &*line;
         while !rest.is_empty() {
-            let send = || descriptor::send(&*self.0, rest, passed);
+            let send = || descriptor::send(&*self.0, rest, fd);
             let sent = self.0.async_io(Interest::WRITABLE, send).await?;
             rest = &rest[sent..];
             // It went with the first bytes.
-            passed = None;
+            fd = None;
         }
         Ok(())
     }
 }
 
-impl Receiver {
+impl ControlReceiver {
     /// The next message; `None` when the other side is gone.
     ///
     /// Cancel safety: nothing is lost when the future is dropped.
@@ -82,8 +82,8 @@ impl Receiver {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "a message has no end"));
             }
             let mut buffer = [0; READ_SIZE];
-            let (stream, found) = (&self.stream, &mut self.descriptors);
-            let receive = || descriptor::receive(&**stream, &mut buffer, found);
+            let (stream, descriptors) = (&self.stream, &mut self.descriptors);
+            let receive = || descriptor::receive(&**stream, &mut buffer, descriptors);
             let count = match stream.async_io(Interest::READABLE, receive).await {
                 Err(error) if error.kind() == io::ErrorKind::ConnectionReset => 0,
                 received => received?,
@@ -96,7 +96,7 @@ impl Receiver {
     }
 
     /// The descriptor that came with the message that was received last, which says that there is one.
-    pub(super) fn descriptor(&mut self) -> io::Result<OwnedFd> {
+    pub(super) fn take_descriptor(&mut self) -> io::Result<OwnedFd> {
         let missing = || io::Error::new(io::ErrorKind::InvalidData, "a descriptor is missing");
         self.descriptors.pop_front().ok_or_else(missing)
     }
@@ -123,8 +123,8 @@ mod tests {
         for (number, (_, other)) in pipes.iter().enumerate() {
             assert!(receiver.receive::<String>().await.unwrap().unwrap().starts_with("long"));
             assert_eq!(receiver.receive::<usize>().await.unwrap(), Some(number));
-            let mut passed = Pipe::from(receiver.descriptor().unwrap());
-            passed.write_all(&[u8::try_from(number).unwrap()]).unwrap();
+            let mut fd = Pipe::from(receiver.take_descriptor().unwrap());
+            fd.write_all(&[u8::try_from(number).unwrap()]).unwrap();
             let mut byte = [0];
             (&*other).read_exact(&mut byte).unwrap();
             assert_eq!(usize::from(byte[0]), number);

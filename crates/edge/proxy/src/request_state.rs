@@ -9,82 +9,92 @@ use http::request::Parts;
 use hyper::body::Incoming;
 use synod_routing::{ErrorCause, RequestHost, is_grpc, is_local_caller};
 
-use crate::answer::Manner;
 use crate::downstream::Downstream;
-use crate::link::Link;
-use crate::request_body::{Progress, RequestBody};
-use crate::spans::Course;
+use crate::error_response::ErrorResponseOptions;
+use crate::link::ReaderLink;
+use crate::request_body::{RequestBody, UploadProgress};
+use crate::spans::AttemptSummary;
 
 /// A request as its answer needs it.
-pub(crate) struct Asked {
+pub(crate) struct RequestState {
     /// By the count of its connection.
     pub(crate) number: u64,
     /// What of its body was not given to an endpoint.
     pub(crate) body: Option<RequestBody>,
-    pub(crate) progress: Progress,
-    pub(crate) course: Course,
+    pub(crate) progress: UploadProgress,
+    pub(crate) attempts: AttemptSummary,
     /// Why it is held, while it is.
-    pub(crate) held: Option<ErrorCause>,
+    pub(crate) hold_cause: Option<ErrorCause>,
     /// Whether it asks for a stream without a deadline, whose head may come only with its first message.
-    pub(crate) may_be_silent: bool,
+    pub(crate) may_idle: bool,
     /// The `Content-Type` of a call by gRPC.
-    grpc: Option<HeaderValue>,
+    grpc_content_type: Option<HeaderValue>,
     /// Whether the next request on the connection begins behind the body.
     pub(crate) is_http1: bool,
     /// The client's connection, if it speaks HTTP/1.1. HTTP/1.0 has neither interim answers nor chunks.
-    pub(crate) http11: Option<Arc<Link>>,
+    pub(crate) http11: Option<Arc<ReaderLink>>,
     /// Whether the client waits for a word before it sends the body, which may then never come.
-    pub(crate) is_expecting: bool,
+    pub(crate) expects_continue: bool,
     /// The host that was asked, and whether a proxy did it for somebody. Unknown until the request is
     /// found to be sound.
     target: Option<(HeaderValue, bool)>,
 }
 
-impl Asked {
+impl RequestState {
     pub(crate) fn new(parts: &Parts, body: Incoming, downstream: &Downstream) -> Self {
         let (body, progress) = RequestBody::new(body);
         let content_type = parts.headers.get(header::CONTENT_TYPE);
         Self {
             number: downstream.link.as_ref().map_or(0, |link| link.next_request()),
             body: Some(body),
-            course: Course::default(),
-            held: None,
-            may_be_silent: false,
-            grpc: content_type.filter(|media_type| is_grpc(media_type.as_bytes())).cloned(),
+            attempts: AttemptSummary::default(),
+            hold_cause: None,
+            may_idle: false,
+            grpc_content_type: content_type
+                .filter(|media_type| is_grpc(media_type.as_bytes()))
+                .cloned(),
             is_http1: downstream.link.is_some(),
             http11: downstream.link.clone().filter(|_| parts.version == Version::HTTP_11),
-            is_expecting: !progress.is_empty() && parts.headers.contains_key(header::EXPECT),
+            expects_continue: !progress.is_empty() && parts.headers.contains_key(header::EXPECT),
             progress,
             target: None,
         }
     }
 
     /// The request is sound and asks `host`, perhaps on somebody's behalf.
-    pub(crate) fn on_behalf(&mut self, host: &HeaderValue, is_forwarded: bool) {
+    pub(crate) fn set_target(&mut self, host: &HeaderValue, is_forwarded: bool) {
         self.target = Some((host.clone(), is_forwarded));
     }
 
     /// Whether the connection must end with the answer: the body was not read to its end, behind which
     /// the next request would begin.
-    pub(crate) fn closes(&self) -> bool {
-        self.is_http1 && !self.progress.is_ended()
+    pub(crate) fn must_close(&self) -> bool {
+        self.is_http1 && !self.progress.is_complete()
     }
 
     /// How to tell `cause` to `peer`. Reads what little is left of the body before.
-    pub(crate) async fn manner(mut self, cause: &ErrorCause, peer: IpAddr) -> Manner {
-        let is_refused = matches!(cause, ErrorCause::BadRequest(_));
+    pub(crate) async fn prepare_error_response(
+        mut self,
+        cause: &ErrorCause,
+        peer: IpAddr,
+    ) -> ErrorResponseOptions {
+        let is_bad_request = matches!(cause, ErrorCause::BadRequest(_));
         if let Some(body) = self.body.take()
-            && self.closes()
-            && !is_refused
-            && !self.is_expecting
+            && self.must_close()
+            && !is_bad_request
+            && !self.expects_continue
         {
-            body.finish().await;
+            body.drain().await;
         }
-        let closes = self.closes() || self.is_http1 && is_refused;
-        Manner { tells_reasons: self.is_neighbour(peer), closes, grpc: self.grpc }
+        let close_connection = self.must_close() || self.is_http1 && is_bad_request;
+        ErrorResponseOptions {
+            show_details: self.is_local_caller(peer),
+            close_connection,
+            grpc_content_type: self.grpc_content_type,
+        }
     }
 
-    pub(crate) fn is_neighbour(&self, peer: IpAddr) -> bool {
+    pub(crate) fn is_local_caller(&self, peer: IpAddr) -> bool {
         let Some((host, is_forwarded)) = &self.target else { return false };
         let host = host.to_str().ok().and_then(|host| RequestHost::parse(host).ok());
         host.is_some_and(|host| is_local_caller(peer, &host, *is_forwarded))

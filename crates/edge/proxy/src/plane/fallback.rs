@@ -9,26 +9,26 @@ use synod_routing::{
 };
 use synod_task::Tasks;
 
-use crate::{Inherited, Options, Proxy};
+use crate::{InheritedListeners, Proxy, ProxyOptions};
 
 /// Answers every request with 503 and the reason, and closes other connections, until it is dropped.
-pub struct StandIn {
+pub struct FallbackProxy {
     proxy: Proxy,
 }
 
-impl StandIn {
+impl FallbackProxy {
     /// Accepts what waits at these listeners, of which some speak no HTTP.
     pub(super) fn start(
-        listeners: Inherited,
+        listeners: InheritedListeners,
         tcp: &BTreeSet<String>,
         reason: &str,
         tasks: &Tasks,
     ) -> io::Result<Self> {
-        let nobody = ClusterIndex(0);
+        let empty_cluster = ClusterIndex(0);
         let entry = |name: &String| {
             let listener = match tcp.contains(name) {
-                true => ListenerConfig::Tcp(nobody),
-                false => ListenerConfig::Http(RouteTable::new([everything(nobody)])),
+                true => ListenerConfig::Tcp(empty_cluster),
+                false => ListenerConfig::Http(RouteTable::new([catch_all_route(empty_cluster)])),
             };
             (name.clone(), listener)
         };
@@ -43,8 +43,8 @@ impl StandIn {
         };
         let config =
             RoutingConfig::new(0, entries, vec![cluster]).expect("the only cluster is there");
-        let proxy =
-            Proxy::start([], config, Options::default(), tasks).map_err(|error| error.source)?;
+        let proxy = Proxy::start([], config, ProxyOptions::default(), tasks)
+            .map_err(|error| error.source)?;
         for (name, socket) in listeners {
             proxy.accept_on(&name, socket)?;
         }
@@ -58,7 +58,7 @@ impl StandIn {
     }
 }
 
-fn everything(cluster: ClusterIndex) -> HttpRoute {
+fn catch_all_route(cluster: ClusterIndex) -> HttpRoute {
     HttpRoute {
         name: "gateway".to_owned(),
         host: HostPattern::Any,

@@ -10,18 +10,18 @@ use http::request::Parts;
 use http::{Method, Response};
 use synod_routing::{ErrorCause, HostPattern, ListenerConfig, RequestHost, RoutingConfig};
 
-use crate::asked::Asked;
 use crate::downstream::{Downstream, GATEWAY};
-use crate::response_body::Content;
+use crate::request_state::RequestState;
+use crate::response_body::ResponseContent;
 
 #[derive(Template)]
 #[template(path = "index.html")]
-struct Index<'a> {
-    apps: BTreeMap<&'a str, Vec<Link<'a>>>,
+struct IndexPage<'a> {
+    apps: BTreeMap<&'a str, Vec<IndexLink<'a>>>,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Link<'a> {
+struct IndexLink<'a> {
     /// Routes come first.
     is_service: bool,
     name: &'a str,
@@ -32,28 +32,32 @@ struct Link<'a> {
 
 /// The page, where a browser has asked for it and no route answers; else the cause.
 #[cold]
-pub(crate) fn instead_of(
+pub(crate) fn serve_as_fallback(
     cause: ErrorCause,
     parts: &Parts,
     host: &HeaderValue,
-    asked: &Asked,
+    state: &RequestState,
     downstream: &Downstream,
-) -> Result<Response<Content>, ErrorCause> {
+) -> Result<Response<ResponseContent>, ErrorCause> {
     let accepts = parts.headers.get(ACCEPT).and_then(|value| value.to_str().ok());
     let is_for_browser = matches!(cause, ErrorCause::NoRoute { .. })
         && parts.method == Method::GET
         && parts.uri.path() == "/"
         && accepts.is_some_and(|types| types.starts_with("text/html"))
-        && !asked.closes()
+        && !state.must_close()
         && &*downstream.listener == GATEWAY
-        && asked.is_neighbour(downstream.peer);
+        && state.is_local_caller(downstream.peer);
     let host = host.to_str().ok().and_then(|host| RequestHost::parse(host).ok());
-    let is_own =
+    let is_gateway_host =
         |host: &RequestHost<'_>| matches!(host.name(), "localhost" | "127.0.0.1" | "[::1]");
-    let Some(host) = host.filter(|host| is_for_browser && is_own(host)) else { return Err(cause) };
+    let Some(host) = host.filter(|host| is_for_browser && is_gateway_host(host)) else {
+        return Err(cause);
+    };
     let snapshot = downstream.shared.snapshot.load();
-    let Ok(page) = Index::new(&snapshot.config, host.port()).render() else { return Err(cause) };
-    let mut response = Response::new(Content::Own(Some(page.into())));
+    let Ok(page) = IndexPage::new(&snapshot.config, host.port()).render() else {
+        return Err(cause);
+    };
+    let mut response = Response::new(ResponseContent::Local(Some(page.into())));
     for (name, value) in [
         (CACHE_CONTROL, "no-store"),
         (CONTENT_SECURITY_POLICY, "default-src 'none'; style-src 'unsafe-inline'"),
@@ -64,7 +68,7 @@ pub(crate) fn instead_of(
     Ok(response)
 }
 
-impl<'a> Index<'a> {
+impl<'a> IndexPage<'a> {
     fn new(config: &'a RoutingConfig, port: Option<u16>) -> Self {
         let mut apps: BTreeMap<_, Vec<_>> = BTreeMap::new();
         let Some(ListenerConfig::Http(table)) = config.listener(GATEWAY) else {
@@ -77,7 +81,7 @@ impl<'a> Index<'a> {
                 continue;
             };
             let is_service = route.name.is_empty();
-            apps.entry(app).or_default().push(Link {
+            apps.entry(app).or_default().push(IndexLink {
                 is_service,
                 name: if is_service { service } else { &route.name },
                 address: format!("{}{port}{}", route.host, route.path),

@@ -21,34 +21,34 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep};
 
-use crate::Options;
-use crate::joined::poll_write_joined;
-use crate::link::{Link, Upgrade};
-use crate::trailing::poll_drain;
+use crate::ProxyOptions;
+use crate::coalesce::poll_write_coalesced;
+use crate::link::{ReaderLink, UpgradeStatus};
+use crate::trailer_writer::poll_drain;
 
 /// What the library gets to see in place of a refused head.
-const STAND_IN: &[u8] = b"GET / HTTP/1.1\r\nHost: refused\r\n\r\n";
+const PLACEHOLDER_REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: refused\r\n\r\n";
 /// The most bytes held back while an upgrade is pending.
-const HELD_MAX: usize = 64 * 1024;
+const UPGRADE_BUFFER_MAX: usize = 64 * 1024;
 /// How long what a client still sends is read after the last answer, so that the close does not
 /// overtake the answer (RFC 9112 §9.6).
 const LINGER_TIME: Duration = Duration::from_secs(5);
 
-pub(crate) struct Inspected {
+pub(crate) struct InspectedStream {
     socket: TcpStream,
     /// Received and not handed on; the first `released` bytes may be.
     pending: BytesMut,
     released: usize,
-    stage: Stage,
+    stage: ReadStage,
     inspector: Http1Inspector,
-    link: Arc<Link>,
+    link: Arc<ReaderLink>,
     head_timeout: Duration,
     head_deadline: Option<Pin<Box<Sleep>>>,
-    idle: Idle,
+    idle: IdleTimer,
     /// The client sends no more. It may still read, so the library is not told before all requests
     /// are answered.
     is_half_closed: bool,
-    half_closed_max: Duration,
+    half_close_timeout: Duration,
     /// Whether the system has taken everything that was to be written.
     is_flushed: bool,
     linger: Option<Pin<Box<Sleep>>>,
@@ -59,45 +59,55 @@ pub(crate) struct Inspected {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum ReadStage {
     /// By the inspector's word.
     Inspect,
     /// Held until an upgrade is answered.
-    Hold,
+    AwaitingUpgrade,
     /// The body was refused: an error.
-    Broken(BadRequestError),
+    InvalidBody(BadRequestError),
     /// A head or a window was refused: nothing comes after its stand-in.
     Ended,
     /// Everything passes.
-    Through,
+    Passthrough,
 }
 
 /// Notices silence without a clock reading per request: closes at the second tick in a row
 /// without traffic.
-struct Idle {
+struct IdleTimer {
     tick: Pin<Box<Sleep>>,
-    every: Duration,
+    interval: Duration,
     is_active: bool,
 }
 
-impl Inspected {
+impl InspectedStream {
     /// A connection that speaks HTTP/1.1, of which `first` was already read.
-    pub(crate) fn http1(socket: TcpStream, first: BytesMut, link: Arc<Link>, o: &Options) -> Self {
-        let mut this = Self::new(socket, first, link, o, Stage::Inspect);
+    pub(crate) fn http1(
+        socket: TcpStream,
+        initial_bytes: BytesMut,
+        link: Arc<ReaderLink>,
+        options: &ProxyOptions,
+    ) -> Self {
+        let mut this = Self::new(socket, initial_bytes, link, options, ReadStage::Inspect);
         this.inspect_pending();
         this
     }
 
     /// A connection that speaks HTTP/2, of which `first` was already read.
-    pub(crate) fn http2(socket: TcpStream, mut first: BytesMut, options: &Options) -> Self {
+    pub(crate) fn http2(
+        socket: TcpStream,
+        mut initial_bytes: BytesMut,
+        options: &ProxyOptions,
+    ) -> Self {
         let mut check = WindowCheck::default();
-        let refused = check.advance(&mut first);
-        first.truncate(refused.unwrap_or(first.len()));
-        let released = first.len();
-        let this = Self::new(socket, first, Arc::default(), options, Stage::Through);
+        let rejected_at = check.advance(&mut initial_bytes);
+        initial_bytes.truncate(rejected_at.unwrap_or(initial_bytes.len()));
+        let released = initial_bytes.len();
+        let this =
+            Self::new(socket, initial_bytes, Arc::default(), options, ReadStage::Passthrough);
         let mut this = Self { released, window_check: Some(check), ..this };
-        if refused.is_some() {
-            this.refuse_window();
+        if rejected_at.is_some() {
+            this.reject_window();
         }
         this
     }
@@ -105,11 +115,11 @@ impl Inspected {
     fn new(
         socket: TcpStream,
         pending: BytesMut,
-        link: Arc<Link>,
-        options: &Options,
-        stage: Stage,
+        link: Arc<ReaderLink>,
+        options: &ProxyOptions,
+        stage: ReadStage,
     ) -> Self {
-        let every = options.idle_timeout;
+        let interval = options.idle_timeout;
         Self {
             socket,
             pending,
@@ -119,9 +129,9 @@ impl Inspected {
             link,
             head_timeout: options.head_timeout,
             head_deadline: None,
-            idle: Idle { tick: Box::pin(sleep(every)), every, is_active: true },
+            idle: IdleTimer { tick: Box::pin(sleep(interval)), interval, is_active: true },
             is_half_closed: false,
-            half_closed_max: options.half_closed_max,
+            half_close_timeout: options.half_close_timeout,
             is_flushed: true,
             linger: None,
             interim: Vec::new(),
@@ -130,48 +140,48 @@ impl Inspected {
     }
 
     fn inspect_pending(&mut self) {
-        let (released, next) = self.inspector.inspect(&self.pending);
+        let (released, status) = self.inspector.inspect(&self.pending);
         self.released = released;
-        self.go_on(next);
+        self.handle_status(status);
     }
 
-    fn go_on(&mut self, next: InspectorStatus) {
-        match next {
+    fn handle_status(&mut self, status: InspectorStatus) {
+        match status {
             InspectorStatus::NeedMore => {}
             InspectorStatus::AwaitingUpgrade => {
-                self.link.ask_upgrade(self.newest());
-                self.stage = Stage::Hold;
+                self.link.request_upgrade(self.last_request_number());
+                self.stage = ReadStage::AwaitingUpgrade;
             }
-            InspectorStatus::InvalidHead(refusal) => self.refuse_head(refusal),
-            InspectorStatus::InvalidBody(refusal) => {
-                self.link.refuse_body(self.newest(), refusal);
-                self.stage = Stage::Broken(refusal);
+            InspectorStatus::InvalidHead(error) => self.reject_head(error),
+            InspectorStatus::InvalidBody(error) => {
+                self.link.reject_body(self.last_request_number(), error);
+                self.stage = ReadStage::InvalidBody(error);
             }
         }
     }
 
     /// The number of the request whose head was released last.
-    fn newest(&self) -> u64 {
+    fn last_request_number(&self) -> u64 {
         self.inspector.head_count().saturating_sub(1)
     }
 
     /// Puts the stand-in behind what is released already.
-    fn refuse_head(&mut self, refusal: BadRequestError) {
-        self.link.refuse_head(self.inspector.head_count(), refusal);
+    fn reject_head(&mut self, error: BadRequestError) {
+        self.link.reject_head(self.inspector.head_count(), error);
         self.pending.truncate(self.released);
-        self.pending.extend_from_slice(STAND_IN);
+        self.pending.extend_from_slice(PLACEHOLDER_REQUEST);
         self.released = self.pending.len();
-        self.stage = Stage::Ended;
+        self.stage = ReadStage::Ended;
     }
 
     /// Makes the library end the connection with `FLOW_CONTROL_ERROR`.
-    fn refuse_window(&mut self) {
+    fn reject_window(&mut self) {
         self.pending.extend_from_slice(WindowCheck::OVERFLOW.as_flattened());
         self.released = self.pending.len();
-        self.stage = Stage::Ended;
+        self.stage = ReadStage::Ended;
     }
 
-    fn hand_on(&mut self, buf: &mut ReadBuf<'_>) {
+    fn copy_released(&mut self, buf: &mut ReadBuf<'_>) {
         let count = self.released.min(buf.remaining());
         buf.put_slice(&self.pending[..count]);
         self.pending.advance(count);
@@ -179,59 +189,59 @@ impl Inspected {
     }
 
     /// Takes what was read into `buf` from `start` on, and leaves there what may be handed on.
-    fn take(&mut self, buf: &mut ReadBuf<'_>, start: usize) {
-        if self.stage == Stage::Through && self.pending.is_empty() {
+    fn inspect_read(&mut self, buf: &mut ReadBuf<'_>, start: usize) {
+        if self.stage == ReadStage::Passthrough && self.pending.is_empty() {
             if let Some(check) = &mut self.window_check
                 && let Some(end) = check.advance(&mut buf.filled_mut()[start..])
             {
                 buf.set_filled(start + end);
-                self.refuse_window();
+                self.reject_window();
             }
             return;
         }
         let read = &buf.filled()[start..];
-        if self.stage == Stage::Inspect && self.pending.is_empty() {
-            let (released, next) = self.inspector.inspect(read);
+        if self.stage == ReadStage::Inspect && self.pending.is_empty() {
+            let (released, status) = self.inspector.inspect(read);
             self.pending.extend_from_slice(&read[released..]);
             buf.set_filled(start + released);
-            self.go_on(next);
+            self.handle_status(status);
             return;
         }
         self.pending.extend_from_slice(read);
         buf.set_filled(start);
-        if self.stage == Stage::Inspect {
+        if self.stage == ReadStage::Inspect {
             self.inspect_pending();
         }
     }
 
     /// Whether a client that sends no more has sent whole requests, and may wait for their answers.
-    fn may_be_answered(&self) -> bool {
+    fn may_expect_responses(&self) -> bool {
         match self.stage {
-            Stage::Inspect => self.inspector.is_between_requests(),
-            Stage::Hold => true,
-            Stage::Broken(_) | Stage::Ended | Stage::Through => false,
+            ReadStage::Inspect => self.inspector.is_between_requests(),
+            ReadStage::AwaitingUpgrade => true,
+            ReadStage::InvalidBody(_) | ReadStage::Ended | ReadStage::Passthrough => false,
         }
     }
 
     /// Waits for the two deadlines of a reader that has nothing to read.
-    fn poll_deadlines(&mut self, cx: &mut Context<'_>) -> Poll<Overdue> {
-        if self.stage == Stage::Inspect && !self.pending.is_empty() {
+    fn poll_deadlines(&mut self, cx: &mut Context<'_>) -> Poll<ReadTimeout> {
+        if self.stage == ReadStage::Inspect && !self.pending.is_empty() {
             let timeout = self.head_timeout;
             let deadline = self.head_deadline.get_or_insert_with(|| Box::pin(sleep(timeout)));
             ready!(deadline.as_mut().poll(cx));
-            return Poll::Ready(Overdue::Head);
+            return Poll::Ready(ReadTimeout::Head);
         }
         self.head_deadline = None;
         // The tick is watched also while a request is under way: the library does not read again
         // just because an answer is complete.
         while self.idle.tick.as_mut().poll(cx).is_ready() {
-            let is_waiting = self.stage == Stage::Inspect
+            let is_waiting = self.stage == ReadStage::Inspect
                 && self.inspector.is_between_requests()
                 && self.link.is_idle(self.inspector.head_count());
             if is_waiting && !std::mem::take(&mut self.idle.is_active) {
-                return Poll::Ready(Overdue::Idle);
+                return Poll::Ready(ReadTimeout::Idle);
             }
-            let next = Instant::now() + self.idle.every;
+            let next = Instant::now() + self.idle.interval;
             self.idle.tick.as_mut().reset(next);
         }
         Poll::Pending
@@ -239,16 +249,17 @@ impl Inspected {
 
     /// Waits until every request is answered, or until nothing was sent for so long that the client
     /// has probably left: a client that closed its connection looks like one that only listens.
-    fn poll_answered(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let is_answered = self.link.is_idle_or_wakes(self.inspector.head_count(), cx.waker());
-        if is_answered && self.is_flushed {
+    fn poll_responses_sent(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let is_finished =
+            self.link.register_and_check_idle(self.inspector.head_count(), cx.waker());
+        if is_finished && self.is_flushed {
             return Poll::Ready(());
         }
         while self.idle.tick.as_mut().poll(cx).is_ready() {
             if !std::mem::take(&mut self.idle.is_active) {
                 return Poll::Ready(());
             }
-            self.idle.tick.as_mut().reset(Instant::now() + self.half_closed_max);
+            self.idle.tick.as_mut().reset(Instant::now() + self.half_close_timeout);
         }
         Poll::Pending
     }
@@ -259,10 +270,10 @@ impl Inspected {
     }
 
     /// Notes how much of `wanted` bytes the system took.
-    fn note_write(&mut self, cx: &Context<'_>, wanted: usize, wrote: &Poll<io::Result<usize>>) {
+    fn record_write(&mut self, cx: &Context<'_>, len: usize, result: &Poll<io::Result<usize>>) {
         self.idle.is_active = true;
         let was_flushed = self.is_flushed;
-        self.is_flushed = matches!(wrote, Poll::Ready(Ok(count)) if *count >= wanted);
+        self.is_flushed = matches!(result, Poll::Ready(Ok(count)) if *count >= len);
         if self.is_half_closed && self.is_flushed && !was_flushed {
             // The reader waits for this, and the library does not look again by itself.
             cx.waker().wake_by_ref();
@@ -270,12 +281,12 @@ impl Inspected {
     }
 }
 
-enum Overdue {
+enum ReadTimeout {
     Head,
     Idle,
 }
 
-impl AsyncRead for Inspected {
+impl AsyncRead for InspectedStream {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -284,64 +295,64 @@ impl AsyncRead for Inspected {
         let this = self.get_mut();
         loop {
             if this.released > 0 {
-                this.hand_on(buf);
+                this.copy_released(buf);
                 return Poll::Ready(Ok(()));
             }
             match this.stage {
-                Stage::Inspect | Stage::Through => {}
-                Stage::Ended => return Poll::Pending,
-                Stage::Broken(refusal) => {
-                    return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, refusal)));
+                ReadStage::Inspect | ReadStage::Passthrough => {}
+                ReadStage::Ended => return Poll::Pending,
+                ReadStage::InvalidBody(error) => {
+                    return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, error)));
                 }
-                Stage::Hold => match this.link.upgrade_answer(cx.waker()) {
-                    Some(Upgrade::Accepted) => {
+                ReadStage::AwaitingUpgrade => match this.link.poll_upgrade(cx.waker()) {
+                    Some(UpgradeStatus::Accepted) => {
                         this.inspector.accept_upgrade();
-                        this.stage = Stage::Through;
+                        this.stage = ReadStage::Passthrough;
                         this.released = this.pending.len();
                         continue;
                     }
                     Some(_) => {
                         this.inspector.decline_upgrade();
-                        this.stage = Stage::Inspect;
+                        this.stage = ReadStage::Inspect;
                         this.inspect_pending();
                         continue;
                     }
-                    None if this.pending.len() >= HELD_MAX => return Poll::Pending,
+                    None if this.pending.len() >= UPGRADE_BUFFER_MAX => return Poll::Pending,
                     None => {}
                 },
             }
             if this.is_half_closed {
-                return this.poll_answered(cx).map(Ok);
+                return this.poll_responses_sent(cx).map(Ok);
             }
             let start = buf.filled().len();
             match Pin::new(&mut this.socket).poll_read(cx, buf) {
                 Poll::Ready(Ok(())) if buf.filled().len() > start => {
                     this.idle.is_active = true;
-                    this.take(buf, start);
+                    this.inspect_read(buf, start);
                     if buf.filled().len() > start {
                         return Poll::Ready(Ok(()));
                     }
                 }
-                Poll::Ready(Ok(())) if this.may_be_answered() => {
+                Poll::Ready(Ok(())) if this.may_expect_responses() => {
                     this.is_half_closed = true;
                     this.idle.is_active = false;
                     let now = Instant::now();
-                    this.idle.tick.as_mut().reset(now + this.half_closed_max);
+                    this.idle.tick.as_mut().reset(now + this.half_close_timeout);
                     if !this.link.is_idle(this.inspector.head_count()) {
                         this.link.half_close(now);
                     }
                 }
                 Poll::Ready(end) => return Poll::Ready(end),
                 Poll::Pending => match ready!(this.poll_deadlines(cx)) {
-                    Overdue::Head => this.refuse_head(BadRequestError::HeadTimeout),
-                    Overdue::Idle => return Poll::Ready(Ok(())),
+                    ReadTimeout::Head => this.reject_head(BadRequestError::HeadTimeout),
+                    ReadTimeout::Idle => return Poll::Ready(Ok(())),
                 },
             }
         }
     }
 }
 
-impl AsyncWrite for Inspected {
+impl AsyncWrite for InspectedStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -355,12 +366,12 @@ impl AsyncWrite for Inspected {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let wrote = match self.poll_interim(cx)? {
-            Poll::Ready(()) => poll_write_joined(&mut self.socket, cx, bufs),
+        let result = match self.poll_interim(cx)? {
+            Poll::Ready(()) => poll_write_coalesced(&mut self.socket, cx, bufs),
             Poll::Pending => Poll::Pending,
         };
-        self.note_write(cx, bufs.iter().map(|buf| buf.len()).sum(), &wrote);
-        wrote
+        self.record_write(cx, bufs.iter().map(|buf| buf.len()).sum(), &result);
+        result
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -369,7 +380,7 @@ impl AsyncWrite for Inspected {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_interim(cx))?;
-        if self.stage != Stage::Through {
+        if self.stage != ReadStage::Passthrough {
             // The library flushes only when its own buffer is empty, so earlier answers are written.
             self.interim = self.link.interim.take(cx.waker());
             ready!(self.poll_interim(cx))?;
@@ -380,8 +391,9 @@ impl AsyncWrite for Inspected {
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         ready!(Pin::new(&mut this.socket).poll_shutdown(cx))?;
-        let is_mid_request = this.stage == Stage::Inspect && !this.inspector.is_between_requests();
-        if !is_mid_request && !matches!(this.stage, Stage::Broken(_) | Stage::Ended) {
+        let is_mid_request =
+            this.stage == ReadStage::Inspect && !this.inspector.is_between_requests();
+        if !is_mid_request && !matches!(this.stage, ReadStage::InvalidBody(_) | ReadStage::Ended) {
             return Poll::Ready(Ok(()));
         }
         let deadline = this.linger.get_or_insert_with(|| Box::pin(sleep(LINGER_TIME)));

@@ -18,68 +18,69 @@ use synod_task::Tasks;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::lately::Lately;
-use super::line::{Receiver, Sender, connect};
-use super::message::{Setup, ToDaemon, ToPlane};
-use super::pulse::Pulse;
-use super::stand_in::StandIn;
+use super::channel::{ControlReceiver, ControlSender, connect};
+use super::fallback::FallbackProxy;
+use super::hang_detector::HangDetector;
+use super::message::{DataPlaneSetup, ToDaemon, ToPlane};
+use super::recent_traffic::RecentTraffic;
 use crate::downstream::GATEWAY;
 use crate::{
-    FailedConnection, Inherited, OnFailedConnection, Rejected, RequestSpan, Served, ServedSoFar,
+    FailedConnection, InheritedListeners, OnFailedConnection, RejectedObject, RequestSpan,
+    RouteStats, TrafficTotals,
 };
 
 /// How often a data plane is asked whether it is there.
-const ASK: Duration = Duration::from_secs(2);
+const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// How often in a row it may be found to do nothing before it counts as one that hangs.
-const STILL_MAX: u32 = 3;
+const HANG_POLLS: u32 = 3;
 /// The same before it has said anything: with too many connections it pauses before it takes the daemon's.
-const STILL_AT_FIRST: u32 = 7;
+const HANG_POLLS_BEFORE_HELLO: u32 = 7;
 
 /// How many services and routes are counted before all are forgotten: those of apps that are gone stay until then.
-const SERVED_MAX: usize = 10_000;
+const TRAFFIC_ENTRIES_MAX: usize = 10_000;
 
 /// What was served so far.
-struct Counted {
+struct TrafficHistory {
     /// By service and route.
-    services: BTreeMap<(String, String), Served>,
+    services: BTreeMap<(String, String), RouteStats>,
     /// When more was told last.
-    until: SystemTime,
-    lately: Lately,
+    updated_at: SystemTime,
+    recent: RecentTraffic,
 }
 
 /// What is done with the spans of requests.
 type OnSpans = Box<dyn Fn(Vec<RequestSpan>) + Send + Sync>;
 
 /// What a daemon knows of its data plane, whichever process that is at the moment.
-pub struct View {
+pub struct DataPlaneView {
     routed: watch::Sender<Revision>,
     applied: watch::Sender<Revision>,
     /// What each has applied that still has requests.
     progress: Mutex<BTreeMap<u32, Revision>>,
-    rejected: Mutex<Vec<Rejected>>,
+    rejected: Mutex<Vec<RejectedObject>>,
     /// Copies, so that connections wait in the system's queue while nobody accepts them.
-    listeners: Mutex<Inherited>,
+    listeners: Mutex<InheritedListeners>,
     /// Those of them where no HTTP is spoken.
-    tcp: Mutex<BTreeSet<String>>,
+    tcp_listeners: Mutex<BTreeSet<String>>,
     /// The daemon's own, of which the data plane keeps a copy.
-    own: Mutex<Option<TcpListener>>,
+    daemon_listener: Mutex<Option<TcpListener>>,
     on_failed_connection: OnFailedConnection,
-    served: Mutex<Counted>,
+    traffic: Mutex<TrafficHistory>,
     on_spans: OnSpans,
     /// Whether there is one that has the listeners.
-    serves: watch::Sender<bool>,
+    is_serving: watch::Sender<bool>,
 }
 
 /// A connection to a data plane.
-pub struct Steering {
+pub struct ControlConnection {
     number: u32,
-    sender: Sender,
-    receiver: Receiver,
-    setup: Option<Setup>,
+    sender: ControlSender,
+    receiver: ControlReceiver,
+    setup: Option<DataPlaneSetup>,
     is_retired: bool,
 }
 
-impl View {
+impl DataPlaneView {
     /// Nothing is known yet.
     #[must_use]
     pub fn new(on_failed_connection: OnFailedConnection) -> Self {
@@ -89,61 +90,64 @@ impl View {
             progress: Mutex::default(),
             rejected: Mutex::default(),
             listeners: Mutex::default(),
-            tcp: Mutex::default(),
-            own: Mutex::default(),
+            tcp_listeners: Mutex::default(),
+            daemon_listener: Mutex::default(),
             on_failed_connection,
-            served: Mutex::new(Counted {
-                lately: Lately { since_us: now_us(), ..Lately::default() },
+            traffic: Mutex::new(TrafficHistory {
+                recent: RecentTraffic { since_us: now_us(), ..RecentTraffic::default() },
                 services: BTreeMap::new(),
-                until: SystemTime::now(),
+                updated_at: SystemTime::now(),
             }),
             on_spans: Box::new(drop),
-            serves: watch::Sender::new(false),
+            is_serving: watch::Sender::new(false),
         }
     }
 
     /// The same, but `told` gets the spans of requests. It must not block.
     #[must_use]
-    pub fn with_spans(self, told: impl Fn(Vec<RequestSpan>) + Send + Sync + 'static) -> Self {
-        Self { on_spans: Box::new(told), ..self }
+    pub fn with_spans(self, callback: impl Fn(Vec<RequestSpan>) + Send + Sync + 'static) -> Self {
+        Self { on_spans: Box::new(callback), ..self }
     }
 
     /// What services were asked since this daemon began.
     #[must_use]
-    pub fn traffic(&self) -> ServedSoFar {
-        let served = self.served.lock();
-        ServedSoFar { services: served.services.values().cloned().collect(), until: served.until }
+    pub fn traffic(&self) -> TrafficTotals {
+        let traffic = self.traffic.lock();
+        TrafficTotals {
+            services: traffic.services.values().cloned().collect(),
+            updated_at: traffic.updated_at,
+        }
     }
 
     /// What the services of an app were asked since a time, as far as that is still known by slices.
     #[must_use]
-    pub fn lately(&self, app: &str, since_us: u64) -> Lately {
-        self.served.lock().lately.of(app, since_us)
+    pub fn recent_traffic(&self, app: &str, since_us: u64) -> RecentTraffic {
+        self.traffic.lock().recent.for_app(app, since_us)
     }
 
-    fn count(&self, services: Vec<Served>) {
-        let mut counted = self.served.lock();
+    fn record_traffic(&self, services: Vec<RouteStats>) {
+        let mut totals = self.traffic.lock();
         if !services.is_empty() {
-            counted.until = SystemTime::now();
-            counted.lately.count(now_us(), &services);
+            totals.updated_at = SystemTime::now();
+            totals.recent.record(now_us(), &services);
         }
-        let served = &mut counted.services;
-        for more in services {
-            let key = (more.service.clone(), more.route.clone());
-            if served.len() >= SERVED_MAX && !served.contains_key(&key) {
-                served.clear();
+        let by_route = &mut totals.services;
+        for delta in services {
+            let key = (delta.service.clone(), delta.route.clone());
+            if by_route.len() >= TRAFFIC_ENTRIES_MAX && !by_route.contains_key(&key) {
+                by_route.clear();
             }
-            match served.entry(key) {
-                Entry::Occupied(mut known) => known.get_mut().add(&more),
-                Entry::Vacant(place) => drop(place.insert(more)),
+            match by_route.entry(key) {
+                Entry::Occupied(mut entry) => entry.get_mut().add(&delta),
+                Entry::Vacant(entry) => drop(entry.insert(delta)),
             }
         }
     }
 
     /// Completes when there is a data plane that serves.
-    pub async fn served(&self) {
+    pub async fn wait_until_serving(&self) {
         // The sender is ours, so it is not gone.
-        let _ = self.serves.subscribe().wait_for(|serves| *serves).await;
+        let _ = self.is_serving.subscribe().wait_for(|is_serving| *is_serving).await;
     }
 
     /// As [`Gateway::routed`](crate::Gateway::routed).
@@ -160,40 +164,40 @@ impl View {
 
     /// The objects that are not applied.
     #[must_use]
-    pub fn rejected(&self) -> Vec<Rejected> {
+    pub fn rejected(&self) -> Vec<RejectedObject> {
         self.rejected.lock().clone()
     }
 
     /// Where the gateway listens, if it does.
     #[must_use]
-    pub fn gateway(&self) -> Option<SocketAddr> {
+    pub fn gateway_address(&self) -> Option<SocketAddr> {
         self.listeners.lock().get(GATEWAY).and_then(|socket| socket.local_addr().ok())
     }
 
     /// Has the next data plane serve the gateway here, and not where the one before did.
-    pub fn move_gateway(&self, socket: TcpListener) {
+    pub fn set_gateway_listener(&self, socket: TcpListener) {
         self.listeners.lock().insert(GATEWAY.to_owned(), socket);
     }
 
     /// Has the data plane keep a copy of the daemon's own listener, so that connections wait there while one daemon
     /// follows another.
-    pub fn keep(&self, socket: TcpListener) {
-        *self.own.lock() = Some(socket);
+    pub fn set_daemon_listener(&self, socket: TcpListener) {
+        *self.daemon_listener.lock() = Some(socket);
     }
 
     /// The listener that the data plane keeps, if there is one.
     ///
     /// # Errors
     /// When there are no descriptors left.
-    pub fn kept(&self) -> io::Result<Option<TcpListener>> {
-        self.own.lock().as_ref().map(TcpListener::try_clone).transpose()
+    pub fn daemon_listener(&self) -> io::Result<Option<TcpListener>> {
+        self.daemon_listener.lock().as_ref().map(TcpListener::try_clone).transpose()
     }
 
     /// Copies of the listeners.
     ///
     /// # Errors
     /// When there are no descriptors left.
-    pub fn listeners(&self) -> io::Result<Inherited> {
+    pub fn listeners(&self) -> io::Result<InheritedListeners> {
         let listeners = self.listeners.lock();
         listeners.iter().map(|(name, socket)| Ok((name.clone(), socket.try_clone()?))).collect()
     }
@@ -202,23 +206,23 @@ impl View {
     ///
     /// # Errors
     /// When there are no descriptors left.
-    pub fn stand_in(&self, reason: &str, tasks: &Tasks) -> io::Result<StandIn> {
-        StandIn::start(self.listeners()?, &self.tcp.lock(), reason, tasks)
+    pub fn start_fallback(&self, reason: &str, tasks: &Tasks) -> io::Result<FallbackProxy> {
+        FallbackProxy::start(self.listeners()?, &self.tcp_listeners.lock(), reason, tasks)
     }
 
-    /// Retires the data plane at this socket, if there is one, as [`Steering::retire`] does. Withdrawals wait for
+    /// Retires the data plane at this socket, if there is one, as [`ControlConnection::retire`] does. Withdrawals wait for
     /// it from this call on.
     pub fn retire(
         self: &Arc<Self>,
         socket: PathBuf,
         number: u32,
     ) -> impl Future<Output = ()> + use<> {
-        self.has_applied(number, Some(Revision::ZERO));
+        self.set_applied(number, Some(Revision::ZERO));
         let view = Arc::clone(self);
         async move {
-            match Steering::connect(&socket, number).await {
-                Ok(steering) => steering.retire(&view).await,
-                Err(_) => view.has_applied(number, None),
+            match ControlConnection::connect(&socket, number).await {
+                Ok(control) => control.retire(&view).await,
+                Err(_) => view.set_applied(number, None),
             }
         }
     }
@@ -229,29 +233,36 @@ impl View {
     }
 
     /// A withdrawn endpoint is done with when no data plane has requests for it. One that has ended has none.
-    fn has_applied(&self, number: u32, applied: Option<Revision>) {
+    fn set_applied(&self, number: u32, applied: Option<Revision>) {
         let mut progress = self.progress.lock();
         match applied {
             Some(applied) => drop(progress.insert(number, applied)),
             None => drop(progress.remove(&number)),
         }
-        if let Some(least) = progress.values().min() {
-            self.applied.send_replace(*least);
+        if let Some(oldest) = progress.values().min() {
+            self.applied.send_replace(*oldest);
         }
     }
 
-    fn take(&self, number: u32, message: ToDaemon, receiver: &mut Receiver) -> io::Result<()> {
+    fn handle_message(
+        &self,
+        number: u32,
+        message: ToDaemon,
+        receiver: &mut ControlReceiver,
+    ) -> io::Result<()> {
         match message {
-            ToDaemon::Begun | ToDaemon::Hello { .. } | ToDaemon::Pong => {}
+            ToDaemon::Started | ToDaemon::Hello { .. } | ToDaemon::Pong => {}
             ToDaemon::Closed { name } => drop(self.listeners.lock().remove(&name)),
             ToDaemon::Failed { service, instance, address } => {
                 let (service, instance) = (&*service, &*instance);
-                self.on_failed_connection.tell(FailedConnection { service, instance, address });
+                self.on_failed_connection.call(FailedConnection { service, instance, address });
             }
-            ToDaemon::Kept => self.keep(receiver.descriptor()?.into()),
+            ToDaemon::DaemonListener => {
+                self.set_daemon_listener(receiver.take_descriptor()?.into())
+            }
             ToDaemon::Listener { name, speaks_http } => {
-                let socket = TcpListener::from(receiver.descriptor()?);
-                let mut tcp = self.tcp.lock();
+                let socket = TcpListener::from(receiver.take_descriptor()?);
+                let mut tcp = self.tcp_listeners.lock();
                 match speaks_http {
                     true => drop(tcp.remove(&name)),
                     false => drop(tcp.insert(name.clone())),
@@ -260,11 +271,11 @@ impl View {
             }
             ToDaemon::Progress { routed, applied } => {
                 self.routed.send_replace(Revision::new(routed));
-                self.has_applied(number, Some(Revision::new(applied)));
+                self.set_applied(number, Some(Revision::new(applied)));
             }
             ToDaemon::Rejected(rejected) => *self.rejected.lock() = rejected,
-            ToDaemon::Served { services, spans } => {
-                self.count(services);
+            ToDaemon::Traffic { services, spans } => {
+                self.record_traffic(services);
                 if !spans.is_empty() {
                     (self.on_spans)(spans);
                 }
@@ -274,7 +285,7 @@ impl View {
     }
 }
 
-impl Steering {
+impl ControlConnection {
     /// Connects to the data plane at this socket, and hears what it was begun with. `number` tells it from
     /// others. One that hangs is ended.
     ///
@@ -282,12 +293,12 @@ impl Steering {
     /// When there is none.
     pub async fn connect(socket: &Path, number: u32) -> io::Result<Self> {
         let (sender, mut receiver) = connect(socket).await?;
-        let pulse = Pulse::new(sender.peer());
+        let detector = HangDetector::new(sender.peer_pid());
         let hello = tokio::select! {
             biased;
             hello = receiver.receive() => hello?,
-            () = pulse.stands_still(STILL_AT_FIRST) => {
-                pulse.end().await;
+            () = detector.wait_for_hang(HANG_POLLS_BEFORE_HELLO) => {
+                detector.kill().await;
                 return Err(io::ErrorKind::TimedOut.into());
             }
         };
@@ -304,13 +315,13 @@ impl Steering {
 
     /// What it was begun with; `None` for one that does not serve yet.
     #[must_use]
-    pub fn setup(&self) -> Option<&Setup> {
+    pub fn setup(&self) -> Option<&DataPlaneSetup> {
         self.setup.as_ref()
     }
 
     /// Whether it has the listeners: it was begun, and none serves in its place.
     #[must_use]
-    pub fn serves(&self) -> bool {
+    pub fn is_serving(&self) -> bool {
         self.setup.is_some() && !self.is_retired
     }
 
@@ -319,28 +330,28 @@ impl Steering {
     ///
     /// # Errors
     /// When it ends before.
-    pub async fn begin(&mut self, setup: Setup, view: &View) -> io::Result<()> {
-        let pulse = Pulse::new(self.sender.peer());
+    pub async fn start(&mut self, setup: DataPlaneSetup, view: &DataPlaneView) -> io::Result<()> {
+        let detector = HangDetector::new(self.sender.peer_pid());
         let listeners = view.listeners()?;
-        let given = async {
+        let sent = async {
             for (name, socket) in listeners {
                 self.sender.send(&ToPlane::Listener { name }, Some(socket.as_fd())).await?;
             }
             // Before it serves: a daemon that ends meanwhile has left it somewhere.
-            self.keep(view).await?;
-            self.sender.send(&ToPlane::Begin(setup.clone()), None).await
+            self.send_daemon_listener(view).await?;
+            self.sender.send(&ToPlane::Start(setup.clone()), None).await
         };
         tokio::select! {
             biased;
-            given = given => given?,
-            () = pulse.stands_still(STILL_MAX) => return Err(end(&pulse).await),
+            sent = sent => sent?,
+            () = detector.wait_for_hang(HANG_POLLS) => return Err(kill_hung(&detector).await),
         }
         self.setup = Some(setup);
         tokio::select! {
             biased;
-            begun = learn(self.number, &mut self.receiver, view) => begun,
-            () = pulse.stands_still(STILL_MAX) => Err(end(&pulse).await),
-            asked = ask_on(&self.sender) => asked,
+            result = receive_until_started(self.number, &mut self.receiver, view) => result,
+            () = detector.wait_for_hang(HANG_POLLS) => Err(kill_hung(&detector).await),
+            result = ping_forever(&self.sender) => result,
         }
     }
 
@@ -348,9 +359,11 @@ impl Steering {
     ///
     /// # Errors
     /// When it has ended.
-    pub async fn keep(&self, view: &View) -> io::Result<()> {
-        match view.kept()? {
-            Some(socket) => self.sender.send(&ToPlane::Keep, Some(socket.as_fd())).await,
+    pub async fn send_daemon_listener(&self, view: &DataPlaneView) -> io::Result<()> {
+        match view.daemon_listener()? {
+            Some(socket) => {
+                self.sender.send(&ToPlane::KeepDaemonListener, Some(socket.as_fd())).await
+            }
             None => Ok(()),
         }
     }
@@ -360,8 +373,8 @@ impl Steering {
     ///
     /// # Errors
     /// When it ends before.
-    pub async fn take_up(&mut self, view: &View) -> io::Result<()> {
-        learn(self.number, &mut self.receiver, view).await
+    pub async fn adopt(&mut self, view: &DataPlaneView) -> io::Result<()> {
+        receive_until_started(self.number, &mut self.receiver, view).await
     }
 
     /// Keeps `view` as it says until it ends, which is an error. One that hangs is ended, too. It has to be of this
@@ -369,19 +382,22 @@ impl Steering {
     ///
     /// # Errors
     /// When it has ended.
-    pub fn follow<'a>(&'a mut self, view: &'a View) -> BoxFuture<'a, io::Result<Infallible>> {
+    pub fn monitor<'a>(
+        &'a mut self,
+        view: &'a DataPlaneView,
+    ) -> BoxFuture<'a, io::Result<Infallible>> {
         Box::pin(async move {
-            let pulse = Pulse::new(self.sender.peer());
+            let detector = HangDetector::new(self.sender.peer_pid());
             loop {
                 tokio::select! {
                     biased;
-                    heard = self.hear(view) => heard?,
-                    () = sleep(ASK) => {
+                    result = self.handle_next(view) => result?,
+                    () = sleep(PING_INTERVAL) => {
                         self.sender.send(&ToPlane::Ping, None).await?;
                         tokio::select! {
                             biased;
-                            heard = self.hear(view) => heard?,
-                            () = pulse.stands_still(STILL_MAX) => drop(end(&pulse).await),
+                            result = self.handle_next(view) => result?,
+                            () = detector.wait_for_hang(HANG_POLLS) => drop(kill_hung(&detector).await),
                         }
                     }
                 }
@@ -390,81 +406,85 @@ impl Steering {
     }
 
     /// Keeps `view` as it says until it ends.
-    pub fn outlast<'a>(&'a mut self, view: &'a View) -> BoxFuture<'a, ()> {
-        Box::pin(async move { while self.hear(view).await.is_ok() {} })
+    pub fn wait_for_exit<'a>(&'a mut self, view: &'a DataPlaneView) -> BoxFuture<'a, ()> {
+        Box::pin(async move { while self.handle_next(view).await.is_ok() {} })
     }
 
     /// Takes in what it says next. Cancel safety: nothing is lost.
-    async fn hear(&mut self, view: &View) -> io::Result<()> {
+    async fn handle_next(&mut self, view: &DataPlaneView) -> io::Result<()> {
         match self.receiver.receive().await {
-            Ok(Some(message)) => view.take(self.number, message, &mut self.receiver),
-            ended => {
-                view.serves.send_replace(false);
-                view.has_applied(self.number, None);
-                Err(ended.err().unwrap_or_else(|| io::ErrorKind::UnexpectedEof.into()))
+            Ok(Some(message)) => view.handle_message(self.number, message, &mut self.receiver),
+            result => {
+                view.is_serving.send_replace(false);
+                view.set_applied(self.number, None);
+                Err(result.err().unwrap_or_else(|| io::ErrorKind::UnexpectedEof.into()))
             }
         }
     }
 
     /// Tells it that another one serves now, and waits until it has ended, which it does with its last
     /// connection.
-    pub fn retire(mut self, view: &View) -> BoxFuture<'_, ()> {
+    pub fn retire(mut self, view: &DataPlaneView) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             if self.sender.send(&ToPlane::Retire, None).await.is_ok() {
                 while let Ok(Some(message)) = self.receiver.receive().await {
                     match message {
                         ToDaemon::Progress { applied, .. } => {
-                            view.has_applied(self.number, Some(Revision::new(applied)));
+                            view.set_applied(self.number, Some(Revision::new(applied)));
                         }
                         // The listeners are another's.
-                        ToDaemon::Kept | ToDaemon::Listener { .. } => {
-                            drop(self.receiver.descriptor());
+                        ToDaemon::DaemonListener | ToDaemon::Listener { .. } => {
+                            drop(self.receiver.take_descriptor());
                         }
-                        served @ ToDaemon::Served { .. } => {
-                            let _ = view.take(self.number, served, &mut self.receiver);
+                        traffic @ ToDaemon::Traffic { .. } => {
+                            let _ = view.handle_message(self.number, traffic, &mut self.receiver);
                         }
                         _ => {}
                     }
                 }
             }
-            view.has_applied(self.number, None);
+            view.set_applied(self.number, None);
         })
     }
 }
 
 /// Takes in what a data plane says until it has begun.
-async fn learn(number: u32, receiver: &mut Receiver, view: &View) -> io::Result<()> {
+async fn receive_until_started(
+    number: u32,
+    receiver: &mut ControlReceiver,
+    view: &DataPlaneView,
+) -> io::Result<()> {
     let mut listeners = BTreeSet::new();
     loop {
         match receiver.receive().await? {
-            Some(ToDaemon::Begun) => break,
+            Some(ToDaemon::Started) => break,
             Some(message) => {
                 if let ToDaemon::Listener { name, .. } = &message {
                     listeners.insert(name.clone());
                 }
-                view.take(number, message, receiver)?;
+                view.handle_message(number, message, receiver)?;
             }
             None => return Err(io::ErrorKind::UnexpectedEof.into()),
         }
     }
     view.listeners.lock().retain(|name, _| listeners.contains(name));
-    view.serves.send_replace(true);
+    view.is_serving.send_replace(true);
     Ok(())
 }
 
 /// Asks a data plane again and again whether it is there. One that waits for the store would do nothing otherwise,
 /// as one that hangs.
-async fn ask_on(sender: &Sender) -> io::Result<()> {
+async fn ping_forever(sender: &ControlSender) -> io::Result<()> {
     loop {
-        sleep(ASK).await;
+        sleep(PING_INTERVAL).await;
         sender.send(&ToPlane::Ping, None).await?;
     }
 }
 
 /// Ends a data plane that hangs.
-async fn end(pulse: &Pulse) -> io::Error {
+async fn kill_hung(detector: &HangDetector) -> io::Error {
     tracing::warn!("the data plane does not answer, and does nothing; it is ended");
-    pulse.end().await;
+    detector.kill().await;
     io::ErrorKind::TimedOut.into()
 }
 
@@ -474,24 +494,25 @@ mod tests {
     use tokio::net::UnixStream;
 
     use super::*;
-    use crate::plane::line::split;
+    use crate::plane::channel::split;
 
     #[tokio::test]
-    async fn a_listener_that_the_next_data_plane_does_not_want_is_closed() {
-        let view = View::new(OnFailedConnection::new(|_| {}));
+    async fn closes_listener_unused_by_next_data_plane() {
+        let view = DataPlaneView::new(OnFailedConnection::new(|_| {}));
         let socket = TcpListener::bind("127.0.0.1:0").expect("a free port");
         view.listeners.lock().insert("shop/service/gone/http".to_owned(), socket);
         let (ours, theirs) = UnixStream::pair().expect("two ends");
         let (plane, _theirs) = split(theirs);
-        plane.send(&ToDaemon::Begun, None).await.expect("it is heard");
+        plane.send(&ToDaemon::Started, None).await.expect("it is heard");
         let (sender, receiver) = split(ours);
-        let mut steering = Steering { number: 1, sender, receiver, setup: None, is_retired: false };
-        steering.take_up(&view).await.expect("it has begun");
+        let mut control =
+            ControlConnection { number: 1, sender, receiver, setup: None, is_retired: false };
+        control.adopt(&view).await.expect("it has begun");
         assert!(view.listeners().expect("descriptors").is_empty());
     }
 
     #[tokio::test]
-    async fn what_was_served_is_asked_for_where_it_is_known_and_added_up() {
+    async fn requests_traffic_if_supported_and_sums_it() {
         for can_observe in [false, true] {
             let dir = tempfile::tempdir().expect("a directory");
             let socket = dir.path().join("control.sock");
@@ -505,30 +526,34 @@ mod tests {
                 };
                 sender.send(&hello, None).await.expect("it is heard");
                 for status in [200, 503] {
-                    let answers = BTreeMap::from([(status, 1)]);
-                    let served =
-                        Served { service: "shop/web".into(), answers, ..Served::default() };
-                    let served = ToDaemon::Served { services: vec![served], spans: vec![] };
-                    sender.send(&served, None).await.expect("it is heard");
+                    let responses = BTreeMap::from([(status, 1)]);
+                    let traffic = RouteStats {
+                        service: "shop/web".into(),
+                        responses,
+                        ..RouteStats::default()
+                    };
+                    let traffic = ToDaemon::Traffic { services: vec![traffic], spans: vec![] };
+                    sender.send(&traffic, None).await.expect("it is heard");
                 }
-                let asked = receiver.receive().await.expect("the daemon has left");
-                assert_eq!(asked, can_observe.then_some(ToPlane::Observe));
+                let command = receiver.receive().await.expect("the daemon has left");
+                assert_eq!(command, can_observe.then_some(ToPlane::Observe));
             };
-            let view = View::new(OnFailedConnection::new(|_| {}));
+            let view = DataPlaneView::new(OnFailedConnection::new(|_| {}));
             let daemon = async {
-                let mut steering = Steering::connect(&socket, 1).await.expect("it is there");
+                let mut control =
+                    ControlConnection::connect(&socket, 1).await.expect("it is there");
                 for _ in 0..2 {
-                    steering.hear(&view).await.expect("it says so");
+                    control.handle_next(&view).await.expect("it says so");
                 }
             };
             tokio::join!(plane, daemon);
-            let [served] = &*view.traffic().services else { panic!("one service") };
-            assert_eq!(served.answers, BTreeMap::from([(200, 1), (503, 1)]));
+            let [traffic] = &*view.traffic().services else { panic!("one service") };
+            assert_eq!(traffic.responses, BTreeMap::from([(200, 1), (503, 1)]));
         }
     }
 
     /// Says hello as one that has yet to begin, and is stopped.
-    const STOPPED: &str = r#"
+    const HUNG_PLANE_SCRIPT: &str = r#"
 import os, signal, socket, sys
 listener = socket.socket(socket.AF_UNIX)
 listener.bind(sys.argv[1])
@@ -539,37 +564,37 @@ os.kill(os.getpid(), signal.SIGSTOP)
 "#;
 
     #[tokio::test]
-    async fn a_data_plane_that_is_stopped_while_it_begins_is_ended() {
+    async fn kills_data_plane_that_hangs_during_start() {
         let dir = tempfile::tempdir().expect("a directory");
         let socket = dir.path().join("control.sock");
         let mut plane = tokio::process::Command::new("python3");
-        let plane = plane.args(["-c", STOPPED]).arg(&socket).kill_on_drop(true).spawn();
+        let plane = plane.args(["-c", HUNG_PLANE_SCRIPT]).arg(&socket).kill_on_drop(true).spawn();
         let mut plane = plane.expect("python3 is there");
-        let mut steering = loop {
-            match Steering::connect(&socket, 1).await {
-                Ok(steering) => break steering,
+        let mut control = loop {
+            match ControlConnection::connect(&socket, 1).await {
+                Ok(control) => break control,
                 Err(_) => tokio::task::yield_now().await,
             }
         };
         tokio::time::pause();
-        let setup = Setup {
+        let setup = DataPlaneSetup {
             program: String::new(),
             node: String::new(),
             store: socket,
             cluster: String::new(),
             trusted_proxies: String::new(),
         };
-        let view = View::new(OnFailedConnection::new(|_| {}));
-        let error = steering.begin(setup, &view).await.expect_err("it hangs");
+        let view = DataPlaneView::new(OnFailedConnection::new(|_| {}));
+        let error = control.start(setup, &view).await.expect_err("it hangs");
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
         assert!(!plane.wait().await.expect("it has ended").success());
     }
 
     #[tokio::test]
-    async fn withdrawals_wait_for_a_data_plane_that_is_about_to_retire() {
-        let view = Arc::new(View::new(OnFailedConnection::new(|_| {})));
+    async fn withdrawals_wait_for_retiring_data_plane() {
+        let view = Arc::new(DataPlaneView::new(OnFailedConnection::new(|_| {})));
         let retired = view.retire("/nowhere/control.sock".into(), 1);
-        view.has_applied(2, Some(Revision::new(9)));
+        view.set_applied(2, Some(Revision::new(9)));
         assert_eq!(*view.applied().borrow(), Revision::ZERO);
         // There is none.
         retired.await;

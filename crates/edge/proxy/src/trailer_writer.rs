@@ -1,8 +1,8 @@
 //! Writes the trailers of a chunked HTTP/1.1 body.
 //!
 //! The HTTP library drops every trailer that the head did not declare, and HTTP/2 peers rarely declare any.
-//! So a body leaves its trailers in [`Trailers`] and ends without them. The library then writes the rest of
-//! the body and flushes. [`Trailing`] collects that rest and puts the trailers before its final empty line.
+//! So a body leaves its trailers in [`TrailerSlot`] and ends without them. The library then writes the rest of
+//! the body and flushes. [`TrailerWriter`] collects that rest and puts the trailers before its final empty line.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -18,11 +18,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// The trailers of the body that has just ended on a connection, in their wire form.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Trailers(Arc<Mutex<Option<Vec<u8>>>>);
+pub(crate) struct TrailerSlot(Arc<Mutex<Option<Vec<u8>>>>);
 
-impl Trailers {
+impl TrailerSlot {
     /// The caller is a chunked body, and must tell the library in the same poll that it has ended.
-    pub(crate) fn leave(&self, trailers: &HeaderMap) {
+    pub(crate) fn set(&self, trailers: &HeaderMap) {
         let mut section = Vec::new();
         write_fields(trailers, &mut section);
         *self.0.lock() = Some(section);
@@ -54,24 +54,24 @@ pub(crate) fn poll_drain(
 }
 
 /// A connection that writes the trailers that its bodies leave.
-pub(crate) struct Trailing<T> {
+pub(crate) struct TrailerWriter<T> {
     io: T,
-    trailers: Trailers,
+    trailers: TrailerSlot,
     /// The end of a body that has left trailers. It is no larger than the library's buffer.
-    rest: Vec<u8>,
+    tail: Vec<u8>,
 }
 
-impl<T: AsyncWrite + Unpin> Trailing<T> {
-    pub(crate) fn new(io: T, trailers: Trailers) -> Self {
-        Self { io, trailers, rest: Vec::new() }
+impl<T: AsyncWrite + Unpin> TrailerWriter<T> {
+    pub(crate) fn new(io: T, trailers: TrailerSlot) -> Self {
+        Self { io, trailers, tail: Vec::new() }
     }
 
-    fn is_collecting(&self) -> bool {
+    fn is_buffering(&self) -> bool {
         self.trailers.0.lock().is_some()
     }
 }
 
-impl<T: AsyncRead + Unpin> AsyncRead for Trailing<T> {
+impl<T: AsyncRead + Unpin> AsyncRead for TrailerWriter<T> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -81,7 +81,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for Trailing<T> {
     }
 }
 
-impl<T: AsyncWrite + Unpin> AsyncWrite for Trailing<T> {
+impl<T: AsyncWrite + Unpin> AsyncWrite for TrailerWriter<T> {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -96,14 +96,14 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Trailing<T> {
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        if this.is_collecting() {
-            let before = this.rest.len();
+        if this.is_buffering() {
+            let before = this.tail.len();
             for buf in bufs {
-                this.rest.extend_from_slice(buf);
+                this.tail.extend_from_slice(buf);
             }
-            return Poll::Ready(Ok(this.rest.len() - before));
+            return Poll::Ready(Ok(this.tail.len() - before));
         }
-        ready!(poll_drain(&mut this.io, cx, &mut this.rest))?;
+        ready!(poll_drain(&mut this.io, cx, &mut this.tail))?;
         Pin::new(&mut this.io).poll_write_vectored(cx, bufs)
     }
 
@@ -114,12 +114,12 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Trailing<T> {
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if let Some(mut section) = this.trailers.0.lock().take()
-            && this.rest.ends_with(b"0\r\n\r\n")
+            && this.tail.ends_with(b"0\r\n\r\n")
         {
-            this.rest.truncate(this.rest.len() - b"\r\n".len());
-            this.rest.append(&mut section);
+            this.tail.truncate(this.tail.len() - b"\r\n".len());
+            this.tail.append(&mut section);
         }
-        ready!(poll_drain(&mut this.io, cx, &mut this.rest))?;
+        ready!(poll_drain(&mut this.io, cx, &mut this.tail))?;
         Pin::new(&mut this.io).poll_flush(cx)
     }
 
@@ -130,10 +130,13 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Trailing<T> {
 }
 
 /// The frame for the library. `None` ends a chunked body, whose trailers its connection writes.
-pub(crate) fn pass_on(frame: Frame<Bytes>, chunked: Option<&Trailers>) -> Option<Frame<Bytes>> {
+pub(crate) fn filter_frame(
+    frame: Frame<Bytes>,
+    slot: Option<&TrailerSlot>,
+) -> Option<Frame<Bytes>> {
     let frame = without_forbidden_trailers(frame);
-    let Some((trailers, chunked)) = frame.trailers_ref().zip(chunked) else { return Some(frame) };
-    chunked.leave(trailers);
+    let Some((trailers, slot)) = frame.trailers_ref().zip(slot) else { return Some(frame) };
+    slot.set(trailers);
     None
 }
 
@@ -143,13 +146,13 @@ fn without_forbidden_trailers(frame: Frame<Bytes>) -> Frame<Bytes> {
             Frame::trailers(trailers)
         }
         Ok(trailers) => {
-            let mut kept = HeaderMap::with_capacity(trailers.len());
+            let mut allowed = HeaderMap::with_capacity(trailers.len());
             for (name, value) in &trailers {
                 if is_trailer_allowed(name.as_str()) {
-                    kept.append(name, value.clone());
+                    allowed.append(name, value.clone());
                 }
             }
-            Frame::trailers(kept)
+            Frame::trailers(allowed)
         }
         Err(frame) => frame,
     }

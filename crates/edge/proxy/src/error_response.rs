@@ -7,14 +7,14 @@ use serde::Serialize;
 use synod_routing::{ErrorCause, grpc_message, grpc_status};
 
 use crate::error_headers::{GRPC_MESSAGE, GRPC_STATUS, X_SYNOD_CAUSE};
-use crate::response_body::Content;
+use crate::response_body::ResponseContent;
 
 /// What strangers read in place of the reason.
-const UNTOLD: &str = "whoever runs the service sees the reason with `synod ps`";
+const REDACTED_DETAIL: &str = "whoever runs the service sees the reason with `synod ps`";
 
 /// RFC 9457, with the cause as a word for programs.
 #[derive(Serialize)]
-struct Problem<'a> {
+struct GatewayProblem<'a> {
     r#type: &'static str,
     title: &'static str,
     status: u16,
@@ -28,37 +28,45 @@ struct Problem<'a> {
 
 /// How an answer is given.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Manner {
+pub(crate) struct ErrorResponseOptions {
     /// The `Content-Type` of a call by gRPC.
-    pub(crate) grpc: Option<HeaderValue>,
+    pub(crate) grpc_content_type: Option<HeaderValue>,
     /// Whether the caller may read what happened to instances. Others only learn what became of their
     /// request.
-    pub(crate) tells_reasons: bool,
+    pub(crate) show_details: bool,
     /// Whether this is the last answer on an HTTP/1 connection.
-    pub(crate) closes: bool,
+    pub(crate) close_connection: bool,
 }
 
 /// The answer that tells `cause`.
-pub(crate) fn answer(cause: &ErrorCause, manner: Manner) -> Response<Content> {
+pub(crate) fn error_response(
+    cause: &ErrorCause,
+    options: ErrorResponseOptions,
+) -> Response<ResponseContent> {
     // What is about the request itself the caller knows already.
-    let is_told = manner.tells_reasons
+    let show_details = options.show_details
         || matches!(cause, ErrorCause::NoRoute { .. } | ErrorCause::BadRequest(_));
-    let mut response = match manner.grpc {
-        Some(media_type) => trailers(cause, media_type, is_told),
-        None => problem(cause, is_told),
+    let mut response = match options.grpc_content_type {
+        Some(media_type) => grpc_response(cause, media_type, show_details),
+        None => problem_response(cause, show_details),
     };
     let headers = response.headers_mut();
     headers.insert(X_SYNOD_CAUSE, HeaderValue::from_static(cause.code()));
-    if manner.closes {
+    if options.close_connection {
         headers.insert(CONNECTION, HeaderValue::from_static("close"));
     }
     response
 }
 
 /// An answer by gRPC without a message: what stands in the trailers as a rule, stands in the head.
-fn trailers(cause: &ErrorCause, media_type: HeaderValue, is_told: bool) -> Response<Content> {
-    let message = if is_told { grpc_message(&cause.to_string()) } else { cause.title().into() };
-    let mut response = Response::new(Content::Own(None));
+fn grpc_response(
+    cause: &ErrorCause,
+    media_type: HeaderValue,
+    show_details: bool,
+) -> Response<ResponseContent> {
+    let message =
+        if show_details { grpc_message(&cause.to_string()) } else { cause.title().into() };
+    let mut response = Response::new(ResponseContent::Local(None));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, media_type);
     headers.insert(GRPC_STATUS, HeaderValue::from(u16::from(grpc_status(cause))));
@@ -67,10 +75,10 @@ fn trailers(cause: &ErrorCause, media_type: HeaderValue, is_told: bool) -> Respo
     response
 }
 
-fn problem(cause: &ErrorCause, is_told: bool) -> Response<Content> {
+fn problem_response(cause: &ErrorCause, show_details: bool) -> Response<ResponseContent> {
     let (service, instances) = match cause {
-        ErrorCause::NoEndpoints { service, unready_reasons: absent } => {
-            (Some(service.as_str()), absent.as_slice())
+        ErrorCause::NoEndpoints { service, unready_reasons } => {
+            (Some(service.as_str()), unready_reasons.as_slice())
         }
         ErrorCause::ConnectFailed { service, .. }
         | ErrorCause::Overloaded { service, .. }
@@ -78,18 +86,18 @@ fn problem(cause: &ErrorCause, is_told: bool) -> Response<Content> {
         | ErrorCause::UpstreamFailed { service, .. } => (Some(service.as_str()), [].as_slice()),
         ErrorCause::NoRoute { .. } | ErrorCause::BadRequest(_) => (None, [].as_slice()),
     };
-    let problem = Problem {
+    let problem = GatewayProblem {
         r#type: "about:blank",
         title: cause.title(),
         status: cause.status(),
-        detail: if is_told { cause.to_string() } else { UNTOLD.to_owned() },
+        detail: if show_details { cause.to_string() } else { REDACTED_DETAIL.to_owned() },
         cause: cause.code(),
-        service: service.filter(|_| is_told),
-        instances: if is_told { instances } else { &[] },
+        service: service.filter(|_| show_details),
+        instances: if show_details { instances } else { &[] },
     };
     let mut body = serde_json::to_vec(&problem).expect("text and numbers have a JSON form");
     body.push(b'\n');
-    let mut response = Response::new(Content::Own(Some(Bytes::from(body))));
+    let mut response = Response::new(ResponseContent::Local(Some(Bytes::from(body))));
     *response.status_mut() = StatusCode::from_u16(cause.status()).expect("causes have valid codes");
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));

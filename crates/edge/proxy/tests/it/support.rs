@@ -13,7 +13,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use synod_proxy::{Options, Proxy};
+use synod_proxy::{Proxy, ProxyOptions};
 use synod_routing::{
     ClusterIndex, HostPattern, HttpRoute, ListenerConfig, RouteTable, RouteTarget, RouteTimeout,
     RoutingConfig, UpstreamCluster, UpstreamEndpoint, UpstreamProtocol,
@@ -25,24 +25,24 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
 /// An upper bound for anything that should happen.
-pub(crate) const SOON: Duration = Duration::from_secs(20);
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// An answer.
-pub(crate) const OK: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
+pub(crate) const OK_RESPONSE: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 
 /// A proxy with one HTTP listener.
-pub(crate) struct World {
+pub(crate) struct TestProxy {
     pub(crate) proxy: Proxy,
     pub(crate) address: SocketAddr,
 }
 
-impl World {
+impl TestProxy {
     /// A proxy in front of HTTP/1.1 endpoints.
     pub(crate) fn new(endpoints: &[SocketAddr]) -> Self {
-        Self::with(config(endpoints, UpstreamProtocol::Http1, None), Options::default())
+        Self::with_config(config(endpoints, UpstreamProtocol::Http1, None), ProxyOptions::default())
     }
 
-    pub(crate) fn with(config: RoutingConfig, options: Options) -> Self {
+    pub(crate) fn with_config(config: RoutingConfig, options: ProxyOptions) -> Self {
         let listeners = [("main", reserved_address())];
         let proxy = Proxy::start(listeners, config, options, &Tasks::new()).unwrap();
         let address = proxy.address("main").unwrap();
@@ -54,7 +54,7 @@ impl World {
     }
 
     /// Sends bytes and reads until the proxy closes.
-    pub(crate) async fn raw(&self, bytes: &[u8]) -> String {
+    pub(crate) async fn send_raw(&self, bytes: &[u8]) -> String {
         let mut socket = self.connect().await;
         socket.write_all(bytes).await.unwrap();
         read_to_end(&mut socket).await
@@ -63,24 +63,24 @@ impl World {
     /// Sends one request and returns the status and the body.
     pub(crate) async fn get(&self, host: &str, path: &str) -> (u16, String) {
         let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
-        split(&self.raw(request.as_bytes()).await)
+        parse_response(&self.send_raw(request.as_bytes()).await)
     }
 }
 
 /// Keeps a paused clock from going by itself while everybody waits for a socket.
-pub(crate) struct StillClock(
+pub(crate) struct FrozenClock(
     #[expect(dead_code, reason = "the clock goes on when it is dropped")] mpsc::Sender<()>,
 );
 
-impl StillClock {
+impl FrozenClock {
     pub(crate) fn new() -> Self {
-        let (held, ended) = mpsc::channel::<()>();
-        tokio::task::spawn_blocking(move || ended.recv());
-        Self(held)
+        let (sender, receiver) = mpsc::channel::<()>();
+        tokio::task::spawn_blocking(move || receiver.recv());
+        Self(sender)
     }
 
-    pub(crate) async fn pass(&self, time: Duration) {
-        tokio::time::advance(time).await;
+    pub(crate) async fn advance(&self, duration: Duration) {
+        tokio::time::advance(duration).await;
     }
 }
 
@@ -89,37 +89,37 @@ pub(crate) fn any_port() -> SocketAddr {
 }
 
 /// Status and body of an answer.
-pub(crate) fn split(answer: &str) -> (u16, String) {
-    let status = answer.get(9..12).and_then(|code| code.parse().ok());
-    let body = answer.split_once("\r\n\r\n").map(|(_, body)| body.to_owned());
-    let status = status.unwrap_or_else(|| panic!("not an answer: {answer:?}"));
+pub(crate) fn parse_response(response: &str) -> (u16, String) {
+    let status = response.get(9..12).and_then(|code| code.parse().ok());
+    let body = response.split_once("\r\n\r\n").map(|(_, body)| body.to_owned());
+    let status = status.unwrap_or_else(|| panic!("not an answer: {response:?}"));
     (status, body.unwrap_or_default())
 }
 
 /// Everything until the peer closes. A reset counts as a close.
 pub(crate) async fn read_to_end(socket: &mut TcpStream) -> String {
-    let mut all = Vec::new();
-    soon(async { drop(socket.read_to_end(&mut all).await) }).await;
-    String::from_utf8_lossy(&all).into_owned()
+    let mut received = Vec::new();
+    with_timeout(async { drop(socket.read_to_end(&mut received).await) }).await;
+    String::from_utf8_lossy(&received).into_owned()
 }
 
 /// Reads until what was read holds `mark`.
-pub(crate) async fn read_until(socket: &mut TcpStream, mark: &str) -> String {
-    let mut all = Vec::new();
-    soon(async {
-        while !String::from_utf8_lossy(&all).contains(mark) {
-            let mut byte = [0; 512];
-            let count = socket.read(&mut byte).await.unwrap();
-            assert!(count > 0, "closed after {:?}", String::from_utf8_lossy(&all));
-            all.extend_from_slice(&byte[..count]);
+pub(crate) async fn read_until(socket: &mut TcpStream, needle: &str) -> String {
+    let mut received = Vec::new();
+    with_timeout(async {
+        while !String::from_utf8_lossy(&received).contains(needle) {
+            let mut buffer = [0; 512];
+            let count = socket.read(&mut buffer).await.unwrap();
+            assert!(count > 0, "closed after {:?}", String::from_utf8_lossy(&received));
+            received.extend_from_slice(&buffer[..count]);
         }
     })
     .await;
-    String::from_utf8_lossy(&all).into_owned()
+    String::from_utf8_lossy(&received).into_owned()
 }
 
-pub(crate) async fn soon<F: Future>(future: F) -> F::Output {
-    tokio::time::timeout(SOON, future).await.expect("it should have happened by now")
+pub(crate) async fn with_timeout<F: Future>(future: F) -> F::Output {
+    tokio::time::timeout(TEST_TIMEOUT, future).await.expect("it should have happened by now")
 }
 
 /// One listener, one route for everything, one cluster.
@@ -128,11 +128,11 @@ pub(crate) fn config(
     protocol: UpstreamProtocol,
     timeout: Option<Duration>,
 ) -> RoutingConfig {
-    limited(endpoints, protocol, timeout.map(RouteTimeout::Idle))
+    config_with_timeout(endpoints, protocol, timeout.map(RouteTimeout::Idle))
 }
 
 /// As [`config`], with any kind of timeout.
-pub(crate) fn limited(
+pub(crate) fn config_with_timeout(
     endpoints: &[SocketAddr],
     protocol: UpstreamProtocol,
     timeout: Option<RouteTimeout>,
@@ -146,7 +146,7 @@ pub(crate) fn limited(
 }
 
 /// As [`config`], but only for one host.
-pub(crate) fn only_for(host: &str, endpoints: &[SocketAddr]) -> RoutingConfig {
+pub(crate) fn config_for_host(host: &str, endpoints: &[SocketAddr]) -> RoutingConfig {
     let target = RouteTarget { cluster: ClusterIndex(0), weight: 1 };
     let table = RouteTable::new([route(host, "/", vec![target])]);
     let listeners = BTreeMap::from([("main".to_owned(), ListenerConfig::Http(table))]);
@@ -178,7 +178,7 @@ pub(crate) fn route(host: &str, path: &str, targets: Vec<RouteTarget>) -> HttpRo
 
 /// An endpoint that answers with what it got: `METHOD target`, the headers, a blank line, the body.
 /// Speaks HTTP/1.1 and HTTP/2.
-pub(crate) async fn echo() -> SocketAddr {
+pub(crate) async fn echo_endpoint() -> SocketAddr {
     serve(|request| async move {
         let (parts, body) = request.into_parts();
         let mut text = format!("{} {}\n", parts.method, parts.uri);
@@ -197,7 +197,7 @@ pub(crate) async fn echo() -> SocketAddr {
 }
 
 /// An endpoint that always answers with this text.
-pub(crate) async fn says(text: &'static str) -> SocketAddr {
+pub(crate) async fn text_endpoint(text: &'static str) -> SocketAddr {
     serve(move |_| async move { Response::new(Full::from(text)) }).await
 }
 
@@ -212,8 +212,8 @@ where
         while let Ok((socket, _)) = listener.accept().await {
             let handler = handler.clone();
             let service = service_fn(move |request| {
-                let answer = handler(request);
-                async move { Ok::<_, Infallible>(answer.await) }
+                let response = handler(request);
+                async move { Ok::<_, Infallible>(response.await) }
             });
             tokio::spawn(async move {
                 let builder = hyper_util::server::conn::auto::Builder::new(TokioExecutor::new());
@@ -225,7 +225,7 @@ where
 }
 
 /// An endpoint whose connections are handled by `script`, which gets their number.
-pub(crate) async fn scripted<F, Fut>(script: F) -> SocketAddr
+pub(crate) async fn scripted_endpoint<F, Fut>(script: F) -> SocketAddr
 where
     F: Fn(usize, TcpStream) -> Fut + Send + 'static,
     Fut: Future<Output = ()> + Send + 'static,
@@ -243,16 +243,16 @@ where
 }
 
 /// An endpoint that says when it has a request and answers it when told to.
-pub(crate) async fn holding() -> (SocketAddr, watch::Receiver<bool>, watch::Sender<bool>) {
-    let (got, has_request) = watch::channel(false);
+pub(crate) async fn gated_endpoint() -> (SocketAddr, watch::Receiver<bool>, watch::Sender<bool>) {
+    let (received, has_request) = watch::channel(false);
     let (release, released) = watch::channel(false);
-    let address = scripted(move |_, mut socket| {
-        let (got, mut released) = (got.clone(), released.clone());
+    let address = scripted_endpoint(move |_, mut socket| {
+        let (received, mut released) = (received.clone(), released.clone());
         async move {
             read_until(&mut socket, "\r\n\r\n").await;
-            got.send_replace(true);
+            received.send_replace(true);
             released.wait_for(|open| *open).await.unwrap();
-            socket.write_all(OK).await.unwrap();
+            socket.write_all(OK_RESPONSE).await.unwrap();
             read_to_end(&mut socket).await;
         }
     })

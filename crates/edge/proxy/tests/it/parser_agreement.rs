@@ -14,7 +14,7 @@ use proptest::prelude::*;
 use synod_routing::{HeadLimits, Http1Inspector, InspectorStatus};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::world::soon;
+use crate::support::with_timeout;
 
 /// Whole requests, which mostly are followed by more, and what may come loose.
 const PIECES: &[&str] = &[
@@ -36,32 +36,32 @@ const PIECES: &[&str] = &[
 ];
 
 /// The bodies that the library sees in `bytes`, one per request, and whether it refused one.
-async fn bodies(bytes: &[u8]) -> (Vec<usize>, bool) {
-    let seen = Arc::new(Mutex::new(Vec::new()));
-    let shared = seen.clone();
+async fn parse_with_hyper(bytes: &[u8]) -> (Vec<usize>, bool) {
+    let lengths = Arc::new(Mutex::new(Vec::new()));
+    let shared = lengths.clone();
     let service = service_fn(move |request: Request<Incoming>| {
-        let seen = shared.clone();
+        let lengths = shared.clone();
         async move {
             let body = request.into_body().collect().await;
             let length = body.map_or(usize::MAX, |body| body.to_bytes().len());
-            seen.lock().unwrap().push(length);
+            lengths.lock().unwrap().push(length);
             Ok::<_, Infallible>(Response::new(Empty::<Bytes>::new()))
         }
     });
     let (mut client, server) = tokio::io::duplex(64 * 1024);
     let mut builder = http1::Builder::new();
     let connection = builder.half_close(true).serve_connection(TokioIo::new(server), service);
-    let talk = async {
+    let exchange = async {
         client.write_all(bytes).await.unwrap();
         client.shutdown().await.unwrap();
-        let mut answers = Vec::new();
-        client.read_to_end(&mut answers).await.unwrap();
-        String::from_utf8_lossy(&answers).contains(" 400 ")
+        let mut responses = Vec::new();
+        client.read_to_end(&mut responses).await.unwrap();
+        String::from_utf8_lossy(&responses).contains(" 400 ")
     };
     // How the connection ends is not the question.
-    let (_, is_refused) = soon(async { tokio::join!(connection, talk) }).await;
-    let seen = seen.lock().unwrap();
-    (seen.clone(), is_refused)
+    let (_, is_rejected) = with_timeout(async { tokio::join!(connection, exchange) }).await;
+    let lengths = lengths.lock().unwrap();
+    (lengths.clone(), is_rejected)
 }
 
 proptest! {
@@ -70,24 +70,24 @@ proptest! {
     #[test]
     fn both_find_the_same_requests(
         pieces in prop::collection::vec(prop::sample::select(PIECES), 1..12),
-        change in prop::option::of((any::<prop::sample::Index>(), any::<u8>())),
+        mutation in prop::option::of((any::<prop::sample::Index>(), any::<u8>())),
     ) {
         let mut bytes = pieces.concat().into_bytes();
-        if let Some((place, byte)) = change {
-            let place = place.index(bytes.len());
-            bytes[place] = byte;
+        if let Some((index, byte)) = mutation {
+            let index = index.index(bytes.len());
+            bytes[index] = byte;
         }
         let mut inspector = Http1Inspector::new(HeadLimits::default());
-        let (released, next) = inspector.inspect(&bytes);
+        let (released, status) = inspector.inspect(&bytes);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
-        let (seen, is_refused) = runtime.block_on(bodies(&bytes[..released]));
+        let (lengths, is_rejected) = runtime.block_on(parse_with_hyper(&bytes[..released]));
         let heads = usize::try_from(inspector.head_count()).unwrap();
-        prop_assert!(seen.len() <= heads, "{} heads released, {:?} seen", heads, seen);
+        prop_assert!(lengths.len() <= heads, "{} heads released, {:?} seen", heads, lengths);
         // The library may be stricter, and ends HTTP/1.0 connections after one request.
-        let ends_early = is_refused || bytes.windows(8).any(|word| word == b"HTTP/1.0");
-        if next == InspectorStatus::NeedMore && inspector.is_between_requests() && !ends_early {
-            prop_assert_eq!(seen.len(), heads, "{}", String::from_utf8_lossy(&bytes));
-            prop_assert!(!seen.contains(&usize::MAX), "every body is whole: {:?}", seen);
+        let ends_early = is_rejected || bytes.windows(8).any(|window| window == b"HTTP/1.0");
+        if status == InspectorStatus::NeedMore && inspector.is_between_requests() && !ends_early {
+            prop_assert_eq!(lengths.len(), heads, "{}", String::from_utf8_lossy(&bytes));
+            prop_assert!(!lengths.contains(&usize::MAX), "every body is whole: {:?}", lengths);
         }
     }
 }
