@@ -255,7 +255,7 @@ impl Agent {
 
     /// Takes up an instance that was started before.
     fn adopt(&mut self, directory: &InstanceDirectory, assignments: &AssignmentWatch) {
-        let Some(key) = directory.names() else { return };
+        let Some(key) = directory.app_and_id() else { return };
         let record = directory.assignment::<AssignmentRecord>().unwrap_or_else(|error| {
             let path = directory.path().display();
             tracing::warn!(%path, %error, "an instance's record can't be read");

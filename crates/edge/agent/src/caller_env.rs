@@ -13,7 +13,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use synod_shim::{InstanceDirectory, MARK};
+use synod_shim::{InstanceDirectory, MARK_VARIABLE};
 
 pub use caller::{EnvReference, SuppliedEnvironment, references};
 pub use store::{ApplyCaller, EnvironmentStore};
@@ -34,13 +34,13 @@ pub fn instance_environment(
     let directory = InstanceDirectory::new(data_dir, app, instance);
     let mut environment = match directory.environment()? {
         Some(environment) => environment,
-        None => match directory.start()? {
+        None => match directory.start_record()? {
             // An earlier release started it, and kept no record.
             Some(start) => read_proc_environ(start.instance.pid)?,
             None => return Ok(None),
         },
     };
-    environment.remove(MARK);
+    environment.remove(MARK_VARIABLE);
     Ok(Some(environment))
 }
 

@@ -37,7 +37,8 @@ fn archive(directory: &InstanceDirectory) -> io::Result<()> {
     if !RECORDS.iter().all(|name| path.join(name).exists()) {
         return Ok(());
     }
-    let (Some(data_dir), Some((app, id))) = (path.ancestors().nth(3), directory.names()) else {
+    let (Some(data_dir), Some((app, id))) = (path.ancestors().nth(3), directory.app_and_id())
+    else {
         return Ok(());
     };
     // An id is `<service>-<slot>-<revision>`.

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use synod_shim::protocol::{Request, StopReason};
+use synod_shim::protocol::{ShimRequest, StopReason};
 use synod_shim::{BlockingLink, InstanceDirectory};
 use synod_sys::process::Process;
 
@@ -55,18 +55,18 @@ pub fn is_any_running(data_dir: &Path) -> io::Result<bool> {
 /// # Errors
 /// When the data directory can't be read.
 pub fn is_running(data_dir: &Path, app: &str) -> io::Result<bool> {
-    Ok(InstanceDirectory::of_app(data_dir, app)?.iter().any(has_shim))
+    Ok(InstanceDirectory::list_for_app(data_dir, app)?.iter().any(has_shim))
 }
 
 /// Whether this instance was started on this node, and its process is gone.
 #[must_use]
 pub fn has_exited(data_dir: &Path, app: &str, id: &str) -> bool {
-    let started = InstanceDirectory::new(data_dir, app, id).start().ok().flatten();
+    let started = InstanceDirectory::new(data_dir, app, id).start_record().ok().flatten();
     started.is_some_and(|started| !Process::from(started.instance).is_running())
 }
 
 pub(crate) fn has_shim(directory: &InstanceDirectory) -> bool {
-    let started = directory.start().ok().flatten();
+    let started = directory.start_record().ok().flatten();
     started.is_some_and(|started| Process::from(started.shim).is_running())
 }
 
@@ -81,7 +81,7 @@ pub fn stop_all(
     grace: Option<Duration>,
 ) -> io::Result<Vec<StoppedInstance>> {
     let mut stops = Vec::new();
-    for directory in InstanceDirectory::of_app(data_dir, app)? {
+    for directory in InstanceDirectory::list_for_app(data_dir, app)? {
         // All are asked before any is waited for.
         let processes = ProcessSet::find(&directory);
         let link = request_stop(&directory, grace).ok();
@@ -93,7 +93,7 @@ pub fn stop_all(
         let was_running = link.is_some();
         match wait_and_kill(&directory, processes, link, grace) {
             Ok(()) => {
-                let instance = directory.names().map(|(_, id)| id).unwrap_or_default();
+                let instance = directory.app_and_id().map(|(_, id)| id).unwrap_or_default();
                 stopped.push(StoppedInstance { instance, was_running });
             }
             Err(error) => failed = Some(error),
@@ -135,12 +135,15 @@ fn request_stop(
     grace: Option<Duration>,
 ) -> io::Result<BlockingLink> {
     let grace_ms = grace.map(|grace| grace.as_millis().try_into().unwrap_or(u64::MAX));
-    BlockingLink::connect(directory, Some(Request::Stop { grace_ms, reason: StopReason::Asked }))
+    BlockingLink::connect(
+        directory,
+        Some(ShimRequest::Stop { grace_ms, reason: StopReason::Requested }),
+    )
 }
 
 /// A shim whose instance ended leaves once it has written that down.
 fn wait_for_shim(directory: &InstanceDirectory) {
-    let Ok(Some(started)) = directory.start() else { return };
+    let Ok(Some(started)) = directory.start_record() else { return };
     let shim = Process::from(started.shim);
     let deadline = Instant::now() + SHIM_STOP_TIMEOUT;
     while shim.is_running() && Instant::now() < deadline {

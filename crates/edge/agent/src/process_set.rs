@@ -8,7 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
-use synod_shim::{BlockingLink, InstanceDirectory, MARK};
+use synod_shim::{BlockingLink, InstanceDirectory, MARK_VARIABLE};
 use synod_sys::cgroup::Cgroup;
 use synod_sys::process::{Process, env_var, signal_group, with_environment};
 use synod_sys::signal::Signal;
@@ -27,7 +27,7 @@ const PROBE_VARIABLE: &str = "SYNOD_PROBE";
 /// By what the processes of a shim are found when it is gone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ProcessSet {
-    /// The value of [`MARK`] in the environment of all of them.
+    /// The value of [`MARK_VARIABLE`] in the environment of all of them.
     pub(crate) mark: String,
     pub(crate) cgroup: Option<PathBuf>,
 }
@@ -59,7 +59,7 @@ impl ProcessSet {
         if let Ok(Some(processes)) = directory.assignment() {
             return Some(processes);
         }
-        let started = directory.start().ok().flatten();
+        let started = directory.start_record().ok().flatten();
         let shim = started.map(|started| Process::from(started.shim));
         let shim = shim.filter(Process::is_running).or_else(|| responding_shim(directory))?;
         Self::from_pid(shim.pid)
@@ -74,12 +74,12 @@ impl ProcessSet {
 
     /// The control group is left to the shim, which joined it.
     fn from_pid(pid: u32) -> Option<Self> {
-        Some(Self { mark: env_var(pid, MARK)?, cgroup: None })
+        Some(Self { mark: env_var(pid, MARK_VARIABLE)?, cgroup: None })
     }
 
     /// Marks a command that asks the instance how it is.
     pub(crate) fn mark_probe(mark: &str, command: &mut Command) {
-        command.envs([(MARK, mark), (PROBE_VARIABLE, mark)]);
+        command.envs([(MARK_VARIABLE, mark), (PROBE_VARIABLE, mark)]);
     }
 
     /// Kills the commands of probes that an agent left when it was killed, and what they started.
@@ -108,9 +108,9 @@ impl ProcessSet {
     /// When something can't be killed or does not end.
     pub(crate) fn kill_all(&self, directory: &InstanceDirectory) -> io::Result<()> {
         let cgroup = self.cgroup.clone().map(Cgroup::from_path);
-        let started = directory.start().ok().flatten();
+        let started = directory.start_record().ok().flatten();
         let group = started.map(|started| Process::from(started.instance));
-        let mark = format!("{MARK}={}", self.mark);
+        let mark = format!("{MARK_VARIABLE}={}", self.mark);
         let deadline = Instant::now() + KILL_TIMEOUT;
         // One that is ending has no environment any more, and is still there.
         let mut seen = BTreeSet::new();
@@ -178,7 +178,7 @@ mod tests {
         let processes = ProcessSet { cgroup: None, ..ProcessSet::create().unwrap() };
         let mut child = Command::new("sh")
             .args(["-c", "setsid sh -c 'sleep 1000 & echo $!' & sleep 1000"])
-            .env(MARK, &processes.mark)
+            .env(MARK_VARIABLE, &processes.mark)
             .stdout(Stdio::piped())
             .process_group(0)
             .spawn()
@@ -188,7 +188,7 @@ mod tests {
         output.read_line(&mut line).unwrap();
         let orphan = Process::find(line.trim().parse().unwrap()).unwrap();
 
-        processes.kill_all(&InstanceDirectory::at(dir.path().to_owned())).unwrap();
+        processes.kill_all(&InstanceDirectory::from_path(dir.path().to_owned())).unwrap();
         assert!(!orphan.is_running());
         // The pipe ends when nobody holds it any more.
         assert_eq!(output.read_line(&mut line).unwrap(), 0);

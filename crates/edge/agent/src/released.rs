@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use synod_shim::protocol::{Reply, Request};
+use synod_shim::protocol::{ShimRequest, ShimResponse};
 use synod_shim::{ExitRecord, InstanceDirectory, ShimSpec, StartRecord};
 
 use crate::assignment_record::AssignmentRecord;
@@ -31,7 +31,7 @@ fn instance_records_round_trip() {
         if directory.join("exit.json").exists() {
             assert_round_trips::<ExitRecord>(&text("exit.json"));
         }
-        let directory = InstanceDirectory::at(directory);
+        let directory = InstanceDirectory::from_path(directory);
         let record = directory.assignment::<AssignmentRecord>().unwrap().unwrap();
         assert_eq!(record.app, "shop");
         assert!(record.processes.cgroup.is_some());
@@ -46,10 +46,10 @@ fn shim_messages_round_trip() {
             assert_round_trips::<ShimSpec>(line);
             seen[0] += 1;
         } else if line.contains(r#""status":{"#) {
-            assert_round_trips::<Reply>(line);
+            assert_round_trips::<ShimResponse>(line);
             seen[1] += 1;
         } else {
-            assert_round_trips::<Request>(line);
+            assert_round_trips::<ShimRequest>(line);
             seen[2] += 1;
         }
     }

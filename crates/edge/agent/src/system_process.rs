@@ -12,7 +12,7 @@ use synod_base::Backoff;
 use synod_logs::SegmentLimits;
 use synod_placement::ExitCause;
 use synod_shim::protocol::ShimStatus;
-use synod_shim::{Adoption, InstanceDirectory, MARK, ShimLauncher, ShimLink, ShimSpec};
+use synod_shim::{Adoption, InstanceDirectory, MARK_VARIABLE, ShimLauncher, ShimLink, ShimSpec};
 use synod_sys::process::Process;
 use synod_sys::signal::Signal;
 use tokio::time::{Instant, sleep};
@@ -80,7 +80,7 @@ impl SystemProcess {
     /// # Errors
     /// When the record of it can't be read.
     pub fn process(&self) -> io::Result<Option<Process>> {
-        Ok(self.shim_directory().start()?.map(|start| start.instance.into()))
+        Ok(self.shim_directory().start_record()?.map(|start| start.instance.into()))
     }
 
     /// Waits until it has ended by itself, and does not start it again.
@@ -94,7 +94,7 @@ impl SystemProcess {
                 status = next;
             }
             if status.exit.is_some() {
-                link.forget().await;
+                link.acknowledge_exit().await;
                 return;
             }
         }
@@ -111,7 +111,7 @@ impl SystemProcess {
     }
 
     fn shim_directory(&self) -> InstanceDirectory {
-        InstanceDirectory::at(self.directory.join("run"))
+        InstanceDirectory::from_path(self.directory.join("run"))
     }
 
     /// From a start, or from where another daemon left off, to the end, and the shim that told of it. The shim of the
@@ -123,12 +123,12 @@ impl SystemProcess {
         let (mut link, mut status) = match previous {
             Some(mut previous) => {
                 let started = self.start(true).await;
-                previous.forget().await;
+                previous.acknowledge_exit().await;
                 started?
             }
             None => match ShimLink::adopt(&self.shim_directory()).await {
                 Adoption::Running(link, status) => (*link, status),
-                Adoption::Ended(_) | Adoption::Lost => self.start(false).await?,
+                Adoption::Exited(_) | Adoption::Lost => self.start(false).await?,
             },
         };
         loop {
@@ -173,7 +173,7 @@ impl SystemProcess {
 
     fn spec(&self, program: &Path, processes: &ProcessSet) -> ShimSpec {
         let mut environment: BTreeMap<String, String> = inherited_environment();
-        environment.insert(MARK.to_owned(), processes.mark.clone());
+        environment.insert(MARK_VARIABLE.to_owned(), processes.mark.clone());
         ShimSpec {
             instance: self.name.clone(),
             directory: self.shim_directory().path().to_owned(),
@@ -193,7 +193,7 @@ impl SystemProcess {
             // It needs as many as there are.
             open_files: None,
             umask: None,
-            is_alone: self.main_process_only,
+            main_process_only: self.main_process_only,
         }
     }
 }

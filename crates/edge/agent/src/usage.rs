@@ -60,7 +60,7 @@ impl UsageReader {
 fn read(data_dir: &Path) -> io::Result<Vec<InstanceUsage>> {
     let mut found = Vec::new();
     for directory in InstanceDirectory::all(data_dir)? {
-        let shim = directory.start().ok().flatten().map(|start| Process::from(start.shim));
+        let shim = directory.start_record().ok().flatten().map(|start| Process::from(start.shim));
         let Some(shim) = shim.filter(Process::is_running) else { continue };
         if let Ok(Some(record)) = directory.assignment::<AssignmentRecord>() {
             found.push((shim.pid, record));

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use synod_sys::socket::ShortPath;
 
 use crate::instance_directory::InstanceDirectory;
-use crate::protocol::{PROTOCOL, Reply, Request, Role, ShimStatus};
+use crate::protocol::{ClientRole, PROTOCOL, ShimRequest, ShimResponse, ShimStatus};
 
 /// A blocking connection to a shim.
 #[derive(Debug)]
@@ -19,9 +19,12 @@ impl BlockingLink {
     ///
     /// # Errors
     /// When no shim listens there.
-    pub fn connect(directory: &InstanceDirectory, request: Option<Request>) -> io::Result<Self> {
+    pub fn connect(
+        directory: &InstanceDirectory,
+        request: Option<ShimRequest>,
+    ) -> io::Result<Self> {
         let mut stream = UnixStream::connect(ShortPath::new(&directory.socket())?.path())?;
-        let hello = Request::Hello { protocol: PROTOCOL, role: Role::Daemon };
+        let hello = ShimRequest::Hello { protocol: PROTOCOL, role: ClientRole::Daemon };
         for request in iter::once(hello).chain(request) {
             let mut line = serde_json::to_vec(&request)?;
             line.push(b'\n');
@@ -36,17 +39,17 @@ impl BlockingLink {
         let deadline = Instant::now() + timeout;
         let mut lines = BufReader::new(stream);
         let next = move || {
-            let left = deadline.saturating_duration_since(Instant::now());
-            if left.is_zero() || stream.set_read_timeout(Some(left)).is_err() {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            if remaining.is_zero() || stream.set_read_timeout(Some(remaining)).is_err() {
                 return None;
             }
             let mut line = String::new();
             lines.read_line(&mut line).ok().filter(|count| *count > 0)?;
-            Some(Reply::parse(&line).ok())
+            Some(ShimResponse::parse(&line).ok())
         };
-        iter::from_fn(next).flatten().filter_map(|reply| match reply {
-            Reply::Hello { status, .. } | Reply::Status { status } => Some(status),
-            Reply::Refused { .. } => None,
+        iter::from_fn(next).flatten().filter_map(|response| match response {
+            ShimResponse::Hello { status, .. } | ShimResponse::Status { status } => Some(status),
+            ShimResponse::Refused { .. } => None,
         })
     }
 }

@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, OwnedFd};
 
 use synod_sys::poll::PollInterest;
 
-use crate::protocol::{Reply, Request, Role};
+use crate::protocol::{ClientRole, ShimRequest, ShimResponse};
 
 /// A peer that lets this much pile up does not read, and is left.
 const OUTPUT_BYTES_MAX: usize = 1 << 20;
@@ -15,17 +15,17 @@ const LINE_BYTES_MAX: usize = 64 << 10;
 
 /// One end of a connection.
 #[derive(Debug)]
-pub(crate) struct Client {
+pub(crate) struct ShimClient {
     stream: File,
     input: Vec<u8>,
     output: Vec<u8>,
     /// `None` before it said hello.
-    pub(crate) role: Option<Role>,
+    pub(crate) role: Option<ClientRole>,
     open: bool,
 }
 
-impl Client {
-    pub(crate) fn new(stream: impl Into<OwnedFd>, role: Option<Role>) -> io::Result<Self> {
+impl ShimClient {
+    pub(crate) fn new(stream: impl Into<OwnedFd>, role: Option<ClientRole>) -> io::Result<Self> {
         let stream = File::from(stream.into());
         synod_sys::poll::set_nonblocking(&stream)?;
         Ok(Self { stream, input: Vec::new(), output: Vec::new(), role, open: true })
@@ -36,20 +36,20 @@ impl Client {
     }
 
     pub(crate) fn is_daemon(&self) -> bool {
-        self.role == Some(Role::Daemon)
+        self.role == Some(ClientRole::Daemon)
     }
 
     pub(crate) fn close(&mut self) {
         self.open = false;
     }
 
-    pub(crate) fn wait(&self) -> PollInterest<'_> {
+    pub(crate) fn interest(&self) -> PollInterest<'_> {
         let fd = self.stream.as_fd();
         if self.output.is_empty() { PollInterest::read(fd) } else { PollInterest::read_write(fd) }
     }
 
     /// Reads what has arrived and returns the requests that are whole.
-    pub(crate) fn receive(&mut self) -> Vec<Request> {
+    pub(crate) fn receive(&mut self) -> Vec<ShimRequest> {
         let mut chunk = [0; 4096];
         loop {
             match self.stream.read(&mut chunk) {
@@ -71,16 +71,16 @@ impl Client {
                 Ok(request) => requests.push(request),
                 Err(error) => {
                     let reason = format!("not a request of this shim's protocol: {error}");
-                    self.send(&Reply::Refused { reason });
+                    self.send(&ShimResponse::Refused { reason });
                 }
             }
         }
         requests
     }
 
-    /// Sends a reply as far as the peer takes it now; the rest follows with [`Client::flush`].
-    pub(crate) fn send(&mut self, reply: &Reply) {
-        let line = serde_json::to_vec(reply).expect("replies hold nothing that JSON can't");
+    /// Sends a reply as far as the peer takes it now; the rest follows with [`ShimClient::flush`].
+    pub(crate) fn send(&mut self, response: &ShimResponse) {
+        let line = serde_json::to_vec(response).expect("replies hold nothing that JSON can't");
         self.output.extend_from_slice(&line);
         self.output.push(b'\n');
         self.flush();

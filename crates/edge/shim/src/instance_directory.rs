@@ -36,7 +36,7 @@ impl InstanceDirectory {
     }
 
     /// A directory that exists.
-    pub fn at(path: PathBuf) -> Self {
+    pub fn from_path(path: PathBuf) -> Self {
         Self { path }
     }
 
@@ -44,15 +44,15 @@ impl InstanceDirectory {
     pub fn all(data_dir: &Path) -> io::Result<Vec<Self>> {
         let mut found = Vec::new();
         for app in directories(&data_dir.join("instances"))? {
-            found.extend(directories(&app)?.into_iter().map(Self::at));
+            found.extend(directories(&app)?.into_iter().map(Self::from_path));
         }
         Ok(found)
     }
 
     /// Every instance's directory of an app.
-    pub fn of_app(data_dir: &Path, app: &str) -> io::Result<Vec<Self>> {
+    pub fn list_for_app(data_dir: &Path, app: &str) -> io::Result<Vec<Self>> {
         let found = directories(&data_dir.join("instances").join(app))?;
-        Ok(found.into_iter().map(Self::at).collect())
+        Ok(found.into_iter().map(Self::from_path).collect())
     }
 
     /// The names of the apps that have instances.
@@ -63,9 +63,10 @@ impl InstanceDirectory {
     }
 
     /// The one that a shim works for, where the system tells what a process has open.
-    pub fn of_shim(pid: u32) -> Option<Self> {
-        let own = Self::at(fs::read_link(format!("/proc/{pid}/fd/2")).ok()?.parent()?.to_owned());
-        own.socket().exists().then_some(own)
+    pub fn from_shim_pid(pid: u32) -> Option<Self> {
+        let directory =
+            Self::from_path(fs::read_link(format!("/proc/{pid}/fd/2")).ok()?.parent()?.to_owned());
+        directory.socket().exists().then_some(directory)
     }
 
     /// The data directory in which it is.
@@ -74,7 +75,7 @@ impl InstanceDirectory {
     }
 
     /// The app and the id that it is called after.
-    pub fn names(&self) -> Option<(String, String)> {
+    pub fn app_and_id(&self) -> Option<(String, String)> {
         let name = |path: &Path| Some(path.file_name()?.to_str()?.to_owned());
         Some((name(self.path.parent()?)?, name(&self.path)?))
     }
@@ -116,8 +117,8 @@ impl InstanceDirectory {
         self.read("assignment.json")
     }
 
-    pub fn write_environment(&self, told: &BTreeMap<String, String>) -> io::Result<()> {
-        self.write("environment.json", told, Durability::Volatile)
+    pub fn write_environment(&self, environment: &BTreeMap<String, String>) -> io::Result<()> {
+        self.write("environment.json", environment, Durability::Volatile)
     }
 
     pub fn environment(&self) -> io::Result<Option<BTreeMap<String, String>>> {
@@ -138,7 +139,7 @@ impl InstanceDirectory {
     }
 
     /// Who was started, unless the machine was started anew since then: the same ids are others' now.
-    pub fn start(&self) -> io::Result<Option<StartRecord>> {
+    pub fn start_record(&self) -> io::Result<Option<StartRecord>> {
         let record: Option<StartRecord> = self.read("start.json")?;
         Ok(record.filter(|record| record.boot.is_none() || record.boot == process::boot_id()))
     }
@@ -147,12 +148,17 @@ impl InstanceDirectory {
         self.write("exit.json", exit, Durability::Durable)
     }
 
-    pub fn exit(&self) -> io::Result<Option<ExitRecord>> {
+    pub fn exit_record(&self) -> io::Result<Option<ExitRecord>> {
         self.read("exit.json")
     }
 
-    fn write<T: Serialize>(&self, name: &str, record: &T, how: Durability) -> io::Result<()> {
-        replace(&self.path.join(name), &serde_json::to_vec(record)?, how)
+    fn write<T: Serialize>(
+        &self,
+        name: &str,
+        record: &T,
+        durability: Durability,
+    ) -> io::Result<()> {
+        replace(&self.path.join(name), &serde_json::to_vec(record)?, durability)
     }
 
     fn read<T: DeserializeOwned>(&self, name: &str) -> io::Result<Option<T>> {
@@ -203,7 +209,8 @@ pub struct ExitRecord {
     #[serde(with = "synod_jobs::format")]
     pub cause: ExitCause,
     /// Whether it was asked to end, so that its end is no failure.
-    pub asked: bool,
+    #[serde(rename = "asked")]
+    pub stop_requested: bool,
     /// Milliseconds since the Unix epoch.
     pub at_ms: u64,
 }
@@ -228,9 +235,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn processes_of_an_earlier_start_of_the_machine_are_gone() {
+    fn ignores_start_record_from_earlier_boot() {
         let dir = tempfile::tempdir().unwrap();
-        let directory = InstanceDirectory::at(dir.path().to_owned());
+        let directory = InstanceDirectory::from_path(dir.path().to_owned());
         let me = ProcessRecord::from(Process::current().unwrap());
         for (boot, is_known) in [
             (process::boot_id(), true),
@@ -240,7 +247,7 @@ mod tests {
         ] {
             let record = StartRecord { protocol: 1, shim: me, instance: me, started_ms: 5, boot };
             directory.write_start(&record).unwrap();
-            assert_eq!(directory.start().unwrap(), is_known.then_some(record));
+            assert_eq!(directory.start_record().unwrap(), is_known.then_some(record));
         }
     }
 }

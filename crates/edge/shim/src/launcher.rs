@@ -24,13 +24,13 @@ use crate::protocol::ShimStatus;
 use crate::spec::ShimSpec;
 
 /// The environment variable that marks a shim and all that descends from it.
-pub const MARK: &str = "SYNOD_RUN";
+pub const MARK_VARIABLE: &str = "SYNOD_RUN";
 
 /// How long a shim may take to start its instance.
-const START_MAX: Duration = Duration::from_secs(10);
+const START_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// By what people tell shims apart, and whoever waits for what an instance owns.
-const WHO: [&str; 2] = ["SYNOD_APP", "SYNOD_SERVICE"];
+const IDENTITY_VARIABLES: [&str; 2] = ["SYNOD_APP", "SYNOD_SERVICE"];
 
 /// Starts shims.
 #[derive(Clone, Debug)]
@@ -53,10 +53,10 @@ impl ShimLauncher {
         data: Option<DirectoryLock>,
     ) -> io::Result<(ShimLink, ShimStatus)> {
         let mut link = self.spawn(spec, mark, data).await?;
-        match timeout(START_MAX, link.next()).await {
+        match timeout(START_TIMEOUT, link.next()).await {
             Ok(Some(status)) => Ok((link, status)),
             Ok(None) => {
-                let log = InstanceDirectory::at(spec.directory.clone()).shim_log();
+                let log = InstanceDirectory::from_path(spec.directory.clone()).shim_log();
                 let log = std::fs::read_to_string(log).unwrap_or_default();
                 Err(io::Error::other(format!("its shim ended at once: {}", log.trim())))
             }
@@ -78,13 +78,17 @@ impl ShimLauncher {
         // As much as there is room for, which is all of most. Else the shim would wait until this thread has seen to
         // whatever else is to be done.
         let sent = ours.write(&line)?;
-        let log = InstanceDirectory::at(spec.directory.clone()).shim_log();
+        let log = InstanceDirectory::from_path(spec.directory.clone()).shim_log();
         let log = OpenOptions::new().append(true).create(true).mode(0o600).open(log)?;
         let child = Command::new(program)
             .args(args)
             .env_clear()
-            .env(MARK, mark)
-            .envs(spec.environment.iter().filter(|(name, _)| WHO.contains(&name.as_str())))
+            .env(MARK_VARIABLE, mark)
+            .envs(
+                spec.environment
+                    .iter()
+                    .filter(|(name, _)| IDENTITY_VARIABLES.contains(&name.as_str())),
+            )
             .stdin(Stdio::from(OwnedFd::from(theirs)))
             .stdout(data.map_or_else(Stdio::null, |owned| OwnedFd::from(owned).into()))
             .stderr(log)

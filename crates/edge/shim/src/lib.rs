@@ -18,18 +18,18 @@
 //! A driver starts a shim with [`ShimLauncher`] and controls it through a [`ShimLink`]. Code without
 //! a runtime uses a [`BlockingLink`].
 
+mod background;
 mod blocking_link;
 mod client;
+mod exec_error;
 mod instance_directory;
 mod launcher;
-mod left_behind;
 mod link;
 mod outputs;
 pub mod protocol;
-mod refusal;
 mod spec;
+mod stop_signal;
 mod supervisor;
-mod telling;
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -40,10 +40,10 @@ use synod_sys::directory_lock::DirectoryLock;
 
 pub use blocking_link::BlockingLink;
 pub use instance_directory::{ExitRecord, InstanceDirectory, ProcessRecord, StartRecord};
-pub use launcher::{MARK, ShimLauncher};
+pub use launcher::{MARK_VARIABLE, ShimLauncher};
 pub use link::{Adoption, ShimLink};
 pub use spec::{CredentialsRecord, ShimSpec};
-use supervisor::Supervisor;
+use supervisor::ShimSupervisor;
 
 /// No spec is longer: the kernel takes no larger environment.
 const SPEC_BYTES_MAX: usize = 16 << 20;
@@ -73,12 +73,12 @@ fn run() -> io::Result<()> {
     let spec = read_spec(&mut daemon)?;
     // Nothing is kept busy by the shim but its own directory, and its socket's name stays short.
     std::env::set_current_dir(&spec.directory)?;
-    let left = Supervisor::start(spec, daemon, data)?.run()?;
-    left.map_or(Ok(()), |spec| Err(become_program(spec)))
+    let restart = ShimSupervisor::start(spec, daemon, data)?.run()?;
+    restart.map_or(Ok(()), |spec| Err(exec_program(spec)))
 }
 
 /// Goes on as the program itself. Returns only when that fails.
-fn become_program(spec: ShimSpec) -> io::Error {
+fn exec_program(spec: ShimSpec) -> io::Error {
     let mut args = spec.args.into_iter();
     let mut command = Command::new(&spec.program);
     command.arg0(args.next().unwrap_or_default()).args(args);
@@ -86,12 +86,12 @@ fn become_program(spec: ShimSpec) -> io::Error {
 }
 
 /// Reads the first line.
-fn read_spec(from: &mut File) -> io::Result<ShimSpec> {
+fn read_spec(input: &mut File) -> io::Result<ShimSpec> {
     let mut line = Vec::new();
     let mut chunk = [0; 4096];
     while line.last() != Some(&b'\n') {
         // The daemon sends nothing behind the spec before it was answered.
-        let count = from.read(&mut chunk)?;
+        let count = input.read(&mut chunk)?;
         if count == 0 || line.len() > SPEC_BYTES_MAX {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }

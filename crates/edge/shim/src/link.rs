@@ -12,12 +12,14 @@ use tokio::process::Child;
 use tokio::time::{Instant, sleep};
 
 use crate::instance_directory::{ExitRecord, InstanceDirectory};
-use crate::protocol::{PROTOCOL, Reply, Request, Role, ShimStatus, StopReason, is_supported};
+use crate::protocol::{
+    ClientRole, PROTOCOL, ShimRequest, ShimResponse, ShimStatus, StopReason, is_supported,
+};
 
 /// How long a shim that runs may be out of reach: before it has its socket, or since that was removed.
-const REACH_MAX: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often to try. Nobody tells of a socket that comes.
-const REACH_LOOK: Duration = Duration::from_millis(10);
+const CONNECT_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// A connection to a shim. Dropping it leaves the shim and its instance as they are.
 #[derive(Debug)]
@@ -32,7 +34,7 @@ pub struct ShimLink {
 #[derive(Debug)]
 pub enum Adoption {
     /// It ended, and its shim wrote down how. Nothing but its records is left.
-    Ended(ExitRecord),
+    Exited(ExitRecord),
     /// Its shim is gone without a word, or does not speak to us. Processes may be left.
     Lost,
     /// Its shim answers.
@@ -51,7 +53,7 @@ impl ShimLink {
     /// Waits for as long as a shim that can be reached takes to answer. It may be swapped out or wait for a disk,
     /// and its instance is well.
     pub async fn adopt(directory: &InstanceDirectory) -> Adoption {
-        let deadline = Instant::now() + REACH_MAX;
+        let deadline = Instant::now() + CONNECT_TIMEOUT;
         loop {
             match Self::connect(directory).await {
                 Ok((link, status)) => return Adoption::Running(Box::new(link), status),
@@ -59,14 +61,14 @@ impl ShimLink {
                 Err(_) => {}
             }
             // It may have ended just now, and then it has left its record before.
-            let started = directory.start().ok().flatten();
+            let started = directory.start_record().ok().flatten();
             let shim = started.map(|started| Process::from(started.shim));
             let gone = !shim.is_some_and(|shim| shim.is_running());
-            match directory.exit().ok().flatten() {
-                Some(exit) if gone => return Adoption::Ended(exit),
+            match directory.exit_record().ok().flatten() {
+                Some(exit) if gone => return Adoption::Exited(exit),
                 None if gone => return Adoption::Lost,
                 _ if Instant::now() > deadline => return Adoption::Lost,
-                _ => sleep(REACH_LOOK).await,
+                _ => sleep(CONNECT_RETRY_DELAY).await,
             }
         }
     }
@@ -74,17 +76,19 @@ impl ShimLink {
     async fn connect(directory: &InstanceDirectory) -> io::Result<(Self, ShimStatus)> {
         let path = ShortPath::new(&directory.socket())?;
         let mut link = Self::new(UnixStream::connect(path.path()).await?, None);
-        link.send(&Request::Hello { protocol: PROTOCOL, role: Role::Daemon }).await?;
-        match link.reply().await? {
-            Some(Reply::Hello { protocol, status }) if is_supported(protocol) => Ok((link, status)),
-            Some(Reply::Hello { protocol, .. }) => Err(io::Error::new(
+        link.send(&ShimRequest::Hello { protocol: PROTOCOL, role: ClientRole::Daemon }).await?;
+        match link.read_response().await? {
+            Some(ShimResponse::Hello { protocol, status }) if is_supported(protocol) => {
+                Ok((link, status))
+            }
+            Some(ShimResponse::Hello { protocol, .. }) => Err(io::Error::new(
                 io::ErrorKind::Unsupported,
                 format!("the shim speaks protocol {protocol}, this daemon {PROTOCOL}"),
             )),
-            Some(Reply::Refused { reason }) => {
+            Some(ShimResponse::Refused { reason }) => {
                 Err(io::Error::new(io::ErrorKind::Unsupported, reason))
             }
-            Some(Reply::Status { .. }) | None => Err(io::ErrorKind::UnexpectedEof.into()),
+            Some(ShimResponse::Status { .. }) | None => Err(io::ErrorKind::UnexpectedEof.into()),
         }
     }
 
@@ -93,11 +97,11 @@ impl ShimLink {
     /// Cancel safety: nothing is lost when the future is dropped.
     pub async fn next(&mut self) -> Option<ShimStatus> {
         loop {
-            match self.reply().await {
-                Ok(Some(Reply::Hello { status, .. } | Reply::Status { status })) => {
+            match self.read_response().await {
+                Ok(Some(ShimResponse::Hello { status, .. } | ShimResponse::Status { status })) => {
                     return Some(status);
                 }
-                Ok(Some(Reply::Refused { reason })) => {
+                Ok(Some(ShimResponse::Refused { reason })) => {
                     tracing::warn!(reason, "a shim refused a request");
                 }
                 Ok(None) | Err(_) => return None,
@@ -107,21 +111,21 @@ impl ShimLink {
 
     /// Asks the shim to end its instance.
     pub async fn stop(&mut self, reason: StopReason) -> io::Result<()> {
-        self.send(&Request::Stop { grace_ms: None, reason }).await
+        self.send(&ShimRequest::Stop { grace_ms: None, reason }).await
     }
 
     /// Tells a shim whose instance has ended that this is known, so that it need not stay.
-    pub async fn forget(&mut self) {
+    pub async fn acknowledge_exit(&mut self) {
         // A shim that has left already can't be told, and need not.
-        let _ = self.send(&Request::Forget).await;
+        let _ = self.send(&ShimRequest::Forget).await;
     }
 
-    async fn reply(&mut self) -> io::Result<Option<Reply>> {
+    async fn read_response(&mut self) -> io::Result<Option<ShimResponse>> {
         let Some(line) = self.lines.next_line().await? else { return Ok(None) };
-        Ok(Some(Reply::parse(&line)?))
+        Ok(Some(ShimResponse::parse(&line)?))
     }
 
-    async fn send(&mut self, request: &Request) -> io::Result<()> {
+    async fn send(&mut self, request: &ShimRequest) -> io::Result<()> {
         let mut line = serde_json::to_vec(request)?;
         line.push(b'\n');
         self.writer.write_all(&line).await

@@ -10,16 +10,16 @@ use synod_sys::spawn;
 
 const CHUNK_BYTES: usize = 64 << 10;
 /// Read from one stream at a time before others have their turn.
-const TURN_BYTES: usize = 1 << 20;
+const READ_BUDGET_BYTES: usize = 1 << 20;
 
 /// The ends to read, until the last process that could write is gone.
 #[derive(Debug)]
-pub(crate) struct Outputs {
+pub(crate) struct OutputPipes {
     open: Vec<(LogStream, File)>,
     chunk: Vec<u8>,
 }
 
-impl Outputs {
+impl OutputPipes {
     /// Two pipes: the ends to read, and those to hand to the instance, standard output first.
     pub(crate) fn new() -> io::Result<(Self, [OwnedFd; 2])> {
         let (out, stdout) = spawn::pipe()?;
@@ -41,13 +41,13 @@ impl Outputs {
         let mut moved = false;
         let chunk = &mut self.chunk;
         self.open.retain_mut(|(stream, file)| {
-            let mut turn = 0;
-            while turn < TURN_BYTES {
+            let mut total = 0;
+            while total < READ_BUDGET_BYTES {
                 match file.read(chunk) {
                     Ok(0) => return false,
                     Ok(count) => {
                         log.print(now_us(), *stream, &chunk[..count]);
-                        turn += count;
+                        total += count;
                         moved = true;
                     }
                     Err(error) if error.kind() == io::ErrorKind::Interrupted => {}

@@ -13,25 +13,25 @@ use serde::{Deserialize, Serialize};
 use crate::instance_directory::{ExitRecord, ProcessRecord};
 
 /// The protocol of the first release.
-const FIRST: u32 = 1;
+const MIN_PROTOCOL: u32 = 1;
 /// The newest protocol that this release's shims and daemons speak.
 pub const PROTOCOL: u32 = 1;
 
 /// Whether a daemon of this release can speak to a shim of that protocol.
 pub(crate) fn is_supported(protocol: u32) -> bool {
-    (FIRST..=PROTOCOL).contains(&protocol)
+    (MIN_PROTOCOL..=PROTOCOL).contains(&protocol)
 }
 
 /// To a shim.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "kebab-case")]
-pub enum Request {
+pub enum ShimRequest {
     /// What happened is known: a shim whose instance has ended need not stay to tell it.
     Forget,
     /// The first line on a new connection.
     Hello {
         protocol: u32,
-        role: Role,
+        role: ClientRole,
     },
     /// Sends the instance's process group a signal.
     Signal {
@@ -49,7 +49,7 @@ pub enum Request {
 /// Who connects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Role {
+pub enum ClientRole {
     /// A daemon, for as long as it lives: it is told of every change, and while it is connected
     /// the instance is no orphan.
     Daemon,
@@ -62,7 +62,8 @@ pub enum Role {
 #[serde(rename_all = "kebab-case")]
 pub enum StopReason {
     /// It is wanted no more.
-    Asked,
+    #[serde(rename = "asked")]
+    Requested,
     /// A probe failed; which, and its last answer.
     Probe(String),
 }
@@ -70,7 +71,7 @@ pub enum StopReason {
 /// From a shim.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "kebab-case")]
-pub enum Reply {
+pub enum ShimResponse {
     Hello {
         protocol: u32,
         status: ShimStatus,
@@ -85,7 +86,7 @@ pub enum Reply {
     },
 }
 
-impl Reply {
+impl ShimResponse {
     pub(crate) fn parse(line: &str) -> serde_json::Result<Self> {
         serde_json::from_slice(line.as_bytes())
     }
@@ -107,7 +108,8 @@ pub struct ShimStatus {
     /// Lines it printed that could not be written.
     pub dropped_lines: u64,
     /// Why lines can't be written now.
-    pub log_trouble: Option<String>,
+    #[serde(rename = "log_trouble")]
+    pub log_error: Option<String>,
 }
 
 #[cfg(test)]
@@ -118,28 +120,28 @@ mod tests {
 
     /// A daemon of the next release says and reads exactly this.
     #[test]
-    fn the_lines_of_this_protocol_stay_what_they_are() {
+    fn wire_format_is_stable() {
         let probe = StopReason::Probe("live: x".into());
         let requests = [
-            (Request::Forget, r#"{"type":"forget"}"#),
+            (ShimRequest::Forget, r#"{"type":"forget"}"#),
             (
-                Request::Hello { protocol: 1, role: Role::Daemon },
+                ShimRequest::Hello { protocol: 1, role: ClientRole::Daemon },
                 r#"{"type":"hello","protocol":1,"role":"daemon"}"#,
             ),
-            (Request::Signal { signal: 1 }, r#"{"type":"signal","signal":1}"#),
-            (Request::Status, r#"{"type":"status"}"#),
+            (ShimRequest::Signal { signal: 1 }, r#"{"type":"signal","signal":1}"#),
+            (ShimRequest::Status, r#"{"type":"status"}"#),
             (
-                Request::Stop { grace_ms: None, reason: StopReason::Asked },
+                ShimRequest::Stop { grace_ms: None, reason: StopReason::Requested },
                 r#"{"type":"stop","grace_ms":null,"reason":"asked"}"#,
             ),
             (
-                Request::Stop { grace_ms: Some(5), reason: probe },
+                ShimRequest::Stop { grace_ms: Some(5), reason: probe },
                 r#"{"type":"stop","grace_ms":5,"reason":{"probe":"live: x"}}"#,
             ),
         ];
         for (request, line) in requests {
             assert_eq!(serde_json::to_string(&request).unwrap(), line);
-            assert_eq!(serde_json::from_str::<Request>(line).unwrap(), request);
+            assert_eq!(serde_json::from_str::<ShimRequest>(line).unwrap(), request);
         }
         let status = ShimStatus {
             instance: "web-0-1".into(),
@@ -147,18 +149,18 @@ mod tests {
             process: Some(ProcessRecord { pid: 4, start: 5 }),
             started_ms: 6,
             stopping: false,
-            exit: Some(ExitRecord { cause: ExitCause::Code(7), asked: true, at_ms: 8 }),
+            exit: Some(ExitRecord { cause: ExitCause::Code(7), stop_requested: true, at_ms: 8 }),
             dropped_lines: 9,
-            log_trouble: None,
+            log_error: None,
         };
         let line = r#"{"type":"hello","protocol":1,"status":{"instance":"web-0-1","shim":{"pid":2,"start":3},"process":{"pid":4,"start":5},"started_ms":6,"stopping":false,"exit":{"cause":{"code":7},"asked":true,"at_ms":8},"dropped_lines":9,"log_trouble":null}}"#;
-        let reply = Reply::Hello { protocol: 1, status };
-        assert_eq!(serde_json::to_string(&reply).unwrap(), line);
-        assert_eq!(serde_json::from_str::<Reply>(line).unwrap(), reply);
+        let response = ShimResponse::Hello { protocol: 1, status };
+        assert_eq!(serde_json::to_string(&response).unwrap(), line);
+        assert_eq!(serde_json::from_str::<ShimResponse>(line).unwrap(), response);
     }
 
     #[test]
-    fn every_protocol_since_the_first_is_spoken() {
+    fn supports_all_versions_since_first() {
         assert!(is_supported(1) && is_supported(PROTOCOL));
         assert!(!is_supported(0) && !is_supported(PROTOCOL + 1));
     }

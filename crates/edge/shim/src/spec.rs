@@ -49,7 +49,8 @@ pub struct ShimSpec {
     /// Whether it may start a daemon. What it starts is no part of it and runs on when it ends, and it is started again
     /// when there is no daemon that would.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_alone: bool,
+    #[serde(rename = "is_alone")]
+    pub main_process_only: bool,
 }
 
 /// In whose name a program runs.

@@ -21,50 +21,51 @@ use synod_sys::signal::{Signal, SignalPipe};
 use synod_sys::spawn::{self, ChildStdio, SpawnOptions};
 use synod_sys::user::UserCredentials;
 
-use crate::client::Client;
+use crate::background::background_notice;
+use crate::client::ShimClient;
+use crate::exec_error::describe_exec_error;
 use crate::instance_directory::{ExitRecord, InstanceDirectory, StartRecord};
-use crate::left_behind::left_behind;
-use crate::outputs::Outputs;
-use crate::protocol::{PROTOCOL, Reply, Request, Role, ShimStatus, StopReason};
-use crate::refusal::refusal;
+use crate::outputs::OutputPipes;
+use crate::protocol::{ClientRole, PROTOCOL, ShimRequest, ShimResponse, ShimStatus, StopReason};
 use crate::spec::ShimSpec;
-use crate::telling::{Stage, passes_on, untold};
+use crate::stop_signal::{StopStage, forwards_signal, signal_targets};
 
 /// From one kill to the next, while something is left.
-const KILL_AGAIN: Duration = Duration::from_millis(50);
+const KILL_INTERVAL: Duration = Duration::from_millis(50);
 /// From one look for processes that nobody has told to end to the next. They come to us unannounced.
-const TELL_AGAIN: Duration = Duration::from_millis(500);
+const SIGNAL_INTERVAL: Duration = Duration::from_millis(500);
 /// What a program that ended in order has passed on to others arrives within this time.
-const PASSED_ON: Duration = Duration::from_secs(1);
+const FORWARDING_DELAY: Duration = Duration::from_secs(1);
 /// How long before the kill everybody is told who was not told by us.
-const LAST_CALL: Duration = Duration::from_secs(2);
+const FINAL_SIGNAL_LEAD: Duration = Duration::from_secs(2);
 /// How long helpers may take to follow a program that ended by itself before they count as left behind. One
 /// may still pass on its last words, such as `tee`.
-const FOLLOW: Duration = Duration::from_millis(500);
+const HELPER_EXIT_DELAY: Duration = Duration::from_millis(500);
 /// How long what a program left behind may take to end: the next instance waits for it.
-const LEFT_MAX: Duration = Duration::from_secs(10);
+const LEFTOVER_GRACE_MAX: Duration = Duration::from_secs(10);
 /// From one attempt to write down the end to the next.
-const RECORD_AGAIN: Duration = Duration::from_millis(250);
+const RECORD_RETRY_DELAY: Duration = Duration::from_millis(250);
 /// How long the kernel may hold an emptied control group.
-const REMOVE_MAX: Duration = Duration::from_millis(100);
+const CGROUP_REMOVE_TIMEOUT: Duration = Duration::from_millis(100);
 /// How far back a kill for want of memory may lie to have been this instance's, where the kernel
 /// counts them for the whole machine only.
-const MEMORY_LOOK: Duration = Duration::from_secs(30);
+const OOM_WINDOW: Duration = Duration::from_secs(30);
 
 /// What the log says of one that did not end in time.
-const KILLED: &str = "killed, since it had not ended when its time to stop was over; `stop.grace` gives it \
+const KILLED_NOTICE: &str = "killed, since it had not ended when its time to stop was over; `stop.grace` gives it \
                       more, and `stop.signal` asks it in another way";
 /// What the log says of one that somebody did not want to wait for.
-const KILLED_SOONER: &str = "killed before its time to stop was over, as whoever stopped it wanted";
+const KILLED_EARLY_NOTICE: &str =
+    "killed before its time to stop was over, as whoever stopped it wanted";
 
 /// An instance and all that is waited for on its behalf.
-pub(crate) struct Supervisor {
+pub(crate) struct ShimSupervisor {
     spec: ShimSpec,
     directory: InstanceDirectory,
     signals: SignalPipe,
     listener: UnixListener,
-    clients: Vec<Client>,
-    outputs: Outputs,
+    clients: Vec<ShimClient>,
+    outputs: OutputPipes,
     log: LogWriter,
     cgroup: Option<Cgroup>,
     /// The directory that the instance owns, until nothing of it is left.
@@ -74,61 +75,61 @@ pub(crate) struct Supervisor {
     /// The instance's first process until it was reaped.
     main: Option<Process>,
     /// That process's group.
-    first: u32,
+    main_group: u32,
     /// The end to write of the instance's standard input: it ends when this is closed.
     _input: Option<OwnedFd>,
     stop: Option<StopReason>,
     /// Whether we sent KILL while `main` ran.
     killed: bool,
     /// Whether the log tells of a kill.
-    kill_told: bool,
+    kill_logged: bool,
     /// When to kill all that is left.
     kill_at: Option<Instant>,
     /// Whether that is sooner than the manifest says.
-    hurries: bool,
+    grace_shortened: bool,
     /// Who was told to end.
-    told: BTreeSet<Process>,
+    signalled: BTreeSet<Process>,
     /// When to look whom else to tell.
-    tell_at: Option<Instant>,
+    signal_at: Option<Instant>,
     /// Until when those that the first process has told may not know yet.
-    passed_on_at: Option<Instant>,
+    forwarding_until: Option<Instant>,
     /// Since when no daemon is connected.
-    alone_since: Option<Instant>,
+    disconnected_since: Option<Instant>,
     exit: Option<ExitRecord>,
     /// When to write `exit` down; `None` once it is, or before there is one.
     record_at: Option<Instant>,
     /// Whether no child is left.
     childless: bool,
     /// Whether everything is over and was told.
-    ended: bool,
+    finished: bool,
     /// Whether a daemon has seen to that.
-    seen_to: bool,
-    memory_kills: MemoryKills,
+    acknowledged: bool,
+    oom_kills: OomKillCounter,
     /// What the daemons were last told about the log.
-    told_trouble: Option<String>,
+    reported_log_error: Option<String>,
 }
 
 #[derive(Clone, Copy)]
-enum Source {
+enum PollSource {
     Client(usize),
     Listener,
     Output,
     Signals,
 }
 
-impl Supervisor {
+impl ShimSupervisor {
     /// Starts the instance. Its failing to start is not an error here: it is how it ended.
     pub(crate) fn start(
         spec: ShimSpec,
         daemon: File,
         data: Option<DirectoryLock>,
     ) -> io::Result<Self> {
-        let directory = InstanceDirectory::at(spec.directory.clone());
+        let directory = InstanceDirectory::from_path(spec.directory.clone());
         let signals = SignalPipe::install(&[Signal::CHLD, Signal::INT, Signal::TERM])?;
         let _ = fs::remove_file("shim.sock");
         let listener = UnixListener::bind("shim.sock")?;
         listener.set_nonblocking(true)?;
-        let (outputs, [stdout, stderr]) = Outputs::new()?;
+        let (outputs, [stdout, stderr]) = OutputPipes::new()?;
         let (stdin, input) = match spec.open_input {
             true => spawn::pipe().map(|(read, write)| (Some(read), Some(write)))?,
             false => (None, None),
@@ -136,8 +137,8 @@ impl Supervisor {
         let credentials: Option<UserCredentials> = spec.credentials.clone().map(Into::into);
         if let Some(UserCredentials { user, group, .. }) = &credentials {
             // So that it can open them by name too, as /dev/stderr.
-            for end in [&stdout, &stderr] {
-                fchown(end, Some(*user), Some(*group))?;
+            for pipe in [&stdout, &stderr] {
+                fchown(pipe, Some(*user), Some(*group))?;
             }
         }
         let cgroup = spec.cgroup.clone().map(Cgroup::from_path);
@@ -158,43 +159,43 @@ impl Supervisor {
             directory,
             signals,
             listener,
-            clients: vec![Client::new(daemon, Some(Role::Daemon))?],
+            clients: vec![ShimClient::new(daemon, Some(ClientRole::Daemon))?],
             outputs,
             log,
-            memory_kills: MemoryKills::now(cgroup.clone()),
+            oom_kills: OomKillCounter::new(cgroup.clone()),
             cgroup,
             data,
             shim: Process::current()?,
             started_ms: now_ms(),
             main: None,
-            first: 0,
+            main_group: 0,
             _input: input,
             stop: None,
             killed: false,
-            kill_told: false,
+            kill_logged: false,
             kill_at: None,
-            hurries: false,
-            told: BTreeSet::new(),
-            tell_at: None,
-            passed_on_at: None,
-            alone_since: None,
+            grace_shortened: false,
+            signalled: BTreeSet::new(),
+            signal_at: None,
+            forwarding_until: None,
+            disconnected_since: None,
             exit: None,
             record_at: None,
             childless: false,
-            ended: false,
-            seen_to: false,
-            told_trouble: None,
+            finished: false,
+            acknowledged: false,
+            reported_log_error: None,
             spec,
         };
         match spawn.start(ChildStdio { stdin, stdout, stderr }, this.data.as_ref()) {
             Ok(pid) => this.on_started(pid),
             Err(error) => {
-                let reason = refusal(&this.spec.program, &error);
+                let reason = describe_exec_error(&this.spec.program, &error);
                 this.childless = true;
                 this.on_exit(ExitCause::StartFailed(reason));
             }
         }
-        this.tell_daemons();
+        this.notify_daemons();
         Ok(this)
     }
 
@@ -203,13 +204,13 @@ impl Supervisor {
     pub(crate) fn run(mut self) -> io::Result<Option<ShimSpec>> {
         loop {
             self.reap()?;
-            self.on_time(Instant::now());
-            self.end_if_over();
-            let is_left = self.is_left();
-            let is_awaited = is_left && self.clients.iter().any(Client::is_daemon);
-            if self.ended && self.record_at.is_none() && !is_awaited {
+            self.run_timers(Instant::now());
+            self.finish_if_exited();
+            let needs_restart = self.needs_restart();
+            let awaits_daemon = needs_restart && self.clients.iter().any(ShimClient::is_daemon);
+            if self.finished && self.record_at.is_none() && !awaits_daemon {
                 let _ = fs::remove_file("shim.sock");
-                if !is_left {
+                if !needs_restart {
                     return Ok(None);
                 }
                 // What this process goes on as is no shim, and nobody is to wait for it as for one.
@@ -221,100 +222,102 @@ impl Supervisor {
     }
 
     /// Whether a daemon has yet to start this program again.
-    fn is_left(&self) -> bool {
+    fn needs_restart(&self) -> bool {
         let has_failed =
             self.exit.as_ref().is_some_and(|exit| !matches!(exit.cause, ExitCause::Code(0)));
-        self.spec.is_alone && has_failed && self.stop.is_none() && !self.seen_to
+        self.spec.main_process_only && has_failed && self.stop.is_none() && !self.acknowledged
     }
 
     fn wait(&mut self) -> io::Result<()> {
-        let mut sources = vec![Source::Signals, Source::Listener];
-        let mut waits = vec![
+        let mut sources = vec![PollSource::Signals, PollSource::Listener];
+        let mut interests = vec![
             PollInterest::read(self.signals.as_fd()),
             PollInterest::read(self.listener.as_fd()),
         ];
         for descriptor in self.outputs.descriptors() {
-            sources.push(Source::Output);
-            waits.push(PollInterest::read(descriptor));
+            sources.push(PollSource::Output);
+            interests.push(PollInterest::read(descriptor));
         }
         for (index, client) in self.clients.iter().enumerate() {
-            sources.push(Source::Client(index));
-            waits.push(client.wait());
+            sources.push(PollSource::Client(index));
+            interests.push(client.interest());
         }
-        let timeout = self.next_time().map(|at| at.saturating_duration_since(Instant::now()));
-        let ready = poll::wait(&waits, timeout)?;
+        let timeout =
+            self.next_deadline().map(|deadline| deadline.saturating_duration_since(Instant::now()));
+        let ready = poll::wait(&interests, timeout)?;
         for (source, ready) in sources.into_iter().zip(ready) {
             if ready.readable || ready.writable {
                 self.on_ready(source)?;
             }
         }
-        self.clients.retain(Client::is_open);
-        let attended = self.clients.iter().any(Client::is_daemon);
-        self.alone_since = if attended { None } else { self.alone_since.or(Some(Instant::now())) };
+        self.clients.retain(ShimClient::is_open);
+        let has_daemon = self.clients.iter().any(ShimClient::is_daemon);
+        self.disconnected_since =
+            if has_daemon { None } else { self.disconnected_since.or(Some(Instant::now())) };
         Ok(())
     }
 
-    fn on_ready(&mut self, source: Source) -> io::Result<()> {
+    fn on_ready(&mut self, source: PollSource) -> io::Result<()> {
         match source {
-            Source::Client(index) => {
+            PollSource::Client(index) => {
                 self.clients[index].flush();
                 for request in self.clients[index].receive() {
                     self.on_request(index, request);
                 }
             }
-            Source::Listener => {
+            PollSource::Listener => {
                 while let Ok((stream, _)) = self.listener.accept() {
-                    self.clients.push(Client::new(stream, None)?);
+                    self.clients.push(ShimClient::new(stream, None)?);
                 }
             }
-            Source::Output => {
+            PollSource::Output => {
                 self.outputs.drain(&mut self.log);
-                self.tell_log_trouble();
+                self.report_log_error();
             }
-            Source::Signals => {
-                let ended = [Signal::INT, Signal::TERM];
-                if self.signals.drain()?.iter().any(|signal| ended.contains(signal)) {
-                    self.begin_stop(StopReason::Asked, None);
+            PollSource::Signals => {
+                let stop_signals = [Signal::INT, Signal::TERM];
+                if self.signals.drain()?.iter().any(|signal| stop_signals.contains(signal)) {
+                    self.request_stop(StopReason::Requested, None);
                 }
             }
         }
         Ok(())
     }
 
-    fn on_request(&mut self, client: usize, request: Request) {
+    fn on_request(&mut self, client: usize, request: ShimRequest) {
         match request {
-            Request::Hello { protocol, role } if protocol >= PROTOCOL => {
+            ShimRequest::Hello { protocol, role } if protocol >= PROTOCOL => {
                 self.clients[client].role = Some(role);
                 let status = self.status();
-                self.clients[client].send(&Reply::Hello { protocol: PROTOCOL, status });
+                self.clients[client].send(&ShimResponse::Hello { protocol: PROTOCOL, status });
             }
-            Request::Hello { protocol, .. } => {
+            ShimRequest::Hello { protocol, .. } => {
                 let reason = format!("protocol {protocol} is older than this shim's, {PROTOCOL}");
-                self.clients[client].send(&Reply::Refused { reason });
+                self.clients[client].send(&ShimResponse::Refused { reason });
                 self.clients[client].close();
             }
             _ if self.clients[client].role.is_none() => {
                 let reason = "say hello first".to_owned();
-                self.clients[client].send(&Reply::Refused { reason });
+                self.clients[client].send(&ShimResponse::Refused { reason });
             }
-            Request::Forget => {
-                if self.ended {
-                    (self.record_at, self.seen_to) = (None, true);
+            ShimRequest::Forget => {
+                if self.finished {
+                    (self.record_at, self.acknowledged) = (None, true);
                 }
             }
-            Request::Signal { signal } => {
+            ShimRequest::Signal { signal } => {
                 if let (Some(main), Some(signal)) = (self.main, Signal::new(signal)) {
                     let _ = process::signal_group(main.pid, signal);
                 }
             }
-            Request::Status => {
+            ShimRequest::Status => {
                 let status = self.status();
-                self.clients[client].send(&Reply::Status { status });
+                self.clients[client].send(&ShimResponse::Status { status });
             }
-            Request::Stop { grace_ms, reason } => {
-                self.begin_stop(reason, grace_ms.map(Duration::from_millis));
+            ShimRequest::Stop { grace_ms, reason } => {
+                self.request_stop(reason, grace_ms.map(Duration::from_millis));
                 let status = self.status();
-                self.clients[client].send(&Reply::Status { status });
+                self.clients[client].send(&ShimResponse::Status { status });
             }
         }
     }
@@ -322,7 +325,7 @@ impl Supervisor {
     fn on_started(&mut self, pid: u32) {
         // It can't be gone: nobody has reaped it. One that has ended already has no start time.
         let main = Process::find(pid).unwrap_or(Process { pid, start: 0 });
-        (self.main, self.first) = (Some(main), pid);
+        (self.main, self.main_group) = (Some(main), pid);
         let record = StartRecord {
             protocol: PROTOCOL,
             shim: self.shim.into(),
@@ -337,82 +340,93 @@ impl Supervisor {
     }
 
     /// Asks the instance to end, or shortens the grace of one that was asked.
-    fn begin_stop(&mut self, reason: StopReason, grace: Option<Duration>) {
-        let own = Duration::from_millis(self.spec.stop_grace_ms);
-        let grace = grace.unwrap_or(own);
+    fn request_stop(&mut self, reason: StopReason, grace: Option<Duration>) {
+        let default_grace = Duration::from_millis(self.spec.stop_grace_ms);
+        let grace = grace.unwrap_or(default_grace);
         let kill_at = Instant::now() + grace;
-        if self.kill_at.is_none_or(|at| kill_at < at) {
+        if self.kill_at.is_none_or(|deadline| kill_at < deadline) {
             self.kill_at = Some(kill_at);
-            self.hurries = grace < own;
+            self.grace_shortened = grace < default_grace;
         }
         if self.stop.is_some() {
             return;
         }
         self.stop = Some(reason);
         if !grace.is_zero() {
-            self.tell_to_end(Instant::now());
+            self.send_stop_signal(Instant::now());
         }
-        self.tell_daemons();
+        self.notify_daemons();
     }
 
     /// Asks those to end who were not asked and whom nobody else asks.
-    fn tell_to_end(&mut self, now: Instant) {
-        let family = self.family();
+    fn send_stop_signal(&mut self, now: Instant) {
+        let descendants = self.descendants();
         let signal = self.stop_signal();
-        let last_call = LAST_CALL.min(Duration::from_millis(self.spec.stop_grace_ms / 2));
+        let lead = FINAL_SIGNAL_LEAD.min(Duration::from_millis(self.spec.stop_grace_ms / 2));
         let stage = match self.main {
-            _ if self.kill_at.is_some_and(|at| at <= now + last_call) => Stage::Last,
-            Some(_) => Stage::Asked,
-            None if self.passed_on_at.is_some_and(|at| at > now) => Stage::Ended,
-            None => Stage::Orphaned,
+            _ if self.kill_at.is_some_and(|deadline| deadline <= now + lead) => StopStage::Final,
+            Some(_) => StopStage::MainRunning,
+            None if self.forwarding_until.is_some_and(|deadline| deadline > now) => {
+                StopStage::MainExited
+            }
+            None => StopStage::Orphaned,
         };
-        let passes_on = |pid| passes_on(pid, signal);
-        for process in untold(&family, self.shim.pid, self.first, stage, &self.told, passes_on) {
+        let forwards = |pid| forwards_signal(pid, signal);
+        for process in signal_targets(
+            &descendants,
+            self.shim.pid,
+            self.main_group,
+            stage,
+            &self.signalled,
+            forwards,
+        ) {
             let _ = process.signal(signal);
-            self.told.insert(process);
+            self.signalled.insert(process);
         }
-        if let (true, Some(main)) = (family.is_empty(), self.main) {
+        if let (true, Some(main)) = (descendants.is_empty(), self.main) {
             // The system does not say who is there, but for the group.
             let _ = process::signal_group(main.pid, signal);
         }
-        self.tell_at = Some(now + TELL_AGAIN);
+        self.signal_at = Some(now + SIGNAL_INTERVAL);
     }
 
     /// All processes that the instance consists of.
-    fn family(&self) -> Vec<Descendant> {
-        let mut family = process::descendants(self.shim.pid);
-        if self.spec.is_alone {
-            family.retain(|one| Some(one.process) == self.main);
+    fn descendants(&self) -> Vec<Descendant> {
+        let mut descendants = process::descendants(self.shim.pid);
+        if self.spec.main_process_only {
+            descendants.retain(|child| Some(child.process) == self.main);
         }
-        family
+        descendants
     }
 
     /// What the first process left behind when it ended by itself: nobody watches over it, so it ends, too.
-    fn end_the_rest(&mut self, now: Instant) {
+    fn stop_leftovers(&mut self, now: Instant) {
         let has_failed = !matches!(&self.exit, Some(ExitRecord { cause: ExitCause::Code(0), .. }));
-        if !has_failed && self.told.is_empty() {
-            let family = self.family();
-            let names = family.iter().filter_map(|one| process::name(one.process.pid));
+        if !has_failed && self.signalled.is_empty() {
+            let descendants = self.descendants();
+            let names = descendants.iter().filter_map(|child| process::name(child.process.pid));
             let names: Vec<String> = names.collect();
             if !names.is_empty() {
-                self.log.notice(now_us(), &left_behind(&names));
+                self.log.notice(now_us(), &background_notice(&names));
             }
         }
-        self.tell_to_end(now);
+        self.send_stop_signal(now);
         // It serves no more.
-        self.tell_daemons();
+        self.notify_daemons();
     }
 
     fn reap(&mut self) -> io::Result<()> {
-        let mut ended = None;
+        let mut main_exit = None;
         while !self.childless {
             match reap::any()? {
-                ReapOutcome::Child(pid, end) if self.main.is_some_and(|main| main.pid == pid) => {
+                ReapOutcome::Child(pid, status)
+                    if self.main.is_some_and(|main| main.pid == pid) =>
+                {
                     self.main = None;
-                    let cause = self.cause(end);
+                    let cause = self.cause(status);
                     self.on_exit(cause);
-                    self.childless = self.spec.is_alone;
-                    ended = Some(end);
+                    self.childless = self.spec.main_process_only;
+                    main_exit = Some(status);
                 }
                 ReapOutcome::Child(..) => {}
                 ReapOutcome::NoChildren => self.childless = true,
@@ -420,35 +434,36 @@ impl Supervisor {
             }
         }
         // Most programs leave nothing behind, and nobody should hear that they did.
-        if let (Some(end), false) = (ended, self.childless) {
-            self.on_left(end, Instant::now());
+        if let (Some(status), false) = (main_exit, self.childless) {
+            self.on_leftovers(status, Instant::now());
         }
         Ok(())
     }
 
     /// Sees to what the first process left behind.
-    fn on_left(&mut self, end: ChildExit, now: Instant) {
+    fn on_leftovers(&mut self, status: ChildExit, now: Instant) {
         if self.stop.is_some() {
-            self.passed_on_at = matches!(end, ChildExit::Code(_)).then(|| now + PASSED_ON);
-            self.tell_at = Some(now);
+            self.forwarding_until =
+                matches!(status, ChildExit::Code(_)).then(|| now + FORWARDING_DELAY);
+            self.signal_at = Some(now);
         } else {
-            let grace = Duration::from_millis(self.spec.stop_grace_ms).min(LEFT_MAX);
+            let grace = Duration::from_millis(self.spec.stop_grace_ms).min(LEFTOVER_GRACE_MAX);
             self.kill_at = Some(now + grace);
-            self.tell_at = Some(now + FOLLOW);
-            if self.spec.is_service || end != ChildExit::Code(0) {
+            self.signal_at = Some(now + HELPER_EXIT_DELAY);
+            if self.spec.is_service || status != ChildExit::Code(0) {
                 // It serves no more.
-                self.tell_daemons();
+                self.notify_daemons();
             }
         }
     }
 
-    fn cause(&self, end: ChildExit) -> ExitCause {
-        match (&self.stop, end) {
-            (Some(StopReason::Probe(answer)), _) => ExitCause::Probe(answer.clone()),
+    fn cause(&self, status: ChildExit) -> ExitCause {
+        match (&self.stop, status) {
+            (Some(StopReason::Probe(reason)), _) => ExitCause::Probe(reason.clone()),
             (_, ChildExit::Code(code)) => ExitCause::Code(code),
             (_, ChildExit::Signal(signal)) => {
                 let by_kernel = signal == Signal::KILL.get() && !self.killed;
-                if by_kernel && self.memory_kills.has_grown() {
+                if by_kernel && self.oom_kills.has_increased() {
                     ExitCause::OutOfMemory
                 } else {
                     ExitCause::Signal(signal)
@@ -458,16 +473,16 @@ impl Supervisor {
     }
 
     fn on_exit(&mut self, cause: ExitCause) {
-        let asked = matches!(self.stop, Some(StopReason::Asked));
-        self.exit = Some(ExitRecord { cause, asked, at_ms: now_ms() });
+        let stop_requested = matches!(self.stop, Some(StopReason::Requested));
+        self.exit = Some(ExitRecord { cause, stop_requested, at_ms: now_ms() });
         self.record_at = Some(Instant::now());
     }
 
-    fn next_time(&self) -> Option<Instant> {
+    fn next_deadline(&self) -> Option<Instant> {
         let orphan_at = self.orphan_at();
-        let look_at = self.main.and(self.memory_kills.next_look());
-        let unfinished_at = self.log.next_flush();
-        [self.kill_at, self.tell_at, orphan_at, self.record_at, look_at, unfinished_at]
+        let reset_at = self.main.and(self.oom_kills.next_reset());
+        let flush_at = self.log.next_flush();
+        [self.kill_at, self.signal_at, orphan_at, self.record_at, reset_at, flush_at]
             .into_iter()
             .flatten()
             .min()
@@ -475,29 +490,33 @@ impl Supervisor {
 
     fn orphan_at(&self) -> Option<Instant> {
         let after = Duration::from_millis(self.spec.orphan_after_ms?);
-        if self.stop.is_some() || self.ended { None } else { Some(self.alone_since? + after) }
+        if self.stop.is_some() || self.finished {
+            None
+        } else {
+            Some(self.disconnected_since? + after)
+        }
     }
 
-    fn on_time(&mut self, now: Instant) {
-        if self.orphan_at().is_some_and(|at| at <= now) {
-            self.begin_stop(StopReason::Asked, None);
+    fn run_timers(&mut self, now: Instant) {
+        if self.orphan_at().is_some_and(|deadline| deadline <= now) {
+            self.request_stop(StopReason::Requested, None);
         }
-        if self.kill_at.is_some_and(|at| at <= now) {
+        if self.kill_at.is_some_and(|deadline| deadline <= now) {
             self.kill_all();
-            self.kill_at = (!self.childless).then(|| now + KILL_AGAIN);
+            self.kill_at = (!self.childless).then(|| now + KILL_INTERVAL);
         }
-        if self.tell_at.is_some_and(|at| at <= now) && !self.childless {
-            if self.stop.is_some() { self.tell_to_end(now) } else { self.end_the_rest(now) }
+        if self.signal_at.is_some_and(|deadline| deadline <= now) && !self.childless {
+            if self.stop.is_some() { self.send_stop_signal(now) } else { self.stop_leftovers(now) }
         }
-        if let (Some(at), Some(exit)) = (self.record_at, &self.exit)
-            && at <= now
+        if let (Some(deadline), Some(exit)) = (self.record_at, &self.exit)
+            && deadline <= now
         {
             let written = self.directory.write_exit(exit);
             // Where the directory is gone, nobody will ever read it.
-            let may_pass = written.is_err_and(|error| error.kind() != io::ErrorKind::NotFound);
-            self.record_at = may_pass.then(|| now + RECORD_AGAIN);
+            let should_retry = written.is_err_and(|error| error.kind() != io::ErrorKind::NotFound);
+            self.record_at = should_retry.then(|| now + RECORD_RETRY_DELAY);
         }
-        self.memory_kills.look(now);
+        self.oom_kills.reset_if_due(now);
         self.log.flush_partial(now_us(), now);
     }
 
@@ -506,11 +525,14 @@ impl Supervisor {
         if self.childless {
             return;
         }
-        let is_asked = matches!(self.stop, Some(StopReason::Asked));
-        if is_asked && !std::mem::replace(&mut self.kill_told, true) {
+        let stop_requested = matches!(self.stop, Some(StopReason::Requested));
+        if stop_requested && !std::mem::replace(&mut self.kill_logged, true) {
             // Else nobody would know why a database finds its files as after a crash. That may have run below a
             // program that ended sooner.
-            self.log.notice(now_us(), if self.hurries { KILLED_SOONER } else { KILLED });
+            self.log.notice(
+                now_us(),
+                if self.grace_shortened { KILLED_EARLY_NOTICE } else { KILLED_NOTICE },
+            );
         }
         if let Some(main) = self.main {
             self.killed = true;
@@ -520,7 +542,7 @@ impl Supervisor {
             let _ = cgroup.kill();
         }
         // Those that left the group, too: orphans come to us.
-        for descendant in self.family() {
+        for descendant in self.descendants() {
             let _ = descendant.process.signal(Signal::KILL);
         }
     }
@@ -530,8 +552,8 @@ impl Supervisor {
     }
 
     /// Once nothing of the instance is left: the rest of its output, and the news.
-    fn end_if_over(&mut self) {
-        if self.ended || !self.childless || self.exit.is_none() {
+    fn finish_if_exited(&mut self) {
+        if self.finished || !self.childless || self.exit.is_none() {
             return;
         }
         // Nobody can print any more, so this ends. A descriptor that was handed to a process
@@ -539,26 +561,26 @@ impl Supervisor {
         while self.outputs.drain(&mut self.log) {}
         self.log.finish(now_us());
         if let Some(cgroup) = &self.cgroup {
-            let _ = cgroup.remove_within(REMOVE_MAX);
+            let _ = cgroup.remove_within(CGROUP_REMOVE_TIMEOUT);
         }
-        (self.kill_at, self.tell_at) = (None, None);
+        (self.kill_at, self.signal_at) = (None, None);
         // Whoever hears of the end may start the next one.
         self.data = None;
-        self.ended = true;
-        self.tell_daemons();
+        self.finished = true;
+        self.notify_daemons();
     }
 
-    fn tell_log_trouble(&mut self) {
-        if self.log.last_error() != self.told_trouble.as_deref() {
-            self.told_trouble = self.log.last_error().map(str::to_owned);
-            self.tell_daemons();
+    fn report_log_error(&mut self) {
+        if self.log.last_error() != self.reported_log_error.as_deref() {
+            self.reported_log_error = self.log.last_error().map(str::to_owned);
+            self.notify_daemons();
         }
     }
 
-    fn tell_daemons(&mut self) {
-        let reply = Reply::Status { status: self.status() };
+    fn notify_daemons(&mut self) {
+        let response = ShimResponse::Status { status: self.status() };
         self.clients.iter_mut().filter(|client| client.is_daemon()).for_each(|client| {
-            client.send(&reply);
+            client.send(&response);
         });
     }
 
@@ -569,44 +591,44 @@ impl Supervisor {
             process: self.main.map(Into::into),
             started_ms: self.started_ms,
             stopping: self.stop.is_some(),
-            exit: if self.ended { self.exit.clone() } else { None },
+            exit: if self.finished { self.exit.clone() } else { None },
             dropped_lines: self.log.dropped(),
-            log_trouble: self.log.last_error().map(str::to_owned),
+            log_error: self.log.last_error().map(str::to_owned),
         }
     }
 }
 
 /// How often the kernel killed for want of memory: in the instance's control group where that is
 /// counted, else anywhere on the machine.
-struct MemoryKills {
+struct OomKillCounter {
     cgroup: Option<Cgroup>,
-    before: Option<u64>,
+    baseline: Option<u64>,
     /// When to forget older ones; `None` where they can only be the instance's.
-    look_at: Option<Instant>,
+    reset_at: Option<Instant>,
 }
 
-impl MemoryKills {
-    fn now(cgroup: Option<Cgroup>) -> Self {
-        let own = cgroup.as_ref().and_then(Cgroup::out_of_memory_kills).is_some();
-        let look_at = (!own).then(|| Instant::now() + MEMORY_LOOK);
-        let mut this = Self { cgroup: cgroup.filter(|_| own), before: None, look_at };
-        this.before = this.count();
+impl OomKillCounter {
+    fn new(cgroup: Option<Cgroup>) -> Self {
+        let per_cgroup = cgroup.as_ref().and_then(Cgroup::out_of_memory_kills).is_some();
+        let reset_at = (!per_cgroup).then(|| Instant::now() + OOM_WINDOW);
+        let mut this = Self { cgroup: cgroup.filter(|_| per_cgroup), baseline: None, reset_at };
+        this.baseline = this.count();
         this
     }
 
-    fn next_look(&self) -> Option<Instant> {
-        self.look_at
+    fn next_reset(&self) -> Option<Instant> {
+        self.reset_at
     }
 
-    fn look(&mut self, now: Instant) {
-        if self.look_at.is_some_and(|at| at <= now) {
-            self.before = self.count();
-            self.look_at = Some(now + MEMORY_LOOK);
+    fn reset_if_due(&mut self, now: Instant) {
+        if self.reset_at.is_some_and(|deadline| deadline <= now) {
+            self.baseline = self.count();
+            self.reset_at = Some(now + OOM_WINDOW);
         }
     }
 
-    fn has_grown(&self) -> bool {
-        self.count() > self.before
+    fn has_increased(&self) -> bool {
+        self.count() > self.baseline
     }
 
     fn count(&self) -> Option<u64> {

@@ -236,7 +236,7 @@ impl InstanceTask {
                     self.status.phase = Phase::Draining;
                     self.report_status();
                     entry.drain().await;
-                    self.stop(&mut link, StopReason::Asked).await;
+                    self.stop(&mut link, StopReason::Requested).await;
                     stopping = true;
                 }
                 MonitorOutcome::Disconnected => match self.adopt(&mut entry).await {
@@ -244,7 +244,7 @@ impl InstanceTask {
                         link = *new_link;
                         (exited, stopping) = (status.exit, status.stopping);
                     }
-                    Adoption::Ended(exit) => exited = Some(exit),
+                    Adoption::Exited(exit) => exited = Some(exit),
                     Adoption::Lost => {
                         self.mark_unready();
                         entry.sync(false).await;
@@ -254,7 +254,7 @@ impl InstanceTask {
                 },
             }
         };
-        link.forget().await;
+        link.acknowledge_exit().await;
         entry.deregister().await;
         self.ports = None;
         self.finish(self.classify_exit(record, exit));
@@ -268,7 +268,7 @@ impl InstanceTask {
         if let Ok(adoption) = timeout(SLOW_SHIM_THRESHOLD, &mut adopted).await {
             return adoption;
         }
-        let started = directory.start().ok().flatten();
+        let started = directory.start_record().ok().flatten();
         let is_running =
             started.is_some_and(|started| Process::from(started.instance).is_running());
         self.status.ready &= is_running;
@@ -330,7 +330,7 @@ impl InstanceTask {
         let is_stopping = status.stopping || status.process.is_none();
         self.status.phase = if is_stopping { Phase::Stopping } else { Phase::Running };
         self.status.pid = status.process.map(|process| process.pid);
-        self.log_error = status.log_trouble.as_ref().map(|error| {
+        self.log_error = status.log_error.as_ref().map(|error| {
             let dropped = status.dropped_lines;
             format!("its output can't be kept, {dropped} lines are lost: {error}")
         });
@@ -381,19 +381,19 @@ impl InstanceTask {
                         *link = *new_link;
                         match status.exit {
                             Some(exit) => return exit,
-                            None => self.stop(link, StopReason::Asked).await,
+                            None => self.stop(link, StopReason::Requested).await,
                         }
                     }
-                    Adoption::Ended(exit) => return exit,
+                    Adoption::Exited(exit) => return exit,
                     Adoption::Lost => {
                         self.kill_orphans(&record.processes).await;
-                        return ExitRecord { asked: true, ..shim_lost_exit() };
+                        return ExitRecord { stop_requested: true, ..shim_lost_exit() };
                     }
                 },
                 Err(_) => {
                     tracing::warn!(instance = self.id, "its shim does not end it; both are killed");
                     self.kill_orphans(&record.processes).await;
-                    return ExitRecord { asked: true, ..shim_lost_exit() };
+                    return ExitRecord { stop_requested: true, ..shim_lost_exit() };
                 }
             }
         }
@@ -422,7 +422,7 @@ impl InstanceTask {
     fn classify_exit(&self, record: &AssignmentRecord, exit: ExitRecord) -> Exit {
         let succeeded = matches!(&exit.cause, ExitCause::Code(code)
             if record.service.restart.ok_exit.contains(code));
-        let failure = !exit.asked && !succeeded;
+        let failure = !exit.stop_requested && !succeeded;
         Exit { failure, cause: exit.cause, at_ms: exit.at_ms, unobserved: false }
     }
 
@@ -456,5 +456,5 @@ async fn adopt_with_deadline(deadline: Instant, directory: &InstanceDirectory) -
 
 /// The end of an instance whose shim is gone.
 fn shim_lost_exit() -> ExitRecord {
-    ExitRecord { cause: ExitCause::ShimLost, asked: false, at_ms: now_ms() }
+    ExitRecord { cause: ExitCause::ShimLost, stop_requested: false, at_ms: now_ms() }
 }

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use synod_shim::MARK;
+use synod_shim::MARK_VARIABLE;
 use synod_spec::{Service, Template, TemplateSegment};
 
 use crate::opentelemetry;
 
 /// Who an instance is. Only Synod says so, and not the shell of an instance in which `synod up` was called.
 const IDENTITY_VARIABLES: [&str; 6] =
-    ["SYNOD_APP", "SYNOD_DATA", "SYNOD_INSTANCE", "SYNOD_SERVICE", "SYNOD_SLOT", MARK];
+    ["SYNOD_APP", "SYNOD_DATA", "SYNOD_INSTANCE", "SYNOD_SERVICE", "SYNOD_SLOT", MARK_VARIABLE];
 
 /// Where an instance asks Synod, and as whom. A manifest may give these names another meaning; a shell that has
 /// them is another instance's.

@@ -46,7 +46,7 @@ pub fn running(data_dir: &Path) -> io::Result<Vec<RunningInstance>> {
 
 fn read(directory: &InstanceDirectory) -> Option<RunningInstance> {
     let record: AssignmentRecord = directory.assignment().ok()??;
-    let start = directory.start().ok()??;
+    let start = directory.start_record().ok()??;
     Some(RunningInstance {
         app: record.app,
         service: record.service.name,

@@ -35,7 +35,7 @@ impl InstanceTask {
             }
             adoption => {
                 let exit = match adoption {
-                    Adoption::Ended(exit) => exit,
+                    Adoption::Exited(exit) => exit,
                     _ => shim_lost_exit(),
                 };
                 self.kill_orphans(&record.processes).await;

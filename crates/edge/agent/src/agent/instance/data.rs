@@ -74,7 +74,7 @@ fn wait_reason(dir: &Path, data_dir: &Path) -> String {
     });
     let owner = service.or_else(|| Some(format!("process {}", holders.first()?)));
     let owner = owner.unwrap_or_else(|| "another process".to_owned());
-    let shims = holders.iter().filter_map(|&pid| InstanceDirectory::of_shim(pid));
+    let shims = holders.iter().filter_map(|&pid| InstanceDirectory::from_shim_pid(pid));
     let own = fs::canonicalize(data_dir).unwrap_or_else(|_| data_dir.to_owned());
     let other = shims.filter_map(|shim| shim.data_dir()).find(|other| *other != own);
     let other = other.map(|other| format!(", under the daemon of {}", other.display()));

@@ -10,7 +10,7 @@ use synod_jobs::Assignment;
 use synod_logs::slot_directory;
 use synod_placement::{Exit, ExitCause};
 use synod_shim::protocol::ShimStatus;
-use synod_shim::{MARK, ShimLink, ShimSpec};
+use synod_shim::{MARK_VARIABLE, ShimLink, ShimSpec};
 use synod_spec::{Kind, Port, Service};
 use synod_sys::clock::now_ms;
 use synod_sys::directory_lock::DirectoryLock;
@@ -95,7 +95,7 @@ impl InstanceTask {
         };
         let processes = ProcessSet::create().map_err(InstanceStartError::NoPort)?;
         let record = AssignmentRecord::new(assignment, ports, processes);
-        environment.insert(MARK.to_owned(), record.processes.mark.clone());
+        environment.insert(MARK_VARIABLE.to_owned(), record.processes.mark.clone());
         let program = match resolve_program(service, &command, &environment, run_as) {
             Ok(program) => program,
             Err(error) => {
@@ -128,7 +128,7 @@ impl InstanceTask {
             is_service: service.kind == Kind::Service,
             open_files: Some(caller.open_files.unwrap_or_else(initial_open_files)),
             umask: caller.umask,
-            is_alone: false,
+            main_process_only: false,
         };
         Ok(Some((spec, record, caller)))
     }

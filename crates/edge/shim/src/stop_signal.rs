@@ -19,61 +19,61 @@ const SHELLS: [&str; 9] = ["ash", "bash", "busybox", "dash", "fish", "ksh", "mks
 
 /// How far the end of an instance has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stage {
+pub(crate) enum StopStage {
     /// Its first process runs.
-    Asked,
+    MainRunning,
     /// Its first process ended in order, and may have told those of its group.
-    Ended,
+    MainExited,
     /// What is left has nobody to tell it.
     Orphaned,
     /// The kill is near, so whoever was not told by us is.
-    Last,
+    Final,
 }
 
 /// Who is to be told now. `family` is all that runs below the shim, parents before their children; `first` is
 /// the group of the instance's first process.
-pub(crate) fn untold(
-    family: &[Descendant],
+pub(crate) fn signal_targets(
+    descendants: &[Descendant],
     shim: u32,
-    first: u32,
-    stage: Stage,
-    told: &BTreeSet<Process>,
-    passes_on: impl Fn(u32) -> bool,
+    main_group: u32,
+    stage: StopStage,
+    signalled: &BTreeSet<Process>,
+    forwards: impl Fn(u32) -> bool,
 ) -> Vec<Process> {
     // Those who are told, with their group if what they started in it is told, too.
-    let mut reached: BTreeSet<(u32, u32)> = BTreeSet::new();
-    let mut found = Vec::new();
-    for one in family {
-        let (pid, group) = (one.process.pid, one.group);
-        let is_reached = match stage {
-            Stage::Last => true,
+    let mut non_forwarding: BTreeSet<(u32, u32)> = BTreeSet::new();
+    let mut targets = Vec::new();
+    for child in descendants {
+        let (pid, group) = (child.process.pid, child.group);
+        let is_target = match stage {
+            StopStage::Final => true,
             // Whoever left the group is the first process's own affair while that runs.
-            Stage::Asked if one.parent == shim => group == first,
-            Stage::Ended if one.parent == shim => group != first,
-            Stage::Orphaned if one.parent == shim => true,
-            _ => reached.contains(&(one.parent, group)),
+            StopStage::MainRunning if child.parent == shim => group == main_group,
+            StopStage::MainExited if child.parent == shim => group != main_group,
+            StopStage::Orphaned if child.parent == shim => true,
+            _ => non_forwarding.contains(&(child.parent, group)),
         };
-        if !is_reached || told.contains(&one.process) {
+        if !is_target || signalled.contains(&child.process) {
             continue;
         }
-        found.push(one.process);
-        let has_children = || family.iter().any(|other| other.parent == pid);
-        if has_children() && !passes_on(pid) {
-            reached.insert((pid, group));
+        targets.push(child.process);
+        let has_children = || descendants.iter().any(|other| other.parent == pid);
+        if has_children() && !forwards(pid) {
+            non_forwarding.insert((pid, group));
         }
     }
-    found
+    targets
 }
 
 /// Whether a process sees to it that what it started gets the signal.
-pub(crate) fn passes_on(pid: u32, signal: Signal) -> bool {
+pub(crate) fn forwards_signal(pid: u32, signal: Signal) -> bool {
     // A terminal sends these to the whole group, so programs rely on it and tell nobody.
-    let of_terminal = [Signal::INT, Signal::QUIT].contains(&signal);
+    let is_terminal_signal = [Signal::INT, Signal::QUIT].contains(&signal);
     let is_shell = || {
         let names = [process::program(pid), process::name(pid)];
         names.iter().flatten().any(|name| SHELLS.contains(&name.as_str()))
     };
-    !of_terminal && process::has_handler(pid, signal) && !is_shell()
+    !is_terminal_signal && process::has_handler(pid, signal) && !is_shell()
 }
 
 #[cfg(test)]
@@ -81,50 +81,57 @@ mod tests {
     use super::*;
 
     /// Each process as `pid parent group`; the shim is 1, the first process 2.
-    fn check(family: &str, stage: Stage, told: &[u32], passing_on: &[u32], expected: &[u32]) {
+    fn check(
+        descendants: &str,
+        stage: StopStage,
+        signalled: &[u32],
+        forwarding: &[u32],
+        expected: &[u32],
+    ) {
         let process = |pid| Process { pid, start: 7 };
-        let family: Vec<Descendant> = family
+        let descendants: Vec<Descendant> = descendants
             .split(", ")
-            .map(|one| {
-                let numbers: Vec<u32> = one.split(' ').map(|n| n.parse().unwrap()).collect();
-                let [pid, parent, group] = numbers[..] else { panic!("{one}") };
+            .map(|child| {
+                let numbers: Vec<u32> = child.split(' ').map(|n| n.parse().unwrap()).collect();
+                let [pid, parent, group] = numbers[..] else { panic!("{child}") };
                 Descendant { process: process(pid), parent, group }
             })
             .collect();
-        let told = told.iter().copied().map(process).collect();
-        let found = untold(&family, 1, 2, stage, &told, |pid| passing_on.contains(&pid));
+        let signalled = signalled.iter().copied().map(process).collect();
+        let found =
+            signal_targets(&descendants, 1, 2, stage, &signalled, |pid| forwarding.contains(&pid));
         let found: Vec<u32> = found.into_iter().map(|process| process.pid).collect();
-        assert_eq!(found, expected, "{family:?} {stage:?}");
+        assert_eq!(found, expected, "{descendants:?} {stage:?}");
     }
 
     #[test]
-    fn each_is_told_once_by_whoever_is_there_to_tell_it() {
-        use Stage::{Asked, Ended, Last, Orphaned};
+    fn signals_each_process_once() {
+        use StopStage::{Final, MainExited, MainRunning, Orphaned};
 
         // sh -c "server; true": both, and the server not again when the shell has died.
-        check("2 1 2, 3 2 2", Asked, &[], &[3], &[2, 3]);
+        check("2 1 2, 3 2 2", MainRunning, &[], &[3], &[2, 3]);
         check("3 1 2", Orphaned, &[2, 3], &[3], &[]);
         // sh -c "a; b", where b began just before the shell was told.
         check("4 1 2", Orphaned, &[2, 3], &[], &[4]);
         // sh -c "trap 'dump; exit' TERM; server", once the server has ended: the dump is let finish.
-        check("2 1 2, 4 2 2", Asked, &[2, 3], &[], &[]);
-        check("2 1 2, 4 2 2", Last, &[2, 3], &[], &[4]);
+        check("2 1 2, 4 2 2", MainRunning, &[2, 3], &[], &[]);
+        check("2 1 2, 4 2 2", Final, &[2, 3], &[], &[4]);
         // npm -> node: npm passes it on, and is the only one to do so.
-        check("2 1 2, 3 2 2", Asked, &[], &[2, 3], &[2]);
+        check("2 1 2, 3 2 2", MainRunning, &[], &[2, 3], &[2]);
         // npm -> sh -> node: the shell died of what npm told it, which node never heard.
-        check("2 1 2, 4 1 2", Asked, &[2], &[2, 4], &[4]);
+        check("2 1 2, 4 1 2", MainRunning, &[2], &[2, 4], &[4]);
         // yarn passes it on and leaves at once; what it left has heard it, or else is told a little later.
-        check("3 1 2, 4 1 4", Ended, &[2], &[3], &[4]);
+        check("3 1 2, 4 1 4", MainExited, &[2], &[3], &[4]);
         check("3 1 2", Orphaned, &[2], &[3], &[3]);
         // gunicorn below a shell: the master, not its workers.
-        check("2 1 2, 3 2 2, 4 3 2, 5 3 2", Asked, &[], &[3], &[2, 3]);
+        check("2 1 2, 3 2 2, 4 3 2, 5 3 2", MainRunning, &[], &[3], &[2, 3]);
         // PostgreSQL below a shell: each of its processes leads a group of its own.
-        check("2 1 2, 3 2 2, 4 3 4, 5 3 5", Asked, &[], &[], &[2, 3]);
+        check("2 1 2, 3 2 2, 4 3 4, 5 3 5", MainRunning, &[], &[], &[2, 3]);
         check("3 1 2, 4 3 4, 5 3 5", Orphaned, &[2, 3], &[], &[]);
         // A daemon that left the group before, and what it started.
-        check("2 1 2, 3 1 3, 4 3 3", Asked, &[], &[], &[2]);
-        check("3 1 3, 4 3 3", Ended, &[2], &[], &[3, 4]);
+        check("2 1 2, 3 1 3, 4 3 3", MainRunning, &[], &[], &[2]);
+        check("3 1 3, 4 3 3", MainExited, &[2], &[], &[3, 4]);
         // A program that handles the signal, waits for others and tells them nothing.
-        check("2 1 2, 3 2 2, 4 3 4", Last, &[2], &[2], &[3, 4]);
+        check("2 1 2, 3 2 2, 4 3 4", Final, &[2], &[2], &[3, 4]);
     }
 }

@@ -1,7 +1,7 @@
 //! What is said of a program that goes into the background.
 
 /// How programs that go into the background are kept in the foreground.
-const FOREGROUND: [(&str, &str); 8] = [
+const FOREGROUND_HINTS: [(&str, &str); 8] = [
     ("apache2", "run it with `-D FOREGROUND`"),
     ("httpd", "run it with `-D FOREGROUND`"),
     ("nginx", "run it with `-g \"daemon off;\"`"),
@@ -13,12 +13,12 @@ const FOREGROUND: [(&str, &str); 8] = [
 ];
 
 /// What the log says when the program of `run` has ended and these still run.
-pub(crate) fn left_behind(programs: &[String]) -> String {
+pub(crate) fn background_notice(programs: &[String]) -> String {
     let mut names: Vec<&str> = programs.iter().map(String::as_str).collect();
     names.sort_unstable();
     names.dedup();
     let known = names.iter().find_map(|name| {
-        let found = FOREGROUND.iter().find(|(known, _)| {
+        let found = FOREGROUND_HINTS.iter().find(|(known, _)| {
             // PHP's has its version behind it.
             name.strip_prefix(known).is_some_and(|rest| !rest.contains(char::is_alphabetic))
         });
@@ -38,10 +38,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_way_to_stay_in_the_foreground_is_named() {
+    fn suggests_foreground_option() {
         let check = |programs: &[&str], parts: [&str; 2]| {
             let programs: Vec<String> = programs.iter().map(|name| (*name).to_owned()).collect();
-            let text = left_behind(&programs);
+            let text = background_notice(&programs);
             assert!(parts.iter().all(|part| text.contains(part)), "{text}");
         };
         check(&["nginx", "nginx"], ["left nginx in", "daemon off;"]);

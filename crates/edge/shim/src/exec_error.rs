@@ -8,7 +8,7 @@ use std::path::Path;
 const LINE_BYTES_MAX: u64 = 256;
 
 /// Says why, without the program's path: that may be of the caller's `PATH`, and reasons get into the store.
-pub(crate) fn refusal(program: &Path, error: &io::Error) -> String {
+pub(crate) fn describe_exec_error(program: &Path, error: &io::Error) -> String {
     let hint = match (error.kind(), interpreter(program)) {
         (io::ErrorKind::NotFound, Some(name)) => {
             format!("; is {name} there, the interpreter in its first line?")
