@@ -16,16 +16,16 @@ use synod_otlp_proto::common::v1::any_value::Value;
 use synod_otlp_proto::common::v1::{AnyValue, KeyValue};
 use synod_otlp_proto::resource::v1::Resource;
 use synod_otlp_proto::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
-use synod_telemetry::{Batch, Options, Telemetry, TraceId, TraceQuery};
+use synod_telemetry::{OtlpBatch, Telemetry, TelemetryOptions, TraceId, TraceQuery};
 
 const SPANS: u64 = 1_000_000;
-const SPANS_OF_TRACE: u64 = 8;
+const SPANS_PER_TRACE: u64 = 8;
 /// As SDKs send them.
 const BATCH: u64 = 512;
 const SERVICES: u64 = 20;
 const OPERATIONS: u64 = 10;
 /// How often each question is asked.
-const ASKED: u64 = 200;
+const RUNS_PER_QUERY: u64 = 200;
 /// Spans begin so far apart.
 const STEP_US: u64 = 10;
 
@@ -33,34 +33,34 @@ fn main() {
     let count = std::env::args().skip(1).find_map(|arg| arg.parse().ok()).unwrap_or(SPANS);
     let parent = std::env::var_os("SYNOD_BENCH_DIR").map_or_else(std::env::temp_dir, PathBuf::from);
     let directory = tempfile::tempdir_in(parent).expect("a directory for files");
-    let options = Options { bytes_max: 64 << 30, ..Options::default() };
+    let options = TelemetryOptions { bytes_max: 64 << 30, ..TelemetryOptions::default() };
     let telemetry = Telemetry::open(directory.path(), options).expect("an empty directory");
-    let began_us = now_us() - count * STEP_US;
+    let base_us = now_us() - count * STEP_US;
 
-    let mut taking = Duration::ZERO;
+    let mut ingest_time = Duration::ZERO;
     let mut rejected = 0;
-    let before = cpu();
-    let mut making = Duration::ZERO;
+    let before = cpu_time();
+    let mut generate_time = Duration::ZERO;
     for first in (0..count).step_by(BATCH as usize) {
-        let made = cpu();
-        let batch = batch(first, began_us);
-        making += cpu() - made;
-        let asked = Instant::now();
-        rejected += telemetry.take(None, batch).rejected;
-        taking += asked.elapsed();
+        let generate_start = cpu_time();
+        let batch = batch(first, base_us);
+        generate_time += cpu_time() - generate_start;
+        let started = Instant::now();
+        rejected += telemetry.ingest(None, batch).rejected;
+        ingest_time += started.elapsed();
         // A sender that is faster than the disk would lose some.
         if first / BATCH % 64 == 63 {
             telemetry.flush();
         }
     }
     telemetry.flush();
-    let cost = cpu() - before - making;
+    let cost = cpu_time() - before - generate_time;
     let bytes = telemetry.usage().bytes;
     println!(
         "taken: {count} spans, {rejected} dropped, {:.0} a second of CPU time, of which {:.0} ms are the sender's; {} \
          bytes each on disk, {} MB in memory",
         count as f64 / cost.as_secs_f64(),
-        taking.as_secs_f64() * 1e3,
+        ingest_time.as_secs_f64() * 1e3,
         bytes / count,
         resident_mb(),
     );
@@ -72,10 +72,10 @@ fn main() {
     println!("opened in {:.0} ms", opened.elapsed().as_secs_f64() * 1e3);
 
     let mut state = 1;
-    let traces = count / SPANS_OF_TRACE;
+    let traces = count / SPANS_PER_TRACE;
     report("trace by id", || {
         let found = telemetry.trace(id(random(&mut state) % traces)).expect("readable");
-        assert_eq!(found.expect("it is kept").spans.len() as u64, SPANS_OF_TRACE);
+        assert_eq!(found.expect("it is kept").spans.len() as u64, SPANS_PER_TRACE);
     });
     let service = |number: u64| Some(format!("service-{}", number % SERVICES));
     let mut state = 2;
@@ -86,13 +86,13 @@ fn main() {
     report("errors of an operation", || {
         let number = random(&mut state);
         let operation = Some(format!("GET /things/{}", number / 7 % OPERATIONS));
-        let status = Some(synod_telemetry::Status::Error);
+        let status = Some(synod_telemetry::SpanStatus::Error);
         let query =
             TraceQuery { service: service(number), operation, status, ..TraceQuery::default() };
         telemetry.traces(&query).expect("readable");
     });
     report("slow ones in a time", || {
-        let since_us = began_us + random(&mut state) % count * STEP_US;
+        let since_us = base_us + random(&mut state) % count * STEP_US;
         let query = TraceQuery {
             service: service(random(&mut state)),
             duration_us_min: Some(990_000),
@@ -110,20 +110,25 @@ fn main() {
 }
 
 /// Asks again and again, and tells how long that took.
-fn report(what: &str, mut ask: impl FnMut()) {
-    let mut times: Vec<f64> = (0..ASKED)
+fn report(label: &str, mut query: impl FnMut()) {
+    let mut times: Vec<f64> = (0..RUNS_PER_QUERY)
         .map(|_| {
-            let asked = Instant::now();
-            ask();
-            asked.elapsed().as_secs_f64() * 1e3
+            let started = Instant::now();
+            query();
+            started.elapsed().as_secs_f64() * 1e3
         })
         .collect();
     times.sort_by(f64::total_cmp);
-    let at = |part: f64| times[(times.len() as f64 * part) as usize];
-    println!("{what}: median {:.1} ms, p95 {:.1} ms, p99 {:.1} ms", at(0.5), at(0.95), at(0.99));
+    let percentile = |fraction: f64| times[(times.len() as f64 * fraction) as usize];
+    println!(
+        "{label}: median {:.1} ms, p95 {:.1} ms, p99 {:.1} ms",
+        percentile(0.5),
+        percentile(0.95),
+        percentile(0.99)
+    );
 }
 
-fn batch(first: u64, began_us: u64) -> Batch {
+fn batch(first: u64, base_us: u64) -> OtlpBatch {
     let service = format!("service-{}", first / BATCH % SERVICES);
     let attributes = [
         ("service.namespace", "shop"),
@@ -134,24 +139,24 @@ fn batch(first: u64, began_us: u64) -> Batch {
     ];
     let attributes = attributes.iter().map(|(name, value)| text(name, value)).collect();
     let resource = Some(Resource { attributes, ..Resource::default() });
-    let spans = (first..first + BATCH).map(|number| span(number, began_us)).collect();
+    let spans = (first..first + BATCH).map(|number| span(number, base_us)).collect();
     let scope_spans = vec![ScopeSpans { spans, ..ScopeSpans::default() }];
-    Batch::Traces(vec![ResourceSpans { resource, scope_spans, ..ResourceSpans::default() }])
+    OtlpBatch::Traces(vec![ResourceSpans { resource, scope_spans, ..ResourceSpans::default() }])
 }
 
-fn span(number: u64, began_us: u64) -> Span {
+fn span(number: u64, base_us: u64) -> Span {
     let mut state = number;
     let operation = random(&mut state) % OPERATIONS;
     let is_error = random(&mut state).is_multiple_of(100);
-    let start_us = began_us + number * STEP_US;
-    let parent = number / SPANS_OF_TRACE * SPANS_OF_TRACE;
+    let start_us = base_us + number * STEP_US;
+    let parent = number / SPANS_PER_TRACE * SPANS_PER_TRACE;
     Span {
-        trace_id: id(number / SPANS_OF_TRACE).0.to_vec(),
-        span_id: mixed(number + 1).to_be_bytes().to_vec(),
+        trace_id: id(number / SPANS_PER_TRACE).0.to_vec(),
+        span_id: scramble(number + 1).to_be_bytes().to_vec(),
         parent_span_id: if number == parent {
             Vec::new()
         } else {
-            mixed(parent + 1).to_be_bytes().to_vec()
+            scramble(parent + 1).to_be_bytes().to_vec()
         },
         name: format!("GET /things/{operation}"),
         kind: 2,
@@ -177,13 +182,13 @@ fn text(name: &str, value: &str) -> KeyValue {
 
 fn id(trace: u64) -> TraceId {
     let mut bytes = [0; 16];
-    bytes[..8].copy_from_slice(&mixed(trace).to_be_bytes());
+    bytes[..8].copy_from_slice(&scramble(trace).to_be_bytes());
     bytes[8..].copy_from_slice(&(trace + 1).to_be_bytes());
     TraceId(bytes)
 }
 
 /// Ids look random.
-fn mixed(number: u64) -> u64 {
+fn scramble(number: u64) -> u64 {
     let mut state = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     (random(&mut state) << 32 | random(&mut state)) | 1
 }
@@ -194,7 +199,7 @@ fn random(state: &mut u64) -> u64 {
 }
 
 /// CPU time of all threads, in steps of 10 ms.
-fn cpu() -> Duration {
+fn cpu_time() -> Duration {
     let stat = fs::read_to_string("/proc/self/stat").expect("Linux");
     let fields: Vec<_> =
         stat[stat.rfind(')').expect("a name in brackets") + 2..].split(' ').collect();

@@ -9,7 +9,7 @@ use crate::float;
 /// A name, such as that of an operation, has so many bytes at most.
 pub(crate) const NAME_BYTES_MAX: usize = 256;
 
-pub(crate) fn cut_text(text: &mut String, bytes_max: usize) {
+pub(crate) fn truncate_text(text: &mut String, bytes_max: usize) {
     if text.len() > bytes_max {
         let end = (0..=bytes_max).rev().find(|end| text.is_char_boundary(*end));
         text.truncate(end.unwrap_or(0));
@@ -17,36 +17,39 @@ pub(crate) fn cut_text(text: &mut String, bytes_max: usize) {
 }
 
 /// A value as people write it: texts without quotes, all else as JSON has it.
-pub(crate) fn text_of(value: Option<&AnyValue>) -> String {
-    match json_of(value) {
+pub(crate) fn to_text(value: Option<&AnyValue>) -> String {
+    match to_json(value) {
         Value::String(text) => text,
         other => other.to_string(),
     }
 }
 
-pub(crate) fn map_of(attributes: &[KeyValue]) -> Map<String, Value> {
-    attributes.iter().map(|one| (one.key.clone(), json_of(one.value.as_ref()))).collect()
+pub(crate) fn to_map(attributes: &[KeyValue]) -> Map<String, Value> {
+    attributes.iter().map(|item| (item.key.clone(), to_json(item.value.as_ref()))).collect()
 }
 
 /// The same with how much of each kind was dropped, under the names that OpenTelemetry gives these counts.
-pub(crate) fn map_with(attributes: &[KeyValue], dropped: &[(&str, u32)]) -> Map<String, Value> {
-    let mut map = map_of(attributes);
-    for (what, count) in dropped.iter().filter(|(_, count)| *count > 0) {
-        map.insert(format!("otel.dropped_{what}_count"), (*count).into());
+pub(crate) fn to_map_with_dropped(
+    attributes: &[KeyValue],
+    dropped: &[(&str, u32)],
+) -> Map<String, Value> {
+    let mut map = to_map(attributes);
+    for (kind, count) in dropped.iter().filter(|(_, count)| *count > 0) {
+        map.insert(format!("otel.dropped_{kind}_count"), (*count).into());
     }
     map
 }
 
-fn json_of(value: Option<&AnyValue>) -> Value {
+fn to_json(value: Option<&AnyValue>) -> Value {
     match value.and_then(|value| value.value.as_ref()) {
         Some(Any::StringValue(text)) => text.as_str().into(),
-        Some(Any::BoolValue(is)) => (*is).into(),
+        Some(Any::BoolValue(flag)) => (*flag).into(),
         Some(Any::IntValue(number)) => (*number).into(),
-        Some(Any::DoubleValue(number)) => float::json_of(*number),
+        Some(Any::DoubleValue(number)) => float::to_json(*number),
         Some(Any::ArrayValue(array)) => {
-            array.values.iter().map(|value| json_of(Some(value))).collect()
+            array.values.iter().map(|value| to_json(Some(value))).collect()
         }
-        Some(Any::KvlistValue(list)) => Value::Object(map_of(&list.values)),
+        Some(Any::KvlistValue(list)) => Value::Object(to_map(&list.values)),
         Some(Any::BytesValue(bytes)) => synod_base::hex(bytes).into(),
         _ => Value::Null,
     }

@@ -15,77 +15,77 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::filter::Filter;
-use crate::rows::{Columns, Key, Rows};
-use crate::want::{self, Group};
+use crate::bloom::BloomFilter;
+use crate::row_filter::{self, RowGroup};
+use crate::rows::{Columns, RowBuffer, RowKey};
 
 const MAGIC: [u8; 4] = *b"SYT\x01";
 /// The magic, the head's length and its hash.
-const PREFIX: usize = 16;
+const PREFIX_BYTES: usize = 16;
 /// A piece of the messages has about so many bytes, which is as far as LZ4 looks back.
-const PIECE_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 /// More than any part of a block has; a length above it is damage.
 const PART_BYTES_MAX: usize = 64 << 20;
 
 /// A compressed part of a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Part {
+struct BlockPart {
     /// From the end of the head.
     offset: u32,
     length: u32,
     /// How long it is when it is not compressed.
-    raw: u32,
+    uncompressed_length: u32,
     hash: u32,
 }
 
 /// A piece of the messages, and the first row behind it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Piece {
+struct MessageChunk {
     end_row: u32,
-    part: Part,
+    part: BlockPart,
 }
 
 /// What is known of a block without reading it again.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Head {
+pub(crate) struct BlockHeader {
     /// Blocks of a signal are numbered as they were written.
     pub(crate) number: u64,
     pub(crate) written_us: u64,
     pub(crate) rows: u32,
     pub(crate) at_us_min: u64,
     pub(crate) at_us_max: u64,
-    pub(crate) groups: Vec<Group>,
-    pub(crate) filter: Filter,
-    columns: Part,
-    pieces: Vec<Piece>,
+    pub(crate) groups: Vec<RowGroup>,
+    pub(crate) filter: BloomFilter,
+    columns: BlockPart,
+    chunks: Vec<MessageChunk>,
     /// All of the block's bytes.
     pub(crate) length: u64,
 }
 
 #[derive(Debug)]
 pub(crate) struct Block {
-    pub(crate) head: Head,
+    pub(crate) header: BlockHeader,
     pub(crate) file: Arc<File>,
     /// Where the parts begin.
     pub(crate) offset: u64,
 }
 
 /// The bytes of a block.
-pub(crate) fn encode(rows: &Rows, number: u64, written_us: u64) -> Vec<u8> {
+pub(crate) fn encode(rows: &RowBuffer, number: u64, written_us: u64) -> Vec<u8> {
     let columns = &rows.columns;
     let mut parts = Vec::with_capacity(rows.bodies.len() / 4 + 64 * columns.len());
     let columns_part = add_part(&mut parts, &encode_columns(columns));
-    let mut pieces = Vec::new();
+    let mut chunks = Vec::new();
     let mut start = 0;
     for (row, end) in columns.end.iter().enumerate() {
         let end = *end as usize;
-        if end - start >= PIECE_BYTES || row + 1 == columns.len() {
+        if end - start >= CHUNK_BYTES || row + 1 == columns.len() {
             let part = add_part(&mut parts, &rows.bodies[start..end]);
-            pieces.push(Piece { end_row: u32_of(row + 1), part });
+            chunks.push(MessageChunk { end_row: to_u32(row + 1), part });
             start = end;
         }
     }
-    let mut head = Vec::new();
+    let mut header = Vec::new();
     for number in [
         number,
         written_us,
@@ -93,33 +93,33 @@ pub(crate) fn encode(rows: &Rows, number: u64, written_us: u64) -> Vec<u8> {
         columns.at_us.iter().copied().max().unwrap_or(0),
         parts.len() as u64,
     ] {
-        head.extend(number.to_le_bytes());
+        header.extend(number.to_le_bytes());
     }
-    head.extend(u32_of(columns.len()).to_le_bytes());
-    put_part(&mut head, columns_part);
-    head.extend(u32_of(pieces.len()).to_le_bytes());
-    for piece in pieces {
-        head.extend(piece.end_row.to_le_bytes());
-        put_part(&mut head, piece.part);
+    header.extend(to_u32(columns.len()).to_le_bytes());
+    put_part(&mut header, columns_part);
+    header.extend(to_u32(chunks.len()).to_le_bytes());
+    for chunk in chunks {
+        header.extend(chunk.end_row.to_le_bytes());
+        put_part(&mut header, chunk.part);
     }
-    let groups = want::groups(columns);
-    head.extend(u32_of(groups.len()).to_le_bytes());
+    let groups = row_filter::groups(columns);
+    header.extend(to_u32(groups.len()).to_le_bytes());
     for group in groups {
         for hash in [group.app, group.service, group.name] {
-            head.extend(hash.to_le_bytes());
+            header.extend(hash.to_le_bytes());
         }
-        head.push(group.level);
-        head.extend(group.longest_us.to_le_bytes());
+        header.push(group.level);
+        header.extend(group.longest_us.to_le_bytes());
     }
-    let filter = Filter::of(&columns.trace);
-    head.extend(u32_of(filter.words().len()).to_le_bytes());
-    filter.words().iter().for_each(|word| head.extend(word.to_le_bytes()));
+    let filter = BloomFilter::new(&columns.trace);
+    header.extend(to_u32(filter.words().len()).to_le_bytes());
+    filter.words().iter().for_each(|word| header.extend(word.to_le_bytes()));
 
-    let mut block = Vec::with_capacity(PREFIX + head.len() + parts.len());
+    let mut block = Vec::with_capacity(PREFIX_BYTES + header.len() + parts.len());
     block.extend(MAGIC);
-    block.extend(u32_of(head.len()).to_le_bytes());
-    block.extend(xxh3_64(&head).to_le_bytes());
-    block.extend(head);
+    block.extend(to_u32(header.len()).to_le_bytes());
+    block.extend(xxh3_64(&header).to_le_bytes());
+    block.extend(header);
     block.extend(parts);
     block
 }
@@ -127,110 +127,115 @@ pub(crate) fn encode(rows: &Rows, number: u64, written_us: u64) -> Vec<u8> {
 /// Reads the block at an offset of a file. `None` when there is no whole one: the file ends before, or was cut off
 /// while it was written.
 pub(crate) fn open(file: &Arc<File>, offset: u64) -> io::Result<Option<Block>> {
-    let left = file.metadata()?.len().saturating_sub(offset);
-    if left < PREFIX as u64 {
+    let remaining = file.metadata()?.len().saturating_sub(offset);
+    if remaining < PREFIX_BYTES as u64 {
         return Ok(None);
     }
-    let mut prefix = [0; PREFIX];
+    let mut prefix = [0; PREFIX_BYTES];
     file.read_exact_at(&mut prefix, offset)?;
-    let mut reader = Reader(&prefix);
+    let mut reader = BlockReader(&prefix);
     let magic = reader.array::<4>();
     let (Some(length), Some(hash)) = (reader.u32(), reader.u64()) else { return Ok(None) };
     let length = length as usize;
-    if magic != Some(MAGIC) || length > PART_BYTES_MAX || length as u64 > left - PREFIX as u64 {
+    if magic != Some(MAGIC)
+        || length > PART_BYTES_MAX
+        || length as u64 > remaining - PREFIX_BYTES as u64
+    {
         return Ok(None);
     }
     let mut bytes = vec![0; length];
-    file.read_exact_at(&mut bytes, offset + PREFIX as u64)?;
+    file.read_exact_at(&mut bytes, offset + PREFIX_BYTES as u64)?;
     if xxh3_64(&bytes) != hash {
         return Ok(None);
     }
-    let Some(mut head) = decode_head(&bytes) else { return Ok(None) };
-    let before = (PREFIX + length) as u64;
-    head.length = head.length.saturating_add(before);
-    let is_whole = head.length <= left;
-    Ok(is_whole.then(|| Block { head, file: Arc::clone(file), offset: offset + before }))
+    let Some(mut header) = decode_header(&bytes) else { return Ok(None) };
+    let header_end = (PREFIX_BYTES + length) as u64;
+    header.length = header.length.saturating_add(header_end);
+    let is_complete = header.length <= remaining;
+    Ok(is_complete.then(|| Block { header, file: Arc::clone(file), offset: offset + header_end }))
 }
 
 impl Block {
     /// The columns; `None` when they are damaged.
     pub(crate) fn columns(&self) -> io::Result<Option<Columns>> {
-        let Some(bytes) = self.part(self.head.columns)? else { return Ok(None) };
-        Ok(decode_columns(&bytes, self.head.rows as usize))
+        let Some(bytes) = self.read_part(self.header.columns)? else { return Ok(None) };
+        Ok(decode_columns(&bytes, self.header.rows as usize))
     }
 
     /// All of its rows; `None` when a part is damaged.
-    pub(crate) fn rows(&self) -> io::Result<Option<Rows>> {
+    pub(crate) fn rows(&self) -> io::Result<Option<RowBuffer>> {
         let Some(columns) = self.columns()? else { return Ok(None) };
         let mut bodies = Vec::new();
-        for piece in 0..self.head.pieces.len() {
-            let Some(bytes) = self.piece(piece)? else { return Ok(None) };
+        for chunk in 0..self.header.chunks.len() {
+            let Some(bytes) = self.read_chunk(chunk)? else { return Ok(None) };
             bodies.extend(bytes);
         }
-        let is_whole = columns.end.last().copied().unwrap_or(0) as usize == bodies.len();
-        Ok(is_whole.then(|| Rows::of(columns, bodies)))
+        let is_complete = columns.end.last().copied().unwrap_or(0) as usize == bodies.len();
+        Ok(is_complete.then(|| RowBuffer::from_parts(columns, bodies)))
     }
 
     /// Which piece has the message of a row.
-    pub(crate) fn piece_of(&self, row: usize) -> usize {
-        self.head.pieces.partition_point(|piece| piece.end_row as usize <= row)
+    pub(crate) fn chunk_index(&self, row: usize) -> usize {
+        self.header.chunks.partition_point(|chunk| chunk.end_row as usize <= row)
     }
 
     /// The first row of a piece.
-    pub(crate) fn first_row(&self, piece: usize) -> usize {
-        if piece == 0 { 0 } else { self.head.pieces[piece - 1].end_row as usize }
+    pub(crate) fn first_row(&self, chunk: usize) -> usize {
+        if chunk == 0 { 0 } else { self.header.chunks[chunk - 1].end_row as usize }
     }
 
     /// The messages of a piece; `None` when they are damaged.
-    pub(crate) fn piece(&self, piece: usize) -> io::Result<Option<Vec<u8>>> {
-        match self.head.pieces.get(piece) {
-            Some(piece) => self.part(piece.part),
+    pub(crate) fn read_chunk(&self, chunk: usize) -> io::Result<Option<Vec<u8>>> {
+        match self.header.chunks.get(chunk) {
+            Some(chunk) => self.read_part(chunk.part),
             None => Ok(None),
         }
     }
 
-    fn part(&self, part: Part) -> io::Result<Option<Vec<u8>>> {
-        if part.length as usize > PART_BYTES_MAX || part.raw as usize > PART_BYTES_MAX {
+    fn read_part(&self, part: BlockPart) -> io::Result<Option<Vec<u8>>> {
+        if part.length as usize > PART_BYTES_MAX
+            || part.uncompressed_length as usize > PART_BYTES_MAX
+        {
             return Ok(None);
         }
-        let mut packed = vec![0; part.length as usize];
-        self.file.read_exact_at(&mut packed, self.offset + u64::from(part.offset))?;
-        if xxh3_64(&packed) as u32 != part.hash {
+        let mut compressed = vec![0; part.length as usize];
+        self.file.read_exact_at(&mut compressed, self.offset + u64::from(part.offset))?;
+        if xxh3_64(&compressed) as u32 != part.hash {
             return Ok(None);
         }
-        let bytes = lz4_flex::block::decompress(&packed, part.raw as usize);
-        Ok(bytes.ok().filter(|bytes| bytes.len() == part.raw as usize))
+        let bytes = lz4_flex::block::decompress(&compressed, part.uncompressed_length as usize);
+        Ok(bytes.ok().filter(|bytes| bytes.len() == part.uncompressed_length as usize))
     }
 }
 
-fn add_part(parts: &mut Vec<u8>, bytes: &[u8]) -> Part {
-    let packed = lz4_flex::block::compress(bytes);
-    let part = Part {
-        offset: u32_of(parts.len()),
-        length: u32_of(packed.len()),
-        raw: u32_of(bytes.len()),
-        hash: xxh3_64(&packed) as u32,
+fn add_part(parts: &mut Vec<u8>, bytes: &[u8]) -> BlockPart {
+    let compressed = lz4_flex::block::compress(bytes);
+    let part = BlockPart {
+        offset: to_u32(parts.len()),
+        length: to_u32(compressed.len()),
+        uncompressed_length: to_u32(bytes.len()),
+        hash: xxh3_64(&compressed) as u32,
     };
-    parts.extend(packed);
+    parts.extend(compressed);
     part
 }
 
-fn put_part(head: &mut Vec<u8>, part: Part) {
-    for number in [part.offset, part.length, part.raw, part.hash] {
-        head.extend(number.to_le_bytes());
+fn put_part(header: &mut Vec<u8>, part: BlockPart) {
+    for number in [part.offset, part.length, part.uncompressed_length, part.hash] {
+        header.extend(number.to_le_bytes());
     }
 }
 
-fn decode_head(bytes: &[u8]) -> Option<Head> {
-    let mut reader = Reader(bytes);
+fn decode_header(bytes: &[u8]) -> Option<BlockHeader> {
+    let mut reader = BlockReader(bytes);
     let [number, written_us, at_us_min, at_us_max, length] =
         [reader.u64()?, reader.u64()?, reader.u64()?, reader.u64()?, reader.u64()?];
     let rows = reader.u32()?;
     let columns = reader.part()?;
-    let pieces =
-        reader.list(20, |reader| Some(Piece { end_row: reader.u32()?, part: reader.part()? }))?;
+    let chunks = reader
+        .list(20, |reader| Some(MessageChunk { end_row: reader.u32()?, part: reader.part()? }))?;
     let groups = reader.list(21, |reader| {
-        Some(Group {
+        Some(RowGroup {
             app: reader.u32()?,
             service: reader.u32()?,
             name: reader.u32()?,
@@ -238,8 +243,8 @@ fn decode_head(bytes: &[u8]) -> Option<Head> {
             longest_us: reader.u64()?,
         })
     })?;
-    let filter = Filter::from_words(reader.list(8, Reader::u64)?);
-    Some(Head {
+    let filter = BloomFilter::from_words(reader.list(8, BlockReader::u64)?);
+    Some(BlockHeader {
         number,
         written_us,
         rows,
@@ -248,7 +253,7 @@ fn decode_head(bytes: &[u8]) -> Option<Head> {
         groups,
         filter,
         columns,
-        pieces,
+        chunks,
         length,
     })
 }
@@ -261,26 +266,26 @@ fn encode_columns(columns: &Columns) -> Vec<u8> {
     columns.key.iter().for_each(|key| bytes.extend(key.to_le_bytes()));
     columns.resource.iter().for_each(|resource| bytes.extend(resource.to_le_bytes()));
     columns.end.iter().for_each(|end| bytes.extend(end.to_le_bytes()));
-    bytes.extend(u32_of(columns.keys.len()).to_le_bytes());
+    bytes.extend(to_u32(columns.keys.len()).to_le_bytes());
     for key in &columns.keys {
         for text in [&key.app, &key.service, &key.name] {
             put_bytes(&mut bytes, text.as_bytes());
         }
         bytes.extend([key.level, key.is_root.into()]);
     }
-    bytes.extend(u32_of(columns.resources.len()).to_le_bytes());
+    bytes.extend(to_u32(columns.resources.len()).to_le_bytes());
     columns.resources.iter().for_each(|resource| put_bytes(&mut bytes, resource));
     bytes
 }
 
 fn put_bytes(bytes: &mut Vec<u8>, text: &[u8]) {
-    bytes.extend(u32_of(text.len()).to_le_bytes());
+    bytes.extend(to_u32(text.len()).to_le_bytes());
     bytes.extend(text);
 }
 
 /// Columns in which every number that points somewhere does so rightly.
 fn decode_columns(bytes: &[u8], rows: usize) -> Option<Columns> {
-    let mut reader = Reader(bytes);
+    let mut reader = BlockReader(bytes);
     let columns = Columns {
         at_us: reader.array_of(rows, u64::from_le_bytes)?,
         duration_us: reader.array_of(rows, u64::from_le_bytes)?,
@@ -289,7 +294,7 @@ fn decode_columns(bytes: &[u8], rows: usize) -> Option<Columns> {
         resource: reader.array_of(rows, u16::from_le_bytes)?,
         end: reader.array_of(rows, u32::from_le_bytes)?,
         keys: reader.list(14, |reader| {
-            Some(Key {
+            Some(RowKey {
                 app: reader.text()?,
                 service: reader.text()?,
                 name: reader.text()?,
@@ -299,22 +304,22 @@ fn decode_columns(bytes: &[u8], rows: usize) -> Option<Columns> {
         })?,
         resources: reader.list(4, |reader| reader.bytes().map(<[u8]>::to_vec))?,
     };
-    let points =
+    let in_bounds =
         |numbers: &[u16], len: usize| numbers.iter().all(|number| usize::from(*number) < len);
-    let is_sound = points(&columns.key, columns.keys.len())
-        && points(&columns.resource, columns.resources.len())
+    let is_valid = in_bounds(&columns.key, columns.keys.len())
+        && in_bounds(&columns.resource, columns.resources.len())
         && columns.end.is_sorted();
-    is_sound.then_some(columns)
+    is_valid.then_some(columns)
 }
 
-fn u32_of(number: usize) -> u32 {
+fn to_u32(number: usize) -> u32 {
     u32::try_from(number).expect("a block has some megabytes")
 }
 
 /// Reads what may be damaged.
-struct Reader<'a>(&'a [u8]);
+struct BlockReader<'a>(&'a [u8]);
 
-impl<'a> Reader<'a> {
+impl<'a> BlockReader<'a> {
     fn take(&mut self, length: usize) -> Option<&'a [u8]> {
         let (taken, rest) = self.0.split_at_checked(length)?;
         self.0 = rest;
@@ -348,8 +353,13 @@ impl<'a> Reader<'a> {
         self.array().map(u64::from_le_bytes)
     }
 
-    fn part(&mut self) -> Option<Part> {
-        Some(Part { offset: self.u32()?, length: self.u32()?, raw: self.u32()?, hash: self.u32()? })
+    fn part(&mut self) -> Option<BlockPart> {
+        Some(BlockPart {
+            offset: self.u32()?,
+            length: self.u32()?,
+            uncompressed_length: self.u32()?,
+            hash: self.u32()?,
+        })
     }
 
     fn bytes(&mut self) -> Option<&'a [u8]> {
@@ -362,9 +372,13 @@ impl<'a> Reader<'a> {
     }
 
     /// A list of values, each of which has at least so many bytes.
-    fn list<T>(&mut self, least: usize, value: impl Fn(&mut Self) -> Option<T>) -> Option<Vec<T>> {
+    fn list<T>(
+        &mut self,
+        min_item_bytes: usize,
+        value: impl Fn(&mut Self) -> Option<T>,
+    ) -> Option<Vec<T>> {
         let count = self.u32()? as usize;
-        if count.checked_mul(least)? > self.0.len() {
+        if count.checked_mul(min_item_bytes)? > self.0.len() {
             return None;
         }
         (0..count).map(|_| value(self)).collect()

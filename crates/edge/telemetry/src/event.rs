@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// Something that happened on a node: a deployment, the end of an instance, another leader, an alarm.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "TimelineEvent"))]
-pub struct Event {
+pub struct TimelineEvent {
     /// When, in microseconds since 1970.
     pub at_us: u64,
     /// The app that it is about.
@@ -23,7 +23,7 @@ pub struct Event {
     pub text: String,
 }
 
-impl Event {
+impl TimelineEvent {
     /// Whether it is about a service. A deployment lists those that it has changed.
     #[must_use]
     pub fn is_about(&self, service: &str) -> bool {

@@ -11,21 +11,21 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::block::{self, Block};
-use crate::rows::Rows;
+use crate::rows::RowBuffer;
 
 /// How many slices the space is for.
 const SLICES: u64 = 16;
 
 /// How much of a signal is kept.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Bounds {
+pub(crate) struct RetentionLimits {
     pub(crate) bytes_max: u64,
     pub(crate) age_us_max: u64,
     /// What is left to others on the disk.
     pub(crate) free_bytes_min: u64,
 }
 
-struct Slice {
+struct SliceFile {
     path: PathBuf,
     file: Arc<File>,
     bytes: u64,
@@ -35,36 +35,36 @@ struct Slice {
     last_us: u64,
 }
 
-pub(crate) struct Files {
+pub(crate) struct SignalFiles {
     directory: PathBuf,
-    slices: VecDeque<Slice>,
+    slices: VecDeque<SliceFile>,
     open: File,
     open_bytes: u64,
     /// The number of the next block.
-    next: u64,
-    bounds: Bounds,
+    next_block_number: u64,
+    retention: RetentionLimits,
 }
 
 /// What was there.
-pub(crate) struct Found {
-    pub(crate) files: Files,
+pub(crate) struct LoadedFiles {
+    pub(crate) files: SignalFiles,
     pub(crate) blocks: Vec<Arc<Block>>,
     /// Rows that had no whole block yet.
-    pub(crate) rows: Vec<Rows>,
+    pub(crate) rows: Vec<RowBuffer>,
 }
 
-impl Files {
+impl SignalFiles {
     /// Makes the directory if there is none.
-    pub(crate) fn prepare(directory: &Path) -> Result<(), OpenError> {
-        let failed = |source| OpenError::Io { path: directory.to_owned(), source };
+    pub(crate) fn prepare(directory: &Path) -> Result<(), TelemetryOpenError> {
+        let failed = |source| TelemetryOpenError::Io { path: directory.to_owned(), source };
         fs::create_dir_all(directory).map_err(failed)?;
         let path = directory.join("open");
         let opened = File::options().read(true).append(true).create(true).open(&path);
-        opened.map(drop).map_err(|source| OpenError::Io { path, source })
+        opened.map(drop).map_err(|source| TelemetryOpenError::Io { path, source })
     }
 
     /// Reads what is known of the blocks, and cuts off what was not written to its end.
-    pub(crate) fn load(directory: &Path, bounds: Bounds) -> io::Result<Found> {
+    pub(crate) fn load(directory: &Path, retention: RetentionLimits) -> io::Result<LoadedFiles> {
         let mut numbers = Vec::new();
         for entry in fs::read_dir(directory)? {
             let name = entry?.file_name();
@@ -80,16 +80,16 @@ impl Files {
             slices: VecDeque::new(),
             open,
             open_bytes: 0,
-            next: 0,
-            bounds,
+            next_block_number: 0,
+            retention,
         };
         let mut blocks = Vec::new();
         for number in numbers {
             files.load_slice(files.slice_path(number), &mut blocks)?;
-            files.next = files.next.max(number + 1);
+            files.next_block_number = files.next_block_number.max(number + 1);
         }
         let rows = files.load_open()?;
-        Ok(Found { files, blocks, rows })
+        Ok(LoadedFiles { files, blocks, rows })
     }
 
     fn slice_path(&self, number: u64) -> PathBuf {
@@ -98,10 +98,10 @@ impl Files {
 
     fn load_slice(&mut self, path: PathBuf, blocks: &mut Vec<Arc<Block>>) -> io::Result<()> {
         let file = Arc::new(File::options().read(true).append(true).open(&path)?);
-        let mut slice = Slice { path, file, bytes: 0, blocks: 0, first_us: 0, last_us: 0 };
+        let mut slice = SliceFile { path, file, bytes: 0, blocks: 0, first_us: 0, last_us: 0 };
         while let Some(block) = block::open(&slice.file, slice.bytes)? {
             slice.add(&block);
-            self.next = self.next.max(block.head.number + 1);
+            self.next_block_number = self.next_block_number.max(block.header.number + 1);
             blocks.push(Arc::new(block));
         }
         if slice.file.metadata()?.len() > slice.bytes {
@@ -116,34 +116,36 @@ impl Files {
     }
 
     /// What stands in `open` and in no slice.
-    fn load_open(&mut self) -> io::Result<Vec<Rows>> {
+    fn load_open(&mut self) -> io::Result<Vec<RowBuffer>> {
         let file = Arc::new(self.open.try_clone()?);
         let mut offset = 0;
-        let mut all = Vec::new();
-        let mut rows = Rows::default();
+        let mut batches = Vec::new();
+        let mut rows = RowBuffer::default();
         while let Some(block) = block::open(&file, offset)? {
-            offset += block.head.length;
-            let Some(part) = block.rows()?.filter(|_| block.head.number >= self.next) else {
+            offset += block.header.length;
+            let Some(part) =
+                block.rows()?.filter(|_| block.header.number >= self.next_block_number)
+            else {
                 continue;
             };
             let mut row = 0;
             while row < part.len() {
-                row = rows.take(&part, row..part.len());
+                row = rows.extend_from(&part, row..part.len());
                 if rows.is_full() {
-                    all.push(std::mem::take(&mut rows));
+                    batches.push(std::mem::take(&mut rows));
                 }
             }
         }
         if rows.len() > 0 {
-            all.push(rows);
+            batches.push(rows);
         }
         self.open_bytes = offset;
-        Ok(all)
+        Ok(batches)
     }
 
     /// Whether the disk has so many bytes beside what is left to others.
-    pub(crate) fn has_room(&self, bytes: u64) -> bool {
-        let free_bytes_min = self.bounds.free_bytes_min;
+    pub(crate) fn has_space(&self, bytes: u64) -> bool {
+        let free_bytes_min = self.retention.free_bytes_min;
         free_bytes_min == 0
             || synod_sys::file::has_free_space(
                 &self.directory,
@@ -152,9 +154,9 @@ impl Files {
     }
 
     /// Writes a whole block, after which `open` is empty.
-    pub(crate) fn write(&mut self, rows: &Rows, now_us: u64) -> io::Result<Block> {
-        let bytes = block::encode(rows, self.next, now_us);
-        let slice = self.slice(now_us)?;
+    pub(crate) fn write(&mut self, rows: &RowBuffer, now_us: u64) -> io::Result<Block> {
+        let bytes = block::encode(rows, self.next_block_number, now_us);
+        let slice = self.current_slice(now_us)?;
         if let Err(error) = (&*slice.file).write_all(&bytes) {
             // What follows a part of a block would not be found.
             slice.file.set_len(slice.bytes)?;
@@ -163,14 +165,14 @@ impl Files {
         let block = block::open(&slice.file, slice.bytes)?;
         let block = block.ok_or_else(|| io::Error::other("the file was changed by others"))?;
         slice.add(&block);
-        self.next += 1;
-        self.empty_open()?;
+        self.next_block_number += 1;
+        self.clear_open()?;
         Ok(block)
     }
 
     /// Adds rows of the block that is not full yet.
-    pub(crate) fn save(&mut self, rows: &Rows, now_us: u64) -> io::Result<()> {
-        let bytes = block::encode(rows, self.next, now_us);
+    pub(crate) fn save(&mut self, rows: &RowBuffer, now_us: u64) -> io::Result<()> {
+        let bytes = block::encode(rows, self.next_block_number, now_us);
         if let Err(error) = self.open.write_all(&bytes) {
             self.open.set_len(self.open_bytes)?;
             return Err(error);
@@ -180,7 +182,7 @@ impl Files {
     }
 
     /// Forgets what was saved of the open block.
-    pub(crate) fn empty_open(&mut self) -> io::Result<()> {
+    pub(crate) fn clear_open(&mut self) -> io::Result<()> {
         if self.open_bytes > 0 {
             self.open.set_len(0)?;
             self.open_bytes = 0;
@@ -189,13 +191,13 @@ impl Files {
     }
 
     /// Removes slices that are too old or too much, and says how many blocks they had.
-    pub(crate) fn retire(&mut self, now_us: u64) -> usize {
+    pub(crate) fn enforce_retention(&mut self, now_us: u64) -> usize {
         let mut blocks = 0;
         while let Some(oldest) = self.slices.front() {
-            let is_old = oldest.last_us.saturating_add(self.bounds.age_us_max) < now_us;
-            let is_much = self.bytes() > self.bounds.bytes_max && self.slices.len() > 1;
-            let is_in_the_way = self.slices.len() > 1 && !self.has_room(0);
-            if !is_old && !is_much && !is_in_the_way {
+            let is_old = oldest.last_us.saturating_add(self.retention.age_us_max) < now_us;
+            let is_over_limit = self.bytes() > self.retention.bytes_max && self.slices.len() > 1;
+            let is_disk_low = self.slices.len() > 1 && !self.has_space(0);
+            if !is_old && !is_over_limit && !is_disk_low {
                 break;
             }
             if let Err(error) = fs::remove_file(&oldest.path) {
@@ -213,38 +215,44 @@ impl Files {
     }
 
     /// The slice that gets the next block.
-    fn slice(&mut self, now_us: u64) -> io::Result<&mut Slice> {
+    fn current_slice(&mut self, now_us: u64) -> io::Result<&mut SliceFile> {
         let (bytes_max, age_us_max) =
-            (self.bounds.bytes_max / SLICES, self.bounds.age_us_max / SLICES);
-        let goes_on = self.slices.back().is_some_and(|slice| {
+            (self.retention.bytes_max / SLICES, self.retention.age_us_max / SLICES);
+        let can_append = self.slices.back().is_some_and(|slice| {
             slice.bytes < bytes_max && slice.first_us.saturating_add(age_us_max) > now_us
         });
-        if !goes_on {
-            let path = self.slice_path(self.next);
+        if !can_append {
+            let path = self.slice_path(self.next_block_number);
             let file = File::options().read(true).append(true).create(true).open(&path)?;
             let (bytes, first_us) = (file.metadata()?.len(), now_us);
-            let slice =
-                Slice { path, file: Arc::new(file), bytes, blocks: 0, first_us, last_us: now_us };
+            let slice = SliceFile {
+                path,
+                file: Arc::new(file),
+                bytes,
+                blocks: 0,
+                first_us,
+                last_us: now_us,
+            };
             self.slices.push_back(slice);
         }
         Ok(self.slices.back_mut().expect("there is one now"))
     }
 }
 
-impl Slice {
+impl SliceFile {
     fn add(&mut self, block: &Block) {
         if self.blocks == 0 {
-            self.first_us = block.head.written_us;
+            self.first_us = block.header.written_us;
         }
-        self.last_us = block.head.written_us;
-        self.bytes += block.head.length;
+        self.last_us = block.header.written_us;
+        self.bytes += block.header.length;
         self.blocks += 1;
     }
 }
 
 /// Why nothing can be kept.
 #[derive(Debug, thiserror::Error)]
-pub enum OpenError {
+pub enum TelemetryOpenError {
     /// The directory can't be used.
     #[error("telemetry cannot be kept in {path}")]
     Io {

@@ -13,7 +13,7 @@ pub(crate) enum Number {
     Other(String),
 }
 
-pub(crate) fn json_of(number: f64) -> Value {
+pub(crate) fn to_json(number: f64) -> Value {
     match number {
         f64::INFINITY => "Infinity".into(),
         f64::NEG_INFINITY => "-Infinity".into(),
@@ -22,7 +22,7 @@ pub(crate) fn json_of(number: f64) -> Value {
     }
 }
 
-fn number_of<E: Error>(value: &Value) -> Result<f64, E> {
+fn from_json<E: Error>(value: &Value) -> Result<f64, E> {
     let number = value.as_f64().or_else(|| value.as_str()?.parse().ok());
     number.ok_or_else(|| E::custom(format!("{value} is no number")))
 }
@@ -32,12 +32,17 @@ pub(crate) mod list {
     use serde::{Deserialize, Deserializer, Serializer};
     use serde_json::Value;
 
-    pub(crate) fn serialize<S: Serializer>(numbers: &[f64], to: S) -> Result<S::Ok, S::Error> {
-        to.collect_seq(numbers.iter().copied().map(super::json_of))
+    pub(crate) fn serialize<S: Serializer>(
+        numbers: &[f64],
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(numbers.iter().copied().map(super::to_json))
     }
 
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<f64>, D::Error> {
-        Vec::<Value>::deserialize(from)?.iter().map(super::number_of).collect()
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Vec<f64>, D::Error> {
+        Vec::<Value>::deserialize(deserializer)?.iter().map(super::from_json).collect()
     }
 }
 
@@ -46,11 +51,16 @@ pub(crate) mod option {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
     use serde_json::Value;
 
-    pub(crate) fn serialize<S: Serializer>(number: &Option<f64>, to: S) -> Result<S::Ok, S::Error> {
-        number.map(super::json_of).serialize(to)
+    pub(crate) fn serialize<S: Serializer>(
+        number: &Option<f64>,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        number.map(super::to_json).serialize(serializer)
     }
 
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<f64>, D::Error> {
-        Option::<Value>::deserialize(from)?.as_ref().map(super::number_of).transpose()
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Option<f64>, D::Error> {
+        Option::<Value>::deserialize(deserializer)?.as_ref().map(super::from_json).transpose()
     }
 }

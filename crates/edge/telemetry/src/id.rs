@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// The text is not the id of a trace or span.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is no id: {digits} hexadecimal digits, not all of them 0")]
-pub struct NoId {
+pub struct ParseIdError {
     text: String,
     digits: usize,
 }
@@ -38,10 +38,10 @@ macro_rules! id {
         }
 
         impl FromStr for $name {
-            type Err = NoId;
+            type Err = ParseIdError;
 
-            fn from_str(text: &str) -> Result<Self, NoId> {
-                let wrong = || NoId { text: text.chars().take(80).collect(), digits: 2 * $bytes };
+            fn from_str(text: &str) -> Result<Self, ParseIdError> {
+                let wrong = || ParseIdError { text: text.chars().take(80).collect(), digits: 2 * $bytes };
                 if text.len() != 2 * $bytes || !text.bytes().all(|digit| digit.is_ascii_hexdigit()) {
                     return Err(wrong());
                 }
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_reads_as_it_is_written() {
+    fn id_round_trips() {
         let text = "4bf92f3577b34da6a3ce929d0e0e4736";
         assert_eq!(text.parse::<TraceId>().unwrap().to_string(), text);
         for wrong in

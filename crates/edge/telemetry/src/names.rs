@@ -7,17 +7,17 @@ use std::collections::{BTreeSet, HashSet};
 use std::time::Instant;
 
 use crate::QueryError;
-use crate::rows::Key;
-use crate::search::TIME_MAX;
-use crate::table::Source;
-use crate::want::{Group, hash};
+use crate::row_filter::{RowGroup, hash};
+use crate::rows::RowKey;
+use crate::search::SEARCH_TIMEOUT;
+use crate::table::RowSource;
 
 /// Programs that put ids into names have no end of them.
 const NAMES_MAX: usize = 5_000;
 
 /// Whose names are wanted.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Names<'a> {
+pub(crate) enum NameQuery<'a> {
     /// The metrics of an app.
     Instruments(&'a str),
     Operations(&'a str),
@@ -25,22 +25,23 @@ pub(crate) enum Names<'a> {
 }
 
 /// Finds names, in their order. What only the oldest spans have is missing when there are too many.
-pub(crate) fn find(sources: &[Source], wanted: Names<'_>) -> Result<Vec<String>, QueryError> {
-    let (mut names, mut met) = (BTreeSet::new(), HashSet::new());
-    let began = Instant::now();
+pub(crate) fn find(sources: &[RowSource], query: NameQuery<'_>) -> Result<Vec<String>, QueryError> {
+    let (mut names, mut seen) = (BTreeSet::new(), HashSet::new());
+    let started = Instant::now();
     for source in sources {
-        let is_news = |group: &Group| wanted.hash_in(group).is_some_and(|it| !met.contains(&it));
-        if let Source::Disk(block) = source
-            && !block.head.groups.iter().any(is_news)
+        let is_unseen =
+            |group: &RowGroup| query.hash_in(group).is_some_and(|it| !seen.contains(&it));
+        if let RowSource::Disk(block) = source
+            && !block.header.groups.iter().any(is_unseen)
         {
             continue;
         }
-        if names.len() >= NAMES_MAX || began.elapsed() > TIME_MAX {
+        if names.len() >= NAMES_MAX || started.elapsed() > SEARCH_TIMEOUT {
             break;
         }
         let Some(columns) = source.columns()? else { continue };
-        for name in columns.get().keys.iter().filter_map(|key| wanted.name_in(key)) {
-            if met.insert(hash(name)) {
+        for name in columns.get().keys.iter().filter_map(|key| query.name_in(key)) {
+            if seen.insert(hash(name)) {
                 names.insert(name.to_owned());
             }
         }
@@ -48,8 +49,8 @@ pub(crate) fn find(sources: &[Source], wanted: Names<'_>) -> Result<Vec<String>,
     Ok(names.into_iter().take(NAMES_MAX).collect())
 }
 
-impl Names<'_> {
-    fn name_in(self, key: &Key) -> Option<&str> {
+impl NameQuery<'_> {
+    fn name_in(self, key: &RowKey) -> Option<&str> {
         let name = match self {
             Self::Instruments(app) => (key.app == app).then_some(&key.name),
             Self::Operations(service) => (key.service == service).then_some(&key.name),
@@ -59,14 +60,14 @@ impl Names<'_> {
     }
 
     /// The name's hash, which is 0 when the group has any; `None` when it has none that is wanted.
-    fn hash_in(self, group: &Group) -> Option<u32> {
+    fn hash_in(self, group: &RowGroup) -> Option<u32> {
         match self {
             Self::Instruments(app) => {
                 (group.app == 0 || group.app == hash(app)).then_some(group.name)
             }
             Self::Operations(service) => {
-                let may_be = group.service == 0 || group.service == hash(service);
-                may_be.then_some(group.name)
+                let may_match = group.service == 0 || group.service == hash(service);
+                may_match.then_some(group.name)
             }
             Self::Services => Some(group.service),
         }

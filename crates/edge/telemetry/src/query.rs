@@ -6,7 +6,7 @@
 use crate::TraceId;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Status {
+pub enum SpanStatus {
     Error,
     /// Without one.
     Ok,
@@ -19,7 +19,7 @@ pub struct TraceQuery {
     pub app: Option<String>,
     pub service: Option<String>,
     pub operation: Option<String>,
-    pub status: Option<Status>,
+    pub status: Option<SpanStatus>,
     /// The span took at least so long.
     pub duration_us_min: Option<u64>,
     /// The span took at most so long.

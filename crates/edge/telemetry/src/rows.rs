@@ -1,7 +1,7 @@
 //! Rows in memory: what is searched stands in columns, the messages behind each other.
 //!
-//! All signals have the same rows. A span's [`Key::name`] is its operation, a metric's its name, and an event's its
-//! kind. Its [`Key::level`] is the severity of a log record, and for a span with an error that of one.
+//! All signals have the same rows. A span's [`RowKey::name`] is its operation, a metric's its name, and an event's its
+//! kind. Its [`RowKey::level`] is the severity of a log record, and for a span with an error that of one.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -16,7 +16,7 @@ pub(crate) const BODY_BYTES_MAX: usize = 2 << 20;
 
 /// What many rows of a block have in common.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Key {
+pub(crate) struct RowKey {
     pub(crate) app: String,
     pub(crate) service: String,
     pub(crate) name: String,
@@ -27,7 +27,7 @@ pub(crate) struct Key {
 
 /// A row, but for its key and its resource.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Row<'a> {
+pub(crate) struct RowData<'a> {
     pub(crate) at_us: u64,
     pub(crate) duration_us: u64,
     pub(crate) trace: [u8; 16],
@@ -43,7 +43,7 @@ pub(crate) struct Columns {
     pub(crate) resource: Vec<u16>,
     /// Where each message ends.
     pub(crate) end: Vec<u32>,
-    pub(crate) keys: Vec<Key>,
+    pub(crate) keys: Vec<RowKey>,
     /// The senders, as OTLP's `Resource`.
     pub(crate) resources: Vec<Vec<u8>>,
 }
@@ -54,7 +54,7 @@ impl Columns {
     }
 
     /// Where the message of a row stands.
-    pub(crate) fn body(&self, row: usize) -> Range<usize> {
+    pub(crate) fn body_range(&self, row: usize) -> Range<usize> {
         let start = if row == 0 { 0 } else { self.end[row - 1] };
         start as usize..self.end[row] as usize
     }
@@ -62,17 +62,17 @@ impl Columns {
 
 /// Rows that are not on disk, or not only.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Rows {
+pub(crate) struct RowBuffer {
     pub(crate) columns: Columns,
     pub(crate) bodies: Vec<u8>,
     /// Keys and resources by their hash.
-    known: HashMap<u64, u16>,
+    interned: HashMap<u64, u16>,
 }
 
-impl Rows {
+impl RowBuffer {
     /// Rows to read from; one that is added has a key of its own.
-    pub(crate) fn of(columns: Columns, bodies: Vec<u8>) -> Self {
-        Self { columns, bodies, known: HashMap::new() }
+    pub(crate) fn from_parts(columns: Columns, bodies: Vec<u8>) -> Self {
+        Self { columns, bodies, interned: HashMap::new() }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -84,7 +84,7 @@ impl Rows {
     }
 
     /// The number of a key, which is new to the rows or not. There may be more keys than rows only by one.
-    pub(crate) fn key(&mut self, key: &Key) -> u16 {
+    pub(crate) fn intern_key(&mut self, key: &RowKey) -> u16 {
         let text = [&key.app, &key.service, &key.name].map(|text| xxh3_64(text.as_bytes()));
         let mut bytes = [0; 26];
         for (part, hash) in bytes.chunks_mut(8).zip(text) {
@@ -92,48 +92,48 @@ impl Rows {
         }
         bytes[24..].copy_from_slice(&[key.level, key.is_root.into()]);
         let hash = xxh3_64(&bytes);
-        match self.known.get(&hash).copied() {
-            Some(number) if self.columns.keys.get(usize::from(number)) == Some(key) => number,
+        match self.interned.get(&hash).copied() {
+            Some(index) if self.columns.keys.get(usize::from(index)) == Some(key) => index,
             _ => {
                 self.columns.keys.push(key.clone());
-                let number = number(self.columns.keys.len() - 1);
-                self.known.insert(hash, number);
-                number
+                let index = to_u16(self.columns.keys.len() - 1);
+                self.interned.insert(hash, index);
+                index
             }
         }
     }
 
     /// The number of a resource.
-    pub(crate) fn resource(&mut self, resource: &[u8]) -> u16 {
+    pub(crate) fn intern_resource(&mut self, resource: &[u8]) -> u16 {
         // Another hash than that of a key: those are of 26 bytes.
         let hash = !xxh3_64(resource);
-        match self.known.get(&hash).copied() {
-            Some(number)
+        match self.interned.get(&hash).copied() {
+            Some(index)
                 if self
                     .columns
                     .resources
-                    .get(usize::from(number))
-                    .is_some_and(|one| one == resource) =>
+                    .get(usize::from(index))
+                    .is_some_and(|item| item == resource) =>
             {
-                number
+                index
             }
             _ => {
                 self.columns.resources.push(resource.to_vec());
-                let number = number(self.columns.resources.len() - 1);
-                self.known.insert(hash, number);
-                number
+                let index = to_u16(self.columns.resources.len() - 1);
+                self.interned.insert(hash, index);
+                index
             }
         }
     }
 
     /// Adds a row of a key and a resource that these rows know.
-    pub(crate) fn push(&mut self, key: u16, resource: u16, row: Row<'_>) {
+    pub(crate) fn push(&mut self, key: u16, resource: u16, row: RowData<'_>) {
         self.bodies.extend_from_slice(row.body);
-        self.pushed(key, resource, row);
+        self.push_columns(key, resource, row);
     }
 
     /// The same for a message that stands at the end of `bodies` already.
-    pub(crate) fn pushed(&mut self, key: u16, resource: u16, row: Row<'_>) {
+    pub(crate) fn push_columns(&mut self, key: u16, resource: u16, row: RowData<'_>) {
         let columns = &mut self.columns;
         columns.at_us.push(row.at_us);
         columns.duration_us.push(row.duration_us);
@@ -144,35 +144,36 @@ impl Rows {
     }
 
     /// Adds rows of others until these are full, and says with which row it ended.
-    pub(crate) fn take(&mut self, others: &Self, rows: Range<usize>) -> usize {
-        let theirs = &others.columns;
-        let mut keys = vec![None; theirs.keys.len()];
-        let mut resources = vec![None; theirs.resources.len()];
+    pub(crate) fn extend_from(&mut self, other: &Self, rows: Range<usize>) -> usize {
+        let other_columns = &other.columns;
+        let mut keys = vec![None; other_columns.keys.len()];
+        let mut resources = vec![None; other_columns.resources.len()];
         for row in rows.clone() {
             if self.is_full() {
                 return row;
             }
-            let (key, resource) = (usize::from(theirs.key[row]), usize::from(theirs.resource[row]));
-            let key = *keys[key].get_or_insert_with(|| self.key(&theirs.keys[key]));
+            let (key, resource) =
+                (usize::from(other_columns.key[row]), usize::from(other_columns.resource[row]));
+            let key = *keys[key].get_or_insert_with(|| self.intern_key(&other_columns.keys[key]));
             let resource = *resources[resource]
-                .get_or_insert_with(|| self.resource(&theirs.resources[resource]));
-            self.push(key, resource, others.row(row));
+                .get_or_insert_with(|| self.intern_resource(&other_columns.resources[resource]));
+            self.push(key, resource, other.row(row));
         }
         rows.end
     }
 
-    pub(crate) fn row(&self, row: usize) -> Row<'_> {
+    pub(crate) fn row(&self, row: usize) -> RowData<'_> {
         let columns = &self.columns;
-        Row {
+        RowData {
             at_us: columns.at_us[row],
             duration_us: columns.duration_us[row],
             trace: columns.trace[row],
-            body: &self.bodies[columns.body(row)],
+            body: &self.bodies[columns.body_range(row)],
         }
     }
 }
 
 /// A place in one of the lists, each of which is at most one longer than a block has rows.
-fn number(place: usize) -> u16 {
-    u16::try_from(place).expect("a block has some thousand rows")
+fn to_u16(index: usize) -> u16 {
+    u16::try_from(index).expect("a block has some thousand rows")
 }

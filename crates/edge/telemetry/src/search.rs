@@ -12,16 +12,16 @@ use prost::Message;
 use synod_otlp_proto::common::v1::KeyValue;
 
 use crate::QueryError;
-use crate::attributes::text_of;
+use crate::attributes::to_text;
+use crate::row_filter::{GroupFilter, RowFilter};
 use crate::rows::Columns;
-use crate::table::Source;
-use crate::want::{GroupFilter, Want};
+use crate::table::RowSource;
 
 /// How long a search may read messages.
-pub(crate) const TIME_MAX: Duration = Duration::from_secs(2);
+pub(crate) const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Hit {
+pub(crate) struct SearchHit {
     pub(crate) at_us: u64,
     pub(crate) trace: [u8; 16],
     /// Which of the sources has it, and where.
@@ -30,18 +30,18 @@ pub(crate) struct Hit {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Found {
+pub(crate) struct SearchResult {
     /// The newest first.
-    pub(crate) hits: Vec<Hit>,
+    pub(crate) hits: Vec<SearchHit>,
     /// Whether there may be more.
-    pub(crate) is_cut: bool,
+    pub(crate) is_truncated: bool,
     /// Set when time was up: nothing older was looked at.
     pub(crate) searched_since_us: Option<u64>,
 }
 
 /// How many rows are enough.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Enough {
+pub(crate) struct SearchLimit {
     pub(crate) hits: usize,
     /// So many more are found that are as old as the last of these. A page ends at a time, and the next one would
     /// miss them.
@@ -52,80 +52,85 @@ pub(crate) struct Enough {
 
 /// Finds the newest rows.
 pub(crate) fn search(
-    sources: &[Source],
-    want: &Want<'_>,
-    enough: Enough,
-) -> Result<Found, QueryError> {
-    let groups = GroupFilter::of(want);
-    let words = Words::of(want);
-    let began = Instant::now();
-    let mut best = Best { enough, hits: Vec::new(), pruned: 0, floor_us: 0, is_cut: false };
-    for (number, source) in sources.iter().enumerate() {
-        if source.at_us_max() < best.floor_us.max(want.at_us.start) {
+    sources: &[RowSource],
+    filter: &RowFilter<'_>,
+    limit: SearchLimit,
+) -> Result<SearchResult, QueryError> {
+    let groups = GroupFilter::new(filter);
+    let matcher = ContentMatcher::new(filter);
+    let started = Instant::now();
+    let mut newest =
+        NewestHits { limit, hits: Vec::new(), pruned: 0, floor_us: 0, is_truncated: false };
+    for (index, source) in sources.iter().enumerate() {
+        if source.at_us_max() < newest.floor_us.max(filter.at_us.start) {
             // All that follow are older still.
             break;
         }
-        if !source.may_have(want, &groups) {
+        if !source.may_match(filter, &groups) {
             continue;
         }
-        if words.is_some() && began.elapsed() > TIME_MAX {
-            let Best { hits, is_cut, .. } = best.sorted();
-            return Ok(Found { hits, is_cut, searched_since_us: Some(source.at_us_max()) });
+        if matcher.is_some() && started.elapsed() > SEARCH_TIMEOUT {
+            let NewestHits { hits, is_truncated, .. } = newest.sorted();
+            return Ok(SearchResult {
+                hits,
+                is_truncated,
+                searched_since_us: Some(source.at_us_max()),
+            });
         }
         let Some(columns) = source.columns()? else { continue };
         let columns = columns.get();
-        let keys: Vec<bool> = columns.keys.iter().map(|key| want.fits(key)).collect();
+        let keys: Vec<bool> = columns.keys.iter().map(|key| filter.matches(key)).collect();
         if !keys.contains(&true) {
             continue;
         }
-        let mut messages = Messages::of(source, columns);
-        let senders: Vec<_> = match &words {
-            Some(words) => {
-                columns.resources.iter().map(|resource| words.missing(resource)).collect()
+        let mut messages = MessageReader::new(source, columns);
+        let missing_by_resource: Vec<_> = match &matcher {
+            Some(matcher) => {
+                columns.resources.iter().map(|resource| matcher.missing(resource)).collect()
             }
             None => Vec::new(),
         };
         for row in (0..columns.len()).rev() {
             let (at_us, trace) = (columns.at_us[row], columns.trace[row]);
-            let fits = keys[usize::from(columns.key[row])]
-                && want.at_us.contains(&at_us)
-                && at_us >= best.floor_us
-                && want.duration_us.contains(&columns.duration_us[row])
-                && want.trace.is_none_or(|want| want == trace);
-            if !fits {
+            let matches = keys[usize::from(columns.key[row])]
+                && filter.at_us.contains(&at_us)
+                && at_us >= newest.floor_us
+                && filter.duration_us.contains(&columns.duration_us[row])
+                && filter.trace.is_none_or(|filter| filter == trace);
+            if !matches {
                 continue;
             }
-            if let Some(words) = &words {
-                let missing = &senders[usize::from(columns.resource[row])];
-                if !messages.may_have(row, words, missing)? {
+            if let Some(matcher) = &matcher {
+                let missing = &missing_by_resource[usize::from(columns.resource[row])];
+                if !messages.may_match(row, matcher, missing)? {
                     continue;
                 }
                 let Some(message) = messages.get(row)? else { continue };
-                if !words.are_in(message, missing) {
+                if !matcher.matches(message, missing) {
                     continue;
                 }
             }
-            best.add(Hit { at_us, trace, source: number, row });
+            newest.add(SearchHit { at_us, trace, source: index, row });
         }
-        best.prune();
+        newest.prune();
     }
-    let Best { hits, is_cut, .. } = best.sorted();
-    Ok(Found { hits, is_cut, searched_since_us: None })
+    let NewestHits { hits, is_truncated, .. } = newest.sorted();
+    Ok(SearchResult { hits, is_truncated, searched_since_us: None })
 }
 
 /// The newest hits so far.
-struct Best {
-    enough: Enough,
-    hits: Vec<Hit>,
+struct NewestHits {
+    limit: SearchLimit,
+    hits: Vec<SearchHit>,
     /// How many there were after the last pruning.
     pruned: usize,
     /// Older ones are not wanted any more.
     floor_us: u64,
-    is_cut: bool,
+    is_truncated: bool,
 }
 
-impl Best {
-    fn add(&mut self, hit: Hit) {
+impl NewestHits {
+    fn add(&mut self, hit: SearchHit) {
         self.hits.push(hit);
         if self.hits.len() >= 2 * self.pruned + 1024 {
             self.prune();
@@ -135,17 +140,17 @@ impl Best {
     fn prune(&mut self) {
         // The later of two equal ones came later.
         self.hits.sort_by_key(|hit| std::cmp::Reverse(hit.at_us));
-        if self.enough.by_trace {
+        if self.limit.by_trace {
             let mut seen = HashSet::new();
             self.hits.retain(|hit| seen.insert(hit.trace));
         }
-        let Enough { hits, ties, .. } = self.enough;
+        let SearchLimit { hits, ties, .. } = self.limit;
         if let Some(last_us) = self.hits.get(hits - 1).map(|hit| hit.at_us) {
             let end = self.hits.partition_point(|hit| hit.at_us >= last_us).min(hits + ties);
-            self.is_cut |= end < self.hits.len();
+            self.is_truncated |= end < self.hits.len();
             self.hits.truncate(end);
             // Until one was left out, an older one still tells that there are more.
-            if self.is_cut {
+            if self.is_truncated {
                 self.floor_us = last_us;
             }
         }
@@ -159,7 +164,7 @@ impl Best {
 }
 
 /// What has to stand in messages, or with attributes in their sender's resource.
-struct Words<'a> {
+struct ContentMatcher<'a> {
     text: Option<Finder<'a>>,
     attributes: &'a [(String, String)],
 }
@@ -187,21 +192,21 @@ struct ResourceAttributes {
     attributes: Vec<KeyValue>,
 }
 
-impl<'a> Words<'a> {
-    fn of(want: &Want<'a>) -> Option<Self> {
-        let text = want.text.filter(|text| !text.is_empty());
-        let is_any = text.is_some() || !want.attributes.is_empty();
-        is_any.then(|| Self { text: text.map(Finder::new), attributes: want.attributes })
+impl<'a> ContentMatcher<'a> {
+    fn new(filter: &RowFilter<'a>) -> Option<Self> {
+        let text = filter.text.filter(|text| !text.is_empty());
+        let is_any = text.is_some() || !filter.attributes.is_empty();
+        is_any.then(|| Self { text: text.map(Finder::new), attributes: filter.attributes })
     }
 
     /// The attributes that a resource does not have, so the message must.
     fn missing(&self, resource: &[u8]) -> Vec<usize> {
-        let has = ResourceAttributes::decode(resource).unwrap_or_default().attributes;
-        let is_missing = |number: &usize| !has_attribute(&has, &self.attributes[*number]);
+        let present = ResourceAttributes::decode(resource).unwrap_or_default().attributes;
+        let is_missing = |index: &usize| !has_attribute(&present, &self.attributes[*index]);
         (0..self.attributes.len()).filter(is_missing).collect()
     }
 
-    fn are_in(&self, message: &[u8], missing: &[usize]) -> bool {
+    fn matches(&self, message: &[u8], missing: &[usize]) -> bool {
         if self.text.as_ref().is_some_and(|text| text.find(message).is_none()) {
             return false;
         }
@@ -209,23 +214,23 @@ impl<'a> Words<'a> {
             return true;
         }
         let span = SpanAttributes::decode(message).unwrap_or_default();
-        let mut has = span.attributes;
-        has.extend(span.events.into_iter().flat_map(|event| event.attributes));
-        missing.iter().all(|number| has_attribute(&has, &self.attributes[*number]))
+        let mut present = span.attributes;
+        present.extend(span.events.into_iter().flat_map(|event| event.attributes));
+        missing.iter().all(|index| has_attribute(&present, &self.attributes[*index]))
     }
 }
 
 fn has_attribute(attributes: &[KeyValue], (name, value): &(String, String)) -> bool {
-    attributes.iter().any(|one| one.key == *name && text_of(one.value.as_ref()) == *value)
+    attributes.iter().any(|item| item.key == *name && to_text(item.value.as_ref()) == *value)
 }
 
 /// Columns from wherever they are.
-pub(crate) enum ColumnsOf<'a> {
+pub(crate) enum ColumnsRef<'a> {
     Disk(Columns),
     Memory(&'a Columns),
 }
 
-impl ColumnsOf<'_> {
+impl ColumnsRef<'_> {
     pub(crate) fn get(&self) -> &Columns {
         match self {
             Self::Disk(columns) => columns,
@@ -234,125 +239,128 @@ impl ColumnsOf<'_> {
     }
 }
 
-impl Source {
-    pub(crate) fn may_have(&self, want: &Want<'_>, groups: &GroupFilter) -> bool {
+impl RowSource {
+    pub(crate) fn may_match(&self, filter: &RowFilter<'_>, groups: &GroupFilter) -> bool {
         match self {
             Self::Memory(_) => true,
             Self::Disk(block) => {
-                let head = &block.head;
-                head.at_us_min < want.at_us.end
-                    && head.at_us_max >= want.at_us.start
-                    && want.trace.is_none_or(|trace| head.filter.may_have(&trace))
-                    && head.groups.iter().any(|group| groups.lets(group))
+                let header = &block.header;
+                header.at_us_min < filter.at_us.end
+                    && header.at_us_max >= filter.at_us.start
+                    && filter.trace.is_none_or(|trace| header.filter.may_contain(&trace))
+                    && header.groups.iter().any(|group| groups.may_match(group))
             }
         }
     }
 
     /// The columns, unless they are damaged.
-    pub(crate) fn columns(&self) -> Result<Option<ColumnsOf<'_>>, QueryError> {
+    pub(crate) fn columns(&self) -> Result<Option<ColumnsRef<'_>>, QueryError> {
         match self {
-            Self::Memory(rows) => Ok(Some(ColumnsOf::Memory(&rows.columns))),
+            Self::Memory(rows) => Ok(Some(ColumnsRef::Memory(&rows.columns))),
             Self::Disk(block) => {
                 let columns = block.columns()?;
                 if columns.is_none() {
-                    tracing::warn!(block = block.head.number, "telemetry is damaged, and left out");
+                    tracing::warn!(
+                        block = block.header.number,
+                        "telemetry is damaged, and left out"
+                    );
                 }
-                Ok(columns.map(ColumnsOf::Disk))
+                Ok(columns.map(ColumnsRef::Disk))
             }
         }
     }
 }
 
 /// The messages of a source, of which it reads a piece at a time.
-pub(crate) struct Messages<'a> {
-    source: &'a Source,
+pub(crate) struct MessageReader<'a> {
+    source: &'a RowSource,
     columns: &'a Columns,
-    piece: Option<Piece>,
+    chunk: Option<CachedChunk>,
 }
 
-struct Piece {
-    number: usize,
+struct CachedChunk {
+    index: usize,
     /// Where it begins among all messages.
     start: usize,
     /// Empty when it is damaged.
     bytes: Vec<u8>,
     /// Whether the text and the names of the attributes that are looked for stand in it at all.
-    has: Option<(bool, Vec<bool>)>,
+    occurrences: Option<(bool, Vec<bool>)>,
 }
 
-impl<'a> Messages<'a> {
-    pub(crate) fn of(source: &'a Source, columns: &'a Columns) -> Self {
-        Self { source, columns, piece: None }
+impl<'a> MessageReader<'a> {
+    pub(crate) fn new(source: &'a RowSource, columns: &'a Columns) -> Self {
+        Self { source, columns, chunk: None }
     }
 
     /// The message of a row, unless it is damaged.
     pub(crate) fn get(&mut self, row: usize) -> Result<Option<&[u8]>, QueryError> {
-        let place = self.columns.body(row);
-        if let Source::Memory(rows) = self.source {
-            return Ok(Some(&rows.bodies[place]));
+        let range = self.columns.body_range(row);
+        if let RowSource::Memory(rows) = self.source {
+            return Ok(Some(&rows.bodies[range]));
         }
-        let piece = &*self.piece_of(row)?;
-        let place = place.start.checked_sub(piece.start).zip(place.end.checked_sub(piece.start));
-        Ok(place.and_then(|(start, end)| piece.bytes.get(start..end)))
+        let chunk = &*self.load_chunk(row)?;
+        let range = range.start.checked_sub(chunk.start).zip(range.end.checked_sub(chunk.start));
+        Ok(range.and_then(|(start, end)| chunk.bytes.get(start..end)))
     }
 
     /// Whether a row's message may have what is looked for: most pieces do not have it at all.
-    fn may_have(
+    fn may_match(
         &mut self,
         row: usize,
-        words: &Words<'_>,
+        matcher: &ContentMatcher<'_>,
         missing: &[usize],
     ) -> Result<bool, QueryError> {
-        if matches!(self.source, Source::Memory(_)) {
+        if matches!(self.source, RowSource::Memory(_)) {
             return Ok(true);
         }
-        let piece = self.piece_of(row)?;
-        let bytes = &piece.bytes;
-        let (has_text, has_names) = piece.has.get_or_insert_with(|| {
-            let has_text = words.text.as_ref().is_none_or(|text| text.find(bytes).is_some());
+        let chunk = self.load_chunk(row)?;
+        let bytes = &chunk.bytes;
+        let (has_text, has_names) = chunk.occurrences.get_or_insert_with(|| {
+            let has_text = matcher.text.as_ref().is_none_or(|text| text.find(bytes).is_some());
             let has_name =
                 |(name, _): &(String, String)| memmem::find(bytes, name.as_bytes()).is_some();
-            (has_text, words.attributes.iter().map(has_name).collect())
+            (has_text, matcher.attributes.iter().map(has_name).collect())
         });
-        Ok(*has_text && missing.iter().all(|number| has_names[*number]))
+        Ok(*has_text && missing.iter().all(|index| has_names[*index]))
     }
 
-    fn piece_of(&mut self, row: usize) -> Result<&mut Piece, QueryError> {
-        let Source::Disk(block) = self.source else {
+    fn load_chunk(&mut self, row: usize) -> Result<&mut CachedChunk, QueryError> {
+        let RowSource::Disk(block) = self.source else {
             unreachable!("rows in memory have no pieces")
         };
-        let number = block.piece_of(row);
-        if self.piece.as_ref().is_none_or(|piece| piece.number != number) {
-            let first = block.first_row(number);
+        let index = block.chunk_index(row);
+        if self.chunk.as_ref().is_none_or(|chunk| chunk.index != index) {
+            let first = block.first_row(index);
             let start = if first == 0 {
                 0
             } else {
                 self.columns.end.get(first - 1).map_or(0, |end| *end as usize)
             };
-            let bytes = block.piece(number)?.unwrap_or_default();
-            self.piece = Some(Piece { number, start, bytes, has: None });
+            let bytes = block.read_chunk(index)?.unwrap_or_default();
+            self.chunk = Some(CachedChunk { index, start, bytes, occurrences: None });
         }
-        Ok(self.piece.as_mut().expect("it was read above"))
+        Ok(self.chunk.as_mut().expect("it was read above"))
     }
 }
 
 /// Calls `each` with every hit, its key and the messages of its sender and itself, source by source.
 pub(crate) fn read(
-    sources: &[Source],
-    hits: &[Hit],
-    mut each: impl FnMut(usize, &Columns, &Hit, &[u8]),
+    sources: &[RowSource],
+    hits: &[SearchHit],
+    mut each: impl FnMut(usize, &Columns, &SearchHit, &[u8]),
 ) -> Result<(), QueryError> {
     let mut order: Vec<usize> = (0..hits.len()).collect();
-    order.sort_unstable_by_key(|number| (hits[*number].source, hits[*number].row));
-    for together in order.chunk_by(|one, other| hits[*one].source == hits[*other].source) {
-        let source = &sources[hits[together[0]].source];
+    order.sort_unstable_by_key(|index| (hits[*index].source, hits[*index].row));
+    for group in order.chunk_by(|a, b| hits[*a].source == hits[*b].source) {
+        let source = &sources[hits[group[0]].source];
         let Some(columns) = source.columns()? else { continue };
         let columns = columns.get();
-        let mut messages = Messages::of(source, columns);
-        for number in together {
-            let hit = &hits[*number];
+        let mut messages = MessageReader::new(source, columns);
+        for index in group {
+            let hit = &hits[*index];
             if let Some(message) = messages.get(hit.row)? {
-                each(*number, columns, hit, message);
+                each(*index, columns, hit, message);
             }
         }
     }
@@ -361,19 +369,19 @@ pub(crate) fn read(
 
 /// The oldest rows of a trace, in no order. Its root is among them, which the others hang from.
 pub(crate) fn first_of_trace(
-    sources: &[Source],
+    sources: &[RowSource],
     trace: [u8; 16],
     rows_max: usize,
-) -> Result<Found, QueryError> {
-    let prune = |found: &mut Found| {
+) -> Result<SearchResult, QueryError> {
+    let prune = |found: &mut SearchResult| {
         if found.hits.len() > rows_max {
             found.hits.select_nth_unstable_by_key(rows_max, |hit| hit.at_us);
             found.hits.truncate(rows_max);
-            found.is_cut = true;
+            found.is_truncated = true;
         }
     };
-    let mut found = Found::default();
-    traces(sources, &HashSet::from([trace]), |_, hit| {
+    let mut found = SearchResult::default();
+    for_each_trace_row(sources, &HashSet::from([trace]), |_, hit| {
         found.hits.push(*hit);
         if found.hits.len() >= 2 * rows_max {
             prune(&mut found);
@@ -384,15 +392,17 @@ pub(crate) fn first_of_trace(
 }
 
 /// The rows of traces, with which their summaries are made.
-pub(crate) fn traces(
-    sources: &[Source],
+pub(crate) fn for_each_trace_row(
+    sources: &[RowSource],
     wanted: &HashSet<[u8; 16]>,
-    mut each: impl FnMut(&Columns, &Hit),
+    mut each: impl FnMut(&Columns, &SearchHit),
 ) -> Result<(), QueryError> {
-    for (number, source) in sources.iter().enumerate() {
+    for (index, source) in sources.iter().enumerate() {
         let may_have = match source {
-            Source::Memory(_) => true,
-            Source::Disk(block) => wanted.iter().any(|trace| block.head.filter.may_have(trace)),
+            RowSource::Memory(_) => true,
+            RowSource::Disk(block) => {
+                wanted.iter().any(|trace| block.header.filter.may_contain(trace))
+            }
         };
         if !may_have {
             continue;
@@ -408,7 +418,7 @@ pub(crate) fn traces(
             if last.1 {
                 each(
                     columns,
-                    &Hit { at_us: columns.at_us[row], trace: *trace, source: number, row },
+                    &SearchHit { at_us: columns.at_us[row], trace: *trace, source: index, row },
                 );
             }
         }

@@ -11,7 +11,7 @@ use synod_otlp_proto::logs::v1::LogRecord;
 use synod_otlp_proto::resource::v1::Resource;
 use synod_otlp_proto::trace::v1::Span;
 
-use crate::attributes::{NAME_BYTES_MAX, cut_text, text_of};
+use crate::attributes::{NAME_BYTES_MAX, to_text, truncate_text};
 
 /// A span or log record is kept with so many bytes.
 const MESSAGE_BYTES_MAX: usize = 64 << 10;
@@ -23,20 +23,20 @@ const RESOURCE_BYTES_MAX: usize = 16 << 10;
 const TEXT_BYTES_MIN: usize = 512;
 
 /// Room for what stands in the place of a text's middle.
-const MARK_BYTES_MAX: usize = 40;
+const MARKER_BYTES_MAX: usize = 40;
 
 /// A message that can do with less.
-pub(crate) trait Long: Message {
+pub(crate) trait Shorten: Message {
     const BYTES_MAX: usize = MESSAGE_BYTES_MAX;
 
     /// Bounds names and ids, and gives the texts that may be cut.
     fn texts(&mut self) -> Vec<&mut String>;
 
     /// Drops half of its longest list; `false` when all are empty.
-    fn thin(&mut self) -> bool;
+    fn halve_longest_list(&mut self) -> bool;
 }
 
-pub(crate) fn shorten<M: Long>(message: &mut M) {
+pub(crate) fn shorten<M: Shorten>(message: &mut M) {
     while message.encoded_len() > M::BYTES_MAX {
         let lengths: Vec<usize> = message.texts().iter().map(|text| text.len()).collect();
         let excess = message.encoded_len().saturating_sub(M::BYTES_MAX);
@@ -44,7 +44,7 @@ pub(crate) fn shorten<M: Long>(message: &mut M) {
             message.texts().into_iter().for_each(|text| cut_middle(text, bytes_max));
             return;
         }
-        if !message.thin() {
+        if !message.halve_longest_list() {
             return;
         }
     }
@@ -72,34 +72,34 @@ pub(crate) fn cut_middle(text: &mut String, bytes_max: usize) {
     if text.len() <= bytes_max {
         return;
     }
-    let half = bytes_max.saturating_sub(MARK_BYTES_MAX) / 2;
+    let half = bytes_max.saturating_sub(MARKER_BYTES_MAX) / 2;
     let start = (0..=half).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
     let end = (text.len() - half..text.len()).find(|at| text.is_char_boundary(*at));
     let end = end.unwrap_or(text.len());
     text.replace_range(start..end, &format!("[… {} bytes cut …]", end - start));
 }
 
-impl Long for Span {
+impl Shorten for Span {
     fn texts(&mut self) -> Vec<&mut String> {
-        cut_text(&mut self.name, NAME_BYTES_MAX);
-        forget_long_id(&mut self.parent_span_id);
+        truncate_text(&mut self.name, NAME_BYTES_MAX);
+        clear_oversized_id(&mut self.parent_span_id);
         let mut texts = vec![&mut self.trace_state];
         texts.extend(self.status.as_mut().map(|status| &mut status.message));
-        texts.extend(texts_of(&mut self.attributes));
+        texts.extend(attribute_texts(&mut self.attributes));
         for event in &mut self.events {
             texts.push(&mut event.name);
-            texts.extend(texts_of(&mut event.attributes));
+            texts.extend(attribute_texts(&mut event.attributes));
         }
         for link in &mut self.links {
-            forget_long_id(&mut link.trace_id);
-            forget_long_id(&mut link.span_id);
+            clear_oversized_id(&mut link.trace_id);
+            clear_oversized_id(&mut link.span_id);
             texts.push(&mut link.trace_state);
-            texts.extend(texts_of(&mut link.attributes));
+            texts.extend(attribute_texts(&mut link.attributes));
         }
         texts
     }
 
-    fn thin(&mut self) -> bool {
+    fn halve_longest_list(&mut self) -> bool {
         let others = self.events.len().max(self.links.len());
         let events =
             self.events.iter_mut().map(|it| (&mut it.attributes, &mut it.dropped_attributes_count));
@@ -121,35 +121,35 @@ impl Long for Span {
     }
 }
 
-impl Long for LogRecord {
+impl Shorten for LogRecord {
     fn texts(&mut self) -> Vec<&mut String> {
-        cut_text(&mut self.severity_text, NAME_BYTES_MAX);
-        cut_text(&mut self.event_name, NAME_BYTES_MAX);
-        forget_long_id(&mut self.trace_id);
-        forget_long_id(&mut self.span_id);
-        texts_of(&mut self.attributes).chain(self.body.as_mut().and_then(as_text)).collect()
+        truncate_text(&mut self.severity_text, NAME_BYTES_MAX);
+        truncate_text(&mut self.event_name, NAME_BYTES_MAX);
+        clear_oversized_id(&mut self.trace_id);
+        clear_oversized_id(&mut self.span_id);
+        attribute_texts(&mut self.attributes).chain(self.body.as_mut().and_then(as_text)).collect()
     }
 
-    fn thin(&mut self) -> bool {
+    fn halve_longest_list(&mut self) -> bool {
         halve(&mut self.attributes, &mut self.dropped_attributes_count)
     }
 }
 
-impl Long for Resource {
+impl Shorten for Resource {
     const BYTES_MAX: usize = RESOURCE_BYTES_MAX;
 
     fn texts(&mut self) -> Vec<&mut String> {
-        texts_of(&mut self.attributes).collect()
+        attribute_texts(&mut self.attributes).collect()
     }
 
-    fn thin(&mut self) -> bool {
+    fn halve_longest_list(&mut self) -> bool {
         halve(&mut self.attributes, &mut self.dropped_attributes_count)
     }
 }
 
-fn texts_of(attributes: &mut [KeyValue]) -> impl Iterator<Item = &mut String> {
+fn attribute_texts(attributes: &mut [KeyValue]) -> impl Iterator<Item = &mut String> {
     attributes.iter_mut().filter_map(|attribute| {
-        cut_text(&mut attribute.key, NAME_BYTES_MAX);
+        truncate_text(&mut attribute.key, NAME_BYTES_MAX);
         as_text(attribute.value.as_mut()?)
     })
 }
@@ -157,7 +157,7 @@ fn texts_of(attributes: &mut [KeyValue]) -> impl Iterator<Item = &mut String> {
 /// The text that a value is. A long list, map or string of bytes becomes the text that it is shown as.
 fn as_text(value: &mut AnyValue) -> Option<&mut String> {
     if !matches!(value.value, Some(Any::StringValue(_))) && value.encoded_len() > TEXT_BYTES_MIN {
-        value.value = Some(Any::StringValue(text_of(Some(&*value))));
+        value.value = Some(Any::StringValue(to_text(Some(&*value))));
     }
     match &mut value.value {
         Some(Any::StringValue(text)) => Some(text),
@@ -165,7 +165,7 @@ fn as_text(value: &mut AnyValue) -> Option<&mut String> {
     }
 }
 
-fn forget_long_id(id: &mut Vec<u8>) {
+fn clear_oversized_id(id: &mut Vec<u8>) {
     if id.len() > 16 {
         id.clear();
     }

@@ -6,7 +6,7 @@ use synod_otlp_proto::trace::v1::ResourceSpans;
 
 /// Who sent something.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Source {
+pub struct TelemetrySource {
     /// Its app; empty when it belongs to none.
     pub app: String,
     pub service: String,
@@ -16,7 +16,7 @@ pub struct Source {
 
 /// Something to keep, as OTLP has it.
 #[derive(Clone, Debug)]
-pub enum Batch {
+pub enum OtlpBatch {
     Logs(Vec<ResourceLogs>),
     Metrics(Vec<ResourceMetrics>),
     Traces(Vec<ResourceSpans>),
@@ -25,7 +25,7 @@ pub enum Batch {
 /// How much of a batch was taken.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[must_use]
-pub struct Taken {
+pub struct IngestResult {
     /// How many spans, log records or data points were dropped.
     pub rejected: u64,
     /// Why, for whoever sent them.

@@ -10,26 +10,27 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use synod_sys::clock::now_us;
 
-use crate::answer::{self, Plotting, Summing};
-use crate::doubles::Doubles;
-use crate::files::{Bounds, Files, OpenError};
-use crate::intake::Intake;
-use crate::names::{self, Names};
-use crate::rows::Rows;
-use crate::search::{self, Enough, Found, Hit};
-use crate::table::Table;
-use crate::want::Want;
-use crate::writer::{self, Pace, Part};
+use crate::decode::{self, SeriesBuilder, TraceSummaryBuilder};
+use crate::duplicates::DuplicateFinder;
+use crate::files::{RetentionLimits, SignalFiles, TelemetryOpenError};
+use crate::ingest::Ingester;
+use crate::names::{self, NameQuery};
+use crate::row_filter::RowFilter;
+use crate::rows::RowBuffer;
+use crate::search::{self, SearchHit, SearchLimit, SearchResult};
+use crate::table::SignalTable;
+use crate::writer::{self, WriteTarget, WriterControl};
 use crate::{
-    Batch, Event, EventQuery, LogPage, LogQuery, MetricQuery, Operation, QueryError, Series,
-    Sighting, Source, Span, Status, Taken, Trace, TraceId, TracePage, TraceQuery, survey,
+    EventQuery, IngestResult, LogPage, LogQuery, MetricQuery, OperationStats, OtlpBatch,
+    QueryError, ScatterPoint, Series, Span, SpanStatus, TelemetrySource, TimelineEvent, Trace,
+    TraceId, TracePage, TraceQuery, aggregate,
 };
 
 /// How much is found when a query does not say, and at most.
-const TRACES: (usize, usize) = (20, 500);
-const LOGS: (usize, usize) = (200, 5_000);
-const METRICS: (usize, usize) = (2_000, 20_000);
-const EVENTS: (usize, usize) = (200, 5_000);
+const TRACE_LIMITS: (usize, usize) = (20, 500);
+const LOG_LIMITS: (usize, usize) = (200, 5_000);
+const METRIC_LIMITS: (usize, usize) = (2_000, 20_000);
+const EVENT_LIMITS: (usize, usize) = (200, 5_000);
 
 /// A page has so many more than its limit when they are of its last microsecond.
 const TIES_MAX: usize = 5_000;
@@ -43,26 +44,26 @@ const SAMPLED_SPANS_MAX: usize = 200;
 /// What happened on a node. Clones are the same; what came is written when the last one goes.
 #[derive(Clone)]
 pub struct Telemetry {
-    shared: Arc<Shared>,
+    shared: Arc<TelemetryInner>,
 }
 
-struct Shared {
-    spans: Signal,
-    logs: Signal,
-    metrics: Signal,
-    events: Signal,
-    pace: Arc<Pace>,
+struct TelemetryInner {
+    spans: SignalHandle,
+    logs: SignalHandle,
+    metrics: SignalHandle,
+    events: SignalHandle,
+    control: Arc<WriterControl>,
     writer: Option<JoinHandle<()>>,
 }
 
-struct Signal {
-    table: Arc<Table>,
+struct SignalHandle {
+    table: Arc<SignalTable>,
     bytes: Arc<AtomicU64>,
 }
 
 /// How much is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Options {
+pub struct TelemetryOptions {
     /// Bytes on disk.
     pub bytes_max: u64,
     /// For how long.
@@ -71,7 +72,7 @@ pub struct Options {
     pub free_bytes_min: u64,
 }
 
-impl Default for Options {
+impl Default for TelemetryOptions {
     fn default() -> Self {
         Self {
             bytes_max: 1 << 30,
@@ -83,7 +84,7 @@ impl Default for Options {
 
 /// One of the things that are kept, each in its share of the space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Share {
+pub enum SignalKind {
     /// The timeline.
     Events,
     /// Log records of SDKs.
@@ -97,7 +98,7 @@ pub enum Share {
 /// What is kept, and what is not.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "TelemetryKept"))]
-pub struct Usage {
+pub struct TelemetryUsage {
     /// Bytes on disk.
     pub bytes: u64,
     /// The time of the oldest that is kept.
@@ -113,80 +114,90 @@ impl Telemetry {
     ///
     /// # Errors
     /// When the directory can't be written.
-    pub fn open(directory: &Path, options: Options) -> Result<Self, OpenError> {
+    pub fn open(directory: &Path, options: TelemetryOptions) -> Result<Self, TelemetryOpenError> {
         let age_us_max = u64::try_from(options.age_max.as_micros()).unwrap_or(u64::MAX);
-        let mut parts = Vec::new();
+        let mut targets = Vec::new();
         // Each signal has its share, so that many spans drive no event away.
-        let mut signal =
-            |name: &str, sixteenths: u64, free_bytes_min: u64| -> Result<Signal, OpenError> {
-                let directory = directory.join(name);
-                Files::prepare(&directory)?;
-                let signal = Signal { table: Arc::default(), bytes: Arc::default() };
-                parts.push(Part {
-                    table: Arc::clone(&signal.table),
-                    directory,
-                    bounds: Bounds {
-                        bytes_max: options.bytes_max / 16 * sixteenths,
-                        age_us_max,
-                        free_bytes_min,
-                    },
-                    bytes: Arc::clone(&signal.bytes),
-                });
-                Ok(signal)
-            };
+        let mut signal = |name: &str,
+                          sixteenths: u64,
+                          free_bytes_min: u64|
+         -> Result<SignalHandle, TelemetryOpenError> {
+            let directory = directory.join(name);
+            SignalFiles::prepare(&directory)?;
+            let signal = SignalHandle { table: Arc::default(), bytes: Arc::default() };
+            targets.push(WriteTarget {
+                table: Arc::clone(&signal.table),
+                directory,
+                retention: RetentionLimits {
+                    bytes_max: options.bytes_max / 16 * sixteenths,
+                    age_us_max,
+                    free_bytes_min,
+                },
+                bytes: Arc::clone(&signal.bytes),
+            });
+            Ok(signal)
+        };
         let free = options.free_bytes_min;
         let (spans, logs) = (signal("spans", 9, free)?, signal("logs", 4, free)?);
         let (metrics, events) = (signal("metrics", 2, free)?, signal("events", 1, 0)?);
-        let pace = Arc::new(Pace::default());
-        let paced = Arc::clone(&pace);
+        let control = Arc::new(WriterControl::default());
+        let writer_control = Arc::clone(&control);
         let writer = thread::Builder::new()
             .name("telemetry".to_owned())
-            .spawn(move || writer::run(&parts, &paced));
-        let writer =
-            writer.map_err(|source| OpenError::Io { path: directory.to_owned(), source })?;
+            .spawn(move || writer::run(&targets, &writer_control));
+        let writer = writer
+            .map_err(|source| TelemetryOpenError::Io { path: directory.to_owned(), source })?;
         Ok(Self {
-            shared: Arc::new(Shared { spans, logs, metrics, events, pace, writer: Some(writer) }),
+            shared: Arc::new(TelemetryInner {
+                spans,
+                logs,
+                metrics,
+                events,
+                control,
+                writer: Some(writer),
+            }),
         })
     }
 
     /// Keeps a batch. What `from` says replaces what the batch claims. It never waits for the disk: a thread
     /// writes, at least once a second.
-    pub fn take(&self, from: Option<&Source>, batch: Batch) -> Taken {
+    pub fn ingest(&self, from: Option<&TelemetrySource>, batch: OtlpBatch) -> IngestResult {
         let shared = &*self.shared;
         let table = match batch {
-            Batch::Logs(_) => &shared.logs.table,
-            Batch::Metrics(_) => &shared.metrics.table,
-            Batch::Traces(_) => &shared.spans.table,
+            OtlpBatch::Logs(_) => &shared.logs.table,
+            OtlpBatch::Metrics(_) => &shared.metrics.table,
+            OtlpBatch::Traces(_) => &shared.spans.table,
         };
         let mut dropped = 0;
-        let mut intake = Intake::new(now_us(), |rows: &Rows| dropped += shared.add(table, rows));
+        let mut ingester =
+            Ingester::new(now_us(), |rows: &RowBuffer| dropped += shared.add(table, rows));
         match batch {
-            Batch::Logs(batch) => intake.logs(from, batch),
-            Batch::Metrics(batch) => intake.metrics(from, batch),
-            Batch::Traces(batch) => intake.spans(from, batch),
+            OtlpBatch::Logs(batch) => ingester.logs(from, batch),
+            OtlpBatch::Metrics(batch) => ingester.metrics(from, batch),
+            OtlpBatch::Traces(batch) => ingester.spans(from, batch),
         }
-        intake.finish();
-        let invalid = intake.invalid;
+        ingester.flush();
+        let invalid = ingester.invalid;
         let reason = match (dropped, invalid) {
             (0, 0) => None,
             (0, _) => Some("ids or names are missing, or a metric is longer than 1 MiB"),
             _ => Some("more comes than the disk takes; errors and slow spans are kept longest"),
         };
-        Taken { rejected: dropped + invalid, reason: reason.map(str::to_owned) }
+        IngestResult { rejected: dropped + invalid, reason: reason.map(str::to_owned) }
     }
 
     /// Puts something on the timeline.
-    pub fn tell(&self, event: Event) {
-        let mut intake = Intake::new(now_us(), |rows: &Rows| {
+    pub fn record_event(&self, event: TimelineEvent) {
+        let mut ingester = Ingester::new(now_us(), |rows: &RowBuffer| {
             self.shared.add(&self.shared.events.table, rows);
         });
-        intake.event(event);
-        intake.finish();
+        ingester.event(event);
+        ingester.flush();
     }
 
     /// Waits until all that has come is written.
     pub fn flush(&self) {
-        self.shared.pace.flush();
+        self.shared.control.flush();
     }
 
     /// Finds traces. Blocks on the disk, as all that follow do.
@@ -194,21 +205,28 @@ impl Telemetry {
     /// # Errors
     /// When a file can't be read.
     pub fn traces(&self, query: &TraceQuery) -> Result<TracePage, QueryError> {
-        let want = spans_of(query);
+        let filter = span_filter(query);
         let sources = self.sources(&self.shared.spans);
-        let enough = Enough { hits: limit(query.limit, TRACES), ties: TIES_MAX, by_trace: true };
-        let Found { hits, is_cut, searched_since_us } = search::search(&sources, &want, enough)?;
+        let search_limit =
+            SearchLimit { hits: limit(query.limit, TRACE_LIMITS), ties: TIES_MAX, by_trace: true };
+        let SearchResult { hits, is_truncated: is_cut, searched_since_us } =
+            search::search(&sources, &filter, search_limit)?;
         let wanted: HashSet<_> = hits.iter().map(|hit| hit.trace).collect();
-        let mut summaries: HashMap<[u8; 16], Summing> = HashMap::new();
-        let mut doubles = Doubles::default();
-        search::traces(&sources, &wanted, |columns, hit| {
-            summaries.entry(hit.trace).or_insert_with(Summing::new).add(columns, hit.row);
-            doubles.add(columns, hit);
+        let mut summaries: HashMap<[u8; 16], TraceSummaryBuilder> = HashMap::new();
+        let mut duplicates = DuplicateFinder::default();
+        search::for_each_trace_row(&sources, &wanted, |columns, hit| {
+            summaries
+                .entry(hit.trace)
+                .or_insert_with(TraceSummaryBuilder::new)
+                .add(columns, hit.row);
+            duplicates.add(columns, hit);
         })?;
-        doubles.find(&sources, |columns, hit| {
-            summaries.entry(hit.trace).and_modify(|summing| summing.uncount(columns, hit.row));
+        duplicates.find(&sources, |columns, hit| {
+            summaries
+                .entry(hit.trace)
+                .and_modify(|builder| builder.remove_duplicate(columns, hit.row));
         })?;
-        let summary = |hit: &Hit| Some(summaries.remove(&hit.trace)?.summary(hit.trace));
+        let summary = |hit: &SearchHit| Some(summaries.remove(&hit.trace)?.finish(hit.trace));
         let next_until_us = hits.last().filter(|_| is_cut).map(|hit| hit.at_us);
         Ok(TracePage {
             traces: hits.iter().filter_map(summary).collect(),
@@ -226,9 +244,10 @@ impl Telemetry {
         let found = search::first_of_trace(&sources, id.0, SPANS_MAX)?;
         let mut spans = Vec::new();
         search::read(&sources, &found.hits, |_, columns, hit, message| {
-            spans.extend(answer::span(columns, hit, message));
+            spans.extend(decode::span(columns, hit, message));
         })?;
-        Ok(Some(whole(id, spans, found.is_cut)).filter(|trace| !trace.spans.is_empty()))
+        Ok(Some(assemble_trace(id, spans, found.is_truncated))
+            .filter(|trace| !trace.spans.is_empty()))
     }
 
     /// The traces that any of these queries finds, with their spans and in no order. Long ones are cut short.
@@ -239,21 +258,23 @@ impl Telemetry {
         let sources = self.sources(&self.shared.spans);
         let mut wanted = HashSet::new();
         for query in queries {
-            let enough = Enough { hits: limit(query.limit, TRACES), ties: 0, by_trace: true };
-            let found = search::search(&sources, &spans_of(query), enough)?;
+            let search_limit =
+                SearchLimit { hits: limit(query.limit, TRACE_LIMITS), ties: 0, by_trace: true };
+            let found = search::search(&sources, &span_filter(query), search_limit)?;
             wanted.extend(found.hits.iter().map(|hit| hit.trace));
         }
         let (mut hits, mut counts) = (Vec::new(), HashMap::<_, usize>::new());
-        search::traces(&sources, &wanted, |_, hit| {
+        search::for_each_trace_row(&sources, &wanted, |_, hit| {
             let count = counts.entry(hit.trace).or_default();
             *count += 1;
             hits.extend((*count <= SAMPLED_SPANS_MAX).then_some(*hit));
         })?;
         let mut spans: HashMap<_, Vec<_>> = HashMap::new();
         search::read(&sources, &hits, |_, columns, hit, message| {
-            spans.entry(hit.trace).or_default().extend(answer::span(columns, hit, message));
+            spans.entry(hit.trace).or_default().extend(decode::span(columns, hit, message));
         })?;
-        let trace = |(id, spans)| whole(TraceId(id), spans, counts[&id] > SAMPLED_SPANS_MAX);
+        let trace =
+            |(id, spans)| assemble_trace(TraceId(id), spans, counts[&id] > SAMPLED_SPANS_MAX);
         Ok(spans.into_iter().map(trace).collect())
     }
 
@@ -262,8 +283,12 @@ impl Telemetry {
     ///
     /// # Errors
     /// When a file can't be read.
-    pub fn scatter(&self, query: &TraceQuery, step_us: u64) -> Result<Vec<Sighting>, QueryError> {
-        survey::scatter(&self.sources(&self.shared.spans), &spans_of(query), step_us)
+    pub fn scatter(
+        &self,
+        query: &TraceQuery,
+        step_us: u64,
+    ) -> Result<Vec<ScatterPoint>, QueryError> {
+        aggregate::scatter(&self.sources(&self.shared.spans), &span_filter(query), step_us)
     }
 
     /// How the spans went that a query finds by app, service, operation, status and time, by service and name. The time
@@ -271,8 +296,11 @@ impl Telemetry {
     ///
     /// # Errors
     /// When a file can't be read.
-    pub fn survey(&self, query: &TraceQuery) -> Result<(Vec<Operation>, Option<u64>), QueryError> {
-        survey::operations(&self.sources(&self.shared.spans), &spans_of(query))
+    pub fn operation_stats(
+        &self,
+        query: &TraceQuery,
+    ) -> Result<(Vec<OperationStats>, Option<u64>), QueryError> {
+        aggregate::operations(&self.sources(&self.shared.spans), &span_filter(query))
     }
 
     /// The names of an app's metrics.
@@ -280,7 +308,7 @@ impl Telemetry {
     /// # Errors
     /// When a file can't be read.
     pub fn instruments(&self, app: &str) -> Result<Vec<String>, QueryError> {
-        names::find(&self.sources(&self.shared.metrics), Names::Instruments(app))
+        names::find(&self.sources(&self.shared.metrics), NameQuery::Instruments(app))
     }
 
     /// The services that have spans.
@@ -288,7 +316,7 @@ impl Telemetry {
     /// # Errors
     /// When a file can't be read.
     pub fn services(&self) -> Result<Vec<String>, QueryError> {
-        names::find(&self.sources(&self.shared.spans), Names::Services)
+        names::find(&self.sources(&self.shared.spans), NameQuery::Services)
     }
 
     /// What the spans of a service are called.
@@ -296,7 +324,7 @@ impl Telemetry {
     /// # Errors
     /// When a file can't be read.
     pub fn operations(&self, service: &str) -> Result<Vec<String>, QueryError> {
-        names::find(&self.sources(&self.shared.spans), Names::Operations(service))
+        names::find(&self.sources(&self.shared.spans), NameQuery::Operations(service))
     }
 
     /// Finds log records of SDKs.
@@ -304,21 +332,23 @@ impl Telemetry {
     /// # Errors
     /// When a file can't be read.
     pub fn logs(&self, query: &LogQuery) -> Result<LogPage, QueryError> {
-        let want = Want {
+        let filter = RowFilter {
             app: query.app.as_deref(),
             service: query.service.as_deref(),
             level: query.severity_min.unwrap_or(0)..=u8::MAX,
             trace: query.trace.map(|trace| trace.0),
             at_us: range(query.since_us, query.until_us),
             text: query.text.as_deref(),
-            ..Want::default()
+            ..RowFilter::default()
         };
         let sources = self.sources(&self.shared.logs);
-        let enough = Enough { hits: limit(query.limit, LOGS), ties: TIES_MAX, by_trace: false };
-        let Found { hits, is_cut, searched_since_us } = search::search(&sources, &want, enough)?;
+        let search_limit =
+            SearchLimit { hits: limit(query.limit, LOG_LIMITS), ties: TIES_MAX, by_trace: false };
+        let SearchResult { hits, is_truncated: is_cut, searched_since_us } =
+            search::search(&sources, &filter, search_limit)?;
         let mut logs = Vec::new();
         search::read(&sources, &hits, |_, columns, hit, message| {
-            logs.extend(answer::log(columns, hit, message));
+            logs.extend(decode::log(columns, hit, message));
         })?;
         logs.sort_by_key(|log| log.at_us);
         let next_until_us = hits.last().filter(|_| is_cut).map(|hit| hit.at_us);
@@ -330,45 +360,47 @@ impl Telemetry {
     /// # Errors
     /// When a file can't be read.
     pub fn metrics(&self, query: &MetricQuery) -> Result<Vec<Series>, QueryError> {
-        let want = Want {
+        let filter = RowFilter {
             app: query.app.as_deref(),
             service: query.service.as_deref(),
             name: query.name.as_deref(),
             at_us: range(query.since_us, query.until_us),
-            ..Want::default()
+            ..RowFilter::default()
         };
         let sources = self.sources(&self.shared.metrics);
-        let enough = Enough { hits: limit(query.limit, METRICS), ties: 0, by_trace: false };
+        let search_limit =
+            SearchLimit { hits: limit(query.limit, METRIC_LIMITS), ties: 0, by_trace: false };
         let hits = match query.step_us {
-            0 => search::search(&sources, &want, enough)?.hits,
-            step_us => survey::thinned(&sources, &want, step_us, enough.hits)?,
+            0 => search::search(&sources, &filter, search_limit)?.hits,
+            step_us => aggregate::downsample(&sources, &filter, step_us, search_limit.hits)?,
         };
-        let mut plotting = Plotting::default();
+        let mut builder = SeriesBuilder::default();
         search::read(&sources, &hits, |_, columns, hit, message| {
-            plotting.add(columns, hit, message);
+            builder.add(columns, hit, message);
         })?;
-        Ok(plotting.series())
+        Ok(builder.finish())
     }
 
     /// What stands on the timeline, the oldest first.
     ///
     /// # Errors
     /// When a file can't be read.
-    pub fn events(&self, query: &EventQuery) -> Result<Vec<Event>, QueryError> {
-        let want = Want {
+    pub fn events(&self, query: &EventQuery) -> Result<Vec<TimelineEvent>, QueryError> {
+        let filter = RowFilter {
             app: query.app.as_deref(),
             service: query.service.as_deref(),
-            or_none: true,
+            include_unscoped: true,
             name: query.kind.as_deref(),
             at_us: range(query.since_us, query.until_us),
-            ..Want::default()
+            ..RowFilter::default()
         };
         let sources = self.sources(&self.shared.events);
-        let enough = Enough { hits: limit(query.limit, EVENTS), ties: 0, by_trace: false };
-        let hits = search::search(&sources, &want, enough)?.hits;
+        let search_limit =
+            SearchLimit { hits: limit(query.limit, EVENT_LIMITS), ties: 0, by_trace: false };
+        let hits = search::search(&sources, &filter, search_limit)?.hits;
         let mut events = Vec::new();
         search::read(&sources, &hits, |_, _, _, message| {
-            events.extend(serde_json::from_slice::<Event>(message));
+            events.extend(serde_json::from_slice::<TimelineEvent>(message));
         })?;
         events.sort_by_key(|event| event.at_us);
         Ok(events)
@@ -376,9 +408,9 @@ impl Telemetry {
 
     /// What is kept, and what is not.
     #[must_use]
-    pub fn usage(&self) -> Usage {
+    pub fn usage(&self) -> TelemetryUsage {
         let signals = self.shared.signals();
-        Usage {
+        TelemetryUsage {
             bytes: signals.iter().map(|signal| signal.bytes.load(Relaxed)).sum(),
             oldest_us: signals.iter().filter_map(|signal| signal.table.oldest_us()).min(),
             dropped: signals.iter().map(|signal| signal.table.dropped.load(Relaxed)).sum(),
@@ -387,38 +419,38 @@ impl Telemetry {
 
     /// The same with the oldest of one share: events outlast spans by days.
     #[must_use]
-    pub fn usage_with_oldest_of(&self, share: Share) -> Usage {
-        let signal = match share {
-            Share::Events => &self.shared.events,
-            Share::Logs => &self.shared.logs,
-            Share::Metrics => &self.shared.metrics,
-            Share::Spans => &self.shared.spans,
+    pub fn usage_with_oldest_of(&self, kind: SignalKind) -> TelemetryUsage {
+        let signal = match kind {
+            SignalKind::Events => &self.shared.events,
+            SignalKind::Logs => &self.shared.logs,
+            SignalKind::Metrics => &self.shared.metrics,
+            SignalKind::Spans => &self.shared.spans,
         };
-        Usage { oldest_us: signal.table.oldest_us(), ..self.usage() }
+        TelemetryUsage { oldest_us: signal.table.oldest_us(), ..self.usage() }
     }
 
-    fn sources(&self, signal: &Signal) -> Vec<crate::table::Source> {
-        self.shared.pace.loaded();
+    fn sources(&self, signal: &SignalHandle) -> Vec<crate::table::RowSource> {
+        self.shared.control.wait_until_loaded();
         signal.table.sources()
     }
 }
 
-impl Shared {
+impl TelemetryInner {
     /// Adds rows, and says how many were dropped.
-    fn add(&self, table: &Table, rows: &Rows) -> u64 {
+    fn add(&self, table: &SignalTable, rows: &RowBuffer) -> u64 {
         let added = table.add(rows);
-        self.pace.has_rows(added.is_full);
+        self.control.notify_rows(added.is_full);
         added.dropped
     }
 
-    fn signals(&self) -> [&Signal; 4] {
+    fn signals(&self) -> [&SignalHandle; 4] {
         [&self.spans, &self.logs, &self.metrics, &self.events]
     }
 }
 
-impl Drop for Shared {
+impl Drop for TelemetryInner {
     fn drop(&mut self) {
-        self.pace.end();
+        self.control.stop();
         if let Some(writer) = self.writer.take() {
             // One that panicked has said so.
             let _ = writer.join();
@@ -430,13 +462,13 @@ fn range(since_us: Option<u64>, until_us: Option<u64>) -> std::ops::Range<u64> {
     since_us.unwrap_or(0)..until_us.unwrap_or(u64::MAX)
 }
 
-fn spans_of(query: &TraceQuery) -> Want<'_> {
+fn span_filter(query: &TraceQuery) -> RowFilter<'_> {
     let level = match query.status {
-        Some(Status::Error) => 1..=u8::MAX,
-        Some(Status::Ok) => 0..=0,
+        Some(SpanStatus::Error) => 1..=u8::MAX,
+        Some(SpanStatus::Ok) => 0..=0,
         None => 0..=u8::MAX,
     };
-    Want {
+    RowFilter {
         app: query.app.as_deref(),
         service: query.service.as_deref(),
         name: query.operation.as_deref(),
@@ -445,11 +477,11 @@ fn spans_of(query: &TraceQuery) -> Want<'_> {
         at_us: range(query.since_us, query.until_us),
         attributes: &query.attributes,
         text: query.text.as_deref(),
-        ..Want::default()
+        ..RowFilter::default()
     }
 }
 
-fn whole(trace_id: TraceId, mut spans: Vec<Span>, is_cut: bool) -> Trace {
+fn assemble_trace(trace_id: TraceId, mut spans: Vec<Span>, is_cut: bool) -> Trace {
     spans.sort_by_key(|span| (span.start_us, span.parent_id.is_some()));
     // A sender that had no answer sends again.
     let mut seen = HashSet::new();
@@ -457,6 +489,6 @@ fn whole(trace_id: TraceId, mut spans: Vec<Span>, is_cut: bool) -> Trace {
     Trace { trace_id, spans, is_cut }
 }
 
-fn limit(asked: usize, (default, max): (usize, usize)) -> usize {
-    if asked == 0 { default } else { asked.min(max) }
+fn limit(requested: usize, (default, max): (usize, usize)) -> usize {
+    if requested == 0 { default } else { requested.min(max) }
 }

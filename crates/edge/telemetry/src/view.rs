@@ -103,7 +103,7 @@ impl Span {
 
 /// A span among many, for a picture of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sighting {
+pub struct ScatterPoint {
     /// Its trace.
     pub trace_id: TraceId,
     /// Its name.
@@ -118,7 +118,7 @@ pub struct Sighting {
 
 /// How the spans of one name went in a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Operation {
+pub struct OperationStats {
     /// The service.
     pub service: String,
     /// The name of the spans.

@@ -10,161 +10,167 @@ use parking_lot::{Condvar, Mutex};
 use synod_sys::clock::now_us;
 
 use crate::block::Block;
-use crate::files::{Bounds, Files, Found};
-use crate::rows::Rows;
-use crate::table::Table;
+use crate::files::{LoadedFiles, RetentionLimits, SignalFiles};
+use crate::rows::RowBuffer;
+use crate::table::SignalTable;
 
 /// How long what came is in memory only. A killed process loses no more than that and the time to write it.
-const SAVE_AFTER: Duration = Duration::from_millis(500);
+const SAVE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How often old slices are looked for while nothing comes.
-const RETIRE_AFTER: Duration = Duration::from_secs(60);
+const RETENTION_INTERVAL: Duration = Duration::from_secs(60);
 
 /// An open block is written after that time, full or not.
-const OPEN_MAX: Duration = Duration::from_secs(60 * 60);
+const OPEN_BLOCK_AGE_MAX: Duration = Duration::from_secs(60 * 60);
 
 /// What the writer and the others tell each other.
 #[derive(Default)]
-pub(crate) struct Pace {
-    state: Mutex<State>,
-    writer: Condvar,
-    others: Condvar,
+pub(crate) struct WriterControl {
+    state: Mutex<WriterState>,
+    wake_writer: Condvar,
+    wake_callers: Condvar,
 }
 
 #[derive(Default)]
-struct State {
+struct WriterState {
     has_rows: bool,
     has_full: bool,
-    is_ending: bool,
+    is_stopping: bool,
     has_loaded: bool,
-    has_ended: bool,
+    has_exited: bool,
     /// How often somebody asked for all to be written, and how many of these were answered.
-    asked: u64,
-    answered: u64,
+    flushes_requested: u64,
+    flushes_completed: u64,
 }
 
-impl Pace {
+impl WriterControl {
     /// Something came.
-    pub(crate) fn has_rows(&self, has_full: bool) {
+    pub(crate) fn notify_rows(&self, has_full: bool) {
         let mut state = self.state.lock();
-        let is_news = !state.has_rows || has_full && !state.has_full;
+        let should_wake = !state.has_rows || has_full && !state.has_full;
         state.has_rows = true;
         state.has_full |= has_full;
-        if is_news {
-            self.writer.notify_one();
+        if should_wake {
+            self.wake_writer.notify_one();
         }
     }
 
     /// Waits until it is known what there was at the start.
-    pub(crate) fn loaded(&self) {
+    pub(crate) fn wait_until_loaded(&self) {
         let mut state = self.state.lock();
-        self.others.wait_while(&mut state, |state| !state.has_loaded && !state.has_ended);
+        self.wake_callers.wait_while(&mut state, |state| !state.has_loaded && !state.has_exited);
     }
 
     /// Waits until all that has come is written.
     pub(crate) fn flush(&self) {
         let mut state = self.state.lock();
-        state.asked += 1;
-        let mine = state.asked;
-        self.writer.notify_one();
-        self.others.wait_while(&mut state, |state| state.answered < mine && !state.has_ended);
+        state.flushes_requested += 1;
+        let ticket = state.flushes_requested;
+        self.wake_writer.notify_one();
+        self.wake_callers
+            .wait_while(&mut state, |state| state.flushes_completed < ticket && !state.has_exited);
     }
 
-    pub(crate) fn end(&self) {
-        self.state.lock().is_ending = true;
-        self.writer.notify_one();
+    pub(crate) fn stop(&self) {
+        self.state.lock().is_stopping = true;
+        self.wake_writer.notify_one();
     }
 
     /// Waits for something to do.
-    fn next(&self, saved: Instant) -> Work {
+    fn wait_for_work(&self, last_save: Instant) -> WritePass {
         let mut state = self.state.lock();
         loop {
-            let is_urgent = state.has_full || state.is_ending || state.asked > state.answered;
-            let until = saved + if state.has_rows { SAVE_AFTER } else { RETIRE_AFTER };
-            if is_urgent || self.writer.wait_until(&mut state, until).timed_out() {
-                let is_time = Instant::now() >= saved + SAVE_AFTER;
-                let work = Work {
-                    saves: state.is_ending || state.asked > state.answered || is_time,
-                    is_last: state.is_ending,
-                    answers: state.asked,
+            let is_urgent = state.has_full
+                || state.is_stopping
+                || state.flushes_requested > state.flushes_completed;
+            let until = last_save + if state.has_rows { SAVE_INTERVAL } else { RETENTION_INTERVAL };
+            if is_urgent || self.wake_writer.wait_until(&mut state, until).timed_out() {
+                let is_due = Instant::now() >= last_save + SAVE_INTERVAL;
+                let work = WritePass {
+                    should_save: state.is_stopping
+                        || state.flushes_requested > state.flushes_completed
+                        || is_due,
+                    is_last: state.is_stopping,
+                    flush_ticket: state.flushes_requested,
                 };
                 state.has_full = false;
-                state.has_rows &= !work.saves;
+                state.has_rows &= !work.should_save;
                 return work;
             }
         }
     }
 
-    fn tell(&self, change: impl FnOnce(&mut State)) {
+    fn update_and_notify(&self, change: impl FnOnce(&mut WriterState)) {
         change(&mut self.state.lock());
-        self.others.notify_all();
+        self.wake_callers.notify_all();
     }
 }
 
 #[derive(Clone, Copy)]
-struct Work {
-    saves: bool,
+struct WritePass {
+    should_save: bool,
     is_last: bool,
-    answers: u64,
+    flush_ticket: u64,
 }
 
 /// A signal with its files.
-pub(crate) struct Part {
-    pub(crate) table: Arc<Table>,
+pub(crate) struct WriteTarget {
+    pub(crate) table: Arc<SignalTable>,
     pub(crate) directory: PathBuf,
-    pub(crate) bounds: Bounds,
+    pub(crate) retention: RetentionLimits,
     /// Told to whoever asks.
     pub(crate) bytes: Arc<AtomicU64>,
 }
 
 /// Writes until it is to end.
-pub(crate) fn run(parts: &[Part], pace: &Pace) {
+pub(crate) fn run(targets: &[WriteTarget], control: &WriterControl) {
     /// Nobody waits for a writer that is gone.
-    struct Ended<'a>(&'a Pace);
-    impl Drop for Ended<'_> {
+    struct ExitGuard<'a>(&'a WriterControl);
+    impl Drop for ExitGuard<'_> {
         fn drop(&mut self) {
-            self.0.tell(|state| state.has_ended = true);
+            self.0.update_and_notify(|state| state.has_exited = true);
         }
     }
-    let _ended = Ended(pace);
-    let mut writers: Vec<_> = parts.iter().filter_map(Writer::load).collect();
-    pace.tell(|state| state.has_loaded = true);
-    let mut saved = Instant::now();
+    let _guard = ExitGuard(control);
+    let mut writers: Vec<_> = targets.iter().filter_map(SignalWriter::load).collect();
+    control.update_and_notify(|state| state.has_loaded = true);
+    let mut last_save = Instant::now();
     loop {
-        let work = pace.next(saved);
+        let work = control.wait_for_work(last_save);
         for writer in &mut writers {
-            writer.write(work.saves);
+            writer.write(work.should_save);
         }
-        if work.saves {
-            saved = Instant::now();
+        if work.should_save {
+            last_save = Instant::now();
         }
-        pace.tell(|state| state.answered = work.answers);
+        control.update_and_notify(|state| state.flushes_completed = work.flush_ticket);
         if work.is_last {
             return;
         }
     }
 }
 
-struct Writer<'a> {
-    part: &'a Part,
-    files: Files,
+struct SignalWriter<'a> {
+    target: &'a WriteTarget,
+    files: SignalFiles,
     /// How many rows of the open block are saved, and since when there are any.
-    saved: usize,
-    opened: Instant,
-    warned: Option<Instant>,
+    saved_rows: usize,
+    opened_at: Instant,
+    warned_at: Option<Instant>,
 }
 
-impl<'a> Writer<'a> {
-    fn load(part: &'a Part) -> Option<Self> {
-        let Part { table, directory, bounds, .. } = part;
-        let Found { files, blocks, rows } = match Files::load(directory, *bounds) {
+impl<'a> SignalWriter<'a> {
+    fn load(target: &'a WriteTarget) -> Option<Self> {
+        let WriteTarget { table, directory, retention, .. } = target;
+        let LoadedFiles { files, blocks, rows } = match SignalFiles::load(directory, *retention) {
             Ok(found) => found,
             Err(error) => {
                 tracing::error!(directory = %directory.display(), %error, "telemetry is not kept");
                 return None;
             }
         };
-        let mut writer = Self { part, files, saved: 0, opened: Instant::now(), warned: None };
+        let mut writer =
+            Self { target, files, saved_rows: 0, opened_at: Instant::now(), warned_at: None };
         let mut blocks = blocks;
         for rows in rows {
             match writer.files.write(&rows, now_us()) {
@@ -176,47 +182,47 @@ impl<'a> Writer<'a> {
                 }
             }
         }
-        table.found(blocks);
-        if let Err(error) = writer.files.empty_open() {
+        table.prepend_blocks(blocks);
+        if let Err(error) = writer.files.clear_open() {
             writer.warn(&error);
         }
         writer.save();
-        part.bytes.store(writer.files.bytes(), Relaxed);
+        target.bytes.store(writer.files.bytes(), Relaxed);
         Some(writer)
     }
 
-    fn write(&mut self, saves: bool) {
-        let part = self.part;
-        let table = &part.table;
-        if saves && self.opened.elapsed() >= OPEN_MAX {
+    fn write(&mut self, should_save: bool) {
+        let target = self.target;
+        let table = &target.table;
+        if should_save && self.opened_at.elapsed() >= OPEN_BLOCK_AGE_MAX {
             table.seal();
         }
         loop {
-            while let Some(rows) = table.next_full() {
+            while let Some(rows) = table.next_sealed() {
                 let written = self.write_block(&rows);
                 if let Err(error) = &written {
                     self.warn(error);
                     // What was saved of it would be taken for a part of the next one.
-                    let _ = self.files.empty_open();
+                    let _ = self.files.clear_open();
                 }
-                table.written(written.ok());
-                self.saved = 0;
-                self.opened = Instant::now();
+                table.finish_write(written.ok());
+                self.saved_rows = 0;
+                self.opened_at = Instant::now();
             }
-            if !saves || self.save() {
+            if !should_save || self.save() {
                 break;
             }
         }
-        if saves {
-            let retired = self.files.retire(now_us());
-            table.forget(retired);
+        if should_save {
+            let removed = self.files.enforce_retention(now_us());
+            table.remove_oldest_blocks(removed);
         }
-        part.bytes.store(self.files.bytes(), Relaxed);
+        target.bytes.store(self.files.bytes(), Relaxed);
     }
 
     /// A block that is not full has its room in `open` already, so only a full one must leave the disk to others.
-    fn write_block(&mut self, rows: &Rows) -> io::Result<Block> {
-        if rows.is_full() && !self.files.has_room(rows.bodies.len() as u64) {
+    fn write_block(&mut self, rows: &RowBuffer) -> io::Result<Block> {
+        if rows.is_full() && !self.files.has_space(rows.bodies.len() as u64) {
             let reason = "the rest of the disk is left to others";
             return Err(io::Error::new(io::ErrorKind::StorageFull, reason));
         }
@@ -225,24 +231,24 @@ impl<'a> Writer<'a> {
 
     /// Saves what the open block has got, unless there are full ones again: those come first.
     fn save(&mut self) -> bool {
-        let Some(rows) = self.part.table.open_rows(self.saved) else { return false };
+        let Some(rows) = self.target.table.open_rows(self.saved_rows) else { return false };
         if rows.len() == 0 {
             return true;
         }
-        if self.saved == 0 {
-            self.opened = Instant::now();
+        if self.saved_rows == 0 {
+            self.opened_at = Instant::now();
         }
         match self.files.save(&rows, now_us()) {
-            Ok(()) => self.saved += rows.len(),
+            Ok(()) => self.saved_rows += rows.len(),
             Err(error) => self.warn(&error),
         }
         true
     }
 
     fn warn(&mut self, error: &io::Error) {
-        if self.warned.is_none_or(|warned| warned.elapsed() >= RETIRE_AFTER) {
-            self.warned = Some(Instant::now());
-            let directory = self.part.directory.display();
+        if self.warned_at.is_none_or(|warned| warned.elapsed() >= RETENTION_INTERVAL) {
+            self.warned_at = Some(Instant::now());
+            let directory = self.target.directory.display();
             tracing::warn!(%directory, %error, "telemetry is lost: it cannot be written");
         }
     }

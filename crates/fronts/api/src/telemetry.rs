@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use synod_logs::LogLine;
-use synod_telemetry::{Event, Log, Series, Trace, Usage};
+use synod_telemetry::{Log, Series, TelemetryUsage, TimelineEvent, Trace};
 
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -33,7 +33,7 @@ pub struct LogLineParams {
 pub struct TelemetryResult<T> {
     #[serde(flatten)]
     pub data: T,
-    pub kept: Usage,
+    pub kept: TelemetryUsage,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -146,5 +146,5 @@ pub struct TimelineParams {
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Timeline {
-    pub events: Vec<Event>,
+    pub events: Vec<TimelineEvent>,
 }

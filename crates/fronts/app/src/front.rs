@@ -11,7 +11,7 @@ use synod_serve::{
     serve_http,
 };
 use synod_task::{BoxFuture, TaskKind};
-use synod_telemetry::Source;
+use synod_telemetry::TelemetrySource;
 
 use crate::events::groups::Groups;
 use crate::events::publisher;
@@ -35,7 +35,7 @@ pub struct AppFront {
 
 impl AppApi {
     /// The part of the API that an app's programs may use, for those who have one of these tokens; and what else they
-    /// find `beside` it, where a request has its [`Source`] as an extension.
+    /// find `beside` it, where a request has its [`TelemetrySource`] as an extension.
     #[must_use]
     pub fn front(&self, passes: TokenRegistry, beside: Router) -> AppFront {
         let router = with_defaults(routes_below("/v1", self).merge(beside))
@@ -79,14 +79,14 @@ async fn check(
     let known = |token| {
         let holder = passes.owner(token)?;
         let TokenOwner { app, service, instance } = (*holder).clone();
-        Some(Source { app, service, instance })
+        Some(TelemetrySource { app, service, instance })
     };
     let mut source = known(token);
     if source.is_none() {
         source = match passes.verify_app_token(token) {
             Some(app) => {
                 let is_there = api.jobs().version(&app).await.is_ok();
-                is_there.then(|| Source { app, ..Source::default() })
+                is_there.then(|| TelemetrySource { app, ..TelemetrySource::default() })
             }
             None => {
                 // After a restart of the daemon the instances that run are taken up first.

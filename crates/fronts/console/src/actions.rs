@@ -7,7 +7,7 @@ use synod_events::DeadLetterResolution as OfLetter;
 use synod_sagas::DecisionRequest as OfSaga;
 use synod_store::Position;
 use synod_sys::clock::now_us;
-use synod_telemetry::Event;
+use synod_telemetry::TimelineEvent;
 
 use crate::access::Session;
 use crate::console::Console;
@@ -30,7 +30,7 @@ pub(crate) async fn run(
         let deed = perform(&console, &action, &asked).await?;
         let text = format!("{} {deed}", session.holder.name);
         let [app, service] = ["app", "service"].map(|name| asked.get(name).map(str::to_owned));
-        console.parts.telemetry.tell(Event {
+        console.parts.telemetry.record_event(TimelineEvent {
             at_us,
             app,
             service,

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use synod_correlate::{SpanTree, details};
 use synod_spec::{App, Kind, Listener, SagaAction};
-use synod_telemetry::{Span, Status, Trace, TraceQuery};
+use synod_telemetry::{Span, SpanStatus, Trace, TraceQuery};
 
 use crate::figure::{Figure, Unit};
 use crate::traffic::{Counts, Course, Figures, Traffic};
@@ -73,7 +73,7 @@ pub(crate) fn queries(app: &App, window: Window) -> Vec<TraceQuery> {
     };
     app.services
         .keys()
-        .flat_map(|name| [query(name, Status::Ok), query(name, Status::Error)])
+        .flat_map(|name| [query(name, SpanStatus::Ok), query(name, SpanStatus::Error)])
         .collect()
 }
 

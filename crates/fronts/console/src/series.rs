@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use synod_telemetry::view::Point;
-use synod_telemetry::{MetricQuery, QueryError, Series, Share, Telemetry};
+use synod_telemetry::{MetricQuery, QueryError, Series, SignalKind, Telemetry};
 
 use crate::window::MINUTE_US;
 
@@ -30,7 +30,7 @@ pub(crate) fn read(telemetry: &Telemetry, query: &MetricQuery) -> Result<Vec<Ser
     if query.name.as_deref().is_some_and(|name| OF_GATEWAY.contains(&name)) {
         // Without a point before, it had counted nothing, unless that point is kept no longer.
         let oldest_us =
-            telemetry.usage_with_oldest_of(Share::Metrics).oldest_us.unwrap_or_default();
+            telemetry.usage_with_oldest_of(SignalKind::Metrics).oldest_us.unwrap_or_default();
         known_us = since_us.min(oldest_us.saturating_sub(60 * MINUTE_US));
         for service in BTreeSet::from_iter(all.iter().map(|series| series.service.clone())) {
             let last = MetricQuery {

@@ -7,8 +7,8 @@ use synod_api::{
 };
 use synod_rest::{Params, Problem, ProblemKind, TelemetryJson};
 use synod_telemetry::{
-    EventQuery, LogPage, LogQuery, MetricQuery, QueryError, Share, Status, Telemetry, TraceId,
-    TracePage, TraceQuery,
+    EventQuery, LogPage, LogQuery, MetricQuery, QueryError, SignalKind, SpanStatus, Telemetry,
+    TraceId, TracePage, TraceQuery,
 };
 
 use crate::api::Api;
@@ -22,8 +22,8 @@ pub(crate) async fn list(
 ) -> Result<TelemetryJson<TracePage>, Problem> {
     let status = match asked.status.as_deref() {
         None => None,
-        Some("error") => Some(Status::Error),
-        Some("ok") => Some(Status::Ok),
+        Some("error") => Some(SpanStatus::Error),
+        Some("ok") => Some(SpanStatus::Ok),
         Some(other) => return Err(bad(format!("status={other:?} is neither error nor ok"))),
     };
     let attribute = asked.attribute.map(|text| match text.split_once('=') {
@@ -43,7 +43,7 @@ pub(crate) async fn list(
         until_us: asked.until_us,
         limit: asked.limit,
     };
-    ask(&api, Share::Spans, move |telemetry| telemetry.traces(&query)).await
+    ask(&api, SignalKind::Spans, move |telemetry| telemetry.traces(&query)).await
 }
 
 pub(crate) async fn show(
@@ -53,7 +53,7 @@ pub(crate) async fn show(
     let id = id
         .parse::<TraceId>()
         .map_err(|error| Problem::new(ProblemKind::TraceNotFound, error.to_string()))?;
-    let found = ask(&api, Share::Spans, move |telemetry| {
+    let found = ask(&api, SignalKind::Spans, move |telemetry| {
         let Some(trace) = telemetry.trace(id)? else { return Ok(None) };
         let query = LogQuery { trace: Some(id), limit: LINES_MAX, ..LogQuery::default() };
         Ok(Some((trace, telemetry.logs(&query)?.logs)))
@@ -86,7 +86,7 @@ pub(crate) async fn logs(
         until_us: asked.until_us,
         limit: asked.limit,
     };
-    ask(&api, Share::Logs, move |telemetry| telemetry.logs(&query)).await
+    ask(&api, SignalKind::Logs, move |telemetry| telemetry.logs(&query)).await
 }
 
 pub(crate) async fn metrics(
@@ -95,7 +95,7 @@ pub(crate) async fn metrics(
 ) -> Result<TelemetryJson<MetricList>, Problem> {
     let MetricParams { app, service, name, since_us, until_us, limit } = asked;
     let query = MetricQuery { app, service, name, since_us, until_us, step_us: 0, limit };
-    ask(&api, Share::Metrics, move |telemetry| {
+    ask(&api, SignalKind::Metrics, move |telemetry| {
         Ok(MetricList { series: telemetry.metrics(&query)? })
     })
     .await
@@ -107,14 +107,16 @@ pub(crate) async fn timeline(
 ) -> Result<TelemetryJson<Timeline>, Problem> {
     let TimelineParams { app, service, kind, since_us, until_us, limit } = asked;
     let query = EventQuery { app, service, kind, since_us, until_us, limit };
-    ask(&api, Share::Events, move |telemetry| Ok(Timeline { events: telemetry.events(&query)? }))
-        .await
+    ask(&api, SignalKind::Events, move |telemetry| {
+        Ok(Timeline { events: telemetry.events(&query)? })
+    })
+    .await
 }
 
 /// Asks on a thread that may wait for the disk.
 async fn ask<T: Send + 'static>(
     api: &Api,
-    share: Share,
+    share: SignalKind,
     question: impl FnOnce(&Telemetry) -> Result<T, QueryError> + Send + 'static,
 ) -> Result<TelemetryJson<T>, Problem> {
     let permit = api.app_api().begin_wait()?;

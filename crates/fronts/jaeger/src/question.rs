@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use synod_telemetry::{Status, TraceQuery};
+use synod_telemetry::{SpanStatus, TraceQuery};
 
 use crate::duration::micros;
 use crate::refusal::Refusal;
@@ -55,8 +55,8 @@ pub(crate) fn number(name: &str, value: &str) -> Result<u64, Refusal> {
 /// Some of Jaeger's tags are no attributes in OpenTelemetry.
 fn add_tag(query: &mut TraceQuery, name: &str, value: String) -> Result<(), Refusal> {
     match (name, &*value) {
-        ("error", "true") | ("otel.status_code", "ERROR") => query.status = Some(Status::Error),
-        ("error", "false") => query.status = Some(Status::Ok),
+        ("error", "true") | ("otel.status_code", "ERROR") => query.status = Some(SpanStatus::Error),
+        ("error", "false") => query.status = Some(SpanStatus::Ok),
         ("span.kind" | "otel.status_code" | "otel.status_description", _) => {
             return Err(Refusal::question(format!("traces cannot be searched by {name}")));
         }
@@ -90,7 +90,7 @@ mod tests {
         let attributes = attributes.map(|(name, value)| (name.to_owned(), value.to_owned()));
         let expected = TraceQuery {
             service: Some("web".into()),
-            status: Some(Status::Error),
+            status: Some(SpanStatus::Error),
             duration_us_min: Some(1_200_000),
             attributes: attributes.into(),
             since_us: Some(10),

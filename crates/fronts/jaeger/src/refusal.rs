@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
-use synod_telemetry::{NoId, TraceId};
+use synod_telemetry::{ParseIdError, TraceId};
 
 use crate::answer::Answer;
 
@@ -21,7 +21,7 @@ impl Refusal {
     }
 
     #[expect(clippy::needless_pass_by_value, reason = "the shape that map_err wants")]
-    pub(crate) fn id(error: NoId) -> Self {
+    pub(crate) fn id(error: ParseIdError) -> Self {
         Self::question(error.to_string())
     }
 

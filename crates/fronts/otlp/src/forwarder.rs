@@ -13,7 +13,7 @@ use bytes::Bytes;
 use synod_base::Backoff;
 use synod_serve::LogThrottle;
 use synod_task::{TaskKind, Tasks};
-use synod_telemetry::Batch;
+use synod_telemetry::OtlpBatch;
 use tokio::sync::Notify;
 use tokio::time::{self, sleep, sleep_until};
 
@@ -88,12 +88,12 @@ impl Forwarder {
     }
 
     /// Has a copy of a batch sent, if there is room for it.
-    pub fn pass_on(&self, batch: &Batch) {
+    pub fn pass_on(&self, batch: &OtlpBatch) {
         let (signal, count) = (Signal::of(batch), count(batch));
         let bytes = match batch {
-            Batch::Logs(all) => encode(all),
-            Batch::Metrics(all) => encode(all),
-            Batch::Traces(all) => encode(all),
+            OtlpBatch::Logs(all) => encode(all),
+            OtlpBatch::Metrics(all) => encode(all),
+            OtlpBatch::Traces(all) => encode(all),
         };
         let queue = &self.0[&signal];
         let mut waiting = queue.waiting.lock().unwrap_or_else(PoisonError::into_inner);

@@ -9,7 +9,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue};
 use http_body_util::{BodyExt, Full};
-use synod_telemetry::Source;
+use synod_telemetry::TelemetrySource;
 use tonic::Status;
 
 use crate::intake::Intake;
@@ -22,7 +22,7 @@ const PREFIX: usize = 5;
 
 /// Answers with a message and trailers, or with a status alone.
 pub(crate) async fn answer(intake: Arc<Intake>, signal: Signal, mut request: Request) -> Response {
-    let from = request.extensions_mut().remove::<Source>();
+    let from = request.extensions_mut().remove::<TelemetrySource>();
     let encoding = request.headers_mut().remove("grpc-encoding");
     let message = move |bytes| message(bytes, encoding.as_ref());
     let taken = intake.take(signal, Format::Protobuf, from, request.into_body(), message).await;

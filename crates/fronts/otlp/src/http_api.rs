@@ -7,7 +7,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderMap, HeaderName, HeaderValue};
-use synod_telemetry::{Source, Taken};
+use synod_telemetry::{IngestResult, TelemetrySource};
 
 use crate::intake::Intake;
 use crate::message::{Format, unpack};
@@ -56,13 +56,13 @@ async fn take(
     signal: Signal,
     format: Format,
     mut request: Request,
-) -> Result<Taken, Refusal> {
+) -> Result<IngestResult, Refusal> {
     let is_packed = match &*text(request.headers(), &CONTENT_ENCODING) {
         "" | "identity" => false,
         "gzip" => true,
         other => return Err(Refusal::Encoding(other.to_owned())),
     };
-    let from = request.extensions_mut().remove::<Source>();
+    let from = request.extensions_mut().remove::<TelemetrySource>();
     let message = move |bytes: Bytes| if is_packed { unpack(&bytes) } else { Ok(bytes) };
     intake.take(signal, format, from, request.into_body(), message).await
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use synod_otlp_proto::common::v1::any_value::Value;
 use synod_otlp_proto::common::v1::{AnyValue, KeyValue};
 use synod_otlp_proto::resource::v1::Resource;
-use synod_telemetry::{Batch, Source, Taken, Telemetry};
+use synod_telemetry::{IngestResult, OtlpBatch, Telemetry, TelemetrySource};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
@@ -40,10 +40,10 @@ impl Intake {
         &self,
         signal: Signal,
         format: Format,
-        from: Option<Source>,
+        from: Option<TelemetrySource>,
         body: Body,
         frame: impl FnOnce(Bytes) -> Result<Bytes, Refusal> + Send + 'static,
-    ) -> Result<Taken, Refusal> {
+    ) -> Result<IngestResult, Refusal> {
         let (received, _held) = message::receive(body, &self.room).await?;
         let turn = Arc::clone(&self.turn).acquire_owned().await.expect("it is never closed");
         let (telemetry, forwarder) = (self.telemetry.clone(), self.forwarder.clone());
@@ -55,7 +55,7 @@ impl Intake {
             if let Some(forwarder) = forwarder {
                 forwarder.pass_on(&batch);
             }
-            Ok(telemetry.take(from.as_ref(), batch))
+            Ok(telemetry.ingest(from.as_ref(), batch))
         };
         spawn_blocking(take).await.unwrap_or(Err(Refusal::Failed))
     }
@@ -63,11 +63,11 @@ impl Intake {
 
 /// Has the batch say who sent it, whatever it claims. A command that asks for a whole app is no service, and has
 /// the name that it gives itself.
-fn identify(batch: &mut Batch, mut from: Source) -> Source {
+fn identify(batch: &mut OtlpBatch, mut from: TelemetrySource) -> TelemetrySource {
     let mut resources: Vec<&mut Option<Resource>> = match batch {
-        Batch::Logs(all) => all.iter_mut().map(|part| &mut part.resource).collect(),
-        Batch::Metrics(all) => all.iter_mut().map(|part| &mut part.resource).collect(),
-        Batch::Traces(all) => all.iter_mut().map(|part| &mut part.resource).collect(),
+        OtlpBatch::Logs(all) => all.iter_mut().map(|part| &mut part.resource).collect(),
+        OtlpBatch::Metrics(all) => all.iter_mut().map(|part| &mut part.resource).collect(),
+        OtlpBatch::Traces(all) => all.iter_mut().map(|part| &mut part.resource).collect(),
     };
     if from.service.is_empty() {
         let claimed = resources.first().and_then(|resource| resource.as_ref());

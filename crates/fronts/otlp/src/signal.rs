@@ -11,7 +11,7 @@ use synod_otlp_proto::collector::trace::v1::{
     ExportTracePartialSuccess, ExportTraceServiceRequest, ExportTraceServiceResponse,
 };
 use synod_otlp_proto::metrics::v1::metric::Data;
-use synod_telemetry::{Batch, Taken};
+use synod_telemetry::{IngestResult, OtlpBatch};
 
 use crate::lenient;
 use crate::message::Format;
@@ -28,11 +28,11 @@ pub(crate) enum Signal {
 impl Signal {
     pub(crate) const ALL: [Self; 3] = [Self::Logs, Self::Metrics, Self::Traces];
 
-    pub(crate) fn of(batch: &Batch) -> Self {
+    pub(crate) fn of(batch: &OtlpBatch) -> Self {
         match batch {
-            Batch::Logs(_) => Self::Logs,
-            Batch::Metrics(_) => Self::Metrics,
-            Batch::Traces(_) => Self::Traces,
+            OtlpBatch::Logs(_) => Self::Logs,
+            OtlpBatch::Metrics(_) => Self::Metrics,
+            OtlpBatch::Traces(_) => Self::Traces,
         }
     }
 
@@ -55,19 +55,19 @@ impl Signal {
     }
 
     /// Reads a request. Fields that nobody here knows are passed over.
-    pub(crate) fn decode(self, format: Format, bytes: &[u8]) -> Result<Batch, String> {
+    pub(crate) fn decode(self, format: Format, bytes: &[u8]) -> Result<OtlpBatch, String> {
         match self {
             Self::Logs => read(Schema::LogsRequest, format, bytes)
-                .map(|all: ExportLogsServiceRequest| Batch::Logs(all.resource_logs)),
+                .map(|all: ExportLogsServiceRequest| OtlpBatch::Logs(all.resource_logs)),
             Self::Metrics => read(Schema::MetricsRequest, format, bytes)
-                .map(|all: ExportMetricsServiceRequest| Batch::Metrics(all.resource_metrics)),
+                .map(|all: ExportMetricsServiceRequest| OtlpBatch::Metrics(all.resource_metrics)),
             Self::Traces => read(Schema::TracesRequest, format, bytes)
-                .map(|all: ExportTraceServiceRequest| Batch::Traces(all.resource_spans)),
+                .map(|all: ExportTraceServiceRequest| OtlpBatch::Traces(all.resource_spans)),
         }
     }
 
     /// The answer to a request of which so much was taken.
-    pub(crate) fn answer(self, format: Format, taken: &Taken) -> Vec<u8> {
+    pub(crate) fn answer(self, format: Format, taken: &IngestResult) -> Vec<u8> {
         let rejected = i64::try_from(taken.rejected).unwrap_or(i64::MAX);
         let reason = taken.reason.as_deref().unwrap_or_default();
         let is_whole = rejected == 0 && reason.is_empty();
@@ -128,18 +128,18 @@ fn read<M: Message + Default + DeserializeOwned>(
 }
 
 /// How many spans, log records or data points these are.
-pub(crate) fn count(batch: &Batch) -> u64 {
+pub(crate) fn count(batch: &OtlpBatch) -> u64 {
     let count: usize = match batch {
-        Batch::Logs(all) => {
+        OtlpBatch::Logs(all) => {
             let scopes = all.iter().flat_map(|resource| &resource.scope_logs);
             scopes.map(|scope| scope.log_records.len()).sum()
         }
-        Batch::Metrics(all) => {
+        OtlpBatch::Metrics(all) => {
             let scopes = all.iter().flat_map(|resource| &resource.scope_metrics);
             let metrics = scopes.flat_map(|scope| &scope.metrics);
             metrics.map(|metric| metric.data.as_ref().map_or(0, points)).sum()
         }
-        Batch::Traces(all) => {
+        OtlpBatch::Traces(all) => {
             let scopes = all.iter().flat_map(|resource| &resource.scope_spans);
             scopes.map(|scope| scope.spans.len()).sum()
         }

@@ -65,7 +65,8 @@ impl Parts {
         let doubt = move |failed: FailedConnection<'_>| probed.request_probe(failed.instance);
         let trusted = trusted_proxies::choose(data_dir, args.trusted_proxies.as_deref())?;
         // The data plane has something for it as soon as it is there.
-        let telemetry = Telemetry::open(&data_dir.telemetry(), synod_telemetry::Options::default());
+        let telemetry =
+            Telemetry::open(&data_dir.telemetry(), synod_telemetry::TelemetryOptions::default());
         let telemetry = telemetry.context("what happens cannot be kept")?;
         let view = DataPlaneView::new(OnFailedConnection::new(doubt));
         let forwarder = otlp_backend::start(data_dir, args, &tasks)?;

@@ -19,7 +19,7 @@ use synod_proxy::DataPlaneView;
 use synod_sagas::Sagas;
 use synod_store::{Cluster, KeyRange, SYNOD, Store};
 use synod_task::{TaskKind, Tasks};
-use synod_telemetry::{Event, Telemetry};
+use synod_telemetry::{Telemetry, TimelineEvent};
 
 /// What changes within that time is seen as one change.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -43,7 +43,7 @@ pub(crate) fn start(told: Told, telemetry: &Telemetry, now_ms: fn() -> u64, task
     let version = env!("CARGO_PKG_VERSION");
     let text = format!("synod {version} started, with the gateway on port {gateway_port}");
     let (at_us, kind) = (now_ms() * 1000, "started".to_owned());
-    telemetry.tell(Event { at_us, kind, text, ..Event::default() });
+    telemetry.record_event(TimelineEvent { at_us, kind, text, ..TimelineEvent::default() });
     let jobs = Jobs::new(Arc::clone(&store));
     let watched = alarms::Watched { data_dir, jobs, keyspaces, sagas, view };
     let apps = run(store, telemetry.clone(), now_ms, tasks.clone());
@@ -111,7 +111,7 @@ impl Apps {
             if !self.is_first {
                 let now_us = (self.now_ms)() * 1000;
                 let events = changes(&app, self.known.get(&app), after.as_ref(), now_us);
-                events.into_iter().for_each(|event| self.telemetry.tell(event));
+                events.into_iter().for_each(|event| self.telemetry.record_event(event));
             }
             match after {
                 Some(after) => self.known.insert(app, after),
@@ -127,16 +127,17 @@ fn changes(
     before: Option<&AppStatus>,
     after: Option<&AppStatus>,
     now_us: u64,
-) -> Vec<Event> {
-    let event =
-        |at_us, service: Option<&str>, instance: Option<&str>, kind: &str, text: String| Event {
+) -> Vec<TimelineEvent> {
+    let event = |at_us, service: Option<&str>, instance: Option<&str>, kind: &str, text: String| {
+        TimelineEvent {
             at_us,
             app: Some(app.to_owned()),
             service: service.map(str::to_owned),
             instance: instance.map(str::to_owned),
             kind: kind.to_owned(),
             text,
-        };
+        }
+    };
     let Some(after) = after else {
         let text = format!("{app} was taken down");
         return before.map(|_| event(now_us, None, None, "removed", text)).into_iter().collect();

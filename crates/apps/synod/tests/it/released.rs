@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use synod_telemetry::{MetricQuery, Options, Telemetry};
+use synod_telemetry::{MetricQuery, Telemetry, TelemetryOptions};
 
 use crate::console::Link;
 use crate::fleet::Fleet;
@@ -136,7 +136,11 @@ fn telemetry_is_read_whole() {
     let directory = tempfile::tempdir().unwrap();
     copy_golden(&golden("data/telemetry"), directory.path());
     // A daemon would delete these files because of their age.
-    let options = Options { age_max: Duration::MAX, free_bytes_min: 0, ..Options::default() };
+    let options = TelemetryOptions {
+        age_max: Duration::MAX,
+        free_bytes_min: 0,
+        ..TelemetryOptions::default()
+    };
     let telemetry = Telemetry::open(directory.path(), options).unwrap();
     let expected: Value =
         serde_json::from_slice(&fs::read(golden("telemetry.json")).unwrap()).unwrap();

@@ -5,7 +5,7 @@ use std::os::unix::net::UnixStream;
 use std::time::Instant;
 
 use serde_json::{Value, json};
-use synod_telemetry::{Batch, Options, Source, Telemetry};
+use synod_telemetry::{OtlpBatch, Telemetry, TelemetryOptions, TelemetrySource};
 
 use crate::home::{Home, PATIENCE};
 
@@ -21,7 +21,7 @@ const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 /// What an earlier daemon has kept: a slow request that failed in another service.
 fn fill(home: &Home) {
     let directory = home.data_dir().join("telemetry");
-    let telemetry = Telemetry::open(&directory, Options::default()).expect("a directory");
+    let telemetry = Telemetry::open(&directory, TelemetryOptions::default()).expect("a directory");
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).expect("a clock");
     let start = now.as_nanos() as u64 - 2_000_000_000;
     let span = |id: &str, parent: &str, name: &str, code: u8| {
@@ -36,9 +36,13 @@ fn fill(home: &Home) {
         ("stock", span("00f067aa0ba902b8", "00f067aa0ba902b7", "reserve\u{1b}[2J", 2)),
     ];
     for (service, spans) in spans {
-        let from = Source { app: "shop".into(), service: service.into(), instance: String::new() };
+        let from = TelemetrySource {
+            app: "shop".into(),
+            service: service.into(),
+            instance: String::new(),
+        };
         let spans = serde_json::from_value(spans).expect("OTLP");
-        assert_eq!(telemetry.take(Some(&from), Batch::Traces(spans)).rejected, 0);
+        assert_eq!(telemetry.ingest(Some(&from), OtlpBatch::Traces(spans)).rejected, 0);
     }
 }
 
@@ -190,10 +194,13 @@ fn what_sdks_logged_is_among_the_printed_lines_and_nothing_twice() {
     ]);
     let records = [record(at_us - 2, 9, "before"), record(at_us - 1, 9, "printed too"), failed];
     let records = serde_json::from_value(json!([{ "scopeLogs": [{ "logRecords": records }] }]));
-    let from = Source { app: "shop".into(), service: "job".into(), instance: "job-0-1".into() };
-    let telemetry = Telemetry::open(&home.data_dir().join("telemetry"), Options::default());
-    let taken =
-        telemetry.expect("a directory").take(Some(&from), Batch::Logs(records.expect("OTLP")));
+    let from =
+        TelemetrySource { app: "shop".into(), service: "job".into(), instance: "job-0-1".into() };
+    let telemetry =
+        Telemetry::open(&home.data_dir().join("telemetry"), TelemetryOptions::default());
+    let taken = telemetry
+        .expect("a directory")
+        .ingest(Some(&from), OtlpBatch::Logs(records.expect("OTLP")));
     assert_eq!(taken.rejected, 0);
     home.up(&manifest);
 

@@ -1,9 +1,9 @@
 //! Telemetry through its public API, on real files.
 
-mod bounds;
-mod directory;
-mod finding;
+mod aggregates;
+mod fixtures;
+mod limits;
 mod paging;
-mod showing;
-mod surveying;
-mod world;
+mod queries;
+mod recovery;
+mod round_trip;

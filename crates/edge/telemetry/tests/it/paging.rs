@@ -3,18 +3,18 @@
 use synod_otlp_proto::logs::v1::LogRecord;
 use synod_telemetry::{LogQuery, Telemetry, TraceQuery};
 
-use crate::world::{batch, logs, open, span, take};
+use crate::fixtures::{batch, ingest, logs, open, span};
 
 /// A log record and a trace at each of these times.
 fn fill(telemetry: &Telemetry, times_us: &[u64]) {
     let log = |at_us: &u64| LogRecord { time_unix_nano: at_us * 1000, ..LogRecord::default() };
-    take(telemetry, logs(times_us.iter().map(log).collect()));
+    ingest(telemetry, logs(times_us.iter().map(log).collect()));
     let spans = (1..).zip(times_us).map(|(number, at_us)| span(number, 1, "GET /", *at_us, 1));
-    take(telemetry, batch("shop", "web", spans.collect()));
+    ingest(telemetry, batch("shop", "web", spans.collect()));
 }
 
 /// The lengths of all pages.
-fn walk(page: impl Fn(Option<u64>) -> (usize, Option<u64>)) -> Vec<usize> {
+fn page_lengths(page: impl Fn(Option<u64>) -> (usize, Option<u64>)) -> Vec<usize> {
     let (mut lengths, mut until_us) = (Vec::new(), None);
     loop {
         let (length, next) = page(until_us);
@@ -31,11 +31,11 @@ fn check(times_us: &[u64], limit: usize, lengths: &[usize]) {
     let directory = tempfile::tempdir().unwrap();
     let telemetry = open(directory.path());
     fill(&telemetry, times_us);
-    let logs = walk(|until_us| {
+    let logs = page_lengths(|until_us| {
         let page = telemetry.logs(&LogQuery { limit, until_us, ..LogQuery::default() }).unwrap();
         (page.logs.len(), page.next_until_us)
     });
-    let traces = walk(|until_us| {
+    let traces = page_lengths(|until_us| {
         let query = TraceQuery { limit, until_us, ..TraceQuery::default() };
         let page = telemetry.traces(&query).unwrap();
         (page.traces.len(), page.next_until_us)
@@ -44,14 +44,14 @@ fn check(times_us: &[u64], limit: usize, lengths: &[usize]) {
 }
 
 #[test]
-fn a_page_that_ends_with_a_block_is_not_the_last() {
+fn paging_continues_past_block_boundary() {
     let times_us: Vec<_> = (1..=4096 + 500).collect();
     check(&times_us, 500, &[500, 500, 500, 500, 500, 500, 500, 500, 500, 96]);
     check(&[1, 2, 3, 4], 2, &[2, 2]);
 }
 
 #[test]
-fn a_page_has_all_of_its_last_microsecond() {
+fn page_includes_timestamp_ties() {
     check(&[1, 1, 1, 2, 2, 2], 2, &[3, 3]);
     check(&[1, 2, 2, 2, 3], 2, &[4, 1]);
     // In two blocks.
@@ -59,6 +59,6 @@ fn a_page_has_all_of_its_last_microsecond() {
 }
 
 #[test]
-fn one_microsecond_makes_no_endless_page() {
+fn limits_timestamp_ties() {
     check(&[vec![1], vec![2; 6000]].concat(), 10, &[5010, 1]);
 }

@@ -1,7 +1,7 @@
 //! The timeline, its marks on charts, and what differs between two versions.
 
 use askama::Template;
-use synod_telemetry::{Event, EventQuery};
+use synod_telemetry::{EventQuery, TimelineEvent};
 
 use crate::actions;
 use crate::chart::{Chart, Mark};
@@ -112,12 +112,12 @@ pub(super) async fn newest(
         let shows_all = frame.is("show", "all");
         let events: Vec<_> =
             events.into_iter().rev().filter(|event| shows_all || !is_routine(event)).collect();
-        let is_alike = |one: &Event, next: &Event| {
+        let is_alike = |one: &TimelineEvent, next: &TimelineEvent| {
             !shows_all
                 && tone(one) != "change"
                 && (&one.kind, &one.service) == (&next.kind, &next.service)
         };
-        let entry = |alike: &[Event]| Entry {
+        let entry = |alike: &[TimelineEvent]| Entry {
             alike: alike.len() - 1,
             since: At(alike[alike.len() - 1].at_us),
             ..Entry::new(alike[0].clone(), frame, heads, service)
@@ -144,7 +144,7 @@ pub(super) async fn marks(
         ((frame.window.percent(event.at_us) / 2.0) as u8, tone(event) != "change")
     });
     events.dedup_by_key(|event| (frame.window.percent(event.at_us) / 2.0) as u8);
-    let mark = |event: Event| Mark {
+    let mark = |event: TimelineEvent| Mark {
         at: At(event.at_us),
         tone: tone(&event),
         link: frame.link("/changes").with("at", event.at_us / 1000),
@@ -160,7 +160,7 @@ async fn events(
     service: Option<&str>,
     since_us: Option<u64>,
     limit: usize,
-) -> Result<(Vec<Event>, bool), Trouble> {
+) -> Result<(Vec<TimelineEvent>, bool), Trouble> {
     let all = EventQuery {
         app: Some(frame.app.clone()),
         service: service.map(str::to_owned),
@@ -176,18 +176,19 @@ async fn events(
     let is_cut = events.len() == limit;
     let first_us = events.first().map_or(u64::MAX, |event| event.at_us);
     // A list of pages would have a gap before them; it looks further back instead.
-    let is_added =
-        |event: &Event| event.at_us < first_us && (since_us.is_some() || limit == LOOKED_AT_MAX);
+    let is_added = |event: &TimelineEvent| {
+        event.at_us < first_us && (since_us.is_some() || limit == LOOKED_AT_MAX)
+    };
     events.splice(..0, deployed.into_iter().filter(is_added));
     events.retain(|event| service.is_none_or(|service| event.is_about(service)));
     Ok((events, is_cut))
 }
 
-fn is_routine(event: &Event) -> bool {
+fn is_routine(event: &TimelineEvent) -> bool {
     event.kind == "ready" || event.kind == "exited" && event.text.contains("ended as it should")
 }
 
-fn tone(event: &Event) -> &'static str {
+fn tone(event: &TimelineEvent) -> &'static str {
     match &*event.kind {
         _ if is_routine(event) => "idle",
         "alarm" | "exited" => "bad",
@@ -198,7 +199,7 @@ fn tone(event: &Event) -> &'static str {
 }
 
 impl Entry {
-    fn new(event: Event, frame: &Frame, heads: &[Head], service: Option<&str>) -> Self {
+    fn new(event: TimelineEvent, frame: &Frame, heads: &[Head], service: Option<&str>) -> Self {
         let near = heads.iter().filter(|head| {
             event.kind == "deployed" && head.at_us.abs_diff(event.at_us) <= APART_US
         });

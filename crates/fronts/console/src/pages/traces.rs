@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use askama::Template;
-use synod_telemetry::{Operation, Share, Sighting, Status, TraceQuery, TraceSummary};
+use synod_telemetry::{
+    OperationStats, ScatterPoint, SignalKind, SpanStatus, TraceQuery, TraceSummary,
+};
 
 use super::changes;
 use crate::chart::{Mark, times};
@@ -40,7 +42,7 @@ struct Dot {
     left: String,
     top: String,
     took: Figure,
-    span: Sighting,
+    span: ScatterPoint,
 }
 
 #[derive(Template)]
@@ -79,7 +81,12 @@ pub(super) async fn list(console: Console, frame: Frame) -> Page {
             false => page.traces.iter().map(sighting).collect(),
         };
         let operations = query.service.as_deref().map(|service| telemetry.operations(service));
-        Ok((page, sample, operations.transpose()?, telemetry.usage_with_oldest_of(Share::Spans)))
+        Ok((
+            page,
+            sample,
+            operations.transpose()?,
+            telemetry.usage_with_oldest_of(SignalKind::Spans),
+        ))
     });
     let (page, mut sample, operations, kept) = asked.await?;
     let mut limits = Vec::new();
@@ -121,7 +128,7 @@ pub(super) async fn list(console: Console, frame: Frame) -> Page {
 pub(super) async fn hot(console: Console, frame: Frame) -> Page {
     let query = TraceQuery { status: None, ..query(&frame)? };
     let asked = console.ask(move |telemetry| {
-        Ok((telemetry.survey(&query)?, telemetry.usage_with_oldest_of(Share::Spans)))
+        Ok((telemetry.operation_stats(&query)?, telemetry.usage_with_oldest_of(SignalKind::Spans)))
     });
     let ((operations, since_us), kept) = asked.await?;
     let begin_us = since_us.max(kept.oldest_us).unwrap_or_default().max(frame.window.since_us);
@@ -165,8 +172,8 @@ fn query(frame: &Frame) -> Result<TraceQuery, Trouble> {
         service: frame.owned("service"),
         operation: frame.owned("operation"),
         status: match frame.text("status") {
-            "error" => Some(Status::Error),
-            "ok" => Some(Status::Ok),
+            "error" => Some(SpanStatus::Error),
+            "ok" => Some(SpanStatus::Ok),
             _ => None,
         },
         duration_us_min: micros("min")?,
@@ -179,9 +186,9 @@ fn query(frame: &Frame) -> Result<TraceQuery, Trouble> {
     })
 }
 
-fn sighting(trace: &TraceSummary) -> Sighting {
+fn sighting(trace: &TraceSummary) -> ScatterPoint {
     let TraceSummary { trace_id, start_us, duration_us, .. } = *trace;
-    Sighting {
+    ScatterPoint {
         trace_id,
         name: trace.operation.clone(),
         start_us,
@@ -191,12 +198,12 @@ fn sighting(trace: &TraceSummary) -> Sighting {
 }
 
 /// Dots on a logarithmic scale of an even number of decades.
-fn scatter(traces: Vec<Sighting>, frame: &Frame) -> (Vec<Dot>, [Figure; 3]) {
-    let decade = |trace: &Sighting| (trace.duration_us.max(1) as f64).log10();
+fn scatter(traces: Vec<ScatterPoint>, frame: &Frame) -> (Vec<Dot>, [Figure; 3]) {
+    let decade = |trace: &ScatterPoint| (trace.duration_us.max(1) as f64).log10();
     let high = traces.iter().map(decade).fold(3.0, f64::max).ceil();
     let decades =
         ((high - traces.iter().map(decade).fold(high - 1.0, f64::min)) / 2.0).ceil() * 2.0;
-    let dot = |trace: Sighting| Dot {
+    let dot = |trace: ScatterPoint| Dot {
         left: format!("{:.2}", frame.window.percent(trace.start_us)),
         top: format!("{:.1}", (high - decade(&trace)) * 100.0 / decades),
         took: Figure::took(trace.duration_us),
@@ -207,7 +214,10 @@ fn scatter(traces: Vec<Sighting>, frame: &Frame) -> (Vec<Dot>, [Figure; 3]) {
 }
 
 impl Spot {
-    fn new(Operation { service, name, errors, durations_us }: Operation, seconds: f64) -> Self {
+    fn new(
+        OperationStats { service, name, errors, durations_us }: OperationStats,
+        seconds: f64,
+    ) -> Self {
         let count = durations_us.len();
         let at = |percent: usize| Figure::took(durations_us[count * percent / 100]);
         Self {

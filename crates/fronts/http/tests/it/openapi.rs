@@ -14,7 +14,7 @@ use synod_agent::TokenRegistry;
 use synod_app::AppFront;
 use synod_events::PushResult;
 use synod_serve::{ConnectionIo, Front as _, FrontConnection};
-use synod_telemetry::{Batch, Event, Source};
+use synod_telemetry::{OtlpBatch, TelemetrySource, TimelineEvent};
 use tokio::net::TcpListener;
 
 use crate::home::{Home, PATIENCE, SECRET, app_of, send};
@@ -112,7 +112,8 @@ async fn apps(tour: &mut Tour<'_>) {
 
 async fn telemetry(tour: &mut Tour<'_>) {
     traces::fill(&tour.home);
-    let from = Source { app: "shop".into(), service: "web".into(), instance: "web-0-1".into() };
+    let from =
+        TelemetrySource { app: "shop".into(), service: "web".into(), instance: "web-0-1".into() };
     let logs = json!([{ "scopeLogs": [{ "logRecords": [{
         "timeUnixNano": "1000000000", "severityNumber": 9, "body": { "stringValue": "placed" },
         "traceId": TRACE,
@@ -121,12 +122,16 @@ async fn telemetry(tour: &mut Tour<'_>) {
         "name": "depth", "gauge": { "dataPoints": [{ "timeUnixNano": "1000000000", "asDouble": 1.5 }] },
     }] }] }]);
     let telemetry = &tour.home.telemetry;
-    let logs = Batch::Logs(serde_json::from_value(logs).expect("OTLP"));
-    let metrics = Batch::Metrics(serde_json::from_value(metrics).expect("OTLP"));
+    let logs = OtlpBatch::Logs(serde_json::from_value(logs).expect("OTLP"));
+    let metrics = OtlpBatch::Metrics(serde_json::from_value(metrics).expect("OTLP"));
     for batch in [logs, metrics] {
-        assert_eq!(telemetry.take(Some(&from), batch).rejected, 0);
+        assert_eq!(telemetry.ingest(Some(&from), batch).rejected, 0);
     }
-    telemetry.tell(Event { at_us: 5, kind: "deployed".into(), ..Event::default() });
+    telemetry.record_event(TimelineEvent {
+        at_us: 5,
+        kind: "deployed".into(),
+        ..TimelineEvent::default()
+    });
     for (path, list) in [
         ("/traces?status=error", "traces"),
         (&format!("/traces/{TRACE}"), "spans"),

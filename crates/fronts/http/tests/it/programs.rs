@@ -10,12 +10,12 @@ use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use synod_agent::TokenRegistry;
 use synod_serve::{ConnectionIo, Front as _, FrontConnection};
-use synod_telemetry::Source;
+use synod_telemetry::TelemetrySource;
 
 use crate::home::Home;
 
 async fn who(request: Asked) -> String {
-    request.extensions().get::<Source>().map(|from| from.app.clone()).unwrap_or_default()
+    request.extensions().get::<TelemetrySource>().map(|from| from.app.clone()).unwrap_or_default()
 }
 
 #[tokio::test]

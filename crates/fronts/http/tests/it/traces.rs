@@ -4,7 +4,7 @@ use std::fs;
 use std::io::Write;
 
 use serde_json::json;
-use synod_telemetry::{Batch, Event, Source};
+use synod_telemetry::{OtlpBatch, TelemetrySource, TimelineEvent};
 
 use crate::home::Home;
 
@@ -17,9 +17,10 @@ pub(crate) fn fill(home: &Home) {
         "startTimeUnixNano": "1000000000", "endTimeUnixNano": "1002000000", "status": { "code": 2 },
         "attributes": [{ "key": "user", "value": { "stringValue": "anna & bert" } }],
     }] }] }]);
-    let from = Source { app: "shop".into(), service: "web".into(), instance: "web-0-1".into() };
+    let from =
+        TelemetrySource { app: "shop".into(), service: "web".into(), instance: "web-0-1".into() };
     let spans = serde_json::from_value(spans).expect("OTLP");
-    assert_eq!(home.telemetry.take(Some(&from), Batch::Traces(spans)).rejected, 0);
+    assert_eq!(home.telemetry.ingest(Some(&from), OtlpBatch::Traces(spans)).rejected, 0);
 }
 
 #[tokio::test]
@@ -59,9 +60,13 @@ async fn wrong_questions_say_what_is_wrong() {
 #[tokio::test]
 async fn the_timeline_and_metrics_answer() {
     let home = Home::new().await;
-    let event =
-        Event { at_us: 5, kind: "deployed".into(), text: "shop".into(), ..Event::default() };
-    home.telemetry.tell(event);
+    let event = TimelineEvent {
+        at_us: 5,
+        kind: "deployed".into(),
+        text: "shop".into(),
+        ..TimelineEvent::default()
+    };
+    home.telemetry.record_event(event);
     let found = home.get("/v1/timeline?app=shop").await.json();
     assert_eq!(found["events"], json!([{ "at_us": 5, "kind": "deployed", "text": "shop" }]));
     assert_eq!(home.get("/v1/metrics?name=depth").await.json()["series"], json!([]));
@@ -72,7 +77,11 @@ async fn the_timeline_and_metrics_answer() {
 async fn each_answer_says_since_when_its_own_kind_is_kept() {
     let home = Home::new().await;
     fill(&home);
-    home.telemetry.tell(Event { at_us: 5, kind: "started".into(), ..Event::default() });
+    home.telemetry.record_event(TimelineEvent {
+        at_us: 5,
+        kind: "started".into(),
+        ..TimelineEvent::default()
+    });
     for (path, oldest_us) in
         [("/v1/traces", json!(1_000_000)), ("/v1/timeline", json!(5)), ("/v1/logs", json!(null))]
     {

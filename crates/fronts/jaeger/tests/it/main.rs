@@ -7,7 +7,7 @@ use http_body_util::BodyExt;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use serde_json::{Value, json};
-use synod_telemetry::{Batch, Options, Source, Telemetry};
+use synod_telemetry::{OtlpBatch, Telemetry, TelemetryOptions, TelemetrySource};
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 
@@ -46,16 +46,17 @@ fn shop(telemetry: &Telemetry) {
             "events": [{ "timeUnixNano": "1000700000", "name": "retried", "attributes": [] }],
         }] }] }]);
         let [app, instance] = ["shop".to_owned(), format!("{service}-0-1")];
-        let from = Source { app, service: service.to_owned(), instance };
+        let from = TelemetrySource { app, service: service.to_owned(), instance };
         let spans = serde_json::from_value(spans).expect("OTLP");
-        assert_eq!(telemetry.take(Some(&from), Batch::Traces(spans)).rejected, 0);
+        assert_eq!(telemetry.ingest(Some(&from), OtlpBatch::Traces(spans)).rejected, 0);
     }
 }
 
 #[tokio::test]
 async fn the_data_source_finds_services_operations_and_traces() {
     let directory = tempfile::tempdir().expect("a directory");
-    let telemetry = Telemetry::open(directory.path(), Options::default()).expect("an empty one");
+    let telemetry =
+        Telemetry::open(directory.path(), TelemetryOptions::default()).expect("an empty one");
     let router = synod_jaeger::router(telemetry.clone());
     let names = |names: Value| {
         let total = names.as_array().map(Vec::len);
@@ -109,7 +110,8 @@ async fn the_data_source_finds_services_operations_and_traces() {
 #[tokio::test]
 async fn what_has_no_answer_says_why_in_jaegers_words() {
     let directory = tempfile::tempdir().expect("a directory");
-    let telemetry = Telemetry::open(directory.path(), Options::default()).expect("an empty one");
+    let telemetry =
+        Telemetry::open(directory.path(), TelemetryOptions::default()).expect("an empty one");
     let router = synod_jaeger::router(telemetry);
     for (target, status, message) in [
         ("/api/traces/4bf9", 404, "trace not found: 00000000000000000000000000004bf9"),
@@ -128,7 +130,8 @@ async fn what_has_no_answer_says_why_in_jaegers_words() {
 #[tokio::test]
 async fn links_are_references_and_large_integers_are_texts() {
     let directory = tempfile::tempdir().expect("a directory");
-    let telemetry = Telemetry::open(directory.path(), Options::default()).expect("an empty one");
+    let telemetry =
+        Telemetry::open(directory.path(), TelemetryOptions::default()).expect("an empty one");
     let other = "5b8efff798038103d269b633813fc60c";
     let integer = |name: &str, value: &str| json!({ "key": name, "value": { "intValue": value } });
     let attributes = [integer("a", "9007199254740991"), integer("b", "-9007199254740993")];
@@ -139,9 +142,9 @@ async fn links_are_references_and_large_integers_are_texts() {
         },
         { "traceId": other, "spanId": "00f067aa0ba902b8" },
     ] }] }]);
-    let from = Source { service: "web".into(), ..Source::default() };
+    let from = TelemetrySource { service: "web".into(), ..TelemetrySource::default() };
     let spans = serde_json::from_value(spans).expect("OTLP");
-    assert_eq!(telemetry.take(Some(&from), Batch::Traces(spans)).rejected, 0);
+    assert_eq!(telemetry.ingest(Some(&from), OtlpBatch::Traces(spans)).rejected, 0);
     let router = synod_jaeger::router(telemetry);
     let shown = get(&router, &format!("/api/traces/{TRACE}")).await.1;
     let span = &shown["data"][0]["spans"][0];

@@ -10,7 +10,7 @@ use synod_otlp_proto::metrics::v1::{
     ResourceMetrics, ScopeMetrics, Sum,
 };
 use synod_proxy::{LATENCY_BOUNDS_US, RouteStats};
-use synod_telemetry::{Batch, Source, Telemetry};
+use synod_telemetry::{OtlpBatch, Telemetry, TelemetrySource};
 
 use super::attributes::{app_and_service, number, text};
 
@@ -29,11 +29,12 @@ pub fn record_usage(telemetry: &Telemetry, usage: &InstanceUsage) {
 }
 
 fn keep(telemetry: &Telemetry, [app, service, instance]: [&str; 3], metrics: Vec<Metric>) {
-    let from = Source { app: app.into(), service: service.into(), instance: instance.into() };
+    let from =
+        TelemetrySource { app: app.into(), service: service.into(), instance: instance.into() };
     let scope = ScopeMetrics { metrics, ..Default::default() };
     let all = ResourceMetrics { scope_metrics: vec![scope], ..Default::default() };
     // What has no room is counted there.
-    let _ = telemetry.take(Some(&from), Batch::Metrics(vec![all]));
+    let _ = telemetry.ingest(Some(&from), OtlpBatch::Metrics(vec![all]));
 }
 
 /// What a service was asked by each of its routes.
@@ -118,7 +119,7 @@ mod tests {
     #[test]
     fn what_a_service_was_asked_is_found_among_the_metrics() {
         let dir = tempfile::tempdir().expect("a directory");
-        let telemetry = Telemetry::open(dir.path(), synod_telemetry::Options::default());
+        let telemetry = Telemetry::open(dir.path(), synod_telemetry::TelemetryOptions::default());
         let telemetry = telemetry.expect("an empty directory");
         let mut latencies = vec![0; LATENCY_BOUNDS_US.len() + 1];
         latencies[0] = 3;

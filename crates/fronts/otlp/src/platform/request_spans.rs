@@ -6,7 +6,7 @@ use synod_otlp_proto::trace::v1::span::SpanKind;
 use synod_otlp_proto::trace::v1::status::StatusCode;
 use synod_otlp_proto::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
 use synod_proxy::{NO_RESPONSE, RequestSpan};
-use synod_telemetry::{Batch, Telemetry};
+use synod_telemetry::{OtlpBatch, Telemetry};
 
 use super::attributes::{app_and_service, number, text};
 use crate::forwarder::Forwarder;
@@ -20,12 +20,12 @@ pub fn record_requests(
     forwarder: Option<&Forwarder>,
     spans: Vec<RequestSpan>,
 ) {
-    let batch = Batch::Traces(spans.into_iter().map(resource_spans).collect());
+    let batch = OtlpBatch::Traces(spans.into_iter().map(resource_spans).collect());
     if let Some(forwarder) = forwarder {
         forwarder.pass_on(&batch);
     }
     // What has no room is counted there.
-    let _ = telemetry.take(None, batch);
+    let _ = telemetry.ingest(None, batch);
 }
 
 /// The span of a request, sent by whom it was for: so it is found where people look for the service.
@@ -165,7 +165,7 @@ mod tests {
     #[test]
     fn it_is_found_among_the_traces() {
         let dir = tempfile::tempdir().expect("a directory");
-        let telemetry = Telemetry::open(dir.path(), synod_telemetry::Options::default());
+        let telemetry = Telemetry::open(dir.path(), synod_telemetry::TelemetryOptions::default());
         let telemetry = telemetry.expect("an empty directory");
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         let begun_us = now.expect("after 1970").as_micros().try_into().expect("not that late");

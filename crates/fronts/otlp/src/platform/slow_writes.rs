@@ -2,7 +2,7 @@
 
 use synod_otlp_proto::trace::v1::span::SpanKind;
 use synod_otlp_proto::trace::v1::{ResourceSpans, ScopeSpans, Span};
-use synod_telemetry::{Batch, Source, Telemetry};
+use synod_telemetry::{OtlpBatch, Telemetry, TelemetrySource};
 
 use super::attributes::text;
 
@@ -30,11 +30,11 @@ pub fn record_slow_writes(telemetry: &Telemetry, member: &str, writes: &[WriteTi
 }
 
 fn keep(telemetry: &Telemetry, spans: Vec<Span>) {
-    let from = Source { service: "store".to_owned(), ..Source::default() };
+    let from = TelemetrySource { service: "store".to_owned(), ..TelemetrySource::default() };
     let scope_spans = vec![ScopeSpans { spans, ..Default::default() }];
     let batch = vec![ResourceSpans { scope_spans, ..Default::default() }];
     // What has no room is counted there.
-    let _ = telemetry.take(Some(&from), Batch::Traces(batch));
+    let _ = telemetry.ingest(Some(&from), OtlpBatch::Traces(batch));
 }
 
 /// The write and what it waited for, one after the other. `None` without randomness for their ids.
@@ -71,7 +71,7 @@ fn spans(member: &str, write: &WriteTimings) -> Option<Vec<Span>> {
 
 #[cfg(test)]
 mod tests {
-    use synod_telemetry::{Options, TraceQuery};
+    use synod_telemetry::{TelemetryOptions, TraceQuery};
 
     use super::*;
 
@@ -79,7 +79,7 @@ mod tests {
     fn a_slow_write_is_a_trace_of_what_it_waited_for() {
         let dir = tempfile::tempdir().expect("a directory");
         let telemetry =
-            Telemetry::open(dir.path(), Options::default()).expect("an empty directory");
+            Telemetry::open(dir.path(), TelemetryOptions::default()).expect("an empty directory");
         let write =
             WriteTimings { ended_us: 900_000, turn_us: 10, disk_us: 200_000, members_us: 300_000 };
         keep(&telemetry, spans("7f", &write).expect("randomness"));

@@ -20,7 +20,7 @@ use synod_otlp_proto::collector::trace::v1::{
     ExportTraceServiceRequest, ExportTraceServiceResponse,
 };
 use synod_task::Tasks;
-use synod_telemetry::{Options, Source, Telemetry};
+use synod_telemetry::{Telemetry, TelemetryOptions, TelemetrySource};
 use tonic::codegen::Service;
 
 use backend::Recorder;
@@ -45,7 +45,7 @@ struct Whole {
 impl Home {
     fn new(forwarder: Option<Forwarder>) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let telemetry = Telemetry::open(directory.path(), Options::default()).unwrap();
+        let telemetry = Telemetry::open(directory.path(), TelemetryOptions::default()).unwrap();
         Self { _directory: directory, router: synod_otlp::router(telemetry, forwarder) }
     }
 
@@ -55,7 +55,7 @@ impl Home {
             .fold(Request::post(path), |all, (name, value)| all.header(*name, *value));
         let mut request = request.body(body.into()).unwrap();
         let [app, service, instance] = ["shop", "web", "web-0-1"].map(str::to_owned);
-        request.extensions_mut().insert(Source { app, service, instance });
+        request.extensions_mut().insert(TelemetrySource { app, service, instance });
         let (head, body) = self.router.clone().call(request).await.unwrap().into_parts();
         let body = body.collect().await.unwrap();
         let trailers = body.trailers().cloned().unwrap_or_default();

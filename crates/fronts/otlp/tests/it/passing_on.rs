@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::json;
 use synod_otlp::{Backend, Endpoint, Forwarder};
 use synod_task::Tasks;
-use synod_telemetry::Batch;
+use synod_telemetry::OtlpBatch;
 
 use crate::backend::{Answer, Recorder};
 use crate::{Home, PROTOBUF, protobuf};
@@ -68,14 +68,14 @@ async fn nobody_waits_for_a_backend_that_says_nothing() {
 }
 
 /// Spans of one sender that have 100 KB each, and these numbers as names.
-fn heavy(numbers: Range<usize>) -> Batch {
+fn heavy(numbers: Range<usize>) -> OtlpBatch {
     let trace_state = "x".repeat(100_000);
     let span = |number: usize| json!({ "name": number.to_string(), "traceState": trace_state });
     let resource =
         json!({ "attributes": [{ "key": "zone", "value": { "stringValue": "north" } }] });
     let spans: Vec<_> = numbers.map(span).collect();
     let all = json!([{ "resource": resource, "scopeSpans": [{ "spans": spans }] }]);
-    Batch::Traces(serde_json::from_value(all).unwrap())
+    OtlpBatch::Traces(serde_json::from_value(all).unwrap())
 }
 
 fn names(numbers: Range<usize>) -> Vec<String> {

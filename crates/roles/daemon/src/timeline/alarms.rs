@@ -12,7 +12,7 @@ use synod_events::AppKeyspaces;
 use synod_jobs::Jobs;
 use synod_proxy::DataPlaneView;
 use synod_sagas::{SagaFilter, Sagas};
-use synod_telemetry::{Event, Telemetry};
+use synod_telemetry::{Telemetry, TimelineEvent};
 
 /// Disks, and how full apps are, tell nobody when they change.
 const EVERY: Duration = Duration::from_secs(10);
@@ -42,7 +42,7 @@ pub(super) async fn run(watched: Watched, telemetry: Telemetry, now_ms: fn() -> 
         // A store that does not answer says nothing about what it holds.
         if let Ok(found) = watched.look().await {
             for event in changes(&known, &found, now_ms() * 1000) {
-                telemetry.tell(event);
+                telemetry.record_event(event);
             }
             known = found;
         }
@@ -98,10 +98,10 @@ fn is_nearly_full(disk: &DiskFacts) -> bool {
     disk.free < FREE_BYTES && disk.free < disk.size / 10
 }
 
-fn changes(before: &Alarms, after: &Alarms, at_us: u64) -> Vec<Event> {
+fn changes(before: &Alarms, after: &Alarms, at_us: u64) -> Vec<TimelineEvent> {
     let event = |app: &Option<String>, kind: &str, text: String| {
         let (app, kind) = (app.clone(), kind.to_owned());
-        Event { at_us, app, kind, text, ..Event::default() }
+        TimelineEvent { at_us, app, kind, text, ..TimelineEvent::default() }
     };
     let news = after.iter().filter(|(key, _)| !before.contains_key(*key));
     let news = news.map(|((app, thing), text)| event(app, "alarm", format!("{thing} {text}")));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use synod_api::Member;
 use synod_store::{Cluster, Consistency, Error, MemberId};
-use synod_telemetry::{Event, Telemetry};
+use synod_telemetry::{Telemetry, TimelineEvent};
 
 /// Elections are rare, and a change of leaders is told apart by its term whenever somebody looks.
 const EVERY: Duration = Duration::from_secs(5);
@@ -31,7 +31,12 @@ pub(super) async fn run(cluster: Arc<dyn Cluster>, telemetry: Telemetry, now_ms:
                 let before = known.as_ref().unwrap_or(&seen);
                 for (kind, text) in changes(before, &seen) {
                     let at_us = now_ms() * 1000;
-                    telemetry.tell(Event { at_us, kind: kind.into(), text, ..Event::default() });
+                    telemetry.record_event(TimelineEvent {
+                        at_us,
+                        kind: kind.into(),
+                        text,
+                        ..TimelineEvent::default()
+                    });
                 }
                 known = Some(seen);
             }

@@ -10,7 +10,7 @@ use synod_client::Client;
 use synod_diagnosis::{InstanceCrash, ServiceFacts, TimelineChange};
 use synod_logs::LogLine;
 use synod_placement::{Phase, ServiceState};
-use synod_telemetry::Event;
+use synod_telemetry::TimelineEvent;
 
 use super::facts::ago_us;
 
@@ -19,11 +19,11 @@ const LATE_MS: u64 = 1500;
 
 /// What has happened to an app, by kind: one that fails again and again has many ends for each deployment.
 pub(super) struct Past {
-    deployed: Vec<Event>,
-    exited: Vec<Event>,
-    ready: Vec<Event>,
-    restarted: Vec<Event>,
-    stopped: Vec<Event>,
+    deployed: Vec<TimelineEvent>,
+    exited: Vec<TimelineEvent>,
+    ready: Vec<TimelineEvent>,
+    restarted: Vec<TimelineEvent>,
+    stopped: Vec<TimelineEvent>,
 }
 
 impl Past {
@@ -38,7 +38,7 @@ impl Past {
     }
 
     pub(super) fn changes(&self) -> impl Iterator<Item = TimelineChange> {
-        self.deployed.iter().cloned().map(|Event { at_us, app, service, text, .. }| {
+        self.deployed.iter().cloned().map(|TimelineEvent { at_us, app, service, text, .. }| {
             TimelineChange { at_ms: at_us / 1000, app, service, text }
         })
     }
@@ -84,7 +84,7 @@ fn has_ended_silently(service: &ServiceFacts, lines: &[LogLine], changed_ms: u64
 }
 
 /// What of a kind happened to an app, oldest first. Nothing where nobody can say.
-pub(super) async fn timeline(client: &Client, app: &str, kind: &str) -> Vec<Event> {
+pub(super) async fn timeline(client: &Client, app: &str, kind: &str) -> Vec<TimelineEvent> {
     let params = TimelineParams {
         app: Some(app.into()),
         kind: Some(kind.into()),
@@ -95,7 +95,7 @@ pub(super) async fn timeline(client: &Client, app: &str, kind: &str) -> Vec<Even
 }
 
 /// When the first of the failures was that the service has had in a row.
-fn failing_since_ms(service: &ServiceFacts, exits: &[Event]) -> Option<u64> {
+fn failing_since_ms(service: &ServiceFacts, exits: &[TimelineEvent]) -> Option<u64> {
     let failures = service.instances.iter().map(|(instance, status)| {
         let exit = status.as_ref().and_then(|status| status.exit.as_ref());
         instance.failures as usize + usize::from(exit.is_some_and(|exit| exit.failure))
@@ -107,7 +107,7 @@ fn failing_since_ms(service: &ServiceFacts, exits: &[Event]) -> Option<u64> {
 }
 
 /// The ends that were failures. The timeline has the last one a second late, so the instances are asked, too.
-fn crashes(service: &ServiceFacts, exits: &[Event]) -> Vec<InstanceCrash> {
+fn crashes(service: &ServiceFacts, exits: &[TimelineEvent]) -> Vec<InstanceCrash> {
     let name = &service.summary.service;
     let told = exits
         .iter()
@@ -125,8 +125,12 @@ fn crashes(service: &ServiceFacts, exits: &[Event]) -> Vec<InstanceCrash> {
 }
 
 /// From each stop until an instance was ready again.
-fn stops(service: &ServiceFacts, stopped: &[Event], ready: &[Event]) -> Result<Vec<Range<u64>>> {
-    let times = |events: &[Event]| -> Vec<u64> {
+fn stops(
+    service: &ServiceFacts,
+    stopped: &[TimelineEvent],
+    ready: &[TimelineEvent],
+) -> Result<Vec<Range<u64>>> {
+    let times = |events: &[TimelineEvent]| -> Vec<u64> {
         let own = events.iter().filter(|event| event.is_about(&service.summary.service));
         own.map(|event| event.at_us / 1000).collect()
     };

@@ -2,33 +2,44 @@
 
 use synod_otlp_proto::metrics::v1::metric::Data;
 use synod_otlp_proto::metrics::v1::{Metric, NumberDataPoint, ResourceMetrics, ScopeMetrics, Sum};
-use synod_telemetry::{Batch, MetricQuery, Source, Status, Telemetry, TraceQuery};
+use synod_telemetry::{MetricQuery, OtlpBatch, SpanStatus, Telemetry, TelemetrySource, TraceQuery};
 
-use crate::world::{batch, failed, open, span, take, trace};
+use crate::fixtures::{batch, failed, ingest, open, span, trace};
 
 /// More traces than a block has rows, each of a request and a query. The first is slow, and the second fails.
-fn shop(telemetry: &Telemetry) {
+fn fill(telemetry: &Telemetry) {
     for number in 1..=5000 {
-        let took_us = if number == 1 { 9000 } else { 100 };
-        take(telemetry, batch("shop", "web", vec![span(number, 1, "GET /", number * 10, took_us)]));
+        let duration_us = if number == 1 { 9000 } else { 100 };
+        ingest(
+            telemetry,
+            batch("shop", "web", vec![span(number, 1, "GET /", number * 10, duration_us)]),
+        );
         let query = span(number, 2, "SELECT", number * 10, 10);
-        take(telemetry, batch("shop", "db", vec![if number == 2 { failed(query) } else { query }]));
+        ingest(
+            telemetry,
+            batch("shop", "db", vec![if number == 2 { failed(query) } else { query }]),
+        );
     }
     telemetry.flush();
 }
 
 #[test]
-fn all_spans_of_a_time_are_surveyed_scattered_and_sampled() {
+fn stats_scatter_and_sample_cover_range() {
     let directory = tempfile::tempdir().unwrap();
     let telemetry = open(directory.path());
-    shop(&telemetry);
+    fill(&telemetry);
     let all = TraceQuery { until_us: Some(50_000), ..TraceQuery::default() };
 
-    let (operations, since_us) = telemetry.survey(&all).unwrap();
-    let told = operations
-        .iter()
-        .map(|of| (&*of.name, of.durations_us.len(), of.errors, of.durations_us[4998]));
-    assert_eq!(told.collect::<Vec<_>>(), [("SELECT", 4999, 1, 10), ("GET /", 4999, 0, 9000)]);
+    let (operations, since_us) = telemetry.operation_stats(&all).unwrap();
+    let stats = operations.iter().map(|operation| {
+        (
+            &*operation.name,
+            operation.durations_us.len(),
+            operation.errors,
+            operation.durations_us[4998],
+        )
+    });
+    assert_eq!(stats.collect::<Vec<_>>(), [("SELECT", 4999, 1, 10), ("GET /", 4999, 0, 9000)]);
     assert_eq!(since_us, None);
 
     let mut dots = telemetry.scatter(&all, 25_000).unwrap();
@@ -36,31 +47,38 @@ fn all_spans_of_a_time_are_surveyed_scattered_and_sampled() {
     let dots: Vec<_> =
         dots.iter().map(|dot| (dot.trace_id, dot.duration_us, dot.is_error)).collect();
     let expect = [(1, 9000, false), (2, 100, true), (3, 100, false), (2500, 100, false)];
-    assert_eq!(dots, expect.map(|(number, took_us, is_error)| (trace(number), took_us, is_error)));
+    assert_eq!(
+        dots,
+        expect.map(|(number, duration_us, is_error)| (trace(number), duration_us, is_error))
+    );
 
-    let errors = TraceQuery { status: Some(Status::Error), ..all.clone() };
+    let errors = TraceQuery { status: Some(SpanStatus::Error), ..all.clone() };
     let sample = telemetry.sample(&[errors, TraceQuery { limit: 1, ..all }]).unwrap();
-    let mut sample: Vec<_> = sample.iter().map(|one| (one.trace_id.0, one.spans.len())).collect();
+    let mut sample: Vec<_> =
+        sample.iter().map(|item| (item.trace_id.0, item.spans.len())).collect();
     sample.sort_unstable();
     assert_eq!(sample, [(trace(2).0, 2), (trace(4999).0, 2)]);
 }
 
 #[test]
-fn thinned_metrics_have_the_last_point_of_each_step_and_instance() {
+fn downsampling_keeps_last_point_per_step_and_instance() {
     let directory = tempfile::tempdir().unwrap();
     let telemetry = open(directory.path());
     for at_us in 1..=25_u64 {
         for instance in ["web-0-1", "web-1-1"] {
             let point =
                 NumberDataPoint { time_unix_nano: at_us * 1000, ..NumberDataPoint::default() };
-            let from =
-                Source { app: "shop".into(), service: "web".into(), instance: instance.into() };
-            assert_eq!(telemetry.take(Some(&from), visits(point, 1)).rejected, 0);
+            let from = TelemetrySource {
+                app: "shop".into(),
+                service: "web".into(),
+                instance: instance.into(),
+            };
+            assert_eq!(telemetry.ingest(Some(&from), visits(point, 1)).rejected, 0);
         }
     }
     let series = telemetry.metrics(&MetricQuery { step_us: 10, ..MetricQuery::default() }).unwrap();
     let times =
-        series.iter().map(|one| one.points.iter().map(|point| point.at_us).collect::<Vec<_>>());
+        series.iter().map(|item| item.points.iter().map(|point| point.at_us).collect::<Vec<_>>());
     assert_eq!(times.collect::<Vec<_>>(), [[9, 19, 25], [9, 19, 25]]);
     assert!(series[0].is_monotonic && series[0].is_delta);
     assert_eq!(telemetry.instruments("shop").unwrap(), ["visits"]);
@@ -68,22 +86,22 @@ fn thinned_metrics_have_the_last_point_of_each_step_and_instance() {
 }
 
 #[test]
-fn thinning_keeps_the_last_point_before_a_counter_begins_anew() {
+fn downsampling_keeps_last_point_before_reset() {
     let directory = tempfile::tempdir().unwrap();
     let telemetry = open(directory.path());
-    for (began_us, at_us) in [(1, 2), (1, 3), (4, 5), (4, 6)] {
-        let (start_time_unix_nano, time_unix_nano) = (began_us * 1000, at_us * 1000);
+    for (base_us, at_us) in [(1, 2), (1, 3), (4, 5), (4, 6)] {
+        let (start_time_unix_nano, time_unix_nano) = (base_us * 1000, at_us * 1000);
         let point =
             NumberDataPoint { start_time_unix_nano, time_unix_nano, ..NumberDataPoint::default() };
-        take(&telemetry, visits(point, 2));
+        ingest(&telemetry, visits(point, 2));
     }
     let series = telemetry.metrics(&MetricQuery { step_us: 10, ..MetricQuery::default() }).unwrap();
     assert_eq!(Vec::from_iter(series[0].points.iter().map(|point| point.at_us)), [3, 6]);
 }
 
-fn visits(point: NumberDataPoint, aggregation_temporality: i32) -> Batch {
+fn visits(point: NumberDataPoint, aggregation_temporality: i32) -> OtlpBatch {
     let sum = Sum { data_points: vec![point], aggregation_temporality, is_monotonic: true };
     let metric = Metric { name: "visits".into(), data: Some(Data::Sum(sum)), ..Metric::default() };
     let scope_metrics = vec![ScopeMetrics { metrics: vec![metric], ..ScopeMetrics::default() }];
-    Batch::Metrics(vec![ResourceMetrics { scope_metrics, ..ResourceMetrics::default() }])
+    OtlpBatch::Metrics(vec![ResourceMetrics { scope_metrics, ..ResourceMetrics::default() }])
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use synod_telemetry::TraceQuery;
 
-use crate::world::{batch, failed, open, span, take, trace};
+use crate::fixtures::{batch, failed, ingest, open, span, trace};
 
 /// Copies a directory as a killed process leaves it.
 fn copy(from: &Path, to: &Path) {
@@ -23,7 +23,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-fn spans_of(directory: &Path, trace_number: u64) -> usize {
+fn span_count(directory: &Path, trace_number: u64) -> usize {
     open(directory).trace(trace(trace_number)).unwrap().map_or(0, |trace| trace.spans.len())
 }
 
@@ -36,38 +36,38 @@ fn files(directory: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn what_was_written_outlives_a_kill_and_comes_once() {
+fn flushed_rows_survive_kill_without_duplicates() {
     let directory = tempfile::tempdir().unwrap();
     let telemetry = open(directory.path());
     let killed = tempfile::tempdir().unwrap();
     for number in 1..=3 {
-        take(&telemetry, batch("shop", "web", vec![span(1, number, "GET /", number, 1)]));
+        ingest(&telemetry, batch("shop", "web", vec![span(1, number, "GET /", number, 1)]));
         telemetry.flush();
     }
     copy(directory.path(), killed.path());
-    assert_eq!(spans_of(killed.path(), 1), 3);
+    assert_eq!(span_count(killed.path(), 1), 3);
     // The rows of the open block became a block of their own, and are not read twice.
-    assert_eq!(spans_of(killed.path(), 1), 3);
+    assert_eq!(span_count(killed.path(), 1), 3);
     // A block that is written while its rows are still in the other file counts once, too.
     let many = (1..=5000).map(|number| span(2, number, "GET /", number, 1)).collect();
     let before = fs::read(directory.path().join("spans/open")).unwrap();
-    take(&telemetry, batch("shop", "web", many));
+    ingest(&telemetry, batch("shop", "web", many));
     telemetry.flush();
     let later = tempfile::tempdir().unwrap();
     copy(directory.path(), later.path());
     fs::write(later.path().join("spans/open"), before).unwrap();
     let opened = open(later.path());
     let page = opened.traces(&TraceQuery::default()).unwrap();
-    assert_eq!(page.traces.iter().map(|one| one.spans).collect::<Vec<_>>(), [4093, 3]);
+    assert_eq!(page.traces.iter().map(|item| item.spans).collect::<Vec<_>>(), [4093, 3]);
 }
 
 #[test]
-fn a_write_that_was_cut_off_or_changed_costs_only_itself() {
+fn tolerates_torn_and_corrupt_blocks() {
     let directory = tempfile::tempdir().unwrap();
     let telemetry = open(directory.path());
     for number in 1..=2 {
-        let spans = (1..=4096).map(|one| span(number, one, "GET /", one, 1)).collect();
-        take(&telemetry, batch("shop", "web", spans));
+        let spans = (1..=4096).map(|item| span(number, item, "GET /", item, 1)).collect();
+        ingest(&telemetry, batch("shop", "web", spans));
         telemetry.flush();
     }
     drop(telemetry);
@@ -87,27 +87,27 @@ fn a_write_that_was_cut_off_or_changed_costs_only_itself() {
         let spans =
             |number| telemetry.trace(trace(number)).unwrap().map_or(0, |trace| trace.spans.len());
         let before = (spans(1), spans(2));
-        take(&telemetry, batch("shop", "web", vec![span(3, 1, "GET /", 1, 1)]));
+        ingest(&telemetry, batch("shop", "web", vec![span(3, 1, "GET /", 1, 1)]));
         drop(telemetry);
-        assert_eq!(spans_of(copied.path(), 3), 1);
+        assert_eq!(span_count(copied.path(), 3), 1);
         before
     };
     assert_eq!(damaged(&|_| {}), (4096, 4096));
     for cut in [1, 100, half - 100] {
         assert_eq!(damaged(&|bytes| bytes.truncate(bytes.len() - cut)), (4096, 0), "{cut}");
     }
-    for place in (0..bytes.len()).step_by(bytes.len() / 60) {
-        damaged(&|bytes| bytes[place] ^= 0x55);
+    for offset in (0..bytes.len()).step_by(bytes.len() / 60) {
+        damaged(&|bytes| bytes[offset] ^= 0x55);
     }
 }
 
 #[test]
-fn directories_of_all_formats_open() {
+fn opens_all_formats() {
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/format-1");
     if std::env::var_os("SYNOD_REWRITE").is_some() {
         let _ = fs::remove_dir_all(&golden);
         let telemetry = open(&golden);
-        take(
+        ingest(
             &telemetry,
             batch("shop", "web", vec![failed(span(7, 1, "GET /golden", 1_000, 2_000))]),
         );
@@ -116,8 +116,8 @@ fn directories_of_all_formats_open() {
     let copied = tempfile::tempdir().unwrap();
     copy(&golden, copied.path());
     let telemetry = open(copied.path());
-    let whole = telemetry.trace(trace(7)).unwrap().expect("it is committed");
-    let [span] = &*whole.spans else { panic!("{whole:?}") };
+    let stored = telemetry.trace(trace(7)).unwrap().expect("it is committed");
+    let [span] = &*stored.spans else { panic!("{stored:?}") };
     assert_eq!((&*span.app, &*span.service, &*span.name), ("shop", "web", "GET /golden"));
     assert_eq!((span.start_us, span.duration_us, span.is_error), (1_000, 2_000, true));
 }

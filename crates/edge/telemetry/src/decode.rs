@@ -12,36 +12,39 @@ use synod_otlp_proto::resource::v1::Resource;
 use synod_otlp_proto::trace::v1::Span as OtlpSpan;
 use synod_otlp_proto::trace::v1::span::{Event, Link};
 
-use crate::attributes::{map_of, map_with, text_of};
-use crate::intake::STATUS_ERROR;
+use crate::attributes::{to_map, to_map_with_dropped, to_text};
+use crate::ingest::STATUS_ERROR;
 use crate::resource::source_of;
 use crate::rows::Columns;
-use crate::search::Hit;
+use crate::search::SearchHit;
 use crate::view::{Log, Point, Series, Span, SpanEvent, SpanLink, TraceSummary};
-use crate::{Source, SpanId, TraceId};
+use crate::{SpanId, TelemetrySource, TraceId};
 
 /// OTLP's kinds of spans by number.
-const KINDS: [&str; 6] = ["unknown", "internal", "server", "client", "producer", "consumer"];
+const SPAN_KINDS: [&str; 6] = ["unknown", "internal", "server", "client", "producer", "consumer"];
 
-fn source(columns: &Columns, hit: &Hit) -> Source {
+fn source(columns: &Columns, hit: &SearchHit) -> TelemetrySource {
     let resource = &columns.resources[usize::from(columns.resource[hit.row])];
     source_of(&Resource::decode(&**resource).unwrap_or_default())
 }
 
 /// A span; `None` when it is none.
-pub(crate) fn span(columns: &Columns, hit: &Hit, message: &[u8]) -> Option<Span> {
+pub(crate) fn span(columns: &Columns, hit: &SearchHit, message: &[u8]) -> Option<Span> {
     let span = OtlpSpan::decode(message).ok()?;
-    let Source { app, service, instance } = source(columns, hit);
+    let TelemetrySource { app, service, instance } = source(columns, hit);
     let event = |event: &Event| SpanEvent {
         at_us: event.time_unix_nano / 1000,
         name: event.name.clone(),
-        attributes: map_with(&event.attributes, &[("attributes", event.dropped_attributes_count)]),
+        attributes: to_map_with_dropped(
+            &event.attributes,
+            &[("attributes", event.dropped_attributes_count)],
+        ),
     };
     let link = |link: &Link| {
         Some(SpanLink {
             trace_id: TraceId::from_bytes(&link.trace_id)?,
             span_id: SpanId::from_bytes(&link.span_id)?,
-            attributes: map_with(
+            attributes: to_map_with_dropped(
                 &link.attributes,
                 &[("attributes", link.dropped_attributes_count)],
             ),
@@ -52,48 +55,51 @@ pub(crate) fn span(columns: &Columns, hit: &Hit, message: &[u8]) -> Option<Span>
         ("events", span.dropped_events_count),
         ("links", span.dropped_links_count),
     ];
-    let kind = usize::try_from(span.kind).ok().and_then(|kind| KINDS.get(kind));
+    let kind = usize::try_from(span.kind).ok().and_then(|kind| SPAN_KINDS.get(kind));
     Some(Span {
         span_id: SpanId::from_bytes(&span.span_id)?,
         parent_id: SpanId::from_bytes(&span.parent_span_id),
         app,
         service,
         instance,
-        kind: kind.unwrap_or(&KINDS[0]).to_string(),
+        kind: kind.unwrap_or(&SPAN_KINDS[0]).to_string(),
         start_us: span.start_time_unix_nano / 1000,
         duration_us: columns.duration_us[hit.row],
         is_error: span.status.as_ref().is_some_and(|status| status.code == STATUS_ERROR),
         status_message: span.status.map(|status| status.message).unwrap_or_default(),
-        attributes: map_with(&span.attributes, &dropped),
+        attributes: to_map_with_dropped(&span.attributes, &dropped),
         events: span.events.iter().map(event).collect(),
         links: span.links.iter().filter_map(link).collect(),
         name: span.name,
     })
 }
 
-pub(crate) fn log(columns: &Columns, hit: &Hit, message: &[u8]) -> Option<Log> {
+pub(crate) fn log(columns: &Columns, hit: &SearchHit, message: &[u8]) -> Option<Log> {
     let log = LogRecord::decode(message).ok()?;
-    let Source { app, service, instance } = source(columns, hit);
+    let TelemetrySource { app, service, instance } = source(columns, hit);
     Some(Log {
         at_us: hit.at_us,
         app,
         service,
         instance,
         severity: columns.keys[usize::from(columns.key[hit.row])].level,
-        text: log.body.as_ref().map(|body| text_of(Some(body))).unwrap_or_default(),
+        text: log.body.as_ref().map(|body| to_text(Some(body))).unwrap_or_default(),
         trace_id: TraceId::from_bytes(&hit.trace),
         span_id: SpanId::from_bytes(&log.span_id),
-        attributes: map_with(&log.attributes, &[("attributes", log.dropped_attributes_count)]),
+        attributes: to_map_with_dropped(
+            &log.attributes,
+            &[("attributes", log.dropped_attributes_count)],
+        ),
         level: log.severity_text,
     })
 }
 
 /// A trace in one line, of which one span after another becomes known.
-pub(crate) struct Summing {
+pub(crate) struct TraceSummaryBuilder {
     start_us: u64,
     end_us: u64,
     /// Whether it is a root, and when it began.
-    first: (bool, u64),
+    naming_span: (bool, u64),
     service: String,
     operation: String,
     spans: usize,
@@ -101,12 +107,12 @@ pub(crate) struct Summing {
     services: Vec<String>,
 }
 
-impl Summing {
+impl TraceSummaryBuilder {
     pub(crate) fn new() -> Self {
         Self {
             start_us: u64::MAX,
             end_us: 0,
-            first: (false, u64::MAX),
+            naming_span: (false, u64::MAX),
             service: String::new(),
             operation: String::new(),
             spans: 0,
@@ -118,9 +124,9 @@ impl Summing {
     pub(crate) fn add(&mut self, columns: &Columns, row: usize) {
         let key = &columns.keys[usize::from(columns.key[row])];
         let at_us = columns.at_us[row];
-        let (has_root, first_us) = self.first;
+        let (has_root, first_us) = self.naming_span;
         if (key.is_root && !has_root) || (key.is_root == has_root && at_us < first_us) {
-            self.first = (key.is_root, at_us);
+            self.naming_span = (key.is_root, at_us);
             self.service.clone_from(&key.service);
             self.operation.clone_from(&key.name);
         }
@@ -134,12 +140,12 @@ impl Summing {
     }
 
     /// A row that was added has a span that another one has too.
-    pub(crate) fn uncount(&mut self, columns: &Columns, row: usize) {
+    pub(crate) fn remove_duplicate(&mut self, columns: &Columns, row: usize) {
         self.spans -= 1;
         self.errors -= usize::from(columns.keys[usize::from(columns.key[row])].level > 0);
     }
 
-    pub(crate) fn summary(mut self, trace: [u8; 16]) -> TraceSummary {
+    pub(crate) fn finish(mut self, trace: [u8; 16]) -> TraceSummary {
         self.services.sort_unstable();
         TraceSummary {
             trace_id: TraceId(trace),
@@ -147,7 +153,7 @@ impl Summing {
             duration_us: self.end_us.saturating_sub(self.start_us),
             service: self.service,
             operation: self.operation,
-            has_root: self.first.0,
+            has_root: self.naming_span.0,
             spans: self.spans,
             errors: self.errors,
             services: self.services,
@@ -157,14 +163,14 @@ impl Summing {
 
 /// Series of which one point after another becomes known.
 #[derive(Default)]
-pub(crate) struct Plotting {
+pub(crate) struct SeriesBuilder {
     series: Vec<Series>,
     /// By what tells a series from others.
-    places: HashMap<String, usize>,
+    index_by_key: HashMap<String, usize>,
 }
 
-impl Plotting {
-    pub(crate) fn add(&mut self, columns: &Columns, hit: &Hit, message: &[u8]) {
+impl SeriesBuilder {
+    pub(crate) fn add(&mut self, columns: &Columns, hit: &SearchHit, message: &[u8]) {
         let Ok(metric) = Metric::decode(message) else { return };
         let source = source(columns, hit);
         let Metric { name, unit, data, .. } = metric;
@@ -178,56 +184,88 @@ impl Plotting {
         let is_delta = temporality == i32::from(AggregationTemporality::Delta);
         let mut add = |kind: &str, attributes: &[KeyValue], start_ns: u64, point: Point| {
             let point = Point { since_us: (start_ns > 0).then_some(start_ns / 1000), ..point };
-            self.point(&source, (&*name, &*unit, kind, is_monotonic, is_delta), attributes, point);
+            self.add_point(
+                &source,
+                (&*name, &*unit, kind, is_monotonic, is_delta),
+                attributes,
+                point,
+            );
         };
         match data {
             Some(Data::Gauge(data)) => {
-                data.data_points
-                    .iter()
-                    .for_each(|one| add("gauge", &one.attributes, 0, number(one)));
+                data.data_points.iter().for_each(|data_point| {
+                    add("gauge", &data_point.attributes, 0, number_point(data_point))
+                });
             }
             Some(Data::Sum(data)) => {
-                for one in &data.data_points {
-                    add("sum", &one.attributes, one.start_time_unix_nano, number(one));
+                for data_point in &data.data_points {
+                    add(
+                        "sum",
+                        &data_point.attributes,
+                        data_point.start_time_unix_nano,
+                        number_point(data_point),
+                    );
                 }
             }
             Some(Data::Histogram(data)) => {
-                for one in data.data_points {
+                for data_point in data.data_points {
                     let point = Point {
-                        bounds: one.explicit_bounds,
-                        buckets: one.bucket_counts,
-                        ..counted(one.time_unix_nano, one.count, one.sum)
+                        bounds: data_point.explicit_bounds,
+                        buckets: data_point.bucket_counts,
+                        ..aggregate_point(
+                            data_point.time_unix_nano,
+                            data_point.count,
+                            data_point.sum,
+                        )
                     };
-                    add("histogram", &one.attributes, one.start_time_unix_nano, point);
+                    add(
+                        "histogram",
+                        &data_point.attributes,
+                        data_point.start_time_unix_nano,
+                        point,
+                    );
                 }
             }
             Some(Data::ExponentialHistogram(data)) => {
-                for one in data.data_points {
-                    let point = counted(one.time_unix_nano, one.count, one.sum);
-                    add("exponential-histogram", &one.attributes, one.start_time_unix_nano, point);
+                for data_point in data.data_points {
+                    let point = aggregate_point(
+                        data_point.time_unix_nano,
+                        data_point.count,
+                        data_point.sum,
+                    );
+                    add(
+                        "exponential-histogram",
+                        &data_point.attributes,
+                        data_point.start_time_unix_nano,
+                        point,
+                    );
                 }
             }
             Some(Data::Summary(data)) => {
-                for one in data.data_points {
-                    let point = counted(one.time_unix_nano, one.count, Some(one.sum));
-                    add("summary", &one.attributes, one.start_time_unix_nano, point);
+                for data_point in data.data_points {
+                    let point = aggregate_point(
+                        data_point.time_unix_nano,
+                        data_point.count,
+                        Some(data_point.sum),
+                    );
+                    add("summary", &data_point.attributes, data_point.start_time_unix_nano, point);
                 }
             }
             None => {}
         }
     }
 
-    fn point(
+    fn add_point(
         &mut self,
-        source: &Source,
+        source: &TelemetrySource,
         (name, unit, kind, is_monotonic, is_delta): (&str, &str, &str, bool, bool),
         attributes: &[KeyValue],
         point: Point,
     ) {
-        let attributes = map_of(attributes);
-        let Source { app, service, instance } = source;
-        let which = serde_json::json!([name, kind, app, service, instance, attributes]).to_string();
-        let place = *self.places.entry(which).or_insert_with(|| {
+        let attributes = to_map(attributes);
+        let TelemetrySource { app, service, instance } = source;
+        let key = serde_json::json!([name, kind, app, service, instance, attributes]).to_string();
+        let index = *self.index_by_key.entry(key).or_insert_with(|| {
             self.series.push(Series {
                 name: name.to_owned(),
                 unit: unit.to_owned(),
@@ -242,24 +280,29 @@ impl Plotting {
             });
             self.series.len() - 1
         });
-        self.series[place].points.push(point);
+        self.series[index].points.push(point);
     }
 
-    pub(crate) fn series(mut self) -> Vec<Series> {
-        for one in &mut self.series {
-            one.points.sort_by_key(|point| point.at_us);
+    pub(crate) fn finish(mut self) -> Vec<Series> {
+        for series in &mut self.series {
+            series.points.sort_by_key(|point| point.at_us);
             // A sender that had no answer sends again.
-            one.points.dedup();
+            series.points.dedup();
         }
-        let order = |one: &Series| {
-            (one.name.clone(), one.app.clone(), one.service.clone(), one.instance.clone())
+        let order = |series: &Series| {
+            (
+                series.name.clone(),
+                series.app.clone(),
+                series.service.clone(),
+                series.instance.clone(),
+            )
         };
         self.series.sort_by_cached_key(order);
         self.series
     }
 }
 
-fn number(point: &NumberDataPoint) -> Point {
+fn number_point(point: &NumberDataPoint) -> Point {
     let value = point.value.as_ref().map(|value| match value {
         Number::AsDouble(number) => *number,
         Number::AsInt(number) => *number as f64,
@@ -274,7 +317,7 @@ fn number(point: &NumberDataPoint) -> Point {
     }
 }
 
-fn counted(at_ns: u64, count: u64, sum: Option<f64>) -> Point {
+fn aggregate_point(at_ns: u64, count: u64, sum: Option<f64>) -> Point {
     Point {
         at_us: at_ns / 1000,
         since_us: None,

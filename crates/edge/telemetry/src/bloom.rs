@@ -7,13 +7,13 @@ const BITS_PER_TRACE: usize = 20;
 const PROBES: u32 = 6;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Filter {
+pub(crate) struct BloomFilter {
     words: Vec<u64>,
 }
 
-impl Filter {
+impl BloomFilter {
     /// A filter of traces, in which one may stand several times. Rows without a trace have zeros there.
-    pub(crate) fn of(traces: &[[u8; 16]]) -> Self {
+    pub(crate) fn new(traces: &[[u8; 16]]) -> Self {
         let mut distinct: Vec<_> = traces.iter().filter(|trace| **trace != [0; 16]).collect();
         distinct.sort_unstable();
         distinct.dedup();
@@ -26,7 +26,7 @@ impl Filter {
         Self { words }
     }
 
-    pub(crate) fn may_have(&self, trace: &[u8; 16]) -> bool {
+    pub(crate) fn may_contain(&self, trace: &[u8; 16]) -> bool {
         !self.words.is_empty()
             && bits(trace, self.words.len())
                 .all(|bit| self.words[bit / 64] & (1 << (bit % 64)) != 0)
@@ -47,9 +47,9 @@ fn bits(trace: &[u8; 16], words: usize) -> impl Iterator<Item = usize> {
     let (first, step) = (hash & 0xffff_ffff, hash >> 32 | 1);
     let count = words as u64 * 64;
     (0..u64::from(PROBES)).map(move |probe| {
-        let place = first.wrapping_add(probe.wrapping_mul(step)) & 0xffff_ffff;
+        let position = first.wrapping_add(probe.wrapping_mul(step)) & 0xffff_ffff;
         // Spreads 32 bits over the filter without a division.
-        usize::try_from((place * count) >> 32).expect("it is less than the filter's bits")
+        usize::try_from((position * count) >> 32).expect("it is less than the filter's bits")
     })
 }
 
@@ -58,17 +58,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_misses_none_and_invents_few() {
+    fn no_false_negatives_and_few_false_positives() {
         let trace = |number: u64| {
             let mut id = [7; 16];
             id[..8].copy_from_slice(&number.to_le_bytes());
             id
         };
         let traces: Vec<_> = (0..1000).map(trace).collect();
-        let filter = Filter::of(&traces);
-        assert!(traces.iter().all(|trace| filter.may_have(trace)));
-        let invented = (1000..101_000).filter(|number| filter.may_have(&trace(*number))).count();
-        assert!(invented < 100, "{invented} of 100,000");
-        assert!(!Filter::of(&[]).may_have(&trace(1)));
+        let filter = BloomFilter::new(&traces);
+        assert!(traces.iter().all(|trace| filter.may_contain(trace)));
+        let false_positives =
+            (1000..101_000).filter(|number| filter.may_contain(&trace(*number))).count();
+        assert!(false_positives < 100, "{false_positives} of 100,000");
+        assert!(!BloomFilter::new(&[]).may_contain(&trace(1)));
     }
 }

@@ -7,11 +7,11 @@ use synod_otlp_proto::metrics::v1::{AggregationTemporality, Metric, ResourceMetr
 use synod_otlp_proto::resource::v1::Resource;
 use synod_otlp_proto::trace::v1::{ResourceSpans, Span};
 
-use crate::attributes::{NAME_BYTES_MAX, cut_text};
-use crate::resource::sender;
-use crate::rows::{Key, Row, Rows};
+use crate::attributes::{NAME_BYTES_MAX, truncate_text};
+use crate::resource::resolve_source;
+use crate::rows::{RowBuffer, RowData, RowKey};
 use crate::shorten::{cut_middle, shorten};
-use crate::{Event, Source, SpanId, TraceId};
+use crate::{SpanId, TelemetrySource, TimelineEvent, TraceId};
 
 /// `SEVERITY_NUMBER_ERROR`.
 const SEVERITY_ERROR: u8 = 17;
@@ -26,29 +26,29 @@ const METRIC_BYTES_MAX: usize = 1 << 20;
 const EVENT_BYTES_MAX: usize = 8 << 10;
 
 /// Makes rows and hands them on whenever there are enough for a block.
-pub(crate) struct Intake<F: FnMut(&Rows)> {
+pub(crate) struct Ingester<F: FnMut(&RowBuffer)> {
     now_us: u64,
-    rows: Rows,
-    hand_on: F,
+    rows: RowBuffer,
+    sink: F,
     /// What is no valid message.
     pub(crate) invalid: u64,
 }
 
-impl<F: FnMut(&Rows)> Intake<F> {
-    pub(crate) fn new(now_us: u64, hand_on: F) -> Self {
-        Self { now_us, rows: Rows::default(), hand_on, invalid: 0 }
+impl<F: FnMut(&RowBuffer)> Ingester<F> {
+    pub(crate) fn new(now_us: u64, sink: F) -> Self {
+        Self { now_us, rows: RowBuffer::default(), sink, invalid: 0 }
     }
 
-    pub(crate) fn spans(&mut self, from: Option<&Source>, batch: Vec<ResourceSpans>) {
+    pub(crate) fn spans(&mut self, source: Option<&TelemetrySource>, batch: Vec<ResourceSpans>) {
         for ResourceSpans { resource, scope_spans, .. } in batch {
-            let mut sender = Sender::new(from, resource);
+            let mut sender = SenderContext::new(source, resource);
             for span in scope_spans.into_iter().flat_map(|scope| scope.spans) {
                 self.span(&mut sender, span);
             }
         }
     }
 
-    fn span(&mut self, sender: &mut Sender, mut span: Span) {
+    fn span(&mut self, sender: &mut SenderContext, mut span: Span) {
         let (Some(TraceId(trace)), Some(_)) =
             (TraceId::from_bytes(&span.trace_id), SpanId::from_bytes(&span.span_id))
         else {
@@ -59,7 +59,7 @@ impl<F: FnMut(&Rows)> Intake<F> {
         span.trace_id.clear();
         shorten(&mut span);
         sender.key.name.clone_from(&span.name);
-        cut_text(&mut sender.key.name, NAME_BYTES_MAX);
+        truncate_text(&mut sender.key.name, NAME_BYTES_MAX);
         let is_error = span.status.as_ref().is_some_and(|status| status.code == STATUS_ERROR);
         sender.key.level = if is_error { SEVERITY_ERROR } else { 0 };
         sender.key.is_root = SpanId::from_bytes(&span.parent_span_id).is_none();
@@ -71,9 +71,9 @@ impl<F: FnMut(&Rows)> Intake<F> {
         self.add(sender, start / 1000, end.saturating_sub(start) / 1000, trace, &span);
     }
 
-    pub(crate) fn logs(&mut self, from: Option<&Source>, batch: Vec<ResourceLogs>) {
+    pub(crate) fn logs(&mut self, source: Option<&TelemetrySource>, batch: Vec<ResourceLogs>) {
         for ResourceLogs { resource, scope_logs, .. } in batch {
-            let mut sender = Sender::new(from, resource);
+            let mut sender = SenderContext::new(source, resource);
             for mut log in scope_logs.into_iter().flat_map(|scope| scope.log_records) {
                 shorten(&mut log);
                 sender.key.level = u8::try_from(log.severity_number.clamp(0, 24)).unwrap_or(0);
@@ -88,36 +88,44 @@ impl<F: FnMut(&Rows)> Intake<F> {
         }
     }
 
-    pub(crate) fn metrics(&mut self, from: Option<&Source>, batch: Vec<ResourceMetrics>) {
+    pub(crate) fn metrics(
+        &mut self,
+        source: Option<&TelemetrySource>,
+        batch: Vec<ResourceMetrics>,
+    ) {
         for ResourceMetrics { resource, scope_metrics, .. } in batch {
-            let mut sender = Sender::new(from, resource);
+            let mut sender = SenderContext::new(source, resource);
             for mut metric in scope_metrics.into_iter().flat_map(|scope| scope.metrics) {
-                cut_text(&mut metric.name, NAME_BYTES_MAX);
-                let times = forget_exemplars(&mut metric);
-                let Some(at) = times.filter(|_| {
+                truncate_text(&mut metric.name, NAME_BYTES_MAX);
+                let latest_ns = strip_exemplars(&mut metric);
+                let Some(at) = latest_ns.filter(|_| {
                     !metric.name.is_empty() && metric.encoded_len() <= METRIC_BYTES_MAX
                 }) else {
                     self.invalid += 1;
                     continue;
                 };
                 sender.key.name.clone_from(&metric.name);
-                self.add(&sender, self.or_now(at) / 1000, 0, run_of(&metric), &metric);
+                self.add(&sender, self.or_now(at) / 1000, 0, counter_start(&metric), &metric);
             }
         }
     }
 
-    pub(crate) fn event(&mut self, mut event: Event) {
-        cut_text(&mut event.kind, NAME_BYTES_MAX);
+    pub(crate) fn event(&mut self, mut event: TimelineEvent) {
+        truncate_text(&mut event.kind, NAME_BYTES_MAX);
         cut_middle(&mut event.text, EVENT_BYTES_MAX);
-        let key = Key {
+        let key = RowKey {
             app: event.app.clone().unwrap_or_default(),
             service: event.service.clone().unwrap_or_default(),
             name: event.kind.clone(),
-            ..Key::default()
+            ..RowKey::default()
         };
         let Ok(body) = serde_json::to_vec(&event) else { return };
-        let (key, resource) = (self.rows.key(&key), self.rows.resource(&[]));
-        self.rows.push(key, resource, Row { at_us: event.at_us, body: &body, ..Row::default() });
+        let (key, resource) = (self.rows.intern_key(&key), self.rows.intern_resource(&[]));
+        self.rows.push(
+            key,
+            resource,
+            RowData { at_us: event.at_us, body: &body, ..RowData::default() },
+        );
     }
 
     /// A time in nanoseconds, or the present for one that is missing.
@@ -128,63 +136,68 @@ impl<F: FnMut(&Rows)> Intake<F> {
     /// A time to come is that of a clock that is wrong: such rows would stay the newest for long.
     fn add(
         &mut self,
-        sender: &Sender,
+        sender: &SenderContext,
         at_us: u64,
         duration_us: u64,
         trace: [u8; 16],
         message: &impl Message,
     ) {
-        let key = self.rows.key(&sender.key);
-        let resource = self.rows.resource(&sender.resource);
+        let key = self.rows.intern_key(&sender.key);
+        let resource = self.rows.intern_resource(&sender.resource);
         // A vector grows as it has to.
         message.encode(&mut self.rows.bodies).expect("a vector has room");
         let at_us = at_us.min(self.now_us);
-        self.rows.pushed(key, resource, Row { at_us, duration_us, trace, body: &[] });
+        self.rows.push_columns(key, resource, RowData { at_us, duration_us, trace, body: &[] });
         if self.rows.is_full() {
-            self.finish();
+            self.flush();
         }
     }
 
     /// Hands on what there is.
-    pub(crate) fn finish(&mut self) {
+    pub(crate) fn flush(&mut self) {
         let rows = std::mem::take(&mut self.rows);
         if rows.len() > 0 {
-            (self.hand_on)(&rows);
+            (self.sink)(&rows);
         }
     }
 }
 
 /// Who sends what follows.
-struct Sender {
-    key: Key,
+struct SenderContext {
+    key: RowKey,
     resource: Vec<u8>,
 }
 
-impl Sender {
-    fn new(from: Option<&Source>, resource: Option<Resource>) -> Self {
-        let (Source { app, service, .. }, resource) = sender(from, resource);
-        Self { key: Key { app, service, ..Key::default() }, resource: resource.encode_to_vec() }
+impl SenderContext {
+    fn new(source: Option<&TelemetrySource>, resource: Option<Resource>) -> Self {
+        let (TelemetrySource { app, service, .. }, resource) = resolve_source(source, resource);
+        Self {
+            key: RowKey { app, service, ..RowKey::default() },
+            resource: resource.encode_to_vec(),
+        }
     }
 }
 
 /// What stands for a metric in the place of a trace: since when it has counted, if it goes on counting. So the last row
 /// of a counter that begins anew is known without its message.
-fn run_of(metric: &Metric) -> [u8; 16] {
-    let goes_on = |temporality| temporality == i32::from(AggregationTemporality::Cumulative);
-    let began_ns = match &metric.data {
-        Some(Data::Histogram(data)) if goes_on(data.aggregation_temporality) => {
+fn counter_start(metric: &Metric) -> [u8; 16] {
+    let is_cumulative = |temporality| temporality == i32::from(AggregationTemporality::Cumulative);
+    let start_ns = match &metric.data {
+        Some(Data::Histogram(data)) if is_cumulative(data.aggregation_temporality) => {
             data.data_points.iter().map(|point| point.start_time_unix_nano).min()
         }
-        Some(Data::Sum(data)) if data.is_monotonic && goes_on(data.aggregation_temporality) => {
+        Some(Data::Sum(data))
+            if data.is_monotonic && is_cumulative(data.aggregation_temporality) =>
+        {
             data.data_points.iter().map(|point| point.start_time_unix_nano).min()
         }
         _ => None,
     };
-    u128::from(began_ns.unwrap_or_default()).to_le_bytes()
+    u128::from(start_ns.unwrap_or_default()).to_le_bytes()
 }
 
 /// The time of the newest point, if there is any. Exemplars are not kept.
-fn forget_exemplars(metric: &mut Metric) -> Option<u64> {
+fn strip_exemplars(metric: &mut Metric) -> Option<u64> {
     macro_rules! newest {
         ($data:expr) => {
             $data

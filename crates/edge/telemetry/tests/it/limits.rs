@@ -3,17 +3,26 @@
 use std::time::Duration;
 
 use synod_otlp_proto::trace::v1::span::Event as SpanEvent;
-use synod_telemetry::{Event, EventQuery, Options, Source, Telemetry, TraceQuery};
+use synod_telemetry::{
+    EventQuery, Telemetry, TelemetryOptions, TelemetrySource, TimelineEvent, TraceQuery,
+};
 
-use crate::world::{batch, open, span, take, text, trace};
+use crate::fixtures::{batch, ingest, open, span, text, trace};
 
 #[test]
-fn old_slices_go_and_events_stay() {
+fn evicts_old_spans_but_keeps_events() {
     let directory = tempfile::tempdir().unwrap();
-    let options =
-        Options { bytes_max: 4 << 20, age_max: Duration::from_secs(3600), ..Options::default() };
+    let options = TelemetryOptions {
+        bytes_max: 4 << 20,
+        age_max: Duration::from_secs(3600),
+        ..TelemetryOptions::default()
+    };
     let telemetry = Telemetry::open(directory.path(), options).unwrap();
-    telemetry.tell(Event { at_us: 1, kind: "deployed".into(), ..Event::default() });
+    telemetry.record_event(TimelineEvent {
+        at_us: 1,
+        kind: "deployed".into(),
+        ..TimelineEvent::default()
+    });
     let mut state = 1_u64;
     for round in 0..40 {
         let spans = (0..4096).map(|number| {
@@ -26,7 +35,7 @@ fn old_slices_go_and_events_stay() {
             span.attributes.push(text("noise", &noise.collect::<String>()));
             span
         });
-        take(&telemetry, batch("shop", "web", spans.collect()));
+        ingest(&telemetry, batch("shop", "web", spans.collect()));
         telemetry.flush();
     }
     let usage = telemetry.usage();
@@ -40,46 +49,47 @@ fn old_slices_go_and_events_stay() {
 }
 
 #[test]
-fn long_messages_are_cut_and_nameless_ones_refused() {
+fn shortens_long_spans_and_rejects_invalid_ids() {
     let directory = tempfile::tempdir().unwrap();
     let telemetry = open(directory.path());
     let mut long = span(1, 1, &"ä".repeat(100_000), 1, 1);
     long.attributes =
         (0..1000).map(|number| text(&format!("name {number}"), &"ö".repeat(5_000))).collect();
     long.events = vec![SpanEvent { name: "x".repeat(200_000), ..SpanEvent::default() }; 10];
-    let mut nameless = span(2, 1, "GET /", 1, 1);
-    nameless.trace_id = vec![0; 16];
+    let mut zero_id = span(2, 1, "GET /", 1, 1);
+    zero_id.trace_id = vec![0; 16];
     let mut short = span(2, 1, "GET /", 1, 1);
     short.span_id = vec![1];
-    let taken = telemetry.take(None, batch("shop", "web", vec![long, nameless, short]));
-    assert_eq!(taken.rejected, 2);
-    assert!(taken.reason.unwrap().contains("ids"));
-    let whole = telemetry.trace(trace(1)).unwrap().unwrap();
-    let bytes = serde_json::to_vec(&whole).unwrap().len();
-    assert!(bytes < 100_000 && whole.spans[0].name.len() <= 256, "{bytes}");
-    assert!(whole.spans[0].name.starts_with('ä'));
+    let result = telemetry.ingest(None, batch("shop", "web", vec![long, zero_id, short]));
+    assert_eq!(result.rejected, 2);
+    assert!(result.reason.unwrap().contains("ids"));
+    let stored = telemetry.trace(trace(1)).unwrap().unwrap();
+    let bytes = serde_json::to_vec(&stored).unwrap().len();
+    assert!(bytes < 100_000 && stored.spans[0].name.len() <= 256, "{bytes}");
+    assert!(stored.spans[0].name.starts_with('ä'));
 }
 
 #[test]
-fn who_sent_something_is_not_what_it_says() {
+fn known_source_overrides_claimed_source() {
     let directory = tempfile::tempdir().unwrap();
     let telemetry = open(directory.path());
-    let from = Source { app: "shop".into(), service: "web".into(), instance: "web-0-1".into() };
-    let taken =
-        telemetry.take(Some(&from), batch("bank", "vault", vec![span(1, 1, "GET /", 1, 1)]));
-    assert_eq!(taken.rejected, 0);
-    let whole = telemetry.trace(trace(1)).unwrap().unwrap();
-    let span = &whole.spans[0];
+    let from =
+        TelemetrySource { app: "shop".into(), service: "web".into(), instance: "web-0-1".into() };
+    let result =
+        telemetry.ingest(Some(&from), batch("bank", "vault", vec![span(1, 1, "GET /", 1, 1)]));
+    assert_eq!(result.rejected, 0);
+    let stored = telemetry.trace(trace(1)).unwrap().unwrap();
+    let span = &stored.spans[0];
     assert_eq!((&*span.app, &*span.service, &*span.instance), ("shop", "web", "web-0-1"));
     let bank = TraceQuery { app: Some("bank".into()), ..TraceQuery::default() };
     assert_eq!(telemetry.traces(&bank).unwrap().traces, []);
 }
 
 #[test]
-fn a_clock_that_is_ahead_does_not_stay_the_newest() {
+fn clamps_future_timestamps() {
     let directory = tempfile::tempdir().unwrap();
     let telemetry = open(directory.path());
-    take(&telemetry, batch("shop", "web", vec![span(1, 1, "GET /", u64::MAX / 4000, 1)]));
+    ingest(&telemetry, batch("shop", "web", vec![span(1, 1, "GET /", u64::MAX / 4000, 1)]));
     let newer = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap()
         + Duration::from_secs(1);
     let query = TraceQuery { until_us: Some(newer.as_micros() as u64), ..TraceQuery::default() };
@@ -87,17 +97,25 @@ fn a_clock_that_is_ahead_does_not_stay_the_newest() {
 }
 
 #[test]
-fn a_disk_that_is_nearly_full_costs_no_event_and_nothing_that_was_saved() {
+fn low_disk_keeps_events_and_saved_rows() {
     let directory = tempfile::tempdir().unwrap();
-    let options = Options { bytes_max: 64 << 20, free_bytes_min: u64::MAX, ..Options::default() };
+    let options = TelemetryOptions {
+        bytes_max: 64 << 20,
+        free_bytes_min: u64::MAX,
+        ..TelemetryOptions::default()
+    };
     let reopen = || Telemetry::open(directory.path(), options).unwrap();
     let telemetry = reopen();
     // A whole block of spans finds no room, and what follows is saved.
     let spans = (1..=4097).map(|number| span(number, 1, "GET /", number, 1));
-    take(&telemetry, batch("shop", "web", spans.collect()));
+    ingest(&telemetry, batch("shop", "web", spans.collect()));
     // Whole blocks of events do.
     for at_us in 1..=30_000 {
-        telemetry.tell(Event { at_us, kind: "alarm".into(), ..Event::default() });
+        telemetry.record_event(TimelineEvent {
+            at_us,
+            kind: "alarm".into(),
+            ..TimelineEvent::default()
+        });
     }
     telemetry.flush();
     assert_eq!(telemetry.usage().dropped, 4096);

@@ -8,11 +8,14 @@ use synod_otlp_proto::common::v1::{AnyValue, KeyValue};
 use synod_otlp_proto::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
 use synod_otlp_proto::resource::v1::Resource;
 use synod_otlp_proto::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
-use synod_telemetry::{Batch, Options, Telemetry, TraceId};
+use synod_telemetry::{OtlpBatch, Telemetry, TelemetryOptions, TraceId};
 
 /// Kept for longer than any test or golden file is old.
 pub(crate) fn open(directory: &Path) -> Telemetry {
-    let options = Options { age_max: Duration::from_secs(u32::MAX.into()), ..Options::default() };
+    let options = TelemetryOptions {
+        age_max: Duration::from_secs(u32::MAX.into()),
+        ..TelemetryOptions::default()
+    };
     Telemetry::open(directory, options).unwrap()
 }
 
@@ -52,22 +55,22 @@ pub(crate) fn failed(mut span: Span) -> Span {
     span
 }
 
-pub(crate) fn batch(app: &str, service: &str, spans: Vec<Span>) -> Batch {
+pub(crate) fn batch(app: &str, service: &str, spans: Vec<Span>) -> OtlpBatch {
     let attributes =
         vec![text("service.namespace", app), text("service.name", service), text("zone", "north")];
     let resource = Some(Resource { attributes, ..Resource::default() });
     let scope_spans = vec![ScopeSpans { spans, ..ScopeSpans::default() }];
-    Batch::Traces(vec![ResourceSpans { resource, scope_spans, ..ResourceSpans::default() }])
+    OtlpBatch::Traces(vec![ResourceSpans { resource, scope_spans, ..ResourceSpans::default() }])
 }
 
-pub(crate) fn logs(log_records: Vec<LogRecord>) -> Batch {
+pub(crate) fn logs(log_records: Vec<LogRecord>) -> OtlpBatch {
     let scope_logs = vec![ScopeLogs { log_records, ..ScopeLogs::default() }];
-    Batch::Logs(vec![ResourceLogs { scope_logs, ..ResourceLogs::default() }])
+    OtlpBatch::Logs(vec![ResourceLogs { scope_logs, ..ResourceLogs::default() }])
 }
 
 /// Takes all of it.
 #[track_caller]
-pub(crate) fn take(telemetry: &Telemetry, batch: Batch) {
-    let taken = telemetry.take(None, batch);
-    assert_eq!((taken.rejected, taken.reason), (0, None));
+pub(crate) fn ingest(telemetry: &Telemetry, batch: OtlpBatch) {
+    let result = telemetry.ingest(None, batch);
+    assert_eq!((result.rejected, result.reason), (0, None));
 }

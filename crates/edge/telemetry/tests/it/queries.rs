@@ -9,16 +9,17 @@ use synod_otlp_proto::metrics::v1::{
     Gauge, Histogram, HistogramDataPoint, Metric, NumberDataPoint, ResourceMetrics, ScopeMetrics,
 };
 use synod_telemetry::{
-    Batch, Event, EventQuery, LogQuery, MetricQuery, Source, Status, Telemetry, TraceQuery,
+    EventQuery, LogQuery, MetricQuery, OtlpBatch, SpanStatus, Telemetry, TelemetrySource,
+    TimelineEvent, TraceQuery,
 };
 
-use crate::world::{batch, failed, open, span, take, text, trace};
+use crate::fixtures::{batch, failed, ingest, open, span, text, trace};
 
 const SERVICES: [&str; 3] = ["order", "stock", "web"];
 
 /// What a trace is searched by, of one span.
 #[derive(Clone, Copy, Debug)]
-struct Known {
+struct ModelSpan {
     trace: u64,
     service: usize,
     operation: u64,
@@ -33,11 +34,11 @@ fn random(state: &mut u64) -> u64 {
     *state >> 33
 }
 
-fn fill(telemetry: &Telemetry, count: u64) -> Vec<Known> {
+fn fill(telemetry: &Telemetry, count: u64) -> Vec<ModelSpan> {
     let mut state = 7;
-    let mut known = Vec::new();
+    let mut model = Vec::new();
     for number in 0..count {
-        let one = Known {
+        let item = ModelSpan {
             trace: number / 3,
             service: random(&mut state) as usize % 3,
             operation: random(&mut state) % 40,
@@ -46,57 +47,57 @@ fn fill(telemetry: &Telemetry, count: u64) -> Vec<Known> {
             start_us: 1_000_000 + number * 10 + random(&mut state) % 5_000,
             duration_us: random(&mut state) % 1_000,
         };
-        known.push(one);
+        model.push(item);
     }
-    for together in known.chunks(500) {
+    for chunk in model.chunks(500) {
         for (service, name) in SERVICES.iter().enumerate() {
-            let spans = together.iter().enumerate().filter(|(_, one)| one.service == service).map(
-                |(number, one)| {
-                    let name = format!("op {}", one.operation);
+            let spans = chunk.iter().enumerate().filter(|(_, item)| item.service == service).map(
+                |(number, item)| {
+                    let name = format!("op {}", item.operation);
                     let span =
-                        span(one.trace, number as u64 + 1, &name, one.start_us, one.duration_us);
-                    if one.is_error { failed(span) } else { span }
+                        span(item.trace, number as u64 + 1, &name, item.start_us, item.duration_us);
+                    if item.is_error { failed(span) } else { span }
                 },
             );
-            take(telemetry, batch("shop", name, spans.collect()));
+            ingest(telemetry, batch("shop", name, spans.collect()));
         }
     }
-    known
+    model
 }
 
 /// The traces that a search by looking at every span finds.
-fn expected(known: &[Known], query: &TraceQuery) -> Vec<(u64, u64)> {
-    let fits = |one: &&Known| {
-        query.service.as_ref().is_none_or(|service| *service == SERVICES[one.service])
-            && query.operation.as_ref().is_none_or(|name| *name == format!("op {}", one.operation))
-            && query.status.is_none_or(|status| one.is_error == (status == Status::Error))
-            && query.duration_us_min.is_none_or(|min| one.duration_us >= min)
-            && query.duration_us_max.is_none_or(|max| one.duration_us <= max)
-            && query.since_us.is_none_or(|since| one.start_us >= since)
-            && query.until_us.is_none_or(|until| one.start_us < until)
+fn expected(model: &[ModelSpan], query: &TraceQuery) -> Vec<(u64, u64)> {
+    let matches = |item: &&ModelSpan| {
+        query.service.as_ref().is_none_or(|service| *service == SERVICES[item.service])
+            && query.operation.as_ref().is_none_or(|name| *name == format!("op {}", item.operation))
+            && query.status.is_none_or(|status| item.is_error == (status == SpanStatus::Error))
+            && query.duration_us_min.is_none_or(|min| item.duration_us >= min)
+            && query.duration_us_max.is_none_or(|max| item.duration_us <= max)
+            && query.since_us.is_none_or(|since| item.start_us >= since)
+            && query.until_us.is_none_or(|until| item.start_us < until)
     };
     let mut newest: std::collections::BTreeMap<u64, u64> = [].into();
-    for one in known.iter().filter(fits) {
-        let newest = newest.entry(one.trace).or_default();
-        *newest = one.start_us.max(*newest);
+    for item in model.iter().filter(matches) {
+        let newest = newest.entry(item.trace).or_default();
+        *newest = item.start_us.max(*newest);
     }
     let mut found: Vec<_> = newest.into_iter().map(|(trace, at)| (at, trace)).collect();
-    found.sort_unstable_by_key(|one| std::cmp::Reverse(*one));
+    found.sort_unstable_by_key(|item| std::cmp::Reverse(*item));
     found.truncate(query.limit);
     found
 }
 
 #[test]
-fn services_and_their_operations_are_known_by_name() {
+fn lists_services_and_operations() {
     let directory = tempfile::tempdir().unwrap();
     let telemetry = open(directory.path());
     assert_eq!(telemetry.services().unwrap(), [""; 0]);
     // In blocks on disk, which have more names than a summary tells apart.
-    let spans = (0..9_000).map(|one| span(one, 1, &format!("GET /{}", one % 300), one, 1));
-    take(&telemetry, batch("shop", "crawler", spans.collect()));
+    let spans = (0..9_000).map(|item| span(item, 1, &format!("GET /{}", item % 300), item, 1));
+    ingest(&telemetry, batch("shop", "crawler", spans.collect()));
     fill(&telemetry, 9_000);
-    for settled in [false, true] {
-        if settled {
+    for flushed in [false, true] {
+        if flushed {
             telemetry.flush();
         }
         assert_eq!(telemetry.services().unwrap(), ["crawler", "order", "stock", "web"]);
@@ -107,10 +108,10 @@ fn services_and_their_operations_are_known_by_name() {
 }
 
 #[test]
-fn a_search_finds_what_looking_at_every_span_finds() {
+fn search_matches_linear_scan() {
     let directory = tempfile::tempdir().unwrap();
     let telemetry = open(directory.path());
-    let known = fill(&telemetry, 30_000);
+    let model = fill(&telemetry, 30_000);
     let some = |text: &str| Some(text.to_owned());
     let queries = [
         TraceQuery::default(),
@@ -118,11 +119,11 @@ fn a_search_finds_what_looking_at_every_span_finds() {
         TraceQuery { service: some("nobody"), ..TraceQuery::default() },
         TraceQuery {
             operation: some("op 7"),
-            status: Some(Status::Error),
+            status: Some(SpanStatus::Error),
             ..TraceQuery::default()
         },
         TraceQuery {
-            status: Some(Status::Ok),
+            status: Some(SpanStatus::Ok),
             duration_us_min: Some(999),
             ..TraceQuery::default()
         },
@@ -133,8 +134,8 @@ fn a_search_finds_what_looking_at_every_span_finds() {
             ..TraceQuery::default()
         },
     ];
-    for settled in [false, true] {
-        if settled {
+    for flushed in [false, true] {
+        if flushed {
             telemetry.flush();
         }
         for query in &queries {
@@ -143,17 +144,17 @@ fn a_search_finds_what_looking_at_every_span_finds() {
                 let found = telemetry.traces(&query).unwrap().traces;
                 // Of two that are as new any may be the last.
                 let newest = |id: u64| {
-                    expected(&known, &TraceQuery { limit: 100_000, ..query.clone() })
+                    expected(&model, &TraceQuery { limit: 100_000, ..query.clone() })
                         .iter()
                         .find(|(_, trace)| *trace == id)
                         .map(|(at, _)| *at)
                 };
                 let ids: Vec<u64> = found
                     .iter()
-                    .map(|one| u64::from_be_bytes(one.trace_id.0[8..].try_into().unwrap()))
+                    .map(|item| u64::from_be_bytes(item.trace_id.0[8..].try_into().unwrap()))
                     .collect();
                 let times: Vec<_> = ids.iter().take(20).map(|id| newest(*id).unwrap()).collect();
-                let wanted = expected(&known, &query);
+                let wanted = expected(&model, &query);
                 assert_eq!(found.len(), wanted.len(), "{query:?}");
                 let wanted: Vec<_> = wanted.iter().take(20).map(|(at, _)| *at).collect();
                 assert_eq!(times, wanted, "{query:?}");
@@ -163,16 +164,16 @@ fn a_search_finds_what_looking_at_every_span_finds() {
 }
 
 #[test]
-fn pages_lead_to_all_traces() {
+fn paging_returns_all_traces() {
     let directory = tempfile::tempdir().unwrap();
     let telemetry = open(directory.path());
     let spans = (1..=95).map(|number| span(number, 1, "GET /", number * 1000, 1)).collect();
-    take(&telemetry, batch("shop", "web", spans));
+    ingest(&telemetry, batch("shop", "web", spans));
     let mut query = TraceQuery { limit: 10, ..TraceQuery::default() };
     let mut found = Vec::new();
     loop {
         let page = telemetry.traces(&query).unwrap();
-        found.extend(page.traces.into_iter().map(|one| one.trace_id));
+        found.extend(page.traces.into_iter().map(|item| item.trace_id));
         query.until_us = page.next_until_us;
         if query.until_us.is_none() {
             break;
@@ -182,39 +183,39 @@ fn pages_lead_to_all_traces() {
 }
 
 #[test]
-fn a_trace_is_summed_up_over_its_services() {
+fn summarizes_trace_across_services() {
     let directory = tempfile::tempdir().unwrap();
     let telemetry = open(directory.path());
     let stock = failed(span(1, 2, "reserve", 1_200, 300));
-    take(&telemetry, batch("shop", "stock", vec![stock, span(2, 1, "GET /", 900, 1)]));
-    take(&telemetry, batch("shop", "web", vec![span(1, 1, "GET /orders", 1_000, 1_000)]));
+    ingest(&telemetry, batch("shop", "stock", vec![stock, span(2, 1, "GET /", 900, 1)]));
+    ingest(&telemetry, batch("shop", "web", vec![span(1, 1, "GET /orders", 1_000, 1_000)]));
     let page = telemetry
-        .traces(&TraceQuery { status: Some(Status::Error), ..TraceQuery::default() })
+        .traces(&TraceQuery { status: Some(SpanStatus::Error), ..TraceQuery::default() })
         .unwrap();
-    let [one] = &*page.traces else { panic!("{page:?}") };
-    assert_eq!((one.start_us, one.duration_us, one.spans, one.errors), (1_000, 1_000, 2, 1));
-    assert_eq!((&*one.service, &*one.operation, one.has_root), ("web", "GET /orders", true));
-    assert_eq!(one.services, ["stock", "web"]);
+    let [item] = &*page.traces else { panic!("{page:?}") };
+    assert_eq!((item.start_us, item.duration_us, item.spans, item.errors), (1_000, 1_000, 2, 1));
+    assert_eq!((&*item.service, &*item.operation, item.has_root), ("web", "GET /orders", true));
+    assert_eq!(item.services, ["stock", "web"]);
     // A sender that had no answer sends again.
-    take(&telemetry, batch("shop", "web", vec![span(1, 1, "GET /orders", 1_000, 1_000)]));
-    let whole = telemetry.trace(trace(1)).unwrap().unwrap();
-    let names: Vec<_> = whole.spans.iter().map(|span| (&*span.name, span.is_error)).collect();
+    ingest(&telemetry, batch("shop", "web", vec![span(1, 1, "GET /orders", 1_000, 1_000)]));
+    let stored = telemetry.trace(trace(1)).unwrap().unwrap();
+    let names: Vec<_> = stored.spans.iter().map(|span| (&*span.name, span.is_error)).collect();
     assert_eq!(names, [("GET /orders", false), ("reserve", true)]);
-    assert_eq!(whole.spans[1].status_message, "no");
+    assert_eq!(stored.spans[1].status_message, "no");
     assert!(telemetry.trace(trace(3)).unwrap().is_none());
 }
 
 #[test]
-fn attributes_and_texts_are_found_in_spans_and_their_senders() {
+fn searches_text_and_span_and_resource_attributes() {
     let directory = tempfile::tempdir().unwrap();
     let telemetry = open(directory.path());
-    let mut one = span(1, 1, "GET /", 1_000, 1);
-    one.attributes.push(text("user", "anna"));
+    let mut item = span(1, 1, "GET /", 1_000, 1);
+    item.attributes.push(text("user", "anna"));
     let number = AnyValue { value: Some(Value::IntValue(503)) };
     let mut status = text("http.response.status_code", "");
     status.value = Some(number);
-    one.attributes.push(status);
-    take(&telemetry, batch("shop", "web", vec![one, span(2, 1, "GET /", 2_000, 1)]));
+    item.attributes.push(status);
+    ingest(&telemetry, batch("shop", "web", vec![item, span(2, 1, "GET /", 2_000, 1)]));
     let check = |attributes: &[(&str, &str)], text: Option<&str>, expected: &[u64]| {
         let attributes =
             attributes.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
@@ -225,7 +226,7 @@ fn attributes_and_texts_are_found_in_spans_and_their_senders() {
         };
         for _ in 0..2 {
             let found = telemetry.traces(&query).unwrap().traces;
-            let found: Vec<_> = found.iter().map(|one| one.trace_id).collect();
+            let found: Vec<_> = found.iter().map(|item| item.trace_id).collect();
             assert_eq!(found, expected.iter().copied().map(trace).collect::<Vec<_>>(), "{query:?}");
             telemetry.flush();
         }
@@ -240,7 +241,7 @@ fn attributes_and_texts_are_found_in_spans_and_their_senders() {
 }
 
 #[test]
-fn logs_are_found_by_trace_severity_and_text() {
+fn filters_logs_by_trace_severity_and_text() {
     let directory = tempfile::tempdir().unwrap();
     let telemetry = open(directory.path());
     let log = |at_us: u64, severity_number, body: &str, trace_id: Vec<u8>| LogRecord {
@@ -256,12 +257,13 @@ fn logs_are_found_by_trace_severity_and_text() {
         log(1_000, 9, "hello", Vec::new()),
     ];
     let scope_logs = vec![ScopeLogs { log_records, ..ScopeLogs::default() }];
-    let from = Source { app: "shop".into(), service: "web".into(), instance: "web-0-1".into() };
-    let taken = telemetry.take(
+    let from =
+        TelemetrySource { app: "shop".into(), service: "web".into(), instance: "web-0-1".into() };
+    let result = telemetry.ingest(
         Some(&from),
-        Batch::Logs(vec![ResourceLogs { scope_logs, ..ResourceLogs::default() }]),
+        OtlpBatch::Logs(vec![ResourceLogs { scope_logs, ..ResourceLogs::default() }]),
     );
-    assert_eq!(taken.rejected, 0);
+    assert_eq!(result.rejected, 0);
     let check = |query: LogQuery, expected: &[&str]| {
         let page = telemetry.logs(&query).unwrap();
         let texts: Vec<_> = page.logs.iter().map(|log| &*log.text).collect();
@@ -277,7 +279,7 @@ fn logs_are_found_by_trace_severity_and_text() {
 }
 
 #[test]
-fn metrics_are_series_of_points() {
+fn groups_metric_points_into_series() {
     let directory = tempfile::tempdir().unwrap();
     let telemetry = open(directory.path());
     for at in [2_u64, 1] {
@@ -302,9 +304,12 @@ fn metrics_are_series_of_points() {
         let metrics =
             vec![metric("depth", Data::Gauge(gauge)), metric("time", Data::Histogram(histogram))];
         let scope_metrics = vec![ScopeMetrics { metrics, ..ScopeMetrics::default() }];
-        take(
+        ingest(
             &telemetry,
-            Batch::Metrics(vec![ResourceMetrics { scope_metrics, ..ResourceMetrics::default() }]),
+            OtlpBatch::Metrics(vec![ResourceMetrics {
+                scope_metrics,
+                ..ResourceMetrics::default()
+            }]),
         );
     }
     let depth = telemetry
@@ -332,25 +337,25 @@ fn metrics_are_series_of_points() {
 }
 
 #[test]
-fn the_timeline_has_events_of_an_app_and_of_none() {
+fn app_timeline_includes_unscoped_events() {
     let directory = tempfile::tempdir().unwrap();
     let telemetry = open(directory.path());
-    let event = |at_us, app: Option<&str>, kind: &str| Event {
+    let event = |at_us, app: Option<&str>, kind: &str| TimelineEvent {
         at_us,
         app: app.map(str::to_owned),
         kind: kind.into(),
         text: "it was so".into(),
-        ..Event::default()
+        ..TimelineEvent::default()
     };
     let events = [
         event(1, Some("shop"), "deployed"),
         event(2, None, "leader-changed"),
         event(3, Some("bank"), "exited"),
     ];
-    events.iter().rev().for_each(|event| telemetry.tell(event.clone()));
+    events.iter().rev().for_each(|event| telemetry.record_event(event.clone()));
     assert_eq!(telemetry.events(&EventQuery::default()).unwrap(), events);
-    let of_shop = EventQuery { app: Some("shop".into()), ..EventQuery::default() };
-    assert_eq!(telemetry.events(&of_shop).unwrap(), events[..2]);
+    let shop_events = EventQuery { app: Some("shop".into()), ..EventQuery::default() };
+    assert_eq!(telemetry.events(&shop_events).unwrap(), events[..2]);
     let exits = EventQuery { kind: Some("exited".into()), ..EventQuery::default() };
     assert_eq!(telemetry.events(&exits).unwrap(), events[2..]);
 }

@@ -10,14 +10,14 @@ use synod_otlp_proto::metrics::v1::{
 };
 use synod_otlp_proto::trace::v1::Span;
 use synod_otlp_proto::trace::v1::span::{Event, Link};
-use synod_telemetry::{Batch, LogQuery, MetricQuery, Series, TraceQuery};
+use synod_telemetry::{LogQuery, MetricQuery, OtlpBatch, Series, TraceQuery};
 
-use crate::world::{batch, failed, logs, open, span, take, text, trace};
+use crate::fixtures::{batch, failed, ingest, logs, open, span, text, trace};
 
-fn shown(span: Span) -> synod_telemetry::Span {
+fn store_and_read(span: Span) -> synod_telemetry::Span {
     let directory = tempfile::tempdir().unwrap();
     let telemetry = open(directory.path());
-    take(&telemetry, batch("shop", "web", vec![span]));
+    ingest(&telemetry, batch("shop", "web", vec![span]));
     telemetry.trace(trace(1)).unwrap().unwrap().spans.remove(0)
 }
 
@@ -45,9 +45,9 @@ fn assert_has_both_ends(cut: &str) {
 }
 
 #[test]
-fn a_long_text_loses_its_middle_and_only_what_does_not_fit() {
+fn cuts_only_excess_from_middle_of_text() {
     let kept = |frames| {
-        let span = shown(Span { events: vec![exception(&stack(frames))], ..root() });
+        let span = store_and_read(Span { events: vec![exception(&stack(frames))], ..root() });
         assert_eq!(span.events[0].attributes["exception.type"], "KeyError");
         span.events[0].attributes["exception.stacktrace"].as_str().unwrap().to_owned()
     };
@@ -58,19 +58,19 @@ fn a_long_text_loses_its_middle_and_only_what_does_not_fit() {
     let telemetry = open(directory.path());
     let body = text("", &stack(50_000)).value;
     let attributes = vec![text("user", "anna")];
-    take(&telemetry, logs(vec![LogRecord { body, attributes, ..LogRecord::default() }]));
+    ingest(&telemetry, logs(vec![LogRecord { body, attributes, ..LogRecord::default() }]));
     let log = telemetry.logs(&LogQuery::default()).unwrap().logs.remove(0);
     assert_has_both_ends(&log.text);
     assert_eq!(log.attributes["user"], "anna");
 }
 
 #[test]
-fn of_too_many_events_the_first_and_the_last_stay() {
+fn drops_excess_events_from_middle() {
     let event = |number| Event { name: format!("row {number}"), ..Event::default() };
     let events = (0..20_000).map(event).chain([exception(&stack(3))]).collect();
     let values = vec![AnyValue { value: Some(Value::IntValue(7)) }; 50_000];
     let attributes = vec![attribute("ids", Value::ArrayValue(ArrayValue { values }))];
-    let span = shown(Span { events, attributes, ..root() });
+    let span = store_and_read(Span { events, attributes, ..root() });
     let names: Vec<_> = span.events.iter().map(|event| &*event.name).collect();
     assert_eq!((names.first(), names.last()), (Some(&"row 0"), Some(&"exception")));
     assert_eq!(span.attributes["otel.dropped_events_count"], 20_001 - names.len());
@@ -78,10 +78,10 @@ fn of_too_many_events_the_first_and_the_last_stay() {
 }
 
 #[test]
-fn numbers_that_json_lacks_are_words() {
+fn encodes_non_finite_floats_as_strings() {
     let numbers = [("a", f64::NAN), ("b", f64::INFINITY), ("c", f64::NEG_INFINITY), ("d", 0.5)];
     let attributes = numbers.map(|(name, number)| attribute(name, Value::DoubleValue(number)));
-    let span = shown(Span { attributes: attributes.into(), ..root() });
+    let span = store_and_read(Span { attributes: attributes.into(), ..root() });
     let expected = json!({ "a": "NaN", "b": "Infinity", "c": "-Infinity", "d": 0.5 });
     assert_eq!(json!(span.attributes), expected);
 
@@ -96,10 +96,10 @@ fn numbers_that_json_lacks_are_words() {
     let data = Data::Histogram(Histogram { data_points: vec![point], ..Histogram::default() });
     let metrics = vec![Metric { name: "time".into(), data: Some(data), ..Metric::default() }];
     let scope_metrics = vec![ScopeMetrics { metrics, ..ScopeMetrics::default() }];
-    let sent = Batch::Metrics(vec![ResourceMetrics { scope_metrics, ..Default::default() }]);
+    let sent = OtlpBatch::Metrics(vec![ResourceMetrics { scope_metrics, ..Default::default() }]);
     // The second is the same point.
-    take(&telemetry, sent.clone());
-    take(&telemetry, sent);
+    ingest(&telemetry, sent.clone());
+    ingest(&telemetry, sent);
     let series = telemetry.metrics(&MetricQuery::default()).unwrap().remove(0);
     let point =
         json!({ "at_us": 1, "value": "-Infinity", "count": 0, "bounds": [1.0, "Infinity"] });
@@ -108,14 +108,14 @@ fn numbers_that_json_lacks_are_words() {
 }
 
 #[test]
-fn links_are_shown() {
+fn returns_links() {
     let link = Link {
         trace_id: trace(2).0.to_vec(),
         span_id: vec![7; 8],
         attributes: vec![text("queue", "orders")],
         ..Link::default()
     };
-    let span = shown(Span { links: vec![Link::default(), link], ..root() });
+    let span = store_and_read(Span { links: vec![Link::default(), link], ..root() });
     let attributes = json!({ "queue": "orders" });
     let link =
         json!({ "trace_id": trace(2), "span_id": "0707070707070707", "attributes": attributes });
@@ -123,11 +123,11 @@ fn links_are_shown() {
 }
 
 #[test]
-fn attributes_of_events_are_searched() {
+fn searches_event_attributes() {
     let directory = tempfile::tempdir().unwrap();
     let telemetry = open(directory.path());
     let (events, attributes) = (vec![exception("")], vec![text("user", "anna")]);
-    take(&telemetry, batch("shop", "web", vec![Span { events, attributes, ..root() }]));
+    ingest(&telemetry, batch("shop", "web", vec![Span { events, attributes, ..root() }]));
     for (kind, found) in [("KeyError", 1), ("Busy", 0)] {
         let attributes = [("exception.type", kind), ("user", "anna")];
         let attributes = attributes.map(|(name, value)| (name.into(), value.into())).into();
@@ -137,21 +137,21 @@ fn attributes_of_events_are_searched() {
 }
 
 #[test]
-fn a_parent_of_zeros_is_none() {
+fn zero_parent_id_means_root() {
     let directory = tempfile::tempdir().unwrap();
     let telemetry = open(directory.path());
-    take(&telemetry, batch("shop", "web", vec![Span { parent_span_id: vec![0; 8], ..root() }]));
+    ingest(&telemetry, batch("shop", "web", vec![Span { parent_span_id: vec![0; 8], ..root() }]));
     assert!(telemetry.traces(&TraceQuery::default()).unwrap().traces[0].has_root);
 }
 
 #[test]
-fn a_span_that_is_sent_again_counts_once_and_its_twin_counts_too() {
+fn deduplicates_by_span_id() {
     let directory = tempfile::tempdir().unwrap();
     let telemetry = open(directory.path());
     let spans = vec![root(), failed(span(1, 2, "ask", 5, 1)), failed(span(1, 3, "ask", 5, 1))];
     let others = (2..5_000).map(|number| span(number, 1, "GET /", 0, 1)).collect();
     for spans in [spans.clone(), spans.clone(), others, spans] {
-        take(&telemetry, batch("shop", "web", spans));
+        ingest(&telemetry, batch("shop", "web", spans));
     }
     telemetry.flush();
     let page = telemetry.traces(&TraceQuery { limit: 1, ..TraceQuery::default() }).unwrap();
@@ -159,26 +159,29 @@ fn a_span_that_is_sent_again_counts_once_and_its_twin_counts_too() {
 }
 
 #[test]
-fn a_trace_that_is_cut_keeps_its_root() {
+fn truncated_trace_keeps_root() {
     let directory = tempfile::tempdir().unwrap();
     let telemetry = open(directory.path());
     let spans = (1..=21_000).rev().map(|number| span(1, number, "step", number, 1));
-    take(&telemetry, batch("shop", "web", spans.collect()));
-    let whole = telemetry.trace(trace(1)).unwrap().unwrap();
-    assert_eq!((whole.is_cut, whole.spans.len(), whole.spans[0].parent_id), (true, 10_000, None));
+    ingest(&telemetry, batch("shop", "web", spans.collect()));
+    let stored = telemetry.trace(trace(1)).unwrap().unwrap();
+    assert_eq!(
+        (stored.is_cut, stored.spans.len(), stored.spans[0].parent_id),
+        (true, 10_000, None)
+    );
 }
 
 #[test]
-fn a_span_without_a_start_has_not_lasted_since_1970() {
-    let span = shown(span(1, 1, "GET /", 0, 5_000));
+fn missing_start_defaults_to_end() {
+    let span = store_and_read(span(1, 1, "GET /", 0, 5_000));
     assert_eq!((span.start_us, span.duration_us), (5_000, 0));
 }
 
 #[test]
-fn the_oldest_is_the_same_in_memory_and_after_a_restart() {
+fn oldest_time_survives_restart() {
     let directory = tempfile::tempdir().unwrap();
     let telemetry = open(directory.path());
-    take(&telemetry, batch("shop", "web", vec![span(1, 1, "GET /", 7_000, 1)]));
+    ingest(&telemetry, batch("shop", "web", vec![span(1, 1, "GET /", 7_000, 1)]));
     assert_eq!(telemetry.usage().oldest_us, Some(7_000));
     drop(telemetry);
     let telemetry = open(directory.path());
