@@ -7,7 +7,7 @@ use clap::Args;
 use serde::Deserialize;
 use serde_json::json;
 use synod_agent::{offline, variable_name};
-use synod_api::{Registrations, ServiceParams};
+use synod_api::{RegistrationList, ServiceParams};
 use synod_cli_session::{Session, named, of_apps};
 use synod_client::Client;
 use synod_daemon::launch::{self, GLANCE_MAX};
@@ -57,7 +57,7 @@ async fn execute(session: &Session, args: &ServicesArgs) -> Result<Exit> {
         None => None,
     };
     let mut value = client.list_services_json(&ServiceParams { app, ..Default::default() }).await?;
-    let listing = Registrations::deserialize(&value).context("the list is not understood")?;
+    let listing = RegistrationList::deserialize(&value).context("the list is not understood")?;
     let mut addresses = BTreeMap::new();
     for row in &listing.services {
         if !addresses.contains_key(&row.app) {

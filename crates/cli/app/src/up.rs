@@ -239,7 +239,7 @@ async fn apply(
 ) -> Result<Started> {
     let surroundings = Some(surroundings::gather(&wanted.app, &session.terminal)?);
     let Session { data_dir, terminal } = session;
-    let mut call = ApplyRequest { apply: wanted, surroundings };
+    let mut call = ApplyRequest { apply: wanted, caller_env: surroundings };
     if seen.services.values().any(|service| service.build.is_some()) {
         refuse_early(session, &mut call, interrupts).await?;
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-use synod_api::{Member, MemberAddition, MemberList, MemberStatus, MemberUpdate};
+use synod_api::{ClusterMember, MemberAddition, MemberList, MemberStatus, MemberUpdate};
 use synod_cli_session::{Session, block_on};
 use synod_client::Client;
 use synod_diagnose::doctor::cluster::NO_QUORUM_REMEDY;
@@ -137,12 +137,14 @@ async fn diagnose_quorum(client: &Client) -> Option<String> {
 
 /// Returns the names of the missing voters, unless the others are a quorum.
 fn voters_blocking_quorum<'a>(
-    members: &'a [Member],
+    members: &'a [ClusterMember],
     status: &MemberStatus,
 ) -> Option<Vec<&'a str>> {
     let voters = || members.iter().filter(|member| !member.is_learner);
-    let mut missing: Vec<&str> =
-        voters().filter(|voter| is_missing(voter, status)).map(Member::called).collect();
+    let mut missing: Vec<&str> = voters()
+        .filter(|voter| is_missing(voter, status))
+        .map(ClusterMember::display_name)
+        .collect();
     missing.sort_unstable();
     (!missing.is_empty() && missing.len() * 2 >= voters().count()).then_some(missing)
 }
@@ -291,9 +293,9 @@ async fn list(
 /// The members that a quorum agrees on, if there is one. It is not waited for in vain.
 async fn agreed(
     client: &Client,
-    members: &[Member],
+    members: &[ClusterMember],
     status: &MemberStatus,
-) -> Result<Option<Vec<Member>>> {
+) -> Result<Option<Vec<ClusterMember>>> {
     if voters_blocking_quorum(members, status).is_some() {
         return Ok(None);
     }
@@ -304,13 +306,13 @@ async fn agreed(
     }
 }
 
-fn is_missing(member: &Member, status: &MemberStatus) -> bool {
+fn is_missing(member: &ClusterMember, status: &MemberStatus) -> bool {
     status.missing.iter().flatten().any(|id| *id == member.id)
 }
 
-fn no_quorum(members: &[Member], status: &MemberStatus) -> String {
+fn no_quorum(members: &[ClusterMember], status: &MemberStatus) -> String {
     let missing = members.iter().filter(|member| is_missing(member, status));
-    let missing: Vec<&str> = missing.map(Member::called).collect();
+    let missing: Vec<&str> = missing.map(ClusterMember::display_name).collect();
     let mut text = "no quorum answers; this is what the member that was asked knows".to_owned();
     if !missing.is_empty() {
         text += &format!(". It has no connection to {}", missing.join(", "));
@@ -318,7 +320,7 @@ fn no_quorum(members: &[Member], status: &MemberStatus) -> String {
     text
 }
 
-fn print(session: &Session, members: &[Member], status: &MemberStatus) -> Result<()> {
+fn print(session: &Session, members: &[ClusterMember], status: &MemberStatus) -> Result<()> {
     let mut table = Table::new(["MEMBER", "NAME", "ROLE", "PEERS", "CLIENTS"]);
     for member in members {
         let is_leader = status.leader.as_ref() == Some(&member.id);
@@ -339,7 +341,7 @@ fn print(session: &Session, members: &[Member], status: &MemberStatus) -> Result
     Ok(session.terminal.data(&lines.join("\n"))?)
 }
 
-fn name<'a>(member: &'a Member, status: &MemberStatus) -> &'a str {
+fn name<'a>(member: &'a ClusterMember, status: &MemberStatus) -> &'a str {
     match &*member.name {
         // Names are written down by a quorum.
         "" if status.leader.is_none() => "(not known yet)",
@@ -353,8 +355,8 @@ async fn find(client: &Client, word: &str) -> Result<String> {
     let listing = client.list_members().await?;
     let id = word.trim_start_matches("0x");
     let id = format!("{id:0>16}").to_ascii_lowercase();
-    let is_meant = |member: &&Member| member.name == word || member.id == id;
-    let found: Vec<&Member> = listing.members.iter().filter(is_meant).collect();
+    let is_meant = |member: &&ClusterMember| member.name == word || member.id == id;
+    let found: Vec<&ClusterMember> = listing.members.iter().filter(is_meant).collect();
     match found[..] {
         [member] => Ok(member.id.clone()),
         [] => {

@@ -7,7 +7,7 @@ mod shown;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::json;
-use synod_api::{CancelTimerParams, PositionForm, SubscriptionMove};
+use synod_api::{CancelTimerParams, PositionRepr, SubscriptionMove};
 use synod_cli_session::{Session, of_apps, pending};
 use synod_operation::{Failure, FailureKind, Interrupts};
 use synod_term::{Exit, Output, is_sure};
@@ -212,12 +212,12 @@ async fn cancel(asked: &Asked, id: &str, source: Option<&str>) -> Result<()> {
 fn goal(text: &str) -> Result<SubscriptionMove, Failure> {
     let after = |position| SubscriptionMove { position: Some(position), time: None };
     match text {
-        "start" => return Ok(after(PositionForm::Text("start".into()))),
-        "end" | "now" => return Ok(after(PositionForm::Text("end".into()))),
+        "start" => return Ok(after(PositionRepr::Text("start".into()))),
+        "end" | "now" => return Ok(after(PositionRepr::Text("end".into()))),
         _ => {}
     }
     if let Ok(first) = text.parse::<u64>() {
-        return Ok(after(PositionForm::Number(first.saturating_sub(1))));
+        return Ok(after(PositionRepr::Number(first.saturating_sub(1))));
     }
     if text.parse::<jiff::Timestamp>().is_ok() {
         return Ok(SubscriptionMove { position: None, time: Some(text.to_owned()) });

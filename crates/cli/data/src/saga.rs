@@ -207,7 +207,7 @@ async fn obey(session: &Session, asked: &Asked, args: &SagaArgs) -> Result<Exit>
         SagaVerb::Approve { which, answer } => (
             Some(&which.id),
             SagaDecision::Approve,
-            SagaDecisionDetails { answer: answer.clone(), ..which.details() },
+            SagaDecisionDetails { response: answer.clone(), ..which.details() },
         ),
         SagaVerb::Refuse { which, reason } => (
             Some(&which.id),

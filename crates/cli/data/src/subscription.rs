@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde::Deserialize;
-use synod_api::{DeadLetterAction, EventPosition, SkipEvent};
+use synod_api::{DeadLetterAction, EventPosition, SkipRequest};
 use synod_cli_session::{Session, of_apps};
 use synod_events::{
     DeadLetter, InFlightEvent, RemovedEvents, SeekResult, SkippedEvent, SubscriptionStatus,
@@ -194,7 +194,7 @@ async fn skip(
     rebuild: bool,
     output: Output,
 ) -> Result<()> {
-    let event = SkipEvent { position: position.map(EventPosition), rebuild };
+    let event = SkipRequest { position: position.map(EventPosition), rebuild };
     let skipped = asked.api().skip_event(name, &event).await?;
     if output == Output::Json {
         return Ok(session.terminal.data(&serde_json::to_string_pretty(&skipped)?)?);

@@ -6,7 +6,7 @@ use anyhow::Result;
 use clap::Args;
 use serde::Serialize;
 use serde_json::json;
-use synod_api::{InstanceUse, ServiceUsage, Usage, UsageParams};
+use synod_api::{InstanceUsageReport, ServiceUsage, UsageParams, UsageSnapshot};
 use synod_cli_session::{Session, named, of_apps};
 use synod_client::Client;
 use synod_daemon::launch::{self, GLANCE_MAX};
@@ -129,7 +129,7 @@ fn latency(ms: f64) -> String {
     if ms < 10.0 { format!("{ms:.1} ms") } else { format!("{ms:.0} ms") }
 }
 
-fn rows(before: &Usage, now: &Usage) -> Vec<Row> {
+fn rows(before: &UsageSnapshot, now: &UsageSnapshot) -> Vec<Row> {
     let row = |service: &ServiceUsage| {
         let is_same =
             |one: &&ServiceUsage| one.app == service.app && one.service == service.service;
@@ -148,7 +148,7 @@ struct Span {
 }
 
 impl Span {
-    fn between(before: &Usage, now: &Usage) -> Self {
+    fn between(before: &UsageSnapshot, now: &UsageSnapshot) -> Self {
         let seconds = |from: u64, to: u64| to.saturating_sub(from).max(1) as f64 / 1e3;
         // What had come long before the first look was in its counts.
         let counted = before.counted_ms.max(before.at_ms.saturating_sub(TOLD_MS));
@@ -177,7 +177,7 @@ impl Row {
         };
         let requests = now.requests - before.map_or(0, |before| before.requests);
         let errors = now.errors.saturating_sub(before.map_or(0, |before| before.errors));
-        let earlier = |one: &InstanceUse| {
+        let earlier = |one: &InstanceUsageReport| {
             let instances = before.map_or(&[][..], |before| &before.instances[..]);
             instances.iter().find(|before| before.instance == one.instance)?.cpu_us
         };
@@ -218,12 +218,12 @@ mod tests {
     use super::*;
     use synod_term::ColorChoice;
 
-    fn usage(at_ms: u64, counted_ms: u64, services: Vec<ServiceUsage>) -> Usage {
-        Usage { at_ms, counted_ms, latency_bounds_us: vec![1000, 2000], services }
+    fn usage(at_ms: u64, counted_ms: u64, services: Vec<ServiceUsage>) -> UsageSnapshot {
+        UsageSnapshot { at_ms, counted_ms, latency_bounds_us: vec![1000, 2000], services }
     }
 
     fn web(requests: u64, latencies: [u64; 3], cpu_us: u64) -> ServiceUsage {
-        let instance = InstanceUse {
+        let instance = InstanceUsageReport {
             instance: "web-0-1".into(),
             ready: true,
             restarts: 2,

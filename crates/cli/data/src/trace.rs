@@ -141,7 +141,8 @@ async fn list(
         terminal.data(&serde_json::to_string_pretty(&answer)?)?;
         return Ok(Exit::Done);
     }
-    let TelemetryResult { data: page, kept } = TelemetryResult::<TracePage>::deserialize(answer)?;
+    let TelemetryResult { data: page, retained: kept } =
+        TelemetryResult::<TracePage>::deserialize(answer)?;
     if page.traces.is_empty() {
         let message = match kept.oldest_us {
             Some(oldest_us) => {

@@ -36,7 +36,8 @@ pub struct ApplyBody {
     pub orphan_after_ms: Option<u64>,
     /// What the instances inherit; the daemon's own environment where it is missing.
     #[serde(default)]
-    pub surroundings: Option<SuppliedEnvironment>,
+    #[serde(rename = "surroundings")]
+    pub caller_env: Option<SuppliedEnvironment>,
     /// Whether the manifest takes the place of another one that has the app's name, and whether the app may
     /// move away from the node that has its data.
     #[serde(default)]
@@ -53,7 +54,8 @@ pub struct ApplyRequest {
     pub apply: ApplyParams,
     /// `None` for a 0.1.0 daemon.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub surroundings: Option<SuppliedEnvironment>,
+    #[serde(rename = "surroundings")]
+    pub caller_env: Option<SuppliedEnvironment>,
 }
 
 /// URLs by service and port.
@@ -100,7 +102,8 @@ pub struct PendingWork {
 /// An app's use of its quota for keys, sagas, delayed events and dead letters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Quota {
+#[cfg_attr(feature = "schema", schemars(rename = "Quota"))]
+pub struct QuotaUsage {
     /// The bytes that count against the quota.
     pub used_bytes: u64,
     /// Whether less than 4 MiB are free, or saga starts are paused.

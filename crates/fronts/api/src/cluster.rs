@@ -11,7 +11,8 @@ pub const WITHOUT_QUORUM: &str = "synod-without-quorum";
 /// A member, as others know it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Member {
+#[cfg_attr(feature = "schema", schemars(rename = "Member"))]
+pub struct ClusterMember {
     /// Its id, in hexadecimal.
     pub id: String,
     /// Its name; empty until it was started for the first time.
@@ -24,16 +25,16 @@ pub struct Member {
     pub is_learner: bool,
 }
 
-impl Member {
+impl ClusterMember {
     /// Its name, or what else tells people which one it is.
     #[must_use]
-    pub fn called(&self) -> &str {
+    pub fn display_name(&self) -> &str {
         let first_url = self.peer_urls.first().unwrap_or(&self.id);
         if self.name.is_empty() { first_url } else { &self.name }
     }
 }
 
-impl From<MemberInfo> for Member {
+impl From<MemberInfo> for ClusterMember {
     fn from(info: MemberInfo) -> Self {
         let MemberInfo { id, name, peer_urls, client_urls, is_learner } = info;
         Self { id: id.to_string(), name, peer_urls, client_urls, is_learner }
@@ -74,10 +75,11 @@ pub struct MemberStatus {
     pub missing: Option<Vec<String>>,
     /// The members that it saw run twice within the last ten minutes, as on a cloned machine.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub twice: Vec<String>,
+    #[serde(rename = "twice")]
+    pub duplicated: Vec<String>,
     /// The newest slow writes that it was asked for, the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub slow_writes: Vec<SlowWrite>,
+    pub slow_writes: Vec<SlowWriteTiming>,
 }
 
 impl MemberStatus {
@@ -90,23 +92,25 @@ impl MemberStatus {
 /// A write to the store that took long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct SlowWrite {
+#[cfg_attr(feature = "schema", schemars(rename = "SlowWrite"))]
+pub struct SlowWriteTiming {
     /// When it was answered, in microseconds since the Unix epoch.
     pub ended_us: u64,
     /// How long it waited for its turn, because the member or the disk was busy.
-    pub turn_us: u64,
+    #[serde(rename = "turn_us")]
+    pub queued_us: u64,
     /// How long for the disk.
     pub disk_us: u64,
     /// How long for other members.
     pub members_us: u64,
 }
 
-impl From<synod_store::SlowWrite> for SlowWrite {
+impl From<synod_store::SlowWrite> for SlowWriteTiming {
     fn from(write: synod_store::SlowWrite) -> Self {
         let us = |duration: Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         Self {
             ended_us: us(write.finished_at),
-            turn_us: us(write.queued),
+            queued_us: us(write.queued),
             disk_us: us(write.disk),
             members_us: us(write.replication),
         }
@@ -116,7 +120,7 @@ impl From<synod_store::SlowWrite> for SlowWrite {
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Members"))]
 pub struct MemberList {
-    pub members: Vec<Member>,
+    pub members: Vec<ClusterMember>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -156,7 +160,8 @@ pub struct LeaderTransfer {
 
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Invitation {
+#[cfg_attr(feature = "schema", schemars(rename = "Invitation"))]
+pub struct InvitationResponse {
     pub token: String,
     /// How long it is good.
     pub seconds: u64,
@@ -164,7 +169,8 @@ pub struct Invitation {
 
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Leader {
+#[cfg_attr(feature = "schema", schemars(rename = "Leader"))]
+pub struct LeaderResponse {
     pub leader: String,
 }
 

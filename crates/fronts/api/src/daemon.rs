@@ -49,7 +49,8 @@ pub struct DaemonHealth {
 
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Version {
+#[cfg_attr(feature = "schema", schemars(rename = "Version"))]
+pub struct VersionResponse {
     #[serde(default)]
     #[cfg_attr(feature = "schema", schemars(!default))]
     pub version: String,
@@ -68,6 +69,7 @@ pub struct ShutdownParams {
 /// Whether the daemon ends.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Shutdown {
+#[cfg_attr(feature = "schema", schemars(rename = "Shutdown"))]
+pub struct ShutdownResponse {
     pub stopping: bool,
 }

@@ -72,7 +72,7 @@ pub struct CancelTimerParams {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Published"))]
 pub struct PublishResult {
     #[serde(flatten)]
-    pub places: EventPositions,
+    pub positions: EventPositions,
     /// How many events the stream has now.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
@@ -83,7 +83,11 @@ pub struct PublishResult {
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(with = "Places"))]
+#[cfg_attr(
+    feature = "schema",
+    derive(schemars::JsonSchema),
+    schemars(with = "EventPositionsSchema")
+)]
 pub enum EventPositions {
     Position(Option<u64>),
     Positions(Vec<Option<u64>>),
@@ -92,7 +96,7 @@ pub enum EventPositions {
 #[cfg(feature = "schema")]
 #[expect(dead_code, reason = "only its schema is used")]
 #[derive(schemars::JsonSchema)]
-struct Places {
+struct EventPositionsSchema {
     /// The position of a single event; null for a timer.
     #[serde(skip_serializing_if = "Option::is_none")]
     position: Option<u64>,

@@ -7,11 +7,11 @@
 //! response field needs a serde default, and a new request field must be omitted while it is unused.
 
 mod apps;
-mod checkup;
 mod cluster;
 mod console;
 mod daemon;
 mod events;
+mod health;
 mod problem;
 mod sagas;
 mod services;
@@ -21,30 +21,32 @@ mod usage;
 mod watchers;
 
 pub use apps::{
-    AffectedServices, AppliedManifest, ApplyBody, ApplyRequest, PendingWork, Quota, RestartBody,
-    ServiceUrls,
+    AffectedServices, AppliedManifest, ApplyBody, ApplyRequest, PendingWork, QuotaUsage,
+    RestartBody, ServiceUrls,
 };
-pub use checkup::{CertificateEnd, CheckedMember, Checkup, DiskSpace, Vitals};
 pub use cluster::{
-    Invitation, Leader, LeaderTransfer, Member, MemberAddition, MemberList, MemberParams,
-    MemberStatus, MemberUpdate, RevisionSkip, SlowWrite, WITHOUT_QUORUM,
+    ClusterMember, InvitationResponse, LeaderResponse, LeaderTransfer, MemberAddition, MemberList,
+    MemberParams, MemberStatus, MemberUpdate, RevisionSkip, SlowWriteTiming, WITHOUT_QUORUM,
 };
 pub use console::{ConsoleLink, ConsoleRole, ConsoleUser};
-pub use daemon::{DaemonHealth, DaemonInfo, RejectedObject, Shutdown, ShutdownParams, Version};
+pub use daemon::{
+    DaemonHealth, DaemonInfo, RejectedObject, ShutdownParams, ShutdownResponse, VersionResponse,
+};
 pub use events::{
     CancelTimerParams, EventPage, EventParams, EventPositions, PublishResult, RawEvent, TimerPage,
     TimerParams,
 };
+pub use health::{CertificateExpiry, CheckedMember, ClusterHealth, DiskSpace, MemberHealthReport};
 pub use problem::ProblemDocument;
 pub use sagas::{SagaDecision, SagaDecisionDetails, SagaList, SagaListParams, SagaWaitParams};
-pub use services::{Registrations, ServiceParams};
+pub use services::{RegistrationList, ServiceParams};
 pub use subscriptions::{
-    Acks, DeadLetterAction, DeadLetterDecision, DeadLetterParams, DeadLetters, EventPosition,
-    LateAcks, PositionForm, ProjectionChange, SkipEvent, SubscriptionList, SubscriptionMove,
+    AckBody, DeadLetterAction, DeadLetterDecision, DeadLetterList, DeadLetterParams, EventPosition,
+    LateAcks, PositionRepr, ProjectionChange, SkipRequest, SubscriptionList, SubscriptionMove,
 };
 pub use telemetry::{
-    LogLineParams, LogRecordParams, MetricList, MetricParams, TelemetryResult, Timeline,
-    TimelineParams, TraceDetails, TraceParams,
+    LogLineParams, LogRecordParams, MetricList, MetricParams, TelemetryResult, TimelineParams,
+    TimelineResponse, TraceDetails, TraceParams,
 };
-pub use usage::{InstanceUse, ServiceUsage, Usage, UsageParams};
-pub use watchers::{WatchedRange, Watchers};
+pub use usage::{InstanceUsageReport, ServiceUsage, UsageParams, UsageSnapshot};
+pub use watchers::{WatchList, WatchedRange};

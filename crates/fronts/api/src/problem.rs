@@ -17,5 +17,5 @@ pub struct ProblemDocument {
     pub code: Option<String>,
     /// Numbers that a program needs in order to continue, such as `position`.
     #[serde(flatten, skip_deserializing)]
-    pub facts: BTreeMap<&'static str, u64>,
+    pub extensions: BTreeMap<&'static str, u64>,
 }

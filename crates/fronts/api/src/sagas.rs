@@ -56,7 +56,8 @@ impl fmt::Display for SagaDecision {
 #[serde(deny_unknown_fields)]
 pub struct SagaDecisionDetails {
     pub step: Option<String>,
-    pub answer: Option<Box<RawValue>>,
+    #[serde(rename = "answer")]
+    pub response: Option<Box<RawValue>>,
     pub input: Option<Box<RawValue>>,
     pub reason: Option<String>,
     /// Whether a retry asks where the present manifest says.

@@ -20,7 +20,8 @@ pub struct ServiceParams {
 
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Registrations {
+#[cfg_attr(feature = "schema", schemars(rename = "Registrations"))]
+pub struct RegistrationList {
     pub index: u64,
     pub services: Vec<Registration>,
 }

@@ -22,7 +22,8 @@ pub struct DeadLetterParams {
 
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct DeadLetters {
+#[cfg_attr(feature = "schema", schemars(rename = "DeadLetters"))]
+pub struct DeadLetterList {
     pub dead: Vec<DeadLetter>,
 }
 
@@ -43,21 +44,21 @@ pub enum DeadLetterAction {
 
 /// A position as a number, or as the text that events have.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-#[serde(try_from = "PositionForm")]
+#[serde(try_from = "PositionRepr")]
 #[cfg_attr(
     feature = "schema",
     derive(schemars::JsonSchema),
-    schemars(inline, with = "PositionForm")
+    schemars(inline, with = "PositionRepr")
 )]
 pub struct EventPosition(pub u64);
 
-impl TryFrom<PositionForm> for EventPosition {
+impl TryFrom<PositionRepr> for EventPosition {
     type Error = String;
 
-    fn try_from(form: PositionForm) -> Result<Self, String> {
-        match form {
-            PositionForm::Number(position) => Ok(Self(position)),
-            PositionForm::Text(text) => {
+    fn try_from(repr: PositionRepr) -> Result<Self, String> {
+        match repr {
+            PositionRepr::Number(position) => Ok(Self(position)),
+            PositionRepr::Text(text) => {
                 text.parse().map(Self).map_err(|_| format!("{text:?} is no position of an event"))
             }
         }
@@ -67,7 +68,7 @@ impl TryFrom<PositionForm> for EventPosition {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Position"))]
 #[serde(untagged)]
-pub enum PositionForm {
+pub enum PositionRepr {
     Number(u64),
     Text(String),
 }
@@ -75,7 +76,8 @@ pub enum PositionForm {
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-pub struct SkipEvent {
+#[cfg_attr(feature = "schema", schemars(rename = "SkipEvent"))]
+pub struct SkipRequest {
     /// The event to skip; by default the oldest one that is failing or holds its key.
     pub position: Option<EventPosition>,
     /// Skip it in the running rebuild of the subscription's service.
@@ -90,7 +92,7 @@ pub struct SkipEvent {
 pub struct SubscriptionMove {
     /// After this position.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub position: Option<PositionForm>,
+    pub position: Option<PositionRepr>,
     /// With the first event of this time, by RFC 3339, or later.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub time: Option<String>,
@@ -100,7 +102,8 @@ pub struct SubscriptionMove {
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-pub struct Acks {
+#[cfg_attr(feature = "schema", schemars(rename = "Acks"))]
+pub struct AckBody {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub taken: Vec<EventPosition>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -33,7 +33,8 @@ pub struct LogLineParams {
 pub struct TelemetryResult<T> {
     #[serde(flatten)]
     pub data: T,
-    pub kept: TelemetryUsage,
+    #[serde(rename = "kept")]
+    pub retained: TelemetryUsage,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -145,6 +146,6 @@ pub struct TimelineParams {
 
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Timeline {
+pub struct TimelineResponse {
     pub events: Vec<TimelineEvent>,
 }

@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 /// What services do, at one moment. Two of these tell what happened between.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Usage {
+#[cfg_attr(feature = "schema", schemars(rename = "Usage"))]
+pub struct UsageSnapshot {
     /// When the instances were looked at, in milliseconds since the Unix epoch.
     pub at_ms: u64,
     /// Up to when requests are counted. It stays as it is while there are none.
@@ -31,13 +32,14 @@ pub struct ServiceUsage {
     /// How many answers began within each bound and not within the one before, and then the rest.
     pub latencies: Vec<u64>,
     /// Its instances, by slot.
-    pub instances: Vec<InstanceUse>,
+    pub instances: Vec<InstanceUsageReport>,
 }
 
 /// What an instance takes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct InstanceUse {
+#[cfg_attr(feature = "schema", schemars(rename = "InstanceUse"))]
+pub struct InstanceUsageReport {
     /// The instance's id.
     pub instance: String,
     /// Whether it takes requests.

@@ -6,7 +6,8 @@ use synod_store::KeyRange;
 /// The watches of the member that was asked.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Watchers {
+#[cfg_attr(feature = "schema", schemars(rename = "Watchers"))]
+pub struct WatchList {
     /// By keyspace and first key. Missing where the store is elsewhere: only a member itself can tell.
     pub watched: Option<Vec<WatchedRange>>,
 }

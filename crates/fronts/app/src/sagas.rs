@@ -214,7 +214,7 @@ async fn decide(
     Path(Deciding { saga, decision }): Path<Deciding>,
     Body(details): Body<SagaDecisionDetails>,
 ) -> Result<Response, Problem> {
-    let SagaDecisionDetails { step, answer: given, input, reason, renew } = details;
+    let SagaDecisionDetails { step, response: given, input, reason, renew } = details;
     let extra = match decision {
         SagaDecision::Approve => input.is_some() || reason.is_some(),
         SagaDecision::Refuse => input.is_some() || given.is_some(),

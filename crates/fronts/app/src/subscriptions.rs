@@ -10,8 +10,8 @@ use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::Value;
 use synod_api::{
-    Acks, DeadLetterAction, DeadLetterDecision, DeadLetterParams, DeadLetters, EventPosition,
-    LateAcks, PositionForm, SkipEvent, SubscriptionList, SubscriptionMove,
+    AckBody, DeadLetterAction, DeadLetterDecision, DeadLetterList, DeadLetterParams, EventPosition,
+    LateAcks, PositionRepr, SkipRequest, SubscriptionList, SubscriptionMove,
 };
 use synod_events::{
     Ack, CloudEvent, DeadLetterResolution, PulledEvent, SeekResult, SeekTarget, SkippedEvent,
@@ -166,11 +166,11 @@ async fn dead(
     _whose: Whose,
     place: Place,
     Params(page): Params<DeadLetterParams>,
-) -> Result<Json<DeadLetters>, Problem> {
+) -> Result<Json<DeadLetterList>, Problem> {
     let name = place.with_letters(&api).await?;
     let limit = page.limit.unwrap_or(DEAD_DEFAULT).clamp(1, DEAD_MAX);
     let after = Position::new(page.after);
-    Ok(Json(DeadLetters {
+    Ok(Json(DeadLetterList {
         dead: api.subscriptions().dead_letters(&place.app, &name, after, limit).await?,
     }))
 }
@@ -193,7 +193,7 @@ async fn decide(
 async fn skip(
     State(api): State<AppApi>,
     place: Place,
-    Body(body): Body<SkipEvent>,
+    Body(body): Body<SkipRequest>,
 ) -> Result<Json<SkippedEvent>, Problem> {
     let spec = place.subscription(&api).await?;
     let position = body.position.map(|EventPosition(position)| Position::new(position));
@@ -210,10 +210,10 @@ async fn go_to(
     Body(body): Body<SubscriptionMove>,
 ) -> Result<Json<SeekResult>, Problem> {
     let goal = match (body.position, body.time) {
-        (Some(PositionForm::Text(word)), None) if word == "start" => {
+        (Some(PositionRepr::Text(word)), None) if word == "start" => {
             SeekTarget::After(Position::ZERO)
         }
-        (Some(PositionForm::Text(word)), None) if matches!(&*word, "end" | "now") => {
+        (Some(PositionRepr::Text(word)), None) if matches!(&*word, "end" | "now") => {
             SeekTarget::End
         }
         (Some(form), None) => {
@@ -301,10 +301,10 @@ fn json(pulled: &[PulledEvent]) -> Vec<u8> {
 async fn ack(
     State(api): State<AppApi>,
     place: Place,
-    Body(body): Body<Acks>,
+    Body(body): Body<AckBody>,
 ) -> Result<Json<LateAcks>, Problem> {
     let spec = place.subscription(&api).await?;
-    let Acks { taken, failed, refused } = body;
+    let AckBody { taken, failed, refused } = body;
     let all = [(taken, Ack::Accepted), (failed, Ack::Failed), (refused, Ack::Rejected)];
     let acks = all.into_iter().flat_map(|(positions, ack)| {
         positions.into_iter().map(move |EventPosition(position)| (Position::new(position), ack))

@@ -12,8 +12,16 @@ pub(crate) fn validate(
     body: ApplyBody,
     own: &SuppliedEnvironment,
 ) -> Result<(ApplyParams, Option<SuppliedEnvironment>), Problem> {
-    let ApplyBody { format, app, builds, sources, orphan_after_ms, surroundings, force, on_save } =
-        body;
+    let ApplyBody {
+        format,
+        app,
+        builds,
+        sources,
+        orphan_after_ms,
+        caller_env: surroundings,
+        force,
+        on_save,
+    } = body;
     if let Some(format) = format.filter(|format| *format > NEWEST) {
         let detail = format!(
             "the manifest says what only a newer daemon understands (format {format}, and this \

@@ -18,8 +18,8 @@ use hyper::body::Incoming;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use synod_api::{
-    Invitation, Leader, LeaderTransfer, Member, MemberAddition, MemberList, MemberParams,
-    MemberStatus, MemberUpdate, SlowWrite,
+    ClusterMember, InvitationResponse, LeaderResponse, LeaderTransfer, MemberAddition, MemberList,
+    MemberParams, MemberStatus, MemberUpdate, SlowWriteTiming,
 };
 use synod_rest::{
     AccessPolicy, Body, Json, Params, Problem, ProblemKind, backup_response, guarded, routes,
@@ -142,14 +142,14 @@ async fn status(State(api): State<ClusterApi>) -> Result<Json<MemberStatus>, Pro
             let missing = peers.iter().filter(|peer| !peer.is_connected);
             missing.map(|peer| peer.member.to_string()).collect()
         }),
-        twice: measured
+        duplicated: measured
             .iter()
             .flat_map(|measured| &measured.peers)
             .filter(|peer| peer.is_seen_twice)
             .map(|peer| peer.member.to_string())
             .collect(),
         slow_writes: measured
-            .map(|measured| measured.slow_writes.into_iter().map(SlowWrite::from).collect())
+            .map(|measured| measured.slow_writes.into_iter().map(SlowWriteTiming::from).collect())
             .unwrap_or_default(),
     }))
 }
@@ -161,13 +161,13 @@ async fn list(
     let consistency =
         if listing.local { Consistency::Serializable } else { Consistency::Linearizable };
     let members = api.cluster.members(consistency).await?;
-    Ok(Json(MemberList { members: members.into_iter().map(Member::from).collect() }))
+    Ok(Json(MemberList { members: members.into_iter().map(ClusterMember::from).collect() }))
 }
 
 async fn add(
     State(api): State<ClusterApi>,
     Body(MemberAddition { peer_urls, learner }): Body<MemberAddition>,
-) -> Result<(StatusCode, Json<Member>), Problem> {
+) -> Result<(StatusCode, Json<ClusterMember>), Problem> {
     let added = api.cluster.add_member(NewMember { peer_urls, is_learner: learner }).await?;
     Ok((StatusCode::CREATED, Json(added.into())))
 }
@@ -194,15 +194,17 @@ async fn promote(State(api): State<ClusterApi>, Id(id): Id) -> Result<StatusCode
 async fn transfer(
     State(api): State<ClusterApi>,
     Body(LeaderTransfer { to }): Body<LeaderTransfer>,
-) -> Result<Json<Leader>, Problem> {
+) -> Result<Json<LeaderResponse>, Problem> {
     let to = to.as_deref().map(member_id).transpose()?;
     let leader = api.cluster.transfer_leadership(to).await?;
-    Ok(Json(Leader { leader: leader.to_string() }))
+    Ok(Json(LeaderResponse { leader: leader.to_string() }))
 }
 
-async fn invite(State(api): State<ClusterApi>) -> Result<(StatusCode, Json<Invitation>), Problem> {
+async fn invite(
+    State(api): State<ClusterApi>,
+) -> Result<(StatusCode, Json<InvitationResponse>), Problem> {
     let token = api.cluster.invite(INVITED_FOR).await?;
-    Ok((StatusCode::CREATED, Json(Invitation { token, seconds: INVITED_FOR.as_secs() })))
+    Ok((StatusCode::CREATED, Json(InvitationResponse { token, seconds: INVITED_FOR.as_secs() })))
 }
 
 async fn share_authority(State(api): State<ClusterApi>, Id(id): Id) -> Result<StatusCode, Problem> {

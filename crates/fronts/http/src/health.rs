@@ -2,7 +2,7 @@
 
 use axum::extract::State;
 use http::StatusCode;
-use synod_api::{DaemonHealth, Shutdown, ShutdownParams, Version};
+use synod_api::{DaemonHealth, ShutdownParams, ShutdownResponse, VersionResponse};
 use synod_jobs::{AppReadError, AppState};
 use synod_rest::{Json, Params, Problem};
 use synod_task::TaskKind;
@@ -13,14 +13,14 @@ pub(crate) async fn health(State(api): State<Api>) -> Json<DaemonHealth> {
     Json(DaemonHealth { info: api.health().clone(), rejected: api.rejected() })
 }
 
-pub(crate) async fn version(State(api): State<Api>) -> Json<Version> {
-    Json(Version { version: api.health().version.clone() })
+pub(crate) async fn version(State(api): State<Api>) -> Json<VersionResponse> {
+    Json(VersionResponse { version: api.health().version.clone() })
 }
 
 pub(crate) async fn shutdown(
     State(api): State<Api>,
     Params(query): Params<ShutdownParams>,
-) -> Result<(StatusCode, Json<Shutdown>), Problem> {
+) -> Result<(StatusCode, Json<ShutdownResponse>), Problem> {
     let stopping = !query.if_idle || is_deserted(&api).await?;
     if stopping {
         tracing::info!("shutdown was asked for");
@@ -29,7 +29,7 @@ pub(crate) async fn shutdown(
         // The last apps may be on their way out, and then nobody asks again.
         api.tasks().spawn(TaskKind::transient("idle-end"), end_with_the_last(api.clone()));
     }
-    Ok((StatusCode::ACCEPTED, Json(Shutdown { stopping })))
+    Ok((StatusCode::ACCEPTED, Json(ShutdownResponse { stopping })))
 }
 
 /// Whether the daemon runs for its apps only, and has none. Then it takes none any more.

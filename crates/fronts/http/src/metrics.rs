@@ -5,7 +5,7 @@ mod work;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::header::CONTENT_TYPE;
-use synod_api::{InstanceUse, Usage};
+use synod_api::{InstanceUsageReport, UsageSnapshot};
 use synod_proxy::{LATENCY_BOUNDS_US, RouteStats};
 use synod_rest::Problem;
 use synod_serve::MetricsPage;
@@ -54,8 +54,8 @@ fn labels(served: &RouteStats) -> [(&'static str, &str); 3] {
     [("app", app), ("service", service), ("route", &served.route)]
 }
 
-fn instances(page: &mut MetricsPage, usage: &Usage) {
-    type Value = fn(&InstanceUse) -> Option<f64>;
+fn instances(page: &mut MetricsPage, usage: &UsageSnapshot) {
+    type Value = fn(&InstanceUsageReport) -> Option<f64>;
     let metrics: [(_, _, _, Value); 5] = [
         ("ready", "gauge", "Whether it takes requests.", |one| {
             Some(f64::from(u8::from(one.ready)))

@@ -1,7 +1,7 @@
 //! An app's use of its quota for keys, sagas, delayed events and dead letters.
 
 use axum::extract::State;
-use synod_api::Quota;
+use synod_api::QuotaUsage;
 use synod_events::AppKeyspaces;
 use synod_rest::{AppName, Json, Problem};
 use synod_store::KeyspaceId;
@@ -15,21 +15,21 @@ pub(crate) async fn read(
     api: &Api,
     keyspace: KeyspaceId,
     are_saga_starts_paused: bool,
-) -> Result<Quota, Problem> {
+) -> Result<QuotaUsage, Problem> {
     let used_bytes = api.store().stats(keyspace).await?.live_bytes;
     let free_bytes = AppKeyspaces::free_bytes(api.store(), keyspace).await?;
     let is_full = are_saga_starts_paused || free_bytes < FREE_BYTES_MIN;
-    Ok(Quota { used_bytes, is_full, are_saga_starts_paused })
+    Ok(QuotaUsage { used_bytes, is_full, are_saga_starts_paused })
 }
 
 pub(crate) async fn show(
     State(api): State<Api>,
     AppName(app): AppName,
-) -> Result<Json<Quota>, Problem> {
+) -> Result<Json<QuotaUsage>, Problem> {
     let Some(keyspace) = api.existing_keyspace(&app).await? else {
         // Fails for an unknown app.
         api.jobs().version(&app).await?;
-        return Ok(Json(Quota::default()));
+        return Ok(Json(QuotaUsage::default()));
     };
     let sagas = api.sagas().counts(keyspace).await?;
     Ok(Json(read(&api, keyspace, sagas.are_starts_paused).await?))

@@ -85,7 +85,7 @@ routes! {
         ///
         /// With `index` this is a blocking query.
         list_services: get "/v1/services" => services::list,
-            json::<synod_api::Registrations>(200), returns_header("X-Synod-Index", "The same as `index`.");
+            json::<synod_api::RegistrationList>(200), returns_header("X-Synod-Index", "The same as `index`.");
         /// Show each service's requests and resource usage
         show_usage: get "/v1/usage" => usage::usage;
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderName, HeaderValue};
-use synod_api::{Registrations, ServiceParams};
+use synod_api::{RegistrationList, ServiceParams};
 use synod_registry::RegistryFilter;
 use synod_rest::{Json, Params, Problem, ProblemKind, WAIT_MAX, parse_wait};
 use synod_store::Revision;
@@ -35,6 +35,6 @@ pub(crate) async fn list(
         }
     };
     let index = listing.revision.get();
-    let answer = Registrations { index, services: listing.registrations };
+    let answer = RegistrationList { index, services: listing.registrations };
     Ok(([(INDEX, HeaderValue::from(index))], Json(answer)).into_response())
 }

@@ -2,7 +2,7 @@
 
 use axum::extract::{Path, State};
 use synod_api::{
-    LogRecordParams, MetricList, MetricParams, TelemetryResult, Timeline, TimelineParams,
+    LogRecordParams, MetricList, MetricParams, TelemetryResult, TimelineParams, TimelineResponse,
     TraceDetails, TraceParams,
 };
 use synod_rest::{Params, Problem, ProblemKind, TelemetryJson};
@@ -58,7 +58,7 @@ pub(crate) async fn show(
         let query = LogQuery { trace: Some(id), limit: LINES_MAX, ..LogQuery::default() };
         Ok(Some((trace, telemetry.logs(&query)?.logs)))
     });
-    let TelemetryJson(TelemetryResult { data, kept }) = found.await?;
+    let TelemetryJson(TelemetryResult { data, retained: kept }) = found.await?;
     let Some((trace, logs)) = data else {
         let detail = format!(
             "there is no trace {id}: it has no span yet, was not sampled, or is kept no longer"
@@ -68,7 +68,10 @@ pub(crate) async fn show(
     let printed = synod_correlate::trace_lines(api.logs(), &trace).await.map_err(|error| {
         Problem::new(ProblemKind::Internal, format!("the logs cannot be read: {error}"))
     })?;
-    Ok(TelemetryJson(TelemetryResult { data: TraceDetails { trace, logs, printed }, kept }))
+    Ok(TelemetryJson(TelemetryResult {
+        data: TraceDetails { trace, logs, printed },
+        retained: kept,
+    }))
 }
 
 pub(crate) async fn logs(
@@ -104,11 +107,11 @@ pub(crate) async fn metrics(
 pub(crate) async fn timeline(
     State(api): State<Api>,
     Params(asked): Params<TimelineParams>,
-) -> Result<TelemetryJson<Timeline>, Problem> {
+) -> Result<TelemetryJson<TimelineResponse>, Problem> {
     let TimelineParams { app, service, kind, since_us, until_us, limit } = asked;
     let query = EventQuery { app, service, kind, since_us, until_us, limit };
     ask(&api, SignalKind::Events, move |telemetry| {
-        Ok(Timeline { events: telemetry.events(&query)? })
+        Ok(TimelineResponse { events: telemetry.events(&query)? })
     })
     .await
 }
@@ -125,7 +128,7 @@ async fn ask<T: Send + 'static>(
         let _permit = permit;
         Ok(TelemetryResult {
             data: question(&telemetry)?,
-            kept: telemetry.usage_with_oldest_of(share),
+            retained: telemetry.usage_with_oldest_of(share),
         })
     });
     match asked.await {

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::extract::State;
 use synod_agent::InstanceUsage;
-use synod_api::{InstanceUse, ServiceUsage, Usage, UsageParams};
+use synod_api::{InstanceUsageReport, ServiceUsage, UsageParams, UsageSnapshot};
 use synod_jobs::{AppReadError, InstanceReport};
 use synod_proxy::{LATENCY_BOUNDS_US, RouteStats, TrafficTotals};
 use synod_rest::{Json, Params, Problem, ProblemKind};
@@ -15,7 +15,7 @@ use crate::api::Api;
 pub(crate) async fn usage(
     State(api): State<Api>,
     Params(query): Params<UsageParams>,
-) -> Result<Json<Usage>, Problem> {
+) -> Result<Json<UsageSnapshot>, Problem> {
     Ok(Json(read(&api, query.app.as_deref(), &api.served()).await?))
 }
 
@@ -24,7 +24,7 @@ pub(crate) async fn read(
     api: &Api,
     only: Option<&str>,
     served: &TrafficTotals,
-) -> Result<Usage, Problem> {
+) -> Result<UsageSnapshot, Problem> {
     let reader = api.usages().clone();
     let read = tokio::task::spawn_blocking(move || reader.read()).await;
     let (at, running) = read.map_err(std::io::Error::other).flatten().map_err(|error| {
@@ -62,7 +62,7 @@ pub(crate) async fn read(
             });
         }
     }
-    Ok(Usage {
+    Ok(UsageSnapshot {
         at_ms: since_epoch_ms(SystemTime::now().checked_sub(at.elapsed()).unwrap_or(UNIX_EPOCH)),
         counted_ms: since_epoch_ms(served.updated_at),
         latency_bounds_us: LATENCY_BOUNDS_US.to_vec(),
@@ -70,9 +70,9 @@ pub(crate) async fn read(
     })
 }
 
-fn instance_use(report: &InstanceReport, running: Option<&InstanceUsage>) -> InstanceUse {
+fn instance_use(report: &InstanceReport, running: Option<&InstanceUsage>) -> InstanceUsageReport {
     let usage = running.map(|running| running.usage);
-    InstanceUse {
+    InstanceUsageReport {
         instance: report.instance.id.clone(),
         ready: report.status.as_ref().is_some_and(|status| status.ready),
         restarts: report.instance.restarts,

@@ -1,7 +1,7 @@
 //! Encoders for large admin responses. They are not generic, so they are compiled in this optimised crate.
 
 use axum::response::{IntoResponse, Response};
-use synod_api::{MetricList, TelemetryResult, Timeline, TraceDetails};
+use synod_api::{MetricList, TelemetryResult, TimelineResponse, TraceDetails};
 use synod_logs::{LogLine, LogLines};
 use synod_task::Tasks;
 use synod_telemetry::{LogPage, TracePage};
@@ -23,7 +23,7 @@ macro_rules! impl_into_response {
     )+};
 }
 
-impl_into_response!(LogPage, MetricList, Timeline, TraceDetails, TracePage);
+impl_into_response!(LogPage, MetricList, TimelineResponse, TraceDetails, TracePage);
 
 /// Streams log lines as newline-delimited JSON.
 pub fn log_response(tasks: &Tasks, permit: OwnedSemaphorePermit, lines: LogLines) -> Response {

@@ -253,7 +253,7 @@ impl IntoResponse for Problem {
             status: status.as_u16(),
             detail: Some(self.detail),
             code: Some(code.unwrap_or(name).to_owned()),
-            facts: self.facts,
+            extensions: self.facts,
         };
         let mut response = (status, Json(document)).into_response();
         let headers = response.headers_mut();

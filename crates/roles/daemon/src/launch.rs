@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use synod_agent::offline;
-use synod_api::Shutdown;
+use synod_api::ShutdownResponse;
 use synod_client::{Answer, Client};
 use synod_datadir::{DataDir, StoreChoice};
 use synod_operation::{DirectoryHeld, Failure, FailureKind, Reporter, is_gone, kind_of};
@@ -230,8 +230,8 @@ pub async fn shutdown_if_idle(client: &Client, data_dir: &DataDir) -> Result<()>
     let daemon = LockFile::holder(&data_dir.lock())?;
     let asked = client.shutdown_if_idle().await;
     match asked {
-        Ok(Shutdown { stopping: true }) => wait_until_gone(data_dir, daemon).await,
-        Ok(Shutdown { stopping: false }) => Ok(()),
+        Ok(ShutdownResponse { stopping: true }) => wait_until_gone(data_dir, daemon).await,
+        Ok(ShutdownResponse { stopping: false }) => Ok(()),
         // Someone else has ended it already.
         Err(error) if kind_of(&error) == FailureKind::Unreachable => Ok(()),
         Err(error) => Err(error),

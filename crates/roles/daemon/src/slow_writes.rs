@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_api::SlowWrite;
+use synod_api::SlowWriteTiming;
 use synod_client::Client;
 use synod_otlp::platform::{WriteTimings, record_slow_writes};
 use synod_store::Cluster;
@@ -31,9 +31,9 @@ pub(crate) async fn run(cluster: Arc<dyn Cluster>, sockets: Vec<PathBuf>, teleme
 }
 
 /// The slow writes that each member knows of. One that does not answer is asked again later.
-async fn ask(cluster: &dyn Cluster, sockets: &[PathBuf]) -> Vec<(String, Vec<SlowWrite>)> {
+async fn ask(cluster: &dyn Cluster, sockets: &[PathBuf]) -> Vec<(String, Vec<SlowWriteTiming>)> {
     if let Some(measured) = cluster.metrics() {
-        let writes = measured.slow_writes.into_iter().map(SlowWrite::from).collect();
+        let writes = measured.slow_writes.into_iter().map(SlowWriteTiming::from).collect();
         return vec![(String::new(), writes)];
     }
     let mut found = Vec::new();
@@ -45,7 +45,7 @@ async fn ask(cluster: &dyn Cluster, sockets: &[PathBuf]) -> Vec<(String, Vec<Slo
     found
 }
 
-fn timings(write: &SlowWrite) -> WriteTimings {
-    let SlowWrite { ended_us, turn_us, disk_us, members_us } = *write;
+fn timings(write: &SlowWriteTiming) -> WriteTimings {
+    let SlowWriteTiming { ended_us, queued_us: turn_us, disk_us, members_us } = *write;
     WriteTimings { ended_us, turn_us, disk_us, members_us }
 }

@@ -303,7 +303,7 @@ async fn missing(cluster: &dyn Cluster) -> Vec<String> {
         peers.iter().any(|peer| peer.member == member.id && !peer.is_connected)
     };
     let missing = members.into_iter().filter(is_missing);
-    missing.map(|member| synod_api::Member::from(member).called().to_owned()).collect()
+    missing.map(|member| synod_api::ClusterMember::from(member).display_name().to_owned()).collect()
 }
 
 pub fn front_options(limits: Limits) -> synod_etcd::Options {

@@ -19,7 +19,7 @@ use http_body_util::BodyExt;
 use hyper::body::{Bytes, Incoming};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use synod_api::{ProblemDocument, Version};
+use synod_api::{ProblemDocument, VersionResponse};
 use synod_etcd_store::EtcdCredentials;
 use synod_http_client::{ByteStream, ClientBody, connect_tls, send_once};
 use synod_member::split_url;
@@ -255,7 +255,7 @@ impl Client {
     /// Who answers. A daemon that was just killed may still seem to accept connections.
     pub async fn answer(&self) -> Answer {
         match tokio::time::timeout(UP_MAX, self.show_version()).await {
-            Ok(Ok(Version { version })) => Answer::Daemon { version },
+            Ok(Ok(VersionResponse { version })) => Answer::Daemon { version },
             Ok(Err(error)) if kind_of(&error) != FailureKind::Unreachable => Answer::Other,
             _ => Answer::None,
         }

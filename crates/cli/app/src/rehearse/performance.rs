@@ -222,8 +222,7 @@ impl Scene<'_> {
             force: false,
             on_save: false,
         };
-        let call =
-            ApplyRequest { apply, surroundings: Some(self.performance.surroundings.clone()) };
+        let call = ApplyRequest { apply, caller_env: Some(self.performance.surroundings.clone()) };
         let mut again = APPLY_AGAIN;
         loop {
             match self.client.apply_app(&call).await.map(drop) {

@@ -58,9 +58,9 @@ async fn send(
                            `update`; nothing was changed. `synod daemon restart` finishes the upgrade and \
                            keeps every instance running [SYN-0012]";
             return Err(Failure::new(FailureKind::Failed, message).into());
-        } else if is_refused("surroundings") && call.surroundings.is_some() {
+        } else if is_refused("surroundings") && call.caller_env.is_some() {
             // One of the first release gives instances its own environment.
-            call.surroundings = None;
+            call.caller_env = None;
         } else if is_refused("on_save") && call.apply.on_save {
             // One that starts on each save what was stopped.
             call.apply.on_save = false;

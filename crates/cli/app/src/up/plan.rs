@@ -40,7 +40,7 @@ pub(super) async fn run(session: &Session, app: App, force: bool) -> Result<Exit
         let sources = sources::find(&app, data_dir).sources;
         let on_save = false;
         let apply = ApplyParams { app, builds, sources, orphan_after_ms: None, force, on_save };
-        plan(session, ApplyRequest { apply, surroundings }).await?
+        plan(session, ApplyRequest { apply, caller_env: surroundings }).await?
     } else {
         all_new(&app)
     };
@@ -73,7 +73,7 @@ async fn plan(session: &Session, mut call: ApplyRequest) -> Result<ApplyPlan> {
 }
 
 async fn of_store(session: &Session, call: ApplyRequest) -> Result<ApplyPlan> {
-    let ApplyRequest { apply, surroundings } = call;
+    let ApplyRequest { apply, caller_env: surroundings } = call;
     let tasks = Tasks::new();
     let kept = Kept::open(&session.data_dir, &DaemonOptions::default(), &tasks).await?;
     let mut jobs = Jobs::new(kept.store.clone());

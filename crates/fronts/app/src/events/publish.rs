@@ -56,7 +56,7 @@ pub(super) async fn publish_one(
         && let Some(position) = groups.append(api.store(), append).await?
     {
         let places = EventPositions::Position(Some(position.get()));
-        return Ok(PublishResult { places, revision: None, duplicate: false });
+        return Ok(PublishResult { positions: places, revision: None, duplicate: false });
     }
     let events = std::slice::from_ref(event);
     let done = append(api, whose, Commit::default(), events, AppendCondition::Any).await?;
@@ -185,5 +185,5 @@ fn answer(Done { mut positions, revision, is_duplicate }: Done, is_batch: bool) 
             EventPositions::Positions(positions)
         }
     };
-    PublishResult { places, revision, duplicate: is_duplicate }
+    PublishResult { positions: places, revision, duplicate: is_duplicate }
 }

@@ -1,7 +1,7 @@
 //! The health of all members, as the one that is asked hears it from the others.
 
 use axum::extract::State;
-use synod_api::{CertificateEnd, CheckedMember, Checkup, DiskSpace, Vitals};
+use synod_api::{CertificateExpiry, CheckedMember, ClusterHealth, DiskSpace, MemberHealthReport};
 use synod_rest::{Json, Problem};
 use synod_store::{HealthCheckResult, MemberId};
 
@@ -15,25 +15,25 @@ fn checked_member((id, checked): (MemberId, HealthCheckResult)) -> CheckedMember
         }
         HealthCheckResult::Unsupported | HealthCheckResult::NoResponse => None,
     };
-    CheckedMember { id: id.to_string(), is_up, vitals }
+    CheckedMember { id: id.to_string(), is_up, health: vitals }
 }
 
-fn member_vitals(vitals: synod_store::MemberHealth, clock_offset_ms: i64) -> Vitals {
-    let end = |synod_store::CertificateExpiry { purpose, expires_at: ends }| CertificateEnd {
+fn member_vitals(vitals: synod_store::MemberHealth, clock_offset_ms: i64) -> MemberHealthReport {
+    let end = |synod_store::CertificateExpiry { purpose, expires_at: ends }| CertificateExpiry {
         purpose,
-        ends,
+        expires_at: ends,
     };
-    Vitals {
+    MemberHealthReport {
         version: vitals.version,
         leader: vitals.status.leader.map(|leader| leader.to_string()),
         applied: vitals.status.applied.get(),
         digest: vitals.status.digest.to_string(),
         clock_offset_ms,
         missing: vitals.unreachable.iter().map(ToString::to_string).collect(),
-        twice: vitals.duplicates.iter().map(ToString::to_string).collect(),
+        duplicated: vitals.duplicates.iter().map(ToString::to_string).collect(),
         awaited: vitals.awaited.iter().map(ToString::to_string).collect(),
         displaced: vitals.displaced.iter().map(ToString::to_string).collect(),
-        outsiders: vitals.foreign_hosts,
+        foreign_hosts: vitals.foreign_hosts,
         disk: vitals.disk.map(|disk| DiskSpace {
             free_bytes: disk.free,
             size_bytes: disk.size,
@@ -46,8 +46,8 @@ fn member_vitals(vitals: synod_store::MemberHealth, clock_offset_ms: i64) -> Vit
     }
 }
 
-pub(crate) async fn show(State(api): State<ClusterApi>) -> Result<Json<Checkup>, Problem> {
+pub(crate) async fn show(State(api): State<ClusterApi>) -> Result<Json<ClusterHealth>, Problem> {
     let checked = api.cluster().check_health().await?;
     let members = checked.map(|all| all.into_iter().map(checked_member).collect());
-    Ok(Json(Checkup { members }))
+    Ok(Json(ClusterHealth { members }))
 }

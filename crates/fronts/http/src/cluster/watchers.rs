@@ -1,12 +1,14 @@
 //! Which keys are watched on a member.
 
 use axum::extract::State;
-use synod_api::{WatchedRange, Watchers};
+use synod_api::{WatchList, WatchedRange};
 use synod_rest::Json;
 
 use crate::cluster::ClusterApi;
 
-pub(crate) async fn list(State(api): State<ClusterApi>) -> Json<Watchers> {
+pub(crate) async fn list(State(api): State<ClusterApi>) -> Json<WatchList> {
     let watched = api.cluster().watch_revisions();
-    Json(Watchers { watched: watched.map(|all| all.into_iter().map(WatchedRange::from).collect()) })
+    Json(WatchList {
+        watched: watched.map(|all| all.into_iter().map(WatchedRange::from).collect()),
+    })
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use synod_api::{Quota, Usage};
+use synod_api::{QuotaUsage, UsageSnapshot};
 use synod_events::SubscriptionStatus;
 use synod_rest::Problem;
 use synod_sagas::SagaCounts;
@@ -36,11 +36,11 @@ struct AppWork {
     subscriptions: Vec<SubscriptionStatus>,
     delayed: u64,
     sagas: SagaCounts,
-    quota: Quota,
+    quota: QuotaUsage,
 }
 
 /// Leaves out an app that cannot be read, so that it does not hide the metrics of the others.
-pub(super) async fn write(page: &mut MetricsPage, api: &Api, usage: &Usage) {
+pub(super) async fn write(page: &mut MetricsPage, api: &Api, usage: &UsageSnapshot) {
     let names: BTreeSet<&str> = usage.services.iter().map(|one| one.app.as_str()).collect();
     let results = join_all(names.iter().map(|app| read(api, app))).await;
     let mut apps = Vec::new();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use synod_api::Member;
+use synod_api::ClusterMember;
 use synod_store::{Cluster, Consistency, Error, MemberId};
 use synod_telemetry::{Telemetry, TimelineEvent};
 
@@ -48,7 +48,7 @@ pub(super) async fn run(cluster: Arc<dyn Cluster>, telemetry: Telemetry, now_ms:
 async fn look(cluster: &dyn Cluster) -> Result<Seen, Error> {
     let status = cluster.status().await?;
     let members = cluster.members(Consistency::Serializable).await?.into_iter();
-    let called = |member: Member| member.called().to_owned();
+    let called = |member: ClusterMember| member.display_name().to_owned();
     let members =
         members.map(|member| (member.id, (called(member.clone().into()), member.is_learner)));
     Ok(Seen { leader: status.leader, term: status.term.get(), members: members.collect() })

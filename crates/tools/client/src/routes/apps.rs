@@ -6,8 +6,8 @@ use anyhow::Result;
 use http::Method;
 use serde_json::Value;
 use synod_api::{
-    AppliedManifest, ApplyRequest, PendingWork, Quota, RestartBody, ServiceParams, ServiceUrls,
-    Usage, UsageParams,
+    AppliedManifest, ApplyRequest, PendingWork, QuotaUsage, RestartBody, ServiceParams,
+    ServiceUrls, UsageParams, UsageSnapshot,
 };
 use synod_jobs::{AppOverview, AppStatus, ApplyPlan};
 
@@ -32,7 +32,7 @@ impl Client {
         self.fetch(with_query("/v1/services", params))
     }
 
-    pub fn show_usage(&self, params: &UsageParams) -> ResponseFuture<'_, Usage> {
+    pub fn show_usage(&self, params: &UsageParams) -> ResponseFuture<'_, UsageSnapshot> {
         self.fetch(with_query("/v1/usage", params))
     }
 
@@ -81,7 +81,7 @@ impl<'a> AppClient<'a> {
         self.client.fetch(self.path("/pending"))
     }
 
-    pub fn show_quota(self) -> ResponseFuture<'a, Quota> {
+    pub fn show_quota(self) -> ResponseFuture<'a, QuotaUsage> {
         self.client.fetch(self.path("/quota"))
     }
 

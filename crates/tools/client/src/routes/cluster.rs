@@ -3,8 +3,8 @@
 use http::{Method, Response};
 use hyper::body::Incoming;
 use synod_api::{
-    Checkup, Invitation, Leader, LeaderTransfer, Member, MemberAddition, MemberList, MemberParams,
-    MemberStatus, MemberUpdate, RevisionSkip, Watchers,
+    ClusterHealth, ClusterMember, InvitationResponse, LeaderResponse, LeaderTransfer,
+    MemberAddition, MemberList, MemberParams, MemberStatus, MemberUpdate, RevisionSkip, WatchList,
 };
 
 use super::{ResponseFuture, discard, with_query};
@@ -15,11 +15,11 @@ impl Client {
         self.fetch("/v1/status".into())
     }
 
-    pub fn show_checkup(&self) -> ResponseFuture<'_, Checkup> {
+    pub fn show_checkup(&self) -> ResponseFuture<'_, ClusterHealth> {
         self.fetch("/v1/checkup".into())
     }
 
-    pub fn list_watchers(&self) -> ResponseFuture<'_, Watchers> {
+    pub fn list_watchers(&self) -> ResponseFuture<'_, WatchList> {
         self.fetch("/v1/watchers".into())
     }
 
@@ -33,7 +33,7 @@ impl Client {
         self.fetch(path)
     }
 
-    pub fn add_member(&self, member: &MemberAddition) -> ResponseFuture<'_, Member> {
+    pub fn add_member(&self, member: &MemberAddition) -> ResponseFuture<'_, ClusterMember> {
         self.with_body(Method::POST, "/v1/members".into(), member)
     }
 
@@ -54,11 +54,11 @@ impl Client {
         discard(self.without_body(Method::POST, path))
     }
 
-    pub fn transfer_leadership(&self, to: Option<String>) -> ResponseFuture<'_, Leader> {
+    pub fn transfer_leadership(&self, to: Option<String>) -> ResponseFuture<'_, LeaderResponse> {
         self.with_body(Method::POST, "/v1/leader".into(), &LeaderTransfer { to })
     }
 
-    pub fn create_invitation(&self) -> ResponseFuture<'_, Invitation> {
+    pub fn create_invitation(&self) -> ResponseFuture<'_, InvitationResponse> {
         self.without_body(Method::POST, "/v1/invitations".into())
     }
 

@@ -2,7 +2,9 @@
 
 use http::Method;
 use serde_json::Value;
-use synod_api::{ConsoleLink, ConsoleUser, DaemonHealth, Shutdown, ShutdownParams, Version};
+use synod_api::{
+    ConsoleLink, ConsoleUser, DaemonHealth, ShutdownParams, ShutdownResponse, VersionResponse,
+};
 
 use super::{ResponseFuture, discard, with_query};
 use crate::Client;
@@ -16,7 +18,7 @@ impl Client {
         self.fetch("/v1/health".into())
     }
 
-    pub fn show_version(&self) -> ResponseFuture<'_, Version> {
+    pub fn show_version(&self) -> ResponseFuture<'_, VersionResponse> {
         self.fetch("/v1/version".into())
     }
 
@@ -24,7 +26,7 @@ impl Client {
         discard(self.without_body(Method::POST, "/v1/shutdown".into()))
     }
 
-    pub fn shutdown_if_idle(&self) -> ResponseFuture<'_, Shutdown> {
+    pub fn shutdown_if_idle(&self) -> ResponseFuture<'_, ShutdownResponse> {
         let path = with_query("/v1/shutdown", &ShutdownParams { if_idle: true });
         self.without_body(Method::POST, path)
     }

@@ -3,8 +3,8 @@
 use http::Method;
 use serde_json::Value;
 use synod_api::{
-    DeadLetterAction, DeadLetterDecision, DeadLetterParams, DeadLetters, ProjectionChange,
-    SkipEvent, SubscriptionList, SubscriptionMove,
+    DeadLetterAction, DeadLetterDecision, DeadLetterList, DeadLetterParams, ProjectionChange,
+    SkipRequest, SubscriptionList, SubscriptionMove,
 };
 use synod_events::{ProjectionStatus, SeekResult, SkippedEvent, SubscriptionStatus};
 
@@ -39,12 +39,12 @@ impl<'a> AppClient<'a> {
         self.client.with_body(Method::POST, path, to)
     }
 
-    pub fn skip_event(self, name: &str, event: &SkipEvent) -> ResponseFuture<'a, SkippedEvent> {
+    pub fn skip_event(self, name: &str, event: &SkipRequest) -> ResponseFuture<'a, SkippedEvent> {
         let path = self.path(&format!("/subscriptions/{}/skip", escaped(name)));
         self.client.with_body(Method::POST, path, event)
     }
 
-    pub fn list_dead_letters(self, name: &str, after: u64) -> ResponseFuture<'a, DeadLetters> {
+    pub fn list_dead_letters(self, name: &str, after: u64) -> ResponseFuture<'a, DeadLetterList> {
         let path = with_query(
             &self.path(&format!("/subscriptions/{}/dead", escaped(name))),
             &DeadLetterParams { after, limit: None },

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use synod_api::{
-    LogLineParams, LogRecordParams, MetricList, MetricParams, Timeline, TimelineParams,
+    LogLineParams, LogRecordParams, MetricList, MetricParams, TimelineParams, TimelineResponse,
     TraceDetails, TraceParams,
 };
 use synod_logs::LogQuery;
@@ -36,7 +36,7 @@ impl Client {
         self.fetch(with_query("/v1/metrics", params))
     }
 
-    pub fn show_timeline(&self, params: &TimelineParams) -> ResponseFuture<'_, Timeline> {
+    pub fn show_timeline(&self, params: &TimelineParams) -> ResponseFuture<'_, TimelineResponse> {
         self.fetch(with_query("/v1/timeline", params))
     }
 

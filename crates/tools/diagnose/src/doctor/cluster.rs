@@ -250,7 +250,7 @@ fn hosts(all: &[Surveyed]) -> Finding {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use synod_api::{Member, Vitals};
+    use synod_api::{ClusterMember, MemberHealthReport};
 
     use super::*;
     use crate::doctor::State;
@@ -263,19 +263,24 @@ pub(crate) mod tests {
                 "id": name, "name": name, "peer_urls": [format!("http://{name}:1")],
                 "client_urls": [], "is_learner": false,
             });
-            Surveyed { member: serde_json::from_value::<Member>(member).unwrap(), heard }
+            Surveyed { member: serde_json::from_value::<ClusterMember>(member).unwrap(), heard }
         };
         heard.into_iter().zip(1..=N).map(one).collect()
     }
 
-    pub(in crate::doctor) fn answering<const N: usize>(vitals: [Vitals; N]) -> Vec<Surveyed> {
+    pub(in crate::doctor) fn answering<const N: usize>(
+        vitals: [MemberHealthReport; N],
+    ) -> Vec<Surveyed> {
         cluster(vitals.map(|vitals| Heard::Answer(Box::new(vitals))))
     }
 
     #[test]
     fn differing_states_are_found_only_at_the_same_entry() {
-        let at =
-            |applied, digest: &str| Vitals { applied, digest: digest.into(), ..Vitals::default() };
+        let at = |applied, digest: &str| MemberHealthReport {
+            applied,
+            digest: digest.into(),
+            ..MemberHealthReport::default()
+        };
         assert_eq!(states(&answering([at(5, "a"), at(6, "b")])).state, State::Good);
         assert_eq!(states(&answering([at(5, "a"), at(5, "b")])).state, State::Bad);
         assert_eq!(states(&answering([at(5, "a"), at(50_000, "b")])).state, State::Warning);
@@ -283,7 +288,11 @@ pub(crate) mod tests {
 
     #[test]
     fn differing_states_name_both_sides() {
-        let with = |digest: &str| Vitals { applied: 5, digest: digest.into(), ..Vitals::default() };
+        let with = |digest: &str| MemberHealthReport {
+            applied: 5,
+            digest: digest.into(),
+            ..MemberHealthReport::default()
+        };
         let detail = states(&answering([with("b"), with("a"), with("a")])).detail;
         assert!(detail.contains("n1 versus n2, n3") && detail.contains("SYN-0020"), "{detail}");
     }
@@ -303,7 +312,10 @@ pub(crate) mod tests {
 
     #[test]
     fn voters_on_one_host_and_clocks_apart_are_told() {
-        let ahead = |clock_offset_ms| Vitals { clock_offset_ms, ..Vitals::default() };
+        let ahead = |clock_offset_ms| MemberHealthReport {
+            clock_offset_ms,
+            ..MemberHealthReport::default()
+        };
         let mut all = answering([ahead(0), ahead(5)]);
         assert_eq!((hosts(&all).state, clocks(&all).state), (State::Good, State::Good));
         all[1].member.peer_urls = vec!["http://n1:2".into()];

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use futures_util::future::join_all;
-use synod_api::{CheckedMember, Member, MemberList, MemberStatus, Vitals};
+use synod_api::{CheckedMember, ClusterMember, MemberHealthReport, MemberList, MemberStatus};
 use synod_client::Client;
 use synod_datadir::access::is_loopback_url;
 use synod_operation::{FailureKind, kind_of};
@@ -25,14 +25,14 @@ const REDIAL: Duration = Duration::from_millis(2200);
 /// A member, and what was heard of it.
 #[derive(Clone, Debug)]
 pub(super) struct Surveyed {
-    pub(super) member: Member,
+    pub(super) member: ClusterMember,
     pub(super) heard: Heard,
 }
 
 #[derive(Clone, Debug)]
 pub(super) enum Heard {
     /// Its clock is compared with that of the member that was asked first.
-    Answer(Box<Vitals>),
+    Answer(Box<MemberHealthReport>),
     /// It may be up, and this command can't ask it for this reason.
     Closed(String),
     /// The member that was asked first is connected to it, and can't ask it more.
@@ -48,7 +48,7 @@ pub(super) struct Asked {
 
 impl Surveyed {
     pub(super) fn name(&self) -> &str {
-        self.member.called()
+        self.member.display_name()
     }
 
     /// How commands name it.
@@ -56,13 +56,15 @@ impl Surveyed {
         if self.member.name.is_empty() { &self.member.id } else { &self.member.name }
     }
 
-    pub(super) fn vitals(&self) -> Option<&Vitals> {
+    pub(super) fn vitals(&self) -> Option<&MemberHealthReport> {
         if let Heard::Answer(vitals) = &self.heard { Some(vitals) } else { None }
     }
 }
 
 /// The members that answered, with their answers.
-pub(super) fn answers(all: &[Surveyed]) -> impl Iterator<Item = (&Surveyed, &Vitals)> + Clone {
+pub(super) fn answers(
+    all: &[Surveyed],
+) -> impl Iterator<Item = (&Surveyed, &MemberHealthReport)> + Clone {
     all.iter().filter_map(|one| Some((one, one.vitals()?)))
 }
 
@@ -92,7 +94,7 @@ pub(super) async fn survey(
     let checked = &checked;
     let each = members.into_iter().map(|member| async move {
         let heard = match checked.iter().find(|checked| checked.id == member.id) {
-            Some(CheckedMember { vitals: Some(vitals), .. }) => {
+            Some(CheckedMember { health: Some(vitals), .. }) => {
                 Heard::Answer(Box::new(vitals.clone()))
             }
             Some(CheckedMember { is_up: false, .. }) => Heard::Nothing,
@@ -113,13 +115,13 @@ async fn checkup(client: &Client) -> Vec<CheckedMember> {
 
 /// Whether a member misses one that is up.
 fn has_one_way_link(checked: &[CheckedMember]) -> bool {
-    let vitals = checked.iter().filter_map(|member| member.vitals.as_ref());
+    let vitals = checked.iter().filter_map(|member| member.health.as_ref());
     let mut missing = vitals.flat_map(|vitals| &vitals.missing);
     missing.any(|id| checked.iter().any(|member| member.is_up && member.id == *id))
 }
 
 async fn ask_as_client(
-    member: &Member,
+    member: &ClusterMember,
     first: &Asked,
     at: impl Fn(&str) -> Result<Client>,
 ) -> Heard {
@@ -150,17 +152,17 @@ async fn ask_as_client(
 }
 
 fn answer(asked: &Asked, first: &Asked) -> Heard {
-    let MemberStatus { version, leader, applied, digest, missing, twice, .. } =
+    let MemberStatus { version, leader, applied, digest, missing, duplicated: twice, .. } =
         asked.status.clone();
-    Heard::Answer(Box::new(Vitals {
+    Heard::Answer(Box::new(MemberHealthReport {
         version,
         leader,
         applied,
         digest,
         clock_offset_ms: asked.clock_offset_ms.saturating_sub(first.clock_offset_ms),
         missing: missing.unwrap_or_default(),
-        twice,
-        ..Vitals::default()
+        duplicated: twice,
+        ..MemberHealthReport::default()
     }))
 }
 

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use synod_api::{CertificateEnd, DiskSpace};
+use synod_api::{CertificateExpiry, DiskSpace};
 use synod_datadir::access::is_loopback_url;
 
 use super::Finding;
@@ -76,7 +76,7 @@ fn serves_own_machine_only(Surveyed { member, .. }: &Surveyed) -> bool {
 /// Members as which two processes have called: a machine was cloned with its data directory.
 fn twins(all: &[Surveyed]) -> impl Iterator<Item = Finding> {
     all.iter().filter_map(move |one| {
-        let seen = answers(all).filter(|(_, vitals)| vitals.twice.contains(&one.member.id));
+        let seen = answers(all).filter(|(_, vitals)| vitals.duplicated.contains(&one.member.id));
         let others: Vec<&str> = seen.map(|(other, _)| other.name()).collect();
         let detail = format!(
             "{} is there twice: two processes have called {} in its name in the last ten minutes, so \
@@ -109,7 +109,7 @@ fn copies(all: &[Surveyed]) -> impl Iterator<Item = Finding> {
 /// After a restore or a forced start, members of the old cluster that come back meet the new one.
 fn other_clusters(all: &[Surveyed]) -> Option<Finding> {
     let hosts: BTreeSet<&str> =
-        answers(all).flat_map(|(_, vitals)| &vitals.outsiders).map(String::as_str).collect();
+        answers(all).flat_map(|(_, vitals)| &vitals.foreign_hosts).map(String::as_str).collect();
     let calling = (!hosts.is_empty()).then(|| {
         let hosts = Vec::from_iter(hosts).join(", ");
         format!("members of another cluster have called from {hosts} in the last ten seconds")
@@ -177,13 +177,17 @@ fn bytes(count: u64) -> String {
 fn certificates(all: &[Surveyed], now: u64) -> Vec<Finding> {
     let each = answers(all)
         .flat_map(|(one, vitals)| vitals.certificates.iter().map(move |end| (one.name(), end)));
-    let soon = each.clone().filter(|(_, end)| end.ends < now + NOTICE);
+    let soon = each.clone().filter(|(_, end)| end.expires_at < now + NOTICE);
     let soon = soon.map(|(name, end)| ending(name, end, now)).collect();
-    let first = each.map(|(_, end)| end.ends.saturating_sub(now)).min();
+    let first = each.map(|(_, end)| end.expires_at.saturating_sub(now)).min();
     or_good(soon, "certificates", first.map(|left| format!("the first ends in {}", span(left))))
 }
 
-fn ending(name: &str, CertificateEnd { purpose, ends }: &CertificateEnd, now: u64) -> Finding {
+fn ending(
+    name: &str,
+    CertificateExpiry { purpose, expires_at: ends }: &CertificateExpiry,
+    now: u64,
+) -> Finding {
     let (what, time) = (format!("the {purpose} of {name}"), span(ends.abs_diff(now)));
     let remedy = "Replace its file, then send the member SIGHUP: `systemctl reload synod-server`";
     match *ends > now {
@@ -240,7 +244,7 @@ fn authority(all: &[Surveyed]) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use synod_api::Vitals;
+    use synod_api::MemberHealthReport;
 
     use super::*;
     use crate::doctor::State;
@@ -259,7 +263,8 @@ mod tests {
             let [free_bytes, size_bytes, needed_bytes] =
                 [free, size, needed].map(|mib: u64| mib << 20);
             let disk = Some(DiskSpace { free_bytes, size_bytes, needed_bytes });
-            let found = disks(&answering([Vitals { disk, ..Vitals::default() }]));
+            let found =
+                disks(&answering([MemberHealthReport { disk, ..MemberHealthReport::default() }]));
             assert_eq!(found[0].state, state, "{}", found[0].detail);
         }
     }
@@ -267,8 +272,11 @@ mod tests {
     #[test]
     fn a_certificate_is_a_warning_for_a_month_and_then_bad() {
         let certificates_at = |day| {
-            let end = CertificateEnd { purpose: "peer CA".into(), ends: 100 * DAY };
-            let all = answering([Vitals { certificates: vec![end], ..Vitals::default() }]);
+            let end = CertificateExpiry { purpose: "peer CA".into(), expires_at: 100 * DAY };
+            let all = answering([MemberHealthReport {
+                certificates: vec![end],
+                ..MemberHealthReport::default()
+            }]);
             certificates(&all, day * DAY)[0].state
         };
         let (good, warning) = (State::Good, State::Warning);
@@ -277,15 +285,17 @@ mod tests {
 
     #[test]
     fn a_member_that_another_has_seen_twice_is_named() {
-        let witness = Vitals { twice: vec!["n2".into()], ..Vitals::default() };
-        let found: Vec<Finding> = twins(&answering([witness, Vitals::default()])).collect();
+        let witness =
+            MemberHealthReport { duplicated: vec!["n2".into()], ..MemberHealthReport::default() };
+        let found: Vec<Finding> =
+            twins(&answering([witness, MemberHealthReport::default()])).collect();
         assert_eq!(found.len(), 1);
         assert!(found[0].detail.starts_with("n2 is there twice"), "{}", found[0].detail);
     }
 
     #[test]
     fn members_of_one_name_are_told() {
-        let mut all = answering([Vitals::default(), Vitals::default()]);
+        let mut all = answering([MemberHealthReport::default(), MemberHealthReport::default()]);
         assert_eq!(names(&all).count(), 0);
         all[1].member.name = "n1".into();
         let found: Vec<String> = names(&all).map(|finding| finding.detail).collect();
@@ -295,7 +305,10 @@ mod tests {
     #[test]
     fn the_authority_is_missed_only_where_the_cluster_has_one() {
         let found = |has: [Option<bool>; 2]| {
-            let vitals = has.map(|has_authority| Vitals { has_authority, ..Vitals::default() });
+            let vitals = has.map(|has_authority| MemberHealthReport {
+                has_authority,
+                ..MemberHealthReport::default()
+            });
             authority(&answering(vitals)).map(|finding| finding.state)
         };
         assert_eq!(found([None, None]), None);

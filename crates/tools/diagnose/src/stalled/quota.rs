@@ -1,19 +1,19 @@
 //! An app whose quota is full.
 
-use synod_api::Quota;
+use synod_api::QuotaUsage;
 use synod_client::Client;
 use synod_diagnosis::{Cause, Reason};
 
-pub(super) async fn read(client: &Client, app: &str) -> Option<Quota> {
+pub(super) async fn read(client: &Client, app: &str) -> Option<QuotaUsage> {
     client.app(app).show_quota().await.ok()
 }
 
 /// Returns a finding if the quota is full.
-pub(super) fn cause(app: &str, quota: Quota) -> Option<Cause> {
+pub(super) fn cause(app: &str, quota: QuotaUsage) -> Option<Cause> {
     let effect = match quota {
-        Quota { is_full: false, .. } => return None,
-        Quota { are_saga_starts_paused: true, .. } => "events wait to start their sagas",
-        Quota { .. } => "writes that do not fit are rejected",
+        QuotaUsage { is_full: false, .. } => return None,
+        QuotaUsage { are_saga_starts_paused: true, .. } => "events wait to start their sagas",
+        QuotaUsage { .. } => "writes that do not fit are rejected",
     };
     let used_mib = quota.used_bytes >> 20;
     let text = format!("its keys, sagas, delayed events and dead letters use {used_mib} MiB");
@@ -38,9 +38,10 @@ mod tests {
 
     #[test]
     fn only_a_full_quota_is_reported() {
-        let quota = Quota { used_bytes: 239 << 20, is_full: true, are_saga_starts_paused: true };
+        let quota =
+            QuotaUsage { used_bytes: 239 << 20, is_full: true, are_saga_starts_paused: true };
         let found = cause("shop", quota).unwrap();
         assert_eq!(found.problem, "the quota of shop is full, so events wait to start their sagas");
-        assert_eq!(cause("shop", Quota::default()), None);
+        assert_eq!(cause("shop", QuotaUsage::default()), None);
     }
 }

@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 /// What the members say of themselves.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Checkup {
+#[cfg_attr(feature = "schema", schemars(rename = "Checkup"))]
+pub struct ClusterHealth {
     /// Null where the store is elsewhere, and under PBFT.
     pub members: Option<Vec<CheckedMember>>,
 }
@@ -17,13 +18,15 @@ pub struct CheckedMember {
     pub id: String,
     pub is_up: bool,
     /// Null if it is down, or runs a release that does not know the question.
-    pub vitals: Option<Vitals>,
+    #[serde(rename = "vitals")]
+    pub health: Option<MemberHealthReport>,
 }
 
 /// A member's own word on how it stands.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Vitals {
+#[cfg_attr(feature = "schema", schemars(rename = "Vitals"))]
+pub struct MemberHealthReport {
     /// The release that it runs.
     pub version: String,
     /// Whom it takes for the leader.
@@ -37,17 +40,19 @@ pub struct Vitals {
     /// The members that it cannot connect to.
     pub missing: Vec<String>,
     /// The members as which two processes have called lately.
-    pub twice: Vec<String>,
+    #[serde(rename = "twice")]
+    pub duplicated: Vec<String>,
     /// The voters that it waits for, because its directory is a copy.
     pub awaited: Vec<String>,
     /// The members at whose addresses another cluster answers.
     pub displaced: Vec<String>,
     /// The hosts from which members of other clusters have called lately.
-    pub outsiders: Vec<String>,
+    #[serde(rename = "outsiders")]
+    pub foreign_hosts: Vec<String>,
     /// Null where the file system does not tell.
     pub disk: Option<DiskSpace>,
     /// The certificates that it shows or trusts.
-    pub certificates: Vec<CertificateEnd>,
+    pub certificates: Vec<CertificateExpiry>,
     /// Whether it can sign certificates for new members; null where the cluster makes none.
     pub has_authority: Option<bool>,
     /// The members that it refused because their directories are old copies or were emptied.
@@ -71,9 +76,11 @@ pub struct DiskSpace {
 /// When a certificate stops being valid.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct CertificateEnd {
+#[cfg_attr(feature = "schema", schemars(rename = "CertificateEnd"))]
+pub struct CertificateExpiry {
     /// What it is for, such as `client CA`.
     pub purpose: String,
     /// In seconds since the Unix epoch.
-    pub ends: u64,
+    #[serde(rename = "ends")]
+    pub expires_at: u64,
 }
