@@ -1,18 +1,18 @@
 //! What apps keep in Synod: their events, and what goes with them.
 
-mod again;
-mod answer;
+pub(crate) mod batcher;
 mod commit;
+mod dedup;
+pub(crate) mod fast_path;
 mod fingerprint;
-pub(crate) mod groups;
 mod keys;
-mod list;
+mod list_encoder;
 mod lookup;
 mod publish;
-pub(crate) mod publisher;
 mod query;
 mod read;
 mod reader;
+mod reply;
 mod timers;
 mod tx;
 
@@ -24,8 +24,8 @@ use synod_rest::{Problem, routes};
 
 pub(crate) use commit::idempotency_key;
 
+use crate::scope::AppScope;
 use crate::state::AppApi;
-use crate::whose::Whose;
 
 routes! {
     #[cfg(feature = "schema")]
@@ -46,9 +46,9 @@ routes! {
         /// Read one event
         show_event: get "/events/{position}" => read::event, json::<synod_events::CloudEvent>(200);
         /// Wait for the event that answers an event
-        show_answer: get "/events/{position}/answer" => answer::answer;
+        show_answer: get "/events/{position}/answer" => reply::get;
         /// Read the events of a stream
-        read_stream: get "/streams/{stream}" => read::stream_of, json::<shapes::StreamEvents>(200);
+        read_stream: get "/streams/{stream}" => read::stream_events, json::<shapes::StreamEvents>(200);
         /// Append events to a stream, if a condition holds
         append_to_stream: post "/streams/{stream}" => publish::publish_to, events(), idempotent();
         /// List the events that are scheduled for later
@@ -72,6 +72,6 @@ routes! {
     }
 }
 
-async fn clear(State(api): State<AppApi>, whose: Whose) -> Result<StatusCode, Problem> {
-    whose.clear(&api).await.map(|()| StatusCode::NO_CONTENT)
+async fn clear(State(api): State<AppApi>, scope: AppScope) -> Result<StatusCode, Problem> {
+    scope.clear(&api).await.map(|()| StatusCode::NO_CONTENT)
 }

@@ -13,13 +13,13 @@ use synod_serve::{
 use synod_task::{BoxFuture, TaskKind};
 use synod_telemetry::TelemetrySource;
 
-use crate::events::groups::Groups;
-use crate::events::publisher;
-use crate::router::routes_below;
+use crate::events::batcher::PublishBatcher;
+use crate::events::fast_path;
+use crate::router::nested_routes;
+use crate::scope::TokenIdentity;
 use crate::state::AppApi;
-use crate::whose::Subject;
 
-const REQUEST: TaskKind = TaskKind::transient("api-request").graceful();
+const REQUEST_TASK: TaskKind = TaskKind::transient("api-request").graceful();
 
 /// Bytes that an HTTP/2 client may send ahead per connection.
 const CONNECTION_WINDOW: u32 = 4 << 20;
@@ -28,8 +28,8 @@ const CONNECTION_WINDOW: u32 = 4 << 20;
 #[derive(Clone)]
 pub struct AppFront {
     api: AppApi,
-    passes: TokenRegistry,
-    groups: Groups,
+    tokens: TokenRegistry,
+    batcher: PublishBatcher,
     router: Router,
 }
 
@@ -37,22 +37,22 @@ impl AppApi {
     /// The part of the API that an app's programs may use, for those who have one of these tokens; and what else they
     /// find `beside` it, where a request has its [`TelemetrySource`] as an extension.
     #[must_use]
-    pub fn front(&self, passes: TokenRegistry, beside: Router) -> AppFront {
-        let router = with_defaults(routes_below("/v1", self).merge(beside))
-            .layer(from_fn_with_state((passes.clone(), self.clone()), check))
+    pub fn front(&self, tokens: TokenRegistry, extra_routes: Router) -> AppFront {
+        let router = with_defaults(nested_routes("/v1", self).merge(extra_routes))
+            .layer(from_fn_with_state((tokens.clone(), self.clone()), authenticate))
             .with_state(());
-        AppFront { api: self.clone(), passes, groups: Groups::default(), router }
+        AppFront { api: self.clone(), tokens, batcher: PublishBatcher::default(), router }
     }
 }
 
 impl synod_serve::Front for AppFront {
     fn serve(&self, FrontConnection { mut io, .. }: FrontConnection) -> BoxFuture<'static, ()> {
-        let Self { api, passes, groups, router } = self.clone();
+        let Self { api, tokens, batcher, router } = self.clone();
         Box::pin(async move {
-            let Some(received) = publisher::serve(&mut io, &api, &passes, &groups).await else {
+            let Some(received) = fast_path::serve(&mut io, &api, &tokens, &batcher).await else {
                 return;
             };
-            let executor = RequestExecutor::spawning(api.tasks(), REQUEST);
+            let executor = RequestExecutor::spawning(api.tasks(), REQUEST_TASK);
             let http2 = Http2Options {
                 connection_window: CONNECTION_WINDOW,
                 ..Http2Options::new(executor)
@@ -67,8 +67,8 @@ impl synod_serve::Front for AppFront {
 }
 
 /// Notes whose request it is, or refuses it.
-async fn check(
-    State((passes, api)): State<(TokenRegistry, AppApi)>,
+async fn authenticate(
+    State((tokens, api)): State<(TokenRegistry, AppApi)>,
     mut request: Request,
     next: Next,
 ) -> Response {
@@ -76,22 +76,22 @@ async fn check(
         let detail = "send the instance's token as `Authorization: Bearer $SYNOD_TOKEN`";
         return Problem::new(ProblemKind::Unauthorized, detail).into_response();
     };
-    let known = |token| {
-        let holder = passes.owner(token)?;
+    let lookup = |token| {
+        let holder = tokens.owner(token)?;
         let TokenOwner { app, service, instance } = (*holder).clone();
         Some(TelemetrySource { app, service, instance })
     };
-    let mut source = known(token);
+    let mut source = lookup(token);
     if source.is_none() {
-        source = match passes.verify_app_token(token) {
+        source = match tokens.verify_app_token(token) {
             Some(app) => {
-                let is_there = api.jobs().version(&app).await.is_ok();
-                is_there.then(|| TelemetrySource { app, ..TelemetrySource::default() })
+                let exists = api.jobs().version(&app).await.is_ok();
+                exists.then(|| TelemetrySource { app, ..TelemetrySource::default() })
             }
             None => {
                 // After a restart of the daemon the instances that run are taken up first.
-                passes.wait_recovered().await;
-                known(token)
+                tokens.wait_recovered().await;
+                lookup(token)
             }
         };
     }
@@ -100,7 +100,7 @@ async fn check(
         return Problem::new(ProblemKind::Unauthorized, detail).into_response();
     };
     let instance = Some(source.instance.clone()).filter(|instance| !instance.is_empty());
-    request.extensions_mut().insert(Subject { app: source.app.clone(), instance });
+    request.extensions_mut().insert(TokenIdentity { app: source.app.clone(), instance });
     request.extensions_mut().insert(source);
     next.run(request).await
 }

@@ -5,14 +5,14 @@
 //!
 //! These routes are hot. The entry points are not generic, so the handlers are compiled in this optimised crate.
 
-mod ahead;
 mod events;
 mod front;
+mod prefetch;
 mod router;
 mod sagas;
+mod scope;
 mod state;
 mod subscriptions;
-mod whose;
 
 pub use front::AppFront;
 #[cfg(feature = "schema")]

@@ -10,11 +10,11 @@ use crate::{events, sagas, subscriptions};
 impl AppApi {
     /// Returns the routes as the admin API serves them, with the app in the path. The caller must check access.
     pub fn admin_routes(&self) -> Router {
-        routes_below("/v1/apps/{app}", self)
+        nested_routes("/v1/apps/{app}", self)
     }
 }
 
-pub(crate) fn routes_below(prefix: &str, api: &AppApi) -> Router {
+pub(crate) fn nested_routes(prefix: &str, api: &AppApi) -> Router {
     let routes = events::routes().merge(sagas::routes()).merge(subscriptions::routes());
     Router::new().nest(prefix, routes).with_state(api.clone())
 }

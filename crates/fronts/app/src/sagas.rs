@@ -20,8 +20,8 @@ use synod_store::{Op, Put};
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::events::idempotency_key;
+use crate::scope::AppScope;
 use crate::state::AppApi;
-use crate::whose::Whose;
 
 const LIMIT_DEFAULT: usize = 50;
 const LIMIT_MAX: usize = 1000;
@@ -35,14 +35,14 @@ routes! {
         /// Stuck sagas come first, then running ones, then the newest that have ended.
         list_sagas: get "/sagas" => list;
         /// Start a saga that the request defines
-        start_inline_saga: post "/sagas" => begin_given,
+        start_inline_saga: post "/sagas" => start_inline,
             body::<synod_rest::openapi::shapes::InlineSaga>(), idempotent(), saga();
         /// Show a saga
         show_saga: get "/sagas/{saga}" => show, saga();
         /// Start a saga of the manifest
         ///
         /// The body is the saga's input.
-        start_saga: post "/sagas/{saga}" => begin_named, body::<Value>(), idempotent(), saga();
+        start_saga: post "/sagas/{saga}" => start_named, body::<Value>(), idempotent(), saga();
         /// Approve, refuse, retry or skip a step, or undo or give up a saga
         decide_saga: post "/sagas/{saga}/{decision}" => decide,
             in_path::<SagaDecision>("decision"), saga();
@@ -53,29 +53,29 @@ routes! {
 }
 
 #[derive(Deserialize)]
-struct InPath {
+struct SagaPath {
     saga: String,
 }
 
-fn wait_of(params: &SagaWaitParams) -> Result<Duration, Problem> {
+fn wait_duration(params: &SagaWaitParams) -> Result<Duration, Problem> {
     let wait = params.wait.as_deref().map(parse_wait).transpose()?;
     Ok(wait.unwrap_or_default().min(WAIT_MAX))
 }
 
 /// Begins a saga of the manifest. The body is its input.
-async fn begin_named(
+async fn start_named(
     State(api): State<AppApi>,
-    whose: Whose,
-    Path(InPath { saga }): Path<InPath>,
-    Params(patience): Params<SagaWaitParams>,
+    scope: AppScope,
+    Path(SagaPath { saga }): Path<SagaPath>,
+    Params(params): Params<SagaWaitParams>,
     headers: HeaderMap,
     RawBody(body): RawBody,
 ) -> Result<Response, Problem> {
-    begin(&api, &whose, DefinitionSource::Named(saga), input(&body)?, &patience, &headers).await
+    start(&api, &scope, DefinitionSource::Named(saga), parse_input(&body)?, &params, &headers).await
 }
 
 /// What a saga is given; nothing is null.
-fn input(body: &[u8]) -> Result<Box<RawValue>, Problem> {
+fn parse_input(body: &[u8]) -> Result<Box<RawValue>, Problem> {
     if body.trim_ascii().is_empty() {
         return Ok(RawValue::NULL.to_owned());
     }
@@ -86,15 +86,15 @@ fn input(body: &[u8]) -> Result<Box<RawValue>, Problem> {
 }
 
 /// Begins a saga that comes whole: an object with the keys of `[saga.NAME]`, `name` and `input`.
-async fn begin_given(
+async fn start_inline(
     State(api): State<AppApi>,
-    whose: Whose,
-    Params(patience): Params<SagaWaitParams>,
+    scope: AppScope,
+    Params(params): Params<SagaWaitParams>,
     headers: HeaderMap,
     RawBody(body): RawBody,
 ) -> Result<Response, Problem> {
     #[derive(Deserialize)]
-    struct Given {
+    struct InlineSagaFields {
         name: Option<String>,
         input: Option<Box<RawValue>>,
     }
@@ -105,7 +105,7 @@ async fn begin_given(
         Problem::new(ProblemKind::MalformedBody, detail)
     };
     // The input is kept as it was written.
-    let Given { name, input } = serde_json::from_slice(&body).map_err(malformed)?;
+    let InlineSagaFields { name, input } = serde_json::from_slice(&body).map_err(malformed)?;
     let mut saga: Value = serde_json::from_slice(&body).map_err(malformed)?;
     for key in ["name", "input"] {
         saga.as_object_mut().and_then(|saga| saga.remove(key));
@@ -117,67 +117,67 @@ async fn begin_given(
         return Err(Problem::new(ProblemKind::InvalidBody, detail));
     }
     let input = input.unwrap_or_else(|| RawValue::NULL.to_owned());
-    begin(&api, &whose, DefinitionSource::Inline { name, saga }, input, &patience, &headers).await
+    start(&api, &scope, DefinitionSource::Inline { name, saga }, input, &params, &headers).await
 }
 
-async fn begin(
+async fn start(
     api: &AppApi,
-    whose: &Whose,
-    what: DefinitionSource,
+    scope: &AppScope,
+    definition: DefinitionSource,
     input: Box<RawValue>,
-    patience: &SagaWaitParams,
+    params: &SagaWaitParams,
     headers: &HeaderMap,
 ) -> Result<Response, Problem> {
-    let (wait, key) = (wait_of(patience)?, idempotency_key(headers)?);
+    let (wait, key) = (wait_duration(params)?, idempotency_key(headers)?);
     // Who can't wait begins nothing.
-    let _permit = begin_wait(api, whose, wait)?;
-    let room = [Op::Put(Put::new(whose.keyspace, "", input.get()))];
-    let admitted = api.keyspaces().admit(whose.keyspace, &room).await;
-    admitted.map_err(|error| whose.refused(error))?;
-    let begin = StartRequest { source: what, key, input };
-    let id = api.sagas().start(&whose.app, whose.keyspace, begin).await?;
-    answer(api, whose, &id, wait).await.map_err(|_| {
+    let _permit = wait_permit(api, scope, wait)?;
+    let estimate = [Op::Put(Put::new(scope.keyspace, "", input.get()))];
+    let admitted = api.keyspaces().admit(scope.keyspace, &estimate).await;
+    admitted.map_err(|error| scope.store_problem(error))?;
+    let request = StartRequest { source: definition, key, input };
+    let id = api.sagas().start(&scope.app, scope.keyspace, request).await?;
+    saga_response(api, scope, &id, wait).await.map_err(|_| {
         let detail = format!("saga {id} has begun, and how it stands can't be read now: ask later");
         Problem::new(ProblemKind::OutcomeUnknown, detail)
     })
 }
 
-fn begin_wait(
+fn wait_permit(
     api: &AppApi,
-    whose: &Whose,
+    scope: &AppScope,
     wait: Duration,
 ) -> Result<Option<OwnedSemaphorePermit>, Problem> {
-    if wait.is_zero() { Ok(None) } else { whose.begin_wait(api) }
+    if wait.is_zero() { Ok(None) } else { scope.wait_permit(api) }
 }
 
 async fn show(
     State(api): State<AppApi>,
-    whose: Whose,
-    Path(InPath { saga }): Path<InPath>,
-    Params(patience): Params<SagaWaitParams>,
+    scope: AppScope,
+    Path(SagaPath { saga }): Path<SagaPath>,
+    Params(params): Params<SagaWaitParams>,
 ) -> Result<Response, Problem> {
-    let wait = wait_of(&patience)?;
-    let _permit = begin_wait(&api, &whose, wait)?;
-    answer(&api, &whose, &saga, wait).await
+    let wait = wait_duration(&params)?;
+    let _permit = wait_permit(&api, &scope, wait)?;
+    saga_response(&api, &scope, &saga, wait).await
 }
 
 /// How a saga stands, as soon as it has ended or `wait` is over: 200 when it has ended, else 202.
-async fn answer(
+async fn saga_response(
     api: &AppApi,
-    whose: &Whose,
+    scope: &AppScope,
     id: &str,
     wait: Duration,
 ) -> Result<Response, Problem> {
     #[derive(Deserialize)]
-    struct Outline {
+    struct SagaEndTime {
         ended_ms: Option<u64>,
     }
     let view = tokio::select! {
-        view = api.sagas().wait(whose.keyspace, id, wait) => view?,
-        () = api.tasks().cancelled() => api.sagas().show(whose.keyspace, id).await?,
+        view = api.sagas().wait(scope.keyspace, id, wait) => view?,
+        () = api.tasks().cancelled() => api.sagas().show(scope.keyspace, id).await?,
     };
-    let has_ended =
-        serde_json::from_str::<Outline>(view.get()).is_ok_and(|one| one.ended_ms.is_some());
+    let has_ended = serde_json::from_str::<SagaEndTime>(view.get())
+        .is_ok_and(|outline| outline.ended_ms.is_some());
     let mut response = json_response(view.get().as_bytes().to_vec());
     if !has_ended {
         *response.status_mut() = StatusCode::ACCEPTED;
@@ -190,7 +190,7 @@ const STATES: [&str; 5] = ["done", "given-up", "running", "stuck", "undone"];
 
 async fn list(
     State(api): State<AppApi>,
-    whose: Whose,
+    scope: AppScope,
     Params(SagaListParams { state, saga, limit }): Params<SagaListParams>,
 ) -> Result<Json<SagaList>, Problem> {
     if let Some(state) = state.as_deref().filter(|state| !STATES.contains(state)) {
@@ -198,39 +198,39 @@ async fn list(
         return Err(Problem::new(ProblemKind::BadQuery, detail));
     }
     let limit = limit.unwrap_or(LIMIT_DEFAULT).clamp(1, LIMIT_MAX);
-    let sagas = api.sagas().list(whose.keyspace, &SagaFilter { state, saga, limit }).await?;
+    let sagas = api.sagas().list(scope.keyspace, &SagaFilter { state, saga, limit }).await?;
     Ok(Json(SagaList { sagas }))
 }
 
 #[derive(Deserialize)]
-struct Deciding {
+struct DecisionPath {
     saga: String,
     decision: SagaDecision,
 }
 
 async fn decide(
     State(api): State<AppApi>,
-    whose: Whose,
-    Path(Deciding { saga, decision }): Path<Deciding>,
+    scope: AppScope,
+    Path(DecisionPath { saga, decision }): Path<DecisionPath>,
     Body(details): Body<SagaDecisionDetails>,
 ) -> Result<Response, Problem> {
-    let SagaDecisionDetails { step, response: given, input, reason, renew } = details;
-    let extra = match decision {
+    let SagaDecisionDetails { step, response, input, reason, renew } = details;
+    let has_extra_fields = match decision {
         SagaDecision::Approve => input.is_some() || reason.is_some(),
-        SagaDecision::Refuse => input.is_some() || given.is_some(),
-        SagaDecision::Retry => given.is_some() || reason.is_some(),
-        SagaDecision::Skip => input.is_some() || given.is_some() || reason.is_some(),
+        SagaDecision::Refuse => input.is_some() || response.is_some(),
+        SagaDecision::Retry => response.is_some() || reason.is_some(),
+        SagaDecision::Skip => input.is_some() || response.is_some() || reason.is_some(),
         SagaDecision::GiveUp | SagaDecision::Undo => {
-            step.is_some() || input.is_some() || given.is_some() || reason.is_some()
+            step.is_some() || input.is_some() || response.is_some() || reason.is_some()
         }
     };
-    if extra || (renew && !matches!(decision, SagaDecision::Retry)) {
+    if has_extra_fields || (renew && !matches!(decision, SagaDecision::Retry)) {
         let detail = "approve takes `step` and `answer`, refuse `step` and `reason`, retry `step`, `input` and \
              `renew`, skip `step`, and the others take nothing";
         return Err(Problem::new(ProblemKind::InvalidBody, detail));
     }
     let decision = match decision {
-        SagaDecision::Approve => DecisionRequest::Approve { step, response: given },
+        SagaDecision::Approve => DecisionRequest::Approve { step, response },
         SagaDecision::GiveUp => DecisionRequest::GiveUp,
         SagaDecision::Refuse => DecisionRequest::Refuse { step, reason },
         SagaDecision::Retry => DecisionRequest::Retry { step, input },
@@ -238,10 +238,10 @@ async fn decide(
         SagaDecision::Undo => DecisionRequest::Undo,
     };
     if renew {
-        api.sagas().renew(&whose.app, whose.keyspace, &saga).await?;
+        api.sagas().renew(&scope.app, scope.keyspace, &saga).await?;
     }
-    api.sagas().decide(whose.keyspace, &saga, &decision).await?;
-    answer(&api, &whose, &saga, Duration::ZERO).await
+    api.sagas().decide(scope.keyspace, &saga, &decision).await?;
+    saga_response(&api, &scope, &saga, Duration::ZERO).await
 }
 
 #[derive(Deserialize)]
@@ -251,8 +251,8 @@ struct RestoredPath {
 
 async fn decide_restored(
     State(api): State<AppApi>,
-    whose: Whose,
+    scope: AppScope,
     Path(RestoredPath { decision }): Path<RestoredPath>,
 ) -> Result<Json<RestoredReport>, Problem> {
-    Ok(Json(api.sagas().decide_restored(whose.keyspace, decision).await?))
+    Ok(Json(api.sagas().decide_restored(scope.keyspace, decision).await?))
 }

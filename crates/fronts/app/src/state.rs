@@ -10,7 +10,7 @@ use synod_store::Store;
 use synod_task::Tasks;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::ahead::Ahead;
+use crate::prefetch::Prefetcher;
 
 /// Blocking queries and streams that may be open at once. Each holds a watch or a thread and a few
 /// descriptors; people and their tools open a handful.
@@ -19,17 +19,17 @@ pub const WAITS_MAX: usize = 128;
 /// The app API. Clones share their state.
 #[derive(Clone)]
 pub struct AppApi {
-    shared: Arc<Shared>,
+    shared: Arc<AppApiState>,
 }
 
-struct Shared {
+struct AppApiState {
     store: Arc<dyn Store>,
     jobs: Jobs,
     subscriptions: Subscriptions,
     sagas: Sagas,
     tasks: Tasks,
-    waits: Arc<Semaphore>,
-    ahead: Ahead,
+    wait_permits: Arc<Semaphore>,
+    prefetcher: Prefetcher,
 }
 
 impl AppApi {
@@ -42,19 +42,30 @@ impl AppApi {
         sagas: Sagas,
         tasks: Tasks,
     ) -> Self {
-        let (waits, ahead) = (Arc::new(Semaphore::new(WAITS_MAX)), Ahead::default());
-        Self { shared: Arc::new(Shared { store, jobs, subscriptions, sagas, tasks, waits, ahead }) }
+        let (wait_permits, prefetcher) =
+            (Arc::new(Semaphore::new(WAITS_MAX)), Prefetcher::default());
+        Self {
+            shared: Arc::new(AppApiState {
+                store,
+                jobs,
+                subscriptions,
+                sagas,
+                tasks,
+                wait_permits,
+                prefetcher,
+            }),
+        }
     }
 
     /// How many streams and blocking queries are open.
     #[must_use]
-    pub fn waits(&self) -> usize {
-        WAITS_MAX - self.shared.waits.available_permits()
+    pub fn open_waits(&self) -> usize {
+        WAITS_MAX - self.shared.wait_permits.available_permits()
     }
 
     /// The right to wait or stream, for as long as the permit is held.
-    pub fn begin_wait(&self) -> Result<OwnedSemaphorePermit, Problem> {
-        Arc::clone(&self.shared.waits).try_acquire_owned().map_err(|_| {
+    pub fn wait_permit(&self) -> Result<OwnedSemaphorePermit, Problem> {
+        Arc::clone(&self.shared.wait_permits).try_acquire_owned().map_err(|_| {
             let detail = format!("{WAITS_MAX} streams and blocking queries are open; close some");
             Problem::new(ProblemKind::Busy, detail)
         })
@@ -89,7 +100,7 @@ impl AppApi {
         &self.shared.tasks
     }
 
-    pub(crate) fn ahead(&self) -> &Ahead {
-        &self.shared.ahead
+    pub(crate) fn prefetcher(&self) -> &Prefetcher {
+        &self.shared.prefetcher
     }
 }

@@ -24,8 +24,8 @@ use synod_spec::{App, Subscription};
 use synod_store::Position;
 use synod_text::did_you_mean;
 
+use crate::scope::{AppScope, TokenIdentity};
 use crate::state::AppApi;
-use crate::whose::{Subject, Whose};
 
 const DEAD_DEFAULT: usize = 100;
 const DEAD_MAX: usize = 1000;
@@ -43,11 +43,11 @@ routes! {
         /// Acknowledge pulled events
         ack_events: post "/subscriptions/{subscription}/ack" => ack;
         /// List dead letters
-        list_dead_letters: get "/subscriptions/{subscription}/dead" => dead;
+        list_dead_letters: get "/subscriptions/{subscription}/dead" => dead_letters;
         /// Retry or skip a dead letter
-        decide_dead_letter: post "/subscriptions/{subscription}/dead/{position}" => decide;
+        decide_dead_letter: post "/subscriptions/{subscription}/dead/{position}" => resolve_dead_letter;
         /// Move a subscription to a position or a time
-        move_subscription: post "/subscriptions/{subscription}/position" => go_to;
+        move_subscription: post "/subscriptions/{subscription}/position" => seek;
         /// Skip one failing event and keep it as a dead letter
         skip_event: post "/subscriptions/{subscription}/skip" => skip;
         /// Pull events
@@ -57,82 +57,82 @@ routes! {
 }
 
 /// What the path names, and who asks.
-pub(crate) struct Place {
+pub(crate) struct SubscriptionPath {
     app: String,
     instance: Option<String>,
-    names: BTreeMap<String, String>,
+    params: BTreeMap<String, String>,
 }
 
-impl<S: Send + Sync> axum::extract::FromRequestParts<S> for Place {
+impl<S: Send + Sync> axum::extract::FromRequestParts<S> for SubscriptionPath {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
-        let names = RawPathParams::from_request_parts(parts, state).await;
-        let names = names
+        let params = RawPathParams::from_request_parts(parts, state).await;
+        let params = params
             .map_err(|error| Problem::new(ProblemKind::EndpointNotFound, error.to_string()))?;
-        let names = names.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let names: BTreeMap<_, _> = names.collect();
+        let params = params.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let params: BTreeMap<_, _> = params.collect();
         // A token says more than a path.
-        let subject = parts.extensions.get::<Subject>();
-        let app = match (subject, names.get("app")) {
-            (Some(Subject { app, .. }), _) | (None, Some(app)) => app.clone(),
+        let identity = parts.extensions.get::<TokenIdentity>();
+        let app = match (identity, params.get("app")) {
+            (Some(TokenIdentity { app, .. }), _) | (None, Some(app)) => app.clone(),
             (None, None) => return Err(Problem::new(ProblemKind::AppNotFound, "no app is named")),
         };
         if !is_name(&app) {
             let detail = format!("there is no app {app:?}: that is not a name");
             return Err(Problem::new(ProblemKind::AppNotFound, detail));
         }
-        let instance = subject.and_then(|subject| subject.instance.clone());
-        Ok(Self { app, instance, names })
+        let instance = identity.and_then(|identity| identity.instance.clone());
+        Ok(Self { app, instance, params })
     }
 }
 
 #[cfg(feature = "schema")]
-impl synod_rest::openapi::Part for Place {}
+impl synod_rest::openapi::Part for SubscriptionPath {}
 
-impl Place {
+impl SubscriptionPath {
     async fn app(&self, api: &AppApi) -> Result<App, Problem> {
         Ok(api.jobs().app(&self.app).await?)
     }
 
     /// The subscription as the manifest has it.
     async fn subscription(&self, api: &AppApi) -> Result<Subscription, Problem> {
-        let name = self.names.get("subscription").map(String::as_str).unwrap_or_default();
+        let name = self.params.get("subscription").map(String::as_str).unwrap_or_default();
         let mut app = self.app(api).await?;
         app.subscriptions.remove(name).ok_or_else(|| {
-            let near = did_you_mean(name, app.subscriptions.keys().map(String::as_str));
-            let detail = format!("app {} has no subscription {name:?}{near}", self.app);
+            let hint = did_you_mean(name, app.subscriptions.keys().map(String::as_str));
+            let detail = format!("app {} has no subscription {name:?}{hint}", self.app);
             Problem::new(ProblemKind::SubscriptionNotFound, detail)
         })
     }
 
     /// The name of a subscription that may have dead letters: these outlive it, and the app.
-    async fn with_letters(&self, api: &AppApi) -> Result<String, Problem> {
-        let missing = match self.subscription(api).await {
+    async fn name_for_dead_letters(&self, api: &AppApi) -> Result<String, Problem> {
+        let not_found = match self.subscription(api).await {
             Ok(spec) => return Ok(spec.name),
             Err(problem) => problem,
         };
-        let is_down = missing.kind == ProblemKind::AppNotFound;
-        let name = self.names.get("subscription").map(String::as_str).unwrap_or_default();
-        let letters = api.subscriptions().dead_letters(&self.app, name, Position::ZERO, 1).await?;
-        if letters.is_empty() && !is_down { Err(missing) } else { Ok(name.to_owned()) }
+        let is_down = not_found.kind == ProblemKind::AppNotFound;
+        let name = self.params.get("subscription").map(String::as_str).unwrap_or_default();
+        let dead = api.subscriptions().dead_letters(&self.app, name, Position::ZERO, 1).await?;
+        if dead.is_empty() && !is_down { Err(not_found) } else { Ok(name.to_owned()) }
     }
 
     /// The name of a subscription that gets events now.
-    async fn served(&self, api: &AppApi) -> Result<String, Problem> {
-        let missing = match self.subscription(api).await {
+    async fn active_name(&self, api: &AppApi) -> Result<String, Problem> {
+        let not_found = match self.subscription(api).await {
             Ok(spec) => return Ok(spec.name),
             Err(problem) => problem,
         };
-        let name = self.with_letters(api).await?;
+        let name = self.name_for_dead_letters(api).await?;
         let detail = format!(
             "subscription {name} gets no events now, so its dead letters stay: `synod up` with a manifest that has it"
         );
-        Err(Problem::new(missing.kind, detail))
+        Err(Problem::new(not_found.kind, detail))
     }
 
     fn position(&self) -> Result<Position, Problem> {
-        let text = self.names.get("position").map(String::as_str).unwrap_or_default();
+        let text = self.params.get("position").map(String::as_str).unwrap_or_default();
         text.parse().map(Position::new).map_err(|_| {
             Problem::new(
                 ProblemKind::EndpointNotFound,
@@ -142,84 +142,89 @@ impl Place {
     }
 }
 
-async fn list(State(api): State<AppApi>, place: Place) -> Result<Json<SubscriptionList>, Problem> {
-    let app = place.app(&api).await?;
+async fn list(
+    State(api): State<AppApi>,
+    path: SubscriptionPath,
+) -> Result<Json<SubscriptionList>, Problem> {
+    let app = path.app(&api).await?;
     Ok(Json(SubscriptionList { subscriptions: api.subscriptions().list(&app).await? }))
 }
 
 async fn show(
     State(api): State<AppApi>,
-    place: Place,
+    path: SubscriptionPath,
 ) -> Result<Json<SubscriptionStatus>, Problem> {
-    let spec = place.subscription(&api).await?;
-    let mut app = place.app(&api).await?;
+    let spec = path.subscription(&api).await?;
+    let mut app = path.app(&api).await?;
     app.subscriptions.retain(|name, _| *name == spec.name);
-    let mut found = api.subscriptions().list(&app).await?;
-    found.pop().map(Json).ok_or_else(|| {
+    let mut statuses = api.subscriptions().list(&app).await?;
+    statuses.pop().map(Json).ok_or_else(|| {
         let detail = format!("subscription {} was removed a moment ago", spec.name);
         Problem::new(ProblemKind::SubscriptionNotFound, detail)
     })
 }
 
-async fn dead(
+async fn dead_letters(
     State(api): State<AppApi>,
-    _whose: Whose,
-    place: Place,
+    _scope: AppScope,
+    path: SubscriptionPath,
     Params(page): Params<DeadLetterParams>,
 ) -> Result<Json<DeadLetterList>, Problem> {
-    let name = place.with_letters(&api).await?;
+    let name = path.name_for_dead_letters(&api).await?;
     let limit = page.limit.unwrap_or(DEAD_DEFAULT).clamp(1, DEAD_MAX);
     let after = Position::new(page.after);
     Ok(Json(DeadLetterList {
-        dead: api.subscriptions().dead_letters(&place.app, &name, after, limit).await?,
+        dead: api.subscriptions().dead_letters(&path.app, &name, after, limit).await?,
     }))
 }
 
-async fn decide(
+async fn resolve_dead_letter(
     State(api): State<AppApi>,
-    _whose: Whose,
-    place: Place,
+    _scope: AppScope,
+    path: SubscriptionPath,
     Body(body): Body<DeadLetterDecision>,
 ) -> Result<StatusCode, Problem> {
-    let position = place.position()?;
+    let position = path.position()?;
     let (name, decision) = match body.action {
-        DeadLetterAction::Retry => (place.served(&api).await?, DeadLetterResolution::Retry),
-        DeadLetterAction::Skip => (place.with_letters(&api).await?, DeadLetterResolution::Skip),
+        DeadLetterAction::Retry => (path.active_name(&api).await?, DeadLetterResolution::Retry),
+        DeadLetterAction::Skip => {
+            (path.name_for_dead_letters(&api).await?, DeadLetterResolution::Skip)
+        }
     };
-    api.subscriptions().resolve_dead_letter(&place.app, &name, position, decision).await?;
+    api.subscriptions().resolve_dead_letter(&path.app, &name, position, decision).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 async fn skip(
     State(api): State<AppApi>,
-    place: Place,
+    path: SubscriptionPath,
     Body(body): Body<SkipRequest>,
 ) -> Result<Json<SkippedEvent>, Problem> {
-    let spec = place.subscription(&api).await?;
+    let spec = path.subscription(&api).await?;
     let position = body.position.map(|EventPosition(position)| Position::new(position));
     Ok(Json(if body.rebuild {
-        api.projections().skip(&place.app, &spec, position).await?
+        api.projections().skip(&path.app, &spec, position).await?
     } else {
-        api.subscriptions().skip(&place.app, &spec.name, position).await?
+        api.subscriptions().skip(&path.app, &spec.name, position).await?
     }))
 }
 
-async fn go_to(
+async fn seek(
     State(api): State<AppApi>,
-    place: Place,
+    path: SubscriptionPath,
     Body(body): Body<SubscriptionMove>,
 ) -> Result<Json<SeekResult>, Problem> {
-    let goal = match (body.position, body.time) {
+    let target = match (body.position, body.time) {
         (Some(PositionRepr::Text(word)), None) if word == "start" => {
             SeekTarget::After(Position::ZERO)
         }
         (Some(PositionRepr::Text(word)), None) if matches!(&*word, "end" | "now") => {
             SeekTarget::End
         }
-        (Some(form), None) => {
-            let at = EventPosition::try_from(form);
+        (Some(repr), None) => {
+            let parsed = EventPosition::try_from(repr);
             let EventPosition(position) =
-                at.map_err(|reason| Problem::new(ProblemKind::InvalidBody, reason))?;
+                parsed.map_err(|reason| Problem::new(ProblemKind::InvalidBody, reason))?;
             SeekTarget::After(Position::new(position))
         }
         (None, Some(text)) => {
@@ -234,14 +239,15 @@ async fn go_to(
             return Err(Problem::new(ProblemKind::InvalidBody, detail));
         }
     };
-    let spec = place.subscription(&api).await?;
-    Ok(Json(api.subscriptions().seek(&place.app, &spec, goal).await?))
+    let spec = path.subscription(&api).await?;
+    Ok(Json(api.subscriptions().seek(&path.app, &spec, target).await?))
 }
 
 #[derive(Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-struct Pull {
+#[cfg_attr(feature = "schema", schemars(rename = "Pull"))]
+struct PullBody {
     /// The most events.
     limit: Option<usize>,
     /// How long to wait for the first one, with its unit: `30s`.
@@ -251,11 +257,11 @@ struct Pull {
 
 async fn pull(
     State(api): State<AppApi>,
-    whose: Whose,
-    place: Place,
-    Body(body): Body<Pull>,
+    scope: AppScope,
+    path: SubscriptionPath,
+    Body(body): Body<PullBody>,
 ) -> Result<Response, Problem> {
-    let spec = place.subscription(&api).await?;
+    let spec = path.subscription(&api).await?;
     let wait = body.wait.map(|wait| match wait {
         Value::String(text) => parse_wait(&text),
         other => {
@@ -266,22 +272,22 @@ async fn pull(
     let wait = wait.transpose()?;
     let wait = wait.unwrap_or_default().min(WAIT_MAX);
     let limit = body.limit.unwrap_or(PULL_DEFAULT).clamp(1, PULL_MAX);
-    let _permit = whose.begin_wait(&api)?;
-    let (subscriptions, by) = (api.subscriptions(), place.instance.as_deref());
+    let _permit = scope.wait_permit(&api)?;
+    let (subscriptions, instance) = (api.subscriptions(), path.instance.as_deref());
     let pulled = tokio::select! {
-        pulled = subscriptions.pull(&place.app, &spec, limit, wait, by) => pulled?,
+        pulled = subscriptions.pull(&path.app, &spec, limit, wait, instance) => pulled?,
         // The next daemon is asked again, and goes on.
         () = api.tasks().cancelled() => Vec::new(),
     };
-    Ok(json_response(json(&pulled)))
+    Ok(json_response(encode_pulled(&pulled)))
 }
 
 /// `{"events":[...]}`, each with its `attempt`. The events are written as they are: a number may have more digits than
 /// we could read.
-fn json(pulled: &[PulledEvent]) -> Vec<u8> {
+fn encode_pulled(pulled: &[PulledEvent]) -> Vec<u8> {
     let mut body = br#"{"events":["#.to_vec();
-    for (nth, PulledEvent { event, attempt }) in pulled.iter().enumerate() {
-        body.extend_from_slice(if nth == 0 { b"" } else { b"," });
+    for (index, PulledEvent { event, attempt }) in pulled.iter().enumerate() {
+        body.extend_from_slice(if index == 0 { b"" } else { b"," });
         if event.attribute("attempt").is_some() {
             // The attempt number replaces a publisher's extension of the same name.
             let number =
@@ -300,17 +306,17 @@ fn json(pulled: &[PulledEvent]) -> Vec<u8> {
 
 async fn ack(
     State(api): State<AppApi>,
-    place: Place,
+    path: SubscriptionPath,
     Body(body): Body<AckBody>,
 ) -> Result<Json<LateAcks>, Problem> {
-    let spec = place.subscription(&api).await?;
+    let spec = path.subscription(&api).await?;
     let AckBody { taken, failed, refused } = body;
     let all = [(taken, Ack::Accepted), (failed, Ack::Failed), (refused, Ack::Rejected)];
     let acks = all.into_iter().flat_map(|(positions, ack)| {
         positions.into_iter().map(move |EventPosition(position)| (Position::new(position), ack))
     });
-    let (subscriptions, by) = (api.subscriptions(), place.instance.as_deref());
-    let late = subscriptions.ack(&place.app, &spec, acks.collect(), by).await?;
+    let (subscriptions, instance) = (api.subscriptions(), path.instance.as_deref());
+    let late = subscriptions.ack(&path.app, &spec, acks.collect(), instance).await?;
     Ok(Json(LateAcks { late: late.into_iter().map(Position::get).collect() }))
 }
 
@@ -321,16 +327,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_attempt_number_replaces_an_extension_of_that_name() {
+    fn attempt_overrides_extension_attribute() {
         let event = CloudEvent::new("1", "/test", "job").unwrap().with("attempt", "mine").unwrap();
         let body =
-            String::from_utf8(json(&[PulledEvent { event: event.into(), attempt: 2 }])).unwrap();
+            String::from_utf8(encode_pulled(&[PulledEvent { event: event.into(), attempt: 2 }]))
+                .unwrap();
         assert_eq!(body.matches("attempt").count(), 1, "{body}");
         assert_eq!(serde_json::from_str::<Value>(&body).unwrap()["events"][0]["attempt"], 2);
     }
 
     #[test]
-    fn what_is_pulled_is_as_it_was_written() {
+    fn preserves_event_data_verbatim() {
         let data = format!(
             r#"{{"wei":123456789012345678901234,"lat":31.245270191439438,"deep":{}1{}}}"#,
             "[".repeat(200),
@@ -345,9 +352,9 @@ mod tests {
             let head = format!(r#""specversion":"1.0","id":"{id}","source":"/test","type":"job""#);
             format!(r#"{{{head},"datacontenttype":"application/json","data":{data},"attempt":2}}"#)
         };
-        let text = |pulled: &[PulledEvent]| String::from_utf8(json(pulled)).expect("text");
+        let text = |pulled: &[PulledEvent]| String::from_utf8(encode_pulled(pulled)).expect("text");
         assert_eq!(text(&[]), r#"{"events":[]}"#);
-        let expect = format!(r#"{{"events":[{},{}]}}"#, written("1"), written("2"));
-        assert_eq!(text(&[event("1"), event("2")]), expect);
+        let expected = format!(r#"{{"events":[{},{}]}}"#, written("1"), written("2"));
+        assert_eq!(text(&[event("1"), event("2")]), expected);
     }
 }

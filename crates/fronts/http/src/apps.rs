@@ -163,7 +163,7 @@ pub(crate) async fn watch(
     State(api): State<Api>,
     AppName(app): AppName,
 ) -> Result<Response, Problem> {
-    let permit = api.app_api().begin_wait()?;
+    let permit = api.app_api().wait_permit()?;
     let mut watch = api.jobs().watch_status(&app).await?;
     let first = match watch.next().await? {
         Some(status) => status,

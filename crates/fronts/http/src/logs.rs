@@ -16,7 +16,7 @@ pub(crate) async fn read(
     AppName(app): AppName,
     Params(query): Params<LogLineParams>,
 ) -> Result<Response, Problem> {
-    let permit = api.app_api().begin_wait()?;
+    let permit = api.app_api().wait_permit()?;
     let services: Vec<_> = query.service.iter().flat_map(|names| names.split(',')).collect();
     if let Some(bad) = services.iter().find(|name| !is_name(name)) {
         return Err(Problem::new(ProblemKind::BadQuery, format!("service={bad:?} is not a name")));

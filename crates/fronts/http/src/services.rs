@@ -25,7 +25,7 @@ pub(crate) async fn list(
     let listing = if query.index == 0 {
         api.registry().list(&filter).await?
     } else {
-        let _permit = api.app_api().begin_wait()?;
+        let _permit = api.app_api().wait_permit()?;
         let since = Revision::new(query.index);
         tokio::select! {
             listing = api.registry().changed_since(&filter, since, wait.min(WAIT_MAX)) => listing?,

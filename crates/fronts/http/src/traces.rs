@@ -122,7 +122,7 @@ async fn ask<T: Send + 'static>(
     share: SignalKind,
     question: impl FnOnce(&Telemetry) -> Result<T, QueryError> + Send + 'static,
 ) -> Result<TelemetryJson<T>, Problem> {
-    let permit = api.app_api().begin_wait()?;
+    let permit = api.app_api().wait_permit()?;
     let telemetry = api.telemetry().clone();
     let asked = tokio::task::spawn_blocking(move || {
         let _permit = permit;

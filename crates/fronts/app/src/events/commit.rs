@@ -1,6 +1,6 @@
 //! Several things at once, and once only.
 //!
-//! Events that are there already are refused at first, so that [`again`](super::again) can tell the same request, sent
+//! Events that are there already are refused at first, so that [`dedup`](super::dedup) can tell the same request, sent
 //! once more, from another event that has the same name by mistake. A new event costs nothing for that.
 //!
 //! A request with an `Idempotency-Key` leaves a mark beside its events: a record that is no event, of which there can be
@@ -19,42 +19,42 @@ use synod_store::{
     Txn, TxnResponse,
 };
 
-use super::again::{self, Found, Places};
-use super::fingerprint::Fingerprint;
+use super::dedup::{self, DuplicateCheck, StoredPositions};
+use super::fingerprint::RequestFingerprint;
+use crate::scope::AppScope;
 use crate::state::AppApi;
-use crate::whose::Whose;
 
 /// No event is in this stream: it has the marks of requests and of messages.
-pub(super) const MARKS: &str = "\0marks";
+pub(super) const MARKER_STREAM: &str = "\0marks";
 /// The beginnings of what makes a mark one of a kind. Sources have no zero byte.
-pub(super) const REQUEST: &str = "\0request\0";
-const TAKEN: &str = "\0taken\0";
+pub(super) const REQUEST_PREFIX: &str = "\0request\0";
+const TAKEN_PREFIX: &str = "\0taken\0";
 const KEY_BYTES_MAX: usize = 255;
 
 /// What a request does, all of it or nothing.
 #[derive(Default)]
-pub(crate) struct Commit {
+pub(crate) struct RequestTxn {
     /// The request's key, if it has one.
-    key: Option<String>,
+    idempotency_key: Option<String>,
     pub(crate) compares: Vec<Compare>,
     /// Events, and what must hold of the streams of the first ones.
     pub(super) appends: Vec<Append>,
     /// Which events are kept for later, and so have no position yet.
-    is_later: Vec<bool>,
+    is_delayed: Vec<bool>,
     /// Those events, with the writes that keep them.
-    later: Vec<(Append, [Op; 2])>,
+    delayed: Vec<(Append, [Op; 2])>,
     /// The latest event that one of them answers.
-    answered: u64,
+    max_reply_target: u64,
     /// Marks, and what must hold of streams that get no event.
-    pub(super) marks: Vec<Append>,
+    pub(super) markers: Vec<Append>,
     /// What is written to keys.
     writes: Vec<Op>,
     /// Identifies the content of the request. Only computed if the request has a key.
-    pub(super) fingerprint: Fingerprint,
+    pub(super) fingerprint: RequestFingerprint,
 }
 
 #[derive(Default)]
-pub(crate) struct Done {
+pub(crate) struct CommitOutcome {
     /// Where each event is, in their order; `None` for one that comes later.
     pub(crate) positions: Vec<Option<u64>>,
     /// How many events the stream of the last one had with it.
@@ -64,9 +64,9 @@ pub(crate) struct Done {
 }
 
 /// Why nothing was done.
-pub(crate) enum Failure {
+pub(crate) enum CommitError {
     /// A comparison does not hold.
-    Compared,
+    CompareFailed,
     Problem(Problem),
 }
 
@@ -83,23 +83,23 @@ pub(crate) fn idempotency_key(headers: &HeaderMap) -> Result<Option<String>, Pro
 }
 
 /// Rejects a request with more events or operations than any transaction can hold, before they are processed.
-pub(super) fn check_count(whose: &Whose, count: usize) -> Result<(), Problem> {
+pub(super) fn check_count(scope: &AppScope, count: usize) -> Result<(), Problem> {
     if count > OPS_MAX {
-        return Err(whose.refused(Refused::TooManyOps { max: OPS_MAX }.into()));
+        return Err(scope.store_problem(Refused::TooManyOps { max: OPS_MAX }.into()));
     }
     Ok(())
 }
 
-impl Commit {
+impl RequestTxn {
     /// Nothing yet, for a request with these headers.
     pub(crate) fn new(headers: &HeaderMap) -> Result<Self, Problem> {
-        Ok(Self { key: idempotency_key(headers)?, ..Self::default() })
+        Ok(Self { idempotency_key: idempotency_key(headers)?, ..Self::default() })
     }
 
     /// Appends an event, at once or when it says so.
     pub(crate) fn append(
         &mut self,
-        whose: &Whose,
+        scope: &AppScope,
         event: &CloudEvent,
         expect: AppendCondition,
     ) -> Result<(), Problem> {
@@ -114,28 +114,28 @@ impl Commit {
             return Err(Problem::new(ProblemKind::InvalidEvent, detail));
         }
         if let Some(text) = event.attribute("answers") {
-            let position = text.parse::<u64>().map_err(|_| no_position(&text))?;
-            self.answered = self.answered.max(position);
+            let position = text.parse::<u64>().map_err(|_| invalid_reply_target(&text))?;
+            self.max_reply_target = self.max_reply_target.max(position);
         }
-        self.is_later.push(due_ms.is_some());
+        self.is_delayed.push(due_ms.is_some());
         event.check_size()?;
         event.check_charset()?;
         let record = event.to_record();
         let stream = event.stream().as_bytes();
-        if self.key.is_some() {
+        if self.idempotency_key.is_some() {
             self.fingerprint.add_event(event, due_ms.is_some());
         }
         if let Some(due_ms) = due_ms {
             // What would be refused then is refused now.
-            let append = Append::new(whose.keyspace, stream, vec![record]);
+            let append = Append::new(scope.keyspace, stream, vec![record]);
             let checked = Command::Txn(Txn::new(vec![Op::Append(append.clone())]))
                 .check(&RequestLimits::default());
-            checked.map_err(|refused| whose.refused(refused.into()))?;
+            checked.map_err(|error| scope.store_problem(error.into()))?;
             let timer =
-                with_batch_index(timer_put(whose.keyspace, due_ms, event), self.later.len());
-            self.later.push((append, [timer_index_put(&timer), timer].map(Op::Put)));
+                with_batch_index(timer_put(scope.keyspace, due_ms, event), self.delayed.len());
+            self.delayed.push((append, [timer_index_put(&timer), timer].map(Op::Put)));
             if expect != AppendCondition::Any {
-                self.expect(whose, event.stream(), expect);
+                self.add_condition(scope, event.stream(), expect);
             }
             return Ok(());
         }
@@ -145,135 +145,163 @@ impl Commit {
             last.records.push(record);
             return Ok(());
         }
-        let (keyspace, stream) = (whose.keyspace, Bytes::from(stream));
+        let (keyspace, stream) = (scope.keyspace, Bytes::from(stream));
         self.appends.push(Append { keyspace, stream, expect, records: vec![record] });
         Ok(())
     }
 
     /// Needs something to hold of a stream, or of all.
-    pub(crate) fn expect(&mut self, whose: &Whose, stream: &str, expect: AppendCondition) {
-        let stream = Bytes::from(if stream.is_empty() { MARKS } else { stream });
-        self.marks.push(Append { keyspace: whose.keyspace, stream, expect, records: Vec::new() });
+    pub(crate) fn add_condition(
+        &mut self,
+        scope: &AppScope,
+        stream: &str,
+        expect: AppendCondition,
+    ) {
+        let stream = Bytes::from(if stream.is_empty() { MARKER_STREAM } else { stream });
+        self.markers.push(Append { keyspace: scope.keyspace, stream, expect, records: Vec::new() });
     }
 
     /// Writes or deletes a key.
     pub(crate) fn write(&mut self, op: Op) {
-        if self.key.is_some() {
+        if self.idempotency_key.is_some() {
             self.fingerprint.add_write(&op);
         }
         self.writes.push(op);
     }
 
     /// Marks a message as taken by somebody, who must not have taken it before.
-    pub(crate) fn take(&mut self, whose: &Whose, by: &str, id: &str) {
-        if self.key.is_some() {
-            self.fingerprint.add_taken(by, id);
+    pub(crate) fn mark_taken(&mut self, scope: &AppScope, consumer: &str, id: &str) {
+        if self.idempotency_key.is_some() {
+            self.fingerprint.add_taken(consumer, id);
         }
         let record = StreamRecord { body: [0_u8; 8][..].into(), ..StreamRecord::default() };
-        self.marks.push(mark(whose, format!("{TAKEN}{by}\0{id}"), record));
+        self.markers.push(marker_append(scope, format!("{TAKEN_PREFIX}{consumer}\0{id}"), record));
     }
 
     /// Its one append, if it is one event that comes now and answers none.
     pub(super) fn into_single(mut self) -> Option<Append> {
-        let is_single = self.is_later == [false] && self.answered == 0;
+        let is_single = self.is_delayed == [false] && self.max_reply_target == 0;
         self.appends.pop().filter(|_| is_single)
     }
 
-    pub(crate) async fn run(mut self, api: &AppApi, whose: &Whose) -> Result<Done, Failure> {
-        let ops = self.appends.len() + self.marks.len() + self.timers().count() + self.writes.len();
-        check_count(whose, ops).map_err(Failure::Problem)?;
-        if let Some(key) = self.key.take() {
+    pub(crate) async fn run(
+        mut self,
+        api: &AppApi,
+        scope: &AppScope,
+    ) -> Result<CommitOutcome, CommitError> {
+        let ops = self.appends.len()
+            + self.markers.len()
+            + self.timer_writes().count()
+            + self.writes.len();
+        check_count(scope, ops).map_err(CommitError::Problem)?;
+        if let Some(key) = self.idempotency_key.take() {
             // Right behind the events.
-            self.marks
-                .insert(0, mark(whose, format!("{REQUEST}{key}"), self.fingerprint.to_record()));
+            self.markers.insert(
+                0,
+                marker_append(
+                    scope,
+                    format!("{REQUEST_PREFIX}{key}"),
+                    self.fingerprint.to_record(),
+                ),
+            );
         }
-        if self.answered > 0 {
-            let last = last_position(api.store(), whose.keyspace).await;
-            let last = last.map_err(|error| Failure::Problem(whose.refused(error)))?;
-            if self.answered > last.get() {
-                return Err(Failure::Problem(no_position(&self.answered.to_string())));
+        if self.max_reply_target > 0 {
+            let last = last_position(api.store(), scope.keyspace).await;
+            let last = last.map_err(|error| CommitError::Problem(scope.store_problem(error)))?;
+            if self.max_reply_target > last.get() {
+                return Err(CommitError::Problem(invalid_reply_target(
+                    &self.max_reply_target.to_string(),
+                )));
             }
         }
-        if self.is_later.len() > 1 {
-            again::check_names(&self.appends, self.put_off()).map_err(Failure::Problem)?;
+        if self.is_delayed.len() > 1 {
+            dedup::check_unique_ids(&self.appends, self.delayed_appends())
+                .map_err(CommitError::Problem)?;
         }
-        self.leave_out_known(api, whose).await?;
-        let writes = self.timers().chain(&self.writes);
-        let admitted = api.keyspaces().admit(whose.keyspace, writes).await;
-        admitted.map_err(|error| Failure::Problem(whose.refused(error)))?;
-        let mut failed = self.attempt(api, true).await;
-        if failed.as_ref().is_ok_and(|done| !done.succeeded) {
-            again::check_waiting(api, whose, &self.appends).await?;
+        self.drop_duplicate_timers(api, scope).await?;
+        let writes = self.timer_writes().chain(&self.writes);
+        let admitted = api.keyspaces().admit(scope.keyspace, writes).await;
+        admitted.map_err(|error| CommitError::Problem(scope.store_problem(error)))?;
+        let mut result = self.attempt(api, true).await;
+        if result.as_ref().is_ok_and(|committed| !committed.succeeded) {
+            dedup::check_no_timer_conflict(api, scope, &self.appends).await?;
             // Somebody may have put off the same events at the same moment.
-            if self.leave_out_known(api, whose).await? {
-                failed = self.attempt(api, true).await;
+            if self.drop_duplicate_timers(api, scope).await? {
+                result = self.attempt(api, true).await;
             }
         }
-        if let Ok(done) = &failed
-            && done.succeeded
+        if let Ok(committed) = &result
+            && committed.succeeded
         {
-            return Ok(self.done(done));
+            return Ok(self.outcome(committed));
         }
         // What was done before must be known again although it changed what it needed.
-        let may_be_known = match &failed {
+        let may_be_retry = match &result {
             Ok(_) | Err(StoreError::Rejected(Refused::RecordExists { .. })) => true,
-            Err(StoreError::Rejected(_)) => !self.marks.is_empty(),
+            Err(StoreError::Rejected(_)) => !self.markers.is_empty(),
             Err(_) => false,
         };
-        let found = if may_be_known { again::find(api, whose, &self).await? } else { Found::None };
-        let is_more = |found: &Found| match found {
+        let existing =
+            if may_be_retry { dedup::find(api, scope, &self).await? } else { DuplicateCheck::None };
+        let has_new_parts = |existing: &DuplicateCheck| match existing {
             // Of keys nobody could say whether they were written.
             _ if !self.writes.is_empty() => false,
-            Found::Events(_) => !self.later.is_empty() || self.marks.iter().any(is_mark),
-            Found::None | Found::Request(_) => false,
-            Found::Some => true,
+            DuplicateCheck::AllEvents(_) => {
+                !self.delayed.is_empty() || self.markers.iter().any(is_marker)
+            }
+            DuplicateCheck::None | DuplicateCheck::Request(_) => false,
+            DuplicateCheck::SomeEvents => true,
         };
-        if is_more(&found) {
-            let is_duplicate = matches!(found, Found::Events(_));
+        if has_new_parts(&existing) {
+            let is_duplicate = matches!(existing, DuplicateCheck::AllEvents(_));
             match self.attempt(api, false).await {
-                Ok(done) if done.succeeded => {
-                    return Ok(Done { is_duplicate, ..self.done(&done) });
+                Ok(committed) if committed.succeeded => {
+                    return Ok(CommitOutcome { is_duplicate, ..self.outcome(&committed) });
                 }
-                again => failed = again,
+                retried => result = retried,
             }
         }
-        if let Found::Events(Places { positions, revision })
-        | Found::Request(Places { positions, revision }) = found
+        if let DuplicateCheck::AllEvents(StoredPositions { positions, revision })
+        | DuplicateCheck::Request(StoredPositions { positions, revision }) = existing
         {
-            let positions = self.with_later(positions);
-            return Ok(Done { positions, revision, is_duplicate: true });
+            let positions = self.all_positions(positions);
+            return Ok(CommitOutcome { positions, revision, is_duplicate: true });
         }
-        Err(match failed {
-            Ok(_) => Failure::Compared,
-            Err(error) => Failure::Problem(whose.refused(error)),
+        Err(match result {
+            Ok(_) => CommitError::CompareFailed,
+            Err(error) => CommitError::Problem(scope.store_problem(error)),
         })
     }
 
     /// Leaves out events for later that wait already: at their time nobody could be told any more. Whether there was one.
-    async fn leave_out_known(&mut self, api: &AppApi, whose: &Whose) -> Result<bool, Failure> {
-        let count = self.later.len();
+    async fn drop_duplicate_timers(
+        &mut self,
+        api: &AppApi,
+        scope: &AppScope,
+    ) -> Result<bool, CommitError> {
+        let count = self.delayed.len();
         if count > 0 {
-            let mut are_new = again::are_new(api, whose, self.put_off()).await?.into_iter();
-            self.later.retain(|_| are_new.next().unwrap_or_default());
+            let mut are_new = dedup::are_new(api, scope, self.delayed_appends()).await?.into_iter();
+            self.delayed.retain(|_| are_new.next().unwrap_or_default());
         }
-        Ok(self.later.len() < count)
+        Ok(self.delayed.len() < count)
     }
 
     /// Tries all of it. With `is_new`, no event may be there already.
-    async fn attempt(&self, api: &AppApi, is_new: bool) -> Result<TxnResponse, StoreError> {
+    async fn attempt(&self, api: &AppApi, require_new: bool) -> Result<TxnResponse, StoreError> {
         let mut appends = self.appends.clone();
-        let conditions: Vec<_> = match is_new {
-            true => appends.iter_mut().filter_map(make_new).collect(),
+        let conditions: Vec<_> = match require_new {
+            true => appends.iter_mut().filter_map(expect_new).collect(),
             false => Vec::new(),
         };
-        let appends = appends.into_iter().chain(self.marks.iter().cloned()).chain(conditions);
-        let ops = appends.map(Op::Append).chain(self.timers().cloned());
+        let appends = appends.into_iter().chain(self.markers.iter().cloned()).chain(conditions);
+        let ops = appends.map(Op::Append).chain(self.timer_writes().cloned());
         let then: Vec<Op> = ops.chain(self.writes.iter().cloned()).collect();
         if then.is_empty() && self.compares.is_empty() {
             return Ok(TxnResponse { succeeded: true, ..TxnResponse::default() });
         }
         // Of an event and another one of the same name that is to come, the second would be lost.
-        let events = self.appends.iter().chain(self.put_off());
+        let events = self.appends.iter().chain(self.delayed_appends());
         let names = events.flat_map(|Append { keyspace, records, .. }| {
             let names = records.iter().filter_map(|record| record.dedup_key.as_deref());
             names.map(move |name| timer_is_absent(*keyspace, name))
@@ -283,36 +311,37 @@ impl Commit {
     }
 
     /// The events for later.
-    fn put_off(&self) -> impl Iterator<Item = &Append> {
-        self.later.iter().map(|(append, _)| append)
+    fn delayed_appends(&self) -> impl Iterator<Item = &Append> {
+        self.delayed.iter().map(|(append, _)| append)
     }
 
     /// The writes that keep them.
-    fn timers(&self) -> impl Iterator<Item = &Op> {
-        self.later.iter().flat_map(|(_, writes)| writes)
+    fn timer_writes(&self) -> impl Iterator<Item = &Op> {
+        self.delayed.iter().flat_map(|(_, writes)| writes)
     }
 
-    fn done(&self, done: &TxnResponse) -> Done {
-        let (mut places, mut last) = (Vec::new(), None);
-        for response in done.responses.iter().take(self.appends.len()) {
+    fn outcome(&self, committed: &TxnResponse) -> CommitOutcome {
+        let (mut appended, mut last) = (Vec::new(), None);
+        for response in committed.responses.iter().take(self.appends.len()) {
             if let OpResponse::Append { revision, positions } = response {
-                places.extend(positions.iter().map(|position| Some(position.get())));
+                appended.extend(positions.iter().map(|position| Some(position.get())));
                 last = Some(revision.get());
             }
         }
-        let positions = self.with_later(places);
-        Done { positions, revision: last, is_duplicate: false }
+        let positions = self.all_positions(appended);
+        CommitOutcome { positions, revision: last, is_duplicate: false }
     }
 
     /// The positions of all events, from those of the ones that come now.
-    fn with_later(&self, now: Vec<Option<u64>>) -> Vec<Option<u64>> {
-        let mut now = now.into_iter();
-        let place = |is_later: &bool| if *is_later { None } else { now.next().flatten() };
-        self.is_later.iter().map(place).collect()
+    fn all_positions(&self, immediate: Vec<Option<u64>>) -> Vec<Option<u64>> {
+        let mut immediate = immediate.into_iter();
+        let position =
+            |is_delayed: &bool| if *is_delayed { None } else { immediate.next().flatten() };
+        self.is_delayed.iter().map(position).collect()
     }
 }
 
-fn no_position(text: &str) -> Problem {
+fn invalid_reply_target(text: &str) -> Problem {
     let detail = format!(
         "attribute `answers` is {text:?}, and must be the position of the event that it answers"
     );
@@ -320,19 +349,19 @@ fn no_position(text: &str) -> Problem {
 }
 
 /// Of a kind there is one mark only.
-fn mark(whose: &Whose, once: String, record: StreamRecord) -> Append {
-    let records = vec![StreamRecord { dedup_key: Some(once.into()), ..record }];
-    let (keyspace, stream) = (whose.keyspace, Bytes::from(MARKS));
+fn marker_append(scope: &AppScope, dedup_key: String, record: StreamRecord) -> Append {
+    let records = vec![StreamRecord { dedup_key: Some(dedup_key.into()), ..record }];
+    let (keyspace, stream) = (scope.keyspace, Bytes::from(MARKER_STREAM));
     Append { keyspace, stream, expect: AppendCondition::New, records }
 }
 
 /// Whether this is a mark, and no condition.
-pub(super) fn is_mark(append: &Append) -> bool {
+pub(super) fn is_marker(append: &Append) -> bool {
     append.expect == AppendCondition::New
 }
 
 /// Refuses events that are there already. What else the append expected is returned as a condition of its own.
-fn make_new(append: &mut Append) -> Option<Append> {
+fn expect_new(append: &mut Append) -> Option<Append> {
     let expect = std::mem::replace(&mut append.expect, AppendCondition::New);
     if expect == AppendCondition::Any {
         return None;

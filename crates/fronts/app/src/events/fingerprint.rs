@@ -11,12 +11,12 @@ use synod_events::{CloudEvent, json_digest};
 use synod_store::{Bytes, DeleteRange, KeyRange, Op, Put, StreamRecord, ValueChange};
 
 #[derive(Default)]
-pub(super) struct Fingerprint {
+pub(super) struct RequestFingerprint {
     current: u64,
     legacy: u64,
 }
 
-impl Fingerprint {
+impl RequestFingerprint {
     pub(super) fn add_event(&mut self, event: &CloudEvent, is_delayed: bool) {
         let operation = if is_delayed { "timer" } else { "append" };
         self.add(operation, &[event.stream().as_bytes(), event.kind().as_bytes()]);
@@ -35,8 +35,8 @@ impl Fingerprint {
         }
     }
 
-    pub(super) fn add_taken(&mut self, by: &str, id: &str) {
-        self.add("taken", &[by.as_bytes(), id.as_bytes()]);
+    pub(super) fn add_taken(&mut self, consumer: &str, id: &str) {
+        self.add("taken", &[consumer.as_bytes(), id.as_bytes()]);
     }
 
     fn add(&mut self, operation: &str, names: &[&[u8]]) {
@@ -54,10 +54,10 @@ impl Fingerprint {
     }
 
     /// Returns whether a stored mark belongs to the same request.
-    pub(super) fn matches(&self, mark: &StreamRecord) -> bool {
-        match mark.tags.first() {
+    pub(super) fn matches(&self, marker: &StreamRecord) -> bool {
+        match marker.tags.first() {
             Some(tag) => *tag == self.tag(),
-            None => *mark.body == self.legacy.to_le_bytes(),
+            None => *marker.body == self.legacy.to_le_bytes(),
         }
     }
 

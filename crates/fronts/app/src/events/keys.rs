@@ -14,43 +14,43 @@ use synod_store::{
     RangeRequest, Revision, Txn,
 };
 
+use crate::scope::AppScope;
 use crate::state::AppApi;
-use crate::whose::Whose;
 
 const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1000;
 
 #[derive(Deserialize)]
-pub(crate) struct InPath {
+pub(crate) struct KeyPath {
     key: String,
 }
 
 /// Where a key of an app's programs is.
-pub(super) fn place(key: &str) -> String {
+pub(super) fn store_key(key: &str) -> String {
     format!("keys/{key}")
 }
 
 /// That a key has this revision; zero for one that is not there.
-pub(super) fn compare(whose: &Whose, key: &str, revision: u64) -> Compare {
+pub(super) fn compare(scope: &AppScope, key: &str, revision: u64) -> Compare {
     let check = match revision {
         0 => KeyCheck::Absent,
         revision => KeyCheck::ModRevision(CompareOp::Equal, Revision::new(revision)),
     };
-    Compare { keyspace: whose.keyspace, range: KeyRange::key(place(key)), check }
+    Compare { keyspace: scope.keyspace, range: KeyRange::key(store_key(key)), check }
 }
 
 pub(crate) async fn get(
     State(api): State<AppApi>,
-    whose: Whose,
-    Path(InPath { key }): Path<InPath>,
+    scope: AppScope,
+    Path(KeyPath { key }): Path<KeyPath>,
 ) -> Result<Response, Problem> {
-    let request = RangeRequest::new(whose.keyspace, KeyRange::key(place(&key)));
+    let request = RangeRequest::new(scope.keyspace, KeyRange::key(store_key(&key)));
     let found = api.store().range(request, Consistency::Linearizable).await;
-    let found = found.map_err(|error| whose.refused(error))?;
+    let found = found.map_err(|error| scope.store_problem(error))?;
     let Some(found) = found.kvs.first() else {
         return Err(Problem::new(
             ProblemKind::KeyNotFound,
-            format!("app {} has no key {key:?}", whose.app),
+            format!("app {} has no key {key:?}", scope.app),
         ));
     };
     let json = (CONTENT_TYPE, HeaderValue::from_static("application/json"));
@@ -61,7 +61,7 @@ pub(crate) async fn get(
 #[derive(Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Page {
+pub(crate) struct KeyListParams {
     /// Only keys that begin so.
     #[serde(default)]
     prefix: String,
@@ -73,34 +73,34 @@ pub(crate) struct Page {
 
 #[derive(Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Keys"))]
-pub(crate) struct Listed {
+pub(crate) struct KeyList {
     keys: Vec<String>,
 }
 
 /// The names of keys, in their order.
 pub(crate) async fn list(
     State(api): State<AppApi>,
-    whose: Whose,
-    Params(Page { prefix, after, limit }): Params<Page>,
-) -> Result<Json<Listed>, Problem> {
-    let mut range = KeyRange::prefix(place(&prefix));
+    scope: AppScope,
+    Params(KeyListParams { prefix, after, limit }): Params<KeyListParams>,
+) -> Result<Json<KeyList>, Problem> {
+    let mut range = KeyRange::prefix(store_key(&prefix));
     if let (Some(after), KeyRange::Span(first, _)) = (after, &mut range) {
         // The next name that there can be.
-        *first = (place(&after) + "\0").max(place(&prefix)).into();
+        *first = (store_key(&after) + "\0").max(store_key(&prefix)).into();
     }
-    let mut request = RangeRequest::new(whose.keyspace, range);
+    let mut request = RangeRequest::new(scope.keyspace, range);
     request.limit = Some(limit.unwrap_or(LIMIT_DEFAULT).clamp(1, LIMIT_MAX));
     request.keys_only = true;
     let found = api.store().range(request, Consistency::Linearizable).await;
-    let found = found.map_err(|error| whose.refused(error))?.kvs;
-    let name = |kv: &Arc<KeyValue>| kv.key.to_text_lossy()[place("").len()..].to_owned();
-    Ok(Json(Listed { keys: found.iter().map(name).collect() }))
+    let found = found.map_err(|error| scope.store_problem(error))?.kvs;
+    let name = |kv: &Arc<KeyValue>| kv.key.to_text_lossy()[store_key("").len()..].to_owned();
+    Ok(Json(KeyList { keys: found.iter().map(name).collect() }))
 }
 
 pub(crate) async fn put(
     State(api): State<AppApi>,
-    whose: Whose,
-    Path(InPath { key }): Path<InPath>,
+    scope: AppScope,
+    Path(KeyPath { key }): Path<KeyPath>,
     headers: HeaderMap,
     RawBody(body): RawBody,
 ) -> Result<Response, Problem> {
@@ -108,48 +108,48 @@ pub(crate) async fn put(
         let detail = format!("a key's value is JSON; a text is in quotes: {error}");
         Problem::new(ProblemKind::MalformedBody, detail)
     })?;
-    let put = Put::new(whose.keyspace, place(&key), value.get());
-    write(&api, &whose, &key, &headers, Op::Put(put)).await
+    let put = Put::new(scope.keyspace, store_key(&key), value.get());
+    write(&api, &scope, &key, &headers, Op::Put(put)).await
 }
 
 pub(crate) async fn delete(
     State(api): State<AppApi>,
-    whose: Whose,
-    Path(InPath { key }): Path<InPath>,
+    scope: AppScope,
+    Path(KeyPath { key }): Path<KeyPath>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let delete = DeleteRange::new(whose.keyspace, KeyRange::key(place(&key)));
-    write(&api, &whose, &key, &headers, Op::Delete(delete)).await
+    let delete = DeleteRange::new(scope.keyspace, KeyRange::key(store_key(&key)));
+    write(&api, &scope, &key, &headers, Op::Delete(delete)).await
 }
 
 async fn write(
     api: &AppApi,
-    whose: &Whose,
+    scope: &AppScope,
     key: &str,
     headers: &HeaderMap,
     op: Op,
 ) -> Result<Response, Problem> {
     let is_put = matches!(op, Op::Put(_));
     let ops = std::slice::from_ref(&op);
-    api.keyspaces().admit(whose.keyspace, ops).await.map_err(|error| whose.refused(error))?;
+    api.keyspaces().admit(scope.keyspace, ops).await.map_err(|error| scope.store_problem(error))?;
     let mut txn = Txn::new(vec![op]);
-    if let Some(revision) = condition(headers)? {
-        txn = txn.when(compare(whose, key, revision));
+    if let Some(revision) = expected_revision(headers)? {
+        txn = txn.when(compare(scope, key, revision));
     }
-    let done = api.store().txn(txn).await.map_err(|error| whose.refused(error))?;
-    if !done.succeeded {
+    let committed = api.store().txn(txn).await.map_err(|error| scope.store_problem(error))?;
+    if !committed.succeeded {
         let detail = format!("key {key:?} was changed meanwhile; read it and decide again");
         return Err(Problem::new(ProblemKind::PreconditionFailed, detail));
     }
     let mut response = StatusCode::NO_CONTENT.into_response();
-    if let Some((_, revision)) = done.changed.first().filter(|_| is_put) {
+    if let Some((_, revision)) = committed.changed.first().filter(|_| is_put) {
         response.headers_mut().insert(ETAG, etag(*revision));
     }
     Ok(response)
 }
 
 /// The revision that the key must have, if the request says so.
-fn condition(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
+fn expected_revision(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
     let revision = match (headers.get(IF_MATCH), headers.get(IF_NONE_MATCH)) {
         (None, None) => return Ok(None),
         (None, Some(value)) => (value == "*").then_some(0),

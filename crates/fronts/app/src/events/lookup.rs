@@ -12,7 +12,7 @@ use synod_store::{
     Revision, StreamRecord, Txn, TxnResponse,
 };
 
-use super::commit::MARKS;
+use super::commit::MARKER_STREAM;
 
 /// The number of parts into which a range is split. The largest batch is split three times.
 const FANOUT: usize = 16;
@@ -22,10 +22,10 @@ const CONCURRENCY: usize = 256;
 const IMPOSSIBLE: AppendCondition = AppendCondition::Revision(Revision::new(u64::MAX));
 
 /// Runs a transaction in the store.
-type Run<'a> = dyn Fn(Txn) -> BoxFuture<'a, Result<TxnResponse, Error>> + Sync + 'a;
+type TxnRunner<'a> = dyn Fn(Txn) -> BoxFuture<'a, Result<TxnResponse, Error>> + Sync + 'a;
 
 /// How many names of a range are stored.
-enum Stored {
+enum LookupResult {
     All(Vec<Position>),
     None,
     Some,
@@ -33,7 +33,7 @@ enum Stored {
 
 /// Returns the position of each name that is stored.
 pub(super) async fn positions(
-    run: &Run<'_>,
+    run: &TxnRunner<'_>,
     keyspace: KeyspaceId,
     names: &[Option<Bytes>],
 ) -> Result<Vec<Option<Position>>, Error> {
@@ -45,13 +45,13 @@ pub(super) async fn positions(
         let results = try_join_all(probes).await?;
         for (range, stored) in ranges.into_iter().zip(results) {
             match stored {
-                Stored::All(found) => {
+                LookupResult::All(found) => {
                     for (index, position) in range.zip(found) {
                         positions[index] = Some(position);
                     }
                 }
-                Stored::None => {}
-                Stored::Some => pending.extend(split(range)),
+                LookupResult::None => {}
+                LookupResult::Some => pending.extend(split(range)),
             }
         }
     }
@@ -64,34 +64,34 @@ fn split(range: Range<usize>) -> impl Iterator<Item = Range<usize>> {
 }
 
 async fn probe(
-    run: &Run<'_>,
+    run: &TxnRunner<'_>,
     keyspace: KeyspaceId,
     names: &[Option<Bytes>],
-) -> Result<Stored, Error> {
+) -> Result<LookupResult, Error> {
     let append = |expect, names: &[Option<Bytes>]| {
         let records = names
             .iter()
             .map(|name| StreamRecord { dedup_key: name.clone(), ..StreamRecord::default() });
-        Op::Append(Append { expect, ..Append::new(keyspace, MARKS, records.collect()) })
+        Op::Append(Append { expect, ..Append::new(keyspace, MARKER_STREAM, records.collect()) })
     };
     match run(Txn::new(vec![append(IMPOSSIBLE, names)])).await {
         Ok(mut response) => {
             return match response.responses.pop() {
-                Some(OpResponse::Append { positions, .. }) => Ok(Stored::All(positions)),
+                Some(OpResponse::Append { positions, .. }) => Ok(LookupResult::All(positions)),
                 _ => Err(unexpected_response()),
             };
         }
         Err(Error::Rejected(Refused::StreamRevision { .. })) if names.len() == 1 => {
-            return Ok(Stored::None);
+            return Ok(LookupResult::None);
         }
         Err(Error::Rejected(Refused::StreamRevision { .. })) => {}
         Err(error) => return Err(error),
     }
     // The store reports the first check that fails, and the second append always fails.
     match run(Txn::new(vec![append(AppendCondition::New, names), append(IMPOSSIBLE, &[])])).await {
-        Err(Error::Rejected(Refused::RecordExists { .. })) => Ok(Stored::Some),
+        Err(Error::Rejected(Refused::RecordExists { .. })) => Ok(LookupResult::Some),
         Err(Error::Rejected(Refused::RecordsFull { .. } | Refused::StreamRevision { .. })) => {
-            Ok(Stored::None)
+            Ok(LookupResult::None)
         }
         Err(error) => Err(error),
         Ok(_) => Err(unexpected_response()),
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_ranges_with_both_known_and_new_names_are_split() {
+    async fn splits_only_mixed_ranges() {
         assert_eq!(transactions(|_| true).await, 1);
         assert_eq!(transactions(|_| false).await, 2);
         assert!(transactions(|index| index == 0).await <= 3 * FANOUT);

@@ -9,28 +9,28 @@ use synod_events::{CloudEvent, EventMessage};
 use synod_rest::{Json, Params, Problem, ProblemKind, RawBody};
 use synod_store::{AppendCondition, Revision};
 
-use super::commit::{Commit, Done, Failure, check_count};
-use super::groups::Groups;
-use super::query::NoneCame;
+use super::batcher::PublishBatcher;
+use super::commit::{CommitError, CommitOutcome, RequestTxn, check_count};
+use super::query::NoMatchCondition;
+use crate::scope::AppScope;
 use crate::state::AppApi;
-use crate::whose::Whose;
 
 /// Appends each event to its stream, all of a batch or none.
 pub(crate) async fn publish(
     State(api): State<AppApi>,
-    whose: Whose,
+    scope: AppScope,
     uri: Uri,
     headers: HeaderMap,
     RawBody(body): RawBody,
 ) -> Result<Json<PublishResult>, Problem> {
     check_no_condition(&uri)?;
-    let (events, is_batch) = read(&whose, &headers, &body)?;
-    let commit = Commit::new(&headers)?;
-    let done = append(&api, &whose, commit, &events, AppendCondition::Any).await?;
-    Ok(Json(PublishResult { revision: None, ..answer(done, is_batch) }))
+    let (events, is_batch) = parse_events(&scope, &headers, &body)?;
+    let commit = RequestTxn::new(&headers)?;
+    let outcome = append(&api, &scope, commit, &events, AppendCondition::Any).await?;
+    Ok(Json(PublishResult { revision: None, ..publish_result(outcome, is_batch) }))
 }
 
-/// Rejects the parameters of [`Condition`], which only the route of a stream evaluates.
+/// Rejects the parameters of [`AppendParams`], which only the route of a stream evaluates.
 fn check_no_condition(uri: &Uri) -> Result<(), Problem> {
     let mut pairs =
         uri.query().unwrap_or_default().split('&').filter_map(|pair| pair.split_once('='));
@@ -46,25 +46,25 @@ fn check_no_condition(uri: &Uri) -> Result<(), Problem> {
 /// Appends an event to its stream, with others of the moment if it can.
 pub(super) async fn publish_one(
     api: &AppApi,
-    groups: &Groups,
-    whose: &Whose,
+    batcher: &PublishBatcher,
+    scope: &AppScope,
     event: &CloudEvent,
 ) -> Result<PublishResult, Problem> {
-    let mut commit = Commit::default();
-    commit.append(whose, event, AppendCondition::Any)?;
+    let mut commit = RequestTxn::default();
+    commit.append(scope, event, AppendCondition::Any)?;
     if let Some(append) = commit.into_single()
-        && let Some(position) = groups.append(api.store(), append).await?
+        && let Some(position) = batcher.append(api.store(), append).await?
     {
-        let places = EventPositions::Position(Some(position.get()));
-        return Ok(PublishResult { positions: places, revision: None, duplicate: false });
+        let positions = EventPositions::Position(Some(position.get()));
+        return Ok(PublishResult { positions, revision: None, duplicate: false });
     }
     let events = std::slice::from_ref(event);
-    let done = append(api, whose, Commit::default(), events, AppendCondition::Any).await?;
-    Ok(PublishResult { revision: None, ..answer(done, false) })
+    let outcome = append(api, scope, RequestTxn::default(), events, AppendCondition::Any).await?;
+    Ok(PublishResult { revision: None, ..publish_result(outcome, false) })
 }
 
 #[derive(Deserialize)]
-pub(crate) struct InPath {
+pub(crate) struct StreamPath {
     pub(crate) stream: String,
 }
 
@@ -72,20 +72,20 @@ pub(crate) struct InPath {
 #[derive(Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Condition {
+pub(crate) struct AppendParams {
     /// The revision of the stream's last event; 0 for a new stream.
     revision: Option<u64>,
     /// No such event came, as JSON: `{"any": [{"types": [], "tags": []}], "after": 40}`.
     if_none: Option<String>,
 }
 
-impl Condition {
-    fn expect(self) -> Result<AppendCondition, Problem> {
+impl AppendParams {
+    fn into_expect(self) -> Result<AppendCondition, Problem> {
         match (self.revision, self.if_none) {
             (None, None) => Ok(AppendCondition::Any),
             (Some(revision), None) => Ok(AppendCondition::Revision(Revision::new(revision))),
-            (None, Some(text)) => match serde_json::from_str::<NoneCame>(&text) {
-                Ok(none) => none.expect(),
+            (None, Some(text)) => match serde_json::from_str::<NoMatchCondition>(&text) {
+                Ok(condition) => condition.into_expect(),
                 Err(error) => Err(Problem::new(
                     ProblemKind::BadQuery,
                     format!(
@@ -104,14 +104,14 @@ impl Condition {
 /// Appends events to the stream of the path.
 pub(crate) async fn publish_to(
     State(api): State<AppApi>,
-    whose: Whose,
-    Path(InPath { stream }): Path<InPath>,
-    Params(condition): Params<Condition>,
+    scope: AppScope,
+    Path(StreamPath { stream }): Path<StreamPath>,
+    Params(condition): Params<AppendParams>,
     headers: HeaderMap,
     RawBody(body): RawBody,
 ) -> Result<Json<PublishResult>, Problem> {
-    let expect = condition.expect()?;
-    let (mut events, is_batch) = read(&whose, &headers, &body)?;
+    let expect = condition.into_expect()?;
+    let (mut events, is_batch) = parse_events(&scope, &headers, &body)?;
     for event in &mut events {
         if event.subject().is_some_and(|subject| subject != stream) {
             let detail = format!(
@@ -123,19 +123,19 @@ pub(crate) async fn publish_to(
         // Fails before an overlong name is copied into every event.
         event.check_size()?;
     }
-    let commit = Commit::new(&headers)?;
-    let done = append(&api, &whose, commit, &events, expect).await?;
-    Ok(Json(answer(done, is_batch)))
+    let commit = RequestTxn::new(&headers)?;
+    let outcome = append(&api, &scope, commit, &events, expect).await?;
+    Ok(Json(publish_result(outcome, is_batch)))
 }
 
-fn read(
-    whose: &Whose,
+fn parse_events(
+    scope: &AppScope,
     headers: &HeaderMap,
     body: &[u8],
 ) -> Result<(Vec<CloudEvent>, bool), Problem> {
     check_encoding(headers)?;
     match EventMessage::parse(headers, body)? {
-        EventMessage::Batch(events) => check_count(whose, events.len()).map(|()| (events, true)),
+        EventMessage::Batch(events) => check_count(scope, events.len()).map(|()| (events, true)),
         EventMessage::One(event) => Ok((vec![event], false)),
     }
 }
@@ -159,17 +159,17 @@ fn check_encoding(headers: &HeaderMap) -> Result<(), Problem> {
 /// Appends events, the first of which needs something to hold.
 async fn append(
     api: &AppApi,
-    whose: &Whose,
-    mut commit: Commit,
+    scope: &AppScope,
+    mut commit: RequestTxn,
     events: &[CloudEvent],
     mut expect: AppendCondition,
-) -> Result<Done, Problem> {
+) -> Result<CommitOutcome, Problem> {
     for event in events {
-        commit.append(whose, event, std::mem::replace(&mut expect, AppendCondition::Any))?;
+        commit.append(scope, event, std::mem::replace(&mut expect, AppendCondition::Any))?;
     }
-    commit.run(api, whose).await.map_err(|failure| match failure {
-        Failure::Problem(problem) => problem,
-        Failure::Compared => {
+    commit.run(api, scope).await.map_err(|failure| match failure {
+        CommitError::Problem(problem) => problem,
+        CommitError::CompareFailed => {
             let detail =
                 "an event of this `source` and `id` was to come until just now; send it again";
             Problem::new(ProblemKind::ChangedMeanwhile, detail)
@@ -177,13 +177,16 @@ async fn append(
     })
 }
 
-fn answer(Done { mut positions, revision, is_duplicate }: Done, is_batch: bool) -> PublishResult {
-    let places = match positions.pop() {
+fn publish_result(
+    CommitOutcome { mut positions, revision, is_duplicate }: CommitOutcome,
+    is_batch: bool,
+) -> PublishResult {
+    let encoded = match positions.pop() {
         Some(position) if !is_batch => EventPositions::Position(position),
         last => {
             positions.extend(last);
             EventPositions::Positions(positions)
         }
     };
-    PublishResult { positions: places, revision, duplicate: is_duplicate }
+    PublishResult { positions: encoded, revision, duplicate: is_duplicate }
 }

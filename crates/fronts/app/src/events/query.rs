@@ -8,14 +8,14 @@ use synod_rest::{Problem, ProblemKind};
 use synod_store::{AppendCondition, Bytes, Position, RecordCriterion, RecordQuery, StoredRecord};
 
 /// The events of these types that have all these tags.
-pub(crate) struct Filter {
+pub(crate) struct EventFilter {
     types: Option<TypeFilter>,
     tags: Vec<String>,
     /// A tag that is accepted in place of all of `tags`.
     whole_tag: Option<String>,
 }
 
-impl Filter {
+impl EventFilter {
     /// From lists with commas. Without any, all events are meant.
     ///
     /// A type or subject can itself contain commas and outer spaces, so each list also matches as one value.
@@ -36,16 +36,16 @@ impl Filter {
         }
     }
 
-    pub(crate) fn fits_all(&self) -> bool {
+    pub(crate) fn matches_all(&self) -> bool {
         self.types.is_none() && self.tags.is_empty()
     }
 
-    pub(crate) fn fits(&self, StoredRecord { record, .. }: &StoredRecord) -> bool {
-        let has = |tag: &String| record.tags.iter().any(|one| **one == *tag.as_bytes());
+    pub(crate) fn matches(&self, StoredRecord { record, .. }: &StoredRecord) -> bool {
+        let has_tag = |tag: &String| record.tags.iter().any(|item| **item == *tag.as_bytes());
         // What has no type is a mark and no event.
         !record.kind.is_empty()
             && self.types.as_ref().is_none_or(|types| types.matches(&record.kind))
-            && (self.tags.iter().all(has) || self.whole_tag.as_ref().is_some_and(has))
+            && (self.tags.iter().all(has_tag) || self.whole_tag.as_ref().is_some_and(has_tag))
     }
 }
 
@@ -61,31 +61,34 @@ fn split(list: &str) -> (Vec<String>, Option<String>) {
 #[derive(Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-pub(crate) struct NoneCame {
-    any: Vec<Described>,
+#[cfg_attr(feature = "schema", schemars(rename = "NoneCame"))]
+pub(crate) struct NoMatchCondition {
+    any: Vec<EventCriterion>,
     after: u64,
 }
 
 #[derive(Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "EventCriterion"))]
 #[serde(deny_unknown_fields)]
-struct Described {
+struct EventCriterion {
     #[serde(default)]
     types: Vec<String>,
     #[serde(default)]
     tags: Vec<String>,
 }
 
-impl NoneCame {
-    pub(crate) fn expect(self) -> Result<AppendCondition, Problem> {
-        let types = self.any.iter().flat_map(|one| &one.types);
-        if let Some(pattern) = types.into_iter().find(|one| one.ends_with('*')) {
+impl NoMatchCondition {
+    pub(crate) fn into_expect(self) -> Result<AppendCondition, Problem> {
+        let types = self.any.iter().flat_map(|item| &item.types);
+        if let Some(pattern) = types.into_iter().find(|item| item.ends_with('*')) {
             let detail = format!("{pattern:?} is no type: a condition names each type whole");
             return Err(Problem::new(ProblemKind::BadQuery, detail));
         }
         let bytes = |texts: Vec<String>| texts.into_iter().map(Bytes::from).collect();
-        let criterion =
-            |one: Described| RecordCriterion { kinds: bytes(one.types), tags: bytes(one.tags) };
+        let criterion = |item: EventCriterion| RecordCriterion {
+            kinds: bytes(item.types),
+            tags: bytes(item.tags),
+        };
         let any = self.any.into_iter().map(criterion).collect();
         Ok(AppendCondition::Unmatched {
             query: RecordQuery { any },

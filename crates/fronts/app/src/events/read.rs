@@ -20,23 +20,23 @@ use synod_store::{
     StoredRecord,
 };
 
-use super::list::List;
-use super::publish::InPath;
-use super::query::Filter;
-use super::reader::{ANSWER_BYTES, PAGE_BYTES, Reader};
+use super::list_encoder::EventListEncoder;
+use super::publish::StreamPath;
+use super::query::EventFilter;
+use super::reader::{EventReader, PAGE_BYTES, RESPONSE_BYTES};
+use crate::scope::AppScope;
 use crate::state::AppApi;
-use crate::whose::Whose;
 
 const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1000;
 /// How often a quiet stream says that it is there.
-const SIGN_OF_LIFE: Duration = Duration::from_secs(15);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The events after a position, as one answer or as they come.
 pub(crate) async fn events(
     State(api): State<AppApi>,
-    whose: Whose,
-    Params(wanted): Params<EventParams>,
+    scope: AppScope,
+    Params(params): Params<EventParams>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let is_stream = headers.get_all(ACCEPT).iter().any(|accepted| {
@@ -46,20 +46,20 @@ pub(crate) async fn events(
     });
     // A browser that connects again says how far it had come.
     let last = headers.get("last-event-id").and_then(|id| id.to_str().ok()).map(str::to_owned);
-    let after = last.filter(|id| is_stream && !id.is_empty()).or(wanted.after);
+    let after = last.filter(|id| is_stream && !id.is_empty()).or(params.after);
     let after = match after.as_deref() {
         None | Some("start") => Position::ZERO,
         Some("end") => {
-            let last = last_position(api.store(), whose.keyspace).await;
-            last.map_err(|error| whose.refused(error))?
+            let last = last_position(api.store(), scope.keyspace).await;
+            last.map_err(|error| scope.store_problem(error))?
         }
         Some(text) => {
             let after = text.parse().map(Position::new).map_err(|_| {
                 let detail = format!("after={text} is neither a position nor `start` or `end`");
                 Problem::new(ProblemKind::BadQuery, detail)
             })?;
-            let newest = last_position(api.store(), whose.keyspace).await;
-            let newest = newest.map_err(|error| whose.refused(error))?;
+            let newest = last_position(api.store(), scope.keyspace).await;
+            let newest = newest.map_err(|error| scope.store_problem(error))?;
             if after > newest {
                 // As after a backup was restored: what comes now would be passed over.
                 let detail = format!("position {text} lies ahead; the newest is {}", newest.get());
@@ -69,38 +69,38 @@ pub(crate) async fn events(
             after
         }
     };
-    let filter = match wanted.split {
-        Some(false) => Filter::unsplit(wanted.r#type, wanted.tag),
-        Some(true) | None => Filter::new(wanted.r#type.as_deref(), wanted.tag.as_deref()),
+    let filter = match params.split {
+        Some(false) => EventFilter::unsplit(params.r#type, params.tag),
+        Some(true) | None => EventFilter::new(params.r#type.as_deref(), params.tag.as_deref()),
     };
-    let permit = whose.begin_wait(&api)?;
-    let mut reader = Reader { api, whose, filter, after };
-    if is_stream && wanted.limit.is_some() {
+    let permit = scope.wait_permit(&api)?;
+    let mut reader = EventReader { api, scope, filter, after };
+    if is_stream && params.limit.is_some() {
         let detail = "a stream has no end, and so no `limit`: leave one of them out";
         return Err(Problem::new(ProblemKind::BadQuery, detail));
     }
     if is_stream {
         // Errors should come as such.
         let first = reader.next(LIMIT_DEFAULT, Duration::ZERO).await?;
-        return Ok(server_sent(reader, first, permit));
+        return Ok(sse_response(reader, first, permit));
     }
     let wait =
-        wanted.wait.as_deref().map(parse_wait).transpose()?.unwrap_or_default().min(WAIT_MAX);
-    let limit = wanted.limit.unwrap_or(LIMIT_DEFAULT).min(LIMIT_MAX);
-    reader.answer(limit, wait).await.map(json_response)
+        params.wait.as_deref().map(parse_wait).transpose()?.unwrap_or_default().min(WAIT_MAX);
+    let limit = params.limit.unwrap_or(LIMIT_DEFAULT).min(LIMIT_MAX);
+    reader.into_body(limit, wait).await.map(json_response)
 }
 
 /// Events as they come, until the client has had enough or the daemon ends.
-fn server_sent(
-    reader: Reader,
+fn sse_response(
+    reader: EventReader,
     first: Vec<Arc<StoredRecord>>,
     permit: impl Send + 'static,
 ) -> Response {
     let state = (reader, Some(first), permit);
-    let parts = stream::unfold(state, async |(mut reader, first, permit)| {
+    let chunks = stream::unfold(state, async |(mut reader, first, permit)| {
         let found = match first {
             Some(first) => first,
-            None => match reader.next(LIMIT_DEFAULT, SIGN_OF_LIFE).await {
+            None => match reader.next(LIMIT_DEFAULT, KEEP_ALIVE_INTERVAL).await {
                 Ok(found) if !reader.api.tasks().is_cancelled() => found,
                 // It connects again, and goes on where it was.
                 _ => return None,
@@ -109,10 +109,10 @@ fn server_sent(
         let mut text = Vec::new();
         for event in &found {
             text.extend_from_slice(format!("id: {}\ndata: ", event.position.get()).as_bytes());
-            let begin = text.len();
+            let start = text.len();
             write_record_json(event, &mut text);
             // Only blanks between JSON's parts can be line ends.
-            text[begin..]
+            text[start..]
                 .iter_mut()
                 .filter(|byte| matches!(**byte, b'\n' | b'\r'))
                 .for_each(|byte| *byte = b' ');
@@ -128,30 +128,30 @@ fn server_sent(
         (CONTENT_TYPE, HeaderValue::from_static("text/event-stream")),
         (CACHE_CONTROL, HeaderValue::from_static("no-store")),
     ];
-    (headers, Body::from_stream(parts)).into_response()
+    (headers, Body::from_stream(chunks)).into_response()
 }
 
 #[derive(Deserialize)]
-pub(crate) struct At {
+pub(crate) struct EventPath {
     position: u64,
 }
 
 /// One event by its position.
 pub(crate) async fn event(
     State(api): State<AppApi>,
-    whose: Whose,
-    Path(At { position }): Path<At>,
+    scope: AppScope,
+    Path(EventPath { position }): Path<EventPath>,
 ) -> Result<Response, Problem> {
     let pick = RecordSelector::BackwardFrom(Position::new(position));
     let request = RecordsRequest {
-        keyspace: whose.keyspace,
+        keyspace: scope.keyspace,
         selector: pick,
         bytes_max: 1,
         wait: Duration::ZERO,
     };
     let found = match api.store().records(request, Consistency::Linearizable).await {
         Err(StoreError::Rejected(Refused::FuturePosition { .. })) => None,
-        found => found.map_err(|error| whose.refused(error))?.records.into_iter().next(),
+        found => found.map_err(|error| scope.store_problem(error))?.records.into_iter().next(),
     };
     let mut body = Vec::new();
     match found {
@@ -159,7 +159,7 @@ pub(crate) async fn event(
             Ok(json_response(body))
         }
         _ => {
-            let detail = format!("app {} has no event at position {position}", whose.app);
+            let detail = format!("app {} has no event at position {position}", scope.app);
             Err(Problem::new(ProblemKind::EventNotFound, detail))
         }
     }
@@ -168,7 +168,7 @@ pub(crate) async fn event(
 #[derive(Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Part {
+pub(crate) struct StreamParams {
     /// Reads forwards, after this revision.
     after: Option<u64>,
     /// With `backwards`: reads before this revision.
@@ -181,31 +181,31 @@ pub(crate) struct Part {
 }
 
 /// The events of one stream.
-pub(crate) async fn stream_of(
+pub(crate) async fn stream_events(
     State(api): State<AppApi>,
-    whose: Whose,
-    Path(InPath { stream }): Path<InPath>,
-    Params(part): Params<Part>,
+    scope: AppScope,
+    Path(StreamPath { stream }): Path<StreamPath>,
+    Params(params): Params<StreamParams>,
 ) -> Result<Response, Problem> {
-    let limit = part.limit.unwrap_or(LIMIT_DEFAULT).min(LIMIT_MAX);
+    let limit = params.limit.unwrap_or(LIMIT_DEFAULT).min(LIMIT_MAX);
     let name = Bytes::from(stream);
-    if part.backwards != part.before.is_some() && part.before.is_some()
-        || part.backwards && part.after.is_some()
+    if params.backwards != params.before.is_some() && params.before.is_some()
+        || params.backwards && params.after.is_some()
     {
         let detail =
             "`after` reads forwards; give `backwards=true` with `before` or without either";
         return Err(Problem::new(ProblemKind::BadQuery, detail));
     }
     let read = async |pick, bytes_max| {
-        let (keyspace, wait) = (whose.keyspace, Duration::ZERO);
+        let (keyspace, wait) = (scope.keyspace, Duration::ZERO);
         let request = RecordsRequest { keyspace, selector: pick, bytes_max, wait };
         let found = api.store().records(request, Consistency::Linearizable).await;
-        found.map_err(|error| whose.refused(error))
+        found.map_err(|error| scope.store_problem(error))
     };
     let forwards =
         |after| RecordSelector::Stream { stream: name.clone(), after: Revision::new(after) };
-    let mut pick = match part.before {
-        _ if !part.backwards => Some(forwards(part.after.unwrap_or_default())),
+    let mut pick = match params.before {
+        _ if !params.backwards => Some(forwards(params.after.unwrap_or_default())),
         None => Some(RecordSelector::Last(name.clone())),
         Some(0 | 1) => None,
         Some(before) => match read(forwards(before - 2), 1).await?.records.first() {
@@ -216,17 +216,17 @@ pub(crate) async fn stream_of(
             None => Some(RecordSelector::Last(name.clone())),
         },
     };
-    let (mut found, mut bytes, mut known) = (Vec::new(), 0, Position::ZERO);
+    let (mut found, mut bytes, mut scanned_to) = (Vec::new(), 0, Position::ZERO);
     let mut stream_revision = 0;
     while let Some(next) = pick.take() {
         let page = match read(next, PAGE_BYTES).await {
             // Further back there is nothing.
-            Err(problem) if part.backwards && problem.kind == ProblemKind::EventsGone => break,
+            Err(problem) if params.backwards && problem.kind == ProblemKind::EventsGone => break,
             Err(problem) if problem.kind == ProblemKind::EventsGone => return Err(stream_gone()),
             page => page?,
         };
-        let is_end = page.records.is_empty() || part.backwards && page.next == Position::ZERO;
-        known = if part.backwards { known } else { page.next };
+        let is_end = page.records.is_empty() || params.backwards && page.next == Position::ZERO;
+        scanned_to = if params.backwards { scanned_to } else { page.next };
         stream_revision = page.revision.get().max(stream_revision);
         for record in page.records {
             if found.len() == limit {
@@ -235,33 +235,33 @@ pub(crate) async fn stream_of(
             bytes += record.record.body.len();
             found.push(record);
         }
-        if !is_end && found.len() < limit && bytes < ANSWER_BYTES {
+        if !is_end && found.len() < limit && bytes < RESPONSE_BYTES {
             let last = found.last().map_or(0, |last: &Arc<StoredRecord>| last.revision.get());
-            pick = Some(if part.backwards {
+            pick = Some(if params.backwards {
                 RecordSelector::BackwardFrom(page.next)
             } else {
                 forwards(last)
             });
-        } else if !is_end && !part.backwards {
+        } else if !is_end && !params.backwards {
             // There may be more of it, which was not read.
-            known = found.last().map_or(Position::ZERO, |last| last.position);
+            scanned_to = found.last().map_or(Position::ZERO, |last| last.position);
         }
     }
-    let newest = if part.backwards { found.first() } else { found.last() };
+    let newest = if params.backwards { found.first() } else { found.last() };
     let revision = newest.map_or(stream_revision, |newest| newest.revision.get());
-    if let Some(after) = part.after.filter(|after| *after > revision) {
+    if let Some(after) = params.after.filter(|after| *after > revision) {
         // As after a backup was restored: what comes now would be passed over.
         let detail = format!("revision {after} lies ahead; the stream is at revision {revision}");
         return Err(Problem::new(ProblemKind::BadQuery, detail).with("revision", revision));
     }
     let before = found.first().map_or(revision, |first| first.revision.get() - 1);
-    if part.after == Some(0) && before > 0 && limit > 0 {
+    if params.after == Some(0) && before > 0 && limit > 0 {
         return Err(stream_gone());
     }
-    let known = known.max(newest.map_or(Position::ZERO, |newest| newest.position)).get();
-    let mut list = List::new();
+    let scanned_to = scanned_to.max(newest.map_or(Position::ZERO, |newest| newest.position)).get();
+    let mut list = EventListEncoder::new();
     list.add(&found, 0, 0);
-    Ok(json_response(list.end(&format!(r#""revision":{revision},"position":{known}"#))))
+    Ok(json_response(list.finish(&format!(r#""revision":{revision},"position":{scanned_to}"#))))
 }
 
 /// Whoever adds up a stream from a revision on must not miss an event.

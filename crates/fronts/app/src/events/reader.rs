@@ -13,70 +13,74 @@ use synod_store::{
 };
 use tokio::time::Instant;
 
-use super::list::List;
-use super::query::Filter;
-use crate::ahead::{Page, Place};
+use super::list_encoder::EventListEncoder;
+use super::query::EventFilter;
+use crate::prefetch::{EncodedPage, PageKey};
+use crate::scope::AppScope;
 use crate::state::AppApi;
-use crate::whose::Whose;
 
 /// About how many bytes are read from the store at once, and how many an answer has.
 pub(super) const PAGE_BYTES: usize = 256 << 10;
-pub(super) const ANSWER_BYTES: usize = 4 << 20;
+pub(super) const RESPONSE_BYTES: usize = 4 << 20;
 /// Whoever has got so many bytes is taken to want more, which is read meanwhile.
-const AHEAD_BYTES_MIN: usize = 64 << 10;
+const PREFETCH_BYTES_MIN: usize = 64 << 10;
 /// How much one request looks through for events that are few.
 const PAGES_MAX: usize = 256;
 
 /// Reads on, and knows how far it has looked.
-pub(super) struct Reader {
+pub(super) struct EventReader {
     pub(super) api: AppApi,
-    pub(super) whose: Whose,
-    pub(super) filter: Filter,
+    pub(super) scope: AppScope,
+    pub(super) filter: EventFilter,
     pub(super) after: Position,
 }
 
-impl Reader {
+impl EventReader {
     /// The next events as the body of an answer.
-    pub(super) async fn answer(mut self, limit: usize, wait: Duration) -> Result<Vec<u8>, Problem> {
-        let page = match self.take_ahead(limit).await {
+    pub(super) async fn into_body(
+        mut self,
+        limit: usize,
+        wait: Duration,
+    ) -> Result<Vec<u8>, Problem> {
+        let page = match self.take_prefetched(limit).await {
             Some(page) => page,
             None => self.page(limit, wait).await?,
         };
-        if page.is_full && page.body.len() >= AHEAD_BYTES_MIN && self.filter.fits_all() {
-            Self { after: page.position, ..self }.read_ahead(limit);
+        if page.is_full && page.body.len() >= PREFETCH_BYTES_MIN && self.filter.matches_all() {
+            Self { after: page.position, ..self }.prefetch(limit);
         }
         Ok(page.body)
     }
 
-    async fn page(&mut self, limit: usize, wait: Duration) -> Result<Page, Problem> {
-        let mut list = List::new();
-        let take = |events: Vec<_>, more| list.add(&events, more, ANSWER_BYTES);
-        let count = self.read(limit, wait, take).await?;
-        let body = list.end(&format!(r#""position":{}"#, self.after.get()));
-        Ok(Page { body, position: self.after, is_full: count == limit })
+    async fn page(&mut self, limit: usize, wait: Duration) -> Result<EncodedPage, Problem> {
+        let mut list = EventListEncoder::new();
+        let on_batch = |events: Vec<_>, more| list.add(&events, more, RESPONSE_BYTES);
+        let count = self.read(limit, wait, on_batch).await?;
+        let body = list.finish(&format!(r#""position":{}"#, self.after.get()));
+        Ok(EncodedPage { body, position: self.after, is_full: count == limit })
     }
 
-    fn place(&self, limit: usize) -> Place {
-        Place { keyspace: self.whose.keyspace, after: self.after, limit }
+    fn page_key(&self, limit: usize) -> PageKey {
+        PageKey { keyspace: self.scope.keyspace, after: self.after, limit }
     }
 
-    fn read_ahead(mut self, limit: usize) {
-        let (api, place) = (self.api.clone(), self.place(limit));
+    fn prefetch(mut self, limit: usize) {
+        let (api, key) = (self.api.clone(), self.page_key(limit));
         let read = async move { self.page(limit, Duration::ZERO).await.ok() };
-        api.ahead().begin(api.tasks(), place, read);
+        api.prefetcher().start(api.tasks(), key, read);
     }
 
     /// The next answer, if it was read ahead and its events are still kept.
-    async fn take_ahead(&self, limit: usize) -> Option<Page> {
-        if !self.filter.fits_all() {
+    async fn take_prefetched(&self, limit: usize) -> Option<EncodedPage> {
+        if !self.filter.matches_all() {
             return None;
         }
         let (keyspace, pick) =
-            (self.whose.keyspace, RecordSelector::BackwardFrom(self.after.next()));
+            (self.scope.keyspace, RecordSelector::BackwardFrom(self.after.next()));
         let first = RecordsRequest { keyspace, selector: pick, bytes_max: 1, wait: Duration::ZERO };
-        let is_kept =
+        let is_retained =
             async { self.api.store().records(first, Consistency::Linearizable).await.is_ok() };
-        self.api.ahead().take(self.place(limit), is_kept).await
+        self.api.prefetcher().take(self.page_key(limit), is_retained).await
     }
 
     /// The next events, at most `limit`. Waits for the first one when there is none yet.
@@ -95,26 +99,26 @@ impl Reader {
         &mut self,
         limit: usize,
         wait: Duration,
-        mut take: impl FnMut(Vec<Arc<StoredRecord>>, usize),
+        mut on_batch: impl FnMut(Vec<Arc<StoredRecord>>, usize),
     ) -> Result<usize, Problem> {
-        let (ends, mut bytes, mut count, mut part) = (Instant::now() + wait, 0, 0, Vec::new());
+        let (deadline, mut bytes, mut count, mut batch) = (Instant::now() + wait, 0, 0, Vec::new());
         'pages: for _ in 0..PAGES_MAX {
-            if count >= limit || bytes >= ANSWER_BYTES {
+            if count >= limit || bytes >= RESPONSE_BYTES {
                 break;
             }
-            let left = ends.saturating_duration_since(Instant::now());
+            let remaining = deadline.saturating_duration_since(Instant::now());
             let request = RecordsRequest {
-                keyspace: self.whose.keyspace,
+                keyspace: self.scope.keyspace,
                 selector: RecordSelector::After(self.after),
                 bytes_max: PAGE_BYTES,
-                wait: if count == 0 { left } else { Duration::ZERO },
+                wait: if count == 0 { remaining } else { Duration::ZERO },
             };
             let mut page =
                 pin!(maybe_done(self.api.store().records(request, Consistency::Linearizable)));
-            if bytes >= AHEAD_BYTES_MIN {
+            if bytes >= PREFETCH_BYTES_MIN {
                 // The store's threads read on while this one works on what has come.
                 batch_requests(|| page.as_mut().now_or_never());
-                take(std::mem::take(&mut part), limit - count);
+                on_batch(std::mem::take(&mut batch), limit - count);
             }
             tokio::select! {
                 () = page.as_mut() => {}
@@ -128,7 +132,7 @@ impl Reader {
                     self.after = Position::new(oldest.get() - 1);
                     continue;
                 }
-                page => page.map_err(|error| self.whose.refused(error))?,
+                page => page.map_err(|error| self.scope.store_problem(error))?,
             };
             let is_end = page.records.is_empty();
             for record in page.records {
@@ -136,18 +140,18 @@ impl Reader {
                     break 'pages;
                 }
                 self.after = record.position;
-                if self.filter.fits(&record) {
+                if self.filter.matches(&record) {
                     bytes += record.record.body.len();
                     count += 1;
-                    part.push(record);
+                    batch.push(record);
                 }
             }
             self.after = self.after.max(page.next);
-            if is_end && (count > 0 || left.is_zero()) {
+            if is_end && (count > 0 || remaining.is_zero()) {
                 break;
             }
         }
-        take(part, 0);
+        on_batch(batch, 0);
         Ok(count)
     }
 }

@@ -7,8 +7,8 @@ use synod_api::{CancelTimerParams, TimerParams};
 use synod_events::{cancel_delayed, delayed_events};
 use synod_rest::{Params, Problem, ProblemKind, json_response};
 
+use crate::scope::AppScope;
 use crate::state::AppApi;
-use crate::whose::Whose;
 
 const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1000;
@@ -16,7 +16,7 @@ const LIMIT_MAX: usize = 1000;
 /// The events that are to come, the next one first.
 pub(crate) async fn list(
     State(api): State<AppApi>,
-    whose: Whose,
+    scope: AppScope,
     Params(TimerParams { after, limit }): Params<TimerParams>,
 ) -> Result<Response, Problem> {
     let after = after.as_deref().map(|text| {
@@ -26,13 +26,13 @@ pub(crate) async fn list(
         })
     });
     let limit = limit.unwrap_or(LIMIT_DEFAULT).clamp(1, LIMIT_MAX);
-    let found =
-        list_delayed(api.store(), whose.keyspace, after.transpose()?.as_deref(), limit).await;
-    let found = found.map_err(|error| whose.refused(error))?;
+    let page =
+        list_delayed(api.store(), scope.keyspace, after.transpose()?.as_deref(), limit).await;
+    let page = page.map_err(|error| scope.store_problem(error))?;
     let mut body = br#"{"events":["#.to_vec();
-    body.extend_from_slice(&found.events.join(&b',')[..]);
+    body.extend_from_slice(&page.events.join(&b',')[..]);
     body.push(b']');
-    if let Some(next) = found.next {
+    if let Some(next) = page.next {
         body.extend_from_slice(format!(r#","next":"{}""#, synod_base::hex(&next)).as_bytes());
     }
     body.push(b'}');
@@ -42,11 +42,11 @@ pub(crate) async fn list(
 /// Cancels an event.
 pub(crate) async fn delete(
     State(api): State<AppApi>,
-    whose: Whose,
+    scope: AppScope,
     Params(CancelTimerParams { source, id }): Params<CancelTimerParams>,
 ) -> Result<StatusCode, Problem> {
-    let was_there = cancel_delayed(api.store(), whose.keyspace, &source, &id).await;
-    if was_there.map_err(|error| whose.refused(error))? {
+    let cancelled = cancel_delayed(api.store(), scope.keyspace, &source, &id).await;
+    if cancelled.map_err(|error| scope.store_problem(error))? {
         return Ok(StatusCode::NO_CONTENT);
     }
     let detail = format!(

@@ -8,47 +8,48 @@ use synod_events::{CloudEvent, parse_time_ms};
 use synod_rest::{Body, Json, Problem, ProblemKind};
 use synod_store::{AppendCondition, DeleteRange, KeyRange, Op, Put, Revision};
 
-use super::commit::{Commit, Failure, check_count};
+use super::commit::{CommitError, RequestTxn, check_count};
 use super::keys;
-use super::query::NoneCame;
+use super::query::NoMatchCondition;
+use crate::scope::AppScope;
 use crate::state::AppApi;
-use crate::whose::Whose;
 
 #[derive(Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Transaction"))]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Request {
-    ops: Vec<Step>,
+pub(crate) struct TransactionBody {
+    ops: Vec<TransactionOp>,
     #[serde(default, rename = "if")]
-    conditions: Vec<Condition>,
+    conditions: Vec<TransactionCondition>,
 }
 
 /// One thing to do.
 #[derive(Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "TransactionOp"))]
 #[serde(rename_all = "lowercase")]
-enum Step {
+enum TransactionOp {
     /// Appends an event.
     Append(#[cfg_attr(feature = "schema", schemars(with = "CloudEvent"))] Box<RawValue>),
-    Delete(Key),
-    Put(KeyValue),
+    Delete(DeleteKeyOp),
+    Put(PutKeyOp),
     /// Marks a message as taken; refuses all when it was already.
-    Taken(Message),
+    Taken(TakenMessage),
     /// Appends an event later.
-    Timer(Timer),
+    Timer(TimerOp),
 }
 
 #[derive(Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "KeyName"))]
 #[serde(deny_unknown_fields)]
-struct Key {
+struct DeleteKeyOp {
     key: String,
 }
 
 #[derive(Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-struct KeyValue {
+#[cfg_attr(feature = "schema", schemars(rename = "KeyValue"))]
+struct PutKeyOp {
     key: String,
     value: Box<RawValue>,
 }
@@ -56,7 +57,7 @@ struct KeyValue {
 #[derive(Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "TakenMessage"))]
 #[serde(deny_unknown_fields)]
-struct Message {
+struct TakenMessage {
     by: String,
     id: String,
 }
@@ -64,7 +65,8 @@ struct Message {
 #[derive(Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-struct Timer {
+#[cfg_attr(feature = "schema", schemars(rename = "Timer"))]
+struct TimerOp {
     at: String,
     #[cfg_attr(feature = "schema", schemars(with = "CloudEvent"))]
     event: Box<RawValue>,
@@ -78,19 +80,20 @@ struct Timer {
     schemars(rename = "TransactionCondition")
 )]
 #[serde(rename_all = "lowercase")]
-enum Condition {
+enum TransactionCondition {
     /// A key has this revision, which is its ETag; zero for none.
-    Key(KeyAt),
+    Key(KeyCondition),
     /// No such event came.
-    None(NoneCame),
+    None(NoMatchCondition),
     /// A stream has so many events.
-    Stream(StreamAt),
+    Stream(StreamCondition),
 }
 
 #[derive(Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-struct KeyAt {
+#[cfg_attr(feature = "schema", schemars(rename = "KeyAt"))]
+struct KeyCondition {
     key: String,
     revision: u64,
 }
@@ -98,7 +101,8 @@ struct KeyAt {
 #[derive(Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-struct StreamAt {
+#[cfg_attr(feature = "schema", schemars(rename = "StreamAt"))]
+struct StreamCondition {
     stream: String,
     revision: u64,
 }
@@ -110,7 +114,7 @@ struct StreamAt {
     derive(schemars::JsonSchema),
     schemars(rename = "TransactionResult")
 )]
-pub(crate) struct Done {
+pub(crate) struct TransactionResult {
     positions: Vec<Option<u64>>,
     /// Whether all of them were there already.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -119,61 +123,71 @@ pub(crate) struct Done {
 
 pub(crate) async fn run(
     State(api): State<AppApi>,
-    whose: Whose,
+    scope: AppScope,
     headers: HeaderMap,
-    Body(Request { ops, conditions }): Body<Request>,
-) -> Result<Json<Done>, Problem> {
-    let is_event = |step: &&Step| matches!(step, Step::Append(_) | Step::Timer(_));
-    check_count(&whose, ops.iter().filter(is_event).count())?;
-    let mut commit = Commit::new(&headers)?;
+    Body(TransactionBody { ops, conditions }): Body<TransactionBody>,
+) -> Result<Json<TransactionResult>, Problem> {
+    let is_event =
+        |op: &&TransactionOp| matches!(op, TransactionOp::Append(_) | TransactionOp::Timer(_));
+    check_count(&scope, ops.iter().filter(is_event).count())?;
+    let mut commit = RequestTxn::new(&headers)?;
     for condition in conditions {
         match condition {
-            Condition::Key(KeyAt { key, revision }) => {
-                commit.compares.push(keys::compare(&whose, &key, revision));
+            TransactionCondition::Key(KeyCondition { key, revision }) => {
+                commit.compares.push(keys::compare(&scope, &key, revision));
             }
-            Condition::None(none) => commit.expect(&whose, "", none.expect()?),
-            Condition::Stream(StreamAt { stream, .. }) if stream.is_empty() => {
+            TransactionCondition::None(no_match) => {
+                commit.add_condition(&scope, "", no_match.into_expect()?)
+            }
+            TransactionCondition::Stream(StreamCondition { stream, .. }) if stream.is_empty() => {
                 let detail = "a `stream` condition has an empty name: give the name of the stream";
                 return Err(Problem::new(ProblemKind::InvalidBody, detail));
             }
-            Condition::Stream(StreamAt { stream, revision }) => {
-                commit.expect(&whose, &stream, AppendCondition::Revision(Revision::new(revision)));
+            TransactionCondition::Stream(StreamCondition { stream, revision }) => {
+                commit.add_condition(
+                    &scope,
+                    &stream,
+                    AppendCondition::Revision(Revision::new(revision)),
+                );
             }
         }
     }
-    for step in ops {
-        match step {
-            Step::Append(event) => {
+    for op in ops {
+        match op {
+            TransactionOp::Append(event) => {
                 commit.append(
-                    &whose,
+                    &scope,
                     &CloudEvent::from_json(event.get().as_bytes())?,
                     AppendCondition::Any,
                 )?;
             }
-            Step::Delete(Key { key }) => {
-                let range = KeyRange::key(keys::place(&key));
-                commit.write(Op::Delete(DeleteRange::new(whose.keyspace, range)));
+            TransactionOp::Delete(DeleteKeyOp { key }) => {
+                let range = KeyRange::key(keys::store_key(&key));
+                commit.write(Op::Delete(DeleteRange::new(scope.keyspace, range)));
             }
-            Step::Put(KeyValue { key, value }) => {
-                let put = Put::new(whose.keyspace, keys::place(&key), value.get());
+            TransactionOp::Put(PutKeyOp { key, value }) => {
+                let put = Put::new(scope.keyspace, keys::store_key(&key), value.get());
                 commit.write(Op::Put(put));
             }
-            Step::Taken(Message { by, id }) => commit.take(&whose, &by, &id),
-            Step::Timer(Timer { at, event }) => {
+            TransactionOp::Taken(TakenMessage { by, id }) => commit.mark_taken(&scope, &by, &id),
+            TransactionOp::Timer(TimerOp { at, event }) => {
                 if parse_time_ms(&at).is_none() {
                     let detail =
                         format!("`at` is {at:?}, and must be a time, as `2026-01-31T08:30:00Z`");
                     return Err(Problem::new(ProblemKind::InvalidBody, detail));
                 }
                 let event = CloudEvent::from_json(event.get().as_bytes())?.with("notbefore", at)?;
-                commit.append(&whose, &event, AppendCondition::Any)?;
+                commit.append(&scope, &event, AppendCondition::Any)?;
             }
         }
     }
-    match commit.run(&api, &whose).await {
-        Ok(done) => Ok(Json(Done { positions: done.positions, duplicate: done.is_duplicate })),
-        Err(Failure::Problem(problem)) => Err(problem),
-        Err(Failure::Compared) => {
+    match commit.run(&api, &scope).await {
+        Ok(outcome) => Ok(Json(TransactionResult {
+            positions: outcome.positions,
+            duplicate: outcome.is_duplicate,
+        })),
+        Err(CommitError::Problem(problem)) => Err(problem),
+        Err(CommitError::CompareFailed) => {
             let detail =
                 "a key that `if` names has another revision by now; read it and decide again";
             Err(Problem::new(ProblemKind::ChangedMeanwhile, detail))

@@ -94,7 +94,7 @@ async fn a_blocking_query_ends_with_the_daemon() {
     let target = format!("/v1/services?index={index}&wait=10m");
     let waiting = home.open(plain(Method::GET, &target));
     let ending = async {
-        while home.api.app_api().waits() == 0 {
+        while home.api.app_api().open_waits() == 0 {
             tokio::task::yield_now().await;
         }
         home.shutdown().await

@@ -16,10 +16,10 @@ use synod_rest::{BODY_BYTES_MAX, token_of};
 use synod_serve::ConnectionIo;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::groups::Groups;
+use super::batcher::PublishBatcher;
 use super::publish;
+use crate::scope::AppScope;
 use crate::state::AppApi;
-use crate::whose::Whose;
 
 const HEADERS_MAX: usize = 32;
 const HEAD_BYTES_MAX: usize = 16 << 10;
@@ -27,7 +27,7 @@ const HEAD_BYTES_MAX: usize = 16 << 10;
 const READ_BYTES: usize = 8 << 10;
 
 /// Headers that change nothing here. Any other sends the request the usual way.
-const IGNORED: [&str; 8] = [
+const IGNORED_HEADERS: [&str; 8] = [
     "accept",
     "accept-encoding",
     "accept-language",
@@ -40,17 +40,17 @@ const IGNORED: [&str; 8] = [
 
 /// The head of a request that publishes one event as a JSON object.
 #[derive(Debug, PartialEq)]
-struct Head<'a> {
+struct PublishHead<'a> {
     token: &'a [u8],
     len: usize,
     body_len: usize,
 }
 
 #[derive(Debug, PartialEq)]
-enum Parsed<'a> {
+enum ParsedRequest<'a> {
     Incomplete,
     Other,
-    Publish(Head<'a>),
+    Publish(PublishHead<'a>),
 }
 
 /// Publishes what a program sends until it hangs up, or until the API's tasks are cancelled. Returns what was received
@@ -58,24 +58,26 @@ enum Parsed<'a> {
 pub(crate) async fn serve(
     io: &mut ConnectionIo,
     api: &AppApi,
-    passes: &TokenRegistry,
-    groups: &Groups,
+    tokens: &TokenRegistry,
+    batcher: &PublishBatcher,
 ) -> Option<BytesMut> {
     let mut received = BytesMut::new();
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     let mut cancelled = pin!(api.tasks().cancelled());
     loop {
         let len = match parse(&received) {
-            Parsed::Other => return Some(received),
-            Parsed::Publish(head) if head.len + head.body_len <= received.len() => {
+            ParsedRequest::Other => return Some(received),
+            ParsedRequest::Publish(head) if head.len + head.body_len <= received.len() => {
                 let len = head.len + head.body_len;
-                match publish(api, passes, groups, head.token, &received[head.len..len]).await {
-                    Some(published) => write(&mut answer, &published, api.tasks().is_cancelled()),
+                match publish(api, tokens, batcher, head.token, &received[head.len..len]).await {
+                    Some(published) => {
+                        write_response(&mut response, &published, api.tasks().is_cancelled())
+                    }
                     None => return Some(received),
                 }
                 len
             }
-            Parsed::Incomplete | Parsed::Publish(_) => {
+            ParsedRequest::Incomplete | ParsedRequest::Publish(_) => {
                 if !fill(io, &mut received, cancelled.as_mut()).await {
                     return None;
                 }
@@ -83,7 +85,7 @@ pub(crate) async fn serve(
             }
         };
         received.advance(len);
-        io.write_all(&answer).await.ok()?;
+        io.write_all(&response).await.ok()?;
     }
 }
 
@@ -105,44 +107,46 @@ async fn fill(
 /// The answer's body; `None` when the usual way has to say what is wrong.
 async fn publish(
     api: &AppApi,
-    passes: &TokenRegistry,
-    groups: &Groups,
+    tokens: &TokenRegistry,
+    batcher: &PublishBatcher,
     token: &[u8],
     body: &[u8],
 ) -> Option<Vec<u8>> {
-    let holder = passes.owner(token)?;
+    let holder = tokens.owner(token)?;
     let event = CloudEvent::from_json(body).ok()?;
-    let whose = Whose::program(api, &holder.app).await.ok()?;
-    let published = publish::publish_one(api, groups, &whose, &event).await.ok()?;
+    let scope = AppScope::for_app_token(api, &holder.app).await.ok()?;
+    let published = publish::publish_one(api, batcher, &scope, &event).await.ok()?;
     let mut body = serde_json::to_vec(&published).ok()?;
     body.push(b'\n');
     Some(body)
 }
 
-fn write(answer: &mut Vec<u8>, body: &[u8], is_last: bool) {
-    answer.clear();
+fn write_response(response: &mut Vec<u8>, body: &[u8], is_last: bool) {
+    response.clear();
     let date = httpdate::HttpDate::from(SystemTime::now());
     let close = if is_last { "connection: close\r\n" } else { "" };
     let written = write!(
-        answer,
+        response,
         "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: {}\r\ndate: {date}\r\n{close}\r\n",
         body.len()
     );
     written.expect("memory takes it");
-    answer.extend_from_slice(body);
+    response.extend_from_slice(body);
 }
 
-fn parse(received: &[u8]) -> Parsed<'_> {
+fn parse(received: &[u8]) -> ParsedRequest<'_> {
     let mut headers = [EMPTY_HEADER; HEADERS_MAX];
     let mut request = Request::new(&mut headers);
     match request.parse(received) {
-        Ok(Status::Complete(len)) => head(&request, len).map_or(Parsed::Other, Parsed::Publish),
-        Ok(Status::Partial) if received.len() < HEAD_BYTES_MAX => Parsed::Incomplete,
-        _ => Parsed::Other,
+        Ok(Status::Complete(len)) => {
+            publish_head(&request, len).map_or(ParsedRequest::Other, ParsedRequest::Publish)
+        }
+        Ok(Status::Partial) if received.len() < HEAD_BYTES_MAX => ParsedRequest::Incomplete,
+        _ => ParsedRequest::Other,
     }
 }
 
-fn head<'a>(request: &Request<'_, 'a>, len: usize) -> Option<Head<'a>> {
+fn publish_head<'a>(request: &Request<'_, 'a>, len: usize) -> Option<PublishHead<'a>> {
     if (request.method, request.path, request.version)
         != (Some("POST"), Some("/v1/events"), Some(1))
     {
@@ -150,28 +154,29 @@ fn head<'a>(request: &Request<'_, 'a>, len: usize) -> Option<Head<'a>> {
     }
     let (mut token, mut body_len, mut is_event) = (None, None, None);
     for header in &*request.headers {
-        let is = |name: &str| header.name.eq_ignore_ascii_case(name);
-        let has = |value: &str| header.value.eq_ignore_ascii_case(value.as_bytes());
-        let is_first = if is("authorization") {
+        let name_is = |name: &str| header.name.eq_ignore_ascii_case(name);
+        let value_is = |value: &str| header.value.eq_ignore_ascii_case(value.as_bytes());
+        let is_supported = if name_is("authorization") {
             token.replace(token_of(header.value)?).is_none()
-        } else if is("content-length") {
-            body_len.replace(length(header.value)?).is_none()
-        } else if is("content-type") {
-            let is_json = has("application/cloudevents+json") || has("application/json");
+        } else if name_is("content-length") {
+            body_len.replace(parse_length(header.value)?).is_none()
+        } else if name_is("content-type") {
+            let is_json = value_is("application/cloudevents+json") || value_is("application/json");
             is_event.replace(is_json).is_none()
         } else {
-            is("connection") && has("keep-alive") || IGNORED.into_iter().any(is)
+            name_is("connection") && value_is("keep-alive")
+                || IGNORED_HEADERS.into_iter().any(name_is)
         };
-        if !is_first {
+        if !is_supported {
             return None;
         }
     }
     let body_len = body_len.filter(|len| *len <= BODY_BYTES_MAX)?;
-    is_event?.then_some(Head { token: token?, len, body_len })
+    is_event?.then_some(PublishHead { token: token?, len, body_len })
 }
 
 /// Digits only: a sign is none.
-fn length(text: &[u8]) -> Option<usize> {
+fn parse_length(text: &[u8]) -> Option<usize> {
     let is_number = text.iter().all(u8::is_ascii_digit);
     std::str::from_utf8(text).ok().filter(|_| is_number)?.parse().ok()
 }
@@ -180,32 +185,36 @@ fn length(text: &[u8]) -> Option<usize> {
 mod tests {
     use super::*;
 
-    fn request(first: &str, headers: &[&str]) -> String {
-        format!("{first}\r\n{}\r\n\r\n{{}}", headers.join("\r\n"))
+    fn request(request_line: &str, headers: &[&str]) -> String {
+        format!("{request_line}\r\n{}\r\n\r\n{{}}", headers.join("\r\n"))
     }
 
-    const FIRST: &str = "POST /v1/events HTTP/1.1";
-    const TYPE: &str = "Content-Type: application/cloudevents+json";
+    const REQUEST_LINE: &str = "POST /v1/events HTTP/1.1";
+    const CONTENT_TYPE: &str = "Content-Type: application/cloudevents+json";
 
     #[test]
-    fn only_single_events_take_the_short_way() {
-        let usual = ["Host: x", "authorization: bearer abc", TYPE, "content-length: 2"];
-        let text = request(FIRST, &usual);
-        let head = Head { token: b"abc", len: text.len() - 2, body_len: 2 };
-        assert_eq!(parse(text.as_bytes()), Parsed::Publish(head));
-        assert_eq!(parse(&text.as_bytes()[..40]), Parsed::Incomplete);
-        assert_eq!(parse(b""), Parsed::Incomplete);
+    fn accepts_only_plain_single_event_requests() {
+        let valid = ["Host: x", "authorization: bearer abc", CONTENT_TYPE, "content-length: 2"];
+        let text = request(REQUEST_LINE, &valid);
+        let head = PublishHead { token: b"abc", len: text.len() - 2, body_len: 2 };
+        assert_eq!(parse(text.as_bytes()), ParsedRequest::Publish(head));
+        assert_eq!(parse(&text.as_bytes()[..40]), ParsedRequest::Incomplete);
+        assert_eq!(parse(b""), ParsedRequest::Incomplete);
 
-        for first in [
+        for request_line in [
             "GET /v1/events HTTP/1.1",
             "POST /v1/events HTTP/1.0",
             "POST /v1/events?x=1 HTTP/1.1",
             "POST /v1/tx HTTP/1.1",
             "nonsense",
         ] {
-            assert_eq!(parse(request(first, &usual).as_bytes()), Parsed::Other, "{first}");
+            assert_eq!(
+                parse(request(request_line, &valid).as_bytes()),
+                ParsedRequest::Other,
+                "{request_line}"
+            );
         }
-        for more in [
+        for extra in [
             "Idempotency-Key: 7",
             "ce-id: 1",
             "Expect: 100-continue",
@@ -214,23 +223,35 @@ mod tests {
             "Content-Length: 2",
             "Authorization: Bearer other",
         ] {
-            let headers = [&usual[..], &[more]].concat();
-            assert_eq!(parse(request(FIRST, &headers).as_bytes()), Parsed::Other, "{more}");
+            let headers = [&valid[..], &[extra]].concat();
+            assert_eq!(
+                parse(request(REQUEST_LINE, &headers).as_bytes()),
+                ParsedRequest::Other,
+                "{extra}"
+            );
         }
-        for (at, other) in [
+        for (index, other) in [
             (1, "authorization: basic abc"),
             (2, "Content-Type: application/cloudevents-batch+json"),
             (3, "content-length: +2"),
             (3, "content-length: 9999999999"),
         ] {
-            let mut headers = usual;
-            headers[at] = other;
-            assert_eq!(parse(request(FIRST, &headers).as_bytes()), Parsed::Other, "{other}");
+            let mut headers = valid;
+            headers[index] = other;
+            assert_eq!(
+                parse(request(REQUEST_LINE, &headers).as_bytes()),
+                ParsedRequest::Other,
+                "{other}"
+            );
         }
-        for missing in 1..usual.len() {
-            let mut headers = usual.to_vec();
+        for missing in 1..valid.len() {
+            let mut headers = valid.to_vec();
             headers.remove(missing);
-            assert_eq!(parse(request(FIRST, &headers).as_bytes()), Parsed::Other, "{missing}");
+            assert_eq!(
+                parse(request(REQUEST_LINE, &headers).as_bytes()),
+                ParsedRequest::Other,
+                "{missing}"
+            );
         }
     }
 }

@@ -9,9 +9,9 @@ use synod_store::StoredRecord;
 const ADDED_BYTES: usize = 96;
 
 /// A body being written.
-pub(super) struct List(Vec<u8>);
+pub(super) struct EventListEncoder(Vec<u8>);
 
-impl List {
+impl EventListEncoder {
     pub(super) fn new() -> Self {
         Self(br#"{"events":["#.into())
     }
@@ -31,7 +31,7 @@ impl List {
     }
 
     /// Ends it with further members of the object.
-    pub(super) fn end(self, members: &str) -> Vec<u8> {
+    pub(super) fn finish(self, members: &str) -> Vec<u8> {
         let mut body = self.0;
         body.pop_if(|last| *last == b',');
         body.extend_from_slice(format!("],{members}}}").as_bytes());

@@ -11,33 +11,33 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::state::AppApi;
 
 /// The app that a request is about, as its token says, or its path, and the app's keyspace.
-pub(crate) struct Whose {
+pub(crate) struct AppScope {
     pub(crate) app: String,
     pub(crate) keyspace: KeyspaceId,
     /// Whether one of the app's programs asks, and no operator.
-    is_program: bool,
+    has_app_token: bool,
 }
 
 /// The app that a request is about, as its token says.
 #[derive(Clone, Debug)]
-pub(crate) struct Subject {
+pub(crate) struct TokenIdentity {
     pub(crate) app: String,
     /// The id of the instance that asks, if it is one.
     pub(crate) instance: Option<String>,
 }
 
 #[cfg(feature = "schema")]
-impl synod_rest::openapi::Part for Whose {}
+impl synod_rest::openapi::Part for AppScope {}
 
-impl Whose {
+impl AppScope {
     /// Of a program of `app`.
-    pub(crate) async fn program(api: &AppApi, app: &str) -> Result<Self, Problem> {
+    pub(crate) async fn for_app_token(api: &AppApi, app: &str) -> Result<Self, Problem> {
         let keyspace = api.keyspaces().get_or_create(app).await?;
-        Ok(Self { app: app.to_owned(), keyspace, is_program: true })
+        Ok(Self { app: app.to_owned(), keyspace, has_app_token: true })
     }
 
     /// Why the store did not do it, in words of the app.
-    pub(crate) fn refused(&self, error: StoreError) -> Problem {
+    pub(crate) fn store_problem(&self, error: StoreError) -> Problem {
         match error {
             StoreError::Rejected(Refused::QuotaExceeded { used, quota, .. }) => {
                 let app = &self.app;
@@ -46,8 +46,8 @@ impl Whose {
                 );
                 Problem::new(ProblemKind::StoreFull, detail)
             }
-            StoreError::Rejected(refused) => {
-                let (kind, name, number) = match &refused {
+            StoreError::Rejected(rejection) => {
+                let (kind, name, number) = match &rejection {
                     Refused::FuturePosition { newest, .. } => {
                         (ProblemKind::BadQuery, "position", newest.get())
                     }
@@ -75,12 +75,12 @@ impl Whose {
                         return Problem::new(ProblemKind::InvalidEvent, detail);
                     }
                     Refused::DuplicateKey => {
-                        return Problem::new(ProblemKind::InvalidBody, refused.to_string());
+                        return Problem::new(ProblemKind::InvalidBody, rejection.to_string());
                     }
-                    _ => return StoreError::Rejected(refused).into(),
+                    _ => return StoreError::Rejected(rejection).into(),
                 };
                 // An app has events where the store has records.
-                let detail = refused.to_string().replace("record", "event");
+                let detail = rejection.to_string().replace("record", "event");
                 Problem::new(kind, detail).with(name, number)
             }
             error => error.into(),
@@ -90,7 +90,7 @@ impl Whose {
     /// Removes all that the app has published and kept. It must not run.
     pub(crate) async fn clear(&self, api: &AppApi) -> Result<(), Problem> {
         let app = &self.app;
-        if self.is_program || api.jobs().version(app).await.is_ok() {
+        if self.has_app_token || api.jobs().version(app).await.is_ok() {
             let detail = format!(
                 "app {app} runs, and may need its events; take it down first. Nothing was removed"
             );
@@ -100,25 +100,28 @@ impl Whose {
     }
 
     /// The right to wait. Operators have a few connections in common, and programs many.
-    pub(crate) fn begin_wait(&self, api: &AppApi) -> Result<Option<OwnedSemaphorePermit>, Problem> {
-        if self.is_program { Ok(None) } else { api.begin_wait().map(Some) }
+    pub(crate) fn wait_permit(
+        &self,
+        api: &AppApi,
+    ) -> Result<Option<OwnedSemaphorePermit>, Problem> {
+        if self.has_app_token { Ok(None) } else { api.wait_permit().map(Some) }
     }
 }
 
 #[derive(Deserialize)]
-struct InPath {
+struct AppPath {
     app: String,
 }
 
-impl FromRequestParts<AppApi> for Whose {
+impl FromRequestParts<AppApi> for AppScope {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, api: &AppApi) -> Result<Self, Problem> {
-        if let Some(Subject { app, .. }) = parts.extensions.get::<Subject>() {
-            return Self::program(api, app).await;
+        if let Some(TokenIdentity { app, .. }) = parts.extensions.get::<TokenIdentity>() {
+            return Self::for_app_token(api, app).await;
         }
-        let path = Path::<InPath>::from_request_parts(parts, api).await;
-        let Path(InPath { app }) = path.map_err(no_path)?;
+        let path = Path::<AppPath>::from_request_parts(parts, api).await;
+        let Path(AppPath { app }) = path.map_err(no_path)?;
         check_name("app", &app, ProblemKind::AppNotFound)?;
         // Else a mistyped name would get a keyspace. What an app had outlives it.
         if let Err(error) = api.jobs().version(&app).await {
@@ -128,6 +131,6 @@ impl FromRequestParts<AppApi> for Whose {
             api.keyspaces().open(&app).await?;
         }
         let keyspace = api.keyspaces().get_or_create(&app).await?;
-        Ok(Self { app, keyspace, is_program: false })
+        Ok(Self { app, keyspace, has_app_token: false })
     }
 }

@@ -14,11 +14,11 @@ use tokio::sync::oneshot;
 const PAGES_MAX: usize = 4;
 
 /// How long a page waits for its reader.
-const PATIENCE: Duration = Duration::from_secs(1);
+const PAGE_TTL: Duration = Duration::from_secs(1);
 
 /// Which page is meant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct PageKey {
     pub(crate) keyspace: KeyspaceId,
     pub(crate) after: Position,
     pub(crate) limit: usize,
@@ -26,7 +26,7 @@ pub(crate) struct Place {
 
 /// An answer with events.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Page {
+pub(crate) struct EncodedPage {
     pub(crate) body: Vec<u8>,
     /// Up to where was looked.
     pub(crate) position: Position,
@@ -35,19 +35,19 @@ pub(crate) struct Page {
 }
 
 /// How to tell the task that has a page where to send it.
-type Claim = oneshot::Sender<oneshot::Sender<Page>>;
+type PageClaim = oneshot::Sender<oneshot::Sender<EncodedPage>>;
 
 /// The pages that nobody has asked for yet.
 #[derive(Default)]
-pub(crate) struct Ahead(Mutex<Vec<(Place, Claim)>>);
+pub(crate) struct Prefetcher(Mutex<Vec<(PageKey, PageClaim)>>);
 
-impl Ahead {
+impl Prefetcher {
     /// Has `read` make the page at a place, if there is room.
-    pub(crate) fn begin(
+    pub(crate) fn start(
         &self,
         tasks: &Tasks,
-        place: Place,
-        read: impl Future<Output = Option<Page>> + Send + 'static,
+        key: PageKey,
+        read: impl Future<Output = Option<EncodedPage>> + Send + 'static,
     ) {
         let mut pages = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         pages.retain(|(_, claim)| !claim.is_closed());
@@ -55,11 +55,11 @@ impl Ahead {
             return;
         }
         let (claim, claimed) = oneshot::channel();
-        pages.push((place, claim));
+        pages.push((key, claim));
         tasks.spawn(TaskKind::transient("events-ahead"), async move {
             // One that is not full would lack what comes before it is asked for.
             if let Some(page) = read.await.filter(|page| page.is_full)
-                && let Ok(Ok(reader)) = tokio::time::timeout(PATIENCE, claimed).await
+                && let Ok(Ok(reader)) = tokio::time::timeout(PAGE_TTL, claimed).await
             {
                 let _ = reader.send(page);
             }
@@ -69,21 +69,21 @@ impl Ahead {
     /// The page at a place, if it was begun and turns out full. `is_valid` is asked meanwhile, only if it was begun.
     pub(crate) async fn take(
         &self,
-        place: Place,
+        key: PageKey,
         is_valid: impl Future<Output = bool>,
-    ) -> Option<Page> {
+    ) -> Option<EncodedPage> {
         let (reader, page) = oneshot::channel();
-        self.claim(place)?.send(reader).ok()?;
+        self.claim(key)?.send(reader).ok()?;
         if !is_valid.await {
             return None;
         }
         page.await.ok()
     }
 
-    fn claim(&self, place: Place) -> Option<Claim> {
+    fn claim(&self, key: PageKey) -> Option<PageClaim> {
         let mut pages = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let nth = pages.iter().position(|(at, claim)| *at == place && !claim.is_closed())?;
-        Some(pages.swap_remove(nth).1)
+        let index = pages.iter().position(|(other, claim)| *other == key && !claim.is_closed())?;
+        Some(pages.swap_remove(index).1)
     }
 }
 
@@ -93,37 +93,41 @@ mod tests {
 
     use super::*;
 
-    fn place(keyspace: u32, after: u64) -> Place {
-        Place { keyspace: KeyspaceId::new(keyspace), after: Position::new(after), limit: 10 }
+    fn page_key(keyspace: u32, after: u64) -> PageKey {
+        PageKey { keyspace: KeyspaceId::new(keyspace), after: Position::new(after), limit: 10 }
     }
 
-    fn page(is_full: bool) -> Option<Page> {
-        Some(Page { body: b"events".into(), position: Position::new(20), is_full })
+    fn page(is_full: bool) -> Option<EncodedPage> {
+        Some(EncodedPage { body: b"events".into(), position: Position::new(20), is_full })
     }
 
     #[tokio::test]
-    async fn a_full_page_is_given_once_and_only_for_its_place() {
-        let (ahead, tasks) = (Ahead::default(), Tasks::new());
-        ahead.begin(&tasks, place(1, 10), async { page(true) });
-        ahead.begin(&tasks, place(1, 20), async { page(false) });
-        for other in [place(2, 10), place(1, 11), Place { limit: 9, ..place(1, 10) }, place(1, 20)]
-        {
-            assert_eq!(ahead.take(other, ready(true)).await, None, "{other:?}");
+    async fn serves_full_page_once_for_exact_key() {
+        let (prefetcher, tasks) = (Prefetcher::default(), Tasks::new());
+        prefetcher.start(&tasks, page_key(1, 10), async { page(true) });
+        prefetcher.start(&tasks, page_key(1, 20), async { page(false) });
+        for other in [
+            page_key(2, 10),
+            page_key(1, 11),
+            PageKey { limit: 9, ..page_key(1, 10) },
+            page_key(1, 20),
+        ] {
+            assert_eq!(prefetcher.take(other, ready(true)).await, None, "{other:?}");
         }
-        assert_eq!(ahead.take(place(1, 10), ready(true)).await, page(true));
-        assert_eq!(ahead.take(place(1, 10), ready(true)).await, None);
+        assert_eq!(prefetcher.take(page_key(1, 10), ready(true)).await, page(true));
+        assert_eq!(prefetcher.take(page_key(1, 10), ready(true)).await, None);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn few_pages_wait_and_not_for_long() {
-        let (ahead, tasks) = (Ahead::default(), Tasks::new());
+    async fn limits_number_and_lifetime_of_pages() {
+        let (prefetcher, tasks) = (Prefetcher::default(), Tasks::new());
         for after in 0..100 {
-            ahead.begin(&tasks, place(1, after), async { page(true) });
+            prefetcher.start(&tasks, page_key(1, after), async { page(true) });
         }
         assert_eq!(tasks.running().len(), PAGES_MAX);
-        tokio::time::sleep(2 * PATIENCE).await;
-        assert_eq!(ahead.take(place(1, 0), ready(true)).await, None);
-        ahead.begin(&tasks, place(1, 0), async { page(true) });
-        assert_eq!(ahead.take(place(1, 0), ready(true)).await, page(true));
+        tokio::time::sleep(2 * PAGE_TTL).await;
+        assert_eq!(prefetcher.take(page_key(1, 0), ready(true)).await, None);
+        prefetcher.start(&tasks, page_key(1, 0), async { page(true) });
+        assert_eq!(prefetcher.take(page_key(1, 0), ready(true)).await, page(true));
     }
 }
