@@ -14,14 +14,14 @@ use http::{Method, StatusCode};
 use synod_api::{ConsoleRole, ConsoleUser};
 use synod_crypto::constant_time_eq;
 
-use crate::grants::{Grants, SESSION_LASTS};
-use crate::link::Link;
-use crate::trouble::Trouble;
+use crate::error::PageError;
+use crate::grants::{GrantStore, SESSION_TTL};
+use crate::link::PageUrl;
 
 const COOKIE: &str = "synod-session";
 
 /// What every answer has. Attributes may have styles, which place bars and marks; nothing else is inline.
-const HEADERS: [(HeaderName, &str); 4] = [
+const SECURITY_HEADERS: [(HeaderName, &str); 4] = [
     (
         header::CONTENT_SECURITY_POLICY,
         "default-src 'none'; script-src 'self'; style-src 'self'; style-src-attr 'unsafe-inline'; \
@@ -34,89 +34,99 @@ const HEADERS: [(HeaderName, &str); 4] = [
 
 /// Who asks.
 #[derive(Clone)]
-pub(crate) struct Session {
-    pub(crate) holder: ConsoleUser,
+pub(crate) struct BrowserSession {
+    pub(crate) user: ConsoleUser,
     secret: String,
-    grants: Arc<Grants>,
+    grants: Arc<GrantStore>,
 }
 
-impl Session {
+impl BrowserSession {
     /// Whether it has neither ended nor been revoked: a stream outlasts its request.
-    pub(crate) fn holds(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         self.grants.session(&self.secret).is_some()
     }
 }
 
 pub(crate) async fn check(
-    State(grants): State<Arc<Grants>>,
+    State(grants): State<Arc<GrantStore>>,
     request: Request,
     next: Next,
 ) -> Response {
-    let mut response = admit(&grants, request, next).await.into_response();
+    let mut response = authorize(&grants, request, next).await.into_response();
     let headers = response.headers_mut();
-    for (name, value) in HEADERS {
+    for (name, value) in SECURITY_HEADERS {
         headers.insert(name, HeaderValue::from_static(value));
     }
     headers.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
     response
 }
 
-async fn admit(
-    grants: &Arc<Grants>,
+async fn authorize(
+    grants: &Arc<GrantStore>,
     mut request: Request,
     next: Next,
-) -> Result<Response, Trouble> {
+) -> Result<Response, PageError> {
     let headers = request.headers();
-    let host = text(headers, header::HOST).unwrap_or_default().to_ascii_lowercase();
+    let host = header_text(headers, header::HOST).unwrap_or_default().to_ascii_lowercase();
     let name = host.split(':').next().unwrap_or_default();
     if !constant_time_eq(name.as_bytes(), grants.host().as_bytes()) {
         let text = "The console has a name of its own. `synod console` prints a link with it.";
-        return Err(Trouble::new(StatusCode::MISDIRECTED_REQUEST, "Not at this address", text));
+        return Err(PageError::new(StatusCode::MISDIRECTED_REQUEST, "Not at this address", text));
     }
     if request.uri().path().starts_with("/assets/") {
         return Ok(next.run(request).await);
     }
     let session = cookies(headers, COOKIE).find_map(|secret| {
-        let holder = grants.session(secret)?;
-        Some(Session { holder, secret: secret.to_owned(), grants: Arc::clone(grants) })
+        let user = grants.session(secret)?;
+        Some(BrowserSession { user, secret: secret.to_owned(), grants: Arc::clone(grants) })
     });
-    let here = Link::of(request.uri());
+    let url = PageUrl::from_uri(request.uri());
     // A browser that only looks ahead would use the link up.
-    let is_meant = request.method() == Method::GET && !headers.contains_key("sec-purpose");
-    if let Some(token) = here.get("token").filter(|_| is_meant) {
-        return redeem(grants, token, session.is_some(), &here.clone().without("token"));
+    let is_navigation = request.method() == Method::GET && !headers.contains_key("sec-purpose");
+    if let Some(token) = url.get("token").filter(|_| is_navigation) {
+        return redeem(grants, token, session.is_some(), &url.clone().without("token"));
     }
     let Some(session) = session else {
         let text = "Run `synod console` where the app runs, and open the link that it prints.";
-        return Err(Trouble::new(StatusCode::UNAUTHORIZED, "This browser is not signed in", text));
+        return Err(PageError::new(
+            StatusCode::UNAUTHORIZED,
+            "This browser is not signed in",
+            text,
+        ));
     };
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
-        let refused = |text| Err(Trouble::new(StatusCode::FORBIDDEN, "Nothing was done", text));
-        if text(headers, header::ORIGIN) != Some(&format!("http://{host}")) {
-            return refused("The request did not come from a page of the console.");
+        let forbidden = |text| Err(PageError::new(StatusCode::FORBIDDEN, "Nothing was done", text));
+        if header_text(headers, header::ORIGIN) != Some(&format!("http://{host}")) {
+            return forbidden("The request did not come from a page of the console.");
         }
-        if session.holder.role != ConsoleRole::Operator {
-            return refused("This link only reads. `synod console` prints one for an operator.");
+        if session.user.role != ConsoleRole::Operator {
+            return forbidden("This link only reads. `synod console` prints one for an operator.");
         }
     }
     request.extensions_mut().insert(session);
     Ok(next.run(request).await)
 }
 
-fn redeem(grants: &Grants, token: &str, is_in: bool, to: &Link) -> Result<Response, Trouble> {
+fn redeem(
+    grants: &GrantStore,
+    token: &str,
+    is_signed_in: bool,
+    target: &PageUrl,
+) -> Result<Response, PageError> {
     // With two slashes it would name another host.
-    let away = Redirect::to(&format!("/{}", to.to_string().trim_start_matches(['/', '\\'])));
+    let redirect =
+        Redirect::to(&format!("/{}", target.to_string().trim_start_matches(['/', '\\'])));
     match grants.redeem(token)? {
         Some(secret) => {
-            let seconds = SESSION_LASTS.as_secs();
+            let seconds = SESSION_TTL.as_secs();
             let cookie =
                 format!("{COOKIE}={secret}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Lax");
-            Ok(([(header::SET_COOKIE, cookie)], away).into_response())
+            Ok(([(header::SET_COOKIE, cookie)], redirect).into_response())
         }
-        None if is_in => Ok(away.into_response()),
+        None if is_signed_in => Ok(redirect.into_response()),
         None => {
             let text = "A link works once, within ten minutes. `synod console` prints a new one.";
-            Err(Trouble::new(StatusCode::UNAUTHORIZED, "This link works no longer", text))
+            Err(PageError::new(StatusCode::UNAUTHORIZED, "This link works no longer", text))
         }
     }
 }
@@ -133,9 +143,9 @@ fn cookies<'a>(headers: &'a HeaderMap, name: &str) -> impl Iterator<Item = &'a s
 /// The colours that this browser has chosen; empty for those of its system.
 pub(crate) fn theme(headers: &HeaderMap) -> &'static str {
     let chosen = cookies(headers, "theme").next();
-    ["dark", "light"].into_iter().find(|one| Some(*one) == chosen).unwrap_or("")
+    ["dark", "light"].into_iter().find(|theme| Some(*theme) == chosen).unwrap_or("")
 }
 
-fn text(headers: &HeaderMap, name: HeaderName) -> Option<&str> {
+fn header_text(headers: &HeaderMap, name: HeaderName) -> Option<&str> {
     headers.get(name)?.to_str().ok()
 }

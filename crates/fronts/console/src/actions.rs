@@ -9,46 +9,47 @@ use synod_store::Position;
 use synod_sys::clock::now_us;
 use synod_telemetry::TimelineEvent;
 
-use crate::access::Session;
+use crate::access::BrowserSession;
 use crate::console::Console;
-use crate::link::Link;
-use crate::trouble::Trouble;
+use crate::error::PageError;
+use crate::link::PageUrl;
 
 /// The kind of the timeline's events.
-pub(crate) const KIND: &str = "action";
+pub(crate) const EVENT_KIND: &str = "action";
 
 /// Does it, and answers a sentence about it.
 pub(crate) async fn run(
     State(console): State<Console>,
-    Extension(session): Extension<Session>,
+    Extension(session): Extension<BrowserSession>,
     Path(action): Path<String>,
     uri: Uri,
 ) -> (StatusCode, String) {
-    let (asked, at_us) = (Link::of(&uri), now_us());
+    let (url, at_us) = (PageUrl::from_uri(&uri), now_us());
     // A browser that leaves does not part a deed from its line on the timeline.
-    let done = tokio::spawn(async move {
-        let deed = perform(&console, &action, &asked).await?;
-        let text = format!("{} {deed}", session.holder.name);
-        let [app, service] = ["app", "service"].map(|name| asked.get(name).map(str::to_owned));
-        console.parts.telemetry.record_event(TimelineEvent {
+    let task = tokio::spawn(async move {
+        let description = perform(&console, &action, &url).await?;
+        let text = format!("{} {description}", session.user.name);
+        let [app, service] = ["app", "service"].map(|name| url.get(name).map(str::to_owned));
+        console.deps.telemetry.record_event(TimelineEvent {
             at_us,
             app,
             service,
             instance: None,
-            kind: KIND.into(),
+            kind: EVENT_KIND.into(),
             text,
         });
-        Ok::<_, Trouble>(deed)
+        Ok::<_, PageError>(description)
     });
-    match done.await.map_err(Trouble::from).flatten() {
-        Ok(deed) => (StatusCode::OK, format!("You {deed}.")),
-        Err(trouble) => (trouble.status, trouble.text.0),
+    match task.await.map_err(PageError::from).flatten() {
+        Ok(description) => (StatusCode::OK, format!("You {description}.")),
+        Err(error) => (error.status, error.text.0),
     }
 }
 
 /// Answers what was done, as it follows a name.
-async fn perform(console: &Console, action: &str, asked: &Link) -> Result<String, Trouble> {
-    let get = |name| asked.get(name).ok_or_else(|| Trouble::bad(format!("`{name}` is missing")));
+async fn perform(console: &Console, action: &str, url: &PageUrl) -> Result<String, PageError> {
+    let get =
+        |name| url.get(name).ok_or_else(|| PageError::bad_request(format!("`{name}` is missing")));
     let app = get("app")?;
     match action {
         "restart" => {
@@ -60,15 +61,16 @@ async fn perform(console: &Console, action: &str, asked: &Link) -> Result<String
             Ok(format!("stopped {}", get("service")?))
         }
         "retry-letter" | "skip-event" | "skip-letter" => {
-            let position =
-                get("position")?.parse().map_err(|_| Trouble::bad("`position` is no number"))?;
+            let position = get("position")?
+                .parse()
+                .map_err(|_| PageError::bad_request("`position` is no number"))?;
             let name = get("subscription")?;
             console
                 .keyspace(app)
                 .await?
-                .ok_or_else(|| Trouble::not_found("The app has no events."))?;
+                .ok_or_else(|| PageError::not_found("The app has no events."))?;
             if action == "skip-event" {
-                console.parts.subscriptions.skip(app, name, Some(Position::new(position))).await?;
+                console.deps.subscriptions.skip(app, name, Some(Position::new(position))).await?;
                 return Ok(format!("skipped event {position} of subscription {name}"));
             }
             let (decision, verb) = match action {
@@ -76,24 +78,24 @@ async fn perform(console: &Console, action: &str, asked: &Link) -> Result<String
                 _ => (OfLetter::Skip, "discarded"),
             };
             console
-                .parts
+                .deps
                 .subscriptions
                 .resolve_dead_letter(app, name, Position::new(position), decision)
                 .await?;
             Ok(format!("{verb} the dead letter {position} of subscription {name}"))
         }
         _ => {
-            let (decision, verb) = of_saga(action, asked.get("step").map(str::to_owned))?;
+            let (decision, verb) = saga_decision(action, url.get("step").map(str::to_owned))?;
             let keyspace = console.keyspace(app).await?;
-            let keyspace = keyspace.ok_or_else(|| Trouble::not_found("The app has no sagas."))?;
-            console.parts.sagas.decide(keyspace, get("saga")?, &decision).await?;
-            let step = asked.get("step").map(|step| format!("step {step} of ")).unwrap_or_default();
+            let keyspace = keyspace.ok_or_else(|| PageError::not_found("The app has no sagas."))?;
+            console.deps.sagas.decide(keyspace, get("saga")?, &decision).await?;
+            let step = url.get("step").map(|step| format!("step {step} of ")).unwrap_or_default();
             Ok(format!("{verb} {step}saga {}", get("saga")?))
         }
     }
 }
 
-fn of_saga(action: &str, step: Option<String>) -> Result<(OfSaga, &'static str), Trouble> {
+fn saga_decision(action: &str, step: Option<String>) -> Result<(OfSaga, &'static str), PageError> {
     Ok(match action {
         "approve" => (OfSaga::Approve { step, response: None }, "approved"),
         "give-up" => (OfSaga::GiveUp, "gave up"),
@@ -101,6 +103,6 @@ fn of_saga(action: &str, step: Option<String>) -> Result<(OfSaga, &'static str),
         "retry" => (OfSaga::Retry { step, input: None }, "retried"),
         "skip" => (OfSaga::Skip { step }, "skipped"),
         "undo" => (OfSaga::Undo, "undid"),
-        _ => return Err(Trouble::not_found(format!("There is no action `{action}`."))),
+        _ => return Err(PageError::not_found(format!("There is no action `{action}`."))),
     })
 }

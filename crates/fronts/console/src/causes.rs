@@ -9,24 +9,37 @@ use synod_telemetry::{LogQuery as RecordQuery, TraceId};
 use synod_text::truncate;
 
 use crate::console::Console;
-use crate::search_cache::{Found, Search};
+use crate::diagnosis_cache::{DiagnosisResult, DiagnosisRun};
 use crate::window::MINUTE_US;
 
 /// Those of all apps, for the page of one. They are looked for anew when `standing` is not what it was.
-pub(crate) async fn of_all(console: &Console, app: &str, standing: String) -> Found {
-    search(console, app.to_owned(), None, standing).wait().await
+pub(crate) async fn diagnose_all(
+    console: &Console,
+    app: &str,
+    fingerprint: String,
+) -> DiagnosisResult {
+    search(console, app.to_owned(), None, fingerprint).wait().await
 }
 
-pub(crate) async fn of_trace(console: &Console, trace: TraceId, spans: usize) -> Found {
+pub(crate) async fn diagnose_trace(
+    console: &Console,
+    trace: TraceId,
+    spans: usize,
+) -> DiagnosisResult {
     search(console, format!("/{trace}"), Some(trace), spans.to_string()).wait().await
 }
 
-fn search(console: &Console, subject: String, trace: Option<TraceId>, standing: String) -> Search {
-    let asked = console.clone();
-    console.searches.get_or_start(subject, standing, async move {
-        let mut found = (asked.parts.why)(trace).await;
+fn search(
+    console: &Console,
+    subject: String,
+    trace: Option<TraceId>,
+    fingerprint: String,
+) -> DiagnosisRun {
+    let owned_console = console.clone();
+    console.diagnoses.get_or_start(subject, fingerprint, async move {
+        let mut found = (owned_console.deps.diagnose)(trace).await;
         for cause in found.iter_mut().flatten().filter(|_| trace.is_none()) {
-            cause.reasons.extend(last_error(&asked, cause).await);
+            cause.reasons.extend(last_error(&owned_console, cause).await);
         }
         found
     })
@@ -53,7 +66,7 @@ async fn last_error(console: &Console, cause: &Cause) -> Option<Reason> {
         limit: 1,
         ..RecordQuery::default()
     };
-    let logged = console.ask(move |telemetry| telemetry.logs(&logged)).await.ok()?.logs;
+    let logged = console.query_telemetry(move |telemetry| telemetry.logs(&logged)).await.ok()?.logs;
     let mut last = logged.last().and_then(|log| as_lines(log).into_iter().next());
     let mut lines = console.logs.query(printed).ok()?;
     while let Some(line) = lines.next().await.ok()? {
@@ -64,8 +77,8 @@ async fn last_error(console: &Console, cause: &Cause) -> Option<Reason> {
             last = Some(line);
         }
     }
-    let mut said = cause.reasons.iter().map(|reason| &reason.text).chain([&cause.problem]);
-    let last = last.filter(|last| !said.any(|text| text.contains(last.text.trim())))?;
+    let mut texts = cause.reasons.iter().map(|reason| &reason.text).chain([&cause.problem]);
+    let last = last.filter(|last| !texts.any(|text| text.contains(last.text.trim())))?;
     Some(Reason {
         text: format!("its last error: {}", truncate(&last.text, 300)),
         at_ms: Some(last.at_us / 1000),

@@ -5,9 +5,9 @@ use std::fmt::Write;
 use askama::Template;
 use serde_json::json;
 
-use crate::figure::{At, Figure, Unit};
-use crate::link::Link;
-use crate::window::{MINUTE_US, Window};
+use crate::display::{DisplayUnit, LocalTime, Quantity};
+use crate::link::PageUrl;
+use crate::window::{MINUTE_US, TimeWindow};
 
 /// A chart. It is drawn in a square of 100 by 100, which the page stretches.
 #[derive(Template)]
@@ -15,16 +15,16 @@ use crate::window::{MINUTE_US, Window};
 pub(crate) struct Chart {
     title: String,
     /// The value that stands beside the title, and the name of its colour.
-    figure: Option<(Figure, &'static str)>,
-    window: Window,
-    unit: Unit,
-    lines: Vec<Line>,
-    marks: Vec<Mark>,
+    headline: Option<(Quantity, &'static str)>,
+    window: TimeWindow,
+    unit: DisplayUnit,
+    lines: Vec<ChartLine>,
+    marks: Vec<EventMarker>,
     /// The values at its lower and upper edge.
     scale: (f64, f64),
 }
 
-pub(crate) struct Line {
+pub(crate) struct ChartLine {
     pub(crate) name: String,
     /// The name of its colour.
     pub(crate) tone: &'static str,
@@ -34,28 +34,28 @@ pub(crate) struct Line {
 
 /// Something that happened.
 #[derive(Clone)]
-pub(crate) struct Mark {
-    pub(crate) at: At,
+pub(crate) struct EventMarker {
+    pub(crate) at: LocalTime,
     pub(crate) text: String,
     pub(crate) tone: &'static str,
-    pub(crate) link: Link,
+    pub(crate) link: PageUrl,
 }
 
 impl Chart {
     pub(crate) fn new(
         title: &str,
-        unit: Unit,
-        window: Window,
-        lines: Vec<Line>,
-        marks: &[Mark],
+        unit: DisplayUnit,
+        window: TimeWindow,
+        lines: Vec<ChartLine>,
+        marks: &[EventMarker],
     ) -> Self {
-        let values = || lines.iter().flat_map(Line::known);
-        let (least, most) = (values().fold(0.0, f64::min), values().fold(0.0, f64::max));
-        let low = if least < 0.0 { -round_up(-least, unit) } else { 0.0 };
-        let high = if most > 0.0 || low == 0.0 { round_up(most, unit) } else { 0.0 };
+        let values = || lines.iter().flat_map(ChartLine::finite_values);
+        let (min, max) = (values().fold(0.0, f64::min), values().fold(0.0, f64::max));
+        let low = if min < 0.0 { -round_up(-min, unit) } else { 0.0 };
+        let high = if max > 0.0 || low == 0.0 { round_up(max, unit) } else { 0.0 };
         Self {
             title: title.to_owned(),
-            figure: None,
+            headline: None,
             window,
             unit,
             lines,
@@ -64,101 +64,105 @@ impl Chart {
         }
     }
 
-    pub(crate) fn with_figure(self, figure: Figure, tone: &'static str) -> Self {
-        Self { figure: Some((figure, tone)), ..self }
+    pub(crate) fn with_headline(self, value: Quantity, tone: &'static str) -> Self {
+        Self { headline: Some((value, tone)), ..self }
     }
 
-    fn path(&self, line: &Line) -> String {
+    fn path(&self, line: &ChartLine) -> String {
         path(self.window, &line.values, self.scale, false)
     }
 
-    fn area(&self, line: &Line) -> String {
+    fn area(&self, line: &ChartLine) -> String {
         path(self.window, &line.values, self.scale, true)
     }
 
     /// The values at the grid's lines, from the top.
-    fn levels(&self) -> [Figure; 3] {
+    fn y_ticks(&self) -> [Quantity; 3] {
         let (low, high) = self.scale;
-        [high, (low + high) / 2.0, low].map(|value| Figure(Some(value), self.unit))
+        [high, (low + high) / 2.0, low].map(|value| Quantity(Some(value), self.unit))
     }
 
-    fn times(&self) -> [String; 3] {
-        times(self.window)
+    fn x_ticks(&self) -> [String; 3] {
+        time_ticks(self.window)
     }
 
-    fn left(&self, mark: &Mark) -> String {
+    fn left(&self, mark: &EventMarker) -> String {
         format!("{:.2}", self.window.percent(mark.at.0))
     }
 
     fn is_empty(&self) -> bool {
-        self.lines.iter().all(|line| line.known().next().is_none())
+        self.lines.iter().all(|line| line.finite_values().next().is_none())
     }
 
     /// What the pointer reads: the times of the steps, and each line's values as text.
-    fn readings(&self) -> String {
+    fn tooltip_data(&self) -> String {
         let window = self.window;
-        let at = |step| window.first_us() + step as u64 * window.step_us();
-        let texts = |line: &Line| {
-            Vec::from_iter(line.values.iter().map(|value| Figure(*value, self.unit).to_string()))
+        let at = |step| window.first_step_us() + step as u64 * window.step_us();
+        let texts = |line: &ChartLine| {
+            Vec::from_iter(line.values.iter().map(|value| Quantity(*value, self.unit).to_string()))
         };
         let lines: Vec<_> =
             self.lines.iter().map(|line| (&line.name, line.tone, texts(line))).collect();
-        let clock = if window.length_us() > 1440 * MINUTE_US { "%a %H:%M" } else { "%H:%M:%S" };
-        let times =
-            (0..window.steps()).map(|step| At(at(step)).zoned().strftime(clock).to_string());
+        let time_format =
+            if window.length_us() > 1440 * MINUTE_US { "%a %H:%M" } else { "%H:%M:%S" };
+        let times = (0..window.steps())
+            .map(|step| LocalTime(at(step)).zoned().strftime(time_format).to_string());
         json!({ "first": at(0) / 1000, "step": window.step_us() / 1000, "times": Vec::from_iter(times), "lines": lines })
             .to_string()
     }
 }
 
-impl Line {
+impl ChartLine {
     pub(crate) fn new(name: &str, tone: &'static str, values: Vec<Option<f64>>) -> Self {
         Self { name: name.to_owned(), tone, values }
     }
 
     fn is_flat(&self) -> bool {
-        self.known().all(|value| value == 0.0)
+        self.finite_values().all(|value| value == 0.0)
     }
 
-    pub(crate) fn known(&self) -> impl DoubleEndedIterator<Item = f64> {
+    pub(crate) fn finite_values(&self) -> impl DoubleEndedIterator<Item = f64> {
         self.values.iter().flatten().copied().filter(|value| value.is_finite())
     }
 }
 
 /// The lines of requests and of failures, small enough for a row of a table.
-pub(crate) fn spark(
-    window: Window,
+pub(crate) fn sparklines(
+    window: TimeWindow,
     requests: &[Option<f64>],
     failed: &[Option<f64>],
 ) -> [String; 2] {
-    let most = requests.iter().flatten().fold(0.0, |most: f64, value| most.max(*value));
+    let max = requests.iter().flatten().fold(0.0, |max: f64, value| max.max(*value));
     let failed: Vec<_> = failed.iter().map(|value| value.filter(|value| *value > 0.0)).collect();
-    [requests, &failed]
-        .map(|values| path(window, values, (0.0, most.max(f64::MIN_POSITIVE)), false))
+    [requests, &failed].map(|values| path(window, values, (0.0, max.max(f64::MIN_POSITIVE)), false))
 }
 
 /// The beginning, the middle and the end of a window.
-pub(crate) fn times(window: Window) -> [String; 3] {
-    let clock = match window.length_us() / MINUTE_US {
+pub(crate) fn time_ticks(window: TimeWindow) -> [String; 3] {
+    let time_format = match window.length_us() / MINUTE_US {
         ..10 => "%H:%M:%S",
         10..1440 => "%H:%M",
         _ => "%b %-d %H:%M",
     };
     [0, 1, 2].map(|half| {
-        At(window.since_us + window.length_us() * half / 2).zoned().strftime(clock).to_string()
+        LocalTime(window.since_us + window.length_us() * half / 2)
+            .zoned()
+            .strftime(time_format)
+            .to_string()
     })
 }
 
 /// The data of an SVG path. It has gaps where values are missing.
 fn path(
-    window: Window,
+    window: TimeWindow,
     values: &[Option<f64>],
     (low, high): (f64, f64),
     is_filled: bool,
 ) -> String {
     let y = |value: f64| 100.0 - (value - low) * 100.0 / (high - low);
     let points = values.iter().enumerate().map(|(step, value)| {
-        let middle_us = window.first_us() + step as u64 * window.step_us() + window.step_us() / 2;
+        let middle_us =
+            window.first_step_us() + step as u64 * window.step_us() + window.step_us() / 2;
         value.filter(|value| value.is_finite()).map(|value| (window.percent(middle_us), y(value)))
     });
     let mut path = String::new();
@@ -178,11 +182,11 @@ fn path(
 }
 
 /// The next value that is round in its unit, and whose half is too.
-fn round_up(value: f64, unit: Unit) -> f64 {
+fn round_up(value: f64, unit: DisplayUnit) -> f64 {
     if value <= 0.0 {
-        return if unit == Unit::Micros { 1000.0 } else { 1.0 };
+        return if unit == DisplayUnit::Micros { 1000.0 } else { 1.0 };
     }
-    if matches!(unit, Unit::Bytes | Unit::BytesPerSecond) {
+    if matches!(unit, DisplayUnit::Bytes | DisplayUnit::BytesPerSecond) {
         return value.log2().ceil().exp2();
     }
     let power = 10_f64.powf(value.log10().floor());
@@ -195,11 +199,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_has_gaps_where_values_are_missing() {
-        let window = Window { since_us: 0, until_us: 25_000_000, is_live: false };
+    fn missing_values_leave_gaps() {
+        let window = TimeWindow { since_us: 0, until_us: 25_000_000, is_live: false };
         let values = [Some(0.0), Some(4.0), None, Some(2.0), Some(f64::NAN)];
-        let chart =
-            Chart::new("", Unit::Number, window, vec![Line::new("", "", values.into())], &[]);
+        let chart = Chart::new(
+            "",
+            DisplayUnit::Number,
+            window,
+            vec![ChartLine::new("", "", values.into())],
+            &[],
+        );
         assert_eq!(chart.path(&chart.lines[0]), "M10.0 100 30.0 0 h0M70.0 50 h0");
     }
 }

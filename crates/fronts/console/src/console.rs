@@ -17,19 +17,19 @@ use synod_store::{BoxFuture, Cluster, KeyspaceId, Store};
 use synod_task::{TaskKind, Tasks};
 use synod_telemetry::{QueryError, Telemetry, TraceId};
 
-use crate::grants::Grants;
-use crate::search_cache::Searches;
-use crate::trouble::Trouble;
-use crate::versions::Versions;
+use crate::diagnosis_cache::DiagnosisCache;
+use crate::error::PageError;
+use crate::grants::GrantStore;
+use crate::versions::VersionHistory;
 
 /// What `synod why` says of everything, or of one trace.
-pub type Why =
+pub type DiagnoseFn =
     Arc<dyn Fn(Option<TraceId>) -> BoxFuture<'static, Result<Vec<Cause>, String>> + Send + Sync>;
 
 /// Asks the members of the store that can be asked how they stand.
-pub type Members = Arc<dyn Fn() -> BoxFuture<'static, Vec<MemberReport>> + Send + Sync>;
+pub type MemberReportsFn = Arc<dyn Fn() -> BoxFuture<'static, Vec<MemberReport>> + Send + Sync>;
 
-pub struct Parts {
+pub struct ConsoleDeps {
     /// The daemon's data directory. The console keeps its own files in `console` there.
     pub data_dir: PathBuf,
     /// The node that the daemon runs instances on.
@@ -38,7 +38,7 @@ pub struct Parts {
     /// The members behind it.
     pub cluster: Arc<dyn Cluster>,
     /// How they stand.
-    pub members: Members,
+    pub member_reports: MemberReportsFn,
     /// Who is told of events.
     pub subscriptions: Subscriptions,
     /// What several services do together.
@@ -46,14 +46,14 @@ pub struct Parts {
     /// Spans, logs, metrics and the timeline.
     pub telemetry: Telemetry,
     /// What the data plane tells.
-    pub view: Arc<DataPlaneView>,
+    pub data_plane: Arc<DataPlaneView>,
     pub gateway_port: u16,
     /// What instances take of the machine.
     pub usages: UsageReader,
     /// What callers have left for the instances of their apps.
-    pub surroundings: EnvironmentStore,
+    pub caller_envs: EnvironmentStore,
     /// Finds causes.
-    pub why: Why,
+    pub diagnose: DiagnoseFn,
 }
 
 /// How a member of the store says that it stands.
@@ -68,12 +68,12 @@ pub struct MemberReport {
     /// The last entry that it has applied.
     pub applied: u64,
     /// What is watched there, if it tells.
-    pub watched: Option<Vec<Watched>>,
+    pub watched: Option<Vec<WatchReport>>,
 }
 
 /// Keys that are watched on a member.
 #[derive(Clone, Debug)]
-pub struct Watched {
+pub struct WatchReport {
     /// The id of their keyspace.
     pub keyspace: u64,
     /// Which, as people write it.
@@ -86,17 +86,17 @@ pub struct Watched {
 
 /// The console. Clones are the same one.
 #[derive(Clone)]
-pub struct Console(pub(crate) Arc<Shared>);
+pub struct Console(pub(crate) Arc<ConsoleState>);
 
-pub struct Shared {
-    pub(crate) parts: Parts,
+pub struct ConsoleState {
+    pub(crate) deps: ConsoleDeps,
     pub(crate) jobs: Jobs,
     pub(crate) logs: LogReader,
     pub(crate) addresses: AddressStore,
-    pub(crate) grants: Arc<Grants>,
-    pub(crate) versions: Versions,
+    pub(crate) grants: Arc<GrantStore>,
+    pub(crate) versions: VersionHistory,
     pub(crate) tasks: Tasks,
-    pub(crate) searches: Searches,
+    pub(crate) diagnoses: DiagnosisCache,
 }
 
 impl Console {
@@ -104,20 +104,20 @@ impl Console {
     ///
     /// # Errors
     /// When its directory can't be used.
-    pub fn open(parts: Parts, tasks: Tasks) -> io::Result<Self> {
-        let directory = parts.data_dir.join("console");
-        let grants = Arc::new(Grants::open(&directory)?);
-        let versions = Versions::new(directory.join("versions"));
+    pub fn open(deps: ConsoleDeps, tasks: Tasks) -> io::Result<Self> {
+        let directory = deps.data_dir.join("console");
+        let grants = Arc::new(GrantStore::open(&directory)?);
+        let versions = VersionHistory::new(directory.join("versions"));
         tasks.spawn(
             TaskKind::long_running("versions"),
-            versions.clone().keep(Arc::clone(&parts.store), parts.surroundings.clone()),
+            versions.clone().record_deployments(Arc::clone(&deps.store), deps.caller_envs.clone()),
         );
-        Ok(Self(Arc::new(Shared {
-            jobs: Jobs::new(Arc::clone(&parts.store)),
-            logs: LogReader::new(&parts.data_dir),
-            addresses: AddressStore::for_node(Arc::clone(&parts.store), &parts.node),
-            searches: Searches::default(),
-            parts,
+        Ok(Self(Arc::new(ConsoleState {
+            jobs: Jobs::new(Arc::clone(&deps.store)),
+            logs: LogReader::new(&deps.data_dir),
+            addresses: AddressStore::for_node(Arc::clone(&deps.store), &deps.node),
+            diagnoses: DiagnosisCache::default(),
+            deps,
             grants,
             versions,
             tasks,
@@ -125,21 +125,21 @@ impl Console {
     }
 
     /// Asks telemetry, on a thread that may wait for the disk.
-    pub(crate) async fn ask<T: Send + 'static>(
+    pub(crate) async fn query_telemetry<T: Send + 'static>(
         &self,
-        question: impl FnOnce(&Telemetry) -> Result<T, QueryError> + Send + 'static,
-    ) -> Result<T, Trouble> {
-        let telemetry = self.parts.telemetry.clone();
+        run: impl FnOnce(&Telemetry) -> Result<T, QueryError> + Send + 'static,
+    ) -> Result<T, PageError> {
+        let telemetry = self.deps.telemetry.clone();
         // Boxing compiles tokio's task code once per result type instead of once per caller.
         let query: Box<dyn FnOnce() -> Result<T, QueryError> + Send> =
-            Box::new(move || question(&telemetry));
+            Box::new(move || run(&telemetry));
         Ok(tokio::task::spawn_blocking(query).await??)
     }
 
     /// The keyspace of an app, if it has one. Looking makes none.
-    pub(crate) async fn keyspace(&self, app: &str) -> Result<Option<KeyspaceId>, Trouble> {
-        let keyspaces = self.parts.subscriptions.keyspaces();
-        if !self.parts.store.capabilities().streams || !keyspaces.exists(app).await? {
+    pub(crate) async fn keyspace(&self, app: &str) -> Result<Option<KeyspaceId>, PageError> {
+        let keyspaces = self.deps.subscriptions.keyspaces();
+        if !self.deps.store.capabilities().streams || !keyspaces.exists(app).await? {
             return Ok(None);
         }
         Ok(Some(keyspaces.get_or_create(app).await?))
@@ -147,9 +147,9 @@ impl Console {
 }
 
 impl Deref for Console {
-    type Target = Shared;
+    type Target = ConsoleState;
 
-    fn deref(&self) -> &Shared {
+    fn deref(&self) -> &ConsoleState {
         &self.0
     }
 }

@@ -16,8 +16,8 @@ use synod_serve::{FrontConnection, HttpOptions, HttpService, HttpStream, serve_h
 use synod_task::{BoxFuture, Tasks};
 
 use crate::console::Console;
-use crate::grants::Grants;
-use crate::{access, actions, assets, lines, live, pages};
+use crate::grants::GrantStore;
+use crate::{access, actions, assets, live, log_stream, pages};
 
 /// Characters of a holder's name.
 const NAME_MAX: usize = 64;
@@ -27,14 +27,14 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The console for whoever connects.
 #[derive(Clone)]
-pub struct Front {
+pub struct ConsoleFront {
     router: Router,
     tasks: Tasks,
 }
 
-impl Front {
+impl ConsoleFront {
     /// Serves the routes and the assets to the browsers that `grants` let in.
-    pub(crate) fn guarded(routes: Router, grants: &Arc<Grants>, tasks: &Tasks) -> Self {
+    pub(crate) fn guarded(routes: Router, grants: &Arc<GrantStore>, tasks: &Tasks) -> Self {
         let router = routes
             .route("/assets/{name}", get(assets::serve))
             .layer(from_fn_with_state(Arc::clone(grants), access::check));
@@ -45,17 +45,17 @@ impl Front {
 impl Console {
     /// What serves browsers.
     #[must_use]
-    pub fn front(&self) -> Front {
+    pub fn front(&self) -> ConsoleFront {
         let pages = pages::router().with_state(self.clone());
-        let (store, again) = (Arc::clone(&self.parts.store), pages.clone());
+        let (store, live_pages) = (Arc::clone(&self.deps.store), pages.clone());
         let router = Router::new()
             .route("/do/{action}", post(actions::run))
-            .route("/live", get(move |request| live::stream(Some(store), again, request)))
-            .route("/logs/download", get(lines::download))
-            .route("/logs/lines", get(lines::stream))
+            .route("/live", get(move |request| live::stream(Some(store), live_pages, request)))
+            .route("/logs/download", get(log_stream::download))
+            .route("/logs/lines", get(log_stream::stream))
             .with_state(self.clone())
             .merge(pages);
-        Front::guarded(router, &self.grants, &self.tasks)
+        ConsoleFront::guarded(router, &self.grants, &self.tasks)
     }
 
     /// Routes for the admin API, with links to the console on this port.
@@ -65,7 +65,7 @@ impl Console {
     }
 }
 
-impl synod_serve::Front for Front {
+impl synod_serve::Front for ConsoleFront {
     fn serve(&self, connection: FrontConnection) -> BoxFuture<'static, ()> {
         let (stream, tasks) = (HttpStream::new(connection.io), self.tasks.clone());
         let service = HttpService::from_router(self.router.clone());
@@ -81,14 +81,14 @@ impl synod_serve::Front for Front {
 }
 
 async fn invite(State(console): State<Console>, port: u16, body: String) -> Response {
-    let holder = match serde_json::from_str::<ConsoleUser>(&body) {
-        Ok(holder) if (1..=NAME_MAX).contains(&holder.name.chars().count()) => holder,
-        Ok(_) => return refused(&format!("a name has 1 to {NAME_MAX} characters")),
-        Err(error) => return refused(&error.to_string()),
+    let user = match serde_json::from_str::<ConsoleUser>(&body) {
+        Ok(user) if (1..=NAME_MAX).contains(&user.name.chars().count()) => user,
+        Ok(_) => return invalid_body(&format!("a name has 1 to {NAME_MAX} characters")),
+        Err(error) => return invalid_body(&error.to_string()),
     };
-    match console.grants.invite(&holder, port) {
+    match console.grants.invite(&user, port) {
         Ok(invitation) => (StatusCode::CREATED, Json(invitation)).into_response(),
-        Err(error) => unwritten(&error),
+        Err(error) => write_failed(&error),
     }
 }
 
@@ -96,14 +96,14 @@ async fn revoke(State(console): State<Console>) -> Response {
     console
         .grants
         .revoke()
-        .map_or_else(|error| unwritten(&error), |()| StatusCode::NO_CONTENT.into_response())
+        .map_or_else(|error| write_failed(&error), |()| StatusCode::NO_CONTENT.into_response())
 }
 
-fn refused(detail: &str) -> Response {
+fn invalid_body(detail: &str) -> Response {
     problem(StatusCode::BAD_REQUEST, "invalid-body", detail)
 }
 
-fn unwritten(error: &std::io::Error) -> Response {
+fn write_failed(error: &std::io::Error) -> Response {
     let detail = format!("the console's directory can't be written: {error}");
     problem(StatusCode::INTERNAL_SERVER_ERROR, "internal", &detail)
 }

@@ -13,30 +13,31 @@ use synod_sys::file::{Durability, replace};
 use synod_sys::random;
 
 /// How long a link works.
-const LINK_LASTS: Duration = Duration::from_secs(10 * 60);
+const LINK_TTL: Duration = Duration::from_secs(10 * 60);
 /// How long a browser stays signed in.
-pub(crate) const SESSION_LASTS: Duration = Duration::from_secs(30 * 24 * 3600);
+pub(crate) const SESSION_TTL: Duration = Duration::from_secs(30 * 24 * 3600);
 
-pub(crate) struct Grants {
+pub(crate) struct GrantStore {
     host: String,
-    links: Shelf,
-    sessions: Shelf,
+    links: GrantDir,
+    sessions: GrantDir,
 }
 
 /// Grants of one kind.
-struct Shelf {
+struct GrantDir {
     directory: PathBuf,
-    lasts: Duration,
+    ttl: Duration,
 }
 
-impl Grants {
+impl GrantStore {
     pub(crate) fn open(directory: &Path) -> io::Result<Self> {
-        let shelf = |name, lasts| {
+        let grant_dir = |name, ttl| {
             let directory = directory.join(name);
-            fs::create_dir_all(&directory).map(|()| Shelf { directory, lasts })
+            fs::create_dir_all(&directory).map(|()| GrantDir { directory, ttl })
         };
-        let (links, sessions) = (shelf("links", LINK_LASTS)?, shelf("sessions", SESSION_LASTS)?);
-        Ok(Self { host: host(&directory.join("host"))?, links, sessions })
+        let (links, sessions) =
+            (grant_dir("links", LINK_TTL)?, grant_dir("sessions", SESSION_TTL)?);
+        Ok(Self { host: load_or_create_host(&directory.join("host"))?, links, sessions })
     }
 
     /// The name under which the console answers. Cookies are not kept apart by ports, so a program that knew it could
@@ -45,17 +46,17 @@ impl Grants {
         &self.host
     }
 
-    pub(crate) fn invite(&self, holder: &ConsoleUser, port: u16) -> io::Result<ConsoleLink> {
-        let url = format!("http://{}:{port}/?token={}", self.host, self.links.put(holder)?);
-        Ok(ConsoleLink { url, port, seconds: LINK_LASTS.as_secs() })
+    pub(crate) fn invite(&self, user: &ConsoleUser, port: u16) -> io::Result<ConsoleLink> {
+        let url = format!("http://{}:{port}/?token={}", self.host, self.links.create(user)?);
+        Ok(ConsoleLink { url, port, seconds: LINK_TTL.as_secs() })
     }
 
     /// Uses a link up, and answers the secret of the session that it becomes. `None` when it is no link, or no more.
     pub(crate) fn redeem(&self, token: &str) -> io::Result<Option<String>> {
-        let Some(holder) = self.links.get(token) else { return Ok(None) };
+        let Some(user) = self.links.get(token) else { return Ok(None) };
         // Of two who come at once, one removes it.
         match fs::remove_file(self.links.path(token)) {
-            Ok(()) => self.sessions.put(&holder).map(Some),
+            Ok(()) => self.sessions.create(&user).map(Some),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
         }
@@ -67,29 +68,29 @@ impl Grants {
 
     /// Ends all links and sessions.
     pub(crate) fn revoke(&self) -> io::Result<()> {
-        self.links.remove(|_| true)?;
-        self.sessions.remove(|_| true)
+        self.links.remove_if(|_| true)?;
+        self.sessions.remove_if(|_| true)
     }
 }
 
-impl Shelf {
+impl GrantDir {
     /// Answers the new secret.
-    fn put(&self, holder: &ConsoleUser) -> io::Result<String> {
-        self.remove(|path| self.is_over(path))?;
+    fn create(&self, user: &ConsoleUser) -> io::Result<String> {
+        self.remove_if(|path| self.is_expired(path))?;
         let secret = random::hex(16)?;
-        replace(&self.path(&secret), &serde_json::to_vec(holder)?, Durability::Volatile)?;
+        replace(&self.path(&secret), &serde_json::to_vec(user)?, Durability::Volatile)?;
         Ok(secret)
     }
 
     fn get(&self, secret: &str) -> Option<ConsoleUser> {
-        let path = Some(self.path(secret)).filter(|path| !self.is_over(path))?;
+        let path = Some(self.path(secret)).filter(|path| !self.is_expired(path))?;
         serde_json::from_slice(&fs::read(path).ok()?).ok()
     }
 
-    fn remove(&self, is_meant: impl Fn(&Path) -> bool) -> io::Result<()> {
+    fn remove_if(&self, predicate: impl Fn(&Path) -> bool) -> io::Result<()> {
         for entry in fs::read_dir(&self.directory)? {
             let path = entry?.path();
-            match is_meant(&path).then(|| fs::remove_file(&path)) {
+            match predicate(&path).then(|| fs::remove_file(&path)) {
                 Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}
             }
@@ -97,11 +98,11 @@ impl Shelf {
         Ok(())
     }
 
-    fn is_over(&self, path: &Path) -> bool {
+    fn is_expired(&self, path: &Path) -> bool {
         let written = fs::metadata(path).and_then(|file| file.modified());
         // Its time lies ahead when the clock was set back.
         let age = |at: std::time::SystemTime| at.elapsed().unwrap_or_else(|ahead| ahead.duration());
-        written.is_ok_and(|at| age(at) > self.lasts)
+        written.is_ok_and(|at| age(at) > self.ttl)
     }
 
     fn path(&self, secret: &str) -> PathBuf {
@@ -115,10 +116,10 @@ pub(crate) fn digest(text: &str) -> String {
 }
 
 /// The name in this file, or a new one.
-fn host(path: &Path) -> io::Result<String> {
+fn load_or_create_host(path: &Path) -> io::Result<String> {
     const LETTERS: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
-    let is_whole = |name: &str| name.starts_with("synod-") && name.ends_with(".localhost");
-    if let Some(name) = fs::read_to_string(path).ok().filter(|name| is_whole(name.trim())) {
+    let is_valid = |name: &str| name.starts_with("synod-") && name.ends_with(".localhost");
+    if let Some(name) = fs::read_to_string(path).ok().filter(|name| is_valid(name.trim())) {
         return Ok(name.trim().to_owned());
     }
     let letters = random::bytes::<10>()?.map(|byte| char::from(LETTERS[usize::from(byte % 32)]));
@@ -135,33 +136,33 @@ mod tests {
 
     use super::*;
 
-    fn token(grants: &Grants) -> String {
-        let holder = ConsoleUser { name: "a guest".into(), role: ConsoleRole::Viewer };
-        grants.invite(&holder, 1).unwrap().url.split_once("token=").unwrap().1.to_owned()
+    fn token(grants: &GrantStore) -> String {
+        let user = ConsoleUser { name: "a guest".into(), role: ConsoleRole::Viewer };
+        grants.invite(&user, 1).unwrap().url.split_once("token=").unwrap().1.to_owned()
     }
 
     #[test]
-    fn a_link_becomes_one_session_which_outlives_the_daemon() {
+    fn link_is_single_use_and_session_survives_restart() {
         let directory = tempfile::tempdir().unwrap();
-        let grants = Grants::open(directory.path()).unwrap();
+        let grants = GrantStore::open(directory.path()).unwrap();
         let token = token(&grants);
         assert_eq!(grants.session(&token), None);
         let secret = grants.redeem(&token).unwrap().expect("the first use");
         assert_eq!(grants.redeem(&token).unwrap(), None);
-        let next = Grants::open(directory.path()).unwrap();
+        let next = GrantStore::open(directory.path()).unwrap();
         assert_eq!(next.host(), grants.host());
-        assert_eq!(next.session(&secret).map(|holder| holder.role), Some(ConsoleRole::Viewer));
+        assert_eq!(next.session(&secret).map(|user| user.role), Some(ConsoleRole::Viewer));
         next.revoke().unwrap();
         assert_eq!(next.session(&secret), None);
     }
 
     #[test]
-    fn an_old_link_is_refused_and_removed() {
+    fn rejects_and_removes_expired_link() {
         let directory = tempfile::tempdir().unwrap();
-        let grants = Grants::open(directory.path()).unwrap();
+        let grants = GrantStore::open(directory.path()).unwrap();
         let old = token(&grants);
         let file = fs::File::open(grants.links.path(&old)).unwrap();
-        file.set_modified(SystemTime::now() - LINK_LASTS - Duration::from_secs(1)).unwrap();
+        file.set_modified(SystemTime::now() - LINK_TTL - Duration::from_secs(1)).unwrap();
         assert_eq!(grants.redeem(&old).unwrap(), None);
         token(&grants);
         assert!(!grants.links.path(&old).exists());

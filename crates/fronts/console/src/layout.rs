@@ -18,7 +18,7 @@ pub(crate) struct Size {
 }
 
 /// Upper left corners and lines, in the order of the nodes and edges.
-pub(crate) struct Layout {
+pub(crate) struct GraphLayout {
     pub(crate) size: Size,
     pub(crate) nodes: Vec<(f64, f64)>,
     pub(crate) labels: Vec<(f64, f64)>,
@@ -27,7 +27,7 @@ pub(crate) struct Layout {
 }
 
 /// A node, a label, or a line where it crosses a column.
-struct Place {
+struct ColumnSlot {
     column: usize,
     height: f64,
     /// Of its middle.
@@ -36,36 +36,36 @@ struct Place {
 }
 
 /// Lays out so many nodes. No edge may lead from a node to itself.
-pub(crate) fn layout(nodes: usize, edges: &[(usize, usize)]) -> Layout {
+pub(crate) fn layout(nodes: usize, edges: &[(usize, usize)]) -> GraphLayout {
     let ranks = ranks(nodes, edges);
-    let place = |column, height| Place { column, height, y: 0.0, neighbours: Vec::new() };
-    let mut places: Vec<_> = ranks.iter().map(|rank| place(2 * rank, NODE.height)).collect();
-    let mut ways = Vec::new();
+    let slot = |column, height| ColumnSlot { column, height, y: 0.0, neighbours: Vec::new() };
+    let mut slots: Vec<_> = ranks.iter().map(|rank| slot(2 * rank, NODE.height)).collect();
+    let mut routes = Vec::new();
     for &(from, to) in edges {
-        let (first, last) = (places[from].column, places[to].column);
+        let (first, last) = (slots[from].column, slots[to].column);
         let mut columns: Vec<_> = (first.min(last) + 1..first.max(last)).collect();
         if first > last {
             columns.reverse();
         }
-        let mut way = vec![from];
+        let mut route = vec![from];
         for (step, column) in columns.iter().enumerate() {
-            way.push(places.len());
-            places.push(place(*column, if step + 1 == columns.len() { LABEL.height } else { 2.0 }));
+            route.push(slots.len());
+            slots.push(slot(*column, if step + 1 == columns.len() { LABEL.height } else { 2.0 }));
         }
-        way.push(to);
-        for pair in way.windows(2) {
-            places[pair[0]].neighbours.push(pair[1]);
-            places[pair[1]].neighbours.push(pair[0]);
+        route.push(to);
+        for pair in route.windows(2) {
+            slots[pair[0]].neighbours.push(pair[1]);
+            slots[pair[1]].neighbours.push(pair[0]);
         }
-        ways.push(way);
+        routes.push(route);
     }
-    let size = arrange(&mut places);
-    let corner = |place: &Place| (left(place.column), (place.y - place.height / 2.0).round());
-    Layout {
+    let size = arrange(&mut slots);
+    let corner = |slot: &ColumnSlot| (column_x(slot.column), (slot.y - slot.height / 2.0).round());
+    GraphLayout {
         size,
-        nodes: places[..nodes].iter().map(corner).collect(),
-        labels: ways.iter().map(|way| corner(&places[way[way.len() - 2]])).collect(),
-        paths: ways.iter().map(|way| path(&places, way)).collect(),
+        nodes: slots[..nodes].iter().map(corner).collect(),
+        labels: routes.iter().map(|route| corner(&slots[route[route.len() - 2]])).collect(),
+        paths: routes.iter().map(|route| path(&slots, route)).collect(),
     }
 }
 
@@ -73,15 +73,15 @@ pub(crate) fn layout(nodes: usize, edges: &[(usize, usize)]) -> Layout {
 fn ranks(nodes: usize, edges: &[(usize, usize)]) -> Vec<usize> {
     let (mut seen, mut order) = (vec![false; nodes], Vec::new());
     let is_called = |node| edges.iter().any(|(_, to)| *to == node);
-    for top in (0..nodes).filter(|node| !is_called(*node)).chain(0..nodes) {
-        visit(top, edges, &mut seen, &mut order);
+    for root in (0..nodes).filter(|node| !is_called(*node)).chain(0..nodes) {
+        visit(root, edges, &mut seen, &mut order);
     }
     order.reverse();
     let mut ranks = vec![0; nodes];
-    for (place, node) in order.iter().enumerate() {
-        let is_joined =
+    for (index, node) in order.iter().enumerate() {
+        let is_adjacent =
             |other: &&usize| edges.contains(&(**other, *node)) || edges.contains(&(*node, **other));
-        let before = order[..place].iter().filter(is_joined);
+        let before = order[..index].iter().filter(is_adjacent);
         ranks[*node] = before.map(|other| ranks[*other] + 1).max().unwrap_or(0);
     }
     ranks
@@ -98,44 +98,44 @@ fn visit(node: usize, edges: &[(usize, usize)], seen: &mut [bool], order: &mut V
 }
 
 /// Moves each place towards its neighbours, column by column, forth and back.
-fn arrange(places: &mut [Place]) -> Size {
-    let count = places.iter().map(|place| place.column + 1).max().unwrap_or(1);
-    let of = |column| (0..places.len()).filter(|place| places[*place].column == column).collect();
-    let columns: Vec<Vec<usize>> = (0..count).map(of).collect();
+fn arrange(slots: &mut [ColumnSlot]) -> Size {
+    let count = slots.iter().map(|slot| slot.column + 1).max().unwrap_or(1);
+    let slots_in = |column| (0..slots.len()).filter(|slot| slots[*slot].column == column).collect();
+    let columns: Vec<Vec<usize>> = (0..count).map(slots_in).collect();
     for sweep in 0..SWEEPS {
         for step in 0..count {
             let column = if sweep % 2 == 0 { step } else { count - 1 - step };
-            let wish = |place: &Place| {
+            let target_y = |slot: &ColumnSlot| {
                 // At first, only what lies to the left has a place.
-                let others = place.neighbours.iter().map(|other| &places[*other]);
+                let others = slot.neighbours.iter().map(|other| &slots[*other]);
                 let ys: Vec<_> = others
                     .filter(|other| sweep > 0 || other.column < column)
                     .map(|other| other.y)
                     .collect();
-                if ys.is_empty() { place.y } else { ys.iter().sum::<f64>() / ys.len() as f64 }
+                if ys.is_empty() { slot.y } else { ys.iter().sum::<f64>() / ys.len() as f64 }
             };
-            let mut wishes: Vec<_> =
-                columns[column].iter().map(|place| (wish(&places[*place]), *place)).collect();
-            wishes.sort_by(|one, other| one.0.total_cmp(&other.0));
-            stack(places, &wishes);
+            let mut targets: Vec<_> =
+                columns[column].iter().map(|slot| (target_y(&slots[*slot]), *slot)).collect();
+            targets.sort_by(|a, other| a.0.total_cmp(&other.0));
+            stack(slots, &targets);
         }
     }
-    let top = places.iter().map(|place| place.y - place.height / 2.0).fold(f64::MAX, f64::min);
-    places.iter_mut().for_each(|place| place.y = (place.y - top + 2.0).round());
-    let height = places.iter().map(|place| place.y + place.height / 2.0).fold(0.0, f64::max) + 2.0;
-    Size { width: left(count - 1) + NODE.width + 2.0, height }
+    let top = slots.iter().map(|slot| slot.y - slot.height / 2.0).fold(f64::MAX, f64::min);
+    slots.iter_mut().for_each(|slot| slot.y = (slot.y - top + 2.0).round());
+    let height = slots.iter().map(|slot| slot.y + slot.height / 2.0).fold(0.0, f64::max) + 2.0;
+    Size { width: column_x(count - 1) + NODE.width + 2.0, height }
 }
 
 /// Puts places in this order as near to their wishes as they get without touching: those that would touch move as one.
-fn stack(places: &mut [Place], wishes: &[(f64, usize)]) {
+fn stack(slots: &mut [ColumnSlot], targets: &[(f64, usize)]) {
     let (mut offsets, mut end) = (Vec::new(), 0.0);
     // The sum of what its members wish less their offsets, and how many they are.
     let mut groups: Vec<(f64, usize)> = Vec::new();
-    for (wish, place) in wishes {
-        let offset = end + places[*place].height / 2.0;
-        end += places[*place].height + GAP.height;
+    for (target_y, slot) in targets {
+        let offset = end + slots[*slot].height / 2.0;
+        end += slots[*slot].height + GAP.height;
         offsets.push(offset);
-        let mut group = (wish - offset, 1);
+        let mut group = (target_y - offset, 1);
         while let Some(above) =
             groups.pop_if(|above| above.0 / above.1 as f64 > group.0 / group.1 as f64)
         {
@@ -145,31 +145,31 @@ fn stack(places: &mut [Place], wishes: &[(f64, usize)]) {
     }
     let shifts =
         groups.iter().flat_map(|(sum, count)| std::iter::repeat_n(sum / *count as f64, *count));
-    for (((_, place), offset), shift) in wishes.iter().zip(offsets).zip(shifts) {
-        places[*place].y = offset + shift;
+    for (((_, slot), offset), shift) in targets.iter().zip(offsets).zip(shifts) {
+        slots[*slot].y = offset + shift;
     }
 }
 
-fn left(column: usize) -> f64 {
+fn column_x(column: usize) -> f64 {
     let pair = NODE.width + LABEL.width + 2.0 * GAP.width;
     2.0 + (column / 2) as f64 * pair + (column % 2) as f64 * (NODE.width + GAP.width)
 }
 
-fn path(places: &[Place], way: &[usize]) -> String {
+fn path(slots: &[ColumnSlot], route: &[usize]) -> String {
     let mut path = String::new();
-    for pair in way.windows(2) {
-        let (from, to) = (&places[pair[0]], &places[pair[1]]);
+    for pair in route.windows(2) {
+        let (from, to) = (&slots[pair[0]], &slots[pair[1]]);
         let (x1, x2) = if from.column < to.column {
-            (left(to.column) - GAP.width, left(to.column))
+            (column_x(to.column) - GAP.width, column_x(to.column))
         } else {
-            (left(from.column), left(from.column) - GAP.width)
+            (column_x(from.column), column_x(from.column) - GAP.width)
         };
         let (command, middle) = (if path.is_empty() { 'M' } else { 'L' }, (x1 + x2) / 2.0);
         // The end is straight, for an arrow.
-        let bent = x2 - (x2 - x1) / 6.0;
+        let curve_end = x2 - (x2 - x1) / 6.0;
         let _ = write!(
             path,
-            "{command}{x1} {0}C{middle} {0} {middle} {1} {bent:.0} {1}H{x2}",
+            "{command}{x1} {0}C{middle} {0} {middle} {1} {curve_end:.0} {1}H{x2}",
             from.y, to.y
         );
     }
@@ -181,9 +181,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_covers_anything_also_with_circles() {
+    fn boxes_do_not_overlap_with_cycles() {
         let edges = [(0, 1), (0, 2), (1, 3), (2, 3), (0, 3), (3, 1), (4, 5), (5, 4), (2, 4)];
-        let Layout { size, nodes, labels, .. } = layout(7, &edges);
+        let GraphLayout { size, nodes, labels, .. } = layout(7, &edges);
         assert!(nodes[0].0 < nodes[1].0 && nodes[1].0 < nodes[3].0);
         let boxes = nodes
             .iter()
@@ -191,15 +191,11 @@ mod tests {
             .chain(labels.iter().map(|corner| (corner, LABEL)));
         let boxes: Vec<_> =
             boxes.map(|((x, y), size)| (*x, *y, x + size.width, y + size.height)).collect();
-        for (place, one) in boxes.iter().enumerate() {
-            assert!(
-                one.1 >= 0.0 && one.2 <= size.width && one.3 <= size.height,
-                "{one:?} in {size:?}"
-            );
-            for other in &boxes[..place] {
-                let is_apart =
-                    one.2 <= other.0 || other.2 <= one.0 || one.3 <= other.1 || other.3 <= one.1;
-                assert!(is_apart, "{one:?} and {other:?}");
+        for (index, a) in boxes.iter().enumerate() {
+            assert!(a.1 >= 0.0 && a.2 <= size.width && a.3 <= size.height, "{a:?} in {size:?}");
+            for b in &boxes[..index] {
+                let is_apart = a.2 <= b.0 || b.2 <= a.0 || a.3 <= b.1 || b.3 <= a.1;
+                assert!(is_apart, "{a:?} and {b:?}");
             }
         }
     }

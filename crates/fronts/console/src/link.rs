@@ -6,19 +6,19 @@ use http::Uri;
 
 /// A path and its parameters. An empty parameter is none, as forms send them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Link {
+pub(crate) struct PageUrl {
     path: String,
     parameters: Vec<(String, String)>,
 }
 
-impl Link {
-    pub(crate) fn to(path: &str) -> Self {
+impl PageUrl {
+    pub(crate) fn new(path: &str) -> Self {
         Self { path: path.to_owned(), parameters: Vec::new() }
     }
 
-    pub(crate) fn of(uri: &Uri) -> Self {
+    pub(crate) fn from_uri(uri: &Uri) -> Self {
         let pairs = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
-        pairs.fold(Self::to(uri.path()), |link, (name, value)| link.with(&name, value))
+        pairs.fold(Self::new(uri.path()), |link, (name, value)| link.with(&name, value))
     }
 
     pub(crate) fn path(&self) -> &str {
@@ -43,12 +43,12 @@ impl Link {
     }
 
     /// The same parameters at another path.
-    pub(crate) fn at(self, path: &str) -> Self {
+    pub(crate) fn with_path(self, path: &str) -> Self {
         Self { path: path.to_owned(), ..self }
     }
 }
 
-impl Display for Link {
+impl Display for PageUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.path)?;
         if self.parameters.is_empty() {
@@ -64,11 +64,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_text_comes_back_from_an_address() {
+    fn parameters_round_trip() {
         let text = "a&b=c #d/ü+%";
-        let link =
-            Link::to("/logs").with("text", text).with("level", "").with("app", 1).with("app", 2);
-        let read = Link::of(&link.to_string().parse().unwrap());
+        let link = PageUrl::new("/logs")
+            .with("text", text)
+            .with("level", "")
+            .with("app", 1)
+            .with("app", 2);
+        let read = PageUrl::from_uri(&link.to_string().parse().unwrap());
         assert_eq!(
             (read.get("text"), read.get("level"), read.get("app")),
             (Some(text), None, Some("2"))

@@ -20,29 +20,29 @@ use synod_store::{KeyRange, SYNOD, Store, Watch, WatchRequest};
 use synod_sys::clock::now_us;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::access::Session;
-use crate::frame::STORE_WITHIN;
-use crate::link::Link;
-use crate::trouble::Trouble;
-use crate::window::Window;
+use crate::access::BrowserSession;
+use crate::error::PageError;
+use crate::frame::STORE_TIMEOUT;
+use crate::link::PageUrl;
+use crate::window::TimeWindow;
 
 /// A page waits so many times as long as it took to render, which keeps it below a hundredth of a core.
-const PAUSES_PER_RENDERING: u32 = 150;
-const PAUSE_MIN: Duration = Duration::from_secs(2);
-const PAUSE_MAX: Duration = Duration::from_secs(10);
-const PAUSE_OF_DAYS_MAX: Duration = Duration::from_secs(60);
+const INTERVAL_FACTOR: u32 = 150;
+const INTERVAL_MIN: Duration = Duration::from_secs(2);
+const INTERVAL_MAX: Duration = Duration::from_secs(10);
+const LONG_WINDOW_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
 /// When an instance changes, the page follows after this time, in which more may change.
-const SETTLING: Duration = Duration::from_millis(400);
+const DEBOUNCE: Duration = Duration::from_millis(400);
 
-struct Open {
+struct LivePage {
     store: Option<Arc<dyn Store>>,
     pages: Router,
     request: Parts,
-    instances: Option<Watch>,
-    pause: Duration,
-    pause_max: Duration,
-    last: String,
+    instance_watch: Option<Watch>,
+    interval: Duration,
+    interval_max: Duration,
+    last_html: String,
 }
 
 /// The page at the address in `of`, again and again. It follows at once when an instance in `store` changes.
@@ -50,64 +50,66 @@ pub(crate) async fn stream(
     store: Option<Arc<dyn Store>>,
     pages: Router,
     request: Request,
-) -> Result<Response, Trouble> {
+) -> Result<Response, PageError> {
     let (mut request, _) = request.into_parts();
-    let of = Link::of(&request.uri).get("of").and_then(|of| of.parse::<Uri>().ok());
-    request.uri = of.ok_or_else(|| Trouble::bad("`of` is the address of a page."))?;
+    let page_uri =
+        PageUrl::from_uri(&request.uri).get("of").and_then(|page_uri| page_uri.parse::<Uri>().ok());
+    request.uri =
+        page_uri.ok_or_else(|| PageError::bad_request("`of` is the address of a page."))?;
     // A chart of days gets a new step seldom.
-    let window = Window::of(&Link::of(&request.uri), now_us());
-    let pause_max = Duration::from_micros(window.map_or(0, Window::step_us))
-        .clamp(PAUSE_MAX, PAUSE_OF_DAYS_MAX);
-    let open = Open {
-        pause_max,
+    let window = TimeWindow::from_url(&PageUrl::from_uri(&request.uri), now_us());
+    let interval_max = Duration::from_micros(window.map_or(0, TimeWindow::step_us))
+        .clamp(INTERVAL_MAX, LONG_WINDOW_INTERVAL_MAX);
+    let live_page = LivePage {
+        interval_max,
         store,
         pages,
         request,
-        instances: None,
-        pause: PAUSE_MIN,
-        last: String::new(),
+        instance_watch: None,
+        interval: INTERVAL_MIN,
+        last_html: String::new(),
     };
-    let events = futures_util::stream::unfold(open, |mut open| async {
-        let page = open.next().await?;
-        Some((Ok::<_, Infallible>(Event::default().data(page)), open))
+    let events = futures_util::stream::unfold(live_page, |mut live_page| async {
+        let page = live_page.next().await?;
+        Some((Ok::<_, Infallible>(Event::default().data(page)), live_page))
     });
     Ok(Sse::new(events).keep_alive(KeepAlive::default()).into_response())
 }
 
-impl Open {
+impl LivePage {
     /// The next page that differs; `None` when the session has ended.
     async fn next(&mut self) -> Option<String> {
         loop {
             self.wait().await;
-            self.request.extensions.get::<Session>().filter(|session| session.holds())?;
-            let began = Instant::now();
+            self.request.extensions.get::<BrowserSession>().filter(|session| session.is_valid())?;
+            let started = Instant::now();
             let (page, has_waited) = self.render().await?;
-            let cost = if has_waited { Duration::ZERO } else { began.elapsed() };
-            self.pause = (cost * PAUSES_PER_RENDERING).clamp(PAUSE_MIN, self.pause_max);
-            if page != self.last {
-                self.last.clone_from(&page);
+            let cost = if has_waited { Duration::ZERO } else { started.elapsed() };
+            self.interval = (cost * INTERVAL_FACTOR).clamp(INTERVAL_MIN, self.interval_max);
+            if page != self.last_html {
+                self.last_html.clone_from(&page);
                 return Some(page);
             }
         }
     }
 
     async fn wait(&mut self) {
-        if let Some(store) = self.store.as_ref().filter(|_| self.instances.is_none()) {
+        if let Some(store) = self.store.as_ref().filter(|_| self.instance_watch.is_none()) {
             let request =
                 WatchRequest { keyspace: SYNOD, range: KeyRange::prefix(STATUS), from: None };
-            let opened = timeout(STORE_WITHIN, store.watch(request)).await;
-            self.instances = opened.ok().and_then(Result::ok);
+            let opened = timeout(STORE_TIMEOUT, store.watch(request)).await;
+            self.instance_watch = opened.ok().and_then(Result::ok);
         }
-        if timeout(self.pause, changed(&mut self.instances)).await.is_ok() {
+        if timeout(self.interval, changed(&mut self.instance_watch)).await.is_ok() {
             // What has changed meanwhile is on the next page too.
-            let _ = timeout(SETTLING, async {
+            let _ = timeout(DEBOUNCE, async {
                 loop {
-                    changed(&mut self.instances).await;
+                    changed(&mut self.instance_watch).await;
                 }
             })
             .await;
             // Instances may change without end. A rest of ten renderings keeps the page to a tenth of a core then.
-            sleep(self.pause / PAUSES_PER_RENDERING * 10).await;
+            sleep(self.interval / INTERVAL_FACTOR * 10).await;
         }
     }
 
@@ -116,10 +118,10 @@ impl Open {
         let mut request = Request::new(Body::empty());
         *request.uri_mut() = self.request.uri.clone();
         *request.headers_mut() = self.request.headers.clone();
-        request.extensions_mut().insert(self.request.extensions.get::<Session>()?.clone());
-        let Ok(answer) = TowerToHyperService::new(self.pages.clone()).call(request).await;
-        let has_waited = answer.headers().contains_key(RETRY_AFTER);
-        let page = to_bytes(answer.into_body(), usize::MAX).await.ok()?;
+        request.extensions_mut().insert(self.request.extensions.get::<BrowserSession>()?.clone());
+        let Ok(response) = TowerToHyperService::new(self.pages.clone()).call(request).await;
+        let has_waited = response.headers().contains_key(RETRY_AFTER);
+        let page = to_bytes(response.into_body(), usize::MAX).await.ok()?;
         // A parser of HTML does the same, and an event can't have them.
         Some((String::from_utf8_lossy(&page).replace("\r\n", "\n").replace('\r', "\n"), has_waited))
     }

@@ -10,47 +10,47 @@ use synod_text::truncate;
 pub(crate) const MASK: &str = "••••••";
 
 /// Characters of a value.
-const SHOWN_MAX: usize = 20_000;
+const CHARS_MAX: usize = 20_000;
 const DEPTH_MAX: usize = 32;
 
 /// The value of a variable with its references, and without any of its text.
 pub(crate) fn template(value: &Template) -> String {
-    let shown = |segment: &TemplateSegment| match segment {
+    let rendered = |segment: &TemplateSegment| match segment {
         TemplateSegment::Literal(_) => MASK.to_owned(),
         TemplateSegment::Env { name, default: Some(_) } => format!("${{env.{name}:-{MASK}}}"),
         reference => reference.to_string(),
     };
-    value.segments.iter().map(shown).collect()
+    value.segments.iter().map(rendered).collect()
 }
 
 /// A stored value as people read it: JSON on several lines, other text as it is.
-pub(crate) fn shown(bytes: &[u8]) -> String {
-    written(bytes, true)
+pub(crate) fn pretty(bytes: &[u8]) -> String {
+    format_value(bytes, true)
 }
 
 /// The same in one line.
-pub(crate) fn in_a_line(bytes: &[u8]) -> String {
-    written(bytes, false)
+pub(crate) fn compact(bytes: &[u8]) -> String {
+    format_value(bytes, false)
 }
 
-fn written(bytes: &[u8], has_lines: bool) -> String {
-    let mut writer = Writer { text: String::new(), has_lines };
+fn format_value(bytes: &[u8], is_pretty: bool) -> String {
+    let mut writer = MaskingWriter { text: String::new(), is_pretty };
     match (serde_json::from_slice(bytes), str::from_utf8(bytes)) {
         (Ok(value), _) => writer.value(value, 0, false),
         // What is no JSON can't be masked, so it is not shown when it seems to have an environment.
-        (_, Ok(text)) if !text.contains("\"env") => writer.text = truncate(text, SHOWN_MAX),
+        (_, Ok(text)) if !text.contains("\"env") => writer.text = truncate(text, CHARS_MAX),
         _ => return format!("{} bytes that are not shown", bytes.len()),
     }
-    truncate(&writer.text, SHOWN_MAX)
+    truncate(&writer.text, CHARS_MAX)
 }
 
 /// Writes JSON again. Fields keep their order, and numbers their digits.
-struct Writer {
+struct MaskingWriter {
     text: String,
-    has_lines: bool,
+    is_pretty: bool,
 }
 
-impl Writer {
+impl MaskingWriter {
     fn value(&mut self, value: &RawValue, depth: usize, is_environment: bool) {
         let raw = value.get();
         let (brackets, parts): (_, Vec<_>) = match raw.as_bytes().first() {
@@ -60,22 +60,22 @@ impl Writer {
                 (['[', ']'], values.into_iter().map(|value| (None, value)).collect())
             }
             Some(b'{') => {
-                let Fields(fields) = serde_json::from_str(raw).unwrap_or_default();
+                let RawFields(fields) = serde_json::from_str(raw).unwrap_or_default();
                 (['{', '}'], fields.into_iter().map(|(name, value)| (Some(name), value)).collect())
             }
             _ => return self.text.push_str(raw),
         };
-        let is_masked = is_environment && !is_ours(&parts);
+        let is_masked = is_environment && !is_manifest_object(&parts);
         self.text.push(brackets[0]);
-        for (place, (name, value)) in parts.iter().enumerate() {
+        for (index, (name, value)) in parts.iter().enumerate() {
             // No character has more bytes.
-            if self.text.len() > 4 * SHOWN_MAX {
+            if self.text.len() > 4 * CHARS_MAX {
                 return;
             }
-            self.text.extend((place > 0).then_some(','));
+            self.text.extend((index > 0).then_some(','));
             self.line(depth + 1);
             if let Some(name) = name {
-                self.text.extend([name.get(), if self.has_lines { ": " } else { ":" }]);
+                self.text.extend([name.get(), if self.is_pretty { ": " } else { ":" }]);
             }
             match name.map(RawValue::get) {
                 _ if is_masked => self.text.extend(["\"", MASK, "\""]),
@@ -93,7 +93,7 @@ impl Writer {
     }
 
     fn line(&mut self, depth: usize) {
-        if self.has_lines {
+        if self.is_pretty {
             self.text.push('\n');
             self.text.extend(std::iter::repeat_n("  ", depth));
         }
@@ -101,7 +101,7 @@ impl Writer {
 }
 
 /// Whether these are the fields of a service, a route or a saga, which may be called `env` too.
-fn is_ours(fields: &[(Option<&RawValue>, &RawValue)]) -> bool {
+fn is_manifest_object(fields: &[(Option<&RawValue>, &RawValue)]) -> bool {
     let has = |wanted: &[&str], first: char| {
         fields.iter().any(|(name, value)| {
             name.is_some_and(|name| wanted.contains(&name.get().trim_matches('"')))
@@ -113,15 +113,15 @@ fn is_ours(fields: &[(Option<&RawValue>, &RawValue)]) -> bool {
 
 /// The fields of an object as they are written.
 #[derive(Default)]
-struct Fields<'a>(Vec<(&'a RawValue, &'a RawValue)>);
+struct RawFields<'a>(Vec<(&'a RawValue, &'a RawValue)>);
 
-impl<'a> Deserialize<'a> for Fields<'a> {
+impl<'a> Deserialize<'a> for RawFields<'a> {
     fn deserialize<D: Deserializer<'a>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_map(Self::default())
     }
 }
 
-impl<'a> Visitor<'a> for Fields<'a> {
+impl<'a> Visitor<'a> for RawFields<'a> {
     type Value = Self;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_text_of_a_variable_is_left() {
+    fn masks_variable_values() {
         let segments = vec![
             TemplateSegment::Literal("secret".into()),
             TemplateSegment::Env { name: "A".into(), default: Some("secret".into()) },
@@ -151,20 +151,20 @@ mod tests {
         let stored = |value| {
             format!(r#"{{"services":{{"env":{{"name":"env","run":[],"env":{{"KEY":{value}}}}}}}}}"#)
         };
-        let masked = in_a_line(stored(r#"{"segments":[{"literal":"secret"}]}"#).as_bytes());
+        let masked = compact(stored(r#"{"segments":[{"literal":"secret"}]}"#).as_bytes());
         assert_eq!(masked, stored(r#""••••••""#));
-        assert_eq!(in_a_line(br#"{"env":{"KEY":"secret""#), "22 bytes that are not shown");
+        assert_eq!(compact(br#"{"env":{"KEY":"secret""#), "22 bytes that are not shown");
     }
 
     #[test]
-    fn fields_keep_their_order_and_numbers_their_digits() {
-        let shown = shown(br#" {"z": [10.50, 23958446825181076828], "a": {}}"#);
+    fn preserves_field_order_and_digits() {
+        let rendered = pretty(br#" {"z": [10.50, 23958446825181076828], "a": {}}"#);
         assert_eq!(
-            shown,
+            rendered,
             "{\n  \"z\": [\n    10.50,\n    23958446825181076828\n  ],\n  \"a\": {}\n}"
         );
         assert!(
-            in_a_line(["[".repeat(10_000), "]".repeat(10_000)].concat().as_bytes()).contains('…')
+            compact(["[".repeat(10_000), "]".repeat(10_000)].concat().as_bytes()).contains('…')
         );
     }
 }

@@ -26,11 +26,11 @@ use http::{HeaderValue, StatusCode, header};
 use synod_store::BoxFuture;
 
 use crate::console::Console;
-use crate::frame::{Frame, Page};
-use crate::trouble::Trouble;
+use crate::error::PageError;
+use crate::frame::{PageFrame, PageResult};
 
 /// A page that takes longer says so.
-const WITHIN: Duration = Duration::from_secs(10);
+const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) fn router() -> Router<Console> {
     Router::new()
@@ -53,34 +53,34 @@ pub(crate) fn router() -> Router<Console> {
         .route("/subscription", page(events::subscription))
         .route("/trace", page(trace::show))
         .route("/traces", page(traces::list))
-        .fallback(page(async |_, _| Err(Trouble::not_found("The console has no such page."))))
+        .fallback(page(async |_, _| Err(PageError::not_found("The console has no such page."))))
 }
 
 /// Serves a page in its frame, or there says why it can't.
-fn page<F: Future<Output = Page> + Send + 'static>(
-    show: impl Fn(Console, Frame) -> F + Send + Sync + 'static,
+fn page<F: Future<Output = PageResult> + Send + 'static>(
+    handler: impl Fn(Console, PageFrame) -> F + Send + Sync + 'static,
 ) -> MethodRouter<Console> {
-    boxed_page(Arc::new(move |console, frame| Box::pin(show(console, frame))))
+    boxed_page(Arc::new(move |console, frame| Box::pin(handler(console, frame))))
 }
 
-type PageHandler = Arc<dyn Fn(Console, Frame) -> BoxFuture<'static, Page> + Send + Sync>;
+type PageHandler = Arc<dyn Fn(Console, PageFrame) -> BoxFuture<'static, PageResult> + Send + Sync>;
 
 /// Not generic, so that axum's handler code is compiled once for all pages.
-fn boxed_page(show: PageHandler) -> MethodRouter<Console> {
+fn boxed_page(handler: PageHandler) -> MethodRouter<Console> {
     get(|State(console): State<Console>, request: Request| async move {
-        let (frame, trouble) = Frame::of(&console, &request.into_parts().0).await;
-        let shown = match trouble {
-            Some(trouble) => Err(trouble),
-            None => tokio::time::timeout(WITHIN, show(console, frame.clone()))
+        let (frame, error) = PageFrame::from_request(&console, &request.into_parts().0).await;
+        let result = match error {
+            Some(error) => Err(error),
+            None => tokio::time::timeout(PAGE_TIMEOUT, handler(console, frame.clone()))
                 .await
                 .unwrap_or_else(|_| {
                     let text = "The store or the disk takes too long. The page tries again.";
-                    Err(Trouble::new(StatusCode::GATEWAY_TIMEOUT, "No answer yet", text))
+                    Err(PageError::new(StatusCode::GATEWAY_TIMEOUT, "No answer yet", text))
                 }),
         };
         let mut response =
-            shown.map_or_else(|trouble| frame.error_page(trouble), IntoResponse::into_response);
-        if frame.store_away.is_some() || response.status().is_server_error() {
+            result.map_or_else(|error| frame.error_page(error), IntoResponse::into_response);
+        if frame.store_error.is_some() || response.status().is_server_error() {
             response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(2));
         }
         response

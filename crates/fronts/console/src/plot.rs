@@ -6,9 +6,9 @@ use std::ops::Range;
 use synod_telemetry::view::Point;
 use synod_telemetry::{Series, quantile};
 
-use crate::figure::Unit;
-use crate::series::{OF_GATEWAY, is_counted};
-use crate::window::{MINUTE_US, SECOND_US, Window};
+use crate::display::DisplayUnit;
+use crate::series::{GATEWAY_METRICS, is_distribution};
+use crate::window::{MINUTE_US, SECOND_US, TimeWindow};
 
 /// Two points of a gauge that are further apart have nothing between them.
 const GAP_US: u64 = 5 * MINUTE_US;
@@ -22,7 +22,7 @@ pub(crate) enum Statistic {
 }
 
 /// What a series measured between two times.
-struct Stretch {
+struct SeriesInterval {
     from_us: u64,
     to_us: u64,
     value: f64,
@@ -33,7 +33,7 @@ struct Stretch {
 /// What all series of a group measured in a step, each times how long it did. So instances that follow one another
 /// count as one.
 #[derive(Clone, Default)]
-struct Sum {
+struct WeightedSum {
     time_us: Range<u64>,
     value: f64,
     count: f64,
@@ -43,54 +43,57 @@ struct Sum {
 /// The unit of the lines, and each group's values.
 pub(crate) fn lines(
     all: &[Series],
-    window: Window,
+    window: TimeWindow,
     statistic: Statistic,
     group_of: impl Fn(&Series) -> String,
-) -> (Unit, BTreeMap<String, Vec<Option<f64>>>) {
-    let Some(first) = all.first() else { return (Unit::Number, BTreeMap::new()) };
-    let mut groups: BTreeMap<String, (&[f64], Vec<Option<Sum>>)> = BTreeMap::new();
+) -> (DisplayUnit, BTreeMap<String, Vec<Option<f64>>>) {
+    let Some(first) = all.first() else { return (DisplayUnit::Number, BTreeMap::new()) };
+    let mut groups: BTreeMap<String, (&[f64], Vec<Option<WeightedSum>>)> = BTreeMap::new();
     for series in all.iter().filter(|series| series.kind == first.kind) {
-        let own = series.points.last().map_or(&[][..], |point| &point.bounds);
-        let (bounds, sums) =
-            groups.entry(group_of(series)).or_insert_with(|| (own, vec![None; window.steps()]));
-        for stretch in stretches(series, window) {
-            for (step, part_us) in window.overlaps(stretch.from_us, stretch.to_us) {
+        let series_bounds = series.points.last().map_or(&[][..], |point| &point.bounds);
+        let (bounds, sums) = groups
+            .entry(group_of(series))
+            .or_insert_with(|| (series_bounds, vec![None; window.steps()]));
+        for interval in to_intervals(series, window) {
+            for (step, overlap_us) in window.overlaps(interval.from_us, interval.to_us) {
                 let from_us =
-                    stretch.from_us.max(window.first_us() + step as u64 * window.step_us());
-                let sum = sums[step]
-                    .get_or_insert_with(|| Sum { time_us: from_us..from_us, ..Sum::default() });
+                    interval.from_us.max(window.first_step_us() + step as u64 * window.step_us());
+                let sum = sums[step].get_or_insert_with(|| WeightedSum {
+                    time_us: from_us..from_us,
+                    ..WeightedSum::default()
+                });
                 sum.time_us =
-                    sum.time_us.start.min(from_us)..sum.time_us.end.max(from_us + part_us);
-                sum.value += stretch.value * part_us as f64;
-                sum.count += stretch.count * part_us as f64;
+                    sum.time_us.start.min(from_us)..sum.time_us.end.max(from_us + overlap_us);
+                sum.value += interval.value * overlap_us as f64;
+                sum.count += interval.count * overlap_us as f64;
                 // Buckets with other bounds can't be added.
-                if *bounds == own {
-                    add(&mut sum.buckets, &stretch.buckets, part_us as f64);
+                if *bounds == series_bounds {
+                    add_weighted(&mut sum.buckets, &interval.buckets, overlap_us as f64);
                 }
             }
         }
     }
-    if OF_GATEWAY.contains(&&*first.name) {
+    if GATEWAY_METRICS.contains(&&*first.name) {
         // Where it has no point, it has counted nothing.
         for (step, sum) in groups.values_mut().flat_map(|(_, sums)| sums.iter_mut().enumerate()) {
-            let begin_us = window.first_us() + step as u64 * window.step_us();
-            let time_us = begin_us..window.until_us.min(begin_us + window.step_us());
+            let start_us = window.first_step_us() + step as u64 * window.step_us();
+            let time_us = start_us..window.until_us.min(start_us + window.step_us());
             let sum = sum.get_or_insert_default();
             sum.time_us = time_us.start..time_us.end.max(sum.time_us.end);
         }
     }
-    let is_counted = is_counted(first);
+    let is_distribution = is_distribution(first);
     let (unit, scale) = match statistic {
-        Statistic::Rate if is_counted => (Unit::PerSecond, 1.0),
+        Statistic::Rate if is_distribution => (DisplayUnit::PerSecond, 1.0),
         _ => unit(&first.unit, first.is_monotonic),
     };
-    let value = |sum: &Sum, bounds: &[f64]| match statistic {
-        _ if !is_counted => Some(sum.value / sum.length()),
+    let value = |sum: &WeightedSum, bounds: &[f64]| match statistic {
+        _ if !is_distribution => Some(sum.value / sum.length()),
         // Where all lie in one bucket, their mean tells more than its bounds.
-        Statistic::Quantile(share)
+        Statistic::Quantile(fraction)
             if sum.buckets.iter().filter(|count| **count > 0.0).count() > 1 =>
         {
-            quantile(share, &sum.buckets, bounds)
+            quantile(fraction, &sum.buckets, bounds)
         }
         Statistic::Mean | Statistic::Quantile(_) => {
             (sum.count > 0.0).then(|| sum.value / sum.count)
@@ -103,25 +106,26 @@ pub(crate) fn lines(
     (unit, lines.collect())
 }
 
-impl Sum {
+impl WeightedSum {
     fn length(&self) -> f64 {
         (self.time_us.end - self.time_us.start) as f64
     }
 }
 
-fn stretches(series: &Series, window: Window) -> Vec<Stretch> {
-    let grows = series.is_monotonic || is_counted(series);
+fn to_intervals(series: &Series, window: TimeWindow) -> Vec<SeriesInterval> {
+    let is_counter = series.is_monotonic || is_distribution(series);
     let gap_us = GAP_US.max(2 * window.step_us());
-    let mut stretches = Vec::new();
-    for (place, point) in series.points.iter().enumerate() {
-        let before = place.checked_sub(1).map(|place| &series.points[place]);
-        let stretch = if grows {
-            growth(before, point, series, window)
+    let mut intervals = Vec::new();
+    for (index, point) in series.points.iter().enumerate() {
+        let previous = index.checked_sub(1).map(|index| &series.points[index]);
+        let interval = if is_counter {
+            counter_rate(previous, point, series, window)
         } else {
-            let before_us =
-                before.map(|before| before.at_us).filter(|at_us| point.at_us - at_us <= gap_us);
-            let from_us = before_us.unwrap_or(point.at_us.saturating_sub(1));
-            point.value.map(|value| Stretch {
+            let previous_us = previous
+                .map(|previous| previous.at_us)
+                .filter(|at_us| point.at_us - at_us <= gap_us);
+            let from_us = previous_us.unwrap_or(point.at_us.saturating_sub(1));
+            point.value.map(|value| SeriesInterval {
                 from_us,
                 to_us: point.at_us,
                 value,
@@ -129,40 +133,40 @@ fn stretches(series: &Series, window: Window) -> Vec<Stretch> {
                 buckets: Vec::new(),
             })
         };
-        stretches.extend(stretch);
+        intervals.extend(interval);
     }
     // Until its next point is due the last one holds: else a sum would fall while some have reported and others not.
-    if let Some(last) = stretches.last_mut().filter(|_| window.is_live) {
+    if let Some(last) = intervals.last_mut().filter(|_| window.is_live) {
         let due_us = (last.to_us - last.from_us).clamp(MINUTE_US / 2, gap_us);
         if last.to_us.saturating_add(due_us + due_us / 4) >= window.until_us {
             last.to_us = last.to_us.max(window.until_us);
         }
     }
-    stretches
+    intervals
 }
 
 /// By how much a counter grew in a second, up to a point.
-fn growth(
-    before: Option<&Point>,
+fn counter_rate(
+    previous: Option<&Point>,
     point: &Point,
     series: &Series,
-    window: Window,
-) -> Option<Stretch> {
+    window: TimeWindow,
+) -> Option<SeriesInterval> {
     let size = |point: &Point| point.count.map(|count| count as f64).or(point.value);
     let mut from_us =
-        point.since_us.filter(|_| series.is_delta).or(before.map(|before| before.at_us))?;
-    if OF_GATEWAY.contains(&&*series.name) {
+        point.since_us.filter(|_| series.is_delta).or(previous.map(|previous| previous.at_us))?;
+    if GATEWAY_METRICS.contains(&&*series.name) {
         from_us = from_us.max(point.at_us.saturating_sub(window.step_us().max(MINUTE_US / 2)));
     }
     let seconds = point.at_us.checked_sub(from_us).filter(|us| *us > 0)? as f64 / SECOND_US as f64;
     // A counter that falls has begun anew.
-    let before = before.filter(|before| !series.is_delta && size(before) <= size(point));
-    let rate = |of: &dyn Fn(&Point) -> Option<f64>| {
-        (of(point).unwrap_or_default() - before.and_then(of).unwrap_or_default()) / seconds
+    let previous = previous.filter(|previous| !series.is_delta && size(previous) <= size(point));
+    let rate = |field: &dyn Fn(&Point) -> Option<f64>| {
+        (field(point).unwrap_or_default() - previous.and_then(field).unwrap_or_default()) / seconds
     };
     let bucket =
-        |place: usize| rate(&|point| point.buckets.get(place).map(|count| *count as f64)).max(0.0);
-    Some(Stretch {
+        |index: usize| rate(&|point| point.buckets.get(index).map(|count| *count as f64)).max(0.0);
+    Some(SeriesInterval {
         from_us,
         to_us: point.at_us,
         value: rate(&|point| point.value),
@@ -171,23 +175,25 @@ fn growth(
     })
 }
 
-fn add(sums: &mut Vec<f64>, more: &[f64], times: f64) {
-    sums.resize(sums.len().max(more.len()), 0.0);
-    sums.iter_mut().zip(more).for_each(|(sum, more)| *sum += more * times);
+fn add_weighted(sums: &mut Vec<f64>, values: &[f64], weight: f64) {
+    sums.resize(sums.len().max(values.len()), 0.0);
+    sums.iter_mut().zip(values).for_each(|(sum, values)| *sum += values * weight);
 }
 
 /// Our unit for one of UCUM, and how many of ours that is.
-fn unit(ucum: &str, is_rate: bool) -> (Unit, f64) {
+fn unit(ucum: &str, is_rate: bool) -> (DisplayUnit, f64) {
     let micros = match ucum {
         "ns" => 1e-3,
         "us" => 1.0,
         "ms" => 1e3,
         "s" => 1e6,
-        "By" | "bytes" => return (if is_rate { Unit::BytesPerSecond } else { Unit::Bytes }, 1.0),
-        _ => return (if is_rate { Unit::PerSecond } else { Unit::Number }, 1.0),
+        "By" | "bytes" => {
+            return (if is_rate { DisplayUnit::BytesPerSecond } else { DisplayUnit::Bytes }, 1.0);
+        }
+        _ => return (if is_rate { DisplayUnit::PerSecond } else { DisplayUnit::Number }, 1.0),
     };
     // Time per time, as that of a CPU.
-    if is_rate { (Unit::Share, micros / 1e6) } else { (Unit::Micros, micros) }
+    if is_rate { (DisplayUnit::Ratio, micros / 1e6) } else { (DisplayUnit::Micros, micros) }
 }
 
 #[cfg(test)]
@@ -197,31 +203,35 @@ mod tests {
     use super::*;
 
     /// The values of the four steps of a series whose points are one step apart.
-    fn check(head: &Value, points: &[Value], statistic: Statistic) -> (Unit, Vec<Option<f64>>) {
+    fn check(
+        head: &Value,
+        points: &[Value],
+        statistic: Statistic,
+    ) -> (DisplayUnit, Vec<Option<f64>>) {
         let mut series = json!({ "name": "", "unit": "", "app": "", "service": "", "instance": "", "attributes": {} });
         series.as_object_mut().unwrap().extend(head.as_object().unwrap().clone());
         series["points"] = points.into();
-        for (place, point) in series["points"].as_array_mut().unwrap().iter_mut().enumerate() {
-            point["at_us"] = (place as u64 * 5 * SECOND_US).into();
+        for (index, point) in series["points"].as_array_mut().unwrap().iter_mut().enumerate() {
+            point["at_us"] = (index as u64 * 5 * SECOND_US).into();
         }
-        let window = Window { since_us: 0, until_us: 20 * SECOND_US, is_live: false };
+        let window = TimeWindow { since_us: 0, until_us: 20 * SECOND_US, is_live: false };
         let all = [serde_json::from_value(series).unwrap()];
         let (unit, mut lines) = lines(&all, window, statistic, |_| String::new());
         (unit, lines.remove("").unwrap())
     }
 
     #[test]
-    fn a_counter_is_drawn_as_its_rate_also_when_it_begins_anew() {
+    fn plots_counter_as_rate_across_reset() {
         let points = [100, 110, 5, 5].map(|value| json!({ "value": value }));
-        let drawn =
+        let result =
             check(&json!({ "kind": "sum", "is_monotonic": true }), &points, Statistic::Mean);
-        assert_eq!(drawn, (Unit::PerSecond, vec![Some(2.0), Some(1.0), Some(0.0), None]));
-        let drawn = check(&json!({ "kind": "sum" }), &points, Statistic::Mean);
-        assert_eq!(drawn, (Unit::Number, vec![Some(110.0), Some(5.0), Some(5.0), None]));
+        assert_eq!(result, (DisplayUnit::PerSecond, vec![Some(2.0), Some(1.0), Some(0.0), None]));
+        let result = check(&json!({ "kind": "sum" }), &points, Statistic::Mean);
+        assert_eq!(result, (DisplayUnit::Number, vec![Some(110.0), Some(5.0), Some(5.0), None]));
     }
 
     #[test]
-    fn instances_that_follow_one_another_count_as_one() {
+    fn consecutive_instances_count_as_one() {
         let instance = |seconds: [u64; 2]| {
             let points = seconds.map(|at| json!({ "at_us": at * SECOND_US, "value": 20 }));
             json!({ "name": "", "unit": "", "kind": "gauge", "app": "", "service": "", "instance": "", "attributes": {}, "points": points })
@@ -229,9 +239,9 @@ mod tests {
         let all: Vec<Series> =
             serde_json::from_value(json!([instance([0, 2]), instance([2, 5]), instance([0, 5])]))
                 .unwrap();
-        let window = Window { since_us: 0, until_us: 20 * SECOND_US, is_live: false };
-        let drawn = lines(&all, window, Statistic::Mean, |_| String::new()).1;
-        assert_eq!(drawn[""][0].map(f64::round), Some(40.0));
+        let window = TimeWindow { since_us: 0, until_us: 20 * SECOND_US, is_live: false };
+        let result = lines(&all, window, Statistic::Mean, |_| String::new()).1;
+        assert_eq!(result[""][0].map(f64::round), Some(40.0));
     }
 
     #[test]
@@ -241,16 +251,16 @@ mod tests {
             json!({ "value": 50 }),
             json!({ "value": 60, "since_us": 5 * SECOND_US }),
         ];
-        let drawn = check(
+        let result = check(
             &json!({ "kind": "sum", "is_monotonic": true, "is_delta": true }),
             &points,
             Statistic::Mean,
         );
-        assert_eq!(drawn.1[1], Some(12.0));
+        assert_eq!(result.1[1], Some(12.0));
     }
 
     #[test]
-    fn a_quantile_is_that_of_what_came_in_the_step() {
+    fn quantile_uses_increase_within_step() {
         let point = |buckets: [u64; 3]| json!({ "count": buckets.iter().sum::<u64>(), "value": buckets[2] * 60_000, "bounds": [1, 2], "buckets": buckets });
         let points = [
             point([1000, 0, 0]),
@@ -258,11 +268,11 @@ mod tests {
             point([1000, 10, 10]),
             point([1000, 10, 11]),
         ];
-        let drawn = check(
+        let result = check(
             &json!({ "kind": "histogram", "unit": "ms" }),
             &points,
             Statistic::Quantile(0.25),
         );
-        assert_eq!(drawn, (Unit::Micros, vec![Some(1500.0), None, Some(60e6), None]));
+        assert_eq!(result, (DisplayUnit::Micros, vec![Some(1500.0), None, Some(60e6), None]));
     }
 }

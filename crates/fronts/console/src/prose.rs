@@ -10,6 +10,6 @@ impl Prose {
         if self.0.matches('`').count() % 2 == 1 {
             return vec![(false, &self.0)];
         }
-        self.0.split('`').enumerate().map(|(place, part)| (place % 2 == 1, part)).collect()
+        self.0.split('`').enumerate().map(|(index, part)| (index % 2 == 1, part)).collect()
     }
 }

@@ -20,21 +20,21 @@ use synod_pbft::EpochChain;
 use synod_pbft_client::status;
 use synod_task::Tasks;
 
+use crate::error::PageError;
 use crate::frame::render;
-use crate::grants::Grants;
-use crate::trouble::Trouble;
-use crate::{Front, access, live};
+use crate::grants::GrantStore;
+use crate::{ConsoleFront, access, live};
 use page::QuorumPage;
 
 /// A member that takes longer is silent.
-const MEMBER_WITHIN: Duration = Duration::from_secs(2);
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The newest rosters seen. The members of the first one may all have left.
-type Known = Arc<Mutex<EpochChain>>;
+type KnownEpochs = Arc<Mutex<EpochChain>>;
 
 pub struct QuorumConsole {
-    known: Known,
-    grants: Arc<Grants>,
+    known_epochs: KnownEpochs,
+    grants: Arc<GrantStore>,
 }
 
 impl QuorumConsole {
@@ -43,7 +43,10 @@ impl QuorumConsole {
     /// # Errors
     /// When the directory can't be used.
     pub fn open(epochs: EpochChain, directory: &Path) -> io::Result<Self> {
-        Ok(Self { known: Arc::new(Mutex::new(epochs)), grants: Arc::new(Grants::open(directory)?) })
+        Ok(Self {
+            known_epochs: Arc::new(Mutex::new(epochs)),
+            grants: Arc::new(GrantStore::open(directory)?),
+        })
     }
 
     /// A link to the console on this port.
@@ -56,28 +59,31 @@ impl QuorumConsole {
 
     /// What serves browsers until `tasks` are cancelled.
     #[must_use]
-    pub fn front(&self, tasks: &Tasks) -> Front {
+    pub fn front(&self, tasks: &Tasks) -> ConsoleFront {
         let pages = Router::new()
             .route("/", get(show))
-            .fallback(async || Trouble::not_found("The console of a PBFT store has one page, `/`."))
-            .with_state(Arc::clone(&self.known));
-        let again = pages.clone();
-        let routes = pages.route("/live", get(move |request| live::stream(None, again, request)));
-        Front::guarded(routes, &self.grants, tasks)
+            .fallback(async || {
+                PageError::not_found("The console of a PBFT store has one page, `/`.")
+            })
+            .with_state(Arc::clone(&self.known_epochs));
+        let live_pages = pages.clone();
+        let routes =
+            pages.route("/live", get(move |request| live::stream(None, live_pages, request)));
+        ConsoleFront::guarded(routes, &self.grants, tasks)
     }
 }
 
-async fn show(State(known): State<Known>, headers: HeaderMap) -> Response {
+async fn show(State(known): State<KnownEpochs>, headers: HeaderMap) -> Response {
     let epochs = known.lock().clone();
-    let survey = cluster_status(epochs, MEMBER_WITHIN).await;
-    remember(&known, &survey.epochs);
-    let mut response = render(&QuorumPage::of(&survey, access::theme(&headers))).into_response();
+    let status = cluster_status(epochs, MEMBER_TIMEOUT).await;
+    update_epochs(&known, &status.epochs);
+    let mut response = render(&QuorumPage::new(&status, access::theme(&headers))).into_response();
     // The time went into waiting for members, so an open page need not rest for it.
     response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(2));
     response
 }
 
-fn remember(known: &Known, seen: &EpochChain) {
+fn update_epochs(known: &KnownEpochs, seen: &EpochChain) {
     let mut known = known.lock();
     if seen.current().epoch > known.current().epoch {
         known.clone_from(seen);

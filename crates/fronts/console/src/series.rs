@@ -11,23 +11,23 @@ use synod_telemetry::{MetricQuery, QueryError, Series, SignalKind, Telemetry};
 use crate::window::MINUTE_US;
 
 /// The counts of the gateway, which are not kept while they stay the same.
-pub(crate) const OF_GATEWAY: [&str; 2] = ["synod.requests", "synod.request.duration"];
+pub(crate) const GATEWAY_METRICS: [&str; 2] = ["synod.requests", "synod.request.duration"];
 
 /// Whether its points count measurements, as those of a histogram do.
-pub(crate) fn is_counted(series: &Series) -> bool {
+pub(crate) fn is_distribution(series: &Series) -> bool {
     !matches!(&*series.kind, "gauge" | "sum")
 }
 
 /// Whether each point has all that the ones before it have.
 pub(crate) fn is_cumulative(series: &Series) -> bool {
-    (series.is_monotonic || is_counted(series)) && !series.is_delta
+    (series.is_monotonic || is_distribution(series)) && !series.is_delta
 }
 
 pub(crate) fn read(telemetry: &Telemetry, query: &MetricQuery) -> Result<Vec<Series>, QueryError> {
     let mut all = telemetry.metrics(query)?;
     let since_us = query.since_us.unwrap_or_default();
     let mut known_us = since_us;
-    if query.name.as_deref().is_some_and(|name| OF_GATEWAY.contains(&name)) {
+    if query.name.as_deref().is_some_and(|name| GATEWAY_METRICS.contains(&name)) {
         // Without a point before, it had counted nothing, unless that point is kept no longer.
         let oldest_us =
             telemetry.usage_with_oldest_of(SignalKind::Metrics).oldest_us.unwrap_or_default();
@@ -51,13 +51,13 @@ pub(crate) fn read(telemetry: &Telemetry, query: &MetricQuery) -> Result<Vec<Ser
             }
         }
     }
-    begin_at_zero(&mut all, known_us);
+    insert_zero_points(&mut all, known_us);
     Ok(all)
 }
 
 /// Puts a point of zero before each run of a counter that is known to have begun there. All points since
 /// `since_us` are known.
-fn begin_at_zero(all: &mut [Series], since_us: u64) {
+fn insert_zero_points(all: &mut [Series], since_us: u64) {
     let mut exports: BTreeMap<(String, String), BTreeSet<u64>> = BTreeMap::new();
     for series in &*all {
         let times = series.points.iter().map(|point| point.at_us);
@@ -70,7 +70,7 @@ fn begin_at_zero(all: &mut [Series], since_us: u64) {
             let zero_us = match points.last() {
                 Some(before) => point
                     .since_us
-                    .filter(|began_us| before.since_us.is_some() && *began_us > before.at_us),
+                    .filter(|start_us| before.since_us.is_some() && *start_us > before.at_us),
                 // An export that lacks these attributes had counted none of them.
                 None => exports
                     .range(..point.at_us)
@@ -110,10 +110,10 @@ mod tests {
     }
 
     #[test]
-    fn a_counter_begins_at_zero_where_it_is_new_or_begins_anew() {
+    fn inserts_zero_at_counter_start_and_reset() {
         let old = counter(&[(20, 1, 7.0), (30, 1, 8.0), (50, 40, 9.0)]);
         let mut all = [old, counter(&[(30, 1, 40.0)]), counter(&[(20, 15, 5.0)])];
-        begin_at_zero(&mut all, 10);
+        insert_zero_points(&mut all, 10);
         let points = all.map(|one| {
             Vec::from_iter(one.points.iter().map(|point| (point.at_us, point.value.unwrap())))
         });

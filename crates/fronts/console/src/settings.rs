@@ -14,10 +14,10 @@ use crate::mask;
 
 /// By paths such as `service.web.env.PORT`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Settings(BTreeMap<String, Setting>);
+pub(crate) struct AppSettings(BTreeMap<String, SettingValue>);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Setting {
+struct SettingValue {
     shown: String,
     /// What tells masked values apart. It is never shown.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -26,37 +26,40 @@ struct Setting {
 
 /// A setting that is not what it was.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Difference {
+pub(crate) struct SettingDiff {
     pub(crate) path: String,
     pub(crate) before: Option<String>,
     pub(crate) after: Option<String>,
 }
 
-impl Settings {
-    pub(crate) fn of(record: &AppRecord) -> Self {
+impl AppSettings {
+    pub(crate) fn from_record(record: &AppRecord) -> Self {
         let mut settings = Self::default();
         let mut app = serde_json::to_value(record.app.to_repr()).unwrap_or_default();
         for (name, service) in &record.app.services {
-            let (path, form) = (format!("service.{name}"), &mut app["services"][name]);
+            let (path, json) = (format!("service.{name}"), &mut app["services"][name]);
             let words: Vec<_> = service.run.iter().map(Template::to_string).collect();
-            form["run"] = words.join(" ").into();
-            form["data"] = service.data.as_ref().map(Template::to_string).into();
-            form["env"] = Value::Null;
+            json["run"] = words.join(" ").into();
+            json["data"] = service.data.as_ref().map(Template::to_string).into();
+            json["env"] = Value::Null;
             for (variable, value) in &service.env {
-                let setting =
-                    Setting { shown: mask::template(value), digest: digest(&value.to_string()) };
+                let setting = SettingValue {
+                    shown: mask::template(value),
+                    digest: digest(&value.to_string()),
+                };
                 settings.0.insert(format!("{path}.env.{variable}"), setting);
             }
             let sources = record.sources.get(name).into_iter();
-            let files = sources
-                .flat_map(|of| of.trees.values().chain(of.steps.values()).chain([&of.files]));
-            for (file, print) in files.flatten() {
+            let files = sources.flat_map(|source| {
+                source.trees.values().chain(source.steps.values()).chain([&source.files])
+            });
+            for (file, hash) in files.flatten() {
                 let file = std::path::Path::new(file);
                 let file = file.strip_prefix(&service.dir).unwrap_or(file).display();
-                settings.fingerprint(format!("{path}.file.{file}"), print);
+                settings.add_fingerprint(format!("{path}.file.{file}"), hash);
             }
-            if let Some(print) = record.builds.get(name) {
-                settings.fingerprint(format!("{path}.program"), print);
+            if let Some(hash) = record.builds.get(name) {
+                settings.add_fingerprint(format!("{path}.program"), hash);
             }
         }
         for (field, path) in [
@@ -73,27 +76,31 @@ impl Settings {
     }
 
     /// Adds the variables that a service takes from the shell of `synod up`, and from files.
-    pub(crate) fn add_callers(&mut self, service: &str, variables: &BTreeMap<String, String>) {
+    pub(crate) fn add_inherited_env(
+        &mut self,
+        service: &str,
+        variables: &BTreeMap<String, String>,
+    ) {
         for (name, value) in variables {
-            let setting = Setting { shown: mask::MASK.to_owned(), digest: digest(value) };
+            let setting = SettingValue { shown: mask::MASK.to_owned(), digest: digest(value) };
             self.0.insert(format!("service.{service}.variable.{name}"), setting);
         }
     }
 
-    fn fingerprint(&mut self, path: String, print: &str) {
-        let shown = format!("content {}", &digest(print)[..8]);
-        self.0.insert(path, Setting { shown, digest: String::new() });
+    fn add_fingerprint(&mut self, path: String, hash: &str) {
+        let shown = format!("content {}", &digest(hash)[..8]);
+        self.0.insert(path, SettingValue { shown, digest: String::new() });
     }
 
     fn add(&mut self, path: &str, value: &Value) {
         let shown = match value {
             Value::Null => return,
             Value::Array(values) if values.iter().any(Value::is_object) => {
-                for (place, value) in values.iter().enumerate() {
+                for (index, value) in values.iter().enumerate() {
                     let name = ["name", "service"].iter().find_map(|field| value[field].as_str());
-                    let name = name.map_or_else(|| place.to_string(), str::to_owned);
-                    let is_taken = self.below(&format!("{path}.{name}")).next().is_some();
-                    let name = if is_taken { format!("{name}.{place}") } else { name };
+                    let name = name.map_or_else(|| index.to_string(), str::to_owned);
+                    let is_taken = self.with_prefix(&format!("{path}.{name}")).next().is_some();
+                    let name = if is_taken { format!("{name}.{index}") } else { name };
                     self.add(&format!("{path}.{name}"), value);
                 }
                 // Their order is a setting too.
@@ -108,8 +115,9 @@ impl Settings {
             Value::Object(fields) => match Duration::deserialize(value) {
                 Ok(duration) => humantime::format_duration(duration).to_string(),
                 Err(_) => {
-                    let is_told = |name: &str, value: &Value| name == "name" && value.is_string();
-                    let fields = fields.iter().filter(|(name, value)| !is_told(name, value));
+                    let is_in_path =
+                        |name: &str, value: &Value| name == "name" && value.is_string();
+                    let fields = fields.iter().filter(|(name, value)| !is_in_path(name, value));
                     return fields
                         .for_each(|(name, value)| self.add(&format!("{path}.{name}"), value));
                 }
@@ -117,25 +125,26 @@ impl Settings {
             Value::String(text) => text.clone(),
             other => other.to_string(),
         };
-        self.0.insert(path.to_owned(), Setting { shown, digest: String::new() });
+        self.0.insert(path.to_owned(), SettingValue { shown, digest: String::new() });
     }
 
     /// Those below a path, by the rest of theirs.
-    pub(crate) fn below(&self, path: &str) -> impl Iterator<Item = (&str, &str)> {
+    pub(crate) fn with_prefix(&self, path: &str) -> impl Iterator<Item = (&str, &str)> {
         let prefix = format!("{path}.");
         let from = self.0.range(prefix.clone()..);
         from.map_while(move |(path, setting)| Some((path.strip_prefix(&prefix)?, &*setting.shown)))
     }
 
     /// What differs in `after`, by path.
-    pub(crate) fn differences(&self, after: &Self) -> Vec<Difference> {
+    pub(crate) fn differences(&self, after: &Self) -> Vec<SettingDiff> {
         let mut paths: Vec<_> = self.0.keys().chain(after.0.keys()).collect();
         paths.sort_unstable();
         paths.dedup();
         paths.retain(|path| self.0.get(*path) != after.0.get(*path));
-        let shown =
-            |of: &Self, path: &str| of.0.get(path).map(|setting: &Setting| setting.shown.clone());
-        let difference = |path: &String| Difference {
+        let shown = |source: &Self, path: &str| {
+            source.0.get(path).map(|setting: &SettingValue| setting.shown.clone())
+        };
+        let difference = |path: &String| SettingDiff {
             before: shown(self, path.as_str()),
             after: shown(after, path.as_str()),
             path: path.clone(),
@@ -144,7 +153,7 @@ impl Settings {
     }
 }
 
-impl Difference {
+impl SettingDiff {
     /// The service that it is about, if one.
     pub(crate) fn service(&self) -> Option<&str> {
         self.path.strip_prefix("service.")?.split('.').next()
@@ -175,15 +184,18 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_variable_is_seen_to_change_and_its_values_are_not() {
-        let before = Settings::of(&record("env = { KEY = 'first', SAME = 'same' }"));
-        let after =
-            Settings::of(&record("env = { KEY = 'second', SAME = 'same' }\nstop.grace = '90s'"));
+    fn detects_variable_change_without_revealing_values() {
+        let before = AppSettings::from_record(&record("env = { KEY = 'first', SAME = 'same' }"));
+        let after = AppSettings::from_record(&record(
+            "env = { KEY = 'second', SAME = 'same' }\nstop.grace = '90s'",
+        ));
         let differences = before.differences(&after);
-        let told: Vec<_> =
-            differences.iter().map(|one| (&*one.path, one.after.as_deref())).collect();
+        let actual: Vec<_> = differences
+            .iter()
+            .map(|difference| (&*difference.path, difference.after.as_deref()))
+            .collect();
         assert_eq!(
-            told,
+            actual,
             [("service.web.env.KEY", Some(mask::MASK)), ("service.web.stop.grace", Some("1m 30s"))]
         );
         assert!(!serde_json::to_string(&after).unwrap().contains("second"));

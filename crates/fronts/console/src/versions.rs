@@ -17,8 +17,8 @@ use synod_store::{Consistency, EventKind, KeyRange, RangeRequest, SYNOD, Store};
 use synod_sys::clock::now_us;
 use synod_sys::file::{Durability, replace};
 
-use crate::figure::At;
-use crate::settings::{Difference, Settings};
+use crate::display::LocalTime;
+use crate::settings::{AppSettings, SettingDiff};
 
 /// So many are kept of each app.
 const VERSIONS_MAX: usize = 100;
@@ -26,51 +26,57 @@ const VERSIONS_MAX: usize = 100;
 const DIFFERENCES_MAX: usize = 4;
 
 #[derive(Clone)]
-pub(crate) struct Versions {
+pub(crate) struct VersionHistory {
     directory: PathBuf,
 }
 
 /// A version in short.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Head {
+pub(crate) struct VersionSummary {
     /// From 1, and on when the app is taken down and comes again.
     pub(crate) number: u64,
     pub(crate) at_us: u64,
     /// The first differences from the version before.
-    pub(crate) differences: Vec<Difference>,
+    pub(crate) differences: Vec<SettingDiff>,
     pub(crate) count: usize,
 }
 
-impl Versions {
+impl VersionHistory {
     pub(crate) fn new(directory: PathBuf) -> Self {
         Self { directory }
     }
 
     /// Keeps each version that is applied, for ever.
-    pub(crate) async fn keep(self, store: Arc<dyn Store>, surroundings: EnvironmentStore) {
+    pub(crate) async fn record_deployments(
+        self,
+        store: Arc<dyn Store>,
+        caller_envs: EnvironmentStore,
+    ) {
         let mut follow =
             RangeWatcher::new(Arc::clone(&store), SYNOD, [KeyRange::prefix(keys::APPS)]);
         loop {
-            let news = follow.next().await;
+            let update = follow.next().await;
             let at_us = now_us();
-            for (_, kv) in news.changes().filter(|(kind, _)| *kind == EventKind::Put) {
+            for (_, kv) in update.changes().filter(|(kind, _)| *kind == EventKind::Put) {
                 let Ok(record) = keys::decode::<AppRecord>(kv) else { continue };
                 if record.state != AppState::Run {
                     continue;
                 }
                 let revision =
-                    Some(if news.is_snapshot() { news.revision() } else { kv.mod_revision });
+                    Some(if update.is_snapshot() { update.revision() } else { kv.mod_revision });
                 let range = KeyRange::prefix(keys::jobs(&record.app.name));
                 let request = RangeRequest { revision, ..RangeRequest::new(SYNOD, range) };
                 let Ok(jobs) = store.range(request, Consistency::Linearizable).await else {
                     continue;
                 };
-                let (versions, surroundings) = (self.clone(), surroundings.clone());
+                let (versions, caller_envs) = (self.clone(), caller_envs.clone());
                 let add = move || {
-                    let mut settings = Settings::of(&record);
+                    let mut settings = AppSettings::from_record(&record);
                     for job in jobs.kvs.iter().filter_map(|kv| keys::decode::<Job>(kv).ok()) {
-                        settings
-                            .add_callers(&job.spec.name, &surroundings.referenced_variables(&job));
+                        settings.add_inherited_env(
+                            &job.spec.name,
+                            &caller_envs.referenced_variables(&job),
+                        );
                     }
                     versions.add(&record.app.name, &settings, at_us)
                 };
@@ -81,7 +87,7 @@ impl Versions {
         }
     }
 
-    fn add(&self, app: &str, settings: &Settings, at_us: u64) -> io::Result<()> {
+    fn add(&self, app: &str, settings: &AppSettings, at_us: u64) -> io::Result<()> {
         // A store that others share may hold anything.
         if !app.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
             return Ok(());
@@ -93,28 +99,31 @@ impl Versions {
             return Ok(());
         }
         let differences = differences.unwrap_or_default();
-        let of_each = differences.chunk_by(|one, next| one.service() == next.service());
-        let head = Head {
+        let by_service =
+            differences.chunk_by(|difference, next| difference.service() == next.service());
+        let summary = VersionSummary {
             number: numbers.last().map_or(1, |last| last + 1),
             at_us,
-            differences: of_each.flat_map(|of| of.iter().take(DIFFERENCES_MAX).cloned()).collect(),
+            differences: by_service
+                .flat_map(|group| group.iter().take(DIFFERENCES_MAX).cloned())
+                .collect(),
             count: differences.len(),
         };
         let text =
-            format!("{}\n{}\n", serde_json::to_string(&head)?, serde_json::to_string(settings)?);
+            format!("{}\n{}\n", serde_json::to_string(&summary)?, serde_json::to_string(settings)?);
         fs::create_dir_all(self.directory.join(app))?;
-        replace(&self.path(app, head.number), text.as_bytes(), Durability::Volatile)?;
+        replace(&self.path(app, summary.number), text.as_bytes(), Durability::Volatile)?;
         let old = numbers.iter().rev().skip(VERSIONS_MAX - 1);
         old.map(|number| self.path(app, *number)).try_for_each(fs::remove_file)
     }
 
     /// The versions of an app, the oldest first. A damaged one is left out.
-    pub(crate) fn heads(&self, app: &str) -> Vec<Head> {
+    pub(crate) fn summaries(&self, app: &str) -> Vec<VersionSummary> {
         let read = |number| serde_json::from_str(&self.line(app, number, 0)?).ok();
         self.numbers(app).into_iter().filter_map(read).collect()
     }
 
-    pub(crate) fn settings(&self, app: &str, number: u64) -> Option<Settings> {
+    pub(crate) fn settings(&self, app: &str, number: u64) -> Option<AppSettings> {
         serde_json::from_str(&self.line(app, number, 1)?).ok()
     }
 
@@ -135,23 +144,31 @@ impl Versions {
     }
 }
 
-impl Head {
-    pub(crate) fn at(&self) -> At {
-        At(self.at_us)
+impl VersionSummary {
+    pub(crate) fn at(&self) -> LocalTime {
+        LocalTime(self.at_us)
     }
 
     /// Those of its differences that are about a service.
-    pub(crate) fn of(&self, service: &str) -> Vec<Difference> {
-        self.differences.iter().filter(|one| one.service() == Some(service)).cloned().collect()
+    pub(crate) fn service_differences(&self, service: &str) -> Vec<SettingDiff> {
+        self.differences
+            .iter()
+            .filter(|difference| difference.service() == Some(service))
+            .cloned()
+            .collect()
     }
 }
 
 /// The newest version up to a time that has changed a service, with what it changed of that one.
-pub(crate) fn last_change(heads: &[Head], service: &str, until_us: u64) -> Option<Head> {
-    let mut before = heads.iter().rev().filter(|head| head.at_us <= until_us);
-    before.find_map(|head| {
-        let differences = head.of(service);
-        (!differences.is_empty()).then(|| Head { differences, ..head.clone() })
+pub(crate) fn last_change(
+    summaries: &[VersionSummary],
+    service: &str,
+    until_us: u64,
+) -> Option<VersionSummary> {
+    let mut before = summaries.iter().rev().filter(|summary| summary.at_us <= until_us);
+    before.find_map(|summary| {
+        let differences = summary.service_differences(service);
+        (!differences.is_empty()).then(|| VersionSummary { differences, ..summary.clone() })
     })
 }
 
@@ -161,18 +178,25 @@ mod tests {
     use crate::settings::tests::record;
 
     #[test]
-    fn the_newest_versions_that_differ_are_kept() {
+    fn keeps_newest_distinct_versions() {
         let directory = tempfile::tempdir().unwrap();
-        let versions = Versions::new(directory.path().to_owned());
+        let versions = VersionHistory::new(directory.path().to_owned());
         for at_us in 0..2 * (VERSIONS_MAX as u64 + 1) {
             versions
-                .add("shop", &Settings::of(&record(&format!("env.N = '{}'", at_us / 2))), at_us)
+                .add(
+                    "shop",
+                    &AppSettings::from_record(&record(&format!("env.N = '{}'", at_us / 2))),
+                    at_us,
+                )
                 .unwrap();
         }
-        let heads = versions.heads("shop");
-        assert_eq!((heads.len(), heads[0].number, heads[0].at_us), (VERSIONS_MAX, 2, 2));
-        let change = last_change(&heads, "web", 5).expect("one before");
+        let summaries = versions.summaries("shop");
+        assert_eq!(
+            (summaries.len(), summaries[0].number, summaries[0].at_us),
+            (VERSIONS_MAX, 2, 2)
+        );
+        let change = last_change(&summaries, "web", 5).expect("one before");
         assert_eq!((change.number, &*change.differences[0].path), (3, "service.web.env.N"));
-        assert_eq!(last_change(&heads, "db", 5), None);
+        assert_eq!(last_change(&summaries, "db", 5), None);
     }
 }

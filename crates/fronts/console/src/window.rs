@@ -2,8 +2,8 @@
 
 use synod_proxy::SLICE_US;
 
-use crate::link::Link;
-use crate::trouble::Trouble;
+use crate::error::PageError;
+use crate::link::PageUrl;
 
 pub(crate) const SECOND_US: u64 = 1_000_000;
 pub(crate) const MINUTE_US: u64 = 60 * SECOND_US;
@@ -15,26 +15,30 @@ pub(crate) const RANGES: [&str; 5] = ["5m", "15m", "1h", "24h", "7d"];
 const STEPS: u64 = 60;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Window {
+pub(crate) struct TimeWindow {
     pub(crate) since_us: u64,
     pub(crate) until_us: u64,
     /// Whether it ends now, and moves with the clock.
     pub(crate) is_live: bool,
 }
 
-impl Window {
+impl TimeWindow {
     /// The one that `range` and `until`, in milliseconds, say.
-    pub(crate) fn of(link: &Link, now_us: u64) -> Result<Self, Trouble> {
+    pub(crate) fn from_url(link: &PageUrl, now_us: u64) -> Result<Self, PageError> {
         let range = link.get("range").unwrap_or(RANGES[0]);
         let length = humantime::parse_duration(range).map_err(|_| {
-            Trouble::bad(format!("`range={range}` is no length of time, such as `15m` or `2h`."))
+            PageError::bad_request(format!(
+                "`range={range}` is no length of time, such as `15m` or `2h`."
+            ))
         })?;
         let length_us = length.as_secs().clamp(10, 31 * 24 * 3600) * SECOND_US;
         let until_us = link.get("until").map(|until| match until.parse::<u64>() {
             Ok(until_ms) => {
                 Ok(until_ms.saturating_mul(1000).clamp(length_us, now_us.max(length_us)))
             }
-            Err(_) => Err(Trouble::bad(format!("`until={until}` is no time in milliseconds."))),
+            Err(_) => {
+                Err(PageError::bad_request(format!("`until={until}` is no time in milliseconds.")))
+            }
         });
         let until_us = until_us.transpose()?;
         let (is_live, until_us) = (until_us.is_none(), until_us.unwrap_or(now_us));
@@ -51,21 +55,21 @@ impl Window {
     }
 
     /// When its first step begins. Steps lie at round times, so that a chart moves and does not tremble.
-    pub(crate) fn first_us(self) -> u64 {
+    pub(crate) fn first_step_us(self) -> u64 {
         self.since_us - self.since_us % self.step_us()
     }
 
     pub(crate) fn steps(self) -> usize {
-        (self.until_us - self.first_us()).div_ceil(self.step_us()) as usize
+        (self.until_us - self.first_step_us()).div_ceil(self.step_us()) as usize
     }
 
     /// The steps that have a part of this time, and how long a part each.
     pub(crate) fn overlaps(self, from_us: u64, to_us: u64) -> impl Iterator<Item = (usize, u64)> {
-        let (first_us, step_us) = (self.first_us(), self.step_us());
+        let (first_us, step_us) = (self.first_step_us(), self.step_us());
         let first = (from_us.saturating_sub(first_us) / step_us) as usize;
         let parts = (first..self.steps()).map(move |step| {
-            let begin_us = first_us + step as u64 * step_us;
-            (step, to_us.min(begin_us + step_us).saturating_sub(from_us.max(begin_us)))
+            let start_us = first_us + step as u64 * step_us;
+            (step, to_us.min(start_us + step_us).saturating_sub(from_us.max(start_us)))
         });
         parts.take_while(|(_, part_us)| *part_us > 0)
     }
@@ -83,12 +87,13 @@ mod tests {
 
     const NOW_US: u64 = 100_000_002 * SECOND_US;
 
-    fn window(query: &str) -> Option<Window> {
-        Window::of(&Link::of(&format!("/?{query}").parse().unwrap()), NOW_US).ok()
+    fn window(query: &str) -> Option<TimeWindow> {
+        TimeWindow::from_url(&PageUrl::from_uri(&format!("/?{query}").parse().unwrap()), NOW_US)
+            .ok()
     }
 
     #[test]
-    fn any_address_gives_a_window_that_can_be_drawn_or_is_refused() {
+    fn clamps_or_rejects_parameters() {
         for query in ["", "range=0s", "range=900y", "until=0", "until=18446744073709551615"] {
             let window = window(query).expect(query);
             assert!((2..=62).contains(&window.steps()) && window.until_us <= NOW_US, "{query}");
@@ -97,9 +102,9 @@ mod tests {
     }
 
     #[test]
-    fn a_time_is_shared_among_the_steps_that_it_covers() {
+    fn splits_range_across_steps() {
         let window = window("").unwrap();
-        let at = |seconds: u64| window.first_us() + seconds * SECOND_US;
+        let at = |seconds: u64| window.first_step_us() + seconds * SECOND_US;
         let parts: Vec<_> =
             window.overlaps(at(4), at(11)).map(|(step, us)| (step, us / SECOND_US)).collect();
         assert_eq!(parts, [(0, 1), (1, 5), (2, 1)]);

@@ -11,7 +11,9 @@ use anyhow::{Context, Result, anyhow};
 use futures_util::future::join_all;
 use synod_api::MemberStatus;
 use synod_client::Client;
-use synod_console::{Console, Front, MemberReport, Members, Watched, Why};
+use synod_console::{
+    Console, ConsoleFront, DiagnoseFn, MemberReport, MemberReportsFn, WatchReport,
+};
 use synod_datadir::DataDir;
 use synod_diagnose::stalled;
 use synod_diagnose::why::{of_all, of_trace};
@@ -49,13 +51,13 @@ pub(crate) fn listen(console: &Console, data_dir: &DataDir) -> Result<(FrontServ
 }
 
 /// Listens for a console without a daemon.
-pub fn listen_anywhere(front: Front) -> Result<(FrontServer, u16)> {
+pub fn listen_anywhere(front: ConsoleFront) -> Result<(FrontServer, u16)> {
     let bound = PORTS.into_iter().find_map(|port| Some((port, bind(port).ok()?)));
     let (port, listeners) = bound.with_context(|| format!("no port of {PORTS:?} is free"))?;
     Ok((entry(listeners, front), port))
 }
 
-fn entry(listeners: Vec<FrontListener>, front: Front) -> FrontServer {
+fn entry(listeners: Vec<FrontListener>, front: ConsoleFront) -> FrontServer {
     FrontServer::new("console", listeners, &ConnectionLimit::new(CONNECTIONS_MAX), front)
 }
 
@@ -72,7 +74,7 @@ fn bind(port: u16) -> io::Result<Vec<FrontListener>> {
 }
 
 /// Answers as `synod why` does, by the same code, which asks this daemon.
-pub(crate) fn why(data_dir: &DataDir, tasks: Tasks) -> Why {
+pub(crate) fn why(data_dir: &DataDir, tasks: Tasks) -> DiagnoseFn {
     let (client, reader) = (Client::new(&data_dir.socket()), LogReader::new(data_dir.path()));
     let data_dir = data_dir.clone();
     Arc::new(move |trace| {
@@ -103,7 +105,7 @@ pub(crate) fn why(data_dir: &DataDir, tasks: Tasks) -> Why {
 }
 
 /// Asks each member that is a process on this machine, or else the one that the daemon speaks to.
-pub(crate) fn members(kept: &Kept) -> Members {
+pub(crate) fn members(kept: &Kept) -> MemberReportsFn {
     let (cluster, sockets) = (Arc::clone(&kept.cluster), kept.sockets());
     Arc::new(move || {
         let (cluster, sockets) = (Arc::clone(&cluster), sockets.clone());
@@ -145,6 +147,6 @@ async fn of_process(socket: PathBuf) -> Option<MemberReport> {
 
 fn watched(
     synod_api::WatchedRange { keyspace, keys, watchers, slow }: synod_api::WatchedRange,
-) -> Watched {
-    Watched { keyspace, keys, watchers, slow }
+) -> WatchReport {
+    WatchReport { keyspace, keys, watchers, slow }
 }

@@ -130,20 +130,20 @@ impl Parts {
             measurements::run(Arc::clone(view), usages.clone(), telemetry.clone(), tasks.clone());
         tasks.spawn(TaskKind::long_running("measurements").graceful(), measured);
         let fronts = tasks.child();
-        let shown = synod_console::Parts {
+        let shown = synod_console::ConsoleDeps {
             data_dir: data_dir.path().to_owned(),
             node: node.clone(),
             store: Arc::clone(store),
             cluster: Arc::clone(&kept.cluster),
-            members: console::members(kept),
+            member_reports: console::members(kept),
             subscriptions: subscriptions.clone(),
             sagas: sagas.clone(),
             telemetry: telemetry.clone(),
-            view: Arc::clone(view),
+            data_plane: Arc::clone(view),
             gateway_port: data_plane.port(),
             usages: usages.clone(),
-            surroundings: surroundings.clone(),
-            why: console::why(data_dir, fronts.clone()),
+            caller_envs: surroundings.clone(),
+            diagnose: console::why(data_dir, fronts.clone()),
         };
         let mut beside = synod_jaeger::router(telemetry.clone());
         // Apps run without it.

@@ -4,126 +4,131 @@ use askama::Template;
 use synod_telemetry::{EventQuery, TimelineEvent};
 
 use crate::actions;
-use crate::chart::{Chart, Mark};
+use crate::chart::{Chart, EventMarker};
 use crate::console::Console;
-use crate::figure::At;
-use crate::frame::{Frame, Page, render};
-use crate::link::Link;
-use crate::settings::Difference;
-use crate::traffic::Traffic;
-use crate::trouble::Trouble;
-use crate::versions::Head;
+use crate::display::LocalTime;
+use crate::error::PageError;
+use crate::frame::{PageFrame, PageResult, render};
+use crate::link::PageUrl;
+use crate::settings::SettingDiff;
+use crate::traffic::AppTraffic;
+use crate::versions::VersionSummary;
 use crate::window::SECOND_US;
 
-const PAGE: usize = 50;
+const PAGE_SIZE: usize = 50;
 /// Among so many of the newest events those are looked for that are shown.
-const LOOKED_AT: usize = 300;
+const SCAN_LIMIT: usize = 300;
 /// Among so many, when those are too few.
-const LOOKED_AT_MAX: usize = 3000;
+const SCAN_LIMIT_MAX: usize = 3000;
 /// The timeline and the versions date a deployment at most so far apart.
-const APART_US: u64 = 3 * SECOND_US;
+const DEPLOY_SKEW_US: u64 = 3 * SECOND_US;
 /// An entry shows so many differences.
-const SHOWN_MAX: usize = 6;
+const ENTRY_DIFFERENCES_MAX: usize = 6;
 /// A comparison shows so many.
-const COMPARED_MAX: usize = 2000;
+const PAGE_DIFFERENCES_MAX: usize = 2000;
 
 #[derive(Template)]
 #[template(path = "changes.html")]
-struct Changes {
-    frame: Frame,
+struct ChangesPage {
+    frame: PageFrame,
     charts: Vec<Chart>,
-    entries: Vec<Entry>,
-    older: Option<Link>,
+    entries: Vec<TimelineEntry>,
+    older: Option<PageUrl>,
     versions: usize,
 }
 
 #[derive(Template)]
 #[template(path = "diff.html")]
-struct Comparison {
-    frame: Frame,
+struct DiffPage {
+    frame: PageFrame,
     /// The number and time of each version, the newest first.
-    versions: Vec<(u64, At)>,
+    versions: Vec<(u64, LocalTime)>,
     from: u64,
     to: u64,
-    differences: Vec<Difference>,
-    left_out: usize,
+    differences: Vec<SettingDiff>,
+    omitted: usize,
 }
 
 /// Something on the timeline.
-pub(super) struct Entry {
-    pub(super) at: At,
+pub(super) struct TimelineEntry {
+    pub(super) at: LocalTime,
     pub(super) kind: String,
     pub(super) tone: &'static str,
     pub(super) text: String,
     /// Where more is seen of it.
-    pub(super) link: Option<(Link, String)>,
+    pub(super) link: Option<(PageUrl, String)>,
     /// Of a deployment.
-    pub(super) differences: Vec<Difference>,
-    pub(super) left_out: usize,
+    pub(super) differences: Vec<SettingDiff>,
+    pub(super) omitted: usize,
     /// How many of its kind came before it in a row, and since when.
-    pub(super) alike: usize,
-    pub(super) since: At,
+    pub(super) repeats: usize,
+    pub(super) since: LocalTime,
 }
 
-pub(super) async fn list(console: Console, frame: Frame) -> Page {
-    let traffic = Traffic::read(&console, &frame.app, frame.window).await?;
+pub(super) async fn list(console: Console, frame: PageFrame) -> PageResult {
+    let traffic = AppTraffic::read(&console, &frame.app, frame.window).await?;
     let marks = marks(&console, &frame, None).await?;
-    let heads = console.versions.heads(&frame.app);
-    let entries = newest(&console, &frame, &heads, None, PAGE).await?;
-    let last = entries.last().filter(|_| entries.len() == PAGE);
-    let older = last.map(|last| frame.here().with("until", last.since.in_ms()));
+    let summaries = console.versions.summaries(&frame.app);
+    let entries = recent_entries(&console, &frame, &summaries, None, PAGE_SIZE).await?;
+    let last = entries.last().filter(|_| entries.len() == PAGE_SIZE);
+    let older = last.map(|last| frame.url().with("until", last.since.as_ms()));
     let charts = traffic.charts(None, &marks);
-    render(&Changes { frame, charts, entries, older, versions: heads.len() })
+    render(&ChangesPage { frame, charts, entries, older, versions: summaries.len() })
 }
 
-pub(super) async fn compare(console: Console, frame: Frame) -> Page {
-    let heads = console.versions.heads(&frame.app);
+pub(super) async fn compare(console: Console, frame: PageFrame) -> PageResult {
+    let summaries = console.versions.summaries(&frame.app);
     let none = || {
-        Trouble::not_found(
+        PageError::not_found(
             "No version is kept yet. Each `synod up` that changes something makes one.",
         )
     };
-    let to = frame.number("to")?.or(heads.last().map(|head| head.number)).ok_or_else(none)?;
-    let before = heads.iter().rfind(|head| head.number < to).map_or(to, |head| head.number);
-    let from = frame.number("from")?.unwrap_or(before);
+    let to = frame
+        .number_param("to")?
+        .or(summaries.last().map(|version| version.number))
+        .ok_or_else(none)?;
+    let before =
+        summaries.iter().rfind(|version| version.number < to).map_or(to, |version| version.number);
+    let from = frame.number_param("from")?.unwrap_or(before);
     let settings = |number| {
         let missing =
-            || Trouble::not_found(format!("Version {number} of {} is not kept.", frame.app));
+            || PageError::not_found(format!("Version {number} of {} is not kept.", frame.app));
         console.versions.settings(&frame.app, number).ok_or_else(missing)
     };
     let mut differences = settings(from)?.differences(&settings(to)?);
-    let left_out = differences.len().saturating_sub(COMPARED_MAX);
-    differences.truncate(COMPARED_MAX);
-    let versions = heads.iter().rev().map(|head| (head.number, At(head.at_us))).collect();
-    render(&Comparison { frame, versions, from, to, differences, left_out })
+    let omitted = differences.len().saturating_sub(PAGE_DIFFERENCES_MAX);
+    differences.truncate(PAGE_DIFFERENCES_MAX);
+    let versions =
+        summaries.iter().rev().map(|version| (version.number, LocalTime(version.at_us))).collect();
+    render(&DiffPage { frame, versions, from, to, differences, omitted })
 }
 
 /// The newest entries up to the end of the window, of one service or of all.
-pub(super) async fn newest(
+pub(super) async fn recent_entries(
     console: &Console,
-    frame: &Frame,
-    heads: &[Head],
+    frame: &PageFrame,
+    summaries: &[VersionSummary],
     service: Option<&str>,
     count: usize,
-) -> Result<Vec<Entry>, Trouble> {
-    let mut entries = Vec::<Entry>::new();
-    for limit in [LOOKED_AT, LOOKED_AT_MAX] {
-        let (events, is_cut) = events(console, frame, service, None, limit).await?;
-        let shows_all = frame.is("show", "all");
+) -> Result<Vec<TimelineEntry>, PageError> {
+    let mut entries = Vec::<TimelineEntry>::new();
+    for limit in [SCAN_LIMIT, SCAN_LIMIT_MAX] {
+        let (events, is_truncated) = events(console, frame, service, None, limit).await?;
+        let shows_all = frame.param_is("show", "all");
         let events: Vec<_> =
             events.into_iter().rev().filter(|event| shows_all || !is_routine(event)).collect();
-        let is_alike = |one: &TimelineEvent, next: &TimelineEvent| {
+        let is_similar = |event: &TimelineEvent, next: &TimelineEvent| {
             !shows_all
-                && tone(one) != "change"
-                && (&one.kind, &one.service) == (&next.kind, &next.service)
+                && tone(event) != "change"
+                && (&event.kind, &event.service) == (&next.kind, &next.service)
         };
-        let entry = |alike: &[TimelineEvent]| Entry {
-            alike: alike.len() - 1,
-            since: At(alike[alike.len() - 1].at_us),
-            ..Entry::new(alike[0].clone(), frame, heads, service)
+        let entry = |group: &[TimelineEvent]| TimelineEntry {
+            repeats: group.len() - 1,
+            since: LocalTime(group[group.len() - 1].at_us),
+            ..TimelineEntry::new(group[0].clone(), frame, summaries, service)
         };
-        entries = events.chunk_by(is_alike).take(count).map(entry).collect();
-        if !is_cut || entries.len() == count {
+        entries = events.chunk_by(is_similar).take(count).map(entry).collect();
+        if !is_truncated || entries.len() == count {
             break;
         }
     }
@@ -133,19 +138,19 @@ pub(super) async fn newest(
 /// What happened in the window, for its charts.
 pub(super) async fn marks(
     console: &Console,
-    frame: &Frame,
+    frame: &PageFrame,
     service: Option<&str>,
-) -> Result<Vec<Mark>, Trouble> {
+) -> Result<Vec<EventMarker>, PageError> {
     let (mut events, _) =
-        events(console, frame, service, Some(frame.window.since_us), LOOKED_AT).await?;
-    events.retain(|event| !is_routine(event) && event.kind != actions::KIND);
+        events(console, frame, service, Some(frame.window.since_us), SCAN_LIMIT).await?;
+    events.retain(|event| !is_routine(event) && event.kind != actions::EVENT_KIND);
     // Marks that would cover each other are one, and a change goes before what came of it.
     events.sort_by_key(|event| {
         ((frame.window.percent(event.at_us) / 2.0) as u8, tone(event) != "change")
     });
     events.dedup_by_key(|event| (frame.window.percent(event.at_us) / 2.0) as u8);
-    let mark = |event: TimelineEvent| Mark {
-        at: At(event.at_us),
+    let mark = |event: TimelineEvent| EventMarker {
+        at: LocalTime(event.at_us),
         tone: tone(&event),
         link: frame.link("/changes").with("at", event.at_us / 1000),
         text: event.text,
@@ -156,11 +161,11 @@ pub(super) async fn marks(
 /// The oldest first, and whether there are more. Deployments are asked for by themselves, since an instance that fails on and on would hide them.
 async fn events(
     console: &Console,
-    frame: &Frame,
+    frame: &PageFrame,
     service: Option<&str>,
     since_us: Option<u64>,
     limit: usize,
-) -> Result<(Vec<TimelineEvent>, bool), Trouble> {
+) -> Result<(Vec<TimelineEvent>, bool), PageError> {
     let all = EventQuery {
         app: Some(frame.app.clone()),
         service: service.map(str::to_owned),
@@ -169,19 +174,20 @@ async fn events(
         limit,
         kind: None,
     };
-    let deployed = EventQuery { kind: Some("deployed".into()), limit: PAGE, ..all.clone() };
-    let asked =
-        console.ask(move |telemetry| Ok((telemetry.events(&all)?, telemetry.events(&deployed)?)));
-    let (mut events, deployed) = asked.await?;
-    let is_cut = events.len() == limit;
+    let deployed = EventQuery { kind: Some("deployed".into()), limit: PAGE_SIZE, ..all.clone() };
+    let query = console.query_telemetry(move |telemetry| {
+        Ok((telemetry.events(&all)?, telemetry.events(&deployed)?))
+    });
+    let (mut events, deployed) = query.await?;
+    let is_truncated = events.len() == limit;
     let first_us = events.first().map_or(u64::MAX, |event| event.at_us);
     // A list of pages would have a gap before them; it looks further back instead.
     let is_added = |event: &TimelineEvent| {
-        event.at_us < first_us && (since_us.is_some() || limit == LOOKED_AT_MAX)
+        event.at_us < first_us && (since_us.is_some() || limit == SCAN_LIMIT_MAX)
     };
     events.splice(..0, deployed.into_iter().filter(is_added));
     events.retain(|event| service.is_none_or(|service| event.is_about(service)));
-    Ok((events, is_cut))
+    Ok((events, is_truncated))
 }
 
 fn is_routine(event: &TimelineEvent) -> bool {
@@ -198,21 +204,26 @@ fn tone(event: &TimelineEvent) -> &'static str {
     }
 }
 
-impl Entry {
-    fn new(event: TimelineEvent, frame: &Frame, heads: &[Head], service: Option<&str>) -> Self {
-        let near = heads.iter().filter(|head| {
-            event.kind == "deployed" && head.at_us.abs_diff(event.at_us) <= APART_US
+impl TimelineEntry {
+    fn new(
+        event: TimelineEvent,
+        frame: &PageFrame,
+        summaries: &[VersionSummary],
+        service: Option<&str>,
+    ) -> Self {
+        let near = summaries.iter().filter(|version| {
+            event.kind == "deployed" && version.at_us.abs_diff(event.at_us) <= DEPLOY_SKEW_US
         });
-        let head = near.min_by_key(|head| head.at_us.abs_diff(event.at_us));
-        let mut differences = match (head, service) {
-            (Some(head), Some(service)) => head.of(service),
-            (head, _) => head.map(|head| head.differences.clone()).unwrap_or_default(),
+        let version = near.min_by_key(|version| version.at_us.abs_diff(event.at_us));
+        let mut differences = match (version, service) {
+            (Some(version), Some(service)) => version.service_differences(service),
+            (version, _) => version.map(|version| version.differences.clone()).unwrap_or_default(),
         };
-        differences.truncate(SHOWN_MAX);
-        let link = match (head, &event.service) {
-            (Some(head), _) => Some((
-                frame.link("/diff").with("to", head.number),
-                format!("Version {}", head.number),
+        differences.truncate(ENTRY_DIFFERENCES_MAX);
+        let link = match (version, &event.service) {
+            (Some(version), _) => Some((
+                frame.link("/diff").with("to", version.number),
+                format!("Version {}", version.number),
             )),
             (_, Some(service)) if tone(&event) == "bad" => {
                 let since_ms = event.at_us.saturating_sub(10 * SECOND_US) / 1000;
@@ -224,11 +235,11 @@ impl Entry {
             _ => None,
         };
         Self {
-            at: At(event.at_us),
+            at: LocalTime(event.at_us),
             tone: tone(&event),
-            left_out: head.map_or(0, |head| head.count - differences.len()),
-            alike: 0,
-            since: At(event.at_us),
+            omitted: version.map_or(0, |version| version.count - differences.len()),
+            repeats: 0,
+            since: LocalTime(event.at_us),
             kind: event.kind,
             text: event.text,
             link,

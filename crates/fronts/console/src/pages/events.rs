@@ -17,42 +17,42 @@ use synod_store::{
 use synod_text::truncate;
 
 use crate::console::Console;
-use crate::figure::{At, Count, Stand};
-use crate::frame::{Frame, Page, render};
-use crate::link::Link;
+use crate::display::{Count, LocalTime, StatusLabel};
+use crate::error::PageError;
+use crate::frame::{PageFrame, PageResult, render};
+use crate::link::PageUrl;
 use crate::mask;
-use crate::trouble::Trouble;
 
-const LISTED: usize = 30;
+const PAGE_SIZE: usize = 30;
 /// Among so many records those of a type are looked for, and the streams that were written last.
-const LOOKED_AT: u64 = 300;
+const SCAN_LIMIT: u64 = 300;
 const BYTES_MAX: usize = 4 << 20;
 const STREAMS_MAX: usize = 6;
 
 #[derive(Template)]
 #[template(path = "events.html")]
-struct Events {
-    frame: Frame,
-    subscriptions: Vec<Subscription>,
+struct EventsPage {
+    frame: PageFrame,
+    subscriptions: Vec<SubscriptionRow>,
     projections: Vec<ProjectionStatus>,
     /// The name, the number of events, and the time of the last one.
-    streams: Vec<(String, Count, At)>,
-    events: Vec<Shown>,
-    older: Option<Link>,
+    streams: Vec<(String, Count, LocalTime)>,
+    events: Vec<EventRow>,
+    older: Option<PageUrl>,
 }
 
 #[derive(Template)]
 #[template(path = "subscription.html")]
-struct OneSubscription {
-    frame: Frame,
-    subscription: Subscription,
-    letters: Vec<Letter>,
-    more: Option<Link>,
+struct SubscriptionPage {
+    frame: PageFrame,
+    subscription: SubscriptionRow,
+    letters: Vec<DeadLetterRow>,
+    more: Option<PageUrl>,
 }
 
-struct Subscription {
+struct SubscriptionRow {
     status: SubscriptionStatus,
-    stand: Stand,
+    badge: StatusLabel,
     reason: String,
     /// The position of the event that blocks it.
     blocking: Option<u64>,
@@ -60,51 +60,51 @@ struct Subscription {
     position: Count,
 }
 
-struct Shown {
+struct EventRow {
     position: u64,
-    at: At,
+    at: LocalTime,
     kind: String,
     stream: String,
     revision: u64,
     data: String,
     /// All of it, if it is the one that was asked for.
-    whole: Option<String>,
+    full_json: Option<String>,
 }
 
-struct Letter {
+struct DeadLetterRow {
     position: u64,
-    at: At,
+    at: LocalTime,
     attempts: u32,
     reason: String,
     event: String,
 }
 
-pub(super) async fn list(console: Console, frame: Frame) -> Page {
-    frame.needs_app()?;
+pub(super) async fn list(console: Console, frame: PageFrame) -> PageResult {
+    frame.require_running_app()?;
     let Some(keyspace) = console.keyspace(&frame.app).await? else {
-        return Err(nothing_yet(&console));
+        return Err(no_events_page(&console));
     };
     let app = console.jobs.app(&frame.app).await?;
-    let statuses = console.parts.subscriptions.list(&app).await?;
-    let mut subscriptions: Vec<_> = statuses.into_iter().map(Subscription::new).collect();
-    subscriptions.sort_by_key(|one| one.stand.rank());
-    let projections = Projections::new(console.jobs.clone(), console.parts.subscriptions.clone());
+    let statuses = console.deps.subscriptions.list(&app).await?;
+    let mut subscriptions: Vec<_> = statuses.into_iter().map(SubscriptionRow::new).collect();
+    subscriptions.sort_by_key(|item| item.badge.rank());
+    let projections = Projections::new(console.jobs.clone(), console.deps.subscriptions.clone());
     let mut projections = projections.list(&frame.app).await?;
-    projections.retain(|one| one.rebuild.is_some() || one.given_up.is_some());
-    let last = last_position(&*console.parts.store, keyspace).await?.get();
+    projections.retain(|item| item.rebuild.is_some() || item.given_up.is_some());
+    let last = last_position(&*console.deps.store, keyspace).await?.get();
     let (records, mut next) = read(&console, &frame, keyspace, last).await?;
-    let types = frame.get("type").map(|kind| TypeFilter::new(&[kind.to_owned()]));
+    let types = frame.param("type").map(|kind| TypeFilter::new(&[kind.to_owned()]));
     let events = records
         .iter()
-        .filter(|one| types.as_ref().is_none_or(|types| types.matches(&one.record.kind)));
+        .filter(|item| types.as_ref().is_none_or(|types| types.matches(&item.record.kind)));
     let events: Vec<_> =
-        events.filter_map(|record| Shown::new(record, &frame)).take(LISTED).collect();
-    if let Some(oldest) = events.last().filter(|_| events.len() == LISTED) {
+        events.filter_map(|record| EventRow::new(record, &frame)).take(PAGE_SIZE).collect();
+    if let Some(oldest) = events.last().filter(|_| events.len() == PAGE_SIZE) {
         let before = records
             .iter()
-            .find(|one| one.position.get() == oldest.position)
-            .map(|one| one.prev_position.get());
-        next = if frame.get("stream").is_some() {
+            .find(|item| item.position.get() == oldest.position)
+            .map(|item| item.prev_position.get());
+        next = if frame.param("stream").is_some() {
             before.unwrap_or_default()
         } else {
             oldest.position - 1
@@ -118,38 +118,38 @@ pub(super) async fn list(console: Console, frame: Frame) -> Page {
     {
         streams
             .entry(record.stream.to_text_lossy())
-            .or_insert((Count(record.revision.get()), at(record)));
+            .or_insert((Count(record.revision.get()), record_time(record)));
     }
     let mut streams: Vec<_> =
         streams.into_iter().map(|(name, (count, at))| (name, count, at)).collect();
     streams.sort_by_key(|(.., at)| std::cmp::Reverse(*at));
     streams.truncate(STREAMS_MAX);
-    let older = (next > 0).then(|| frame.here().with("from", next).without("position"));
-    render(&Events { frame, subscriptions, projections, streams, events, older })
+    let older = (next > 0).then(|| frame.url().with("from", next).without("position"));
+    render(&EventsPage { frame, subscriptions, projections, streams, events, older })
 }
 
-pub(super) async fn subscription(console: Console, frame: Frame) -> Page {
-    frame.needs_app()?;
-    let (name, subscriptions) = (frame.text("name"), &console.parts.subscriptions);
-    let missing = || Trouble::not_found(format!("{} has no subscription `{name}`.", frame.app));
+pub(super) async fn subscription(console: Console, frame: PageFrame) -> PageResult {
+    frame.require_running_app()?;
+    let (name, subscriptions) = (frame.param_or_empty("name"), &console.deps.subscriptions);
+    let missing = || PageError::not_found(format!("{} has no subscription `{name}`.", frame.app));
     console.keyspace(&frame.app).await?.ok_or_else(missing)?;
     let all = subscriptions.list(&console.jobs.app(&frame.app).await?).await?;
     let subscription =
-        Subscription::new(all.into_iter().find(|one| one.name == name).ok_or_else(missing)?);
-    let after = Position::new(frame.number("after")?.unwrap_or_default());
-    let dead = subscriptions.dead_letters(&frame.app, name, after, LISTED).await?;
+        SubscriptionRow::new(all.into_iter().find(|item| item.name == name).ok_or_else(missing)?);
+    let after = Position::new(frame.number_param("after")?.unwrap_or_default());
+    let dead = subscriptions.dead_letters(&frame.app, name, after, PAGE_SIZE).await?;
     let more = dead
         .last()
-        .filter(|_| dead.len() == LISTED)
-        .map(|last| frame.here().with("after", last.position));
-    let letters = dead.into_iter().map(|letter| Letter {
+        .filter(|_| dead.len() == PAGE_SIZE)
+        .map(|last| frame.url().with("after", last.position));
+    let letters = dead.into_iter().map(|letter| DeadLetterRow {
         position: letter.position,
-        at: At::ms(letter.at_ms),
+        at: LocalTime::from_ms(letter.at_ms),
         attempts: letter.attempts,
         reason: letter.reason,
-        event: mask::shown(letter.event.get().as_bytes()),
+        event: mask::pretty(letter.event.get().as_bytes()),
     });
-    render(&OneSubscription {
+    render(&SubscriptionPage {
         subscription,
         letters: letters.collect(),
         more,
@@ -157,37 +157,37 @@ pub(super) async fn subscription(console: Console, frame: Frame) -> Page {
     })
 }
 
-fn nothing_yet(console: &Console) -> Trouble {
-    let text = match console.parts.store.capabilities().streams {
+fn no_events_page(console: &Console) -> PageError {
+    let text = match console.deps.store.capabilities().streams {
         true => {
             "Services publish by `POST $SYNOD_URL/v1/events`, and `[subscription.NAME]` in the manifest has one told. `synod event publish` sends one by hand."
         }
         false => "This store is an etcd, which has no streams. Events need a store of Synod's own.",
     };
-    Trouble::new(http::StatusCode::OK, "No events yet", text)
+    PageError::new(http::StatusCode::OK, "No events yet", text)
 }
 
 /// The records at the position `from` and before, the newest first, and where older ones begin.
 async fn read(
     console: &Console,
-    frame: &Frame,
+    frame: &PageFrame,
     keyspace: KeyspaceId,
     last: u64,
-) -> Result<(Vec<Arc<StoredRecord>>, u64), Trouble> {
-    let from = frame.number("from")?.map(|from| from.clamp(1, last.max(1)));
-    if let Some(stream) = frame.get("stream") {
+) -> Result<(Vec<Arc<StoredRecord>>, u64), PageError> {
+    let from = frame.number_param("from")?.map(|from| from.clamp(1, last.max(1)));
+    if let Some(stream) = frame.param("stream") {
         let pick = from.map_or_else(
             || RecordSelector::Last(stream.to_owned().into()),
             |from| RecordSelector::BackwardFrom(Position::new(from)),
         );
         return match read_page(console, keyspace, pick, 256 << 10).await {
-            Ok(answer) => Ok((answer.records, answer.next.get())),
-            Err(error) if is_gone(&error).is_some() => Ok((Vec::new(), 0)),
+            Ok(response) => Ok((response.records, response.next.get())),
+            Err(error) if oldest_retained(&error).is_some() => Ok((Vec::new(), 0)),
             Err(error) => Err(error.into()),
         };
     }
-    let count = if frame.get("type").is_some() { LOOKED_AT } else { 2 * LISTED as u64 };
-    let skip_gap = |end| position_at_or_before(&*console.parts.store, keyspace, end);
+    let count = if frame.param("type").is_some() { SCAN_LIMIT } else { 2 * PAGE_SIZE as u64 };
+    let skip_gap = |end| position_at_or_before(&*console.deps.store, keyspace, end);
     let (mut records, mut from) = (Vec::new(), skip_gap(from.unwrap_or(last)).await?);
     loop {
         let (window, next) =
@@ -208,7 +208,7 @@ async fn read_page(
     bytes_max: usize,
 ) -> Result<RecordsResponse, synod_store::Error> {
     let request = RecordsRequest { keyspace, selector: pick, bytes_max, wait: Duration::ZERO };
-    console.parts.store.records(request, Consistency::Serializable).await
+    console.deps.store.records(request, Consistency::Serializable).await
 }
 
 /// Like [`read`], for the `count` positions that end at `from`.
@@ -217,11 +217,11 @@ async fn read_window(
     keyspace: KeyspaceId,
     from: u64,
     count: u64,
-) -> Result<(Vec<Arc<StoredRecord>>, u64), Trouble> {
+) -> Result<(Vec<Arc<StoredRecord>>, u64), PageError> {
     let (mut after, mut next) = (from.saturating_sub(count), from.saturating_sub(count));
     let (mut records, mut bytes) = (Vec::<Arc<StoredRecord>>::new(), 0);
     while after < from {
-        let answer = match read_page(
+        let response = match read_page(
             console,
             keyspace,
             RecordSelector::After(Position::new(after)),
@@ -229,19 +229,20 @@ async fn read_window(
         )
         .await
         {
-            Ok(answer) => answer,
+            Ok(response) => response,
             Err(error) => {
-                let oldest = is_gone(&error).filter(|oldest| *oldest > after + 1).ok_or(error)?;
+                let oldest =
+                    oldest_retained(&error).filter(|oldest| *oldest > after + 1).ok_or(error)?;
                 (after, next) = (oldest - 1, 0);
                 continue;
             }
         };
-        if answer.next.get() <= after {
+        if response.next.get() <= after {
             break;
         }
-        after = answer.next.get();
-        bytes += answer.records.iter().map(|one| one.record.body.len()).sum::<usize>();
-        records.extend(answer.records.into_iter().filter(|one| one.position.get() <= from));
+        after = response.next.get();
+        bytes += response.records.iter().map(|item| item.record.body.len()).sum::<usize>();
+        records.extend(response.records.into_iter().filter(|item| item.position.get() <= from));
         // Of large events only the newest stay in memory.
         while bytes > BYTES_MAX && records.len() > 1 {
             let dropped = records.remove(0);
@@ -253,21 +254,21 @@ async fn read_window(
 }
 
 /// The oldest position that is kept, if the store says that an older one was asked for.
-fn is_gone(error: &synod_store::Error) -> Option<u64> {
+fn oldest_retained(error: &synod_store::Error) -> Option<u64> {
     match error {
         synod_store::Error::Rejected(Refused::RecordsDropped { oldest }) => Some(oldest.get()),
         _ => None,
     }
 }
 
-fn at(record: &StoredRecord) -> At {
-    At(record.time.as_nanos() / 1000)
+fn record_time(record: &StoredRecord) -> LocalTime {
+    LocalTime(record.time.as_nanos() / 1000)
 }
 
-impl Subscription {
+impl SubscriptionRow {
     fn new(status: SubscriptionStatus) -> Self {
         let failure = status.failure.as_ref().filter(|failure| failure.position > status.position);
-        let word = match &status {
+        let label = match &status {
             _ if !status.held.is_empty() => "held",
             _ if status.wait_reason.is_some() => "waits",
             _ if failure.is_some() && status.open > 0 => "failing",
@@ -276,10 +277,10 @@ impl Subscription {
             _ if status.lag > 100 => "behind",
             _ => "current",
         };
-        let failed = failure.filter(|_| word != "current").map(|failure| failure.reason.clone());
+        let failed = failure.filter(|_| label != "current").map(|failure| failure.reason.clone());
         let reason = status.wait_reason.clone().or(failed).unwrap_or_default();
         Self {
-            stand: Stand::of(word),
+            badge: StatusLabel::new(label),
             reason,
             blocking: status.blocked.as_ref().and_then(|blocked| blocked.position),
             lag: Count(status.lag),
@@ -289,23 +290,23 @@ impl Subscription {
     }
 }
 
-impl Shown {
+impl EventRow {
     /// `None` for a record that is no event.
-    fn new(record: &StoredRecord, frame: &Frame) -> Option<Self> {
+    fn new(record: &StoredRecord, frame: &PageFrame) -> Option<Self> {
         let event = CloudEvent::from_record(record).ok()?;
-        let whole = frame.is("position", record.position).then(|| {
+        let full_json = frame.param_is("position", record.position).then(|| {
             let mut json = Vec::new();
             write_record_json(record, &mut json);
-            mask::shown(&json)
+            mask::pretty(&json)
         });
         Some(Self {
             position: record.position.get(),
-            at: at(record),
+            at: record_time(record),
             kind: event.kind().to_owned(),
             stream: record.stream.to_text_lossy(),
             revision: record.revision.get(),
-            data: truncate(&mask::in_a_line(event.body()), 120),
-            whole,
+            data: truncate(&mask::compact(event.body()), 120),
+            full_json,
         })
     }
 }

@@ -7,13 +7,13 @@ use synod_agent::service_urls;
 use synod_spec::Kind;
 use synod_sys::clock::now_us;
 
-use super::services::{self, Row};
-use crate::calls::{self, Call, Party};
+use super::services::{self, ServiceRow};
+use crate::call_graph::{self, CallEdge, CallNode};
 use crate::console::Console;
-use crate::frame::{Frame, Page, render};
+use crate::frame::{PageFrame, PageResult, render};
 use crate::layout::{Size, layout};
-use crate::link::Link;
-use crate::traffic::{Figures, Traffic};
+use crate::link::PageUrl;
+use crate::traffic::{AppTraffic, TrafficStats};
 use crate::window::MINUTE_US;
 
 /// So many edges are drawn, the failing and the busiest first, and none from a service to itself. The table has all.
@@ -21,134 +21,138 @@ const DRAWN_MAX: usize = 80;
 
 #[derive(Template)]
 #[template(path = "map.html")]
-struct Map {
-    frame: Frame,
+struct MapPage {
+    frame: PageFrame,
     size: Size,
-    nodes: Vec<Node>,
-    edges: Vec<Edge>,
+    nodes: Vec<MapNode>,
+    edges: Vec<MapEdge>,
     /// Services that nobody is known to call, and that call nobody.
-    alone: Vec<Row>,
+    isolated: Vec<ServiceRow>,
     /// The times between which the slider goes, in milliseconds.
     slider: (u64, u64),
 }
 
-struct Node {
+struct MapNode {
     corner: (f64, f64),
     name: String,
     note: String,
     tone: &'static str,
     is_service: bool,
-    link: Option<Link>,
+    link: Option<PageUrl>,
 }
 
-struct Edge {
+struct MapEdge {
     from: String,
     to: String,
-    figures: Option<Figures>,
+    stats: Option<TrafficStats>,
     is_estimated: bool,
-    link: Link,
+    link: PageUrl,
     /// Its line, and the corner of its label.
-    drawn: Option<(String, (f64, f64))>,
+    geometry: Option<(String, (f64, f64))>,
 }
 
-pub(super) async fn show(console: Console, frame: Frame) -> Page {
-    frame.needs_app()?;
+pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
+    frame.require_running_app()?;
     let app = console.jobs.app(&frame.app).await?;
-    let traffic = Traffic::read(&console, &frame.app, frame.window).await?;
-    let queries = calls::queries(&app, frame.window);
-    let traces = console.ask(move |telemetry| telemetry.sample(&queries)).await?;
+    let traffic = AppTraffic::read(&console, &frame.app, frame.window).await?;
+    let queries = call_graph::queries(&app, frame.window);
+    let traces = console.query_telemetry(move |telemetry| telemetry.sample(&queries)).await?;
     let urls = service_urls(&app, &console.addresses.list(Some(&frame.app)).await?);
     let addresses = urls.iter().flat_map(|(service, ports)| {
         ports
             .values()
             .map(|url| (url.rsplit("://").next().unwrap_or(url).to_owned(), service.clone()))
     });
-    let mut calls = calls::calls(&app, &addresses.collect(), &traffic, &traces);
+    let mut calls = call_graph::edges(&app, &addresses.collect(), &traffic, &traces);
     let mut hidden: Vec<_> = calls.extract_if(.., |call| call.from == call.to).collect();
-    hidden.extend(keep_weightiest(&mut calls));
-    let parties: Vec<_> = BTreeSet::from_iter(calls.iter().flat_map(|call| [&call.from, &call.to]))
-        .into_iter()
-        .collect();
-    let place = |party| parties.binary_search(&party).expect("all of them are there");
+    hidden.extend(split_off_hidden(&mut calls));
+    let call_nodes: Vec<_> =
+        BTreeSet::from_iter(calls.iter().flat_map(|call| [&call.from, &call.to]))
+            .into_iter()
+            .collect();
+    let index_of = |node| call_nodes.binary_search(&node).expect("all of them are there");
     let placed = layout(
-        parties.len(),
-        &Vec::from_iter(calls.iter().map(|call| (place(&call.from), place(&call.to)))),
+        call_nodes.len(),
+        &Vec::from_iter(calls.iter().map(|call| (index_of(&call.from), index_of(&call.to)))),
     );
     let rows = services::rows(&frame, &traffic);
-    let nodes = parties
+    let nodes = call_nodes
         .iter()
         .zip(placed.nodes)
-        .map(|(party, corner)| Node::new(party, corner, &frame, &rows));
+        .map(|(node, corner)| MapNode::new(node, corner, &frame, &rows));
     let nodes = nodes.collect();
-    let drawn =
+    let geometry =
         placed.paths.into_iter().zip(placed.labels).map(Some).chain(std::iter::repeat(None));
     let edges = calls
         .iter()
         .chain(&hidden)
-        .zip(drawn)
-        .map(|(call, drawn)| Edge::new(call, drawn, &frame))
+        .zip(geometry)
+        .map(|(call, geometry)| MapEdge::new(call, geometry, &frame))
         .collect();
-    let is_alone = |row: &Row| {
-        let runs_on =
+    let is_isolated = |row: &ServiceRow| {
+        let is_long_running =
             app.services.get(&row.name).is_some_and(|service| service.kind == Kind::Service);
-        runs_on && !parties.contains(&&Party::Service(row.name.clone()))
+        is_long_running && !call_nodes.contains(&&CallNode::Service(row.name.clone()))
     };
-    let alone = rows.into_iter().filter(is_alone).collect();
+    let isolated = rows.into_iter().filter(is_isolated).collect();
     let end_us = now_us().next_multiple_of(MINUTE_US);
-    let begin_us =
+    let start_us =
         (end_us - (60 * MINUTE_US).max(frame.window.length_us())).min(frame.window.until_us);
-    render(&Map {
+    render(&MapPage {
         frame,
         size: placed.size,
         nodes,
         edges,
-        alone,
-        slider: (begin_us / 1000, end_us / 1000),
+        isolated,
+        slider: (start_us / 1000, end_us / 1000),
     })
 }
 
 /// Leaves as many as are drawn, in an order that does not change with their figures, and answers the others.
-fn keep_weightiest(calls: &mut Vec<Call>) -> Vec<Call> {
+fn split_off_hidden(calls: &mut Vec<CallEdge>) -> Vec<CallEdge> {
     if calls.len() <= DRAWN_MAX {
         return Vec::new();
     }
-    let weight =
-        |call: &Call| call.figures.map(|of| (of.failures, of.rate.0.unwrap_or_default() as u64));
+    let weight = |call: &CallEdge| {
+        call.stats.map(|stats| (stats.failures, stats.rate.0.unwrap_or_default() as u64))
+    };
     calls.sort_by_key(|call| std::cmp::Reverse(weight(call)));
     let hidden = calls.split_off(DRAWN_MAX);
-    calls.sort_by(|one, other| (&one.from, &one.to).cmp(&(&other.from, &other.to)));
+    calls.sort_by(|a, b| (&a.from, &a.to).cmp(&(&b.from, &b.to)));
     hidden
 }
 
-fn name(party: &Party) -> &str {
-    match party {
-        Party::Events => "events",
-        Party::Gateway => "gateway",
-        Party::Outside(name) | Party::Saga(name) | Party::Service(name) => name,
-        Party::Untraced => "untraced callers",
+fn name(node: &CallNode) -> &str {
+    match node {
+        CallNode::Events => "events",
+        CallNode::Gateway => "gateway",
+        CallNode::External(name) | CallNode::Saga(name) | CallNode::Service(name) => name,
+        CallNode::Untraced => "untraced callers",
     }
 }
 
-impl Node {
-    fn new(party: &Party, corner: (f64, f64), frame: &Frame, rows: &[Row]) -> Self {
-        let row = rows.iter().find(|row| *party == Party::Service(row.name.clone()));
-        let (note, link) = match party {
-            Party::Events => ("subscriptions".to_owned(), Some(frame.link("/events"))),
-            Party::Gateway => ("routes".to_owned(), Some(frame.link("/gateway"))),
-            Party::Outside(_) => ("outside the app".to_owned(), None),
-            Party::Saga(name) => ("saga".to_owned(), Some(frame.link("/sagas").with("saga", name))),
-            Party::Service(name) => {
+impl MapNode {
+    fn new(node: &CallNode, corner: (f64, f64), frame: &PageFrame, rows: &[ServiceRow]) -> Self {
+        let row = rows.iter().find(|row| *node == CallNode::Service(row.name.clone()));
+        let (note, link) = match node {
+            CallNode::Events => ("subscriptions".to_owned(), Some(frame.link("/events"))),
+            CallNode::Gateway => ("routes".to_owned(), Some(frame.link("/gateway"))),
+            CallNode::External(_) => ("outside the app".to_owned(), None),
+            CallNode::Saga(name) => {
+                ("saga".to_owned(), Some(frame.link("/sagas").with("saga", name)))
+            }
+            CallNode::Service(name) => {
                 let note =
-                    row.map(|row| format!("{} {}", row.stand.0, row.ready)).unwrap_or_default();
+                    row.map(|row| format!("{} {}", row.badge.0, row.ready)).unwrap_or_default();
                 (note, Some(frame.link("/service").with("name", name)))
             }
-            Party::Untraced => ("no span names them".to_owned(), None),
+            CallNode::Untraced => ("no span names them".to_owned(), None),
         };
-        let tone = row.map_or("", |row| row.stand.tone());
-        Self { corner, name: name(party).to_owned(), note, tone, is_service: row.is_some(), link }
+        let tone = row.map_or("", |row| row.badge.tone());
+        Self { corner, name: name(node).to_owned(), note, tone, is_service: row.is_some(), link }
     }
 
-    fn short(&self) -> String {
+    fn short_name(&self) -> String {
         let letters: Vec<_> = self.name.chars().collect();
         match letters.len() {
             ..=18 => self.name.clone(),
@@ -158,40 +162,40 @@ impl Node {
     }
 }
 
-impl Edge {
-    fn new(call: &Call, drawn: Option<(String, (f64, f64))>, frame: &Frame) -> Self {
-        let has_failed = call.figures.is_some_and(|figures| figures.failures > 0);
+impl MapEdge {
+    fn new(call: &CallEdge, geometry: Option<(String, (f64, f64))>, frame: &PageFrame) -> Self {
+        let has_failed = call.stats.is_some_and(|stats| stats.failures > 0);
         let link = frame.link("/traces").with("service", &call.seen_in);
         Self {
             from: name(&call.from).to_owned(),
             to: name(&call.to).to_owned(),
-            figures: call.figures,
+            stats: call.stats,
             is_estimated: call.is_estimated,
             link: link.with("status", if has_failed { "error" } else { "" }),
-            drawn,
+            geometry,
         }
     }
 
     fn tone(&self) -> &'static str {
-        match self.figures {
-            Some(figures) if figures.rate.is_some() || figures.failures > 0 => figures.tone(),
+        match self.stats {
+            Some(stats) if stats.rate.is_nonzero() || stats.failures > 0 => stats.tone(),
             _ => "idle",
         }
     }
 
     /// The two lines of its label.
     fn label(&self) -> [String; 2] {
-        let Some(figures) = self.figures else { return Default::default() };
-        let about = if self.is_estimated { "≈ " } else { "" };
-        let rate = if figures.rate.is_some() {
-            format!("{about}{}", figures.rate)
+        let Some(stats) = self.stats else { return Default::default() };
+        let prefix = if self.is_estimated { "≈ " } else { "" };
+        let rate = if stats.rate.is_nonzero() {
+            format!("{prefix}{}", stats.rate)
         } else {
             "idle".to_owned()
         };
-        match figures.tone() {
-            "bad" => [format!("{} failed", figures.failed), format!("{rate} · {}", figures.p99)],
-            "busy" => [rate, format!("{} failed before", figures.failures)],
-            _ if figures.rate.is_some() => [rate, format!("p99 {}", figures.p99)],
+        match stats.tone() {
+            "bad" => [format!("{} failed", stats.failed), format!("{rate} · {}", stats.p99)],
+            "busy" => [rate, format!("{} failed before", stats.failures)],
+            _ if stats.rate.is_nonzero() => [rate, format!("p99 {}", stats.p99)],
             _ => Default::default(),
         }
     }

@@ -7,13 +7,13 @@ use serde_json::Value;
 use synod_telemetry::{MetricQuery, Series};
 
 use super::{changes, traces};
-use crate::chart::{Chart, Line, Mark};
+use crate::chart::{Chart, ChartLine, EventMarker};
 use crate::console::Console;
-use crate::figure::{Figure, Unit};
-use crate::frame::{Frame, Page, render};
+use crate::display::{DisplayUnit, Quantity};
+use crate::error::PageError;
+use crate::frame::{PageFrame, PageResult, render};
 use crate::plot::{self, Statistic};
 use crate::series;
-use crate::trouble::Trouble;
 use crate::window::MINUTE_US;
 
 /// The colours of the groups with the greatest values. Others are grey, and the table has more still.
@@ -32,8 +32,8 @@ const STATISTICS: [(&str, Statistic); 5] = [
 
 #[derive(Template)]
 #[template(path = "metrics.html")]
-struct Metrics {
-    frame: Frame,
+struct MetricsPage {
+    frame: PageFrame,
     instruments: Vec<String>,
     services: BTreeSet<String>,
     /// The instruments that are shown; the second may be empty.
@@ -42,54 +42,56 @@ struct Metrics {
     dimensions: BTreeSet<String>,
     /// Empty unless one of them is a histogram.
     statistics: Vec<&'static str>,
-    plots: Vec<Plot>,
+    plots: Vec<MetricPlot>,
 }
 
-struct Plot {
+struct MetricPlot {
     chart: Chart,
-    groups: Vec<Group>,
+    groups: Vec<LineSummary>,
 }
 
 /// A line in figures.
-struct Group {
+struct LineSummary {
     name: String,
     tone: &'static str,
-    last: Figure,
-    mean: Figure,
-    most: Figure,
+    last: Quantity,
+    mean: Quantity,
+    max: Quantity,
 }
 
-pub(super) async fn show(console: Console, frame: Frame) -> Page {
+pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
     let app = frame.app.clone();
-    let instruments = console.ask(move |telemetry| telemetry.instruments(&app)).await?;
-    let names = match frame.get("name") {
-        Some(name) => [name, frame.text("with")],
+    let instruments = console.query_telemetry(move |telemetry| telemetry.instruments(&app)).await?;
+    let names = match frame.param("name") {
+        Some(name) => [name, frame.param_or_empty("with")],
         None => ["synod.instance.cpu", "synod.instance.memory"],
     };
     let names = names.map(str::to_owned);
-    let marks = changes::marks(&console, &frame, frame.get("service")).await?;
+    let marks = changes::marks(&console, &frame, frame.param("service")).await?;
     let (mut dimensions, mut statistics, mut plots) = (BTreeSet::new(), Vec::new(), Vec::new());
     let mut tones = Vec::new();
     for name in names.iter().filter(|name| !name.is_empty()) {
-        let (series, is_sample) = read(&console, &frame, frame.get("service"), name).await?;
+        let (series, is_sample) = read(&console, &frame, frame.param("service"), name).await?;
         dimensions.extend(series.iter().flat_map(|series| series.attributes.keys().cloned()));
         let (mut title, mut statistic) = (name.clone(), Statistic::Mean);
-        if let Some(first) = series.first().filter(|first| series::is_counted(first)) {
+        if let Some(first) = series.first().filter(|first| series::is_distribution(first)) {
             // Only buckets with bounds have quantiles.
-            let known = &STATISTICS[if first.kind == "histogram" { 0 } else { 3 }..];
-            statistics = known.iter().map(|(word, _)| *word).collect();
-            let (word, chosen) =
-                known.iter().find(|(word, _)| frame.is("stat", word)).unwrap_or(&known[0]);
-            (title, statistic) = (format!("{name}, {word}"), *chosen);
+            let available = &STATISTICS[if first.kind == "histogram" { 0 } else { 3 }..];
+            statistics = available.iter().map(|(label, _)| *label).collect();
+            let (label, chosen) = available
+                .iter()
+                .find(|(label, _)| frame.param_is("stat", label))
+                .unwrap_or(&available[0]);
+            (title, statistic) = (format!("{name}, {label}"), *chosen);
         }
         if is_sample {
             title += " (too many points: only the last of each step is drawn)";
         }
-        plots.push(Plot::new(&title, &series, statistic, &frame, &marks, &mut tones));
+        plots.push(MetricPlot::new(&title, &series, statistic, &frame, &marks, &mut tones));
     }
-    dimensions.extend(["instance".to_owned()].into_iter().chain(frame.owned("by")));
+    dimensions.extend(["instance".to_owned()].into_iter().chain(frame.owned_param("by")));
     dimensions.remove("service");
-    render(&Metrics {
+    render(&MetricsPage {
         services: traces::services(&frame),
         frame,
         instruments,
@@ -101,23 +103,23 @@ pub(super) async fn show(console: Console, frame: Frame) -> Page {
 }
 
 /// What the instances of a service take of the machine.
-pub(super) async fn of_instances(
+pub(super) async fn usage_charts(
     console: &Console,
-    frame: &Frame,
+    frame: &PageFrame,
     service: &str,
-    marks: &[Mark],
-) -> Result<Vec<Chart>, Trouble> {
+    marks: &[EventMarker],
+) -> Result<Vec<Chart>, PageError> {
     let mut charts = Vec::new();
     for (title, name) in
         [("CPU, of one core", "synod.instance.cpu"), ("Memory", "synod.instance.memory")]
     {
         let (series, _) = read(console, frame, Some(service), name).await?;
-        let Plot { chart, groups } =
-            Plot::new(title, &series, Statistic::Mean, frame, marks, &mut Vec::new());
-        charts.push(
-            chart
-                .with_figure(groups.first().map_or(Figure(None, Unit::Number), |all| all.last), ""),
-        );
+        let MetricPlot { chart, groups } =
+            MetricPlot::new(title, &series, Statistic::Mean, frame, marks, &mut Vec::new());
+        charts.push(chart.with_headline(
+            groups.first().map_or(Quantity(None, DisplayUnit::Number), |all| all.last),
+            "",
+        ));
     }
     Ok(charts)
 }
@@ -125,10 +127,10 @@ pub(super) async fn of_instances(
 /// The series of an instrument, and whether they are only a sample of too many points.
 async fn read(
     console: &Console,
-    frame: &Frame,
+    frame: &PageFrame,
     service: Option<&str>,
     name: &str,
-) -> Result<(Vec<Series>, bool), Trouble> {
+) -> Result<(Vec<Series>, bool), PageError> {
     let window = frame.window;
     // A rate needs the point before, and the last step the one behind it.
     let margin_us = window.step_us() + MINUTE_US;
@@ -136,13 +138,13 @@ async fn read(
         app: Some(frame.app.clone()),
         service: service.map(str::to_owned),
         name: Some(name.to_owned()),
-        since_us: Some(window.first_us().saturating_sub(margin_us)),
+        since_us: Some(window.first_step_us().saturating_sub(margin_us)),
         until_us: Some(window.until_us + margin_us),
         step_us: 0,
         limit: POINTS_MAX,
     };
     console
-        .ask(move |telemetry| {
+        .query_telemetry(move |telemetry| {
             let all = series::read(telemetry, &query)?;
             if all.iter().map(|series| series.points.len()).sum::<usize>() < POINTS_MAX {
                 return Ok((all, false));
@@ -157,17 +159,17 @@ async fn read(
         .await
 }
 
-impl Plot {
+impl MetricPlot {
     /// `tones` has the groups that have colours in the plot above. They keep them, so that the two can be compared.
     fn new(
         title: &str,
         series: &[Series],
         statistic: Statistic,
-        frame: &Frame,
-        marks: &[Mark],
+        frame: &PageFrame,
+        marks: &[EventMarker],
         tones: &mut Vec<String>,
     ) -> Self {
-        let by = frame.get("by").unwrap_or("service");
+        let by = frame.param("by").unwrap_or("service");
         let group_of = |series: &Series| {
             let name = match (by, series.attributes.get(by)) {
                 ("instance", _) => series.instance.clone(),
@@ -179,10 +181,10 @@ impl Plot {
         };
         let (unit, lines) = plot::lines(series, frame.window, statistic, group_of);
         let mut lines: Vec<_> =
-            lines.into_iter().map(|(name, values)| Line::new(&name, "", values)).collect();
-        lines.retain(|line| line.known().next().is_some());
-        let most = |line: &Line| line.known().fold(f64::MIN, f64::max);
-        lines.sort_by(|one, other| most(other).total_cmp(&most(one)));
+            lines.into_iter().map(|(name, values)| ChartLine::new(&name, "", values)).collect();
+        lines.retain(|line| line.finite_values().next().is_some());
+        let max = |line: &ChartLine| line.finite_values().fold(f64::MIN, f64::max);
+        lines.sort_by(|a, b| max(b).total_cmp(&max(a)));
         lines.truncate(LISTED_MAX);
         if !lines.iter().any(|line| tones.contains(&line.name)) {
             *tones = lines.iter().take(TONES.len()).map(|line| line.name.clone()).collect();
@@ -193,14 +195,17 @@ impl Plot {
             line.tone = tones
                 .iter()
                 .position(|name| *name == line.name)
-                .map_or("rest", |place| TONES[place]);
+                .map_or("rest", |index| TONES[index]);
         }
-        let group = |line: &Line| Group {
+        let group = |line: &ChartLine| LineSummary {
             name: line.name.clone(),
             tone: line.tone,
-            last: Figure(line.known().next_back(), unit),
-            mean: Figure(Some(line.known().sum::<f64>() / line.known().count() as f64), unit),
-            most: Figure(Some(most(line)), unit),
+            last: Quantity(line.finite_values().next_back(), unit),
+            mean: Quantity(
+                Some(line.finite_values().sum::<f64>() / line.finite_values().count() as f64),
+                unit,
+            ),
+            max: Quantity(Some(max(line)), unit),
         };
         let groups = lines.iter().map(group).collect();
         lines.truncate(DRAWN_MAX);

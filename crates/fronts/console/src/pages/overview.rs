@@ -8,159 +8,187 @@ use synod_correlate::plain_text;
 use synod_diagnosis::{Cause, Reason};
 use synod_logs::trace_id;
 
-use super::changes::{self, Entry};
-use super::services::{self, Row};
+use super::changes::{self, TimelineEntry};
+use super::services::{self, ServiceRow};
 use crate::chart::Chart;
 use crate::console::Console;
-use crate::figure::At;
-use crate::frame::{Frame, Page, render};
-use crate::link::Link;
+use crate::display::LocalTime;
+use crate::error::PageError;
+use crate::frame::{PageFrame, PageResult, render};
+use crate::link::PageUrl;
 use crate::prose::Prose;
-use crate::traffic::Traffic;
-use crate::trouble::Trouble;
-use crate::versions::{Head, last_change};
+use crate::traffic::AppTraffic;
+use crate::versions::{VersionSummary, last_change};
 
 #[derive(Template)]
 #[template(path = "overview.html")]
-struct Overview {
-    frame: Frame,
-    problems: Vec<Problem>,
+struct OverviewPage {
+    frame: PageFrame,
+    problems: Vec<ProblemCard>,
     /// The other apps in which something is wrong.
-    elsewhere: BTreeSet<String>,
+    other_failing_apps: BTreeSet<String>,
     /// Why the causes are not known, if they are not.
-    unknown: Option<String>,
+    diagnosis_error: Option<String>,
     /// The routes that lead somewhere, by name.
     links: Vec<(String, String)>,
     charts: Vec<Chart>,
-    rows: Vec<Row>,
-    entries: Vec<Entry>,
+    rows: Vec<ServiceRow>,
+    entries: Vec<TimelineEntry>,
 }
 
 /// What is wrong, as `synod why` says it.
-pub(super) struct Problem {
-    pub(super) wrong: String,
-    pub(super) link: Option<Link>,
-    pub(super) why: Vec<Step>,
+pub(super) struct ProblemCard {
+    pub(super) summary: String,
+    pub(super) link: Option<PageUrl>,
+    pub(super) reasons: Vec<ProblemReason>,
     pub(super) remedy: Prose,
     /// What was changed last of the service that is to blame.
-    pub(super) change: Option<Head>,
+    pub(super) change: Option<VersionSummary>,
 }
 
-pub(super) struct Step {
+pub(super) struct ProblemReason {
     pub(super) text: String,
-    pub(super) at: Option<At>,
+    pub(super) at: Option<LocalTime>,
     /// The page that shows more, and what it is called.
-    pub(super) more: Option<(Link, &'static str)>,
+    pub(super) details: Option<(PageUrl, &'static str)>,
 }
 
-pub(super) async fn show(console: Console, mut frame: Frame) -> Page {
-    frame.needs_app()?;
+pub(super) async fn show(console: Console, mut frame: PageFrame) -> PageResult {
+    frame.require_running_app()?;
     let app = console.jobs.app(&frame.app).await?;
-    let traffic = Traffic::read(&console, &frame.app, frame.window).await?;
+    let traffic = AppTraffic::read(&console, &frame.app, frame.window).await?;
     let rows = services::rows(&frame, &traffic);
-    let heads = console.versions.heads(&frame.app);
-    let (causes, unknown) = causes(&console, &frame, &rows).await?;
-    frame.is_live |= unknown.is_some();
+    let versions = console.versions.summaries(&frame.app);
+    let (causes, diagnosis_error) = causes(&console, &frame, &rows).await?;
+    frame.is_live |= diagnosis_error.is_some();
     let (causes, others): (Vec<_>, Vec<_>) = causes
         .into_iter()
         .partition(|cause| cause.app.as_ref().is_none_or(|app| *app == frame.app));
-    let elsewhere = others.into_iter().filter_map(|cause| cause.app).collect();
+    let other_failing_apps = others.into_iter().filter_map(|cause| cause.app).collect();
     let problems: Vec<_> =
-        causes.into_iter().map(|cause| Problem::new(cause, &frame, &heads)).collect();
-    let port = console.parts.gateway_port;
+        causes.into_iter().map(|cause| ProblemCard::new(cause, &frame, &versions)).collect();
+    let port = console.deps.gateway_port;
     let routes = app.routes.values().filter(|route| !route.host.contains('*'));
-    let links =
-        routes.map(|to| (to.name.clone(), format!("{}:{port}{}", to.host, to.path))).collect();
+    let links = routes
+        .map(|route| (route.name.clone(), format!("{}:{port}{}", route.host, route.path)))
+        .collect();
     let marks = changes::marks(&console, &frame, None).await?;
     let charts = traffic.charts(None, &marks);
-    let entries = changes::newest(&console, &frame, &heads, None, 5).await?;
-    render(&Overview { frame, problems, elsewhere, unknown, links, charts, rows, entries })
+    let entries = changes::recent_entries(&console, &frame, &versions, None, 5).await?;
+    render(&OverviewPage {
+        frame,
+        problems,
+        other_failing_apps,
+        diagnosis_error,
+        links,
+        charts,
+        rows,
+        entries,
+    })
 }
 
 /// All that is wrong, or why that is not known.
 pub(super) async fn causes(
     console: &Console,
-    frame: &Frame,
-    rows: &[Row],
-) -> Result<(Vec<Cause>, Option<String>), Trouble> {
-    let found =
-        crate::causes::of_all(console, &frame.app, standing(console, frame, rows).await?).await;
+    frame: &PageFrame,
+    rows: &[ServiceRow],
+) -> Result<(Vec<Cause>, Option<String>), PageError> {
+    let found = crate::causes::diagnose_all(
+        console,
+        &frame.app,
+        status_fingerprint(console, frame, rows).await?,
+    )
+    .await;
     Ok(found.map_or_else(|reason| (Vec::new(), Some(reason)), |causes| (causes, None)))
 }
 
 /// What changes when causes may.
-async fn standing(console: &Console, frame: &Frame, rows: &[Row]) -> Result<String, Trouble> {
-    let mut standing = String::new();
+async fn status_fingerprint(
+    console: &Console,
+    frame: &PageFrame,
+    rows: &[ServiceRow],
+) -> Result<String, PageError> {
+    let mut fingerprint = String::new();
     for service in frame.running.iter().flat_map(|app| &app.services) {
-        write!(standing, "{} {} {},", service.service, service.state, service.ready)?;
+        write!(fingerprint, "{} {} {},", service.service, service.state, service.ready)?;
     }
-    for row in rows.iter().filter(|row| row.figures.failed.is_some()) {
-        write!(standing, "{} fails,", row.name)?;
+    for row in rows.iter().filter(|row| row.stats.failed.is_nonzero()) {
+        write!(fingerprint, "{} fails,", row.name)?;
     }
     if let Some(keyspace) = console.keyspace(&frame.app).await? {
-        let sagas = console.parts.sagas.counts(keyspace).await?;
-        write!(standing, "{} {},", sagas.stuck, sagas.are_starts_paused)?;
+        let sagas = console.deps.sagas.counts(keyspace).await?;
+        write!(fingerprint, "{} {},", sagas.stuck, sagas.are_starts_paused)?;
         let app = console.jobs.app(&frame.app).await?;
-        for one in console.parts.subscriptions.list(&app).await? {
-            write!(standing, "{} {} {},", one.name, one.blocked.is_some(), one.dead)?;
+        for subscription in console.deps.subscriptions.list(&app).await? {
+            write!(
+                fingerprint,
+                "{} {} {},",
+                subscription.name,
+                subscription.blocked.is_some(),
+                subscription.dead
+            )?;
         }
     }
-    Ok(standing)
+    Ok(fingerprint)
 }
 
-impl Problem {
-    pub(super) fn new(cause: Cause, frame: &Frame, heads: &[Head]) -> Self {
+impl ProblemCard {
+    pub(super) fn new(cause: Cause, frame: &PageFrame, versions: &[VersionSummary]) -> Self {
         let app = cause.app.as_deref().unwrap_or(&frame.app);
-        let of_app = frame.link("/").with("app", app);
+        let app_url = frame.link("/").with("app", app);
         let service = cause.service.as_deref();
-        let step = |Reason { text, at_ms, command }| Step {
+        let step = |Reason { text, at_ms, command }| ProblemReason {
             text: plain_text(&text),
-            at: at_ms.map(At::ms),
-            more: command.and_then(|command: String| page_of(&command, of_app.clone())),
+            at: at_ms.map(LocalTime::from_ms),
+            details: command
+                .and_then(|command: String| page_for_command(&command, app_url.clone())),
         };
         let link = match service {
             _ if cause.rule.starts_with("subscription-") => {
                 let command = cause.reasons.first().and_then(|reason| reason.command.as_deref());
-                command.and_then(|command| page_of(command, of_app.clone())).map(|(link, _)| link)
+                command
+                    .and_then(|command| page_for_command(command, app_url.clone()))
+                    .map(|(link, _)| link)
             }
-            Some(service) => Some(of_app.clone().at("/service").with("name", service)),
-            None => (cause.rule == "saga-stuck").then(|| of_app.clone().at("/sagas")),
+            Some(service) => Some(app_url.clone().with_path("/service").with("name", service)),
+            None => (cause.rule == "saga-stuck").then(|| app_url.clone().with_path("/sagas")),
         };
-        let own = service.filter(|_| app == frame.app);
-        let mut why: Vec<Step> = cause.reasons.into_iter().map(step).collect();
+        let local_service = service.filter(|_| app == frame.app);
+        let mut reasons: Vec<ProblemReason> = cause.reasons.into_iter().map(step).collect();
         let mut linked = None;
-        for step in why.iter_mut().filter(|step| step.more.is_some()) {
-            if linked.replace(step.more.clone()).is_some_and(|before| before == step.more) {
-                step.more = None;
+        for step in reasons.iter_mut().filter(|step| step.details.is_some()) {
+            if linked.replace(step.details.clone()).is_some_and(|before| before == step.details) {
+                step.details = None;
             }
         }
         Self {
-            wrong: plain_text(&cause.problem),
+            summary: plain_text(&cause.problem),
             link,
-            why,
+            reasons,
             remedy: Prose(plain_text(&cause.remedy)),
-            change: own.and_then(|service| last_change(heads, service, frame.window.until_us)),
+            change: local_service
+                .and_then(|service| last_change(versions, service, frame.window.until_us)),
         }
     }
 }
 
 /// The page that shows what a command does.
-fn page_of(command: &str, of_app: Link) -> Option<(Link, &'static str)> {
+fn page_for_command(command: &str, app_url: PageUrl) -> Option<(PageUrl, &'static str)> {
     Some(match command.split(' ').collect::<Vec<_>>()[1..] {
         ["logs", name, ..] if !name.starts_with('-') => {
             let link = match name.split_once('/') {
-                Some((app, service)) => of_app.with("app", app).with("service", service),
-                None => of_app.with("service", name),
+                Some((app, service)) => app_url.with("app", app).with("service", service),
+                None => app_url.with("service", name),
             };
-            (link.at("/logs"), "Logs")
+            (link.with_path("/logs"), "Logs")
         }
-        ["saga", .., "show", id] => (of_app.at("/saga").with("id", id), "Saga"),
+        ["saga", .., "show", id] => (app_url.with_path("/saga").with("id", id), "Saga"),
         ["subscription", .., verb @ ("show" | "dead"), name] => {
             let label = if verb == "dead" { "Dead letters" } else { "Subscription" };
-            (of_app.at("/subscription").with("name", name), label)
+            (app_url.with_path("/subscription").with("name", name), label)
         }
         ["trace", "show", id] | ["why", id] => {
-            (of_app.at("/trace").with("id", trace_id(id)?), "Trace")
+            (app_url.with_path("/trace").with("id", trace_id(id)?), "Trace")
         }
         _ => return None,
     })

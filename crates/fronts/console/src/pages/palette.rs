@@ -4,81 +4,91 @@ use askama::Template;
 use synod_logs::trace_id;
 
 use crate::console::Console;
-use crate::frame::{Frame, Page, render};
-use crate::link::Link;
+use crate::frame::{PageFrame, PageResult, render};
+use crate::link::PageUrl;
 
-const OFFERED_MAX: usize = 12;
+const ITEMS_MAX: usize = 12;
 
 #[derive(Template)]
 #[template(path = "palette.html")]
-struct Palette {
-    offers: Vec<Offer>,
+struct PaletteResults {
+    items: Vec<PaletteItem>,
 }
 
-struct Offer {
+struct PaletteItem {
     title: String,
     /// What it is, or the keys that lead there.
     note: String,
-    link: Link,
+    link: PageUrl,
     /// What is asked before it is done, if it does something.
-    question: Option<String>,
+    confirmation: Option<String>,
 }
 
-pub(super) async fn show(console: Console, frame: Frame) -> Page {
-    let typed = frame.text("q").trim();
-    let mut offers = known(&console, &frame).await;
-    let words: Vec<_> = typed.split_whitespace().map(str::to_lowercase).collect();
-    offers.retain(|offer| words.iter().all(|word| offer.title.to_lowercase().contains(word)));
-    offers.sort_by_key(|offer| !offer.title.eq_ignore_ascii_case(typed));
-    offers.truncate(OFFERED_MAX);
-    if let Some(id) = trace_id(typed) {
-        offers.insert(
+pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
+    let input = frame.param_or_empty("q").trim();
+    let mut items = all_items(&console, &frame).await;
+    let words: Vec<_> = input.split_whitespace().map(str::to_lowercase).collect();
+    items.retain(|item| words.iter().all(|label| item.title.to_lowercase().contains(label)));
+    items.sort_by_key(|item| !item.title.eq_ignore_ascii_case(input));
+    items.truncate(ITEMS_MAX);
+    if let Some(id) = trace_id(input) {
+        items.insert(
             0,
-            Offer::new(format!("Trace {id}"), "trace", frame.link("/trace").with("id", id)),
+            PaletteItem::new(format!("Trace {id}"), "trace", frame.link("/trace").with("id", id)),
         );
-    } else if !typed.is_empty() {
-        if typed.starts_with('/') || typed.contains("://") {
-            offers.insert(
+    } else if !input.is_empty() {
+        if input.starts_with('/') || input.contains("://") {
+            items.insert(
                 0,
-                Offer::new(
-                    format!("Test {typed}"),
+                PaletteItem::new(
+                    format!("Test {input}"),
                     "gateway",
-                    frame.link("/gateway").with("url", typed),
+                    frame.link("/gateway").with("url", input),
                 ),
             );
         }
-        offers.extend([
-            Offer::new(
-                format!("Logs with “{typed}”"),
+        items.extend([
+            PaletteItem::new(
+                format!("Logs with “{input}”"),
                 "search",
-                frame.link("/logs").with("text", typed),
+                frame.link("/logs").with("text", input),
             ),
-            Offer::new(
-                format!("Traces with “{typed}”"),
+            PaletteItem::new(
+                format!("Traces with “{input}”"),
                 "search",
-                frame.link("/traces").with("q", typed),
+                frame.link("/traces").with("q", input),
             ),
-            Offer::new(
-                format!("Stream {typed}"),
+            PaletteItem::new(
+                format!("Stream {input}"),
                 "events",
-                frame.link("/events").with("stream", typed),
+                frame.link("/events").with("stream", input),
             ),
-            Offer::new(format!("Saga {typed}"), "by id", frame.link("/saga").with("id", typed)),
-            Offer::new(
-                format!("Keys from {typed}"),
+            PaletteItem::new(
+                format!("Saga {input}"),
+                "by id",
+                frame.link("/saga").with("id", input),
+            ),
+            PaletteItem::new(
+                format!("Keys from {input}"),
                 "store",
-                frame.link("/keys").with("prefix", typed),
+                frame.link("/keys").with("prefix", input),
             ),
         ]);
     }
-    render(&Palette { offers })
+    render(&PaletteResults { items })
 }
 
 /// All that has a name.
-async fn known(console: &Console, frame: &Frame) -> Vec<Offer> {
+async fn all_items(console: &Console, frame: &PageFrame) -> Vec<PaletteItem> {
     let sections = frame.sections().iter();
-    let mut offers: Vec<_> = sections
-        .map(|to| Offer::new(to.title, &format!("g {}", to.key), frame.link(to.path())))
+    let mut items: Vec<_> = sections
+        .map(|section| {
+            PaletteItem::new(
+                section.title,
+                &format!("g {}", section.key),
+                frame.link(section.path()),
+            )
+        })
         .collect();
     for (title, path) in [
         ("Hot spots", "/hot"),
@@ -86,29 +96,37 @@ async fn known(console: &Console, frame: &Frame) -> Vec<Offer> {
         ("Compare versions", "/diff"),
         ("Keys", "/keys"),
     ] {
-        offers.push(Offer::new(title, "page", frame.link(path)));
+        items.push(PaletteItem::new(title, "page", frame.link(path)));
     }
-    offers.push(Offer::new("Failed traces", "page", frame.link("/traces").with("status", "error")));
-    offers.push(Offer::new("Stuck sagas", "page", frame.link("/sagas").with("state", "stuck")));
+    items.push(PaletteItem::new(
+        "Failed traces",
+        "page",
+        frame.link("/traces").with("status", "error"),
+    ));
+    items.push(PaletteItem::new(
+        "Stuck sagas",
+        "page",
+        frame.link("/sagas").with("state", "stuck"),
+    ));
     for app in frame.apps.iter().filter(|app| **app != frame.app) {
-        offers.push(Offer::new(app, "app", frame.link("/").with("app", app)));
+        items.push(PaletteItem::new(app, "app", frame.link("/").with("app", app)));
     }
     if frame.overview().is_none() {
-        return offers;
+        return items;
     }
-    let Ok(app) = console.jobs.app(&frame.app).await else { return offers };
+    let Ok(app) = console.jobs.app(&frame.app).await else { return items };
     for name in app.services.keys() {
-        offers.push(Offer::new(name, "service", frame.link("/service").with("name", name)));
+        items.push(PaletteItem::new(name, "service", frame.link("/service").with("name", name)));
     }
     for name in app.subscriptions.keys() {
-        offers.push(Offer::new(
+        items.push(PaletteItem::new(
             format!("Subscription {name}"),
             "events",
             frame.link("/subscription").with("name", name),
         ));
     }
     for name in app.sagas.keys() {
-        offers.push(Offer::new(
+        items.push(PaletteItem::new(
             format!("Sagas of {name}"),
             "sagas",
             frame.link("/sagas").with("saga", name),
@@ -116,7 +134,7 @@ async fn known(console: &Console, frame: &Frame) -> Vec<Offer> {
     }
     for name in app.services.keys() {
         for (title, path) in [("Logs", "/logs"), ("Traces", "/traces"), ("Metrics", "/metrics")] {
-            offers.push(Offer::new(
+            items.push(PaletteItem::new(
                 format!("{title} of {name}"),
                 "page",
                 frame.link(path).with("service", name),
@@ -125,22 +143,22 @@ async fn known(console: &Console, frame: &Frame) -> Vec<Offer> {
         for (verb, action) in
             [("Restart", "restart"), ("Stop", "stop")].into_iter().filter(|_| frame.may_act())
         {
-            let offer = Offer::new(
+            let item = PaletteItem::new(
                 format!("{verb} {name}"),
                 "action",
                 frame.action(action).with("service", name),
             );
-            offers.push(Offer {
-                question: Some(format!("{verb} {name} of {}?", frame.app)),
-                ..offer
+            items.push(PaletteItem {
+                confirmation: Some(format!("{verb} {name} of {}?", frame.app)),
+                ..item
             });
         }
     }
-    offers
+    items
 }
 
-impl Offer {
-    fn new(title: impl Into<String>, note: &str, link: Link) -> Self {
-        Self { title: title.into(), note: note.to_owned(), link, question: None }
+impl PaletteItem {
+    fn new(title: impl Into<String>, note: &str, link: PageUrl) -> Self {
+        Self { title: title.into(), note: note.to_owned(), link, confirmation: None }
     }
 }

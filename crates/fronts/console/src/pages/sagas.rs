@@ -10,174 +10,182 @@ use synod_sys::clock::now_us;
 use synod_text::truncate;
 
 use crate::console::Console;
-use crate::figure::{At, Figure, Stand, Unit};
-use crate::frame::{Frame, Page, render};
-use crate::link::Link;
+use crate::display::{DisplayUnit, LocalTime, Quantity, StatusLabel};
+use crate::error::PageError;
+use crate::frame::{PageFrame, PageResult, render};
+use crate::link::PageUrl;
 use crate::mask;
-use crate::trouble::Trouble;
 use crate::window::{MINUTE_US, SECOND_US};
 
-const LISTED: usize = 50;
+const PAGE_SIZE: usize = 50;
 const STATES: [&str; 5] = ["stuck", "running", "done", "undone", "given-up"];
 /// Lines that are shown of a step.
 const LINES_MAX: usize = 6;
 
 #[derive(Template)]
 #[template(path = "sagas.html")]
-struct Sagas {
-    frame: Frame,
+struct SagasPage {
+    frame: PageFrame,
     names: Vec<String>,
-    sagas: Vec<Saga>,
+    sagas: Vec<SagaDetails>,
 }
 
 #[derive(Template)]
 #[template(path = "saga.html")]
-struct OneSaga {
-    frame: Frame,
-    saga: Saga,
+struct SagaPage {
+    frame: PageFrame,
+    saga: SagaDetails,
     /// For each step, what its service printed about the saga.
-    lines: Vec<Vec<(At, String)>>,
+    lines: Vec<Vec<(LocalTime, String)>>,
 }
 
 /// What is shown of [`synod_sagas::View`].
 #[derive(Deserialize)]
-struct Saga {
+struct SagaDetails {
     id: String,
     state: String,
     subject: Option<String>,
-    why: Option<String>,
-    begun_ms: u64,
+    #[serde(rename = "why")]
+    reason: Option<String>,
+    #[serde(rename = "begun_ms")]
+    started_ms: u64,
     deadline_ms: Option<u64>,
     #[serde(default)]
     restored: bool,
     ended_ms: Option<u64>,
     input: Box<RawValue>,
-    steps: Vec<Step>,
+    steps: Vec<StepDetails>,
 }
 
 #[derive(Deserialize)]
-struct Step {
+struct StepDetails {
     name: String,
     state: String,
     action: String,
     saga: Option<String>,
     attempts: u32,
-    begun_ms: Option<u64>,
+    #[serde(rename = "begun_ms")]
+    started_ms: Option<u64>,
     since_ms: u64,
     next_ms: Option<u64>,
-    answer: Option<Box<RawValue>>,
+    #[serde(rename = "answer")]
+    response: Option<Box<RawValue>>,
     reason: Option<String>,
 }
 
-pub(super) async fn list(console: Console, frame: Frame) -> Page {
-    frame.needs_app()?;
+pub(super) async fn list(console: Console, frame: PageFrame) -> PageResult {
+    frame.require_running_app()?;
     let names = console.jobs.app(&frame.app).await?.sagas.into_keys().collect();
     let mut sagas = Vec::new();
     if let Some(keyspace) = console.keyspace(&frame.app).await? {
-        let which =
-            SagaFilter { state: frame.owned("state"), saga: frame.owned("saga"), limit: LISTED };
-        for saga in console.parts.sagas.list(keyspace, &which).await? {
+        let filter = SagaFilter {
+            state: frame.owned_param("state"),
+            saga: frame.owned_param("saga"),
+            limit: PAGE_SIZE,
+        };
+        for saga in console.deps.sagas.list(keyspace, &filter).await? {
             sagas.push(serde_json::from_str(saga.get())?);
         }
     }
-    render(&Sagas { frame, names, sagas })
+    render(&SagasPage { frame, names, sagas })
 }
 
-pub(super) async fn show(console: Console, mut frame: Frame) -> Page {
-    frame.needs_app()?;
+pub(super) async fn show(console: Console, mut frame: PageFrame) -> PageResult {
+    frame.require_running_app()?;
     let keyspace = console
         .keyspace(&frame.app)
         .await?
-        .ok_or_else(|| Trouble::not_found("This app has no sagas."))?;
-    let saga: Saga = match console.parts.sagas.show(keyspace, frame.text("id")).await {
-        Err(error @ (SagaError::NotFound { .. } | SagaError::Expired { .. })) => {
-            return Err(Trouble::not_found(error.to_string()));
-        }
-        shown => serde_json::from_str(shown?.get())?,
-    };
+        .ok_or_else(|| PageError::not_found("This app has no sagas."))?;
+    let saga: SagaDetails =
+        match console.deps.sagas.show(keyspace, frame.param_or_empty("id")).await {
+            Err(error @ (SagaError::NotFound { .. } | SagaError::Expired { .. })) => {
+                return Err(PageError::not_found(error.to_string()));
+            }
+            result => serde_json::from_str(result?.get())?,
+        };
     frame.is_live = saga.ended_ms.is_none();
     let mut lines = Vec::new();
     for step in &saga.steps {
-        lines.push(printed(&console, &frame, &saga, step).await?);
+        lines.push(step_logs(&console, &frame, &saga, step).await?);
     }
-    render(&OneSaga { frame, saga, lines })
+    render(&SagaPage { frame, saga, lines })
 }
 
 /// The last lines that name the saga, from the last minute in which a step went on.
-async fn printed(
+async fn step_logs(
     console: &Console,
-    frame: &Frame,
-    saga: &Saga,
-    step: &Step,
-) -> Result<Vec<(At, String)>, Trouble> {
-    let (Some(service), Some(begun_ms)) = (step.service(), step.begun_ms) else {
+    frame: &PageFrame,
+    saga: &SagaDetails,
+    step: &StepDetails,
+) -> Result<Vec<(LocalTime, String)>, PageError> {
+    let (Some(service), Some(start_ms)) = (step.service(), step.started_ms) else {
         return Ok(Vec::new());
     };
     let until_us = step.end_ms() * 1000 + SECOND_US / 10;
-    let time = (begun_ms * 1000).max(until_us.saturating_sub(MINUTE_US))..=until_us;
+    let time = (start_ms * 1000).max(until_us.saturating_sub(MINUTE_US))..=until_us;
     let query = LogQuery { services: vec![service.to_owned()], ..LogQuery::new(&*frame.app) };
     let lines = lines_between(&console.logs, query, time, &|line| mentions(line, &saga.id)).await?;
     let last = lines[lines.len().saturating_sub(LINES_MAX)..].iter();
     let text =
         |line: &synod_logs::LogLine| format!("{}{}", line.text, details::fields(&line.fields));
-    Ok(last.map(|line| (At(line.at_us), plain_text(&truncate(&text(line), 400)))).collect())
+    Ok(last.map(|line| (LocalTime(line.at_us), plain_text(&truncate(&text(line), 400)))).collect())
 }
 
-impl Sagas {
+impl SagasPage {
     fn states(&self) -> [&'static str; 5] {
         STATES
     }
 }
 
-impl OneSaga {
-    fn action(&self, name: &str) -> Link {
+impl SagaPage {
+    fn action(&self, name: &str) -> PageUrl {
         self.frame.action(name).with("saga", &self.saga.id)
     }
 
-    fn logs(&self, step: &Step) -> Option<Link> {
+    fn logs(&self, step: &StepDetails) -> Option<PageUrl> {
         let link = self.frame.link("/logs").with("service", step.service()?);
-        Some(link.with("since", step.begun_ms?))
+        Some(link.with("since", step.started_ms?))
     }
 
     /// Where a step's bar lies in the saga's time, in percent.
-    fn bar(&self, step: &Step) -> Option<(u64, u64)> {
-        let length_ms = self.saga.end_ms().saturating_sub(self.saga.begun_ms).max(1);
+    fn bar(&self, step: &StepDetails) -> Option<(u64, u64)> {
+        let length_ms = self.saga.end_ms().saturating_sub(self.saga.started_ms).max(1);
         let percent =
-            |at_ms: u64| (at_ms.saturating_sub(self.saga.begun_ms) * 100 / length_ms).min(100);
-        let left = percent(step.begun_ms?);
+            |at_ms: u64| (at_ms.saturating_sub(self.saga.started_ms) * 100 / length_ms).min(100);
+        let left = percent(step.started_ms?);
         Some((left, percent(step.end_ms()).saturating_sub(left)))
     }
 }
 
-impl Saga {
-    fn stand(&self) -> Stand {
-        Stand::of(&self.state)
+impl SagaDetails {
+    fn badge(&self) -> StatusLabel {
+        StatusLabel::new(&self.state)
     }
 
-    fn began(&self) -> At {
-        At::ms(self.begun_ms)
+    fn started(&self) -> LocalTime {
+        LocalTime::from_ms(self.started_ms)
     }
 
-    fn deadline(&self) -> Option<At> {
-        self.deadline_ms.filter(|_| self.ended_ms.is_none()).map(At::ms)
+    fn deadline(&self) -> Option<LocalTime> {
+        self.deadline_ms.filter(|_| self.ended_ms.is_none()).map(LocalTime::from_ms)
     }
 
     fn end_ms(&self) -> u64 {
         self.ended_ms.unwrap_or(now_us() / 1000)
     }
 
-    fn took(&self) -> Figure {
-        Figure::took(self.end_ms().saturating_sub(self.begun_ms) * 1000)
+    fn duration(&self) -> Quantity {
+        Quantity::micros(self.end_ms().saturating_sub(self.started_ms) * 1000)
     }
 
-    fn shown_input(&self) -> String {
-        mask::shown(self.input.get().as_bytes())
+    fn input_text(&self) -> String {
+        mask::pretty(self.input.get().as_bytes())
     }
 }
 
-impl Step {
-    fn stand(&self) -> Stand {
-        Stand::of(if self.is_failing() { "failing" } else { &self.state })
+impl StepDetails {
+    fn badge(&self) -> StatusLabel {
+        StatusLabel::new(if self.is_failing() { "failing" } else { &self.state })
     }
 
     fn is_open(&self) -> bool {
@@ -189,11 +197,11 @@ impl Step {
     }
 
     /// To undo it is an attempt, too.
-    fn was_repeated(&self) -> bool {
+    fn was_retried(&self) -> bool {
         self.attempts > 1 + u32::from(self.state.starts_with("undo"))
     }
 
-    fn asks_a_person(&self) -> bool {
+    fn awaits_approval(&self) -> bool {
         self.is_open() && self.action.starts_with("approval: ")
     }
 
@@ -205,22 +213,24 @@ impl Step {
         if self.is_open() { now_us() / 1000 } else { self.since_ms }
     }
 
-    fn took(&self) -> Figure {
-        Figure(
-            self.begun_ms.map(|begun_ms| self.end_ms().saturating_sub(begun_ms) as f64 * 1e3),
-            Unit::Micros,
+    fn duration(&self) -> Quantity {
+        Quantity(
+            self.started_ms.map(|start_ms| self.end_ms().saturating_sub(start_ms) as f64 * 1e3),
+            DisplayUnit::Micros,
         )
     }
 
-    fn began(&self) -> Option<At> {
-        self.begun_ms.map(At::ms)
+    fn started(&self) -> Option<LocalTime> {
+        self.started_ms.map(LocalTime::from_ms)
     }
 
-    fn next(&self) -> Option<At> {
-        self.next_ms.filter(|_| self.is_open()).map(At::ms)
+    fn next_attempt(&self) -> Option<LocalTime> {
+        self.next_ms.filter(|_| self.is_open()).map(LocalTime::from_ms)
     }
 
-    fn shown_answer(&self) -> Option<String> {
-        self.answer.as_ref().map(|answer| truncate(&mask::in_a_line(answer.get().as_bytes()), 2000))
+    fn response_text(&self) -> Option<String> {
+        self.response
+            .as_ref()
+            .map(|response| truncate(&mask::compact(response.get().as_bytes()), 2000))
     }
 }

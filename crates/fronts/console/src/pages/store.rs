@@ -5,44 +5,44 @@ use synod_store::{Consistency, KeyspaceId, MemberInfo, SYNOD};
 use tokio::time::timeout;
 
 use crate::console::{Console, MemberReport};
-use crate::figure::{Count, Figure, Stand};
-use crate::frame::{Frame, Page, STORE_WITHIN, render};
+use crate::display::{Count, Quantity, StatusLabel};
+use crate::frame::{PageFrame, PageResult, STORE_TIMEOUT, render};
 
 const LISTED_MAX: usize = 50;
 
 #[derive(Template)]
 #[template(path = "store.html")]
-struct Store {
-    frame: Frame,
-    members: Vec<Member>,
-    keyspaces: Vec<Keyspace>,
+struct StorePage {
+    frame: PageFrame,
+    members: Vec<StoreMemberRow>,
+    keyspaces: Vec<KeyspaceRow>,
     /// `None` when no member tells.
-    watched: Option<Vec<Watched>>,
-    leases: Vec<Lease>,
+    watched: Option<Vec<WatchRow>>,
+    leases: Vec<LeaseRow>,
     /// How many there are; `None` when the store does not say.
     lease_count: Option<usize>,
 }
 
-struct Member {
+struct StoreMemberRow {
     name: String,
     id: String,
     urls: String,
-    stand: Stand,
+    badge: StatusLabel,
     /// Its term, what it has applied, and how far that is behind what any member knows to be committed.
-    figures: Option<[Count; 3]>,
+    stats: Option<[Count; 3]>,
 }
 
-struct Keyspace {
+struct KeyspaceRow {
     /// Empty for Synod's own.
     app: String,
     keys: Count,
     revision: Count,
-    live: Figure,
-    history: Figure,
-    quota: Option<Figure>,
+    live: Quantity,
+    history: Quantity,
+    quota: Option<Quantity>,
 }
 
-struct Watched {
+struct WatchRow {
     member: String,
     keyspace: String,
     keys: String,
@@ -50,33 +50,34 @@ struct Watched {
     slow: usize,
 }
 
-struct Lease {
+struct LeaseRow {
     id: String,
-    ttl: Figure,
-    remaining: Figure,
+    ttl: Quantity,
+    remaining: Quantity,
     keys: Vec<String>,
     more: usize,
 }
 
-pub(super) async fn show(console: Console, frame: Frame) -> Page {
-    let parts = &console.parts;
-    let known =
-        async { soon(parts.cluster.members(Consistency::Serializable)).await.unwrap_or_default() };
-    let (known, reports, keyspaces, leases) =
-        tokio::join!(known, (parts.members)(), keyspaces(&console), leases(&console));
+pub(super) async fn show(console: Console, frame: PageFrame) -> PageResult {
+    let deps = &console.deps;
+    let membership = async {
+        with_timeout(deps.cluster.members(Consistency::Serializable)).await.unwrap_or_default()
+    };
+    let (membership, reports, keyspaces, leases) =
+        tokio::join!(membership, (deps.member_reports)(), keyspaces(&console), leases(&console));
     // Members on other machines are not asked, so nothing is said of them.
-    let asks_all = parts.cluster.watch_revisions().is_some()
+    let queried_all = deps.cluster.watch_revisions().is_some()
         || reports.iter().any(|report| report.watched.is_some());
     let mut members: Vec<_> =
-        known.iter().map(|info| Member::new(info, &reports, asks_all)).collect();
-    members.sort_by(|one, other| one.name.cmp(&other.name));
-    let opened = parts.subscriptions.keyspaces().opened();
+        membership.iter().map(|info| StoreMemberRow::new(info, &reports, queried_all)).collect();
+    members.sort_by(|row, other| row.name.cmp(&other.name));
+    let opened = deps.subscriptions.keyspaces().opened();
     let keyspace = |id: u64| {
-        let of_app = opened
+        let app_label = opened
             .iter()
             .find(|(_, own)| u64::from(own.get()) == id)
             .map(|(app, _)| format!("app/{app}"));
-        of_app.unwrap_or_else(|| {
+        app_label.unwrap_or_else(|| {
             if id == u64::from(SYNOD.get()) { "synod".to_owned() } else { format!("number {id}") }
         })
     };
@@ -86,80 +87,82 @@ pub(super) async fn show(console: Console, frame: Frame) -> Page {
             .iter()
             .find(|member| member.id == report.id)
             .map_or(&report.id, |member| &member.name);
-        watched.extend(report.watched.iter().flatten().map(|one| Watched {
+        watched.extend(report.watched.iter().flatten().map(|row| WatchRow {
             member: member.clone(),
-            keyspace: keyspace(one.keyspace),
-            keys: one.keys.clone(),
-            watchers: one.watchers,
-            slow: one.slow,
+            keyspace: keyspace(row.keyspace),
+            keys: row.keys.clone(),
+            watchers: row.watchers,
+            slow: row.slow,
         }));
     }
-    watched.sort_by_key(|one| std::cmp::Reverse(one.slow));
+    watched.sort_by_key(|row| std::cmp::Reverse(row.slow));
     watched.truncate(LISTED_MAX);
     let (leases, lease_count) =
         leases.map_or((Vec::new(), None), |(leases, count)| (leases, Some(count)));
-    render(&Store {
+    render(&StorePage {
         frame,
         members,
         keyspaces,
-        watched: asks_all.then_some(watched),
+        watched: queried_all.then_some(watched),
         leases,
         lease_count,
     })
 }
 
 /// The answer, unless the store is away.
-async fn soon<T, E>(answer: impl Future<Output = Result<T, E>>) -> Option<T> {
-    timeout(STORE_WITHIN, answer).await.ok()?.ok()
+async fn with_timeout<T, E>(request: impl Future<Output = Result<T, E>>) -> Option<T> {
+    timeout(STORE_TIMEOUT, request).await.ok()?.ok()
 }
 
-async fn keyspaces(console: &Console) -> Vec<Keyspace> {
-    let of_apps = console.parts.subscriptions.keyspaces().opened();
+async fn keyspaces(console: &Console) -> Vec<KeyspaceRow> {
+    let app_keyspaces = console.deps.subscriptions.keyspaces().opened();
     let all: Vec<(String, KeyspaceId)> =
-        [(String::new(), SYNOD)].into_iter().chain(of_apps).collect();
+        [(String::new(), SYNOD)].into_iter().chain(app_keyspaces).collect();
     let mut keyspaces = Vec::new();
     for (app, id) in all {
-        let Some(stats) = soon(console.parts.store.stats(id)).await else { break };
-        keyspaces.push(Keyspace {
+        let Some(stats) = with_timeout(console.deps.store.stats(id)).await else { break };
+        keyspaces.push(KeyspaceRow {
             app,
             keys: Count(stats.keys),
             revision: Count(stats.revision.get()),
-            live: Figure::bytes(stats.live_bytes),
-            history: Figure::bytes(stats.history_bytes),
-            quota: (stats.quota_bytes > 0).then(|| Figure::bytes(stats.quota_bytes)),
+            live: Quantity::bytes(stats.live_bytes),
+            history: Quantity::bytes(stats.history_bytes),
+            quota: (stats.quota_bytes > 0).then(|| Quantity::bytes(stats.quota_bytes)),
         });
     }
     keyspaces
 }
 
 /// The first ones, and how many there are.
-async fn leases(console: &Console) -> Option<(Vec<Lease>, usize)> {
+async fn leases(console: &Console) -> Option<(Vec<LeaseRow>, usize)> {
     const KEYS_MAX: usize = 3;
-    let store = &console.parts.store;
-    let ids = soon(store.leases()).await?;
-    let asked = ids.iter().take(LISTED_MAX).map(async |id| {
-        let (status, keys) =
-            (soon(store.lease_status(*id)).await?, soon(store.lease_keys(*id)).await?);
-        Some(Lease {
+    let store = &console.deps.store;
+    let ids = with_timeout(store.leases()).await?;
+    let requests = ids.iter().take(LISTED_MAX).map(async |id| {
+        let (status, keys) = (
+            with_timeout(store.lease_status(*id)).await?,
+            with_timeout(store.lease_keys(*id)).await?,
+        );
+        Some(LeaseRow {
             id: id.to_string(),
-            ttl: Figure::took(status.ttl.as_secs() * 1_000_000),
-            remaining: Figure::took(status.remaining.as_secs() * 1_000_000),
+            ttl: Quantity::micros(status.ttl.as_secs() * 1_000_000),
+            remaining: Quantity::micros(status.remaining.as_secs() * 1_000_000),
             more: keys.len().saturating_sub(KEYS_MAX),
             keys: keys.iter().take(KEYS_MAX).map(|attached| attached.key.to_text_lossy()).collect(),
         })
     });
-    let leases = futures_util::future::join_all(asked.collect::<Vec<_>>()).await;
+    let leases = futures_util::future::join_all(requests.collect::<Vec<_>>()).await;
     Some((leases.into_iter().flatten().collect(), ids.len()))
 }
 
-impl Member {
-    fn new(info: &MemberInfo, reports: &[MemberReport], asks_all: bool) -> Self {
+impl StoreMemberRow {
+    fn new(info: &MemberInfo, reports: &[MemberReport], queried_all: bool) -> Self {
         let id = info.id.to_string();
         let report = reports.iter().find(|report| report.id == id);
         let newest = reports.iter().max_by_key(|report| (report.term, report.leader.is_some()));
         let committed = reports.iter().map(|report| report.committed).max().unwrap_or_default();
-        let word = match report {
-            None if asks_all => "away",
+        let label = match report {
+            None if queried_all => "away",
             _ if newest.is_some_and(|newest| newest.leader.as_ref() == Some(&id)) => "leader",
             None => "not asked",
             Some(report) if report.leader.is_none() => "waits",
@@ -169,9 +172,9 @@ impl Member {
         Self {
             name: if info.name.is_empty() { id.clone() } else { info.name.clone() },
             urls: info.peer_urls.join(" "),
-            stand: Stand::of(word),
-            figures: report.map(|own| {
-                [own.term, own.applied, committed.saturating_sub(own.applied)].map(Count)
+            badge: StatusLabel::new(label),
+            stats: report.map(|report| {
+                [report.term, report.applied, committed.saturating_sub(report.applied)].map(Count)
             }),
             id,
         }

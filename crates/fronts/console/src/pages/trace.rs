@@ -15,89 +15,90 @@ use synod_sys::clock::now_us;
 use synod_telemetry::{LogQuery as RecordQuery, Span, Trace, TraceId};
 use synod_text::truncate;
 
-use super::overview::Problem;
+use super::overview::ProblemCard;
 use crate::causes;
 use crate::console::Console;
-use crate::figure::{At, Count, Figure};
-use crate::frame::{Frame, Page, render};
-use crate::link::Link;
-use crate::trouble::Trouble;
-use crate::versions::{Head, last_change};
+use crate::display::{Count, LocalTime, Quantity};
+use crate::error::PageError;
+use crate::frame::{PageFrame, PageResult, render};
+use crate::link::PageUrl;
+use crate::versions::{VersionSummary, last_change};
 use crate::window::SECOND_US;
 
 /// Spans may still come for so long after a trace has ended.
 const LATE_US: u64 = 20 * SECOND_US;
 /// Of a trace with more spans the cause is not looked for: that would take longer than the page.
-const EXPLAINED_MAX: usize = 1000;
+const DIAGNOSED_SPANS_MAX: usize = 1000;
 /// Rows that are laid out together. The browser lays out only those in sight.
-const ROWS_TOGETHER: usize = 100;
+const ROWS_PER_GROUP: usize = 100;
 /// Lines without the trace's id that are shown of a span.
 const NEARBY_MAX: usize = 12;
 
 #[derive(Template)]
 #[template(path = "trace.html")]
-struct Waterfall<'a> {
-    frame: Frame,
+struct WaterfallPage<'a> {
+    frame: PageFrame,
     trace: &'a Trace,
     title: &'a str,
-    began: At,
-    took: Figure,
+    started: LocalTime,
+    duration: Quantity,
     spans: Count,
     failed: usize,
-    problems: Vec<Problem>,
-    lines: Link,
+    problems: Vec<ProblemCard>,
+    logs_url: PageUrl,
     /// The times at the beginning, the middle and the end.
-    ticks: [Figure; 3],
-    rows: Vec<Row<'a>>,
-    chosen: Chosen<'a>,
+    ticks: [Quantity; 3],
+    rows: Vec<SpanRow<'a>>,
+    selected: SelectedSpan<'a>,
 }
 
 /// A span, and what was said in it.
-struct Row<'a> {
+struct SpanRow<'a> {
     span: &'a Span,
     depth: usize,
     title: String,
     /// Whether it would stand below a span that is not there.
     is_orphan: bool,
-    took: Figure,
+    duration: Quantity,
     /// Where its bar lies, in percent.
     bar: (f32, f32),
     /// The same of its parts of the critical path.
     critical: Vec<(f32, f32)>,
     /// Of one with parts: what is folded after a click, and whether it is folded now.
     fold: Option<(String, bool)>,
-    said: Vec<SpanMessage>,
+    messages: Vec<SpanMessage>,
 }
 
 /// Names and values.
-type Pairs = Vec<(String, String)>;
+type AttributePairs = Vec<(String, String)>;
 
-struct Chosen<'a> {
+struct SelectedSpan<'a> {
     span: &'a Span,
-    began: At,
-    took: Figure,
+    started: LocalTime,
+    duration: Quantity,
     failure: Option<String>,
-    attributes: Pairs,
+    attributes: AttributePairs,
     /// The name, the time within the span, and the attributes of each.
-    events: Vec<(&'a str, Figure, Pairs)>,
+    events: Vec<(&'a str, Quantity, AttributePairs)>,
     /// What its instance printed or logged meanwhile without naming any trace, each with its colour.
     nearby: Vec<(&'static str, String)>,
-    change: Option<Head>,
+    change: Option<VersionSummary>,
     /// The version that was applied when it began.
     version: Option<u64>,
 }
 
-pub(super) async fn show(console: Console, mut frame: Frame) -> Page {
-    let id = frame.text("id");
-    let id: TraceId =
-        id.parse().map_err(|_| Trouble::bad(format!("`{id}` is not the id of a trace.")))?;
-    let found = console.ask(move |telemetry| {
+pub(super) async fn show(console: Console, mut frame: PageFrame) -> PageResult {
+    let id = frame.param_or_empty("id");
+    let id: TraceId = id
+        .parse()
+        .map_err(|_| PageError::bad_request(format!("`{id}` is not the id of a trace.")))?;
+    let found = console.query_telemetry(move |telemetry| {
         let query = RecordQuery { trace: Some(id), limit: 1000, ..RecordQuery::default() };
         Ok((telemetry.trace(id)?, telemetry.logs(&query)?.logs))
     });
     let (trace, logs) = found.await?;
     let text = "This trace has no span yet, was not sampled, or is kept no longer.";
-    let trace = trace.ok_or_else(|| Trouble::not_found(text))?;
+    let trace = trace.ok_or_else(|| PageError::not_found(text))?;
     let spans = &trace.spans;
     let time = spans[0].start_us..spans.iter().map(Span::end_us).max().unwrap_or_default();
     frame.is_live = now_us() < time.end.saturating_add(LATE_US);
@@ -107,51 +108,51 @@ pub(super) async fn show(console: Console, mut frame: Frame) -> Page {
     let deepest = order
         .iter()
         .rev()
-        .filter(|(_, number)| spans[*number].is_error)
+        .filter(|(_, index)| spans[*index].is_error)
         .max_by_key(|(depth, _)| *depth);
-    let asked = spans.iter().find(|span| frame.is("span", span.span_id));
-    let chosen = asked.unwrap_or(&spans[deepest.unwrap_or(&order[0]).1]);
-    let heads = if frame.apps.contains(&chosen.app) {
-        console.versions.heads(&chosen.app)
+    let requested = spans.iter().find(|span| frame.param_is("span", span.span_id));
+    let selected = requested.unwrap_or(&spans[deepest.unwrap_or(&order[0]).1]);
+    let versions = if frame.apps.contains(&selected.app) {
+        console.versions.summaries(&selected.app)
     } else {
         Vec::new()
     };
     let failed = spans.iter().filter(|span| span.is_error).count();
     let length_us = time.end - time.start;
     let mut problems = Vec::new();
-    if (failed > 0 || length_us >= SLOW_MS * 1000) && spans.len() <= EXPLAINED_MAX {
-        let causes = causes::of_trace(&console, id, spans.len()).await;
+    if (failed > 0 || length_us >= SLOW_MS * 1000) && spans.len() <= DIAGNOSED_SPANS_MAX {
+        let causes = causes::diagnose_trace(&console, id, spans.len()).await;
         frame.is_live |= causes.is_err();
         for mut cause in causes.unwrap_or_default() {
             // The waterfall shows the way there.
             cause.reasons.clear();
             cause.problem = cause.problem.replacen(&id.to_string(), "This request", 1);
-            problems.push(Problem::new(cause, &frame, &[]));
+            problems.push(ProblemCard::new(cause, &frame, &[]));
         }
     }
     let printed = trace_lines(&console.logs, &trace).await?;
     // Where no line names the trace, those of the service tell most.
     let (name, value) = if logs.is_empty() && printed.is_empty() {
-        ("service", chosen.service.clone())
+        ("service", selected.service.clone())
     } else {
         ("trace", id.to_string())
     };
-    let lines = frame.link("/logs").with(name, value).with("since", time.start / 1000);
-    let said = messages_by_span(spans, logs, printed);
-    let nearby = nearby(&console, &frame, chosen, id).await?;
-    render(&Waterfall {
-        rows: rows(spans, &tree, &order, said, &time, frame.text("fold")),
-        chosen: Chosen::new(chosen, nearby, &heads),
+    let logs_url = frame.link("/logs").with(name, value).with("since", time.start / 1000);
+    let messages = messages_by_span(spans, logs, printed);
+    let nearby = nearby(&console, &frame, selected, id).await?;
+    render(&WaterfallPage {
+        rows: rows(spans, &tree, &order, messages, &time, frame.param_or_empty("fold")),
+        selected: SelectedSpan::new(selected, nearby, &versions),
         title: &spans[order[0].1].name,
-        began: At(time.start),
-        took: Figure::took(length_us),
+        started: LocalTime(time.start),
+        duration: Quantity::micros(length_us),
         spans: Count(spans.len() as u64),
-        ticks: [0, length_us / 2, length_us].map(Figure::took),
+        ticks: [0, length_us / 2, length_us].map(Quantity::micros),
         trace: &trace,
         frame,
         failed,
         problems,
-        lines,
+        logs_url,
     })
 }
 
@@ -159,10 +160,10 @@ fn rows<'a>(
     spans: &'a [Span],
     tree: &SpanTree<'_>,
     order: &[(usize, usize)],
-    mut said: HashMap<usize, Vec<SpanMessage>>,
+    mut messages: HashMap<usize, Vec<SpanMessage>>,
     time: &Range<u64>,
     folded: &str,
-) -> Vec<Row<'a>> {
+) -> Vec<SpanRow<'a>> {
     let folded: BTreeSet<&str> = folded.split('.').filter(|id| !id.is_empty()).collect();
     let percent = |us: u64| {
         (us as f64 * 10_000.0 / (time.end - time.start).max(1) as f64).round() as f32 / 100.0
@@ -171,31 +172,33 @@ fn rows<'a>(
         |part: &Range<u64>| (percent(part.start - time.start), percent(part.end - part.start));
     let critical = tree.critical_path();
     let (mut rows, mut hidden_below) = (Vec::with_capacity(order.len()), usize::MAX);
-    for &(depth, number) in order {
+    for &(depth, index) in order {
         if depth > hidden_below {
             continue;
         }
-        let span = &spans[number];
-        let fold = (!tree.children(number).is_empty()).then(|| {
+        let span = &spans[index];
+        let fold = (!tree.children(index).is_empty()).then(|| {
             let (id, mut after) = (span.span_id.to_string(), folded.clone());
             let is_folded = after.remove(&*id) || !after.insert(&id);
             (Vec::from_iter(after).join("."), is_folded)
         });
         hidden_below =
             if fold.as_ref().is_some_and(|(_, is_folded)| *is_folded) { depth } else { usize::MAX };
-        let mut said = said.remove(&number).unwrap_or_default();
-        said.iter_mut().for_each(|said| said.text = plain_text(&truncate(&said.text, 400)));
-        rows.push(Row {
+        let mut messages = messages.remove(&index).unwrap_or_default();
+        messages
+            .iter_mut()
+            .for_each(|messages| messages.text = plain_text(&truncate(&messages.text, 400)));
+        rows.push(SpanRow {
             span,
             depth: depth.min(16),
             is_orphan: depth == 0 && span.parent_id.is_some() && !rows.is_empty(),
             title: truncate(&details::title(span), 240),
-            took: Figure::took(span.duration_us),
+            duration: Quantity::micros(span.duration_us),
             bar: bar(&(span.start_us..span.end_us())),
             // What is narrower than a pixel is not seen.
-            critical: critical[number].iter().map(bar).filter(|(_, width)| *width >= 0.1).collect(),
+            critical: critical[index].iter().map(bar).filter(|(_, width)| *width >= 0.1).collect(),
             fold,
-            said,
+            messages,
         });
     }
     rows
@@ -204,10 +207,10 @@ fn rows<'a>(
 /// Most programs do not print the ids of traces. What one printed during a span may be about another request.
 async fn nearby(
     console: &Console,
-    frame: &Frame,
+    frame: &PageFrame,
     span: &Span,
     id: TraceId,
-) -> Result<Vec<(&'static str, String)>, Trouble> {
+) -> Result<Vec<(&'static str, String)>, PageError> {
     if !frame.apps.contains(&span.app) {
         return Ok(Vec::new());
     }
@@ -215,7 +218,7 @@ async fn nearby(
     let query =
         LogQuery { services: vec![span.service.clone()], instance, ..LogQuery::new(&*span.app) };
     let (id, time) = (id.to_string(), span.start_us..=span.end_us().saturating_add(SECOND_US / 20));
-    let is_unnamed = |line: &LogLine| {
+    let is_untraced = |line: &LogLine| {
         !mentions(line, &id)
             && !line.fields.keys().any(|name| name.to_ascii_lowercase().starts_with("trace"))
     };
@@ -226,13 +229,14 @@ async fn nearby(
         until_us: Some(*time.end()),
         ..RecordQuery::default()
     };
-    let mut records = console.ask(move |telemetry| telemetry.logs(&records)).await?.logs;
+    let mut records =
+        console.query_telemetry(move |telemetry| telemetry.logs(&records)).await?.logs;
     records.retain(|log| log.trace_id.is_none());
-    let mut lines = lines_between(&console.logs, query, time, &is_unnamed).await?;
+    let mut lines = lines_between(&console.logs, query, time, &is_untraced).await?;
     lines.iter().for_each(|line| drop_printed(&mut records, line));
     lines.extend(records.iter().filter_map(|log| as_lines(log).into_iter().next()));
     lines.sort_by_key(|line| line.at_us);
-    let shown = |line: &LogLine| {
+    let format_line = |line: &LogLine| {
         let tone = if line.detected_level() == Some(LogLevel::Error) { "bad" } else { "" };
         (
             tone,
@@ -240,16 +244,16 @@ async fn nearby(
         )
     };
     // The end of a stack says what was thrown.
-    Ok(lines[lines.len().saturating_sub(NEARBY_MAX)..].iter().map(shown).collect())
+    Ok(lines[lines.len().saturating_sub(NEARBY_MAX)..].iter().map(format_line).collect())
 }
 
-impl Waterfall<'_> {
-    fn groups(&self) -> std::slice::Chunks<'_, Row<'_>> {
-        self.rows.chunks(ROWS_TOGETHER)
+impl WaterfallPage<'_> {
+    fn groups(&self) -> std::slice::Chunks<'_, SpanRow<'_>> {
+        self.rows.chunks(ROWS_PER_GROUP)
     }
 
-    fn tone(&self, said: &SpanMessage) -> &'static str {
-        match said.level {
+    fn tone(&self, message: &SpanMessage) -> &'static str {
+        match message.level {
             Some(LogLevel::Error) => "bad",
             Some(_) => "busy",
             None => "",
@@ -257,30 +261,37 @@ impl Waterfall<'_> {
     }
 }
 
-impl<'a> Chosen<'a> {
-    fn new(span: &'a Span, nearby: Vec<(&'static str, String)>, heads: &[Head]) -> Self {
+impl<'a> SelectedSpan<'a> {
+    fn new(
+        span: &'a Span,
+        nearby: Vec<(&'static str, String)>,
+        versions: &[VersionSummary],
+    ) -> Self {
         let events = span.events.iter().take(50).map(|event| {
             (
                 &*event.name,
-                Figure::took(event.at_us.saturating_sub(span.start_us)),
+                Quantity::micros(event.at_us.saturating_sub(span.start_us)),
                 pairs(&event.attributes),
             )
         });
         Self {
             span,
-            began: At(span.start_us),
-            took: Figure::took(span.duration_us),
+            started: LocalTime(span.start_us),
+            duration: Quantity::micros(span.duration_us),
             failure: span.is_error.then(|| details::failure(span).unwrap_or_default()),
             attributes: pairs(&span.attributes),
             events: events.collect(),
             nearby,
-            change: last_change(heads, &span.service, span.start_us),
-            version: heads.iter().rfind(|head| head.at_us <= span.start_us).map(|head| head.number),
+            change: last_change(versions, &span.service, span.start_us),
+            version: versions
+                .iter()
+                .rfind(|version| version.at_us <= span.start_us)
+                .map(|version| version.number),
         }
     }
 }
 
-fn pairs(attributes: &Map<String, Value>) -> Pairs {
+fn pairs(attributes: &Map<String, Value>) -> AttributePairs {
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     attributes.iter().map(|(name, value)| (name.clone(), text(value))).collect()
 }

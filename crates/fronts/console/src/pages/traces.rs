@@ -8,54 +8,54 @@ use synod_telemetry::{
 };
 
 use super::changes;
-use crate::chart::{Mark, times};
+use crate::chart::{EventMarker, time_ticks};
 use crate::console::Console;
-use crate::figure::{At, Count, Figure, Unit};
-use crate::frame::{Frame, Page, render};
-use crate::link::Link;
-use crate::trouble::Trouble;
+use crate::display::{Count, DisplayUnit, LocalTime, Quantity};
+use crate::error::PageError;
+use crate::frame::{PageFrame, PageResult, render};
+use crate::link::PageUrl;
 use crate::window::SECOND_US;
 
-const LISTED: usize = 50;
+const PAGE_SIZE: usize = 50;
 /// The scatter has a few dots in each of so many parts of the window.
-const PARTS: u64 = 60;
+const SCATTER_BUCKETS: u64 = 60;
 
 #[derive(Template)]
 #[template(path = "traces.html")]
-struct Traces {
-    frame: Frame,
+struct TracesPage {
+    frame: PageFrame,
     services: BTreeSet<String>,
     operations: Vec<String>,
-    dots: Vec<Dot>,
+    dots: Vec<ScatterDot>,
     /// The durations at the top, the middle and the bottom of the scatter.
-    levels: [Figure; 3],
-    times: [String; 3],
-    marks: Vec<Mark>,
+    y_ticks: [Quantity; 3],
+    x_ticks: [String; 3],
+    marks: Vec<EventMarker>,
     traces: Vec<TraceSummary>,
     longest_us: u64,
-    older: Option<Link>,
+    older: Option<PageUrl>,
     /// What was not looked at, or is not kept.
-    limits: Vec<String>,
+    notices: Vec<String>,
 }
 
-struct Dot {
+struct ScatterDot {
     left: String,
     top: String,
-    took: Figure,
+    duration: Quantity,
     span: ScatterPoint,
 }
 
 #[derive(Template)]
 #[template(path = "hot.html")]
-struct HotSpots {
-    frame: Frame,
+struct HotSpotsPage {
+    frame: PageFrame,
     services: BTreeSet<String>,
-    spots: Vec<Spot>,
+    spots: Vec<HotSpot>,
     /// Set when only the spans since then were looked at.
-    since: Option<At>,
+    since: Option<LocalTime>,
 }
 
-struct Spot {
+struct HotSpot {
     service: String,
     name: String,
     /// Seconds that its spans take in each second.
@@ -63,22 +63,22 @@ struct Spot {
     /// In percent of the greatest.
     width: u8,
     spans: Count,
-    rate: Figure,
-    failed: Figure,
-    p50: Figure,
-    p99: Figure,
+    rate: Quantity,
+    failed: Quantity,
+    p50: Quantity,
+    p99: Quantity,
 }
 
-pub(super) async fn list(console: Console, frame: Frame) -> Page {
+pub(super) async fn list(console: Console, frame: PageFrame) -> PageResult {
     let (query, window) = (query(&frame)?, frame.window);
-    let before_us = frame.number("before")?;
-    let asked = console.ask(move |telemetry| {
+    let before_us = frame.number_param("before")?;
+    let result = console.query_telemetry(move |telemetry| {
         let page = telemetry
             .traces(&TraceQuery { until_us: before_us.or(query.until_us), ..query.clone() })?;
         // Words stand in messages, which are too many to read them all.
         let sample = match query.text.is_none() && query.attributes.is_empty() {
-            true => telemetry.scatter(&query, window.length_us() / PARTS)?,
-            false => page.traces.iter().map(sighting).collect(),
+            true => telemetry.scatter(&query, window.length_us() / SCATTER_BUCKETS)?,
+            false => page.traces.iter().map(scatter_point).collect(),
         };
         let operations = query.service.as_deref().map(|service| telemetry.operations(service));
         Ok((
@@ -88,24 +88,26 @@ pub(super) async fn list(console: Console, frame: Frame) -> Page {
             telemetry.usage_with_oldest_of(SignalKind::Spans),
         ))
     });
-    let (page, mut sample, operations, kept) = asked.await?;
-    let mut limits = Vec::new();
-    limits.extend(page.searched_since_us.map(|us| {
-        format!("The search ran out of time at {}; nothing older was looked at.", At(us))
+    let (page, mut sample, operations, usage) = result.await?;
+    let mut notices = Vec::new();
+    notices.extend(page.searched_since_us.map(|us| {
+        format!("The search ran out of time at {}; nothing older was looked at.", LocalTime(us))
     }));
-    let oldest_us = kept.oldest_us.filter(|us| *us > window.since_us);
-    limits.extend(oldest_us.map(|us| format!("The oldest span that is kept is from {}.", At(us))));
-    limits.extend(
-        (kept.dropped > 0)
-            .then(|| format!("{} records were dropped for want of room.", Count(kept.dropped))),
+    let oldest_us = usage.oldest_us.filter(|us| *us > window.since_us);
+    notices.extend(
+        oldest_us.map(|us| format!("The oldest span that is kept is from {}.", LocalTime(us))),
+    );
+    notices.extend(
+        (usage.dropped > 0)
+            .then(|| format!("{} records were dropped for want of room.", Count(usage.dropped))),
     );
     // Failed ones are drawn over the others.
     sample.sort_by_key(|trace| (trace.is_error, trace.start_us));
-    let (dots, levels) = scatter(sample, &frame);
-    render(&Traces {
+    let (dots, y_ticks) = scatter(sample, &frame);
+    render(&TracesPage {
         services: services(&frame),
         operations: operations.unwrap_or_default().into_iter().take(200).collect(),
-        times: times(window),
+        x_ticks: time_ticks(window),
         marks: changes::marks(&console, &frame, None).await?,
         longest_us: page
             .traces
@@ -116,62 +118,72 @@ pub(super) async fn list(console: Console, frame: Frame) -> Page {
             .max(1),
         older: page
             .next_until_us
-            .map(|us| frame.here().with("before", us).with("until", window.until_us / 1000)),
+            .map(|us| frame.url().with("before", us).with("until", window.until_us / 1000)),
         traces: page.traces,
         frame,
         dots,
-        levels,
-        limits,
+        y_ticks,
+        notices,
     })
 }
 
-pub(super) async fn hot(console: Console, frame: Frame) -> Page {
+pub(super) async fn hot(console: Console, frame: PageFrame) -> PageResult {
     let query = TraceQuery { status: None, ..query(&frame)? };
-    let asked = console.ask(move |telemetry| {
+    let result = console.query_telemetry(move |telemetry| {
         Ok((telemetry.operation_stats(&query)?, telemetry.usage_with_oldest_of(SignalKind::Spans)))
     });
-    let ((operations, since_us), kept) = asked.await?;
-    let begin_us = since_us.max(kept.oldest_us).unwrap_or_default().max(frame.window.since_us);
-    let seconds = frame.window.until_us.saturating_sub(begin_us).max(SECOND_US) as f64 / 1e6;
+    let ((operations, since_us), usage) = result.await?;
+    let start_us = since_us.max(usage.oldest_us).unwrap_or_default().max(frame.window.since_us);
+    let seconds = frame.window.until_us.saturating_sub(start_us).max(SECOND_US) as f64 / 1e6;
     let mut spots: Vec<_> =
-        operations.into_iter().map(|operation| Spot::new(operation, seconds)).collect();
-    spots.sort_by(|one, other| other.impact.total_cmp(&one.impact));
+        operations.into_iter().map(|operation| HotSpot::new(operation, seconds)).collect();
+    spots.sort_by(|a, b| b.impact.total_cmp(&a.impact));
     spots.truncate(100);
     let greatest = spots.first().map_or(1.0, |spot| spot.impact);
     spots.iter_mut().for_each(|spot| spot.width = (spot.impact * 100.0 / greatest) as u8);
-    render(&HotSpots { services: services(&frame), frame, spots, since: since_us.map(At) })
+    render(&HotSpotsPage {
+        services: services(&frame),
+        frame,
+        spots,
+        since: since_us.map(LocalTime),
+    })
 }
 
 /// Those that can be chosen.
-pub(super) fn services(frame: &Frame) -> BTreeSet<String> {
+pub(super) fn services(frame: &PageFrame) -> BTreeSet<String> {
     let running = frame.overview().into_iter().flat_map(|app| &app.services);
-    running.map(|summary| summary.service.clone()).chain(frame.owned("service")).collect()
+    running.map(|summary| summary.service.clone()).chain(frame.owned_param("service")).collect()
 }
 
-fn query(frame: &Frame) -> Result<TraceQuery, Trouble> {
+fn query(frame: &PageFrame) -> Result<TraceQuery, PageError> {
     let micros = |name| {
-        let bad = |text| Trouble::bad(format!("`{text}` is no duration, such as `250ms` or `2s`."));
-        let read =
-            frame.get(name).map(|text| humantime::parse_duration(text).map_err(|_| bad(text)));
-        Ok::<_, Trouble>(
-            read.transpose()?.map(|took| u64::try_from(took.as_micros()).unwrap_or(u64::MAX)),
+        let invalid = |text| {
+            PageError::bad_request(format!("`{text}` is no duration, such as `250ms` or `2s`."))
+        };
+        let read = frame
+            .param(name)
+            .map(|text| humantime::parse_duration(text).map_err(|_| invalid(text)));
+        Ok::<_, PageError>(
+            read.transpose()?
+                .map(|duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)),
         )
     };
     // Words with `=` are attributes, and the rest is a text.
-    let words = frame.text("q").split_whitespace();
+    let words = frame.param_or_empty("q").split_whitespace();
     let (attributes, text): (Vec<_>, Vec<_>) =
         words.partition(|word| word.find('=').is_some_and(|at| at > 0));
     let attributes = attributes.into_iter().filter_map(|word| word.split_once('='));
     // The gateway and the store have spans of their own, which are of no app.
-    let is_synods = frame.get("service").is_some_and(|name| matches!(name, "gateway" | "store"))
-        && frame
-            .overview()
-            .is_none_or(|app| app.services.iter().all(|one| !frame.is("service", &one.service)));
+    let is_platform =
+        frame.param("service").is_some_and(|name| matches!(name, "gateway" | "store"))
+            && frame.overview().is_none_or(|app| {
+                app.services.iter().all(|summary| !frame.param_is("service", &summary.service))
+            });
     Ok(TraceQuery {
-        app: Some(if is_synods { String::new() } else { frame.app.clone() }),
-        service: frame.owned("service"),
-        operation: frame.owned("operation"),
-        status: match frame.text("status") {
+        app: Some(if is_platform { String::new() } else { frame.app.clone() }),
+        service: frame.owned_param("service"),
+        operation: frame.owned_param("operation"),
+        status: match frame.param_or_empty("status") {
             "error" => Some(SpanStatus::Error),
             "ok" => Some(SpanStatus::Ok),
             _ => None,
@@ -182,11 +194,11 @@ fn query(frame: &Frame) -> Result<TraceQuery, Trouble> {
         text: Some(text.join(" ")).filter(|text| !text.is_empty()),
         since_us: Some(frame.window.since_us),
         until_us: Some(frame.window.until_us),
-        limit: LISTED,
+        limit: PAGE_SIZE,
     })
 }
 
-fn sighting(trace: &TraceSummary) -> ScatterPoint {
+fn scatter_point(trace: &TraceSummary) -> ScatterPoint {
     let TraceSummary { trace_id, start_us, duration_us, .. } = *trace;
     ScatterPoint {
         trace_id,
@@ -198,64 +210,64 @@ fn sighting(trace: &TraceSummary) -> ScatterPoint {
 }
 
 /// Dots on a logarithmic scale of an even number of decades.
-fn scatter(traces: Vec<ScatterPoint>, frame: &Frame) -> (Vec<Dot>, [Figure; 3]) {
+fn scatter(traces: Vec<ScatterPoint>, frame: &PageFrame) -> (Vec<ScatterDot>, [Quantity; 3]) {
     let decade = |trace: &ScatterPoint| (trace.duration_us.max(1) as f64).log10();
     let high = traces.iter().map(decade).fold(3.0, f64::max).ceil();
     let decades =
         ((high - traces.iter().map(decade).fold(high - 1.0, f64::min)) / 2.0).ceil() * 2.0;
-    let dot = |trace: ScatterPoint| Dot {
+    let dot = |trace: ScatterPoint| ScatterDot {
         left: format!("{:.2}", frame.window.percent(trace.start_us)),
         top: format!("{:.1}", (high - decade(&trace)) * 100.0 / decades),
-        took: Figure::took(trace.duration_us),
+        duration: Quantity::micros(trace.duration_us),
         span: trace,
     };
-    let level = |part: f64| Figure(Some(10_f64.powf(high - decades * part)), Unit::Micros);
+    let level = |part: f64| Quantity(Some(10_f64.powf(high - decades * part)), DisplayUnit::Micros);
     (traces.into_iter().map(dot).collect(), [0.0, 0.5, 1.0].map(level))
 }
 
-impl Spot {
+impl HotSpot {
     fn new(
         OperationStats { service, name, errors, durations_us }: OperationStats,
         seconds: f64,
     ) -> Self {
         let count = durations_us.len();
-        let at = |percent: usize| Figure::took(durations_us[count * percent / 100]);
+        let percentile = |percent: usize| Quantity::micros(durations_us[count * percent / 100]);
         Self {
             impact: durations_us.iter().map(|us| *us as f64).sum::<f64>() / 1e6 / seconds,
             width: 0,
             spans: Count(count as u64),
-            rate: Figure(Some(count as f64 / seconds), Unit::PerSecond),
-            failed: Figure(Some(errors as f64 / count as f64), Unit::Share),
-            p50: at(50),
-            p99: at(99),
+            rate: Quantity(Some(count as f64 / seconds), DisplayUnit::PerSecond),
+            failed: Quantity(Some(errors as f64 / count as f64), DisplayUnit::Ratio),
+            p50: percentile(50),
+            p99: percentile(99),
             service,
             name,
         }
     }
 
-    fn time(&self) -> Figure {
-        Figure(Some(self.impact * 1e6), Unit::Micros)
+    fn time(&self) -> Quantity {
+        Quantity(Some(self.impact * 1e6), DisplayUnit::Micros)
     }
 }
 
-impl Traces {
-    fn link(&self, trace: &TraceSummary) -> Link {
+impl TracesPage {
+    fn link(&self, trace: &TraceSummary) -> PageUrl {
         self.frame.link("/trace").with("id", trace.trace_id)
     }
 
-    fn took(&self, trace: &TraceSummary) -> Figure {
-        Figure::took(trace.duration_us)
+    fn duration(&self, trace: &TraceSummary) -> Quantity {
+        Quantity::micros(trace.duration_us)
     }
 
-    fn at(&self, trace: &TraceSummary) -> At {
-        At(trace.start_us)
+    fn started(&self, trace: &TraceSummary) -> LocalTime {
+        LocalTime(trace.start_us)
     }
 
     fn width(&self, trace: &TraceSummary) -> u64 {
         (trace.duration_us as f64 * 100.0 / self.longest_us as f64) as u64
     }
 
-    fn left(&self, mark: &Mark) -> String {
+    fn left(&self, mark: &EventMarker) -> String {
         format!("{:.2}", self.frame.window.percent(mark.at.0))
     }
 }

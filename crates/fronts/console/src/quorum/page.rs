@@ -9,7 +9,7 @@ use synod_pbft_client::evidence::phase_name;
 use synod_pbft_client::{Endorsement, PbftClusterStatus};
 use synod_text::truncate;
 
-use crate::figure::{Count, Stand};
+use crate::display::{Count, StatusLabel};
 
 /// Characters of a reason, which may be a member's own text.
 const REASON_MAX: usize = 200;
@@ -22,30 +22,30 @@ pub(super) struct QuorumPage<'a> {
     /// A tone, and how many more members may fail.
     verdict: (&'static str, String),
     view: Option<u64>,
-    members: Vec<Row<'a>>,
-    certificates: Vec<Signed<'a>>,
+    members: Vec<QuorumMemberRow<'a>>,
+    certificates: Vec<CertificateRow<'a>>,
     endorsements: Vec<Endorsement>,
-    lies: Vec<Lie<'a>>,
+    equivocations: Vec<EquivocationCard<'a>>,
 }
 
-struct Row<'a> {
+struct QuorumMemberRow<'a> {
     member: &'a RosterMember,
-    stand: Stand,
+    badge: StatusLabel,
     reason: String,
     is_convicted: bool,
     /// Its view, last batch executed, stable checkpoint and waiting requests.
-    figures: Option<[Count; 4]>,
+    stats: Option<[Count; 4]>,
 }
 
 /// A certificate whose signatures hold.
-struct Signed<'a> {
+struct CertificateRow<'a> {
     title: &'static str,
     vote: PbftVote,
     /// Each member of the vote's epoch, and whether it has signed.
     signers: Vec<(&'a str, bool)>,
 }
 
-struct Lie<'a> {
+struct EquivocationCard<'a> {
     member: &'a RosterMember,
     phase: &'static str,
     vote: PbftVote,
@@ -53,74 +53,89 @@ struct Lie<'a> {
 }
 
 impl<'a> QuorumPage<'a> {
-    pub(super) fn of(survey: &'a PbftClusterStatus, theme: &'static str) -> Self {
+    pub(super) fn new(cluster: &'a PbftClusterStatus, theme: &'static str) -> Self {
         let certificates =
-            [("Last commit", survey.committed()), ("Stable checkpoint", survey.stable())];
-        let signed = |(title, certificate)| Signed::of(title, certificate?, &survey.epochs);
-        let mut lies: Vec<_> =
-            survey.evidence.iter().filter_map(|it| Lie::of(it, &survey.epochs)).collect();
-        lies.sort_by_key(|lie| (lie.vote.epoch, lie.vote.sequence, lie.member.id));
+            [("Last commit", cluster.committed()), ("Stable checkpoint", cluster.stable())];
+        let signed =
+            |(title, certificate)| CertificateRow::new(title, certificate?, &cluster.epochs);
+        let mut equivocations: Vec<_> = cluster
+            .evidence
+            .iter()
+            .filter_map(|it| EquivocationCard::new(it, &cluster.epochs))
+            .collect();
+        equivocations.sort_by_key(|equivocation| {
+            (equivocation.vote.epoch, equivocation.vote.sequence, equivocation.member.id)
+        });
         Self {
             theme,
-            committee: survey.epochs.current(),
-            verdict: verdict(survey),
-            view: survey.view().map(View::get),
-            members: survey.members.iter().map(|(one, said)| Row::of(survey, one, said)).collect(),
+            committee: cluster.epochs.current(),
+            verdict: verdict(cluster),
+            view: cluster.view().map(View::get),
+            members: cluster
+                .members
+                .iter()
+                .map(|(member, response)| QuorumMemberRow::new(cluster, member, response))
+                .collect(),
             certificates: certificates.into_iter().filter_map(signed).collect(),
-            endorsements: survey.endorsements(),
-            lies,
+            endorsements: cluster.endorsements(),
+            equivocations,
         }
     }
 }
 
-fn verdict(survey: &PbftClusterStatus) -> (&'static str, String) {
-    let roster = &survey.epochs.current().roster;
-    let (sound, all) = (survey.healthy_count(), roster.members().len());
-    let counted = format!("{sound} of {all} members are sound");
-    match sound.checked_sub(roster.quorum()) {
-        None => ("bad", format!("{counted}, and {} are needed", roster.quorum())),
-        Some(0) => ("busy", format!("{counted}; no other may fail")),
-        Some(more) if sound < all => ("busy", format!("{counted}; {more} more may fail")),
-        Some(_) => ("good", format!("{counted}; {} may fail or lie", roster.max_faulty())),
+fn verdict(cluster: &PbftClusterStatus) -> (&'static str, String) {
+    let roster = &cluster.epochs.current().roster;
+    let (healthy, total) = (cluster.healthy_count(), roster.members().len());
+    let summary = format!("{healthy} of {total} members are sound");
+    match healthy.checked_sub(roster.quorum()) {
+        None => ("bad", format!("{summary}, and {} are needed", roster.quorum())),
+        Some(0) => ("busy", format!("{summary}; no other may fail")),
+        Some(spare) if healthy < total => ("busy", format!("{summary}; {spare} more may fail")),
+        Some(_) => ("good", format!("{summary}; {} may fail or lie", roster.max_faulty())),
     }
 }
 
-impl<'a> Row<'a> {
-    fn of(
-        survey: &PbftClusterStatus,
+impl<'a> QuorumMemberRow<'a> {
+    fn new(
+        cluster: &PbftClusterStatus,
         member: &'a RosterMember,
-        said: &Result<PbftOverview, String>,
+        response: &Result<PbftOverview, String>,
     ) -> Self {
-        let figures = |PbftOverview { status, pending, .. }: &PbftOverview| {
+        let stats = |PbftOverview { status, pending, .. }: &PbftOverview| {
             [status.view.get(), status.executed.get(), status.stable.get(), *pending as u64]
                 .map(Count)
         };
         Self {
             member,
-            stand: Stand::of(survey.condition(member)),
-            reason: said.as_ref().err().map(|text| truncate(text, REASON_MAX)).unwrap_or_default(),
-            is_convicted: survey.has_equivocated(member),
-            figures: said.as_ref().ok().map(figures),
+            badge: StatusLabel::new(cluster.condition(member)),
+            reason: response
+                .as_ref()
+                .err()
+                .map(|text| truncate(text, REASON_MAX))
+                .unwrap_or_default(),
+            is_convicted: cluster.has_equivocated(member),
+            stats: response.as_ref().ok().map(stats),
         }
     }
 }
 
-impl<'a> Signed<'a> {
-    fn of(
+impl<'a> CertificateRow<'a> {
+    fn new(
         title: &'static str,
         certificate: &QuorumCertificate,
         epochs: &'a EpochChain,
     ) -> Option<Self> {
         let members = epochs.get(certificate.vote.epoch)?.roster.members();
-        let has_signed =
-            |member: &RosterMember| certificate.signatures.iter().any(|(by, _)| *by == member.id);
+        let has_signed = |member: &RosterMember| {
+            certificate.signatures.iter().any(|(signer, _)| *signer == member.id)
+        };
         let signers = members.iter().map(|member| (&*member.name, has_signed(member))).collect();
         Some(Self { title, vote: certificate.vote, signers })
     }
 }
 
-impl<'a> Lie<'a> {
-    fn of(evidence: &Evidence, epochs: &'a EpochChain) -> Option<Self> {
+impl<'a> EquivocationCard<'a> {
+    fn new(evidence: &Evidence, epochs: &'a EpochChain) -> Option<Self> {
         let member = evidence.culprit(&Ed25519, epochs)?;
         Some(Self {
             member,

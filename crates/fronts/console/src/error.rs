@@ -12,18 +12,18 @@ use crate::prose::Prose;
 /// What went wrong, for the person who asked.
 #[derive(Clone, Debug, Template)]
 #[template(path = "outside.html")]
-pub(crate) struct Trouble {
+pub(crate) struct PageError {
     pub(crate) status: StatusCode,
     pub(crate) title: &'static str,
     pub(crate) text: Prose,
 }
 
-impl Trouble {
+impl PageError {
     pub(crate) fn new(status: StatusCode, title: &'static str, text: impl Into<String>) -> Self {
         Self { status, title, text: Prose(text.into()) }
     }
 
-    pub(crate) fn bad(text: impl Into<String>) -> Self {
+    pub(crate) fn bad_request(text: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "That can't be shown", text)
     }
 
@@ -32,7 +32,7 @@ impl Trouble {
     }
 }
 
-impl<E: Error> From<E> for Trouble {
+impl<E: Error> From<E> for PageError {
     fn from(error: E) -> Self {
         let mut text = error.to_string();
         for cause in std::iter::successors(error.source(), |cause| (*cause).source()) {
@@ -42,7 +42,7 @@ impl<E: Error> From<E> for Trouble {
     }
 }
 
-impl IntoResponse for Trouble {
+impl IntoResponse for PageError {
     fn into_response(self) -> Response {
         (self.status, Html(self.render().unwrap_or_default())).into_response()
     }

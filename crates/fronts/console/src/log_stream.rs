@@ -23,11 +23,11 @@ use synod_text::truncate;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
-use crate::access::Session;
+use crate::access::BrowserSession;
 use crate::console::Console;
-use crate::figure::At;
-use crate::frame::Frame;
-use crate::trouble::Trouble;
+use crate::display::LocalTime;
+use crate::error::PageError;
+use crate::frame::PageFrame;
 use crate::window::SECOND_US;
 
 /// So many lines are shown.
@@ -38,31 +38,34 @@ const FIRST_LINES: usize = 200;
 const TEXT_MAX: usize = 4000;
 const ROWS_PER_EVENT: usize = 2000;
 /// New lines are read together for so long.
-const GATHERING: Duration = Duration::from_millis(250);
+const BATCH_INTERVAL: Duration = Duration::from_millis(250);
 /// Records of SDKs are looked for so often, among those of the last half minute.
-const RECORDS_EVERY: Duration = Duration::from_secs(2);
+const RECORD_POLL_INTERVAL: Duration = Duration::from_secs(2);
 const RECORDS_MAX: usize = 5000;
-const RECORDS_LATE_US: u64 = 30 * SECOND_US;
+const RECORD_LOOKBACK_US: u64 = 30 * SECOND_US;
 /// So many of the newest printed lines are remembered, to know their records again.
-const REMEMBERED_MAX: usize = 5000;
+const RECENT_LINES_MAX: usize = 5000;
 
 /// The lines that the address of a page asks for.
-pub(crate) fn query(frame: &Frame) -> Result<LogQuery, Trouble> {
-    let level = frame.get("level").map(|word| {
-        LogLevel::parse(word)
-            .ok_or_else(|| Trouble::bad(format!("`{word}` is no level, such as `warn`.")))
+pub(crate) fn query(frame: &PageFrame) -> Result<LogQuery, PageError> {
+    let level = frame.param("level").map(|value| {
+        LogLevel::parse(value).ok_or_else(|| {
+            PageError::bad_request(format!("`{value}` is no level, such as `warn`."))
+        })
     });
-    let trace = frame.get("trace").map(|word| {
-        trace_id(word).ok_or_else(|| Trouble::bad(format!("`{word}` is not the id of a trace.")))
+    let trace = frame.param("trace").map(|value| {
+        trace_id(value)
+            .ok_or_else(|| PageError::bad_request(format!("`{value}` is not the id of a trace.")))
     });
-    let since_ms =
-        frame.number("since")?.or((!frame.window.is_live).then_some(frame.window.since_us / 1000));
+    let since_ms = frame
+        .number_param("since")?
+        .or((!frame.window.is_live).then_some(frame.window.since_us / 1000));
     Ok(LogQuery {
-        services: frame.owned("service").into_iter().collect(),
-        instance: frame.owned("instance"),
+        services: frame.owned_param("service").into_iter().collect(),
+        instance: frame.owned_param("instance"),
         filter: LogFilter {
             level: level.transpose()?,
-            text: frame.owned("text"),
+            text: frame.owned_param("text"),
             trace: trace.transpose()?,
         },
         tail: since_ms.is_none().then_some(LINES_MAX),
@@ -71,28 +74,32 @@ pub(crate) fn query(frame: &Frame) -> Result<LogQuery, Trouble> {
     })
 }
 
-async fn asked(console: &Console, request: Request) -> Result<(LogQuery, Session), Trouble> {
+async fn parse_request(
+    console: &Console,
+    request: Request,
+) -> Result<(LogQuery, BrowserSession), PageError> {
     let (request, _) = request.into_parts();
-    let (frame, trouble) = Frame::of(console, &request).await;
-    trouble.map_or(Ok(()), Err)?;
-    let session = request.extensions.get::<Session>().expect("access was checked");
+    let (frame, error) = PageFrame::from_request(console, &request).await;
+    error.map_or(Ok(()), Err)?;
+    let session = request.extensions.get::<BrowserSession>().expect("access was checked");
     Ok((query(&frame)?, session.clone()))
 }
 
 pub(crate) async fn stream(
     State(console): State<Console>,
     request: Request,
-) -> Result<Response, Trouble> {
-    let (query, session) = asked(&console, request).await?;
+) -> Result<Response, PageError> {
+    let (query, session) = parse_request(&console, request).await?;
     // A browser that does not read holds the reader back.
-    let (to, mut events) = mpsc::channel(4);
+    let (sender, mut events) = mpsc::channel(4);
     let tasks = console.tasks.clone();
     tasks.spawn(TaskKind::transient("console-logs"), async move {
-        let mut feed = Feed { console, query, session, to: to.clone(), seen: HashSet::new() };
+        let mut feed =
+            LogFeed { console, query, session, sender: sender.clone(), seen: HashSet::new() };
         tokio::select! {
-            () = to.closed() => {}
-            ended = feed.run() => if let Err(trouble) = ended {
-                feed.send("trouble", plain_text(&trouble.text.0)).await;
+            () = sender.closed() => {}
+            result = feed.run() => if let Err(error) = result {
+                feed.send("trouble", plain_text(&error.text.0)).await;
             }
         }
     });
@@ -106,95 +113,102 @@ pub(crate) async fn stream(
 pub(crate) async fn download(
     State(console): State<Console>,
     request: Request,
-) -> Result<Response, Trouble> {
-    let (query, _) = asked(&console, request).await?;
+) -> Result<Response, PageError> {
+    let (query, _) = parse_request(&console, request).await?;
     let disposition = format!("attachment; filename=\"{}.log\"", query.app);
     let lines = console.logs.query(LogQuery { tail: None, ..query })?;
-    let parts = futures_util::stream::try_unfold(lines, |mut lines: LogLines| async {
-        let mut part = String::new();
-        while part.len() < 1 << 16
+    let chunks = futures_util::stream::try_unfold(lines, |mut lines: LogLines| async {
+        let mut chunk = String::new();
+        while chunk.len() < 1 << 16
             && let Some(line) = lines.next().await?
         {
             let text = plain_text(line.raw.as_ref().unwrap_or(&line.text));
             let _ = writeln!(
-                part,
+                chunk,
                 "{} {}/{} {text}",
-                At(line.at_us).zoned().timestamp(),
+                LocalTime(line.at_us).zoned().timestamp(),
                 line.service,
                 line.slot
             );
         }
-        Ok::<_, std::io::Error>((!part.is_empty()).then_some((part, lines)))
+        Ok::<_, std::io::Error>((!chunk.is_empty()).then_some((chunk, lines)))
     });
     let headers = [
         (header::CONTENT_TYPE, "text/plain; charset=utf-8".to_owned()),
         (header::CONTENT_DISPOSITION, disposition),
     ];
-    Ok((headers, Body::from_stream(parts)).into_response())
+    Ok((headers, Body::from_stream(chunks)).into_response())
 }
 
-struct Feed {
+struct LogFeed {
     console: Console,
     query: LogQuery,
-    session: Session,
-    to: mpsc::Sender<Event>,
+    session: BrowserSession,
+    sender: mpsc::Sender<Event>,
     /// The records that the last look found, by time, instance and text.
     seen: HashSet<(u64, String, String)>,
 }
 
 /// What was read up to the present.
 #[derive(Default)]
-struct Past {
+struct LogBacklog {
     /// When each instance printed its last line.
-    ends_us: HashMap<String, u64>,
-    newest: VecDeque<LogLine>,
+    last_line_us: HashMap<String, u64>,
+    recent: VecDeque<LogLine>,
     /// Whether it ends before the present.
-    is_cut: bool,
+    is_truncated: bool,
 }
 
-impl Feed {
-    async fn run(&mut self) -> Result<(), Trouble> {
-        let began_us = now_us();
+impl LogFeed {
+    async fn run(&mut self) -> Result<(), PageError> {
+        let start_us = now_us();
         // Its reader works while the first lines are sent.
         let all = self.console.logs.query(self.query.clone())?;
         // With conditions, the last few take as long to find as all.
         if self.query.tail.is_some() && self.query.filter == LogFilter::default() {
             let tail = Some(FIRST_LINES);
-            self.send_past(self.console.logs.query(LogQuery { tail, ..self.query.clone() })?, tail)
-                .await?;
+            self.send_backlog(
+                self.console.logs.query(LogQuery { tail, ..self.query.clone() })?,
+                tail,
+            )
+            .await?;
         }
-        let mut past = self.send_past(all, self.query.tail).await?;
-        if past.is_cut {
+        let mut backlog = self.send_backlog(all, self.query.tail).await?;
+        if backlog.is_truncated {
             self.send("trouble", "More lines follow these. Narrow the search, or download them.")
                 .await;
             return Ok(());
         }
-        let since_ms = self.query.since_ms.max(Some((began_us - SECOND_US) / 1000));
+        let since_ms = self.query.since_ms.max(Some((start_us - SECOND_US) / 1000));
         let mut lines = self.console.logs.query(LogQuery {
             since_ms,
             tail: None,
             follow: true,
-            batch_delay: GATHERING,
+            batch_delay: BATCH_INTERVAL,
             ..self.query.clone()
         })?;
-        let mut records_due = Instant::now() + RECORDS_EVERY;
-        while self.session.holds() {
+        let mut records_due = Instant::now() + RECORD_POLL_INTERVAL;
+        while self.session.is_valid() {
             let (mut rows, mut due) = (Vec::new(), records_due);
             while rows.len() < ROWS_PER_EVENT
                 && let Ok(line) = timeout_at(due, lines.next()).await
             {
                 let Some(line) = line? else { return Ok(()) };
-                if past.ends_us.get(&line.instance).is_none_or(|end_us| line.at_us > *end_us) {
-                    due = due.min(Instant::now() + GATHERING / 10);
-                    rows.push(row(&line));
-                    past.remember(line);
+                if backlog
+                    .last_line_us
+                    .get(&line.instance)
+                    .is_none_or(|end_us| line.at_us > *end_us)
+                {
+                    due = due.min(Instant::now() + BATCH_INTERVAL / 10);
+                    rows.push(encode_row(&line));
+                    backlog.remember(line);
                 }
             }
             if Instant::now() >= records_due {
-                records_due = Instant::now() + RECORDS_EVERY;
-                let mut records = self.records(now_us() - RECORDS_LATE_US).await?;
-                past.newest.iter().for_each(|line| drop_printed(&mut records, line));
-                rows.extend(records.iter().flat_map(as_lines).map(|line| row(&line)));
+                records_due = Instant::now() + RECORD_POLL_INTERVAL;
+                let mut records = self.poll_records(now_us() - RECORD_LOOKBACK_US).await?;
+                backlog.recent.iter().for_each(|line| drop_printed(&mut records, line));
+                rows.extend(records.iter().flat_map(as_lines).map(|line| encode_row(&line)));
             }
             self.send_rows(&rows).await;
         }
@@ -202,36 +216,39 @@ impl Feed {
     }
 
     /// Sends a whole list.
-    async fn send_past(
+    async fn send_backlog(
         &mut self,
         mut lines: LogLines,
         tail: Option<usize>,
-    ) -> Result<Past, Trouble> {
+    ) -> Result<LogBacklog, PageError> {
         self.seen.clear();
-        let mut records = self.records(0).await?;
+        let mut records = self.poll_records(0).await?;
         if let Some(oldest) = records.first().filter(|_| records.len() >= RECORDS_MAX) {
-            self.send("note", format!("What SDKs logged is shown from {} on.", At(oldest.at_us)))
-                .await;
+            self.send(
+                "note",
+                format!("What SDKs logged is shown from {} on.", LocalTime(oldest.at_us)),
+            )
+            .await;
         }
         self.send("begin", "list").await;
         // Without records between them, rows need not wait for the rest.
         let (is_merged, mut count) = (!records.is_empty(), 0);
-        let (mut past, mut rows) = (Past::default(), Vec::new());
-        while !past.is_cut
+        let (mut backlog, mut rows) = (LogBacklog::default(), Vec::new());
+        while !backlog.is_truncated
             && let Some(line) = lines.next().await?
         {
             drop_printed(&mut records, &line);
-            rows.push((line.at_us, row(&line)));
-            match past.ends_us.get_mut(&line.instance) {
+            rows.push((line.at_us, encode_row(&line)));
+            match backlog.last_line_us.get_mut(&line.instance) {
                 Some(end_us) => *end_us = line.at_us,
-                None => drop(past.ends_us.insert(line.instance.clone(), line.at_us)),
+                None => drop(backlog.last_line_us.insert(line.instance.clone(), line.at_us)),
             }
             if !is_merged && rows.len() == ROWS_PER_EVENT {
                 self.send_rows(&Vec::from_iter(rows.drain(..).map(|(_, row)| row))).await;
             }
             count += 1;
-            past.is_cut = tail.is_none() && count >= LINES_MAX;
-            past.remember(line);
+            backlog.is_truncated = tail.is_none() && count >= LINES_MAX;
+            backlog.remember(line);
         }
         if !records.is_empty() {
             // Records from before the first line of a full tail would look as if nothing had been printed then.
@@ -240,16 +257,16 @@ impl Feed {
                 .filter(|_| Some(rows.len()) >= tail && tail.is_some())
                 .map_or(0, |row| row.0);
             let lines = records.iter().filter(|log| log.at_us >= first_us).flat_map(as_lines);
-            rows.extend(lines.map(|line| (line.at_us, row(&line))));
+            rows.extend(lines.map(|line| (line.at_us, encode_row(&line))));
             rows.sort_by_key(|(at_us, _)| *at_us);
         }
         self.send_rows(&Vec::from_iter(rows.into_iter().map(|(_, row)| row))).await;
         self.send("ready", if tail == Some(FIRST_LINES) { "part" } else { "whole" }).await;
-        Ok(past)
+        Ok(backlog)
     }
 
     /// The records since a time that the last look did not find, the oldest first.
-    async fn records(&mut self, since_us: u64) -> Result<Vec<Log>, Trouble> {
+    async fn poll_records(&mut self, since_us: u64) -> Result<Vec<Log>, PageError> {
         let LogQuery { app, services, instance, since_ms, filter, .. } = &self.query;
         let query = RecordQuery {
             app: Some(app.clone()),
@@ -263,7 +280,7 @@ impl Feed {
         };
         let mut logs = self
             .console
-            .ask(move |telemetry| {
+            .query_telemetry(move |telemetry| {
                 let mut logs = telemetry.logs(&query)?.logs;
                 // Telemetry finds a text only in its own case of letters. Any other is looked for among the newest.
                 if let Some(text) = query.text.clone() {
@@ -297,16 +314,16 @@ impl Feed {
 
     async fn send(&self, event: &str, data: impl AsRef<str>) {
         // When nobody listens, the feed is ended from outside.
-        let _ = self.to.send(Event::default().event(event).data(data)).await;
+        let _ = self.sender.send(Event::default().event(event).data(data)).await;
     }
 }
 
-impl Past {
+impl LogBacklog {
     fn remember(&mut self, line: LogLine) {
-        if self.newest.len() == REMEMBERED_MAX {
-            self.newest.pop_front();
+        if self.recent.len() == RECENT_LINES_MAX {
+            self.recent.pop_front();
         }
-        self.newest.push_back(line);
+        self.recent.push_back(line);
     }
 }
 
@@ -315,7 +332,7 @@ fn key(log: &Log) -> (u64, String, String) {
 }
 
 /// Milliseconds since the Unix epoch with the zone's minutes east of Greenwich, level, who, trace, text and fields.
-fn row(line: &LogLine) -> String {
+fn encode_row(line: &LogLine) -> String {
     let level = match line.detected_level() {
         Some(LogLevel::Error) => "error",
         Some(LogLevel::Warn) => "warn",
@@ -329,19 +346,19 @@ fn row(line: &LogLine) -> String {
     let mut row = format!(
         "{} {}\t{level}\t{}/{}\t{trace}",
         line.at_us / 1000,
-        At(line.at_us).offset_minutes(),
-        field(&line.service),
+        LocalTime(line.at_us).offset_minutes(),
+        sanitize_field(&line.service),
         line.slot
     );
     for text in [&line.text, &details::fields(&line.fields)] {
         row.push('\t');
-        row += &field(text);
+        row += &sanitize_field(text);
     }
     row
 }
 
 /// Without what parts rows and their fields.
-fn field(text: &str) -> std::borrow::Cow<'_, str> {
+fn sanitize_field(text: &str) -> std::borrow::Cow<'_, str> {
     if text.len() <= TEXT_MAX && text.bytes().all(|byte| (b' '..=b'~').contains(&byte)) {
         return text.into();
     }

@@ -12,35 +12,35 @@ use crate::window::SECOND_US;
 
 /// What a number counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Unit {
+pub(crate) enum DisplayUnit {
     Bytes,
     BytesPerSecond,
     Micros,
     Number,
     PerSecond,
     /// Of one.
-    Share,
+    Ratio,
 }
 
 /// A number with its unit, to three digits. One that is not known is a dash.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Figure(pub(crate) Option<f64>, pub(crate) Unit);
+pub(crate) struct Quantity(pub(crate) Option<f64>, pub(crate) DisplayUnit);
 
-impl Figure {
-    pub(crate) fn took(us: u64) -> Self {
-        Self(Some(us as f64), Unit::Micros)
+impl Quantity {
+    pub(crate) fn micros(us: u64) -> Self {
+        Self(Some(us as f64), DisplayUnit::Micros)
     }
 
     pub(crate) fn bytes(bytes: u64) -> Self {
-        Self(Some(bytes as f64), Unit::Bytes)
+        Self(Some(bytes as f64), DisplayUnit::Bytes)
     }
 
-    pub(crate) fn is_some(&self) -> bool {
+    pub(crate) fn is_nonzero(&self) -> bool {
         self.0.is_some_and(|value| value != 0.0)
     }
 }
 
-impl Display for Figure {
+impl Display for Quantity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const K: f64 = 1024.0;
         const BYTES: &[(f64, &str)] =
@@ -51,30 +51,30 @@ impl Display for Figure {
         let Some(value) = self.0.filter(|value| value.is_finite()) else {
             return f.write_str("–");
         };
-        if self.1 == Unit::Micros && value >= 6e7 {
+        if self.1 == DisplayUnit::Micros && value >= 6e7 {
             let seconds = (value / 1e6) as u64;
             // Two units are enough.
-            let least = if seconds < 3600 {
+            let precision = if seconds < 3600 {
                 1
             } else if seconds < 86_400 {
                 60
             } else {
                 3600
             };
-            return humantime::format_duration(Duration::from_secs(seconds - seconds % least))
+            return humantime::format_duration(Duration::from_secs(seconds - seconds % precision))
                 .fmt(f);
         }
-        let (scales, behind) = match self.1 {
-            Unit::Bytes => (BYTES, ""),
-            Unit::BytesPerSecond => (BYTES, "/s"),
-            Unit::Micros => (MICROS, ""),
-            Unit::Number => (NUMBER, ""),
-            Unit::PerSecond => (NUMBER, "/s"),
-            Unit::Share => (&[(0.01, "%")][..], ""),
+        let (scales, suffix) = match self.1 {
+            DisplayUnit::Bytes => (BYTES, ""),
+            DisplayUnit::BytesPerSecond => (BYTES, "/s"),
+            DisplayUnit::Micros => (MICROS, ""),
+            DisplayUnit::Number => (NUMBER, ""),
+            DisplayUnit::PerSecond => (NUMBER, "/s"),
+            DisplayUnit::Ratio => (&[(0.01, "%")][..], ""),
         };
         let fitting = scales.iter().rfind(|(size, _)| value.abs() >= size * 0.9995);
         let (size, name) = fitting.unwrap_or(&scales[0]);
-        write!(f, "{}{name}{behind}", digits(value / size))
+        write!(f, "{}{name}{suffix}", digits(value / size))
     }
 }
 
@@ -105,12 +105,12 @@ impl Display for Count {
 
 /// A time in microseconds since the Unix epoch. It is shown in the daemon's zone, with the day unless that is today.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct At(pub(crate) u64);
+pub(crate) struct LocalTime(pub(crate) u64);
 
 static ZONE: LazyLock<TimeZone> = LazyLock::new(TimeZone::system);
 
-impl At {
-    pub(crate) fn ms(at_ms: u64) -> Self {
+impl LocalTime {
+    pub(crate) fn from_ms(at_ms: u64) -> Self {
         Self(at_ms.saturating_mul(1000))
     }
 
@@ -140,12 +140,12 @@ impl At {
         }
     }
 
-    pub(crate) fn in_ms(&self) -> u64 {
+    pub(crate) fn as_ms(&self) -> u64 {
         self.0 / 1000
     }
 }
 
-impl Display for At {
+impl Display for LocalTime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let at = self.zoned();
         let is_today = at.date() == Self(now_us()).zoned().date();
@@ -155,11 +155,11 @@ impl Display for At {
 
 /// How something stands, in the word that the command line has for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Stand(pub(crate) String);
+pub(crate) struct StatusLabel(pub(crate) String);
 
-impl Stand {
-    pub(crate) fn of(word: impl Display) -> Self {
-        Self(word.to_string())
+impl StatusLabel {
+    pub(crate) fn new(label: impl Display) -> Self {
+        Self(label.to_string())
     }
 
     /// The colour's name.
@@ -185,19 +185,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn figures_have_three_digits_and_a_unit() {
+    fn formats_three_digits_and_unit() {
         for (value, unit, expect) in [
-            (1234.0, Unit::Micros, "1.23 ms"),
-            (999_900.0, Unit::Micros, "1 s"),
-            (175.5e6, Unit::Micros, "2m 55s"),
-            (100.0, Unit::PerSecond, "100/s"),
-            (0.0333, Unit::PerSecond, "0.033/s"),
-            (0.105, Unit::Share, "10.5%"),
-            (0.0, Unit::Share, "0%"),
-            (-3.0 * 1024.0, Unit::Bytes, "-3 KiB"),
-            (f64::NAN, Unit::Number, "–"),
+            (1234.0, DisplayUnit::Micros, "1.23 ms"),
+            (999_900.0, DisplayUnit::Micros, "1 s"),
+            (175.5e6, DisplayUnit::Micros, "2m 55s"),
+            (100.0, DisplayUnit::PerSecond, "100/s"),
+            (0.0333, DisplayUnit::PerSecond, "0.033/s"),
+            (0.105, DisplayUnit::Ratio, "10.5%"),
+            (0.0, DisplayUnit::Ratio, "0%"),
+            (-3.0 * 1024.0, DisplayUnit::Bytes, "-3 KiB"),
+            (f64::NAN, DisplayUnit::Number, "–"),
         ] {
-            assert_eq!(Figure(Some(value), unit).to_string(), expect);
+            assert_eq!(Quantity(Some(value), unit).to_string(), expect);
         }
         assert_eq!(Count(1_002_030).to_string(), "1,002,030");
     }

@@ -10,16 +10,16 @@ use synod_correlate::{SpanTree, details};
 use synod_spec::{App, Kind, Listener, SagaAction};
 use synod_telemetry::{Span, SpanStatus, Trace, TraceQuery};
 
-use crate::figure::{Figure, Unit};
-use crate::traffic::{Counts, Course, Figures, Traffic};
-use crate::window::Window;
+use crate::display::{DisplayUnit, Quantity};
+use crate::traffic::{AppTraffic, RequestSeries, RequestTotals, TrafficStats};
+use crate::window::TimeWindow;
 
 /// So many traces are looked at of each service, and as many failed ones.
-const SAMPLE: usize = 30;
+const SAMPLE_SIZE: usize = 30;
 
 /// What stands on the map.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Party {
+pub(crate) enum CallNode {
     Gateway,
     Saga(String),
     Events,
@@ -27,15 +27,15 @@ pub(crate) enum Party {
     Untraced,
     Service(String),
     /// What spans name as a server, and is no service of the app.
-    Outside(String),
+    External(String),
 }
 
 /// An edge of the map.
-pub(crate) struct Call {
-    pub(crate) from: Party,
-    pub(crate) to: Party,
+pub(crate) struct CallEdge {
+    pub(crate) from: CallNode,
+    pub(crate) to: CallNode,
     /// `None` for what the manifest says and no request shows.
-    pub(crate) figures: Option<Figures>,
+    pub(crate) stats: Option<TrafficStats>,
     /// Whether the figures are shares by a sample of spans.
     pub(crate) is_estimated: bool,
     /// The service whose spans show it.
@@ -44,31 +44,31 @@ pub(crate) struct Call {
 
 /// What the sample has of an edge.
 #[derive(Default)]
-struct Seen {
+struct EdgeSample {
     /// When the traces began of the calls that went well, and of those that failed.
     calls_us: [Vec<u64>; 2],
     durations_us: Vec<u64>,
 }
 
 #[derive(Default)]
-struct Sample {
+struct CallSample {
     /// By whom they were for, and by caller.
-    incoming: BTreeMap<String, BTreeMap<Party, Seen>>,
+    incoming: BTreeMap<String, BTreeMap<CallNode, EdgeSample>>,
     /// Calls that no span answers, by who made them.
-    outgoing: BTreeMap<String, BTreeMap<Party, Seen>>,
+    outgoing: BTreeMap<String, BTreeMap<CallNode, EdgeSample>>,
     /// When the traces began in which a service has a span that went well, and one that failed; the newest first.
     traces_us: HashMap<String, [Vec<u64>; 2]>,
 }
 
-/// What finds the traces that [`calls`] wants.
-pub(crate) fn queries(app: &App, window: Window) -> Vec<TraceQuery> {
+/// What finds the traces that [`edges`] wants.
+pub(crate) fn queries(app: &App, window: TimeWindow) -> Vec<TraceQuery> {
     let query = |service: &String, status| TraceQuery {
         app: Some(app.name.clone()),
         service: Some(service.clone()),
         status: Some(status),
         since_us: Some(window.since_us),
         until_us: Some(window.until_us),
-        limit: SAMPLE,
+        limit: SAMPLE_SIZE,
         ..TraceQuery::default()
     };
     app.services
@@ -78,30 +78,30 @@ pub(crate) fn queries(app: &App, window: Window) -> Vec<TraceQuery> {
 }
 
 /// The edges. `addresses` has the service at each `host:port`.
-pub(crate) fn calls(
+pub(crate) fn edges(
     app: &App,
     addresses: &HashMap<String, String>,
-    traffic: &Traffic,
+    traffic: &AppTraffic,
     traces: &[Trace],
-) -> Vec<Call> {
-    let mut sample = Sample::default();
+) -> Vec<CallEdge> {
+    let mut sample = CallSample::default();
     let mut newest: Vec<_> = traces.iter().filter(|trace| !trace.spans.is_empty()).collect();
     newest.sort_by_key(|trace| std::cmp::Reverse(trace.spans[0].start_us));
     newest.into_iter().for_each(|trace| sample.add(app, addresses, trace));
     let mut calls = Vec::new();
     for name in app.services.keys() {
-        let call = |from, figures, is_estimated| Call {
+        let call = |from, stats, is_estimated| CallEdge {
             from,
-            to: Party::Service(name.clone()),
-            figures: Some(figures),
+            to: CallNode::Service(name.clone()),
+            stats: Some(stats),
             is_estimated,
             seen_in: name.clone(),
         };
         let routed = traffic.sum(|service, route| service == name && !route.is_empty());
         let has_route =
             app.routes.values().flat_map(|route| &route.to).any(|to| to.service == *name);
-        if has_route || routed.all().requests > 0.0 {
-            calls.push(call(Party::Gateway, traffic.figures(&routed), false));
+        if has_route || routed.total().requests > 0.0 {
+            calls.push(call(CallNode::Gateway, traffic.stats(&routed), false));
         }
         let direct = traffic.sum(|service, route| service == name && route.is_empty());
         let callers = sample.incoming.remove(name).unwrap_or_default();
@@ -109,58 +109,59 @@ pub(crate) fn calls(
         if callers.len() > 1 {
             // Older traces were found for the sake of other services, and would make their shares too large.
             let since_us =
-                traces_us.each_ref().map(|times| times.get(SAMPLE - 1).copied().unwrap_or(0));
-            let all =
-                [0, 1].map(|kind| callers.values().map(|seen| seen.since(since_us)[kind]).sum());
-            let share = |(from, seen): (Party, Seen)| {
-                call(from, seen.share(traffic, &direct, since_us, all), true)
+                traces_us.each_ref().map(|times| times.get(SAMPLE_SIZE - 1).copied().unwrap_or(0));
+            let all = [0, 1].map(|outcome| {
+                callers.values().map(|edge| edge.count_since(since_us)[outcome]).sum()
+            });
+            let share = |(from, edge): (CallNode, EdgeSample)| {
+                call(from, edge.share(traffic, &direct, since_us, all), true)
             };
             calls.extend(callers.into_iter().map(share));
-        } else if direct.all().requests > 0.0 {
-            let from = callers.into_keys().next().unwrap_or(Party::Untraced);
-            calls.push(call(from, traffic.figures(&direct), false));
+        } else if direct.total().requests > 0.0 {
+            let from = callers.into_keys().next().unwrap_or(CallNode::Untraced);
+            calls.push(call(from, traffic.stats(&direct), false));
         }
-        for (to, seen) in sample.outgoing.remove(name).unwrap_or_default() {
-            let (from, figures) =
-                (Party::Service(name.clone()), Some(seen.estimate(traffic, &traces_us)));
-            calls.push(Call { from, to, figures, is_estimated: true, seen_in: name.clone() });
+        for (to, edge) in sample.outgoing.remove(name).unwrap_or_default() {
+            let (from, stats) =
+                (CallNode::Service(name.clone()), Some(edge.estimate(traffic, &traces_us)));
+            calls.push(CallEdge { from, to, stats, is_estimated: true, seen_in: name.clone() });
         }
     }
     add_declared(app, &mut calls);
     // What the gateway has counted comes before what a caller's spans tell of the same.
     calls.sort_by_key(|call| {
-        (call.from.clone(), call.to.clone(), call.to != Party::Service(call.seen_in.clone()))
+        (call.from.clone(), call.to.clone(), call.to != CallNode::Service(call.seen_in.clone()))
     });
-    calls.dedup_by(|one, other| (&one.from, &one.to) == (&other.from, &other.to));
+    calls.dedup_by(|a, b| (&a.from, &a.to) == (&b.from, &b.to));
     calls
 }
 
 /// Adds who is to call whom by the manifest. `needs` tell less, and stand only where no caller is known.
-fn add_declared(app: &App, calls: &mut Vec<Call>) {
+fn add_declared(app: &App, calls: &mut Vec<CallEdge>) {
     let mut declared: Vec<_> = listeners(app).map(|(from, to)| (from, &to.service)).collect();
-    let runs_on =
+    let is_long_running =
         |name: &String| app.services.get(name).is_some_and(|service| service.kind == Kind::Service);
-    for service in app.services.values().filter(|service| runs_on(&service.name)) {
+    for service in app.services.values().filter(|service| is_long_running(&service.name)) {
         for needed in
-            service.needs.iter().map(|need| &need.service).filter(|needed| runs_on(needed))
+            service.needs.iter().map(|need| &need.service).filter(|needed| is_long_running(needed))
         {
-            let to = Party::Service(needed.clone());
+            let to = CallNode::Service(needed.clone());
             let callers: Vec<_> =
                 calls.iter().filter(|call| call.to == to).map(|call| &call.from).collect();
             let is_unknown =
                 callers.is_empty() && !listeners(app).any(|(_, to)| to.service == *needed);
-            if is_unknown || callers.contains(&&Party::Untraced) {
-                declared.push((Party::Service(service.name.clone()), needed));
+            if is_unknown || callers.contains(&&CallNode::Untraced) {
+                declared.push((CallNode::Service(service.name.clone()), needed));
             }
         }
     }
     for (from, name) in declared {
-        let to = Party::Service(name.clone());
+        let to = CallNode::Service(name.clone());
         if !calls.iter().any(|call| call.from == from && call.to == to) {
-            calls.push(Call {
+            calls.push(CallEdge {
                 from,
                 to,
-                figures: None,
+                stats: None,
                 is_estimated: false,
                 seen_in: name.clone(),
             });
@@ -169,19 +170,20 @@ fn add_declared(app: &App, calls: &mut Vec<Call>) {
 }
 
 /// Where Synod itself calls, and for whom.
-fn listeners(app: &App) -> impl Iterator<Item = (Party, &Listener)> {
-    let of_sagas = app.sagas.values().flat_map(|saga| {
+fn listeners(app: &App) -> impl Iterator<Item = (CallNode, &Listener)> {
+    let saga_targets = app.sagas.values().flat_map(|saga| {
         let listeners = saga.steps.iter().flat_map(|step| {
             let call = if let SagaAction::Call(to) = &step.action { Some(to) } else { None };
             call.into_iter().chain(&step.undo)
         });
-        listeners.map(|to| (Party::Saga(saga.name.clone()), to))
+        listeners.map(|to| (CallNode::Saga(saga.name.clone()), to))
     });
-    let told = app.subscriptions.values().filter_map(|subscription| subscription.to.as_ref());
-    of_sagas.chain(told.map(|to| (Party::Events, to)))
+    let subscribers =
+        app.subscriptions.values().filter_map(|subscription| subscription.to.as_ref());
+    saga_targets.chain(subscribers.map(|to| (CallNode::Events, to)))
 }
 
-impl Sample {
+impl CallSample {
     fn add(&mut self, app: &App, addresses: &HashMap<String, String>, trace: &Trace) {
         let tree = SpanTree::new(&trace.spans);
         let by_id: HashMap<_, _> = trace.spans.iter().map(|span| (span.span_id, span)).collect();
@@ -193,7 +195,7 @@ impl Sample {
             self.traces_us.entry(service.clone()).or_default()[usize::from(is_error)]
                 .push(trace_us);
         }
-        for (number, span) in trace.spans.iter().enumerate() {
+        for (index, span) in trace.spans.iter().enumerate() {
             if span.app != app.name {
                 continue;
             }
@@ -201,13 +203,13 @@ impl Sample {
             let is_request = span.kind == "server"
                 && !parent.is_some_and(|parent| is_same_request(parent, span));
             if let Some(from) = caller(app, span, parent).filter(|_| is_request) {
-                let seen = self.incoming.entry(span.service.clone()).or_default().entry(from);
-                seen.or_default().add(span, trace_us);
+                let edge = self.incoming.entry(span.service.clone()).or_default().entry(from);
+                edge.or_default().add(span, trace_us);
             }
-            let is_unanswered = span.kind == "client" && tree.children(number).is_empty();
-            if let Some(to) = server(span, addresses).filter(|_| is_unanswered) {
-                let seen = self.outgoing.entry(span.service.clone()).or_default().entry(to);
-                seen.or_default().add(span, trace_us);
+            let is_leaf_client = span.kind == "client" && tree.children(index).is_empty();
+            if let Some(to) = callee(span, addresses).filter(|_| is_leaf_client) {
+                let edge = self.outgoing.entry(span.service.clone()).or_default().entry(to);
+                edge.or_default().add(span, trace_us);
             }
         }
     }
@@ -221,102 +223,124 @@ fn is_same_request(parent: &Span, span: &Span) -> bool {
 }
 
 /// Who asked at a service's own address. Nobody for a request by a route, or when the parent is missing.
-fn caller(app: &App, span: &Span, parent: Option<&Span>) -> Option<Party> {
+fn caller(app: &App, span: &Span, parent: Option<&Span>) -> Option<CallNode> {
     if span.attributes.contains_key("synod.route") {
         return None;
     }
     if let Some(parent) = parent {
         return Some(match parent.app == app.name {
-            true => Party::Service(parent.service.clone()),
-            false => Party::Outside(format!("{}/{}", parent.app, parent.service)),
+            true => CallNode::Service(parent.service.clone()),
+            false => CallNode::External(format!("{}/{}", parent.app, parent.service)),
         });
     }
     let path = details::first_attribute(&span.attributes, &["url.path"]).unwrap_or_default();
-    let is_there =
+    let is_target =
         |to: &Listener| to.service == span.service && to.path.split('?').next() == Some(&path);
-    let ours =
-        listeners(app).find(|(_, to)| is_there(to)).filter(|_| span.name.starts_with("POST"));
-    ours.map(|(party, _)| party).or(span.parent_id.is_none().then_some(Party::Untraced))
+    let declared =
+        listeners(app).find(|(_, to)| is_target(to)).filter(|_| span.name.starts_with("POST"));
+    declared.map(|(node, _)| node).or(span.parent_id.is_none().then_some(CallNode::Untraced))
 }
 
 /// Whom a client's span asks.
-fn server(span: &Span, addresses: &HashMap<String, String>) -> Option<Party> {
-    let said = |names: &[&str]| details::first_attribute(&span.attributes, names);
-    let of_url =
-        || Some(said(&["url.full", "http.url"])?.split('/').nth(2)?.rsplit('@').next()?.to_owned());
-    let named = said(&["server.address", "net.peer.name"]).map(|host| {
-        said(&["server.port", "net.peer.port"])
+fn callee(span: &Span, addresses: &HashMap<String, String>) -> Option<CallNode> {
+    let attribute = |names: &[&str]| details::first_attribute(&span.attributes, names);
+    let from_url = || {
+        Some(
+            attribute(&["url.full", "http.url"])?.split('/').nth(2)?.rsplit('@').next()?.to_owned(),
+        )
+    };
+    let named = attribute(&["server.address", "net.peer.name"]).map(|host| {
+        attribute(&["server.port", "net.peer.port"])
             .map_or(host.clone(), |port| format!("{host}:{port}"))
     });
-    let address = named.or_else(of_url).map(|address| address.replace("localhost:", "127.0.0.1:"));
+    let address =
+        named.or_else(from_url).map(|address| address.replace("localhost:", "127.0.0.1:"));
     match address.as_ref().and_then(|address| addresses.get(address)) {
-        Some(service) => Some(Party::Service(service.clone())),
+        Some(service) => Some(CallNode::Service(service.clone())),
         None => address
-            .or_else(|| said(&["peer.service", "db.system.name", "db.system"]))
-            .map(Party::Outside),
+            .or_else(|| attribute(&["peer.service", "db.system.name", "db.system"]))
+            .map(CallNode::External),
     }
 }
 
-impl Seen {
+impl EdgeSample {
     fn add(&mut self, span: &Span, trace_us: u64) {
         self.calls_us[usize::from(span.is_error)].push(trace_us);
         self.durations_us.push(span.duration_us);
     }
 
     /// How many calls went well and failed in the traces that began at these times or later.
-    fn since(&self, since_us: [u64; 2]) -> [f64; 2] {
-        [0, 1].map(|kind| {
-            self.calls_us[kind].iter().filter(|at_us| **at_us >= since_us[kind]).count() as f64
+    fn count_since(&self, since_us: [u64; 2]) -> [f64; 2] {
+        [0, 1].map(|outcome| {
+            self.calls_us[outcome].iter().filter(|at_us| **at_us >= since_us[outcome]).count()
+                as f64
         })
     }
 
     /// Its part of what the gateway has counted, of which the sample has `all` since these times.
     fn share(
         self,
-        traffic: &Traffic,
-        course: &Course,
+        traffic: &AppTraffic,
+        series: &RequestSeries,
         since_us: [u64; 2],
         all: [f64; 2],
-    ) -> Figures {
-        let own = self.since(since_us);
-        let part = |counts: &Counts| {
+    ) -> TrafficStats {
+        let own = self.count_since(since_us);
+        let part = |counts: &RequestTotals| {
             let counted = [counts.requests - counts.failed, counts.failed];
-            [0, 1].map(
-                |kind| if all[kind] > 0.0 { counted[kind] * own[kind] / all[kind] } else { 0.0 },
-            )
+            [0, 1].map(|outcome| {
+                if all[outcome] > 0.0 {
+                    counted[outcome] * own[outcome] / all[outcome]
+                } else {
+                    0.0
+                }
+            })
         };
         // A rare caller may have no share of the newest traces, and has made at least the calls that were seen.
-        let (now, seen) = (part(&course.now), self.since([traffic.now().start; 2]));
-        self.figures(traffic, [0, 1].map(|kind| now[kind].max(seen[kind])), part(&course.all())[1])
+        let (now, observed) =
+            (part(&series.current), self.count_since([traffic.current_period().start; 2]));
+        self.into_stats(
+            traffic,
+            [0, 1].map(|outcome| now[outcome].max(observed[outcome])),
+            part(&series.total())[1],
+        )
     }
 
     /// Calls that nobody has counted, as often as they are in the newest traces of their caller.
-    fn estimate(self, traffic: &Traffic, traces_us: &[Vec<u64>; 2]) -> Figures {
-        let now = traffic.now();
-        let counts = [0, 1].map(|kind| {
-            match traces_us[kind].get(SAMPLE - 1).filter(|oldest_us| **oldest_us > now.start) {
+    fn estimate(self, traffic: &AppTraffic, traces_us: &[Vec<u64>; 2]) -> TrafficStats {
+        let now = traffic.current_period();
+        let counts = [0, 1].map(|outcome| {
+            match traces_us[outcome]
+                .get(SAMPLE_SIZE - 1)
+                .filter(|oldest_us| **oldest_us > now.start)
+            {
                 Some(oldest_us) => {
-                    let sampled_us = (traces_us[kind][0] - oldest_us).max(1000);
-                    self.since([oldest_us + 1; 2])[kind] * (now.end - now.start) as f64
+                    let sampled_us = (traces_us[outcome][0] - oldest_us).max(1000);
+                    self.count_since([oldest_us + 1; 2])[outcome] * (now.end - now.start) as f64
                         / sampled_us as f64
                 }
-                None => self.since([now.start; 2])[kind],
+                None => self.count_since([now.start; 2])[outcome],
             }
         });
-        self.figures(traffic, counts, 0.0)
+        self.into_stats(traffic, counts, 0.0)
     }
 
-    fn figures(mut self, traffic: &Traffic, [well, failed]: [f64; 2], failures: f64) -> Figures {
-        let mut now = Counts::default();
-        (now.requests, now.failed) = (well + failed, failed);
-        let figures =
-            traffic.figures_of(&now, failures.max(failed).max(self.calls_us[1].len() as f64));
+    fn into_stats(
+        mut self,
+        traffic: &AppTraffic,
+        [succeeded, failed]: [f64; 2],
+        failures: f64,
+    ) -> TrafficStats {
+        let mut now = RequestTotals::default();
+        (now.requests, now.failed) = (succeeded + failed, failed);
+        let stats = traffic
+            .stats_from_totals(&now, failures.max(failed).max(self.calls_us[1].len() as f64));
         self.durations_us.sort_unstable();
-        let at = |percent: usize| {
-            let took_us = self.durations_us.get(self.durations_us.len() * percent / 100);
-            Figure(took_us.map(|us| *us as f64), Unit::Micros)
+        let percentile = |percent: usize| {
+            let duration_us = self.durations_us.get(self.durations_us.len() * percent / 100);
+            Quantity(duration_us.map(|us| *us as f64), DisplayUnit::Micros)
         };
-        Figures { p50: at(50), p99: at(99), ..figures }
+        TrafficStats { p50: percentile(50), p99: percentile(99), ..stats }
     }
 }
 
@@ -333,10 +357,10 @@ mod tests {
 
     /// A trace of so many seconds ago whose spans are each a part of the one before: service, kind and attributes.
     fn trace(ago: u64, is_error: bool, spans: &[(&str, &str, Value)]) -> Trace {
-        let spans = spans.iter().enumerate().map(|(place, (service, kind, attributes))| {
+        let spans = spans.iter().enumerate().map(|(index, (service, outcome, attributes))| {
             json!({
-                "span_id": format!("{:016x}", place + 1), "parent_id": (place > 0).then(|| format!("{place:016x}")),
-                "app": "shop", "service": service, "instance": "", "name": "GET /", "kind": kind,
+                "span_id": format!("{:016x}", index + 1), "parent_id": (index > 0).then(|| format!("{index:016x}")),
+                "app": "shop", "service": service, "instance": "", "name": "GET /", "kind": outcome,
                 "start_us": NOW_US - ago * SECOND_US, "duration_us": 1, "is_error": is_error, "attributes": attributes,
             })
         });
@@ -346,34 +370,31 @@ mod tests {
     }
 
     #[test]
-    fn counts_are_shared_among_callers_and_a_worker_has_a_rate() {
+    fn splits_counts_among_callers_and_estimates_external_calls() {
         let app = record("[service.cart]\nrun = 'x'\n[service.worker]\nrun = 'x'").app;
-        let answers = [(200, 90), (500, 30)].into();
+        let responses = [(200, 90), (500, 30)].into();
         let slices = [(
             NOW_US - 10 * SECOND_US,
-            vec![RouteStats {
-                service: "shop/web".into(),
-                responses: answers,
-                ..RouteStats::default()
-            }],
+            vec![RouteStats { service: "shop/web".into(), responses, ..RouteStats::default() }],
         )];
-        let window = Window { since_us: NOW_US - 300 * SECOND_US, until_us: NOW_US, is_live: true };
+        let window =
+            TimeWindow { since_us: NOW_US - 300 * SECOND_US, until_us: NOW_US, is_live: true };
         let traffic =
-            Traffic::new(window, &RecentTraffic { since_us: 0, slices: slices.into() }, &[]);
-        let asked = |service, path: &str| (service, "server", json!({ "url.path": path }));
+            AppTraffic::new(window, &RecentTraffic { since_us: 0, slices: slices.into() }, &[]);
+        let server_span = |service, path: &str| (service, "server", json!({ "url.path": path }));
         let query = [("worker", "client", json!({ "server.address": "db", "server.port": 5432 }))];
         let mut traces = vec![
-            trace(1, false, &[asked("cart", "/"), asked("web", "/")]),
-            trace(2, false, &[asked("cart", "/"), asked("web", "/")]),
+            trace(1, false, &[server_span("cart", "/"), server_span("web", "/")]),
+            trace(2, false, &[server_span("cart", "/"), server_span("web", "/")]),
             // The span of the gateway and that of an SDK are one request; one with another path is another.
-            trace(3, false, &[asked("web", "/"), asked("web", "/")]),
-            trace(4, true, &[("web", "internal", json!({})), asked("web", "/self")]),
+            trace(3, false, &[server_span("web", "/"), server_span("web", "/")]),
+            trace(4, true, &[("web", "internal", json!({})), server_span("web", "/self")]),
         ];
         traces.extend((1..=15).map(|ago| trace(ago, true, &query)));
-        let calls = calls(&app, &HashMap::new(), &traffic, &traces);
-        let told = calls.iter().map(|call| {
-            let figures = call.figures.unwrap();
-            format!("{:?} {:?} {} {}", call.from, call.to, figures.rate, figures.failed)
+        let calls = edges(&app, &HashMap::new(), &traffic, &traces);
+        let actual = calls.iter().map(|call| {
+            let stats = call.stats.unwrap();
+            format!("{:?} {:?} {} {}", call.from, call.to, stats.rate, stats.failed)
         });
         let expect = [
             r#"Untraced Service("web") 1/s 0%"#,
@@ -381,6 +402,6 @@ mod tests {
             r#"Service("web") Service("web") 1/s 100%"#,
             r#"Service("worker") Outside("db:5432") 0.5/s 100%"#,
         ];
-        assert_eq!(Vec::from_iter(told), expect);
+        assert_eq!(Vec::from_iter(actual), expect);
     }
 }
