@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use prost_reflect::prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MessageDescriptor, Value};
-use synod_etcd::{Front, Options};
+use synod_etcd::{EtcdFront, EtcdFrontOptions};
 use synod_etcd_proto::DESCRIPTORS;
 use synod_serve::{ConnectionIo, Front as _, FrontConnection};
 use synod_task::Tasks;
@@ -168,7 +168,8 @@ fn exchange(store: &MemoryStore, bytes: &[u8]) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
     runtime.expect("a runtime needs no more than memory").block_on(async {
         let (store, tasks) = (Arc::new(store.clone()), Tasks::new());
-        let front = Front::new(store, Arc::new(Alone), Options::default(), &tasks).await;
+        let front =
+            EtcdFront::new(store, Arc::new(Alone), EtcdFrontOptions::default(), &tasks).await;
         let (mut client, server) = tokio::io::duplex(PIPE);
         let connection = FrontConnection::new(ConnectionIo::Pipe(server));
         tokio::spawn(front.expect("the store answers").serve(connection));

@@ -145,7 +145,8 @@ async fn get_under_raft(
         Err(StoreError::Unsupported { .. }) => return Err(not_pbft.into()),
         connected => connected.map_err(unsigned)?,
     };
-    let synod_etcd::Options { keyspace, quota_bytes, .. } = synod_etcd::Options::default();
+    let synod_etcd::EtcdFrontOptions { keyspace, quota_bytes, .. } =
+        synod_etcd::EtcdFrontOptions::default();
     let keyspace = store.create_keyspace(&keyspace, quota_bytes).await.map_err(unsigned)?;
     Ok(receipt::get_under_raft(roster, &security, keyspace, key, args.signing.wait)
         .await

@@ -11,7 +11,7 @@ use std::env;
 use std::error::Error;
 use std::sync::Arc;
 
-use synod_etcd::{Front, Options};
+use synod_etcd::{EtcdFront, EtcdFrontOptions};
 use synod_member::{Member, MemberAnnouncement};
 use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
 use synod_task::Tasks;
@@ -34,7 +34,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
     });
     let tasks = Tasks::new();
     let store = Arc::new(member.store());
-    let front = Front::new(store, Arc::new(member.cluster()), Options::default(), &tasks).await?;
+    let front =
+        EtcdFront::new(store, Arc::new(member.cluster()), EtcdFrontOptions::default(), &tasks)
+            .await?;
     FrontServer::new("etcd", [listener], &ConnectionLimit::new(1024), front)
         .start(&ConnectionMetrics::default(), &tasks);
     println!("listening on {address}");

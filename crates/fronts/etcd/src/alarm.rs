@@ -11,11 +11,11 @@ use crate::Error;
 
 /// The alarm of this front.
 #[derive(Debug, Default)]
-pub(crate) struct Alarm {
+pub(crate) struct NoSpaceAlarm {
     is_raised: AtomicBool,
 }
 
-impl Alarm {
+impl NoSpaceAlarm {
     pub(crate) fn raise(&self) {
         self.is_raised.store(true, Ordering::Relaxed);
     }
@@ -34,14 +34,14 @@ impl Alarm {
             return Ok(false);
         }
         let stats = store.stats(keyspace).await?;
-        if has_room(&stats) {
+        if has_free_space(&stats) {
             self.disarm();
         }
-        Ok(!has_room(&stats))
+        Ok(!has_free_space(&stats))
     }
 }
 
 /// Whether a sixteenth of the quota is free. History makes room when keys need it.
-fn has_room(stats: &KeyspaceStats) -> bool {
+fn has_free_space(stats: &KeyspaceStats) -> bool {
     stats.quota_bytes == 0 || stats.live_bytes < stats.quota_bytes / 16 * 15
 }

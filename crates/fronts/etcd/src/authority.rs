@@ -28,18 +28,18 @@ const AUTHORITY: u8 = 0x41;
 const IS_HUFFMAN: u8 = 0x80;
 /// `http://` in Huffman's code, and `httpB--`; both go on for one bit, which is the same.
 const SCHEME: [u8; 5] = [0x9d, 0x29, 0xae, 0xe3, 0x0c];
-const NAME: [u8; 5] = [0x9d, 0x29, 0xae, 0xea, 0xcb];
+const REPLACEMENT: [u8; 5] = [0x9d, 0x29, 0xae, 0xea, 0xcb];
 
 /// A connection whose first call may name a URL as its authority.
 pub(crate) struct LenientAuthority<I> {
     io: I,
     /// Until the first call was seen.
-    search: Option<Search>,
+    scanner: Option<FrameScanner>,
 }
 
 impl<I> LenientAuthority<I> {
     pub(crate) fn new(io: I) -> Self {
-        Self { io, search: Some(Search::default()) }
+        Self { io, scanner: Some(FrameScanner::default()) }
     }
 }
 
@@ -51,10 +51,10 @@ impl<I: AsyncRead + Unpin> AsyncRead for LenientAuthority<I> {
     ) -> Poll<io::Result<()>> {
         let old_len = buffer.filled().len();
         ready!(Pin::new(&mut self.io).poll_read(context, buffer))?;
-        if let Some(search) = &mut self.search
-            && search.has_ended(&mut buffer.filled_mut()[old_len..])
+        if let Some(scanner) = &mut self.scanner
+            && scanner.scan(&mut buffer.filled_mut()[old_len..])
         {
-            self.search = None;
+            self.scanner = None;
         }
         Poll::Ready(Ok(()))
     }
@@ -92,7 +92,7 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for LenientAuthority<I> {
 
 /// Where in the beginning of a connection we are.
 #[derive(Default)]
-struct Search {
+struct FrameScanner {
     preface_len: usize,
     header: [u8; FRAME_HEADER_LEN],
     header_len: usize,
@@ -100,19 +100,19 @@ struct Search {
     skip: usize,
 }
 
-impl Search {
+impl FrameScanner {
     /// Takes what was read, mends the call in it, and says whether there is nothing more to look for.
-    fn has_ended(&mut self, mut bytes: &mut [u8]) -> bool {
+    fn scan(&mut self, mut bytes: &mut [u8]) -> bool {
         while let Some(&byte) = bytes.first() {
-            let mut taken = 1;
+            let mut consumed = 1;
             if let Some(expected) = PREFACE.get(self.preface_len) {
                 if byte != *expected {
                     return true;
                 }
                 self.preface_len += 1;
             } else if self.skip > 0 {
-                taken = self.skip.min(bytes.len());
-                self.skip -= taken;
+                consumed = self.skip.min(bytes.len());
+                self.skip -= consumed;
             } else {
                 self.header[self.header_len] = byte;
                 self.header_len += 1;
@@ -122,26 +122,26 @@ impl Search {
                     let len = u32::from_be_bytes([0, high, middle, low]) as usize;
                     if kind == HEADERS {
                         let end = bytes.len().min(1 + len);
-                        mend(&mut bytes[1..end]);
+                        replace_scheme(&mut bytes[1..end]);
                         return true;
                     }
                     self.skip = len;
                 }
             }
-            bytes = &mut bytes[taken..];
+            bytes = &mut bytes[consumed..];
         }
         false
     }
 }
 
 /// Replaces the scheme in a block of headers, if there is one.
-fn mend(block: &mut [u8]) {
-    const TEXT: usize = 2;
+fn replace_scheme(block: &mut [u8]) {
+    const VALUE_OFFSET: usize = 2;
     let is_url = |field: &[u8]| {
-        field[0] == AUTHORITY && field[1] & IS_HUFFMAN != 0 && field[TEXT..] == SCHEME
+        field[0] == AUTHORITY && field[1] & IS_HUFFMAN != 0 && field[VALUE_OFFSET..] == SCHEME
     };
-    if let Some(at) = block.windows(TEXT + SCHEME.len()).position(is_url) {
-        block[at + TEXT..][..NAME.len()].copy_from_slice(&NAME);
+    if let Some(offset) = block.windows(VALUE_OFFSET + SCHEME.len()).position(is_url) {
+        block[offset + VALUE_OFFSET..][..REPLACEMENT.len()].copy_from_slice(&REPLACEMENT);
     }
 }
 
@@ -167,36 +167,36 @@ mod tests {
     }
 
     #[test]
-    fn a_url_becomes_a_name_of_the_same_length() {
+    fn replaces_scheme_in_place() {
         let mut sent = connection();
-        assert!(Search::default().has_ended(&mut sent));
+        assert!(FrameScanner::default().scan(&mut sent));
         let changed = bytes(&CALL.replace("9d29aee30c04", "9d29aeeacb04"));
         assert_eq!(sent, [PREFACE, &changed].concat());
     }
 
     #[test]
-    fn reads_may_end_between_frames_and_in_their_headers() {
+    fn handles_split_reads() {
         let whole = connection();
         let call = whole.len() - 0x77;
         for cut in 1..=call {
             let (mut first, mut second) = (whole[..cut].to_vec(), whole[cut..].to_vec());
-            let mut search = Search::default();
-            assert!(!search.has_ended(&mut first) || cut == call);
+            let mut scanner = FrameScanner::default();
+            assert!(!scanner.scan(&mut first) || cut == call);
             if cut < call {
-                assert!(search.has_ended(&mut second));
+                assert!(scanner.scan(&mut second));
                 assert_ne!([first, second].concat(), whole, "cut at {cut}");
             }
         }
     }
 
     #[test]
-    fn what_is_no_url_stays() {
+    fn leaves_other_input_unchanged() {
         for text in ["418b089d5c0b8170dc684fbeff", "41909d29aee31cff00", "41909d", ""] {
             let mut block = bytes(text);
-            mend(&mut block);
+            replace_scheme(&mut block);
             assert_eq!(block, bytes(text));
         }
         let mut plain = b"GET /version HTTP/1.1\r\n".to_vec();
-        assert!(Search::default().has_ended(&mut plain));
+        assert!(FrameScanner::default().scan(&mut plain));
     }
 }

@@ -24,56 +24,56 @@ use tonic::server::Grpc;
 use tonic::{Status, Streaming};
 use tonic_prost::ProstCodec;
 
-use crate::alarm::Alarm;
-use crate::caller::Caller;
-use crate::metrics::Metrics;
-use crate::standing::Standing;
-use crate::watchers::Hub;
-use crate::{Error, Options, message};
+use crate::alarm::NoSpaceAlarm;
+use crate::caller::CallerInfo;
+use crate::metrics::GrpcMetrics;
+use crate::status_cache::StatusCache;
+use crate::watchers::WatchHub;
+use crate::{Error, EtcdFrontOptions, message};
 
 /// What gRPC adds to the longest request before it refuses to read it.
 const REQUEST_OVERHEAD: usize = 512 << 10;
 
-pub(crate) struct Common {
+pub(crate) struct FrontState {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) cluster: Arc<dyn Cluster>,
     /// Where the data is.
     pub(crate) keyspace: KeyspaceId,
-    pub(crate) options: Options,
+    pub(crate) options: EtcdFrontOptions,
     pub(crate) guard: OriginGuard,
-    pub(crate) standing: Arc<Standing>,
-    pub(crate) hub: Arc<Hub>,
+    pub(crate) status_cache: Arc<StatusCache>,
+    pub(crate) hub: Arc<WatchHub>,
     pub(crate) auth: AccessControl,
-    pub(crate) alarm: Alarm,
-    pub(crate) metrics: Metrics,
+    pub(crate) alarm: NoSpaceAlarm,
+    pub(crate) metrics: GrpcMetrics,
     /// What goes on after a call has ended.
     pub(crate) tasks: Tasks,
 }
 
 /// What a call works with: what all share, and what its caller was allowed to.
 #[derive(Clone)]
-pub(crate) struct Shared {
-    common: Arc<Common>,
+pub(crate) struct CallContext {
+    state: Arc<FrontState>,
     pub(crate) permit: Permit,
 }
 
-impl Deref for Shared {
-    type Target = Common;
+impl Deref for CallContext {
+    type Target = FrontState;
 
-    fn deref(&self) -> &Common {
-        &self.common
+    fn deref(&self) -> &FrontState {
+        &self.state
     }
 }
 
 /// What a client sends as long as it likes.
-pub(crate) type Requests<Q> = BoxStream<'static, Result<Q, Status>>;
+pub(crate) type RequestStream<Q> = BoxStream<'static, Result<Q, Status>>;
 
 /// A request with one answer.
-pub(crate) trait Call: Message + Default + 'static {
-    type Answer: Message + Default + 'static;
+pub(crate) trait UnaryCall: Message + Default + 'static {
+    type Response: Message + Default + 'static;
 
     /// Refuses what no state could satisfy.
-    fn check(&self, _: &Options) -> Result<(), Error> {
+    fn check(&self, _: &EtcdFrontOptions) -> Result<(), Error> {
         Ok(())
     }
 
@@ -81,15 +81,16 @@ pub(crate) trait Call: Message + Default + 'static {
     fn access(&self) -> RequiredAccess;
 
     /// Asks the store, and answers.
-    fn serve(self, shared: &Shared) -> impl Future<Output = Result<Self::Answer, Error>> + Send;
+    fn serve(self, ctx: &CallContext)
+    -> impl Future<Output = Result<Self::Response, Error>> + Send;
 }
 
 /// A request that is answered with a stream.
 pub(crate) trait StreamCall: Message + Default + 'static {
-    type Answer: Message + Default + 'static;
+    type Response: Message + Default + 'static;
 
     /// Refuses what no state could satisfy.
-    fn check(&self, _: &Options) -> Result<(), Error> {
+    fn check(&self, _: &EtcdFrontOptions) -> Result<(), Error> {
         Ok(())
     }
 
@@ -99,32 +100,32 @@ pub(crate) trait StreamCall: Message + Default + 'static {
     /// Begins to answer.
     fn open(
         self,
-        shared: Arc<Shared>,
-    ) -> impl Stream<Item = Result<Self::Answer, Status>> + Send + 'static;
+        ctx: Arc<CallContext>,
+    ) -> impl Stream<Item = Result<Self::Response, Status>> + Send + 'static;
 }
 
-impl Shared {
+impl CallContext {
     /// What is there before anyone calls.
-    pub(crate) fn new(common: Common) -> Self {
-        Self { common: Arc::new(common), permit: Permit::none() }
+    pub(crate) fn new(state: FrontState) -> Self {
+        Self { state: Arc::new(state), permit: Permit::none() }
     }
 
     /// Refuses callers that insist on a leader when there is none.
-    pub(crate) fn check_leader(&self, caller: &Caller) -> Result<(), Error> {
-        if caller.requires_leader() && !self.standing.has_leader() {
+    pub(crate) fn check_leader(&self, caller: &CallerInfo) -> Result<(), Error> {
+        if caller.requires_leader() && !self.status_cache.has_leader() {
             return Err(Error::NoLeader);
         }
         Ok(())
     }
 
     /// What `caller` works with, if it may do what `access` names.
-    async fn permitted(
+    async fn authorize(
         &self,
-        caller: &Caller,
+        caller: &CallerInfo,
         access: &(dyn Fn() -> RequiredAccess + Sync),
     ) -> Result<Self, Error> {
         let permit = self.auth.permit(caller, access).await?;
-        Ok(Self { common: Arc::clone(&self.common), permit })
+        Ok(Self { state: Arc::clone(&self.state), permit })
     }
 
     /// Applies a transaction, unless the caller has lost the right to it in the meantime.
@@ -135,7 +136,7 @@ impl Shared {
     /// Converts the error of a transaction. The result depends on whether the member has a leader.
     pub(crate) fn txn_error(&self, error: AccessError) -> Error {
         match error {
-            AccessError::Txn(error) => Error::of_txn(error, self.standing.has_leader()),
+            AccessError::Txn(error) => Error::from_txn(error, self.status_cache.has_leader()),
             error => error.into(),
         }
     }
@@ -146,34 +147,38 @@ impl Shared {
         request: RangeRequest,
         consistency: Consistency,
     ) -> Result<RangeResponse, Error> {
-        let found = self.store.range(request, consistency).await?;
+        let response = self.store.range(request, consistency).await?;
         self.auth.revalidate(&self.permit)?;
-        Ok(found)
+        Ok(response)
     }
 
     /// Serves a call from whichever transport it came.
-    pub(crate) async fn call<C: Call>(&self, caller: &Caller, call: C) -> Result<C::Answer, Error> {
+    pub(crate) async fn call<C: UnaryCall>(
+        &self,
+        caller: &CallerInfo,
+        call: C,
+    ) -> Result<C::Response, Error> {
         self.check_leader(caller)?;
         // First: who may not call learns nothing, not even what is wrong with the request.
-        let permitted = self.permitted(caller, &|| call.access()).await?;
+        let authorized = self.authorize(caller, &|| call.access()).await?;
         call.check(&self.options)?;
-        let answer = call.serve(&permitted).await;
-        if matches!(answer, Err(Error::NoSpace)) {
+        let response = call.serve(&authorized).await;
+        if matches!(response, Err(Error::NoSpace)) {
             self.alarm.raise();
         }
-        answer
+        response
     }
 
     /// Serves a call that is answered with a stream.
     pub(crate) async fn open<C: StreamCall>(
         &self,
-        caller: &Caller,
+        caller: &CallerInfo,
         call: C,
-    ) -> Result<impl Stream<Item = Result<C::Answer, Status>> + Send + use<C>, Error> {
+    ) -> Result<impl Stream<Item = Result<C::Response, Status>> + Send + use<C>, Error> {
         self.check_leader(caller)?;
-        let permitted = self.permitted(caller, &|| call.access()).await?;
+        let authorized = self.authorize(caller, &|| call.access()).await?;
         call.check(&self.options)?;
-        Ok(call.open(Arc::new(permitted)))
+        Ok(call.open(Arc::new(authorized)))
     }
 
     /// Whether the keyspace has exceeded its quota.
@@ -191,79 +196,82 @@ impl Shared {
         A: Message + Default + Send + 'static,
         Q: Message + Default + Send + 'static,
     {
-        Grpc::new(ProstCodec::default()).max_decoding_message_size(self.longest())
+        Grpc::new(ProstCodec::default()).max_decoding_message_size(self.message_bytes_max())
     }
 
     /// Bytes that a message may have to be read at all.
-    pub(crate) fn longest(&self) -> usize {
+    pub(crate) fn message_bytes_max(&self) -> usize {
         self.options.request_bytes_max + REQUEST_OVERHEAD
     }
 }
 
 /// Serves a request of gRPC's with one answer.
-pub(crate) async fn unary<C: Call>(shared: Arc<Shared>, request: Request<Body>) -> Response<Body> {
-    let answer = async {
-        let (caller, bytes) = receive(request, shared.longest()).await?;
-        message::response(&shared.call(&caller, message::decode::<C>(bytes)?).await?)
+pub(crate) async fn unary<C: UnaryCall>(
+    ctx: Arc<CallContext>,
+    request: Request<Body>,
+) -> Response<Body> {
+    let response = async {
+        let (caller, bytes) = receive(request, ctx.message_bytes_max()).await?;
+        message::response(&ctx.call(&caller, message::decode::<C>(bytes)?).await?)
     };
-    answer.await.unwrap_or_else(Status::into_http)
+    response.await.unwrap_or_else(Status::into_http)
 }
 
 /// Reads a unary request. This part is not generic, so that it is compiled once for all methods.
 fn receive(
     request: Request<Body>,
-    longest: usize,
-) -> impl Future<Output = Result<(Caller, Bytes), Status>> {
+    max_len: usize,
+) -> impl Future<Output = Result<(CallerInfo, Bytes), Status>> {
     let (head, body) = request.into_parts();
-    let caller = Caller::new(MetadataMap::from_headers(head.headers), &head.extensions);
-    async move { Ok((caller, message::read(body, longest).await?)) }
+    let caller = CallerInfo::new(MetadataMap::from_headers(head.headers), &head.extensions);
+    async move { Ok((caller, message::read(body, max_len).await?)) }
 }
 
 /// Serves a request of gRPC's with a stream of answers.
 pub(crate) async fn streamed<C: StreamCall>(
-    shared: Arc<Shared>,
+    ctx: Arc<CallContext>,
     request: Request<Body>,
 ) -> Response<Body> {
-    let mut grpc = shared.grpc::<C::Answer, C>();
-    let handler = Handler::new(move |request: tonic::Request<C>| async move {
+    let mut grpc = ctx.grpc::<C::Response, C>();
+    let handler = OneshotService::new(move |request: tonic::Request<C>| async move {
         let (metadata, extensions, call) = request.into_parts();
-        let caller = Caller::new(metadata, &extensions);
-        Ok(tonic::Response::new(shared.open(&caller, call).await?))
+        let caller = CallerInfo::new(metadata, &extensions);
+        Ok(tonic::Response::new(ctx.open(&caller, call).await?))
     });
     grpc.server_streaming(handler, request).await
 }
 
 /// Serves a stream of gRPC's requests with a stream of answers, which `open` begins.
 pub(crate) async fn duplex<Q, A, S>(
-    shared: Arc<Shared>,
+    ctx: Arc<CallContext>,
     request: Request<Body>,
-    open: impl FnOnce(Arc<Shared>, Caller, Requests<Q>) -> S + Send + 'static,
+    open: impl FnOnce(Arc<CallContext>, CallerInfo, RequestStream<Q>) -> S + Send + 'static,
 ) -> Response<Body>
 where
     Q: Message + Default + 'static,
     A: Message + Default + 'static,
     S: Stream<Item = Result<A, Status>> + Send + 'static,
 {
-    let mut grpc = shared.grpc::<A, Q>();
-    let handler = Handler::new(move |request: tonic::Request<Streaming<Q>>| async move {
+    let mut grpc = ctx.grpc::<A, Q>();
+    let handler = OneshotService::new(move |request: tonic::Request<Streaming<Q>>| async move {
         let (metadata, extensions, requests) = request.into_parts();
-        let caller = Caller::new(metadata, &extensions);
-        shared.check_leader(&caller)?;
-        Ok(tonic::Response::new(open(shared, caller, requests.boxed())))
+        let caller = CallerInfo::new(metadata, &extensions);
+        ctx.check_leader(&caller)?;
+        Ok(tonic::Response::new(open(ctx, caller, requests.boxed())))
     });
     grpc.streaming(handler, request).await
 }
 
 /// A closure as the service that gRPC wants. It serves once.
-struct Handler<F>(Option<F>);
+struct OneshotService<F>(Option<F>);
 
-impl<F> Handler<F> {
+impl<F> OneshotService<F> {
     fn new(serve: F) -> Self {
         Self(Some(serve))
     }
 }
 
-impl<F, T, Q, A> Service<tonic::Request<Q>> for Handler<F>
+impl<F, T, Q, A> Service<tonic::Request<Q>> for OneshotService<F>
 where
     F: FnOnce(tonic::Request<Q>) -> T,
     T: Future<Output = Result<tonic::Response<A>, Status>> + Send + 'static,

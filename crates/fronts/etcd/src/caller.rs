@@ -8,7 +8,7 @@ use tonic::metadata::MetadataMap;
 
 /// Who calls, by what came with the call. Nothing of it is checked yet.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Caller {
+pub(crate) struct CallerInfo {
     metadata: MetadataMap,
     certified: Option<CertifiedName>,
 }
@@ -17,7 +17,7 @@ pub(crate) struct Caller {
 #[derive(Clone, Debug)]
 pub(crate) struct CertifiedName(pub(crate) Arc<str>);
 
-impl Caller {
+impl CallerInfo {
     pub(crate) fn new(metadata: MetadataMap, extensions: &Extensions) -> Self {
         Self { metadata, certified: extensions.get().cloned() }
     }
@@ -28,7 +28,7 @@ impl Caller {
     }
 }
 
-impl Credentials for Caller {
+impl Credentials for CallerInfo {
     fn token(&self) -> Option<&str> {
         let token = self.metadata.get("token").or_else(|| self.metadata.get("authorization"))?;
         let token = token.to_str().ok()?;

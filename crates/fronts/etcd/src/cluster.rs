@@ -11,33 +11,33 @@ use synod_etcd_proto::etcdserverpb::{
 };
 use synod_store::{Consistency, MemberId, MemberInfo, NewMember};
 
-use crate::call::{Call, Shared};
-use crate::{Error, Options, unverified};
+use crate::call::{CallContext, UnaryCall};
+use crate::{Error, EtcdFrontOptions, unverified};
 
 /// The time that a change waits for an up-to-date member list.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl Call for MemberListRequest {
-    type Answer = MemberListResponse;
+impl UnaryCall for MemberListRequest {
+    type Response = MemberListResponse;
 
     fn access(&self) -> RequiredAccess {
         RequiredAccess::Keys(Vec::new())
     }
 
-    async fn serve(self, shared: &Shared) -> Result<MemberListResponse, Error> {
+    async fn serve(self, ctx: &CallContext) -> Result<MemberListResponse, Error> {
         let consistency = match self.linearizable {
             true => Consistency::Linearizable,
             false => Consistency::Serializable,
         };
-        let members = members(shared, consistency).await?;
-        Ok(MemberListResponse { header: Some(shared.standing.plain_header()), members })
+        let members = members(ctx, consistency).await?;
+        Ok(MemberListResponse { header: Some(ctx.status_cache.header_without_revision()), members })
     }
 }
 
-impl Call for MemberAddRequest {
-    type Answer = MemberAddResponse;
+impl UnaryCall for MemberAddRequest {
+    type Response = MemberAddResponse;
 
-    fn check(&self, _: &Options) -> Result<(), Error> {
+    fn check(&self, _: &EtcdFrontOptions) -> Result<(), Error> {
         check_urls(&self.peer_ur_ls)
     }
 
@@ -45,39 +45,42 @@ impl Call for MemberAddRequest {
         RequiredAccess::Administer
     }
 
-    async fn serve(self, shared: &Shared) -> Result<MemberAddResponse, Error> {
+    async fn serve(self, ctx: &CallContext) -> Result<MemberAddResponse, Error> {
         let new = NewMember { peer_urls: self.peer_ur_ls, is_learner: self.is_learner };
-        let mut members = members_before_change(shared).await?;
-        let added = member(shared.cluster.add_member(new).await?);
+        let mut members = members_before_change(ctx).await?;
+        let added = member(ctx.cluster.add_member(new).await?);
         members.push(added.clone());
         members.sort_unstable_by_key(|member| member.id);
         Ok(MemberAddResponse {
-            header: Some(shared.standing.plain_header()),
+            header: Some(ctx.status_cache.header_without_revision()),
             member: Some(added),
             members,
         })
     }
 }
 
-impl Call for MemberRemoveRequest {
-    type Answer = MemberRemoveResponse;
+impl UnaryCall for MemberRemoveRequest {
+    type Response = MemberRemoveResponse;
 
     fn access(&self) -> RequiredAccess {
         RequiredAccess::Administer
     }
 
-    async fn serve(self, shared: &Shared) -> Result<MemberRemoveResponse, Error> {
-        let mut members = members_before_change(shared).await?;
-        shared.cluster.remove_member(MemberId::new(self.id)).await?;
+    async fn serve(self, ctx: &CallContext) -> Result<MemberRemoveResponse, Error> {
+        let mut members = members_before_change(ctx).await?;
+        ctx.cluster.remove_member(MemberId::new(self.id)).await?;
         members.retain(|member| member.id != self.id);
-        Ok(MemberRemoveResponse { header: Some(shared.standing.plain_header()), members })
+        Ok(MemberRemoveResponse {
+            header: Some(ctx.status_cache.header_without_revision()),
+            members,
+        })
     }
 }
 
-impl Call for MemberUpdateRequest {
-    type Answer = MemberUpdateResponse;
+impl UnaryCall for MemberUpdateRequest {
+    type Response = MemberUpdateResponse;
 
-    fn check(&self, _: &Options) -> Result<(), Error> {
+    fn check(&self, _: &EtcdFrontOptions) -> Result<(), Error> {
         check_urls(&self.peer_ur_ls)
     }
 
@@ -85,47 +88,54 @@ impl Call for MemberUpdateRequest {
         RequiredAccess::Administer
     }
 
-    async fn serve(self, shared: &Shared) -> Result<MemberUpdateResponse, Error> {
-        let mut members = members_before_change(shared).await?;
-        shared.cluster.update_member(MemberId::new(self.id), self.peer_ur_ls.clone()).await?;
+    async fn serve(self, ctx: &CallContext) -> Result<MemberUpdateResponse, Error> {
+        let mut members = members_before_change(ctx).await?;
+        ctx.cluster.update_member(MemberId::new(self.id), self.peer_ur_ls.clone()).await?;
         if let Some(member) = members.iter_mut().find(|member| member.id == self.id) {
             member.peer_ur_ls = self.peer_ur_ls;
         }
-        Ok(MemberUpdateResponse { header: Some(shared.standing.plain_header()), members })
+        Ok(MemberUpdateResponse {
+            header: Some(ctx.status_cache.header_without_revision()),
+            members,
+        })
     }
 }
 
-impl Call for MemberPromoteRequest {
-    type Answer = MemberPromoteResponse;
+impl UnaryCall for MemberPromoteRequest {
+    type Response = MemberPromoteResponse;
 
     fn access(&self) -> RequiredAccess {
         RequiredAccess::Administer
     }
 
-    async fn serve(self, shared: &Shared) -> Result<MemberPromoteResponse, Error> {
-        let mut members = members_before_change(shared).await?;
-        shared.cluster.promote_member(MemberId::new(self.id)).await?;
+    async fn serve(self, ctx: &CallContext) -> Result<MemberPromoteResponse, Error> {
+        let mut members = members_before_change(ctx).await?;
+        ctx.cluster.promote_member(MemberId::new(self.id)).await?;
         if let Some(member) = members.iter_mut().find(|member| member.id == self.id) {
             member.is_learner = false;
         }
-        Ok(MemberPromoteResponse { header: Some(shared.standing.plain_header()), members })
+        Ok(MemberPromoteResponse {
+            header: Some(ctx.status_cache.header_without_revision()),
+            members,
+        })
     }
 }
 
 /// Returns the list that a response applies its change to. A read after the change would not do: a local one can be
 /// stale, and a linearizable one fails on a member that the change has removed or disconnected.
-async fn members_before_change(shared: &Shared) -> Result<Vec<Member>, Error> {
-    match tokio::time::timeout(LIST_TIMEOUT, members(shared, Consistency::Linearizable)).await {
+async fn members_before_change(ctx: &CallContext) -> Result<Vec<Member>, Error> {
+    match tokio::time::timeout(LIST_TIMEOUT, members(ctx, Consistency::Linearizable)).await {
         Ok(Ok(members)) => Ok(members),
         // The change may still succeed, or fails with its own error.
-        Ok(Err(_)) | Err(_) => members(shared, Consistency::Serializable).await,
+        Ok(Err(_)) | Err(_) => members(ctx, Consistency::Serializable).await,
     }
 }
 
-async fn members(shared: &Shared, consistency: Consistency) -> Result<Vec<Member>, Error> {
-    let members = shared.cluster.members(consistency).await?;
-    let named = |it: Member| Member { name: unverified::name(&*shared.cluster, it.name), ..it };
-    Ok(members.into_iter().map(member).map(named).collect())
+async fn members(ctx: &CallContext, consistency: Consistency) -> Result<Vec<Member>, Error> {
+    let members = ctx.cluster.members(consistency).await?;
+    let mark_name =
+        |it: Member| Member { name: unverified::mark_name(&*ctx.cluster, it.name), ..it };
+    Ok(members.into_iter().map(member).map(mark_name).collect())
 }
 
 fn member(info: MemberInfo) -> Member {
@@ -140,11 +150,12 @@ fn member(info: MemberInfo) -> Member {
 
 /// A member is reached at a host and port, or a socket, and nothing more.
 fn check_urls(urls: &[String]) -> Result<(), Error> {
-    let is_good = |url: &String| {
+    let is_valid = |url: &String| {
         url.parse::<Uri>().is_ok_and(|uri| {
-            let is_known = matches!(uri.scheme_str(), Some("http" | "https" | "unix" | "unixs"));
-            is_known && uri.port().is_some() && matches!(uri.path(), "" | "/")
+            let is_known_scheme =
+                matches!(uri.scheme_str(), Some("http" | "https" | "unix" | "unixs"));
+            is_known_scheme && uri.port().is_some() && matches!(uri.path(), "" | "/")
         })
     };
-    if !urls.is_empty() && urls.iter().all(is_good) { Ok(()) } else { Err(Error::BadMemberUrls) }
+    if !urls.is_empty() && urls.iter().all(is_valid) { Ok(()) } else { Err(Error::BadMemberUrls) }
 }

@@ -18,43 +18,43 @@ use synod_store::batch;
 use tokio::io::AsyncWrite;
 
 use crate::sync::{AtomicU8, AtomicWaker, Mutex};
-use crate::wire::Wire;
+use crate::wire::BufferedSocket;
 
 /// How often calls and connection may give each other something to do before others have their turn.
 const ROUNDS_MAX: usize = 32;
 
-type Call = Pin<Box<dyn Future<Output = ()> + Send>>;
+type CallFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Takes the calls that a connection begins.
 #[derive(Clone, Default)]
-pub(crate) struct Begun(Arc<Mutex<Vec<Call>>>);
+pub(crate) struct SpawnQueue(Arc<Mutex<Vec<CallFuture>>>);
 
-impl Begun {
-    pub(crate) fn push(&self, call: Call) {
+impl SpawnQueue {
+    pub(crate) fn push(&self, call: CallFuture) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).push(call);
     }
 
-    fn take(&self) -> Vec<Call> {
+    fn take(&self) -> Vec<CallFuture> {
         mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
 /// The calls of a connection that are under way. Dropped, they end where they stand.
-pub(crate) struct Calls<I> {
-    wire: Wire<I>,
-    begun: Begun,
-    running: FuturesUnordered<Call>,
-    bell: Arc<Bell>,
+pub(crate) struct ConnectionDriver<I> {
+    socket: BufferedSocket<I>,
+    spawn_queue: SpawnQueue,
+    running: FuturesUnordered<CallFuture>,
+    wake_flag: Arc<WakeFlag>,
     /// Rings the bell.
     waker: Waker,
 }
 
-impl<I: AsyncWrite + Unpin> Calls<I> {
+impl<I: AsyncWrite + Unpin> ConnectionDriver<I> {
     /// The calls that are put into `begun`, by a connection that writes to `wire`.
-    pub(crate) fn new(wire: Wire<I>, begun: Begun) -> Self {
-        let bell = Arc::new(Bell::default());
-        let waker = Waker::from(Arc::clone(&bell));
-        Self { wire, begun, running: FuturesUnordered::new(), bell, waker }
+    pub(crate) fn new(socket: BufferedSocket<I>, spawn_queue: SpawnQueue) -> Self {
+        let wake_flag = Arc::new(WakeFlag::default());
+        let waker = Waker::from(Arc::clone(&wake_flag));
+        Self { socket, spawn_queue, running: FuturesUnordered::new(), wake_flag, waker }
     }
 
     /// Runs the connection to its end, and its calls meanwhile. Cancel safe.
@@ -67,65 +67,65 @@ impl<I: AsyncWrite + Unpin> Calls<I> {
         mut connection: Pin<&mut C>,
         context: &mut Context<'_>,
     ) -> Poll<C::Output> {
-        self.bell.task.register(context.waker());
+        self.wake_flag.task.register(context.waker());
         let mut inner = Context::from_waker(&self.waker);
         for _ in 0..ROUNDS_MAX {
-            self.bell.begin();
-            batch_requests(|| go_on(&mut self.running, &mut inner));
-            if let Poll::Ready(end) = connection.as_mut().poll(&mut inner) {
-                return Poll::Ready(end);
+            self.wake_flag.start_round();
+            batch_requests(|| poll_calls(&mut self.running, &mut inner));
+            if let Poll::Ready(output) = connection.as_mut().poll(&mut inner) {
+                return Poll::Ready(output);
             }
-            let begun = self.begun.take();
-            if begun.is_empty() && self.bell.rest() {
-                self.wire.send(&mut inner);
+            let new_calls = self.spawn_queue.take();
+            if new_calls.is_empty() && self.wake_flag.try_idle() {
+                self.socket.send(&mut inner);
                 return Poll::Pending;
             }
-            self.running.extend(begun);
+            self.running.extend(new_calls);
         }
-        self.wire.send(&mut inner);
+        self.socket.send(&mut inner);
         context.waker().wake_by_ref();
         Poll::Pending
     }
 }
 
 /// Lets the calls go on that can.
-fn go_on(running: &mut FuturesUnordered<Call>, context: &mut Context<'_>) {
+fn poll_calls(running: &mut FuturesUnordered<CallFuture>, context: &mut Context<'_>) {
     while let Poll::Ready(Some(())) = running.poll_next_unpin(context) {}
 }
 
-const AT_REST: u8 = 0;
-const AT_WORK: u8 = 1;
-const RUNG: u8 = 2;
+const IDLE: u8 = 0;
+const POLLING: u8 = 1;
+const NOTIFIED: u8 = 2;
 
 /// Wakes the task. While that is at work it only notes that there is more to do: tokio would have
 /// another thread woken for a task that wakes itself.
 #[derive(Default)]
-struct Bell {
+struct WakeFlag {
     state: AtomicU8,
     task: AtomicWaker,
 }
 
-impl Bell {
+impl WakeFlag {
     /// Everything that rang before is seen to from here on.
-    fn begin(&self) {
-        self.state.swap(AT_WORK, Ordering::AcqRel);
+    fn start_round(&self) {
+        self.state.swap(POLLING, Ordering::AcqRel);
     }
 
     /// Whether nothing rang since it [began](Self::begin). What rings from now on wakes the task.
-    fn rest(&self) -> bool {
-        let rested =
-            self.state.compare_exchange(AT_WORK, AT_REST, Ordering::AcqRel, Ordering::Acquire);
-        rested.is_ok()
+    fn try_idle(&self) -> bool {
+        let result =
+            self.state.compare_exchange(POLLING, IDLE, Ordering::AcqRel, Ordering::Acquire);
+        result.is_ok()
     }
 }
 
-impl Wake for Bell {
+impl Wake for WakeFlag {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        if self.state.swap(RUNG, Ordering::AcqRel) == AT_REST {
+        if self.state.swap(NOTIFIED, Ordering::AcqRel) == IDLE {
             self.task.wake();
         }
     }

@@ -6,12 +6,12 @@ use synod_etcd_proto::mvccpb;
 use synod_store::{KeyRange, KeyValue, LeaseId, Revision};
 
 /// The store's bytes of a request.
-pub(crate) fn stored(bytes: &Bytes) -> synod_store::Bytes {
+pub(crate) fn stored_bytes(bytes: &Bytes) -> synod_store::Bytes {
     (&**bytes).into()
 }
 
 /// The bytes of an answer, which hold on to the store's.
-pub(crate) fn shared(bytes: &synod_store::Bytes) -> Bytes {
+pub(crate) fn shared_bytes(bytes: &synod_store::Bytes) -> Bytes {
     if bytes.is_empty() { Bytes::new() } else { Bytes::from_owner(bytes.clone()) }
 }
 
@@ -19,21 +19,21 @@ pub(crate) fn shared(bytes: &synod_store::Bytes) -> Bytes {
 /// an end of one zero byte means no end.
 pub(crate) fn key_range(key: &Bytes, end: &Bytes) -> KeyRange {
     match &**end {
-        [] => KeyRange::Key(stored(key)),
+        [] => KeyRange::Key(stored_bytes(key)),
         // No key is below the one of a zero byte; the store finds this range faster.
         [0] if **key == [0] => KeyRange::all(),
-        [0] => KeyRange::From(stored(key)),
-        _ => KeyRange::Span(stored(key), stored(end)),
+        [0] => KeyRange::From(stored_bytes(key)),
+        _ => KeyRange::Span(stored_bytes(key), stored_bytes(end)),
     }
 }
 
 pub(crate) fn key_value(kv: &KeyValue) -> mvccpb::KeyValue {
     mvccpb::KeyValue {
-        key: shared(&kv.key),
+        key: shared_bytes(&kv.key),
         create_revision: signed(kv.create_revision.get()),
         mod_revision: signed(kv.mod_revision.get()),
         version: signed(kv.version),
-        value: shared(&kv.value),
+        value: shared_bytes(&kv.value),
         lease: kv.lease.map_or(0, lease_number),
     }
 }
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_and_an_end_mean_a_range() {
+    fn converts_key_ranges() {
         let range = |key: &'static [u8], end: &'static [u8]| {
             key_range(&Bytes::from_static(key), &Bytes::from_static(end))
         };

@@ -23,12 +23,12 @@ pub(crate) const HEADER: HeaderName = HeaderName::from_static("grpc-timeout");
 const DIGITS_MAX: usize = 8;
 
 /// What a client says about the time; `None` when it has all the time there is.
-pub(crate) fn time(headers: &HeaderMap) -> Result<Option<Duration>, Status> {
-    let Some(said) = headers.get(HEADER) else { return Ok(None) };
-    let time = said.to_str().ok().and_then(parse);
+pub(crate) fn from_headers(headers: &HeaderMap) -> Result<Option<Duration>, Status> {
+    let Some(value) = headers.get(HEADER) else { return Ok(None) };
+    let timeout = value.to_str().ok().and_then(parse);
     // As gRPC's Go server words it.
-    let malformed = || Status::internal(format!("malformed grpc-timeout: {said:?}"));
-    time.map(Some).ok_or_else(malformed)
+    let malformed = || Status::internal(format!("malformed grpc-timeout: {value:?}"));
+    timeout.map(Some).ok_or_else(malformed)
 }
 
 fn parse(text: &str) -> Option<Duration> {
@@ -47,31 +47,32 @@ fn parse(text: &str) -> Option<Duration> {
 }
 
 /// The answer to a call, or the news that it took too long.
-pub(crate) async fn within(
-    time: Result<Option<Duration>, Status>,
+pub(crate) async fn with_timeout(
+    timeout: Result<Option<Duration>, Status>,
     call: impl Future<Output = Response<Body>>,
 ) -> Response<Body> {
-    let time = match time {
+    let timeout = match timeout {
         Ok(None) => return call.await,
-        Ok(Some(time)) => time,
+        Ok(Some(timeout)) => timeout,
         Err(status) => return status.into_http(),
     };
-    let end = Instant::now() + time;
-    match timeout_at(end, call).await {
-        Ok(response) => response
-            .map(|body| Body::new(Ending { body: Some(body), end: Box::pin(sleep_until(end)) })),
+    let deadline = Instant::now() + timeout;
+    match timeout_at(deadline, call).await {
+        Ok(response) => response.map(|body| {
+            Body::new(DeadlineBody { body: Some(body), deadline: Box::pin(sleep_until(deadline)) })
+        }),
         Err(_) => Status::from(Error::DeadlineExceeded).into_http(),
     }
 }
 
 /// An answer that ends in time, however much there is to say.
-struct Ending {
+struct DeadlineBody {
     /// `None` once the time is over.
     body: Option<Body>,
-    end: Pin<Box<Sleep>>,
+    deadline: Pin<Box<Sleep>>,
 }
 
-impl http_body::Body for Ending {
+impl http_body::Body for DeadlineBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -83,7 +84,7 @@ impl http_body::Body for Ending {
         if let Poll::Ready(frame) = Pin::new(body).poll_frame(context) {
             return Poll::Ready(frame);
         }
-        std::task::ready!(self.end.as_mut().poll(context));
+        std::task::ready!(self.deadline.as_mut().poll(context));
         self.body = None;
         let mut trailers = HeaderMap::new();
         Status::from(Error::DeadlineExceeded).add_header(&mut trailers)?;
@@ -104,8 +105,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_is_a_number_and_a_unit() {
-        for (text, time) in [
+    fn parses_timeouts() {
+        for (text, timeout) in [
             ("2H", Some(Duration::from_secs(7200))),
             ("3M", Some(Duration::from_secs(180))),
             ("99999999S", Some(Duration::from_secs(99_999_999))),
@@ -121,7 +122,7 @@ mod tests {
             ("5é", None),
             ("123456789S", None),
         ] {
-            assert_eq!(parse(text), time, "{text:?}");
+            assert_eq!(parse(text), timeout, "{text:?}");
         }
     }
 }

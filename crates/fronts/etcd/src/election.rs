@@ -13,24 +13,24 @@ use synod_etcd_proto::v3electionpb::{
 use synod_store::{KeyRange, RangeResponse, Revision};
 use tonic::Status;
 
-use crate::call::{Call, Shared, StreamCall};
+use crate::call::{CallContext, StreamCall, UnaryCall};
 use crate::convert::{
-    attach_access, key_value, lease, lease_number, revision, revision_number,
-    shared as shared_bytes, stored,
+    attach_access, key_value, lease, lease_number, revision, revision_number, shared_bytes,
+    stored_bytes,
 };
-use crate::{Error, Options, queue};
+use crate::{Error, EtcdFrontOptions, queue};
 
-impl Call for CampaignRequest {
-    type Answer = CampaignResponse;
+impl UnaryCall for CampaignRequest {
+    type Response = CampaignResponse;
 
     fn access(&self) -> RequiredAccess {
         queue::access(&self.name, self.lease)
     }
 
-    async fn serve(self, shared: &Shared) -> Result<CampaignResponse, Error> {
-        let value = stored(&self.value);
-        let mut entry = QueueEntry::join(shared, &self.name, lease(self.lease), value).await?;
-        let header = shared.standing.header_at(entry.wait().await?);
+    async fn serve(self, ctx: &CallContext) -> Result<CampaignResponse, Error> {
+        let value = stored_bytes(&self.value);
+        let mut entry = QueueEntry::join(ctx, &self.name, lease(self.lease), value).await?;
+        let header = ctx.status_cache.header_at(entry.wait().await?);
         let leader = LeaderKey {
             name: self.name,
             key: shared_bytes(&entry.key),
@@ -41,10 +41,10 @@ impl Call for CampaignRequest {
     }
 }
 
-impl Call for ProclaimRequest {
-    type Answer = ProclaimResponse;
+impl UnaryCall for ProclaimRequest {
+    type Response = ProclaimResponse;
 
-    fn check(&self, _: &Options) -> Result<(), Error> {
+    fn check(&self, _: &EtcdFrontOptions) -> Result<(), Error> {
         check(self.leader.as_ref())
     }
 
@@ -55,20 +55,20 @@ impl Call for ProclaimRequest {
         RequiredAccess::Keys(access)
     }
 
-    async fn serve(self, shared: &Shared) -> Result<ProclaimResponse, Error> {
+    async fn serve(self, ctx: &CallContext) -> Result<ProclaimResponse, Error> {
         let leader = self.leader.unwrap_or_default();
         let lease = lease(leader.lease).ok_or(Error::LeaseNotFound)?;
-        let (key, created) = (stored(&leader.key), created(&leader));
-        let at = proclaim(shared, key, created, lease, stored(&self.value)).await?;
-        let at = at.ok_or(Error::ElectionNotLeader)?;
-        Ok(ProclaimResponse { header: Some(shared.standing.header_at(at)) })
+        let (key, created) = (stored_bytes(&leader.key), create_revision(&leader));
+        let written_at = proclaim(ctx, key, created, lease, stored_bytes(&self.value)).await?;
+        let written_at = written_at.ok_or(Error::ElectionNotLeader)?;
+        Ok(ProclaimResponse { header: Some(ctx.status_cache.header_at(written_at)) })
     }
 }
 
-impl Call for ResignRequest {
-    type Answer = ResignResponse;
+impl UnaryCall for ResignRequest {
+    type Response = ResignResponse;
 
-    fn check(&self, _: &Options) -> Result<(), Error> {
+    fn check(&self, _: &EtcdFrontOptions) -> Result<(), Error> {
         check(self.leader.as_ref())
     }
 
@@ -77,55 +77,57 @@ impl Call for ResignRequest {
     }
 
     /// Who leads no more has resigned.
-    async fn serve(self, shared: &Shared) -> Result<ResignResponse, Error> {
+    async fn serve(self, ctx: &CallContext) -> Result<ResignResponse, Error> {
         let leader = self.leader.unwrap_or_default();
-        let (key, created) = (stored(&leader.key), created(&leader));
-        let left = release(shared, key, created).await?;
-        let header =
-            left.map_or_else(|| shared.standing.header(), |at| shared.standing.header_at(at));
+        let (key, created) = (stored_bytes(&leader.key), create_revision(&leader));
+        let released = release(ctx, key, created).await?;
+        let header = released.map_or_else(
+            || ctx.status_cache.header(),
+            |revision| ctx.status_cache.header_at(revision),
+        );
         Ok(ResignResponse { header: Some(header) })
     }
 }
 
-impl Call for LeaderRequest {
-    type Answer = LeaderResponse;
+impl UnaryCall for LeaderRequest {
+    type Response = LeaderResponse;
 
     fn access(&self) -> RequiredAccess {
         RequiredAccess::Keys(vec![KeyAccess::Read(queue_range(&self.name))])
     }
 
-    async fn serve(self, shared: &Shared) -> Result<LeaderResponse, Error> {
-        let found = leader(shared, &self.name).await?;
-        answer(shared, &found).ok_or(Error::ElectionNoLeader)
+    async fn serve(self, ctx: &CallContext) -> Result<LeaderResponse, Error> {
+        let found = leader(ctx, &self.name).await?;
+        leader_response(ctx, &found).ok_or(Error::ElectionNoLeader)
     }
 }
 
 impl StreamCall for LeaderRequest {
-    type Answer = LeaderResponse;
+    type Response = LeaderResponse;
 
     fn access(&self) -> RequiredAccess {
-        Call::access(self)
+        UnaryCall::access(self)
     }
 
     fn open(
         self,
-        shared: Arc<Shared>,
+        ctx: Arc<CallContext>,
     ) -> impl Stream<Item = Result<LeaderResponse, Status>> + Send + 'static {
-        let observer = LeaderObserver::new(stored(&self.name));
-        unfold(Some((observer, shared)), |state| async {
-            let (mut observer, shared) = state?;
-            let found = observer.next(&*shared).await;
-            match found.and_then(|found| answer(&shared, &found).ok_or(Error::Internal)) {
-                Ok(leader) => Some((Ok(leader), Some((observer, shared)))),
+        let observer = LeaderObserver::new(stored_bytes(&self.name));
+        unfold(Some((observer, ctx)), |state| async {
+            let (mut observer, ctx) = state?;
+            let found = observer.next(&*ctx).await;
+            match found.and_then(|found| leader_response(&ctx, &found).ok_or(Error::Internal)) {
+                Ok(leader) => Some((Ok(leader), Some((observer, ctx)))),
                 Err(error) => Some((Err(error.into()), None)),
             }
         })
     }
 }
 
-fn answer(shared: &Shared, found: &RangeResponse) -> Option<LeaderResponse> {
+fn leader_response(ctx: &CallContext, found: &RangeResponse) -> Option<LeaderResponse> {
     let kv = Some(key_value(found.kvs.first()?));
-    Some(LeaderResponse { header: Some(shared.standing.header_at(found.revision)), kv })
+    Some(LeaderResponse { header: Some(ctx.status_cache.header_at(found.revision)), kv })
 }
 
 fn check(leader: Option<&LeaderKey>) -> Result<(), Error> {
@@ -140,10 +142,10 @@ fn check(leader: Option<&LeaderKey>) -> Result<(), Error> {
 
 /// The leader's key is compared with what the client knows of it, and written.
 fn access(leader: Option<&LeaderKey>) -> Vec<KeyAccess> {
-    let key = KeyRange::Key(leader.map(|leader| stored(&leader.key)).unwrap_or_default());
+    let key = KeyRange::Key(leader.map(|leader| stored_bytes(&leader.key)).unwrap_or_default());
     vec![KeyAccess::Read(key.clone()), KeyAccess::Write(key)]
 }
 
-fn created(leader: &LeaderKey) -> Revision {
+fn create_revision(leader: &LeaderKey) -> Revision {
     revision(leader.rev).unwrap_or_default()
 }

@@ -42,7 +42,7 @@ macro_rules! errors {
 impl Error {
     /// Converts the error of a transaction. As in etcd, an overloaded member that has a leader reports too many
     /// requests. Clients never retry a transaction by themselves.
-    pub(crate) fn of_txn(error: StoreError, has_leader: bool) -> Self {
+    pub(crate) fn from_txn(error: StoreError, has_leader: bool) -> Self {
         match error {
             StoreError::Busy if has_leader => Self::TooManyRequests,
             error => error.into(),
@@ -208,7 +208,7 @@ impl From<StoreError> for Error {
             // the code is `Unavailable`.
             StoreError::Busy => Self::NoLeader,
             StoreError::Denied { .. } => Self::PermissionDenied,
-            StoreError::Rejected(refusal) => refusal.into(),
+            StoreError::Rejected(error) => error.into(),
             // To a client both say: ask another member.
             StoreError::Stopped { .. } | StoreError::Unreachable { .. } => Self::Stopped,
             StoreError::TooLarge { .. } => Self::RequestTooLarge,
@@ -219,8 +219,8 @@ impl From<StoreError> for Error {
 }
 
 impl From<Refusal> for Error {
-    fn from(refusal: Refusal) -> Self {
-        match refusal {
+    fn from(error: Refusal) -> Self {
+        match error {
             Refusal::Compacted { .. } => Self::Compacted,
             Refusal::DuplicateKey => Self::DuplicateKey,
             Refusal::EmptyKey => Self::EmptyKey,
@@ -331,7 +331,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_of_the_store_have_their_texts() {
+    fn maps_store_errors() {
         let (keyspace, lease, revision) = (KeyspaceId::new(1), LeaseId::new(1), Revision::new(1));
         let text = || String::from("text");
         let mvcc = "etcdserver: mvcc: ";
@@ -413,14 +413,18 @@ mod tests {
                 "etcdserver: request timed out".into(),
             ),
         ] {
-            let said = format!("{error:?}");
+            let description = format!("{error:?}");
             let status = Status::from(Error::from(error));
-            assert_eq!((status.code(), status.message()), (code, expected.as_str()), "{said}");
+            assert_eq!(
+                (status.code(), status.message()),
+                (code, expected.as_str()),
+                "{description}"
+            );
         }
     }
 
     #[test]
-    fn refused_changes_of_the_cluster_have_their_texts() {
+    fn maps_membership_errors() {
         let member = MemberId::new(1);
         for (error, expected) in [
             (ClusterChangeError::MemberNotFound(member), "etcdserver: member not found"),
@@ -451,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn transient_errors_have_the_code_that_the_go_client_retries() {
+    fn transient_errors_are_unavailable() {
         let reason = String::new;
         for error in [
             ClusterChangeError::Busy,
@@ -468,13 +472,13 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_reports_overload_only_with_a_leader() {
-        assert_eq!(Error::of_txn(StoreError::Busy, true), Error::TooManyRequests);
-        assert_eq!(Error::of_txn(StoreError::Busy, false), Error::NoLeader);
+    fn txn_reports_overload_only_with_leader() {
+        assert_eq!(Error::from_txn(StoreError::Busy, true), Error::TooManyRequests);
+        assert_eq!(Error::from_txn(StoreError::Busy, false), Error::NoLeader);
     }
 
     #[test]
-    fn no_two_refusals_share_a_text() {
+    fn error_texts_are_unique() {
         let mut texts: Vec<_> = Error::ALL.iter().map(|error| error.text()).collect();
         texts.sort_unstable();
         texts.dedup();

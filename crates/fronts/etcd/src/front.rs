@@ -18,18 +18,18 @@ use tokio::sync::oneshot;
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::alarm::Alarm;
+use crate::alarm::NoSpaceAlarm;
 use crate::authority::LenientAuthority;
-use crate::call::{Common, Shared};
+use crate::call::{CallContext, FrontState};
 use crate::caller::CertifiedName;
-use crate::connection::{Begun, Calls};
-use crate::metrics::Metrics;
-use crate::standing::Standing;
-use crate::watchers::Hub;
-use crate::wire::Wire;
-use crate::{Options, gzip, http_api, json_api, neighbour, routes, unverified};
+use crate::connection::{ConnectionDriver, SpawnQueue};
+use crate::metrics::GrpcMetrics;
+use crate::status_cache::StatusCache;
+use crate::watchers::WatchHub;
+use crate::wire::BufferedSocket;
+use crate::{EtcdFrontOptions, admin_auth, gzip, http_api, json_api, routes, unverified};
 
-const STANDING: TaskKind = TaskKind::long_running("etcd-standing");
+const STATUS_POLLER: TaskKind = TaskKind::long_running("etcd-standing");
 
 /// Bytes that a client may send ahead per stream and per connection: a few of the longest requests.
 const STREAM_WINDOW: u32 = 1 << 20;
@@ -40,24 +40,25 @@ const CONNECTION_WINDOW: u32 = 4 << 20;
 const STREAMS_MAX: u32 = 1 << 20;
 
 /// Who answers requests below `/v1/`, which etcd has nothing at.
-type Neighbour = Arc<dyn Fn(Request<Incoming>) -> BoxFuture<'static, Response<Body>> + Send + Sync>;
+type AdminHandler =
+    Arc<dyn Fn(Request<Incoming>) -> BoxFuture<'static, Response<Body>> + Send + Sync>;
 
 /// The etcd API over a store. Clones are the same front.
 #[derive(Clone)]
-pub struct Front {
-    shared: Arc<Shared>,
+pub struct EtcdFront {
+    ctx: Arc<CallContext>,
     tasks: Tasks,
-    serves: Serves,
+    mode: ServeMode,
 }
 
 /// What is served to whoever connects.
 #[derive(Clone)]
-enum Serves {
-    Everything(Option<Neighbour>),
-    Probes,
+enum ServeMode {
+    Full(Option<AdminHandler>),
+    ProbesOnly,
 }
 
-impl Front {
+impl EtcdFront {
     /// A front over `store`, whose members `cluster` speaks for. It makes its keyspace unless that
     /// exists, and runs below `tasks`.
     ///
@@ -66,7 +67,7 @@ impl Front {
     pub fn new(
         store: Arc<dyn Store>,
         cluster: Arc<dyn Cluster>,
-        options: Options,
+        options: EtcdFrontOptions,
         tasks: &Tasks,
     ) -> BoxFuture<'static, Result<Self, StoreError>> {
         // A public `async fn` would be compiled in its caller, together with the tasks that it spawns.
@@ -76,94 +77,95 @@ impl Front {
     async fn start(
         store: Arc<dyn Store>,
         cluster: Arc<dyn Cluster>,
-        options: Options,
+        options: EtcdFrontOptions,
         tasks: Tasks,
     ) -> Result<Self, StoreError> {
         let keyspace = store.create_keyspace(&options.keyspace, options.quota_bytes).await?;
-        let standing = Arc::new(Standing::new(&*cluster).await?);
-        let hub = Hub::start(&store, keyspace, Arc::clone(&standing), &tasks).await?;
-        tasks.spawn(STANDING, Arc::clone(&standing).follow(Arc::clone(&cluster)));
+        let status_cache = Arc::new(StatusCache::new(&*cluster).await?);
+        let hub = WatchHub::start(&store, keyspace, Arc::clone(&status_cache), &tasks).await?;
+        tasks.spawn(STATUS_POLLER, Arc::clone(&status_cache).refresh_loop(Arc::clone(&cluster)));
         let access = AccessOptions {
             data: keyspace,
             records_keyspace: format!("{}-auth", options.keyspace),
             token_ttl: options.token_ttl,
         };
         let auth = AccessControl::start(&store, &access, &tasks).await?;
-        let shared = Common {
+        let ctx = FrontState {
             guard: OriginGuard::new(&options.names),
             store,
             cluster,
             keyspace,
             options,
-            standing,
+            status_cache,
             hub,
             auth,
-            alarm: Alarm::default(),
-            metrics: Metrics::new(routes::CALLS),
+            alarm: NoSpaceAlarm::default(),
+            metrics: GrpcMetrics::new(routes::CALLS),
             tasks: tasks.clone(),
         };
-        let (shared, serves) = (Arc::new(Shared::new(shared)), Serves::Everything(None));
-        Ok(Self { shared, tasks, serves })
+        let (ctx, mode) = (Arc::new(CallContext::new(ctx)), ServeMode::Full(None));
+        Ok(Self { ctx, tasks, mode })
     }
 
     /// The same front, with another API on its port: that answers what is below `/v1/`, where etcd
     /// has nothing. While authentication is on, only root is let through to it.
     #[must_use]
-    pub fn beside<F, A, B>(self, neighbour: F) -> Self
+    pub fn with_admin_api<F, A, B>(self, handler: F) -> Self
     where
         F: Fn(Request<Incoming>) -> A + Send + Sync + 'static,
         A: Future<Output = Response<B>> + Send + 'static,
         B: http_body::Body<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        let neighbour: Neighbour = Arc::new(move |request| {
-            let answer = neighbour(request);
-            Box::pin(async { answer.await.map(Body::new) })
+        let handler: AdminHandler = Arc::new(move |request| {
+            let response = handler(request);
+            Box::pin(async { response.await.map(Body::new) })
         });
-        Self { serves: Serves::Everything(Some(neighbour)), ..self }
+        Self { mode: ServeMode::Full(Some(handler)), ..self }
     }
 
     /// The same front, which answers probes and tells metrics and no more: its port may be open to
     /// those who must not see the data.
     #[must_use]
     pub fn probes_only(self) -> Self {
-        Self { serves: Serves::Probes, ..self }
+        Self { mode: ServeMode::ProbesOnly, ..self }
     }
 
     /// The keyspace that is shown.
     #[must_use]
     pub fn keyspace(&self) -> KeyspaceId {
-        self.shared.keyspace
+        self.ctx.keyspace
     }
 }
 
-impl synod_serve::Front for Front {
+impl synod_serve::Front for EtcdFront {
     /// Serves HTTP/2 and HTTP/1.1. The common name of the client's certificate is the user of calls that
     /// bring no token, but for those in JSON.
     fn serve(&self, connection: FrontConnection) -> BoxFuture<'static, ()> {
         let FrontConnection { io, common_name: certified, is_local, .. } = connection;
         let certified = certified.map(|name| CertifiedName(name.into()));
-        let (wire, begun) = (Wire::new(LenientAuthority::new(io)), Begun::default());
-        let mut calls = Calls::new(wire.clone(), begun.clone());
+        let (socket, spawn_queue) =
+            (BufferedSocket::new(LenientAuthority::new(io)), SpawnQueue::default());
+        let mut driver = ConnectionDriver::new(socket.clone(), spawn_queue.clone());
         let http2 = Http2Options {
-            executor: RequestExecutor::new(move |call| begun.push(call)),
+            executor: RequestExecutor::new(move |call| spawn_queue.push(call)),
             stream_window: STREAM_WINDOW,
             connection_window: CONNECTION_WINDOW,
             streams_max: STREAMS_MAX,
-            ping_interval: self.shared.options.ping_interval,
-            ping_timeout: self.shared.options.ping_timeout,
+            ping_interval: self.ctx.options.ping_interval,
+            ping_timeout: self.ctx.options.ping_timeout,
             // gRPC has no use for it, and it would be sent with every response.
             sends_date: false,
         };
         // Clients keep a connection for their next request as long as they like.
         let options = HttpOptions { head_timeout: None, http2: Some(http2) };
-        let Self { shared, serves, tasks } = self.clone();
+        let Self { ctx, mode, tasks } = self.clone();
         let service = HttpService::new(move |mut request: Request<Incoming>| {
             // The JSON API does not pass it on: the certificate would be the gateway's.
             if let Some(name) = certified.clone() {
                 request.extensions_mut().insert(name);
             }
-            Box::pin(answer(Arc::clone(&shared), serves.clone(), is_local, request))
+            Box::pin(dispatch(Arc::clone(&ctx), mode.clone(), is_local, request))
         });
         Box::pin(async move {
             // `calls` polls the connection several times per wake-up. Polling the cancellation token
@@ -171,48 +173,49 @@ impl synod_serve::Front for Front {
             let (drain, draining) = oneshot::channel::<()>();
             let shutdown = Box::pin(async { draining.await.unwrap_or_default() });
             let mut connection =
-                pin!(serve_http(HttpStream::new(wire), service, options, shutdown));
+                pin!(serve_http(HttpStream::new(socket), service, options, shutdown));
             tokio::select! {
-                () = calls.run(connection.as_mut()) => {}
+                () = driver.run(connection.as_mut()) => {}
                 () = tasks.cancelled() => {
                     drop(drain);
-                    calls.run(connection).await;
+                    driver.run(connection).await;
                 }
             }
         })
     }
 }
 
-async fn answer(
-    shared: Arc<Shared>,
-    serves: Serves,
+async fn dispatch(
+    ctx: Arc<CallContext>,
+    mode: ServeMode,
     is_local: bool,
     request: Request<Incoming>,
 ) -> io::Result<Response<ResponseBody>> {
-    let (path, mark) = (request.uri().path(), unverified::marker(&*shared.cluster));
-    let response = match serves {
-        Serves::Everything(_) if is_grpc(&request) => {
-            let Metrics { received, sent, .. } = &shared.metrics;
+    let (path, mark) = (request.uri().path(), unverified::marker(&*ctx.cluster));
+    let response = match mode {
+        ServeMode::Full(_) if is_grpc(&request) => {
+            let GrpcMetrics { received, sent, .. } = &ctx.metrics;
             let (received, sent) = (received.clone(), sent.clone());
             let request = request.map(|body| Body::new(received.count(body)));
-            let longest = shared.longest();
-            let answer = gzip::answer(request, longest, |request| routes::answer(shared, request));
-            return Ok(mark(answer.await).map(|body| ResponseBody::new(sent.count(body))));
+            let max_len = ctx.message_bytes_max();
+            let respond =
+                gzip::with_compression(request, max_len, |request| routes::handle(ctx, request));
+            return Ok(mark(respond.await).map(|body| ResponseBody::new(sent.count(body))));
         }
         // It has a guard of its own, which lets its own pages in.
-        Serves::Everything(Some(answer)) if path.starts_with("/v1/") => {
-            let caller = neighbour::caller(&request);
-            match neighbour::permit(&shared, &caller).await {
-                Ok(()) => answer(request).await,
-                Err(refusal) => refusal,
+        ServeMode::Full(Some(respond)) if path.starts_with("/v1/") => {
+            let caller = admin_auth::caller(&request);
+            match admin_auth::authorize(&ctx, &caller).await {
+                Ok(()) => respond(request).await,
+                Err(rejection) => rejection,
             }
         }
-        serves => match check(&shared.guard, is_local, &request) {
-            Ok(()) if matches!(serves, Serves::Everything(_)) && json_api::is_path(path) => {
-                Box::pin(json_api::answer(shared, request)).await
+        mode => match check_guard(&ctx.guard, is_local, &request) {
+            Ok(()) if matches!(mode, ServeMode::Full(_)) && json_api::is_path(path) => {
+                Box::pin(json_api::handle(ctx, request)).await
             }
-            Ok(()) => Box::pin(http_api::answer(&shared, &request)).await,
-            Err(status) => json_api::refuse(&status),
+            Ok(()) => Box::pin(http_api::handle(&ctx, &request)).await,
+            Err(status) => json_api::error_response(&status),
         },
     };
     Ok(mark(response).map(ResponseBody::new))
@@ -220,14 +223,15 @@ async fn answer(
 
 /// Web pages can send this content type over HTTP/1.1, but not speak HTTP/2 without TLS.
 fn is_grpc<B>(request: &Request<B>) -> bool {
-    let kind = request.headers().get(http::header::CONTENT_TYPE);
+    let content_type = request.headers().get(http::header::CONTENT_TYPE);
     request.version() == Version::HTTP_2
-        && kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+        && content_type
+            .is_some_and(|content_type| content_type.as_bytes().starts_with(b"application/grpc"))
 }
 
 /// Keeps web pages out. Listeners beyond loopback can be reached without tricks by whoever reaches them at
 /// all, and a load balancer before them may name any host.
-fn check<B>(guard: &OriginGuard, is_local: bool, request: &Request<B>) -> Result<(), Status> {
+fn check_guard<B>(guard: &OriginGuard, is_local: bool, request: &Request<B>) -> Result<(), Status> {
     let checked = if is_local { guard.check(request) } else { guard.check_origin(request) };
-    checked.map_err(|refusal| Status::permission_denied(refusal.to_string()))
+    checked.map_err(|rejection| Status::permission_denied(rejection.to_string()))
 }

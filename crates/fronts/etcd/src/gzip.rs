@@ -17,29 +17,29 @@ use http_body_util::{BodyExt, StreamBody};
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::message::{self, PREFIX, check_length, prefix};
+use crate::message::{self, PREFIX_LEN, check_length, prefix};
 
 const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
-const ACCEPTED: HeaderName = HeaderName::from_static("grpc-accept-encoding");
+const ACCEPT_ENCODING: HeaderName = HeaderName::from_static("grpc-accept-encoding");
 const GZIP: HeaderValue = HeaderValue::from_static("gzip");
 
 /// Longer answers are sent as they are: other calls would wait while they are packed.
-const PACKED_MAX: usize = 1 << 20;
+const COMPRESS_BYTES_MAX: usize = 1 << 20;
 
 /// Has `answer` answer a request whose messages may be packed. None is longer than `longest`.
-pub(crate) async fn answer<F: Future<Output = Response<Body>>>(
+pub(crate) async fn with_compression<F: Future<Output = Response<Body>>>(
     request: Request<Body>,
-    longest: usize,
-    answer: impl FnOnce(Request<Body>) -> F,
+    max_len: usize,
+    handler: impl FnOnce(Request<Body>) -> F,
 ) -> Response<Body> {
     match request.headers().get(ENCODING).map(HeaderValue::as_bytes) {
-        None | Some(b"identity") => answer(request).await,
+        None | Some(b"identity") => handler(request).await,
         Some(b"gzip") => {
-            let mut request = request.map(|body| unpacked(body, longest));
+            let mut request = request.map(|body| decompress_body(body, max_len));
             request.headers_mut().remove(ENCODING);
-            let response = answer(request).await;
+            let response = handler(request).await;
             let mut response =
-                response.map(|body| Body::new(body.map_frame(|frame| frame.map_data(pack))));
+                response.map(|body| Body::new(body.map_frame(|frame| frame.map_data(compress))));
             response.headers_mut().insert(ENCODING, GZIP);
             response
         }
@@ -47,15 +47,15 @@ pub(crate) async fn answer<F: Future<Output = Response<Body>>>(
             let other = String::from_utf8_lossy(other);
             let text = format!("messages can be compressed with gzip, and not with {other:?}");
             let mut response = Status::unimplemented(text).into_http();
-            response.headers_mut().insert(ACCEPTED, GZIP);
+            response.headers_mut().insert(ACCEPT_ENCODING, GZIP);
             response
         }
     }
 }
 
 /// The same messages, as they were before they were packed.
-fn unpacked(body: Body, longest: usize) -> Body {
-    let messages = Messages { body, read: BytesMut::new(), longest };
+fn decompress_body(body: Body, max_len: usize) -> Body {
+    let messages = MessageDecompressor { body, buffer: BytesMut::new(), max_len };
     let messages = unfold(Some(messages), |messages| async {
         let mut messages = messages?;
         match messages.next().await {
@@ -66,67 +66,68 @@ fn unpacked(body: Body, longest: usize) -> Body {
     Body::new(StreamBody::new(messages))
 }
 
-struct Messages {
+struct MessageDecompressor {
     body: Body,
     /// What has arrived and was not passed on.
-    read: BytesMut,
-    longest: usize,
+    buffer: BytesMut,
+    max_len: usize,
 }
 
-impl Messages {
+impl MessageDecompressor {
     /// The next message. One that is cut off is passed on: whoever reads it says so.
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         loop {
-            let len = self.read.get(1..PREFIX).map(|mut len| PREFIX + len.get_u32() as usize);
+            let len =
+                self.buffer.get(1..PREFIX_LEN).map(|mut len| PREFIX_LEN + len.get_u32() as usize);
             if let Some(len) = len {
-                check_length(&self.read[..self.read.len().min(len)], self.longest)?;
-                if self.read.len() >= len {
-                    return unpack(self.read.split_to(len).freeze(), self.longest).map(Some);
+                check_length(&self.buffer[..self.buffer.len().min(len)], self.max_len)?;
+                if self.buffer.len() >= len {
+                    return decompress(self.buffer.split_to(len).freeze(), self.max_len).map(Some);
                 }
             }
-            match message::next(&mut self.body).await? {
-                Some(more) => self.read.extend_from_slice(&more),
-                None if self.read.is_empty() => return Ok(None),
-                None => return Ok(Some(self.read.split().freeze())),
+            match message::next_chunk(&mut self.body).await? {
+                Some(more) => self.buffer.extend_from_slice(&more),
+                None if self.buffer.is_empty() => return Ok(None),
+                None => return Ok(Some(self.buffer.split().freeze())),
             }
         }
     }
 }
 
-fn unpack(message: Bytes, longest: usize) -> Result<Bytes, Status> {
+fn decompress(message: Bytes, max_len: usize) -> Result<Bytes, Status> {
     if message[0] == 0 {
         return Ok(message);
     }
-    let mut plain = vec![0; PREFIX];
+    let mut plain = vec![0; PREFIX_LEN];
     // One byte more tells that there are too many.
-    let most = longest as u64 + 1;
-    let read = GzDecoder::new(&message[PREFIX..]).take(most).read_to_end(&mut plain);
+    let limit = max_len as u64 + 1;
+    let read = GzDecoder::new(&message[PREFIX_LEN..]).take(limit).read_to_end(&mut plain);
     read.map_err(|error| Status::internal(format!("the message can't be unpacked: {error}")))?;
-    let said = prefix(plain.len() - PREFIX)?;
-    plain[..PREFIX].copy_from_slice(&said);
-    check_length(&plain, longest)?;
+    let header = prefix(plain.len() - PREFIX_LEN)?;
+    plain[..PREFIX_LEN].copy_from_slice(&header);
+    check_length(&plain, max_len)?;
     Ok(plain.into())
 }
 
 /// Packs the messages of a part of an answer. Parts are whole messages.
-fn pack(mut part: Bytes) -> Bytes {
-    if part.len() > PACKED_MAX {
-        return part;
+fn compress(mut frame: Bytes) -> Bytes {
+    if frame.len() > COMPRESS_BYTES_MAX {
+        return frame;
     }
-    let mut packed = Vec::new();
-    while let Some(mut len) = part.get(1..PREFIX) {
-        let message = part.split_to(PREFIX + len.get_u32() as usize);
-        let start = packed.len();
-        packed.extend([0; PREFIX]);
-        let mut encoder = GzEncoder::new(packed, Compression::fast());
-        encoder.write_all(&message[PREFIX..]).expect("memory takes everything");
-        packed = encoder.finish().expect("memory takes everything");
-        let len =
-            u32::try_from(packed.len() - start - PREFIX).expect("it is shorter, or hardly longer");
-        packed[start] = 1;
-        packed[start + 1..start + PREFIX].copy_from_slice(&len.to_be_bytes());
+    let mut compressed = Vec::new();
+    while let Some(mut len) = frame.get(1..PREFIX_LEN) {
+        let message = frame.split_to(PREFIX_LEN + len.get_u32() as usize);
+        let start = compressed.len();
+        compressed.extend([0; PREFIX_LEN]);
+        let mut encoder = GzEncoder::new(compressed, Compression::fast());
+        encoder.write_all(&message[PREFIX_LEN..]).expect("memory takes everything");
+        compressed = encoder.finish().expect("memory takes everything");
+        let len = u32::try_from(compressed.len() - start - PREFIX_LEN)
+            .expect("it is shorter, or hardly longer");
+        compressed[start] = 1;
+        compressed[start + 1..start + PREFIX_LEN].copy_from_slice(&len.to_be_bytes());
     }
-    packed.into()
+    compressed.into()
 }
 
 #[cfg(test)]
@@ -134,14 +135,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_packed_is_unpacked_up_to_a_length() {
+    fn round_trips_within_size_limit() {
         let message = [&[0, 0, 0, 4, 0][..], &[7; 1024]].concat();
-        let packed = pack([&message[..], &message].concat().into());
-        let one = packed.slice(..packed.len() / 2);
+        let compressed = compress([&message[..], &message].concat().into());
+        let one = compressed.slice(..compressed.len() / 2);
         assert!(one.len() < 100 && one[0] == 1);
-        assert_eq!(unpack(one.clone(), 1024).unwrap(), message);
-        let refused = unpack(one, 1023).unwrap_err();
-        assert_eq!(refused.message(), "grpc: received message larger than max (1024 vs. 1023)");
-        assert!(unpack(Bytes::from_static(&[1, 0, 0, 0, 1, 7]), 9).is_err());
+        assert_eq!(decompress(one.clone(), 1024).unwrap(), message);
+        let error = decompress(one, 1023).unwrap_err();
+        assert_eq!(error.message(), "grpc: received message larger than max (1024 vs. 1023)");
+        assert!(decompress(Bytes::from_static(&[1, 0, 0, 0, 1, 7]), 9).is_err());
     }
 }

@@ -10,7 +10,7 @@ use synod_etcd_proto::health::{HealthCheckRequest, HealthCheckResponse};
 use tonic::Status;
 
 use crate::Error;
-use crate::call::{Call, Shared, StreamCall};
+use crate::call::{CallContext, StreamCall, UnaryCall};
 
 /// Who answers, serves: a member without a leader still answers what it can.
 fn status(service: &str) -> HealthCheckResponse {
@@ -21,10 +21,10 @@ fn status(service: &str) -> HealthCheckResponse {
     HealthCheckResponse { status: status.into() }
 }
 
-impl Call for HealthCheckRequest {
-    type Answer = HealthCheckResponse;
+impl UnaryCall for HealthCheckRequest {
+    type Response = HealthCheckResponse;
 
-    fn check(&self, _: &crate::Options) -> Result<(), Error> {
+    fn check(&self, _: &crate::EtcdFrontOptions) -> Result<(), Error> {
         if self.service.is_empty() { Ok(()) } else { Err(Error::UnknownService) }
     }
 
@@ -32,13 +32,13 @@ impl Call for HealthCheckRequest {
         RequiredAccess::Anyone
     }
 
-    async fn serve(self, _: &Shared) -> Result<HealthCheckResponse, Error> {
+    async fn serve(self, _: &CallContext) -> Result<HealthCheckResponse, Error> {
         Ok(status(&self.service))
     }
 }
 
 impl StreamCall for HealthCheckRequest {
-    type Answer = HealthCheckResponse;
+    type Response = HealthCheckResponse;
 
     fn access(&self) -> RequiredAccess {
         RequiredAccess::Anyone
@@ -47,11 +47,11 @@ impl StreamCall for HealthCheckRequest {
     /// The status does not change until there is nobody any more to tell it.
     fn open(
         self,
-        shared: Arc<Shared>,
+        ctx: Arc<CallContext>,
     ) -> impl Stream<Item = Result<HealthCheckResponse, Status>> + Send + 'static {
         let status = status(&self.service);
         once(async move { Ok(status) }).chain(once(async move {
-            shared.tasks.cancelled().await;
+            ctx.tasks.cancelled().await;
             Err(Error::Stopped.into())
         }))
     }

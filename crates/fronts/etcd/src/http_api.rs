@@ -7,7 +7,7 @@ use synod_store::{Consistency, KeyRange, RangeRequest};
 use tonic::body::Body;
 
 use crate::Error;
-use crate::call::Shared;
+use crate::call::CallContext;
 use crate::metrics_page;
 
 const JSON: &str = "application/json";
@@ -15,9 +15,9 @@ const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 const TEXT: &str = "text/plain; charset=utf-8";
 
 /// Answers a request that is none of gRPC's.
-pub(crate) async fn answer<B>(shared: &Shared, request: &Request<B>) -> Response<Body> {
+pub(crate) async fn handle<B>(ctx: &CallContext, request: &Request<B>) -> Response<Body> {
     let uri = request.uri();
-    let query = Query(uri.query().unwrap_or_default());
+    let query = QueryString(uri.query().unwrap_or_default());
     let path = uri.path();
     let is_known = matches!(path, "/health" | "/metrics" | "/version" | "/livez" | "/readyz")
         || path.starts_with("/livez/")
@@ -26,47 +26,47 @@ pub(crate) async fn answer<B>(shared: &Shared, request: &Request<B>) -> Response
         return respond(StatusCode::NOT_FOUND, TEXT, "404 page not found\n");
     }
     if request.method() != Method::GET {
-        let mut refused = respond(StatusCode::METHOD_NOT_ALLOWED, TEXT, "Method Not Allowed\n");
-        refused.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
-        return refused;
+        let mut response = respond(StatusCode::METHOD_NOT_ALLOWED, TEXT, "Method Not Allowed\n");
+        response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
+        return response;
     }
     match path {
-        "/health" => health(shared, &query).await,
-        "/metrics" => match metrics_page::render(shared).await {
+        "/health" => health(ctx, &query).await,
+        "/metrics" => match metrics_page::render(ctx).await {
             Ok(page) => respond(StatusCode::OK, METRICS, page),
             Err(error) => respond(StatusCode::SERVICE_UNAVAILABLE, TEXT, error.text()),
         },
         "/version" => {
-            let (server, cluster) = (&shared.options.version, shared.options.cluster_version());
+            let (server, cluster) = (&ctx.options.version, ctx.options.cluster_version());
             let body = format!(r#"{{"etcdserver":"{server}","etcdcluster":"{cluster}"}}"#);
             respond(StatusCode::OK, JSON, body)
         }
-        probe => probed(shared, probe, &query).await,
+        probe => run_probe(ctx, probe, &query).await,
     }
 }
 
 /// What follows the question mark. None of the names and values needs an escape.
-struct Query<'a>(&'a str);
+struct QueryString<'a>(&'a str);
 
-impl Query<'_> {
+impl QueryString<'_> {
     fn has(&self, name: &str) -> bool {
         self.0.split('&').any(|pair| pair.split('=').next() == Some(name))
     }
 
-    fn says(&self, name: &str, value: &str) -> bool {
+    fn has_value(&self, name: &str, value: &str) -> bool {
         self.0.split('&').any(|pair| pair.split_once('=') == Some((name, value)))
     }
 }
 
 /// One word on everything, for load balancers.
-async fn health(shared: &Shared, query: &Query<'_>) -> Response<Body> {
-    let is_serializable = query.says("serializable", "true");
-    let reason = if !query.says("exclude", "NOSPACE") && shared.is_full().await == Ok(true) {
+async fn health(ctx: &CallContext, query: &QueryString<'_>) -> Response<Body> {
+    let is_serializable = query.has_value("serializable", "true");
+    let reason = if !query.has_value("exclude", "NOSPACE") && ctx.is_full().await == Ok(true) {
         "ALARM NOSPACE".to_owned()
-    } else if !is_serializable && !shared.standing.has_leader() {
+    } else if !is_serializable && !ctx.status_cache.has_leader() {
         "RAFT NO LEADER".to_owned()
     } else {
-        match read(shared, is_serializable).await {
+        match check_read(ctx, is_serializable).await {
             Ok(()) => return respond(StatusCode::OK, JSON, r#"{"health":"true","reason":""}"#),
             Err(error) => format!("RANGE ERROR:{}", error.text()),
         }
@@ -76,7 +76,7 @@ async fn health(shared: &Shared, query: &Query<'_>) -> Response<Body> {
 }
 
 /// Whether the member lives, or is ready for clients: all checks, or the one that is named.
-async fn probed(shared: &Shared, path: &str, query: &Query<'_>) -> Response<Body> {
+async fn run_probe(ctx: &CallContext, path: &str, query: &QueryString<'_>) -> Response<Body> {
     let mut parts = path.split('/').skip(1);
     let checks: &[&str] = match parts.next() {
         Some("livez") => &["serializable_read"],
@@ -88,11 +88,11 @@ async fn probed(shared: &Shared, path: &str, query: &Query<'_>) -> Response<Body
     }
     let (mut report, mut has_failed) = (String::new(), false);
     for check in checks {
-        let is_wanted = named.map_or(!query.says("exclude", check), |named| named == *check);
+        let is_wanted = named.map_or(!query.has_value("exclude", check), |named| named == *check);
         if !is_wanted {
             continue;
         }
-        match run(shared, check).await {
+        match run_check(ctx, check).await {
             Ok(()) => report += &format!("[+]{check} ok\n"),
             Err(error) => {
                 has_failed = true;
@@ -107,35 +107,39 @@ async fn probed(shared: &Shared, path: &str, query: &Query<'_>) -> Response<Body
     }
 }
 
-async fn run(shared: &Shared, check: &str) -> Result<(), Error> {
+async fn run_check(ctx: &CallContext, check: &str) -> Result<(), Error> {
     match check {
-        "linearizable_read" => read(shared, false).await,
-        "non_learner" => match shared.cluster.status().await?.is_learner {
+        "linearizable_read" => check_read(ctx, false).await,
+        "non_learner" => match ctx.cluster.status().await?.is_learner {
             true => Err(Error::NotSupportedForLearner),
             false => Ok(()),
         },
-        "serializable_read" => read(shared, true).await,
+        "serializable_read" => check_read(ctx, true).await,
         // A member that finds its data damaged stops by itself.
         _ => Ok(()),
     }
 }
 
 /// Whether anything can be read.
-async fn read(shared: &Shared, is_serializable: bool) -> Result<(), Error> {
-    let mut request = RangeRequest::new(shared.keyspace, KeyRange::key("\0"));
+async fn check_read(ctx: &CallContext, is_serializable: bool) -> Result<(), Error> {
+    let mut request = RangeRequest::new(ctx.keyspace, KeyRange::key("\0"));
     request.count_only = true;
     let consistency = match is_serializable {
         true => Consistency::Serializable,
         false => Consistency::Linearizable,
     };
-    shared.store.range(request, consistency).await?;
+    ctx.store.range(request, consistency).await?;
     Ok(())
 }
 
-fn respond(status: StatusCode, kind: &'static str, body: impl Into<String>) -> Response<Body> {
+fn respond(
+    status: StatusCode,
+    content_type: &'static str,
+    body: impl Into<String>,
+) -> Response<Body> {
     let body: String = body.into();
     let mut response = Response::new(Body::new(Full::new(body.into())));
     *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
 }

@@ -32,65 +32,68 @@ use tonic::codegen::Service;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status, Streaming};
 
-use crate::call::Shared;
+use crate::call::CallContext;
 use crate::{deadline, routes};
-use codec::{Codec, to_json};
-use documents::Documents;
+use codec::{DynamicCodec, to_json};
+use documents::DocumentReader;
 pub(crate) use methods::is_path;
 
 /// Headers with this in front are the call's metadata.
 const METADATA_PREFIX: &str = "grpc-metadata-";
 
 /// Answers a request whose path [is one of these](is_path).
-pub(crate) async fn answer(shared: Arc<Shared>, request: Request<Incoming>) -> Response<Body> {
-    match serve(shared, request).await {
+pub(crate) async fn handle(ctx: Arc<CallContext>, request: Request<Incoming>) -> Response<Body> {
+    match serve(ctx, request).await {
         Ok(response) => response,
-        Err(status) => refuse(&status),
+        Err(status) => error_response(&status),
     }
 }
 
 /// Says no as the API does.
-pub(crate) fn refuse(status: &Status) -> Response<Body> {
-    respond(status_code(status.code()), Full::from(refusal(status)))
+pub(crate) fn error_response(status: &Status) -> Response<Body> {
+    respond(status_code(status.code()), Full::from(error_body(status)))
 }
 
-async fn serve(shared: Arc<Shared>, request: Request<Incoming>) -> Result<Response<Body>, Status> {
+async fn serve(
+    ctx: Arc<CallContext>,
+    request: Request<Incoming>,
+) -> Result<Response<Body>, Status> {
     let (head, body) = request.into_parts();
     let method = methods::find(head.uri.path()).ok_or_else(|| Status::not_found("Not Found"))?;
     if head.method != Method::POST {
-        let refused = refusal(&Status::unimplemented("Method Not Allowed"));
-        return Ok(respond(StatusCode::METHOD_NOT_ALLOWED, Full::from(refused)));
+        let error = error_body(&Status::unimplemented("Method Not Allowed"));
+        return Ok(respond(StatusCode::METHOD_NOT_ALLOWED, Full::from(error)));
     }
     let input = method.descriptor.input();
-    let codec = Codec { answer: method.descriptor.output() };
-    let mut documents = Documents::new(input.clone(), body, shared.json_bytes_max());
+    let codec = DynamicCodec { response_type: method.descriptor.output() };
+    let mut documents = DocumentReader::new(input.clone(), body, ctx.json_bytes_max());
     let first = documents.next().await?;
     // Only requests have a longest length.
-    let mut client = Grpc::new(Local(shared)).max_decoding_message_size(usize::MAX);
+    let mut client = Grpc::new(LocalTransport(ctx)).max_decoding_message_size(usize::MAX);
     let path = method.path.clone();
     if method.descriptor.is_client_streaming() {
-        let call = call(&head.headers, iter(first).chain(documents.rest()));
-        let answers = client.streaming(call, path, codec).await;
-        return Ok(stream_response(answers.map(tonic::Response::into_inner)));
+        let call = grpc_request(&head.headers, iter(first).chain(documents.into_stream()));
+        let responses = client.streaming(call, path, codec).await;
+        return Ok(stream_response(responses.map(tonic::Response::into_inner)));
     }
     let request = first.unwrap_or_else(|| DynamicMessage::new(input));
-    let call = call(&head.headers, iter([request]));
+    let call = grpc_request(&head.headers, iter([request]));
     if method.descriptor.is_server_streaming() {
-        let answers = client.streaming(call, path, codec).await;
-        return Ok(stream_response(answers.map(tonic::Response::into_inner)));
+        let responses = client.streaming(call, path, codec).await;
+        return Ok(stream_response(responses.map(tonic::Response::into_inner)));
     }
-    let answer = client.client_streaming(call, path, codec).await?.into_inner();
-    Ok(respond(StatusCode::OK, Full::from(to_json(&answer))))
+    let response = client.client_streaming(call, path, codec).await?.into_inner();
+    Ok(respond(StatusCode::OK, Full::from(to_json(&response))))
 }
 
 /// The requests, with those headers that belong to the call.
-fn call<S>(headers: &HeaderMap, requests: S) -> tonic::Request<S> {
+fn grpc_request<S>(headers: &HeaderMap, requests: S) -> tonic::Request<S> {
     let mut metadata = HeaderMap::new();
     for (name, value) in headers {
-        let named = name.as_str().strip_prefix(METADATA_PREFIX);
-        let named = named.and_then(|name| name.parse::<HeaderName>().ok());
-        let is_ours = [AUTHORIZATION, deadline::HEADER].contains(name);
-        if let Some(name) = named.or_else(|| is_ours.then(|| name.clone())) {
+        let stripped = name.as_str().strip_prefix(METADATA_PREFIX);
+        let stripped = stripped.and_then(|name| name.parse::<HeaderName>().ok());
+        let is_forwarded = [AUTHORIZATION, deadline::HEADER].contains(name);
+        if let Some(name) = stripped.or_else(|| is_forwarded.then(|| name.clone())) {
             metadata.insert(name, value.clone());
         }
     }
@@ -100,28 +103,28 @@ fn call<S>(headers: &HeaderMap, requests: S) -> tonic::Request<S> {
 }
 
 /// One line per answer. The status of the response is that of the first.
-fn stream_response(answers: Result<Streaming<DynamicMessage>, Status>) -> Response<Body> {
-    match answers {
-        Ok(answers) => respond(StatusCode::OK, StreamBody::new(lines(answers))),
+fn stream_response(responses: Result<Streaming<DynamicMessage>, Status>) -> Response<Body> {
+    match responses {
+        Ok(responses) => respond(StatusCode::OK, StreamBody::new(lines(responses))),
         Err(status) => respond(status_code(status.code()), Full::from(error_line(&status))),
     }
 }
 
 fn lines(
-    answers: Streaming<DynamicMessage>,
+    responses: Streaming<DynamicMessage>,
 ) -> impl Stream<Item = Result<Frame<Bytes>, Infallible>> + Send {
-    unfold(Some(answers), |answers| async {
-        let mut answers = answers?;
-        let (line, answers) = match answers.message().await {
-            Ok(answer) => (result_line(&answer?), Some(answers)),
+    unfold(Some(responses), |responses| async {
+        let mut responses = responses?;
+        let (line, responses) = match responses.message().await {
+            Ok(response) => (result_line(&response?), Some(responses)),
             Err(status) => (error_line(&status), None),
         };
-        Some((Ok(Frame::data(line.into())), answers))
+        Some((Ok(Frame::data(line.into())), responses))
     })
 }
 
-fn result_line(answer: &DynamicMessage) -> Vec<u8> {
-    [&b"{\"result\":"[..], &to_json(answer), b"}\n"].concat()
+fn result_line(response: &DynamicMessage) -> Vec<u8> {
+    [&b"{\"result\":"[..], &to_json(response), b"}\n"].concat()
 }
 
 /// Versions of the gateway differ in what they call the code; all names are here.
@@ -138,7 +141,7 @@ fn error_line(status: &Status) -> Vec<u8> {
 }
 
 /// Some clients read `error`, others `message`.
-fn refusal(status: &Status) -> Vec<u8> {
+fn error_body(status: &Status) -> Vec<u8> {
     let text = json!(status.message());
     format!(r#"{{"error":{text},"code":{},"message":{text}}}"#, status.code() as i32).into()
 }
@@ -176,9 +179,9 @@ fn status_code(code: Code) -> StatusCode {
 }
 
 /// The server's own routes as the service that a client of gRPC's wants.
-struct Local(Arc<Shared>);
+struct LocalTransport(Arc<CallContext>);
 
-impl Service<Request<Body>> for Local {
+impl Service<Request<Body>> for LocalTransport {
     type Response = Response<Body>;
     type Error = Infallible;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Infallible>> + Send>>;
@@ -188,7 +191,7 @@ impl Service<Request<Body>> for Local {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let shared = Arc::clone(&self.0);
-        Box::pin(async { Ok(routes::answer(shared, request).await) })
+        let ctx = Arc::clone(&self.0);
+        Box::pin(async { Ok(routes::handle(ctx, request).await) })
     }
 }

@@ -8,6 +8,7 @@
 //! path leads to which; `error` alone knows the texts that clients compare. Users and permissions
 //! are implemented in [`synod_access`], and locks and elections in [`synod_coordination`].
 
+mod admin_auth;
 mod alarm;
 mod auth;
 mod authority;
@@ -31,11 +32,10 @@ mod maintenance;
 mod message;
 mod metrics;
 mod metrics_page;
-mod neighbour;
 mod options;
 mod queue;
 mod routes;
-mod standing;
+mod status_cache;
 mod sync;
 mod unverified;
 mod watch;
@@ -43,5 +43,5 @@ mod watchers;
 mod wire;
 
 pub use error::Error;
-pub use front::Front;
-pub use options::Options;
+pub use front::EtcdFront;
+pub use options::EtcdFrontOptions;

@@ -5,42 +5,42 @@ use synod_coordination::{QueueEntry, QueueError};
 use synod_etcd_proto::etcdserverpb::DeleteRangeRequest;
 use synod_etcd_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 
-use crate::call::{Call, Shared};
-use crate::convert::{lease, shared as shared_bytes};
-use crate::{Error, Options, queue};
+use crate::call::{CallContext, UnaryCall};
+use crate::convert::{lease, shared_bytes};
+use crate::{Error, EtcdFrontOptions, queue};
 
-impl Call for LockRequest {
-    type Answer = LockResponse;
+impl UnaryCall for LockRequest {
+    type Response = LockResponse;
 
     fn access(&self) -> RequiredAccess {
         queue::access(&self.name, self.lease)
     }
 
-    async fn serve(self, shared: &Shared) -> Result<LockResponse, Error> {
-        let nothing = synod_store::Bytes::default();
-        let mut entry = QueueEntry::join(shared, &self.name, lease(self.lease), nothing).await?;
+    async fn serve(self, ctx: &CallContext) -> Result<LockResponse, Error> {
+        let value = synod_store::Bytes::default();
+        let mut entry = QueueEntry::join(ctx, &self.name, lease(self.lease), value).await?;
         let revision = entry.wait().await.map_err(|error| match error {
             QueueError::EntryLost => Error::LockExpired,
             error => error.into(),
         })?;
-        let header = shared.standing.header_at(revision);
+        let header = ctx.status_cache.header_at(revision);
         Ok(LockResponse { header: Some(header), key: shared_bytes(&entry.key) })
     }
 }
 
-impl Call for UnlockRequest {
-    type Answer = UnlockResponse;
+impl UnaryCall for UnlockRequest {
+    type Response = UnlockResponse;
 
-    fn check(&self, options: &Options) -> Result<(), Error> {
-        Call::check(&delete(self), options)
+    fn check(&self, options: &EtcdFrontOptions) -> Result<(), Error> {
+        UnaryCall::check(&delete(self), options)
     }
 
     fn access(&self) -> RequiredAccess {
         delete(self).access()
     }
 
-    async fn serve(self, shared: &Shared) -> Result<UnlockResponse, Error> {
-        Ok(UnlockResponse { header: delete(&self).serve(shared).await?.header })
+    async fn serve(self, ctx: &CallContext) -> Result<UnlockResponse, Error> {
+        Ok(UnlockResponse { header: delete(&self).serve(ctx).await?.header })
     }
 }
 

@@ -13,32 +13,32 @@ use synod_etcd_proto::etcdserverpb::{
 };
 use synod_store::{ClusterChangeError, MemberId};
 
-use crate::call::{Call, Shared};
+use crate::call::{CallContext, UnaryCall};
 use crate::convert::signed;
 use crate::{Error, unverified};
 
-impl Call for StatusRequest {
-    type Answer = StatusResponse;
+impl UnaryCall for StatusRequest {
+    type Response = StatusResponse;
 
     fn access(&self) -> RequiredAccess {
         RequiredAccess::Keys(Vec::new())
     }
 
-    async fn serve(self, shared: &Shared) -> Result<StatusResponse, Error> {
-        let status = shared.cluster.status().await?;
-        let stats = shared.store.stats(shared.keyspace).await?;
+    async fn serve(self, ctx: &CallContext) -> Result<StatusResponse, Error> {
+        let status = ctx.cluster.status().await?;
+        let stats = ctx.store.stats(ctx.keyspace).await?;
         // Nothing waits to be defragmented: what is held is in use.
         let size = signed(stats.live_bytes + stats.history_bytes);
         let mut errors = Vec::new();
         if status.leader.is_none() {
             errors.push(Error::NoLeader.text().to_owned());
         }
-        if shared.is_full().await? {
+        if ctx.is_full().await? {
             errors.push(format!("memberID:{} alarm:NOSPACE ", status.id.get()));
         }
         Ok(StatusResponse {
-            header: Some(shared.standing.header_at(stats.revision)),
-            version: unverified::version(&*shared.cluster, &shared.options.version),
+            header: Some(ctx.status_cache.header_at(stats.revision)),
+            version: unverified::mark_version(&*ctx.cluster, &ctx.options.version),
             db_size: size,
             leader: status.leader.map_or(0, MemberId::get),
             raft_index: status.committed.get(),
@@ -47,28 +47,28 @@ impl Call for StatusRequest {
             errors,
             db_size_in_use: size,
             is_learner: status.is_learner,
-            storage_version: shared.options.cluster_version(),
+            storage_version: ctx.options.cluster_version(),
             db_size_quota: signed(stats.quota_bytes),
             downgrade_info: Some(DowngradeInfo::default()),
         })
     }
 }
 
-impl Call for DefragmentRequest {
-    type Answer = DefragmentResponse;
+impl UnaryCall for DefragmentRequest {
+    type Response = DefragmentResponse;
 
     fn access(&self) -> RequiredAccess {
         RequiredAccess::Administer
     }
 
     /// There is nothing to do, ever: compacted history is freed as it goes.
-    async fn serve(self, _: &Shared) -> Result<DefragmentResponse, Error> {
+    async fn serve(self, _: &CallContext) -> Result<DefragmentResponse, Error> {
         Ok(DefragmentResponse { header: None })
     }
 }
 
-impl Call for AlarmRequest {
-    type Answer = AlarmResponse;
+impl UnaryCall for AlarmRequest {
+    type Response = AlarmResponse;
 
     fn access(&self) -> RequiredAccess {
         match self.action() {
@@ -77,35 +77,35 @@ impl Call for AlarmRequest {
         }
     }
 
-    async fn serve(self, shared: &Shared) -> Result<AlarmResponse, Error> {
-        let was_full = shared.is_full().await?;
-        let is_ours = matches!(self.alarm(), AlarmType::None | AlarmType::Nospace);
-        let is_told = match self.action() {
+    async fn serve(self, ctx: &CallContext) -> Result<AlarmResponse, Error> {
+        let was_full = ctx.is_full().await?;
+        let selects_no_space = matches!(self.alarm(), AlarmType::None | AlarmType::Nospace);
+        let is_reported = match self.action() {
             AlarmAction::Activate => return Err(Error::NotCapable),
-            AlarmAction::Deactivate if is_ours => {
-                shared.alarm.disarm();
+            AlarmAction::Deactivate if selects_no_space => {
+                ctx.alarm.disarm();
                 was_full
             }
             AlarmAction::Deactivate => false,
-            AlarmAction::Get => was_full && is_ours,
+            AlarmAction::Get => was_full && selects_no_space,
         };
-        let header = shared.standing.header();
+        let header = ctx.status_cache.header();
         let full = AlarmMember { member_id: header.member_id, alarm: AlarmType::Nospace.into() };
-        let alarms = if is_told { vec![full] } else { Vec::new() };
+        let alarms = if is_reported { vec![full] } else { Vec::new() };
         Ok(AlarmResponse { header: Some(header), alarms })
     }
 }
 
-impl Call for MoveLeaderRequest {
-    type Answer = MoveLeaderResponse;
+impl UnaryCall for MoveLeaderRequest {
+    type Response = MoveLeaderResponse;
 
     fn access(&self) -> RequiredAccess {
         RequiredAccess::Administer
     }
 
-    async fn serve(self, shared: &Shared) -> Result<MoveLeaderResponse, Error> {
+    async fn serve(self, ctx: &CallContext) -> Result<MoveLeaderResponse, Error> {
         let target = MemberId::new(self.target_id);
-        match shared.cluster.transfer_leadership(Some(target)).await {
+        match ctx.cluster.transfer_leadership(Some(target)).await {
             Ok(_) => Ok(MoveLeaderResponse { header: None }),
             Err(ClusterChangeError::MemberNotFound(_)) => Err(Error::BadLeaderTransferee),
             Err(error) => Err(error.into()),
@@ -113,15 +113,15 @@ impl Call for MoveLeaderRequest {
     }
 }
 
-impl Call for DowngradeRequest {
-    type Answer = DowngradeResponse;
+impl UnaryCall for DowngradeRequest {
+    type Response = DowngradeResponse;
 
     fn access(&self) -> RequiredAccess {
         RequiredAccess::Administer
     }
 
     /// The data is Synod's: there is no version of etcd that it could be handed to.
-    async fn serve(self, _: &Shared) -> Result<DowngradeResponse, Error> {
+    async fn serve(self, _: &CallContext) -> Result<DowngradeResponse, Error> {
         match self.action() {
             DowngradeAction::Cancel => Err(Error::DowngradeNone),
             DowngradeAction::Enable | DowngradeAction::Validate => {

@@ -16,25 +16,25 @@ use tonic::Status;
 use tonic::body::Body;
 
 /// Before each message: whether it is compressed, and its length.
-pub(crate) const PREFIX: usize = 5;
+pub(crate) const PREFIX_LEN: usize = 5;
 
 const CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/grpc");
 
 /// Reads a request that is no longer than `longest`.
-pub(crate) async fn read(mut body: Body, longest: usize) -> Result<Bytes, Status> {
-    let mut bytes = next(&mut body).await?.unwrap_or_default();
-    check_length(&bytes, longest)?;
-    if let Some(second) = next(&mut body).await? {
+pub(crate) async fn read(mut body: Body, max_len: usize) -> Result<Bytes, Status> {
+    let mut bytes = next_chunk(&mut body).await?.unwrap_or_default();
+    check_length(&bytes, max_len)?;
+    if let Some(second) = next_chunk(&mut body).await? {
         let mut whole = BytesMut::from(bytes);
         whole.put(second);
-        check_length(&whole, longest)?;
-        while let Some(more) = next(&mut body).await? {
+        check_length(&whole, max_len)?;
+        while let Some(more) = next_chunk(&mut body).await? {
             whole.put(more);
-            check_length(&whole, longest)?;
+            check_length(&whole, max_len)?;
         }
         bytes = whole.freeze();
     }
-    if bytes.len() < PREFIX {
+    if bytes.len() < PREFIX_LEN {
         return Err(Status::internal("the request has no message"));
     }
     if bytes.get_u8() != 0 {
@@ -53,7 +53,7 @@ pub(crate) fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, Status> {
 }
 
 /// The next bytes, if more come. What a client says after them means nothing here.
-pub(crate) async fn next(body: &mut Body) -> Result<Option<Bytes>, Status> {
+pub(crate) async fn next_chunk(body: &mut Body) -> Result<Option<Bytes>, Status> {
     while let Some(frame) = body.frame().await {
         if let Ok(data) = frame?.into_data()
             && !data.is_empty()
@@ -66,14 +66,14 @@ pub(crate) async fn next(body: &mut Body) -> Result<Option<Bytes>, Status> {
 
 /// Refuses a message by what it says of itself, and one that goes on after its end: neither is
 /// worth the memory.
-pub(crate) fn check_length(bytes: &[u8], longest: usize) -> Result<(), Status> {
-    let said = bytes.get(1..PREFIX).map_or(0, |mut len| len.get_u32() as usize);
-    let len = said.max(bytes.len().saturating_sub(PREFIX));
-    if len <= longest {
+pub(crate) fn check_length(bytes: &[u8], max_len: usize) -> Result<(), Status> {
+    let declared = bytes.get(1..PREFIX_LEN).map_or(0, |mut len| len.get_u32() as usize);
+    let len = declared.max(bytes.len().saturating_sub(PREFIX_LEN));
+    if len <= max_len {
         return Ok(());
     }
     // As gRPC's Go server words it.
-    let text = format!("grpc: received message larger than max ({len} vs. {longest})");
+    let text = format!("grpc: received message larger than max ({len} vs. {max_len})");
     Err(Status::resource_exhausted(text))
 }
 
@@ -81,20 +81,20 @@ pub(crate) fn check_length(bytes: &[u8], longest: usize) -> Result<(), Status> {
 pub(crate) fn response(message: &impl Message) -> Result<Response<Body>, Status> {
     let len = message.encoded_len();
     let prefix = prefix(len)?;
-    let mut bytes = BytesMut::with_capacity(PREFIX + len);
+    let mut bytes = BytesMut::with_capacity(PREFIX_LEN + len);
     bytes.put_slice(&prefix);
     message.encode_raw(&mut bytes);
     Ok(framed_response(bytes))
 }
 
 fn framed_response(bytes: BytesMut) -> Response<Body> {
-    let mut response = Response::new(Body::new(Answer::Message(bytes.freeze())));
+    let mut response = Response::new(Body::new(UnaryBody::Message(bytes.freeze())));
     response.headers_mut().insert(http::header::CONTENT_TYPE, CONTENT_TYPE);
     response
 }
 
 /// What precedes a message of this length. Ranges without a limit can be longer than the wire takes.
-pub(crate) fn prefix(len: usize) -> Result<[u8; PREFIX], Status> {
+pub(crate) fn prefix(len: usize) -> Result<[u8; PREFIX_LEN], Status> {
     // As gRPC's Go server words it.
     let too_long = |_| Status::resource_exhausted(format!("grpc: message too large ({len} bytes)"));
     let [a, b, c, d] = u32::try_from(len).map_err(too_long)?.to_be_bytes();
@@ -102,14 +102,14 @@ pub(crate) fn prefix(len: usize) -> Result<[u8; PREFIX], Status> {
 }
 
 /// What is left to be sent of an answer.
-enum Answer {
+enum UnaryBody {
     Message(Bytes),
     /// That there was no error.
-    Status,
-    Nothing,
+    Trailers,
+    Done,
 }
 
-impl http_body::Body for Answer {
+impl http_body::Body for UnaryBody {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -117,22 +117,22 @@ impl http_body::Body for Answer {
         mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        Poll::Ready(match std::mem::replace(&mut *self, Self::Nothing) {
+        Poll::Ready(match std::mem::replace(&mut *self, Self::Done) {
             Self::Message(bytes) => {
-                *self = Self::Status;
+                *self = Self::Trailers;
                 Some(Ok(Frame::data(bytes)))
             }
-            Self::Status => {
+            Self::Trailers => {
                 let mut trailers = HeaderMap::with_capacity(1);
                 trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
                 Some(Ok(Frame::trailers(trailers)))
             }
-            Self::Nothing => None,
+            Self::Done => None,
         })
     }
 
     fn is_end_stream(&self) -> bool {
-        matches!(self, Self::Nothing)
+        matches!(self, Self::Done)
     }
 }
 
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_request_is_one_whole_message_in_any_pieces() {
+    async fn reads_exactly_one_message() {
         assert_eq!(read_pieces(&[&[0, 0, 0, 0, 2, 8, 7]]).await, Ok(7));
         assert_eq!(read_pieces(&[&[0, 0], &[], &[0, 0, 2, 8], &[7]]).await, Ok(7));
         assert_eq!(read_pieces(&[]).await, Err(Code::Internal));
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_is_too_long_for_the_wire_is_refused() {
+    fn rejects_oversized_response() {
         let max = usize::try_from(u32::MAX).unwrap();
         assert_eq!(prefix(max).unwrap(), [0, 255, 255, 255, 255]);
         assert_eq!(prefix(max + 1).unwrap_err().code(), Code::ResourceExhausted);

@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use tonic::Code;
 
-pub(crate) use calls::CODES;
-use calls::{Calls, Running};
-use traffic::Traffic;
+pub(crate) use calls::CODE_COUNT;
+use calls::{CallGuard, MethodMetrics};
+use traffic::TrafficCounter;
 
 /// A call: its kind, service and method, as metrics name them.
-pub(crate) type Name = (&'static str, &'static str, &'static str);
+pub(crate) type MethodLabels = (&'static str, &'static str, &'static str);
 
 /// Calls that ask the members to agree on something.
 const PROPOSALS: [(&str, &str); 6] = [
@@ -27,25 +27,25 @@ const PROPOSALS: [(&str, &str); 6] = [
 
 /// What is counted of all clients. Whoever counts takes no lock.
 #[derive(Debug)]
-pub(crate) struct Metrics {
+pub(crate) struct GrpcMetrics {
     /// By service and method.
-    pub(crate) calls: HashMap<(&'static str, &'static str), Arc<Calls>>,
+    pub(crate) calls: HashMap<(&'static str, &'static str), Arc<MethodMetrics>>,
     /// The messages of calls.
-    pub(crate) received: Traffic,
-    pub(crate) sent: Traffic,
+    pub(crate) received: TrafficCounter,
+    pub(crate) sent: TrafficCounter,
 }
 
-impl Metrics {
-    pub(crate) fn new(names: &[Name]) -> Self {
-        let calls = names
-            .iter()
-            .map(|(kind, service, method)| ((*service, *method), Arc::new(Calls::new(kind))));
-        let (received, sent) = (Traffic::default(), Traffic::default());
+impl GrpcMetrics {
+    pub(crate) fn new(names: &[MethodLabels]) -> Self {
+        let calls = names.iter().map(|(kind, service, method)| {
+            ((*service, *method), Arc::new(MethodMetrics::new(kind)))
+        });
+        let (received, sent) = (TrafficCounter::default(), TrafficCounter::default());
         Self { calls: calls.collect(), received, sent }
     }
 
     /// Counts a call that begins.
-    pub(crate) fn start(&self, service: &'static str, method: &'static str) -> Running {
+    pub(crate) fn start(&self, service: &'static str, method: &'static str) -> CallGuard {
         self.calls[&(service, method)].start()
     }
 
@@ -56,8 +56,9 @@ impl Metrics {
 
     /// Writes that found no quorum before they or their clients gave up.
     pub(crate) fn failed_proposals(&self) -> u64 {
-        let failed =
-            |calls: &Calls| calls.handled(Code::Unavailable) + calls.handled(Code::Cancelled);
+        let failed = |calls: &MethodMetrics| {
+            calls.handled(Code::Unavailable) + calls.handled(Code::Cancelled)
+        };
         PROPOSALS.iter().map(|name| failed(&self.calls[name])).sum()
     }
 }

@@ -5,42 +5,42 @@ use synod_store::{DurationHistogram, MemberMetrics, PeerTraffic};
 use tonic::Code;
 
 use crate::Error;
-use crate::call::Shared;
+use crate::call::CallContext;
 use crate::error::code_name;
-use crate::metrics::{CODES, Metrics};
+use crate::metrics::{CODE_COUNT, GrpcMetrics};
 
 /// The page of metrics.
-pub(crate) async fn render(shared: &Shared) -> Result<String, Error> {
-    let status = shared.cluster.status().await?;
-    let stats = shared.store.stats(shared.keyspace).await?;
-    let (watching, standing) = (shared.hub.count(), &shared.standing);
+pub(crate) async fn render(ctx: &CallContext) -> Result<String, Error> {
+    let status = ctx.cluster.status().await?;
+    let stats = ctx.store.stats(ctx.keyspace).await?;
+    let (counts, status_cache) = (ctx.hub.count(), &ctx.status_cache);
     let size = stats.live_bytes + stats.history_bytes;
     let mut page = MetricsPage::default();
     let has_leader = u64::from(status.leader.is_some());
 
     page.gauge("etcd_server_has_leader", "Whether a leader is known.", has_leader);
-    let leads = u64::from(status.leader == Some(status.id));
-    page.gauge("etcd_server_is_leader", "Whether this member leads.", leads);
-    let learns = u64::from(status.is_learner);
-    page.gauge("etcd_server_is_learner", "Whether this member has no vote.", learns);
-    let changes = standing.leader_changes();
+    let is_leader = u64::from(status.leader == Some(status.id));
+    page.gauge("etcd_server_is_leader", "Whether this member leads.", is_leader);
+    let is_learner = u64::from(status.is_learner);
+    page.gauge("etcd_server_is_learner", "Whether this member has no vote.", is_learner);
+    let changes = status_cache.leader_changes();
     page.counter("etcd_server_leader_changes_seen_total", "New leaders seen.", changes);
     let (committed, applied) = (status.committed.get(), status.applied.get());
     page.gauge("etcd_server_proposals_committed_total", "The last committed entry.", committed);
     page.gauge("etcd_server_proposals_applied_total", "The last applied entry.", applied);
     let pending = committed.saturating_sub(applied);
     page.gauge("etcd_server_proposals_pending", "Entries committed, not applied yet.", pending);
-    let failed = shared.metrics.failed_proposals();
+    let failed = ctx.metrics.failed_proposals();
     page.counter("etcd_server_proposals_failed_total", "Writes that found no quorum.", failed);
     let quota = stats.quota_bytes;
     page.gauge("etcd_server_quota_backend_bytes", "Bytes that the data may take.", quota);
     page.family("etcd_server_id", "gauge", "This member.");
     page.value("etcd_server_id", &[("server_id", &format!("{:x}", status.id.get()))], 1);
     page.family("etcd_server_version", "gauge", "The version told to clients.");
-    page.value("etcd_server_version", &[("server_version", &shared.options.version)], 1);
+    page.value("etcd_server_version", &[("server_version", &ctx.options.version)], 1);
     page.family("etcd_cluster_version", "gauge", "The version that all members have.");
     // Without its last part, as etcd's own alerts look for it.
-    let cluster = shared.options.cluster_version();
+    let cluster = ctx.options.cluster_version();
     let cluster = cluster.strip_suffix(".0").unwrap_or(&cluster);
     page.value("etcd_cluster_version", &[("cluster_version", cluster)], 1);
 
@@ -52,30 +52,30 @@ pub(crate) async fn render(shared: &Shared) -> Result<String, Error> {
         ("Range", "etcd_mvcc_range_total", "Ranges served."),
         ("Txn", "etcd_mvcc_txn_total", "Transactions served."),
     ] {
-        page.counter(name, help, shared.metrics.served("etcdserverpb.KV", method));
+        page.counter(name, help, ctx.metrics.served("etcdserverpb.KV", method));
     }
     page.gauge("etcd_debugging_mvcc_keys_total", "Keys.", stats.keys);
     let (revision, compaction) = (stats.revision.get(), stats.compaction.get());
     page.gauge("etcd_debugging_mvcc_current_revision", "The newest revision.", revision);
     page.gauge("etcd_debugging_mvcc_compact_revision", "The last compaction.", compaction);
-    page.gauge("etcd_debugging_mvcc_watcher_total", "Watchers.", watching.watchers);
-    page.gauge("etcd_debugging_mvcc_slow_watcher_total", "Watchers that lag.", watching.lagging);
+    page.gauge("etcd_debugging_mvcc_watcher_total", "Watchers.", counts.watchers);
+    page.gauge("etcd_debugging_mvcc_slow_watcher_total", "Watchers that lag.", counts.lagging);
 
-    if let Some(found) = shared.cluster.metrics() {
-        measured(&mut page, &found);
+    if let Some(found) = ctx.cluster.metrics() {
+        render_disk_and_peers(&mut page, &found);
     }
     page.process();
-    let Metrics { received, sent, .. } = &shared.metrics;
+    let GrpcMetrics { received, sent, .. } = &ctx.metrics;
     let name = "etcd_network_client_grpc_received_bytes_total";
     page.counter(name, "Bytes of calls that came.", received.bytes());
     let name = "etcd_network_client_grpc_sent_bytes_total";
     page.counter(name, "Bytes of answers that left.", sent.bytes());
-    calls(&mut page, &shared.metrics);
-    page.connections(&shared.options.connections.snapshot());
+    render_calls(&mut page, &ctx.metrics);
+    page.connections(&ctx.options.connections.snapshot());
     Ok(page.into_text())
 }
 
-fn calls(page: &mut MetricsPage, metrics: &Metrics) {
+fn render_calls(page: &mut MetricsPage, metrics: &GrpcMetrics) {
     let mut calls: Vec<_> = metrics.calls.iter().collect();
     calls.sort_unstable_by_key(|(name, _)| **name);
     let calls = calls.into_iter().map(|((service, method), calls)| {
@@ -89,7 +89,7 @@ fn calls(page: &mut MetricsPage, metrics: &Metrics) {
     }
     page.family("grpc_server_handled_total", "counter", "Calls that are over, by code.");
     for ([method, service, kind], calls) in calls.clone() {
-        for code in (0..).map(Code::from).take(CODES) {
+        for code in (0..).map(Code::from).take(CODE_COUNT) {
             let count = calls.handled(code);
             if count > 0 || code == Code::Ok {
                 let labels = [("grpc_code", code_name(code)), method, service, kind];
@@ -100,19 +100,19 @@ fn calls(page: &mut MetricsPage, metrics: &Metrics) {
     let name = "grpc_server_handling_seconds";
     page.family(name, "histogram", "How long calls with one answer took.");
     for (labels, calls) in calls {
-        if let Some(took) = calls.durations().filter(|_| calls.started() > 0) {
-            durations(page, name, &labels, &took);
+        if let Some(latency) = calls.durations().filter(|_| calls.started() > 0) {
+            render_histogram(page, name, &labels, &latency);
         }
     }
 }
 
-fn measured(page: &mut MetricsPage, measured: &MemberMetrics) {
+fn render_disk_and_peers(page: &mut MetricsPage, measured: &MemberMetrics) {
     let syncs = "etcd_disk_wal_fsync_duration_seconds";
     page.family(syncs, "histogram", "How long syncs of the log took.");
-    durations(page, syncs, &[], &measured.log_syncs);
-    let peers = |of: fn(&PeerTraffic) -> u64| {
-        let each = measured.peers.iter();
-        each.map(move |peer| (format!("{:x}", peer.member.get()), of(peer)))
+    render_histogram(page, syncs, &[], &measured.log_syncs);
+    let peers = |field: fn(&PeerTraffic) -> u64| {
+        let iter = measured.peers.iter();
+        iter.map(move |peer| (format!("{:x}", peer.member.get()), field(peer)))
     };
     for (name, help, values) in [
         ("etcd_network_peer_sent_bytes_total", "Bytes sent to it.", peers(|peer| peer.sent_bytes)),
@@ -123,7 +123,7 @@ fn measured(page: &mut MetricsPage, measured: &MemberMetrics) {
     }
 }
 
-fn durations(
+fn render_histogram(
     page: &mut MetricsPage,
     name: &str,
     labels: Labels<'_>,
@@ -141,14 +141,14 @@ mod tests {
     use crate::routes::CALLS;
 
     #[test]
-    fn writes_without_a_quorum_are_failed_proposals() {
-        let metrics = Metrics::new(CALLS);
+    fn counts_failed_proposals() {
+        let metrics = GrpcMetrics::new(CALLS);
         for (method, status) in [
             ("Put", Status::unavailable("")),
             ("Put", Status::invalid_argument("")),
             ("Range", Status::unavailable("")),
         ] {
-            let _ = metrics.start("etcdserverpb.KV", method).answer(status.into_http());
+            let _ = metrics.start("etcdserverpb.KV", method).track(status.into_http());
         }
         assert_eq!(metrics.failed_proposals(), 1);
         drop(metrics.start("etcdserverpb.KV", "Txn"));

@@ -6,7 +6,7 @@ use synod_serve::ConnectionMetrics;
 
 /// Bounds and names of a front.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct EtcdFrontOptions {
     /// The keyspace shown as the etcd cluster's data.
     pub keyspace: String,
     /// Bytes that the keyspace may hold when it is made; 0 for no limit. One that exists keeps its own.
@@ -39,7 +39,7 @@ pub struct Options {
     pub connections: ConnectionMetrics,
 }
 
-impl Options {
+impl EtcdFrontOptions {
     /// The version that all members have at least: this one without its last part.
     pub(crate) fn cluster_version(&self) -> String {
         let minor = self.version.rsplit_once('.').map_or(&*self.version, |(minor, _)| minor);
@@ -47,7 +47,7 @@ impl Options {
     }
 }
 
-impl Default for Options {
+impl Default for EtcdFrontOptions {
     fn default() -> Self {
         Self {
             keyspace: "etcd".into(),

@@ -8,9 +8,9 @@ use synod_store::{
 use synod_task::TaskKind;
 
 use crate::Error;
-use crate::call::Shared;
+use crate::call::CallContext;
 use crate::convert::attach_access;
-use crate::watchers::Waiting;
+use crate::watchers::ChangeWaiter;
 
 const LEAVE: TaskKind = TaskKind::transient("etcd-leave-queue");
 
@@ -22,7 +22,7 @@ pub(crate) fn access(name: &[u8], lease: i64) -> RequiredAccess {
     RequiredAccess::Keys(access)
 }
 
-impl QueueBackend for Shared {
+impl QueueBackend for CallContext {
     type Error = Error;
 
     fn keyspace(&self) -> KeyspaceId {
@@ -42,14 +42,14 @@ impl QueueBackend for Shared {
     }
 
     async fn wait_for_any(&self, conditions: &[WakeCondition]) -> Result<(), Error> {
-        let mut waiting = Waiting::new(&self.hub);
+        let mut waiter = ChangeWaiter::new(&self.hub);
         for condition in conditions {
-            waiting = match condition.clone() {
-                WakeCondition::Change(range, after) => waiting.or_for(range, after),
-                WakeCondition::Deletion(range, after) => waiting.or_for_deletion(range, after),
+            waiter = match condition.clone() {
+                WakeCondition::Change(range, after) => waiter.or_change(range, after),
+                WakeCondition::Deletion(range, after) => waiter.or_deletion(range, after),
             };
         }
-        waiting.end().await
+        waiter.wait().await
     }
 
     fn spawn_cleanup(&self, cleanup: BoxFuture<'static, ()>) {

@@ -13,33 +13,33 @@ use synod_store::BoxFuture;
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::call::{Shared, duplex, streamed, unary};
-use crate::metrics::Name;
+use crate::call::{CallContext, duplex, streamed, unary};
+use crate::metrics::MethodLabels;
 use crate::{deadline, lease, watch};
 
 /// The future is boxed, because every call would otherwise be as large as the largest one.
-type Handler = fn(Arc<Shared>, Request<Body>) -> BoxFuture<'static, Response<Body>>;
+type GrpcHandler = fn(Arc<CallContext>, Request<Body>) -> BoxFuture<'static, Response<Body>>;
 
 /// Serves a gRPC call.
-pub(crate) async fn answer(shared: Arc<Shared>, request: Request<Body>) -> Response<Body> {
+pub(crate) async fn handle(ctx: Arc<CallContext>, request: Request<Body>) -> Response<Body> {
     let path = request.uri().path();
     let Some((service, method, handler)) = route(path) else {
         return Status::unimplemented(format!("unknown method {path}")).into_http();
     };
-    let running = shared.metrics.start(service, method);
-    let time = deadline::time(request.headers());
-    running.answer(deadline::within(time, handler(shared, request)).await)
+    let guard = ctx.metrics.start(service, method);
+    let timeout = deadline::from_headers(request.headers());
+    guard.track(deadline::with_timeout(timeout, handler(ctx, request)).await)
 }
 
 macro_rules! routes {
     ($($service:literal { $($method:literal = $kind:ident $serve:expr;)+ })+) => {
         /// Every call there is.
-        pub(crate) const CALLS: &[Name] = &[
+        pub(crate) const CALLS: &[MethodLabels] = &[
             $($((stringify!($kind), $service, $method),)+)+
         ];
 
         /// Returns the service, the method and the handler of a path.
-        fn route(path: &str) -> Option<(&'static str, &'static str, Handler)> {
+        fn route(path: &str) -> Option<(&'static str, &'static str, GrpcHandler)> {
             match path.strip_prefix('/')?.split_once('/')? {
                 $($(($service, $method) => {
                     let handler: Handler = |shared, request| Box::pin($serve(shared, request));
@@ -61,11 +61,11 @@ routes! {
         "Txn" = unary unary::<TxnRequest>;
     }
     "etcdserverpb.Watch" {
-        "Watch" = bidi_stream (|shared, request| duplex(shared, request, watch::open));
+        "Watch" = bidi_stream (|ctx, request| duplex(ctx, request, watch::open));
     }
     "etcdserverpb.Lease" {
         "LeaseGrant" = unary unary::<LeaseGrantRequest>;
-        "LeaseKeepAlive" = bidi_stream (|shared, request| duplex(shared, request, lease::keep_alive));
+        "LeaseKeepAlive" = bidi_stream (|ctx, request| duplex(ctx, request, lease::keep_alive));
         "LeaseLeases" = unary unary::<LeaseLeasesRequest>;
         "LeaseRevoke" = unary unary::<LeaseRevokeRequest>;
         "LeaseTimeToLive" = unary unary::<LeaseTimeToLiveRequest>;

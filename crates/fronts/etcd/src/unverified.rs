@@ -21,7 +21,7 @@ fn mark(mut response: Response<Body>) -> Response<Body> {
 }
 
 /// The word is build metadata, which comparisons of semantic versions ignore.
-pub(crate) fn version(cluster: &dyn Cluster, version: &str) -> String {
+pub(crate) fn mark_version(cluster: &dyn Cluster, version: &str) -> String {
     match cluster.runs_pbft() {
         true if version.contains('+') => format!("{version}.unverified"),
         true => format!("{version}+unverified"),
@@ -29,6 +29,6 @@ pub(crate) fn version(cluster: &dyn Cluster, version: &str) -> String {
     }
 }
 
-pub(crate) fn name(cluster: &dyn Cluster, name: String) -> String {
+pub(crate) fn mark_name(cluster: &dyn Cluster, name: String) -> String {
     if cluster.runs_pbft() { name + " (unverified)" } else { name }
 }

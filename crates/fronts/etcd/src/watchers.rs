@@ -21,7 +21,7 @@ mod reader;
 mod tests;
 mod waiting;
 
-pub(crate) use change::Change;
-pub(crate) use hub::{Following, Hub, Watcher};
-pub(crate) use outbox::{Outbox, Parcel};
-pub(crate) use waiting::Waiting;
+pub(crate) use change::SharedEvent;
+pub(crate) use hub::{HubSubscription, RangeWatcher, WatchHub};
+pub(crate) use outbox::{OutboxItem, WatchOutbox};
+pub(crate) use waiting::ChangeWaiter;

@@ -11,52 +11,52 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Bytes that are kept; what does not fit is written at once, and not copied.
-const KEPT_MAX: usize = 64 << 10;
+const BUFFER_MAX: usize = 64 << 10;
 
 /// Room that stays when the bytes have left. There may be thousands of connections.
-const ROOM_KEPT: usize = 8 << 10;
+const IDLE_CAPACITY: usize = 8 << 10;
 
 /// A connection's way out and in. Clones are the same: the HTTP library writes to one, and whoever
 /// runs the connection [sends](Self::send) by another.
-pub(crate) struct Wire<I>(Arc<Mutex<Socket<I>>>);
+pub(crate) struct BufferedSocket<I>(Arc<Mutex<SocketState<I>>>);
 
-struct Socket<I> {
+struct SocketState<I> {
     io: I,
-    kept: Vec<u8>,
+    buffer: Vec<u8>,
     /// How many of the kept bytes have left.
     sent: usize,
 }
 
-impl<I> Clone for Wire<I> {
+impl<I> Clone for BufferedSocket<I> {
     fn clone(&self) -> Self {
         Self(Arc::clone(&self.0))
     }
 }
 
-impl<I> Wire<I> {
+impl<I> BufferedSocket<I> {
     pub(crate) fn new(io: I) -> Self {
-        Self(Arc::new(Mutex::new(Socket { io, kept: Vec::new(), sent: 0 })))
+        Self(Arc::new(Mutex::new(SocketState { io, buffer: Vec::new(), sent: 0 })))
     }
 
-    fn socket(&self) -> MutexGuard<'_, Socket<I>> {
+    fn state(&self) -> MutexGuard<'_, SocketState<I>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl<I: AsyncWrite + Unpin> Wire<I> {
+impl<I: AsyncWrite + Unpin> BufferedSocket<I> {
     /// Sends what was kept, as far as the other side takes it; the rest wakes whoever waits.
     pub(crate) fn send(&self, context: &mut Context<'_>) {
         // Of an error the connection hears when it reads or writes next.
-        let _ = self.socket().poll_send(context);
+        let _ = self.state().poll_send(context);
     }
 }
 
-impl<I: AsyncWrite + Unpin> Socket<I> {
+impl<I: AsyncWrite + Unpin> SocketState<I> {
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.kept.is_empty() {
+        if self.buffer.is_empty() {
             return Poll::Ready(Ok(()));
         }
-        while let Some(rest) = self.kept.get(self.sent..).filter(|rest| !rest.is_empty()) {
+        while let Some(rest) = self.buffer.get(self.sent..).filter(|rest| !rest.is_empty()) {
             match ready!(Pin::new(&mut self.io).poll_write(context, rest))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 sent => self.sent += sent,
@@ -64,23 +64,23 @@ impl<I: AsyncWrite + Unpin> Socket<I> {
         }
         ready!(Pin::new(&mut self.io).poll_flush(context))?;
         self.sent = 0;
-        self.kept.clear();
-        self.kept.shrink_to(ROOM_KEPT);
+        self.buffer.clear();
+        self.buffer.shrink_to(IDLE_CAPACITY);
         Poll::Ready(Ok(()))
     }
 }
 
-impl<I: AsyncRead + Unpin> AsyncRead for Wire<I> {
+impl<I: AsyncRead + Unpin> AsyncRead for BufferedSocket<I> {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket().io).poll_read(context, buffer)
+        Pin::new(&mut self.state().io).poll_read(context, buffer)
     }
 }
 
-impl<I: AsyncWrite + Unpin> AsyncWrite for Wire<I> {
+impl<I: AsyncWrite + Unpin> AsyncWrite for BufferedSocket<I> {
     fn poll_write(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -94,15 +94,15 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for Wire<I> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let mut socket = self.socket();
+        let mut state = self.state();
         let len = slices.iter().map(|slice| slice.len()).sum::<usize>();
-        if socket.kept.len() + len > KEPT_MAX {
-            ready!(socket.poll_send(context))?;
+        if state.buffer.len() + len > BUFFER_MAX {
+            ready!(state.poll_send(context))?;
         }
-        if len > KEPT_MAX {
-            return Pin::new(&mut socket.io).poll_write_vectored(context, slices);
+        if len > BUFFER_MAX {
+            return Pin::new(&mut state.io).poll_write_vectored(context, slices);
         }
-        slices.iter().for_each(|slice| socket.kept.extend_from_slice(slice));
+        slices.iter().for_each(|slice| state.buffer.extend_from_slice(slice));
         Poll::Ready(Ok(len))
     }
 
@@ -116,9 +116,9 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for Wire<I> {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut socket = self.socket();
-        ready!(socket.poll_send(context))?;
-        Pin::new(&mut socket.io).poll_shutdown(context)
+        let mut state = self.state();
+        ready!(state.poll_send(context))?;
+        Pin::new(&mut state.io).poll_shutdown(context)
     }
 }
 
@@ -131,9 +131,9 @@ mod tests {
     use super::*;
 
     /// Notes how long the writes were, and takes so many bytes at a time.
-    struct Writes(Vec<usize>, usize);
+    struct WriteRecorder(Vec<usize>, usize);
 
-    impl AsyncWrite for Writes {
+    impl AsyncWrite for WriteRecorder {
         fn poll_write(
             mut self: Pin<&mut Self>,
             _: &mut Context<'_>,
@@ -154,25 +154,25 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn short_writes_leave_together_and_in_order_with_long_ones() {
-        let mut wire = Wire::new(Writes(Vec::new(), usize::MAX));
+    async fn batches_small_writes_in_order() {
+        let mut socket = BufferedSocket::new(WriteRecorder(Vec::new(), usize::MAX));
         for _ in 0..3 {
-            wire.write_all(&[0; 100]).await.unwrap();
-            wire.flush().await.unwrap();
+            socket.write_all(&[0; 100]).await.unwrap();
+            socket.flush().await.unwrap();
         }
-        assert!(wire.socket().io.0.is_empty(), "it is kept");
-        wire.send(&mut Context::from_waker(Waker::noop()));
-        assert_eq!(wire.socket().io.0, [300]);
-        wire.write_all(&[0; 7]).await.unwrap();
-        wire.write_all(&[0; KEPT_MAX + 1]).await.unwrap();
-        assert_eq!(wire.socket().io.0, [300, 7, KEPT_MAX + 1]);
+        assert!(socket.state().io.0.is_empty(), "it is kept");
+        socket.send(&mut Context::from_waker(Waker::noop()));
+        assert_eq!(socket.state().io.0, [300]);
+        socket.write_all(&[0; 7]).await.unwrap();
+        socket.write_all(&[0; BUFFER_MAX + 1]).await.unwrap();
+        assert_eq!(socket.state().io.0, [300, 7, BUFFER_MAX + 1]);
     }
 
     #[tokio::test]
-    async fn what_is_kept_leaves_before_the_end() {
-        let mut wire = Wire::new(Writes(Vec::new(), 4));
-        wire.write_all(&[0; 10]).await.unwrap();
-        wire.shutdown().await.unwrap();
-        assert_eq!(wire.socket().io.0, [4, 4, 2]);
+    async fn flushes_on_shutdown() {
+        let mut socket = BufferedSocket::new(WriteRecorder(Vec::new(), 4));
+        socket.write_all(&[0; 10]).await.unwrap();
+        socket.shutdown().await.unwrap();
+        assert_eq!(socket.state().io.0, [4, 4, 2]);
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use synod_crypto::ClientAuth;
-use synod_etcd::Front;
+use synod_etcd::EtcdFront;
 use synod_http::ClusterApi;
 use synod_member::split_url;
 use synod_operation::{Failure, FailureKind};
@@ -101,11 +101,11 @@ impl Fronts {
     }
 
     /// Serves clients.
-    pub(crate) fn serve(&self, etcd: Front, api: &ClusterApi, native: synod_native::Front) {
+    pub(crate) fn serve(&self, etcd: EtcdFront, api: &ClusterApi, native: synod_native::Front) {
         if let Some(tls) = &self.tls {
             tls.listeners.replace(Arc::clone(&tls.read.borrow()));
         }
-        let etcd = etcd.beside(api.service(&self.names));
+        let etcd = etcd.with_admin_api(api.service(&self.names));
         self.stage.send_replace(Stage::Serving(Arc::new(Serving { etcd, native })));
     }
 
@@ -120,9 +120,12 @@ impl Fronts {
     }
 
     /// What the etcd front has to know of the others.
-    pub(crate) fn described(&self, options: synod_etcd::Options) -> synod_etcd::Options {
+    pub(crate) fn described(
+        &self,
+        options: synod_etcd::EtcdFrontOptions,
+    ) -> synod_etcd::EtcdFrontOptions {
         let (names, connections) = (self.names.to_vec(), self.metrics.clone());
-        synod_etcd::Options { names, connections, ..options }
+        synod_etcd::EtcdFrontOptions { names, connections, ..options }
     }
 }
 

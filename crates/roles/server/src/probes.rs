@@ -10,7 +10,7 @@ use std::time::Duration;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use hyper::body::Incoming;
-use synod_etcd::{Error, Front};
+use synod_etcd::{Error, EtcdFront};
 use synod_http::ClusterApi;
 use synod_http_client::{ClientBody, HttpConnection};
 use synod_serve::{
@@ -52,7 +52,7 @@ pub(crate) enum Stage {
 
 /// The fronts that need a store.
 pub(crate) struct Serving {
-    pub(crate) etcd: Front,
+    pub(crate) etcd: EtcdFront,
     pub(crate) native: synod_native::Front,
 }
 
@@ -125,7 +125,7 @@ impl Port {
         }
     }
 
-    fn front(&self, serving: &Serving) -> Front {
+    fn front(&self, serving: &Serving) -> EtcdFront {
         let front = serving.etcd.clone();
         if self.is_for_clients { front } else { front.probes_only() }
     }

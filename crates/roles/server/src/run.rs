@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow};
 use synod_crypto::ed25519::SigningKey;
 use synod_datadir::{DataDir, start_failure};
-use synod_etcd::Front;
+use synod_etcd::EtcdFront;
 use synod_http::ClusterApi;
 use synod_member::party::PbftMember;
 use synod_member::{Member, MemberAnnouncement};
@@ -252,7 +252,7 @@ async fn serve_clients(
     }
     let front = loop {
         let options = fronts.described(front_options(config.limits));
-        match Front::new(Arc::clone(&store), Arc::clone(&cluster), options, tasks).await {
+        match EtcdFront::new(Arc::clone(&store), Arc::clone(&cluster), options, tasks).await {
             Ok(front) => break front,
             Err(Error::Busy | Error::Unknown { .. }) => {
                 tell_why_waiting(config, member, &*cluster).await;
@@ -306,11 +306,11 @@ async fn missing(cluster: &dyn Cluster) -> Vec<String> {
     missing.map(|member| synod_api::ClusterMember::from(member).display_name().to_owned()).collect()
 }
 
-pub fn front_options(limits: Limits) -> synod_etcd::Options {
-    let usual = synod_etcd::Options::default();
+pub fn front_options(limits: Limits) -> synod_etcd::EtcdFrontOptions {
+    let usual = synod_etcd::EtcdFrontOptions::default();
     let (interval, timeout) = limits.ping;
     let pings = ![interval, timeout].contains(&Some(Duration::ZERO));
-    synod_etcd::Options {
+    synod_etcd::EtcdFrontOptions {
         quota_bytes: limits.quota_bytes.unwrap_or(usual.quota_bytes),
         request_bytes_max: limits.request_bytes_max.unwrap_or(usual.request_bytes_max),
         txn_ops_max: limits.txn_ops_max.unwrap_or(usual.txn_ops_max),

@@ -143,7 +143,7 @@ fn limits(given: &Given) -> Result<Limits, Failure> {
     Ok(Limits {
         // Zero stands for the default, and less for no limit.
         quota_bytes: quota.map(|quota| match quota {
-            0 => synod_etcd::Options::default().quota_bytes,
+            0 => synod_etcd::EtcdFrontOptions::default().quota_bytes,
             quota => quota.max(0).unsigned_abs(),
         }),
         history: history(given)?,
@@ -255,7 +255,7 @@ mod tests {
         let limits = read("--grpc-keepalive-timeout=0s --quota-backend-bytes=0").unwrap().limits;
         assert_eq!(limits.ping, (None, Some(Duration::ZERO)));
         let options = synod_server::front_options(limits);
-        let usual = synod_etcd::Options::default();
+        let usual = synod_etcd::EtcdFrontOptions::default();
         assert_eq!((options.ping_interval, options.quota_bytes), (None, usual.quota_bytes));
         let options = synod_server::front_options(Limits::default());
         assert_eq!(options.ping_interval, usual.ping_interval);

@@ -36,7 +36,8 @@ pub(super) struct Changes {
 impl Keys {
     /// The keyspace exists from the start, so a key that only reads can look it up too.
     pub(crate) async fn open(quorum: PbftClient) -> Result<Self> {
-        let synod_etcd::Options { keyspace, quota_bytes, .. } = synod_etcd::Options::default();
+        let synod_etcd::EtcdFrontOptions { keyspace, quota_bytes, .. } =
+            synod_etcd::EtcdFrontOptions::default();
         let found =
             quorum.create_keyspace(&keyspace, quota_bytes).await.map_err(|error| match error {
                 StoreError::Unknown { reason } => StoreError::Unreachable { reason },

@@ -10,7 +10,7 @@ use synod_etcd_proto::etcdserverpb::{
     Compare, LeaseGrantRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse,
 };
 
-use crate::connection::Connection;
+use crate::connection::BenchConnection;
 
 /// Keys that puts and gets share among them.
 const KEYS: usize = 10_000;
@@ -21,10 +21,10 @@ const STRIDE: usize = 7919;
 const VALUE: [u8; 256] = [b'x'; 256];
 
 /// Puts in one transaction, which is etcd's default limit.
-const FILL_AT_ONCE: usize = 128;
+const FILL_BATCH_SIZE: usize = 128;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Case {
+pub(crate) enum LoadCase {
     /// Linearizable reads of one key.
     Get,
     /// Grants of leases that outlive the load.
@@ -34,7 +34,7 @@ pub(crate) enum Case {
     Txn,
 }
 
-impl Case {
+impl LoadCase {
     pub(crate) fn parse(name: &str) -> Self {
         match name {
             "get" => Self::Get,
@@ -47,48 +47,49 @@ impl Case {
 }
 
 /// One client: so many operations one after the other, and how long each took.
-pub(crate) async fn client(
-    case: Case,
-    connection: Connection,
+pub(crate) async fn run_client(
+    case: LoadCase,
+    connection: BenchConnection,
     number: usize,
     count: usize,
 ) -> Vec<Duration> {
     let (mut kv, mut lease) = (connection.kv(), connection.lease());
-    let mut took = Vec::with_capacity(count);
-    let mut left_at = 0;
-    for turn in 0..count {
-        let key = key((number * count + turn).wrapping_mul(STRIDE) % KEYS);
-        let begin = Instant::now();
+    let mut latencies = Vec::with_capacity(count);
+    let mut last_revision = 0;
+    for iteration in 0..count {
+        let key = key((number * count + iteration).wrapping_mul(STRIDE) % KEYS);
+        let started = Instant::now();
         match case {
-            Case::Get => {
+            LoadCase::Get => {
                 let range = RangeRequest { key, ..RangeRequest::default() };
                 kv.range(range).await.unwrap();
             }
-            Case::Lease => {
+            LoadCase::Lease => {
                 lease.lease_grant(LeaseGrantRequest { ttl: 3600, id: 0 }).await.unwrap();
             }
-            Case::Put => {
+            LoadCase::Put => {
                 kv.put(put(key)).await.unwrap();
             }
-            Case::Txn => {
+            LoadCase::Txn => {
                 // The first comparison may fail, since an earlier load left the key. Its answer says
                 // where the key stands.
                 let key = format!("txn-{number:04}").into();
-                let done = kv.txn(compare_and_put(key, left_at)).await.unwrap().into_inner();
-                assert!(done.succeeded || turn == 0, "somebody else wrote");
-                left_at = revision_left(&done);
+                let response =
+                    kv.txn(compare_and_put(key, last_revision)).await.unwrap().into_inner();
+                assert!(response.succeeded || iteration == 0, "somebody else wrote");
+                last_revision = revision_after(&response);
             }
         }
-        took.push(begin.elapsed());
+        latencies.push(started.elapsed());
     }
-    took
+    latencies
 }
 
 /// Writes `keys` keys, the last one last.
 pub(crate) async fn fill(keys: usize, address: &str) {
-    let mut kv = Connection::open(address).await.kv();
-    for first in (0..keys).step_by(FILL_AT_ONCE) {
-        let puts = first..keys.min(first + FILL_AT_ONCE);
+    let mut kv = BenchConnection::open(address).await.kv();
+    for first in (0..keys).step_by(FILL_BATCH_SIZE) {
+        let puts = first..keys.min(first + FILL_BATCH_SIZE);
         let success = puts.map(|number| op(put(format!("fill-{number:08}").into()))).collect();
         kv.txn(TxnRequest { success, ..TxnRequest::default() }).await.unwrap();
     }
@@ -102,7 +103,7 @@ pub(crate) async fn wait_until_ready(address: &str, key: Option<&str>) {
         ..RangeRequest::default()
     };
     loop {
-        if let Ok(connection) = Connection::try_open(address).await
+        if let Ok(connection) = BenchConnection::try_open(address).await
             && let Ok(found) = connection.kv().range(range.clone()).await
         {
             assert!(key.is_none() || found.into_inner().count == 1, "the key is lost");
@@ -138,9 +139,9 @@ fn compare_and_put(key: Bytes, revision: i64) -> TxnRequest {
     TxnRequest { compare: vec![compare], success: vec![op(put(key))], failure }
 }
 
-fn revision_left(done: &TxnResponse) -> i64 {
-    match done.responses[0].response.as_ref().unwrap() {
+fn revision_after(response: &TxnResponse) -> i64 {
+    match response.responses[0].response.as_ref().unwrap() {
         Response::ResponseRange(found) => found.kvs[0].mod_revision,
-        _ => done.header.unwrap().revision,
+        _ => response.header.unwrap().revision,
     }
 }

@@ -15,9 +15,9 @@ use tonic::body::Body;
 use tonic::codegen::Service;
 
 #[derive(Clone)]
-pub(crate) struct Connection(SendRequest<Body>);
+pub(crate) struct BenchConnection(SendRequest<Body>);
 
-impl Connection {
+impl BenchConnection {
     pub(crate) async fn open(address: &str) -> Self {
         Self::try_open(address).await.unwrap_or_else(|error| panic!("{address}: {error}"))
     }
@@ -48,7 +48,7 @@ fn origin() -> http::Uri {
     http::Uri::from_static("http://127.0.0.1")
 }
 
-impl Service<http::Request<Body>> for Connection {
+impl Service<http::Request<Body>> for BenchConnection {
     type Response = http::Response<Incoming>;
     type Error = hyper::Error;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, hyper::Error>> + Send>>;

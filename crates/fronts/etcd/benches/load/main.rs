@@ -17,8 +17,8 @@ mod watchers;
 
 use std::time::{Duration, Instant};
 
-use cases::Case;
-use connection::Connection;
+use cases::LoadCase;
+use connection::BenchConnection;
 
 /// What a load may take before it is given up.
 const DEADLINE: Duration = Duration::from_secs(140);
@@ -53,43 +53,54 @@ async fn main() {
 async fn load(case: &str, in_flight: usize, operations: usize, addresses: &[&str], pids: &[u32]) {
     let mut connections = Vec::new();
     for number in 0..in_flight.div_ceil(PER_CONNECTION) {
-        connections.push(Connection::open(addresses[number % addresses.len()]).await);
+        connections.push(BenchConnection::open(addresses[number % addresses.len()]).await);
     }
     if case == "watch" {
         return watchers::load(&connections, operations, pids).await;
     }
-    let case = Case::parse(case);
-    let each = operations.div_ceil(in_flight);
+    let case = LoadCase::parse(case);
+    let per_client = operations.div_ceil(in_flight);
     // Buffers grow, and keys exist, before anything is measured.
-    run(case, &connections, in_flight, each.div_ceil(10)).await;
-    let (cpu_before, begin) = (cpu::seconds(pids), Instant::now());
-    let took = run(case, &connections, in_flight, each).await;
-    report(took, begin.elapsed(), cpu::seconds(pids) - cpu_before);
+    run(case, &connections, in_flight, per_client.div_ceil(10)).await;
+    let (cpu_before, started) = (cpu::seconds(pids), Instant::now());
+    let latencies = run(case, &connections, in_flight, per_client).await;
+    report(latencies, started.elapsed(), cpu::seconds(pids) - cpu_before);
 }
 
 /// Has each of `in_flight` clients do `each` operations, one after the other.
-async fn run(case: Case, all: &[Connection], in_flight: usize, each: usize) -> Vec<Duration> {
+async fn run(
+    case: LoadCase,
+    connections: &[BenchConnection],
+    in_flight: usize,
+    per_client: usize,
+) -> Vec<Duration> {
     let client = |number: usize| {
-        tokio::spawn(cases::client(case, all[number % all.len()].clone(), number, each))
+        tokio::spawn(cases::run_client(
+            case,
+            connections[number % connections.len()].clone(),
+            number,
+            per_client,
+        ))
     };
     let clients: Vec<_> = (0..in_flight).map(client).collect();
-    let mut took = Vec::with_capacity(in_flight * each);
+    let mut latencies = Vec::with_capacity(in_flight * per_client);
     for client in clients {
-        took.extend(client.await.unwrap());
+        latencies.extend(client.await.unwrap());
     }
-    took
+    latencies
 }
 
-fn report(mut took: Vec<Duration>, elapsed: Duration, cpu_seconds: f64) {
-    took.sort_unstable();
-    let count = took.len() as f64;
-    let at = |share: f64| took[((count - 1.0) * share) as usize].as_secs_f64() * 1e3;
+fn report(mut latencies: Vec<Duration>, elapsed: Duration, cpu_seconds: f64) {
+    latencies.sort_unstable();
+    let count = latencies.len() as f64;
+    let quantile_ms =
+        |quantile: f64| latencies[((count - 1.0) * quantile) as usize].as_secs_f64() * 1e3;
     println!(
         "{{\"operations\": {count}, \"per_s\": {:.0}, \"p50_ms\": {:.3}, \"p99_ms\": {:.3}, \
          \"cpu_us\": {:.2}}}",
         count / elapsed.as_secs_f64(),
-        at(0.50),
-        at(0.99),
+        quantile_ms(0.50),
+        quantile_ms(0.99),
         cpu_seconds * 1e6 / count,
     );
 }

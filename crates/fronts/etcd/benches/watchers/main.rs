@@ -20,8 +20,8 @@ use synod_etcd_proto::etcdserverpb::{PutRequest, WatchCreateRequest, WatchReques
 use synod_etcd_proto::mvccpb::Event;
 use tonic::Streaming;
 
-use connection::Connection;
-use member::Served;
+use connection::BenchConnection;
+use member::BenchServer;
 
 const CONNECTIONS: usize = 50;
 const STREAMS_PER_CONNECTION: usize = 4;
@@ -30,7 +30,7 @@ const STREAMS: usize = CONNECTIONS * STREAMS_PER_CONNECTION;
 const WATCHERS: usize = STREAMS * WATCHERS_PER_STREAM;
 
 /// Clients that read nothing for a while.
-const SLOW: usize = 20;
+const SLOW_CLIENTS: usize = 20;
 
 const WRITERS: usize = 64;
 
@@ -42,14 +42,14 @@ async fn main() {
     if std::env::args().any(|arg| arg == "serve") {
         return member::serve().await;
     }
-    let served = Served::start();
+    let server = BenchServer::start();
     let mut connections = Vec::new();
     for _ in 0..CONNECTIONS {
-        connections.push(Connection::open(&served.address).await);
+        connections.push(BenchConnection::open(&server.address).await);
     }
     // Whatever the member needs for the first writes is not the watchers'.
     write_all(&connections, Instant::now()).await;
-    let before = served.memory();
+    let before = server.memory();
     let mut streams = Vec::new();
     for number in 0..STREAMS {
         let first = number * WATCHERS_PER_STREAM;
@@ -57,83 +57,91 @@ async fn main() {
         let creates = keys.map(|key| WatchCreateRequest { key, ..WatchCreateRequest::default() });
         streams.push(watch(&connections[number % CONNECTIONS], creates.collect()).await);
     }
-    let each = served.memory().saturating_sub(before) / WATCHERS;
-    println!("{WATCHERS} watchers on {STREAMS} streams: {each} bytes of memory each");
+    let bytes_per_watcher = server.memory().saturating_sub(before) / WATCHERS;
+    println!("{WATCHERS} watchers on {STREAMS} streams: {bytes_per_watcher} bytes of memory each");
     streams = round("alone", &connections, streams).await;
 
     let mut slow = Vec::new();
-    for _ in 0..SLOW {
+    for _ in 0..SLOW_CLIENTS {
         let (key, range_end) = (Bytes::from_static(b"key-"), Bytes::from_static(b"key."));
         let create = WatchCreateRequest { key, range_end, ..WatchCreateRequest::default() };
-        slow.push(watch(&Connection::open(&served.address).await, vec![create]).await);
+        slow.push(watch(&BenchConnection::open(&server.address).await, vec![create]).await);
     }
-    let before = served.memory();
-    round(&format!("beside {SLOW} clients that read nothing"), &connections, streams).await;
-    let kept = served.memory().saturating_sub(before) >> 20;
-    let begun = Instant::now();
+    let before = server.memory();
+    round(&format!("beside {SLOW_CLIENTS} clients that read nothing"), &connections, streams).await;
+    let buffered_mib = server.memory().saturating_sub(before) >> 20;
+    let started = Instant::now();
     for stream in &mut slow {
-        let revisions = take(stream, WATCHERS, |event| event.kv.unwrap().mod_revision).await;
+        let revisions = read_events(stream, WATCHERS, |event| event.kv.unwrap().mod_revision).await;
         assert!(revisions.windows(2).all(|pair| pair[0] + 1 == pair[1]), "complete and in order");
     }
-    let took = begun.elapsed().as_secs_f64();
-    println!("the {SLOW} held {kept} MiB, and had all {WATCHERS} events each {took:.1} s later");
+    let seconds = started.elapsed().as_secs_f64();
+    println!(
+        "the {SLOW_CLIENTS} held {buffered_mib} MiB, and had all {WATCHERS} events each \
+         {seconds:.1} s later"
+    );
 }
 
 /// Writes every key once, and has every watcher get its event.
 async fn round(
-    what: &str,
-    connections: &[Connection],
+    label: &str,
+    connections: &[BenchConnection],
     streams: Vec<Streaming<WatchResponse>>,
 ) -> Vec<Streaming<WatchResponse>> {
-    let begun = Instant::now();
+    let started = Instant::now();
     let readers = streams.into_iter().enumerate().map(|(number, mut stream)| {
         tokio::spawn(async move {
-            let seen = take(&mut stream, WATCHERS_PER_STREAM, |event| {
+            let seen = read_events(&mut stream, WATCHERS_PER_STREAM, |event| {
                 let kv = event.kv.unwrap();
                 let sent = u64::from_le_bytes(kv.value[..8].try_into().unwrap());
-                (kv.key, begun.elapsed().saturating_sub(Duration::from_nanos(sent)))
+                (kv.key, started.elapsed().saturating_sub(Duration::from_nanos(sent)))
             });
-            let (mut keys, took): (Vec<_>, Vec<_>) = seen.await.into_iter().unzip();
+            let (mut keys, latencies): (Vec<_>, Vec<_>) = seen.await.into_iter().unzip();
             keys.sort_unstable();
             let first = number * WATCHERS_PER_STREAM;
             assert!(keys.into_iter().eq((first..first + WATCHERS_PER_STREAM).map(key)));
-            (stream, took)
+            (stream, latencies)
         })
     });
     let readers: Vec<_> = readers.collect();
-    write_all(connections, begun).await;
-    let rate = WATCHERS as f64 / begun.elapsed().as_secs_f64();
-    let (mut streams, mut took) = (Vec::new(), Vec::new());
+    write_all(connections, started).await;
+    let rate = WATCHERS as f64 / started.elapsed().as_secs_f64();
+    let (mut streams, mut latencies) = (Vec::new(), Vec::new());
     for reader in readers {
-        let (stream, of_stream) = reader.await.unwrap();
+        let (stream, stream_latencies) = reader.await.unwrap();
         streams.push(stream);
-        took.extend(of_stream);
+        latencies.extend(stream_latencies);
     }
-    took.sort_unstable();
-    let at = |share: usize| took[(took.len() - 1) * share / 100].as_secs_f64() * 1e3;
-    println!("{what}: {rate:.0} puts/s, events after {:.1} ms, p99 {:.1} ms", at(50), at(99));
+    latencies.sort_unstable();
+    let percentile_ms =
+        |percent: usize| latencies[(latencies.len() - 1) * percent / 100].as_secs_f64() * 1e3;
+    println!(
+        "{label}: {rate:.0} puts/s, events after {:.1} ms, p99 {:.1} ms",
+        percentile_ms(50),
+        percentile_ms(99)
+    );
     streams
 }
 
 /// The next events of a stream, each as `read` has it.
-async fn take<T>(
+async fn read_events<T>(
     stream: &mut Streaming<WatchResponse>,
     count: usize,
-    mut read: impl FnMut(Event) -> T,
+    mut map: impl FnMut(Event) -> T,
 ) -> Vec<T> {
-    let mut taken = Vec::with_capacity(count);
-    while taken.len() < count {
+    let mut events = Vec::with_capacity(count);
+    while events.len() < count {
         let response = stream.message().await.unwrap().expect("the stream goes on");
         assert!(!response.canceled, "{response:?}");
-        taken.extend(response.events.iter().map(|event| read(Event::decode(&**event).unwrap())));
+        events.extend(response.events.iter().map(|event| map(Event::decode(&**event).unwrap())));
     }
-    assert_eq!(taken.len(), count);
-    taken
+    assert_eq!(events.len(), count);
+    events
 }
 
 /// A stream of watchers that the member knows of.
 async fn watch(
-    connection: &Connection,
+    connection: &BenchConnection,
     creates: Vec<WatchCreateRequest>,
 ) -> Streaming<WatchResponse> {
     let count = creates.len();
@@ -148,13 +156,13 @@ async fn watch(
     stream
 }
 
-async fn write_all(connections: &[Connection], begun: Instant) {
+async fn write_all(connections: &[BenchConnection], started: Instant) {
     let writers = (0..WRITERS).map(|number| {
         let mut kv = connections[number % connections.len()].kv();
         tokio::spawn(async move {
             for key in (number..WATCHERS).step_by(WRITERS).map(key) {
                 let mut value = vec![b'x'; VALUE_LEN];
-                let now = u64::try_from(begun.elapsed().as_nanos()).unwrap();
+                let now = u64::try_from(started.elapsed().as_nanos()).unwrap();
                 value[..8].copy_from_slice(&now.to_le_bytes());
                 let put = PutRequest { key, value: value.into(), ..PutRequest::default() };
                 kv.put(put).await.unwrap();

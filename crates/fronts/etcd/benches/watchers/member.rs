@@ -4,18 +4,18 @@ use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 
-use synod_etcd::{Front, Options};
+use synod_etcd::{EtcdFront, EtcdFrontOptions};
 use synod_member::Member;
 use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
 use synod_task::Tasks;
 
 /// The process, which ends with this.
-pub(crate) struct Served {
+pub(crate) struct BenchServer {
     process: Child,
     pub(crate) address: String,
 }
 
-impl Served {
+impl BenchServer {
     pub(crate) fn start() -> Self {
         let mut command = Command::new(std::env::current_exe().unwrap());
         let command = command.arg("serve").stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -35,7 +35,7 @@ impl Served {
     }
 }
 
-impl Drop for Served {
+impl Drop for BenchServer {
     fn drop(&mut self) {
         // Its input ends, and so does it.
         drop(self.process.stdin.take());
@@ -49,13 +49,15 @@ pub(crate) async fn serve() {
     let member = Member::open(synod_member::MemberOptions::new(directory.path())).unwrap();
     let (store, cluster) = (Arc::new(member.store()), Arc::new(member.cluster()));
     let tasks = Tasks::new();
-    let front = Front::new(store, cluster, Options::default(), &tasks).await.unwrap();
+    let front = EtcdFront::new(store, cluster, EtcdFrontOptions::default(), &tasks).await.unwrap();
     let listener = FrontListener::tcp(([127, 0, 0, 1], 0).into()).await.unwrap();
     println!("{}", listener.address().unwrap());
-    let room = ConnectionLimit::new(usize::MAX);
-    FrontServer::new("etcd", [listener], &room, front).start(&ConnectionMetrics::default(), &tasks);
-    let ended = tokio::task::spawn_blocking(|| std::io::stdin().read_to_end(&mut Vec::new()));
-    ended.await.unwrap().unwrap();
+    let limit = ConnectionLimit::new(usize::MAX);
+    FrontServer::new("etcd", [listener], &limit, front)
+        .start(&ConnectionMetrics::default(), &tasks);
+    let stdin_closed =
+        tokio::task::spawn_blocking(|| std::io::stdin().read_to_end(&mut Vec::new()));
+    stdin_closed.await.unwrap().unwrap();
     tasks.cancel();
     member.shutdown().await;
 }

@@ -11,86 +11,86 @@ use synod_etcd_proto::etcdserverpb::{
 
 use super::change_header;
 use crate::Error;
-use crate::call::{Call, Shared};
+use crate::call::{CallContext, UnaryCall};
 
-impl Call for AuthRoleAddRequest {
-    type Answer = AuthRoleAddResponse;
+impl UnaryCall for AuthRoleAddRequest {
+    type Response = AuthRoleAddResponse;
 
     fn access(&self) -> RequiredAccess {
         RequiredAccess::Administer
     }
 
-    async fn serve(self, shared: &Shared) -> Result<AuthRoleAddResponse, Error> {
-        let result = shared.auth.add_role(&shared.permit, &self.name).await;
-        Ok(AuthRoleAddResponse { header: Some(change_header(shared, result)?) })
+    async fn serve(self, ctx: &CallContext) -> Result<AuthRoleAddResponse, Error> {
+        let result = ctx.auth.add_role(&ctx.permit, &self.name).await;
+        Ok(AuthRoleAddResponse { header: Some(change_header(ctx, result)?) })
     }
 }
 
-impl Call for AuthRoleGetRequest {
-    type Answer = AuthRoleGetResponse;
+impl UnaryCall for AuthRoleGetRequest {
+    type Response = AuthRoleGetResponse;
 
     fn access(&self) -> RequiredAccess {
         RequiredAccess::Role(self.role.clone())
     }
 
-    async fn serve(self, shared: &Shared) -> Result<AuthRoleGetResponse, Error> {
-        let permissions = shared.auth.role_permissions(&self.role).await?;
+    async fn serve(self, ctx: &CallContext) -> Result<AuthRoleGetResponse, Error> {
+        let permissions = ctx.auth.role_permissions(&self.role).await?;
         let perm = permissions.into_iter().map(to_wire).collect();
-        Ok(AuthRoleGetResponse { header: Some(shared.standing.header()), perm })
+        Ok(AuthRoleGetResponse { header: Some(ctx.status_cache.header()), perm })
     }
 }
 
-impl Call for AuthRoleListRequest {
-    type Answer = AuthRoleListResponse;
+impl UnaryCall for AuthRoleListRequest {
+    type Response = AuthRoleListResponse;
 
     fn access(&self) -> RequiredAccess {
         RequiredAccess::Administer
     }
 
-    async fn serve(self, shared: &Shared) -> Result<AuthRoleListResponse, Error> {
-        let roles = shared.auth.role_names().await?;
-        Ok(AuthRoleListResponse { header: Some(shared.standing.header()), roles })
+    async fn serve(self, ctx: &CallContext) -> Result<AuthRoleListResponse, Error> {
+        let roles = ctx.auth.role_names().await?;
+        Ok(AuthRoleListResponse { header: Some(ctx.status_cache.header()), roles })
     }
 }
 
-impl Call for AuthRoleDeleteRequest {
-    type Answer = AuthRoleDeleteResponse;
+impl UnaryCall for AuthRoleDeleteRequest {
+    type Response = AuthRoleDeleteResponse;
 
     fn access(&self) -> RequiredAccess {
         RequiredAccess::Administer
     }
 
-    async fn serve(self, shared: &Shared) -> Result<AuthRoleDeleteResponse, Error> {
-        let result = shared.auth.delete_role(&shared.permit, &self.role).await;
-        Ok(AuthRoleDeleteResponse { header: Some(change_header(shared, result)?) })
+    async fn serve(self, ctx: &CallContext) -> Result<AuthRoleDeleteResponse, Error> {
+        let result = ctx.auth.delete_role(&ctx.permit, &self.role).await;
+        Ok(AuthRoleDeleteResponse { header: Some(change_header(ctx, result)?) })
     }
 }
 
-impl Call for AuthRoleGrantPermissionRequest {
-    type Answer = AuthRoleGrantPermissionResponse;
+impl UnaryCall for AuthRoleGrantPermissionRequest {
+    type Response = AuthRoleGrantPermissionResponse;
 
     fn access(&self) -> RequiredAccess {
         RequiredAccess::Administer
     }
 
-    async fn serve(self, shared: &Shared) -> Result<AuthRoleGrantPermissionResponse, Error> {
+    async fn serve(self, ctx: &CallContext) -> Result<AuthRoleGrantPermissionResponse, Error> {
         let permission = from_wire(self.perm.ok_or(Error::PermissionNotGiven)?);
-        let result = shared.auth.grant_permission(&shared.permit, &self.name, permission).await;
-        Ok(AuthRoleGrantPermissionResponse { header: Some(change_header(shared, result)?) })
+        let result = ctx.auth.grant_permission(&ctx.permit, &self.name, permission).await;
+        Ok(AuthRoleGrantPermissionResponse { header: Some(change_header(ctx, result)?) })
     }
 }
 
-impl Call for AuthRoleRevokePermissionRequest {
-    type Answer = AuthRoleRevokePermissionResponse;
+impl UnaryCall for AuthRoleRevokePermissionRequest {
+    type Response = AuthRoleRevokePermissionResponse;
 
     fn access(&self) -> RequiredAccess {
         RequiredAccess::Administer
     }
 
-    async fn serve(self, shared: &Shared) -> Result<AuthRoleRevokePermissionResponse, Error> {
+    async fn serve(self, ctx: &CallContext) -> Result<AuthRoleRevokePermissionResponse, Error> {
         let Self { role, key, range_end } = self;
-        let result = shared.auth.revoke_permission(&shared.permit, &role, &key, &range_end).await;
-        Ok(AuthRoleRevokePermissionResponse { header: Some(change_header(shared, result)?) })
+        let result = ctx.auth.revoke_permission(&ctx.permit, &role, &key, &range_end).await;
+        Ok(AuthRoleRevokePermissionResponse { header: Some(change_header(ctx, result)?) })
     }
 }
 

@@ -11,96 +11,96 @@ use synod_etcd_proto::etcdserverpb::{
 
 use super::change_header;
 use crate::Error;
-use crate::call::{Call, Shared};
+use crate::call::{CallContext, UnaryCall};
 
-impl Call for AuthUserAddRequest {
-    type Answer = AuthUserAddResponse;
+impl UnaryCall for AuthUserAddRequest {
+    type Response = AuthUserAddResponse;
 
     fn access(&self) -> RequiredAccess {
         RequiredAccess::Administer
     }
 
-    async fn serve(self, shared: &Shared) -> Result<AuthUserAddResponse, Error> {
+    async fn serve(self, ctx: &CallContext) -> Result<AuthUserAddResponse, Error> {
         let password = (!self.options.unwrap_or_default().no_password).then_some(self.password);
-        let result = shared.auth.add_user(&shared.permit, &self.name, password).await;
-        Ok(AuthUserAddResponse { header: Some(change_header(shared, result)?) })
+        let result = ctx.auth.add_user(&ctx.permit, &self.name, password).await;
+        Ok(AuthUserAddResponse { header: Some(change_header(ctx, result)?) })
     }
 }
 
-impl Call for AuthUserGetRequest {
-    type Answer = AuthUserGetResponse;
+impl UnaryCall for AuthUserGetRequest {
+    type Response = AuthUserGetResponse;
 
     fn access(&self) -> RequiredAccess {
         RequiredAccess::User(self.name.clone())
     }
 
-    async fn serve(self, shared: &Shared) -> Result<AuthUserGetResponse, Error> {
-        let roles = shared.auth.user_roles(&self.name).await?;
-        Ok(AuthUserGetResponse { header: Some(shared.standing.header()), roles })
+    async fn serve(self, ctx: &CallContext) -> Result<AuthUserGetResponse, Error> {
+        let roles = ctx.auth.user_roles(&self.name).await?;
+        Ok(AuthUserGetResponse { header: Some(ctx.status_cache.header()), roles })
     }
 }
 
-impl Call for AuthUserListRequest {
-    type Answer = AuthUserListResponse;
+impl UnaryCall for AuthUserListRequest {
+    type Response = AuthUserListResponse;
 
     fn access(&self) -> RequiredAccess {
         RequiredAccess::Administer
     }
 
-    async fn serve(self, shared: &Shared) -> Result<AuthUserListResponse, Error> {
-        let users = shared.auth.user_names().await?;
-        Ok(AuthUserListResponse { header: Some(shared.standing.header()), users })
+    async fn serve(self, ctx: &CallContext) -> Result<AuthUserListResponse, Error> {
+        let users = ctx.auth.user_names().await?;
+        Ok(AuthUserListResponse { header: Some(ctx.status_cache.header()), users })
     }
 }
 
-impl Call for AuthUserDeleteRequest {
-    type Answer = AuthUserDeleteResponse;
+impl UnaryCall for AuthUserDeleteRequest {
+    type Response = AuthUserDeleteResponse;
 
     fn access(&self) -> RequiredAccess {
         RequiredAccess::Administer
     }
 
-    async fn serve(self, shared: &Shared) -> Result<AuthUserDeleteResponse, Error> {
-        let result = shared.auth.delete_user(&shared.permit, &self.name).await;
-        Ok(AuthUserDeleteResponse { header: Some(change_header(shared, result)?) })
+    async fn serve(self, ctx: &CallContext) -> Result<AuthUserDeleteResponse, Error> {
+        let result = ctx.auth.delete_user(&ctx.permit, &self.name).await;
+        Ok(AuthUserDeleteResponse { header: Some(change_header(ctx, result)?) })
     }
 }
 
-impl Call for AuthUserChangePasswordRequest {
-    type Answer = AuthUserChangePasswordResponse;
+impl UnaryCall for AuthUserChangePasswordRequest {
+    type Response = AuthUserChangePasswordResponse;
 
     fn access(&self) -> RequiredAccess {
         RequiredAccess::Administer
     }
 
-    async fn serve(self, shared: &Shared) -> Result<AuthUserChangePasswordResponse, Error> {
-        let result = shared.auth.change_password(&shared.permit, &self.name, self.password).await;
-        Ok(AuthUserChangePasswordResponse { header: Some(change_header(shared, result)?) })
+    async fn serve(self, ctx: &CallContext) -> Result<AuthUserChangePasswordResponse, Error> {
+        let result = ctx.auth.change_password(&ctx.permit, &self.name, self.password).await;
+        Ok(AuthUserChangePasswordResponse { header: Some(change_header(ctx, result)?) })
     }
 }
 
-impl Call for AuthUserGrantRoleRequest {
-    type Answer = AuthUserGrantRoleResponse;
+impl UnaryCall for AuthUserGrantRoleRequest {
+    type Response = AuthUserGrantRoleResponse;
 
     fn access(&self) -> RequiredAccess {
         RequiredAccess::Administer
     }
 
-    async fn serve(self, shared: &Shared) -> Result<AuthUserGrantRoleResponse, Error> {
-        let result = shared.auth.grant_role(&shared.permit, &self.user, &self.role).await;
-        Ok(AuthUserGrantRoleResponse { header: Some(change_header(shared, result)?) })
+    async fn serve(self, ctx: &CallContext) -> Result<AuthUserGrantRoleResponse, Error> {
+        let result = ctx.auth.grant_role(&ctx.permit, &self.user, &self.role).await;
+        Ok(AuthUserGrantRoleResponse { header: Some(change_header(ctx, result)?) })
     }
 }
 
-impl Call for AuthUserRevokeRoleRequest {
-    type Answer = AuthUserRevokeRoleResponse;
+impl UnaryCall for AuthUserRevokeRoleRequest {
+    type Response = AuthUserRevokeRoleResponse;
 
     fn access(&self) -> RequiredAccess {
         RequiredAccess::Administer
     }
 
-    async fn serve(self, shared: &Shared) -> Result<AuthUserRevokeRoleResponse, Error> {
-        let result = shared.auth.revoke_role(&shared.permit, &self.name, &self.role).await;
-        Ok(AuthUserRevokeRoleResponse { header: Some(change_header(shared, result)?) })
+    async fn serve(self, ctx: &CallContext) -> Result<AuthUserRevokeRoleResponse, Error> {
+        let result = ctx.auth.revoke_role(&ctx.permit, &self.name, &self.role).await;
+        Ok(AuthUserRevokeRoleResponse { header: Some(change_header(ctx, result)?) })
     }
 }

@@ -96,14 +96,14 @@ const PATHS: &[(&str, &[(&str, &str)])] = &[
 ];
 
 /// A call of gRPC's.
-pub(super) struct Method {
+pub(super) struct GrpcMethod {
     /// Where gRPC serves it.
     pub(super) path: PathAndQuery,
     /// What goes in and comes out.
     pub(super) descriptor: MethodDescriptor,
 }
 
-static METHODS: LazyLock<HashMap<&str, Method>> = LazyLock::new(|| {
+static METHODS: LazyLock<HashMap<&str, GrpcMethod>> = LazyLock::new(|| {
     let pool = DescriptorPool::decode(DESCRIPTORS).expect("they were generated");
     let mut methods = HashMap::new();
     for (service, paths) in PATHS {
@@ -113,7 +113,7 @@ static METHODS: LazyLock<HashMap<&str, Method>> = LazyLock::new(|| {
             let descriptor = descriptor.expect("their methods are described");
             let grpc = format!("/{}/{name}", service.full_name());
             let grpc = PathAndQuery::try_from(grpc).expect("names need no escapes");
-            methods.insert(*path, Method { path: grpc, descriptor });
+            methods.insert(*path, GrpcMethod { path: grpc, descriptor });
         }
     }
     methods
@@ -125,7 +125,7 @@ pub(crate) fn is_path(path: &str) -> bool {
 }
 
 /// The call that a path stands for.
-pub(super) fn find(path: &str) -> Option<&'static Method> {
+pub(super) fn find(path: &str) -> Option<&'static GrpcMethod> {
     METHODS.get(without_prefix(path)?)
 }
 
@@ -139,7 +139,7 @@ mod tests {
     use crate::routes::CALLS;
 
     #[test]
-    fn every_call_has_a_path_and_every_path_a_call() {
+    fn every_method_has_json_path() {
         let paths: Vec<_> = METHODS.values().map(|method| method.path.as_str()).collect();
         let calls = CALLS.iter().filter(|(_, service, _)| !service.starts_with("grpc."));
         for (_, service, method) in calls {

@@ -5,10 +5,10 @@ use synod_etcd_proto::etcdserverpb::{CompactionRequest, CompactionResponse};
 use synod_store::Revision;
 
 use crate::Error;
-use crate::call::{Call, Shared};
+use crate::call::{CallContext, UnaryCall};
 
-impl Call for CompactionRequest {
-    type Answer = CompactionResponse;
+impl UnaryCall for CompactionRequest {
+    type Response = CompactionResponse;
 
     fn access(&self) -> RequiredAccess {
         RequiredAccess::Administer
@@ -16,10 +16,10 @@ impl Call for CompactionRequest {
 
     /// `physical` asks to wait until the space is free. There is nothing to wait for: compacted
     /// history counts no more once this is answered, and its memory follows by itself.
-    async fn serve(self, shared: &Shared) -> Result<CompactionResponse, Error> {
+    async fn serve(self, ctx: &CallContext) -> Result<CompactionResponse, Error> {
         let revision = Revision::new(u64::try_from(self.revision).unwrap_or(0));
-        shared.store.compact(shared.keyspace, revision).await?;
-        shared.standing.saw(revision);
-        Ok(CompactionResponse { header: Some(shared.standing.header()) })
+        ctx.store.compact(ctx.keyspace, revision).await?;
+        ctx.status_cache.observe_revision(revision);
+        Ok(CompactionResponse { header: Some(ctx.status_cache.header()) })
     }
 }

@@ -5,14 +5,14 @@ use synod_etcd_proto::etcdserverpb::{DeleteRangeRequest, DeleteRangeResponse};
 use synod_store::{DeleteRange, KeyspaceId, Op, OpResponse, Txn};
 
 use super::txn::{revision_of, revision_probe};
-use crate::call::{Call, Shared};
+use crate::call::{CallContext, UnaryCall};
 use crate::convert::{key_range, key_value, signed};
-use crate::{Error, Options};
+use crate::{Error, EtcdFrontOptions};
 
-impl Call for DeleteRangeRequest {
-    type Answer = DeleteRangeResponse;
+impl UnaryCall for DeleteRangeRequest {
+    type Response = DeleteRangeResponse;
 
-    fn check(&self, _: &Options) -> Result<(), Error> {
+    fn check(&self, _: &EtcdFrontOptions) -> Result<(), Error> {
         check(self)
     }
 
@@ -20,16 +20,16 @@ impl Call for DeleteRangeRequest {
         RequiredAccess::Keys(access(self))
     }
 
-    async fn serve(self, shared: &Shared) -> Result<DeleteRangeResponse, Error> {
-        let delete = Op::Delete(stored(&self, shared.keyspace));
-        let txn = Txn::new(vec![delete, revision_probe(shared.keyspace)]);
-        let done = shared.txn(txn).await?;
-        let Some(OpResponse::Delete { deleted, prev }) = done.responses.first() else {
+    async fn serve(self, ctx: &CallContext) -> Result<DeleteRangeResponse, Error> {
+        let delete = Op::Delete(to_store(&self, ctx.keyspace));
+        let txn = Txn::new(vec![delete, revision_probe(ctx.keyspace)]);
+        let result = ctx.txn(txn).await?;
+        let Some(OpResponse::Delete { deleted, prev }) = result.responses.first() else {
             return Err(Error::Internal);
         };
-        let revision = revision_of(&done).ok_or(Error::Internal)?;
+        let revision = revision_of(&result).ok_or(Error::Internal)?;
         Ok(DeleteRangeResponse {
-            header: Some(shared.standing.header_at(revision)),
+            header: Some(ctx.status_cache.header_at(revision)),
             deleted: signed(*deleted as u64),
             prev_kvs: prev.iter().map(|kv| key_value(kv)).collect(),
         })
@@ -50,7 +50,7 @@ pub(super) fn access(request: &DeleteRangeRequest) -> Vec<KeyAccess> {
 }
 
 /// The request in the store's words.
-pub(super) fn stored(request: &DeleteRangeRequest, keyspace: KeyspaceId) -> DeleteRange {
+pub(super) fn to_store(request: &DeleteRangeRequest, keyspace: KeyspaceId) -> DeleteRange {
     let range = key_range(&request.key, &request.range_end);
     DeleteRange { keyspace, range, return_prev: request.prev_kv }
 }

@@ -7,32 +7,32 @@ use synod_store::{
     ValueChange,
 };
 
-use crate::call::{Call, Shared};
-use crate::convert::{attach_access, key_value, lease, stored as stored_bytes};
-use crate::{Error, Options};
+use crate::call::{CallContext, UnaryCall};
+use crate::convert::{attach_access, key_value, lease, stored_bytes};
+use crate::{Error, EtcdFrontOptions};
 
-impl Call for PutRequest {
-    type Answer = PutResponse;
+impl UnaryCall for PutRequest {
+    type Response = PutResponse;
 
-    fn check(&self, options: &Options) -> Result<(), Error> {
+    fn check(&self, options: &EtcdFrontOptions) -> Result<(), Error> {
         check(self)?;
-        let is_short = self.key.len() + self.value.len() <= options.request_bytes_max;
-        if is_short { Ok(()) } else { Err(Error::RequestTooLarge) }
+        let fits = self.key.len() + self.value.len() <= options.request_bytes_max;
+        if fits { Ok(()) } else { Err(Error::RequestTooLarge) }
     }
 
     fn access(&self) -> RequiredAccess {
         RequiredAccess::Keys(access(self))
     }
 
-    async fn serve(self, shared: &Shared) -> Result<PutResponse, Error> {
-        let txn = Txn::new(vec![Op::Put(stored(&self, shared.keyspace))]);
-        let mut done = shared.txn(txn).await?;
+    async fn serve(self, ctx: &CallContext) -> Result<PutResponse, Error> {
+        let txn = Txn::new(vec![Op::Put(to_store(&self, ctx.keyspace))]);
+        let mut result = ctx.txn(txn).await?;
         let (Some((_, revision)), Some(OpResponse::Put { prev, .. })) =
-            (done.changed.first(), done.responses.pop())
+            (result.changed.first(), result.responses.pop())
         else {
             return Err(Error::Internal);
         };
-        let header = Some(shared.standing.header_at(*revision));
+        let header = Some(ctx.status_cache.header_at(*revision));
         Ok(PutResponse { header, prev_kv: prev.map(|kv| key_value(&kv)) })
     }
 }
@@ -60,7 +60,7 @@ pub(super) fn access(request: &PutRequest) -> Vec<KeyAccess> {
 }
 
 /// The request in the store's words.
-pub(super) fn stored(request: &PutRequest, keyspace: KeyspaceId) -> Put {
+pub(super) fn to_store(request: &PutRequest, keyspace: KeyspaceId) -> Put {
     Put {
         keyspace,
         key: stored_bytes(&request.key),

@@ -5,14 +5,14 @@ use synod_etcd_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use synod_etcd_proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
 use synod_store::{Consistency, KeyspaceId, RangeSort, RevisionFilter, SortDirection};
 
-use crate::call::{Call, Shared};
+use crate::call::{CallContext, UnaryCall};
 use crate::convert::{key_range, key_value, revision, signed};
-use crate::{Error, Options};
+use crate::{Error, EtcdFrontOptions};
 
-impl Call for RangeRequest {
-    type Answer = RangeResponse;
+impl UnaryCall for RangeRequest {
+    type Response = RangeResponse;
 
-    fn check(&self, _: &Options) -> Result<(), Error> {
+    fn check(&self, _: &EtcdFrontOptions) -> Result<(), Error> {
         check(self)
     }
 
@@ -20,12 +20,12 @@ impl Call for RangeRequest {
         RequiredAccess::Keys(vec![access(self)])
     }
 
-    async fn serve(self, shared: &Shared) -> Result<RangeResponse, Error> {
+    async fn serve(self, ctx: &CallContext) -> Result<RangeResponse, Error> {
         let consistency = consistency(&self);
-        let request = stored(&self, shared.keyspace);
-        let found = shared.range(request, consistency).await?;
-        let header = shared.standing.header_at(found.revision);
-        Ok(answer(&found, header))
+        let request = to_store(&self, ctx.keyspace);
+        let found = ctx.range(request, consistency).await?;
+        let header = ctx.status_cache.header_at(found.revision);
+        Ok(to_response(&found, header))
     }
 }
 
@@ -33,9 +33,9 @@ pub(super) fn check(request: &RangeRequest) -> Result<(), Error> {
     if request.key.is_empty() {
         return Err(Error::EmptyKey);
     }
-    let is_order = SortOrder::try_from(request.sort_order).is_ok();
-    let is_target = SortTarget::try_from(request.sort_target).is_ok();
-    if is_order && is_target { Ok(()) } else { Err(Error::InvalidSortOption) }
+    let is_valid_order = SortOrder::try_from(request.sort_order).is_ok();
+    let is_valid_target = SortTarget::try_from(request.sort_target).is_ok();
+    if is_valid_order && is_valid_target { Ok(()) } else { Err(Error::InvalidSortOption) }
 }
 
 pub(super) fn access(request: &RangeRequest) -> KeyAccess {
@@ -47,7 +47,7 @@ pub(super) fn consistency(request: &RangeRequest) -> Consistency {
 }
 
 /// The request in the store's words.
-pub(super) fn stored(request: &RangeRequest, keyspace: KeyspaceId) -> synod_store::RangeRequest {
+pub(super) fn to_store(request: &RangeRequest, keyspace: KeyspaceId) -> synod_store::RangeRequest {
     synod_store::RangeRequest {
         keyspace,
         range: key_range(&request.key, &request.range_end),
@@ -58,15 +58,15 @@ pub(super) fn stored(request: &RangeRequest, keyspace: KeyspaceId) -> synod_stor
         count_only: request.count_only,
         filter: RevisionFilter {
             min_create: revision(request.min_create_revision),
-            max_create: at_most(request.max_create_revision),
+            max_create: upper_bound(request.max_create_revision),
             min_mod: revision(request.min_mod_revision),
-            max_mod: at_most(request.max_mod_revision),
+            max_mod: upper_bound(request.max_mod_revision),
         },
     }
 }
 
 /// An upper bound; zero means none, and nothing is below zero.
-fn at_most(number: i64) -> Option<synod_store::Revision> {
+fn upper_bound(number: i64) -> Option<synod_store::Revision> {
     let bound = u64::try_from(number).unwrap_or(0);
     (number != 0).then(|| synod_store::Revision::new(bound))
 }
@@ -88,7 +88,10 @@ fn sort(target: SortTarget, order: SortOrder) -> Option<RangeSort> {
     Some(RangeSort { target, order })
 }
 
-pub(super) fn answer(found: &synod_store::RangeResponse, header: ResponseHeader) -> RangeResponse {
+pub(super) fn to_response(
+    found: &synod_store::RangeResponse,
+    header: ResponseHeader,
+) -> RangeResponse {
     RangeResponse {
         header: Some(header),
         kvs: found.kvs.iter().map(|kv| key_value(kv)).collect(),

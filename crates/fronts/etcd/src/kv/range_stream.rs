@@ -10,24 +10,24 @@ use synod_etcd_proto::etcdserverpb::{RangeRequest, RangeResponse, RangeStreamRes
 use synod_store::{KeyRange, Revision};
 use tonic::Status;
 
-use super::range::{access, check, consistency, stored};
-use crate::call::{Shared, StreamCall};
+use super::range::{access, check, consistency, to_store};
+use crate::call::{CallContext, StreamCall};
 use crate::convert::{key_value, signed};
-use crate::{Error, Options};
+use crate::{Error, EtcdFrontOptions};
 
 /// Keys of the first part. The next ones follow the size of the values.
-const FIRST_KEYS: usize = 10;
+const FIRST_PAGE_SIZE: usize = 10;
 
 impl StreamCall for RangeRequest {
-    type Answer = RangeStreamResponse;
+    type Response = RangeStreamResponse;
 
-    fn check(&self, _: &Options) -> Result<(), Error> {
+    fn check(&self, _: &EtcdFrontOptions) -> Result<(), Error> {
         check(self)?;
-        let asked = stored(self, synod_store::SYNOD);
-        if asked.sort.is_some() {
+        let request = to_store(self, synod_store::SYNOD);
+        if request.sort.is_some() {
             return Err(Error::UnsupportedOrder);
         }
-        if asked.filter != synod_store::RevisionFilter::default() {
+        if request.filter != synod_store::RevisionFilter::default() {
             return Err(Error::UnsupportedFilter);
         }
         Ok(())
@@ -39,24 +39,24 @@ impl StreamCall for RangeRequest {
 
     fn open(
         self,
-        shared: Arc<Shared>,
+        ctx: Arc<CallContext>,
     ) -> impl Stream<Item = Result<RangeStreamResponse, Status>> + Send + 'static {
-        let request = stored(&self, shared.keyspace);
-        let reading = Reading {
-            keys: FIRST_KEYS,
-            left: request.limit.unwrap_or(usize::MAX),
-            read: 0,
+        let request = to_store(&self, ctx.keyspace);
+        let pager = RangePager {
+            page_size: FIRST_PAGE_SIZE,
+            remaining: request.limit.unwrap_or(usize::MAX),
+            keys_read: 0,
             newest: None,
             request,
             consistency: consistency(&self),
-            shared,
+            ctx,
         };
-        unfold(Some(reading), |reading| async {
-            let mut reading = reading?;
-            match reading.next().await {
-                Ok((part, is_last)) => {
-                    let part = RangeStreamResponse { range_response: Some(part) };
-                    Some((Ok(part), (!is_last).then_some(reading)))
+        unfold(Some(pager), |pager| async {
+            let mut pager = pager?;
+            match pager.next().await {
+                Ok((page, is_last)) => {
+                    let page = RangeStreamResponse { range_response: Some(page) };
+                    Some((Ok(page), (!is_last).then_some(pager)))
                 }
                 Err(error) => Some((Err(error.into()), None)),
             }
@@ -65,49 +65,49 @@ impl StreamCall for RangeRequest {
 }
 
 /// A range that is being read.
-struct Reading {
-    shared: Arc<Shared>,
+struct RangePager {
+    ctx: Arc<CallContext>,
     /// What is left to read.
     request: synod_store::RangeRequest,
     consistency: synod_store::Consistency,
     /// Keys of the next part.
-    keys: usize,
+    page_size: usize,
     /// Keys that the client still wants.
-    left: usize,
+    remaining: usize,
     /// Keys read so far.
-    read: usize,
+    keys_read: usize,
     /// The newest revision when the reading began. All of it is read there, unless an older one was
     /// asked for.
     newest: Option<Revision>,
 }
 
-impl Reading {
+impl RangePager {
     /// The next part, and whether it is the last.
     async fn next(&mut self) -> Result<(RangeResponse, bool), Error> {
-        self.request.limit = Some(self.keys.min(self.left));
-        let found = self.shared.range(self.request.clone(), self.consistency).await?;
+        self.request.limit = Some(self.page_size.min(self.remaining));
+        let found = self.ctx.range(self.request.clone(), self.consistency).await?;
         let newest = *self.newest.get_or_insert(found.revision);
         // The state of that revision can't change, so the rest may come from this member as it is.
         self.request.revision.get_or_insert(newest);
-        let mut part = RangeResponse {
+        let mut page = RangeResponse {
             kvs: found.kvs.iter().map(|kv| key_value(kv)).collect(),
             ..RangeResponse::default()
         };
-        self.left -= found.kvs.len();
-        let is_last = !found.more || self.left == 0;
+        self.remaining -= found.kvs.len();
+        let is_last = !found.more || self.remaining == 0;
         if is_last {
-            part.header = Some(self.shared.standing.header_at(newest));
-            part.more = found.more;
-            part.count = signed((self.read + found.count) as u64);
+            page.header = Some(self.ctx.status_cache.header_at(newest));
+            page.more = found.more;
+            page.count = signed((self.keys_read + found.count) as u64);
         } else if let Some(last) = found.kvs.last() {
-            self.go_on_after(&last.key);
-            self.fit(part.encoded_len());
+            self.resume_after(&last.key);
+            self.adjust_page_size(page.encoded_len());
         }
-        self.read += found.kvs.len();
-        Ok((part, is_last))
+        self.keys_read += found.kvs.len();
+        Ok((page, is_last))
     }
 
-    fn go_on_after(&mut self, last: &[u8]) {
+    fn resume_after(&mut self, last: &[u8]) {
         let next: synod_store::Bytes = [last, &[0]].concat().into();
         self.request.range = match &self.request.range {
             KeyRange::From(_) | KeyRange::Key(_) => KeyRange::From(next),
@@ -116,12 +116,12 @@ impl Reading {
     }
 
     /// Parts come near to the size of the longest request.
-    fn fit(&mut self, bytes: usize) {
-        let wanted = self.shared.options.request_bytes_max;
-        if bytes < wanted / 2 {
-            self.keys *= 2;
-        } else if bytes > wanted * 2 {
-            self.keys = (self.keys / 2).max(1);
+    fn adjust_page_size(&mut self, bytes: usize) {
+        let target = self.ctx.options.request_bytes_max;
+        if bytes < target / 2 {
+            self.page_size *= 2;
+        } else if bytes > target * 2 {
+            self.page_size = (self.page_size / 2).max(1);
         }
     }
 }

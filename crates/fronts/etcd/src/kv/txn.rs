@@ -13,14 +13,14 @@ use synod_store::{
 };
 
 use super::{delete_range, put, range};
-use crate::call::{Call, Shared};
-use crate::convert::{key_range, key_value, revision_number, signed, stored as stored_bytes};
-use crate::{Error, Options};
+use crate::call::{CallContext, UnaryCall};
+use crate::convert::{key_range, key_value, revision_number, signed, stored_bytes};
+use crate::{Error, EtcdFrontOptions};
 
-impl Call for TxnRequest {
-    type Answer = TxnResponse;
+impl UnaryCall for TxnRequest {
+    type Response = TxnResponse;
 
-    fn check(&self, options: &Options) -> Result<(), Error> {
+    fn check(&self, options: &EtcdFrontOptions) -> Result<(), Error> {
         if prost::Message::encoded_len(self) > options.request_bytes_max {
             return Err(Error::RequestTooLarge);
         }
@@ -33,44 +33,44 @@ impl Call for TxnRequest {
         RequiredAccess::Keys(keys)
     }
 
-    async fn serve(self, shared: &Shared) -> Result<TxnResponse, Error> {
-        let keyspace = shared.keyspace;
-        let mut txn = stored(&self, keyspace);
+    async fn serve(self, ctx: &CallContext) -> Result<TxnResponse, Error> {
+        let keyspace = ctx.keyspace;
+        let mut txn = to_store(&self, keyspace);
         // Only where the store's limit leaves room for one more.
-        if longest(&self) < shared.store.capabilities().max_ops {
+        if nested_op_count(&self) < ctx.store.capabilities().max_ops {
             for branch in [&mut txn.then, &mut txn.otherwise] {
-                if !branch.iter().any(tells_revision) {
+                if !branch.iter().any(reports_revision) {
                     branch.push(revision_probe(keyspace));
                 }
             }
         }
-        let done = shared.txn(txn).await?;
-        let revision = revision_of(&done).unwrap_or_else(|| shared.standing.revision());
-        let asked = if done.succeeded { self.success.len() } else { self.failure.len() };
-        let mut writing = Writing::new(&done, revision);
-        let mut answer = writing.txn(&done);
-        answer.responses.truncate(asked);
-        answer.header = Some(shared.standing.header_at(revision));
-        Ok(answer)
+        let result = ctx.txn(txn).await?;
+        let revision = revision_of(&result).unwrap_or_else(|| ctx.status_cache.revision());
+        let op_count = if result.succeeded { self.success.len() } else { self.failure.len() };
+        let mut builder = TxnResponseBuilder::new(&result, revision);
+        let mut response = builder.txn(&result);
+        response.responses.truncate(op_count);
+        response.header = Some(ctx.status_cache.header_at(revision));
+        Ok(response)
     }
 }
 
 /// A read of nothing, for the revision that comes with it: a transaction that changes nothing does
 /// not tell at which one it was.
 pub(super) fn revision_probe(keyspace: KeyspaceId) -> Op {
-    let nothing = KeyRange::Span(synod_store::Bytes::default(), synod_store::Bytes::default());
-    Op::Range(RangeRequest { count_only: true, ..RangeRequest::new(keyspace, nothing) })
+    let empty = KeyRange::Span(synod_store::Bytes::default(), synod_store::Bytes::default());
+    Op::Range(RangeRequest { count_only: true, ..RangeRequest::new(keyspace, empty) })
 }
 
-fn tells_revision(op: &Op) -> bool {
+fn reports_revision(op: &Op) -> bool {
     matches!(op, Op::Put(_) | Op::Range(_))
 }
 
 /// The revision that the transaction wrote, or read when it wrote nothing.
-pub(super) fn revision_of(done: &synod_store::TxnResponse) -> Option<Revision> {
-    let written = done.changed.first().map(|(_, revision)| *revision);
+pub(super) fn revision_of(result: &synod_store::TxnResponse) -> Option<Revision> {
+    let written = result.changed.first().map(|(_, revision)| *revision);
     written.or_else(|| {
-        done.responses.iter().find_map(|response| match response {
+        result.responses.iter().find_map(|response| match response {
             OpResponse::Range(range) => Some(range.revision),
             OpResponse::Append { .. }
             | OpResponse::Delete { .. }
@@ -82,8 +82,8 @@ pub(super) fn revision_of(done: &synod_store::TxnResponse) -> Option<Revision> {
 
 /// Each level of nesting uses up its longest list of what is allowed.
 fn check(txn: &TxnRequest, ops_left: usize) -> Result<(), Error> {
-    let longest = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
-    let left = ops_left.checked_sub(longest).ok_or(Error::TooManyOps)?;
+    let op_count = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
+    let remaining = ops_left.checked_sub(op_count).ok_or(Error::TooManyOps)?;
     if txn.compare.iter().any(|compare| compare.key.is_empty()) {
         return Err(Error::EmptyKey);
     }
@@ -92,7 +92,7 @@ fn check(txn: &TxnRequest, ops_left: usize) -> Result<(), Error> {
             Some(Request::RequestDeleteRange(delete)) => delete_range::check(delete)?,
             Some(Request::RequestPut(put)) => put::check(put)?,
             Some(Request::RequestRange(range)) => range::check(range)?,
-            Some(Request::RequestTxn(txn)) => check(txn, left)?,
+            Some(Request::RequestTxn(txn)) => check(txn, remaining)?,
             None => return Err(Error::KeyNotFound),
         }
     }
@@ -100,13 +100,13 @@ fn check(txn: &TxnRequest, ops_left: usize) -> Result<(), Error> {
 }
 
 /// The longest lists on the deepest way, added up.
-fn longest(txn: &TxnRequest) -> usize {
-    let here = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
+fn nested_op_count(txn: &TxnRequest) -> usize {
+    let op_count = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
     let nested = txn.success.iter().chain(&txn.failure).filter_map(|op| match &op.request {
-        Some(Request::RequestTxn(txn)) => Some(longest(txn)),
+        Some(Request::RequestTxn(txn)) => Some(nested_op_count(txn)),
         _ => None,
     });
-    here + nested.max().unwrap_or(0)
+    op_count + nested.max().unwrap_or(0)
 }
 
 fn access(txn: &TxnRequest, keys: &mut Vec<KeyAccess>) {
@@ -124,26 +124,26 @@ fn access(txn: &TxnRequest, keys: &mut Vec<KeyAccess>) {
 }
 
 /// The request in the store's words.
-fn stored(txn: &TxnRequest, keyspace: KeyspaceId) -> Txn {
-    let ops = |ops: &[RequestOp]| ops.iter().filter_map(|op| stored_op(op, keyspace)).collect();
+fn to_store(txn: &TxnRequest, keyspace: KeyspaceId) -> Txn {
+    let ops = |ops: &[RequestOp]| ops.iter().filter_map(|op| to_store_op(op, keyspace)).collect();
     Txn {
-        compares: txn.compare.iter().filter_map(|c| stored_compare(c, keyspace)).collect(),
+        compares: txn.compare.iter().filter_map(|c| to_store_compare(c, keyspace)).collect(),
         then: ops(&txn.success),
         otherwise: ops(&txn.failure),
     }
 }
 
-fn stored_op(op: &RequestOp, keyspace: KeyspaceId) -> Option<Op> {
+fn to_store_op(op: &RequestOp, keyspace: KeyspaceId) -> Option<Op> {
     Some(match op.request.as_ref()? {
-        Request::RequestDeleteRange(delete) => Op::Delete(delete_range::stored(delete, keyspace)),
-        Request::RequestPut(put) => Op::Put(put::stored(put, keyspace)),
-        Request::RequestRange(range) => Op::Range(range::stored(range, keyspace)),
-        Request::RequestTxn(txn) => Op::Txn(stored(txn, keyspace)),
+        Request::RequestDeleteRange(delete) => Op::Delete(delete_range::to_store(delete, keyspace)),
+        Request::RequestPut(put) => Op::Put(put::to_store(put, keyspace)),
+        Request::RequestRange(range) => Op::Range(range::to_store(range, keyspace)),
+        Request::RequestTxn(txn) => Op::Txn(to_store(txn, keyspace)),
     })
 }
 
 /// `None` for a compare that holds whatever the state.
-fn stored_compare(compare: &Compare, keyspace: KeyspaceId) -> Option<synod_store::Compare> {
+fn to_store_compare(compare: &Compare, keyspace: KeyspaceId) -> Option<synod_store::Compare> {
     let ordering = match CompareResult::try_from(compare.result).ok()? {
         CompareResult::Equal => CompareOp::Equal,
         CompareResult::Greater => CompareOp::Greater,
@@ -167,60 +167,62 @@ fn stored_compare(compare: &Compare, keyspace: KeyspaceId) -> Option<synod_store
             KeyCheck::Lease(ordering, lease)
         }
         target => {
-            let wanted = match (target, &compare.target_union) {
-                (CompareTarget::Create, Some(TargetUnion::CreateRevision(wanted)))
-                | (CompareTarget::Mod, Some(TargetUnion::ModRevision(wanted)))
-                | (CompareTarget::Version, Some(TargetUnion::Version(wanted))) => *wanted,
+            let expected = match (target, &compare.target_union) {
+                (CompareTarget::Create, Some(TargetUnion::CreateRevision(expected)))
+                | (CompareTarget::Mod, Some(TargetUnion::ModRevision(expected)))
+                | (CompareTarget::Version, Some(TargetUnion::Version(expected))) => *expected,
                 _ => 0,
             };
-            let Ok(wanted) = u64::try_from(wanted) else {
+            let Ok(expected) = u64::try_from(expected) else {
                 // Every number is greater than a negative one.
                 return match ordering {
                     CompareOp::Greater | CompareOp::NotEqual => None,
                     CompareOp::Equal | CompareOp::Less => {
-                        Some(stored_check(compare, keyspace, KeyCheck::Version(CompareOp::Less, 0)))
+                        Some(compare_with(compare, keyspace, KeyCheck::Version(CompareOp::Less, 0)))
                     }
                 };
             };
             match target {
-                CompareTarget::Create => KeyCheck::CreateRevision(ordering, Revision::new(wanted)),
-                CompareTarget::Mod => KeyCheck::ModRevision(ordering, Revision::new(wanted)),
-                _ => KeyCheck::Version(ordering, wanted),
+                CompareTarget::Create => {
+                    KeyCheck::CreateRevision(ordering, Revision::new(expected))
+                }
+                CompareTarget::Mod => KeyCheck::ModRevision(ordering, Revision::new(expected)),
+                _ => KeyCheck::Version(ordering, expected),
             }
         }
     };
-    Some(stored_check(compare, keyspace, check))
+    Some(compare_with(compare, keyspace, check))
 }
 
-fn stored_check(compare: &Compare, keyspace: KeyspaceId, check: KeyCheck) -> synod_store::Compare {
+fn compare_with(compare: &Compare, keyspace: KeyspaceId, check: KeyCheck) -> synod_store::Compare {
     let range = key_range(&compare.key, &compare.range_end);
     synod_store::Compare { keyspace, range, check }
 }
 
 /// Goes through a transaction's answers in the order in which they came about. Each names the
 /// revision as it was then: the old one up to the first change.
-struct Writing {
+struct TxnResponseBuilder {
     before: Revision,
     after: Revision,
     has_changed: bool,
 }
 
-impl Writing {
-    fn new(done: &synod_store::TxnResponse, revision: Revision) -> Self {
-        let is_changed = !done.changed.is_empty();
+impl TxnResponseBuilder {
+    fn new(result: &synod_store::TxnResponse, revision: Revision) -> Self {
+        let is_changed = !result.changed.is_empty();
         let before = if is_changed { revision.get() - 1 } else { revision.get() };
         Self { before: Revision::new(before), after: revision, has_changed: false }
     }
 
-    fn txn(&mut self, done: &synod_store::TxnResponse) -> TxnResponse {
-        let responses = done.responses.iter().map(|response| self.response(response)).collect();
+    fn txn(&mut self, result: &synod_store::TxnResponse) -> TxnResponse {
+        let responses = result.responses.iter().map(|response| self.response(response)).collect();
         // Only the outermost one has its header filled.
         let header = Some(ResponseHeader::default());
-        TxnResponse { header, succeeded: done.succeeded, responses }
+        TxnResponse { header, succeeded: result.succeeded, responses }
     }
 
-    fn response(&mut self, done: &OpResponse) -> ResponseOp {
-        let response = match done {
+    fn response(&mut self, result: &OpResponse) -> ResponseOp {
+        let response = match result {
             // No request here is one.
             OpResponse::Append { .. } => return ResponseOp::default(),
             OpResponse::Delete { deleted, prev } => {
@@ -238,9 +240,9 @@ impl Writing {
             }
             OpResponse::Range(found) => {
                 let header = self.header().unwrap_or_default();
-                Response::ResponseRange(range::answer(found, header))
+                Response::ResponseRange(range::to_response(found, header))
             }
-            OpResponse::Txn(done) => Response::ResponseTxn(self.txn(done)),
+            OpResponse::Txn(result) => Response::ResponseTxn(self.txn(result)),
         };
         ResponseOp { response: Some(response) }
     }

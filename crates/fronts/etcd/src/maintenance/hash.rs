@@ -6,69 +6,72 @@ use synod_store::{Consistency, KeyRange, KeyValue, RangeRequest, Revision};
 use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::Error;
-use crate::call::{Call, Shared};
+use crate::call::{CallContext, UnaryCall};
 use crate::convert::{lease_number, revision, revision_number};
 
 /// Keys read at a time, so that nobody else waits long.
-const PART_KEYS: usize = 1000;
+const PAGE_SIZE: usize = 1000;
 
-impl Call for HashRequest {
-    type Answer = HashResponse;
+impl UnaryCall for HashRequest {
+    type Response = HashResponse;
 
     fn access(&self) -> RequiredAccess {
         RequiredAccess::Administer
     }
 
-    async fn serve(self, shared: &Shared) -> Result<HashResponse, Error> {
-        let (hash, at) = hash(shared, None).await?;
-        Ok(HashResponse { header: Some(shared.standing.header_at(at)), hash })
+    async fn serve(self, ctx: &CallContext) -> Result<HashResponse, Error> {
+        let (hash, read_revision) = hash(ctx, None).await?;
+        Ok(HashResponse { header: Some(ctx.status_cache.header_at(read_revision)), hash })
     }
 }
 
-impl Call for HashKvRequest {
-    type Answer = HashKvResponse;
+impl UnaryCall for HashKvRequest {
+    type Response = HashKvResponse;
 
     fn access(&self) -> RequiredAccess {
         RequiredAccess::Administer
     }
 
-    async fn serve(self, shared: &Shared) -> Result<HashKvResponse, Error> {
-        let (hash, at) = hash(shared, revision(self.revision)).await?;
-        let stats = shared.store.stats(shared.keyspace).await?;
+    async fn serve(self, ctx: &CallContext) -> Result<HashKvResponse, Error> {
+        let (hash, read_revision) = hash(ctx, revision(self.revision)).await?;
+        let stats = ctx.store.stats(ctx.keyspace).await?;
         Ok(HashKvResponse {
-            header: Some(shared.standing.header_at(stats.revision)),
+            header: Some(ctx.status_cache.header_at(stats.revision)),
             hash,
             // As etcd says it of a keyspace that never was compacted.
             compact_revision: match stats.compaction {
                 Revision::ZERO => -1,
                 compaction => revision_number(compaction),
             },
-            hash_revision: revision_number(at),
+            hash_revision: revision_number(read_revision),
         })
     }
 }
 
 /// A hash of everything that can be read at a revision, the newest by default. Members with the
 /// same data have the same; etcd's own is another.
-async fn hash(shared: &Shared, at: Option<Revision>) -> Result<(u32, Revision), Error> {
+async fn hash(
+    ctx: &CallContext,
+    read_revision: Option<Revision>,
+) -> Result<(u32, Revision), Error> {
     let mut hash = Xxh3Default::new();
-    let mut request = RangeRequest::new(shared.keyspace, KeyRange::all());
-    request.revision = at;
-    request.limit = Some(PART_KEYS);
+    let mut request = RangeRequest::new(ctx.keyspace, KeyRange::all());
+    request.revision = read_revision;
+    request.limit = Some(PAGE_SIZE);
     loop {
         // This member's own state is what is asked for.
-        let part = shared.store.range(request.clone(), Consistency::Serializable).await?;
-        let at = *request.revision.get_or_insert(part.revision);
-        part.kvs.iter().for_each(|kv| add(&mut hash, kv));
-        let Some(last) = part.kvs.last().filter(|_| part.more) else {
+        let page = ctx.store.range(request.clone(), Consistency::Serializable).await?;
+        let read_revision = *request.revision.get_or_insert(page.revision);
+        page.kvs.iter().for_each(|kv| hash_key_value(&mut hash, kv));
+        let Some(last) = page.kvs.last().filter(|_| page.more) else {
             let low = hash.digest() & u64::from(u32::MAX);
-            return Ok((u32::try_from(low).expect("the rest is cut off"), at));
+            return Ok((u32::try_from(low).expect("the rest is cut off"), read_revision));
         };
         request.range = KeyRange::From([&*last.key, &[0]].concat().into());
     }
 }
 
-fn add(hash: &mut Xxh3Default, kv: &KeyValue) {
+fn hash_key_value(hash: &mut Xxh3Default, kv: &KeyValue) {
     for bytes in [&kv.key, &kv.value] {
         hash.update(&(bytes.len() as u64).to_le_bytes());
         hash.update(bytes);

@@ -16,13 +16,13 @@ use synod_store::SnapshotStream;
 use tonic::Status;
 
 use crate::Error;
-use crate::call::{Shared, StreamCall};
-use crate::convert::shared as shared_bytes;
+use crate::call::{CallContext, StreamCall};
+use crate::convert::shared_bytes;
 
 const SECTOR: u64 = 512;
 
 impl StreamCall for SnapshotRequest {
-    type Answer = SnapshotResponse;
+    type Response = SnapshotResponse;
 
     fn access(&self) -> RequiredAccess {
         RequiredAccess::Administer
@@ -30,10 +30,10 @@ impl StreamCall for SnapshotRequest {
 
     fn open(
         self,
-        shared: Arc<Shared>,
+        ctx: Arc<CallContext>,
     ) -> impl Stream<Item = Result<SnapshotResponse, Status>> + Send + 'static {
-        let version = shared.options.cluster_version();
-        unfold(Some(Backup::Asked(shared)), move |backup| {
+        let version = ctx.options.cluster_version();
+        unfold(Some(BackupState::Requested(ctx)), move |backup| {
             let version = version.clone();
             async {
                 match backup?.next().await {
@@ -50,39 +50,39 @@ impl StreamCall for SnapshotRequest {
 }
 
 /// How far a backup is.
-enum Backup {
+enum BackupState {
     /// The store is yet to make a snapshot.
-    Asked(Arc<Shared>),
+    Requested(Arc<CallContext>),
     /// Its bytes are on their way.
-    Reading(Reading),
+    Streaming(BackupStream),
     /// Only their hash is left.
-    Hashed(Sha256),
+    Checksum(Sha256),
 }
 
-struct Reading {
+struct BackupStream {
     snapshot: SnapshotStream,
     hash: Sha256,
     /// Bytes to come, with the zeros that fill the last sector.
     remaining: u64,
 }
 
-impl Backup {
+impl BackupState {
     /// The next bytes, how many remain behind them, and what comes then.
     async fn next(self) -> Result<(Bytes, u64, Option<Self>), Error> {
         match self {
-            Self::Asked(shared) => {
-                let snapshot = shared.cluster.snapshot().await?;
+            Self::Requested(ctx) => {
+                let snapshot = ctx.cluster.snapshot().await?;
                 let remaining = snapshot.len.next_multiple_of(SECTOR);
-                Reading { snapshot, hash: Sha256::default(), remaining }.next().await
+                BackupStream { snapshot, hash: Sha256::default(), remaining }.next().await
             }
-            Self::Reading(reading) => reading.next().await,
-            Self::Hashed(hash) => Ok((hash.finish().to_vec().into(), 0, None)),
+            Self::Streaming(stream) => stream.next().await,
+            Self::Checksum(hash) => Ok((hash.finish().to_vec().into(), 0, None)),
         }
     }
 }
 
-impl Reading {
-    async fn next(mut self) -> Result<(Bytes, u64, Option<Backup>), Error> {
+impl BackupStream {
+    async fn next(mut self) -> Result<(Bytes, u64, Option<BackupState>), Error> {
         let blob = match self.snapshot.parts.recv().await {
             Some(part) => shared_bytes(&part?),
             None if self.remaining < SECTOR => {
@@ -94,7 +94,11 @@ impl Reading {
         self.hash.update(&blob);
         self.remaining = self.remaining.saturating_sub(blob.len() as u64);
         let remaining = self.remaining;
-        let next = if remaining == 0 { Backup::Hashed(self.hash) } else { Backup::Reading(self) };
+        let next = if remaining == 0 {
+            BackupState::Checksum(self.hash)
+        } else {
+            BackupState::Streaming(self)
+        };
         Ok((blob, remaining, Some(next)))
     }
 }

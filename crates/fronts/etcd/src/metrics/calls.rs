@@ -14,34 +14,34 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 /// gRPC's codes are the numbers below this.
-pub(crate) const CODES: usize = 17;
+pub(crate) const CODE_COUNT: usize = 17;
 
 #[derive(Debug)]
-pub(crate) struct Calls {
+pub(crate) struct MethodMetrics {
     pub(crate) kind: &'static str,
     started: AtomicU64,
     /// Those that are over, by code.
-    handled: [AtomicU64; CODES],
+    handled: [AtomicU64; CODE_COUNT],
     /// How long calls with one answer took, as [`DurationHistogram`] has it.
     durations: [AtomicU64; DurationHistogram::BOUNDS.len() + 1],
-    nanos: AtomicU64,
+    total_nanos: AtomicU64,
 }
 
-impl Calls {
+impl MethodMetrics {
     pub(super) fn new(kind: &'static str) -> Self {
         Self {
             kind,
             started: AtomicU64::default(),
             handled: Default::default(),
             durations: Default::default(),
-            nanos: AtomicU64::default(),
+            total_nanos: AtomicU64::default(),
         }
     }
 
     /// Counts a call that begins.
-    pub(super) fn start(self: &Arc<Self>) -> Running {
+    pub(super) fn start(self: &Arc<Self>) -> CallGuard {
         self.started.fetch_add(1, Ordering::Relaxed);
-        Running { calls: Arc::clone(self), begun: Instant::now(), code: Code::Cancelled }
+        CallGuard { metrics: Arc::clone(self), started_at: Instant::now(), code: Code::Cancelled }
     }
 
     pub(crate) fn started(&self) -> u64 {
@@ -55,7 +55,7 @@ impl Calls {
     /// How long they took; `None` for streams, which last as long as their clients like.
     pub(crate) fn durations(&self) -> Option<DurationHistogram> {
         let counts = self.durations.each_ref().map(|count| count.load(Ordering::Relaxed));
-        let sum = Duration::from_nanos(self.nanos.load(Ordering::Relaxed));
+        let sum = Duration::from_nanos(self.total_nanos.load(Ordering::Relaxed));
         self.is_unary().then_some(DurationHistogram { counts, sum })
     }
 
@@ -66,28 +66,28 @@ impl Calls {
 
 /// A call under way. Dropped, it is over: cancelled, unless another code is known by then.
 #[must_use]
-pub(crate) struct Running {
-    calls: Arc<Calls>,
-    begun: Instant,
+pub(crate) struct CallGuard {
+    metrics: Arc<MethodMetrics>,
+    started_at: Instant,
     code: Code,
 }
 
-impl Running {
+impl CallGuard {
     /// Passes the response on. A stream goes on until its body ends.
-    pub(crate) fn answer(mut self, response: Response<Body>) -> Response<Body> {
-        if self.note_code(response.headers()) {
+    pub(crate) fn track(mut self, response: Response<Body>) -> Response<Body> {
+        if self.record_code(response.headers()) {
             return response;
         }
-        if self.calls.is_unary() {
+        if self.metrics.is_unary() {
             // It follows the answer, and says that there was no error.
             self.code = Code::Ok;
             return response;
         }
-        response.map(|body| Body::new(Answers { body, running: self }))
+        response.map(|body| Body::new(TrackedStreamBody { body, guard: self }))
     }
 
     /// Notes the call's code, if it is there.
-    fn note_code(&mut self, headers: &HeaderMap) -> bool {
+    fn record_code(&mut self, headers: &HeaderMap) -> bool {
         let code = headers.get(Status::GRPC_STATUS);
         if let Some(code) = code {
             self.code = Code::from_bytes(code.as_bytes());
@@ -96,25 +96,26 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for CallGuard {
     fn drop(&mut self) {
-        let Calls { handled, durations, nanos, .. } = &*self.calls;
+        let MethodMetrics { handled, durations, total_nanos, .. } = &*self.metrics;
         handled[self.code as usize].fetch_add(1, Ordering::Relaxed);
-        if self.calls.is_unary() {
-            let took = self.begun.elapsed();
-            durations[DurationHistogram::bucket_index(took)].fetch_add(1, Ordering::Relaxed);
-            nanos.fetch_add(u64::try_from(took.as_nanos()).unwrap_or(0), Ordering::Relaxed);
+        if self.metrics.is_unary() {
+            let elapsed = self.started_at.elapsed();
+            durations[DurationHistogram::bucket_index(elapsed)].fetch_add(1, Ordering::Relaxed);
+            total_nanos
+                .fetch_add(u64::try_from(elapsed.as_nanos()).unwrap_or(0), Ordering::Relaxed);
         }
     }
 }
 
 /// The answers of a stream, with the code behind them.
-struct Answers {
+struct TrackedStreamBody {
     body: Body,
-    running: Running,
+    guard: CallGuard,
 }
 
-impl http_body::Body for Answers {
+impl http_body::Body for TrackedStreamBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -126,7 +127,7 @@ impl http_body::Body for Answers {
         if let Some(Ok(frame)) = &frame
             && let Some(trailers) = frame.trailers_ref()
         {
-            self.running.note_code(trailers);
+            self.guard.record_code(trailers);
         }
         Poll::Ready(frame)
     }

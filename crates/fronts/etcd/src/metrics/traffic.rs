@@ -10,12 +10,12 @@ use http_body::{Body, Frame, SizeHint};
 
 /// Bytes that went one way.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Traffic(Arc<AtomicU64>);
+pub(crate) struct TrafficCounter(Arc<AtomicU64>);
 
-impl Traffic {
+impl TrafficCounter {
     /// A body that is counted while it passes.
-    pub(crate) fn count<B>(self, body: B) -> Counted<B> {
-        Counted { body, traffic: self }
+    pub(crate) fn count<B>(self, body: B) -> CountingBody<B> {
+        CountingBody { body, counter: self }
     }
 
     pub(crate) fn bytes(&self) -> u64 {
@@ -24,12 +24,12 @@ impl Traffic {
 }
 
 /// A body whose bytes are counted.
-pub(crate) struct Counted<B> {
+pub(crate) struct CountingBody<B> {
     body: B,
-    traffic: Traffic,
+    counter: TrafficCounter,
 }
 
-impl<B: Body<Data = Bytes> + Unpin> Body for Counted<B> {
+impl<B: Body<Data = Bytes> + Unpin> Body for CountingBody<B> {
     type Data = Bytes;
     type Error = B::Error;
 
@@ -41,7 +41,7 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Counted<B> {
         if let Some(Ok(frame)) = &frame
             && let Some(data) = frame.data_ref()
         {
-            self.traffic.0.fetch_add(u64::try_from(data.len()).unwrap_or(0), Ordering::Relaxed);
+            self.counter.0.fetch_add(u64::try_from(data.len()).unwrap_or(0), Ordering::Relaxed);
         }
         Poll::Ready(frame)
     }

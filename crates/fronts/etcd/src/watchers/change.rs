@@ -11,13 +11,13 @@ use crate::convert::key_value;
 
 /// An event, shared by all who watch its key.
 #[derive(Debug)]
-pub(crate) struct Change {
+pub(crate) struct SharedEvent {
     pub(crate) event: Arc<Event>,
     plain: OnceLock<Bytes>,
     with_prev: OnceLock<Bytes>,
 }
 
-impl Change {
+impl SharedEvent {
     pub(super) fn new(event: Arc<Event>) -> Self {
         Self { event, plain: OnceLock::new(), with_prev: OnceLock::new() }
     }

@@ -11,7 +11,7 @@ use synod_etcd_proto::etcdserverpb::WatchResponse;
 use synod_store::Revision;
 use tokio::sync::Notify;
 
-use super::change::Change;
+use super::change::SharedEvent;
 use crate::Error;
 use crate::sync::{Mutex, MutexGuard};
 
@@ -20,130 +20,135 @@ const BYTES_MAX: usize = 8 << 20;
 
 /// Bytes of events that are told together if they have gathered. Some clients refuse responses of
 /// four megabytes.
-const TOGETHER_MAX: usize = 64 << 10;
+const MERGE_BYTES_MAX: usize = 64 << 10;
 
 /// The client's responses in order.
 #[derive(Debug, Default)]
-pub(crate) struct Outbox {
-    queue: Mutex<Queue>,
-    filled: Notify,
+pub(crate) struct WatchOutbox {
+    queue: Mutex<OutboxQueue>,
+    item_added: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Queue {
-    parcels: VecDeque<Parcel>,
+struct OutboxQueue {
+    items: VecDeque<OutboxItem>,
     bytes: usize,
     /// A watcher was turned away, and goes on when there is room.
-    is_room_awaited: bool,
+    has_blocked_watcher: bool,
 }
 
 #[derive(Debug)]
-pub(crate) enum Parcel {
+pub(crate) enum OutboxItem {
     /// What happened to a watcher's keys.
-    Changes {
+    Events {
         /// The watcher, by the hub's number: the client may have used its own for another since.
         watcher: u64,
         /// Events of whole revisions.
-        changes: Vec<Arc<Change>>,
+        events: Vec<Arc<SharedEvent>>,
         /// Everything up to here is in this parcel or was sent before.
         revision: Revision,
     },
     /// Nothing comes any more.
-    End(Error),
+    Closed(Error),
     /// A watcher has ended, because history that it had yet to see was compacted.
-    Overtaken {
+    Compacted {
         /// The watcher, by the hub's number.
         watcher: u64,
         /// The oldest revision that is left.
         compacted: Revision,
     },
     /// A word about watchers, as of a revision.
-    Word(WatchResponse, Revision),
+    Control(WatchResponse, Revision),
 }
 
-impl Parcel {
+impl OutboxItem {
     fn weight(&self) -> usize {
         match self {
-            Self::Changes { changes, .. } => weight_of(changes),
-            Self::End(_) | Self::Overtaken { .. } | Self::Word(..) => 0,
+            Self::Events { events, .. } => weight_of(events),
+            Self::Closed(_) | Self::Compacted { .. } | Self::Control(..) => 0,
         }
     }
 }
 
-impl Outbox {
+impl WatchOutbox {
     /// Adds a word, for which there is always room: there is one for each request, and one for each
     /// end of a watcher.
-    pub(crate) fn say(&self, word: WatchResponse, revision: Revision) {
-        self.push(Parcel::Word(word, revision));
+    pub(crate) fn send_control(&self, response: WatchResponse, revision: Revision) {
+        self.push(OutboxItem::Control(response, revision));
     }
 
     /// Ends the stream.
-    pub(crate) fn end(&self, error: Error) {
-        self.push(Parcel::End(error));
+    pub(crate) fn close(&self, error: Error) {
+        self.push(OutboxItem::Closed(error));
     }
 
     /// Adds a watcher's events. To be asked for [room](Self::has_room) first.
-    pub(super) fn send(&self, watcher: u64, changes: Vec<Arc<Change>>, revision: Revision) {
-        self.push(Parcel::Changes { watcher, changes, revision });
+    pub(super) fn send_events(
+        &self,
+        watcher: u64,
+        events: Vec<Arc<SharedEvent>>,
+        revision: Revision,
+    ) {
+        self.push(OutboxItem::Events { watcher, events, revision });
     }
 
     /// Tells that a watcher was overtaken by compaction.
-    pub(super) fn overtaken(&self, watcher: u64, compacted: Revision) {
-        self.push(Parcel::Overtaken { watcher, compacted });
+    pub(super) fn send_compacted(&self, watcher: u64, compacted: Revision) {
+        self.push(OutboxItem::Compacted { watcher, compacted });
     }
 
     /// Whether events are taken. If not, whoever takes parcels [hears](Self::next) when there is room.
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_capacity(&self) -> bool {
         let mut queue = self.queue();
-        queue.is_room_awaited |= queue.bytes >= BYTES_MAX;
+        queue.has_blocked_watcher |= queue.bytes >= BYTES_MAX;
         queue.bytes < BYTES_MAX
     }
 
-    fn push(&self, parcel: Parcel) {
+    fn push(&self, item: OutboxItem) {
         let mut queue = self.queue();
-        queue.bytes += parcel.weight();
-        queue.parcels.push_back(parcel);
+        queue.bytes += item.weight();
+        queue.items.push_back(item);
         drop(queue);
-        self.filled.notify_one();
+        self.item_added.notify_one();
     }
 
     /// The next parcel, and whether someone awaits the room that there is now. Cancel safe.
-    pub(crate) async fn next(&self) -> (Parcel, bool) {
+    pub(crate) async fn next(&self) -> (OutboxItem, bool) {
         loop {
             if let Some(next) = self.pop() {
                 return next;
             }
-            self.filled.notified().await;
+            self.item_added.notified().await;
         }
     }
 
-    fn pop(&self) -> Option<(Parcel, bool)> {
+    fn pop(&self) -> Option<(OutboxItem, bool)> {
         let mut queue = self.queue();
-        let mut parcel = queue.parcels.pop_front()?;
-        let mut weight = parcel.weight();
-        while let Parcel::Changes { watcher, changes, revision } = &mut parcel
-            && let Some(Parcel::Changes { watcher: of, changes: more, revision: later }) =
-                queue.parcels.front_mut()
-            && watcher == of
-            && weight + weight_of(more) <= TOGETHER_MAX
+        let mut item = queue.items.pop_front()?;
+        let mut weight = item.weight();
+        while let OutboxItem::Events { watcher, events, revision } = &mut item
+            && let Some(OutboxItem::Events { watcher: next_watcher, events: more, revision: later }) =
+                queue.items.front_mut()
+            && watcher == next_watcher
+            && weight + weight_of(more) <= MERGE_BYTES_MAX
         {
             weight += weight_of(more);
-            changes.append(more);
+            events.append(more);
             *revision = *later;
-            queue.parcels.pop_front();
+            queue.items.pop_front();
         }
         queue.bytes -= weight;
         // Not at the first free byte: who comes back reads the history for it.
-        let is_due = queue.is_room_awaited && queue.bytes <= BYTES_MAX / 2;
-        queue.is_room_awaited &= !is_due;
-        Some((parcel, is_due))
+        let should_resume = queue.has_blocked_watcher && queue.bytes <= BYTES_MAX / 2;
+        queue.has_blocked_watcher &= !should_resume;
+        Some((item, should_resume))
     }
 
-    fn queue(&self) -> MutexGuard<'_, Queue> {
+    fn queue(&self) -> MutexGuard<'_, OutboxQueue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn weight_of(changes: &[Arc<Change>]) -> usize {
-    changes.iter().map(|change| change.weight()).sum()
+fn weight_of(events: &[Arc<SharedEvent>]) -> usize {
+    events.iter().map(|event| event.weight()).sum()
 }

@@ -17,35 +17,35 @@ use synod_store::{
 };
 use synod_task::TaskKind;
 
-use super::hub::Hub;
+use super::hub::WatchHub;
 use crate::Error;
-use crate::standing::Standing;
+use crate::status_cache::StatusCache;
 use crate::sync::{Tasks, sleep, timeout};
 
-const HEAD: TaskKind = TaskKind::long_running("etcd-watch-head");
-const PAST: TaskKind = TaskKind::long_running("etcd-watch-past");
-const FAREWELL: TaskKind = TaskKind::transient("etcd-watch-farewell").graceful();
+const HEAD_READER: TaskKind = TaskKind::long_running("etcd-watch-head");
+const HISTORY_READER: TaskKind = TaskKind::long_running("etcd-watch-past");
+const SHUTDOWN: TaskKind = TaskKind::transient("etcd-watch-farewell").graceful();
 
 /// How long a busy store is left alone.
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// How old the newest revision that is known may be while nobody watches.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-impl Hub {
+impl WatchHub {
     /// A hub that follows `keyspace` from now on.
     pub(crate) async fn start(
         store: &Arc<dyn Store>,
         keyspace: KeyspaceId,
-        standing: Arc<Standing>,
+        status_cache: Arc<StatusCache>,
         tasks: &Tasks,
     ) -> Result<Arc<Self>, StoreError> {
-        let hub = Arc::new(Self::new(keyspace, standing));
+        let hub = Arc::new(Self::new(keyspace, status_cache));
         let watch = hub.watch(&**store, None).await?;
         hub.skip_to(watch.start());
-        tasks.spawn(HEAD, read_head(Arc::clone(&hub), Arc::clone(store), watch));
-        tasks.spawn(PAST, read_past(Arc::clone(&hub), Arc::clone(store)));
-        tasks.spawn(FAREWELL, say_farewell(Arc::clone(&hub), tasks.clone()));
+        tasks.spawn(HEAD_READER, read_head(Arc::clone(&hub), Arc::clone(store), watch));
+        tasks.spawn(HISTORY_READER, read_history(Arc::clone(&hub), Arc::clone(store)));
+        tasks.spawn(SHUTDOWN, close_on_shutdown(Arc::clone(&hub), tasks.clone()));
         Ok(hub)
     }
 
@@ -53,7 +53,7 @@ impl Hub {
         loop {
             let request = WatchRequest { keyspace: self.keyspace, range: KeyRange::all(), from };
             match store.watch(request).await {
-                Err(StoreError::Busy) => sleep(PAUSE).await,
+                Err(StoreError::Busy) => sleep(RETRY_DELAY).await,
                 result => return result,
             }
         }
@@ -62,22 +62,22 @@ impl Hub {
 
 /// Ends all streams when the member is about to end: their clients go on elsewhere at once, and their
 /// connections can be closed.
-async fn say_farewell(hub: Arc<Hub>, tasks: Tasks) {
+async fn close_on_shutdown(hub: Arc<WatchHub>, tasks: Tasks) {
     tasks.cancelled().await;
-    hub.end(Error::Stopped);
+    hub.close(Error::Stopped);
 }
 
-async fn read_head(hub: Arc<Hub>, store: Arc<dyn Store>, mut watch: Watch) {
+async fn read_head(hub: Arc<WatchHub>, store: Arc<dyn Store>, mut watch: Watch) {
     let error = loop {
         match watch.next().await {
             Ok(batch) => {
                 hub.advance(&batch);
-                if hub.rest() {
+                if hub.try_pause() {
                     drop(watch);
-                    match rest(&hub, &*store).await {
-                        Ok(anew) => {
-                            hub.resume(anew.start());
-                            watch = anew;
+                    match wait_for_subscriber(&hub, &*store).await {
+                        Ok(new_watch) => {
+                            hub.resume(new_watch.start());
+                            watch = new_watch;
                         }
                         Err(error) => break error,
                     }
@@ -87,9 +87,9 @@ async fn read_head(hub: Arc<Hub>, store: Arc<dyn Store>, mut watch: Watch) {
             // in the past.
             Err(StoreError::Rejected(Refusal::Compacted { .. })) => {
                 match hub.watch(&*store, None).await {
-                    Ok(anew) => {
-                        hub.skip_to(anew.start());
-                        watch = anew;
+                    Ok(new_watch) => {
+                        hub.skip_to(new_watch.start());
+                        watch = new_watch;
                     }
                     Err(error) => break error,
                 }
@@ -97,21 +97,21 @@ async fn read_head(hub: Arc<Hub>, store: Arc<dyn Store>, mut watch: Watch) {
             Err(error) => break error,
         }
     };
-    give_up(&hub, error).await;
+    close_and_park(&hub, error).await;
 }
 
 /// Tells all watchers that the store is gone, and stays until the process ends, which it is about to.
-async fn give_up(hub: &Hub, error: StoreError) {
-    hub.end(error.into());
+async fn close_and_park(hub: &WatchHub, error: StoreError) {
+    hub.close(error.into());
     pending::<()>().await;
 }
 
 /// Waits until a client wants to watch, and looks meanwhile how far the others have come: answers
 /// name the newest revision. Returns a watch from then on.
-async fn rest(hub: &Hub, store: &dyn Store) -> Result<Watch, StoreError> {
-    while timeout(LOOK_EVERY, hub.head_wanted.notified()).await.is_err() {
+async fn wait_for_subscriber(hub: &WatchHub, store: &dyn Store) -> Result<Watch, StoreError> {
+    while timeout(POLL_INTERVAL, hub.wake_head_reader.notified()).await.is_err() {
         match store.stats(hub.keyspace).await {
-            Ok(stats) => hub.saw(stats.revision),
+            Ok(stats) => hub.observe_revision(stats.revision),
             // The next look will do.
             Err(StoreError::Busy) => {}
             Err(error) => return Err(error),
@@ -120,21 +120,21 @@ async fn rest(hub: &Hub, store: &dyn Store) -> Result<Watch, StoreError> {
     hub.watch(store, None).await
 }
 
-async fn read_past(hub: Arc<Hub>, store: Arc<dyn Store>) {
+async fn read_history(hub: Arc<WatchHub>, store: Arc<dyn Store>) {
     loop {
-        hub.past_wanted.notified().await;
-        while let Some(mut pass) = hub.begin_pass() {
-            let ended = async {
+        hub.wake_history_reader.notified().await;
+        while let Some(mut pass) = hub.start_pass() {
+            let catch_up = async {
                 let mut watch = hub.watch(&*store, Some(pass.from)).await?;
                 while !hub.advance_pass(&mut pass, &watch.next().await?) {}
                 Ok(())
             };
-            match ended.await {
+            match catch_up.await {
                 Ok(()) => {}
                 Err(StoreError::Rejected(Refusal::Compacted { compacted, .. })) => {
-                    hub.compacted(compacted);
+                    hub.cancel_compacted(compacted);
                 }
-                Err(error) => give_up(&hub, error).await,
+                Err(error) => close_and_park(&hub, error).await,
             }
         }
     }

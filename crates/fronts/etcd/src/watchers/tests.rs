@@ -7,10 +7,10 @@ use futures_util::FutureExt;
 use synod_etcd_proto::etcdserverpb::WatchResponse;
 use synod_store::{Event, KeyValue, LogIndex, Revision};
 
-use super::change::Change;
-use super::outbox::{Outbox, Parcel};
+use super::change::SharedEvent;
+use super::outbox::{OutboxItem, WatchOutbox};
 
-fn change(revision: u64) -> Arc<Change> {
+fn event_at(revision: u64) -> Arc<SharedEvent> {
     let kv = KeyValue {
         key: "key".into(),
         value: vec![0; 10_000].into(),
@@ -20,22 +20,22 @@ fn change(revision: u64) -> Arc<Change> {
         lease: None,
     };
     let event = Event { index: LogIndex::new(revision), kv: Arc::new(kv), prev: None };
-    Arc::new(Change::new(Arc::new(event)))
+    Arc::new(SharedEvent::new(Arc::new(event)))
 }
 
 #[test]
-fn events_of_one_watcher_that_have_gathered_are_told_together_and_in_order() {
-    let outbox = Outbox::default();
+fn merges_consecutive_events_of_one_watcher() {
+    let outbox = WatchOutbox::default();
     let send = |watcher, revision| {
-        outbox.send(watcher, vec![change(revision)], Revision::new(revision));
+        outbox.send_events(watcher, vec![event_at(revision)], Revision::new(revision));
     };
     send(1, 2);
     send(1, 3);
     send(2, 3);
-    outbox.say(WatchResponse::default(), Revision::new(3));
+    outbox.send_control(WatchResponse::default(), Revision::new(3));
     (4..=10).for_each(|revision| send(2, revision));
-    let told = from_fn(|| outbox.next().now_or_never()).map(|(parcel, _)| match parcel {
-        Parcel::Changes { watcher, changes, revision } => {
+    let received = from_fn(|| outbox.next().now_or_never()).map(|(item, _)| match item {
+        OutboxItem::Events { watcher, events: changes, revision } => {
             let revisions = changes.iter().map(|change| change.event.kv.mod_revision.get());
             (watcher, revisions.collect(), revision.get())
         }
@@ -49,5 +49,5 @@ fn events_of_one_watcher_that_have_gathered_are_told_together_and_in_order() {
         (2, vec![4, 5, 6, 7, 8, 9], 9),
         (2, vec![10], 10),
     ];
-    assert_eq!(told.collect::<Vec<_>>(), expected);
+    assert_eq!(received.collect::<Vec<_>>(), expected);
 }

@@ -4,42 +4,42 @@ use std::sync::Arc;
 
 use synod_store::{KeyRange, Revision};
 
-use super::hub::{Hub, Watcher};
-use super::outbox::{Outbox, Parcel};
+use super::hub::{RangeWatcher, WatchHub};
+use super::outbox::{OutboxItem, WatchOutbox};
 use crate::Error;
 use crate::convert::revision_number;
 
 /// Watchers that end with their first event.
-pub(crate) struct Waiting<'a> {
-    hub: &'a Arc<Hub>,
-    outbox: Arc<Outbox>,
+pub(crate) struct ChangeWaiter<'a> {
+    hub: &'a Arc<WatchHub>,
+    outbox: Arc<WatchOutbox>,
     ids: Vec<u64>,
 }
 
-impl<'a> Waiting<'a> {
-    pub(crate) fn new(hub: &'a Arc<Hub>) -> Self {
+impl<'a> ChangeWaiter<'a> {
+    pub(crate) fn new(hub: &'a Arc<WatchHub>) -> Self {
         Self { hub, outbox: Arc::default(), ids: Vec::new() }
     }
 
     /// Waits for changes of `range` after `revision`, too.
-    pub(crate) fn or_for(self, range: KeyRange, revision: Revision) -> Self {
+    pub(crate) fn or_change(self, range: KeyRange, revision: Revision) -> Self {
         self.add(range, revision, true)
     }
 
     /// Waits for deletions in `range` after `revision`, too.
-    pub(crate) fn or_for_deletion(self, range: KeyRange, revision: Revision) -> Self {
+    pub(crate) fn or_deletion(self, range: KeyRange, revision: Revision) -> Self {
         self.add(range, revision, false)
     }
 
     fn add(mut self, range: KeyRange, revision: Revision, wants_puts: bool) -> Self {
-        let id = self.hub.add(Watcher {
+        let id = self.hub.add(RangeWatcher {
             watch_id: 0,
             range,
-            from: revision_number(revision.next()),
+            start_revision: revision_number(revision.next()),
             wants_deletes: true,
             wants_puts,
             outbox: Arc::clone(&self.outbox),
-            next: Revision::ZERO,
+            next_revision: Revision::ZERO,
             had_events: false,
         });
         self.ids.push(id);
@@ -47,19 +47,19 @@ impl<'a> Waiting<'a> {
     }
 
     /// Completes once there may be a change: whoever waits looks for it.
-    pub(crate) async fn end(self) -> Result<(), Error> {
-        let _following = self.hub.follow().await;
+    pub(crate) async fn wait(self) -> Result<(), Error> {
+        let _subscription = self.hub.subscribe().await;
         loop {
             match self.outbox.next().await.0 {
-                Parcel::Changes { .. } | Parcel::Overtaken { .. } => return Ok(()),
-                Parcel::End(error) => return Err(error),
-                Parcel::Word(..) => {}
+                OutboxItem::Events { .. } | OutboxItem::Compacted { .. } => return Ok(()),
+                OutboxItem::Closed(error) => return Err(error),
+                OutboxItem::Control(..) => {}
             }
         }
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for ChangeWaiter<'_> {
     fn drop(&mut self) {
         self.ids.iter().for_each(|id| self.hub.remove(*id));
     }

@@ -8,26 +8,26 @@ use synod_store::{
 };
 
 use crate::Error;
-use crate::standing::Standing;
-use crate::store::Model;
+use crate::status_cache::StatusCache;
+use crate::store::ModelStore;
 use crate::sync::Tasks;
-use crate::watchers::Hub;
+use crate::watchers::WatchHub;
 
 #[derive(Clone)]
-pub(crate) struct Shared {
+pub(crate) struct CallContext {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) keyspace: KeyspaceId,
-    pub(crate) standing: Arc<Standing>,
-    pub(crate) hub: Arc<Hub>,
+    pub(crate) status_cache: Arc<StatusCache>,
+    pub(crate) hub: Arc<WatchHub>,
     pub(crate) tasks: Tasks,
 }
 
-impl Shared {
+impl CallContext {
     pub(crate) async fn start() -> Result<Self, StoreError> {
-        let store: Arc<dyn Store> = Arc::new(Model::default());
-        let (standing, tasks) = (Arc::new(Standing::new()), Tasks::new());
-        let hub = Hub::start(&store, SYNOD, Arc::clone(&standing), &tasks).await?;
-        Ok(Self { store, keyspace: SYNOD, standing, hub, tasks })
+        let store: Arc<dyn Store> = Arc::new(ModelStore::default());
+        let (status_cache, tasks) = (Arc::new(StatusCache::new()), Tasks::new());
+        let hub = WatchHub::start(&store, SYNOD, Arc::clone(&status_cache), &tasks).await?;
+        Ok(Self { store, keyspace: SYNOD, status_cache, hub, tasks })
     }
 
     pub(crate) async fn txn(&self, txn: Txn) -> Result<TxnResponse, Error> {

@@ -8,32 +8,32 @@ use shuttle::future::{block_on, spawn};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::connection::{Begun, Calls};
+use crate::connection::{ConnectionDriver, SpawnQueue};
 use crate::explore;
-use crate::wire::Wire;
+use crate::wire::BufferedSocket;
 
 #[test]
-fn a_call_that_is_woken_from_elsewhere_moves_its_connection_on() {
+fn wake_from_other_thread_sends_responses() {
     explore(3000, || {
         let (client, mut server) = duplex(1024);
-        let (mut wire, begun) = (Wire::new(client), Begun::default());
-        let mut calls = Calls::new(wire.clone(), begun.clone());
-        let (answers, mut answered) = mpsc::channel(2);
-        let (go, gone) = oneshot::channel();
-        begun.push(Box::pin(async move {
-            gone.await.unwrap();
+        let (mut socket, spawn_queue) = (BufferedSocket::new(client), SpawnQueue::default());
+        let mut driver = ConnectionDriver::new(socket.clone(), spawn_queue.clone());
+        let (response_tx, mut response_rx) = mpsc::channel(2);
+        let (start_tx, start_rx) = oneshot::channel();
+        spawn_queue.push(Box::pin(async move {
+            start_rx.await.unwrap();
             // This wakes the connection while the task is at work.
-            answers.send(b"done").await.unwrap();
-            answers.send(b"more").await.unwrap();
+            response_tx.send(b"done").await.unwrap();
+            response_tx.send(b"more").await.unwrap();
             pending::<()>().await;
         }));
         let connection = async move {
-            while let Some(answer) = answered.recv().await {
-                wire.write_all(answer).await.unwrap();
+            while let Some(response) = response_rx.recv().await {
+                socket.write_all(response).await.unwrap();
             }
         };
-        drop(spawn(async move { calls.run(pin!(connection)).await }));
-        let waking = shuttle::thread::spawn(move || go.send(()).unwrap());
+        drop(spawn(async move { driver.run(pin!(connection)).await }));
+        let waking = shuttle::thread::spawn(move || start_tx.send(()).unwrap());
         let mut read = [0; 8];
         block_on(server.read_exact(&mut read)).unwrap();
         assert_eq!(&read, b"donemore");
@@ -42,17 +42,17 @@ fn a_call_that_is_woken_from_elsewhere_moves_its_connection_on() {
 }
 
 #[test]
-fn calls_that_never_rest_let_others_have_their_turn() {
+fn yields_when_calls_stay_busy() {
     explore(1, || {
         let (client, _server) = duplex(1024);
-        let begun = Begun::default();
-        let mut calls = Calls::new(Wire::new(client), begun.clone());
-        begun.push(Box::pin(poll_fn(|context| {
+        let spawn_queue = SpawnQueue::default();
+        let mut driver = ConnectionDriver::new(BufferedSocket::new(client), spawn_queue.clone());
+        spawn_queue.push(Box::pin(poll_fn(|context| {
             context.waker().wake_by_ref();
             Poll::Pending
         })));
         let mut connection = pin!(pending::<()>());
-        let mut running = pin!(calls.run(connection.as_mut()));
+        let mut running = pin!(driver.run(connection.as_mut()));
         let mut context = Context::from_waker(Waker::noop());
         assert!(running.as_mut().poll(&mut context).is_pending());
     });

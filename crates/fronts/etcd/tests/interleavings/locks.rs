@@ -13,39 +13,39 @@ use synod_coordination::{QueueEntry, release};
 use synod_store::{Bytes, Consistency, KeyRange, LeaseId, RangeRequest, SYNOD};
 use tokio::sync::oneshot;
 
-use crate::call::Shared;
+use crate::call::CallContext;
 use crate::explore;
 
-async fn take(shared: &Shared, lease: LeaseId) -> QueueEntry<'_, Shared> {
-    let mut place = QueueEntry::join(shared, b"name", Some(lease), Bytes::default()).await.unwrap();
-    place.wait().await.unwrap();
-    place
+async fn lock(ctx: &CallContext, lease: LeaseId) -> QueueEntry<'_, CallContext> {
+    let mut entry = QueueEntry::join(ctx, b"name", Some(lease), Bytes::default()).await.unwrap();
+    entry.wait().await.unwrap();
+    entry
 }
 
-async fn free(shared: &Shared, place: QueueEntry<'_, Shared>) {
-    release(shared, place.key.clone(), place.created).await.unwrap();
+async fn unlock(ctx: &CallContext, entry: QueueEntry<'_, CallContext>) {
+    release(ctx, entry.key.clone(), entry.created).await.unwrap();
 }
 
-async fn grant(shared: &Shared, id: u64) -> LeaseId {
-    let granted = shared.store.lease_grant(Some(LeaseId::new(id)), Duration::from_secs(60));
+async fn grant(ctx: &CallContext, id: u64) -> LeaseId {
+    let granted = ctx.store.lease_grant(Some(LeaseId::new(id)), Duration::from_secs(60));
     granted.await.unwrap().id
 }
 
 #[test]
-fn a_lock_goes_to_all_who_want_it_and_never_to_two() {
+fn lock_is_exclusive_and_reaches_all_waiters() {
     explore(1000, || {
         block_on(async {
-            let shared = Shared::start().await.unwrap();
+            let ctx = CallContext::start().await.unwrap();
             let holders = Arc::new(AtomicUsize::new(0));
             let clients = (1..=3).map(|id| {
-                let (shared, holders) = (shared.clone(), Arc::clone(&holders));
+                let (ctx, holders) = (ctx.clone(), Arc::clone(&holders));
                 spawn(async move {
-                    let lease = grant(&shared, id).await;
-                    let place = take(&shared, lease).await;
+                    let lease = grant(&ctx, id).await;
+                    let entry = lock(&ctx, lease).await;
                     assert_eq!(holders.fetch_add(1, Ordering::Relaxed), 0);
                     yield_now().await;
                     holders.fetch_sub(1, Ordering::Relaxed);
-                    free(&shared, place).await;
+                    unlock(&ctx, entry).await;
                 })
             });
             for client in clients.collect::<Vec<_>>() {
@@ -68,19 +68,19 @@ async fn abandon<F: Future>(future: F) -> Option<F::Output> {
 }
 
 #[test]
-fn a_call_that_is_dropped_anywhere_keeps_nobody_waiting() {
+fn cancelled_call_does_not_block_waiters() {
     explore(3000, || {
         block_on(async {
-            let shared = Shared::start().await.unwrap();
-            let (first, second) = (grant(&shared, 1).await, grant(&shared, 2).await);
-            let other = shared.clone();
+            let ctx = CallContext::start().await.unwrap();
+            let (first, second) = (grant(&ctx, 1).await, grant(&ctx, 2).await);
+            let other = ctx.clone();
             let other = spawn(async move {
-                if let Some(place) = abandon(take(&other, first)).await {
-                    free(&other, place).await;
+                if let Some(entry) = abandon(lock(&other, first)).await {
+                    unlock(&other, entry).await;
                 }
             });
-            let place = take(&shared, second).await;
-            free(&shared, place).await;
+            let entry = lock(&ctx, second).await;
+            unlock(&ctx, entry).await;
             other.await.unwrap();
         });
     });
@@ -88,29 +88,30 @@ fn a_call_that_is_dropped_anywhere_keeps_nobody_waiting() {
 
 /// The client of the first call has left, and asks again elsewhere before anybody there knows.
 #[test]
-fn a_lease_that_asks_again_has_the_lock_whenever_the_first_call_ends() {
+fn retry_keeps_lock_after_first_call_is_cancelled() {
     explore(3000, || {
         block_on(async {
-            let shared = Shared::start().await.unwrap();
-            let (one, other) = (grant(&shared, 1).await, grant(&shared, 2).await);
-            let held = take(&shared, one).await;
-            let (begun, has_begun) = oneshot::channel();
-            let left = shared.clone();
-            let left = spawn(async move {
-                let place = QueueEntry::join(&left, b"name", Some(other), Bytes::default()).await;
-                begun.send(()).unwrap();
-                abandon(place.unwrap().wait()).await;
+            let ctx = CallContext::start().await.unwrap();
+            let (one, other) = (grant(&ctx, 1).await, grant(&ctx, 2).await);
+            let held = lock(&ctx, one).await;
+            let (joined_tx, joined_rx) = oneshot::channel();
+            let abandoned = ctx.clone();
+            let abandoned = spawn(async move {
+                let entry =
+                    QueueEntry::join(&abandoned, b"name", Some(other), Bytes::default()).await;
+                joined_tx.send(()).unwrap();
+                abandon(entry.unwrap().wait()).await;
             });
-            has_begun.await.unwrap();
-            let again = shared.clone();
-            let again = spawn(async move { take(&again, other).await.key.clone() });
-            free(&shared, held).await;
-            let key = again.await.unwrap();
-            left.await.unwrap();
+            joined_rx.await.unwrap();
+            let retry = ctx.clone();
+            let retry = spawn(async move { lock(&retry, other).await.key.clone() });
+            unlock(&ctx, held).await;
+            let key = retry.await.unwrap();
+            abandoned.await.unwrap();
             for _ in 0..20 {
                 yield_now().await;
             }
-            let found = shared
+            let found = ctx
                 .range(RangeRequest::new(SYNOD, KeyRange::Key(key)), Consistency::Linearizable)
                 .await;
             assert_eq!(found.unwrap().kvs.len(), 1, "it has the lock");

@@ -9,7 +9,7 @@
 mod call;
 mod calls;
 mod locks;
-mod standing;
+mod status_cache;
 mod store;
 mod sync;
 mod watchers;
@@ -29,9 +29,9 @@ mod wire;
 use error::Error;
 
 /// Runs a test in so many orders. Each run of the suite tries others.
-fn explore(orders: usize, test: fn()) {
+fn explore(schedules: usize, test: fn()) {
     let mut config = shuttle::Config::new();
     config.stack_size = 1 << 20;
-    let orders = shuttle::scheduler::RandomScheduler::new(orders);
-    shuttle::Runner::new(orders, config).run(test);
+    let schedules = shuttle::scheduler::RandomScheduler::new(schedules);
+    shuttle::Runner::new(schedules, config).run(test);
 }

@@ -21,19 +21,19 @@ use crate::sync::{Mutex, MutexGuard};
 const WATCH_BATCHES: usize = 2;
 
 #[derive(Clone)]
-pub(crate) struct Model {
+pub(crate) struct ModelStore {
     keyspaces: Arc<Mutex<Keyspaces>>,
     changed: watch::Sender<()>,
 }
 
-impl Default for Model {
+impl Default for ModelStore {
     fn default() -> Self {
         let keyspaces = Arc::new(Mutex::new(Keyspaces::new(KeyspacesConfig::default())));
         Self { keyspaces, changed: watch::Sender::new(()) }
     }
 }
 
-impl Model {
+impl ModelStore {
     fn keyspaces(&self) -> MutexGuard<'_, Keyspaces> {
         self.keyspaces.lock().unwrap()
     }
@@ -56,27 +56,27 @@ impl Model {
     /// Moves events from the history to a watch until that is gone.
     async fn feed(self, mut cursor: WatchCursor, batches: mpsc::Sender<Result<WatchBatch, Error>>) {
         let mut changed = self.changed.subscribe();
-        while let Ok(place) = batches.reserve().await {
+        while let Ok(permit) = batches.reserve().await {
             let polled = self.keyspaces().poll(&mut cursor, PollBudget::default());
             match polled {
-                Err(refusal) => return place.send(Err(refusal.into())),
+                Err(error) => return permit.send(Err(error.into())),
                 Ok(polled) if polled.events.is_empty() => {
                     let _ = changed.changed().await;
                 }
                 Ok(polled) => {
                     let (events, revision) = (polled.events, polled.revision);
-                    place.send(Ok(WatchBatch { events, revision }));
+                    permit.send(Ok(WatchBatch { events, revision }));
                 }
             }
         }
     }
 }
 
-fn missing<T>() -> BoxFuture<'static, Result<T, Error>> {
+fn unsupported<T>() -> BoxFuture<'static, Result<T, Error>> {
     Box::pin(async { Err(Error::Unsupported { feature: "what no test needs".into() }) })
 }
 
-impl Store for Model {
+impl Store for ModelStore {
     fn capabilities(&self) -> StoreCapabilities {
         synod_testkit::MemoryStore::new().capabilities()
     }
@@ -86,7 +86,7 @@ impl Store for Model {
         _: &'a str,
         _: u64,
     ) -> BoxFuture<'a, Result<KeyspaceId, Error>> {
-        missing()
+        unsupported()
     }
 
     fn txn(&self, txn: Txn) -> BoxFuture<'_, Result<TxnResponse, Error>> {
@@ -131,7 +131,7 @@ impl Store for Model {
     }
 
     fn compact(&self, _: KeyspaceId, _: Revision) -> BoxFuture<'_, Result<(), Error>> {
-        missing()
+        unsupported()
     }
 
     fn lease_grant(
@@ -150,11 +150,11 @@ impl Store for Model {
     }
 
     fn lease_keep_alive(&self, _: LeaseId) -> BoxFuture<'_, Result<LeaseStatus, Error>> {
-        missing()
+        unsupported()
     }
 
     fn lease_keys(&self, _: LeaseId) -> BoxFuture<'_, Result<Vec<AttachedKey>, Error>> {
-        missing()
+        unsupported()
     }
 
     fn lease_revoke(&self, id: LeaseId) -> BoxFuture<'_, Result<(), Error>> {
@@ -162,10 +162,10 @@ impl Store for Model {
     }
 
     fn lease_status(&self, _: LeaseId) -> BoxFuture<'_, Result<LeaseStatus, Error>> {
-        missing()
+        unsupported()
     }
 
     fn leases(&self) -> BoxFuture<'_, Result<Vec<LeaseId>, Error>> {
-        missing()
+        unsupported()
     }
 }

@@ -11,5 +11,5 @@ mod reader;
 #[path = "../../src/watchers/waiting.rs"]
 mod waiting;
 
-pub(crate) use hub::Hub;
-pub(crate) use waiting::Waiting;
+pub(crate) use hub::WatchHub;
+pub(crate) use waiting::ChangeWaiter;

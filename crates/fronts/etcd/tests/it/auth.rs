@@ -14,11 +14,13 @@ use synod_testkit::{FaultyStore, WriteGate, WritePhase};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tonic::{Code, Request, Streaming};
 
-use crate::secured::Secured;
-use crate::world::{Connection, SOON, World, assert_refused, bytes, dial, origin, text};
+use crate::secured::SecuredServer;
+use crate::test_server::{
+    EtcdTestServer, GrpcTestConnection, TIMEOUT, assert_rejected, bytes, dial, origin, text,
+};
 
 const DENIED: &str = "etcdserver: permission denied";
-const NOBODY: &str = "etcdserver: user name is empty";
+const NO_USER: &str = "etcdserver: user name is empty";
 
 fn put(key: &str) -> PutRequest {
     PutRequest { key: bytes(key), value: bytes("value"), ..Default::default() }
@@ -32,81 +34,83 @@ fn txn(op: Op) -> TxnRequest {
     TxnRequest { success: vec![RequestOp { request: Some(op) }], ..Default::default() }
 }
 
-fn by<M>(token: &str, message: M) -> Request<M> {
+fn with_token<M>(token: &str, message: M) -> Request<M> {
     let mut request = Request::new(message);
     request.metadata_mut().insert("token", token.parse().unwrap());
     request
 }
 
 #[tokio::test]
-async fn a_password_gives_a_token_that_ends_with_it() {
-    let world = World::new().await;
-    let mut auth = world.auth();
+async fn token_is_valid_until_password_changes() {
+    let server = EtcdTestServer::new().await;
+    let mut auth = server.auth();
     let failed = Code::FailedPrecondition;
     let enable = auth.auth_enable(AuthEnableRequest {}).await;
-    assert_refused(enable, failed, "etcdserver: root user does not exist");
+    assert_rejected(enable, failed, "etcdserver: root user does not exist");
     let login =
         |password: &str| AuthenticateRequest { name: "root".into(), password: password.into() };
     let early = auth.authenticate(login("one")).await;
-    assert_refused(early, failed, "etcdserver: authentication is not enabled");
+    assert_rejected(early, failed, "etcdserver: authentication is not enabled");
 
     let (name, password) = (String::from("root"), String::from("one"));
     let root = AuthUserAddRequest { name, password, ..Default::default() };
     auth.user_add(root.clone()).await.unwrap();
-    assert_refused(auth.user_add(root).await, failed, "etcdserver: user name already exists");
+    assert_rejected(auth.user_add(root).await, failed, "etcdserver: user name already exists");
     let enable = auth.auth_enable(AuthEnableRequest {}).await;
-    assert_refused(enable, failed, "etcdserver: root user does not have root role");
+    assert_rejected(enable, failed, "etcdserver: root user does not have root role");
     let grant = AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() };
     auth.user_grant_role(grant).await.unwrap();
-    world.put("before", "").await;
+    server.put("before", "").await;
     auth.auth_enable(AuthEnableRequest {}).await.unwrap();
 
-    assert_refused(world.kv().put(put("key")).await, Code::InvalidArgument, NOBODY);
+    assert_rejected(server.kv().put(put("key")).await, Code::InvalidArgument, NO_USER);
     let wrong = auth.authenticate(login("two")).await;
     let text = "etcdserver: authentication failed, invalid user ID or password";
-    assert_refused(wrong, Code::InvalidArgument, text);
+    assert_rejected(wrong, Code::InvalidArgument, text);
     let token = auth.authenticate(login("one")).await.unwrap().into_inner().token;
-    world.kv().put(by(&token, put("key"))).await.unwrap();
+    server.kv().put(with_token(&token, put("key"))).await.unwrap();
     let mut bearer = Request::new(put("key"));
     let value = format!("Bearer {token}").parse().unwrap();
     bearer.metadata_mut().insert("authorization", value);
-    world.kv().put(bearer).await.unwrap();
+    server.kv().put(bearer).await.unwrap();
     // A front of another member has given it out as well as this one.
-    let other = world.front(|store| store).await;
-    let other = Connection::certified(&other, "nobody").await;
-    KvClient::with_origin(other, origin()).put(by(&token, put("key"))).await.unwrap();
+    let other = server.new_front(|store| store).await;
+    let other = GrpcTestConnection::with_certificate(&other, "nobody").await;
+    KvClient::with_origin(other, origin()).put(with_token(&token, put("key"))).await.unwrap();
 
     let invalid = "etcdserver: invalid auth token";
     let (signed, signature) = token.rsplit_once('.').unwrap();
     for forged in [format!("{signed}.{}", signature.to_lowercase()), signed.into(), "x".into()] {
-        let refused = world.kv().put(by(&forged, put("key"))).await;
-        assert_refused(refused, Code::Unauthenticated, invalid);
+        let rejected = server.kv().put(with_token(&forged, put("key"))).await;
+        assert_rejected(rejected, Code::Unauthenticated, invalid);
     }
     let (name, password) = (String::from("root"), String::from("two"));
     let change = AuthUserChangePasswordRequest { name, password, ..Default::default() };
-    auth.user_change_password(by(&token, change)).await.unwrap();
-    let refused = world.kv().put(by(&token, put("key"))).await;
-    assert_refused(refused, Code::Unauthenticated, invalid);
-    assert_refused(auth.authenticate(login("one")).await, Code::InvalidArgument, text);
+    auth.user_change_password(with_token(&token, change)).await.unwrap();
+    let rejected = server.kv().put(with_token(&token, put("key"))).await;
+    assert_rejected(rejected, Code::Unauthenticated, invalid);
+    assert_rejected(auth.authenticate(login("one")).await, Code::InvalidArgument, text);
 
     let token = auth.authenticate(login("two")).await.unwrap().into_inner().token;
-    auth.auth_disable(by(&token, AuthDisableRequest {})).await.unwrap();
-    world.put("after", "").await;
+    auth.auth_disable(with_token(&token, AuthDisableRequest {})).await.unwrap();
+    server.put("after", "").await;
 }
 
 #[tokio::test]
-async fn a_key_that_was_attached_on_the_way_does_not_go_with_the_lease() {
-    let mut secured = Secured::new().await;
-    secured.world.rise().await;
-    secured.role("a", Type::Readwrite, "a", "b").await;
-    secured.user("user", "a").await;
+async fn revoke_checks_concurrently_attached_keys() {
+    let mut secured = SecuredServer::new().await;
+    secured.server.wait_for_feature_level().await;
+    secured.add_role("a", Type::Readwrite, "a", "b").await;
+    secured.add_user("user", "a").await;
     let gate = WriteGate::default();
-    let front =
-        secured.world.front(|store| FaultyStore::gated(store, WritePhase::Before, &gate)).await;
-    let connection = Connection::certified(&front, "user").await;
+    let front = secured
+        .server
+        .new_front(|store| FaultyStore::gated(store, WritePhase::Before, &gate))
+        .await;
+    let connection = GrpcTestConnection::with_certificate(&front, "user").await;
     let mut leases = LeaseClient::with_origin(connection, origin());
     leases.lease_grant(LeaseGrantRequest { id: 1, ttl: 60 }).await.unwrap();
-    let revoke = |mut leases: LeaseClient<Connection>| {
+    let revoke = |mut leases: LeaseClient<GrpcTestConnection>| {
         tokio::spawn(async move { leases.lease_revoke(LeaseRevokeRequest { id: 1 }).await })
     };
     let revoked = revoke(leases.clone());
@@ -114,15 +118,15 @@ async fn a_key_that_was_attached_on_the_way_does_not_go_with_the_lease() {
     let mut root = secured.kv("root").await;
     root.put(PutRequest { lease: 1, ..put("z") }).await.unwrap();
     gate.open();
-    assert_refused(revoked.await.unwrap(), Code::PermissionDenied, DENIED);
+    assert_rejected(revoked.await.unwrap(), Code::PermissionDenied, DENIED);
     root.put(put("z")).await.expect("the key is there, and leaves the lease");
     root.put(PutRequest { lease: 1, ..put("a/1") }).await.unwrap();
     revoke(leases).await.unwrap().expect("only the user's own key is left");
     assert_eq!(root.range(get("\0", "\0")).await.unwrap().into_inner().count, 1);
 }
 
-async fn watch(secured: &Secured, key: &str, end: &str) -> Streaming<WatchResponse> {
-    let connection = secured.world.connect_as("user").await;
+async fn watch(secured: &SecuredServer, key: &str, end: &str) -> Streaming<WatchResponse> {
+    let connection = secured.server.connect_as("user").await;
     let mut client = WatchClient::with_origin(connection, origin());
     client.watch(create(key, end)).await.unwrap().into_inner()
 }
@@ -136,59 +140,63 @@ fn create(key: &str, end: &str) -> impl Stream<Item = WatchRequest> + Send + 'st
 }
 
 async fn next(watch: &mut Streaming<WatchResponse>) -> WatchResponse {
-    let next = tokio::time::timeout(SOON, watch.message()).await.expect("a response is due");
+    let next = tokio::time::timeout(TIMEOUT, watch.message()).await.expect("a response is due");
     next.unwrap().expect("the stream goes on")
 }
 
 /// E16, etcd GHSA-xg4h-6gfc-h4m8: who might read one key watched all behind it.
 #[tokio::test]
-async fn a_watcher_sees_what_its_user_may_read_and_as_long_as_that() {
-    let mut secured = Secured::new().await;
-    secured.role("one", Type::Read, "k", "").await;
-    secured.user("user", "one").await;
+async fn watch_requires_read_permission_throughout() {
+    let mut secured = SecuredServer::new().await;
+    secured.add_role("one", Type::Read, "k", "").await;
+    secured.add_user("user", "one").await;
     let denied = format!("rpc error: code = PermissionDenied desc = {DENIED}");
     for end in ["\0", "l"] {
-        let refused = next(&mut watch(&secured, "k", end).await).await;
-        assert_eq!((refused.canceled, &refused.cancel_reason), (true, &denied));
+        let rejected = next(&mut watch(&secured, "k", end).await).await;
+        assert_eq!((rejected.canceled, &rejected.cancel_reason), (true, &denied));
     }
     // What two permissions allow together may be watched as one range.
-    secured.permit("one", Type::Read, "m", "n").await;
-    secured.permit("one", Type::Read, "n", "o").await;
+    secured.grant("one", Type::Read, "m", "n").await;
+    secured.grant("one", Type::Read, "n", "o").await;
     let mut root = secured.kv("root").await;
     for (key, end, revoked) in [("k", "", ("k", "")), ("m", "o", ("n", "o"))] {
-        let mut seen = watch(&secured, key, end).await;
-        assert!(!next(&mut seen).await.canceled);
+        let mut stream = watch(&secured, key, end).await;
+        assert!(!next(&mut stream).await.canceled);
         root.put(put(key)).await.unwrap();
-        assert_eq!(next(&mut seen).await.events.len(), 1);
+        assert_eq!(next(&mut stream).await.events.len(), 1);
         secured.revoke("one", revoked.0, revoked.1).await;
-        let ended = next(&mut seen).await;
+        let ended = next(&mut stream).await;
         assert_eq!((ended.canceled, &ended.cancel_reason), (true, &denied));
     }
 }
 
 /// By this very text the Go client knows that it is to fetch a token and watch again.
 #[tokio::test]
-async fn a_watch_with_a_token_that_has_expired_says_so() {
-    let secured = Secured::new().await;
-    let mut client = secured.world.watch();
-    let mut refused = client.watch(by("expired", create("k", ""))).await.unwrap().into_inner();
-    let refused = next(&mut refused).await;
-    assert!(refused.created && refused.canceled, "{refused:?}");
+async fn watch_reports_expired_token() {
+    let secured = SecuredServer::new().await;
+    let mut client = secured.server.watch();
+    let mut rejected =
+        client.watch(with_token("expired", create("k", ""))).await.unwrap().into_inner();
+    let rejected = next(&mut rejected).await;
+    assert!(rejected.created && rejected.canceled, "{rejected:?}");
     let text = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
-    assert_eq!(refused.cancel_reason, text);
+    assert_eq!(rejected.cancel_reason, text);
 }
 
 #[tokio::test]
-async fn a_right_that_is_revoked_on_the_way_is_of_no_use() {
-    let mut secured = Secured::new().await;
-    secured.role("a", Type::Readwrite, "a", "b").await;
-    secured.role("kept", Type::Readwrite, "k", "").await;
-    secured.user("user", "a").await;
-    secured.user("other", "kept").await;
+async fn revocation_rejects_in_flight_writes() {
+    let mut secured = SecuredServer::new().await;
+    secured.add_role("a", Type::Readwrite, "a", "b").await;
+    secured.add_role("kept", Type::Readwrite, "k", "").await;
+    secured.add_user("user", "a").await;
+    secured.add_user("other", "kept").await;
     let gate = WriteGate::default();
-    let front =
-        secured.world.front(|store| FaultyStore::gated(store, WritePhase::Before, &gate)).await;
-    let kv = KvClient::with_origin(Connection::certified(&front, "user").await, origin());
+    let front = secured
+        .server
+        .new_front(|store| FaultyStore::gated(store, WritePhase::Before, &gate))
+        .await;
+    let kv =
+        KvClient::with_origin(GrpcTestConnection::with_certificate(&front, "user").await, origin());
     let calls = [Op::RequestPut(put("a/1")), Op::RequestTxn(txn(Op::RequestPut(put("a/2"))))];
     let calls = calls.map(|op| {
         let mut kv = kv.clone();
@@ -200,14 +208,17 @@ async fn a_right_that_is_revoked_on_the_way_is_of_no_use() {
             }
         })
     });
-    let mut other = KvClient::with_origin(Connection::certified(&front, "other").await, origin());
+    let mut other = KvClient::with_origin(
+        GrpcTestConnection::with_certificate(&front, "other").await,
+        origin(),
+    );
     let other = tokio::spawn(async move { other.put(put("k")).await });
     // All were permitted, and are on their way.
     gate.arrived(3).await;
     secured.revoke("a", "a", "b").await;
     gate.open();
     for call in calls {
-        assert_refused(call.await.unwrap(), Code::PermissionDenied, DENIED);
+        assert_rejected(call.await.unwrap(), Code::PermissionDenied, DENIED);
     }
     other.await.unwrap().expect("nothing was taken from this one");
     let all = secured.kv("root").await.range(get("\0", "\0")).await.unwrap().into_inner();
@@ -216,8 +227,8 @@ async fn a_right_that_is_revoked_on_the_way_is_of_no_use() {
 
 /// E16, etcd CVE-2021-28235: passwords stood in the log.
 #[tokio::test]
-async fn no_password_gets_to_the_disk() {
-    let mut secured = Secured::new().await;
+async fn passwords_are_not_written_to_disk() {
+    let mut secured = SecuredServer::new().await;
     let (name, password) = (String::from("user"), String::from("first secret"));
     let user = AuthUserAddRequest { name: name.clone(), password, ..Default::default() };
     secured.root.user_add(user).await.unwrap();
@@ -226,19 +237,19 @@ async fn no_password_gets_to_the_disk() {
         AuthUserChangePasswordRequest { name: name.clone(), password, ..Default::default() };
     secured.root.user_change_password(change).await.unwrap();
     let password = String::from("second secret");
-    secured.world.auth().authenticate(AuthenticateRequest { name, password }).await.unwrap();
-    assert!(secured.world.disk_holds(b"user/user"), "users are on the disk");
-    assert!(!secured.world.disk_holds(b"secret"));
+    secured.server.auth().authenticate(AuthenticateRequest { name, password }).await.unwrap();
+    assert!(secured.server.disk_contains(b"user/user"), "users are on the disk");
+    assert!(!secured.server.disk_contains(b"secret"));
 }
 
 #[tokio::test]
-async fn users_and_roles_are_managed() {
-    let mut secured = Secured::new().await;
-    secured.role("a", Type::Read, "b", "c").await;
-    secured.permit("a", Type::Readwrite, "a", "").await;
-    secured.permit("a", Type::Readwrite, "b", "c").await;
-    secured.user("user", "a").await;
-    let mut user = AuthClient::with_origin(secured.world.connect_as("user").await, origin());
+async fn manages_users_and_roles() {
+    let mut secured = SecuredServer::new().await;
+    secured.add_role("a", Type::Read, "b", "c").await;
+    secured.grant("a", Type::Readwrite, "a", "").await;
+    secured.grant("a", Type::Readwrite, "b", "c").await;
+    secured.add_user("user", "a").await;
+    let mut user = AuthClient::with_origin(secured.server.connect_as("user").await, origin());
     let role = user.role_get(AuthRoleGetRequest { role: "a".into() }).await.unwrap().into_inner();
     let granted: Vec<_> = role
         .perm
@@ -250,69 +261,69 @@ async fn users_and_roles_are_managed() {
     assert_eq!(me.into_inner().roles, ["a"]);
     let denied = Code::PermissionDenied;
     let root = user.user_get(AuthUserGetRequest { name: "root".into() }).await;
-    assert_refused(root, denied, DENIED);
-    assert_refused(user.user_list(AuthUserListRequest {}).await, denied, DENIED);
+    assert_rejected(root, denied, DENIED);
+    assert_rejected(user.user_list(AuthUserListRequest {}).await, denied, DENIED);
 
     let root = &mut secured.root;
     let users = root.user_list(AuthUserListRequest {}).await.unwrap().into_inner().users;
     assert_eq!(users, ["root", "user"]);
     let invalid = "etcdserver: invalid auth management";
     let delete = root.user_delete(AuthUserDeleteRequest { name: "root".into() }).await;
-    assert_refused(delete, Code::InvalidArgument, invalid);
+    assert_rejected(delete, Code::InvalidArgument, invalid);
     root.role_delete(AuthRoleDeleteRequest { role: "a".into() }).await.unwrap();
     root.role_add(AuthRoleAddRequest { name: "a".into() }).await.unwrap();
     let user = root.user_get(AuthUserGetRequest { name: "user".into() }).await.unwrap();
     assert!(user.into_inner().roles.is_empty(), "a new role of the old name is nobody's");
     root.user_delete(AuthUserDeleteRequest { name: "user".into() }).await.unwrap();
     let gone = root.user_delete(AuthUserDeleteRequest { name: "user".into() }).await;
-    assert_refused(gone, Code::FailedPrecondition, "etcdserver: user name not found");
+    assert_rejected(gone, Code::FailedPrecondition, "etcdserver: user name not found");
     let status = root.auth_status(AuthStatusRequest {}).await.unwrap().into_inner();
     assert!(status.enabled && status.auth_revision > 5, "{status:?}");
 }
 
 /// E16: behind etcd's gateway a certificate is the gateway's, so it speaks for nobody there.
 #[tokio::test]
-async fn a_certificate_names_no_user_of_the_json_api() {
-    let mut secured = Secured::new().await;
+async fn json_api_ignores_client_certificate() {
+    let mut secured = SecuredServer::new().await;
     let (name, password) = (String::from("user"), String::from("secret"));
     let user = AuthUserAddRequest { name, password, ..Default::default() };
     secured.root.user_add(user).await.unwrap();
     let list = "/v3/cluster/member/list";
-    let refused = post(&secured.world, list, "", "{}").await;
-    assert!(refused.starts_with("HTTP/1.1 400") && refused.contains(NOBODY), "{refused}");
+    let rejected = post(&secured.server, list, "", "{}").await;
+    assert!(rejected.starts_with("HTTP/1.1 400") && rejected.contains(NO_USER), "{rejected}");
     let login = r#"{"name":"user","password":"secret"}"#;
-    let answer = post(&secured.world, "/v3/auth/authenticate", "", login).await;
-    let (_, token) = answer.split_once(r#""token":""#).expect("a token is given");
+    let response = post(&secured.server, "/v3/auth/authenticate", "", login).await;
+    let (_, token) = response.split_once(r#""token":""#).expect("a token is given");
     let header = format!("authorization: {}\r\n", token.trim_end_matches(r#""}"#));
-    let listed = post(&secured.world, list, &header, "{}").await;
+    let listed = post(&secured.server, list, &header, "{}").await;
     assert!(listed.starts_with("HTTP/1.1 200"), "{listed}");
 }
 
 /// The API beside etcd's gives out everything that the members hold.
 #[tokio::test]
-async fn the_neighbour_is_for_root_alone() {
-    let world = World::new().await;
-    let neighbour = |_| async { http::Response::new(Full::from("everything")) };
-    let front = world.front(|store| store).await.beside(neighbour);
+async fn admin_api_requires_root() {
+    let server = EtcdTestServer::new().await;
+    let admin_api = |_| async { http::Response::new(Full::from("everything")) };
+    let front = server.new_front(|store| store).await.with_admin_api(admin_api);
     let open = send(dial(&front, None), "/v1/snapshot", "", "").await;
     assert!(open.ends_with("everything"), "{open}");
 
-    let mut secured = Secured::over(world).await;
-    secured.role("a", Type::Readwrite, "a", "b").await;
-    secured.user("user", "a").await;
+    let mut secured = SecuredServer::from_server(server).await;
+    secured.add_role("a", Type::Readwrite, "a", "b").await;
+    secured.add_user("user", "a").await;
     // The answer is on the newest state, and the front has come to it then.
-    let root = Connection::certified(&front, "root").await;
+    let root = GrpcTestConnection::with_certificate(&front, "root").await;
     AuthClient::with_origin(root, origin()).auth_status(AuthStatusRequest {}).await.unwrap();
     for (name, expected) in [(None, "401"), (Some("user"), "403"), (Some("root"), "200")] {
-        let answer = send(dial(&front, name), "/v1/snapshot", "", "").await;
-        assert!(answer.starts_with(&format!("HTTP/1.1 {expected}")), "{name:?}: {answer}");
-        assert_eq!(answer.contains("everything"), name == Some("root"), "{answer}");
+        let response = send(dial(&front, name), "/v1/snapshot", "", "").await;
+        assert!(response.starts_with(&format!("HTTP/1.1 {expected}")), "{name:?}: {response}");
+        assert_eq!(response.contains("everything"), name == Some("root"), "{response}");
     }
 }
 
 /// Sends a request over a connection with root's certificate.
-async fn post(world: &World, path: &str, header: &str, body: &str) -> String {
-    send(world.dial_as("root"), path, header, body).await
+async fn post(server: &EtcdTestServer, path: &str, header: &str, body: &str) -> String {
+    send(server.dial_as("root"), path, header, body).await
 }
 
 async fn send(mut io: DuplexStream, path: &str, header: &str, body: &str) -> String {
@@ -320,7 +331,7 @@ async fn send(mut io: DuplexStream, path: &str, header: &str, body: &str) -> Str
     let head = format!("POST {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n{header}");
     let request = format!("{head}content-length: {length}\r\n\r\n{body}");
     io.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    io.read_to_string(&mut answer).await.unwrap();
-    answer
+    let mut response = String::new();
+    io.read_to_string(&mut response).await.unwrap();
+    response
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use synod_etcd::{Front, Options};
+use synod_etcd::{EtcdFront, EtcdFrontOptions};
 use synod_etcd_proto::etcdserverpb::auth_client::AuthClient;
 use synod_etcd_proto::etcdserverpb::cluster_client::ClusterClient;
 use synod_etcd_proto::etcdserverpb::kv_client::KvClient;
@@ -18,23 +18,23 @@ use synod_store::Cluster as _;
 use synod_task::Tasks;
 use tempfile::TempDir;
 
-use crate::world::{Connection, SOON, bytes, origin};
+use crate::test_server::{GrpcTestConnection, TIMEOUT, bytes, origin};
 
 /// Three members with a front each.
-struct Cluster {
+struct TestCluster {
     members: Vec<Member>,
-    fronts: Vec<Front>,
+    fronts: Vec<EtcdFront>,
     tasks: Tasks,
     _directory: TempDir,
 }
 
-impl Drop for Cluster {
+impl Drop for TestCluster {
     fn drop(&mut self) {
         self.tasks.cancel();
     }
 }
 
-impl Cluster {
+impl TestCluster {
     /// Each test passes its own peer port.
     async fn new(port: u16) -> Self {
         let directory = tempfile::tempdir().unwrap();
@@ -55,7 +55,9 @@ impl Cluster {
         let mut fronts = Vec::new();
         for member in &members {
             let (store, cluster) = (Arc::new(member.store()), Arc::new(member.cluster()));
-            fronts.push(Front::new(store, cluster, Options::default(), &tasks).await.unwrap());
+            fronts.push(
+                EtcdFront::new(store, cluster, EtcdFrontOptions::default(), &tasks).await.unwrap(),
+            );
         }
         Self { members: members.into(), fronts, tasks, _directory: directory }
     }
@@ -80,9 +82,9 @@ impl Cluster {
 /// E3, etcd #14571: each member decided by its own memory of users and roles whether an entry counts,
 /// so that the states went apart while authentication was switched on.
 #[tokio::test(flavor = "multi_thread")]
-async fn switching_authentication_under_load_leaves_the_members_alike() {
-    let cluster = Cluster::new(2380).await;
-    let root = Connection::certified(&cluster.fronts[0], "root").await;
+async fn members_agree_after_toggling_auth_under_load() {
+    let cluster = TestCluster::new(2380).await;
+    let root = GrpcTestConnection::with_certificate(&cluster.fronts[0], "root").await;
     let mut auth = AuthClient::with_origin(root, origin());
     let name = String::from("root");
     let user =
@@ -91,19 +93,20 @@ async fn switching_authentication_under_load_leaves_the_members_alike() {
     let grant = AuthUserGrantRoleRequest { user: name.clone(), role: name };
     auth.user_grant_role(grant).await.unwrap();
 
-    let is_over = Arc::new(AtomicBool::new(false));
+    let should_stop = Arc::new(AtomicBool::new(false));
     let mut writers = Vec::new();
     for front in &cluster.fronts {
         for user in ["root", "nobody"] {
-            let connection = Connection::certified(front, user).await;
-            let (mut kv, is_over) = (KvClient::with_origin(connection, origin()), is_over.clone());
+            let connection = GrpcTestConnection::with_certificate(front, user).await;
+            let (mut kv, should_stop) =
+                (KvClient::with_origin(connection, origin()), should_stop.clone());
             writers.push(tokio::spawn(async move {
-                let (mut done, mut refused) = (0, 0);
-                while !is_over.load(Ordering::Relaxed) {
+                let (mut done, mut rejected) = (0, 0);
+                while !should_stop.load(Ordering::Relaxed) {
                     let put = PutRequest { key: bytes(user), ..PutRequest::default() };
-                    *if kv.put(put).await.is_ok() { &mut done } else { &mut refused } += 1;
+                    *if kv.put(put).await.is_ok() { &mut done } else { &mut rejected } += 1;
                 }
-                (done, refused)
+                (done, rejected)
             }));
         }
     }
@@ -111,26 +114,28 @@ async fn switching_authentication_under_load_leaves_the_members_alike() {
         auth.auth_enable(AuthEnableRequest {}).await.unwrap();
         auth.auth_disable(AuthDisableRequest {}).await.unwrap();
     }
-    is_over.store(true, Ordering::Relaxed);
-    let (mut done, mut refused) = (0, 0);
+    should_stop.store(true, Ordering::Relaxed);
+    let (mut done, mut rejected) = (0, 0);
     for writer in writers {
         let counts = writer.await.unwrap();
-        (done, refused) = (done + counts.0, refused + counts.1);
+        (done, rejected) = (done + counts.0, rejected + counts.1);
     }
-    assert!(done > 0 && refused > 0, "{done} done, {refused} refused");
-    tokio::time::timeout(SOON, cluster.converge()).await.expect("the members are level");
+    assert!(done > 0 && rejected > 0, "{done} done, {rejected} refused");
+    tokio::time::timeout(TIMEOUT, cluster.converge()).await.expect("the members are level");
 }
 
 /// kubeadm builds `--initial-cluster` from these lists.
 #[tokio::test(flavor = "multi_thread")]
-async fn every_member_returns_the_list_after_the_change() {
-    let cluster = Cluster::new(2381).await;
+async fn membership_changes_return_updated_list() {
+    let cluster = TestCluster::new(2381).await;
     let listeners = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
     let [first, second] =
         listeners.each_ref().map(|it| vec![format!("http://{}", it.local_addr().unwrap())]);
     for front in cluster.fronts.iter().cycle().take(9) {
-        let mut client =
-            ClusterClient::with_origin(Connection::certified(front, "root").await, origin());
+        let mut client = ClusterClient::with_origin(
+            GrpcTestConnection::with_certificate(front, "root").await,
+            origin(),
+        );
         let add = MemberAddRequest { peer_ur_ls: first.clone(), is_learner: true };
         let added = client.member_add(add).await.unwrap().into_inner();
         let member = added.member.unwrap();

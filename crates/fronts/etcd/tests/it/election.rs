@@ -5,11 +5,11 @@ use synod_etcd_proto::v3electionpb::{
 };
 use tonic::{Code, Status};
 
-use crate::world::{SOON, World, assert_refused, bytes, text};
+use crate::test_server::{EtcdTestServer, TIMEOUT, assert_rejected, bytes, text};
 
-async fn campaign(world: &World, lease: i64, value: &str) -> Result<LeaderKey, Status> {
+async fn campaign(server: &EtcdTestServer, lease: i64, value: &str) -> Result<LeaderKey, Status> {
     let campaign = CampaignRequest { name: bytes("name"), lease, value: bytes(value) };
-    let mut client = world.election();
+    let mut client = server.election();
     client.campaign(campaign).await.map(|elected| elected.into_inner().leader.unwrap())
 }
 
@@ -22,60 +22,60 @@ fn value(response: LeaderResponse) -> String {
 }
 
 #[tokio::test]
-async fn the_first_leads_until_it_resigns() {
-    let world = World::new().await;
+async fn first_candidate_leads_until_it_resigns() {
+    let server = EtcdTestServer::new().await;
     let unknown = Code::Unknown;
-    assert_refused(world.election().leader(name()).await, unknown, "election: no leader");
+    assert_rejected(server.election().leader(name()).await, unknown, "election: no leader");
     for lease in 1..=3 {
-        world.grant(lease).await;
+        server.grant(lease).await;
     }
-    let first = campaign(&world, 1, "one").await.unwrap();
+    let first = campaign(&server, 1, "one").await.unwrap();
     assert_eq!((text(&first.key).as_str(), first.rev, first.lease), ("name/1", 2, 1));
-    assert_eq!(value(world.election().leader(name()).await.unwrap().into_inner()), "one");
+    assert_eq!(value(server.election().leader(name()).await.unwrap().into_inner()), "one");
 
-    let (second, third, over) = tokio::join!(
-        campaign(&world, 2, "two"),
+    let (second, third, resigned) = tokio::join!(
+        campaign(&server, 2, "two"),
         async {
-            world.watchers_are(2).await;
-            campaign(&world, 3, "three").await
+            server.wait_for_watchers(2).await;
+            campaign(&server, 3, "three").await
         },
         async {
-            world.watchers_are(4).await;
+            server.wait_for_watchers(4).await;
             // Whoever stands in the middle goes first, and must not win.
-            world.revoke(2).await;
-            world.watchers_are(2).await;
+            server.revoke(2).await;
+            server.wait_for_watchers(2).await;
             let leader = Some(first.clone());
-            world.election().resign(ResignRequest { leader }).await.unwrap();
+            server.election().resign(ResignRequest { leader }).await.unwrap();
         }
     );
-    assert_refused(second, Code::NotFound, "etcdserver: requested lease not found");
-    assert_eq!((text(&third.unwrap().key).as_str(), over), ("name/3", ()));
+    assert_rejected(second, Code::NotFound, "etcdserver: requested lease not found");
+    assert_eq!((text(&third.unwrap().key).as_str(), resigned), ("name/3", ()));
 
     let proclaim = ProclaimRequest { leader: Some(first), value: bytes("still me") };
-    assert_refused(world.election().proclaim(proclaim).await, unknown, "election: not leader");
-    let nobody = ProclaimRequest::default();
-    let refused = world.election().proclaim(nobody).await;
-    assert_refused(refused, unknown, "\"leader\" field must be provided");
+    assert_rejected(server.election().proclaim(proclaim).await, unknown, "election: not leader");
+    let without_leader = ProclaimRequest::default();
+    let rejected = server.election().proclaim(without_leader).await;
+    assert_rejected(rejected, unknown, "\"leader\" field must be provided");
 }
 
 #[tokio::test]
-async fn observers_see_who_leads_and_what_is_proclaimed() {
-    let world = World::new().await;
-    world.grant(1).await;
-    world.grant(2).await;
-    let mut seen = world.election().observe(name()).await.unwrap().into_inner();
+async fn observer_sees_leaders_and_proclamations() {
+    let server = EtcdTestServer::new().await;
+    server.grant(1).await;
+    server.grant(2).await;
+    let mut stream = server.election().observe(name()).await.unwrap().into_inner();
     let mut next = async || {
-        let next = tokio::time::timeout(SOON, seen.message()).await.expect("there is news");
+        let next = tokio::time::timeout(TIMEOUT, stream.message()).await.expect("there is news");
         value(next.unwrap().unwrap())
     };
-    let leader = campaign(&world, 1, "one").await.unwrap();
+    let leader = campaign(&server, 1, "one").await.unwrap();
     assert_eq!(next().await, "one");
     let proclaim = ProclaimRequest { leader: Some(leader.clone()), value: bytes("uno") };
-    world.election().proclaim(proclaim).await.unwrap();
+    server.election().proclaim(proclaim).await.unwrap();
     assert_eq!(next().await, "uno");
-    assert_eq!(campaign(&world, 1, "eins").await.unwrap(), leader, "a leader may campaign again");
+    assert_eq!(campaign(&server, 1, "eins").await.unwrap(), leader, "a leader may campaign again");
     assert_eq!(next().await, "eins");
-    world.revoke(1).await;
-    campaign(&world, 2, "two").await.unwrap();
+    server.revoke(1).await;
+    campaign(&server, 2, "two").await.unwrap();
     assert_eq!(next().await, "two");
 }

@@ -16,53 +16,57 @@ use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::{Code, Status};
 
-use crate::world::{SOON, World, bytes};
+use crate::test_server::{EtcdTestServer, TIMEOUT, bytes};
 
 /// Sends a compressed request, and returns the status that comes at once, or the first answer.
-async fn ask(world: &World, call: &str, request: &impl Message) -> Result<Vec<u8>, Status> {
-    let mut packed = GzEncoder::new(Vec::new(), Compression::default());
-    packed.write_all(&request.encode_to_vec()).unwrap();
-    let packed = packed.finish().unwrap();
-    let len = u32::try_from(packed.len()).unwrap().to_be_bytes();
-    let body = Full::from([&[1], &len[..], &packed].concat());
+async fn call_compressed(
+    server: &EtcdTestServer,
+    call: &str,
+    request: &impl Message,
+) -> Result<Vec<u8>, Status> {
+    let mut compressed = GzEncoder::new(Vec::new(), Compression::default());
+    compressed.write_all(&request.encode_to_vec()).unwrap();
+    let compressed = compressed.finish().unwrap();
+    let len = u32::try_from(compressed.len()).unwrap().to_be_bytes();
+    let body = Full::from([&[1], &len[..], &compressed].concat());
     let request = http::Request::post(format!("http://etcd.test/etcdserverpb.{call}"))
         .header("content-type", "application/grpc")
         .header("grpc-encoding", "gzip");
-    let response = world.connect().await.call(request.body(Body::new(body)).unwrap()).await;
+    let response = server.connect().await.call(request.body(Body::new(body)).unwrap()).await;
     let response = response.unwrap();
     if let Some(status) = Status::from_header_map(response.headers()) {
         return Err(status);
     }
     assert_eq!(response.headers()["grpc-encoding"], "gzip");
-    let frame = tokio::time::timeout(SOON, response.into_body().frame()).await;
-    let mut answer: Bytes = frame.unwrap().unwrap().unwrap().into_data().unwrap();
-    assert_eq!((answer.get_u8(), answer.get_u32() as usize), (1, answer.len()));
+    let frame = tokio::time::timeout(TIMEOUT, response.into_body().frame()).await;
+    let mut message: Bytes = frame.unwrap().unwrap().unwrap().into_data().unwrap();
+    assert_eq!((message.get_u8(), message.get_u32() as usize), (1, message.len()));
     let mut plain = Vec::new();
-    GzDecoder::new(&answer[..]).read_to_end(&mut plain).unwrap();
+    GzDecoder::new(&message[..]).read_to_end(&mut plain).unwrap();
     Ok(plain)
 }
 
 #[tokio::test]
-async fn compressed_calls_are_answered_in_kind() {
-    let world = World::new().await;
+async fn compresses_responses_to_compressed_requests() {
+    let server = EtcdTestServer::new().await;
     let value = "value ".repeat(10_000);
     let put = PutRequest { key: bytes("k"), value: bytes(&value), ..Default::default() };
-    ask(&world, "KV/Put", &put).await.unwrap();
+    call_compressed(&server, "KV/Put", &put).await.unwrap();
     let range = RangeRequest { key: bytes("k"), ..Default::default() };
-    let found = ask(&world, "KV/Range", &range).await.unwrap();
+    let found = call_compressed(&server, "KV/Range", &range).await.unwrap();
     assert_eq!(RangeResponse::decode(&found[..]).unwrap().kvs[0].value, value);
     let create = WatchCreateRequest { key: bytes("k"), ..Default::default() };
     let watch = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    let created = ask(&world, "Watch/Watch", &watch).await.unwrap();
+    let created = call_compressed(&server, "Watch/Watch", &watch).await.unwrap();
     assert!(WatchResponse::decode(&created[..]).unwrap().created);
 }
 
 #[tokio::test]
-async fn a_request_is_no_longer_unpacked_than_others_may_be() {
-    let world = World::new().await;
+async fn limits_decompressed_size() {
+    let server = EtcdTestServer::new().await;
     let value = vec![0; 64 << 20].into();
     let bomb = PutRequest { key: bytes("k"), value, ..Default::default() };
-    let refused = ask(&world, "KV/Put", &bomb).await.unwrap_err();
-    assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
-    assert_eq!(world.get("k").await, None);
+    let rejected = call_compressed(&server, "KV/Put", &bomb).await.unwrap_err();
+    assert_eq!(rejected.code(), Code::ResourceExhausted, "{rejected}");
+    assert_eq!(server.get("k").await, None);
 }

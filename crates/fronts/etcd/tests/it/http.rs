@@ -3,18 +3,18 @@
 use std::time::Duration;
 
 use prost::Message;
-use synod_etcd::Options;
+use synod_etcd::EtcdFrontOptions;
 use synod_etcd_proto::etcdserverpb::PutRequest;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::world::{SOON, World, bytes};
+use crate::test_server::{EtcdTestServer, TIMEOUT, bytes};
 
 /// The whole answer to a request without a body.
-pub(crate) async fn ask(world: &World, method: &str, target: &str) -> String {
+pub(crate) async fn fetch(server: &EtcdTestServer, method: &str, target: &str) -> String {
     let request =
         format!("{method} {target} HTTP/1.1\r\nhost: etcd.test\r\nconnection: close\r\n\r\n");
-    exchange(world.dial(), request.as_bytes()).await
+    exchange(server.dial(), request.as_bytes()).await
 }
 
 /// The whole answer to these bytes.
@@ -23,14 +23,14 @@ pub(crate) async fn exchange(
     request: &[u8],
 ) -> String {
     io.write_all(request).await.unwrap();
-    let mut answer = String::new();
-    io.read_to_string(&mut answer).await.unwrap();
-    answer
+    let mut response = String::new();
+    io.read_to_string(&mut response).await.unwrap();
+    response
 }
 
 #[tokio::test]
-async fn version_and_probes_answer() {
-    let world = World::new().await;
+async fn serves_version_and_probes() {
+    let server = EtcdTestServer::new().await;
     let ok = "HTTP/1.1 200 OK";
     for (target, status, body) in [
         ("/version", ok, r#"{"etcdserver":"3.6.14","etcdcluster":"3.6.0"}"#),
@@ -43,16 +43,16 @@ async fn version_and_probes_answer() {
         ("/livez/linearizable_read", "HTTP/1.1 404 Not Found", "404 page not found"),
         ("/", "HTTP/1.1 404 Not Found", "404 page not found"),
     ] {
-        let answer = ask(&world, "GET", target).await;
-        assert!(answer.starts_with(status) && answer.contains(body), "{target}: {answer}");
+        let response = fetch(&server, "GET", target).await;
+        assert!(response.starts_with(status) && response.contains(body), "{target}: {response}");
     }
-    let refused = ask(&world, "POST", "/health").await;
-    assert!(refused.starts_with("HTTP/1.1 405"), "{refused}");
+    let rejected = fetch(&server, "POST", "/health").await;
+    assert!(rejected.starts_with("HTTP/1.1 405"), "{rejected}");
 }
 
 #[tokio::test]
-async fn no_web_page_reaches_grpc() {
-    let world = World::new().await;
+async fn rejects_grpc_over_http1() {
+    let server = EtcdTestServer::new().await;
     let put = PutRequest { key: bytes("key"), ..PutRequest::default() }.encode_to_vec();
     let len = u8::try_from(put.len()).unwrap();
     let head = format!(
@@ -61,15 +61,15 @@ async fn no_web_page_reaches_grpc() {
         5 + len,
     );
     let request = [head.as_bytes(), &[0, 0, 0, 0, len], &put].concat();
-    let answer = exchange(world.dial(), &request).await;
-    assert!(answer.starts_with("HTTP/1.1 404"), "{answer}");
-    assert_eq!(world.get("key").await, None);
+    let response = exchange(server.dial(), &request).await;
+    assert!(response.starts_with("HTTP/1.1 404"), "{response}");
+    assert_eq!(server.get("key").await, None);
 }
 
 #[tokio::test]
-async fn a_web_page_can_give_a_loopback_listener_no_name() {
-    let world = World::new().await;
-    let address = world.listen().await;
+async fn loopback_rejects_foreign_host_and_origin() {
+    let server = EtcdTestServer::new().await;
+    let address = server.listen().await;
     for (host, origin, status) in [
         (&*address.to_string(), "", "200"),
         (&format!("localhost:{}", address.port()), "", "200"),
@@ -80,46 +80,54 @@ async fn a_web_page_can_give_a_loopback_listener_no_name() {
             let request =
                 format!("{target} HTTP/1.1\r\nhost: {host}\r\n{origin}connection: close\r\n\r\n");
             let io = TcpStream::connect(address).await.unwrap();
-            let answer = exchange(io, request.as_bytes()).await;
-            assert!(answer.starts_with(&format!("HTTP/1.1 {status}")), "{request}{answer}");
+            let response = exchange(io, request.as_bytes()).await;
+            assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{request}{response}");
         }
     }
 }
 
 #[tokio::test]
-async fn a_client_that_has_vanished_is_hung_up_on() {
+async fn closes_connection_after_ping_timeout() {
     let ping_timeout = Duration::from_millis(1);
-    let options = Options { ping_interval: Some(ping_timeout), ping_timeout, ..Options::default() };
-    let world = World::with(options).await;
-    let mut io = world.dial();
+    let options = EtcdFrontOptions {
+        ping_interval: Some(ping_timeout),
+        ping_timeout,
+        ..EtcdFrontOptions::default()
+    };
+    let server = EtcdTestServer::with_options(options).await;
+    let mut io = server.dial();
     let (preface, settings) = (b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", [0, 0, 0, 4, 0, 0, 0, 0, 0]);
     io.write_all(&[&preface[..], &settings].concat()).await.unwrap();
-    let end = tokio::time::timeout(SOON, io.read_to_end(&mut Vec::new())).await;
+    let end = tokio::time::timeout(TIMEOUT, io.read_to_end(&mut Vec::new())).await;
     end.expect("the front hangs up").unwrap();
 }
 
 #[tokio::test]
-async fn a_full_keyspace_is_unhealthy_unless_excluded() {
-    let world = World::with(Options { quota_bytes: 2000, ..Options::default() }).await;
+async fn full_keyspace_is_unhealthy_unless_excluded() {
+    let server = EtcdTestServer::with_options(EtcdFrontOptions {
+        quota_bytes: 2000,
+        ..EtcdFrontOptions::default()
+    })
+    .await;
     let put = |key: &str, len: usize| PutRequest {
         key: bytes(key),
         value: bytes(&"v".repeat(len)),
         ..Default::default()
     };
-    world.kv().put(put("a", 1700)).await.unwrap();
-    world.kv().put(put("b", 700)).await.unwrap_err();
-    let answer = ask(&world, "GET", "/health").await;
-    assert!(answer.starts_with("HTTP/1.1 503"), "{answer}");
-    assert!(answer.contains(r#"{"health":"false","reason":"ALARM NOSPACE"}"#), "{answer}");
-    let excluded = ask(&world, "GET", "/health?exclude=NOSPACE").await;
+    server.kv().put(put("a", 1700)).await.unwrap();
+    server.kv().put(put("b", 700)).await.unwrap_err();
+    let response = fetch(&server, "GET", "/health").await;
+    assert!(response.starts_with("HTTP/1.1 503"), "{response}");
+    assert!(response.contains(r#"{"health":"false","reason":"ALARM NOSPACE"}"#), "{response}");
+    let excluded = fetch(&server, "GET", "/health?exclude=NOSPACE").await;
     assert!(excluded.starts_with("HTTP/1.1 200"), "{excluded}");
 }
 
 #[tokio::test]
-async fn metrics_have_the_names_of_etcd() {
-    let world = World::new().await;
-    world.put("key", "value").await;
-    let page = ask(&world, "GET", "/metrics").await;
+async fn metrics_use_etcd_names() {
+    let server = EtcdTestServer::new().await;
+    server.put("key", "value").await;
+    let page = fetch(&server, "GET", "/metrics").await;
     for line in [
         "etcd_server_has_leader 1",
         "etcd_server_is_leader 1",
@@ -148,7 +156,7 @@ async fn metrics_have_the_names_of_etcd() {
     assert!(sent.is_some_and(|sent| sent > 5.0), "{page}");
     let (open, max) = (value("process_open_fds "), value("process_max_fds "));
     assert!(open.is_some_and(|open| open > 2.0) && open < max, "{page}");
-    let address = world.listen().await;
+    let address = server.listen().await;
     let _open = TcpStream::connect(address).await.unwrap();
     let request = format!("GET /metrics HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");
     let page = exchange(TcpStream::connect(address).await.unwrap(), request.as_bytes()).await;

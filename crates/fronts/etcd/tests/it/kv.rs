@@ -6,7 +6,7 @@ use synod_etcd_proto::etcdserverpb::{
 };
 use tonic::Code;
 
-use crate::world::{World, assert_refused, bytes, text};
+use crate::test_server::{EtcdTestServer, assert_rejected, bytes, text};
 
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 const FUTURE: &str = "etcdserver: mvcc: required revision is a future revision";
@@ -20,12 +20,12 @@ fn keys(found: &RangeResponse) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_key_tells_its_revisions_and_version() {
-    let world = World::new().await;
-    let first = world.put("key", "1").await;
+async fn tracks_revisions_and_version() {
+    let server = EtcdTestServer::new().await;
+    let first = server.put("key", "1").await;
     assert_eq!(first, 2, "an empty store is at revision 1");
-    let second = world.put("key", "2").await;
-    let found = world.range(range("key", "")).await;
+    let second = server.put("key", "2").await;
+    let found = server.range(range("key", "")).await;
     let [kv] = &found.kvs[..] else { panic!("one key: {found:?}") };
     assert_eq!((kv.create_revision, kv.mod_revision, kv.version), (first, second, 2));
     let header = found.header.unwrap();
@@ -33,17 +33,17 @@ async fn a_key_tells_its_revisions_and_version() {
     assert!(header.cluster_id != 0 && header.member_id != 0 && header.raft_term != 0);
 
     let delete = DeleteRangeRequest { key: bytes("key"), ..DeleteRangeRequest::default() };
-    world.kv().delete_range(delete).await.unwrap();
-    let again = world.put("key", "3").await;
-    let kv = world.range(range("key", "")).await.kvs.remove(0);
+    server.kv().delete_range(delete).await.unwrap();
+    let again = server.put("key", "3").await;
+    let kv = server.range(range("key", "")).await.kvs.remove(0);
     assert_eq!((kv.create_revision, kv.version), (again, 1), "a deleted key starts anew");
 }
 
 #[tokio::test]
 async fn ranges_select_limit_and_count() {
-    let world = World::new().await;
+    let server = EtcdTestServer::new().await;
     for key in ["a", "b/1", "b/2", "b/3", "c"] {
-        world.put(key, "v").await;
+        server.put(key, "v").await;
     }
     for (key, end, expected) in [
         ("b/", "b0", &["b/1", "b/2", "b/3"][..]),
@@ -52,23 +52,23 @@ async fn ranges_select_limit_and_count() {
         ("b", "", &[]),
         ("c", "a", &[]),
     ] {
-        assert_eq!(keys(&world.range(range(key, end)).await), expected, "{key:?} to {end:?}");
+        assert_eq!(keys(&server.range(range(key, end)).await), expected, "{key:?} to {end:?}");
     }
-    let limited = world.range(RangeRequest { limit: 2, ..range("b", "c") }).await;
+    let limited = server.range(RangeRequest { limit: 2, ..range("b", "c") }).await;
     assert_eq!((keys(&limited).len(), limited.more, limited.count), (2, true, 3));
-    let whole = world.range(RangeRequest { limit: 3, ..range("b", "c") }).await;
+    let whole = server.range(RangeRequest { limit: 3, ..range("b", "c") }).await;
     assert_eq!((keys(&whole).len(), whole.more, whole.count), (3, false, 3));
-    let count = world.range(RangeRequest { count_only: true, ..range("b", "c") }).await;
+    let count = server.range(RangeRequest { count_only: true, ..range("b", "c") }).await;
     assert_eq!((count.kvs.len(), count.more, count.count), (0, false, 3));
-    let keys_only = world.range(RangeRequest { keys_only: true, ..range("a", "") }).await;
+    let keys_only = server.range(RangeRequest { keys_only: true, ..range("a", "") }).await;
     assert!(keys_only.kvs[0].value.is_empty());
 }
 
 #[tokio::test]
 async fn ranges_are_sorted_and_filtered() {
-    let world = World::new().await;
+    let server = EtcdTestServer::new().await;
     for (key, value) in [("a", "3"), ("b", "1"), ("c", "2"), ("a", "4")] {
-        world.put(key, value).await;
+        server.put(key, value).await;
     }
     for (target, order, expected) in [
         (SortTarget::Key, SortOrder::Descend, ["c", "b", "a"]),
@@ -80,49 +80,53 @@ async fn ranges_are_sorted_and_filtered() {
     ] {
         let (sort_target, sort_order) = (target.into(), order.into());
         let sorted = RangeRequest { sort_target, sort_order, ..range("\0", "\0") };
-        assert_eq!(keys(&world.range(sorted).await), expected, "{target:?} {order:?}");
+        assert_eq!(keys(&server.range(sorted).await), expected, "{target:?} {order:?}");
     }
     let recent = RangeRequest { min_mod_revision: 4, limit: 1, ..range("\0", "\0") };
-    let recent = world.range(recent).await;
+    let recent = server.range(recent).await;
     assert_eq!((keys(&recent), recent.more, recent.count), (vec!["a".into()], true, 3));
     let old = RangeRequest { max_create_revision: 2, ..range("\0", "\0") };
-    assert_eq!(keys(&world.range(old).await), ["a"]);
+    assert_eq!(keys(&server.range(old).await), ["a"]);
     let bad = RangeRequest { sort_order: 7, ..range("a", "") };
-    let refused = world.kv().range(bad).await;
-    assert_refused(refused, Code::InvalidArgument, "etcdserver: invalid sort option");
+    let rejected = server.kv().range(bad).await;
+    assert_rejected(rejected, Code::InvalidArgument, "etcdserver: invalid sort option");
 }
 
 #[tokio::test]
 async fn old_revisions_are_readable_until_compacted() {
-    let world = World::new().await;
-    let first = world.put("key", "1").await;
-    let second = world.put("key", "2").await;
+    let server = EtcdTestServer::new().await;
+    let first = server.put("key", "1").await;
+    let second = server.put("key", "2").await;
     let at = |revision| RangeRequest { revision, ..range("key", "") };
-    assert_eq!(text(&world.range(at(first)).await.kvs[0].value), "1");
-    assert_refused(world.kv().range(at(second + 1)).await, Code::OutOfRange, FUTURE);
+    assert_eq!(text(&server.range(at(first)).await.kvs[0].value), "1");
+    assert_rejected(server.kv().range(at(second + 1)).await, Code::OutOfRange, FUTURE);
 
     let compact = |revision| CompactionRequest { revision, physical: true };
-    world.kv().compact(compact(second)).await.unwrap();
-    assert_refused(world.kv().range(at(first)).await, Code::OutOfRange, COMPACTED);
-    assert_eq!(text(&world.range(at(second)).await.kvs[0].value), "2", "the revision itself stays");
-    assert_refused(world.kv().compact(compact(second)).await, Code::OutOfRange, COMPACTED);
-    assert_refused(world.kv().compact(compact(99)).await, Code::OutOfRange, FUTURE);
+    server.kv().compact(compact(second)).await.unwrap();
+    assert_rejected(server.kv().range(at(first)).await, Code::OutOfRange, COMPACTED);
+    assert_eq!(
+        text(&server.range(at(second)).await.kvs[0].value),
+        "2",
+        "the revision itself stays"
+    );
+    assert_rejected(server.kv().compact(compact(second)).await, Code::OutOfRange, COMPACTED);
+    assert_rejected(server.kv().compact(compact(99)).await, Code::OutOfRange, FUTURE);
 }
 
 #[tokio::test]
-async fn puts_keep_and_return_what_was_there() {
-    let world = World::new().await;
+async fn put_options_and_errors() {
+    let server = EtcdTestServer::new().await;
     let put = |key: &str, value: &str| PutRequest {
         key: bytes(key),
         value: bytes(value),
         ..PutRequest::default()
     };
-    let first = world.kv().put(PutRequest { prev_kv: true, ..put("key", "1") }).await.unwrap();
+    let first = server.kv().put(PutRequest { prev_kv: true, ..put("key", "1") }).await.unwrap();
     assert_eq!(first.into_inner().prev_kv, None);
-    let second = world.kv().put(PutRequest { prev_kv: true, ..put("key", "2") }).await.unwrap();
+    let second = server.kv().put(PutRequest { prev_kv: true, ..put("key", "2") }).await.unwrap();
     assert_eq!(text(&second.into_inner().prev_kv.unwrap().value), "1");
-    world.kv().put(PutRequest { ignore_value: true, ..put("key", "") }).await.unwrap();
-    assert_eq!(world.get("key").await.as_deref(), Some("2"));
+    server.kv().put(PutRequest { ignore_value: true, ..put("key", "") }).await.unwrap();
+    assert_eq!(server.get("key").await.as_deref(), Some("2"));
 
     let invalid = Code::InvalidArgument;
     for (request, code, expected) in [
@@ -150,26 +154,26 @@ async fn puts_keep_and_return_what_was_there() {
         ),
         (put("big", &"v".repeat(3 << 19)), invalid, "etcdserver: request is too large"),
     ] {
-        assert_refused(world.kv().put(request).await, code, expected);
+        assert_rejected(server.kv().put(request).await, code, expected);
     }
 }
 
 #[tokio::test]
-async fn deletions_count_and_return_what_was_there() {
-    let world = World::new().await;
+async fn delete_returns_count_and_previous_values() {
+    let server = EtcdTestServer::new().await;
     for key in ["a", "b", "c"] {
-        world.put(key, key).await;
+        server.put(key, key).await;
     }
     let delete = |key: &str, end: &str| DeleteRangeRequest {
         key: bytes(key),
         range_end: bytes(end),
         prev_kv: true,
     };
-    let done = world.kv().delete_range(delete("a", "c")).await.unwrap().into_inner();
+    let done = server.kv().delete_range(delete("a", "c")).await.unwrap().into_inner();
     assert_eq!((done.deleted, done.header.unwrap().revision), (2, 5));
     assert_eq!(done.prev_kvs.iter().map(|kv| text(&kv.value)).collect::<Vec<_>>(), ["a", "b"]);
-    let nothing = world.kv().delete_range(delete("a", "c")).await.unwrap().into_inner();
+    let nothing = server.kv().delete_range(delete("a", "c")).await.unwrap().into_inner();
     assert_eq!((nothing.deleted, nothing.header.unwrap().revision), (0, 5), "nothing happened");
-    let refused = world.kv().delete_range(delete("", "")).await;
-    assert_refused(refused, Code::InvalidArgument, "etcdserver: key is not provided");
+    let rejected = server.kv().delete_range(delete("", "")).await;
+    assert_rejected(rejected, Code::InvalidArgument, "etcdserver: key is not provided");
 }

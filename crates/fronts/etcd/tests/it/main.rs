@@ -13,7 +13,7 @@ mod maintenance;
 mod range_stream;
 mod rights;
 mod secured;
+mod test_server;
 mod txn;
 mod unverified;
 mod watch;
-mod world;

@@ -4,15 +4,15 @@ use synod_etcd_proto::etcdserverpb::range_request::SortTarget;
 use synod_etcd_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use tonic::Code;
 
-use crate::http::ask;
-use crate::world::{World, assert_refused, bytes};
+use crate::http::fetch;
+use crate::test_server::{EtcdTestServer, assert_rejected, bytes};
 
 fn all() -> RangeRequest {
     RangeRequest { key: bytes("\0"), range_end: bytes("\0"), ..RangeRequest::default() }
 }
 
-async fn parts(world: &World, range: RangeRequest) -> Vec<RangeResponse> {
-    let mut stream = world.kv().range_stream(range).await.unwrap().into_inner();
+async fn parts(server: &EtcdTestServer, range: RangeRequest) -> Vec<RangeResponse> {
+    let mut stream = server.kv().range_stream(range).await.unwrap().into_inner();
     let mut parts = Vec::new();
     while let Some(part) = stream.message().await.unwrap() {
         parts.push(part.range_response.unwrap());
@@ -21,15 +21,15 @@ async fn parts(world: &World, range: RangeRequest) -> Vec<RangeResponse> {
 }
 
 #[tokio::test]
-async fn parts_add_up_to_the_range() {
-    let world = World::new().await;
+async fn parts_match_full_range() {
+    let server = EtcdTestServer::new().await;
     for n in 0..50 {
-        world.put(&format!("{n:02}"), "v").await;
+        server.put(&format!("{n:02}"), "v").await;
     }
     for (range, keys, more) in [(all(), 50, false), (RangeRequest { limit: 35, ..all() }, 35, true)]
     {
-        let whole = world.range(range.clone()).await;
-        let parts = parts(&world, range).await;
+        let whole = server.range(range.clone()).await;
+        let parts = parts(&server, range).await;
         assert!(parts.len() > 2, "{} parts", parts.len());
         let (last, others) = parts.split_last().unwrap();
         assert!(others.iter().all(|part| part.header.is_none() && part.count == 0 && !part.more));
@@ -37,25 +37,25 @@ async fn parts_add_up_to_the_range() {
         let streamed: Vec<_> = parts.iter().flat_map(|part| part.kvs.clone()).collect();
         assert_eq!((streamed.len(), &streamed), (keys, &whole.kvs));
     }
-    let [count] = &parts(&world, RangeRequest { count_only: true, ..all() }).await[..] else {
+    let [count] = &parts(&server, RangeRequest { count_only: true, ..all() }).await[..] else {
         panic!("one part")
     };
     assert_eq!((count.count, count.kvs.len()), (50, 0));
-    let page = ask(&world, "GET", "/metrics").await;
+    let page = fetch(&server, "GET", "/metrics").await;
     let handled = r#"grpc_server_handled_total{grpc_code="OK",grpc_method="RangeStream","#;
     let handled = page.lines().find(|line| line.starts_with(handled));
     assert!(handled.is_some_and(|line| line.ends_with(" 3")), "{handled:?}");
 }
 
 #[tokio::test]
-async fn only_plain_ranges_are_streamed() {
-    let world = World::new().await;
+async fn rejects_sort_and_filters() {
+    let server = EtcdTestServer::new().await;
     let sorted = RangeRequest { sort_target: SortTarget::Value.into(), ..all() };
-    let refused = world.kv().range_stream(sorted).await;
+    let rejected = server.kv().range_stream(sorted).await;
     let expected = "RangeStream does not support custom sort orders";
-    assert_refused(refused, Code::Unimplemented, expected);
+    assert_rejected(rejected, Code::Unimplemented, expected);
     let filtered = RangeRequest { min_mod_revision: 2, ..all() };
-    let refused = world.kv().range_stream(filtered).await;
+    let rejected = server.kv().range_stream(filtered).await;
     let expected = "RangeStream does not support revision filters";
-    assert_refused(refused, Code::Unimplemented, expected);
+    assert_rejected(rejected, Code::Unimplemented, expected);
 }

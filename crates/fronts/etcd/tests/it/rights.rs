@@ -22,79 +22,85 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::Service;
 
-use crate::secured::Secured;
-use crate::world::{Connection, SOON, bytes, origin};
-use table::{Needs, Row, rows};
+use crate::secured::SecuredServer;
+use crate::test_server::{GrpcTestConnection, TIMEOUT, bytes, origin};
+use table::{PermissionCase, RequiredPermission, cases};
 
 /// Who asks: somebody unknown, and users with the roles of their names.
 const CALLERS: [Option<&str>; 6] =
     [None, Some("nothing"), Some("reads"), Some("writes"), Some("both"), Some("root")];
 
 /// What is said to those who may not, and to those who are not known.
-const REFUSALS: [&str; 2] = ["permission denied", "user name is empty"];
+const AUTH_ERRORS: [&str; 2] = ["permission denied", "user name is empty"];
 
-impl Needs {
-    fn has(self, caller: Option<&str>) -> bool {
+impl RequiredPermission {
+    fn allows(self, caller: Option<&str>) -> bool {
         match self {
-            Self::Nothing => true,
-            Self::Name => caller.is_some(),
-            Self::NameOf(name) => [Some(name), Some("root")].contains(&caller),
+            Self::Public => true,
+            Self::AnyUser => caller.is_some(),
+            Self::OnlyUser(name) => [Some(name), Some("root")].contains(&caller),
             Self::Read => matches!(caller, Some("reads" | "both" | "root")),
             Self::Write => matches!(caller, Some("writes" | "both" | "root")),
-            Self::Both => matches!(caller, Some("both" | "root")),
+            Self::ReadWrite => matches!(caller, Some("both" | "root")),
             Self::Root => caller == Some("root"),
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn grpc_asks_for_every_right() {
+async fn grpc_enforces_permissions() {
     check_table(false).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn json_asks_for_every_right() {
+async fn json_enforces_permissions() {
     check_table(true).await;
 }
 
 async fn check_table(is_json: bool) {
-    let mut secured = Secured::new().await;
-    secured.role("nothing", Type::Readwrite, "n", "").await;
-    secured.role("reads", Type::Read, "a", "b").await;
-    secured.role("writes", Type::Write, "a", "b").await;
-    secured.role("both", Type::Readwrite, "a", "b").await;
+    let mut secured = SecuredServer::new().await;
+    secured.add_role("nothing", Type::Readwrite, "n", "").await;
+    secured.add_role("reads", Type::Read, "a", "b").await;
+    secured.add_role("writes", Type::Write, "a", "b").await;
+    secured.add_role("both", Type::Readwrite, "a", "b").await;
     let mut callers = Vec::new();
     for name in CALLERS {
         if let Some(name) = name.filter(|name| *name != "root") {
-            secured.user(name, name).await;
+            secured.add_user(name, name).await;
         }
-        callers.push(Caller::new(&mut secured, name, is_json).await);
+        callers.push(TestCaller::new(&mut secured, name, is_json).await);
     }
     reset(&secured).await;
-    let rows: Vec<_> = rows().into_iter().filter(|row| !is_json || row.path.is_some()).collect();
-    for row in &rows {
+    let all_cases: Vec<_> =
+        cases().into_iter().filter(|case| !is_json || case.path.is_some()).collect();
+    for case in &all_cases {
         for caller in &mut callers {
-            let told = caller.ask(row).await;
-            let is_refused = REFUSALS.iter().any(|refusal| told.contains(refusal));
+            let response = caller.send(case).await;
+            let is_denied = AUTH_ERRORS.iter().any(|error| response.contains(error));
             let name = caller.name;
-            assert_eq!(!is_refused, row.needs.has(name), "{name:?}, {row:?}: {told:?}");
-            if !is_refused && !matches!(row.needs, Needs::Read | Needs::Nothing) {
+            assert_eq!(!is_denied, case.required.allows(name), "{name:?}, {case:?}: {response:?}");
+            if !is_denied
+                && !matches!(case.required, RequiredPermission::Read | RequiredPermission::Public)
+            {
                 reset(&secured).await;
             }
         }
     }
     // The last row has turned authentication off, and nobody needs a name any more.
-    let [unknown, ..] = &mut callers[..] else { unreachable!("there are six") };
-    for row in rows.iter().filter(|row| !row.call.ends_with("AuthEnable")) {
-        let told = unknown.ask(row).await;
-        assert!(!REFUSALS.iter().any(|refusal| told.contains(refusal)), "{row:?}: {told:?}");
+    let [anonymous, ..] = &mut callers[..] else { unreachable!("there are six") };
+    for case in all_cases.iter().filter(|case| !case.call.ends_with("AuthEnable")) {
+        let response = anonymous.send(case).await;
+        assert!(
+            !AUTH_ERRORS.iter().any(|error| response.contains(error)),
+            "{case:?}: {response:?}"
+        );
         reset(&secured).await;
     }
 }
 
 /// Puts everything back that the table's calls have changed.
-async fn reset(secured: &Secured) {
-    let mut leases = LeaseClient::with_origin(secured.world.connect_as("root").await, origin());
+async fn reset(secured: &SecuredServer) {
+    let mut leases = LeaseClient::with_origin(secured.server.connect_as("root").await, origin());
     for id in 1..=3 {
         // Most of them live still.
         let _ = leases.lease_grant(LeaseGrantRequest { id, ttl: 60 }).await;
@@ -112,20 +118,20 @@ async fn reset(secured: &Secured) {
     secured.kv("root").await.txn(txn).await.unwrap();
 }
 
-struct Caller {
+struct TestCaller {
     name: Option<&'static str>,
-    connection: Connection,
+    connection: GrpcTestConnection,
     /// For JSON, where a certificate counts for nothing.
     token: Option<String>,
     is_json: bool,
     pool: DescriptorPool,
 }
 
-impl Caller {
-    async fn new(secured: &mut Secured, name: Option<&'static str>, is_json: bool) -> Self {
+impl TestCaller {
+    async fn new(secured: &mut SecuredServer, name: Option<&'static str>, is_json: bool) -> Self {
         let connection = match name {
-            Some(name) => secured.world.connect_as(name).await,
-            None => secured.world.connect().await,
+            Some(name) => secured.server.connect_as(name).await,
+            None => secured.server.connect().await,
         };
         let mut token = None;
         if let Some(name) = name.filter(|_| is_json) {
@@ -137,16 +143,16 @@ impl Caller {
             };
             secured.root.user_change_password(change).await.unwrap();
             let login = AuthenticateRequest { name, password };
-            let answer = secured.world.auth().authenticate(login).await.unwrap();
-            token = Some(answer.into_inner().token);
+            let response = secured.server.auth().authenticate(login).await.unwrap();
+            token = Some(response.into_inner().token);
         }
         let pool = DescriptorPool::decode(DESCRIPTORS).unwrap();
         Self { name, connection, token, is_json, pool }
     }
 
     /// The refusal, or the beginning of the answer.
-    async fn ask(&mut self, row: &Row) -> String {
-        let request = match (self.is_json, row.path) {
+    async fn send(&mut self, case: &PermissionCase) -> String {
+        let request = match (self.is_json, case.path) {
             (true, Some(path)) => {
                 let request = http::Request::post(format!("http://etcd.test/v3/{path}"));
                 let request = request.header("content-type", "application/json");
@@ -154,16 +160,16 @@ impl Caller {
                     Some(token) => request.header("authorization", token),
                     None => request,
                 };
-                request.body(Body::new(Full::from(row.request.to_string())))
+                request.body(Body::new(Full::from(case.request.to_string())))
             }
             _ => {
-                let request = http::Request::post(format!("http://etcd.test/{}", row.call));
-                let body = framed(&self.method(row.call), &row.request);
+                let request = http::Request::post(format!("http://etcd.test/{}", case.call));
+                let body = framed(&self.method(case.call), &case.request);
                 let request = request.header("content-type", "application/grpc");
                 request.body(Body::new(Full::new(body)))
             }
         };
-        let answer = async {
+        let exchange = async {
             let response = self.connection.call(request.unwrap()).await.unwrap();
             if let Some(status) = Status::from_header_map(response.headers()) {
                 return status.message().to_owned();
@@ -179,7 +185,9 @@ impl Caller {
                 None => String::new(),
             }
         };
-        tokio::time::timeout(SOON, answer).await.unwrap_or_else(|_| panic!("{row:?} is answered"))
+        tokio::time::timeout(TIMEOUT, exchange)
+            .await
+            .unwrap_or_else(|_| panic!("{case:?} is answered"))
     }
 
     fn method(&self, call: &str) -> MethodDescriptor {

@@ -9,29 +9,29 @@ use synod_etcd_proto::etcdserverpb::{
     AuthRoleRevokePermissionRequest, AuthUserAddRequest, AuthUserGrantRoleRequest,
 };
 
-use crate::world::{Connection, World, bytes, origin};
+use crate::test_server::{EtcdTestServer, GrpcTestConnection, bytes, origin};
 
 /// A world in which authentication is on.
-pub(crate) struct Secured {
-    pub(crate) world: World,
-    pub(crate) root: AuthClient<Connection>,
+pub(crate) struct SecuredServer {
+    pub(crate) server: EtcdTestServer,
+    pub(crate) root: AuthClient<GrpcTestConnection>,
 }
 
-impl Secured {
+impl SecuredServer {
     pub(crate) async fn new() -> Self {
-        Self::over(World::new().await).await
+        Self::from_server(EtcdTestServer::new().await).await
     }
 
-    pub(crate) async fn over(world: World) -> Self {
-        let root = AuthClient::with_origin(world.connect_as("root").await, origin());
-        let mut secured = Self { world, root };
-        secured.user("root", "root").await;
+    pub(crate) async fn from_server(server: EtcdTestServer) -> Self {
+        let root = AuthClient::with_origin(server.connect_as("root").await, origin());
+        let mut secured = Self { server, root };
+        secured.add_user("root", "root").await;
         secured.root.auth_enable(AuthEnableRequest {}).await.unwrap();
         secured
     }
 
     /// Makes a user without a password, who has one role.
-    pub(crate) async fn user(&mut self, name: &str, role: &str) {
+    pub(crate) async fn add_user(&mut self, name: &str, role: &str) {
         let options = Some(UserAddOptions { no_password: true });
         let user = AuthUserAddRequest { name: name.into(), options, ..Default::default() };
         self.root.user_add(user).await.unwrap();
@@ -39,12 +39,12 @@ impl Secured {
         self.root.user_grant_role(grant).await.unwrap();
     }
 
-    pub(crate) async fn role(&mut self, name: &str, kind: Type, key: &str, end: &str) {
+    pub(crate) async fn add_role(&mut self, name: &str, kind: Type, key: &str, end: &str) {
         self.root.role_add(AuthRoleAddRequest { name: name.into() }).await.unwrap();
-        self.permit(name, kind, key, end).await;
+        self.grant(name, kind, key, end).await;
     }
 
-    pub(crate) async fn permit(&mut self, role: &str, kind: Type, key: &str, end: &str) {
+    pub(crate) async fn grant(&mut self, role: &str, kind: Type, key: &str, end: &str) {
         let perm =
             Some(Permission { perm_type: kind.into(), key: bytes(key), range_end: bytes(end) });
         let grant = AuthRoleGrantPermissionRequest { name: role.into(), perm };
@@ -57,7 +57,7 @@ impl Secured {
         self.root.role_revoke_permission(revoke).await.unwrap();
     }
 
-    pub(crate) async fn kv(&self, user: &str) -> KvClient<Connection> {
-        KvClient::with_origin(self.world.connect_as(user).await, origin())
+    pub(crate) async fn kv(&self, user: &str) -> KvClient<GrpcTestConnection> {
+        KvClient::with_origin(self.server.connect_as(user).await, origin())
     }
 }

@@ -8,7 +8,7 @@ use synod_etcd_proto::etcdserverpb::{
 };
 use tonic::{Code, Status};
 
-use crate::world::{World, assert_refused, bytes, text};
+use crate::test_server::{EtcdTestServer, assert_rejected, bytes, text};
 
 const DUPLICATE: &str = "etcdserver: duplicate key given in txn request";
 const TOO_MANY: &str = "etcdserver: too many operations in txn request";
@@ -45,18 +45,19 @@ fn when(key: &str, result: CompareResult, target: CompareTarget, with: TargetUni
     }
 }
 
-async fn run(world: &World, success: Vec<RequestOp>) -> Result<TxnResponse, Status> {
+async fn run(server: &EtcdTestServer, success: Vec<RequestOp>) -> Result<TxnResponse, Status> {
     let txn = TxnRequest { success, ..TxnRequest::default() };
-    world.kv().txn(txn).await.map(tonic::Response::into_inner)
+    server.kv().txn(txn).await.map(tonic::Response::into_inner)
 }
 
-fn revisions(done: &TxnResponse) -> Vec<i64> {
-    let headers = done.responses.iter().map(|response| match response.response.as_ref().unwrap() {
-        Response::ResponseDeleteRange(done) => done.header,
-        Response::ResponsePut(done) => done.header,
-        Response::ResponseRange(done) => done.header,
-        Response::ResponseTxn(done) => done.header,
-    });
+fn revisions(result: &TxnResponse) -> Vec<i64> {
+    let headers =
+        result.responses.iter().map(|response| match response.response.as_ref().unwrap() {
+            Response::ResponseDeleteRange(result) => result.header,
+            Response::ResponsePut(result) => result.header,
+            Response::ResponseRange(result) => result.header,
+            Response::ResponseTxn(result) => result.header,
+        });
     headers.map(|header| header.unwrap().revision).collect()
 }
 
@@ -66,8 +67,8 @@ async fn compares_choose_the_branch() {
     use CompareTarget::{Create, Lease, Mod, Value, Version};
     use TargetUnion as With;
 
-    let world = World::new().await;
-    let revision = world.put("key", "value").await;
+    let server = EtcdTestServer::new().await;
+    let revision = server.put("key", "value").await;
     for (compare, holds) in [
         (when("key", Equal, Mod, With::ModRevision(revision)), true),
         (when("key", Greater, Mod, With::ModRevision(revision)), false),
@@ -86,70 +87,76 @@ async fn compares_choose_the_branch() {
         // All keys of a range must satisfy it.
         (Compare { range_end: bytes("\0"), ..when("a", Equal, Version, With::Version(1)) }, true),
     ] {
-        let said = format!("{compare:?}");
+        let description = format!("{compare:?}");
         let txn = TxnRequest { compare: vec![compare], ..TxnRequest::default() };
-        let done = world.kv().txn(txn).await.unwrap().into_inner();
-        assert_eq!(done.succeeded, holds, "{said}");
-        assert_eq!(done.header.unwrap().revision, revision, "nothing changed");
-        assert!(done.responses.is_empty(), "{done:?}");
+        let response = server.kv().txn(txn).await.unwrap().into_inner();
+        assert_eq!(response.succeeded, holds, "{description}");
+        assert_eq!(response.header.unwrap().revision, revision, "nothing changed");
+        assert!(response.responses.is_empty(), "{response:?}");
     }
 }
 
 #[tokio::test]
-async fn all_writes_are_at_one_revision_that_the_header_names() {
-    let world = World::new().await;
-    let before = world.put("old", "1").await;
+async fn writes_share_one_revision() {
+    let server = EtcdTestServer::new().await;
+    let before = server.put("old", "1").await;
     let ops = vec![get("old"), delete("none", ""), put("a", "1"), get("a"), delete("old", "")];
-    let done = run(&world, ops).await.unwrap();
+    let response = run(&server, ops).await.unwrap();
     let now = before + 1;
-    assert_eq!(done.header.unwrap().revision, now);
-    assert_eq!(revisions(&done), [before, before, now, now, now]);
-    let Some(Response::ResponseRange(read)) = &done.responses[3].response else { panic!("a get") };
+    assert_eq!(response.header.unwrap().revision, now);
+    assert_eq!(revisions(&response), [before, before, now, now, now]);
+    let Some(Response::ResponseRange(read)) = &response.responses[3].response else {
+        panic!("a get")
+    };
     assert_eq!(text(&read.kvs[0].value), "1", "a transaction sees its own writes");
 
-    let nothing = run(&world, vec![delete("none", "")]).await.unwrap();
+    let nothing = run(&server, vec![delete("none", "")]).await.unwrap();
     assert_eq!((nothing.header.unwrap().revision, revisions(&nothing)), (now, vec![now]));
     assert_eq!(nothing.responses.len(), 1);
 }
 
 #[tokio::test]
-async fn keys_written_twice_are_refused() {
-    let world = World::new().await;
+async fn rejects_duplicate_keys() {
+    let server = EtcdTestServer::new().await;
     let invalid = Code::InvalidArgument;
-    let refused = run(&world, vec![put("a", "1"), put("a", "2")]).await;
-    assert_refused(refused, invalid, DUPLICATE);
-    assert_refused(run(&world, vec![put("a/1", "1"), delete("a", "b")]).await, invalid, DUPLICATE);
-    let refused = run(&world, vec![put("a", "1"), nested(vec![put("a", "2")])]).await;
-    assert_refused(refused, invalid, DUPLICATE);
-    assert_eq!(world.get("a").await, None, "a refused transaction changes nothing");
+    let rejected = run(&server, vec![put("a", "1"), put("a", "2")]).await;
+    assert_rejected(rejected, invalid, DUPLICATE);
+    assert_rejected(
+        run(&server, vec![put("a/1", "1"), delete("a", "b")]).await,
+        invalid,
+        DUPLICATE,
+    );
+    let rejected = run(&server, vec![put("a", "1"), nested(vec![put("a", "2")])]).await;
+    assert_rejected(rejected, invalid, DUPLICATE);
+    assert_eq!(server.get("a").await, None, "a refused transaction changes nothing");
     // Either branch may write it.
     let txn = TxnRequest {
         compare: vec![],
         success: vec![put("a", "then")],
         failure: vec![put("a", "else")],
     };
-    assert!(world.kv().txn(txn).await.unwrap().into_inner().succeeded);
+    assert!(server.kv().txn(txn).await.unwrap().into_inner().succeeded);
 }
 
 #[tokio::test]
-async fn lists_are_as_long_as_they_may_be() {
-    let world = World::new().await;
+async fn enforces_operation_limit() {
+    let server = EtcdTestServer::new().await;
     let gets = |count: usize| (0..count).map(|n| get(&format!("{n}"))).collect::<Vec<_>>();
     let deletes =
         |count: usize| (0..count).map(|n| delete(&format!("{n}"), "")).collect::<Vec<_>>();
-    assert_eq!(run(&world, gets(128)).await.unwrap().responses.len(), 128);
-    let done = run(&world, deletes(128)).await.unwrap();
-    assert_eq!((done.responses.len(), done.header.unwrap().revision), (128, 1));
-    assert_refused(run(&world, gets(129)).await, Code::InvalidArgument, TOO_MANY);
+    assert_eq!(run(&server, gets(128)).await.unwrap().responses.len(), 128);
+    let response = run(&server, deletes(128)).await.unwrap();
+    assert_eq!((response.responses.len(), response.header.unwrap().revision), (128, 1));
+    assert_rejected(run(&server, gets(129)).await, Code::InvalidArgument, TOO_MANY);
     // What is nested has what the outer list leaves.
-    assert!(run(&world, vec![nested(deletes(127))]).await.is_ok());
-    let refused = run(&world, vec![nested(gets(128))]).await;
-    assert_refused(refused, Code::InvalidArgument, TOO_MANY);
+    assert!(run(&server, vec![nested(deletes(127))]).await.is_ok());
+    let rejected = run(&server, vec![nested(gets(128))]).await;
+    assert_rejected(rejected, Code::InvalidArgument, TOO_MANY);
 }
 
 #[tokio::test]
-async fn bad_operations_are_refused_wherever_they_are() {
-    let world = World::new().await;
+async fn validates_unused_and_nested_operations() {
+    let server = EtcdTestServer::new().await;
     let nothing = RequestOp { request: None };
     for (op, expected) in [
         (put("", "v"), "etcdserver: key is not provided"),
@@ -157,6 +164,6 @@ async fn bad_operations_are_refused_wherever_they_are() {
         (nothing, "etcdserver: key not found"),
     ] {
         let txn = TxnRequest { failure: vec![op], ..TxnRequest::default() };
-        assert_refused(world.kv().txn(txn).await, Code::InvalidArgument, expected);
+        assert_rejected(server.kv().txn(txn).await, Code::InvalidArgument, expected);
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use synod_crypto::ed25519::SigningKey;
-use synod_etcd::{Front, Options};
+use synod_etcd::{EtcdFront, EtcdFrontOptions};
 use synod_etcd_proto::VERIFIED_HEADER;
 use synod_etcd_proto::etcdserverpb::cluster_client::ClusterClient;
 use synod_etcd_proto::etcdserverpb::kv_client::KvClient;
@@ -18,10 +18,10 @@ use synod_task::Tasks;
 use tempfile::TempDir;
 
 use crate::http::exchange;
-use crate::world::{Connection, World, dial, origin};
+use crate::test_server::{EtcdTestServer, GrpcTestConnection, dial, origin};
 
 /// Four parties, and the front of the first.
-async fn start(directory: &TempDir, tasks: &Tasks) -> (Vec<PbftMember>, Front) {
+async fn start(directory: &TempDir, tasks: &Tasks) -> (Vec<PbftMember>, EtcdFront) {
     let key = |seed| SigningKey::from_seed([seed; 32]);
     let member = |seed: u8| {
         let peer = synod_testkit::reserved_address_on([127, 0, 1, seed].into());
@@ -45,14 +45,14 @@ async fn start(directory: &TempDir, tasks: &Tasks) -> (Vec<PbftMember>, Front) {
     };
     let parties: Vec<_> = roster.members().iter().zip(1..).map(open).collect();
     let (store, cluster) = (Arc::new(parties[0].store()), Arc::new(parties[0].cluster()));
-    (parties, Front::new(store, cluster, Options::default(), tasks).await.unwrap())
+    (parties, EtcdFront::new(store, cluster, EtcdFrontOptions::default(), tasks).await.unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_party_says_unverified_on_every_response_and_raises_no_alarm() {
+async fn pbft_member_marks_responses_unverified() {
     let (directory, tasks) = (tempfile::tempdir().unwrap(), Tasks::new());
     let (_parties, front) = start(&directory, &tasks).await;
-    let connection = Connection::open(&front).await;
+    let connection = GrpcTestConnection::open(&front).await;
     let mut maintenance = MaintenanceClient::with_origin(connection.clone(), origin());
     let (headers, status, _) = maintenance.status(StatusRequest {}).await.unwrap().into_parts();
     assert_eq!(headers.get(VERIFIED_HEADER).unwrap(), "no");
@@ -60,16 +60,19 @@ async fn a_party_says_unverified_on_every_response_and_raises_no_alarm() {
     let mut cluster = ClusterClient::with_origin(connection.clone(), origin());
     let list = cluster.member_list(MemberListRequest::default()).await.unwrap().into_inner();
     assert!(list.members.iter().any(|member| member.name == "m1 (unverified)"), "{list:?}");
-    let refused = KvClient::with_origin(connection, origin()).put(PutRequest::default()).await;
-    assert_eq!(refused.unwrap_err().metadata().get(VERIFIED_HEADER).unwrap(), "no");
+    let rejected = KvClient::with_origin(connection, origin()).put(PutRequest::default()).await;
+    assert_eq!(rejected.unwrap_err().metadata().get(VERIFIED_HEADER).unwrap(), "no");
     let json = "POST /v3/kv/range HTTP/1.1\r\nhost: etcd.test\r\nconnection: close\r\n\
                 content-length: 14\r\n\r\n{\"key\":\"YQ==\"}";
-    let answer = exchange(dial(&front, None), json.as_bytes()).await;
-    assert!(answer.contains("200 OK") && answer.contains("synod-verified: no\r\n"), "{answer}");
+    let response = exchange(dial(&front, None), json.as_bytes()).await;
+    assert!(
+        response.contains("200 OK") && response.contains("synod-verified: no\r\n"),
+        "{response}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn our_etcd_client_refuses_a_party_unless_it_is_told_otherwise() {
+async fn etcd_store_rejects_unverified_by_default() {
     let (directory, tasks) = (tempfile::tempdir().unwrap(), Tasks::new());
     let (_parties, front) = start(&directory, &tasks).await;
     let listener = FrontListener::tcp(([127, 0, 0, 1], 0).into()).await.unwrap();
@@ -77,9 +80,9 @@ async fn our_etcd_client_refuses_a_party_unless_it_is_told_otherwise() {
         synod_etcd_store::EtcdStoreOptions::new([listener.address().unwrap().to_string()]);
     FrontServer::new("etcd", [listener], &ConnectionLimit::new(8), front)
         .start(&ConnectionMetrics::default(), &tasks);
-    let refused = EtcdStore::connect(options.clone()).await.unwrap_err();
+    let rejected = EtcdStore::connect(options.clone()).await.unwrap_err();
     assert!(
-        matches!(&refused, Error::Unsupported { feature: what } if what.contains("Apps cannot run"))
+        matches!(&rejected, Error::Unsupported { feature: what } if what.contains("Apps cannot run"))
     );
     EtcdStore::connect(synod_etcd_store::EtcdStoreOptions { allow_unverified: true, ..options })
         .await
@@ -87,8 +90,8 @@ async fn our_etcd_client_refuses_a_party_unless_it_is_told_otherwise() {
 }
 
 #[tokio::test]
-async fn a_member_of_raft_says_nothing_of_the_kind() {
-    let world = World::new().await;
-    let status = world.maintenance().status(StatusRequest {}).await;
+async fn raft_member_omits_verified_header() {
+    let server = EtcdTestServer::new().await;
+    let status = server.maintenance().status(StatusRequest {}).await;
     assert!(!status.unwrap().metadata().contains_key(VERIFIED_HEADER));
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::{iter, pending, unfold};
 use prost::Message;
-use synod_etcd::Options;
+use synod_etcd::EtcdFrontOptions;
 use synod_etcd_proto::etcdserverpb::request_op::Request;
 use synod_etcd_proto::etcdserverpb::watch_create_request::FilterType;
 use synod_etcd_proto::etcdserverpb::watch_request::RequestUnion;
@@ -21,36 +21,36 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tonic::{Code, Response, Status, Streaming};
 
-use crate::http::ask;
-use crate::world::{SOON, World, assert_refused, bytes, origin, text};
+use crate::http::fetch;
+use crate::test_server::{EtcdTestServer, TIMEOUT, assert_rejected, bytes, origin, text};
 
-struct Stream {
+struct TestWatchStream {
     requests: mpsc::UnboundedSender<WatchRequest>,
     /// Before the first response: a server may wait for a request before it answers at all.
     opening: Option<JoinHandle<Result<Response<Streaming<WatchResponse>>, Status>>>,
     responses: Option<Streaming<WatchResponse>>,
 }
 
-impl Stream {
-    fn open(world: &World) -> Self {
+impl TestWatchStream {
+    fn open(server: &EtcdTestServer) -> Self {
         let (requests, receiver) = mpsc::unbounded_channel();
         let sent = unfold(receiver, async |mut receiver| Some((receiver.recv().await?, receiver)));
-        let mut client = world.watch();
+        let mut client = server.watch();
         let opening = tokio::spawn(async move { client.watch(Box::pin(sent)).await });
         Self { requests, opening: Some(opening), responses: None }
     }
 
-    fn ask(&self, request: RequestUnion) {
+    fn send(&self, request: RequestUnion) {
         self.requests.send(WatchRequest { request_union: Some(request) }).unwrap();
     }
 
-    fn create(&self, create: WatchCreateRequest) {
-        self.ask(RequestUnion::CreateRequest(create));
+    fn send_create(&self, create: WatchCreateRequest) {
+        self.send(RequestUnion::CreateRequest(create));
     }
 
     /// Starts a watcher and returns its id.
-    async fn created(&mut self, create: WatchCreateRequest) -> i64 {
-        self.create(create);
+    async fn create_watcher(&mut self, create: WatchCreateRequest) -> i64 {
+        self.send_create(create);
         let created = self.next().await;
         assert!(created.created && !created.canceled && created.events.is_empty(), "{created:?}");
         created.watch_id
@@ -68,11 +68,11 @@ impl Stream {
             }
             self.responses.as_mut().expect("it is open").message().await
         };
-        tokio::time::timeout(SOON, next).await.expect("a response is due")
+        tokio::time::timeout(TIMEOUT, next).await.expect("a response is due")
     }
 
     /// The next `count` events of one watcher, as `<revision> <key>=<value>` or `<revision> -<key>`.
-    async fn take(&mut self, watch_id: i64, count: usize) -> Vec<String> {
+    async fn next_events(&mut self, watch_id: i64, count: usize) -> Vec<String> {
         let mut lines = Vec::new();
         while lines.len() < count {
             let response = self.next().await;
@@ -80,7 +80,7 @@ impl Stream {
             let events = events(&response);
             let last = events.last().expect("nothing but events").kv.as_ref().unwrap();
             assert!(response.header.unwrap().revision >= last.mod_revision);
-            lines.extend(events.iter().map(line));
+            lines.extend(events.iter().map(format_event));
         }
         lines
     }
@@ -90,7 +90,7 @@ fn events(response: &WatchResponse) -> Vec<Event> {
     response.events.iter().map(|event| Event::decode(&**event).unwrap()).collect()
 }
 
-fn line(event: &Event) -> String {
+fn format_event(event: &Event) -> String {
     let kv = event.kv.as_ref().unwrap();
     let key = text(&kv.key);
     match event.r#type() {
@@ -112,83 +112,84 @@ fn put_op(key: &str) -> RequestOp {
     RequestOp { request: Some(Request::RequestPut(put)) }
 }
 
-async fn delete(world: &World, key: &str) -> i64 {
+async fn delete(server: &EtcdTestServer, key: &str) -> i64 {
     let delete = DeleteRangeRequest { key: bytes(key), ..DeleteRangeRequest::default() };
-    world.kv().delete_range(delete).await.unwrap().into_inner().header.unwrap().revision
+    server.kv().delete_range(delete).await.unwrap().into_inner().header.unwrap().revision
 }
 
 /// Asks for progress until all watchers have come to `revision`. As in etcd there is no answer while
 /// one of them lags, so Kubernetes asks again and again.
-async fn progress(stream: &mut Stream, revision: i64) -> WatchResponse {
-    let asked = async {
+async fn wait_for_progress(stream: &mut TestWatchStream, revision: i64) -> WatchResponse {
+    let poll = async {
         loop {
-            stream.ask(RequestUnion::ProgressRequest(WatchProgressRequest {}));
+            stream.send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
             let next = tokio::time::timeout(Duration::from_millis(100), stream.next());
-            let Ok(told) = next.await else { continue };
-            assert!(told.events.is_empty(), "{told:?}");
-            if told.header.unwrap().revision >= revision {
-                return told;
+            let Ok(response) = next.await else { continue };
+            assert!(response.events.is_empty(), "{response:?}");
+            if response.header.unwrap().revision >= revision {
+                return response;
             }
         }
     };
-    tokio::time::timeout(SOON, asked).await.expect("they come to the present")
+    tokio::time::timeout(TIMEOUT, poll).await.expect("they come to the present")
 }
 
 #[tokio::test]
-async fn watchers_share_a_stream_and_get_only_their_keys() {
-    let world = World::new().await;
-    world.put("a", "before").await;
-    let mut stream = Stream::open(&world);
-    assert_eq!(stream.created(key("a")).await, 0);
+async fn multiplexes_watchers_on_one_stream() {
+    let server = EtcdTestServer::new().await;
+    server.put("a", "before").await;
+    let mut stream = TestWatchStream::open(&server);
+    assert_eq!(stream.create_watcher(key("a")).await, 0);
     let prefix = WatchCreateRequest { range_end: bytes("b0"), watch_id: 7, ..key("b/") };
-    assert_eq!(stream.created(prefix).await, 7);
-    assert_eq!(stream.created(key("c")).await, 1);
-    assert_eq!(world.put("a", "1").await, 3);
-    assert_eq!(stream.take(0, 1).await, ["3 a=1"]);
-    world.put("b/x", "2").await;
-    assert_eq!(stream.take(7, 1).await, ["4 b/x=2"]);
-    delete(&world, "a").await;
-    assert_eq!(stream.take(0, 1).await, ["5 -a"]);
+    assert_eq!(stream.create_watcher(prefix).await, 7);
+    assert_eq!(stream.create_watcher(key("c")).await, 1);
+    assert_eq!(server.put("a", "1").await, 3);
+    assert_eq!(stream.next_events(0, 1).await, ["3 a=1"]);
+    server.put("b/x", "2").await;
+    assert_eq!(stream.next_events(7, 1).await, ["4 b/x=2"]);
+    delete(&server, "a").await;
+    assert_eq!(stream.next_events(0, 1).await, ["5 -a"]);
 }
 
 #[tokio::test]
-async fn the_past_is_told_first_and_whole() {
-    let world = World::new().await;
+async fn replays_history_before_new_events() {
+    let server = EtcdTestServer::new().await;
     let mut expected = Vec::new();
     for n in 0..2500 {
-        let revision = world.put(&format!("{}", n % 10), "v").await;
+        let revision = server.put(&format!("{}", n % 10), "v").await;
         expected.push(format!("{revision} {}=v", n % 10));
     }
-    let mut stream = Stream::open(&world);
-    let id = stream.created(WatchCreateRequest { start_revision: 2, ..all() }).await;
-    expected.push(format!("{} x=new", world.put("x", "new").await));
-    assert_eq!(stream.take(id, expected.len()).await, expected);
-    let id = stream.created(WatchCreateRequest { start_revision: 2, ..key("3") }).await;
-    let of_key: Vec<_> = expected.iter().filter(|line| line.ends_with(" 3=v")).cloned().collect();
-    assert_eq!(stream.take(id, of_key.len()).await, of_key);
+    let mut stream = TestWatchStream::open(&server);
+    let id = stream.create_watcher(WatchCreateRequest { start_revision: 2, ..all() }).await;
+    expected.push(format!("{} x=new", server.put("x", "new").await));
+    assert_eq!(stream.next_events(id, expected.len()).await, expected);
+    let id = stream.create_watcher(WatchCreateRequest { start_revision: 2, ..key("3") }).await;
+    let key_events: Vec<_> =
+        expected.iter().filter(|line| line.ends_with(" 3=v")).cloned().collect();
+    assert_eq!(stream.next_events(id, key_events.len()).await, key_events);
 }
 
 /// E5, etcd #20221: a watcher of revisions to come was told how far it was, and then what had been
 /// before.
 #[tokio::test]
-async fn the_future_is_waited_for() {
-    let world = World::new().await;
-    let mut stream = Stream::open(&world);
-    let id = stream.created(WatchCreateRequest { start_revision: 4, ..all() }).await;
+async fn waits_for_future_start_revision() {
+    let server = EtcdTestServer::new().await;
+    let mut stream = TestWatchStream::open(&server);
+    let id = stream.create_watcher(WatchCreateRequest { start_revision: 4, ..all() }).await;
     // There is nothing to tell of a watcher that does not watch yet.
-    stream.ask(RequestUnion::ProgressRequest(WatchProgressRequest {}));
+    stream.send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
     for n in 2..6 {
-        assert_eq!(world.put("key", &n.to_string()).await, n);
+        assert_eq!(server.put("key", &n.to_string()).await, n);
     }
-    assert_eq!(stream.take(id, 2).await, ["4 key=4", "5 key=5"]);
+    assert_eq!(stream.next_events(id, 2).await, ["4 key=4", "5 key=5"]);
 }
 
 /// E7, etcd #17247: a read cache that merged what transactions wrote out of order gave some events
 /// twice. Who comes while others write is led from the past to the present, which is the place for it.
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_comes_while_others_write_gets_each_event_once() {
-    let world = World::new().await;
-    let mut kv = world.kv();
+async fn catch_up_during_writes_delivers_each_event_once() {
+    let server = EtcdTestServer::new().await;
+    let mut kv = server.kv();
     let writer = tokio::spawn(async move {
         let mut written = Vec::new();
         for _ in 0..500 {
@@ -201,33 +202,33 @@ async fn whoever_comes_while_others_write_gets_each_event_once() {
     });
     let mut readers = Vec::new();
     while !writer.is_finished() && readers.len() < 40 {
-        let mut stream = Stream::open(&world);
-        stream.created(WatchCreateRequest { start_revision: 2, ..all() }).await;
-        readers.push(tokio::spawn(async move { stream.take(0, 1001).await }));
+        let mut stream = TestWatchStream::open(&server);
+        stream.create_watcher(WatchCreateRequest { start_revision: 2, ..all() }).await;
+        readers.push(tokio::spawn(async move { stream.next_events(0, 1001).await }));
     }
     let mut expected = writer.await.unwrap();
-    expected.push(format!("{} end=", world.put("end", "").await));
+    expected.push(format!("{} end=", server.put("end", "").await));
     for reader in readers {
         assert!(reader.await.unwrap() == expected);
     }
 }
 
 #[tokio::test]
-async fn a_transaction_comes_in_one_response() {
-    let world = World::new().await;
-    let mut stream = Stream::open(&world);
-    stream.created(all()).await;
+async fn sends_txn_in_one_response() {
+    let server = EtcdTestServer::new().await;
+    let mut stream = TestWatchStream::open(&server);
+    stream.create_watcher(all()).await;
     let success = (0..50).map(|n| put_op(&n.to_string())).collect();
     let txn = TxnRequest { success, ..TxnRequest::default() };
-    world.kv().txn(txn).await.unwrap();
+    server.kv().txn(txn).await.unwrap();
     assert_eq!(events(&stream.next().await).len(), 50);
 }
 
 #[tokio::test]
-async fn refused_watchers_are_created_and_canceled_at_once() {
-    let world = World::new().await;
-    let mut stream = Stream::open(&world);
-    stream.created(WatchCreateRequest { watch_id: 7, ..key("a") }).await;
+async fn rejects_invalid_watchers() {
+    let server = EtcdTestServer::new().await;
+    let mut stream = TestWatchStream::open(&server);
+    stream.create_watcher(WatchCreateRequest { watch_id: 7, ..key("a") }).await;
     let duplicate = "mvcc: duplicate watch ID provided on the WatchStream";
     for (create, reason) in [
         (
@@ -237,63 +238,63 @@ async fn refused_watchers_are_created_and_canceled_at_once() {
         (WatchCreateRequest { watch_id: 7, ..key("b") }, duplicate),
         (WatchCreateRequest { range_end: bytes("a"), ..key("b") }, "mvcc: watcher range is empty"),
     ] {
-        stream.create(create);
-        let refused = stream.next().await;
-        assert!(refused.created && refused.canceled, "{refused:?}");
-        assert_eq!((refused.watch_id, refused.cancel_reason.as_str()), (-1, reason));
+        stream.send_create(create);
+        let rejected = stream.next().await;
+        assert!(rejected.created && rejected.canceled, "{rejected:?}");
+        assert_eq!((rejected.watch_id, rejected.cancel_reason.as_str()), (-1, reason));
     }
 }
 
 #[tokio::test]
-async fn a_canceled_watcher_is_silent_and_its_id_free() {
-    let world = World::new().await;
-    let mut stream = Stream::open(&world);
-    let id = stream.created(WatchCreateRequest { watch_id: 7, ..key("a") }).await;
+async fn cancel_stops_events_and_frees_id() {
+    let server = EtcdTestServer::new().await;
+    let mut stream = TestWatchStream::open(&server);
+    let id = stream.create_watcher(WatchCreateRequest { watch_id: 7, ..key("a") }).await;
     let cancel = |watch_id| RequestUnion::CancelRequest(WatchCancelRequest { watch_id });
-    stream.ask(cancel(99));
-    stream.ask(cancel(id));
+    stream.send(cancel(99));
+    stream.send(cancel(id));
     let canceled = stream.next().await;
     assert!(canceled.canceled && !canceled.created && canceled.watch_id == id, "{canceled:?}");
-    world.put("a", "1").await;
-    assert_eq!(stream.created(WatchCreateRequest { watch_id: 7, ..key("b") }).await, 7);
-    world.put("b", "2").await;
-    assert_eq!(stream.take(7, 1).await, ["3 b=2"]);
+    server.put("a", "1").await;
+    assert_eq!(stream.create_watcher(WatchCreateRequest { watch_id: 7, ..key("b") }).await, 7);
+    server.put("b", "2").await;
+    assert_eq!(stream.next_events(7, 1).await, ["3 b=2"]);
 }
 
 #[tokio::test]
-async fn history_that_is_gone_cancels_with_the_compaction_revision() {
-    let world = World::new().await;
+async fn cancels_watch_of_compacted_revision() {
+    let server = EtcdTestServer::new().await;
     for n in 0..5 {
-        world.put("key", &n.to_string()).await;
+        server.put("key", &n.to_string()).await;
     }
     let compact = CompactionRequest { revision: 5, physical: false };
-    world.kv().compact(compact).await.unwrap();
-    let mut stream = Stream::open(&world);
-    let lost = stream.created(WatchCreateRequest { start_revision: 4, ..key("key") }).await;
+    server.kv().compact(compact).await.unwrap();
+    let mut stream = TestWatchStream::open(&server);
+    let lost = stream.create_watcher(WatchCreateRequest { start_revision: 4, ..key("key") }).await;
     let canceled = stream.next().await;
     assert_eq!((canceled.watch_id, canceled.canceled, canceled.created), (lost, true, false));
     assert_eq!(canceled.compact_revision, 5);
     // From the revision itself on, all is there.
-    let whole = stream.created(WatchCreateRequest { start_revision: 5, ..key("key") }).await;
-    assert_eq!(stream.take(whole, 2).await, ["5 key=3", "6 key=4"]);
+    let whole = stream.create_watcher(WatchCreateRequest { start_revision: 5, ..key("key") }).await;
+    assert_eq!(stream.next_events(whole, 2).await, ["5 key=3", "6 key=4"]);
 }
 
 #[tokio::test]
-async fn the_version_before_comes_on_request() {
-    let world = World::new().await;
-    let mut stream = Stream::open(&world);
-    let with = stream.created(WatchCreateRequest { prev_kv: true, ..key("key") }).await;
-    let without = stream.created(key("key")).await;
-    world.put("key", "1").await;
-    world.put("key", "2").await;
-    delete(&world, "key").await;
+async fn sends_prev_kv_on_request() {
+    let server = EtcdTestServer::new().await;
+    let mut stream = TestWatchStream::open(&server);
+    let with = stream.create_watcher(WatchCreateRequest { prev_kv: true, ..key("key") }).await;
+    let without = stream.create_watcher(key("key")).await;
+    server.put("key", "1").await;
+    server.put("key", "2").await;
+    delete(&server, "key").await;
     let mut seen = Vec::new();
     while seen.len() < 6 {
         let response = stream.next().await;
         seen.extend(events(&response).into_iter().map(|event| (response.watch_id, event)));
     }
     let prev = |id: i64| -> Vec<_> {
-        let own = seen.iter().filter(|(of, _)| *of == id);
+        let own = seen.iter().filter(|(watch_id, _)| *watch_id == id);
         own.map(|(_, event)| event.prev_kv.as_ref().map(|kv| text(&kv.value))).collect()
     };
     assert_eq!(prev(with), [None, Some("1".into()), Some("2".into())]);
@@ -302,29 +303,29 @@ async fn the_version_before_comes_on_request() {
 
 #[tokio::test]
 async fn filtered_events_are_not_sent() {
-    let world = World::new().await;
-    let mut stream = Stream::open(&world);
+    let server = EtcdTestServer::new().await;
+    let mut stream = TestWatchStream::open(&server);
     let filters = |filter: FilterType| vec![filter.into()];
     let puts = WatchCreateRequest { filters: filters(FilterType::Nodelete), ..key("a") };
     let deletes = WatchCreateRequest { filters: filters(FilterType::Noput), ..key("b") };
-    let (puts, deletes) = (stream.created(puts).await, stream.created(deletes).await);
-    world.put("b", "1").await;
-    world.put("a", "1").await;
-    assert_eq!(stream.take(puts, 1).await, ["3 a=1"]);
-    delete(&world, "a").await;
-    delete(&world, "b").await;
-    assert_eq!(stream.take(deletes, 1).await, ["5 -b"]);
+    let (puts, deletes) = (stream.create_watcher(puts).await, stream.create_watcher(deletes).await);
+    server.put("b", "1").await;
+    server.put("a", "1").await;
+    assert_eq!(stream.next_events(puts, 1).await, ["3 a=1"]);
+    delete(&server, "a").await;
+    delete(&server, "b").await;
+    assert_eq!(stream.next_events(deletes, 1).await, ["5 -b"]);
 }
 
 #[tokio::test]
-async fn long_responses_are_cut_on_request() {
-    let options = Options { request_bytes_max: 10_000, ..Options::default() };
-    let world = World::with(options).await;
+async fn fragments_large_responses_on_request() {
+    let options = EtcdFrontOptions { request_bytes_max: 10_000, ..EtcdFrontOptions::default() };
+    let server = EtcdTestServer::with_options(options).await;
     for n in 0..10 {
-        world.put(&n.to_string(), &"v".repeat(3000)).await;
+        server.put(&n.to_string(), &"v".repeat(3000)).await;
     }
-    let mut stream = Stream::open(&world);
-    stream.created(WatchCreateRequest { start_revision: 2, fragment: true, ..all() }).await;
+    let mut stream = TestWatchStream::open(&server);
+    stream.create_watcher(WatchCreateRequest { start_revision: 2, fragment: true, ..all() }).await;
     let mut parts = Vec::new();
     while parts.iter().map(|part: &WatchResponse| part.events.len()).sum::<usize>() < 10 {
         parts.push(stream.next().await);
@@ -332,70 +333,74 @@ async fn long_responses_are_cut_on_request() {
     let (last, others) = parts.split_last().unwrap();
     assert!(!last.fragment && others.len() == 3 && others.iter().all(|part| part.fragment));
     assert!(parts.iter().all(|part| part.encoded_len() <= 10_000));
-    stream.created(WatchCreateRequest { start_revision: 2, ..all() }).await;
+    stream.create_watcher(WatchCreateRequest { start_revision: 2, ..all() }).await;
     assert_eq!(stream.next().await.events.len(), 10, "whoever did not ask gets it whole");
 }
 
 #[tokio::test]
-async fn progress_follows_all_events_before_it() {
-    let world = World::new().await;
-    let mut stream = Stream::open(&world);
-    let id = stream.created(key("mine")).await;
-    world.put("mine", "1").await;
-    let newest = world.put("other", "2").await;
-    assert_eq!(stream.take(id, 1).await, ["2 mine=1"]);
-    let told = progress(&mut stream, newest).await;
-    assert_eq!((told.watch_id, told.header.unwrap().revision), (-1, newest));
+async fn progress_follows_earlier_events() {
+    let server = EtcdTestServer::new().await;
+    let mut stream = TestWatchStream::open(&server);
+    let id = stream.create_watcher(key("mine")).await;
+    server.put("mine", "1").await;
+    let newest = server.put("other", "2").await;
+    assert_eq!(stream.next_events(id, 1).await, ["2 mine=1"]);
+    let response = wait_for_progress(&mut stream, newest).await;
+    assert_eq!((response.watch_id, response.header.unwrap().revision), (-1, newest));
 }
 
 /// E5, etcd #15220: progress was told before events that it covered.
 #[tokio::test]
 async fn progress_is_never_ahead_of_events() {
-    let world = World::new().await;
-    let mut stream = Stream::open(&world);
-    stream.created(all()).await;
+    let server = EtcdTestServer::new().await;
+    let mut stream = TestWatchStream::open(&server);
+    stream.create_watcher(all()).await;
     // More than may wait for the client, which takes nothing meanwhile.
     let value = "v".repeat(1 << 20);
     for _ in 0..20 {
-        world.put("key", &value).await;
-        stream.ask(RequestUnion::ProgressRequest(WatchProgressRequest {}));
+        server.put("key", &value).await;
+        stream.send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
     }
     let mut seen = 1;
     while seen < 21 {
         let response = stream.next().await;
-        let told = response.header.as_ref().unwrap().revision;
+        let reported = response.header.as_ref().unwrap().revision;
         for event in events(&response) {
             assert_eq!(event.kv.unwrap().mod_revision, seen + 1);
             seen += 1;
         }
-        assert!(!response.events.is_empty() || told <= seen, "told {told} after {seen}");
+        assert!(!response.events.is_empty() || reported <= seen, "told {reported} after {seen}");
     }
-    progress(&mut stream, 21).await;
+    wait_for_progress(&mut stream, 21).await;
 }
 
 /// E5, etcd #17507: a watcher whose past held nothing for it was never told that it had come to the
 /// present.
 #[tokio::test]
-async fn a_watcher_that_finds_nothing_in_the_past_is_told_its_progress() {
-    let world = World::new().await;
-    let newest = world.put("other", "1").await;
-    let mut stream = Stream::open(&world);
-    stream.created(WatchCreateRequest { start_revision: 2, ..key("silent") }).await;
-    assert_eq!(progress(&mut stream, newest).await.watch_id, -1);
+async fn reports_progress_after_empty_catch_up() {
+    let server = EtcdTestServer::new().await;
+    let newest = server.put("other", "1").await;
+    let mut stream = TestWatchStream::open(&server);
+    stream.create_watcher(WatchCreateRequest { start_revision: 2, ..key("silent") }).await;
+    assert_eq!(wait_for_progress(&mut stream, newest).await.watch_id, -1);
 }
 
 #[tokio::test]
-async fn idle_watchers_are_told_how_far_they_are() {
-    let options = Options { progress_interval: Duration::from_millis(100), ..Options::default() };
-    let world = World::with(options).await;
-    let mut stream = Stream::open(&world);
-    stream.created(key("silent")).await;
-    let id = stream.created(WatchCreateRequest { progress_notify: true, ..key("mine") }).await;
-    let newest = world.put("other", "1").await;
+async fn notifies_idle_watchers_of_progress() {
+    let options = EtcdFrontOptions {
+        progress_interval: Duration::from_millis(100),
+        ..EtcdFrontOptions::default()
+    };
+    let server = EtcdTestServer::with_options(options).await;
+    let mut stream = TestWatchStream::open(&server);
+    stream.create_watcher(key("silent")).await;
+    let id =
+        stream.create_watcher(WatchCreateRequest { progress_notify: true, ..key("mine") }).await;
+    let newest = server.put("other", "1").await;
     loop {
-        let told = stream.next().await;
-        assert_eq!((told.watch_id, told.events.len(), told.created), (id, 0, false));
-        if told.header.unwrap().revision == newest {
+        let response = stream.next().await;
+        assert_eq!((response.watch_id, response.events.len(), response.created), (id, 0, false));
+        if response.header.unwrap().revision == newest {
             break;
         }
     }
@@ -404,37 +409,37 @@ async fn idle_watchers_are_told_how_far_they_are() {
 /// E8, etcd #17529: a busy client's watchers lost events. Here a client that reads nothing costs the
 /// others nothing, and misses nothing when it goes on.
 #[tokio::test]
-async fn a_slow_client_lags_alone_and_catches_up() {
-    let world = World::new().await;
-    let mut slow = Stream::open(&world);
-    let slow_id = slow.created(all()).await;
-    let mut quick = Stream::open(&world);
-    let quick_id = quick.created(all()).await;
+async fn slow_client_catches_up_without_blocking_others() {
+    let server = EtcdTestServer::new().await;
+    let mut slow = TestWatchStream::open(&server);
+    let slow_id = slow.create_watcher(all()).await;
+    let mut quick = TestWatchStream::open(&server);
+    let quick_id = quick.create_watcher(all()).await;
     // More than may wait for one client.
     let value = "v".repeat(1 << 20);
     for revision in 2..22 {
-        assert_eq!(world.put("key", &value).await, revision);
-        assert_eq!(quick.take(quick_id, 1).await, [format!("{revision} key={value}")]);
+        assert_eq!(server.put("key", &value).await, revision);
+        assert_eq!(quick.next_events(quick_id, 1).await, [format!("{revision} key={value}")]);
     }
-    let late = slow.take(slow_id, 20).await;
+    let late = slow.next_events(slow_id, 20).await;
     let revisions: Vec<_> = late.iter().map(|line| line.split(' ').next().unwrap()).collect();
     assert_eq!(revisions, (2..22).map(|n| n.to_string()).collect::<Vec<_>>());
-    assert_eq!(world.put("key", "new").await, 22);
-    assert_eq!(slow.take(slow_id, 1).await, ["22 key=new"]);
+    assert_eq!(server.put("key", "new").await, 22);
+    assert_eq!(slow.next_events(slow_id, 1).await, ["22 key=new"]);
 }
 
 /// E8, etcd #17612: compaction took events that a slow client had yet to get, and the next that it got
 /// were later ones.
 #[tokio::test]
-async fn compaction_leaves_no_gap_in_what_a_slow_client_gets() {
-    let world = World::new().await;
-    let mut stream = Stream::open(&world);
-    stream.created(all()).await;
+async fn compaction_leaves_no_gap_for_slow_client() {
+    let server = EtcdTestServer::new().await;
+    let mut stream = TestWatchStream::open(&server);
+    stream.create_watcher(all()).await;
     let value = "v".repeat(1 << 20);
     for _ in 0..20 {
-        world.put("key", &value).await;
+        server.put("key", &value).await;
     }
-    world.kv().compact(CompactionRequest { revision: 21, physical: true }).await.unwrap();
+    server.kv().compact(CompactionRequest { revision: 21, physical: true }).await.unwrap();
     let mut next = 2;
     while next < 22 {
         let response = stream.next().await;
@@ -452,78 +457,79 @@ async fn compaction_leaves_no_gap_in_what_a_slow_client_gets() {
 /// E19, etcd #18784 and #20067: of clients that left while their watchers were being made, something
 /// remained.
 #[tokio::test]
-async fn nothing_is_left_of_clients_that_come_and_go() {
-    let world = World::new().await;
+async fn disconnects_leak_no_watchers() {
+    let server = EtcdTestServer::new().await;
     for n in 0..300 {
-        let mut stream = Stream::open(&world);
+        let mut stream = TestWatchStream::open(&server);
         let from = i64::from(n % 3);
-        (0..10).for_each(|_| stream.create(WatchCreateRequest { start_revision: from, ..all() }));
+        (0..10)
+            .for_each(|_| stream.send_create(WatchCreateRequest { start_revision: from, ..all() }));
         match n % 5 {
             0 => {}
             1 => drop(stream.next().await),
             2 => {
                 let watch_id = stream.next().await.watch_id;
-                stream.ask(RequestUnion::CancelRequest(WatchCancelRequest { watch_id }));
+                stream.send(RequestUnion::CancelRequest(WatchCancelRequest { watch_id }));
             }
-            3 => drop(world.put("key", "value").await),
+            3 => drop(server.put("key", "value").await),
             _ => tokio::task::yield_now().await,
         }
     }
-    world.watchers_are(0).await;
+    server.wait_for_watchers(0).await;
 }
 
 #[tokio::test]
-async fn watches_end_with_the_client_and_with_the_store() {
-    let world = World::new().await;
-    let mut stream = Stream::open(&world);
-    stream.created(all()).await;
+async fn watch_ends_on_disconnect_or_store_shutdown() {
+    let server = EtcdTestServer::new().await;
+    let mut stream = TestWatchStream::open(&server);
+    stream.create_watcher(all()).await;
     // A sender without a receiver takes the place of the client's. Who asks no more still listens.
     stream.requests = mpsc::unbounded_channel().0;
-    world.put("key", "value").await;
-    assert_eq!(stream.take(0, 1).await, ["2 key=value"]);
+    server.put("key", "value").await;
+    assert_eq!(stream.next_events(0, 1).await, ["2 key=value"]);
     drop(stream);
-    world.watchers_are(0).await;
+    server.wait_for_watchers(0).await;
 
-    let mut stream = Stream::open(&world);
-    stream.created(all()).await;
-    world.stop().await;
+    let mut stream = TestWatchStream::open(&server);
+    stream.create_watcher(all()).await;
+    server.stop_member().await;
     assert_eq!(stream.message().await.unwrap_err().message(), "etcdserver: server stopped");
 }
 
 #[tokio::test]
-async fn streams_end_at_once_when_the_member_is_to_end() {
-    let world = World::new().await;
-    let mut stream = Stream::open(&world);
-    stream.created(all()).await;
-    let mut health = HealthClient::with_origin(world.connect().await, origin());
+async fn streams_end_on_shutdown() {
+    let server = EtcdTestServer::new().await;
+    let mut stream = TestWatchStream::open(&server);
+    stream.create_watcher(all()).await;
+    let mut health = HealthClient::with_origin(server.connect().await, origin());
     let mut health = health.watch(HealthCheckRequest::default()).await.unwrap().into_inner();
     assert_eq!(health.message().await.unwrap().unwrap().status, 1);
     let lease = LeaseGrantRequest { ttl: 100, id: 7 };
-    world.lease().lease_grant(lease).await.unwrap();
+    server.lease().lease_grant(lease).await.unwrap();
     let renewals = iter([LeaseKeepAliveRequest { id: 7 }]).chain(pending());
-    let mut renewals = world.lease().lease_keep_alive(renewals).await.unwrap().into_inner();
+    let mut renewals = server.lease().lease_keep_alive(renewals).await.unwrap().into_inner();
     assert_eq!(renewals.message().await.unwrap().unwrap().id, 7);
-    world.cancel();
+    server.cancel();
     let stopped = "etcdserver: server stopped";
-    assert_refused(stream.message().await, Code::Unavailable, stopped);
-    let renewal = tokio::time::timeout(SOON, renewals.message()).await.expect("it ends");
-    assert_refused(renewal, Code::Unavailable, stopped);
-    let health = tokio::time::timeout(SOON, health.message()).await.expect("it ends");
-    assert_refused(health, Code::Unavailable, stopped);
+    assert_rejected(stream.message().await, Code::Unavailable, stopped);
+    let renewal = tokio::time::timeout(TIMEOUT, renewals.message()).await.expect("it ends");
+    assert_rejected(renewal, Code::Unavailable, stopped);
+    let health = tokio::time::timeout(TIMEOUT, health.message()).await.expect("it ends");
+    assert_rejected(health, Code::Unavailable, stopped);
 }
 
 #[tokio::test]
-async fn a_stream_is_handled_when_it_has_ended() {
-    let world = World::new().await;
-    let mut stream = Stream::open(&world);
-    stream.created(all()).await;
+async fn counts_stream_as_handled_when_it_ends() {
+    let server = EtcdTestServer::new().await;
+    let mut stream = TestWatchStream::open(&server);
+    stream.create_watcher(all()).await;
     let labels = r#"grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream""#;
-    let page = ask(&world, "GET", "/metrics").await;
+    let page = fetch(&server, "GET", "/metrics").await;
     assert!(page.contains(&format!("grpc_server_started_total{{{labels}}} 1\n")), "{page}");
     let ok = format!("grpc_server_handled_total{{grpc_code=\"OK\",{labels}}}");
     assert!(page.contains(&format!("{ok} 0\n")), "{page}");
     drop(stream);
     let canceled = format!("grpc_server_handled_total{{grpc_code=\"Canceled\",{labels}}} 1\n");
-    let ended = async { while !ask(&world, "GET", "/metrics").await.contains(&canceled) {} };
-    tokio::time::timeout(SOON, ended).await.expect("the stream ends with its client");
+    let ended = async { while !fetch(&server, "GET", "/metrics").await.contains(&canceled) {} };
+    tokio::time::timeout(TIMEOUT, ended).await.expect("the stream ends with its client");
 }

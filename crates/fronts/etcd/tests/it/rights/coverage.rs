@@ -6,10 +6,10 @@ use prost_reflect::{DescriptorPool, Kind, MessageDescriptor};
 use serde_json::Value;
 use synod_etcd_proto::DESCRIPTORS;
 
-use super::table::{Needs, Row, rows};
+use super::table::{PermissionCase, RequiredPermission, cases};
 
 /// Fields that name nothing that somebody could lack the right to.
-const PLAIN: &[&str] = &[
+const EXEMPT_FIELDS: &[&str] = &[
     // how keys are read, compared and written
     "limit",
     "revision",
@@ -59,25 +59,25 @@ const PLAIN: &[&str] = &[
 ];
 
 #[test]
-fn every_call_and_all_that_it_names_has_a_row() {
-    let rows = rows();
+fn table_covers_every_method_and_field() {
+    let cases = cases();
     let mut missing = Vec::new();
     for service in DescriptorPool::decode(DESCRIPTORS).unwrap().services() {
         for method in service.methods() {
             let call = format!("{}/{}", service.full_name(), method.name());
-            let rows: Vec<_> = rows.iter().filter(|row| row.call == call).collect();
-            if rows.is_empty() {
+            let cases: Vec<_> = cases.iter().filter(|case| case.call == call).collect();
+            if cases.is_empty() {
                 missing.push(call);
-            } else if rows.iter().any(|row| row.needs != Needs::Root) {
+            } else if cases.iter().any(|case| case.required != RequiredPermission::Root) {
                 let fields = fields(&method.input());
-                let is_plain = |field: &String| {
+                let is_exempt = |field: &String| {
                     let full = format!("{}/{field}", method.name());
-                    PLAIN.contains(&&**field) || PLAIN.contains(&&*full)
+                    EXEMPT_FIELDS.contains(&&**field) || EXEMPT_FIELDS.contains(&&*full)
                 };
-                let named = fields.into_iter().filter(|field| !is_plain(field));
+                let checked = fields.into_iter().filter(|field| !is_exempt(field));
                 missing.extend(
-                    named
-                        .filter(|field| !matters(&rows, field))
+                    checked
+                        .filter(|field| !affects_authorization(&cases, field))
                         .map(|field| format!("{call}: {field}")),
                 );
             }
@@ -109,10 +109,10 @@ fn fields(message: &MessageDescriptor) -> BTreeSet<String> {
 }
 
 /// Whether two rows differ in this field only, and in who may.
-fn matters(rows: &[&Row], field: &str) -> bool {
-    let rows: Vec<_> = rows.iter().map(|row| (flat(&row.request), row.needs)).collect();
-    rows.iter().any(|(one, needs)| {
-        rows.iter().filter(|(_, other)| other != needs).any(|(other, _)| {
+fn affects_authorization(cases: &[&PermissionCase], field: &str) -> bool {
+    let cases: Vec<_> = cases.iter().map(|case| (flatten(&case.request), case.required)).collect();
+    cases.iter().any(|(one, required)| {
+        cases.iter().filter(|(_, other)| other != required).any(|(other, _)| {
             let names: BTreeSet<_> = one.keys().chain(other.keys()).collect();
             let mut changed = names.into_iter().filter(|name| one.get(*name) != other.get(*name));
             changed.next().is_some_and(|name| name == field) && changed.next().is_none()
@@ -121,14 +121,16 @@ fn matters(rows: &[&Row], field: &str) -> bool {
 }
 
 /// The fields of a request that are set, by their full names.
-fn flat(request: &Value) -> BTreeMap<String, Value> {
+fn flatten(request: &Value) -> BTreeMap<String, Value> {
     let mut found = BTreeMap::new();
     for (name, value) in request.as_object().into_iter().flatten() {
         let parts = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
         for part in parts {
             if part.is_object() {
                 found.extend(
-                    flat(part).into_iter().map(|(inner, value)| (format!("{name}.{inner}"), value)),
+                    flatten(part)
+                        .into_iter()
+                        .map(|(inner, value)| (format!("{name}.{inner}"), value)),
                 );
             } else {
                 found.insert(name.clone(), part.clone());

@@ -6,104 +6,105 @@ use serde_json::{Value, json};
 
 /// Who may.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Needs {
+pub(super) enum RequiredPermission {
     /// Anybody, known or not.
-    Nothing,
+    Public,
     /// Every user.
-    Name,
+    AnyUser,
     /// The user of this name, about whom it is.
-    NameOf(&'static str),
+    OnlyUser(&'static str),
     /// Who reads what is below `a`.
     Read,
     Write,
     /// Who does both.
-    Both,
+    ReadWrite,
     /// The role root.
     Root,
 }
 
-use Needs::{Both, Name, NameOf, Nothing, Read, Root, Write};
+use RequiredPermission::{AnyUser, OnlyUser, Public, Read, ReadWrite, Root, Write};
 
 #[derive(Clone, Debug)]
-pub(super) struct Row {
+pub(super) struct PermissionCase {
     /// The call, as gRPC names it.
     pub(super) call: &'static str,
     /// Where JSON finds it, if it does.
     pub(super) path: Option<&'static str>,
     /// The request as JSON.
     pub(super) request: Value,
-    pub(super) needs: Needs,
+    pub(super) required: RequiredPermission,
 }
 
 /// Bytes, as JSON has them.
-fn b(text: &str) -> Value {
+fn b64(text: &str) -> Value {
     STANDARD.encode(text).into()
 }
 
-type Requests = Vec<(Value, Needs)>;
+type MethodCases = Vec<(Value, RequiredPermission)>;
 
 /// Leases: 1 holds a key below `a`, 2 one of `z`, and 3 is empty. An empty one is nobody's.
-pub(super) fn rows() -> Vec<Row> {
-    let reads = || -> Requests {
+pub(super) fn cases() -> Vec<PermissionCase> {
+    let reads = || -> MethodCases {
         vec![
-            (json!({"key": b("a/1")}), Read),
-            (json!({"key": b("z")}), Root),
-            (json!({"key": b("a"), "range_end": b("b")}), Read),
-            (json!({"key": b("a"), "range_end": b("c")}), Root),
-            (json!({"key": b("a"), "range_end": b("\0")}), Root),
+            (json!({"key": b64("a/1")}), Read),
+            (json!({"key": b64("z")}), Root),
+            (json!({"key": b64("a"), "range_end": b64("b")}), Read),
+            (json!({"key": b64("a"), "range_end": b64("c")}), Root),
+            (json!({"key": b64("a"), "range_end": b64("\0")}), Root),
         ]
     };
-    let puts: Requests = vec![
-        (json!({"key": b("a/1")}), Write),
-        (json!({"key": b("z")}), Root),
-        (json!({"key": b("a/1"), "prev_kv": true}), Both),
-        (json!({"key": b("a/1"), "lease": 1}), Write),
-        (json!({"key": b("a/1"), "lease": 2}), Root),
-        (json!({"key": b("a/1"), "lease": 3}), Write),
+    let puts: MethodCases = vec![
+        (json!({"key": b64("a/1")}), Write),
+        (json!({"key": b64("z")}), Root),
+        (json!({"key": b64("a/1"), "prev_kv": true}), ReadWrite),
+        (json!({"key": b64("a/1"), "lease": 1}), Write),
+        (json!({"key": b64("a/1"), "lease": 2}), Root),
+        (json!({"key": b64("a/1"), "lease": 3}), Write),
     ];
-    let deletes: Requests = vec![
-        (json!({"key": b("a/1")}), Write),
-        (json!({"key": b("z")}), Root),
-        (json!({"key": b("a/1"), "prev_kv": true}), Both),
-        (json!({"key": b("a"), "range_end": b("b")}), Write),
-        (json!({"key": b("a"), "range_end": b("c")}), Root),
+    let deletes: MethodCases = vec![
+        (json!({"key": b64("a/1")}), Write),
+        (json!({"key": b64("z")}), Root),
+        (json!({"key": b64("a/1"), "prev_kv": true}), ReadWrite),
+        (json!({"key": b64("a"), "range_end": b64("b")}), Write),
+        (json!({"key": b64("a"), "range_end": b64("c")}), Root),
     ];
-    let watches = reads().into_iter().map(|(key, needs)| (json!({"create_request": key}), needs));
-    let mut txns: Requests = vec![(json!({}), Name)];
-    let compares = reads().into_iter().map(|(key, needs)| (json!({"compare": [key]}), needs));
+    let watches =
+        reads().into_iter().map(|(key, required)| (json!({"create_request": key}), required));
+    let mut txns: MethodCases = vec![(json!({}), AnyUser)];
+    let compares = reads().into_iter().map(|(key, required)| (json!({"compare": [key]}), required));
     txns.extend(compares);
     for (kind, requests) in [
         ("request_range", reads()),
         ("request_put", puts.clone()),
         ("request_delete_range", deletes.clone()),
     ] {
-        for (request, needs) in requests {
+        for (request, required) in requests {
             let op = json!([{kind: request}]);
-            txns.push((json!({"success": op}), needs));
-            txns.push((json!({"failure": op}), needs));
-            txns.push((json!({"success": [{"request_txn": {"failure": op}}]}), needs));
+            txns.push((json!({"success": op}), required));
+            txns.push((json!({"failure": op}), required));
+            txns.push((json!({"success": [{"request_txn": {"failure": op}}]}), required));
         }
     }
     // The key of a place in a queue is attached to the lease.
-    let queues: Requests = vec![
-        (json!({"name": b("a/q")}), Both),
-        (json!({"name": b("z/q")}), Root),
-        (json!({"name": b("a/q"), "lease": 1}), Both),
-        (json!({"name": b("a/q"), "lease": 2}), Root),
+    let queues: MethodCases = vec![
+        (json!({"name": b64("a/q")}), ReadWrite),
+        (json!({"name": b64("z/q")}), Root),
+        (json!({"name": b64("a/q"), "lease": 1}), ReadWrite),
+        (json!({"name": b64("a/q"), "lease": 2}), Root),
     ];
-    let observed = || -> Requests {
-        vec![(json!({"name": b("a/e")}), Read), (json!({"name": b("z/e")}), Root)]
+    let observed = || -> MethodCases {
+        vec![(json!({"name": b64("a/e")}), Read), (json!({"name": b64("z/e")}), Root)]
     };
-    let leader = |key, lease| json!({"leader": {"key": b(key), "rev": 1, "lease": lease}});
+    let leader = |key, lease| json!({"leader": {"key": b64(key), "rev": 1, "lease": lease}});
     let named = |field: &str| {
         vec![
-            (json!({field: "reads"}), NameOf("reads")),
-            (json!({field: "writes"}), NameOf("writes")),
+            (json!({field: "reads"}), OnlyUser("reads")),
+            (json!({field: "writes"}), OnlyUser("writes")),
         ]
     };
-    let all = |needs| vec![(json!({}), needs)];
+    let all = |required| vec![(json!({}), required)];
 
-    let calls: Vec<(&str, &str, Requests)> = vec![
+    let calls: Vec<(&str, &str, MethodCases)> = vec![
         ("etcdserverpb.KV/Compact", "kv/compaction", all(Root)),
         ("etcdserverpb.KV/DeleteRange", "kv/deleterange", deletes),
         ("etcdserverpb.KV/Put", "kv/put", puts),
@@ -111,26 +112,26 @@ pub(super) fn rows() -> Vec<Row> {
         ("etcdserverpb.KV/RangeStream", "kv/range/stream", reads()),
         ("etcdserverpb.KV/Txn", "kv/txn", txns),
         ("etcdserverpb.Watch/Watch", "watch", watches.collect()),
-        ("etcdserverpb.Lease/LeaseGrant", "lease/grant", vec![(json!({"TTL": 60}), Name)]),
+        ("etcdserverpb.Lease/LeaseGrant", "lease/grant", vec![(json!({"TTL": 60}), AnyUser)]),
         // Whoever knows a lease may keep it alive, as in etcd.
-        ("etcdserverpb.Lease/LeaseKeepAlive", "lease/keepalive", vec![(json!({"ID": 2}), Name)]),
-        ("etcdserverpb.Lease/LeaseLeases", "lease/leases", all(Name)),
+        ("etcdserverpb.Lease/LeaseKeepAlive", "lease/keepalive", vec![(json!({"ID": 2}), AnyUser)]),
+        ("etcdserverpb.Lease/LeaseLeases", "lease/leases", all(AnyUser)),
         (
             "etcdserverpb.Lease/LeaseRevoke",
             "lease/revoke",
-            vec![(json!({"ID": 1}), Write), (json!({"ID": 2}), Root), (json!({"ID": 3}), Name)],
+            vec![(json!({"ID": 1}), Write), (json!({"ID": 2}), Root), (json!({"ID": 3}), AnyUser)],
         ),
         (
             "etcdserverpb.Lease/LeaseTimeToLive",
             "lease/timetolive",
             vec![
-                (json!({"ID": 2}), Name),
+                (json!({"ID": 2}), AnyUser),
                 (json!({"ID": 1, "keys": true}), Read),
                 (json!({"ID": 2, "keys": true}), Root),
             ],
         ),
         ("etcdserverpb.Cluster/MemberAdd", "cluster/member/add", all(Root)),
-        ("etcdserverpb.Cluster/MemberList", "cluster/member/list", all(Name)),
+        ("etcdserverpb.Cluster/MemberList", "cluster/member/list", all(AnyUser)),
         ("etcdserverpb.Cluster/MemberPromote", "cluster/member/promote", all(Root)),
         ("etcdserverpb.Cluster/MemberRemove", "cluster/member/remove", all(Root)),
         ("etcdserverpb.Cluster/MemberUpdate", "cluster/member/update", all(Root)),
@@ -138,7 +139,7 @@ pub(super) fn rows() -> Vec<Row> {
             "etcdserverpb.Maintenance/Alarm",
             "maintenance/alarm",
             vec![
-                (json!({}), Name),
+                (json!({}), AnyUser),
                 (json!({"action": "ACTIVATE"}), Root),
                 (json!({"action": "DEACTIVATE"}), Root),
             ],
@@ -149,12 +150,12 @@ pub(super) fn rows() -> Vec<Row> {
         ("etcdserverpb.Maintenance/HashKV", "maintenance/hashkv", all(Root)),
         ("etcdserverpb.Maintenance/MoveLeader", "maintenance/transfer-leadership", all(Root)),
         ("etcdserverpb.Maintenance/Snapshot", "maintenance/snapshot", all(Root)),
-        ("etcdserverpb.Maintenance/Status", "maintenance/status", all(Name)),
+        ("etcdserverpb.Maintenance/Status", "maintenance/status", all(AnyUser)),
         ("v3lockpb.Lock/Lock", "lock/lock", queues.clone()),
         (
             "v3lockpb.Lock/Unlock",
             "lock/unlock",
-            vec![(json!({"key": b("a/1")}), Write), (json!({"key": b("z")}), Root)],
+            vec![(json!({"key": b64("a/1")}), Write), (json!({"key": b64("z")}), Root)],
         ),
         ("v3electionpb.Election/Campaign", "election/campaign", queues),
         ("v3electionpb.Election/Leader", "election/leader", observed()),
@@ -163,7 +164,7 @@ pub(super) fn rows() -> Vec<Row> {
             "v3electionpb.Election/Proclaim",
             "election/proclaim",
             vec![
-                (leader("a/e/1", 1), Both),
+                (leader("a/e/1", 1), ReadWrite),
                 (leader("z/e/1", 1), Root),
                 (leader("a/e/1", 2), Root),
             ],
@@ -171,11 +172,11 @@ pub(super) fn rows() -> Vec<Row> {
         (
             "v3electionpb.Election/Resign",
             "election/resign",
-            vec![(leader("a/1", 2), Both), (leader("z", 2), Root)],
+            vec![(leader("a/1", 2), ReadWrite), (leader("z", 2), Root)],
         ),
-        ("grpc.health.v1.Health/Check", "", all(Nothing)),
-        ("grpc.health.v1.Health/Watch", "", all(Nothing)),
-        ("etcdserverpb.Auth/Authenticate", "auth/authenticate", all(Nothing)),
+        ("grpc.health.v1.Health/Check", "", all(Public)),
+        ("grpc.health.v1.Health/Watch", "", all(Public)),
+        ("etcdserverpb.Auth/Authenticate", "auth/authenticate", all(Public)),
         ("etcdserverpb.Auth/AuthEnable", "auth/enable", all(Root)),
         ("etcdserverpb.Auth/AuthStatus", "auth/status", all(Root)),
         ("etcdserverpb.Auth/RoleAdd", "auth/role/add", all(Root)),
@@ -198,9 +199,14 @@ pub(super) fn rows() -> Vec<Row> {
         // The last one: root may, and then everybody may do everything.
         ("etcdserverpb.Auth/AuthDisable", "auth/disable", all(Root)),
     ];
-    let rows = calls.into_iter().flat_map(|(call, path, requests)| {
+    let cases = calls.into_iter().flat_map(|(call, path, requests)| {
         let path = Some(path).filter(|path| !path.is_empty());
-        requests.into_iter().map(move |(request, needs)| Row { call, path, request, needs })
+        requests.into_iter().map(move |(request, required)| PermissionCase {
+            call,
+            path,
+            request,
+            required,
+        })
     });
-    rows.collect()
+    cases.collect()
 }

@@ -13,13 +13,13 @@ use tokio::sync::watch;
 use crate::convert::revision_number;
 
 /// How often the member is asked. A call learns that there is no leader at most that much later.
-const ASK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// What is known of the member without asking it.
 #[derive(Debug)]
-pub(crate) struct Standing {
-    cluster: u64,
-    member: u64,
+pub(crate) struct StatusCache {
+    cluster_id: u64,
+    member_id: u64,
     term: AtomicU64,
     has_leader: watch::Sender<bool>,
     /// The leader that was seen last; zero for none yet.
@@ -29,12 +29,12 @@ pub(crate) struct Standing {
     revision: AtomicU64,
 }
 
-impl Standing {
+impl StatusCache {
     pub(crate) async fn new(cluster: &dyn Cluster) -> Result<Self, Error> {
         let status = cluster.status().await?;
         Ok(Self {
-            cluster: status.cluster.get(),
-            member: status.id.get(),
+            cluster_id: status.cluster.get(),
+            member_id: status.id.get(),
             term: AtomicU64::new(status.term.get()),
             has_leader: watch::Sender::new(status.leader.is_some()),
             leader: AtomicU64::new(status.leader.map_or(0, MemberId::get)),
@@ -45,11 +45,11 @@ impl Standing {
     }
 
     /// Keeps it up to date until the member is gone.
-    pub(crate) async fn follow(self: Arc<Self>, cluster: Arc<dyn Cluster>) {
+    pub(crate) async fn refresh_loop(self: Arc<Self>, cluster: Arc<dyn Cluster>) {
         loop {
-            tokio::time::sleep(ASK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             match cluster.status().await {
-                Ok(status) => self.note(&status),
+                Ok(status) => self.update(&status),
                 // The process is about to end.
                 Err(Error::Stopped { .. }) => pending().await,
                 // It is busy; the next question will do.
@@ -58,7 +58,7 @@ impl Standing {
         }
     }
 
-    fn note(&self, status: &MemberStatus) {
+    fn update(&self, status: &MemberStatus) {
         self.term.store(status.term.get(), Ordering::Relaxed);
         if let Some(leader) = status.leader.map(MemberId::get)
             && self.leader.swap(leader, Ordering::Relaxed) != leader
@@ -79,20 +79,20 @@ impl Standing {
     }
 
     /// Completes once there was no leader for so long. Cancel safe.
-    pub(crate) async fn leaderless(&self, patience: Duration) {
+    pub(crate) async fn wait_for_leader_loss(&self, timeout: Duration) {
         let mut has_leader = self.has_leader.subscribe();
         loop {
             // The sender lives in `self`, so waiting can't fail.
             let _ = has_leader.wait_for(|has_leader| !has_leader).await;
             let regained = has_leader.wait_for(|has_leader| *has_leader);
-            if tokio::time::timeout(patience, regained).await.is_err() {
+            if tokio::time::timeout(timeout, regained).await.is_err() {
                 return;
             }
         }
     }
 
     /// Notes a revision that exists.
-    pub(crate) fn saw(&self, revision: Revision) {
+    pub(crate) fn observe_revision(&self, revision: Revision) {
         self.revision.fetch_max(revision.get(), Ordering::Relaxed);
     }
 
@@ -103,10 +103,10 @@ impl Standing {
 
     /// The header of an answer as of `revision`.
     pub(crate) fn header_at(&self, revision: Revision) -> ResponseHeader {
-        self.saw(revision);
+        self.observe_revision(revision);
         ResponseHeader {
-            cluster_id: self.cluster,
-            member_id: self.member,
+            cluster_id: self.cluster_id,
+            member_id: self.member_id,
             revision: revision_number(revision),
             raft_term: self.term.load(Ordering::Relaxed),
         }
@@ -118,7 +118,7 @@ impl Standing {
     }
 
     /// The header of an answer that no revision belongs to.
-    pub(crate) fn plain_header(&self) -> ResponseHeader {
+    pub(crate) fn header_without_revision(&self) -> ResponseHeader {
         ResponseHeader { revision: 0, ..self.header() }
     }
 }

@@ -7,14 +7,14 @@ use synod_store::Revision;
 
 use crate::convert::revision_number;
 
-pub(crate) struct Standing(AtomicU64);
+pub(crate) struct StatusCache(AtomicU64);
 
-impl Standing {
+impl StatusCache {
     pub(crate) fn new() -> Self {
         Self(AtomicU64::new(1))
     }
 
-    pub(crate) fn saw(&self, revision: Revision) {
+    pub(crate) fn observe_revision(&self, revision: Revision) {
         self.0.fetch_max(revision.get(), Ordering::Relaxed);
     }
 
@@ -23,7 +23,7 @@ impl Standing {
     }
 
     pub(crate) fn header_at(&self, revision: Revision) -> ResponseHeader {
-        self.saw(revision);
+        self.observe_revision(revision);
         ResponseHeader { revision: revision_number(revision), ..ResponseHeader::default() }
     }
 }

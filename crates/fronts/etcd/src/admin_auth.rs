@@ -12,23 +12,26 @@ use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 
 use crate::Error;
-use crate::call::Shared;
-use crate::caller::Caller;
+use crate::call::CallContext;
+use crate::caller::CallerInfo;
 
 /// Who asks, as the headers and the connection say.
-pub(crate) fn caller<B>(request: &Request<B>) -> Caller {
+pub(crate) fn caller<B>(request: &Request<B>) -> CallerInfo {
     let metadata = MetadataMap::from_headers(request.headers().clone());
-    Caller::new(metadata, request.extensions())
+    CallerInfo::new(metadata, request.extensions())
 }
 
 /// Permits a request, or answers it.
-pub(crate) async fn permit(shared: &Shared, caller: &Caller) -> Result<(), Response<Body>> {
-    let permit = shared.auth.permit(caller, &|| RequiredAccess::Administer).await;
-    permit.map(drop).map_err(|error| refusal(error.into()))
+pub(crate) async fn authorize(
+    ctx: &CallContext,
+    caller: &CallerInfo,
+) -> Result<(), Response<Body>> {
+    let permit = ctx.auth.permit(caller, &|| RequiredAccess::Administer).await;
+    permit.map(drop).map_err(|error| problem_response(error.into()))
 }
 
 /// A problem (RFC 9457), as the neighbour tells its own.
-fn refusal(error: Error) -> Response<Body> {
+fn problem_response(error: Error) -> Response<Body> {
     let (status, name, title) = match error {
         Error::InvalidAuthToken | Error::UserEmpty => {
             (StatusCode::UNAUTHORIZED, "unauthorized", "A token or certificate of root is needed")

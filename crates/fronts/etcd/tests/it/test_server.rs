@@ -11,7 +11,7 @@ use std::time::Duration;
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use synod_etcd::{Front, Options};
+use synod_etcd::{EtcdFront, EtcdFrontOptions};
 use synod_etcd_proto::etcdserverpb::auth_client::AuthClient;
 use synod_etcd_proto::etcdserverpb::cluster_client::ClusterClient;
 use synod_etcd_proto::etcdserverpb::kv_client::KvClient;
@@ -36,33 +36,33 @@ use tonic::codegen::Service;
 use tonic::{Code, Status};
 
 /// How long something may take on a busy machine.
-pub(crate) const SOON: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Bytes on their way between a client and the front.
-const PIPE: usize = 64 << 10;
+const PIPE_CAPACITY: usize = 64 << 10;
 
-pub(crate) struct World {
-    front: Front,
+pub(crate) struct EtcdTestServer {
+    front: EtcdFront,
     tasks: Tasks,
-    connection: Connection,
+    connection: GrpcTestConnection,
     /// Those at a port.
     connections: ConnectionMetrics,
     member: Mutex<Option<Member>>,
     directory: TempDir,
 }
 
-impl Drop for World {
+impl Drop for EtcdTestServer {
     fn drop(&mut self) {
         self.tasks.cancel();
     }
 }
 
-impl World {
+impl EtcdTestServer {
     pub(crate) async fn new() -> Self {
-        Self::with(Options::default()).await
+        Self::with_options(EtcdFrontOptions::default()).await
     }
 
-    pub(crate) async fn with(options: Options) -> Self {
+    pub(crate) async fn with_options(options: EtcdFrontOptions) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let member = Member::open(synod_member::MemberOptions::new(directory.path())).unwrap();
         let tasks = Tasks::new();
@@ -77,34 +77,34 @@ impl World {
             tokio::task::yield_now().await;
         }
         let connections = options.connections.clone();
-        let front = Front::new(Arc::new(member.store()), Arc::new(cluster), options, &tasks);
+        let front = EtcdFront::new(Arc::new(member.store()), Arc::new(cluster), options, &tasks);
         let front = front.await.unwrap();
-        let connection = Connection::open(&front).await;
+        let connection = GrpcTestConnection::open(&front).await;
         Self { front, tasks, connection, connections, member: Mutex::new(Some(member)), directory }
     }
 
     /// Shuts the member down under the front.
-    pub(crate) async fn stop(&self) {
+    pub(crate) async fn stop_member(&self) {
         let member = self.member.lock().unwrap().take();
         member.expect("it was not stopped before").shutdown().await;
     }
 
     /// Waits until the member may be asked for all that this release brought.
-    pub(crate) async fn rise(&self) {
+    pub(crate) async fn wait_for_feature_level(&self) {
         let cluster = self.member.lock().unwrap().as_ref().expect("it was not stopped").cluster();
-        let risen = async {
+        let reached = async {
             while cluster.status().await.unwrap().feature_level < synod_member::FEATURE_LEVEL {
                 tokio::task::yield_now().await;
             }
         };
-        tokio::time::timeout(SOON, risen).await.expect("a member alone waits for nobody");
+        tokio::time::timeout(TIMEOUT, reached).await.expect("a member alone waits for nobody");
     }
 
     /// Whether these bytes are in a file of the member's.
-    pub(crate) fn disk_holds(&self, wanted: &[u8]) -> bool {
+    pub(crate) fn disk_contains(&self, needle: &[u8]) -> bool {
         let files = std::fs::read_dir(self.directory.path()).unwrap();
         let mut files = files.map(|file| std::fs::read(file.unwrap().path()).unwrap());
-        files.any(|file| file.windows(wanted.len()).any(|found| found == wanted))
+        files.any(|file| file.windows(needle.len()).any(|found| found == needle))
     }
 
     /// Asks the front to end.
@@ -128,21 +128,24 @@ impl World {
     }
 
     /// How many watchers the front has.
-    pub(crate) async fn watchers(&self) -> u64 {
-        let page = crate::http::ask(self, "GET", "/metrics").await;
+    pub(crate) async fn watcher_count(&self) -> u64 {
+        let page = crate::http::fetch(self, "GET", "/metrics").await;
         let count =
             page.lines().find_map(|line| line.strip_prefix("etcd_debugging_mvcc_watcher_total "));
         count.expect("the metric is there").parse().unwrap()
     }
 
     /// Another front over the same member, whose questions to the store go through `wrap`.
-    pub(crate) async fn front(&self, wrap: impl FnOnce(Arc<dyn Store>) -> Arc<dyn Store>) -> Front {
+    pub(crate) async fn new_front(
+        &self,
+        wrap: impl FnOnce(Arc<dyn Store>) -> Arc<dyn Store>,
+    ) -> EtcdFront {
         let (store, cluster) = {
             let member = self.member.lock().unwrap();
             let member = member.as_ref().expect("it was not stopped");
             (wrap(Arc::new(member.store())), Arc::new(member.cluster()))
         };
-        Front::new(store, cluster, Options::default(), &self.tasks).await.unwrap()
+        EtcdFront::new(store, cluster, EtcdFrontOptions::default(), &self.tasks).await.unwrap()
     }
 
     /// The client's end of a fresh connection, whose client has shown a certificate of this name.
@@ -151,44 +154,44 @@ impl World {
     }
 
     /// A connection whose client has shown a certificate of this name.
-    pub(crate) async fn connect_as(&self, name: &str) -> Connection {
-        Connection::certified(&self.front, name).await
+    pub(crate) async fn connect_as(&self, name: &str) -> GrpcTestConnection {
+        GrpcTestConnection::with_certificate(&self.front, name).await
     }
 
-    pub(crate) fn auth(&self) -> AuthClient<Connection> {
+    pub(crate) fn auth(&self) -> AuthClient<GrpcTestConnection> {
         AuthClient::with_origin(self.connection.clone(), origin())
     }
 
     /// A connection of its own, for those who must not disturb the others.
-    pub(crate) async fn connect(&self) -> Connection {
-        Connection::open(&self.front).await
+    pub(crate) async fn connect(&self) -> GrpcTestConnection {
+        GrpcTestConnection::open(&self.front).await
     }
 
-    pub(crate) fn kv(&self) -> KvClient<Connection> {
+    pub(crate) fn kv(&self) -> KvClient<GrpcTestConnection> {
         KvClient::with_origin(self.connection.clone(), origin())
     }
 
-    pub(crate) fn lease(&self) -> LeaseClient<Connection> {
+    pub(crate) fn lease(&self) -> LeaseClient<GrpcTestConnection> {
         LeaseClient::with_origin(self.connection.clone(), origin())
     }
 
-    pub(crate) fn watch(&self) -> WatchClient<Connection> {
+    pub(crate) fn watch(&self) -> WatchClient<GrpcTestConnection> {
         WatchClient::with_origin(self.connection.clone(), origin())
     }
 
-    pub(crate) fn cluster(&self) -> ClusterClient<Connection> {
+    pub(crate) fn cluster(&self) -> ClusterClient<GrpcTestConnection> {
         ClusterClient::with_origin(self.connection.clone(), origin())
     }
 
-    pub(crate) fn maintenance(&self) -> MaintenanceClient<Connection> {
+    pub(crate) fn maintenance(&self) -> MaintenanceClient<GrpcTestConnection> {
         MaintenanceClient::with_origin(self.connection.clone(), origin())
     }
 
-    pub(crate) fn lock(&self) -> LockClient<Connection> {
+    pub(crate) fn lock(&self) -> LockClient<GrpcTestConnection> {
         LockClient::with_origin(self.connection.clone(), origin())
     }
 
-    pub(crate) fn election(&self) -> ElectionClient<Connection> {
+    pub(crate) fn election(&self) -> ElectionClient<GrpcTestConnection> {
         ElectionClient::with_origin(self.connection.clone(), origin())
     }
 
@@ -202,16 +205,16 @@ impl World {
     }
 
     /// Waits until there are so many watchers: until those who wait for each other do.
-    pub(crate) async fn watchers_are(&self, count: u64) {
-        let counted = async { while self.watchers().await != count {} };
-        tokio::time::timeout(SOON, counted).await.expect("the watchers come or go");
+    pub(crate) async fn wait_for_watchers(&self, count: u64) {
+        let counted = async { while self.watcher_count().await != count {} };
+        tokio::time::timeout(TIMEOUT, counted).await.expect("the watchers come or go");
     }
 
     /// Writes a key and returns the revision.
     pub(crate) async fn put(&self, key: &str, value: &str) -> i64 {
         let put = PutRequest { key: bytes(key), value: bytes(value), ..PutRequest::default() };
-        let done = self.kv().put(put).await.unwrap().into_inner();
-        done.header.unwrap().revision
+        let response = self.kv().put(put).await.unwrap().into_inner();
+        response.header.unwrap().revision
     }
 
     pub(crate) async fn range(&self, range: RangeRequest) -> RangeResponse {
@@ -225,12 +228,12 @@ impl World {
 }
 
 /// The client's end of a connection to `front`, after it has shown a certificate of this name.
-pub(crate) fn dial(front: &Front, certified: Option<&str>) -> DuplexStream {
-    let (client, server) = tokio::io::duplex(PIPE);
-    let unknown = synod_serve::FrontConnection::new(ConnectionIo::Pipe(server));
+pub(crate) fn dial(front: &EtcdFront, certified: Option<&str>) -> DuplexStream {
+    let (client, server) = tokio::io::duplex(PIPE_CAPACITY);
+    let anonymous = synod_serve::FrontConnection::new(ConnectionIo::Pipe(server));
     let certified = certified.map(Into::into);
     tokio::spawn(
-        front.clone().serve(synod_serve::FrontConnection { common_name: certified, ..unknown }),
+        front.clone().serve(synod_serve::FrontConnection { common_name: certified, ..anonymous }),
     );
     client
 }
@@ -241,18 +244,18 @@ pub(crate) fn origin() -> ::http::Uri {
 
 /// An HTTP/2 connection as gRPC's clients want it.
 #[derive(Clone)]
-pub(crate) struct Connection(SendRequest<Body>);
+pub(crate) struct GrpcTestConnection(SendRequest<Body>);
 
-impl Connection {
-    pub(crate) async fn open(front: &Front) -> Self {
-        Self::over(dial(front, None)).await
+impl GrpcTestConnection {
+    pub(crate) async fn open(front: &EtcdFront) -> Self {
+        Self::handshake(dial(front, None)).await
     }
 
-    pub(crate) async fn certified(front: &Front, name: &str) -> Self {
-        Self::over(dial(front, Some(name))).await
+    pub(crate) async fn with_certificate(front: &EtcdFront, name: &str) -> Self {
+        Self::handshake(dial(front, Some(name))).await
     }
 
-    async fn over(io: DuplexStream) -> Self {
+    async fn handshake(io: DuplexStream) -> Self {
         let io = TokioIo::new(io);
         let (sender, connection) = http2::handshake(TokioExecutor::new(), io).await.unwrap();
         tokio::spawn(connection);
@@ -260,7 +263,7 @@ impl Connection {
     }
 }
 
-impl Service<::http::Request<Body>> for Connection {
+impl Service<::http::Request<Body>> for GrpcTestConnection {
     type Response = ::http::Response<Incoming>;
     type Error = hyper::Error;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, hyper::Error>> + Send>>;
@@ -284,7 +287,7 @@ pub(crate) fn text(bytes: &[u8]) -> String {
 
 /// The refusal must have this code and etcd's text.
 #[track_caller]
-pub(crate) fn assert_refused<T: Debug>(result: Result<T, Status>, code: Code, text: &str) {
+pub(crate) fn assert_rejected<T: Debug>(result: Result<T, Status>, code: Code, text: &str) {
     let status = result.expect_err(text);
     assert_eq!((status.code(), status.message()), (code, text));
 }
