@@ -26,7 +26,7 @@ use crate::cluster::ClusterApi;
 pub const CONNECTIONS_MAX: usize = 2 * WAITS_MAX;
 
 #[derive(Clone)]
-pub struct Parts {
+pub struct AdminDependencies {
     /// The store, for what apps keep there themselves.
     pub store: Arc<dyn Store>,
     /// The apps.
@@ -42,56 +42,56 @@ pub struct Parts {
     /// Spans, logs, metrics and events of this node.
     pub telemetry: Telemetry,
     /// What callers leave for the instances of their apps.
-    pub surroundings: EnvironmentStore,
+    pub environments: EnvironmentStore,
     /// Where services and routes are reached.
     pub addresses: AddressStore,
     /// The members behind the store.
     pub cluster: ClusterApi,
     /// What the daemon says of itself.
-    pub health: DaemonInfo,
+    pub daemon_info: DaemonInfo,
     /// What the gateway does not apply now.
     pub rejected: Arc<dyn Fn() -> Vec<RejectedObject> + Send + Sync>,
     /// What services were asked since the daemon began.
-    pub served: Arc<dyn Fn() -> TrafficTotals + Send + Sync>,
+    pub request_stats: Arc<dyn Fn() -> TrafficTotals + Send + Sync>,
     /// What instances take of the machine.
     pub usages: UsageReader,
     /// The connections of all fronts.
     pub connections: ConnectionMetrics,
     /// Whether the daemon runs for its apps only, and may be asked to end with the last one.
-    pub ends_when_idle: bool,
+    pub exits_when_idle: bool,
     /// What those who may use this API find beside it, in words of others.
-    pub beside: Router,
+    pub extra_routes: Router,
 }
 
 /// The admin API. Clones are the same one.
 #[derive(Clone)]
-pub struct Api {
-    shared: Arc<Shared>,
+pub struct AdminApi {
+    shared: Arc<AdminState>,
 }
 
-struct Shared {
-    parts: Parts,
+struct AdminState {
+    deps: AdminDependencies,
     tasks: Tasks,
     app: AppApi,
     shutdown: Notify,
     /// Whether the daemon ends for want of apps. Whoever applies one holds this meanwhile.
-    is_deserted: RwLock<bool>,
+    is_exiting: RwLock<bool>,
 }
 
-impl Api {
+impl AdminApi {
     /// An API over `parts`. Listeners and connections become tasks of `tasks`; cancelling it stops
     /// accepting, ends streams and blocking queries, and lets other requests finish.
     #[must_use]
-    pub fn new(parts: Parts, tasks: Tasks) -> Self {
+    pub fn new(deps: AdminDependencies, tasks: Tasks) -> Self {
         let app = AppApi::new(
-            parts.store.clone(),
-            parts.jobs.clone(),
-            parts.subscriptions.clone(),
-            parts.sagas.clone(),
+            deps.store.clone(),
+            deps.jobs.clone(),
+            deps.subscriptions.clone(),
+            deps.sagas.clone(),
             tasks.clone(),
         );
-        let (shutdown, is_deserted) = Default::default();
-        Self { shared: Arc::new(Shared { parts, tasks, app, shutdown, is_deserted }) }
+        let (shutdown, is_exiting) = Default::default();
+        Self { shared: Arc::new(AdminState { deps, tasks, app, shutdown, is_exiting }) }
     }
 
     /// Completes once a client has asked for the daemon's end. Cancel safe.
@@ -105,48 +105,48 @@ impl Api {
         &self.shared.app
     }
 
-    pub(crate) fn parts(&self) -> &Parts {
-        &self.shared.parts
+    pub(crate) fn deps(&self) -> &AdminDependencies {
+        &self.shared.deps
     }
 
     pub(crate) fn request_shutdown(&self) {
         self.shared.shutdown.notify_one();
     }
 
-    pub(crate) fn is_deserted(&self) -> &RwLock<bool> {
-        &self.shared.is_deserted
+    pub(crate) fn is_exiting(&self) -> &RwLock<bool> {
+        &self.shared.is_exiting
     }
 
     pub(crate) fn addresses(&self) -> &AddressStore {
-        &self.shared.parts.addresses
+        &self.shared.deps.addresses
     }
 
     pub(crate) fn rejected(&self) -> Vec<RejectedObject> {
-        (self.shared.parts.rejected)()
+        (self.shared.deps.rejected)()
     }
 
-    pub(crate) fn served(&self) -> TrafficTotals {
-        (self.shared.parts.served)()
+    pub(crate) fn request_stats(&self) -> TrafficTotals {
+        (self.shared.deps.request_stats)()
     }
 
     pub(crate) fn usages(&self) -> &UsageReader {
-        &self.shared.parts.usages
+        &self.shared.deps.usages
     }
 
     pub(crate) fn connections(&self) -> &ConnectionMetrics {
-        &self.shared.parts.connections
+        &self.shared.deps.connections
     }
 
     pub(crate) fn cluster(&self) -> &dyn Cluster {
-        self.shared.parts.cluster.cluster()
+        self.shared.deps.cluster.cluster()
     }
 
-    pub(crate) fn ends_when_idle(&self) -> bool {
-        self.shared.parts.ends_when_idle
+    pub(crate) fn exits_when_idle(&self) -> bool {
+        self.shared.deps.exits_when_idle
     }
 
     pub(crate) fn store(&self) -> &dyn Store {
-        &*self.shared.parts.store
+        &*self.shared.deps.store
     }
 
     pub(crate) fn keyspaces(&self) -> &AppKeyspaces {
@@ -162,43 +162,45 @@ impl Api {
     }
 
     pub(crate) fn jobs(&self) -> &Jobs {
-        &self.shared.parts.jobs
+        &self.shared.deps.jobs
     }
 
     pub(crate) fn subscriptions(&self) -> &Subscriptions {
-        &self.shared.parts.subscriptions
+        &self.shared.deps.subscriptions
     }
 
     pub(crate) fn sagas(&self) -> &Sagas {
-        &self.shared.parts.sagas
+        &self.shared.deps.sagas
     }
 
-    pub(crate) fn surroundings(&self) -> &EnvironmentStore {
-        &self.shared.parts.surroundings
+    pub(crate) fn environments(&self) -> &EnvironmentStore {
+        &self.shared.deps.environments
     }
 
     /// The apps, for one whose surroundings came along.
     pub(crate) fn jobs_for(&self, caller: Option<SuppliedEnvironment>) -> Result<Jobs, Problem> {
-        let Some(environment) = caller else { return Ok(self.jobs().on_node(&self.health().node)) };
-        let call = self.surroundings().caller(&self.health().node, environment);
+        let Some(environment) = caller else {
+            return Ok(self.jobs().on_node(&self.daemon_info().node));
+        };
+        let call = self.environments().caller(&self.daemon_info().node, environment);
         let call = call.map_err(|error| Problem::new(ProblemKind::Internal, error.to_string()))?;
         Ok(self.jobs().with_caller(Arc::new(call)))
     }
 
     pub(crate) fn registry(&self) -> &Registry {
-        &self.shared.parts.registry
+        &self.shared.deps.registry
     }
 
     pub(crate) fn logs(&self) -> &LogReader {
-        &self.shared.parts.logs
+        &self.shared.deps.logs
     }
 
     pub(crate) fn telemetry(&self) -> &Telemetry {
-        &self.shared.parts.telemetry
+        &self.shared.deps.telemetry
     }
 
-    pub(crate) fn health(&self) -> &DaemonInfo {
-        &self.shared.parts.health
+    pub(crate) fn daemon_info(&self) -> &DaemonInfo {
+        &self.shared.deps.daemon_info
     }
 
     pub(crate) fn tasks(&self) -> &Tasks {

@@ -14,22 +14,22 @@ use synod_rest::{
 };
 use synod_spec::App;
 
-use crate::api::Api;
+use crate::api::AdminApi;
 use crate::app_body;
 use crate::pending::change_notes;
 
-type Accepted = (StatusCode, Json<AffectedServices>);
+type AcceptedResponse = (StatusCode, Json<AffectedServices>);
 
-fn accepted(services: Vec<String>) -> Accepted {
+fn accepted(services: Vec<String>) -> AcceptedResponse {
     (StatusCode::ACCEPTED, Json(AffectedServices { services }))
 }
 
 /// What is to be applied, and for whom, if this machine can run it.
-async fn runnable(
-    api: &Api,
+async fn validate_apply(
+    api: &AdminApi,
     body: ApplyBody,
 ) -> Result<(ApplyParams, Option<SuppliedEnvironment>), Problem> {
-    let (apply, caller) = app_body::validate(body, api.surroundings().daemon_environment())?;
+    let (apply, caller) = app_body::validate(body, api.environments().daemon_environment())?;
     let checked =
         check_users(&apply.app).await.and_then(|()| api.subscriptions().check(&apply.app));
     checked.map_err(|reason| Problem::new(ProblemKind::Unsupported, reason))?;
@@ -37,26 +37,26 @@ async fn runnable(
 }
 
 pub(crate) async fn plan(
-    State(api): State<Api>,
+    State(api): State<AdminApi>,
     Body(body): Body<ApplyBody>,
 ) -> Result<Json<ApplyPlan>, Problem> {
-    let (apply, caller) = runnable(&api, body).await?;
+    let (apply, caller) = validate_apply(&api, body).await?;
     let mut plan = api.jobs_for(caller)?.plan(&apply).await?;
     plan.notes = notes(&api, &apply.app).await;
     Ok(Json(plan))
 }
 
-async fn notes(api: &Api, app: &App) -> Vec<String> {
+async fn notes(api: &AdminApi, app: &App) -> Vec<String> {
     change_notes(api.jobs(), api.subscriptions(), api.sagas(), app).await
 }
 
 pub(crate) async fn apply(
-    State(api): State<Api>,
+    State(api): State<AdminApi>,
     Body(body): Body<ApplyBody>,
 ) -> Result<Json<ApplyPlan>, Problem> {
-    let (apply, caller) = runnable(&api, body).await?;
-    let is_deserted = api.is_deserted().read().await;
-    if *is_deserted {
+    let (apply, caller) = validate_apply(&api, body).await?;
+    let is_exiting = api.is_exiting().read().await;
+    if *is_exiting {
         // From then on another daemon can be started.
         api.tasks().cancelled().await;
         let detail = "the daemon ended with its last app, and nothing was changed; try again";
@@ -81,12 +81,12 @@ pub(crate) async fn apply(
     Ok(Json(plan))
 }
 
-pub(crate) async fn list(State(api): State<Api>) -> Result<Json<Vec<AppOverview>>, Problem> {
+pub(crate) async fn list(State(api): State<AdminApi>) -> Result<Json<Vec<AppOverview>>, Problem> {
     Ok(Json(api.jobs().apps().await?))
 }
 
 pub(crate) async fn status(
-    State(api): State<Api>,
+    State(api): State<AdminApi>,
     AppName(app): AppName,
 ) -> Result<Json<AppStatus>, Problem> {
     Ok(Json(api.jobs().status(&app).await?))
@@ -94,7 +94,7 @@ pub(crate) async fn status(
 
 /// What the app's manifest said: it may have changed since, or be gone.
 pub(crate) async fn manifest(
-    State(api): State<Api>,
+    State(api): State<AdminApi>,
     AppName(app): AppName,
 ) -> Result<Json<AppliedManifest>, Problem> {
     Ok(Json(AppliedManifest { app: api.jobs().app(&app).await? }))
@@ -102,7 +102,7 @@ pub(crate) async fn manifest(
 
 /// Where the app's services are reached, in the variables that they themselves get.
 pub(crate) async fn environment(
-    State(api): State<Api>,
+    State(api): State<AdminApi>,
     AppName(app): AppName,
 ) -> Result<Json<BTreeMap<String, String>>, Problem> {
     let record = api.jobs().app(&app).await?;
@@ -112,7 +112,7 @@ pub(crate) async fn environment(
 
 /// Where each port of the app's services is reached, by service and port.
 pub(crate) async fn addresses(
-    State(api): State<Api>,
+    State(api): State<AdminApi>,
     AppName(app): AppName,
 ) -> Result<Json<ServiceUrls>, Problem> {
     let record = api.jobs().app(&app).await?;
@@ -121,46 +121,51 @@ pub(crate) async fn addresses(
 }
 
 pub(crate) async fn down(
-    State(api): State<Api>,
+    State(api): State<AdminApi>,
     AppName(app): AppName,
-) -> Result<Accepted, Problem> {
+) -> Result<AcceptedResponse, Problem> {
     let status = api.jobs().status(&app).await?;
     api.jobs().down(&app).await?;
     Ok(accepted(status.services.into_iter().map(|service| service.name).collect()))
 }
 
 pub(crate) async fn restart_all(
-    State(api): State<Api>,
+    State(api): State<AdminApi>,
     AppName(app): AppName,
     body: Bytes,
-) -> Result<Accepted, Problem> {
-    Ok(accepted(api.jobs().restart_with_files(&app, None, &files(&body)).await?))
+) -> Result<AcceptedResponse, Problem> {
+    Ok(accepted(api.jobs().restart_with_files(&app, None, &parse_restart_body(&body)).await?))
 }
 
 pub(crate) async fn restart(
-    State(api): State<Api>,
+    State(api): State<AdminApi>,
     name: ServiceName,
     body: Bytes,
-) -> Result<Accepted, Problem> {
+) -> Result<AcceptedResponse, Problem> {
     let service = Some(name.service.as_str());
-    Ok(accepted(api.jobs().restart_with_files(&name.app, service, &files(&body)).await?))
+    Ok(accepted(
+        api.jobs().restart_with_files(&name.app, service, &parse_restart_body(&body)).await?,
+    ))
 }
 
 /// The first release read no body, so any other one means nothing.
-fn files(body: &[u8]) -> AppFingerprints {
+fn parse_restart_body(body: &[u8]) -> AppFingerprints {
     let body = serde_json::from_slice(body).ok();
     body.map(|RestartBody { builds, sources }| AppFingerprints { builds, sources })
         .unwrap_or_default()
 }
 
-pub(crate) async fn stop(State(api): State<Api>, name: ServiceName) -> Result<Accepted, Problem> {
+pub(crate) async fn stop(
+    State(api): State<AdminApi>,
+    name: ServiceName,
+) -> Result<AcceptedResponse, Problem> {
     api.jobs().stop(&name.app, &name.service).await?;
     Ok(accepted(vec![name.service]))
 }
 
 /// The status as it is, and again on each change until the app is gone.
 pub(crate) async fn watch(
-    State(api): State<Api>,
+    State(api): State<AdminApi>,
     AppName(app): AppName,
 ) -> Result<Response, Problem> {
     let permit = api.app_api().wait_permit()?;
@@ -170,16 +175,16 @@ pub(crate) async fn watch(
         // Fails for an app that is not there, naming the nearest, which the watch cannot.
         None => api.jobs().status(&app).await?,
     };
-    Ok(ndjson_response(api.tasks(), permit, Statuses { first: Some(first), watch }))
+    Ok(ndjson_response(api.tasks(), permit, StatusStream { first: Some(first), watch }))
 }
 
 /// How an app stands, again and again.
-struct Statuses {
+struct StatusStream {
     first: Option<AppStatus>,
     watch: StatusWatch,
 }
 
-impl LineSource for Statuses {
+impl LineSource for StatusStream {
     type Line = AppStatus;
 
     async fn next(&mut self) -> Result<Option<AppStatus>, String> {

@@ -2,7 +2,7 @@
 //!
 //! This part needs neither apps nor a gateway, so a member that serves nothing else serves it alone.
 
-mod checkup;
+mod health_check;
 pub(crate) mod revision;
 mod watchers;
 
@@ -30,30 +30,30 @@ use synod_store::{
 };
 use synod_sys::clock::unix_time;
 
-use revision::Shown;
+use revision::ClientKeyspace;
 
 /// How long a join token is good: long enough to start a machine.
-const INVITED_FOR: Duration = Duration::from_secs(3600);
+const JOIN_TOKEN_TTL: Duration = Duration::from_secs(3600);
 
 /// The cluster's part of the API. Clones are the same.
 #[derive(Clone)]
 pub struct ClusterApi {
     cluster: Arc<dyn Cluster>,
     version: Arc<str>,
-    shown: Option<Shown>,
+    client_keyspace: Option<ClientKeyspace>,
 }
 
 impl ClusterApi {
     /// The API of a cluster's member, which runs the release `version`.
     #[must_use]
     pub fn new(cluster: Arc<dyn Cluster>, version: &str) -> Self {
-        Self { cluster, version: version.into(), shown: None }
+        Self { cluster, version: version.into(), client_keyspace: None }
     }
 
     /// The same API, which also moves the revisions of `keyspace` on, the one that clients see.
     #[must_use]
-    pub fn showing(self, store: Arc<dyn Store>, keyspace: KeyspaceId) -> Self {
-        Self { shown: Some(Shown { store, keyspace }), ..self }
+    pub fn with_client_keyspace(self, store: Arc<dyn Store>, keyspace: KeyspaceId) -> Self {
+        Self { client_keyspace: Some(ClientKeyspace { store, keyspace }), ..self }
     }
 
     /// What answers a request, for a front that serves other things too. It takes requests that name
@@ -65,8 +65,8 @@ impl ClusterApi {
         let router = self.router(AccessPolicy { guard: OriginGuard::new(hosts), token: None });
         let service = TowerToHyperService::new(router);
         move |request| {
-            let answer = service.call(request);
-            Box::pin(async { answer.await.unwrap_or_else(|never| match never {}) })
+            let response = service.call(request);
+            Box::pin(async { response.await.unwrap_or_else(|never| match never {}) })
         }
     }
 
@@ -85,8 +85,9 @@ impl ClusterApi {
     }
 
     pub(crate) fn routes(&self) -> Router {
-        let shown = self.shown.as_ref().map(Shown::routes).unwrap_or_default();
-        routes().with_state(self.clone()).merge(shown)
+        let revision_routes =
+            self.client_keyspace.as_ref().map(ClientKeyspace::routes).unwrap_or_default();
+        routes().with_state(self.clone()).merge(revision_routes)
     }
 }
 
@@ -97,7 +98,7 @@ routes! {
         /// Show the status of the member that answers
         show_status: get "/v1/status" => status;
         /// Ask all members how they stand
-        show_checkup: get "/v1/checkup" => checkup::show;
+        show_checkup: get "/v1/checkup" => health_check::show;
         /// List the members
         list_members: get "/v1/members" => list;
         /// Add a member
@@ -123,8 +124,8 @@ routes! {
 
 async fn status(State(api): State<ClusterApi>) -> Result<Json<MemberStatus>, Problem> {
     let status = api.cluster.status().await?;
-    let measured = api.cluster.metrics();
-    let since = unix_time();
+    let metrics = api.cluster.metrics();
+    let now = unix_time();
     Ok(Json(MemberStatus {
         version: api.version.to_string(),
         consensus: api.cluster.runs_pbft().then(|| "pbft".into()),
@@ -137,29 +138,29 @@ async fn status(State(api): State<ClusterApi>) -> Result<Json<MemberStatus>, Pro
         digest: status.digest.to_string(),
         is_learner: status.is_learner,
         feature_level: status.feature_level,
-        clock_ms: u64::try_from(since.as_millis()).unwrap_or(u64::MAX),
-        missing: measured.as_ref().map(|MemberMetrics { peers, .. }| {
+        clock_ms: u64::try_from(now.as_millis()).unwrap_or(u64::MAX),
+        missing: metrics.as_ref().map(|MemberMetrics { peers, .. }| {
             let missing = peers.iter().filter(|peer| !peer.is_connected);
             missing.map(|peer| peer.member.to_string()).collect()
         }),
-        duplicated: measured
+        duplicated: metrics
             .iter()
-            .flat_map(|measured| &measured.peers)
+            .flat_map(|metrics| &metrics.peers)
             .filter(|peer| peer.is_seen_twice)
             .map(|peer| peer.member.to_string())
             .collect(),
-        slow_writes: measured
-            .map(|measured| measured.slow_writes.into_iter().map(SlowWriteTiming::from).collect())
+        slow_writes: metrics
+            .map(|metrics| metrics.slow_writes.into_iter().map(SlowWriteTiming::from).collect())
             .unwrap_or_default(),
     }))
 }
 
 async fn list(
     State(api): State<ClusterApi>,
-    Params(listing): Params<MemberParams>,
+    Params(params): Params<MemberParams>,
 ) -> Result<Json<MemberList>, Problem> {
     let consistency =
-        if listing.local { Consistency::Serializable } else { Consistency::Linearizable };
+        if params.local { Consistency::Serializable } else { Consistency::Linearizable };
     let members = api.cluster.members(consistency).await?;
     Ok(Json(MemberList { members: members.into_iter().map(ClusterMember::from).collect() }))
 }
@@ -172,21 +173,27 @@ async fn add(
     Ok((StatusCode::CREATED, Json(added.into())))
 }
 
-async fn remove(State(api): State<ClusterApi>, Id(id): Id) -> Result<StatusCode, Problem> {
+async fn remove(
+    State(api): State<ClusterApi>,
+    MemberIdPath(id): MemberIdPath,
+) -> Result<StatusCode, Problem> {
     api.cluster.remove_member(id).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 async fn update(
     State(api): State<ClusterApi>,
-    Id(id): Id,
+    MemberIdPath(id): MemberIdPath,
     Body(MemberUpdate { peer_urls }): Body<MemberUpdate>,
 ) -> Result<StatusCode, Problem> {
     api.cluster.update_member(id, peer_urls).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn promote(State(api): State<ClusterApi>, Id(id): Id) -> Result<StatusCode, Problem> {
+async fn promote(
+    State(api): State<ClusterApi>,
+    MemberIdPath(id): MemberIdPath,
+) -> Result<StatusCode, Problem> {
     api.cluster.promote_member(id).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -203,11 +210,14 @@ async fn transfer(
 async fn invite(
     State(api): State<ClusterApi>,
 ) -> Result<(StatusCode, Json<InvitationResponse>), Problem> {
-    let token = api.cluster.invite(INVITED_FOR).await?;
-    Ok((StatusCode::CREATED, Json(InvitationResponse { token, seconds: INVITED_FOR.as_secs() })))
+    let token = api.cluster.invite(JOIN_TOKEN_TTL).await?;
+    Ok((StatusCode::CREATED, Json(InvitationResponse { token, seconds: JOIN_TOKEN_TTL.as_secs() })))
 }
 
-async fn share_authority(State(api): State<ClusterApi>, Id(id): Id) -> Result<StatusCode, Problem> {
+async fn share_authority(
+    State(api): State<ClusterApi>,
+    MemberIdPath(id): MemberIdPath,
+) -> Result<StatusCode, Problem> {
     api.cluster.share_authority(id).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -217,12 +227,12 @@ async fn snapshot(State(api): State<ClusterApi>) -> Result<Response, Problem> {
 }
 
 /// The member of the path.
-struct Id(MemberId);
+struct MemberIdPath(MemberId);
 
 #[cfg(test)]
-impl synod_rest::openapi::Part for Id {}
+impl synod_rest::openapi::Part for MemberIdPath {}
 
-impl<S: Send + Sync> FromRequestParts<S> for Id {
+impl<S: Send + Sync> FromRequestParts<S> for MemberIdPath {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {

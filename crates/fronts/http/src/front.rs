@@ -4,14 +4,14 @@ use synod_rest::{AccessPolicy, LocalFront, Token};
 use synod_serve::OriginGuard;
 use synod_task::Tasks;
 
-use crate::api::Api;
+use crate::api::AdminApi;
 use crate::cluster::ClusterApi;
 use crate::router::router;
 
-impl Api {
+impl AdminApi {
     /// The API for those who can open its unix socket.
     #[must_use]
-    pub fn for_owner(&self) -> LocalFront {
+    pub fn unix_front(&self) -> LocalFront {
         let policy = AccessPolicy { guard: OriginGuard::for_unix_socket(), token: None };
         LocalFront::new(router(self, policy), self.tasks().clone())
     }
@@ -19,7 +19,7 @@ impl Api {
     /// The API for those who have the token. Whoever does not connect over loopback is hung up on: without
     /// TLS the token would be readable on the way.
     #[must_use]
-    pub fn for_holders(&self, token: Token) -> LocalFront {
+    pub fn token_front(&self, token: Token) -> LocalFront {
         let policy = AccessPolicy { guard: OriginGuard::default(), token: Some(token) };
         LocalFront::new(router(self, policy), self.tasks().clone())
     }
@@ -28,7 +28,7 @@ impl Api {
 impl ClusterApi {
     /// The cluster's part alone for those who can open its unix socket, until `tasks` are cancelled.
     #[must_use]
-    pub fn for_owner(&self, tasks: &Tasks) -> LocalFront {
+    pub fn unix_front(&self, tasks: &Tasks) -> LocalFront {
         let policy = AccessPolicy { guard: OriginGuard::for_unix_socket(), token: None };
         LocalFront::new(self.router(policy), tasks.clone())
     }

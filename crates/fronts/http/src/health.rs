@@ -7,44 +7,44 @@ use synod_jobs::{AppReadError, AppState};
 use synod_rest::{Json, Params, Problem};
 use synod_task::TaskKind;
 
-use crate::api::Api;
+use crate::api::AdminApi;
 
-pub(crate) async fn health(State(api): State<Api>) -> Json<DaemonHealth> {
-    Json(DaemonHealth { info: api.health().clone(), rejected: api.rejected() })
+pub(crate) async fn health(State(api): State<AdminApi>) -> Json<DaemonHealth> {
+    Json(DaemonHealth { info: api.daemon_info().clone(), rejected: api.rejected() })
 }
 
-pub(crate) async fn version(State(api): State<Api>) -> Json<VersionResponse> {
-    Json(VersionResponse { version: api.health().version.clone() })
+pub(crate) async fn version(State(api): State<AdminApi>) -> Json<VersionResponse> {
+    Json(VersionResponse { version: api.daemon_info().version.clone() })
 }
 
 pub(crate) async fn shutdown(
-    State(api): State<Api>,
+    State(api): State<AdminApi>,
     Params(query): Params<ShutdownParams>,
 ) -> Result<(StatusCode, Json<ShutdownResponse>), Problem> {
-    let stopping = !query.if_idle || is_deserted(&api).await?;
+    let stopping = !query.if_idle || mark_exiting_if_idle(&api).await?;
     if stopping {
         tracing::info!("shutdown was asked for");
         api.request_shutdown();
-    } else if api.ends_when_idle() {
+    } else if api.exits_when_idle() {
         // The last apps may be on their way out, and then nobody asks again.
-        api.tasks().spawn(TaskKind::transient("idle-end"), end_with_the_last(api.clone()));
+        api.tasks().spawn(TaskKind::transient("idle-end"), exit_after_last_app(api.clone()));
     }
     Ok((StatusCode::ACCEPTED, Json(ShutdownResponse { stopping })))
 }
 
 /// Whether the daemon runs for its apps only, and has none. Then it takes none any more.
-async fn is_deserted(api: &Api) -> Result<bool, AppReadError> {
+async fn mark_exiting_if_idle(api: &AdminApi) -> Result<bool, AppReadError> {
     // No app comes between the look and the end.
-    let mut is_deserted = api.is_deserted().write().await;
-    *is_deserted |= api.ends_when_idle() && api.jobs().apps().await?.is_empty();
-    if *is_deserted {
-        api.surroundings().clear();
+    let mut is_exiting = api.is_exiting().write().await;
+    *is_exiting |= api.exits_when_idle() && api.jobs().apps().await?.is_empty();
+    if *is_exiting {
+        api.environments().clear();
     }
-    Ok(*is_deserted)
+    Ok(*is_exiting)
 }
 
 /// Has the daemon end when the apps that are being taken down have gone, unless others stay.
-async fn end_with_the_last(api: Api) -> Result<(), AppReadError> {
+async fn exit_after_last_app(api: AdminApi) -> Result<(), AppReadError> {
     for app in api.jobs().apps().await? {
         let mut watch = api.jobs().watch_status(&app.app).await?;
         while let Some(status) = watch.next().await? {
@@ -53,7 +53,7 @@ async fn end_with_the_last(api: Api) -> Result<(), AppReadError> {
             }
         }
     }
-    if is_deserted(&api).await? {
+    if mark_exiting_if_idle(&api).await? {
         api.request_shutdown();
     }
     Ok(())

@@ -35,6 +35,6 @@ mod targets;
 mod traces;
 mod usage;
 
-pub use api::{Api, CONNECTIONS_MAX, Parts};
+pub use api::{AdminApi, AdminDependencies, CONNECTIONS_MAX};
 pub use cluster::ClusterApi;
 pub use pending::change_notes;

@@ -8,11 +8,11 @@ use synod_api::LogLineParams;
 use synod_logs::{LogFilter, LogLevel, LogQuery, trace_id};
 use synod_rest::{AppName, Params, Problem, ProblemKind, is_name, log_response};
 
-use crate::api::Api;
+use crate::api::AdminApi;
 
 /// The lines of an app. There need be no such app any more: logs outlive it.
 pub(crate) async fn read(
-    State(api): State<Api>,
+    State(api): State<AdminApi>,
     AppName(app): AppName,
     Params(query): Params<LogLineParams>,
 ) -> Result<Response, Problem> {

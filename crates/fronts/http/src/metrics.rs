@@ -11,40 +11,40 @@ use synod_rest::Problem;
 use synod_serve::MetricsPage;
 use synod_store::{DurationHistogram, Error, SYNOD};
 
-use crate::api::Api;
+use crate::api::AdminApi;
 use crate::usage;
 
-pub(crate) async fn page(State(api): State<Api>) -> Result<Response, Problem> {
+pub(crate) async fn page(State(api): State<AdminApi>) -> Result<Response, Problem> {
     let mut page = MetricsPage::default();
-    let served = api.served();
+    let served = api.request_stats();
     let usage = usage::read(&api, None, &served).await?;
-    requests(&mut page, &served.services);
-    instances(&mut page, &usage);
+    write_requests(&mut page, &served.services);
+    write_instances(&mut page, &usage);
     work::write(&mut page, &api, &usage).await;
-    store(&mut page, &api).await?;
+    write_store(&mut page, &api).await?;
     page.connections(&api.connections().snapshot());
     page.process();
     Ok(([(CONTENT_TYPE, MetricsPage::CONTENT_TYPE)], page.into_text()).into_response())
 }
 
-fn requests(page: &mut MetricsPage, served: &[RouteStats]) {
+fn write_requests(page: &mut MetricsPage, served: &[RouteStats]) {
     let name = "synod_requests_total";
     page.family(name, "counter", "Requests through the gateway and services' addresses.");
-    for one in served {
-        for (status, count) in &one.responses {
+    for stats in served {
+        for (status, count) in &stats.responses {
             let status = match status % 100 {
                 // All that have no number of their own.
                 99 => format!("{}xx", status / 100),
                 _ => status.to_string(),
             };
-            page.value(name, &[&labels(one)[..], &[("status", &*status)]].concat(), count);
+            page.value(name, &[&labels(stats)[..], &[("status", &*status)]].concat(), count);
         }
     }
     let name = "synod_request_duration_seconds";
     page.family(name, "histogram", "How long answers took to begin.");
-    for one in served {
+    for stats in served {
         let bounds = LATENCY_BOUNDS_US.map(seconds);
-        page.histogram(name, &labels(one), bounds, &one.latencies, seconds(one.sum_us));
+        page.histogram(name, &labels(stats), bounds, &stats.latencies, seconds(stats.sum_us));
     }
 }
 
@@ -54,39 +54,39 @@ fn labels(served: &RouteStats) -> [(&'static str, &str); 3] {
     [("app", app), ("service", service), ("route", &served.route)]
 }
 
-fn instances(page: &mut MetricsPage, usage: &UsageSnapshot) {
-    type Value = fn(&InstanceUsageReport) -> Option<f64>;
-    let metrics: [(_, _, _, Value); 5] = [
-        ("ready", "gauge", "Whether it takes requests.", |one| {
-            Some(f64::from(u8::from(one.ready)))
+fn write_instances(page: &mut MetricsPage, usage: &UsageSnapshot) {
+    type MetricGetter = fn(&InstanceUsageReport) -> Option<f64>;
+    let metrics: [(_, _, _, MetricGetter); 5] = [
+        ("ready", "gauge", "Whether it takes requests.", |instance| {
+            Some(f64::from(u8::from(instance.ready)))
         }),
         (
             "restarts_total",
             "counter",
             "How often its slot was started again after a failure.",
-            |one| Some(one.restarts.into()),
+            |instance| Some(instance.restarts.into()),
         ),
-        ("cpu_seconds_total", "counter", "CPU time, with all that it has started.", |one| {
-            one.cpu_us.map(seconds)
+        ("cpu_seconds_total", "counter", "CPU time, with all that it has started.", |instance| {
+            instance.cpu_us.map(seconds)
         }),
-        ("memory_bytes", "gauge", "Resident memory.", |one| {
-            one.memory_bytes.map(|bytes| bytes as f64)
+        ("memory_bytes", "gauge", "Resident memory.", |instance| {
+            instance.memory_bytes.map(|bytes| bytes as f64)
         }),
-        ("open_files", "gauge", "Open files and sockets.", |one| {
-            one.open_files.map(|files| files as f64)
+        ("open_files", "gauge", "Open files and sockets.", |instance| {
+            instance.open_files.map(|files| files as f64)
         }),
     ];
-    for (what, kind, help, value) in metrics {
-        let name = format!("synod_instance_{what}");
+    for (suffix, kind, help, value) in metrics {
+        let name = format!("synod_instance_{suffix}");
         page.family(&name, kind, help);
         for service in &usage.services {
-            for one in &service.instances {
+            for instance in &service.instances {
                 let labels = [
                     ("app", &*service.app),
                     ("service", &*service.service),
-                    ("id", &*one.instance),
+                    ("id", &*instance.instance),
                 ];
-                if let Some(value) = value(one) {
+                if let Some(value) = value(instance) {
                     page.value(&name, &labels, value);
                 }
             }
@@ -94,7 +94,7 @@ fn instances(page: &mut MetricsPage, usage: &UsageSnapshot) {
     }
 }
 
-async fn store(page: &mut MetricsPage, api: &Api) -> Result<(), Error> {
+async fn write_store(page: &mut MetricsPage, api: &AdminApi) -> Result<(), Error> {
     let cluster = api.cluster();
     let status = cluster.status().await?;
     let has_leader = u64::from(status.leader.is_some());

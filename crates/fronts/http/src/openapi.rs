@@ -21,7 +21,7 @@ const DESCRIPTION: &str = "The admin API of a Synod daemon, and the app API that
 
 /// The members of an OpenAPI document, in the order in which people read them.
 #[derive(Serialize)]
-struct Document {
+struct OpenApiDocument {
     openapi: &'static str,
     info: Value,
     servers: Value,
@@ -30,7 +30,7 @@ struct Document {
     components: Value,
 }
 
-fn document() -> Document {
+fn document() -> OpenApiDocument {
     let schemas = Schemas::default();
     let mut paths = BTreeMap::<_, BTreeMap<_, _>>::new();
     for operation in operations(&schemas) {
@@ -42,7 +42,7 @@ fn document() -> Document {
         "content": { "application/problem+json": { "schema": schemas.response::<shapes::Problem>() } },
     });
     let bearer = |about: &str| json!({ "type": "http", "scheme": "bearer", "description": about });
-    Document {
+    OpenApiDocument {
         openapi: "3.1.0",
         info: json!({
             "title": "Synod",
@@ -95,13 +95,13 @@ fn server(description: &str, url: &str) -> Value {
     json!([{ "url": "{url}", "description": description, "variables": { "url": { "default": url } } }])
 }
 
-fn in_crate(path: &str) -> PathBuf {
+fn crate_path(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
 }
 
 #[test]
-fn the_file_is_what_the_routes_give() {
-    let (path, document) = (in_crate("../../../docs/openapi.json"), document());
+fn openapi_file_is_current() {
+    let (path, document) = (crate_path("../../../docs/openapi.json"), document());
     if env::var_os("UPDATE_OPENAPI").is_some() {
         let text = serde_json::to_string_pretty(&document).expect("JSON");
         fs::write(&path, text + "\n").expect("the file is writable");
@@ -115,7 +115,7 @@ fn the_file_is_what_the_routes_give() {
 
 #[test]
 fn every_route_is_in_a_table() {
-    let mut paths = vec![in_crate("src"), in_crate("../app/src")];
+    let mut paths = vec![crate_path("src"), crate_path("../app/src")];
     while let Some(path) = paths.pop() {
         if let Ok(entries) = fs::read_dir(&path) {
             paths.extend(entries.map(|entry| entry.expect("an entry").path()));

@@ -10,10 +10,10 @@ use synod_rest::{AppName, Json, Problem};
 use synod_sagas::{SagaError, Sagas};
 use synod_spec::App;
 
-use crate::api::Api;
+use crate::api::AdminApi;
 
 pub(crate) async fn show(
-    State(api): State<Api>,
+    State(api): State<AdminApi>,
     AppName(name): AppName,
 ) -> Result<Json<PendingWork>, Problem> {
     let keyspace = api.existing_keyspace(&name).await?;

@@ -6,36 +6,36 @@ use synod_api::ProjectionChange;
 use synod_events::ProjectionStatus;
 use synod_rest::{AppName, Json, Problem, ServiceName};
 
-use crate::api::Api;
+use crate::api::AdminApi;
 
 pub(crate) async fn list(
-    State(api): State<Api>,
+    State(api): State<AdminApi>,
     AppName(app): AppName,
 ) -> Result<Json<Vec<ProjectionStatus>>, Problem> {
     Ok(Json(api.app_api().projections().list(&app).await?))
 }
 
 pub(crate) async fn rebuild(
-    State(api): State<Api>,
+    State(api): State<AdminApi>,
     name: ServiceName,
 ) -> Result<(StatusCode, Json<ProjectionChange>), Problem> {
-    let node = &api.health().node;
+    let node = &api.daemon_info().node;
     api.app_api().projections().rebuild(&name.app, &name.service, node).await?;
     let removed_before = api.app_api().projections().removed_before(&name.app).await?;
     Ok((StatusCode::ACCEPTED, Json(ProjectionChange { done: true, removed_before })))
 }
 
 pub(crate) async fn abort(
-    State(api): State<Api>,
+    State(api): State<AdminApi>,
     name: ServiceName,
 ) -> Result<Json<ProjectionChange>, Problem> {
-    let why = "`synod projection abort` ended it";
-    let done = api.jobs().abort_rebuild(&name.app, &name.service, why).await?;
+    let reason = "`synod projection abort` ended it";
+    let done = api.jobs().abort_rebuild(&name.app, &name.service, reason).await?;
     Ok(Json(ProjectionChange { done, removed_before: None }))
 }
 
 pub(crate) async fn prune(
-    State(api): State<Api>,
+    State(api): State<AdminApi>,
     name: ServiceName,
 ) -> Result<Json<ProjectionChange>, Problem> {
     let done = api.jobs().prune_rebuild(&name.app, &name.service).await?;

@@ -6,13 +6,13 @@ use synod_events::AppKeyspaces;
 use synod_rest::{AppName, Json, Problem};
 use synod_store::KeyspaceId;
 
-use crate::api::Api;
+use crate::api::AdminApi;
 
 /// The size of the largest event. With less free space, valid writes are rejected.
 const FREE_BYTES_MIN: u64 = 4 << 20;
 
 pub(crate) async fn read(
-    api: &Api,
+    api: &AdminApi,
     keyspace: KeyspaceId,
     are_saga_starts_paused: bool,
 ) -> Result<QuotaUsage, Problem> {
@@ -23,7 +23,7 @@ pub(crate) async fn read(
 }
 
 pub(crate) async fn show(
-    State(api): State<Api>,
+    State(api): State<AdminApi>,
     AppName(app): AppName,
 ) -> Result<Json<QuotaUsage>, Problem> {
     let Some(keyspace) = api.existing_keyspace(&app).await? else {

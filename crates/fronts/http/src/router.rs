@@ -3,24 +3,24 @@
 use axum::Router;
 use synod_rest::{AccessPolicy, guarded, routes};
 
-use crate::api::Api;
+use crate::api::AdminApi;
 use crate::{
     apps, health, logs, metrics, pending, projections, quota, services, targets, traces, usage,
 };
 
 /// Returns all routes, for requests that `policy` allows.
-pub(crate) fn router(api: &Api, policy: AccessPolicy) -> Router {
+pub(crate) fn router(api: &AdminApi, policy: AccessPolicy) -> Router {
     let routes = routes()
         .with_state(api.clone())
         .merge(api.app_api().admin_routes())
-        .merge(api.parts().cluster.routes())
-        .merge(api.parts().beside.clone());
+        .merge(api.deps().cluster.routes())
+        .merge(api.deps().extra_routes.clone());
     guarded(routes, policy)
 }
 
 routes! {
     #[cfg(test)]
-    Api;
+    AdminApi;
     "daemon" {
         /// Show the daemon's health
         show_health: get "/v1/health" => health::health;

@@ -10,14 +10,14 @@ use synod_registry::RegistryFilter;
 use synod_rest::{Json, Params, Problem, ProblemKind, WAIT_MAX, parse_wait};
 use synod_store::Revision;
 
-use crate::api::Api;
+use crate::api::AdminApi;
 
 /// The answer's index, to be given as `index` next time.
 const INDEX: HeaderName = HeaderName::from_static("x-synod-index");
 const WAIT_DEFAULT: Duration = Duration::from_secs(60);
 
 pub(crate) async fn list(
-    State(api): State<Api>,
+    State(api): State<AdminApi>,
     Params(query): Params<ServiceParams>,
 ) -> Result<Response, Problem> {
     let wait = query.wait.as_deref().map(parse_wait).transpose()?.unwrap_or(WAIT_DEFAULT);
@@ -35,6 +35,6 @@ pub(crate) async fn list(
         }
     };
     let index = listing.revision.get();
-    let answer = RegistrationList { index, services: listing.registrations };
-    Ok(([(INDEX, HeaderValue::from(index))], Json(answer)).into_response())
+    let response = RegistrationList { index, services: listing.registrations };
+    Ok(([(INDEX, HeaderValue::from(index))], Json(response)).into_response())
 }

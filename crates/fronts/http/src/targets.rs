@@ -14,15 +14,15 @@ use synod_registry::{InstanceHealth, Protocol, RegisteredPort, Registration, Reg
 use synod_rest::{Json, Params, Problem};
 use tokio::net::TcpStream;
 
-use crate::api::Api;
+use crate::api::AdminApi;
 
 /// How long an instance may take to begin its answer.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Query {
+pub(crate) struct TargetParams {
     /// Only this app.
     app: Option<String>,
 }
@@ -30,37 +30,38 @@ pub(crate) struct Query {
 /// An instance's port, with the labels of all that is read there.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "PrometheusTarget"))]
-pub(crate) struct Target {
+pub(crate) struct PrometheusTarget {
     targets: [String; 1],
     labels: BTreeMap<&'static str, String>,
 }
 
 /// Asks each port where HTTP is spoken for `/metrics`, and lists those that have it.
 pub(crate) async fn list(
-    State(api): State<Api>,
-    Params(query): Params<Query>,
-) -> Result<Json<Vec<Target>>, Problem> {
+    State(api): State<AdminApi>,
+    Params(query): Params<TargetParams>,
+) -> Result<Json<Vec<PrometheusTarget>>, Problem> {
     let filter = RegistryFilter { app: query.app, service: None };
-    let found = api.registry().list(&filter).await?.registrations;
-    let taking = found.iter().filter(|one| one.health != InstanceHealth::Draining);
-    let asked: Vec<_> = taking.flat_map(ports).map(ask).collect();
-    Ok(Json(join_all(asked).await.into_iter().flatten().collect()))
+    let registrations = api.registry().list(&filter).await?.registrations;
+    let active =
+        registrations.iter().filter(|instance| instance.health != InstanceHealth::Draining);
+    let probes: Vec<_> = active.flat_map(http_endpoints).map(probe).collect();
+    Ok(Json(join_all(probes).await.into_iter().flatten().collect()))
 }
 
 /// Where an instance speaks HTTP.
-fn ports(instance: &Registration) -> Vec<(Registration, SocketAddr)> {
+fn http_endpoints(instance: &Registration) -> Vec<(Registration, SocketAddr)> {
     let http = instance.ports.values().filter(|port| port.protocol == Protocol::Http);
     let port =
         |port: &RegisteredPort| (instance.clone(), SocketAddr::new(instance.address, port.number));
     http.map(port).collect()
 }
 
-async fn ask((instance, address): (Registration, SocketAddr)) -> Option<Target> {
-    let offers = tokio::time::timeout(ANSWER_MAX, offers_metrics(address)).await;
-    (offers == Ok(Some(true))).then(|| Target::new(&instance, address))
+async fn probe((instance, address): (Registration, SocketAddr)) -> Option<PrometheusTarget> {
+    let offers = tokio::time::timeout(PROBE_TIMEOUT, serves_metrics(address)).await;
+    (offers == Ok(Some(true))).then(|| PrometheusTarget::new(&instance, address))
 }
 
-impl Target {
+impl PrometheusTarget {
     fn new(instance: &Registration, address: SocketAddr) -> Self {
         let labels = [
             ("app", &instance.app),
@@ -73,15 +74,16 @@ impl Target {
 }
 
 /// Whether what is there is a page of metrics. Only the head of the answer is read.
-async fn offers_metrics(address: SocketAddr) -> Option<bool> {
+async fn serves_metrics(address: SocketAddr) -> Option<bool> {
     let stream = TcpStream::connect(address).await.ok()?;
     let request =
         Request::get("/metrics").header(HOST, address.to_string()).header(ACCEPT, "text/plain");
     let request = request.body(ClientBody::empty()).ok()?;
     let (head, _) = send_once(Box::new(stream), request).await.ok()?.into_parts();
-    let kind = head.headers.get(CONTENT_TYPE)?.to_str().ok()?;
+    let content_type = head.headers.get(CONTENT_TYPE)?.to_str().ok()?;
     // Pages for browsers answer to every path.
-    let is_metrics =
-        ["text/plain", "application/openmetrics-text"].iter().any(|one| kind.starts_with(one));
+    let is_metrics = ["text/plain", "application/openmetrics-text"]
+        .iter()
+        .any(|prefix| content_type.starts_with(prefix));
     Some(head.status == StatusCode::OK && is_metrics)
 }

@@ -11,51 +11,51 @@ use synod_telemetry::{
     TraceId, TracePage, TraceQuery,
 };
 
-use crate::api::Api;
+use crate::api::AdminApi;
 
 /// So many log records come with a trace.
-const LINES_MAX: usize = 1000;
+const TRACE_LOGS_MAX: usize = 1000;
 
 pub(crate) async fn list(
-    State(api): State<Api>,
-    Params(asked): Params<TraceParams>,
+    State(api): State<AdminApi>,
+    Params(params): Params<TraceParams>,
 ) -> Result<TelemetryJson<TracePage>, Problem> {
-    let status = match asked.status.as_deref() {
+    let status = match params.status.as_deref() {
         None => None,
         Some("error") => Some(SpanStatus::Error),
         Some("ok") => Some(SpanStatus::Ok),
-        Some(other) => return Err(bad(format!("status={other:?} is neither error nor ok"))),
+        Some(other) => return Err(bad_query(format!("status={other:?} is neither error nor ok"))),
     };
-    let attribute = asked.attribute.map(|text| match text.split_once('=') {
+    let attribute = params.attribute.map(|text| match text.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
-        _ => Err(bad(format!("attribute={text:?} is not NAME=VALUE"))),
+        _ => Err(bad_query(format!("attribute={text:?} is not NAME=VALUE"))),
     });
     let query = TraceQuery {
-        app: asked.app,
-        service: asked.service,
-        operation: asked.operation,
+        app: params.app,
+        service: params.service,
+        operation: params.operation,
         status,
-        duration_us_min: asked.min_us,
-        duration_us_max: asked.max_us,
+        duration_us_min: params.min_us,
+        duration_us_max: params.max_us,
         attributes: attribute.transpose()?.into_iter().collect(),
-        text: asked.text,
-        since_us: asked.since_us,
-        until_us: asked.until_us,
-        limit: asked.limit,
+        text: params.text,
+        since_us: params.since_us,
+        until_us: params.until_us,
+        limit: params.limit,
     };
-    ask(&api, SignalKind::Spans, move |telemetry| telemetry.traces(&query)).await
+    run_query(&api, SignalKind::Spans, move |telemetry| telemetry.traces(&query)).await
 }
 
 pub(crate) async fn show(
-    State(api): State<Api>,
+    State(api): State<AdminApi>,
     Path(id): Path<String>,
 ) -> Result<TelemetryJson<TraceDetails>, Problem> {
     let id = id
         .parse::<TraceId>()
         .map_err(|error| Problem::new(ProblemKind::TraceNotFound, error.to_string()))?;
-    let found = ask(&api, SignalKind::Spans, move |telemetry| {
+    let found = run_query(&api, SignalKind::Spans, move |telemetry| {
         let Some(trace) = telemetry.trace(id)? else { return Ok(None) };
-        let query = LogQuery { trace: Some(id), limit: LINES_MAX, ..LogQuery::default() };
+        let query = LogQuery { trace: Some(id), limit: TRACE_LOGS_MAX, ..LogQuery::default() };
         Ok(Some((trace, telemetry.logs(&query)?.logs)))
     });
     let TelemetryJson(TelemetryResult { data, retained: kept }) = found.await?;
@@ -75,64 +75,64 @@ pub(crate) async fn show(
 }
 
 pub(crate) async fn logs(
-    State(api): State<Api>,
-    Params(asked): Params<LogRecordParams>,
+    State(api): State<AdminApi>,
+    Params(params): Params<LogRecordParams>,
 ) -> Result<TelemetryJson<LogPage>, Problem> {
-    let trace = asked.trace.map(|id| id.parse::<TraceId>()).transpose();
+    let trace = params.trace.map(|id| id.parse::<TraceId>()).transpose();
     let query = LogQuery {
-        app: asked.app,
-        service: asked.service,
-        trace: trace.map_err(|error| bad(error.to_string()))?,
-        severity_min: asked.severity,
-        text: asked.text,
-        since_us: asked.since_us,
-        until_us: asked.until_us,
-        limit: asked.limit,
+        app: params.app,
+        service: params.service,
+        trace: trace.map_err(|error| bad_query(error.to_string()))?,
+        severity_min: params.severity,
+        text: params.text,
+        since_us: params.since_us,
+        until_us: params.until_us,
+        limit: params.limit,
     };
-    ask(&api, SignalKind::Logs, move |telemetry| telemetry.logs(&query)).await
+    run_query(&api, SignalKind::Logs, move |telemetry| telemetry.logs(&query)).await
 }
 
 pub(crate) async fn metrics(
-    State(api): State<Api>,
-    Params(asked): Params<MetricParams>,
+    State(api): State<AdminApi>,
+    Params(params): Params<MetricParams>,
 ) -> Result<TelemetryJson<MetricList>, Problem> {
-    let MetricParams { app, service, name, since_us, until_us, limit } = asked;
+    let MetricParams { app, service, name, since_us, until_us, limit } = params;
     let query = MetricQuery { app, service, name, since_us, until_us, step_us: 0, limit };
-    ask(&api, SignalKind::Metrics, move |telemetry| {
+    run_query(&api, SignalKind::Metrics, move |telemetry| {
         Ok(MetricList { series: telemetry.metrics(&query)? })
     })
     .await
 }
 
 pub(crate) async fn timeline(
-    State(api): State<Api>,
-    Params(asked): Params<TimelineParams>,
+    State(api): State<AdminApi>,
+    Params(params): Params<TimelineParams>,
 ) -> Result<TelemetryJson<TimelineResponse>, Problem> {
-    let TimelineParams { app, service, kind, since_us, until_us, limit } = asked;
+    let TimelineParams { app, service, kind, since_us, until_us, limit } = params;
     let query = EventQuery { app, service, kind, since_us, until_us, limit };
-    ask(&api, SignalKind::Events, move |telemetry| {
+    run_query(&api, SignalKind::Events, move |telemetry| {
         Ok(TimelineResponse { events: telemetry.events(&query)? })
     })
     .await
 }
 
 /// Asks on a thread that may wait for the disk.
-async fn ask<T: Send + 'static>(
-    api: &Api,
+async fn run_query<T: Send + 'static>(
+    api: &AdminApi,
     share: SignalKind,
-    question: impl FnOnce(&Telemetry) -> Result<T, QueryError> + Send + 'static,
+    query: impl FnOnce(&Telemetry) -> Result<T, QueryError> + Send + 'static,
 ) -> Result<TelemetryJson<T>, Problem> {
     let permit = api.app_api().wait_permit()?;
     let telemetry = api.telemetry().clone();
-    let asked = tokio::task::spawn_blocking(move || {
+    let task = tokio::task::spawn_blocking(move || {
         let _permit = permit;
         Ok(TelemetryResult {
-            data: question(&telemetry)?,
+            data: query(&telemetry)?,
             retained: telemetry.usage_with_oldest_of(share),
         })
     });
-    match asked.await {
-        Ok(Ok(answer)) => Ok(TelemetryJson(answer)),
+    match task.await {
+        Ok(Ok(response)) => Ok(TelemetryJson(response)),
         Ok(Err(QueryError::Unreadable(error))) => {
             Err(Problem::new(ProblemKind::Internal, format!("telemetry cannot be read: {error}")))
         }
@@ -142,6 +142,6 @@ async fn ask<T: Send + 'static>(
     }
 }
 
-fn bad(detail: String) -> Problem {
+fn bad_query(detail: String) -> Problem {
     Problem::new(ProblemKind::BadQuery, detail)
 }

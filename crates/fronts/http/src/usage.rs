@@ -10,31 +10,31 @@ use synod_jobs::{AppReadError, InstanceReport};
 use synod_proxy::{LATENCY_BOUNDS_US, RouteStats, TrafficTotals};
 use synod_rest::{Json, Params, Problem, ProblemKind};
 
-use crate::api::Api;
+use crate::api::AdminApi;
 
 pub(crate) async fn usage(
-    State(api): State<Api>,
+    State(api): State<AdminApi>,
     Params(query): Params<UsageParams>,
 ) -> Result<Json<UsageSnapshot>, Problem> {
-    Ok(Json(read(&api, query.app.as_deref(), &api.served()).await?))
+    Ok(Json(read(&api, query.app.as_deref(), &api.request_stats()).await?))
 }
 
 /// How all services stand, or those of an app.
 pub(crate) async fn read(
-    api: &Api,
-    only: Option<&str>,
+    api: &AdminApi,
+    app_filter: Option<&str>,
     served: &TrafficTotals,
 ) -> Result<UsageSnapshot, Problem> {
     let reader = api.usages().clone();
     let read = tokio::task::spawn_blocking(move || reader.read()).await;
-    let (at, running) = read.map_err(std::io::Error::other).flatten().map_err(|error| {
+    let (sampled_at, running) = read.map_err(std::io::Error::other).flatten().map_err(|error| {
         Problem::new(ProblemKind::Internal, format!("instances can't be read: {error}"))
     })?;
     let running: BTreeMap<_, _> =
-        running.iter().map(|one| ((&*one.app, &*one.instance), one)).collect();
+        running.iter().map(|entry| ((&*entry.app, &*entry.instance), entry)).collect();
     let mut services = Vec::new();
     for app in api.jobs().apps().await?.into_iter().map(|app| app.app) {
-        if only.is_some_and(|only| only != app) {
+        if app_filter.is_some_and(|app_filter| app_filter != app) {
             continue;
         }
         let status = match api.jobs().status(&app).await {
@@ -47,8 +47,12 @@ pub(crate) async fn read(
             let name = format!("{app}/{}", service.name);
             let latencies = vec![0; LATENCY_BOUNDS_US.len() + 1];
             let mut sum = RouteStats { latencies, ..RouteStats::default() };
-            served.services.iter().filter(|one| one.service == name).for_each(|one| sum.add(one));
-            let instances = service.instances.iter().filter(|report| is_there(report));
+            served
+                .services
+                .iter()
+                .filter(|entry| entry.service == name)
+                .for_each(|entry| sum.add(entry));
+            let instances = service.instances.iter().filter(|report| is_alive(report));
             let instances = instances.map(|report| {
                 instance_use(report, running.get(&(&*app, &*report.instance.id)).copied())
             });
@@ -63,7 +67,9 @@ pub(crate) async fn read(
         }
     }
     Ok(UsageSnapshot {
-        at_ms: since_epoch_ms(SystemTime::now().checked_sub(at.elapsed()).unwrap_or(UNIX_EPOCH)),
+        at_ms: since_epoch_ms(
+            SystemTime::now().checked_sub(sampled_at.elapsed()).unwrap_or(UNIX_EPOCH),
+        ),
         counted_ms: since_epoch_ms(served.updated_at),
         latency_bounds_us: LATENCY_BOUNDS_US.to_vec(),
         services,
@@ -83,7 +89,7 @@ fn instance_use(report: &InstanceReport, running: Option<&InstanceUsage>) -> Ins
 }
 
 /// Whether it has not ended.
-fn is_there(report: &InstanceReport) -> bool {
+fn is_alive(report: &InstanceReport) -> bool {
     report.status.as_ref().is_none_or(|status| status.exit.is_none())
 }
 
@@ -91,6 +97,6 @@ fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
-fn since_epoch_ms(at: SystemTime) -> u64 {
-    micros(at.duration_since(UNIX_EPOCH).unwrap_or_default()) / 1000
+fn since_epoch_ms(time: SystemTime) -> u64 {
+    micros(time.duration_since(UNIX_EPOCH).unwrap_or_default()) / 1000
 }

@@ -12,7 +12,7 @@ use synod_agent::{
 use synod_api::{DaemonInfo, RejectedObject};
 use synod_console::Console;
 use synod_datadir::{DataDir, taken_down};
-use synod_http::{Api, ClusterApi};
+use synod_http::{AdminApi, ClusterApi};
 use synod_jobs::{ControlLoop, ControlLoopOptions, Jobs};
 use synod_logs::LogReader;
 use synod_operation::{Failure, FailureKind, Interrupts};
@@ -36,7 +36,7 @@ use crate::{console, events, measurements, otlp_backend, slow_writes, timeline, 
 const STOP_DEADLINE: Duration = Duration::from_secs(10);
 
 pub(crate) struct Parts {
-    api: Api,
+    api: AdminApi,
     data_plane: DataPlane,
     tasks: Tasks,
     edge: Tasks,
@@ -156,7 +156,7 @@ impl Parts {
             Err(error) => tracing::error!("there is no console: {error:#}"),
         }
         let version = env!("CARGO_PKG_VERSION");
-        let parts = synod_http::Parts {
+        let parts = synod_http::AdminDependencies {
             store: Arc::clone(store),
             cluster: ClusterApi::new(Arc::clone(&kept.cluster), version),
             jobs: Jobs::new(Arc::clone(store)),
@@ -165,17 +165,17 @@ impl Parts {
             registry: Registry::new(Arc::clone(store)),
             logs: LogReader::new(data_dir.path()),
             telemetry: telemetry.clone(),
-            surroundings,
+            environments: surroundings,
             addresses: AddressStore::for_node(Arc::clone(store), node),
-            health: health.clone(),
+            daemon_info: health.clone(),
             rejected: rejected(Arc::clone(view)),
-            served: served(Arc::clone(view)),
+            request_stats: served(Arc::clone(view)),
             usages,
             connections: metrics.clone(),
-            ends_when_idle: args.detached,
-            beside,
+            exits_when_idle: args.detached,
+            extra_routes: beside,
         };
-        let api = Api::new(parts, fronts.clone());
+        let api = AdminApi::new(parts, fronts.clone());
         for entry in list(&api, data_dir, api_tcp)? {
             entry.start(&metrics, &fronts);
         }
@@ -241,18 +241,22 @@ fn served(view: Arc<DataPlaneView>) -> Arc<dyn Fn() -> TrafficTotals + Send + Sy
 }
 
 /// The fronts of a daemon, as a list.
-fn list(api: &Api, data_dir: &DataDir, api_tcp: Option<FrontListener>) -> Result<Vec<FrontServer>> {
+fn list(
+    api: &AdminApi,
+    data_dir: &DataDir,
+    api_tcp: Option<FrontListener>,
+) -> Result<Vec<FrontServer>> {
     let room = || ConnectionLimit::new(synod_http::CONNECTIONS_MAX);
     let mut list = vec![FrontServer::new(
         "api",
         [FrontListener::unix(&data_dir.socket())?],
         &room(),
-        api.for_owner(),
+        api.unix_front(),
     )];
     if let Some(listener) = api_tcp {
         let address = listener.address().context("a TCP listener has an address")?;
         tracing::info!(%address, token = %data_dir.token().display(), "admin API on TCP");
-        let front = api.for_holders(token(data_dir)?);
+        let front = api.token_front(token(data_dir)?);
         list.push(FrontServer::new("api-tcp", [listener], &room(), front));
     }
     Ok(list)

@@ -88,7 +88,7 @@ impl Fronts {
     pub(crate) fn wait(&self, api: &ClusterApi, socket: &Path) -> Result<()> {
         let (listener, room) =
             (FrontListener::unix(socket)?, ConnectionLimit::new(synod_http::CONNECTIONS_MAX));
-        let entry = FrontServer::new("api", [listener], &room, api.for_owner(&self.tasks));
+        let entry = FrontServer::new("api", [listener], &room, api.unix_front(&self.tasks));
         entry.start(&self.metrics, &self.tasks);
         self.stage.send_replace(Stage::Waiting(api.clone(), Arc::clone(&self.names)));
         Ok(())

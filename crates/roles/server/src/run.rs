@@ -263,7 +263,7 @@ async fn serve_clients(
             Err(error) => return Err(error.into()),
         }
     };
-    let api = api.showing(Arc::clone(&store), front.keyspace());
+    let api = api.with_client_keyspace(Arc::clone(&store), front.keyspace());
     let native = member.native_front(tasks).await?;
     let native = signing_key.into_iter().fold(native, synod_native::Front::signing_with);
     let Limits { quota_bytes, history, .. } = config.limits;

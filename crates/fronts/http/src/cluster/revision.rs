@@ -11,16 +11,16 @@ use synod_rest::{Body, Problem, ProblemKind, routes};
 use synod_store::{KeyspaceId, Revision, Store};
 
 /// Clients of etcd count revisions with a sign, and there must be room to go on.
-const PAST_MAX: u64 = 1 << 62;
+const SKIP_REVISION_MAX: u64 = 1 << 62;
 
 /// The keyspace that clients see.
 #[derive(Clone)]
-pub(crate) struct Shown {
+pub(crate) struct ClientKeyspace {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) keyspace: KeyspaceId,
 }
 
-impl Shown {
+impl ClientKeyspace {
     pub(crate) fn routes(&self) -> Router {
         routes().with_state(self.clone())
     }
@@ -28,7 +28,7 @@ impl Shown {
 
 routes! {
     #[cfg(test)]
-    Shown;
+    ClientKeyspace;
     "cluster" {
         /// Continue the etcd API's revisions after a given one
         ///
@@ -38,11 +38,11 @@ routes! {
 }
 
 async fn skip(
-    State(Shown { store, keyspace }): State<Shown>,
+    State(ClientKeyspace { store, keyspace }): State<ClientKeyspace>,
     Body(RevisionSkip { past }): Body<RevisionSkip>,
 ) -> Result<StatusCode, Problem> {
-    if past > PAST_MAX {
-        let detail = format!("revisions go on past {PAST_MAX} at most");
+    if past > SKIP_REVISION_MAX {
+        let detail = format!("revisions go on past {SKIP_REVISION_MAX} at most");
         return Err(Problem::new(ProblemKind::InvalidBody, detail));
     }
     let command = Command::SkipRevisions { keyspace, past: Revision::new(past) };

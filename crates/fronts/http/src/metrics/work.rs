@@ -9,21 +9,23 @@ use synod_rest::Problem;
 use synod_sagas::SagaCounts;
 use synod_serve::MetricsPage;
 
-use crate::api::Api;
+use crate::api::AdminApi;
 use crate::quota;
 
 /// A gauge's name, help text and value.
-type Gauge<T> = (&'static str, &'static str, fn(&T) -> u64);
+type GaugeSpec<T> = (&'static str, &'static str, fn(&T) -> u64);
 
-const SUBSCRIPTION_GAUGES: [Gauge<SubscriptionStatus>; 3] = [
-    ("synod_subscription_lag_events", "Events that are unfinished or unread.", |one| one.lag),
-    ("synod_subscription_blocked", "Whether deliveries fail, are held or cannot be sent.", |one| {
-        one.blocked.is_some().into()
-    }),
-    ("synod_subscription_dead_letters", "Stored dead letters.", |one| one.dead),
+const SUBSCRIPTION_GAUGES: [GaugeSpec<SubscriptionStatus>; 3] = [
+    ("synod_subscription_lag_events", "Events that are unfinished or unread.", |status| status.lag),
+    (
+        "synod_subscription_blocked",
+        "Whether deliveries fail, are held or cannot be sent.",
+        |status| status.blocked.is_some().into(),
+    ),
+    ("synod_subscription_dead_letters", "Stored dead letters.", |status| status.dead),
 ];
 
-const APP_GAUGES: [Gauge<AppWork>; 5] = [
+const APP_GAUGES: [GaugeSpec<AppWork>; 5] = [
     ("synod_delayed_events", "Events that are scheduled for later.", |app| app.delayed),
     ("synod_sagas_running", "Unfinished sagas that are not stuck.", |app| app.sagas.running),
     ("synod_sagas_stuck", "Sagas that are stuck.", |app| app.sagas.stuck),
@@ -40,8 +42,8 @@ struct AppWork {
 }
 
 /// Leaves out an app that cannot be read, so that it does not hide the metrics of the others.
-pub(super) async fn write(page: &mut MetricsPage, api: &Api, usage: &UsageSnapshot) {
-    let names: BTreeSet<&str> = usage.services.iter().map(|one| one.app.as_str()).collect();
+pub(super) async fn write(page: &mut MetricsPage, api: &AdminApi, usage: &UsageSnapshot) {
+    let names: BTreeSet<&str> = usage.services.iter().map(|status| status.app.as_str()).collect();
     let results = join_all(names.iter().map(|app| read(api, app))).await;
     let mut apps = Vec::new();
     for (app, result) in names.into_iter().zip(results) {
@@ -53,8 +55,8 @@ pub(super) async fn write(page: &mut MetricsPage, api: &Api, usage: &UsageSnapsh
     for (name, help, value) in SUBSCRIPTION_GAUGES {
         page.family(name, "gauge", help);
         for (app, work) in &apps {
-            for one in &work.subscriptions {
-                page.value(name, &[("app", *app), ("subscription", &*one.name)], value(one));
+            for status in &work.subscriptions {
+                page.value(name, &[("app", *app), ("subscription", &*status.name)], value(status));
             }
         }
     }
@@ -66,7 +68,7 @@ pub(super) async fn write(page: &mut MetricsPage, api: &Api, usage: &UsageSnapsh
     }
 }
 
-async fn read(api: &Api, app: &str) -> Result<AppWork, Problem> {
+async fn read(api: &AdminApi, app: &str) -> Result<AppWork, Problem> {
     let Some(keyspace) = api.existing_keyspace(app).await? else { return Ok(AppWork::default()) };
     let sagas = api.sagas().counts(keyspace).await?;
     Ok(AppWork {

@@ -12,46 +12,56 @@ use serde_json::{Value, json};
 use synod_keyspace::{Command, RequestOrigin};
 use synod_store::{Position, Store};
 
-use crate::home::{Answer, Home, Whole};
+use crate::fixture::{ApiFixture, BufferedResponse, StreamingResponse};
 
 const EVENT: &str = "application/cloudevents+json";
 
-async fn home() -> Home {
-    let home = Home::new().await;
-    home.apply_shop().await;
-    home
+async fn shop_fixture() -> ApiFixture {
+    let fixture = ApiFixture::new().await;
+    fixture.apply_shop().await;
+    fixture
 }
 
 fn event(id: &str, kind: &str, subject: &str) -> Value {
     json!({ "specversion": "1.0", "id": id, "source": "/web", "type": kind, "subject": subject })
 }
 
-async fn open(home: &Home, request: &str, headers: &[(&str, &str)], body: &str) -> Answer {
+async fn open(
+    fixture: &ApiFixture,
+    request: &str,
+    headers: &[(&str, &str)],
+    body: &str,
+) -> StreamingResponse {
     let (method, path) = request.split_once(' ').expect("a method and a path");
     let request = Request::builder().method(method).uri(format!("/v1/apps/shop{path}"));
     let request = request.header("host", "localhost");
     let request = headers.iter().fold(request, |all, (name, value)| all.header(*name, *value));
-    home.open(request.body(Full::new(Bytes::from(body.to_owned()))).expect("well-formed")).await
+    fixture.open(request.body(Full::new(Bytes::from(body.to_owned()))).expect("well-formed")).await
 }
 
-async fn ask(home: &Home, request: &str, headers: &[(&str, &str)], body: &str) -> Whole {
-    open(home, request, headers, body).await.whole().await
+async fn call(
+    fixture: &ApiFixture,
+    request: &str,
+    headers: &[(&str, &str)],
+    body: &str,
+) -> BufferedResponse {
+    open(fixture, request, headers, body).await.read_to_end().await
 }
 
-async fn publish(home: &Home, to: &str, event: &Value) -> Whole {
-    ask(home, &format!("POST {to}"), &[("content-type", EVENT)], &event.to_string()).await
+async fn publish(fixture: &ApiFixture, to: &str, event: &Value) -> BufferedResponse {
+    call(fixture, &format!("POST {to}"), &[("content-type", EVENT)], &event.to_string()).await
 }
 
 /// The ids of the events of an answer.
-fn ids(answer: &Value) -> Vec<&str> {
-    let events = answer["events"].as_array().expect("events");
+fn ids(response: &Value) -> Vec<&str> {
+    let events = response["events"].as_array().expect("events");
     events.iter().map(|event| event["id"].as_str().expect("an id")).collect()
 }
 
 #[tokio::test]
-async fn events_come_in_any_form_and_are_found_by_what_they_say() {
-    let home = home().await;
-    let first = publish(&home, "/events", &event("1", "order.placed", "order-7")).await;
+async fn publishes_in_all_modes_and_filters() {
+    let fixture = shop_fixture().await;
+    let first = publish(&fixture, "/events", &event("1", "order.placed", "order-7")).await;
     assert_eq!(first.json(), json!({ "position": 1 }));
     let headers = [
         ("ce-specversion", "1.0"),
@@ -61,14 +71,14 @@ async fn events_come_in_any_form_and_are_found_by_what_they_say() {
         ("ce-tags", "order-7,customer-3"),
         ("content-type", "text/plain"),
     ];
-    assert_eq!(ask(&home, "POST /events", &headers, "hello").await.json()["position"], 2);
+    assert_eq!(call(&fixture, "POST /events", &headers, "hello").await.json()["position"], 2);
     let batch = json!([event("3", "stock.low", "x"), event("1", "order.placed", "order-7")]);
     let headers = [("content-type", "application/cloudevents-batch+json")];
-    let answer = ask(&home, "POST /events", &headers, &batch.to_string()).await;
-    assert_eq!(answer.json(), json!({ "positions": [3, 1] }), "one was there already");
-    ask(&home, "POST /events", &[], "{}").await.problem(400, "invalid-event");
+    let response = call(&fixture, "POST /events", &headers, &batch.to_string()).await;
+    assert_eq!(response.json(), json!({ "positions": [3, 1] }), "one was there already");
+    call(&fixture, "POST /events", &[], "{}").await.problem(400, "invalid-event");
 
-    let get = async |query: &str| ask(&home, &format!("GET /events{query}"), &[], "").await;
+    let get = async |query: &str| call(&fixture, &format!("GET /events{query}"), &[], "").await;
     let all = get("").await.json();
     assert_eq!((ids(&all), &all["position"]), (vec!["1", "2", "3"], &json!(3)));
     assert_eq!(
@@ -84,38 +94,38 @@ async fn events_come_in_any_form_and_are_found_by_what_they_say() {
         ("?after=end", &[], 3),
         ("?after=end&wait=1ms", &[], 3),
     ] {
-        let answer = get(query).await.json();
+        let response = get(query).await.json();
         assert_eq!(
-            (ids(&answer), &answer["position"]),
+            (ids(&response), &response["position"]),
             (found.to_vec(), &json!(position)),
             "{query}"
         );
     }
     get("?after=99").await.problem(400, "bad-query");
     get("?after=x").await.problem(400, "bad-query");
-    home.get("/v1/apps/shpo/events").await.problem(404, "app-not-found");
+    fixture.get("/v1/apps/shpo/events").await.problem(404, "app-not-found");
 
     // Who waits is told as soon as there is something.
     let (waited, _) = tokio::join!(get("?after=3&wait=30s&type=t"), async {
-        publish(&home, "/events", &event("4", "other", "x")).await;
-        publish(&home, "/events", &event("5", "t", "x")).await;
+        publish(&fixture, "/events", &event("4", "other", "x")).await;
+        publish(&fixture, "/events", &event("5", "t", "x")).await;
     });
     assert_eq!(ids(&waited.json()), ["5"]);
 }
 
 #[tokio::test]
-async fn an_event_is_not_taken_for_another_one_of_the_same_name() {
-    let home = home().await;
+async fn rejects_reused_event_id() {
+    let fixture = shop_fixture().await;
     let with = |mut event: Value, name: &str, value: Value| {
         event[name] = value;
         event
     };
     let placed = with(event("1", "order.placed", "order-7"), "data", json!({ "total": 12 }));
-    assert_eq!(publish(&home, "/events", &placed).await.json(), json!({ "position": 1 }));
+    assert_eq!(publish(&fixture, "/events", &placed).await.json(), json!({ "position": 1 }));
     // Whoever sends it again may have made it anew.
     let again = with(placed.clone(), "time", json!("2026-01-31T08:30:00Z"));
     let known = json!({ "position": 1, "duplicate": true });
-    assert_eq!(publish(&home, "/events", &again).await.json(), known);
+    assert_eq!(publish(&fixture, "/events", &again).await.json(), known);
     for (name, value) in [
         ("type", json!("order.paid")),
         ("subject", json!("order-8")),
@@ -123,13 +133,13 @@ async fn an_event_is_not_taken_for_another_one_of_the_same_name() {
         ("notbefore", json!("2999-01-01T00:00:00Z")),
     ] {
         let other = with(placed.clone(), name, value);
-        let taken = publish(&home, "/events", &other).await.problem(409, "event-id-taken");
+        let taken = publish(&fixture, "/events", &other).await.problem(409, "event-id-taken");
         assert_eq!(taken["position"], 1, "{name}");
     }
     // Of several, all are stored or none, whichever are known.
     let batch = async |events: Vec<Value>| {
         let headers = [("content-type", "application/cloudevents-batch+json")];
-        ask(&home, "POST /events", &headers, &json!(events).to_string()).await
+        call(&fixture, "POST /events", &headers, &json!(events).to_string()).await
     };
     let new = |id: &str| event(id, "t", "x");
     let other = with(placed.clone(), "data", json!(0));
@@ -139,123 +149,124 @@ async fn an_event_is_not_taken_for_another_one_of_the_same_name() {
     assert_eq!(some.json(), json!({ "positions": [1, 2, 3, 1] }));
     let tx = json!({ "ops": [{ "append": other }, { "put": { "key": "a", "value": 1 } }] });
     let headers = [("content-type", "application/json")];
-    ask(&home, "POST /tx", &headers, &tx.to_string()).await.problem(409, "event-id-taken");
-    assert_eq!(ask(&home, "GET /keys", &[], "").await.json(), json!({ "keys": [] }));
+    call(&fixture, "POST /tx", &headers, &tx.to_string()).await.problem(409, "event-id-taken");
+    assert_eq!(call(&fixture, "GET /keys", &[], "").await.json(), json!({ "keys": [] }));
 }
 
 #[tokio::test]
-async fn what_is_to_come_can_be_seen_and_cancelled() {
-    let home = home().await;
+async fn lists_and_cancels_timers() {
+    let fixture = shop_fixture().await;
     for (id, year) in [("1", "2999"), ("2", "2998"), ("3", "2997")] {
         let mut later = event(id, "remind", "x");
         later["notbefore"] = json!(format!("{year}-01-01T00:00:00Z"));
-        assert_eq!(publish(&home, "/events", &later).await.json(), json!({ "position": null }));
+        assert_eq!(publish(&fixture, "/events", &later).await.json(), json!({ "position": null }));
     }
     // One of the two would never come.
     let mut moved = event("1", "remind", "x");
     moved["notbefore"] = json!("2996-01-01T00:00:00Z");
-    publish(&home, "/events", &moved).await.problem(409, "event-id-taken");
+    publish(&fixture, "/events", &moved).await.problem(409, "event-id-taken");
     // Nor the one that comes second.
     let now = event("1", "remind", "x");
-    publish(&home, "/events", &now).await.problem(409, "event-id-taken");
+    publish(&fixture, "/events", &now).await.problem(409, "event-id-taken");
     let headers = [("content-type", "application/cloudevents-batch+json")];
     let batch = json!([event("4", "t", "x"), now]).to_string();
-    ask(&home, "POST /events", &headers, &batch).await.problem(409, "event-id-taken");
+    call(&fixture, "POST /events", &headers, &batch).await.problem(409, "event-id-taken");
     let mut both = [event("5", "t", "x"), event("5", "t", "x")];
     both[0]["notbefore"] = json!("2999-01-01T00:00:00Z");
     let batch = json!(both).to_string();
-    ask(&home, "POST /events", &headers, &batch).await.problem(400, "invalid-event");
-    let first = ask(&home, "GET /timers?limit=2", &[], "").await.json();
+    call(&fixture, "POST /events", &headers, &batch).await.problem(400, "invalid-event");
+    let first = call(&fixture, "GET /timers?limit=2", &[], "").await.json();
     assert_eq!(ids(&first), ["3", "2"]);
     let next = first["next"].as_str().expect("there is more");
-    let rest = ask(&home, &format!("GET /timers?after={next}"), &[], "").await.json();
+    let rest = call(&fixture, &format!("GET /timers?after={next}"), &[], "").await.json();
     assert_eq!((ids(&rest), rest.get("next")), (vec!["1"], None));
     let cancel = "DELETE /timers?source=/web&id=2";
-    assert!(ask(&home, cancel, &[], "").await.status.is_success());
-    ask(&home, cancel, &[], "").await.problem(404, "timer-not-found");
-    assert_eq!(ids(&ask(&home, "GET /timers", &[], "").await.json()), ["3", "1"]);
-    let came = publish(&home, "/events", &event("2", "remind", "x")).await;
-    assert_eq!(came.json(), json!({ "position": 1 }), "its name is free again");
+    assert!(call(&fixture, cancel, &[], "").await.status.is_success());
+    call(&fixture, cancel, &[], "").await.problem(404, "timer-not-found");
+    assert_eq!(ids(&call(&fixture, "GET /timers", &[], "").await.json()), ["3", "1"]);
+    let published = publish(&fixture, "/events", &event("2", "remind", "x")).await;
+    assert_eq!(published.json(), json!({ "position": 1 }), "its name is free again");
     // Many write these for `never`.
     for time in ["9999-01-01T00:00:00Z", "9999-12-31T23:59:59Z"] {
         let mut never = event("never", "remind", "x");
         never["notbefore"] = json!(time);
-        assert_eq!(publish(&home, "/events", &never).await.json(), json!({ "position": null }));
+        assert_eq!(publish(&fixture, "/events", &never).await.json(), json!({ "position": null }));
         let cancel = "DELETE /timers?source=/web&id=never";
-        assert!(ask(&home, cancel, &[], "").await.status.is_success(), "{time}");
+        assert!(call(&fixture, cancel, &[], "").await.status.is_success(), "{time}");
     }
 }
 
 #[tokio::test]
-async fn what_an_app_has_published_outlives_it_until_it_is_removed() {
-    let home = home().await;
-    publish(&home, "/events", &event("1", "t", "x")).await.json();
-    ask(&home, "PUT /keys/a", &[], "1").await;
-    ask(&home, "DELETE /events", &[], "").await.problem(409, "app-runs");
-    home.forget("shop").await;
-    assert_eq!(ids(&ask(&home, "GET /events", &[], "").await.json()), ["1"]);
-    let one = ask(&home, "GET /events/1", &[], "").await.json();
+async fn events_outlive_app_until_cleared() {
+    let fixture = shop_fixture().await;
+    publish(&fixture, "/events", &event("1", "t", "x")).await.json();
+    call(&fixture, "PUT /keys/a", &[], "1").await;
+    call(&fixture, "DELETE /events", &[], "").await.problem(409, "app-runs");
+    fixture.delete_app("shop").await;
+    assert_eq!(ids(&call(&fixture, "GET /events", &[], "").await.json()), ["1"]);
+    let one = call(&fixture, "GET /events/1", &[], "").await.json();
     assert_eq!((&one["id"], &one["position"]), (&json!("1"), &json!("1")));
-    ask(&home, "GET /events/2", &[], "").await.problem(404, "event-not-found");
-    assert!(ask(&home, "DELETE /events", &[], "").await.status.is_success());
-    assert!(ids(&ask(&home, "GET /events", &[], "").await.json()).is_empty());
-    ask(&home, "GET /keys/a", &[], "").await.problem(404, "key-not-found");
-    home.apply_shop().await;
-    let anew = publish(&home, "/events", &event("1", "another", "x")).await;
-    assert_eq!(anew.json(), json!({ "position": 1 }));
+    call(&fixture, "GET /events/2", &[], "").await.problem(404, "event-not-found");
+    assert!(call(&fixture, "DELETE /events", &[], "").await.status.is_success());
+    assert!(ids(&call(&fixture, "GET /events", &[], "").await.json()).is_empty());
+    call(&fixture, "GET /keys/a", &[], "").await.problem(404, "key-not-found");
+    fixture.apply_shop().await;
+    let republished = publish(&fixture, "/events", &event("1", "another", "x")).await;
+    assert_eq!(republished.json(), json!({ "position": 1 }));
 }
 
 #[tokio::test]
-async fn a_stream_of_server_sent_events_goes_on_where_it_was() {
-    let home = home().await;
-    publish(&home, "/events", &event("1", "a", "x")).await.json();
+async fn sse_resumes_from_last_event_id() {
+    let fixture = shop_fixture().await;
+    publish(&fixture, "/events", &event("1", "a", "x")).await.json();
     let headers = [("accept", "text/event-stream"), ("last-event-id", "0")];
-    let mut stream = open(&home, "GET /events?type=a", &headers, "").await;
+    let mut stream = open(&fixture, "GET /events?type=a", &headers, "").await;
     assert_eq!(stream.headers["content-type"], "text/event-stream");
-    assert_eq!(stream.text().await.unwrap(), "id: 1");
-    assert!(stream.text().await.unwrap().starts_with(r#"data: {"specversion":"1.0""#));
-    assert_eq!(stream.text().await.unwrap(), "");
-    publish(&home, "/events", &event("2", "b", "x")).await.json();
-    publish(&home, "/events", &event("3", "a", "x")).await.json();
-    assert_eq!(stream.text().await.unwrap(), "id: 3");
+    assert_eq!(stream.next_line().await.unwrap(), "id: 1");
+    assert!(stream.next_line().await.unwrap().starts_with(r#"data: {"specversion":"1.0""#));
+    assert_eq!(stream.next_line().await.unwrap(), "");
+    publish(&fixture, "/events", &event("2", "b", "x")).await.json();
+    publish(&fixture, "/events", &event("3", "a", "x")).await.json();
+    assert_eq!(stream.next_line().await.unwrap(), "id: 3");
     drop(stream);
     let headers = [("accept", "text/event-stream"), ("last-event-id", "2")];
-    let mut stream = open(&home, "GET /events", &headers, "").await;
-    assert_eq!(stream.text().await.unwrap(), "id: 3");
+    let mut stream = open(&fixture, "GET /events", &headers, "").await;
+    assert_eq!(stream.next_line().await.unwrap(), "id: 3");
 }
 
 #[tokio::test]
-async fn a_stream_takes_events_only_at_the_revision_that_was_seen() {
-    let home = home().await;
+async fn stream_append_checks_revision() {
+    let fixture = shop_fixture().await;
     let mut placed = event("1", "placed", "x");
     placed.as_object_mut().unwrap().remove("subject");
-    let first = publish(&home, "/streams/order-7?revision=0", &placed).await;
+    let first = publish(&fixture, "/streams/order-7?revision=0", &placed).await;
     assert_eq!(first.json(), json!({ "position": 1, "revision": 1 }));
-    let again = publish(&home, "/streams/order-7?revision=0", &placed).await;
+    let again = publish(&fixture, "/streams/order-7?revision=0", &placed).await;
     let expect = json!({ "position": 1, "revision": 1, "duplicate": true });
     assert_eq!(again.json(), expect, "the answer was lost, and it is asked again");
-    publish(&home, "/streams/x", &event("2", "t", "x")).await.json();
-    let late = publish(&home, "/streams/order-7?revision=0", &event("3", "paid", "order-7")).await;
+    publish(&fixture, "/streams/x", &event("2", "t", "x")).await.json();
+    let late =
+        publish(&fixture, "/streams/order-7?revision=0", &event("3", "paid", "order-7")).await;
     assert_eq!(late.problem(409, "stream-changed")["revision"], 1);
-    publish(&home, "/streams/order-7", &event("3", "t", "other"))
+    publish(&fixture, "/streams/order-7", &event("3", "t", "other"))
         .await
         .problem(400, "invalid-event");
 
-    let none = |after: u32| {
+    let if_none_path = |after: u32| {
         let query =
             json!({ "any": [{ "types": ["placed"], "tags": ["order-7"] }], "after": after });
         let query = query.to_string().replace('"', "%22").replace('{', "%7B").replace('}', "%7D");
         format!("/streams/order-7?if_none={query}")
     };
-    let came = publish(&home, &none(0), &event("4", "paid", "order-7")).await;
-    assert_eq!(came.problem(409, "event-came")["position"], 1);
-    let paid = publish(&home, &none(1), &event("4", "paid", "order-7")).await;
+    let conflict = publish(&fixture, &if_none_path(0), &event("4", "paid", "order-7")).await;
+    assert_eq!(conflict.problem(409, "event-came")["position"], 1);
+    let paid = publish(&fixture, &if_none_path(1), &event("4", "paid", "order-7")).await;
     assert_eq!(paid.json(), json!({ "position": 3, "revision": 2 }));
 
     let get = async |query: &str| {
-        let answer = ask(&home, &format!("GET /streams/{query}"), &[], "").await.json();
-        let found: Vec<_> = ids(&answer).into_iter().map(str::to_owned).collect();
-        (found.concat(), answer["revision"].as_u64(), answer["position"].as_u64())
+        let response = call(&fixture, &format!("GET /streams/{query}"), &[], "").await.json();
+        let found: Vec<_> = ids(&response).into_iter().map(str::to_owned).collect();
+        (found.concat(), response["revision"].as_u64(), response["position"].as_u64())
     };
     assert_eq!(get("order-7").await, ("14".into(), Some(2), Some(3)));
     assert_eq!(get("order-7?limit=1").await, ("1".into(), Some(1), Some(1)));
@@ -263,80 +274,80 @@ async fn a_stream_takes_events_only_at_the_revision_that_was_seen() {
     assert_eq!(get("order-7?backwards=true").await, ("41".into(), Some(2), Some(3)));
     assert_eq!(get("order-7?backwards=true&before=2").await.0, "1");
     assert_eq!(get("order-7?backwards=true&before=9").await.0, "41");
-    let ahead = ask(&home, "GET /streams/order-7?after=3", &[], "").await;
+    let ahead = call(&fixture, "GET /streams/order-7?after=3", &[], "").await;
     assert_eq!(ahead.problem(400, "bad-query")["revision"], 2, "what comes now would be missed");
     assert_eq!(get("nothing").await, (String::new(), Some(0), Some(3)));
 }
 
 #[tokio::test]
-async fn what_was_done_is_known_though_its_events_are_kept_no_longer() {
-    let home = home().await;
+async fn deduplicates_after_events_expire() {
+    let fixture = shop_fixture().await;
     let keyed = [("content-type", EVENT), ("idempotency-key", "k")];
     let once = async |id: &str| {
-        ask(&home, "POST /events", &keyed, &event(id, "placed", "a").to_string()).await.json()
+        call(&fixture, "POST /events", &keyed, &event(id, "placed", "a").to_string()).await.json()
     };
     assert_eq!(once("1").await, json!({ "position": 1 }));
     let take = json!({ "ops": [{ "taken": { "by": "mail", "id": "7" } }] }).to_string();
     let take =
-        async || ask(&home, "POST /tx", &[("content-type", "application/json")], &take).await;
+        async || call(&fixture, "POST /tx", &[("content-type", "application/json")], &take).await;
     assert!(take().await.status.is_success());
-    publish(&home, "/events", &event("2", "placed", "b")).await.json();
+    publish(&fixture, "/events", &event("2", "placed", "b")).await.json();
 
-    let keyspaces = synod_events::AppKeyspaces::new(Arc::new(home.store.clone()));
+    let keyspaces = synod_events::AppKeyspaces::new(Arc::new(fixture.store.clone()));
     let keyspace = keyspaces.get_or_create("shop").await.expect("it is there");
     let (from, below) = (Position::ZERO, Position::new(4));
     let drop = Command::DropRecords { keyspace, from, below, bytes: 0 };
-    home.store.apply_once(RequestOrigin::default(), drop).await.expect("applied");
+    fixture.store.apply_once(RequestOrigin::default(), drop).await.expect("applied");
 
     assert_eq!(once("new").await, json!({ "position": null, "duplicate": true }));
     assert_eq!(take().await.problem(409, "message-taken")["position"], 3);
-    let stream = ask(&home, "GET /streams/a", &[], "").await.json();
+    let stream = call(&fixture, "GET /streams/a", &[], "").await.json();
     assert_eq!(stream, json!({ "events": [], "revision": 1, "position": 4 }));
-    ask(&home, "GET /streams/a?after=0", &[], "").await.problem(410, "events-gone");
+    call(&fixture, "GET /streams/a?after=0", &[], "").await.problem(410, "events-gone");
     let new = event("3", "paid", "a");
-    let late = publish(&home, "/streams/a?revision=0", &new).await;
+    let late = publish(&fixture, "/streams/a?revision=0", &new).await;
     assert_eq!(late.problem(409, "stream-changed")["revision"], 1);
-    let paid = publish(&home, "/streams/a?revision=1", &new).await.json();
+    let paid = publish(&fixture, "/streams/a?revision=1", &new).await.json();
     assert_eq!(paid, json!({ "position": 5, "revision": 2 }));
-    ask(&home, "GET /streams/a?after=0", &[], "").await.problem(410, "events-gone");
-    let left = ask(&home, "GET /streams/a?after=1", &[], "").await.json();
+    call(&fixture, "GET /streams/a?after=0", &[], "").await.problem(410, "events-gone");
+    let left = call(&fixture, "GET /streams/a?after=1", &[], "").await.json();
     assert_eq!(left["revision"], 2);
 }
 
 #[tokio::test]
-async fn a_key_changes_only_for_whom_has_seen_it() {
-    let home = home().await;
-    ask(&home, "GET /keys/a/b", &[], "").await.problem(404, "key-not-found");
-    let made = ask(&home, "PUT /keys/a/b", &[("if-none-match", "*")], r#"{"n": 1}"#).await;
+async fn key_writes_check_etag() {
+    let fixture = shop_fixture().await;
+    call(&fixture, "GET /keys/a/b", &[], "").await.problem(404, "key-not-found");
+    let made = call(&fixture, "PUT /keys/a/b", &[("if-none-match", "*")], r#"{"n": 1}"#).await;
     let etag = made.headers["etag"].to_str().unwrap().to_owned();
-    ask(&home, "PUT /keys/a/b", &[("if-none-match", "*")], "2")
+    call(&fixture, "PUT /keys/a/b", &[("if-none-match", "*")], "2")
         .await
         .problem(412, "precondition-failed");
-    let found = ask(&home, "GET /keys/a/b", &[], "").await;
+    let found = call(&fixture, "GET /keys/a/b", &[], "").await;
     assert_eq!(
         (found.json(), found.headers["etag"].to_str().unwrap()),
         (json!({ "n": 1 }), &*etag)
     );
-    assert!(ask(&home, "PUT /keys/a/b", &[("if-match", &etag)], "2").await.status.is_success());
-    ask(&home, "DELETE /keys/a/b", &[("if-match", &etag)], "")
+    assert!(call(&fixture, "PUT /keys/a/b", &[("if-match", &etag)], "2").await.status.is_success());
+    call(&fixture, "DELETE /keys/a/b", &[("if-match", &etag)], "")
         .await
         .problem(412, "precondition-failed");
-    ask(&home, "PUT /keys/a/b", &[], "text").await.problem(400, "malformed-body");
-    assert!(ask(&home, "DELETE /keys/a/b", &[], "").await.status.is_success());
-    ask(&home, "GET /keys/a/b", &[], "").await.problem(404, "key-not-found");
+    call(&fixture, "PUT /keys/a/b", &[], "text").await.problem(400, "malformed-body");
+    assert!(call(&fixture, "DELETE /keys/a/b", &[], "").await.status.is_success());
+    call(&fixture, "GET /keys/a/b", &[], "").await.problem(404, "key-not-found");
 }
 
 #[tokio::test]
-async fn several_may_put_off_the_same_event_at_the_same_moment() {
-    let home = home().await;
+async fn accepts_concurrent_identical_timers() {
+    let fixture = shop_fixture().await;
     for nth in 0..10 {
         let later = event(&format!("later-{nth}"), "reminder", "a");
-        let tx = async |who: &str| {
-            let own = event(&format!("{who}-{nth}"), "placed", who);
+        let tx = async |client: &str| {
+            let own = event(&format!("{client}-{nth}"), "placed", client);
             let timer = json!({ "at": "2999-01-01T00:00:00Z", "event": later });
             let ops = json!({ "ops": [{ "append": own }, { "timer": timer }] });
             let json = [("content-type", "application/json")];
-            ask(&home, "POST /tx", &json, &ops.to_string()).await.json()["positions"][0].clone()
+            call(&fixture, "POST /tx", &json, &ops.to_string()).await.json()["positions"][0].clone()
         };
         let done = tokio::join!(tx("a"), tx("b"), tx("c"));
         assert!(done.0.is_u64() && done.1.is_u64() && done.2.is_u64(), "{done:?}");
@@ -344,15 +355,16 @@ async fn several_may_put_off_the_same_event_at_the_same_moment() {
 }
 
 #[tokio::test]
-async fn what_has_a_key_is_done_once_and_answered_again() {
-    let home = home().await;
+async fn idempotency_key_replays_response() {
+    let fixture = shop_fixture().await;
     let tx = async |key: &str, body: Value| {
         let headers = [("content-type", "application/json"), ("idempotency-key", key)];
         let headers = if key.is_empty() { &headers[..1] } else { &headers };
-        ask(&home, "POST /tx", headers, &body.to_string()).await
+        call(&fixture, "POST /tx", headers, &body.to_string()).await
     };
-    let count =
-        async || ask(&home, "GET /events", &[], "").await.json()["events"].as_array().map(Vec::len);
+    let count = async || {
+        call(&fixture, "GET /events", &[], "").await.json()["events"].as_array().map(Vec::len)
+    };
     // Each attempt makes new ids, and the second finds what the first has written.
     let order = |attempt: &str| {
         json!({
@@ -376,20 +388,24 @@ async fn what_has_a_key_is_done_once_and_answered_again() {
     tx("", put).await.problem(409, "changed-meanwhile");
     let delete = json!({ "ops": [{ "delete": { "key": "stock" } }] });
     assert_eq!(tx("k4", delete.clone()).await.json(), json!({ "positions": [] }));
-    ask(&home, "PUT /keys/stock", &[], "5").await;
+    call(&fixture, "PUT /keys/stock", &[], "5").await;
     tx("k4", delete).await.json();
-    assert_eq!(ask(&home, "GET /keys/stock", &[], "").await.json(), 5, "it was not deleted again");
+    assert_eq!(
+        call(&fixture, "GET /keys/stock", &[], "").await.json(),
+        5,
+        "it was not deleted again"
+    );
     let taken = json!({ "ops": [{ "taken": { "by": "web", "id": "m1" } }] });
     tx("", taken).await.problem(409, "message-taken");
     assert!(tx("", json!({ "ops": [{ "position": {} }] })).await.status.is_client_error());
 
     let headers = [("content-type", EVENT), ("idempotency-key", "k5")];
     let publish = async |id| {
-        ask(&home, "POST /events", &headers, &event(id, "t", "o").to_string()).await.json()
+        call(&fixture, "POST /events", &headers, &event(id, "t", "o").to_string()).await.json()
     };
     assert_eq!(publish("x").await["position"], publish("y").await["position"]);
     let other = event("z", "another", "o").to_string();
-    ask(&home, "POST /events", &headers, &other).await.problem(422, "idempotency-key-reused");
+    call(&fixture, "POST /events", &headers, &other).await.problem(422, "idempotency-key-reused");
     assert_eq!(count().await, Some(3));
 
     let later = json!({ "ops": [{ "timer": { "at": "2999-01-01T00:00:00Z", "event": event("z", "t", "o") } }] });
@@ -398,20 +414,20 @@ async fn what_has_a_key_is_done_once_and_answered_again() {
 }
 
 #[tokio::test]
-async fn pages_that_are_read_ahead_say_what_others_would() {
-    let home = home().await;
+async fn prefetched_pages_are_consistent() {
+    let fixture = shop_fixture().await;
     let add = async |id: u32| {
         let mut event = event(&id.to_string(), if id == 4 { "rare" } else { "placed" }, "a");
         event["data"] = json!("x".repeat(40_000));
-        publish(&home, "/events", &event).await.json();
+        publish(&fixture, "/events", &event).await.json();
     };
     for id in 1..=7 {
         add(id).await;
     }
     let get =
-        async |query: &str| ask(&home, &format!("GET /events?limit=2&{query}"), &[], "").await;
+        async |query: &str| call(&fixture, &format!("GET /events?limit=2&{query}"), &[], "").await;
     assert_eq!(ids(&get("after=0").await.json()), ["1", "2"]);
-    assert!(home.tasks.running().contains(&"events-ahead"));
+    assert!(fixture.tasks.running().contains(&"events-ahead"));
     assert_eq!(ids(&get("after=2&type=rare").await.json()), ["4"]);
     let second = get("after=2").await.json();
     assert_eq!((ids(&second), &second["position"]), (vec!["3", "4"], &json!(4)));
@@ -420,10 +436,10 @@ async fn pages_that_are_read_ahead_say_what_others_would() {
     assert_eq!(ids(&get("after=6").await.json()), ["7", "8"], "one came meanwhile");
 
     get("after=0").await.json();
-    let keyspaces = synod_events::AppKeyspaces::new(Arc::new(home.store.clone()));
+    let keyspaces = synod_events::AppKeyspaces::new(Arc::new(fixture.store.clone()));
     let keyspace = keyspaces.get_or_create("shop").await.expect("it is there");
     let (from, below) = (Position::ZERO, Position::new(4));
     let drop = Command::DropRecords { keyspace, from, below, bytes: 0 };
-    home.store.apply_once(RequestOrigin::default(), drop).await.expect("applied");
+    fixture.store.apply_once(RequestOrigin::default(), drop).await.expect("applied");
     get("after=2").await.problem(410, "events-gone");
 }

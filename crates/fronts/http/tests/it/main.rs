@@ -1,13 +1,13 @@
 //! The admin API over real sockets, above an in-memory store.
 
+mod app_front;
 mod apps;
 mod cluster;
 mod events;
-mod home;
+mod fixture;
 mod logs;
 mod metrics;
 mod openapi;
-mod programs;
 mod released;
 mod requests;
 mod sagas;

@@ -6,14 +6,14 @@ use synod_store::{Bytes, Op, Put, Store, Txn};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use crate::home::Home;
+use crate::fixture::ApiFixture;
 use crate::services::{lease, registration};
 
 #[tokio::test]
-async fn requests_instances_and_the_store_are_on_the_page() {
-    let home = Home::new().await;
-    home.apply_shop().await;
-    let page = home.get("/metrics").await;
+async fn exports_request_and_store_metrics() {
+    let fixture = ApiFixture::new().await;
+    fixture.apply_shop().await;
+    let page = fixture.get("/metrics").await;
     assert_eq!(
         (page.status, &page.headers["content-type"]),
         (StatusCode::OK, &"text/plain; version=0.0.4; charset=utf-8".parse().expect("a header"),)
@@ -33,66 +33,68 @@ async fn requests_instances_and_the_store_are_on_the_page() {
 }
 
 #[tokio::test]
-async fn a_full_quota_is_reported() {
-    let home = Home::new().await;
-    home.apply_shop().await;
-    let keyspace = home.subscriptions.keyspaces().get_or_create("shop").await.expect("a keyspace");
-    assert_eq!(home.get("/v1/apps/shop/quota").await.json()["is_full"], false);
+async fn reports_full_quota() {
+    let fixture = ApiFixture::new().await;
+    fixture.apply_shop().await;
+    let keyspace =
+        fixture.subscriptions.keyspaces().get_or_create("shop").await.expect("a keyspace");
+    assert_eq!(fixture.get("/v1/apps/shop/quota").await.json()["is_full"], false);
     let value = Bytes::from(vec![0_u8; 1 << 20]);
     for n in 0..237 {
         let put = Put::new(keyspace, format!("keys/{n}"), value.clone());
-        home.store.txn(Txn::new(vec![Op::Put(put)])).await.expect("it fits");
+        fixture.store.txn(Txn::new(vec![Op::Put(put)])).await.expect("it fits");
     }
-    assert_eq!(home.get("/v1/apps/shop/quota").await.json()["is_full"], true);
-    let page = String::from_utf8(home.get("/metrics").await.body.into()).expect("text");
+    assert_eq!(fixture.get("/v1/apps/shop/quota").await.json()["is_full"], true);
+    let page = String::from_utf8(fixture.get("/metrics").await.body.into()).expect("text");
     assert!(page.contains("synod_quota_full{app=\"shop\"} 1\n"), "{page}");
-    home.get("/v1/apps/other/quota").await.problem(404, "app-not-found");
+    fixture.get("/v1/apps/other/quota").await.problem(404, "app-not-found");
 }
 
 #[tokio::test]
-async fn services_tell_what_they_do() {
-    let home = Home::new().await;
-    home.apply_shop().await;
-    let usage = home.get("/v1/usage?app=shop").await.json();
+async fn reports_service_usage() {
+    let fixture = ApiFixture::new().await;
+    fixture.apply_shop().await;
+    let usage = fixture.get("/v1/usage?app=shop").await.json();
     let [stock, web] = &usage["services"].as_array().expect("a list")[..] else {
         panic!("{usage}")
     };
     assert_eq!((&stock["service"], &stock["requests"]), (&json!("stock"), &json!(0)));
     assert_eq!((&web["requests"], &web["errors"]), (&json!(4), &json!(1)));
     assert_eq!(web["latencies"].as_array().map(Vec::len), Some(15));
-    assert_eq!(home.get("/v1/usage?app=other").await.json()["services"], json!([]));
+    assert_eq!(fixture.get("/v1/usage?app=other").await.json()["services"], json!([]));
 }
 
 /// An instance that answers every path with a page of this type.
-pub(crate) async fn answering(kind: &'static str) -> u16 {
+pub(crate) async fn spawn_instance(content_type: &'static str) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let port = listener.local_addr().expect("its address").port();
     tokio::spawn(async move {
         while let Ok((mut socket, _)) = listener.accept().await {
             let mut head = [0; 1024];
             let _ = socket.read(&mut head).await;
-            let answer =
-                format!("HTTP/1.1 200 OK\r\ncontent-type: {kind}\r\ncontent-length: 0\r\n\r\n");
-            let _ = socket.write_all(answer.as_bytes()).await;
+            let response = format!(
+                "HTTP/1.1 200 OK\r\ncontent-type: {content_type}\r\ncontent-length: 0\r\n\r\n"
+            );
+            let _ = socket.write_all(response.as_bytes()).await;
         }
     });
     port
 }
 
 #[tokio::test]
-async fn prometheus_finds_the_instances_that_offer_metrics() {
-    let home = Home::new().await;
-    let lease = lease(&home).await;
-    let port = answering("text/plain; version=0.0.4").await;
-    for (service, number) in [("web", port), ("page", answering("text/html").await)] {
+async fn discovers_prometheus_targets() {
+    let fixture = ApiFixture::new().await;
+    let lease = lease(&fixture).await;
+    let port = spawn_instance("text/plain; version=0.0.4").await;
+    for (service, number) in [("web", port), ("page", spawn_instance("text/html").await)] {
         let mut instance = registration(service, &format!("{service}-0-1"));
         instance.ports.get_mut("http").expect("its port").number = number;
-        home.registry().register(lease, &instance).await.expect("registered");
+        fixture.registry().register(lease, &instance).await.expect("registered");
     }
-    let want = json!([{
+    let expected = json!([{
         "targets": [format!("127.0.0.1:{port}")],
         "labels": { "app": "shop", "instance": "web-0-1", "service": "web" },
     }]);
-    assert_eq!(home.get("/v1/prometheus/targets").await.json(), want);
-    assert_eq!(home.get("/v1/prometheus/targets?app=other").await.json(), json!([]));
+    assert_eq!(fixture.get("/v1/prometheus/targets").await.json(), expected);
+    assert_eq!(fixture.get("/v1/prometheus/targets?app=other").await.json(), json!([]));
 }

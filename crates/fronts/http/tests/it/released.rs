@@ -8,7 +8,7 @@ use http::Method;
 use serde_json::{Value, json};
 use synod_store::{Op, Put, SYNOD, Store, Txn};
 
-use crate::home::{Home, plain};
+use crate::fixture::{ApiFixture, empty_request};
 
 fn released(name: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../testdata/released").join(name);
@@ -16,23 +16,23 @@ fn released(name: &str) -> String {
 }
 
 /// Where the store stands is no promise.
-fn without_revision(mut answer: Value) -> Value {
-    if let Value::Object(fields) = &mut answer {
+fn without_revision(mut response: Value) -> Value {
+    if let Value::Object(fields) = &mut response {
         fields.remove("revision");
         fields.remove("index");
     }
-    answer
+    response
 }
 
 /// An apply tries at once what has failed. The first release left that waiting, and said that it stayed.
-fn without_retries(mut answer: Value) -> Value {
-    let rows = answer.get_mut("rows").and_then(Value::as_array_mut);
+fn without_retries(mut response: Value) -> Value {
+    let rows = response.get_mut("rows").and_then(Value::as_array_mut);
     for row in rows.into_iter().flatten() {
         if row["change"] == json!({"action": "restart", "why": "it failed, and is tried again"}) {
             row["change"] = json!({"action": "unchanged"});
         }
     }
-    answer
+    response
 }
 
 /// Blanks human-readable text, which may be reworded.
@@ -49,20 +49,20 @@ fn without_text(value: Value) -> Value {
 }
 
 /// Fills the store with the app `shop`, as the first release had it while it ran.
-pub(crate) async fn fill(home: &Home) {
+pub(crate) async fn fill(fixture: &ApiFixture) {
     for line in released("running.txt").lines() {
         let (key, value) = line.split_once(' ').expect("a key and a value");
         // The gateway takes the shared addresses over for its own node.
         let key = key.replacen("addresses/", "node-addresses/local/", 1);
         let put = Put::new(SYNOD, key, value);
-        home.store.txn(Txn::new(vec![Op::Put(put)])).await.expect("written");
+        fixture.store.txn(Txn::new(vec![Op::Put(put)])).await.expect("written");
     }
 }
 
 #[tokio::test]
-async fn requests_of_the_first_release_are_answered_as_they_were() {
-    let home = Home::on_node("local-a8c7b35f", true).await;
-    fill(&home).await;
+async fn responses_match_first_release() {
+    let fixture = ApiFixture::on_node("local-a8c7b35f", true).await;
+    fill(&fixture).await;
     let text = released("rest.txt");
     // In this order: the last ones change the app.
     for request in [
@@ -81,18 +81,19 @@ async fn requests_of_the_first_release_are_answered_as_they_were() {
         let mut next = || lines.next().and_then(|line| line.get(2..)).expect("a body");
         let (body, expected) = (next(), next());
         let words: Vec<_> = request.split(' ').collect();
-        let answer = match body {
+        let response = match body {
             "" => {
-                home.open(plain(words[0].parse::<Method>().expect("a method"), words[1]))
+                fixture
+                    .open(empty_request(words[0].parse::<Method>().expect("a method"), words[1]))
                     .await
-                    .whole()
+                    .read_to_end()
                     .await
             }
-            body => home.post_text(words[1], body).await,
+            body => fixture.post_text(words[1], body).await,
         };
-        assert_eq!(json!(answer.status.as_u16()).to_string(), words[2], "{request}");
+        assert_eq!(json!(response.status.as_u16()).to_string(), words[2], "{request}");
         let read = |bytes: &[u8]| without_revision(serde_json::from_slice(bytes).expect("JSON"));
-        let actual = without_text(without_retries(read(&answer.body)));
+        let actual = without_text(without_retries(read(&response.body)));
         assert_eq!(actual, without_text(read(expected.as_bytes())), "{request}");
     }
 }

@@ -5,10 +5,10 @@ use http::Request;
 use http_body_util::Full;
 use serde_json::{Value, json};
 
-use crate::home::{Home, shop};
+use crate::fixture::{ApiFixture, shop};
 
-async fn home() -> Home {
-    let home = Home::new().await;
+async fn shop_fixture() -> ApiFixture {
+    let fixture = ApiFixture::new().await;
     let mut app = shop();
     let subscription = |name: &str, to: Value| {
         let second = json!({ "secs": 1, "nanos": 0 });
@@ -21,17 +21,17 @@ async fn home() -> Home {
     let web = json!({ "service": "web", "port": "http", "path": "/events" });
     app["subscriptions"] =
         json!({ "mail": subscription("mail", web), "jobs": subscription("jobs", Value::Null) });
-    let plan = home.post("/v1/apply", &json!({ "format": 2, "app": app })).await.json();
+    let plan = fixture.post("/v1/apply", &json!({ "format": 2, "app": app })).await.json();
     assert_eq!(plan["events"].as_array().map(Vec::len), Some(2), "{plan}");
-    home
+    fixture
 }
 
 #[tokio::test]
-async fn they_are_shown_and_go_where_they_are_told() {
-    let home = home().await;
-    let listed = home.get("/v1/apps/shop/subscriptions").await.json();
+async fn lists_and_repositions_subscriptions() {
+    let fixture = shop_fixture().await;
+    let listed = fixture.get("/v1/apps/shop/subscriptions").await.json();
     assert_eq!(listed["subscriptions"].as_array().map(Vec::len), Some(2), "{listed}");
-    let mail = home.get("/v1/apps/shop/subscriptions/mail").await.json();
+    let mail = fixture.get("/v1/apps/shop/subscriptions/mail").await.json();
     let expect = json!({
         "name": "mail", "on": ["order.*"], "to": "web:http/events", "position": 0, "lag": 0, "open": 0,
         "held": [], "dead": 0,
@@ -42,21 +42,21 @@ async fn they_are_shown_and_go_where_they_are_told() {
         json!({ "time": "2026-12-24T18:00:00Z" }),
         json!({ "position": "end" }),
     ] {
-        let moved = home.post("/v1/apps/shop/subscriptions/mail/position", &body).await.json();
+        let moved = fixture.post("/v1/apps/shop/subscriptions/mail/position", &body).await.json();
         assert_eq!(moved, json!({ "position": 0 }), "{body}");
     }
-    let dead = home.get("/v1/apps/shop/subscriptions/mail/dead?limit=5").await.json();
+    let dead = fixture.get("/v1/apps/shop/subscriptions/mail/dead?limit=5").await.json();
     assert_eq!(dead, json!({ "dead": [] }));
 }
 
 #[tokio::test]
-async fn what_can_not_be_is_refused_by_name() {
-    let home = home().await;
-    let at = |path: &str| format!("/v1/apps/shop/subscriptions{path}");
-    let problem = home.get(&at("/mial")).await.problem(404, "subscription-not-found");
+async fn rejects_invalid_requests() {
+    let fixture = shop_fixture().await;
+    let url = |path: &str| format!("/v1/apps/shop/subscriptions{path}");
+    let problem = fixture.get(&url("/mial")).await.problem(404, "subscription-not-found");
     assert!(problem["detail"].as_str().is_some_and(|text| text.contains("mail")), "{problem}");
-    home.get("/v1/apps/other/subscriptions").await.problem(404, "app-not-found");
-    let post = async |path: &str, body: Value| home.post(&at(path), &body).await;
+    fixture.get("/v1/apps/other/subscriptions").await.problem(404, "app-not-found");
+    let post = async |path: &str, body: Value| fixture.post(&url(path), &body).await;
     let retry = json!({ "action": "retry" });
     post("/mail/dead/7", retry.clone()).await.problem(404, "dead-letter-not-found");
     post("/mail/dead/x", retry).await.problem(404, "endpoint-not-found");
@@ -70,8 +70,8 @@ async fn what_can_not_be_is_refused_by_name() {
 }
 
 #[tokio::test]
-async fn the_answer_to_an_event_is_found_by_its_position() {
-    let home = home().await;
+async fn finds_reply_by_event_position() {
+    let fixture = shop_fixture().await;
     let publish = async |id: &str, name: &str, value: &str| {
         let event =
             json!({ "specversion": "1.0", "id": id, "source": "/a", "type": "t", name: value });
@@ -79,11 +79,11 @@ async fn the_answer_to_an_event_is_found_by_its_position() {
             .header("host", "localhost")
             .header("content-type", "application/cloudevents+json")
             .body(Full::new(Bytes::from(event.to_string())));
-        home.open(request.expect("well-formed")).await.whole().await.json()
+        fixture.open(request.expect("well-formed")).await.read_to_end().await.json()
     };
     assert_eq!(publish("1", "subject", "price").await, json!({ "position": 1 }));
-    let answer = async || home.get("/v1/apps/shop/events/1/answer?wait=1ms").await.json();
-    assert_eq!(answer().await, json!({ "answer": null }));
+    let reply = async || fixture.get("/v1/apps/shop/events/1/answer?wait=1ms").await.json();
+    assert_eq!(reply().await, json!({ "answer": null }));
     publish("3", "answers", "1").await;
-    assert_eq!(answer().await["answer"]["id"], "3");
+    assert_eq!(reply().await["answer"]["id"], "3");
 }

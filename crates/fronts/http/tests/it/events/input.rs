@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use synod_events::{AppKeyspaces, find_delayed};
 
-use super::{ask, event, home, ids, open, publish};
+use super::{call, event, ids, open, publish, shop_fixture};
 
 fn delayed(count: usize) -> Value {
     let events = (0..count).map(|id| {
@@ -17,12 +17,12 @@ fn delayed(count: usize) -> Value {
 }
 
 #[tokio::test]
-async fn types_and_subjects_with_commas_or_spaces_are_found() {
-    let home = home().await;
+async fn filters_with_commas_and_spaces() {
+    let fixture = shop_fixture().await;
     let mut tagged = event("3", "a", "bob");
     tagged["tags"] = json!("Acme,Inc.");
     for event in [event("1", "a,b", "Acme, Inc."), event("2", "t", " bob "), tagged] {
-        publish(&home, "/events", &event).await.json();
+        publish(&fixture, "/events", &event).await.json();
     }
     for (query, expected) in [
         ("tag=Acme%2C+Inc.", "13"),
@@ -33,14 +33,14 @@ async fn types_and_subjects_with_commas_or_spaces_are_found() {
         ("type=a,b&split=false", "1"),
         ("type=&tag=", "123"),
     ] {
-        let found = ask(&home, &format!("GET /events?{query}"), &[], "").await.json();
+        let found = call(&fixture, &format!("GET /events?{query}"), &[], "").await.json();
         assert_eq!(ids(&found).concat(), expected, "{query}");
     }
 }
 
 #[tokio::test]
-async fn a_compressed_body_is_rejected() {
-    let home = home().await;
+async fn rejects_compressed_body() {
+    let fixture = shop_fixture().await;
     let send = async |coding| {
         let headers = [
             ("ce-specversion", "1.0"),
@@ -49,15 +49,15 @@ async fn a_compressed_body_is_rejected() {
             ("ce-type", "t"),
             ("content-encoding", coding),
         ];
-        ask(&home, "POST /events", &headers, "hello").await
+        call(&fixture, "POST /events", &headers, "hello").await
     };
     send("gzip").await.problem(415, "unsupported-media-type");
     assert_eq!(send("Identity").await.json(), json!({ "position": 1 }));
 }
 
 #[tokio::test]
-async fn text_that_contradicts_its_charset_is_rejected() {
-    let home = home().await;
+async fn rejects_charset_mismatch() {
+    let fixture = shop_fixture().await;
     for (charset, text, status) in [
         ("iso-8859-1", "\u{fc}", 400),
         ("UTF-16LE", "u", 400),
@@ -67,60 +67,63 @@ async fn text_that_contradicts_its_charset_is_rejected() {
         let mut event = event(charset, "t", "x");
         event["datacontenttype"] = json!(format!("text/plain; charset={charset}"));
         event["data"] = json!(text);
-        assert_eq!(publish(&home, "/events", &event).await.status.as_u16(), status, "{event}");
+        assert_eq!(publish(&fixture, "/events", &event).await.status.as_u16(), status, "{event}");
     }
 }
 
 #[tokio::test]
-async fn a_stream_accepts_any_case_and_an_empty_last_event_id() {
-    let home = home().await;
-    publish(&home, "/events", &event("1", "t", "x")).await.json();
+async fn sse_accepts_any_case_and_empty_last_event_id() {
+    let fixture = shop_fixture().await;
+    publish(&fixture, "/events", &event("1", "t", "x")).await.json();
     let headers = [("accept", "Text/Event-Stream"), ("last-event-id", "")];
-    assert_eq!(open(&home, "GET /events", &headers, "").await.text().await.unwrap(), "id: 1");
+    assert_eq!(
+        open(&fixture, "GET /events", &headers, "").await.next_line().await.unwrap(),
+        "id: 1"
+    );
 }
 
 #[tokio::test]
-async fn a_condition_that_cannot_be_evaluated_is_rejected() {
-    let home = home().await;
-    publish(&home, "/events?revision=7", &event("1", "t", "x")).await.problem(400, "bad-query");
+async fn rejects_invalid_conditions() {
+    let fixture = shop_fixture().await;
+    publish(&fixture, "/events?revision=7", &event("1", "t", "x")).await.problem(400, "bad-query");
     for headers in [&[("if-none-match", "\"7\"")][..], &[("if-none-match", "*"), ("if-match", "7")]]
     {
-        ask(&home, "PUT /keys/a", headers, "1").await.problem(400, "bad-query");
+        call(&fixture, "PUT /keys/a", headers, "1").await.problem(400, "bad-query");
     }
     let tx = json!({ "if": [{ "stream": { "stream": "", "revision": 0 } }], "ops": [] });
-    assert!(home.post("/v1/apps/shop/tx", &tx).await.status.is_client_error());
+    assert!(fixture.post("/v1/apps/shop/tx", &tx).await.status.is_client_error());
 }
 
 #[tokio::test]
-async fn an_oversized_batch_is_rejected_before_its_ids_are_looked_up() {
-    let home = home().await;
+async fn rejects_oversized_batch_before_id_lookup() {
+    let fixture = shop_fixture().await;
     // A lookup would find this conflict.
     let mut first = delayed(1);
     first[0]["data"] = json!(1);
-    home.post("/v1/apps/shop/events", &first).await.json();
-    let response = home.post("/v1/apps/shop/events", &delayed(2049)).await;
+    fixture.post("/v1/apps/shop/events", &first).await.json();
+    let response = fixture.post("/v1/apps/shop/events", &delayed(2049)).await;
     assert!(String::from_utf8_lossy(&response.body).contains("4096 events"), "{response:?}");
 }
 
 #[tokio::test]
-async fn an_event_has_at_most_16_tags() {
-    let home = home().await;
+async fn limits_tags_to_16() {
+    let fixture = shop_fixture().await;
     for (count, status) in [(16, 200), (17, 400), (3000, 400)] {
         let mut event = event(&count.to_string(), "t", "0");
         event["tags"] = json!((0..count).map(|n| n.to_string()).collect::<Vec<_>>().join(","));
-        assert_eq!(publish(&home, "/events", &event).await.status.as_u16(), status);
+        assert_eq!(publish(&fixture, "/events", &event).await.status.as_u16(), status);
     }
 }
 
 #[tokio::test]
 async fn timers_store_their_order_within_a_batch() {
-    let home = home().await;
+    let fixture = shop_fixture().await;
     for _attempt in 0..2 {
-        home.post("/v1/apps/shop/events", &delayed(3)).await.json();
+        fixture.post("/v1/apps/shop/events", &delayed(3)).await.json();
     }
     let keyspace =
-        AppKeyspaces::new(Arc::new(home.store.clone())).get_or_create("shop").await.unwrap();
-    let timer = find_delayed(&home.store, keyspace, "/web", "2").await.unwrap().unwrap();
+        AppKeyspaces::new(Arc::new(fixture.store.clone())).get_or_create("shop").await.unwrap();
+    let timer = find_delayed(&fixture.store, keyspace, "/web", "2").await.unwrap().unwrap();
     assert!(timer.value.starts_with(br#"{"index2":null,"specversion""#));
-    assert_eq!(ask(&home, "GET /timers", &[], "").await.json()["events"], delayed(3));
+    assert_eq!(call(&fixture, "GET /timers", &[], "").await.json()["events"], delayed(3));
 }

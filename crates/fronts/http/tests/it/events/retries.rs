@@ -9,12 +9,12 @@ use synod_store::{
     Append, Consistency, Op, RecordSelector, RecordsRequest, Store, StreamRecord, Txn,
 };
 
-use super::{ask, home};
-use crate::home::{Home, Whole};
+use super::{call, shop_fixture};
+use crate::fixture::{ApiFixture, BufferedResponse};
 
-async fn tx(home: &Home, key: &str, ops: &str) -> Whole {
+async fn tx(fixture: &ApiFixture, key: &str, ops: &str) -> BufferedResponse {
     let headers = [("content-type", "application/json"), ("idempotency-key", key)];
-    ask(home, "POST /tx", &headers, &format!(r#"{{"ops":[{ops}]}}"#)).await
+    call(fixture, "POST /tx", &headers, &format!(r#"{{"ops":[{ops}]}}"#)).await
 }
 
 fn event(id: &str, members: &str) -> String {
@@ -26,35 +26,37 @@ fn append(id: &str, members: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_key_covers_the_values_that_are_written() {
-    let home = home().await;
+async fn idempotency_key_compares_written_values() {
+    let fixture = shop_fixture().await;
     let put = |value| format!(r#"{{"put":{{"key":"balance","value":{value}}}}}"#);
-    tx(&home, "k", &put("100")).await.json();
-    assert_eq!(tx(&home, "k", &put("100.0")).await.json()["duplicate"], true);
-    tx(&home, "k", &put("999")).await.problem(422, "idempotency-key-reused");
-    tx(&home, "k", r#"{"delete":{"key":"balance"}}"#).await.problem(422, "idempotency-key-reused");
+    tx(&fixture, "k", &put("100")).await.json();
+    assert_eq!(tx(&fixture, "k", &put("100.0")).await.json()["duplicate"], true);
+    tx(&fixture, "k", &put("999")).await.problem(422, "idempotency-key-reused");
+    tx(&fixture, "k", r#"{"delete":{"key":"balance"}}"#)
+        .await
+        .problem(422, "idempotency-key-reused");
 }
 
 #[tokio::test]
-async fn a_key_covers_the_data_of_events_by_value() {
-    let home = home().await;
-    tx(&home, "k", &append("1", r#""data":{"a":1,"b":2}"#)).await.json();
-    let retry = tx(&home, "k", &append("2", r#""data":{"b": 2, "a": 1}"#)).await.json();
+async fn idempotency_key_compares_event_data() {
+    let fixture = shop_fixture().await;
+    tx(&fixture, "k", &append("1", r#""data":{"a":1,"b":2}"#)).await.json();
+    let retry = tx(&fixture, "k", &append("2", r#""data":{"b": 2, "a": 1}"#)).await.json();
     assert_eq!(retry["duplicate"], true);
     for members in
         [r#""data":{"a":2,"b":1}"#, r#""data":{"a":1,"b":2},"notbefore":"2999-01-01T00:00:00Z""#]
     {
-        tx(&home, "k", &append("3", members)).await.problem(422, "idempotency-key-reused");
+        tx(&fixture, "k", &append("3", members)).await.problem(422, "idempotency-key-reused");
     }
 }
 
 #[tokio::test]
-async fn an_event_id_covers_every_digit() {
-    let home = home().await;
+async fn deduplication_compares_numbers_exactly() {
+    let fixture = shop_fixture().await;
     for (id, delay) in [("1", ""), ("2", r#","notbefore":"2999-01-01T00:00:00Z""#)] {
         let publish = async |amount| {
             let event = event(id, &format!(r#""data":{amount}{delay}"#));
-            home.post_text("/v1/apps/shop/events", &event).await
+            fixture.post_text("/v1/apps/shop/events", &event).await
         };
         publish("100000000000000000000").await.json();
         publish("1e20").await.json();
@@ -64,9 +66,9 @@ async fn an_event_id_covers_every_digit() {
 
 #[tokio::test]
 async fn marks_are_compatible_with_0_2_0_in_both_directions() {
-    let home = home().await;
+    let fixture = shop_fixture().await;
     let keyspace =
-        AppKeyspaces::new(Arc::new(home.store.clone())).get_or_create("shop").await.unwrap();
+        AppKeyspaces::new(Arc::new(fixture.store.clone())).get_or_create("shop").await.unwrap();
     let ops = append("1", r#""data":{"b": 2.0}"#) + r#",{"put":{"key":"a","value":1}}"#;
     let parts = ["/web", "paid", r#"{"b": 2.0}"#, "keys/a"];
     let digest = parts.map(str::as_bytes).into_iter().fold(0, checksum).to_le_bytes();
@@ -75,21 +77,22 @@ async fn marks_are_compatible_with_0_2_0_in_both_directions() {
         body: digest[..].into(),
         ..StreamRecord::default()
     };
-    home.store
+    fixture
+        .store
         .txn(Txn::new(vec![Op::Append(Append::new(keyspace, "\0marks", vec![mark]))]))
         .await
         .unwrap();
-    assert_eq!(tx(&home, "old", &ops).await.json()["duplicate"], true);
-    tx(&home, "old", &append("1", r#""data":3"#)).await.problem(422, "idempotency-key-reused");
+    assert_eq!(tx(&fixture, "old", &ops).await.json()["duplicate"], true);
+    tx(&fixture, "old", &append("1", r#""data":3"#)).await.problem(422, "idempotency-key-reused");
 
-    tx(&home, "new", &ops).await.json();
+    tx(&fixture, "new", &ops).await.json();
     let request = RecordsRequest {
         keyspace,
         selector: RecordSelector::Last("\0marks".into()),
         bytes_max: 1,
         wait: Duration::ZERO,
     };
-    let marks = home.store.records(request, Consistency::Linearizable).await.unwrap().records;
+    let marks = fixture.store.records(request, Consistency::Linearizable).await.unwrap().records;
     assert_eq!(marks[0].record.dedup_key, Some("\0request\0new".into()));
     assert_eq!(*marks[0].record.body, digest);
 }

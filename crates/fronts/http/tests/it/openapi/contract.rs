@@ -9,19 +9,19 @@ use bytes::Bytes;
 use http::Request;
 use serde_json::Value;
 
-use crate::home::Answer;
+use crate::fixture::StreamingResponse;
 
 const URL: &str = "http://synod.invalid/openapi.json";
 
 /// The document, and which of its operations have been seen to succeed.
-pub(super) struct Contract {
+pub(super) struct OpenApiContract {
     document: Value,
     compiler: Compiler,
     schemas: Schemas,
     succeeded: BTreeSet<String>,
 }
 
-impl Contract {
+impl OpenApiContract {
     pub(super) fn read() -> Self {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/openapi.json");
         let mut document = serde_json::from_slice(&fs::read(path).expect("a file")).expect("JSON");
@@ -32,7 +32,7 @@ impl Contract {
     }
 
     /// The ids of the operations that have not succeeded so far.
-    pub(super) fn unproven(&self) -> BTreeSet<&str> {
+    pub(super) fn uncovered(&self) -> BTreeSet<&str> {
         let operations = values(&self.document["paths"]).flat_map(values);
         let ids = operations.filter_map(|operation| operation["operationId"].as_str());
         ids.filter(|id| !self.succeeded.contains(*id)).collect()
@@ -40,31 +40,35 @@ impl Contract {
 
     /// Panics unless the document describes the answer and, if it is a success, the request.
     /// Returns the answer's JSON; of a stream, the first line.
-    pub(super) async fn check(&mut self, request: &Request<Bytes>, mut answer: Answer) -> Value {
-        let at = self.operation_of(request);
-        let response = if answer.status.is_success() {
-            self.check_request(&at, request);
-            let id = self.at(&at)["operationId"].as_str().expect("an id").to_owned();
+    pub(super) async fn check(
+        &mut self,
+        request: &Request<Bytes>,
+        mut response: StreamingResponse,
+    ) -> Value {
+        let operation = self.operation_pointer(request);
+        let response_pointer = if response.status.is_success() {
+            self.check_request(&operation, request);
+            let id = self.lookup(&operation)["operationId"].as_str().expect("an id").to_owned();
             self.succeeded.insert(id);
-            format!("{at}/responses/{}", answer.status.as_u16())
+            format!("{operation}/responses/{}", response.status.as_u16())
         } else {
-            let reference = self.at(&format!("{at}/responses/default/$ref")).as_str();
+            let reference = self.lookup(&format!("{operation}/responses/default/$ref")).as_str();
             reference.expect("a reference")[1..].to_owned()
         };
-        let described = self.at(&response);
+        let described = self.lookup(&response_pointer);
         for name in described["headers"].as_object().into_iter().flat_map(|all| all.keys()) {
-            assert!(answer.headers.contains_key(name), "{response}: {name} is missing");
+            assert!(response.headers.contains_key(name), "{response_pointer}: {name} is missing");
         }
-        let Some(media_type) = answer.headers.get("content-type") else {
-            assert!(described["content"].is_null(), "{response}: the body is missing");
+        let Some(media_type) = response.headers.get("content-type") else {
+            assert!(described["content"].is_null(), "{response_pointer}: the body is missing");
             return Value::Null;
         };
         let media_type = media_type.to_str().expect("text").split(';').next().unwrap_or_default();
-        let schema = format!("{response}/content/{}/schema", escape(media_type));
+        let schema = format!("{response_pointer}/content/{}/schema", escape(media_type));
         let body = match media_type {
-            "application/x-ndjson" => answer.line().await.expect("a line"),
+            "application/x-ndjson" => response.next_json().await.expect("a line"),
             json if json.ends_with("json") => {
-                serde_json::from_slice(&answer.whole().await.body).expect("JSON")
+                serde_json::from_slice(&response.read_to_end().await.body).expect("JSON")
             }
             _ => Value::from("any text or bytes"),
         };
@@ -72,26 +76,36 @@ impl Contract {
         body
     }
 
-    fn check_request(&mut self, at: &str, request: &Request<Bytes>) {
-        let parameters = self.at(at)["parameters"].as_array().cloned().unwrap_or_default();
+    fn check_request(&mut self, operation: &str, request: &Request<Bytes>) {
+        let parameters =
+            self.lookup(operation)["parameters"].as_array().cloned().unwrap_or_default();
         let query = request.uri().query().into_iter().flat_map(|query| query.split('&'));
         for (name, _) in query.filter_map(|pair| pair.split_once('=')) {
-            let is_known = parameters.iter().any(|one| one["in"] == "query" && one["name"] == name);
-            assert!(is_known, "{at} lacks the parameter {name}");
+            let is_known = parameters
+                .iter()
+                .any(|parameter| parameter["in"] == "query" && parameter["name"] == name);
+            assert!(is_known, "{operation} lacks the parameter {name}");
         }
         if request.body().is_empty() {
-            assert!(self.at(at)["requestBody"]["required"] != true, "{at} needs no body");
+            assert!(
+                self.lookup(operation)["requestBody"]["required"] != true,
+                "{operation} needs no body"
+            );
         } else {
             let body = serde_json::from_slice(request.body()).expect("JSON");
-            self.validate(&format!("{at}/requestBody/content/application~1json/schema"), &body);
+            self.validate(
+                &format!("{operation}/requestBody/content/application~1json/schema"),
+                &body,
+            );
         }
     }
 
     /// The JSON pointer of the request's operation.
-    fn operation_of(&self, request: &Request<Bytes>) -> String {
+    fn operation_pointer(&self, request: &Request<Bytes>) -> String {
         let parts: Vec<_> = request.uri().path().split('/').collect();
         let fits = |template: &&String| {
-            let same = |(wanted, part): (&str, &&str)| wanted.starts_with('{') || wanted == *part;
+            let same =
+                |(expected, part): (&str, &&str)| expected.starts_with('{') || expected == *part;
             template.split('/').count() == parts.len() && template.split('/').zip(&parts).all(same)
         };
         let path = self.document["paths"].as_object().expect("paths").keys().find(fits);
@@ -99,7 +113,7 @@ impl Contract {
         format!("/paths/{}/{}", escape(path), request.method().as_str().to_lowercase())
     }
 
-    fn at(&self, pointer: &str) -> &Value {
+    fn lookup(&self, pointer: &str) -> &Value {
         self.document.pointer(pointer).unwrap_or_else(|| panic!("{pointer} is not described"))
     }
 

@@ -12,19 +12,20 @@ use synod_agent::TokenRegistry;
 use synod_serve::{ConnectionIo, Front as _, FrontConnection};
 use synod_telemetry::TelemetrySource;
 
-use crate::home::Home;
+use crate::fixture::ApiFixture;
 
-async fn who(request: Asked) -> String {
+async fn caller_app(request: Asked) -> String {
     request.extensions().get::<TelemetrySource>().map(|from| from.app.clone()).unwrap_or_default()
 }
 
 #[tokio::test]
-async fn http2_is_spoken_and_who_asks_is_known_beside_the_api() {
-    let home = Home::new().await;
-    home.apply_shop().await;
-    let passes = TokenRegistry::new(home.dir.path(), "http://127.0.0.1:1".into()).expect("a key");
+async fn serves_http2_and_authenticates_extra_routes() {
+    let fixture = ApiFixture::new().await;
+    fixture.apply_shop().await;
+    let passes =
+        TokenRegistry::new(fixture.dir.path(), "http://127.0.0.1:1".into()).expect("a key");
     let token = passes.app_variables("shop").remove("SYNOD_TOKEN").expect("a token");
-    let front = home.api.app_api().front(passes, Router::new().route("/who", get(who)));
+    let front = fixture.api.app_api().front(passes, Router::new().route("/who", get(caller_app)));
     let (client, server) = tokio::io::duplex(4096);
     tokio::spawn(front.serve(FrontConnection::new(ConnectionIo::Pipe(server))));
     let connected = http2::handshake(TokioExecutor::new(), TokioIo::new(client)).await;
@@ -39,9 +40,9 @@ async fn http2_is_spoken_and_who_asks_is_known_beside_the_api() {
         let request = Request::get(format!("http://synod{path}"));
         let request = request.header("authorization", authorization);
         let request = request.body(Full::<Bytes>::default()).expect("well-formed");
-        let answer = requests.send_request(request).await.expect("an answer");
-        assert_eq!(answer.status(), status, "{path}");
-        let body = answer.into_body().collect().await.expect("a whole answer").to_bytes();
+        let response = requests.send_request(request).await.expect("an answer");
+        assert_eq!(response.status(), status, "{path}");
+        let body = response.into_body().collect().await.expect("a whole answer").to_bytes();
         assert!(String::from_utf8_lossy(&body).contains(text), "{body:?}");
     }
 }

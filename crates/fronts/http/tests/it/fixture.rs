@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use synod_agent::{EnvironmentStore, UsageReader};
 use synod_api::{DaemonInfo, RejectedObject};
 use synod_events::{AppKeyspaces, Subscriptions};
-use synod_http::{Api, ClusterApi, Parts};
+use synod_http::{AdminApi, AdminDependencies, ClusterApi};
 use synod_jobs::Jobs;
 use synod_logs::LogReader;
 use synod_manifest::ManifestOptions;
@@ -34,12 +34,12 @@ use tokio::net::{TcpStream, UnixStream};
 
 pub(crate) const SECRET: &str = "0123456789abcdef0123456789abcdef";
 /// The longest that anything awaited may take on a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(crate) struct Home {
+pub(crate) struct ApiFixture {
     pub(crate) dir: tempfile::TempDir,
     pub(crate) store: MemoryStore,
-    pub(crate) api: Api,
+    pub(crate) api: AdminApi,
     pub(crate) tasks: Tasks,
     pub(crate) telemetry: Telemetry,
     pub(crate) subscriptions: Subscriptions,
@@ -50,44 +50,44 @@ pub(crate) struct Home {
     _member: Member,
 }
 
-impl Home {
+impl ApiFixture {
     /// The API of a daemon that was started for its apps' sake.
     pub(crate) async fn new() -> Self {
-        Self::with(true).await
+        Self::with_idle_exit(true).await
     }
 
     /// The API of a daemon that ends when idle, or does not.
-    pub(crate) async fn with(ends_when_idle: bool) -> Self {
-        Self::on_node("here", ends_when_idle).await
+    pub(crate) async fn with_idle_exit(exits_when_idle: bool) -> Self {
+        Self::on_node("here", exits_when_idle).await
     }
 
     /// The same for a node of this name.
-    pub(crate) async fn on_node(node: &str, ends_when_idle: bool) -> Self {
+    pub(crate) async fn on_node(node: &str, exits_when_idle: bool) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let (store, tasks) = (MemoryStore::new(), Tasks::new());
-        let port: Arc<dyn Store> = Arc::new(store.clone());
+        let shared_store: Arc<dyn Store> = Arc::new(store.clone());
         let mut options = synod_member::MemberOptions::new(dir.path().join("member"));
         options.replica.segment_bytes = 64 << 10;
         let member = Member::open(options).expect("an empty directory");
         let telemetry = Telemetry::open(&dir.path().join("telemetry"), Default::default());
         let telemetry = telemetry.expect("an empty directory");
-        let parts = Parts {
-            store: port.clone(),
+        let deps = AdminDependencies {
+            store: shared_store.clone(),
             cluster: ClusterApi::new(Arc::new(member.cluster()), "1.2.3")
-                .showing(Arc::new(member.store()), SYNOD),
-            jobs: Jobs::new(port.clone()),
+                .with_client_keyspace(Arc::new(member.store()), SYNOD),
+            jobs: Jobs::new(shared_store.clone()),
             subscriptions: Subscriptions::new(
-                port.clone(),
-                AppKeyspaces::new(port.clone()),
+                shared_store.clone(),
+                AppKeyspaces::new(shared_store.clone()),
                 Arc::new(|| 1),
             ),
-            sagas: Sagas::new(port.clone(), Arc::new(|| 1)),
-            registry: Registry::new(port.clone()),
-            addresses: AddressStore::for_node(port, "local"),
+            sagas: Sagas::new(shared_store.clone(), Arc::new(|| 1)),
+            registry: Registry::new(shared_store.clone()),
+            addresses: AddressStore::for_node(shared_store, "local"),
             logs: LogReader::new(&dir.path().join("data")),
             telemetry: telemetry.clone(),
-            surroundings: EnvironmentStore::new(&dir.path().join("data")),
-            health: DaemonInfo {
+            environments: EnvironmentStore::new(&dir.path().join("data")),
+            daemon_info: DaemonInfo {
                 version: "1.2.3".into(),
                 pid: 4711,
                 node: node.into(),
@@ -99,14 +99,14 @@ impl Home {
                 let (object, reason) = ("route shop/web".into(), "its host is taken".into());
                 vec![RejectedObject { object, reason }]
             }),
-            served: Arc::new(|| {
-                let answers = [(200, 2), (499, 1), (503, 1)].into();
+            request_stats: Arc::new(|| {
+                let statuses = [(200, 2), (499, 1), (503, 1)].into();
                 let latencies = vec![1, 0, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
                 let (service, route) = ("shop/web".into(), "site".into());
                 let served = RouteStats {
                     service,
                     route,
-                    responses: answers,
+                    responses: statuses,
                     latencies,
                     sum_us: 12_500_000,
                 };
@@ -114,21 +114,31 @@ impl Home {
             }),
             usages: UsageReader::new(&dir.path().join("data")),
             connections: ConnectionMetrics::default(),
-            ends_when_idle,
-            beside: Router::new().route("/api/greeting", get("hello")),
+            exits_when_idle,
+            extra_routes: Router::new().route("/api/greeting", get("hello")),
         };
-        let (subscriptions, sagas) = (parts.subscriptions.clone(), parts.sagas.clone());
-        let api = Api::new(parts, tasks.clone());
+        let (subscriptions, sagas) = (deps.subscriptions.clone(), deps.sagas.clone());
+        let api = AdminApi::new(deps, tasks.clone());
         let unix = FrontListener::unix(&dir.path().join("data/api.sock")).expect("a socket");
         let tcp = FrontListener::tcp(([127, 0, 0, 1], 0).into()).await.expect("a free port");
-        let port = tcp.address().expect("it is none of a file").port();
+        let shared_store = tcp.address().expect("it is none of a file").port();
         let token = Token::new(SECRET).expect("long enough");
-        let room = ConnectionLimit::new(synod_http::CONNECTIONS_MAX);
-        for (listener, front) in [(unix, api.for_owner()), (tcp, api.for_holders(token))] {
-            let entry = FrontServer::new("api", [listener], &room, front);
+        let limit = ConnectionLimit::new(synod_http::CONNECTIONS_MAX);
+        for (listener, front) in [(unix, api.unix_front()), (tcp, api.token_front(token))] {
+            let entry = FrontServer::new("api", [listener], &limit, front);
             entry.start(&ConnectionMetrics::default(), &tasks);
         }
-        Self { dir, store, api, tasks, telemetry, subscriptions, sagas, port, _member: member }
+        Self {
+            dir,
+            store,
+            api,
+            tasks,
+            telemetry,
+            subscriptions,
+            sagas,
+            port: shared_store,
+            _member: member,
+        }
     }
 
     pub(crate) fn jobs(&self) -> Jobs {
@@ -144,35 +154,35 @@ impl Home {
     }
 
     /// Sends a request over the unix socket and waits for the head of the answer.
-    pub(crate) async fn open(&self, request: Request<Full<Bytes>>) -> Answer {
+    pub(crate) async fn open(&self, request: Request<Full<Bytes>>) -> StreamingResponse {
         let stream = UnixStream::connect(self.socket()).await.expect("the API listens");
         send(stream, request).await
     }
 
     /// Sends a request over TCP.
-    pub(crate) async fn open_tcp(&self, request: Request<Full<Bytes>>) -> Answer {
+    pub(crate) async fn open_tcp(&self, request: Request<Full<Bytes>>) -> StreamingResponse {
         let stream = TcpStream::connect(("127.0.0.1", self.port)).await.expect("the API listens");
         send(stream, request).await
     }
 
-    pub(crate) async fn get(&self, target: &str) -> Whole {
-        self.open(plain(Method::GET, target)).await.whole().await
+    pub(crate) async fn get(&self, target: &str) -> BufferedResponse {
+        self.open(empty_request(Method::GET, target)).await.read_to_end().await
     }
 
-    pub(crate) async fn send(&self, method: Method, target: &str) -> Whole {
-        self.open(plain(method, target)).await.whole().await
+    pub(crate) async fn send(&self, method: Method, target: &str) -> BufferedResponse {
+        self.open(empty_request(method, target)).await.read_to_end().await
     }
 
-    pub(crate) async fn post(&self, target: &str, body: &Value) -> Whole {
+    pub(crate) async fn post(&self, target: &str, body: &Value) -> BufferedResponse {
         self.post_text(target, &body.to_string()).await
     }
 
-    pub(crate) async fn post_text(&self, target: &str, body: &str) -> Whole {
+    pub(crate) async fn post_text(&self, target: &str, body: &str) -> BufferedResponse {
         let request = Request::post(target)
             .header("host", "localhost")
             .header("content-type", "application/json")
             .body(Full::from(body.to_owned()));
-        self.open(request.expect("well-formed")).await.whole().await
+        self.open(request.expect("well-formed")).await.read_to_end().await
     }
 
     /// Applies a manifest of two services.
@@ -182,14 +192,14 @@ impl Home {
     }
 
     /// Deletes an app with its jobs, as the loop does once all has stopped.
-    pub(crate) async fn forget(&self, app: &str) {
+    pub(crate) async fn delete_app(&self, app: &str) {
         let ops = [format!("apps/{app}"), format!("jobs/{app}/")]
             .map(|prefix| Op::Delete(DeleteRange::new(SYNOD, KeyRange::prefix(prefix))));
         self.store.txn(Txn::new(ops.into())).await.expect("deleted");
     }
 
     pub(crate) async fn shutdown(&self) -> AbortedTasks {
-        self.tasks.shutdown(PATIENCE).await
+        self.tasks.shutdown(TIMEOUT).await
     }
 }
 
@@ -207,37 +217,37 @@ ports = { http = "auto" }
 [route.main]
 to = "web"
 "#;
-    app_of(text)
+    app_json(text)
 }
 
 /// The JSON of the app that a manifest describes.
-pub(crate) fn app_of(text: &str) -> Value {
+pub(crate) fn app_json(text: &str) -> Value {
     let app =
         synod_manifest::parse(text, Path::new("/srv/shop/app.toml"), &ManifestOptions::default());
     let app = app.expect("a good manifest");
     synod_jobs::format::serialize(&app, serde_json::value::Serializer).expect("JSON")
 }
 
-pub(crate) fn plain(method: Method, target: &str) -> Request<Full<Bytes>> {
+pub(crate) fn empty_request(method: Method, target: &str) -> Request<Full<Bytes>> {
     let request = Request::builder().method(method).uri(target).header("host", "localhost");
     request.body(Full::default()).expect("well-formed")
 }
 
-pub(crate) async fn send<I>(io: I, request: Request<Full<Bytes>>) -> Answer
+pub(crate) async fn send<I>(io: I, request: Request<Full<Bytes>>) -> StreamingResponse
 where
     I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(io)).await.expect("a connection");
     tokio::spawn(connection);
-    let answer = tokio::time::timeout(PATIENCE, sender.send_request(request)).await;
-    let (head, body) = answer.expect("an answer in time").expect("an answer").into_parts();
-    Answer { status: head.status, headers: head.headers, body, buffer: Vec::new() }
+    let response = tokio::time::timeout(TIMEOUT, sender.send_request(request)).await;
+    let (head, body) = response.expect("an answer in time").expect("an answer").into_parts();
+    StreamingResponse { status: head.status, headers: head.headers, body, buffer: Vec::new() }
 }
 
 /// An answer whose body is still to come.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct StreamingResponse {
     pub(crate) status: StatusCode,
     pub(crate) headers: HeaderMap,
     body: Incoming,
@@ -245,35 +255,35 @@ pub(crate) struct Answer {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum BodyEnd {
     Clean,
-    CutOff,
+    Aborted,
 }
 
-impl Answer {
-    pub(crate) async fn whole(self) -> Whole {
-        let body = tokio::time::timeout(PATIENCE, self.body.collect()).await;
+impl StreamingResponse {
+    pub(crate) async fn read_to_end(self) -> BufferedResponse {
+        let body = tokio::time::timeout(TIMEOUT, self.body.collect()).await;
         let body = body.expect("a body in time").expect("a whole body").to_bytes();
-        Whole { status: self.status, headers: self.headers, body }
+        BufferedResponse { status: self.status, headers: self.headers, body }
     }
 
     /// The next line of a stream of JSON, or how it ended.
-    pub(crate) async fn line(&mut self) -> Result<Value, End> {
-        let line = self.text().await?;
+    pub(crate) async fn next_json(&mut self) -> Result<Value, BodyEnd> {
+        let line = self.next_line().await?;
         Ok(serde_json::from_str(&line).expect("a line is JSON"))
     }
 
     /// The next line as it is, without its end.
-    pub(crate) async fn text(&mut self) -> Result<String, End> {
+    pub(crate) async fn next_line(&mut self) -> Result<String, BodyEnd> {
         loop {
             if let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
                 let line: Vec<u8> = self.buffer.drain(..=end).collect();
                 return Ok(String::from_utf8_lossy(&line[..end]).into_owned());
             }
-            let frame = tokio::time::timeout(PATIENCE, self.body.frame()).await;
+            let frame = tokio::time::timeout(TIMEOUT, self.body.frame()).await;
             match frame.expect("a frame in time") {
-                None => return Err(End::Clean),
-                Some(Err(_)) => return Err(End::CutOff),
+                None => return Err(BodyEnd::Clean),
+                Some(Err(_)) => return Err(BodyEnd::Aborted),
                 Some(Ok(frame)) => {
                     self.buffer.extend_from_slice(frame.data_ref().expect("only data"));
                 }
@@ -284,13 +294,13 @@ impl Answer {
 
 /// A whole answer.
 #[derive(Debug)]
-pub(crate) struct Whole {
+pub(crate) struct BufferedResponse {
     pub(crate) status: StatusCode,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
 }
 
-impl Whole {
+impl BufferedResponse {
     #[track_caller]
     pub(crate) fn json(&self) -> Value {
         assert!(self.status.is_success(), "{self:?}");
