@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, HashMap};
 use serde::Serialize;
 use synod_telemetry::{QueryError, Telemetry, TraceQuery};
 
-use crate::question::number;
-use crate::refusal::Refusal;
+use crate::error::JaegerError;
+use crate::params::parse_number;
 
 /// Who calls whom is the same in most traces.
-const TRACES: usize = 200;
+const SAMPLE_SIZE: usize = 200;
 
 /// How often one service called another.
 #[derive(Debug, Serialize)]
@@ -21,16 +21,16 @@ pub(crate) struct Dependency {
 }
 
 /// Reads the time that is meant: its end and its length, in milliseconds unlike all others.
-pub(crate) fn read(parameters: &[(String, String)]) -> Result<TraceQuery, Refusal> {
+pub(crate) fn parse_query(parameters: &[(String, String)]) -> Result<TraceQuery, JaegerError> {
     let read = |name: &str| {
         let given = parameters.iter().find(|(known, value)| known == name && !value.is_empty());
-        given.map(|(name, value)| number(name, value)).transpose()
+        given.map(|(name, value)| parse_number(name, value)).transpose()
     };
     let (end, lookback) = (read("endTs")?, read("lookback")?);
     let since = end.zip(lookback).map(|(end, lookback)| end.saturating_sub(lookback));
     let micros = |ms: u64| ms.saturating_mul(1000);
     let (since_us, until_us) = (since.map(micros), end.map(micros));
-    Ok(TraceQuery { since_us, until_us, limit: TRACES, ..TraceQuery::default() })
+    Ok(TraceQuery { since_us, until_us, limit: SAMPLE_SIZE, ..TraceQuery::default() })
 }
 
 pub(crate) fn find(

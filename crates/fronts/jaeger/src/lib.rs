@@ -12,11 +12,11 @@
 //! | `GET /api/traces/{trace}` | one |
 //! | `GET /api/dependencies?endTs=&lookback=` | which services call which |
 
-mod answer;
 mod dependencies;
 mod duration;
-mod question;
-mod refusal;
+mod error;
+mod params;
+mod response;
 mod trace;
 
 use std::sync::Arc;
@@ -28,21 +28,21 @@ use synod_telemetry::{QueryError, Telemetry, TraceId, TracePage};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
-use answer::Answer;
 use dependencies::Dependency;
-use refusal::Refusal;
-use trace::Trace;
+use error::JaegerError;
+use response::JaegerResponse;
+use trace::JaegerTrace;
 
 /// Panels of a dashboard all ask at once, and whole traces are large.
-const QUESTIONS_MAX: usize = 2;
+const CONCURRENT_QUERIES_MAX: usize = 2;
 
 /// Traces of one answer have so many spans together, but for the last one.
 const SPANS_MAX: usize = 20_000;
 
 #[derive(Clone)]
-struct Desk {
+struct JaegerState {
     telemetry: Telemetry,
-    turns: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 /// The routes. Who may ask is checked by whoever serves them.
@@ -53,25 +53,28 @@ pub fn router(telemetry: Telemetry) -> Router {
         .route("/api/traces", get(search))
         .route("/api/traces/{trace}", get(show))
         .route("/api/dependencies", get(dependencies))
-        .with_state(Desk { telemetry, turns: Arc::new(Semaphore::new(QUESTIONS_MAX)) })
+        .with_state(JaegerState {
+            telemetry,
+            permits: Arc::new(Semaphore::new(CONCURRENT_QUERIES_MAX)),
+        })
 }
 
-async fn services(State(desk): State<Desk>) -> Result<Answer<String>, Refusal> {
-    desk.ask(Telemetry::services).await.map(Answer::list)
+async fn services(State(state): State<JaegerState>) -> Result<JaegerResponse<String>, JaegerError> {
+    state.query(Telemetry::services).await.map(JaegerResponse::list)
 }
 
 async fn operations(
-    State(desk): State<Desk>,
+    State(state): State<JaegerState>,
     Path(service): Path<String>,
-) -> Result<Answer<String>, Refusal> {
-    desk.ask(move |telemetry| telemetry.operations(&service)).await.map(Answer::list)
+) -> Result<JaegerResponse<String>, JaegerError> {
+    state.query(move |telemetry| telemetry.operations(&service)).await.map(JaegerResponse::list)
 }
 
 async fn search(
-    State(desk): State<Desk>,
+    State(state): State<JaegerState>,
     Query(parameters): Query<Vec<(String, String)>>,
-) -> Result<Answer<Trace>, Refusal> {
-    let query = question::read(parameters)?;
+) -> Result<JaegerResponse<JaegerTrace>, JaegerError> {
+    let query = params::parse_query(parameters)?;
     let find = move |telemetry: &Telemetry| {
         let TracePage { mut traces, searched_since_us, .. } = telemetry.traces(&query)?;
         if query.limit > 0 {
@@ -79,64 +82,68 @@ async fn search(
             traces.truncate(query.limit);
         }
         let (mut found, mut spans) = (Vec::new(), 0);
-        let mut left = traces.len();
+        let mut remaining = traces.len();
         for summary in traces {
             if spans >= SPANS_MAX {
                 break;
             }
-            left -= 1;
+            remaining -= 1;
             if let Some(trace) = telemetry.trace(summary.trace_id)? {
                 spans += trace.spans.len();
-                found.push(Trace::from(trace));
+                found.push(JaegerTrace::from(trace));
             }
         }
-        let mut answer = Answer::of(found);
-        if left > 0 {
-            answer.warn(format!("{left} older traces are left out: there are too many spans"));
+        let mut response = JaegerResponse::new(found);
+        if remaining > 0 {
+            response
+                .warn(format!("{remaining} older traces are left out: there are too many spans"));
         }
         if searched_since_us.is_some() {
-            answer.warn("time was up before all was searched; ask for a shorter time".to_owned());
+            response.warn("time was up before all was searched; ask for a shorter time".to_owned());
         }
-        Ok(answer)
+        Ok(response)
     };
-    desk.ask(find).await
+    state.query(find).await
 }
 
 async fn show(
-    State(desk): State<Desk>,
+    State(state): State<JaegerState>,
     Path(trace): Path<String>,
-) -> Result<Answer<Trace>, Refusal> {
+) -> Result<JaegerResponse<JaegerTrace>, JaegerError> {
     // Jaeger leaves out the zeros with which an id begins.
-    let id: TraceId = format!("{trace:0>32}").parse().map_err(Refusal::id)?;
-    let found = desk.ask(move |telemetry| telemetry.trace(id)).await?;
-    let trace = found.ok_or_else(|| Refusal::not_found(id))?;
-    Ok(Answer::of(vec![Trace::from(trace)]))
+    let id: TraceId = format!("{trace:0>32}").parse().map_err(JaegerError::invalid_id)?;
+    let found = state.query(move |telemetry| telemetry.trace(id)).await?;
+    let trace = found.ok_or_else(|| JaegerError::not_found(id))?;
+    Ok(JaegerResponse::new(vec![JaegerTrace::from(trace)]))
 }
 
 async fn dependencies(
-    State(desk): State<Desk>,
+    State(state): State<JaegerState>,
     Query(parameters): Query<Vec<(String, String)>>,
-) -> Result<Answer<Dependency>, Refusal> {
-    let query = dependencies::read(&parameters)?;
-    desk.ask(move |telemetry| dependencies::find(telemetry, &query)).await.map(Answer::of)
+) -> Result<JaegerResponse<Dependency>, JaegerError> {
+    let query = dependencies::parse_query(&parameters)?;
+    state
+        .query(move |telemetry| dependencies::find(telemetry, &query))
+        .await
+        .map(JaegerResponse::new)
 }
 
-impl Desk {
+impl JaegerState {
     /// Asks on a thread that may wait for the disk, when it is this question's turn.
-    async fn ask<T: Send + 'static>(
+    async fn query<T: Send + 'static>(
         &self,
-        question: impl FnOnce(&Telemetry) -> Result<T, QueryError> + Send + 'static,
-    ) -> Result<T, Refusal> {
-        let turn = Arc::clone(&self.turns).acquire_owned().await.expect("it is never closed");
+        query: impl FnOnce(&Telemetry) -> Result<T, QueryError> + Send + 'static,
+    ) -> Result<T, JaegerError> {
+        let permit = Arc::clone(&self.permits).acquire_owned().await.expect("it is never closed");
         let telemetry = self.telemetry.clone();
-        let asked = spawn_blocking(move || {
+        let task = spawn_blocking(move || {
             // Also when nobody waits for the answer any more.
-            let _turn = turn;
-            question(&telemetry)
+            let _permit = permit;
+            query(&telemetry)
         });
-        match asked.await {
-            Ok(answer) => answer.map_err(|error| Refusal::failed(&error)),
-            Err(error) => Err(Refusal::failed(&error)),
+        match task.await {
+            Ok(response) => response.map_err(|error| JaegerError::internal(&error)),
+            Err(error) => Err(JaegerError::internal(&error)),
         }
     }
 }

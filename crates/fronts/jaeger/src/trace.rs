@@ -8,33 +8,33 @@ use serde_json::{Map, Value};
 use synod_telemetry::{Span as OtelSpan, TraceId, view};
 
 /// JavaScript rounds larger integers, so Jaeger sends them as texts.
-const EXACT_MAX: u64 = (1 << 53) - 1;
+const MAX_SAFE_INTEGER: u64 = (1 << 53) - 1;
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Trace {
+pub(crate) struct JaegerTrace {
     #[serde(rename = "traceID")]
     trace_id: TraceId,
-    spans: Vec<Span>,
-    processes: BTreeMap<String, Process>,
+    spans: Vec<JaegerSpan>,
+    processes: BTreeMap<String, JaegerProcess>,
     warnings: Option<Vec<String>>,
 }
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Span {
+struct JaegerSpan {
     #[serde(rename = "traceID")]
     trace_id: TraceId,
     #[serde(rename = "spanID")]
     span_id: String,
     flags: u8,
     operation_name: String,
-    references: Vec<Reference>,
+    references: Vec<SpanReference>,
     /// In microseconds, like all times.
     start_time: u64,
     duration: u64,
-    tags: Vec<Tag>,
-    logs: Vec<Log>,
+    tags: Vec<JaegerTag>,
+    logs: Vec<JaegerLog>,
     #[serde(rename = "processID")]
     process_id: String,
     warnings: Option<Vec<String>>,
@@ -42,7 +42,7 @@ struct Span {
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Reference {
+struct SpanReference {
     ref_type: &'static str,
     #[serde(rename = "traceID")]
     trace_id: TraceId,
@@ -51,13 +51,13 @@ struct Reference {
 }
 
 #[derive(Debug, Serialize)]
-struct Log {
+struct JaegerLog {
     timestamp: u64,
-    fields: Vec<Tag>,
+    fields: Vec<JaegerTag>,
 }
 
 #[derive(Debug, PartialEq, Serialize)]
-struct Tag {
+struct JaegerTag {
     key: String,
     r#type: &'static str,
     value: Value,
@@ -65,12 +65,12 @@ struct Tag {
 
 #[derive(Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Process {
+struct JaegerProcess {
     service_name: String,
-    tags: Vec<Tag>,
+    tags: Vec<JaegerTag>,
 }
 
-impl From<synod_telemetry::Trace> for Trace {
+impl From<synod_telemetry::Trace> for JaegerTrace {
     fn from(trace: synod_telemetry::Trace) -> Self {
         let synod_telemetry::Trace { trace_id, spans, is_cut } = trace;
         let mut senders = BTreeMap::new();
@@ -78,32 +78,32 @@ impl From<synod_telemetry::Trace> for Trace {
             let sender = (span.app.clone(), span.service.clone(), span.instance.clone());
             let number = senders.len() + 1;
             let process = senders.entry(sender).or_insert_with(|| format!("p{number}")).clone();
-            Span::new(trace_id, span, process)
+            JaegerSpan::new(trace_id, span, process)
         });
         let spans = spans.collect();
-        let processes = senders.into_iter().map(|(sender, id)| (id, Process::new(sender)));
+        let processes = senders.into_iter().map(|(sender, id)| (id, JaegerProcess::new(sender)));
         let warning = || vec!["the trace has more spans than are shown".to_owned()];
         Self { trace_id, spans, processes: processes.collect(), warnings: is_cut.then(warning) }
     }
 }
 
-impl Process {
+impl JaegerProcess {
     fn new((app, service, instance): (String, String, String)) -> Self {
         let named = [("service.namespace", app), ("service.instance.id", instance)];
         let named = named.into_iter().filter(|(_, value)| !value.is_empty());
-        let tags = named.map(|(key, value)| Tag::new(key, value)).collect();
+        let tags = named.map(|(key, value)| JaegerTag::new(key, value)).collect();
         Self { service_name: service, tags }
     }
 }
 
-impl Span {
+impl JaegerSpan {
     fn new(trace_id: TraceId, span: OtelSpan, process_id: String) -> Self {
-        let parent = |parent: synod_telemetry::SpanId| Reference {
+        let parent = |parent: synod_telemetry::SpanId| SpanReference {
             ref_type: "CHILD_OF",
             trace_id,
             span_id: parent.to_string(),
         };
-        let link = |link: &view::SpanLink| Reference {
+        let link = |link: &view::SpanLink| SpanReference {
             ref_type: "FOLLOWS_FROM",
             trace_id: link.trace_id,
             span_id: link.span_id.to_string(),
@@ -111,14 +111,14 @@ impl Span {
         let references = span.parent_id.map(parent).into_iter().chain(span.links.iter().map(link));
         let mut tags = tags(span.attributes);
         if span.kind != "unknown" {
-            tags.push(Tag::new("span.kind", span.kind));
+            tags.push(JaegerTag::new("span.kind", span.kind));
         }
         if span.is_error {
-            tags.push(Tag::new("error", true));
-            tags.push(Tag::new("otel.status_code", "ERROR"));
+            tags.push(JaegerTag::new("error", true));
+            tags.push(JaegerTag::new("otel.status_code", "ERROR"));
         }
         if !span.status_message.is_empty() {
-            tags.push(Tag::new("otel.status_description", span.status_message));
+            tags.push(JaegerTag::new("otel.status_description", span.status_message));
         }
         Self {
             trace_id,
@@ -129,26 +129,26 @@ impl Span {
             start_time: span.start_us,
             duration: span.duration_us,
             tags,
-            logs: span.events.into_iter().map(Log::from).collect(),
+            logs: span.events.into_iter().map(JaegerLog::from).collect(),
             process_id,
             warnings: None,
         }
     }
 }
 
-impl From<view::SpanEvent> for Log {
+impl From<view::SpanEvent> for JaegerLog {
     fn from(event: view::SpanEvent) -> Self {
-        let mut fields = vec![Tag::new("event", event.name)];
+        let mut fields = vec![JaegerTag::new("event", event.name)];
         fields.extend(tags(event.attributes));
         Self { timestamp: event.at_us, fields }
     }
 }
 
-fn tags(attributes: Map<String, Value>) -> Vec<Tag> {
-    attributes.into_iter().map(|(key, value)| Tag::new(key, value)).collect()
+fn tags(attributes: Map<String, Value>) -> Vec<JaegerTag> {
+    attributes.into_iter().map(|(key, value)| JaegerTag::new(key, value)).collect()
 }
 
-impl Tag {
+impl JaegerTag {
     /// Jaeger has no lists and no maps, which become their JSON.
     fn new(key: impl Into<String>, value: impl Into<Value>) -> Self {
         let (r#type, value) = match value.into() {
@@ -156,7 +156,7 @@ impl Tag {
             value @ Value::String(_) => ("string", value),
             Value::Number(number) if number.is_f64() => ("float64", Value::Number(number)),
             Value::Number(number)
-                if number.as_i64().is_none_or(|it| it.unsigned_abs() > EXACT_MAX) =>
+                if number.as_i64().is_none_or(|it| it.unsigned_abs() > MAX_SAFE_INTEGER) =>
             {
                 ("int64", number.to_string().into())
             }

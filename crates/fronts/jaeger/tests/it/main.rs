@@ -14,14 +14,14 @@ const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 async fn get(router: &Router, target: &str) -> (StatusCode, Value) {
     let request = Request::get(target).body(Body::empty()).expect("well-formed");
     let service = TowerToHyperService::new(router.clone());
-    let answer = service.call(request).await.expect("routers always answer");
-    let (head, body) = answer.into_parts();
+    let response = service.call(request).await.expect("routers always answer");
+    let (head, body) = response.into_parts();
     let body = body.collect().await.expect("a whole body").to_bytes();
     (head.status, serde_json::from_slice(&body).expect("JSON"))
 }
 
 /// A failed request to `web`, which asked `stock`.
-fn shop(telemetry: &Telemetry) {
+fn record_failed_request(telemetry: &Telemetry) {
     let spans = [
         ("web", "00f067aa0ba902b7", "", "GET /orders", 2, "1000000000", "1002000000"),
         (
@@ -53,7 +53,7 @@ fn shop(telemetry: &Telemetry) {
 }
 
 #[tokio::test]
-async fn the_data_source_finds_services_operations_and_traces() {
+async fn finds_services_operations_and_traces() {
     let directory = tempfile::tempdir().expect("a directory");
     let telemetry =
         Telemetry::open(directory.path(), TelemetryOptions::default()).expect("an empty one");
@@ -63,7 +63,7 @@ async fn the_data_source_finds_services_operations_and_traces() {
         json!({ "data": names, "total": total, "limit": 0, "offset": 0, "errors": null })
     };
     assert_eq!(get(&router, "/api/services").await, (StatusCode::OK, names(json!([]))));
-    shop(&telemetry);
+    record_failed_request(&telemetry);
     assert_eq!(get(&router, "/api/services").await.1, names(json!(["stock", "web"])));
     let operations = get(&router, "/api/services/web/operations").await.1;
     assert_eq!(operations, names(json!(["GET /orders"])));
@@ -73,9 +73,9 @@ async fn the_data_source_finds_services_operations_and_traces() {
                   &tags=%7B%22error%22%3A%22true%22%2C%22http.response.status_code%22%3A%22503%22%7D";
     let (status, found) = get(&router, search).await;
     assert_eq!(status, StatusCode::OK, "{found}");
-    let shown = get(&router, &format!("/api/traces/{TRACE}?start=1000&end=2000")).await.1;
-    assert_eq!(found["data"], shown["data"]);
-    let trace = &shown["data"][0];
+    let by_id = get(&router, &format!("/api/traces/{TRACE}?start=1000&end=2000")).await.1;
+    assert_eq!(found["data"], by_id["data"]);
+    let trace = &by_id["data"][0];
     assert_eq!((&trace["traceID"], &trace["warnings"]), (&json!(TRACE), &Value::Null));
     let stock = json!({
         "traceID": TRACE, "spanID": "00f067aa0ba902b8", "flags": 1, "operationName": "GET /stock",
@@ -108,7 +108,7 @@ async fn the_data_source_finds_services_operations_and_traces() {
 }
 
 #[tokio::test]
-async fn what_has_no_answer_says_why_in_jaegers_words() {
+async fn errors_use_jaeger_format() {
     let directory = tempfile::tempdir().expect("a directory");
     let telemetry =
         Telemetry::open(directory.path(), TelemetryOptions::default()).expect("an empty one");
@@ -120,15 +120,15 @@ async fn what_has_no_answer_says_why_in_jaegers_words() {
         ("/api/traces?service=web&minDuration=7", 400, "minDuration=7 is not a duration"),
         ("/api/dependencies?endTs=now", 400, "endTs=now is not a number"),
     ] {
-        let (told, answer) = get(&router, target).await;
-        let error = &answer["errors"][0];
-        assert_eq!((told.as_u16(), &error["code"]), (status, &json!(status)), "{target}");
+        let (actual, response) = get(&router, target).await;
+        let error = &response["errors"][0];
+        assert_eq!((actual.as_u16(), &error["code"]), (status, &json!(status)), "{target}");
         assert!(error["msg"].as_str().is_some_and(|text| text.contains(message)), "{error}");
     }
 }
 
 #[tokio::test]
-async fn links_are_references_and_large_integers_are_texts() {
+async fn encodes_links_and_large_integers() {
     let directory = tempfile::tempdir().expect("a directory");
     let telemetry =
         Telemetry::open(directory.path(), TelemetryOptions::default()).expect("an empty one");
@@ -146,8 +146,8 @@ async fn links_are_references_and_large_integers_are_texts() {
     let spans = serde_json::from_value(spans).expect("OTLP");
     assert_eq!(telemetry.ingest(Some(&from), OtlpBatch::Traces(spans)).rejected, 0);
     let router = synod_jaeger::router(telemetry);
-    let shown = get(&router, &format!("/api/traces/{TRACE}")).await.1;
-    let span = &shown["data"][0]["spans"][0];
+    let by_id = get(&router, &format!("/api/traces/{TRACE}")).await.1;
+    let span = &by_id["data"][0]["spans"][0];
     let link = json!({ "refType": "FOLLOWS_FROM", "traceID": other, "spanID": "00f067aa0ba902b8" });
     let tags = json!([
         { "key": "a", "type": "int64", "value": 9_007_199_254_740_991_i64 },

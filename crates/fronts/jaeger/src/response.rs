@@ -6,42 +6,42 @@ use serde::Serialize;
 
 /// An answer as Jaeger frames it.
 #[derive(Debug, Serialize)]
-pub(crate) struct Answer<T> {
+pub(crate) struct JaegerResponse<T> {
     data: Option<Vec<T>>,
     total: usize,
     limit: usize,
     offset: usize,
-    errors: Option<Vec<Fault>>,
+    errors: Option<Vec<ErrorEntry>>,
 }
 
 #[derive(Debug, Serialize)]
-struct Fault {
+struct ErrorEntry {
     code: u16,
     msg: String,
 }
 
-impl<T> Answer<T> {
-    pub(crate) fn of(data: Vec<T>) -> Self {
+impl<T> JaegerResponse<T> {
+    pub(crate) fn new(data: Vec<T>) -> Self {
         Self { data: Some(data), total: 0, limit: 0, offset: 0, errors: None }
     }
 
     /// The same with its length, which Jaeger tells of names alone.
     pub(crate) fn list(data: Vec<T>) -> Self {
-        Self { total: data.len(), ..Self::of(data) }
+        Self { total: data.len(), ..Self::new(data) }
     }
 
-    pub(crate) fn fault(code: u16, msg: String) -> Self {
-        let errors = Some(vec![Fault { code, msg }]);
+    pub(crate) fn error(code: u16, msg: String) -> Self {
+        let errors = Some(vec![ErrorEntry { code, msg }]);
         Self { data: None, total: 0, limit: 0, offset: 0, errors }
     }
 
     /// Says that something is missing in what was found.
     pub(crate) fn warn(&mut self, msg: String) {
-        self.errors.get_or_insert_default().push(Fault { code: 206, msg });
+        self.errors.get_or_insert_default().push(ErrorEntry { code: 206, msg });
     }
 }
 
-impl<T: Serialize> IntoResponse for Answer<T> {
+impl<T: Serialize> IntoResponse for JaegerResponse<T> {
     fn into_response(self) -> Response {
         Json(self).into_response()
     }
