@@ -3,11 +3,11 @@
 use synod_remote::wire::{KeyStatement, SignedStatement};
 use synod_store::{Bytes, Consistency, Error, KeyRange, KeyspaceId, RangeRequest, Revision};
 
-use crate::shared::Shared;
+use crate::shared::NativeFrontState;
 
 /// Signs what `key` holds at `revision`, or at the newest.
 pub(crate) async fn attest(
-    shared: &Shared,
+    shared: &NativeFrontState,
     keyspace: KeyspaceId,
     key: Bytes,
     revision: Option<Revision>,

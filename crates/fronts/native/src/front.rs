@@ -14,28 +14,28 @@ use synod_store::{Cluster, Error, Store};
 use synod_task::{BoxFuture, Tasks};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use crate::connection::Connection;
-use crate::party;
-use crate::shared::Shared;
+use crate::connection::NativeServerConnection;
+use crate::pbft;
+use crate::shared::NativeFrontState;
 
 /// How long a client may take to say what it wants.
-const HELLO_TIME_MAX: Duration = Duration::from_secs(5);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a client that is refused has to read why.
-const FAREWELL_TIME_MAX: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The native protocol over a store. Clones are the same front.
 #[derive(Clone)]
-pub struct Front {
-    shared: Arc<Shared>,
+pub struct NativeFront {
+    shared: Arc<NativeFrontState>,
     tasks: Tasks,
 }
 
-impl Front {
+impl NativeFront {
     /// A front over `store`, whose members `cluster` speaks for. It runs below `tasks`.
     ///
     /// # Errors
-    /// When the member can't say who it is, or runs PBFT, which needs [`Self::for_party`].
+    /// When the member can't say who it is, or runs PBFT, which needs [`Self::for_pbft`].
     pub async fn new(
         store: Arc<dyn Store>,
         cluster: Arc<dyn Cluster>,
@@ -51,24 +51,24 @@ impl Front {
     ///
     /// # Errors
     /// If the member's status cannot be read.
-    pub async fn for_party(
+    pub async fn for_pbft(
         store: Arc<dyn Store>,
-        party: Arc<dyn PbftService>,
+        pbft: Arc<dyn PbftService>,
         tasks: &Tasks,
     ) -> Result<Self, Error> {
-        Self::open(store, party.clone(), Some(party), tasks).await
+        Self::open(store, pbft.clone(), Some(pbft), tasks).await
     }
 
     async fn open(
         store: Arc<dyn Store>,
         cluster: Arc<dyn Cluster>,
-        party: Option<Arc<dyn PbftService>>,
+        pbft: Option<Arc<dyn PbftService>>,
         tasks: &Tasks,
     ) -> Result<Self, Error> {
         let status = cluster.status().await?;
-        let shared = Shared {
-            capabilities: party.as_ref().map_or_else(|| store.capabilities(), |_| SIGNED_ONLY),
-            party,
+        let shared = NativeFrontState {
+            capabilities: pbft.as_ref().map_or_else(|| store.capabilities(), |_| SIGNED_ONLY),
+            pbft,
             signer: None,
             store,
             cluster,
@@ -80,13 +80,13 @@ impl Front {
 
     /// The same front, which signs statements for receipts with `key`. Only a Raft store needs it.
     #[must_use]
-    pub fn signing_with(mut self, key: impl Signer + 'static) -> Self {
+    pub fn with_signer(mut self, key: impl Signer + 'static) -> Self {
         Arc::make_mut(&mut self.shared).signer = Some(Arc::new(key));
         self
     }
 
     /// Says who is here, if the client speaks this protocol and looks for this cluster.
-    async fn greet(
+    async fn handshake(
         &self,
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     ) -> Result<FrameBuffer, String> {
@@ -104,21 +104,19 @@ impl Front {
         let hello = inbox.receive(stream).await.map_err(|error| error.to_string())?;
         let hello: NativeHello =
             synod_base::decode_all(&hello).map_err(|error| error.to_string())?;
-        self.check(&hello)?;
-        inbox.set_limit(
-            self.shared.party.as_ref().map_or(REQUEST_BYTES_MAX, |_| party::frame_max()),
-        );
-        let Shared { id, member, capabilities, .. } = *self.shared;
+        self.check_hello(&hello)?;
+        inbox.set_limit(self.shared.pbft.as_ref().map_or(REQUEST_BYTES_MAX, |_| pbft::frame_max()));
+        let NativeFrontState { id, member, capabilities, .. } = *self.shared;
         let welcome = HelloResponse::Accepted { cluster: id, member, capabilities };
         write(stream, &welcome).await.map_err(lost)?;
         Ok(inbox)
     }
 
-    fn check(&self, hello: &NativeHello) -> Result<(), String> {
-        let (theirs, id) = (hello.version, self.shared.id);
-        if theirs != VERSION {
+    fn check_hello(&self, hello: &NativeHello) -> Result<(), String> {
+        let (version, id) = (hello.version, self.shared.id);
+        if version != VERSION {
             return Err(format!(
-                "the client speaks version {theirs} of the protocol and this member version \
+                "the client speaks version {version} of the protocol and this member version \
                  {VERSION}; use a client of the same release"
             ));
         }
@@ -135,28 +133,28 @@ impl Front {
     }
 }
 
-impl synod_serve::Front for Front {
+impl synod_serve::Front for NativeFront {
     fn serve(&self, connection: synod_serve::FrontConnection) -> BoxFuture<'static, ()> {
         Box::pin(self.clone().serve_client(connection))
     }
 }
 
-impl Front {
+impl NativeFront {
     async fn serve_client(self, client: synod_serve::FrontConnection) {
         let mut stream = client.io;
-        let greeted = tokio::select! {
+        let handshake = tokio::select! {
             () = self.tasks.cancelled() => return,
-            greeted = tokio::time::timeout(HELLO_TIME_MAX, self.greet(&mut stream)) => greeted,
+            handshake = tokio::time::timeout(HELLO_TIMEOUT, self.handshake(&mut stream)) => handshake,
         };
-        match greeted {
+        match handshake {
             Ok(Ok(inbox)) => {
-                let connection = Connection::new(Arc::clone(&self.shared));
-                let why = connection.run(stream, inbox, self.tasks.cancelled()).await;
-                tracing::debug!(why, "a client's connection ended");
+                let connection = NativeServerConnection::new(Arc::clone(&self.shared));
+                let reason = connection.run(stream, inbox, self.tasks.cancelled()).await;
+                tracing::debug!(reason, "a client's connection ended");
             }
-            Ok(Err(why)) => {
-                tracing::debug!(why, "a client was refused");
-                let _ = tokio::time::timeout(FAREWELL_TIME_MAX, refuse(stream, why)).await;
+            Ok(Err(reason)) => {
+                tracing::debug!(reason, "a client was refused");
+                let _ = tokio::time::timeout(CLOSE_TIMEOUT, reject(stream, reason)).await;
             }
             Err(_) => tracing::debug!("a client did not say what it wants"),
         }
@@ -172,7 +170,7 @@ async fn write(stream: &mut (impl AsyncWrite + Unpin), welcome: &HelloResponse) 
 
 /// Says why, and waits until the client has closed: a connection that ends while something is unread
 /// takes the last words with it.
-async fn refuse(mut stream: impl AsyncRead + AsyncWrite + Unpin, reason: String) -> io::Result<()> {
+async fn reject(mut stream: impl AsyncRead + AsyncWrite + Unpin, reason: String) -> io::Result<()> {
     write(&mut stream, &HelloResponse::Rejected { reason }).await?;
     stream.shutdown().await?;
     tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.map(drop)

@@ -8,12 +8,12 @@
 //! A member of a PBFT store serves only signed requests and what anyone may know (`party`), so its port
 //! needs no TLS to keep strangers from reading and writing.
 
-mod answer;
 mod attest;
 mod connection;
-mod flow;
+mod dispatch;
 mod front;
-mod party;
+mod pbft;
 mod shared;
+mod stream;
 
-pub use front::Front;
+pub use front::NativeFront;

@@ -7,11 +7,11 @@ use synod_pbft::Signer;
 use synod_store::{Cluster, ClusterId, MemberId, Store, StoreCapabilities};
 
 #[derive(Clone)]
-pub(crate) struct Shared {
+pub(crate) struct NativeFrontState {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) cluster: Arc<dyn Cluster>,
     /// Set under PBFT, where only signed requests are served.
-    pub(crate) party: Option<Arc<dyn PbftService>>,
+    pub(crate) pbft: Option<Arc<dyn PbftService>>,
     pub(crate) signer: Option<Arc<dyn Signer>>,
     pub(crate) id: ClusterId,
     pub(crate) member: MemberId,

@@ -390,7 +390,8 @@ fn bind(choice: &Choice) -> Result<TcpListener> {
 
 /// The store for the data plane, which is its client like any other.
 async fn store(path: &Path, kept: &Kept, tasks: &Tasks) -> Result<FrontServer> {
-    let front = synod_native::Front::new(kept.store.clone(), kept.cluster.clone(), tasks).await?;
+    let front =
+        synod_native::NativeFront::new(kept.store.clone(), kept.cluster.clone(), tasks).await?;
     Ok(FrontServer::new(
         "data-plane",
         [FrontListener::unix(path)?],

@@ -95,13 +95,22 @@ impl Fronts {
     }
 
     /// Serves the native protocol from now on, whatever becomes of the other fronts.
-    pub(crate) fn serve_native(&self, listeners: Vec<FrontListener>, front: synod_native::Front) {
+    pub(crate) fn serve_native(
+        &self,
+        listeners: Vec<FrontListener>,
+        front: synod_native::NativeFront,
+    ) {
         FrontServer::new("signed", listeners, &self.clients, front)
             .start(&self.metrics, &self.tasks);
     }
 
     /// Serves clients.
-    pub(crate) fn serve(&self, etcd: EtcdFront, api: &ClusterApi, native: synod_native::Front) {
+    pub(crate) fn serve(
+        &self,
+        etcd: EtcdFront,
+        api: &ClusterApi,
+        native: synod_native::NativeFront,
+    ) {
         if let Some(tls) = &self.tls {
             tls.listeners.replace(Arc::clone(&tls.read.borrow()));
         }

@@ -78,7 +78,7 @@ impl Party {
         let (store, cluster) = (Arc::new(member.store()), Arc::new(member.cluster()));
         fronts.serve_native(
             listeners,
-            synod_native::Front::for_party(store, cluster, clients).await?,
+            synod_native::NativeFront::for_pbft(store, cluster, clients).await?,
         );
         // A member that cannot answer has stopped, which the caller reports.
         let overview = member.cluster().overview().await;

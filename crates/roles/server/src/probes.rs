@@ -53,7 +53,7 @@ pub(crate) enum Stage {
 /// The fronts that need a store.
 pub(crate) struct Serving {
     pub(crate) etcd: EtcdFront,
-    pub(crate) native: synod_native::Front,
+    pub(crate) native: synod_native::NativeFront,
 }
 
 impl Stage {

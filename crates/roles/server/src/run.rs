@@ -90,13 +90,13 @@ impl Running {
         }
     }
 
-    async fn native_front(&self, tasks: &Tasks) -> Result<synod_native::Front, Error> {
+    async fn native_front(&self, tasks: &Tasks) -> Result<synod_native::NativeFront, Error> {
         let (store, cluster) = self.ports();
         match self {
             Self::Pbft(member) => {
-                synod_native::Front::for_party(store, Arc::new(member.cluster()), tasks).await
+                synod_native::NativeFront::for_pbft(store, Arc::new(member.cluster()), tasks).await
             }
-            Self::Raft(_) => synod_native::Front::new(store, cluster, tasks).await,
+            Self::Raft(_) => synod_native::NativeFront::new(store, cluster, tasks).await,
         }
     }
 
@@ -265,7 +265,7 @@ async fn serve_clients(
     };
     let api = api.with_client_keyspace(Arc::clone(&store), front.keyspace());
     let native = member.native_front(tasks).await?;
-    let native = signing_key.into_iter().fold(native, synod_native::Front::signing_with);
+    let native = signing_key.into_iter().fold(native, synod_native::NativeFront::with_signer);
     let Limits { quota_bytes, history, .. } = config.limits;
     if quota_bytes.is_some() || history.is_some() {
         let work = budgets::set(store, front.keyspace(), quota_bytes, history);

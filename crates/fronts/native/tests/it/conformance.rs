@@ -5,20 +5,20 @@ use std::sync::{Arc, Mutex};
 use synod_store::Store;
 use synod_testkit::conformance;
 
-use crate::subject::Subject;
+use crate::server::NativeTestServer;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_remote_member_is_a_store() {
-    let subjects = Arc::new(Mutex::new(Vec::new()));
+async fn remote_store_passes_conformance() {
+    let servers = Arc::new(Mutex::new(Vec::new()));
     conformance::run(|| {
-        let subjects = Arc::clone(&subjects);
+        let servers = Arc::clone(&servers);
         async move {
-            let subject = Subject::start().await;
-            let store: Arc<dyn Store> = Arc::new(subject.client().await);
-            subjects.lock().unwrap().push(subject);
+            let server = NativeTestServer::start().await;
+            let store: Arc<dyn Store> = Arc::new(server.client().await);
+            servers.lock().unwrap().push(server);
             store
         }
     })
     .await;
-    assert_eq!(subjects.lock().unwrap().len(), conformance::cases().len());
+    assert_eq!(servers.lock().unwrap().len(), conformance::cases().len());
 }

@@ -24,41 +24,41 @@ use synod_task::Tasks;
 use synod_testkit::MemoryStore;
 use tokio::sync::watch;
 
-use crate::founders::{self, WRITER, key, listen, member, options, roster};
+use crate::fixtures::{self, WRITER, key, listen, member, options, roster};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Manner {
+pub(crate) enum FakeBehavior {
     Honest,
     /// Signs that the call has failed.
     Lying,
     /// Passes its lie off as that of this other member.
-    Posing(u8),
-    Refusing(PbftRequestError),
+    Impersonating(u8),
+    Rejecting(PbftRequestError),
     /// Sends its reply to the first request, whatever is asked.
     Replaying,
     /// Says nothing until its manner changes.
     Silent,
 }
 
-pub(crate) struct Fakes {
+pub(crate) struct FakePbftCluster {
     pub(crate) epochs: EpochChain,
-    pub(crate) parties: Vec<Fake>,
-    pub(crate) book: Arc<Book>,
+    pub(crate) members: Vec<FakePbftMember>,
+    pub(crate) backend: Arc<FakeBackend>,
 }
 
 /// What all parties have executed.
-pub(crate) struct Book {
+pub(crate) struct FakeBackend {
     store: Arc<MemoryStore>,
     results: tokio::sync::Mutex<BTreeMap<Hash, (Sequence, Bytes)>>,
     pub(crate) requests: Mutex<Vec<SignedRequest>>,
 }
 
 #[derive(Clone)]
-pub(crate) struct Fake {
+pub(crate) struct FakePbftMember {
     seed: u8,
     epochs: EpochChain,
-    book: Arc<Book>,
-    manner: watch::Sender<Manner>,
+    backend: Arc<FakeBackend>,
+    behavior: watch::Sender<FakeBehavior>,
     /// How many requests it is silent about.
     held: watch::Sender<usize>,
     pub(crate) evidence: Arc<Mutex<Vec<Evidence>>>,
@@ -66,29 +66,31 @@ pub(crate) struct Fake {
     pub(crate) tasks: Tasks,
 }
 
-impl Fakes {
-    pub(crate) async fn start(manners: [Manner; 4]) -> Self {
+impl FakePbftCluster {
+    pub(crate) async fn start(behaviors: [FakeBehavior; 4]) -> Self {
         let listeners = [listen().await, listen().await, listen().await, listen().await];
-        let members = listeners.iter().zip(1..).map(|((_, at), seed)| member(seed, *at, *at));
+        let members = listeners.iter().zip(1..).map(|((_, addr), seed)| member(seed, *addr, *addr));
         let epochs = EpochChain::new(roster(members.collect()));
         let store = Arc::new(MemoryStore::new());
-        let book = Arc::new(Book { store, results: <_>::default(), requests: <_>::default() });
-        let mut parties = Vec::new();
-        for (((listener, address), manner), seed) in listeners.into_iter().zip(manners).zip(1..) {
-            let mut fake = Fake {
+        let backend =
+            Arc::new(FakeBackend { store, results: <_>::default(), requests: <_>::default() });
+        let mut fakes = Vec::new();
+        for (((listener, address), behavior), seed) in listeners.into_iter().zip(behaviors).zip(1..)
+        {
+            let mut fake = FakePbftMember {
                 seed,
                 epochs: epochs.clone(),
-                book: Arc::clone(&book),
-                manner: watch::Sender::new(manner),
+                backend: Arc::clone(&backend),
+                behavior: watch::Sender::new(behavior),
                 held: watch::Sender::new(0),
                 evidence: Arc::default(),
                 address,
                 tasks: Tasks::new(),
             };
             fake.serve(listener).await;
-            parties.push(fake);
+            fakes.push(fake);
         }
-        Self { epochs, parties, book }
+        Self { epochs, members: fakes, backend }
     }
 
     pub(crate) async fn client(&self) -> PbftClient {
@@ -96,13 +98,11 @@ impl Fakes {
     }
 
     /// For calls that are meant to run out of time.
-    pub(crate) async fn impatient_client(&self) -> PbftClient {
-        let patience = Duration::from_millis(500);
+    pub(crate) async fn short_timeout_client(&self) -> PbftClient {
+        let timeout = Duration::from_millis(500);
         loop {
-            let options = synod_pbft_client::PbftClientOptions {
-                timeout: patience,
-                ..options(&self.epochs, WRITER)
-            };
+            let options =
+                synod_pbft_client::PbftClientOptions { timeout, ..options(&self.epochs, WRITER) };
             if let Ok(client) = PbftClient::connect(options).await {
                 return client;
             }
@@ -110,32 +110,33 @@ impl Fakes {
     }
 }
 
-impl Book {
+impl FakeBackend {
     async fn execute(&self, request: &SignedRequest) -> (Sequence, Bytes) {
         let mut results = self.results.lock().await;
         if !results.contains_key(&request.digest()) {
             let PbftOperation::Commands(calls) = request.operation() else { panic!("{request:?}") };
-            let mut answers = Vec::new();
+            let mut call_results = Vec::new();
             for call in calls {
-                let room = PbftResponse::BYTES_MAX.saturating_sub(encode_to_vec(&answers).len());
-                answers.push(self.answer(decode_all(call).unwrap(), room).await);
+                let budget =
+                    PbftResponse::BYTES_MAX.saturating_sub(encode_to_vec(&call_results).len());
+                call_results.push(self.execute_call(decode_all(call).unwrap(), budget).await);
             }
             let sequence = Sequence::new(results.len() as u64 + 1);
-            let result = encode_to_vec(&PbftResponse::Results(answers)).into();
+            let result = encode_to_vec(&PbftResponse::Results(call_results)).into();
             results.insert(request.digest(), (sequence, result));
             self.requests.lock().unwrap().push(request.clone());
         }
         results[&request.digest()].clone()
     }
 
-    async fn answer(&self, call: PbftCall, room: usize) -> CallResult {
+    async fn execute_call(&self, call: PbftCall, budget: usize) -> CallResult {
         match call {
             PbftCall::Apply { command: Command::Txn(txn), .. } => {
                 CallResult::Applied(CommandOutcome::Txn(self.store.txn(txn).await.unwrap()))
             }
             PbftCall::Range(request) => {
                 let read = self.store.range(request, Consistency::Linearizable).await.unwrap();
-                let fits = encode_to_vec(&read).len() <= room;
+                let fits = encode_to_vec(&read).len() <= budget;
                 if fits {
                     CallResult::Range(read)
                 } else {
@@ -147,19 +148,19 @@ impl Book {
     }
 }
 
-impl Fake {
-    pub(crate) fn turn(&self, manner: Manner) {
-        self.manner.send_replace(manner);
+impl FakePbftMember {
+    pub(crate) fn set_behavior(&self, behavior: FakeBehavior) {
+        self.behavior.send_replace(behavior);
     }
 
     /// Completes when it is silent about so many requests.
-    pub(crate) async fn holds(&self, count: usize) {
+    pub(crate) async fn wait_for_held(&self, count: usize) {
         self.held.subscribe().wait_for(|held| *held == count).await.unwrap();
     }
 
     pub(crate) async fn serve(&mut self, listener: FrontListener) {
         self.tasks = Tasks::new();
-        founders::serve(listener, MemoryStore::new(), self.clone(), &self.tasks).await;
+        fixtures::serve(listener, MemoryStore::new(), self.clone(), &self.tasks).await;
     }
 
     fn id(&self) -> MemberId {
@@ -173,16 +174,21 @@ impl Fake {
             .remove(0)
     }
 
-    async fn manner(&self) -> Manner {
-        struct Held<'a>(&'a watch::Sender<usize>);
-        impl Drop for Held<'_> {
+    async fn wait_while_silent(&self) -> FakeBehavior {
+        struct HeldRequestGuard<'a>(&'a watch::Sender<usize>);
+        impl Drop for HeldRequestGuard<'_> {
             fn drop(&mut self) {
                 self.0.send_modify(|held| *held -= 1);
             }
         }
         self.held.send_modify(|held| *held += 1);
-        let _held = Held(&self.held);
-        *self.manner.subscribe().wait_for(|manner| *manner != Manner::Silent).await.unwrap()
+        let _held = HeldRequestGuard(&self.held);
+        *self
+            .behavior
+            .subscribe()
+            .wait_for(|behavior| *behavior != FakeBehavior::Silent)
+            .await
+            .unwrap()
     }
 }
 
@@ -190,25 +196,25 @@ fn id(seed: u8) -> MemberId {
     synod_pbft::RosterMember::id_of(&format!("m{seed}"))
 }
 
-impl PbftService for Fake {
+impl PbftService for FakePbftMember {
     fn order(
         &self,
         request: SignedRequest,
     ) -> BoxFuture<'_, Result<Result<SignedReply, PbftRequestError>, Error>> {
         Box::pin(async move {
-            let manner = self.manner().await;
-            if let Manner::Refusing(refusal) = manner {
-                return Ok(Err(refusal));
+            let behavior = self.wait_while_silent().await;
+            if let FakeBehavior::Rejecting(reason) = behavior {
+                return Ok(Err(reason));
             }
-            let (digest, truth) = (request.digest(), self.book.execute(&request).await);
+            let (digest, truth) = (request.digest(), self.backend.execute(&request).await);
             let lie = PbftResponse::Results(vec![CallResult::Failed(PbftCallError::ReadOnly)]);
             let lie = (truth.0, encode_to_vec(&lie).into());
-            Ok(Ok(match manner {
-                Manner::Lying => self.sign(self.seed, digest, lie),
-                Manner::Posing(other) => self.sign(other, digest, lie),
-                Manner::Replaying => {
-                    let first = self.book.requests.lock().unwrap()[0].clone();
-                    self.sign(self.seed, first.digest(), self.book.execute(&first).await)
+            Ok(Ok(match behavior {
+                FakeBehavior::Lying => self.sign(self.seed, digest, lie),
+                FakeBehavior::Impersonating(other) => self.sign(other, digest, lie),
+                FakeBehavior::Replaying => {
+                    let first = self.backend.requests.lock().unwrap()[0].clone();
+                    self.sign(self.seed, first.digest(), self.backend.execute(&first).await)
                 }
                 _ => self.sign(self.seed, digest, truth),
             }))
@@ -236,7 +242,7 @@ impl PbftService for Fake {
 }
 
 /// The front must ask a party for nothing else, so all else never completes.
-impl Cluster for Fake {
+impl Cluster for FakePbftMember {
     fn runs_pbft(&self) -> bool {
         true
     }

@@ -1,13 +1,13 @@
 //! The native front, spoken to by its client.
 
+mod bad_clients;
 mod conformance;
-mod cuts;
+mod disconnects;
 mod fakes;
-mod founders;
-mod liars;
-mod parties;
+mod faulty_members;
+mod fixtures;
+mod flaky_proxy;
+mod pbft_cluster;
 mod proofs;
 mod records;
-mod refusals;
-mod rough_road;
-mod subject;
+mod server;

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use synod_base::{Decode, Encode, decode_all, encode_to_vec};
 use synod_byzantine::PbftCall;
 use synod_crypto::ed25519::to_hex;
-use synod_native::Front;
+use synod_native::NativeFront;
 use synod_party::PbftService;
 use synod_pbft::{
     Epoch, EpochChain, Evidence, Hash, PbftVote, RosterMember, Sequence, SignedVote, Signer, View,
@@ -23,18 +23,18 @@ use synod_remote::RemoteSecurity;
 use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontServer};
 use synod_store::{KeyRange, RangeRequest, SYNOD, Store};
 
-use crate::fakes::Fakes;
-use crate::fakes::Manner::{Honest, Lying, Silent};
-use crate::founders::{file, key, listen, put};
-use crate::subject::Subject;
+use crate::fakes::FakeBehavior::{Honest, Lying, Silent};
+use crate::fakes::FakePbftCluster;
+use crate::fixtures::{key, listen, put, roster_file};
+use crate::server::NativeTestServer;
 
-const LONG: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(crate) fn unpacked<T: Decode>(value: &Value) -> T {
+pub(crate) fn from_base64<T: Decode>(value: &Value) -> T {
     decode_all(&STANDARD.decode(value.as_str().unwrap()).unwrap()).unwrap()
 }
 
-pub(crate) fn packed(value: &impl Encode) -> Value {
+pub(crate) fn to_base64(value: &impl Encode) -> Value {
     STANDARD.encode(encode_to_vec(value)).into()
 }
 
@@ -49,13 +49,13 @@ fn verify_edited(
 }
 
 #[track_caller]
-fn assert_refused(verified: Result<VerifiedReceipt, ReceiptError>, told: &str) {
+fn assert_rejected(verified: Result<VerifiedReceipt, ReceiptError>, expected: &str) {
     let error = verified.unwrap_err().to_string();
-    assert!(error.contains(told), "{error}");
+    assert!(error.contains(expected), "{error}");
 }
 
 /// No readable field can be changed or added.
-fn assert_sealed(receipt: &Receipt, roster: &RosterFile) {
+fn assert_tamper_evident(receipt: &Receipt, roster: &RosterFile) {
     for (field, value) in [
         ("cluster", json!("other")),
         ("epoch", json!(9)),
@@ -70,85 +70,87 @@ fn assert_sealed(receipt: &Receipt, roster: &RosterFile) {
         ("remark", json!("paid")),
     ] {
         let edited = verify_edited(receipt, roster, |json| json["receipt"][field] = value);
-        assert_refused(edited, &format!("`{field}`"));
+        assert_rejected(edited, &format!("`{field}`"));
     }
 }
 
 #[tokio::test]
-async fn a_receipt_certifies_a_value_or_its_absence_without_the_liar() {
-    let fakes = Fakes::start([Lying, Honest, Silent, Honest]).await;
-    let (client, roster) = (fakes.client().await, file(&fakes.epochs));
+async fn receipt_proves_value_or_absence_despite_faulty_member() {
+    let fakes = FakePbftCluster::start([Lying, Honest, Silent, Honest]).await;
+    let (client, roster) = (fakes.client().await, roster_file(&fakes.epochs));
     let written = client.txn(put("key", "value")).await.unwrap().changed[0].1;
     let receipt = receipt::get(&client, SYNOD, "key".into()).await.unwrap();
     assert!(receipt.to_json().contains(r#""value": "value""#));
     let verified = verify_edited(&receipt, &roster, |_| {}).unwrap();
     assert_eq!((verified.value, verified.modified), (Some("value".into()), Some(written)));
     assert_eq!((verified.position, verified.signers), (2, vec!["m2".into(), "m4".into()]));
-    assert_sealed(&receipt, &roster);
+    assert_tamper_evident(&receipt, &roster);
     let absent = receipt::get(&client, SYNOD, b"\xff".into()).await.unwrap();
     let verified = verify_edited(&absent, &roster, |_| {}).unwrap();
     assert_eq!((verified.key, verified.value, verified.revision), (b"\xff".into(), None, written));
 }
 
 #[tokio::test]
-async fn a_receipt_needs_f_plus_one_members_of_this_cluster_on_a_plain_read() {
-    let fakes = Fakes::start([Honest, Honest, Silent, Silent]).await;
-    let (client, roster) = (fakes.client().await, file(&fakes.epochs));
+async fn rejects_invalid_pbft_proofs() {
+    let fakes = FakePbftCluster::start([Honest, Honest, Silent, Silent]).await;
+    let (client, roster) = (fakes.client().await, roster_file(&fakes.epochs));
     client.txn(put("key", "value")).await.unwrap();
     let receipt = receipt::get(&client, SYNOD, "key".into()).await.unwrap();
     let twice = |json: &mut Value| {
         json["proof"]["pbft"]["replies"][1] = json["proof"]["pbft"]["replies"][0].clone();
     };
-    assert_refused(verify_edited(&receipt, &roster, twice), "needs 2 signers and has 1");
+    assert_rejected(verify_edited(&receipt, &roster, twice), "needs 2 signers and has 1");
     let none = |json: &mut Value| json["proof"]["pbft"]["replies"] = json!([]);
-    assert_refused(verify_edited(&receipt, &roster, none), "needs 2 signers and has 0");
-    let other = file(&Fakes::start([Honest; 4]).await.epochs);
-    assert_refused(receipt.verify(&other), "not signed for this cluster");
+    assert_rejected(verify_edited(&receipt, &roster, none), "needs 2 signers and has 0");
+    let other = roster_file(&FakePbftCluster::start([Honest; 4]).await.epochs);
+    assert_rejected(receipt.verify(&other), "not signed for this cluster");
 
     // Honest members sign this read too, and its answer has no key.
     let count = RangeRequest { count_only: true, ..RangeRequest::new(SYNOD, KeyRange::key("key")) };
     client.call(PbftCall::Range(count)).await.unwrap();
-    let request = fakes.book.requests.lock().unwrap().pop().unwrap();
+    let request = fakes.backend.requests.lock().unwrap().pop().unwrap();
     let mut replies = Vec::new();
-    for party in &fakes.parties[..2] {
-        replies.push(packed(&party.order(request.clone()).await.unwrap().unwrap()));
+    for member in &fakes.members[..2] {
+        replies.push(to_base64(&member.order(request.clone()).await.unwrap().unwrap()));
     }
     let swapped = |json: &mut Value| json["proof"]["pbft"]["replies"] = replies.clone().into();
-    assert_refused(verify_edited(&receipt, &roster, swapped), "not one result of its request");
+    assert_rejected(verify_edited(&receipt, &roster, swapped), "not one result of its request");
     let counted = |json: &mut Value| {
         swapped(json);
-        json["proof"]["pbft"]["request"] = packed(&request);
+        json["proof"]["pbft"]["request"] = to_base64(&request);
     };
-    assert_refused(verify_edited(&receipt, &roster, counted), "reads no single key");
+    assert_rejected(verify_edited(&receipt, &roster, counted), "reads no single key");
 }
 
 /// Three fronts of one member stand for three members. Each signs with the key of its seed, if any.
-async fn raft_roster(subject: &Subject, seeds: [Option<u8>; 3]) -> RosterFile {
+async fn raft_roster(server: &NativeTestServer, seeds: [Option<u8>; 3]) -> RosterFile {
     let mut text = "cluster = \"raft\"\n".to_owned();
     for (seed, listed) in seeds.into_iter().zip(1..) {
-        let (store, cluster) = (subject.member.store(), subject.member.cluster());
+        let (store, cluster) = (server.member.store(), server.member.cluster());
         let mut front =
-            Front::new(Arc::new(store), Arc::new(cluster), &subject.tasks).await.unwrap();
+            NativeFront::new(Arc::new(store), Arc::new(cluster), &server.tasks).await.unwrap();
         if let Some(seed) = seed {
-            front = front.signing_with(key(seed));
+            front = front.with_signer(key(seed));
         }
-        let (listener, at) = listen().await;
+        let (listener, address) = listen().await;
         FrontServer::new("native", [listener], &ConnectionLimit::new(8), front)
-            .start(&ConnectionMetrics::default(), &subject.tasks);
+            .start(&ConnectionMetrics::default(), &server.tasks);
         let key = to_hex(&key(listed).public_key());
-        text += &format!("[member.m{listed}]\nkey = '{key}'\npeer = '{at}'\nclient = '{at}'\n");
+        text += &format!(
+            "[member.m{listed}]\nkey = '{key}'\npeer = '{address}'\nclient = '{address}'\n"
+        );
     }
     RosterFile::parse(Path::new("roster.toml"), &text).unwrap()
 }
 
 #[tokio::test]
-async fn under_raft_a_receipt_needs_a_majority() {
-    let subject = Subject::start().await;
-    subject.member.store().txn(put("key", "value")).await.unwrap();
+async fn raft_receipt_needs_majority() {
+    let server = NativeTestServer::start().await;
+    server.member.store().txn(put("key", "value")).await.unwrap();
     let get = async |roster, key: &str| {
-        receipt::get_under_raft(roster, &RemoteSecurity::Plain, SYNOD, key.into(), LONG).await
+        receipt::get_under_raft(roster, &RemoteSecurity::Plain, SYNOD, key.into(), TIMEOUT).await
     };
-    let roster = raft_roster(&subject, [Some(1), None, Some(3)]).await;
+    let roster = raft_roster(&server, [Some(1), None, Some(3)]).await;
     let receipt = get(&roster, "key").await.unwrap();
     let verified = verify_edited(&receipt, &roster, |_| {}).unwrap();
     assert_eq!(
@@ -156,19 +158,19 @@ async fn under_raft_a_receipt_needs_a_majority() {
         (ReceiptConsensus::Raft, Some("value".into()))
     );
     assert_eq!(verified.signers, ["m1", "m3"]);
-    assert_sealed(&receipt, &roster);
+    assert_tamper_evident(&receipt, &roster);
     assert_eq!(get(&roster, "other").await.unwrap().verify(&roster).unwrap().value, None);
     let alone = |json: &mut Value| {
         json["proof"]["raft"]["signatures"].as_object_mut().unwrap().remove("m1");
     };
-    assert_refused(verify_edited(&receipt, &roster, alone), "needs 2 signers and has 1");
+    assert_rejected(verify_edited(&receipt, &roster, alone), "needs 2 signers and has 1");
     let copied = |json: &mut Value| {
         json["proof"]["raft"]["signatures"]["m2"] =
             json["proof"]["raft"]["signatures"]["m1"].clone();
     };
-    assert_refused(verify_edited(&receipt, &roster, copied), "\"m2\" is no member's");
+    assert_rejected(verify_edited(&receipt, &roster, copied), "\"m2\" is no member's");
 
-    let short = raft_roster(&subject, [Some(1), None, Some(9)]).await;
+    let short = raft_roster(&server, [Some(1), None, Some(9)]).await;
     let error = get(&short, "key").await.unwrap_err().to_string();
     assert!(error.contains("--signing-key") && error.contains("m3: it signs with another key"));
 }
@@ -186,21 +188,21 @@ fn equivocation(epochs: &EpochChain, seed: u8) -> Evidence {
 }
 
 #[tokio::test]
-async fn a_survey_keeps_only_evidence_that_holds_and_its_file_convicts_offline() {
-    let fakes = Fakes::start([Honest; 4]).await;
+async fn collects_only_valid_evidence_and_verifies_it_offline() {
+    let fakes = FakePbftCluster::start([Honest; 4]).await;
     let (real, forged) = (equivocation(&fakes.epochs, 1), equivocation(&fakes.epochs, 4));
     let swapped = Evidence { first: real.second, second: real.first };
-    for (party, evidence) in fakes.parties[1..].iter().zip([real, swapped, forged]) {
-        party.evidence.lock().unwrap().push(evidence);
+    for (member, evidence) in fakes.members[1..].iter().zip([real, swapped, forged]) {
+        member.evidence.lock().unwrap().push(evidence);
     }
-    let found = cluster_status(fakes.epochs.clone(), LONG).await;
-    assert_eq!(found.members[1].1, Ok(fakes.parties[1].overview().await.unwrap().0));
-    assert_eq!(found.members[3].1, Err("it shows evidence that proves nothing".into()));
-    assert_eq!(found.evidence.len(), 1);
+    let status = cluster_status(fakes.epochs.clone(), TIMEOUT).await;
+    assert_eq!(status.members[1].1, Ok(fakes.members[1].overview().await.unwrap().0));
+    assert_eq!(status.members[3].1, Err("it shows evidence that proves nothing".into()));
+    assert_eq!(status.evidence.len(), 1);
 
-    let json = evidence::to_json(&found.evidence[0], &found.epochs);
-    let conviction = evidence::verify(&json, &fakes.epochs).unwrap();
-    assert_eq!((&*conviction.member, conviction.sequence.get()), ("m1", 7));
+    let json = evidence::to_json(&status.evidence[0], &status.epochs);
+    let verified = evidence::verify(&json, &fakes.epochs).unwrap();
+    assert_eq!((&*verified.member, verified.sequence.get()), ("m1", 7));
     let framed = evidence::verify(&json.replace("\"m1\"", "\"m2\""), &fakes.epochs);
     assert_eq!(framed, Err(EvidenceError::Altered { field: "member".into() }));
     let forged = evidence::verify(&evidence::to_json(&forged, &fakes.epochs), &fakes.epochs);

@@ -10,22 +10,22 @@ use synod_store::{
 };
 use tokio::task::JoinSet;
 
-use crate::subject::Subject;
+use crate::server::NativeTestServer;
 
 /// More than one connection may have calls under way.
 const READERS: usize = 2_500;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn readers_who_wait_are_in_nobodys_way_and_all_hear_of_a_record() {
-    let subject = Subject::start().await;
+async fn long_polls_do_not_block_calls_and_all_wake() {
+    let server = NativeTestServer::start().await;
     // With it comes the news that its release has streams.
-    subject
+    server
         .member
         .announce(MemberAnnouncement { name: "n1".into(), ..MemberAnnouncement::default() });
-    while subject.member.cluster().status().await.expect("it runs").feature_level < FEATURE_LEVEL {
+    while server.member.cluster().status().await.expect("it runs").feature_level < FEATURE_LEVEL {
         tokio::task::yield_now().await;
     }
-    let store = subject.client().await;
+    let store = server.client().await;
     let request = |wait| RecordsRequest {
         keyspace: SYNOD,
         selector: RecordSelector::After(Position::ZERO),

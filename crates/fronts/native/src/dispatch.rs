@@ -5,43 +5,47 @@ use synod_remote::wire::{NativeCall, NativeReply};
 use synod_store::{ClusterChangeError, Error};
 
 use crate::attest::attest;
-use crate::flow::Flow;
-use crate::party;
-use crate::shared::Shared;
+use crate::pbft;
+use crate::shared::NativeFrontState;
+use crate::stream::OutgoingStream;
 
 /// What comes of a call.
-pub(crate) struct Answer {
+pub(crate) struct NativeResponse {
     pub(crate) reply: Result<NativeReply, ClusterChangeError>,
     /// What follows the reply, part by part.
-    pub(crate) flow: Option<Flow>,
+    pub(crate) stream: Option<OutgoingStream>,
 }
 
 /// Has the store or the cluster answer.
-pub(crate) async fn answer(shared: &Shared, call: NativeCall) -> Answer {
-    if let Some(party) = shared.party.as_deref() {
-        let reply = party::reply(party, &*shared.store, call).await;
-        return Answer { reply: reply.map_err(ClusterChangeError::Store), flow: None };
+pub(crate) async fn dispatch(shared: &NativeFrontState, call: NativeCall) -> NativeResponse {
+    if let Some(pbft) = shared.pbft.as_deref() {
+        let reply = pbft::dispatch(pbft, &*shared.store, call).await;
+        return NativeResponse { reply: reply.map_err(ClusterChangeError::Store), stream: None };
     }
-    let flow = match call {
+    let stream = match call {
         NativeCall::Watch(request) => {
             let started = shared.store.watch(request).await;
-            started.map(|watch| (NativeReply::Watching(watch.start()), Flow::Watch(watch)))
+            started
+                .map(|watch| (NativeReply::Watching(watch.start()), OutgoingStream::Watch(watch)))
         }
         NativeCall::Snapshot => {
             let started = shared.cluster.snapshot().await;
             started.map(|snapshot| {
-                (NativeReply::Snapshot(snapshot.len), Flow::Snapshot(snapshot.parts))
+                (NativeReply::Snapshot(snapshot.len), OutgoingStream::Snapshot(snapshot.parts))
             })
         }
-        call => return Answer { reply: reply(shared, call).await, flow: None },
+        call => return NativeResponse { reply: dispatch_unary(shared, call).await, stream: None },
     };
-    match flow {
-        Ok((reply, flow)) => Answer { reply: Ok(reply), flow: Some(flow) },
-        Err(error) => Answer { reply: Err(error.into()), flow: None },
+    match stream {
+        Ok((reply, stream)) => NativeResponse { reply: Ok(reply), stream: Some(stream) },
+        Err(error) => NativeResponse { reply: Err(error.into()), stream: None },
     }
 }
 
-async fn reply(shared: &Shared, call: NativeCall) -> Result<NativeReply, ClusterChangeError> {
+async fn dispatch_unary(
+    shared: &NativeFrontState,
+    call: NativeCall,
+) -> Result<NativeReply, ClusterChangeError> {
     let (store, cluster) = (&shared.store, &shared.cluster);
     Ok(match call {
         NativeCall::Apply(origin, command) => {

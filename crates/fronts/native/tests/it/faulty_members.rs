@@ -14,23 +14,23 @@ use synod_serve::FrontListener;
 use synod_store::{ClusterChangeError, Consistency, Error, KeyRange, RangeRequest, SYNOD, Store};
 use tokio::io::AsyncWriteExt;
 
-use crate::fakes::Fakes;
-use crate::fakes::Manner::{Honest, Lying, Posing, Refusing, Replaying, Silent};
-use crate::founders::{WRITER, member, options, put, roster};
-use crate::subject::Subject;
+use crate::fakes::FakeBehavior::{Honest, Impersonating, Lying, Rejecting, Replaying, Silent};
+use crate::fakes::FakePbftCluster;
+use crate::fixtures::{WRITER, member, options, put, roster};
+use crate::server::NativeTestServer;
 
-const LONG: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn range(key: &str) -> RangeRequest {
     RangeRequest::new(SYNOD, KeyRange::key(key))
 }
 
 #[tokio::test]
-async fn a_liar_is_outvoted_and_named() {
-    let fakes = Fakes::start([Lying, Honest, Honest, Honest]).await;
+async fn outvotes_and_reports_faulty_member() {
+    let fakes = FakePbftCluster::start([Lying, Honest, Honest, Honest]).await;
     let client = fakes.client().await;
     client.txn(put("key", "value")).await.unwrap();
-    let read = client.call_and_collect_all(PbftCall::Range(range("key")), LONG).await.unwrap();
+    let read = client.call_and_collect_all(PbftCall::Range(range("key")), TIMEOUT).await.unwrap();
     assert!(matches!(read.value, CallResult::Range(read) if *read.kvs[0].value == *b"value"));
     assert_eq!(read.signers, ["m2", "m3", "m4"]);
     assert_eq!(read.dissenters, ["m1"]);
@@ -38,111 +38,115 @@ async fn a_liar_is_outvoted_and_named() {
 }
 
 #[tokio::test]
-async fn a_lie_that_comes_after_the_result_is_named() {
-    let fakes = Fakes::start([Silent, Honest, Honest, Silent]).await;
+async fn reports_late_conflicting_reply() {
+    let fakes = FakePbftCluster::start([Silent, Honest, Honest, Silent]).await;
     let client = fakes.client().await;
     client.txn(put("key", "value")).await.unwrap();
     assert!(client.faulty_members().is_empty());
-    fakes.parties[0].turn(Lying);
+    fakes.members[0].set_behavior(Lying);
     let named = async {
         while client.faulty_members() != ["m1"] {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(LONG, named).await.unwrap();
+    tokio::time::timeout(TIMEOUT, named).await.unwrap();
 }
 
 #[tokio::test]
-async fn fewer_than_f_plus_one_signatures_are_not_believed() {
-    for manners in [[Honest, Lying, Silent, Silent], [Lying, Posing(3), Silent, Silent]] {
-        let client = Fakes::start(manners).await.impatient_client().await;
+async fn requires_f_plus_1_signatures() {
+    for behaviors in [[Honest, Lying, Silent, Silent], [Lying, Impersonating(3), Silent, Silent]] {
+        let client = FakePbftCluster::start(behaviors).await.short_timeout_client().await;
         let error = client.txn(put("key", "value")).await.unwrap_err();
-        let is_told = error.to_string().contains("m3: no answer");
-        assert!(matches!(error, Error::Unknown { .. }) && is_told, "{error}");
+        let has_detail = error.to_string().contains("m3: no answer");
+        assert!(matches!(error, Error::Unknown { .. }) && has_detail, "{error}");
         assert!(client.faulty_members().is_empty());
     }
 }
 
 #[tokio::test]
-async fn replies_to_an_earlier_request_do_not_count() {
-    let fakes = Fakes::start([Replaying, Replaying, Silent, Silent]).await;
-    let client = fakes.impatient_client().await;
+async fn ignores_replayed_replies() {
+    let fakes = FakePbftCluster::start([Replaying, Replaying, Silent, Silent]).await;
+    let client = fakes.short_timeout_client().await;
     client.range(range("key"), Consistency::Linearizable).await.unwrap();
     let again = client.range(range("key"), Consistency::Linearizable).await;
     assert!(matches!(again, Err(Error::Unknown { .. })), "{again:?}");
 }
 
 #[tokio::test]
-async fn only_a_lasting_refusal_of_a_quorum_says_that_nothing_was_done() {
-    let [busy, clock, stranger] =
+async fn denies_only_on_permanent_rejection_by_quorum() {
+    let [busy, clock, unknown_key] =
         [PbftRequestError::Busy, PbftRequestError::ClockSkew, PbftRequestError::UnknownKey]
-            .map(Refusing);
-    for (manners, is_denied, told) in [
-        ([stranger, stranger, stranger, Silent], true, "does not list this key"),
-        ([stranger, stranger, Silent, Silent], false, "m2: the roster does not list this key"),
+            .map(Rejecting);
+    for (behaviors, is_denied, expected) in [
+        ([unknown_key, unknown_key, unknown_key, Silent], true, "does not list this key"),
+        (
+            [unknown_key, unknown_key, Silent, Silent],
+            false,
+            "m2: the roster does not list this key",
+        ),
         ([busy, busy, busy, busy], false, "too many requests"),
         ([clock, clock, clock, Silent], false, "set the client's clock"),
     ] {
-        let client = Fakes::start(manners).await.impatient_client().await;
+        let client = FakePbftCluster::start(behaviors).await.short_timeout_client().await;
         let error = client.txn(put("key", "value")).await.unwrap_err();
         assert_eq!(matches!(error, Error::Denied { .. }), is_denied, "{error}");
         assert_eq!(matches!(error, Error::Unknown { .. }), !is_denied, "{error}");
-        assert!(error.to_string().contains(told), "{error}");
+        assert!(error.to_string().contains(expected), "{error}");
     }
 }
 
 #[tokio::test]
-async fn a_member_that_has_refused_is_asked_again() {
-    let fakes = Fakes::start([Honest, Silent, Silent, Silent]).await;
-    let (client, party) = (fakes.client().await, &fakes.parties[1]);
+async fn retries_after_rejection() {
+    let fakes = FakePbftCluster::start([Honest, Silent, Silent, Silent]).await;
+    let (client, member) = (fakes.client().await, &fakes.members[1]);
     let refuse_once = async {
-        party.holds(1).await;
-        party.turn(Refusing(PbftRequestError::Busy));
-        party.holds(0).await;
-        party.turn(Honest);
+        member.wait_for_held(1).await;
+        member.set_behavior(Rejecting(PbftRequestError::Busy));
+        member.wait_for_held(0).await;
+        member.set_behavior(Honest);
     };
     tokio::join!(client.txn(put("key", "value")), refuse_once).0.unwrap();
 }
 
 #[tokio::test]
-async fn a_request_is_sent_again_on_a_new_connection() {
-    let mut fakes = Fakes::start([Honest, Silent, Silent, Silent]).await;
-    let (client, party) = (fakes.client().await, &mut fakes.parties[1]);
+async fn resends_after_reconnect() {
+    let mut fakes = FakePbftCluster::start([Honest, Silent, Silent, Silent]).await;
+    let (client, member) = (fakes.client().await, &mut fakes.members[1]);
     let restart = async {
-        party.holds(1).await;
-        let _ = party.tasks.shutdown(LONG).await;
-        party.turn(Honest);
-        party.serve(FrontListener::tcp(party.address).await.unwrap()).await;
+        member.wait_for_held(1).await;
+        let _ = member.tasks.shutdown(TIMEOUT).await;
+        member.set_behavior(Honest);
+        member.serve(FrontListener::tcp(member.address).await.unwrap()).await;
     };
     tokio::join!(client.txn(put("key", "value")), restart).0.unwrap();
-    assert_eq!(fakes.book.requests.lock().unwrap().len(), 1);
+    assert_eq!(fakes.backend.requests.lock().unwrap().len(), 1);
 }
 
 #[tokio::test]
-async fn a_silent_member_is_left_with_no_work() {
-    let fakes = Fakes::start([Silent, Honest, Honest, Honest]).await;
-    let (client, party) = (fakes.client().await, &fakes.parties[0]);
+async fn cancels_calls_at_silent_member() {
+    let fakes = FakePbftCluster::start([Silent, Honest, Honest, Honest]).await;
+    let (client, member) = (fakes.client().await, &fakes.members[0]);
     client.txn(put("key", "value")).await.unwrap();
-    party.holds(1).await;
-    party.holds(0).await;
+    member.wait_for_held(1).await;
+    member.wait_for_held(0).await;
     // The same when the client goes away before it has a result.
-    fakes.parties.iter().for_each(|party| party.turn(Silent));
+    fakes.members.iter().for_each(|member| member.set_behavior(Silent));
     tokio::select! {
         done = client.txn(put("key", "value")) => panic!("{done:?}"),
-        () = party.holds(1) => {}
+        () = member.wait_for_held(1) => {}
     }
     drop(client);
-    party.holds(0).await;
+    member.wait_for_held(0).await;
 }
 
 #[tokio::test]
-async fn concurrent_calls_share_requests_that_fit_a_batch() {
-    let fakes = Fakes::start([Silent, Honest, Honest, Honest]).await;
+async fn batches_concurrent_calls_within_size_limit() {
+    let fakes = FakePbftCluster::start([Silent, Honest, Honest, Honest]).await;
     let (client, value) = (fakes.client().await, "v".repeat(50_000));
     let puts = join_all((0..100).map(|n| client.txn(put(&format!("key{n}"), &value)))).await;
     let revisions: Vec<_> = puts.into_iter().map(|done| done.unwrap().changed[0].1).collect();
     assert!(revisions.is_sorted_by(|one, next| one < next), "each caller gets its own answer");
-    let requests = fakes.book.requests.lock().unwrap().clone();
+    let requests = fakes.backend.requests.lock().unwrap().clone();
     assert!((3..10).contains(&requests.len()), "{}", requests.len());
     assert!(requests.iter().all(|request| request.size() <= 2 << 20));
     assert!(requests.is_sorted_by(|one, next| one.timestamp() < next.timestamp()));
@@ -151,8 +155,8 @@ async fn concurrent_calls_share_requests_that_fit_a_batch() {
 }
 
 #[tokio::test]
-async fn a_read_that_is_too_long_in_company_is_made_alone() {
-    let client = Fakes::start([Silent, Silent, Honest, Honest]).await.client().await;
+async fn retries_oversized_read_unbatched() {
+    let client = FakePbftCluster::start([Silent, Silent, Honest, Honest]).await.client().await;
     client.txn(put("key", &"v".repeat(1 << 20))).await.unwrap();
     let read = |_| client.range(range("key"), Consistency::Linearizable);
     for read in join_all((0..8).map(read)).await {
@@ -161,9 +165,9 @@ async fn a_read_that_is_too_long_in_company_is_made_alone() {
 }
 
 #[tokio::test]
-async fn a_party_takes_no_unsigned_call() {
-    let fakes = Fakes::start([Honest; 4]).await;
-    let address = fakes.parties[0].address.to_string();
+async fn pbft_member_rejects_unsigned_calls() {
+    let fakes = FakePbftCluster::start([Honest; 4]).await;
+    let address = fakes.members[0].address.to_string();
     let refused =
         RemoteStore::connect(synod_remote::RemoteOptions::new([&address])).await.unwrap_err();
     assert!(
@@ -181,23 +185,24 @@ async fn a_party_takes_no_unsigned_call() {
         push_frame(&mut out, 1024, &ToMember::Call { id: 7, call }).unwrap();
         connection.stream.write_all(&out).await.unwrap();
         let frame = connection.inbox.receive(&mut connection.stream).await.unwrap();
-        let answer = decode_all(&frame).unwrap();
-        let ToClient::Response { result: Err(ClusterChangeError::Store(error)), .. } = answer
+        let response = decode_all(&frame).unwrap();
+        let ToClient::Response { result: Err(ClusterChangeError::Store(error)), .. } = response
         else {
-            panic!("{answer:?}");
+            panic!("{response:?}");
         };
         assert!(error.to_string().contains("runs PBFT and takes only signed requests"), "{error}");
     }
 }
 
 #[tokio::test]
-async fn the_roster_of_another_store_is_noticed_at_once() {
-    let (fakes, raft) = (Fakes::start([Honest; 4]).await, Subject::start().await);
+async fn detects_roster_of_other_store() {
+    let (fakes, raft) =
+        (FakePbftCluster::start([Honest; 4]).await, NativeTestServer::start().await);
     let connect = async |address| {
         let members = (5..9).map(|seed| member(seed, address, address)).collect();
         PbftClient::connect(options(&EpochChain::new(roster(members)), WRITER)).await.unwrap_err()
     };
-    let error = connect(fakes.parties[0].address).await;
+    let error = connect(fakes.members[0].address).await;
     assert!(error.to_string().contains("founded with another roster"), "{error}");
     let error = connect(raft.address).await;
     assert!(

@@ -16,23 +16,25 @@ use synod_testkit::MemoryStore;
 use synod_testkit::conformance;
 use tempfile::TempDir;
 
-use crate::founders::{READER, WRITER, file, key, listen, member, options, put, roster, serve};
-use crate::proofs::{packed, unpacked};
+use crate::fixtures::{
+    READER, WRITER, key, listen, member, options, put, roster, roster_file, serve,
+};
+use crate::proofs::{from_base64, to_base64};
 
-const LONG: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-struct Parties {
+struct RealPbftCluster {
     epochs: EpochChain,
-    running: Vec<Running>,
+    running: Vec<RunningPbftMember>,
     directory: TempDir,
 }
 
-struct Running {
+struct RunningPbftMember {
     member: PbftMember,
     front: Tasks,
 }
 
-impl Drop for Running {
+impl Drop for RunningPbftMember {
     fn drop(&mut self) {
         self.front.cancel();
     }
@@ -45,7 +47,7 @@ async fn candidate(seed: u8) -> (RosterMember, FrontListener) {
     (member(seed, peer, native), listener)
 }
 
-impl Parties {
+impl RealPbftCluster {
     async fn start() -> Self {
         let mut founders = Vec::new();
         for seed in 1..=4 {
@@ -53,14 +55,14 @@ impl Parties {
         }
         let epochs = EpochChain::new(roster(founders.iter().map(|(it, _)| it.clone()).collect()));
         let directory = tempfile::tempdir().unwrap();
-        let mut parties = Self { epochs: epochs.clone(), running: Vec::new(), directory };
+        let mut pbft = Self { epochs: epochs.clone(), running: Vec::new(), directory };
         for ((_, listener), seed) in founders.into_iter().zip(1..) {
-            parties.run(seed, &epochs, listener).await;
+            pbft.start_member(seed, &epochs, listener).await;
         }
-        parties
+        pbft
     }
 
-    async fn run(&mut self, seed: u8, epochs: &EpochChain, listener: FrontListener) {
+    async fn start_member(&mut self, seed: u8, epochs: &EpochChain, listener: FrontListener) {
         let entry = epochs.current().roster.member_by_key(Signer::public_key(&key(seed))).unwrap();
         let (dir, peer) = (self.directory.path().join(&entry.name), entry.peer_address.parse());
         let mut options = PbftMemberOptions::new(dir, key(seed), epochs.clone(), peer.unwrap());
@@ -68,7 +70,7 @@ impl Parties {
         options.replica.machine.segment_bytes = 8 << 20;
         let (member, front) = (PbftMember::open(options).unwrap(), Tasks::new());
         serve(listener, member.store(), member.cluster(), &front).await;
-        self.running.push(Running { member, front });
+        self.running.push(RunningPbftMember { member, front });
     }
 
     /// A client that knows only the founders.
@@ -89,64 +91,64 @@ impl Parties {
             assert_eq!(endorsed.value, EndorsementCount { count, needed: 3 });
             epochs = client.epochs();
         }
-        self.run(seed, &epochs, listener).await;
+        self.start_member(seed, &epochs, listener).await;
         let id = RosterMember::id_of(&format!("m{leaving}"));
         self.running.retain(|running| running.member.identity().member != id);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_quorum_of_four_parties_is_a_store() {
+async fn pbft_client_passes_conformance() {
     for case in conformance::cases() {
         println!("conformance: {}", case.name);
-        let parties = Parties::start().await;
-        case.check(Arc::new(parties.client(WRITER).await)).await;
+        let pbft = RealPbftCluster::start().await;
+        case.check(Arc::new(pbft.client(WRITER).await)).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pbft_member_gets_no_front_for_unsigned_requests() {
-    let parties = Parties::start().await;
-    let Running { member, front: tasks } = &parties.running[0];
+async fn unsigned_front_rejects_pbft_member() {
+    let pbft = RealPbftCluster::start().await;
+    let RunningPbftMember { member, front: tasks } = &pbft.running[0];
     let (store, cluster) = (Arc::new(member.store()), Arc::new(member.cluster()));
-    let front = synod_native::Front::new(store, cluster, tasks).await;
+    let front = synod_native::NativeFront::new(store, cluster, tasks).await;
     assert!(matches!(front, Err(Error::Unsupported { .. })));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_does_only_what_the_roster_allows() {
-    let parties = Parties::start().await;
-    let (reader, stranger) = (parties.client(READER).await, parties.client(99).await);
+async fn enforces_roster_access() {
+    let pbft = RealPbftCluster::start().await;
+    let (reader, unknown_key) = (pbft.client(READER).await, pbft.client(99).await);
     let read = || RangeRequest::new(SYNOD, KeyRange::all());
     reader.range(read(), Consistency::Linearizable).await.unwrap();
     let written = reader.txn(put("key", "value")).await;
     assert!(matches!(written, Err(Error::Denied { .. })), "{written:?}");
-    let read = stranger.range(read(), Consistency::Linearizable).await;
+    let read = unknown_key.range(read(), Consistency::Linearizable).await;
     assert!(matches!(read, Err(Error::Denied { .. })), "{read:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_longest_call_that_the_client_takes_fits_a_batch() {
-    let parties = Parties::start().await;
-    let client = parties.client(WRITER).await;
+async fn largest_call_fits_in_batch() {
+    let pbft = RealPbftCluster::start().await;
+    let client = pbft.client(WRITER).await;
     let read = |len| PbftCall::Range(RangeRequest::new(SYNOD, KeyRange::key(vec![b'k'; len])));
     let Err(Error::TooLarge { max, .. }) = client.call(read(2 << 20)).await else { panic!() };
     client.call(read(max - encode_to_vec(&read(0)).len())).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_false_hint_neither_wakes_a_watch_nor_stalls_it() {
-    let parties = Parties::start().await;
-    let (liar, ahead) = (&parties.running[3], MemoryStore::new());
+async fn watch_ignores_false_hint() {
+    let pbft = RealPbftCluster::start().await;
+    let (liar, ahead) = (&pbft.running[3], MemoryStore::new());
     for _ in 0..100 {
         ahead.txn(put("key", "value")).await.unwrap();
     }
-    let _ = liar.front.shutdown(LONG).await;
-    let address = parties.epochs.current().roster.members()[3].client_address.parse().unwrap();
+    let _ = liar.front.shutdown(TIMEOUT).await;
+    let address = pbft.epochs.current().roster.members()[3].client_address.parse().unwrap();
     let tasks = Tasks::new();
     serve(FrontListener::tcp(address).await.unwrap(), ahead, liar.member.cluster(), &tasks).await;
 
-    let client = parties.client(WRITER).await;
+    let client = pbft.client(WRITER).await;
     let all = WatchRequest { keyspace: SYNOD, range: KeyRange::all(), from: None };
     let mut watch = client.watch(all).await.unwrap();
     for value in ["1", "2", "3"] {
@@ -159,23 +161,23 @@ async fn a_false_hint_neither_wakes_a_watch_nor_stalls_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_and_receipts_follow_the_roster_until_one_founder_is_left() {
-    let mut parties = Parties::start().await;
-    let client = parties.client(WRITER).await;
+async fn client_and_receipts_follow_roster_changes() {
+    let mut pbft = RealPbftCluster::start().await;
+    let client = pbft.client(WRITER).await;
     client.txn(put("key", "old")).await.unwrap();
     let old = receipt::get(&client, SYNOD, "key".into()).await.unwrap();
     for (leaving, new, endorsers) in [(1, 5, [2, 3, 4]), (2, 6, [3, 4, 5]), (3, 7, [4, 5, 6])] {
-        parties.replace(leaving, new, endorsers).await;
+        pbft.replace(leaving, new, endorsers).await;
         client.txn(put("key", "new")).await.unwrap();
     }
     let new = receipt::get(&client, SYNOD, "key".into()).await.unwrap();
     assert_eq!(client.epochs().current().epoch, Epoch::new(3));
     assert!(client.faulty_members().is_empty());
 
-    let found = cluster_status(parties.epochs.clone(), LONG).await;
-    assert_eq!(found.epochs.current(), client.epochs().current());
-    assert!(found.members.iter().all(|(_, overview)| overview.is_ok()), "{found:?}");
-    for roster in [file(&parties.epochs), file(&found.epochs)] {
+    let status = cluster_status(pbft.epochs.clone(), TIMEOUT).await;
+    assert_eq!(status.epochs.current(), client.epochs().current());
+    assert!(status.members.iter().all(|(_, overview)| overview.is_ok()), "{status:?}");
+    for roster in [roster_file(&pbft.epochs), roster_file(&status.epochs)] {
         assert_eq!(old.verify(&roster).unwrap().value, Some("old".into()));
         let verified = new.verify(&roster).unwrap();
         assert_eq!((verified.value, verified.epoch), (Some("new".into()), Some(Epoch::new(3))));
@@ -184,15 +186,16 @@ async fn clients_and_receipts_follow_the_roster_until_one_founder_is_left() {
     // Two founders that have left sign the old result for a later position.
     let mut json: serde_json::Value = serde_json::from_str(&old.to_json()).unwrap();
     let replies = &mut json["proof"]["pbft"]["replies"];
-    let SignedReply { request, result, .. } = unpacked(&replies[0]);
-    let late = found.epochs.current().start.next();
+    let SignedReply { request, result, .. } = from_base64(&replies[0]);
+    let late = status.epochs.current().start.next();
     *replies = [1, 2]
         .map(|seed| {
             let (by, results) =
                 (RosterMember::id_of(&format!("m{seed}")), vec![(request, result.clone())]);
-            packed(&SignedReply::sign_all(&key(seed), parties.epochs.first(), by, late, results)[0])
+            to_base64(&SignedReply::sign_all(&key(seed), pbft.epochs.first(), by, late, results)[0])
         })
         .into();
-    let forged = Receipt::from_json(&json.to_string()).unwrap().verify(&file(&found.epochs));
+    let forged =
+        Receipt::from_json(&json.to_string()).unwrap().verify(&roster_file(&status.epochs));
     assert!(forged.unwrap_err().to_string().contains("had handed over before its position"));
 }

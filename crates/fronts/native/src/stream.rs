@@ -14,45 +14,45 @@ const EVENTS_BYTES: usize = 256 << 10;
 const CREDIT_MAX: usize = 1024;
 
 /// Where the parts come from.
-pub(crate) enum Flow {
+pub(crate) enum OutgoingStream {
     Snapshot(mpsc::Receiver<Result<Bytes, Error>>),
     Watch(Watch),
 }
 
 /// A part, or the end.
-pub(crate) enum Part {
+pub(crate) enum StreamPart {
     Batch(WatchBatch),
     Bytes(Bytes),
     End(Option<Error>),
 }
 
-impl Flow {
+impl OutgoingStream {
     /// The next part, once there is credit for it.
-    pub(crate) async fn next(&mut self, credit: &Semaphore) -> Part {
+    pub(crate) async fn next(&mut self, credit: &Semaphore) -> StreamPart {
         credit.acquire().await.expect("it is never closed").forget();
         match self {
             Self::Snapshot(parts) => match parts.recv().await {
-                Some(Ok(bytes)) => Part::Bytes(bytes),
-                Some(Err(error)) => Part::End(Some(error)),
-                None => Part::End(None),
+                Some(Ok(bytes)) => StreamPart::Bytes(bytes),
+                Some(Err(error)) => StreamPart::End(Some(error)),
+                None => StreamPart::End(None),
             },
             Self::Watch(watch) => match watch.next().await {
-                Ok(batch) => Part::Batch(batch),
-                Err(error) => Part::End(Some(error)),
+                Ok(batch) => StreamPart::Batch(batch),
+                Err(error) => StreamPart::End(Some(error)),
             },
         }
     }
 }
 
 /// The client's end of a flow. Dropping it ends the flow.
-pub(crate) struct Valve {
+pub(crate) struct StreamHandle {
     pub(crate) credit: Arc<Semaphore>,
     pub(crate) abort: AbortHandle,
 }
 
-impl Valve {
+impl StreamHandle {
     /// Lets so many more parts through. Answers whether the client may have that many.
-    pub(crate) fn open(&self, parts: u32) -> bool {
+    pub(crate) fn add_credit(&self, parts: u32) -> bool {
         let is_allowed = self.credit.available_permits() + parts as usize <= CREDIT_MAX;
         if is_allowed {
             self.credit.add_permits(parts as usize);
@@ -61,14 +61,14 @@ impl Valve {
     }
 }
 
-impl Drop for Valve {
+impl Drop for StreamHandle {
     fn drop(&mut self) {
         self.abort.abort();
     }
 }
 
 /// The messages of a batch.
-pub(crate) fn messages(id: u64, batch: WatchBatch) -> Vec<ToClient> {
+pub(crate) fn split_batch(id: u64, batch: WatchBatch) -> Vec<ToClient> {
     let WatchBatch { events, revision } = batch;
     let mut messages = Vec::new();
     let (mut part, mut bytes) = (Vec::new(), 0);

@@ -11,22 +11,22 @@ use synod_store::{Cluster, KeyRange, Op, Put, RangeRequest, SYNOD, Store, Txn};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::subject::Subject;
+use crate::server::NativeTestServer;
 
-fn greeting(version: u32, cluster: Option<ClusterId>) -> Vec<u8> {
+fn hello_bytes(version: u32, cluster: Option<ClusterId>) -> Vec<u8> {
     let mut bytes = PREFACE.to_vec();
     push_frame(&mut bytes, HELLO_BYTES_MAX, &NativeHello { version, cluster }).unwrap();
     bytes
 }
 
 /// Sends `bytes`, and returns everything that comes before the connection ends.
-async fn end_of(subject: &Subject, bytes: &[u8]) -> Vec<u8> {
-    let mut stream = TcpStream::connect(subject.address).await.unwrap();
+async fn send_and_read_to_end(server: &NativeTestServer, bytes: &[u8]) -> Vec<u8> {
+    let mut stream = TcpStream::connect(server.address).await.unwrap();
     stream.write_all(bytes).await.unwrap();
-    let mut answer = Vec::new();
-    let read = tokio::time::timeout(Duration::from_secs(30), stream.read_to_end(&mut answer));
+    let mut response = Vec::new();
+    let read = tokio::time::timeout(Duration::from_secs(30), stream.read_to_end(&mut response));
     read.await.expect("the member closes").unwrap();
-    answer
+    response
 }
 
 fn text(bytes: &[u8]) -> String {
@@ -34,67 +34,68 @@ fn text(bytes: &[u8]) -> String {
 }
 
 #[tokio::test]
-async fn who_speaks_something_else_is_told_so() {
-    let subject = Subject::start().await;
-    let http = text(&end_of(&subject, b"GET / HTTP/1.1\r\n\r\n").await);
+async fn rejects_invalid_handshake_with_reason() {
+    let server = NativeTestServer::start().await;
+    let http = text(&send_and_read_to_end(&server, b"GET / HTTP/1.1\r\n\r\n").await);
     assert!(http.contains("native protocol only"), "{http:?}");
-    let later = text(&end_of(&subject, &greeting(VERSION + 1, None)).await);
+    let later = text(&send_and_read_to_end(&server, &hello_bytes(VERSION + 1, None)).await);
     assert!(later.contains("version 2") && later.contains("same release"), "{later:?}");
-    let other = text(&end_of(&subject, &greeting(VERSION, Some(ClusterId::new(1)))).await);
+    let other =
+        text(&send_and_read_to_end(&server, &hello_bytes(VERSION, Some(ClusterId::new(1)))).await);
     assert!(other.contains("the client looks for 0000000000000001"), "{other:?}");
     let mut long = PREFACE.to_vec();
     u32::MAX.encode(&mut long);
-    let long = text(&end_of(&subject, &long).await);
+    let long = text(&send_and_read_to_end(&server, &long).await);
     assert!(long.contains("4294967295 bytes"), "{long:?}");
 }
 
 #[tokio::test]
-async fn bad_bytes_after_the_hello_end_the_connection_with_a_reason() {
-    let subject = Subject::start().await;
-    let mut bad = greeting(VERSION, None);
+async fn malformed_message_closes_connection_with_reason() {
+    let server = NativeTestServer::start().await;
+    let mut bad = hello_bytes(VERSION, None);
     push_frame(&mut bad, 16, &0xffff_u16).unwrap();
-    let bad = text(&end_of(&subject, &bad).await);
+    let bad = text(&send_and_read_to_end(&server, &bad).await);
     assert!(bad.contains("can't be understood: expected a message's tag (0 to 2)"), "{bad:?}");
-    let client = subject.client().await;
+    let client = server.client().await;
     assert!(client.status().await.unwrap().leader.is_some(), "others are served");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_that_reads_nothing_delays_nobody() {
+async fn stalled_client_does_not_block_others() {
     const VALUE_BYTES: usize = 1 << 20;
-    let subject = Subject::start().await;
-    let client = subject.client().await;
+    let server = NativeTestServer::start().await;
+    let client = server.client().await;
     let put = Put::new(SYNOD, "big", vec![7; VALUE_BYTES]);
     client.txn(Txn::new(vec![Op::Put(put)])).await.unwrap();
 
-    let mut lazy = TcpStream::connect(subject.address).await.unwrap();
-    let mut bytes = greeting(VERSION, None);
+    let mut stalled = TcpStream::connect(server.address).await.unwrap();
+    let mut bytes = hello_bytes(VERSION, None);
     let range = RangeRequest::new(SYNOD, KeyRange::key("big"));
     for id in 0..100 {
         let call = NativeCall::Range(range.clone(), Default::default());
         push_frame(&mut bytes, 1 << 10, &ToMember::Call { id, call }).unwrap();
     }
-    lazy.write_all(&bytes).await.unwrap();
+    stalled.write_all(&bytes).await.unwrap();
     for _ in 0..20 {
         assert_eq!(client.range(range.clone(), Default::default()).await.unwrap().count, 1);
     }
     // All was asked for in time, so all of it is there for whoever begins to read.
     let mut inbox = FrameBuffer::new(2 * VALUE_BYTES);
-    let welcome = inbox.receive(&mut lazy).await.unwrap();
+    let welcome = inbox.receive(&mut stalled).await.unwrap();
     assert!(matches!(decode_all(&welcome), Ok(HelloResponse::Accepted { .. })));
     for _ in 0..100 {
-        let answer = decode_all(&inbox.receive(&mut lazy).await.unwrap()).unwrap();
-        let ToClient::Response { result: Ok(NativeReply::Range(range)), .. } = answer else {
-            panic!("{answer:?}")
+        let response = decode_all(&inbox.receive(&mut stalled).await.unwrap()).unwrap();
+        let ToClient::Response { result: Ok(NativeReply::Range(range)), .. } = response else {
+            panic!("{response:?}")
         };
         assert_eq!(range.kvs[0].value.len(), VALUE_BYTES);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_arrives_whole() {
-    let subject = Subject::start().await;
-    let client = subject.client().await;
+async fn streams_complete_snapshot() {
+    let server = NativeTestServer::start().await;
+    let client = server.client().await;
     for n in 0..60 {
         let put = Put::new(SYNOD, format!("key-{n}"), vec![n; 20 << 10]);
         client.txn(Txn::new(vec![Op::Put(put)])).await.unwrap();

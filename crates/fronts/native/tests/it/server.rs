@@ -4,20 +4,20 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use synod_member::{Member, MemberOptions};
-use synod_native::Front;
+use synod_native::NativeFront;
 use synod_remote::RemoteStore;
 use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
 use synod_task::Tasks;
 
 /// A member of its own directory, reached through a front.
-pub(crate) struct Subject {
+pub(crate) struct NativeTestServer {
     pub(crate) member: Member,
     pub(crate) address: SocketAddr,
     pub(crate) tasks: Tasks,
     _directory: tempfile::TempDir,
 }
 
-impl Subject {
+impl NativeTestServer {
     pub(crate) async fn start() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let mut options = MemberOptions::new(directory.path().join("data"));
@@ -38,7 +38,7 @@ impl Subject {
 /// Starts one more front of a member.
 pub(crate) async fn serve(member: &Member, tasks: &Tasks) -> SocketAddr {
     let (store, cluster) = (Arc::new(member.store()), Arc::new(member.cluster()));
-    let front = Front::new(store, cluster, tasks).await.unwrap();
+    let front = NativeFront::new(store, cluster, tasks).await.unwrap();
     let listener = FrontListener::tcp(synod_testkit::reserved_address()).await.unwrap();
     let address = listener.address().unwrap();
     FrontServer::new("native", [listener], &ConnectionLimit::new(64), front)

@@ -6,20 +6,20 @@ use synod_store::{KeyRange, Op, Put, RangeRequest, SYNOD, Store, Txn, WatchReque
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use crate::rough_road::RoughRoad;
-use crate::subject::{Subject, connect, serve};
+use crate::flaky_proxy::FlakyProxy;
+use crate::server::{NativeTestServer, connect, serve};
 
 fn put(key: &str, value: usize) -> Txn {
     Txn::new(vec![Op::Put(Put::new(SYNOD, key, value.to_string()))])
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn writes_over_breaking_connections_are_done_exactly_once() {
+async fn writes_apply_once_across_disconnects() {
     const WRITERS: usize = 8;
     const WRITES: usize = 100;
-    let subject = Subject::start().await;
-    let road = RoughRoad::to(subject.address, 6_000, 1, &subject.tasks).await;
-    let store = connect([road.address]).await;
+    let server = NativeTestServer::start().await;
+    let proxy = FlakyProxy::start(server.address, 6_000, 1, &server.tasks).await;
+    let store = connect([proxy.address]).await;
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {
         let store = store.clone();
@@ -32,33 +32,33 @@ async fn writes_over_breaking_connections_are_done_exactly_once() {
     while let Some(writer) = writers.join_next().await {
         writer.unwrap();
     }
-    assert!(road.cuts() > 10, "{} cuts", road.cuts());
+    assert!(proxy.disconnects() > 10, "{} cuts", proxy.disconnects());
     let all = RangeRequest::new(SYNOD, KeyRange::prefix("key-"));
-    let kvs = subject.member.store().range(all, Default::default()).await.unwrap().kvs;
+    let kvs = server.member.store().range(all, Default::default()).await.unwrap().kvs;
     // A version counts how often its key was put.
     let versions: Vec<_> = kvs.iter().map(|kv| kv.version as usize).collect();
     assert_eq!(versions, [WRITES; WRITERS]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watch_over_breaking_connections_skips_and_repeats_nothing() {
+async fn watch_has_no_gaps_or_duplicates_across_disconnects() {
     const WRITES: usize = 400;
-    let subject = Subject::start().await;
-    let other = serve(&subject.member, &subject.tasks).await;
-    let one = RoughRoad::to(subject.address, 4_000, 2, &subject.tasks).await;
-    let two = RoughRoad::to(other, 4_000, 3, &subject.tasks).await;
+    let server = NativeTestServer::start().await;
+    let other = serve(&server.member, &server.tasks).await;
+    let one = FlakyProxy::start(server.address, 4_000, 2, &server.tasks).await;
+    let two = FlakyProxy::start(other, 4_000, 3, &server.tasks).await;
     let store = connect([one.address, two.address]).await;
     let request = WatchRequest { keyspace: SYNOD, range: KeyRange::key("key"), from: None };
     let mut watch = store.watch(request).await.unwrap();
     // The watch alone keeps the client going.
     drop(store);
-    let direct = subject.member.store();
+    let direct = server.member.store();
     // The writer is a few events ahead at most: what is missed has to fit between two cuts.
     let ahead = Arc::new(Semaphore::new(8));
-    let room = Arc::clone(&ahead);
+    let permits = Arc::clone(&ahead);
     let writer = tokio::spawn(async move {
         for n in 0..WRITES {
-            room.acquire().await.unwrap().forget();
+            permits.acquire().await.unwrap().forget();
             direct.txn(put("key", n)).await.unwrap();
         }
     });
@@ -71,5 +71,10 @@ async fn a_watch_over_breaking_connections_skips_and_repeats_nothing() {
     writer.await.unwrap();
     let expected: Vec<_> = (0..WRITES).map(|n| n.to_string()).collect();
     assert_eq!(seen, expected);
-    assert!(one.cuts() > 3 && two.cuts() > 3, "{} and {} cuts", one.cuts(), two.cuts());
+    assert!(
+        one.disconnects() > 3 && two.disconnects() > 3,
+        "{} and {} cuts",
+        one.disconnects(),
+        two.disconnects()
+    );
 }

@@ -11,21 +11,21 @@ pub(crate) fn frame_max() -> usize {
     synod_pbft::PbftOptions::default().batch_bytes_max + 64
 }
 
-pub(crate) async fn reply(
-    party: &dyn PbftService,
+pub(crate) async fn dispatch(
+    pbft: &dyn PbftService,
     store: &dyn Store,
     call: NativeCall,
 ) -> Result<NativeReply, Error> {
     match call {
         NativeCall::WaitForRevision(keyspace, known) => {
-            beyond(store, keyspace, known).await.map(NativeReply::RevisionReached)
+            wait_for_revision(store, keyspace, known).await.map(NativeReply::RevisionReached)
         }
-        NativeCall::Order(request) => Ok(match party.order(request).await? {
+        NativeCall::Order(request) => Ok(match pbft.order(request).await? {
             Ok(reply) => NativeReply::Ordered(Box::new(reply)),
-            Err(refusal) => NativeReply::Rejected(refusal),
+            Err(reason) => NativeReply::Rejected(reason),
         }),
         NativeCall::Overview(known) => {
-            let (overview, epochs) = party.overview().await?;
+            let (overview, epochs) = pbft.overview().await?;
             Ok(NativeReply::Report(Box::new(PbftMemberReport::new(overview, &epochs, known))))
         }
         _ => {
@@ -37,7 +37,7 @@ pub(crate) async fn reply(
 
 /// Waits until this member has the keyspace above a revision. A stranger may ask, so nothing is ordered
 /// for it.
-async fn beyond(
+async fn wait_for_revision(
     store: &dyn Store,
     keyspace: KeyspaceId,
     known: Revision,

@@ -10,46 +10,52 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 
-pub(crate) struct RoughRoad {
+pub(crate) struct FlakyProxy {
     pub(crate) address: SocketAddr,
-    cuts: Arc<AtomicUsize>,
+    disconnects: Arc<AtomicUsize>,
 }
 
-impl RoughRoad {
+impl FlakyProxy {
     /// Each direction of a connection carries up to `bytes_max` bytes, and then ends both.
-    pub(crate) async fn to(member: SocketAddr, bytes_max: u64, seed: u64, tasks: &Tasks) -> Self {
+    pub(crate) async fn start(
+        member: SocketAddr,
+        bytes_max: u64,
+        seed: u64,
+        tasks: &Tasks,
+    ) -> Self {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
-        let (address, cuts) = (listener.local_addr().unwrap(), Arc::new(AtomicUsize::new(0)));
-        let count = Arc::clone(&cuts);
+        let (address, disconnects) =
+            (listener.local_addr().unwrap(), Arc::new(AtomicUsize::new(0)));
+        let count = Arc::clone(&disconnects);
         tasks.spawn(TaskKind::transient("rough road"), async move {
-            let mut random = Xoshiro256::new(seed);
+            let mut rng = Xoshiro256::new(seed);
             while let Ok((client, _)) = listener.accept().await {
                 let Ok(member) = TcpStream::connect(member).await else { continue };
                 let ((from_client, to_client), (from_member, to_member)) =
                     (client.into_split(), member.into_split());
-                let mut room = || usize::try_from(random.next_u64() % bytes_max).unwrap();
+                let mut budget = || usize::try_from(rng.next_u64() % bytes_max).unwrap();
                 // One connection at a time is enough for a client that has one.
                 tokio::select! {
-                    () = carry(from_client, to_member, room()) => {}
-                    () = carry(from_member, to_client, room()) => {}
+                    () = forward(from_client, to_member, budget()) => {}
+                    () = forward(from_member, to_client, budget()) => {}
                 }
                 count.fetch_add(1, Ordering::Relaxed);
             }
         });
-        Self { address, cuts }
+        Self { address, disconnects }
     }
 
-    pub(crate) fn cuts(&self) -> usize {
-        self.cuts.load(Ordering::Relaxed)
+    pub(crate) fn disconnects(&self) -> usize {
+        self.disconnects.load(Ordering::Relaxed)
     }
 }
 
-async fn carry(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut room: usize) {
+async fn forward(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut budget: usize) {
     let mut buffer = [0; 4096];
-    while room > 0 {
-        let wanted = room.min(buffer.len());
+    while budget > 0 {
+        let wanted = budget.min(buffer.len());
         match from.read(&mut buffer[..wanted]).await {
-            Ok(len) if len > 0 && to.write_all(&buffer[..len]).await.is_ok() => room -= len,
+            Ok(len) if len > 0 && to.write_all(&buffer[..len]).await.is_ok() => budget -= len,
             _ => return,
         }
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_crypto::ed25519::SigningKey;
-use synod_native::Front;
+use synod_native::NativeFront;
 use synod_party::PbftService;
 use synod_pbft::{AccessLevel, EpochChain, Roster, RosterClient, RosterMember, Signer};
 use synod_pbft_client::{PbftClientOptions, RosterFile, write_roster};
@@ -44,7 +44,7 @@ pub(crate) fn roster(members: Vec<RosterMember>) -> Roster {
     Roster::new("test".into(), members, clients.map(client).into()).unwrap()
 }
 
-pub(crate) fn file(epochs: &EpochChain) -> RosterFile {
+pub(crate) fn roster_file(epochs: &EpochChain) -> RosterFile {
     RosterFile::parse(Path::new("roster.toml"), &write_roster(epochs)).unwrap()
 }
 
@@ -65,10 +65,10 @@ pub(crate) async fn listen() -> (FrontListener, SocketAddr) {
 pub(crate) async fn serve(
     listener: FrontListener,
     store: impl Store,
-    party: impl PbftService,
+    member: impl PbftService,
     tasks: &Tasks,
 ) {
-    let front = Front::for_party(Arc::new(store), Arc::new(party), tasks).await.unwrap();
+    let front = NativeFront::for_pbft(Arc::new(store), Arc::new(member), tasks).await.unwrap();
     FrontServer::new("native", [listener], &ConnectionLimit::new(64), front)
         .start(&ConnectionMetrics::default(), tasks);
 }
