@@ -15,12 +15,12 @@ use tokio_rustls::rustls::ClientConfig;
 
 const CONNECTION: TaskKind = TaskKind::transient("otlp-backend");
 /// How long an answer may take.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
-const ANSWER_BYTES_MAX: usize = 64 << 10;
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
 /// Where telemetry is passed on to. Clones have connections of their own.
-pub struct Backend {
-    endpoint: Endpoint,
+pub struct OtlpBackend {
+    endpoint: OtlpEndpoint,
     /// For endpoints with `https`.
     tls: Option<Arc<ClientConfig>>,
     tasks: Tasks,
@@ -29,7 +29,7 @@ pub struct Backend {
 
 /// Where a backend is, and what it is told with each request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Endpoint {
+pub struct OtlpEndpoint {
     scheme: Scheme,
     host: String,
     port: u16,
@@ -45,39 +45,39 @@ enum Scheme {
 }
 
 /// Why a message was not taken.
-pub(crate) enum Failure {
+pub(crate) enum ForwardError {
     /// It never will be.
-    Final { reason: String },
+    Permanent { reason: String },
     /// It may be later.
-    Passing { reason: String, retry_after: Option<Duration> },
+    Transient { reason: String, retry_after: Option<Duration> },
     /// Parts of it may be.
     TooLarge { reason: String },
 }
 
-impl Endpoint {
+impl OtlpEndpoint {
     /// Reads what `OTEL_EXPORTER_OTLP_ENDPOINT` and `OTEL_EXPORTER_OTLP_HEADERS` of an SDK may be: a URL, and
     /// `name=value` pairs between commas, their values encoded as in URLs.
     ///
     /// # Errors
     /// What is wrong with them, in words.
     pub fn parse(url: &str, headers: &str) -> Result<Self, String> {
-        let wrong = |what: &str| {
-            format!("{url:?} is no URL of an OTLP backend, as http://host:4318 is: {what}")
+        let invalid = |reason: &str| {
+            format!("{url:?} is no URL of an OTLP backend, as http://host:4318 is: {reason}")
         };
-        let uri: Uri = url.parse().map_err(|error| wrong(&format!("{error}")))?;
+        let uri: Uri = url.parse().map_err(|error| invalid(&format!("{error}")))?;
         let scheme = match uri.scheme_str() {
             Some("http") => Scheme::Http,
             Some("https") => Scheme::Https,
-            _ => return Err(wrong("it begins with http:// or https://")),
+            _ => return Err(invalid("it begins with http:// or https://")),
         };
         let host =
-            uri.host().filter(|host| !host.is_empty()).ok_or_else(|| wrong("it has no host"))?;
+            uri.host().filter(|host| !host.is_empty()).ok_or_else(|| invalid("it has no host"))?;
         let authority = uri.authority().map_or("", |authority| authority.as_str());
         if uri.port().is_none() && authority.len() > host.len() {
-            return Err(wrong("its port is none"));
+            return Err(invalid("its port is none"));
         }
         if uri.query().is_some() || authority.contains('@') {
-            return Err(wrong("it has no query and no user"));
+            return Err(invalid("it has no query and no user"));
         }
         let default = match scheme {
             Scheme::Http => 80,
@@ -88,7 +88,7 @@ impl Endpoint {
             host: host.trim_start_matches('[').trim_end_matches(']').to_owned(),
             port: uri.port_u16().unwrap_or(default),
             path: uri.path().trim_end_matches('/').to_owned(),
-            headers: read_headers(headers)?,
+            headers: parse_headers(headers)?,
         })
     }
 
@@ -107,23 +107,23 @@ impl Endpoint {
     }
 }
 
-fn read_headers(text: &str) -> Result<HeaderMap, String> {
+fn parse_headers(text: &str) -> Result<HeaderMap, String> {
     let pairs = text.split(',').map(str::trim).filter(|pair| !pair.is_empty());
     let pairs = pairs.map(|pair| {
         let (name, value) = pair.split_once('=')?;
         let name = HeaderName::try_from(name.trim()).ok()?;
-        let mut value = HeaderValue::from_bytes(&decode(value.trim())?).ok()?;
+        let mut value = HeaderValue::from_bytes(&percent_decode(value.trim())?).ok()?;
         value.set_sensitive(true);
         Some((name, value))
     });
     // They are secrets most often, so the wrong one is not shown.
     pairs
         .enumerate()
-        .map(|(at, pair)| {
+        .map(|(index, pair)| {
             pair.ok_or_else(|| {
                 format!(
                     "header {} of the OTLP backend is not name=value, as in api-key=1%202",
-                    at + 1
+                    index + 1
                 )
             })
         })
@@ -131,7 +131,7 @@ fn read_headers(text: &str) -> Result<HeaderMap, String> {
 }
 
 /// Undoes the encoding of URLs.
-fn decode(text: &str) -> Option<Vec<u8>> {
+fn percent_decode(text: &str) -> Option<Vec<u8>> {
     let mut decoded = Vec::new();
     let mut rest = text.as_bytes();
     while let Some((byte, after)) = rest.split_first() {
@@ -147,23 +147,23 @@ fn decode(text: &str) -> Option<Vec<u8>> {
     Some(decoded)
 }
 
-impl Backend {
+impl OtlpBackend {
     /// A backend that is asked by tasks of `tasks`, with `tls` where its endpoint needs that.
     #[must_use]
-    pub fn new(endpoint: Endpoint, tls: Option<Arc<ClientConfig>>, tasks: &Tasks) -> Self {
+    pub fn new(endpoint: OtlpEndpoint, tls: Option<Arc<ClientConfig>>, tasks: &Tasks) -> Self {
         Self { endpoint, tls, tasks: tasks.clone(), connection: None }
     }
 
     /// Posts a message in protobuf, and returns the answer.
-    pub(crate) async fn post(&mut self, path: &str, message: Bytes) -> Result<Bytes, Failure> {
-        let asked = timeout(ANSWER_TIME_MAX, self.ask(path, message)).await;
-        let asked = asked.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-        let (status, headers, body) = match asked {
-            Ok(answer) => answer,
+    pub(crate) async fn post(&mut self, path: &str, message: Bytes) -> Result<Bytes, ForwardError> {
+        let result = timeout(RESPONSE_TIMEOUT, self.send(path, message)).await;
+        let result = result.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        let (status, headers, body) = match result {
+            Ok(response) => response,
             Err(error) => {
                 self.connection = None;
                 let reason = format!("{}: {error}", self.endpoint.authority());
-                return Err(Failure::Passing { reason, retry_after: None });
+                return Err(ForwardError::Transient { reason, retry_after: None });
             }
         };
         if status.is_success() {
@@ -172,17 +172,17 @@ impl Backend {
         let text: String = String::from_utf8_lossy(&body).chars().take(200).collect();
         let reason = format!("{} answers {status}: {text:?}", self.endpoint.authority());
         if status == StatusCode::PAYLOAD_TOO_LARGE {
-            return Err(Failure::TooLarge { reason });
+            return Err(ForwardError::TooLarge { reason });
         }
         // OTLP names those that are worth another try.
         if !matches!(status.as_u16(), 429 | 502..=504) {
-            return Err(Failure::Final { reason });
+            return Err(ForwardError::Permanent { reason });
         }
         let seconds = headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
-        Err(Failure::Passing { reason, retry_after: seconds.map(Duration::from_secs) })
+        Err(ForwardError::Transient { reason, retry_after: seconds.map(Duration::from_secs) })
     }
 
-    async fn ask(
+    async fn send(
         &mut self,
         path: &str,
         message: Bytes,
@@ -195,24 +195,24 @@ impl Backend {
         headers.extend(self.endpoint.headers.clone());
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-protobuf"));
         headers.insert(HOST, self.endpoint.authority().try_into().map_err(io::Error::other)?);
-        let mut connection = match self.open_connection().await {
+        let mut connection = match self.reuse_connection().await {
             Some(open) => open,
             None => self.connect().await?,
         };
         let (head, body) = connection.send(request).await.map_err(io::Error::other)?.into_parts();
-        let body = read_body(body, ANSWER_BYTES_MAX).await.map_err(io::Error::other)?;
+        let body = read_body(body, RESPONSE_BYTES_MAX).await.map_err(io::Error::other)?;
         self.connection = Some(connection);
         Ok((head.status, head.headers, body))
     }
 
     /// The one of the last request, if the backend has kept it.
-    async fn open_connection(&mut self) -> Option<HttpConnection> {
+    async fn reuse_connection(&mut self) -> Option<HttpConnection> {
         let mut open = self.connection.take()?;
         open.ready().await.is_ok().then_some(open)
     }
 
     async fn connect(&self) -> io::Result<HttpConnection> {
-        let Endpoint { host, port, .. } = &self.endpoint;
+        let OtlpEndpoint { host, port, .. } = &self.endpoint;
         let stream = TcpStream::connect((host.as_str(), *port)).await?;
         stream.set_nodelay(true)?;
         let stream = match &self.tls {
@@ -225,7 +225,7 @@ impl Backend {
     }
 }
 
-impl Clone for Backend {
+impl Clone for OtlpBackend {
     fn clone(&self) -> Self {
         let (endpoint, tls) = (self.endpoint.clone(), self.tls.clone());
         Self { endpoint, tls, tasks: self.tasks.clone(), connection: None }
@@ -237,9 +237,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_endpoint_is_what_sdks_take() {
+    fn parses_endpoint_urls() {
         let parse = |url| {
-            let endpoint = Endpoint::parse(url, "")?;
+            let endpoint = OtlpEndpoint::parse(url, "")?;
             Ok::<_, String>((endpoint.authority(), endpoint.path.clone(), endpoint.needs_tls()))
         };
         for (url, authority, path, needs_tls) in [
@@ -249,7 +249,7 @@ mod tests {
         ] {
             assert_eq!(parse(url), Ok((authority.to_owned(), path.to_owned(), needs_tls)), "{url}");
         }
-        for wrong in [
+        for invalid in [
             "",
             "localhost:4318",
             "grpc://x:1",
@@ -258,17 +258,18 @@ mod tests {
             "http://x/?y",
             "http://x:99999",
         ] {
-            let error = parse(wrong).expect_err(wrong);
+            let error = parse(invalid).expect_err(invalid);
             assert!(error.contains("as http://host:4318 is"), "{error}");
         }
     }
 
     #[test]
-    fn a_wrong_header_is_named_without_its_secret() {
-        let parse = |headers| Endpoint::parse("http://x", headers);
+    fn header_error_hides_secret() {
+        let parse = |headers| OtlpEndpoint::parse("http://x", headers);
         assert_eq!(parse(" a=1%2c , B = x=y ,").unwrap().headers["b"], "x=y");
-        for wrong in ["a=1,secret", "a=1,b=%g0", "a=1,b=%0", "a=1,b c=secret", "a=1,b=%0asecret"] {
-            let error = parse(wrong).expect_err(wrong);
+        for invalid in ["a=1,secret", "a=1,b=%g0", "a=1,b=%0", "a=1,b c=secret", "a=1,b=%0asecret"]
+        {
+            let error = parse(invalid).expect_err(invalid);
             assert!(error.starts_with("header 2 of") && !error.contains("secret"), "{error}");
         }
     }

@@ -9,41 +9,45 @@ use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE, RETRY_AFTER}
 use http::{HeaderMap, HeaderName, HeaderValue};
 use synod_telemetry::{IngestResult, TelemetrySource};
 
-use crate::intake::Intake;
-use crate::message::{Format, unpack};
-use crate::refusal::Refusal;
-use crate::signal::Signal;
+use crate::error::ExportError;
+use crate::export_handler::ExportHandler;
+use crate::message::{PayloadFormat, gunzip};
+use crate::signal::OtlpSignal;
 
 const JSON: &str = "application/json";
 const PROTOBUF: &str = "application/x-protobuf";
 
 /// Answers in the format of the request.
-pub(crate) async fn answer(intake: Arc<Intake>, signal: Signal, request: Request) -> Response {
-    let format = format(request.headers());
-    let taken = match format.clone() {
-        Ok(format) => take(&intake, signal, format, request).await,
-        Err(refusal) => Err(refusal),
+pub(crate) async fn handle(
+    handler: Arc<ExportHandler>,
+    signal: OtlpSignal,
+    request: Request,
+) -> Response {
+    let format = request_format(request.headers());
+    let result = match format.clone() {
+        Ok(format) => ingest(&handler, signal, format, request).await,
+        Err(error) => Err(error),
     };
     // Who sent neither reads JSON most likely.
-    let format = format.unwrap_or(Format::Json);
+    let format = format.unwrap_or(PayloadFormat::Json);
     let content_type = match format {
-        Format::Json => JSON,
-        Format::Protobuf => PROTOBUF,
+        PayloadFormat::Json => JSON,
+        PayloadFormat::Protobuf => PROTOBUF,
     };
     let content_type = [(CONTENT_TYPE, HeaderValue::from_static(content_type))];
-    match taken {
-        Ok(taken) => (content_type, signal.answer(format, &taken)).into_response(),
-        Err(refusal) => {
+    match result {
+        Ok(result) => (content_type, signal.encode_response(format, &result)).into_response(),
+        Err(error) => {
             let body = match format {
-                Format::Json => refusal.json(),
-                Format::Protobuf => refusal.message(),
+                PayloadFormat::Json => error.to_json(),
+                PayloadFormat::Protobuf => error.to_protobuf(),
             };
-            let mut response = (refusal.status_code(), content_type, body).into_response();
+            let mut response = (error.status_code(), content_type, body).into_response();
             let headers = response.headers_mut();
-            if let Some(seconds) = refusal.retry_after() {
+            if let Some(seconds) = error.retry_after() {
                 headers.insert(RETRY_AFTER, HeaderValue::from_static(seconds));
             }
-            if matches!(refusal, Refusal::Encoding(_)) {
+            if matches!(error, ExportError::UnsupportedEncoding(_)) {
                 headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
             }
             response
@@ -51,32 +55,32 @@ pub(crate) async fn answer(intake: Arc<Intake>, signal: Signal, request: Request
     }
 }
 
-async fn take(
-    intake: &Intake,
-    signal: Signal,
-    format: Format,
+async fn ingest(
+    handler: &ExportHandler,
+    signal: OtlpSignal,
+    format: PayloadFormat,
     mut request: Request,
-) -> Result<IngestResult, Refusal> {
-    let is_packed = match &*text(request.headers(), &CONTENT_ENCODING) {
+) -> Result<IngestResult, ExportError> {
+    let is_compressed = match &*lowercase_header(request.headers(), &CONTENT_ENCODING) {
         "" | "identity" => false,
         "gzip" => true,
-        other => return Err(Refusal::Encoding(other.to_owned())),
+        other => return Err(ExportError::UnsupportedEncoding(other.to_owned())),
     };
     let from = request.extensions_mut().remove::<TelemetrySource>();
-    let message = move |bytes: Bytes| if is_packed { unpack(&bytes) } else { Ok(bytes) };
-    intake.take(signal, format, from, request.into_body(), message).await
+    let extract = move |bytes: Bytes| if is_compressed { gunzip(&bytes) } else { Ok(bytes) };
+    handler.ingest(signal, format, from, request.into_body(), extract).await
 }
 
-fn format(headers: &HeaderMap) -> Result<Format, Refusal> {
-    let said = text(headers, &CONTENT_TYPE);
-    match said.split(';').next().unwrap_or_default().trim() {
-        JSON => Ok(Format::Json),
-        PROTOBUF | "application/protobuf" => Ok(Format::Protobuf),
-        other => Err(Refusal::Format(other.to_owned())),
+fn request_format(headers: &HeaderMap) -> Result<PayloadFormat, ExportError> {
+    let content_type = lowercase_header(headers, &CONTENT_TYPE);
+    match content_type.split(';').next().unwrap_or_default().trim() {
+        JSON => Ok(PayloadFormat::Json),
+        PROTOBUF | "application/protobuf" => Ok(PayloadFormat::Protobuf),
+        other => Err(ExportError::UnsupportedFormat(other.to_owned())),
     }
 }
 
-fn text(headers: &HeaderMap, name: &HeaderName) -> String {
+fn lowercase_header(headers: &HeaderMap, name: &HeaderName) -> String {
     let value = headers.get(name).map(HeaderValue::as_bytes).unwrap_or_default();
     String::from_utf8_lossy(value).to_ascii_lowercase()
 }

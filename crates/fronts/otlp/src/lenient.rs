@@ -16,32 +16,38 @@ use synod_otlp_proto::trace::v1::span::SpanKind;
 use synod_otlp_proto::trace::v1::status::StatusCode;
 use synod_telemetry::{SpanId, TraceId};
 
-use crate::schema::{Kind, Schema};
+use crate::schema::{FieldType, MessageSchema};
 use crate::wire::{self, FIXED_32, FIXED_64, VARINT};
 
 /// What lies deeper is left out. `prost` refuses a message that is 100 deep.
 const DEPTH_MAX: usize = 90;
 
 /// The same message with U+FFFD for what is no UTF-8 in its texts; `None` when it is no protobuf.
-pub(crate) fn protobuf(schema: Schema, message: &[u8]) -> Option<Vec<u8>> {
-    mend(schema, message, 0)
+pub(crate) fn repair_protobuf(schema: MessageSchema, message: &[u8]) -> Option<Vec<u8>> {
+    repair_message(schema, message, 0)
 }
 
-fn mend(schema: Schema, mut message: &[u8], depth: usize) -> Option<Vec<u8>> {
-    let mut mended = Vec::new();
+fn repair_message(schema: MessageSchema, mut message: &[u8], depth: usize) -> Option<Vec<u8>> {
+    let mut repaired = Vec::new();
     while !message.is_empty() {
-        let wire::Field { number, whole, content } = wire::next(&mut message)?;
+        let wire::WireField { number, raw, content } = wire::next_field(&mut message)?;
         let known = schema.fields().iter().find(|(known, ..)| *known == number);
         match known.map(|(.., kind)| *kind).zip(content) {
-            Some((Kind::Message(_), _)) if depth == DEPTH_MAX => {}
-            Some((Kind::Message(inner), content)) => {
-                wire::put_delimited(&mut mended, number, &mend(inner, content, depth + 1)?);
+            Some((FieldType::Message(_), _)) if depth == DEPTH_MAX => {}
+            Some((FieldType::Message(inner), content)) => {
+                wire::put_delimited(
+                    &mut repaired,
+                    number,
+                    &repair_message(inner, content, depth + 1)?,
+                );
             }
-            Some((Kind::Text | Kind::Texts, text)) => put_text(&mut mended, number, text),
-            _ => mended.extend_from_slice(whole),
+            Some((FieldType::Text | FieldType::Texts, text)) => {
+                put_text(&mut repaired, number, text)
+            }
+            _ => repaired.extend_from_slice(raw),
         }
     }
-    Some(mended)
+    Some(repaired)
 }
 
 fn put_text(message: &mut Vec<u8>, number: u64, text: &[u8]) {
@@ -49,46 +55,51 @@ fn put_text(message: &mut Vec<u8>, number: u64, text: &[u8]) {
 }
 
 /// A message of JSON in protobuf. It is written as it is read: a tree of values would be many times as large.
-pub(crate) fn json(schema: Schema, text: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn json_to_protobuf(schema: MessageSchema, text: &[u8]) -> Option<Vec<u8>> {
     let mut field = Vec::new();
     let mut reader = serde_json::Deserializer::from_slice(text);
-    let writer = Writer { number: 1, kind: Kind::Message(schema), message: &mut field };
+    let writer =
+        FieldTranscoder { number: 1, kind: FieldType::Message(schema), message: &mut field };
     reader.deserialize_map(writer).and_then(|()| reader.end()).ok()?;
-    Some(wire::next(&mut field.as_slice())?.content?.to_vec())
+    Some(wire::next_field(&mut field.as_slice())?.content?.to_vec())
 }
 
 /// Adds the next value of JSON to a message as one of its fields.
-struct Writer<'a> {
+struct FieldTranscoder<'a> {
     number: u64,
-    kind: Kind,
+    kind: FieldType,
     message: &'a mut Vec<u8>,
 }
 
-impl Writer<'_> {
+impl FieldTranscoder<'_> {
     fn integer<E: Error>(self, integer: i128) -> Result<(), E> {
         let Self { number, kind, message } = self;
         // Negative numbers are written in two's complement.
         let bits = u64::try_from(integer).or_else(|_| i64::try_from(integer).map(|it| it as u64));
         let bits = bits.map_err(E::custom)?;
         match kind {
-            Kind::Double => return Self { number, kind, message }.double(integer as f64),
-            Kind::Fixed32 => {
+            FieldType::Double => return Self { number, kind, message }.double(integer as f64),
+            FieldType::Fixed32 => {
                 wire::put_key(message, number, FIXED_32);
                 message.extend(u32::try_from(integer).map_err(E::custom)?.to_le_bytes());
             }
-            Kind::Fixed64 => {
+            FieldType::Fixed64 => {
                 wire::put_key(message, number, FIXED_64);
                 message.extend(bits.to_le_bytes());
             }
-            Kind::Integer => {
+            FieldType::Integer => {
                 wire::put_key(message, number, VARINT);
                 encode_varint(bits, message);
             }
-            Kind::Zigzag => {
+            FieldType::Zigzag => {
                 wire::put_key(message, number, VARINT);
                 encode_varint(((integer << 1) ^ (integer >> 127)) as u64, message);
             }
-            Kind::Base64 | Kind::Id | Kind::Message(_) | Kind::Text | Kind::Texts => {
+            FieldType::Base64
+            | FieldType::Id
+            | FieldType::Message(_)
+            | FieldType::Text
+            | FieldType::Texts => {
                 return Err(E::custom("no number is expected"));
             }
         }
@@ -96,7 +107,7 @@ impl Writer<'_> {
     }
 
     fn double<E: Error>(self, double: f64) -> Result<(), E> {
-        if self.kind == Kind::Double {
+        if self.kind == FieldType::Double {
             wire::put_key(self.message, self.number, FIXED_64);
             self.message.extend(double.to_le_bytes());
             Ok(())
@@ -108,7 +119,7 @@ impl Writer<'_> {
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Writer<'_> {
+impl<'de> DeserializeSeed<'de> for FieldTranscoder<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, reader: D) -> Result<(), D::Error> {
@@ -116,7 +127,7 @@ impl<'de> DeserializeSeed<'de> for Writer<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for Writer<'_> {
+impl<'de> Visitor<'de> for FieldTranscoder<'_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -130,13 +141,13 @@ impl<'de> Visitor<'de> for Writer<'_> {
     fn visit_some<D: Deserializer<'de>>(self, reader: D) -> Result<(), D::Error> {
         match self.kind {
             // Asked for bytes, `serde_json` takes any text.
-            Kind::Text => reader.deserialize_bytes(self),
+            FieldType::Text => reader.deserialize_bytes(self),
             _ => reader.deserialize_any(self),
         }
     }
 
-    fn visit_bool<E: Error>(self, is: bool) -> Result<(), E> {
-        self.integer(is.into())
+    fn visit_bool<E: Error>(self, value: bool) -> Result<(), E> {
+        self.integer(value.into())
     }
 
     fn visit_i64<E: Error>(self, integer: i64) -> Result<(), E> {
@@ -158,15 +169,15 @@ impl<'de> Visitor<'de> for Writer<'_> {
 
     fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
         match self.kind {
-            Kind::Base64 => {
+            FieldType::Base64 => {
                 // Only this message has such a field.
                 let value = serde_json::from_value::<AnyValue>(json!({ "bytesValue": text }));
                 self.message.extend(value.map_err(E::custom)?.encode_to_vec());
                 Ok(())
             }
-            Kind::Double => self.double(text.parse().map_err(E::custom)?),
+            FieldType::Double => self.double(text.parse().map_err(E::custom)?),
             // What is no id is left out. A span without one is refused by itself.
-            Kind::Id => {
+            FieldType::Id => {
                 if let Ok(TraceId(id)) = text.parse() {
                     wire::put_delimited(self.message, self.number, &id);
                 } else if let Ok(SpanId(id)) = text.parse() {
@@ -174,7 +185,7 @@ impl<'de> Visitor<'de> for Writer<'_> {
                 }
                 Ok(())
             }
-            _ => match named(text) {
+            _ => match enum_value(text) {
                 Some(value) => self.integer(value.into()),
                 None => self.integer(text.parse().map_err(E::custom)?),
             },
@@ -183,19 +194,22 @@ impl<'de> Visitor<'de> for Writer<'_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
         let Self { number, kind, message } = self;
-        let kind = if kind == Kind::Texts { Kind::Text } else { kind };
-        while items.next_element_seed(Writer { number, kind, message: &mut *message })?.is_some() {}
+        let kind = if kind == FieldType::Texts { FieldType::Text } else { kind };
+        while items
+            .next_element_seed(FieldTranscoder { number, kind, message: &mut *message })?
+            .is_some()
+        {}
         Ok(())
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<(), A::Error> {
-        let Kind::Message(schema) = self.kind else {
+        let FieldType::Message(schema) = self.kind else {
             return Err(A::Error::custom("no object is expected"));
         };
         let mut inner = Vec::new();
         while let Some(name) = fields.next_key::<String>()? {
             if let Some(&(number, _, kind)) = schema.fields().iter().find(|known| known.1 == name) {
-                fields.next_value_seed(Writer { number, kind, message: &mut inner })?;
+                fields.next_value_seed(FieldTranscoder { number, kind, message: &mut inner })?;
             } else {
                 fields.next_value::<IgnoredAny>()?;
             }
@@ -206,7 +220,7 @@ impl<'de> Visitor<'de> for Writer<'_> {
 }
 
 /// The value of an enum that has this name. Each name begins with that of its enum.
-fn named(name: &str) -> Option<i32> {
+fn enum_value(name: &str) -> Option<i32> {
     (SpanKind::from_str_name(name).map(i32::from))
         .or_else(|| StatusCode::from_str_name(name).map(i32::from))
         .or_else(|| SeverityNumber::from_str_name(name).map(i32::from))
@@ -216,9 +230,9 @@ fn named(name: &str) -> Option<i32> {
 /// Half of a surrogate pair comes as three bytes, and is to be one replacement character.
 fn without_surrogates(text: &[u8]) -> Vec<u8> {
     let mut text = text.to_vec();
-    for at in 0..text.len() {
-        if matches!(text[at..], [0xed, 0xa0..=0xbf, 0x80..=0xbf, ..]) {
-            text[at..at + 3].copy_from_slice("\u{fffd}".as_bytes());
+    for index in 0..text.len() {
+        if matches!(text[index..], [0xed, 0xa0..=0xbf, 0x80..=0xbf, ..]) {
+            text[index..index + 3].copy_from_slice("\u{fffd}".as_bytes());
         }
     }
     text

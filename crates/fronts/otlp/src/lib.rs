@@ -14,14 +14,14 @@
 //! | `POST /v1/traces`, `/opentelemetry.proto.collector.trace.v1.TraceService/Export` | `ExportTraceServiceRequest` |
 
 mod backend;
+mod error;
+mod export_handler;
 mod forwarder;
 mod grpc;
 mod http_api;
-mod intake;
 mod lenient;
 mod message;
 pub mod platform;
-mod refusal;
 mod schema;
 mod signal;
 mod wire;
@@ -33,20 +33,20 @@ use axum::extract::Request;
 use axum::routing::post;
 use synod_telemetry::Telemetry;
 
-pub use backend::{Backend, Endpoint};
+pub use backend::{OtlpBackend, OtlpEndpoint};
 pub use forwarder::Forwarder;
 
-use intake::Intake;
-use signal::Signal;
+use export_handler::ExportHandler;
+use signal::OtlpSignal;
 
 /// The routes. Who sends is said by the request's extension of the type [`Source`](synod_telemetry::Source), which
 /// whoever has checked its token puts there. What is taken also goes to `forwarder`, if there is one.
 pub fn router(telemetry: Telemetry, forwarder: Option<Forwarder>) -> Router {
-    let intake = Arc::new(Intake::new(telemetry, forwarder));
-    Signal::ALL.into_iter().fold(Router::new(), |router, signal| {
-        let (by_http, by_grpc) = (Arc::clone(&intake), Arc::clone(&intake));
-        let http = move |request: Request| http_api::answer(by_http, signal, request);
-        let grpc = move |request: Request| grpc::answer(by_grpc, signal, request);
-        router.route(signal.path(), post(http)).route(signal.method(), post(grpc))
+    let handler = Arc::new(ExportHandler::new(telemetry, forwarder));
+    OtlpSignal::ALL.into_iter().fold(Router::new(), |router, signal| {
+        let (http_handler, grpc_handler) = (Arc::clone(&handler), Arc::clone(&handler));
+        let http = move |request: Request| http_api::handle(http_handler, signal, request);
+        let grpc = move |request: Request| grpc::handle(grpc_handler, signal, request);
+        router.route(signal.http_path(), post(http)).route(signal.grpc_path(), post(grpc))
     })
 }

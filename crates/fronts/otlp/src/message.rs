@@ -10,16 +10,16 @@ use http_body_util::BodyExt;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
-use crate::refusal::Refusal;
+use crate::error::ExportError;
 
 /// Bytes that a request may have, packed and unpacked. SDKs send some hundred kilobytes at a time.
 pub(crate) const BYTES_MAX: usize = 8 << 20;
 
 /// How long a request may take to come. SDKs give up after ten seconds.
-const TIME_MAX: Duration = Duration::from_secs(30);
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Format {
+pub(crate) enum PayloadFormat {
     Json,
     Protobuf,
 }
@@ -27,35 +27,42 @@ pub(crate) enum Format {
 /// Reads a body whose bytes find room, and holds that until the returned permit is dropped.
 pub(crate) async fn receive(
     body: Body,
-    room: &Semaphore,
-) -> Result<(Bytes, SemaphorePermit<'_>), Refusal> {
-    timeout(TIME_MAX, read(body, room)).await.unwrap_or(Err(Refusal::Unfinished))
+    memory_budget: &Semaphore,
+) -> Result<(Bytes, SemaphorePermit<'_>), ExportError> {
+    timeout(READ_TIMEOUT, read(body, memory_budget))
+        .await
+        .unwrap_or(Err(ExportError::IncompleteBody))
 }
 
-async fn read(mut body: Body, room: &Semaphore) -> Result<(Bytes, SemaphorePermit<'_>), Refusal> {
-    let mut held = room.try_acquire_many(0).map_err(|_| Refusal::Busy)?;
+async fn read(
+    mut body: Body,
+    memory_budget: &Semaphore,
+) -> Result<(Bytes, SemaphorePermit<'_>), ExportError> {
+    let mut reservation = memory_budget.try_acquire_many(0).map_err(|_| ExportError::Busy)?;
     let mut received = BytesMut::new();
     while let Some(frame) = body.frame().await {
-        let Ok(data) = frame.map_err(|_| Refusal::Unfinished)?.into_data() else { continue };
+        let Ok(data) = frame.map_err(|_| ExportError::IncompleteBody)?.into_data() else {
+            continue;
+        };
         if received.len() + data.len() > BYTES_MAX {
-            return Err(Refusal::TooLong { max: BYTES_MAX });
+            return Err(ExportError::TooLarge { max: BYTES_MAX });
         }
         let len = u32::try_from(data.len()).expect("it is no longer than a request may be");
-        held.merge(room.try_acquire_many(len).map_err(|_| Refusal::Busy)?);
+        reservation.merge(memory_budget.try_acquire_many(len).map_err(|_| ExportError::Busy)?);
         received.extend_from_slice(&data);
     }
-    Ok((received.freeze(), held))
+    Ok((received.freeze(), reservation))
 }
 
 /// Unpacks what gzip has packed.
-pub(crate) fn unpack(packed: &[u8]) -> Result<Bytes, Refusal> {
-    let mut plain = Vec::new();
+pub(crate) fn gunzip(compressed: &[u8]) -> Result<Bytes, ExportError> {
+    let mut decompressed = Vec::new();
     // One byte more tells that there are too many.
-    let read = GzDecoder::new(packed).take(BYTES_MAX as u64 + 1).read_to_end(&mut plain);
-    read.map_err(|error| Refusal::Malformed(format!("gzip can't unpack it: {error}")))?;
-    if plain.len() > BYTES_MAX {
-        Err(Refusal::TooLong { max: BYTES_MAX })
+    let read = GzDecoder::new(compressed).take(BYTES_MAX as u64 + 1).read_to_end(&mut decompressed);
+    read.map_err(|error| ExportError::Malformed(format!("gzip can't unpack it: {error}")))?;
+    if decompressed.len() > BYTES_MAX {
+        Err(ExportError::TooLarge { max: BYTES_MAX })
     } else {
-        Ok(plain.into())
+        Ok(decompressed.into())
     }
 }

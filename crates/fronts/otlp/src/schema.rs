@@ -2,7 +2,7 @@
 
 /// A message of OTLP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Schema {
+pub(crate) enum MessageSchema {
     AnyValue,
     ArrayValue,
     Buckets,
@@ -41,7 +41,7 @@ pub(crate) enum Schema {
 
 /// What a field has, once or repeatedly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum FieldType {
     /// Bytes, which JSON has in Base64.
     Base64,
     Double,
@@ -51,17 +51,19 @@ pub(crate) enum Kind {
     Id,
     /// A varint: also a boolean or the value of an enum.
     Integer,
-    Message(Schema),
+    Message(MessageSchema),
     Text,
     Texts,
     /// `sint32`.
     Zigzag,
 }
 
-impl Schema {
+impl MessageSchema {
     /// The number of each field, its name in JSON, and what it has.
-    pub(crate) fn fields(self) -> &'static [(u64, &'static str, Kind)] {
-        use Kind::{Base64, Double, Fixed32, Fixed64, Id, Integer, Message, Text, Texts, Zigzag};
+    pub(crate) fn fields(self) -> &'static [(u64, &'static str, FieldType)] {
+        use FieldType::{
+            Base64, Double, Fixed32, Fixed64, Id, Integer, Message, Text, Texts, Zigzag,
+        };
         match self {
             Self::AnyValue => &[
                 (1, "stringValue", Text),

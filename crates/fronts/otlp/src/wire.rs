@@ -8,16 +8,16 @@ pub(crate) const FIXED_64: u64 = 1;
 pub(crate) const DELIMITED: u64 = 2;
 pub(crate) const FIXED_32: u64 = 5;
 
-pub(crate) struct Field<'a> {
+pub(crate) struct WireField<'a> {
     pub(crate) number: u64,
     /// All of its bytes, with the key.
-    pub(crate) whole: &'a [u8],
+    pub(crate) raw: &'a [u8],
     /// The message, text or bytes that it is; `None` for a number.
     pub(crate) content: Option<&'a [u8]>,
 }
 
 /// Takes the first field off a message; `None` when it has no whole one.
-pub(crate) fn next<'a>(message: &mut &'a [u8]) -> Option<Field<'a>> {
+pub(crate) fn next_field<'a>(message: &mut &'a [u8]) -> Option<WireField<'a>> {
     let mut rest = *message;
     let key = decode_varint(&mut rest).ok()?;
     let length = match key & 7 {
@@ -28,9 +28,9 @@ pub(crate) fn next<'a>(message: &mut &'a [u8]) -> Option<Field<'a>> {
         _ => return None,
     };
     let (content, rest) = rest.split_at_checked(length)?;
-    let whole = &message[..message.len() - rest.len()];
+    let raw = &message[..message.len() - rest.len()];
     *message = rest;
-    Some(Field { number: key >> 3, whole, content: (key & 7 == DELIMITED).then_some(content) })
+    Some(WireField { number: key >> 3, raw, content: (key & 7 == DELIMITED).then_some(content) })
 }
 
 pub(crate) fn put_key(message: &mut Vec<u8>, number: u64, wire_type: u64) {
@@ -44,7 +44,7 @@ pub(crate) fn put_delimited(message: &mut Vec<u8>, number: u64, content: &[u8]) 
 }
 
 /// Two requests that have the records of one between them; `None` when it has only one.
-pub(crate) fn halves(request: &[u8]) -> Option<[Vec<u8>; 2]> {
+pub(crate) fn split_request(request: &[u8]) -> Option<[Vec<u8>; 2]> {
     // In all signals a request has resources, these have scopes, and these have records.
     halve(request, &[1, 2, 2])
 }
@@ -53,23 +53,23 @@ pub(crate) fn halves(request: &[u8]) -> Option<[Vec<u8>; 2]> {
 fn halve(mut message: &[u8], path: &[u64]) -> Option<[Vec<u8>; 2]> {
     let (&number, path) = path.split_first()?;
     let (mut items, mut others) = (Vec::new(), Vec::new());
-    while let Some(field) = next(&mut message) {
+    while let Some(field) = next_field(&mut message) {
         match field.content.filter(|_| field.number == number) {
             Some(item) => items.push(item),
-            None => others.extend_from_slice(field.whole),
+            None => others.extend_from_slice(field.raw),
         }
     }
-    let with = |items: &[&[u8]]| {
+    let with_items = |items: &[&[u8]]| {
         let mut half = others.clone();
         items.iter().for_each(|item| put_delimited(&mut half, number, item));
         half
     };
     match &*items {
         [] => None,
-        [only] => Some(halve(only, path)?.map(|half| with(&[half.as_slice()]))),
+        [only] => Some(halve(only, path)?.map(|half| with_items(&[half.as_slice()]))),
         _ => {
             let (first, second) = items.split_at(items.len() / 2);
-            Some([with(first), with(second)])
+            Some([with_items(first), with_items(second)])
         }
     }
 }

@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use synod_datadir::DataDir;
 use synod_operation::{Failure, FailureKind};
-use synod_otlp::{Backend, Endpoint, Forwarder};
+use synod_otlp::{Forwarder, OtlpBackend, OtlpEndpoint};
 use synod_sys::file::{Durability, replace};
 use synod_task::Tasks;
 
@@ -34,11 +34,11 @@ pub(crate) fn start(
 ) -> Result<Option<Forwarder>> {
     let Some(endpoint) = choose(data_dir, args)? else { return Ok(None) };
     let tls = if endpoint.needs_tls() { Some(tls()?) } else { None };
-    Ok(Some(Forwarder::start(&Backend::new(endpoint, tls, tasks), tasks)))
+    Ok(Some(Forwarder::start(&OtlpBackend::new(endpoint, tls, tasks), tasks)))
 }
 
 /// Reads what is named, and remembers it for the next daemon.
-fn choose(data_dir: &DataDir, args: &DaemonOptions) -> Result<Option<Endpoint>> {
+fn choose(data_dir: &DataDir, args: &DaemonOptions) -> Result<Option<OtlpEndpoint>> {
     let path = data_dir.path().join("otlp.backend");
     let Some(named) = named(args) else {
         let before = fs::read(path).ok();
@@ -66,11 +66,11 @@ fn named(args: &DaemonOptions) -> Option<Named> {
     Some(Named { endpoint, headers: args.otlp_headers.clone().unwrap_or_default() })
 }
 
-fn parse(named: &Named) -> Result<Option<Endpoint>, Failure> {
+fn parse(named: &Named) -> Result<Option<OtlpEndpoint>, Failure> {
     if named.endpoint.is_empty() {
         return Ok(None);
     }
-    let endpoint = Endpoint::parse(&named.endpoint, &named.headers);
+    let endpoint = OtlpEndpoint::parse(&named.endpoint, &named.headers);
     endpoint.map(Some).map_err(|error| Failure::new(FailureKind::Usage, error))
 }
 
@@ -104,7 +104,10 @@ mod tests {
         };
         assert_eq!(choose(None, None).expect("nothing"), None);
         let named = choose(Some("http://backend:4318"), Some("key=secret")).expect("an endpoint");
-        assert_eq!(named, Some(Endpoint::parse("http://backend:4318", "key=secret").expect("one")));
+        assert_eq!(
+            named,
+            Some(OtlpEndpoint::parse("http://backend:4318", "key=secret").expect("one"))
+        );
         assert_eq!(choose(None, None).expect("the same"), named);
         let mode =
             fs::metadata(dir.path().join("otlp.backend")).expect("a file").permissions().mode();

@@ -47,5 +47,5 @@ async fn ask(cluster: &dyn Cluster, sockets: &[PathBuf]) -> Vec<(String, Vec<Slo
 
 fn timings(write: &SlowWriteTiming) -> WriteTimings {
     let SlowWriteTiming { ended_us, queued_us: turn_us, disk_us, members_us } = *write;
-    WriteTimings { ended_us, turn_us, disk_us, members_us }
+    WriteTimings { ended_us, queued_us: turn_us, disk_us, members_us }
 }

@@ -17,18 +17,26 @@ use super::attributes::{app_and_service, number, text};
 /// Records request counts and latencies that have accumulated since `start`. The routes of a service
 /// must be adjacent.
 pub fn record_traffic(telemetry: &Telemetry, routes: &[RouteStats], start: SystemTime) {
-    for service in routes.chunk_by(|one, next| one.service == next.service) {
+    for service in routes.chunk_by(|route, next| route.service == next.service) {
         let (app, name) = app_and_service(&service[0].service);
-        keep(telemetry, [app, name, ""], requests(service, unix_ns(start), now_ns()));
+        store_metrics(
+            telemetry,
+            [app, name, ""],
+            request_metrics(service, unix_ns(start), now_ns()),
+        );
     }
 }
 
 /// Records the CPU time, memory and open files of an instance.
 pub fn record_usage(telemetry: &Telemetry, usage: &InstanceUsage) {
-    keep(telemetry, [&usage.app, &usage.service, &usage.instance], taken(usage, now_ns()));
+    store_metrics(
+        telemetry,
+        [&usage.app, &usage.service, &usage.instance],
+        usage_metrics(usage, now_ns()),
+    );
 }
 
-fn keep(telemetry: &Telemetry, [app, service, instance]: [&str; 3], metrics: Vec<Metric>) {
+fn store_metrics(telemetry: &Telemetry, [app, service, instance]: [&str; 3], metrics: Vec<Metric>) {
     let from =
         TelemetrySource { app: app.into(), service: service.into(), instance: instance.into() };
     let scope = ScopeMetrics { metrics, ..Default::default() };
@@ -38,21 +46,21 @@ fn keep(telemetry: &Telemetry, [app, service, instance]: [&str; 3], metrics: Vec
 }
 
 /// What a service was asked by each of its routes.
-fn requests(routes: &[RouteStats], began_ns: u64, now_ns: u64) -> Vec<Metric> {
-    let answers = routes.iter().flat_map(|one| {
-        one.responses.iter().map(|(status, count)| NumberDataPoint {
-            attributes: vec![text("route", &one.route), number("status", (*status).into())],
-            start_time_unix_nano: began_ns,
+fn request_metrics(routes: &[RouteStats], start_ns: u64, now_ns: u64) -> Vec<Metric> {
+    let responses = routes.iter().flat_map(|served| {
+        served.responses.iter().map(|(status, count)| NumberDataPoint {
+            attributes: vec![text("route", &served.route), number("status", (*status).into())],
+            start_time_unix_nano: start_ns,
             ..point(now_ns, *count)
         })
     });
-    let latencies = routes.iter().map(|one| HistogramDataPoint {
-        attributes: vec![text("route", &one.route)],
-        start_time_unix_nano: began_ns,
+    let latencies = routes.iter().map(|served| HistogramDataPoint {
+        attributes: vec![text("route", &served.route)],
+        start_time_unix_nano: start_ns,
         time_unix_nano: now_ns,
-        count: one.latencies.iter().sum(),
-        sum: Some(one.sum_us as f64 / 1e6),
-        bucket_counts: one.latencies.clone(),
+        count: served.latencies.iter().sum(),
+        sum: Some(served.sum_us as f64 / 1e6),
+        bucket_counts: served.latencies.clone(),
         explicit_bounds: LATENCY_BOUNDS_US.map(|bound| bound as f64 / 1e6).into(),
         ..Default::default()
     });
@@ -61,14 +69,14 @@ fn requests(routes: &[RouteStats], began_ns: u64, now_ns: u64) -> Vec<Metric> {
         aggregation_temporality: AggregationTemporality::Cumulative.into(),
     };
     vec![
-        metric("synod.requests", "{request}", sum(answers.collect())),
+        metric("synod.requests", "{request}", sum(responses.collect())),
         metric("synod.request.duration", "s", Data::Histogram(latencies)),
     ]
 }
 
 /// What an instance takes of the machine.
-fn taken(one: &InstanceUsage, now_ns: u64) -> Vec<Metric> {
-    let usage = one.usage;
+fn usage_metrics(instance: &InstanceUsage, now_ns: u64) -> Vec<Metric> {
+    let usage = instance.usage;
     let cpu = NumberDataPoint {
         value: Some(Value::AsDouble(usage.cpu.as_secs_f64())),
         ..point(now_ns, 0)
@@ -117,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_service_was_asked_is_found_among_the_metrics() {
+    fn records_request_metrics() {
         let dir = tempfile::tempdir().expect("a directory");
         let telemetry = Telemetry::open(dir.path(), synod_telemetry::TelemetryOptions::default());
         let telemetry = telemetry.expect("an empty directory");
@@ -131,7 +139,7 @@ mod tests {
             sum_us: 900,
         };
         let now = now_ns();
-        keep(&telemetry, ["shop", "web", ""], requests(&[served], now, now));
+        store_metrics(&telemetry, ["shop", "web", ""], request_metrics(&[served], now, now));
         let query = MetricQuery { service: Some("web".into()), ..MetricQuery::default() };
         let series = telemetry.metrics(&query).expect("an answer");
         let found: Vec<_> = series.iter().map(|one| (&*one.name, one.points[0].value)).collect();

@@ -22,7 +22,7 @@ pub fn record_requests(
 ) {
     let batch = OtlpBatch::Traces(spans.into_iter().map(resource_spans).collect());
     if let Some(forwarder) = forwarder {
-        forwarder.pass_on(&batch);
+        forwarder.forward(&batch);
     }
     // What has no room is counted there.
     let _ = telemetry.ingest(None, batch);
@@ -41,14 +41,14 @@ fn resource_spans(span: RequestSpan) -> ResourceSpans {
         resource: Some(Resource { attributes: resource, ..Default::default() }),
         scope_spans: vec![ScopeSpans {
             scope: Some(scope),
-            spans: vec![of_request(span)],
+            spans: vec![to_otlp_span(span)],
             ..Default::default()
         }],
         ..Default::default()
     }
 }
 
-fn of_request(span: RequestSpan) -> Span {
+fn to_otlp_span(span: RequestSpan) -> Span {
     // By the names that OpenTelemetry has for them.
     let mut attributes =
         vec![text("http.request.method", &span.method), text("url.path", &span.path)];
@@ -71,15 +71,15 @@ fn of_request(span: RequestSpan) -> Span {
         attributes.push(text("synod.reason", &message));
     }
     let failed = || Status { code: StatusCode::Error.into(), message };
-    let begun = span.started_us * 1000;
+    let start_ns = span.started_us * 1000;
     Span {
         trace_id: span.trace.into(),
         span_id: span.span.into(),
         parent_span_id: span.parent.map(Vec::from).unwrap_or_default(),
         name: format!("{} {}", span.method, operation(&span.path)),
         kind: SpanKind::Server.into(),
-        start_time_unix_nano: begun,
-        end_time_unix_nano: begun + span.took_us * 1000,
+        start_time_unix_nano: start_ns,
+        end_time_unix_nano: start_ns + span.took_us * 1000,
         attributes,
         status: has_failed.then(failed),
         ..Default::default()
@@ -88,16 +88,17 @@ fn of_request(span: RequestSpan) -> Span {
 
 /// The path without what is most likely the name of a thing.
 fn operation(path: &str) -> String {
-    let part = |part: &str| if is_id(part) { "/*".to_owned() } else { format!("/{part}") };
-    path.split('/').skip(1).take(SEGMENTS_MAX).map(part).collect()
+    let segment =
+        |segment: &str| if is_id(segment) { "/*".to_owned() } else { format!("/{segment}") };
+    path.split('/').skip(1).take(SEGMENTS_MAX).map(segment).collect()
 }
 
 /// Parts with digits are, but for words with one, as `s3` and `oauth2`, and versions, as `v10` and `v1beta1`.
-fn is_id(part: &str) -> bool {
-    let letters: String = part.chars().filter(|one| !one.is_ascii_digit()).collect();
+fn is_id(segment: &str) -> bool {
+    let letters: String = segment.chars().filter(|one| !one.is_ascii_digit()).collect();
     let is_word = !letters.is_empty() && letters.bytes().all(|byte| byte.is_ascii_lowercase());
-    let is_version = part.starts_with('v') && matches!(&*letters, "v" | "valpha" | "vbeta");
-    match part.len() - letters.len() {
+    let is_version = segment.starts_with('v') && matches!(&*letters, "v" | "valpha" | "vbeta");
+    match segment.len() - letters.len() {
         0 => false,
         1 => !is_word,
         _ => !is_version,
@@ -129,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_request_is_a_span_of_the_service_that_it_was_for() {
+    fn attributes_failed_request_to_target_service() {
         let sent = resource_spans(failed());
         let resource = sent.resource.expect("who sent it").attributes;
         let instance = text("service.instance.id", "order-0-1");
@@ -145,15 +146,15 @@ mod tests {
     }
 
     #[test]
-    fn a_request_without_an_answer_has_failed_and_has_no_status() {
-        let span = of_request(RequestSpan { status: NO_RESPONSE, ..failed() });
+    fn missing_response_is_error_without_status_code() {
+        let span = to_otlp_span(RequestSpan { status: NO_RESPONSE, ..failed() });
         assert!(span.status.is_some());
         assert!(span.attributes.iter().all(|one| one.key != "http.response.status_code"));
-        assert_eq!(of_request(RequestSpan { status: 499, ..failed() }).status, None);
+        assert_eq!(to_otlp_span(RequestSpan { status: 499, ..failed() }).status, None);
     }
 
     #[test]
-    fn a_digit_in_a_word_does_not_make_it_an_id() {
+    fn distinguishes_words_from_ids() {
         for path in ["/n1", "/s3/oauth2/2fa", "/v1", "/v10/k8s", "/apis/v1beta1", "/"] {
             assert_eq!(operation(path), path);
         }
@@ -163,13 +164,13 @@ mod tests {
     }
 
     #[test]
-    fn it_is_found_among_the_traces() {
+    fn records_request_as_trace() {
         let dir = tempfile::tempdir().expect("a directory");
         let telemetry = Telemetry::open(dir.path(), synod_telemetry::TelemetryOptions::default());
         let telemetry = telemetry.expect("an empty directory");
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-        let begun_us = now.expect("after 1970").as_micros().try_into().expect("not that late");
-        record_requests(&telemetry, None, vec![RequestSpan { started_us: begun_us, ..failed() }]);
+        let start_us = now.expect("after 1970").as_micros().try_into().expect("not that late");
+        record_requests(&telemetry, None, vec![RequestSpan { started_us: start_us, ..failed() }]);
         let query = TraceQuery { service: Some("order".into()), ..TraceQuery::default() };
         let found = telemetry.traces(&query).expect("an answer").traces;
         assert_eq!(found.len(), 1, "{found:?}");

@@ -7,7 +7,7 @@ use synod_telemetry::{OtlpBatch, Telemetry, TelemetrySource};
 use super::attributes::text;
 
 /// What was waited for no longer is not shown.
-const SHORTEST_US: u64 = 1000;
+const PHASE_US_MIN: u64 = 1000;
 
 /// How long a write waited in each of its phases.
 #[derive(Clone, Copy, Debug)]
@@ -15,7 +15,7 @@ pub struct WriteTimings {
     /// When the write finished, as Unix time.
     pub ended_us: u64,
     /// Time spent queued behind other writes.
-    pub turn_us: u64,
+    pub queued_us: u64,
     pub disk_us: u64,
     /// Time spent waiting for the other members.
     pub members_us: u64,
@@ -25,11 +25,11 @@ pub struct WriteTimings {
 pub fn record_slow_writes(telemetry: &Telemetry, member: &str, writes: &[WriteTimings]) {
     let spans: Vec<_> = writes.iter().filter_map(|write| spans(member, write)).collect();
     if !spans.is_empty() {
-        keep(telemetry, spans.concat());
+        store_spans(telemetry, spans.concat());
     }
 }
 
-fn keep(telemetry: &Telemetry, spans: Vec<Span>) {
+fn store_spans(telemetry: &Telemetry, spans: Vec<Span>) {
     let from = TelemetrySource { service: "store".to_owned(), ..TelemetrySource::default() };
     let scope_spans = vec![ScopeSpans { spans, ..Default::default() }];
     let batch = vec![ResourceSpans { scope_spans, ..Default::default() }];
@@ -39,10 +39,10 @@ fn keep(telemetry: &Telemetry, spans: Vec<Span>) {
 
 /// The write and what it waited for, one after the other. `None` without randomness for their ids.
 fn spans(member: &str, write: &WriteTimings) -> Option<Vec<Span>> {
-    let WriteTimings { ended_us, turn_us, disk_us, members_us } = *write;
+    let WriteTimings { ended_us, queued_us, disk_us, members_us } = *write;
     let trace = synod_sys::random::bytes::<16>().ok()?;
     let root = synod_sys::random::bytes::<8>().ok()?;
-    let mut at_us = ended_us.saturating_sub(turn_us + disk_us + members_us);
+    let mut at_us = ended_us.saturating_sub(queued_us + disk_us + members_us);
     let span = |id: [u8; 8], name: &str, start_us: u64, end_us: u64| Span {
         trace_id: trace.into(),
         span_id: id.into(),
@@ -56,15 +56,15 @@ fn spans(member: &str, write: &WriteTimings) -> Option<Vec<Span>> {
     if !member.is_empty() {
         spans[0].attributes.push(text("synod.member", member));
     }
-    for (name, took_us) in
-        [("wait for its turn", turn_us), ("disk", disk_us), ("other members", members_us)]
+    for (name, duration_us) in
+        [("wait for its turn", queued_us), ("disk", disk_us), ("other members", members_us)]
     {
-        if took_us >= SHORTEST_US {
+        if duration_us >= PHASE_US_MIN {
             let id = synod_sys::random::bytes::<8>().ok()?;
-            let part = span(id, name, at_us, at_us + took_us);
-            spans.push(Span { parent_span_id: root.into(), ..part });
+            let child = span(id, name, at_us, at_us + duration_us);
+            spans.push(Span { parent_span_id: root.into(), ..child });
         }
-        at_us += took_us;
+        at_us += duration_us;
     }
     Some(spans)
 }
@@ -76,13 +76,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slow_write_is_a_trace_of_what_it_waited_for() {
+    fn records_slow_write_phases_as_spans() {
         let dir = tempfile::tempdir().expect("a directory");
         let telemetry =
             Telemetry::open(dir.path(), TelemetryOptions::default()).expect("an empty directory");
-        let write =
-            WriteTimings { ended_us: 900_000, turn_us: 10, disk_us: 200_000, members_us: 300_000 };
-        keep(&telemetry, spans("7f", &write).expect("randomness"));
+        let write = WriteTimings {
+            ended_us: 900_000,
+            queued_us: 10,
+            disk_us: 200_000,
+            members_us: 300_000,
+        };
+        store_spans(&telemetry, spans("7f", &write).expect("randomness"));
         let query = TraceQuery { service: Some("store".into()), ..TraceQuery::default() };
         let found = telemetry.traces(&query).expect("an answer").traces;
         assert_eq!((found[0].operation.as_str(), found[0].duration_us), ("write", 500_010));

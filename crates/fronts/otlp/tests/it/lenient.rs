@@ -8,15 +8,15 @@ use synod_otlp_proto::collector::metrics::v1::ExportMetricsServiceRequest;
 use synod_otlp_proto::collector::trace::v1::ExportTraceServiceRequest;
 use synod_task::Tasks;
 
-use crate::backend::Recorder;
-use crate::{Home, JSON, PROTOBUF};
+use crate::backend::RecordingBackend;
+use crate::{JSON, PROTOBUF, TestFront};
 
 /// What the backend gets of a request that is taken whole.
-async fn taken(path: &str, format: &str, body: Vec<u8>) -> Vec<u8> {
-    let (tasks, mut backend) = (Tasks::new(), Recorder::start(&[]).await);
-    let home = Home::new(Some(backend.forwarder(&tasks)));
-    let answer = home.post(path, &[("content-type", format)], body).await;
-    assert!(answer.status == 200 && answer.body.len() <= 2, "{:?}", answer.body);
+async fn forwarded_body(path: &str, format: &str, body: Vec<u8>) -> Vec<u8> {
+    let (tasks, mut backend) = (Tasks::new(), RecordingBackend::start(&[]).await);
+    let front = TestFront::new(Some(backend.forwarder(&tasks)));
+    let response = front.post(path, &[("content-type", format)], body).await;
+    assert!(response.status == 200 && response.body.len() <= 2, "{:?}", response.body);
     backend.next().await.into_body().into()
 }
 
@@ -37,18 +37,22 @@ async fn check<M: Message + DeserializeOwned>(path: &str, message: &Value) {
         serde_json::from_str::<M>(&json).unwrap().encode_to_vec()
     };
     let json = message.to_string().into_bytes();
-    let mended = taken(path, PROTOBUF, encoded("caf\u{fffd}")).await;
+    let repaired = forwarded_body(path, PROTOBUF, encoded("caf\u{fffd}")).await;
     assert_eq!(
-        taken(path, PROTOBUF, replaced(&encoded("caf#"), b"caf#", b"caf\xc3")).await,
-        mended
+        forwarded_body(path, PROTOBUF, replaced(&encoded("caf#"), b"caf#", b"caf\xc3")).await,
+        repaired
     );
-    assert_eq!(taken(path, JSON, replaced(&json, b"caf#", b"caf\xc3")).await, mended);
+    assert_eq!(forwarded_body(path, JSON, replaced(&json, b"caf#", b"caf\xc3")).await, repaired);
     // JavaScript cuts texts between the halves of a character.
-    assert_eq!(taken(path, JSON, replaced(&json, b"caf#", br"caf\ud83d")).await, mended);
+    assert_eq!(forwarded_body(path, JSON, replaced(&json, b"caf#", br"caf\ud83d")).await, repaired);
     for (word, number) in [("NaN", f64::NAN), ("-Infinity", f64::NEG_INFINITY), ("1.5", 1.5)] {
         let odd = replaced(&encoded("caf#"), &0.25_f64.to_le_bytes(), &number.to_le_bytes());
         let json = replaced(&json, b"0.25", format!("{word:?}").as_bytes());
-        assert_eq!(taken(path, JSON, json).await, taken(path, PROTOBUF, odd).await, "{word}");
+        assert_eq!(
+            forwarded_body(path, JSON, json).await,
+            forwarded_body(path, PROTOBUF, odd).await,
+            "{word}"
+        );
     }
 }
 
@@ -81,7 +85,7 @@ const TRACE: &str = "5b8efff798038103d269b633813fc60c";
 const SPAN: &str = "EEE19B7EC3C1B174";
 
 #[tokio::test]
-async fn odd_texts_and_numbers_in_spans_are_taken() {
+async fn accepts_odd_values_in_spans() {
     let spans = json!([{
         "traceId": TRACE, "spanId": SPAN, "traceState": "caf#", "parentSpanId": "00000000000000c3",
         "flags": 257, "name": "caf#", "kind": 2, "startTimeUnixNano": "1544712660000000001",
@@ -101,7 +105,7 @@ async fn odd_texts_and_numbers_in_spans_are_taken() {
 }
 
 #[tokio::test]
-async fn odd_texts_and_numbers_in_logs_are_taken() {
+async fn accepts_odd_values_in_logs() {
     let logs = json!([{
         "timeUnixNano": "1", "observedTimeUnixNano": "2", "severityNumber": 17, "severityText": "caf#",
         "body": { "stringValue": "caf#" }, "attributes": attributes(), "droppedAttributesCount": 3,
@@ -112,7 +116,7 @@ async fn odd_texts_and_numbers_in_logs_are_taken() {
 }
 
 #[tokio::test]
-async fn odd_texts_and_numbers_in_metrics_are_taken() {
+async fn accepts_odd_values_in_metrics() {
     let with = |mut all: Value, more: Value| {
         all.as_object_mut().unwrap().extend(more.as_object().cloned().unwrap());
         all
@@ -150,17 +154,17 @@ async fn odd_texts_and_numbers_in_metrics_are_taken() {
 }
 
 #[tokio::test]
-async fn json_may_have_nulls_and_names_and_a_wrong_id_costs_one_span() {
-    let (tasks, mut backend) = (Tasks::new(), Recorder::start(&[]).await);
-    let home = Home::new(Some(backend.forwarder(&tasks)));
+async fn accepts_nulls_and_enum_names_but_not_bad_ids() {
+    let (tasks, mut backend) = (Tasks::new(), RecordingBackend::start(&[]).await);
+    let front = TestFront::new(Some(backend.forwarder(&tasks)));
     let good = json!({
         "traceId": TRACE, "spanId": SPAN, "parentSpanId": null, "events": null, "kind": "SPAN_KIND_CLIENT",
     });
     let spans = json!([good, { "traceId": "none", "spanId": SPAN }]);
     let request = request(["resourceSpans", "scopeSpans", "spans"], &spans);
-    let answer = home.post("/v1/traces", &[("content-type", JSON)], request.to_string()).await;
-    let said: Value = serde_json::from_slice(&answer.body).unwrap();
-    assert_eq!(said["partialSuccess"]["rejectedSpans"], "1", "{said}");
+    let response = front.post("/v1/traces", &[("content-type", JSON)], request.to_string()).await;
+    let body: Value = serde_json::from_slice(&response.body).unwrap();
+    assert_eq!(body["partialSuccess"]["rejectedSpans"], "1", "{body}");
     let passed = ExportTraceServiceRequest::decode(backend.next().await.into_body()).unwrap();
     assert_eq!(passed.resource_spans[0].scope_spans[0].spans[0].kind, 3);
 }

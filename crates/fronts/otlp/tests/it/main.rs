@@ -1,8 +1,8 @@
 //! The front as programs ask it, and a backend that is passed everything.
 
 mod backend;
+mod forwarding;
 mod lenient;
-mod passing_on;
 
 use std::io::Write;
 
@@ -23,43 +23,53 @@ use synod_task::Tasks;
 use synod_telemetry::{Telemetry, TelemetryOptions, TelemetrySource};
 use tonic::codegen::Service;
 
-use backend::Recorder;
+use backend::RecordingBackend;
 
 const JSON: &str = "application/json";
 const PROTOBUF: &str = "application/x-protobuf";
 const GRPC: &str = "application/grpc";
 const EXPORT: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
 
-struct Home {
+struct TestFront {
     _directory: tempfile::TempDir,
     router: Router,
 }
 
-struct Whole {
+struct BufferedResponse {
     status: StatusCode,
     headers: HeaderMap,
     body: Bytes,
     trailers: HeaderMap,
 }
 
-impl Home {
+impl TestFront {
     fn new(forwarder: Option<Forwarder>) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let telemetry = Telemetry::open(directory.path(), TelemetryOptions::default()).unwrap();
         Self { _directory: directory, router: synod_otlp::router(telemetry, forwarder) }
     }
 
-    async fn post(&self, path: &str, headers: &[(&str, &str)], body: impl Into<Body>) -> Whole {
+    async fn post(
+        &self,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: impl Into<Body>,
+    ) -> BufferedResponse {
         let request = headers
             .iter()
-            .fold(Request::post(path), |all, (name, value)| all.header(*name, *value));
+            .fold(Request::post(path), |builder, (name, value)| builder.header(*name, *value));
         let mut request = request.body(body.into()).unwrap();
         let [app, service, instance] = ["shop", "web", "web-0-1"].map(str::to_owned);
         request.extensions_mut().insert(TelemetrySource { app, service, instance });
         let (head, body) = self.router.clone().call(request).await.unwrap().into_parts();
         let body = body.collect().await.unwrap();
         let trailers = body.trailers().cloned().unwrap_or_default();
-        Whole { status: head.status, headers: head.headers, body: body.to_bytes(), trailers }
+        BufferedResponse {
+            status: head.status,
+            headers: head.headers,
+            body: body.to_bytes(),
+            trailers,
+        }
     }
 }
 
@@ -86,46 +96,46 @@ fn protobuf(name: &str) -> Vec<u8> {
     serde_json::from_value::<ExportTraceServiceRequest>(spans(name)).unwrap().encode_to_vec()
 }
 
-fn packed(bytes: &[u8]) -> Vec<u8> {
+fn compress(bytes: &[u8]) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     encoder.write_all(bytes).unwrap();
     encoder.finish().unwrap()
 }
 
-fn framed(is_packed: bool, message: &[u8]) -> Vec<u8> {
+fn framed(is_compressed: bool, message: &[u8]) -> Vec<u8> {
     let len = u32::try_from(message.len()).unwrap().to_be_bytes();
-    [&[u8::from(is_packed)], &len[..], message].concat()
+    [&[u8::from(is_compressed)], &len[..], message].concat()
 }
 
 #[tokio::test]
-async fn each_protocol_is_taken_and_says_who_sends() {
-    let (tasks, mut backend) = (Tasks::new(), Recorder::start(&[]).await);
-    let home = Home::new(Some(backend.forwarder(&tasks)));
+async fn accepts_all_protocols_and_sets_source() {
+    let (tasks, mut backend) = (Tasks::new(), RecordingBackend::start(&[]).await);
+    let front = TestFront::new(Some(backend.forwarder(&tasks)));
     let gzip = ("content-encoding", "gzip");
     let (json, proto) = (spans("it").to_string().into_bytes(), protobuf("it"));
     // Fields that are not known yet.
     let newer = [&proto[..], &[0xfa, 0x3f, 2, 1, 2]].concat();
     for (path, headers, body) in [
         ("/v1/traces", vec![("content-type", "application/json; charset=utf-8")], json.clone()),
-        ("/v1/traces", vec![("content-type", JSON), gzip], packed(&json)),
+        ("/v1/traces", vec![("content-type", JSON), gzip], compress(&json)),
         ("/v1/traces", vec![("content-type", PROTOBUF)], newer),
-        ("/v1/traces", vec![("content-type", PROTOBUF), gzip], packed(&proto)),
+        ("/v1/traces", vec![("content-type", PROTOBUF), gzip], compress(&proto)),
         (EXPORT, vec![("content-type", GRPC)], framed(false, &proto)),
         (
             EXPORT,
             vec![("content-type", GRPC), ("grpc-encoding", "gzip")],
-            framed(true, &packed(&proto)),
+            framed(true, &compress(&proto)),
         ),
     ] {
-        let answer = home.post(path, &headers, body).await;
-        assert_eq!(answer.status, 200, "{headers:?}: {:?}", answer.body);
+        let response = front.post(path, &headers, body).await;
+        assert_eq!(response.status, 200, "{headers:?}: {:?}", response.body);
         let empty: &[u8] = match headers[0].1 {
             PROTOBUF => b"",
             GRPC => &[0; 5],
             _ => b"{}",
         };
-        assert_eq!(answer.body, empty);
-        assert_eq!(answer.trailers.get("grpc-status").is_some(), path == EXPORT);
+        assert_eq!(response.body, empty);
+        assert_eq!(response.trailers.get("grpc-status").is_some(), path == EXPORT);
         let (attributes, names) = backend.spans().await;
         assert_eq!(names, ["it"], "{headers:?}");
         let expected = [
@@ -139,41 +149,42 @@ async fn each_protocol_is_taken_and_says_who_sends() {
 }
 
 #[tokio::test]
-async fn logs_and_metrics_have_paths_of_their_own() {
-    let (tasks, mut backend) = (Tasks::new(), Recorder::start(&[]).await);
-    let home = Home::new(Some(backend.forwarder(&tasks)));
+async fn accepts_logs_and_metrics() {
+    let (tasks, mut backend) = (Tasks::new(), RecordingBackend::start(&[]).await);
+    let front = TestFront::new(Some(backend.forwarder(&tasks)));
     let point = json!({ "asInt": "7", "timeUnixNano": "1" });
     let metric = json!({ "name": "m", "gauge": { "dataPoints": [point] } });
     let logs = json!({ "resourceLogs": [{ "scopeLogs": [{ "logRecords": [{ "body": { "stringValue": "x" } }] }] }] });
     let metrics = json!({ "resourceMetrics": [{ "scopeMetrics": [{ "metrics": [metric] }] }] });
     for (path, body) in [("/v1/logs", logs), ("/v1/metrics", metrics)] {
-        let answer = home.post(path, &[("content-type", JSON)], body.to_string()).await;
-        assert_eq!(answer.status, 200, "{:?}", answer.body);
+        let response = front.post(path, &[("content-type", JSON)], body.to_string()).await;
+        assert_eq!(response.status, 200, "{:?}", response.body);
         assert_eq!(backend.next().await.uri().path(), format!("/some/where{path}"));
     }
 }
 
 #[tokio::test]
-async fn a_part_that_is_not_kept_is_said() {
-    let home = Home::new(None);
+async fn reports_partial_success() {
+    let front = TestFront::new(None);
     let mut spans = spans("it");
     spans["resourceSpans"][0]["scopeSpans"][0]["spans"][0]["traceId"] = json!("");
-    let answer = home.post("/v1/traces", &[("content-type", JSON)], spans.to_string()).await;
-    assert_eq!(answer.status, 200);
-    let said: Value = serde_json::from_slice(&answer.body).unwrap();
-    assert_eq!(said["partialSuccess"]["rejectedSpans"], "1");
-    assert!(said["partialSuccess"]["errorMessage"].as_str().unwrap().contains("ids"), "{said}");
+    let response = front.post("/v1/traces", &[("content-type", JSON)], spans.to_string()).await;
+    assert_eq!(response.status, 200);
+    let body: Value = serde_json::from_slice(&response.body).unwrap();
+    assert_eq!(body["partialSuccess"]["rejectedSpans"], "1");
+    assert!(body["partialSuccess"]["errorMessage"].as_str().unwrap().contains("ids"), "{body}");
     let message = serde_json::from_value::<ExportTraceServiceRequest>(spans).unwrap();
-    let answer =
-        home.post(EXPORT, &[("content-type", GRPC)], framed(false, &message.encode_to_vec())).await;
-    assert_eq!(answer.trailers["grpc-status"], "0");
-    let said = ExportTraceServiceResponse::decode(&answer.body[5..]).unwrap();
-    assert_eq!(said.partial_success.map(|partial| partial.rejected_spans), Some(1));
+    let response = front
+        .post(EXPORT, &[("content-type", GRPC)], framed(false, &message.encode_to_vec()))
+        .await;
+    assert_eq!(response.trailers["grpc-status"], "0");
+    let body = ExportTraceServiceResponse::decode(&response.body[5..]).unwrap();
+    assert_eq!(body.partial_success.map(|partial| partial.rejected_spans), Some(1));
 }
 
 #[tokio::test]
-async fn what_cant_be_read_is_refused_for_good() {
-    let home = Home::new(None);
+async fn rejects_invalid_requests_without_retry() {
+    let front = TestFront::new(None);
     let gzip = ("content-encoding", "gzip");
     let too_long = vec![0; (8 << 20) + 1];
     for (headers, body, status, text) in [
@@ -188,12 +199,21 @@ async fn what_cant_be_read_is_refused_for_good() {
         (vec![("content-type", JSON)], b"{".to_vec(), 400, "no such message of OTLP: EOF"),
         (vec![("content-type", PROTOBUF)], b"{}".to_vec(), 400, "no such message of OTLP"),
         (vec![("content-type", PROTOBUF)], too_long.clone(), 413, "OTEL_BSP_MAX_EXPORT_BATCH_SIZE"),
-        (vec![("content-type", PROTOBUF), gzip], packed(&too_long), 413, "may have 8388608 bytes"),
+        (
+            vec![("content-type", PROTOBUF), gzip],
+            compress(&too_long),
+            413,
+            "may have 8388608 bytes",
+        ),
     ] {
-        let answer = home.post("/v1/traces", &headers, body).await;
-        assert_eq!(answer.status, status, "{headers:?}");
-        assert!(String::from_utf8_lossy(&answer.body).contains(text), "{text}: {:?}", answer.body);
-        assert!(!answer.headers.contains_key("retry-after"));
+        let response = front.post("/v1/traces", &headers, body).await;
+        assert_eq!(response.status, status, "{headers:?}");
+        assert!(
+            String::from_utf8_lossy(&response.body).contains(text),
+            "{text}: {:?}",
+            response.body
+        );
+        assert!(!response.headers.contains_key("retry-after"));
     }
     for (encoding, body, status, text) in [
         ("identity", vec![], "3", "no message"),
@@ -201,13 +221,13 @@ async fn what_cant_be_read_is_refused_for_good() {
         ("gzip", framed(true, b"{}"), "3", "gzip can't unpack it"),
         ("zstd", framed(true, b"{}"), "12", "gzip"),
     ] {
-        let answer =
-            home.post(EXPORT, &[("content-type", GRPC), ("grpc-encoding", encoding)], body).await;
+        let response =
+            front.post(EXPORT, &[("content-type", GRPC), ("grpc-encoding", encoding)], body).await;
         assert_eq!(
-            (answer.status, &answer.headers["grpc-status"]),
+            (response.status, &response.headers["grpc-status"]),
             (StatusCode::OK, &status.parse().unwrap())
         );
-        let message = answer.headers["grpc-message"].to_str().unwrap().replace("%20", " ");
+        let message = response.headers["grpc-message"].to_str().unwrap().replace("%20", " ");
         assert!(message.contains(text), "{text}: {message}");
     }
 }
@@ -220,24 +240,25 @@ fn endless() -> Body {
 }
 
 #[tokio::test]
-async fn when_there_is_no_room_clients_come_again() {
-    let home = Home::new(None);
+async fn exhausted_memory_budget_is_retryable() {
+    let front = TestFront::new(None);
     let headers = [("content-type", PROTOBUF)];
     let mut waiting = futures_util::stream::FuturesUnordered::new();
-    (0..4).for_each(|_| waiting.push(home.post("/v1/traces", &headers, endless())));
+    (0..4).for_each(|_| waiting.push(front.post("/v1/traces", &headers, endless())));
     // Each of them has read what has come.
     assert!(
         futures_util::FutureExt::now_or_never(futures_util::StreamExt::next(&mut waiting))
             .is_none()
     );
-    let answer = home.post("/v1/traces", &headers, protobuf("it")).await;
+    let response = front.post("/v1/traces", &headers, protobuf("it")).await;
     assert_eq!(
-        (answer.status, &answer.headers["retry-after"]),
+        (response.status, &response.headers["retry-after"]),
         (StatusCode::SERVICE_UNAVAILABLE, &"1".parse().unwrap())
     );
-    let answer = home.post(EXPORT, &[("content-type", GRPC)], framed(false, &protobuf("it"))).await;
-    assert_eq!(answer.headers["grpc-status"], "8");
-    assert!(answer.headers.contains_key("grpc-status-details-bin"));
+    let response =
+        front.post(EXPORT, &[("content-type", GRPC)], framed(false, &protobuf("it"))).await;
+    assert_eq!(response.headers["grpc-status"], "8");
+    assert!(response.headers.contains_key("grpc-status-details-bin"));
     drop(waiting);
-    assert_eq!(home.post("/v1/traces", &headers, protobuf("it")).await.status, 200);
+    assert_eq!(front.post("/v1/traces", &headers, protobuf("it")).await.status, 200);
 }

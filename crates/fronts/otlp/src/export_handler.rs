@@ -11,53 +11,56 @@ use synod_telemetry::{IngestResult, OtlpBatch, Telemetry, TelemetrySource};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
+use crate::error::ExportError;
 use crate::forwarder::Forwarder;
-use crate::message::{self, Format};
-use crate::refusal::Refusal;
-use crate::signal::Signal;
+use crate::message::{self, PayloadFormat};
+use crate::signal::OtlpSignal;
 
 /// Bytes of all requests that are being read, or wait for their turn.
-const ROOM_BYTES: usize = 32 << 20;
+const MEMORY_BUDGET_BYTES: usize = 32 << 20;
 
 /// What takes requests.
-pub(crate) struct Intake {
+pub(crate) struct ExportHandler {
     telemetry: Telemetry,
     forwarder: Option<Forwarder>,
     /// A permit for each byte that finds room.
-    room: Semaphore,
+    memory_budget: Semaphore,
     /// Held by the request that is decoded. Decoded it is several times as large.
-    turn: Arc<Semaphore>,
+    decode_permit: Arc<Semaphore>,
 }
 
-impl Intake {
+impl ExportHandler {
     pub(crate) fn new(telemetry: Telemetry, forwarder: Option<Forwarder>) -> Self {
-        let (room, turn) = (Semaphore::new(ROOM_BYTES), Arc::new(Semaphore::new(1)));
-        Self { telemetry, forwarder, room, turn }
+        let (memory_budget, decode_permit) =
+            (Semaphore::new(MEMORY_BUDGET_BYTES), Arc::new(Semaphore::new(1)));
+        Self { telemetry, forwarder, memory_budget, decode_permit }
     }
 
     /// Takes the message that `frame` finds in a body.
-    pub(crate) async fn take(
+    pub(crate) async fn ingest(
         &self,
-        signal: Signal,
-        format: Format,
+        signal: OtlpSignal,
+        format: PayloadFormat,
         from: Option<TelemetrySource>,
         body: Body,
-        frame: impl FnOnce(Bytes) -> Result<Bytes, Refusal> + Send + 'static,
-    ) -> Result<IngestResult, Refusal> {
-        let (received, _held) = message::receive(body, &self.room).await?;
-        let turn = Arc::clone(&self.turn).acquire_owned().await.expect("it is never closed");
+        extract: impl FnOnce(Bytes) -> Result<Bytes, ExportError> + Send + 'static,
+    ) -> Result<IngestResult, ExportError> {
+        let (received, _reservation) = message::receive(body, &self.memory_budget).await?;
+        let decode_permit =
+            Arc::clone(&self.decode_permit).acquire_owned().await.expect("it is never closed");
         let (telemetry, forwarder) = (self.telemetry.clone(), self.forwarder.clone());
-        let take = move || {
+        let decode_and_store = move || {
             // Also when nobody waits for the answer any more.
-            let _turn = turn;
-            let mut batch = signal.decode(format, &frame(received)?).map_err(Refusal::Malformed)?;
+            let _permit = decode_permit;
+            let mut batch =
+                signal.decode(format, &extract(received)?).map_err(ExportError::Malformed)?;
             let from = from.map(|from| identify(&mut batch, from));
             if let Some(forwarder) = forwarder {
-                forwarder.pass_on(&batch);
+                forwarder.forward(&batch);
             }
             Ok(telemetry.ingest(from.as_ref(), batch))
         };
-        spawn_blocking(take).await.unwrap_or(Err(Refusal::Failed))
+        spawn_blocking(decode_and_store).await.unwrap_or(Err(ExportError::Internal))
     }
 }
 
@@ -71,7 +74,8 @@ fn identify(batch: &mut OtlpBatch, mut from: TelemetrySource) -> TelemetrySource
     };
     if from.service.is_empty() {
         let claimed = resources.first().and_then(|resource| resource.as_ref());
-        from.service = claimed.and_then(|it| text(it, "service.name")).unwrap_or("command").into();
+        from.service =
+            claimed.and_then(|it| string_attribute(it, "service.name")).unwrap_or("command").into();
     }
     let known = [
         ("service.namespace", &from.app),
@@ -91,7 +95,7 @@ fn identify(batch: &mut OtlpBatch, mut from: TelemetrySource) -> TelemetrySource
     from
 }
 
-fn text<'a>(resource: &'a Resource, name: &str) -> Option<&'a str> {
+fn string_attribute<'a>(resource: &'a Resource, name: &str) -> Option<&'a str> {
     let found = resource.attributes.iter().find(|attribute| attribute.key == name)?;
     match found.value.as_ref()?.value.as_ref()? {
         Value::StringValue(text) => Some(text),

@@ -5,39 +5,39 @@ use std::ops::Range;
 use std::time::Duration;
 
 use serde_json::json;
-use synod_otlp::{Backend, Endpoint, Forwarder};
+use synod_otlp::{Forwarder, OtlpBackend, OtlpEndpoint};
 use synod_task::Tasks;
 use synod_telemetry::OtlpBatch;
 
-use crate::backend::{Answer, Recorder};
-use crate::{Home, PROTOBUF, protobuf};
+use crate::backend::{RecordingBackend, ScriptedResponse};
+use crate::{PROTOBUF, TestFront, protobuf};
 
-async fn send(home: &Home, name: &str) {
-    let answer = home.post("/v1/traces", &[("content-type", PROTOBUF)], protobuf(name)).await;
-    assert_eq!(answer.status, 200);
+async fn send(front: &TestFront, name: &str) {
+    let response = front.post("/v1/traces", &[("content-type", PROTOBUF)], protobuf(name)).await;
+    assert_eq!(response.status, 200);
 }
 
 #[tokio::test]
-async fn a_busy_backend_is_asked_again_and_a_refusal_is_final() {
-    let busy: Answer = (503, &[("retry-after", "0")]);
-    let mut backend = Recorder::start(&[busy, busy, (200, &[]), (400, &[])]).await;
+async fn retries_only_transient_errors() {
+    let busy: ScriptedResponse = (503, &[("retry-after", "0")]);
+    let mut backend = RecordingBackend::start(&[busy, busy, (200, &[]), (400, &[])]).await;
     let tasks = Tasks::new();
-    let home = Home::new(Some(backend.forwarder(&tasks)));
-    send(&home, "first").await;
+    let front = TestFront::new(Some(backend.forwarder(&tasks)));
+    send(&front, "first").await;
     for _ in 0..3 {
         assert_eq!(backend.spans().await.1, ["first"]);
     }
-    send(&home, "refused").await;
+    send(&front, "refused").await;
     assert_eq!(backend.spans().await.1, ["refused"]);
-    send(&home, "last").await;
+    send(&front, "last").await;
     assert_eq!(backend.spans().await.1, ["last"]);
 }
 
 #[tokio::test]
-async fn requests_say_what_the_backend_wants_to_hear() {
-    let mut backend = Recorder::start(&[]).await;
-    let home = Home::new(Some(backend.forwarder(&Tasks::new())));
-    send(&home, "it").await;
+async fn sends_configured_headers() {
+    let mut backend = RecordingBackend::start(&[]).await;
+    let front = TestFront::new(Some(backend.forwarder(&Tasks::new())));
+    send(&front, "it").await;
     let request = backend.next().await;
     let header = |name: &str| request.headers()[name].to_str().unwrap();
     assert_eq!((header("api-key"), header("x")), ("a secret", "1"));
@@ -45,30 +45,30 @@ async fn requests_say_what_the_backend_wants_to_hear() {
 }
 
 #[tokio::test]
-async fn what_came_before_the_end_still_leaves() {
-    let (tasks, mut backend) = (Tasks::new(), Recorder::start(&[]).await);
-    let home = Home::new(Some(backend.forwarder(&tasks)));
-    send(&home, "it").await;
+async fn flushes_on_shutdown() {
+    let (tasks, mut backend) = (Tasks::new(), RecordingBackend::start(&[]).await);
+    let front = TestFront::new(Some(backend.forwarder(&tasks)));
+    send(&front, "it").await;
     let overdue = tasks.shutdown(Duration::from_secs(30)).await;
     assert!(overdue.0.is_empty(), "{overdue:?}");
     assert_eq!(backend.spans().await.1, ["it"]);
 }
 
 #[tokio::test]
-async fn nobody_waits_for_a_backend_that_says_nothing() {
+async fn unresponsive_backend_does_not_block_shutdown() {
     let tasks = Tasks::new();
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", silent.local_addr().unwrap());
-    let backend = Backend::new(Endpoint::parse(&url, "").unwrap(), None, &tasks);
-    let home = Home::new(Some(Forwarder::start(&backend, &tasks)));
-    send(&home, "it").await;
+    let backend = OtlpBackend::new(OtlpEndpoint::parse(&url, "").unwrap(), None, &tasks);
+    let front = TestFront::new(Some(Forwarder::start(&backend, &tasks)));
+    send(&front, "it").await;
     // Within less than an answer may take.
     let overdue = tasks.shutdown(Duration::from_secs(8)).await;
     assert!(overdue.0.is_empty(), "{overdue:?}");
 }
 
 /// Spans of one sender that have 100 KB each, and these numbers as names.
-fn heavy(numbers: Range<usize>) -> OtlpBatch {
+fn large_batch(numbers: Range<usize>) -> OtlpBatch {
     let trace_state = "x".repeat(100_000);
     let span = |number: usize| json!({ "name": number.to_string(), "traceState": trace_state });
     let resource =
@@ -83,24 +83,24 @@ fn names(numbers: Range<usize>) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn batches_are_joined_only_up_to_a_megabyte() {
-    let (tasks, mut backend) = (Tasks::new(), Recorder::start(&[]).await);
+async fn combines_batches_up_to_one_megabyte() {
+    let (tasks, mut backend) = (Tasks::new(), RecordingBackend::start(&[]).await);
     let forwarder = backend.forwarder(&tasks);
     // The forwarder shares this thread, so all of them wait.
-    (0..5).for_each(|batch| forwarder.pass_on(&heavy(4 * batch..4 * batch + 4)));
+    (0..5).for_each(|batch| forwarder.forward(&large_batch(4 * batch..4 * batch + 4)));
     for numbers in [0..8, 8..16, 16..20] {
         assert_eq!(backend.spans().await.1, names(numbers));
     }
 }
 
 #[tokio::test]
-async fn what_is_too_large_for_the_backend_comes_in_halves() {
-    let (large, fine): (Answer, Answer) = ((413, &[]), (200, &[]));
-    let mut backend = Recorder::start(&[large, large, large, fine, fine]).await;
+async fn splits_oversized_requests() {
+    let (large, fine): (ScriptedResponse, ScriptedResponse) = ((413, &[]), (200, &[]));
+    let mut backend = RecordingBackend::start(&[large, large, large, fine, fine]).await;
     let tasks = Tasks::new();
     let forwarder = backend.forwarder(&tasks);
-    forwarder.pass_on(&heavy(0..2));
-    forwarder.pass_on(&heavy(2..4));
+    forwarder.forward(&large_batch(0..2));
+    forwarder.forward(&large_batch(2..4));
     // The first span is too large by itself, and the only one that is lost.
     for numbers in [0..4, 0..2, 0..1, 1..2, 2..4] {
         assert_eq!(backend.spans().await, (vec!["zone=north".to_owned()], names(numbers)));
