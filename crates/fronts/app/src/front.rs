@@ -5,7 +5,7 @@ use axum::extract::{Request, State};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use synod_agent::{TokenOwner, TokenRegistry};
-use synod_rest::{Problem, ProblemKind, bearer, with_defaults};
+use synod_rest::{Problem, ProblemKind, bearer_token, with_defaults};
 use synod_serve::{
     FrontConnection, Http2Options, HttpOptions, HttpService, HttpStream, RequestExecutor,
     serve_http,
@@ -72,7 +72,7 @@ async fn authenticate(
     mut request: Request,
     next: Next,
 ) -> Response {
-    let Some(token) = bearer(request.headers()) else {
+    let Some(token) = bearer_token(request.headers()) else {
         let detail = "send the instance's token as `Authorization: Bearer $SYNOD_TOKEN`";
         return Problem::new(ProblemKind::Unauthorized, detail).into_response();
     };

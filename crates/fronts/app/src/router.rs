@@ -2,7 +2,7 @@
 
 use axum::Router;
 #[cfg(feature = "schema")]
-use synod_rest::openapi::{Operation, Schemas};
+use synod_rest::openapi::{ApiOperation, SchemaRegistry};
 
 use crate::state::AppApi;
 use crate::{events, sagas, subscriptions};
@@ -21,7 +21,7 @@ pub(crate) fn nested_routes(prefix: &str, api: &AppApi) -> Router {
 
 /// Describes all routes, with paths that are relative to their prefix.
 #[cfg(feature = "schema")]
-pub fn operations(schemas: &Schemas) -> Vec<Operation<'_>> {
+pub fn operations(schemas: &SchemaRegistry) -> Vec<ApiOperation<'_>> {
     let tables = [events::operations, sagas::operations, subscriptions::operations];
     tables.iter().flat_map(|table| table(schemas)).collect()
 }

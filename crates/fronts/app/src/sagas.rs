@@ -10,8 +10,8 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use synod_api::{SagaDecision, SagaDecisionDetails, SagaList, SagaListParams, SagaWaitParams};
 use synod_rest::{
-    Body, Json, Params, Problem, ProblemKind, RawBody, WAIT_MAX, is_name, json_response,
-    parse_wait, routes,
+    Json, JsonBody, Problem, ProblemKind, QueryParams, RawBody, WAIT_MAX, is_valid_name,
+    json_response, parse_wait, routes,
 };
 use synod_sagas::{
     DecisionRequest, DefinitionSource, RestoredDecision, RestoredReport, SagaFilter, StartRequest,
@@ -67,7 +67,7 @@ async fn start_named(
     State(api): State<AppApi>,
     scope: AppScope,
     Path(SagaPath { saga }): Path<SagaPath>,
-    Params(params): Params<SagaWaitParams>,
+    QueryParams(params): QueryParams<SagaWaitParams>,
     headers: HeaderMap,
     RawBody(body): RawBody,
 ) -> Result<Response, Problem> {
@@ -89,7 +89,7 @@ fn parse_input(body: &[u8]) -> Result<Box<RawValue>, Problem> {
 async fn start_inline(
     State(api): State<AppApi>,
     scope: AppScope,
-    Params(params): Params<SagaWaitParams>,
+    QueryParams(params): QueryParams<SagaWaitParams>,
     headers: HeaderMap,
     RawBody(body): RawBody,
 ) -> Result<Response, Problem> {
@@ -111,7 +111,7 @@ async fn start_inline(
         saga.as_object_mut().and_then(|saga| saga.remove(key));
     }
     let name = name.unwrap_or_else(|| "saga".to_owned());
-    if !is_name(&name) {
+    if !is_valid_name(&name) {
         let detail =
             format!("{name:?} is no saga name: use lower-case letters, digits and hyphens");
         return Err(Problem::new(ProblemKind::InvalidBody, detail));
@@ -154,7 +154,7 @@ async fn show(
     State(api): State<AppApi>,
     scope: AppScope,
     Path(SagaPath { saga }): Path<SagaPath>,
-    Params(params): Params<SagaWaitParams>,
+    QueryParams(params): QueryParams<SagaWaitParams>,
 ) -> Result<Response, Problem> {
     let wait = wait_duration(&params)?;
     let _permit = wait_permit(&api, &scope, wait)?;
@@ -191,7 +191,7 @@ const STATES: [&str; 5] = ["done", "given-up", "running", "stuck", "undone"];
 async fn list(
     State(api): State<AppApi>,
     scope: AppScope,
-    Params(SagaListParams { state, saga, limit }): Params<SagaListParams>,
+    QueryParams(SagaListParams { state, saga, limit }): QueryParams<SagaListParams>,
 ) -> Result<Json<SagaList>, Problem> {
     if let Some(state) = state.as_deref().filter(|state| !STATES.contains(state)) {
         let detail = format!("a saga is never {state:?}, but {}", STATES.join(", "));
@@ -212,7 +212,7 @@ async fn decide(
     State(api): State<AppApi>,
     scope: AppScope,
     Path(DecisionPath { saga, decision }): Path<DecisionPath>,
-    Body(details): Body<SagaDecisionDetails>,
+    JsonBody(details): JsonBody<SagaDecisionDetails>,
 ) -> Result<Response, Problem> {
     let SagaDecisionDetails { step, response, input, reason, renew } = details;
     let has_extra_fields = match decision {

@@ -4,7 +4,7 @@ use axum::extract::{FromRequestParts, Path};
 use http::request::Parts;
 use serde::Deserialize;
 use synod_keyspace::Error as Refused;
-use synod_rest::{Problem, ProblemKind, check_name, no_path};
+use synod_rest::{Problem, ProblemKind, check_name, path_problem};
 use synod_store::{Error as StoreError, KeyspaceId};
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -27,7 +27,7 @@ pub(crate) struct TokenIdentity {
 }
 
 #[cfg(feature = "schema")]
-impl synod_rest::openapi::Part for AppScope {}
+impl synod_rest::openapi::OperationPart for AppScope {}
 
 impl AppScope {
     /// Of a program of `app`.
@@ -52,10 +52,10 @@ impl AppScope {
                         (ProblemKind::BadQuery, "position", newest.get())
                     }
                     Refused::PositionTooOld { position } => {
-                        (ProblemKind::ReadOn, "position", position.get())
+                        (ProblemKind::ConditionTooOld, "position", position.get())
                     }
                     Refused::RecordExists { position } | Refused::RecordMatches { position } => {
-                        (ProblemKind::EventCame, "position", position.get())
+                        (ProblemKind::ConflictingEvent, "position", position.get())
                     }
                     Refused::RecordsDropped { oldest } => {
                         (ProblemKind::EventsGone, "oldest", oldest.get())
@@ -94,7 +94,7 @@ impl AppScope {
             let detail = format!(
                 "app {app} runs, and may need its events; take it down first. Nothing was removed"
             );
-            return Err(Problem::new(ProblemKind::AppRuns, detail));
+            return Err(Problem::new(ProblemKind::AppRunning, detail));
         }
         Ok(api.keyspaces().reset(app).await?)
     }
@@ -121,7 +121,7 @@ impl FromRequestParts<AppApi> for AppScope {
             return Self::for_app_token(api, app).await;
         }
         let path = Path::<AppPath>::from_request_parts(parts, api).await;
-        let Path(AppPath { app }) = path.map_err(no_path)?;
+        let Path(AppPath { app }) = path.map_err(path_problem)?;
         check_name("app", &app, ProblemKind::AppNotFound)?;
         // Else a mistyped name would get a keyspace. What an app had outlives it.
         if let Err(error) = api.jobs().version(&app).await {

@@ -18,7 +18,8 @@ use synod_events::{
     SubscriptionStatus,
 };
 use synod_rest::{
-    Body, Json, Params, Problem, ProblemKind, WAIT_MAX, is_name, json_response, parse_wait, routes,
+    Json, JsonBody, Problem, ProblemKind, QueryParams, WAIT_MAX, is_valid_name, json_response,
+    parse_wait, routes,
 };
 use synod_spec::{App, Subscription};
 use synod_store::Position;
@@ -78,7 +79,7 @@ impl<S: Send + Sync> axum::extract::FromRequestParts<S> for SubscriptionPath {
             (Some(TokenIdentity { app, .. }), _) | (None, Some(app)) => app.clone(),
             (None, None) => return Err(Problem::new(ProblemKind::AppNotFound, "no app is named")),
         };
-        if !is_name(&app) {
+        if !is_valid_name(&app) {
             let detail = format!("there is no app {app:?}: that is not a name");
             return Err(Problem::new(ProblemKind::AppNotFound, detail));
         }
@@ -88,7 +89,7 @@ impl<S: Send + Sync> axum::extract::FromRequestParts<S> for SubscriptionPath {
 }
 
 #[cfg(feature = "schema")]
-impl synod_rest::openapi::Part for SubscriptionPath {}
+impl synod_rest::openapi::OperationPart for SubscriptionPath {}
 
 impl SubscriptionPath {
     async fn app(&self, api: &AppApi) -> Result<App, Problem> {
@@ -168,7 +169,7 @@ async fn dead_letters(
     State(api): State<AppApi>,
     _scope: AppScope,
     path: SubscriptionPath,
-    Params(page): Params<DeadLetterParams>,
+    QueryParams(page): QueryParams<DeadLetterParams>,
 ) -> Result<Json<DeadLetterList>, Problem> {
     let name = path.name_for_dead_letters(&api).await?;
     let limit = page.limit.unwrap_or(DEAD_DEFAULT).clamp(1, DEAD_MAX);
@@ -182,7 +183,7 @@ async fn resolve_dead_letter(
     State(api): State<AppApi>,
     _scope: AppScope,
     path: SubscriptionPath,
-    Body(body): Body<DeadLetterDecision>,
+    JsonBody(body): JsonBody<DeadLetterDecision>,
 ) -> Result<StatusCode, Problem> {
     let position = path.position()?;
     let (name, decision) = match body.action {
@@ -198,7 +199,7 @@ async fn resolve_dead_letter(
 async fn skip(
     State(api): State<AppApi>,
     path: SubscriptionPath,
-    Body(body): Body<SkipRequest>,
+    JsonBody(body): JsonBody<SkipRequest>,
 ) -> Result<Json<SkippedEvent>, Problem> {
     let spec = path.subscription(&api).await?;
     let position = body.position.map(|EventPosition(position)| Position::new(position));
@@ -212,7 +213,7 @@ async fn skip(
 async fn seek(
     State(api): State<AppApi>,
     path: SubscriptionPath,
-    Body(body): Body<SubscriptionMove>,
+    JsonBody(body): JsonBody<SubscriptionMove>,
 ) -> Result<Json<SeekResult>, Problem> {
     let target = match (body.position, body.time) {
         (Some(PositionRepr::Text(word)), None) if word == "start" => {
@@ -259,7 +260,7 @@ async fn pull(
     State(api): State<AppApi>,
     scope: AppScope,
     path: SubscriptionPath,
-    Body(body): Body<PullBody>,
+    JsonBody(body): JsonBody<PullBody>,
 ) -> Result<Response, Problem> {
     let spec = path.subscription(&api).await?;
     let wait = body.wait.map(|wait| match wait {
@@ -307,7 +308,7 @@ fn encode_pulled(pulled: &[PulledEvent]) -> Vec<u8> {
 async fn ack(
     State(api): State<AppApi>,
     path: SubscriptionPath,
-    Body(body): Body<AckBody>,
+    JsonBody(body): JsonBody<AckBody>,
 ) -> Result<Json<LateAcks>, Problem> {
     let spec = path.subscription(&api).await?;
     let AckBody { taken, failed, refused } = body;

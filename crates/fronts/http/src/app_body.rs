@@ -4,7 +4,7 @@ use synod_agent::{EnvReference, SuppliedEnvironment, references};
 use synod_api::ApplyBody;
 use synod_jobs::ApplyParams;
 use synod_jobs::format::NEWEST;
-use synod_rest::{Problem, ProblemKind, is_name};
+use synod_rest::{Problem, ProblemKind, is_valid_name};
 use synod_spec::App;
 
 /// What is to be applied, and for whom. Who sends no surroundings has the daemon's `own`.
@@ -87,7 +87,7 @@ fn check_environment(app: &App, environment: &SuppliedEnvironment) -> Result<(),
 }
 
 fn check_name(kind: &str, name: &str) -> Result<(), String> {
-    if is_name(name) {
+    if is_valid_name(name) {
         return Ok(());
     }
     Err(format!("{name:?} is no {kind} name: use lower-case letters, digits and hyphens"))

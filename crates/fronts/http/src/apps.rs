@@ -10,7 +10,7 @@ use synod_agent::{SuppliedEnvironment, check_users, service_environment, service
 use synod_api::{AffectedServices, AppliedManifest, ApplyBody, RestartBody, ServiceUrls};
 use synod_jobs::{AppFingerprints, AppOverview, AppStatus, ApplyParams, ApplyPlan, StatusWatch};
 use synod_rest::{
-    AppName, Body, Json, LineSource, Problem, ProblemKind, ServiceName, ndjson_response,
+    AppName, Json, JsonBody, LineSource, Problem, ProblemKind, ServiceName, ndjson_response,
 };
 use synod_spec::App;
 
@@ -38,7 +38,7 @@ async fn validate_apply(
 
 pub(crate) async fn plan(
     State(api): State<AdminApi>,
-    Body(body): Body<ApplyBody>,
+    JsonBody(body): JsonBody<ApplyBody>,
 ) -> Result<Json<ApplyPlan>, Problem> {
     let (apply, caller) = validate_apply(&api, body).await?;
     let mut plan = api.jobs_for(caller)?.plan(&apply).await?;
@@ -52,7 +52,7 @@ async fn notes(api: &AdminApi, app: &App) -> Vec<String> {
 
 pub(crate) async fn apply(
     State(api): State<AdminApi>,
-    Body(body): Body<ApplyBody>,
+    JsonBody(body): JsonBody<ApplyBody>,
 ) -> Result<Json<ApplyPlan>, Problem> {
     let (apply, caller) = validate_apply(&api, body).await?;
     let is_exiting = api.is_exiting().read().await;
@@ -60,7 +60,7 @@ pub(crate) async fn apply(
         // From then on another daemon can be started.
         api.tasks().cancelled().await;
         let detail = "the daemon ended with its last app, and nothing was changed; try again";
-        return Err(Problem::new(ProblemKind::Ended, detail));
+        return Err(Problem::new(ProblemKind::DaemonStopped, detail));
     }
     let name = &apply.app.name;
     let has_keyspace = api.keyspaces().exists(name).await?;

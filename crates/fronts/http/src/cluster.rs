@@ -22,7 +22,8 @@ use synod_api::{
     MemberParams, MemberStatus, MemberUpdate, SlowWriteTiming,
 };
 use synod_rest::{
-    AccessPolicy, Body, Json, Params, Problem, ProblemKind, backup_response, guarded, routes,
+    AccessPolicy, Json, JsonBody, Problem, ProblemKind, QueryParams, backup_response, guarded,
+    routes,
 };
 use synod_serve::OriginGuard;
 use synod_store::{
@@ -157,7 +158,7 @@ async fn status(State(api): State<ClusterApi>) -> Result<Json<MemberStatus>, Pro
 
 async fn list(
     State(api): State<ClusterApi>,
-    Params(params): Params<MemberParams>,
+    QueryParams(params): QueryParams<MemberParams>,
 ) -> Result<Json<MemberList>, Problem> {
     let consistency =
         if params.local { Consistency::Serializable } else { Consistency::Linearizable };
@@ -167,7 +168,7 @@ async fn list(
 
 async fn add(
     State(api): State<ClusterApi>,
-    Body(MemberAddition { peer_urls, learner }): Body<MemberAddition>,
+    JsonBody(MemberAddition { peer_urls, learner }): JsonBody<MemberAddition>,
 ) -> Result<(StatusCode, Json<ClusterMember>), Problem> {
     let added = api.cluster.add_member(NewMember { peer_urls, is_learner: learner }).await?;
     Ok((StatusCode::CREATED, Json(added.into())))
@@ -184,7 +185,7 @@ async fn remove(
 async fn update(
     State(api): State<ClusterApi>,
     MemberIdPath(id): MemberIdPath,
-    Body(MemberUpdate { peer_urls }): Body<MemberUpdate>,
+    JsonBody(MemberUpdate { peer_urls }): JsonBody<MemberUpdate>,
 ) -> Result<StatusCode, Problem> {
     api.cluster.update_member(id, peer_urls).await?;
     Ok(StatusCode::NO_CONTENT)
@@ -200,7 +201,7 @@ async fn promote(
 
 async fn transfer(
     State(api): State<ClusterApi>,
-    Body(LeaderTransfer { to }): Body<LeaderTransfer>,
+    JsonBody(LeaderTransfer { to }): JsonBody<LeaderTransfer>,
 ) -> Result<Json<LeaderResponse>, Problem> {
     let to = to.as_deref().map(member_id).transpose()?;
     let leader = api.cluster.transfer_leadership(to).await?;
@@ -230,7 +231,7 @@ async fn snapshot(State(api): State<ClusterApi>) -> Result<Response, Problem> {
 struct MemberIdPath(MemberId);
 
 #[cfg(test)]
-impl synod_rest::openapi::Part for MemberIdPath {}
+impl synod_rest::openapi::OperationPart for MemberIdPath {}
 
 impl<S: Send + Sync> FromRequestParts<S> for MemberIdPath {
     type Rejection = Problem;

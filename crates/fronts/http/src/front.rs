@@ -1,6 +1,6 @@
 //! The admin API on its listeners.
 
-use synod_rest::{AccessPolicy, LocalFront, Token};
+use synod_rest::{AccessPolicy, AdminToken, LocalFront};
 use synod_serve::OriginGuard;
 use synod_task::Tasks;
 
@@ -19,7 +19,7 @@ impl AdminApi {
     /// The API for those who have the token. Whoever does not connect over loopback is hung up on: without
     /// TLS the token would be readable on the way.
     #[must_use]
-    pub fn token_front(&self, token: Token) -> LocalFront {
+    pub fn token_front(&self, token: AdminToken) -> LocalFront {
         let policy = AccessPolicy { guard: OriginGuard::default(), token: Some(token) };
         LocalFront::new(router(self, policy), self.tasks().clone())
     }

@@ -4,7 +4,7 @@ use axum::extract::State;
 use http::StatusCode;
 use synod_api::{DaemonHealth, ShutdownParams, ShutdownResponse, VersionResponse};
 use synod_jobs::{AppReadError, AppState};
-use synod_rest::{Json, Params, Problem};
+use synod_rest::{Json, Problem, QueryParams};
 use synod_task::TaskKind;
 
 use crate::api::AdminApi;
@@ -19,7 +19,7 @@ pub(crate) async fn version(State(api): State<AdminApi>) -> Json<VersionResponse
 
 pub(crate) async fn shutdown(
     State(api): State<AdminApi>,
-    Params(query): Params<ShutdownParams>,
+    QueryParams(query): QueryParams<ShutdownParams>,
 ) -> Result<(StatusCode, Json<ShutdownResponse>), Problem> {
     let stopping = !query.if_idle || mark_exiting_if_idle(&api).await?;
     if stopping {

@@ -6,7 +6,7 @@ use axum::extract::State;
 use axum::response::Response;
 use synod_api::LogLineParams;
 use synod_logs::{LogFilter, LogLevel, LogQuery, trace_id};
-use synod_rest::{AppName, Params, Problem, ProblemKind, is_name, log_response};
+use synod_rest::{AppName, Problem, ProblemKind, QueryParams, is_valid_name, log_response};
 
 use crate::api::AdminApi;
 
@@ -14,11 +14,11 @@ use crate::api::AdminApi;
 pub(crate) async fn read(
     State(api): State<AdminApi>,
     AppName(app): AppName,
-    Params(query): Params<LogLineParams>,
+    QueryParams(query): QueryParams<LogLineParams>,
 ) -> Result<Response, Problem> {
     let permit = api.app_api().wait_permit()?;
     let services: Vec<_> = query.service.iter().flat_map(|names| names.split(',')).collect();
-    if let Some(bad) = services.iter().find(|name| !is_name(name)) {
+    if let Some(bad) = services.iter().find(|name| !is_valid_name(name)) {
         return Err(Problem::new(ProblemKind::BadQuery, format!("service={bad:?} is not a name")));
     }
     let bad = |name, value: &str, wanted| {

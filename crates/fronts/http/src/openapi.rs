@@ -10,7 +10,7 @@ use std::{env, fs};
 use serde::Serialize;
 use serde_json::{Value, json};
 use synod_api::{ConsoleLink, ConsoleUser};
-use synod_rest::openapi::{Operation, Schemas, shapes};
+use synod_rest::openapi::{ApiOperation, SchemaRegistry, shapes};
 
 use crate::cluster::{self, revision};
 use crate::router;
@@ -31,7 +31,7 @@ struct OpenApiDocument {
 }
 
 fn document() -> OpenApiDocument {
-    let schemas = Schemas::default();
+    let schemas = SchemaRegistry::default();
     let mut paths = BTreeMap::<_, BTreeMap<_, _>>::new();
     for operation in operations(&schemas) {
         let (path, method, operation) = operation.finish();
@@ -39,7 +39,7 @@ fn document() -> OpenApiDocument {
     }
     let problem = json!({
         "description": "An error, as a problem document of RFC 9457.",
-        "content": { "application/problem+json": { "schema": schemas.response::<shapes::Problem>() } },
+        "content": { "application/problem+json": { "schema": schemas.response::<shapes::ProblemSchema>() } },
     });
     let bearer = |about: &str| json!({ "type": "http", "scheme": "bearer", "description": about });
     OpenApiDocument {
@@ -65,12 +65,12 @@ fn document() -> OpenApiDocument {
 }
 
 /// A table that is missing here leaves its `operations()` unused, which fails the lints.
-fn operations(schemas: &Schemas) -> Vec<Operation<'_>> {
+fn operations(schemas: &SchemaRegistry) -> Vec<ApiOperation<'_>> {
     let admin = [router::operations, cluster::operations, revision::operations, console];
     let mut all: Vec<_> = admin.iter().flat_map(|table| table(schemas)).collect();
     for operation in synod_app::operations(schemas) {
-        all.push(operation.clone().below("/v1/apps/{app}", "admin_"));
-        let mut own = operation.below("/v1", "");
+        all.push(operation.clone().nested("/v1/apps/{app}", "admin_"));
+        let mut own = operation.nested("/v1", "");
         own.set("servers", server("The app API, at `$SYNOD_URL`.", "http://127.0.0.1"));
         own.set("security", json!([{ "instanceToken": [] }]));
         all.push(own);
@@ -79,13 +79,13 @@ fn operations(schemas: &Schemas) -> Vec<Operation<'_>> {
 }
 
 /// The console's front serves these beside the admin API, so no table of this crate has them.
-fn console(schemas: &Schemas) -> Vec<Operation<'_>> {
+fn console(schemas: &SchemaRegistry) -> Vec<ApiOperation<'_>> {
     vec![
-        Operation::new(schemas, "post", "/v1/console")
+        ApiOperation::new(schemas, "post", "/v1/console")
             .named("daemon", "create_console_link", &["Create a single-use link to the console"])
             .body::<ConsoleUser>()
             .json::<ConsoleLink>(201),
-        Operation::new(schemas, "delete", "/v1/console")
+        ApiOperation::new(schemas, "delete", "/v1/console")
             .named("daemon", "revoke_console", &["Revoke all links and sessions of the console"])
             .empty(),
     ]

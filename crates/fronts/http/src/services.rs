@@ -7,7 +7,7 @@ use axum::response::{IntoResponse, Response};
 use http::{HeaderName, HeaderValue};
 use synod_api::{RegistrationList, ServiceParams};
 use synod_registry::RegistryFilter;
-use synod_rest::{Json, Params, Problem, ProblemKind, WAIT_MAX, parse_wait};
+use synod_rest::{Json, Problem, ProblemKind, QueryParams, WAIT_MAX, parse_wait};
 use synod_store::Revision;
 
 use crate::api::AdminApi;
@@ -18,7 +18,7 @@ const WAIT_DEFAULT: Duration = Duration::from_secs(60);
 
 pub(crate) async fn list(
     State(api): State<AdminApi>,
-    Params(query): Params<ServiceParams>,
+    QueryParams(query): QueryParams<ServiceParams>,
 ) -> Result<Response, Problem> {
     let wait = query.wait.as_deref().map(parse_wait).transpose()?.unwrap_or(WAIT_DEFAULT);
     let filter = RegistryFilter { app: query.app, service: query.service };

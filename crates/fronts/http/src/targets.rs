@@ -11,7 +11,7 @@ use http::{Request, StatusCode};
 use serde::{Deserialize, Serialize};
 use synod_http_client::{ClientBody, send_once};
 use synod_registry::{InstanceHealth, Protocol, RegisteredPort, Registration, RegistryFilter};
-use synod_rest::{Json, Params, Problem};
+use synod_rest::{Json, Problem, QueryParams};
 use tokio::net::TcpStream;
 
 use crate::api::AdminApi;
@@ -38,7 +38,7 @@ pub(crate) struct PrometheusTarget {
 /// Asks each port where HTTP is spoken for `/metrics`, and lists those that have it.
 pub(crate) async fn list(
     State(api): State<AdminApi>,
-    Params(query): Params<TargetParams>,
+    QueryParams(query): QueryParams<TargetParams>,
 ) -> Result<Json<Vec<PrometheusTarget>>, Problem> {
     let filter = RegistryFilter { app: query.app, service: None };
     let registrations = api.registry().list(&filter).await?.registrations;

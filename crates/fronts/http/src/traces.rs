@@ -5,7 +5,7 @@ use synod_api::{
     LogRecordParams, MetricList, MetricParams, TelemetryResult, TimelineParams, TimelineResponse,
     TraceDetails, TraceParams,
 };
-use synod_rest::{Params, Problem, ProblemKind, TelemetryJson};
+use synod_rest::{Problem, ProblemKind, QueryParams, TelemetryJson};
 use synod_telemetry::{
     EventQuery, LogPage, LogQuery, MetricQuery, QueryError, SignalKind, SpanStatus, Telemetry,
     TraceId, TracePage, TraceQuery,
@@ -18,7 +18,7 @@ const TRACE_LOGS_MAX: usize = 1000;
 
 pub(crate) async fn list(
     State(api): State<AdminApi>,
-    Params(params): Params<TraceParams>,
+    QueryParams(params): QueryParams<TraceParams>,
 ) -> Result<TelemetryJson<TracePage>, Problem> {
     let status = match params.status.as_deref() {
         None => None,
@@ -76,7 +76,7 @@ pub(crate) async fn show(
 
 pub(crate) async fn logs(
     State(api): State<AdminApi>,
-    Params(params): Params<LogRecordParams>,
+    QueryParams(params): QueryParams<LogRecordParams>,
 ) -> Result<TelemetryJson<LogPage>, Problem> {
     let trace = params.trace.map(|id| id.parse::<TraceId>()).transpose();
     let query = LogQuery {
@@ -94,7 +94,7 @@ pub(crate) async fn logs(
 
 pub(crate) async fn metrics(
     State(api): State<AdminApi>,
-    Params(params): Params<MetricParams>,
+    QueryParams(params): QueryParams<MetricParams>,
 ) -> Result<TelemetryJson<MetricList>, Problem> {
     let MetricParams { app, service, name, since_us, until_us, limit } = params;
     let query = MetricQuery { app, service, name, since_us, until_us, step_us: 0, limit };
@@ -106,7 +106,7 @@ pub(crate) async fn metrics(
 
 pub(crate) async fn timeline(
     State(api): State<AdminApi>,
-    Params(params): Params<TimelineParams>,
+    QueryParams(params): QueryParams<TimelineParams>,
 ) -> Result<TelemetryJson<TimelineResponse>, Problem> {
     let TimelineParams { app, service, kind, since_us, until_us, limit } = params;
     let query = EventQuery { app, service, kind, since_us, until_us, limit };

@@ -8,13 +8,13 @@ use synod_agent::InstanceUsage;
 use synod_api::{InstanceUsageReport, ServiceUsage, UsageParams, UsageSnapshot};
 use synod_jobs::{AppReadError, InstanceReport};
 use synod_proxy::{LATENCY_BOUNDS_US, RouteStats, TrafficTotals};
-use synod_rest::{Json, Params, Problem, ProblemKind};
+use synod_rest::{Json, Problem, ProblemKind, QueryParams};
 
 use crate::api::AdminApi;
 
 pub(crate) async fn usage(
     State(api): State<AdminApi>,
-    Params(query): Params<UsageParams>,
+    QueryParams(query): QueryParams<UsageParams>,
 ) -> Result<Json<UsageSnapshot>, Problem> {
     Ok(Json(read(&api, query.app.as_deref(), &api.request_stats()).await?))
 }

@@ -26,7 +26,7 @@ pub fn backup_response(cluster: Arc<dyn Cluster>) -> BoxFuture<'static, Result<R
 
 async fn respond(cluster: Arc<dyn Cluster>) -> Result<Response, Problem> {
     let log_end = cluster.log_end_without_quorum().await?;
-    let mut response = begin(Box::pin(async move {
+    let mut response = start_response(Box::pin(async move {
         match log_end {
             Some(_) => cluster.snapshot_with_log().await,
             None => cluster.snapshot().await,
@@ -42,31 +42,31 @@ async fn respond(cluster: Arc<dyn Cluster>) -> Result<Response, Problem> {
     Ok(response)
 }
 
-async fn begin(
-    mut cut: BoxFuture<'static, Result<SnapshotStream, Error>>,
+async fn start_response(
+    mut pending: BoxFuture<'static, Result<SnapshotStream, Error>>,
 ) -> Result<Response, Error> {
-    let Ok(snapshot) = tokio::time::timeout(LENGTH_WAIT_MAX, &mut cut).await else {
-        return Ok(streamed(stream::once(cut).map_ok(parts).try_flatten()));
+    let Ok(snapshot) = tokio::time::timeout(LENGTH_WAIT_MAX, &mut pending).await else {
+        return Ok(stream_response(stream::once(pending).map_ok(chunks).try_flatten()));
     };
     let snapshot = snapshot?;
     let len = snapshot.len;
-    let mut response = streamed(parts(snapshot));
+    let mut response = stream_response(chunks(snapshot));
     response.headers_mut().insert(CONTENT_LENGTH, len.into());
     Ok(response)
 }
 
-fn streamed(parts: impl Stream<Item = Result<Vec<u8>, Error>> + Send + 'static) -> Response {
+fn stream_response(parts: impl Stream<Item = Result<Vec<u8>, Error>> + Send + 'static) -> Response {
     // The client sees only that the answer ends early.
     let parts = parts.inspect_err(|error| tracing::warn!(%error, "a backup was broken off"));
     Response::new(Body::from_stream(parts))
 }
 
 /// The parts of a snapshot, and an error if they end before its length.
-fn parts(snapshot: SnapshotStream) -> impl Stream<Item = Result<Vec<u8>, Error>> {
-    stream::try_unfold(snapshot, next_part)
+fn chunks(snapshot: SnapshotStream) -> impl Stream<Item = Result<Vec<u8>, Error>> {
+    stream::try_unfold(snapshot, next_chunk)
 }
 
-async fn next_part(mut rest: SnapshotStream) -> Result<Option<(Vec<u8>, SnapshotStream)>, Error> {
+async fn next_chunk(mut rest: SnapshotStream) -> Result<Option<(Vec<u8>, SnapshotStream)>, Error> {
     match rest.parts.recv().await.transpose()? {
         Some(part) => {
             rest.len = rest.len.saturating_sub(part.len() as u64);
@@ -86,26 +86,26 @@ mod tests {
     use super::*;
 
     /// The answer for four bytes that take so long to cut, and claim this length.
-    async fn answered(cut: Duration, len: u64) -> Response {
+    async fn delayed_backup(pending: Duration, len: u64) -> Response {
         let (sender, parts) = mpsc::channel(1);
         sender.send(Ok(b"data".to_vec().into())).await.unwrap();
         drop(sender);
-        let cut = Box::pin(async move {
-            sleep(cut).await;
+        let pending = Box::pin(async move {
+            sleep(pending).await;
             Ok(SnapshotStream { len, parts })
         });
-        begin(cut).await.unwrap()
+        start_response(pending).await.unwrap()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_backup_is_answered_at_once_and_then_streamed() {
-        let (asked, hour) = (Instant::now(), Duration::from_secs(3600));
-        let slow = answered(hour, 4).await;
-        assert!(asked.elapsed() < Duration::from_secs(3), "{:?}", asked.elapsed());
+    async fn starts_response_before_slow_snapshot_is_ready() {
+        let (started, hour) = (Instant::now(), Duration::from_secs(3600));
+        let slow = delayed_backup(hour, 4).await;
+        assert!(started.elapsed() < Duration::from_secs(3), "{:?}", started.elapsed());
         assert_eq!(slow.headers().get(CONTENT_LENGTH), None);
         assert_eq!(slow.into_body().collect().await.unwrap().to_bytes(), "data");
-        assert_eq!(answered(Duration::ZERO, 4).await.headers()[CONTENT_LENGTH], "4");
-        let short = answered(hour, 5).await.into_body().collect().await;
+        assert_eq!(delayed_backup(Duration::ZERO, 4).await.headers()[CONTENT_LENGTH], "4");
+        let short = delayed_backup(hour, 5).await.into_body().collect().await;
         assert!(short.is_err(), "a part of a backup must not look whole");
     }
 }

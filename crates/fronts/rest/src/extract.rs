@@ -14,9 +14,9 @@ use crate::problem::{Problem, ProblemKind};
 /// The largest body that is read.
 pub const BODY_BYTES_MAX: usize = 4 << 20;
 
-pub struct Body<T>(pub T);
+pub struct JsonBody<T>(pub T);
 
-impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Body<T> {
+impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
     type Rejection = Problem;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, Problem> {
@@ -62,9 +62,9 @@ impl<S: Send + Sync> FromRequest<S> for RawBody {
     }
 }
 
-pub struct Params<T>(pub T);
+pub struct QueryParams<T>(pub T);
 
-impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Params<T> {
+impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for QueryParams<T> {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
@@ -82,7 +82,8 @@ impl<S: Send + Sync> FromRequestParts<S> for AppName {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
-        let Path(app) = Path::<String>::from_request_parts(parts, state).await.map_err(no_path)?;
+        let Path(app) =
+            Path::<String>::from_request_parts(parts, state).await.map_err(path_problem)?;
         check_name("app", &app, ProblemKind::AppNotFound)?;
         Ok(Self(app))
     }
@@ -99,7 +100,7 @@ impl<S: Send + Sync> FromRequestParts<S> for ServiceName {
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
         let path = Path::<(String, String)>::from_request_parts(parts, state).await;
-        let Path((app, service)) = path.map_err(no_path)?;
+        let Path((app, service)) = path.map_err(path_problem)?;
         check_name("app", &app, ProblemKind::AppNotFound)?;
         check_name("service", &service, ProblemKind::ServiceNotFound)?;
         Ok(Self { app, service })
@@ -107,20 +108,20 @@ impl<S: Send + Sync> FromRequestParts<S> for ServiceName {
 }
 
 /// What is no name cannot be there; and it must not become part of a key or a file's path.
-pub fn check_name(what: &str, name: &str, kind: ProblemKind) -> Result<(), Problem> {
-    if is_name(name) {
+pub fn check_name(noun: &str, name: &str, kind: ProblemKind) -> Result<(), Problem> {
+    if is_valid_name(name) {
         return Ok(());
     }
-    Err(Problem::new(kind, format!("there is no {what} {name:?}: that is not a name")))
+    Err(Problem::new(kind, format!("there is no {noun} {name:?}: that is not a name")))
 }
 
 /// Whether this can be part of a key and of a file's path: the characters of manifest names.
-pub fn is_name(name: &str) -> bool {
-    let fits = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-    (1..=63).contains(&name.len()) && name.bytes().all(fits)
+pub fn is_valid_name(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    (1..=63).contains(&name.len()) && name.bytes().all(is_allowed)
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "the shape that map_err wants")]
-pub fn no_path(rejection: axum::extract::rejection::PathRejection) -> Problem {
+pub fn path_problem(rejection: axum::extract::rejection::PathRejection) -> Problem {
     Problem::new(ProblemKind::EndpointNotFound, rejection.body_text())
 }

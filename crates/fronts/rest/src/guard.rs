@@ -8,7 +8,7 @@ use http::header::AUTHORIZATION;
 use synod_serve::{OriginGuard, OriginGuardError};
 
 use crate::problem::{Problem, ProblemKind};
-use crate::token::Token;
+use crate::token::AdminToken;
 
 /// What is asked of every request.
 #[derive(Clone, Debug, Default)]
@@ -16,7 +16,7 @@ pub struct AccessPolicy {
     /// Keeps out web pages.
     pub guard: OriginGuard,
     /// Keeps out other users of the machine; `None` where the socket's mode does, or another front.
-    pub token: Option<Token>,
+    pub token: Option<AdminToken>,
 }
 
 /// Lets a request pass, or answers why not.
@@ -37,15 +37,15 @@ pub(crate) async fn check(
 
 impl AccessPolicy {
     fn check<B>(&self, request: &http::Request<B>) -> Result<(), Problem> {
-        self.guard.check(request).map_err(|refusal| {
-            let kind = match refusal {
+        self.guard.check(request).map_err(|rejection| {
+            let kind = match rejection {
                 OriginGuardError::Host => ProblemKind::HostNotAllowed,
                 OriginGuardError::Origin => ProblemKind::OriginNotAllowed,
             };
-            Problem::new(kind, refusal.to_string())
+            Problem::new(kind, rejection.to_string())
         })?;
         match &self.token {
-            Some(token) if !is_shown(token, request.headers()) => Err(Problem::new(
+            Some(token) if !has_token(token, request.headers()) => Err(Problem::new(
                 ProblemKind::Unauthorized,
                 "send the daemon's token as `Authorization: Bearer <token>`",
             )),
@@ -54,19 +54,19 @@ impl AccessPolicy {
     }
 }
 
-fn is_shown(token: &Token, headers: &HeaderMap) -> bool {
-    bearer(headers).is_some_and(|given| token.matches(given))
+fn has_token(token: &AdminToken, headers: &HeaderMap) -> bool {
+    bearer_token(headers).is_some_and(|provided| token.matches(provided))
 }
 
 /// The token that comes with a request, if it is the only one.
-pub fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
-    let mut given = headers.get_all(AUTHORIZATION).iter();
-    let (Some(given), None) = (given.next(), given.next()) else { return None };
-    token_of(given.as_bytes())
+pub fn bearer_token(headers: &HeaderMap) -> Option<&[u8]> {
+    let mut provided = headers.get_all(AUTHORIZATION).iter();
+    let (Some(provided), None) = (provided.next(), provided.next()) else { return None };
+    parse_bearer(provided.as_bytes())
 }
 
 /// The token in the value of the header.
-pub fn token_of(value: &[u8]) -> Option<&[u8]> {
+pub fn parse_bearer(value: &[u8]) -> Option<&[u8]> {
     let (scheme, token) = value.split_at_checked("bearer ".len())?;
     scheme.eq_ignore_ascii_case(b"bearer ").then_some(token)
 }
@@ -78,12 +78,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_token_is_asked_for_after_host_and_origin() {
+    fn checks_token_after_host_and_origin() {
         const SECRET: &str = "0123456789abcdef0123456789abcdef";
-        let policy = AccessPolicy { token: Token::new(SECRET), ..AccessPolicy::default() };
-        let check = |host: &str, given: &[&str]| {
+        let policy = AccessPolicy { token: AdminToken::new(SECRET), ..AccessPolicy::default() };
+        let check = |host: &str, provided: &[&str]| {
             let request = Request::get("/").header("host", host);
-            let request = given.iter().fold(request, |all, one| all.header(AUTHORIZATION, *one));
+            let request =
+                provided.iter().fold(request, |all, item| all.header(AUTHORIZATION, *item));
             let request = request.body(()).expect("a well-formed request");
             policy.check(&request).err().map(|problem| problem.kind)
         };

@@ -21,13 +21,14 @@ mod wait;
 pub use backup::backup_response;
 pub use bulk::{TelemetryJson, log_response};
 pub use extract::{
-    AppName, BODY_BYTES_MAX, Body, Params, RawBody, ServiceName, check_name, is_name, no_path,
+    AppName, BODY_BYTES_MAX, JsonBody, QueryParams, RawBody, ServiceName, check_name,
+    is_valid_name, path_problem,
 };
 pub use front::LocalFront;
-pub use guard::{AccessPolicy, bearer, token_of};
+pub use guard::{AccessPolicy, bearer_token, parse_bearer};
 pub use json::{Json, json_response};
 pub use ndjson::{LineSource, ndjson_response};
 pub use problem::{Problem, ProblemKind};
 pub use router::{guarded, with_defaults};
-pub use token::Token;
+pub use token::AdminToken;
 pub use wait::{WAIT_MAX, parse_wait};

@@ -22,7 +22,7 @@ pub trait LineSource: Send + 'static {
     fn next(&mut self) -> impl Future<Output = Result<Option<Self::Line>, String>> + Send;
 }
 
-struct State<S> {
+struct NdjsonState<S> {
     source: S,
     tasks: Tasks,
     /// Given back when the client has had enough.
@@ -36,10 +36,10 @@ pub fn ndjson_response<S: LineSource>(
     permit: OwnedSemaphorePermit,
     source: S,
 ) -> Response {
-    let state = State { source, tasks: tasks.clone(), _permit: permit };
+    let state = NdjsonState { source, tasks: tasks.clone(), _permit: permit };
     let lines = stream::unfold(Some(state), async |state| {
         let mut state = state?;
-        match next(&mut state).await {
+        match next_line(&mut state).await {
             Ok(Some(line)) => Some((Ok(line), Some(state))),
             Ok(None) => None,
             Err(error) => {
@@ -55,7 +55,7 @@ pub fn ndjson_response<S: LineSource>(
     response
 }
 
-async fn next<S: LineSource>(state: &mut State<S>) -> io::Result<Option<Bytes>> {
+async fn next_line<S: LineSource>(state: &mut NdjsonState<S>) -> io::Result<Option<Bytes>> {
     let value = tokio::select! {
         // First, so that a source that never pauses does not hold up the end.
         biased;

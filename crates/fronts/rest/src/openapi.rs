@@ -5,6 +5,6 @@ mod schemas;
 pub mod shapes;
 mod signature;
 
-pub use operation::Operation;
-pub use schemas::Schemas;
-pub use signature::{Part, Signature};
+pub use operation::ApiOperation;
+pub use schemas::SchemaRegistry;
+pub use signature::{HandlerSignature, OperationPart};

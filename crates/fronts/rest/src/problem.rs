@@ -17,25 +17,25 @@ pub struct Problem {
     pub kind: ProblemKind,
     pub detail: String,
     /// What a program needs to go on, by name.
-    pub facts: BTreeMap<&'static str, u64>,
+    pub extensions: BTreeMap<&'static str, u64>,
 }
 
-/// What kinds of problems there are. The names of [`Facts`] are an API.
+/// What kinds of problems there are. The names of [`ProblemType`] are an API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProblemKind {
     AppNameTaken,
     AppNotFound,
     AppOnOtherNode,
-    AppRuns,
+    AppRunning,
     BadQuery,
     BeingRemoved,
     BodyTooLarge,
     Busy,
-    ChangedMeanwhile,
+    ConcurrentChange,
     DeadLetterNotFound,
-    Ended,
+    DaemonStopped,
     EndpointNotFound,
-    EventCame,
+    ConflictingEvent,
     EventIdTaken,
     EventNotFound,
     EventsGone,
@@ -52,15 +52,15 @@ pub enum ProblemKind {
     MemberNotFound,
     MessageTaken,
     MethodNotAllowed,
-    NotRebuilt,
+    CannotRebuild,
     NothingToSkip,
     OriginNotAllowed,
     OutcomeUnknown,
     PreconditionFailed,
     QuorumAtRisk,
-    ReadOn,
+    ConditionTooOld,
     SagaNotFound,
-    SagaRefuses,
+    SagaConflict,
     ServiceNotFound,
     StoreDenied,
     StoreFull,
@@ -78,7 +78,7 @@ pub enum ProblemKind {
 }
 
 /// What is the same for every problem of a kind.
-struct Facts {
+struct ProblemType {
     status: StatusCode,
     name: &'static str,
     title: &'static str,
@@ -87,7 +87,7 @@ struct Facts {
 }
 
 impl ProblemKind {
-    fn facts(self) -> Facts {
+    fn problem_type(self) -> ProblemType {
         use StatusCode as S;
         let (status, name, title, code) = match self {
             Self::AppNameTaken => {
@@ -97,7 +97,7 @@ impl ProblemKind {
             Self::AppOnOtherNode => {
                 (S::CONFLICT, "app-on-other-node", "The app's data is on another node", None)
             }
-            Self::AppRuns => (S::CONFLICT, "app-runs", "The app runs", None),
+            Self::AppRunning => (S::CONFLICT, "app-runs", "The app runs", None),
             Self::BadQuery => (S::BAD_REQUEST, "bad-query", "The query is not understood", None),
             Self::BeingRemoved => {
                 (S::CONFLICT, "app-being-removed", "The app is being taken down", None)
@@ -106,13 +106,13 @@ impl ProblemKind {
                 (S::PAYLOAD_TOO_LARGE, "body-too-large", "The body is too large", None)
             }
             Self::Busy => (S::SERVICE_UNAVAILABLE, "busy", "Too much at once", None),
-            Self::ChangedMeanwhile => {
+            Self::ConcurrentChange => {
                 (S::CONFLICT, "changed-meanwhile", "Others changed the same", None)
             }
             Self::DeadLetterNotFound => {
                 (S::NOT_FOUND, "dead-letter-not-found", "There is no such dead letter", None)
             }
-            Self::Ended => (S::SERVICE_UNAVAILABLE, "ended", "The daemon has ended", None),
+            Self::DaemonStopped => (S::SERVICE_UNAVAILABLE, "ended", "The daemon has ended", None),
             Self::EndpointNotFound => {
                 (S::NOT_FOUND, "endpoint-not-found", "There is no such endpoint", None)
             }
@@ -122,7 +122,7 @@ impl ProblemKind {
             Self::EventsServedElsewhere => {
                 (S::CONFLICT, "events-served-elsewhere", "Another daemon has the events", None)
             }
-            Self::EventCame => {
+            Self::ConflictingEvent => {
                 (S::CONFLICT, "event-came", "An event came that must not have come", None)
             }
             Self::EventIdTaken => {
@@ -159,7 +159,7 @@ impl ProblemKind {
             Self::MethodNotAllowed => {
                 (S::METHOD_NOT_ALLOWED, "method-not-allowed", "The method is not allowed", None)
             }
-            Self::NotRebuilt => {
+            Self::CannotRebuild => {
                 (S::CONFLICT, "not-rebuilt", "The read model cannot be rebuilt now", None)
             }
             Self::NothingToSkip => {
@@ -177,9 +177,9 @@ impl ProblemKind {
             Self::QuorumAtRisk => {
                 (S::CONFLICT, "quorum-at-risk", "No quorum would be left", Some("SYN-0013"))
             }
-            Self::ReadOn => (S::CONFLICT, "read-on", "Too much came to tell", None),
+            Self::ConditionTooOld => (S::CONFLICT, "read-on", "Too much came to tell", None),
             Self::SagaNotFound => (S::NOT_FOUND, "saga-not-found", "There is no such saga", None),
-            Self::SagaRefuses => {
+            Self::SagaConflict => {
                 (S::CONFLICT, "saga-refuses", "The saga does not take that now", None)
             }
             Self::ServiceNotFound => {
@@ -228,32 +228,32 @@ impl ProblemKind {
                 (S::UNSUPPORTED_MEDIA_TYPE, "unsupported-media-type", title, None)
             }
         };
-        Facts { status, name, title, code }
+        ProblemType { status, name, title, code }
     }
 }
 
 impl Problem {
     pub fn new(kind: ProblemKind, detail: impl Into<String>) -> Self {
-        Self { kind, detail: detail.into(), facts: BTreeMap::new() }
+        Self { kind, detail: detail.into(), extensions: BTreeMap::new() }
     }
 
     /// The same with a number that a program may need.
     pub fn with(mut self, name: &'static str, number: u64) -> Self {
-        self.facts.insert(name, number);
+        self.extensions.insert(name, number);
         self
     }
 }
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let Facts { status, name, title, code } = self.kind.facts();
+        let ProblemType { status, name, title, code } = self.kind.problem_type();
         let document = ProblemDocument {
             r#type: format!("urn:synod:problem:{name}"),
             title: title.to_owned(),
             status: status.as_u16(),
             detail: Some(self.detail),
             code: Some(code.unwrap_or(name).to_owned()),
-            extensions: self.facts,
+            extensions: self.extensions,
         };
         let mut response = (status, Json(document)).into_response();
         let headers = response.headers_mut();

@@ -4,9 +4,9 @@ use std::fmt;
 
 /// The secret that opens the TCP listener, in `Authorization: Bearer <token>`.
 #[derive(Clone)]
-pub struct Token(String);
+pub struct AdminToken(String);
 
-impl Token {
+impl AdminToken {
     /// The fewest bytes a token may have. Sixteen random ones in hexadecimal have as many.
     pub const LEN_MIN: usize = 32;
 
@@ -14,20 +14,20 @@ impl Token {
     #[must_use]
     pub fn new(secret: impl Into<String>) -> Option<Self> {
         let secret = secret.into();
-        let fits =
+        let is_valid =
             secret.len() >= Self::LEN_MIN && secret.bytes().all(|byte| byte.is_ascii_graphic());
-        fits.then_some(Self(secret))
+        is_valid.then_some(Self(secret))
     }
 
     /// Whether `given` is the token, in a time that does not tell how much of it is right.
-    pub(crate) fn matches(&self, given: &[u8]) -> bool {
-        let ours = self.0.as_bytes();
-        let differing = ours.iter().zip(given).fold(0, |all, (a, b)| all | (a ^ b));
-        ours.len() == given.len() && differing == 0
+    pub(crate) fn matches(&self, provided: &[u8]) -> bool {
+        let expected = self.0.as_bytes();
+        let differing = expected.iter().zip(provided).fold(0, |all, (a, b)| all | (a ^ b));
+        expected.len() == provided.len() && differing == 0
     }
 }
 
-impl fmt::Debug for Token {
+impl fmt::Debug for AdminToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Token(***)")
     }
@@ -40,7 +40,7 @@ mod tests {
     #[test]
     fn only_the_whole_token_matches() {
         let secret = "0123456789abcdef0123456789abcdef";
-        let token = Token::new(secret).expect("long enough");
+        let token = AdminToken::new(secret).expect("long enough");
         assert!(token.matches(secret.as_bytes()));
         for wrong in ["", &secret[1..], "0123456789abcdef0123456789abcdeg", &format!("{secret}0")] {
             assert!(!token.matches(wrong.as_bytes()), "{wrong}");
@@ -49,9 +49,9 @@ mod tests {
     }
 
     #[test]
-    fn weak_and_unprintable_tokens_are_refused() {
+    fn rejects_short_and_unprintable_tokens() {
         for bad in ["", "short", "0123456789abcdef 0123456789abcdef", &"ä".repeat(32)] {
-            assert!(Token::new(bad).is_none(), "{bad}");
+            assert!(AdminToken::new(bad).is_none(), "{bad}");
         }
     }
 }

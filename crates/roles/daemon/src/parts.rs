@@ -19,7 +19,7 @@ use synod_operation::{Failure, FailureKind, Interrupts};
 use synod_otlp::platform::record_requests;
 use synod_proxy::{DataPlaneView, FailedConnection, OnFailedConnection, TrafficTotals};
 use synod_registry::{AddressStore, Registry};
-use synod_rest::Token;
+use synod_rest::AdminToken;
 use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
 use synod_store::{Consistency, KeyRange, RangeRequest, SYNOD};
 use synod_sys::clock::now_ms;
@@ -263,7 +263,7 @@ fn list(
 }
 
 /// The TCP listener's token, made on first use and readable by this user alone.
-fn token(data_dir: &DataDir) -> Result<Token> {
+fn token(data_dir: &DataDir) -> Result<AdminToken> {
     use std::io::Write;
     use std::os::unix::fs::OpenOptionsExt;
     const BYTES: usize = 32;
@@ -284,7 +284,7 @@ fn token(data_dir: &DataDir) -> Result<Token> {
             secret
         }
     };
-    Token::new(secret).with_context(|| {
+    AdminToken::new(secret).with_context(|| {
         format!("the token in {} is too short; delete the file for a new one", path.display())
     })
 }

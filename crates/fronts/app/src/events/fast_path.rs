@@ -12,7 +12,7 @@ use bytes::{Buf, BytesMut};
 use httparse::{EMPTY_HEADER, Request, Status};
 use synod_agent::TokenRegistry;
 use synod_events::CloudEvent;
-use synod_rest::{BODY_BYTES_MAX, token_of};
+use synod_rest::{BODY_BYTES_MAX, parse_bearer};
 use synod_serve::ConnectionIo;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -157,7 +157,7 @@ fn publish_head<'a>(request: &Request<'_, 'a>, len: usize) -> Option<PublishHead
         let name_is = |name: &str| header.name.eq_ignore_ascii_case(name);
         let value_is = |value: &str| header.value.eq_ignore_ascii_case(value.as_bytes());
         let is_supported = if name_is("authorization") {
-            token.replace(token_of(header.value)?).is_none()
+            token.replace(parse_bearer(header.value)?).is_none()
         } else if name_is("content-length") {
             body_len.replace(parse_length(header.value)?).is_none()
         } else if name_is("content-type") {

@@ -8,7 +8,7 @@ use http::header::{CONTENT_TYPE, ETAG, IF_MATCH, IF_NONE_MATCH};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use synod_rest::{Json, Params, Problem, ProblemKind, RawBody};
+use synod_rest::{Json, Problem, ProblemKind, QueryParams, RawBody};
 use synod_store::{
     Compare, CompareOp, Consistency, DeleteRange, KeyCheck, KeyRange, KeyValue, Op, Put,
     RangeRequest, Revision, Txn,
@@ -81,7 +81,7 @@ pub(crate) struct KeyList {
 pub(crate) async fn list(
     State(api): State<AppApi>,
     scope: AppScope,
-    Params(KeyListParams { prefix, after, limit }): Params<KeyListParams>,
+    QueryParams(KeyListParams { prefix, after, limit }): QueryParams<KeyListParams>,
 ) -> Result<Json<KeyList>, Problem> {
     let mut range = KeyRange::prefix(store_key(&prefix));
     if let (Some(after), KeyRange::Span(first, _)) = (after, &mut range) {

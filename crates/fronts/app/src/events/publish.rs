@@ -6,7 +6,7 @@ use http::{HeaderMap, HeaderValue, Uri};
 use serde::Deserialize;
 use synod_api::{EventPositions, PublishResult};
 use synod_events::{CloudEvent, EventMessage};
-use synod_rest::{Json, Params, Problem, ProblemKind, RawBody};
+use synod_rest::{Json, Problem, ProblemKind, QueryParams, RawBody};
 use synod_store::{AppendCondition, Revision};
 
 use super::batcher::PublishBatcher;
@@ -106,7 +106,7 @@ pub(crate) async fn publish_to(
     State(api): State<AppApi>,
     scope: AppScope,
     Path(StreamPath { stream }): Path<StreamPath>,
-    Params(condition): Params<AppendParams>,
+    QueryParams(condition): QueryParams<AppendParams>,
     headers: HeaderMap,
     RawBody(body): RawBody,
 ) -> Result<Json<PublishResult>, Problem> {
@@ -172,7 +172,7 @@ async fn append(
         CommitError::CompareFailed => {
             let detail =
                 "an event of this `source` and `id` was to come until just now; send it again";
-            Problem::new(ProblemKind::ChangedMeanwhile, detail)
+            Problem::new(ProblemKind::ConcurrentChange, detail)
         }
     })
 }

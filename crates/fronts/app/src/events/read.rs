@@ -14,7 +14,7 @@ use serde::Deserialize;
 use synod_api::EventParams;
 use synod_events::{last_position, write_record_json};
 use synod_keyspace::Error as Refused;
-use synod_rest::{Params, Problem, ProblemKind, WAIT_MAX, json_response, parse_wait};
+use synod_rest::{Problem, ProblemKind, QueryParams, WAIT_MAX, json_response, parse_wait};
 use synod_store::{
     Bytes, Consistency, Error as StoreError, Position, RecordSelector, RecordsRequest, Revision,
     StoredRecord,
@@ -36,7 +36,7 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 pub(crate) async fn events(
     State(api): State<AppApi>,
     scope: AppScope,
-    Params(params): Params<EventParams>,
+    QueryParams(params): QueryParams<EventParams>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let is_stream = headers.get_all(ACCEPT).iter().any(|accepted| {
@@ -185,7 +185,7 @@ pub(crate) async fn stream_events(
     State(api): State<AppApi>,
     scope: AppScope,
     Path(StreamPath { stream }): Path<StreamPath>,
-    Params(params): Params<StreamParams>,
+    QueryParams(params): QueryParams<StreamParams>,
 ) -> Result<Response, Problem> {
     let limit = params.limit.unwrap_or(LIMIT_DEFAULT).min(LIMIT_MAX);
     let name = Bytes::from(stream);

@@ -4,7 +4,7 @@ use axum::extract::{Path, State};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use synod_events::{wait_for_reply, write_record_json};
-use synod_rest::{Json, Params, Problem, ProblemKind, WAIT_MAX, parse_wait};
+use synod_rest::{Json, Problem, ProblemKind, QueryParams, WAIT_MAX, parse_wait};
 use synod_store::Position;
 
 use crate::scope::AppScope;
@@ -38,7 +38,7 @@ pub(crate) async fn get(
     State(api): State<AppApi>,
     scope: AppScope,
     Path(ReplyPath { position }): Path<ReplyPath>,
-    Params(query): Params<ReplyParams>,
+    QueryParams(query): QueryParams<ReplyParams>,
 ) -> Result<Json<ReplyResponse>, Problem> {
     let wait = query.wait.as_deref().map(parse_wait).transpose()?.unwrap_or_default().min(WAIT_MAX);
     let _permit = scope.wait_permit(&api)?;

@@ -5,7 +5,7 @@ use axum::response::Response;
 use http::StatusCode;
 use synod_api::{CancelTimerParams, TimerParams};
 use synod_events::{cancel_delayed, delayed_events};
-use synod_rest::{Params, Problem, ProblemKind, json_response};
+use synod_rest::{Problem, ProblemKind, QueryParams, json_response};
 
 use crate::scope::AppScope;
 use crate::state::AppApi;
@@ -17,7 +17,7 @@ const LIMIT_MAX: usize = 1000;
 pub(crate) async fn list(
     State(api): State<AppApi>,
     scope: AppScope,
-    Params(TimerParams { after, limit }): Params<TimerParams>,
+    QueryParams(TimerParams { after, limit }): QueryParams<TimerParams>,
 ) -> Result<Response, Problem> {
     let after = after.as_deref().map(|text| {
         from_hex(text).ok_or_else(|| {
@@ -43,7 +43,7 @@ pub(crate) async fn list(
 pub(crate) async fn delete(
     State(api): State<AppApi>,
     scope: AppScope,
-    Params(CancelTimerParams { source, id }): Params<CancelTimerParams>,
+    QueryParams(CancelTimerParams { source, id }): QueryParams<CancelTimerParams>,
 ) -> Result<StatusCode, Problem> {
     let cancelled = cancel_delayed(api.store(), scope.keyspace, &source, &id).await;
     if cancelled.map_err(|error| scope.store_problem(error))? {

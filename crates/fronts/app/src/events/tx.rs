@@ -5,7 +5,7 @@ use http::HeaderMap;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use synod_events::{CloudEvent, parse_time_ms};
-use synod_rest::{Body, Json, Problem, ProblemKind};
+use synod_rest::{Json, JsonBody, Problem, ProblemKind};
 use synod_store::{AppendCondition, DeleteRange, KeyRange, Op, Put, Revision};
 
 use super::commit::{CommitError, RequestTxn, check_count};
@@ -125,7 +125,7 @@ pub(crate) async fn run(
     State(api): State<AppApi>,
     scope: AppScope,
     headers: HeaderMap,
-    Body(TransactionBody { ops, conditions }): Body<TransactionBody>,
+    JsonBody(TransactionBody { ops, conditions }): JsonBody<TransactionBody>,
 ) -> Result<Json<TransactionResult>, Problem> {
     let is_event =
         |op: &&TransactionOp| matches!(op, TransactionOp::Append(_) | TransactionOp::Timer(_));
@@ -190,7 +190,7 @@ pub(crate) async fn run(
         Err(CommitError::CompareFailed) => {
             let detail =
                 "a key that `if` names has another revision by now; read it and decide again";
-            Err(Problem::new(ProblemKind::ChangedMeanwhile, detail))
+            Err(Problem::new(ProblemKind::ConcurrentChange, detail))
         }
     }
 }

@@ -7,7 +7,7 @@ use axum::extract::State;
 use http::StatusCode;
 use synod_api::RevisionSkip;
 use synod_keyspace::{Command, RequestOrigin};
-use synod_rest::{Body, Problem, ProblemKind, routes};
+use synod_rest::{JsonBody, Problem, ProblemKind, routes};
 use synod_store::{KeyspaceId, Revision, Store};
 
 /// Clients of etcd count revisions with a sign, and there must be room to go on.
@@ -39,7 +39,7 @@ routes! {
 
 async fn skip(
     State(ClientKeyspace { store, keyspace }): State<ClientKeyspace>,
-    Body(RevisionSkip { past }): Body<RevisionSkip>,
+    JsonBody(RevisionSkip { past }): JsonBody<RevisionSkip>,
 ) -> Result<StatusCode, Problem> {
     if past > SKIP_REVISION_MAX {
         let detail = format!("revisions go on past {SKIP_REVISION_MAX} at most");

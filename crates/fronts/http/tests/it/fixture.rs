@@ -22,7 +22,7 @@ use synod_manifest::ManifestOptions;
 use synod_member::Member;
 use synod_proxy::{RouteStats, TrafficTotals};
 use synod_registry::{AddressStore, Registry};
-use synod_rest::Token;
+use synod_rest::AdminToken;
 use synod_sagas::Sagas;
 use synod_serve::{ConnectionLimit, ConnectionMetrics, FrontListener, FrontServer};
 use synod_store::{DeleteRange, KeyRange, Op, SYNOD, Store, Txn};
@@ -122,7 +122,7 @@ impl ApiFixture {
         let unix = FrontListener::unix(&dir.path().join("data/api.sock")).expect("a socket");
         let tcp = FrontListener::tcp(([127, 0, 0, 1], 0).into()).await.expect("a free port");
         let shared_store = tcp.address().expect("it is none of a file").port();
-        let token = Token::new(SECRET).expect("long enough");
+        let token = AdminToken::new(SECRET).expect("long enough");
         let limit = ConnectionLimit::new(synod_http::CONNECTIONS_MAX);
         for (listener, front) in [(unix, api.unix_front()), (tcp, api.token_front(token))] {
             let entry = FrontServer::new("api", [listener], &limit, front);

@@ -2,7 +2,7 @@
 
 use http::{Method, Request};
 use http_body_util::Full;
-use synod_rest::Token;
+use synod_rest::AdminToken;
 use synod_serve::{ConnectionIo, Front as _, FrontConnection};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -62,7 +62,7 @@ async fn closes_non_loopback_connections() {
     let fixture = ApiFixture::new().await;
     let (mut client, server) = tokio::io::duplex(4096);
     client.write_all(b"GET /v1/version HTTP/1.1\r\nhost: localhost\r\n\r\n").await.expect("room");
-    let front = fixture.api.token_front(Token::new(SECRET).expect("long enough"));
+    let front = fixture.api.token_front(AdminToken::new(SECRET).expect("long enough"));
     tokio::spawn(front.serve(FrontConnection::new(ConnectionIo::Pipe(server))));
     let read = tokio::time::timeout(crate::fixture::TIMEOUT, client.read(&mut [0])).await;
     assert_eq!(read.expect("it is hung up on").expect("a clean end"), 0, "nothing is answered");

@@ -5,23 +5,23 @@ use schemars::JsonSchema;
 use serde_json::{Value, json};
 use synod_events::CloudEvent;
 
-use super::Schemas;
-use super::signature::Signature;
+use super::SchemaRegistry;
+use super::signature::HandlerSignature;
 
 const JSON: &str = "application/json";
 
 /// A method at a path, with its Operation Object of OpenAPI 3.1.
 #[derive(Clone)]
-pub struct Operation<'a> {
-    schemas: &'a Schemas,
+pub struct ApiOperation<'a> {
+    schemas: &'a SchemaRegistry,
     method: &'static str,
     path: String,
     parameters: Vec<Value>,
     object: Value,
 }
 
-impl<'a> Operation<'a> {
-    pub fn new(schemas: &'a Schemas, method: &'static str, path: &str) -> Self {
+impl<'a> ApiOperation<'a> {
+    pub fn new(schemas: &'a SchemaRegistry, method: &'static str, path: &str) -> Self {
         // OpenAPI has no word for a parameter that takes the rest of the path.
         let path = path.replace("{*", "{");
         let parameters = path_parameters(&path);
@@ -39,13 +39,13 @@ impl<'a> Operation<'a> {
         self
     }
 
-    pub fn handled_by<H: Signature<A>, A>(self, _: H) -> Self {
+    pub fn handled_by<H: HandlerSignature<A>, A>(self, _: H) -> Self {
         H::describe(self)
     }
 
     /// The type of a parameter of the path, where it is more than a name.
     pub fn in_path<T: JsonSchema>(mut self, name: &str) -> Self {
-        let parameter = self.parameters.iter_mut().find(|one| one["name"] == name);
+        let parameter = self.parameters.iter_mut().find(|item| item["name"] == name);
         parameter.expect("the path has it")["schema"] = self.schemas.request::<T>();
         self
     }
@@ -106,11 +106,11 @@ impl<'a> Operation<'a> {
     /// A body of one event or several. The other media types are only named: with several, a
     /// generated client has to guess which one its caller means.
     pub fn events(mut self) -> Self {
-        let (one, batch) =
+        let (single, batch) =
             (self.schemas.request::<CloudEvent>(), self.schemas.request::<Vec<CloudEvent>>());
         let description = "One event or a batch. `application/cloudevents+json`, \
             `application/cloudevents-batch+json` and binary mode with `ce-*` headers work, too.";
-        let content = json!({ JSON: { "schema": { "oneOf": [one, batch] } } });
+        let content = json!({ JSON: { "schema": { "oneOf": [single, batch] } } });
         let body = json!({ "description": description, "required": true, "content": content });
         self.set("requestBody", body);
         self
@@ -174,7 +174,7 @@ impl<'a> Operation<'a> {
     }
 
     /// The same operation where its router is nested.
-    pub fn below(mut self, path: &str, id_prefix: &str) -> Self {
+    pub fn nested(mut self, path: &str, id_prefix: &str) -> Self {
         let id = self.object["operationId"].as_str().expect("it is named");
         self.set("operationId", json!(format!("{id_prefix}{id}")));
         self.parameters.splice(..0, path_parameters(path));

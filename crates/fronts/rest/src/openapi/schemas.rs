@@ -11,12 +11,12 @@ use serde_json::{Map, Value, json};
 ///
 /// Requests and responses have a generator each: a field that a request may leave out is often one
 /// that a response always has.
-pub struct Schemas {
+pub struct SchemaRegistry {
     requests: RefCell<SchemaGenerator>,
     responses: RefCell<SchemaGenerator>,
 }
 
-impl Default for Schemas {
+impl Default for SchemaRegistry {
     fn default() -> Self {
         // Some generators of clients do not take `true` for "any value".
         let mut no_booleans = ReplaceBoolSchemas::default();
@@ -32,7 +32,7 @@ impl Default for Schemas {
     }
 }
 
-impl Schemas {
+impl SchemaRegistry {
     pub(super) fn request<T: JsonSchema>(&self) -> Value {
         as_object(self.requests.borrow_mut().subschema_for::<T>())
     }
@@ -57,7 +57,8 @@ impl Schemas {
         // The generator numbers types of one name.
         let numbered = all.keys().find(|name| name.ends_with(|last: char| last.is_ascii_digit()));
         assert_eq!(numbered, None, "two types have one name: use `schemars(rename)`");
-        let variants: Vec<_> = all.iter_mut().flat_map(|(name, one)| variants(name, one)).collect();
+        let variants: Vec<_> =
+            all.iter_mut().flat_map(|(name, item)| extract_variants(name, item)).collect();
         for (name, schema) in variants {
             assert!(all.insert(name.clone(), schema).is_none(), "a variant is called {name}, too");
         }
@@ -67,7 +68,7 @@ impl Schemas {
 
 /// Moves the variants of an enum with data into schemas of their own, such as `ProbeActionHttp`.
 /// Generators of clients number nameless variants, or fail on them.
-fn variants(name: &str, schema: &mut Value) -> Vec<(String, Value)> {
+fn extract_variants(name: &str, schema: &mut Value) -> Vec<(String, Value)> {
     let mut named = Vec::new();
     let mut extract = |name: String, schema: &mut Value| {
         let reference = json!({ "$ref": format!("#/components/schemas/{name}") });
@@ -96,7 +97,7 @@ fn as_object(mut schema: Schema) -> Value {
 /// Makes an `enum` of a choice among documented words, so that generated clients get an enum, too.
 fn plain_enum(schema: &mut Schema) {
     let Some(Value::Array(variants)) = schema.get("oneOf") else { return };
-    let words: Option<Vec<_>> = variants.iter().map(|one| one.get("const").cloned()).collect();
+    let words: Option<Vec<_>> = variants.iter().map(|item| item.get("const").cloned()).collect();
     if let Some(words) = words {
         schema.remove("oneOf");
         schema.insert("type".into(), json!("string"));

@@ -9,7 +9,8 @@ use synod_events::CloudEvent;
 
 /// A problem document of RFC 9457.
 #[derive(JsonSchema)]
-pub struct Problem {
+#[schemars(rename = "Problem")]
+pub struct ProblemSchema {
     /// The kind of problem, as a URN.
     #[serde(skip_serializing_if = "Option::is_none")]
     r#type: Option<String>,
@@ -45,11 +46,12 @@ pub struct StreamEvents {
 /// Events to process and acknowledge.
 #[derive(JsonSchema)]
 pub struct PulledEvents {
-    events: Vec<PulledEvent>,
+    events: Vec<PulledEventSchema>,
 }
 
 #[derive(JsonSchema)]
-struct PulledEvent {
+#[schemars(rename = "PulledEvent")]
+struct PulledEventSchema {
     #[serde(flatten)]
     event: CloudEvent,
     /// Which delivery of the event this is, from 1.

@@ -6,89 +6,89 @@ use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
 use schemars::JsonSchema;
 
-use super::Operation;
+use super::ApiOperation;
 use crate::bulk::TelemetryJson;
-use crate::extract::{AppName, Body, Params, RawBody, ServiceName};
+use crate::extract::{AppName, JsonBody, QueryParams, RawBody, ServiceName};
 use crate::json::Json;
 use crate::problem::Problem;
 
 /// An argument or the result of a handler.
-pub trait Part {
-    fn describe(operation: Operation<'_>) -> Operation<'_> {
+pub trait OperationPart {
+    fn describe(operation: ApiOperation<'_>) -> ApiOperation<'_> {
         operation
     }
 }
 
 // The path of the route has the parameters of these.
-impl Part for AppName {}
-impl<T> Part for Path<T> {}
-impl Part for ServiceName {}
-impl<T> Part for State<T> {}
+impl OperationPart for AppName {}
+impl<T> OperationPart for Path<T> {}
+impl OperationPart for ServiceName {}
+impl<T> OperationPart for State<T> {}
 
 // These have no type to tell of, so the table of routes describes them.
-impl Part for Bytes {}
-impl Part for HeaderMap {}
-impl Part for RawBody {}
-impl Part for Response {}
-impl Part for http::Uri {}
+impl OperationPart for Bytes {}
+impl OperationPart for HeaderMap {}
+impl OperationPart for RawBody {}
+impl OperationPart for Response {}
+impl OperationPart for http::Uri {}
 
-impl<T: JsonSchema> Part for Params<T> {
-    fn describe(operation: Operation<'_>) -> Operation<'_> {
+impl<T: JsonSchema> OperationPart for QueryParams<T> {
+    fn describe(operation: ApiOperation<'_>) -> ApiOperation<'_> {
         operation.query::<T>()
     }
 }
 
-impl<T: JsonSchema> Part for Body<T> {
-    fn describe(operation: Operation<'_>) -> Operation<'_> {
+impl<T: JsonSchema> OperationPart for JsonBody<T> {
+    fn describe(operation: ApiOperation<'_>) -> ApiOperation<'_> {
         operation.body::<T>()
     }
 }
 
-impl<T: JsonSchema> Part for Json<T> {
-    fn describe(operation: Operation<'_>) -> Operation<'_> {
+impl<T: JsonSchema> OperationPart for Json<T> {
+    fn describe(operation: ApiOperation<'_>) -> ApiOperation<'_> {
         operation.json::<T>(200)
     }
 }
 
-impl<T: JsonSchema> Part for TelemetryJson<T> {
-    fn describe(operation: Operation<'_>) -> Operation<'_> {
+impl<T: JsonSchema> OperationPart for TelemetryJson<T> {
+    fn describe(operation: ApiOperation<'_>) -> ApiOperation<'_> {
         operation.json::<synod_api::TelemetryResult<T>>(200)
     }
 }
 
-impl Part for StatusCode {
-    fn describe(operation: Operation<'_>) -> Operation<'_> {
+impl OperationPart for StatusCode {
+    fn describe(operation: ApiOperation<'_>) -> ApiOperation<'_> {
         operation.empty()
     }
 }
 
-impl<T: Part> Part for (StatusCode, T) {
-    fn describe(operation: Operation<'_>) -> Operation<'_> {
+impl<T: OperationPart> OperationPart for (StatusCode, T) {
+    fn describe(operation: ApiOperation<'_>) -> ApiOperation<'_> {
         T::describe(operation)
     }
 }
 
-impl<T: Part> Part for Result<T, Problem> {
-    fn describe(operation: Operation<'_>) -> Operation<'_> {
+impl<T: OperationPart> OperationPart for Result<T, Problem> {
+    fn describe(operation: ApiOperation<'_>) -> ApiOperation<'_> {
         T::describe(operation)
     }
 }
 
 /// A handler with these arguments.
-pub trait Signature<Arguments> {
-    fn describe(operation: Operation<'_>) -> Operation<'_>;
+pub trait HandlerSignature<Arguments> {
+    fn describe(operation: ApiOperation<'_>) -> ApiOperation<'_>;
 }
 
 macro_rules! signature {
     ($($argument:ident),+) => {
-        impl<H, R, $($argument: Part),+> Signature<($($argument,)+)> for H
+        impl<H, R, $($argument: OperationPart),+> HandlerSignature<($($argument,)+)> for H
         where
             H: Fn($($argument),+) -> R,
-            R: Future<Output: Part>,
+            R: Future<Output: OperationPart>,
         {
-            fn describe(operation: Operation<'_>) -> Operation<'_> {
+            fn describe(operation: ApiOperation<'_>) -> ApiOperation<'_> {
                 $(let operation = $argument::describe(operation);)+
-                <R::Output as Part>::describe(operation)
+                <R::Output as OperationPart>::describe(operation)
             }
         }
     };

@@ -18,7 +18,7 @@ fn store_kind(error: &StoreError) -> ProblemKind {
     match error {
         StoreError::Busy | StoreError::TooStale { .. } => ProblemKind::Busy,
         StoreError::Denied { .. } => ProblemKind::StoreDenied,
-        StoreError::Rejected(refusal) => refused_kind(refusal),
+        StoreError::Rejected(rejection) => keyspace_error_kind(rejection),
         StoreError::Stopped { .. } => ProblemKind::StoreStopped,
         StoreError::TooLarge { .. } => ProblemKind::TooLarge,
         StoreError::Unknown { .. } => ProblemKind::OutcomeUnknown,
@@ -28,9 +28,9 @@ fn store_kind(error: &StoreError) -> ProblemKind {
 }
 
 /// What a state may refuse whoever asks; anything else is a mistake of the layer that asked.
-fn refused_kind(refusal: &synod_keyspace::Error) -> ProblemKind {
+fn keyspace_error_kind(rejection: &synod_keyspace::Error) -> ProblemKind {
     use synod_keyspace::Error as Refused;
-    match refusal {
+    match rejection {
         Refused::FeatureLevel { .. } => ProblemKind::Unsupported,
         Refused::QuotaExceeded { .. } | Refused::RecordsFull { .. } => ProblemKind::StoreFull,
         Refused::TooManyOps { .. } => ProblemKind::TooLarge,
@@ -111,7 +111,7 @@ impl From<ApplyError> for Problem {
     fn from(error: ApplyError) -> Self {
         let detail = error.to_string();
         match error {
-            ApplyError::Conflict { .. } => Self::new(ProblemKind::ChangedMeanwhile, detail),
+            ApplyError::Conflict { .. } => Self::new(ProblemKind::ConcurrentChange, detail),
             ApplyError::Corrupt(_) => Self::new(ProblemKind::UnreadableValue, detail),
             ApplyError::DataOnOtherNode { .. } => Self::new(ProblemKind::AppOnOtherNode, detail),
             ApplyError::PathConflict { .. } => Self::new(ProblemKind::AppNameTaken, detail),
@@ -127,10 +127,10 @@ impl From<AppChangeError> for Problem {
     fn from(error: AppChangeError) -> Self {
         let detail = error.to_string();
         match error {
-            AppChangeError::Conflict { .. } => Self::new(ProblemKind::ChangedMeanwhile, detail),
+            AppChangeError::Conflict { .. } => Self::new(ProblemKind::ConcurrentChange, detail),
             AppChangeError::Corrupt(_) => Self::new(ProblemKind::UnreadableValue, detail),
             AppChangeError::NotFound(error) => error.into(),
-            AppChangeError::CannotRebuild { .. } => Self::new(ProblemKind::NotRebuilt, detail),
+            AppChangeError::CannotRebuild { .. } => Self::new(ProblemKind::CannotRebuild, detail),
             AppChangeError::Removing { .. } => Self::new(ProblemKind::BeingRemoved, detail),
             AppChangeError::Store(error) => error.into(),
         }
@@ -165,11 +165,11 @@ impl From<SagaError> for Problem {
         let detail = error.to_string();
         let kind = match error {
             SagaError::App(error) => return error.into(),
-            SagaError::Conflict { .. } => ProblemKind::ChangedMeanwhile,
+            SagaError::Conflict { .. } => ProblemKind::ConcurrentChange,
             SagaError::Corrupt(_) => ProblemKind::UnreadableValue,
             SagaError::Expired { .. } => ProblemKind::EventsGone,
             SagaError::Invalid { .. } => ProblemKind::InvalidBody,
-            SagaError::NotApplicable { .. } => ProblemKind::SagaRefuses,
+            SagaError::NotApplicable { .. } => ProblemKind::SagaConflict,
             SagaError::NotFound { .. } => ProblemKind::SagaNotFound,
             SagaError::KeyReused { .. } => ProblemKind::KeyReused,
             SagaError::Store(error) => return error.into(),
@@ -184,7 +184,7 @@ impl From<SubscriptionError> for Problem {
         let detail = error.to_string();
         let kind = match error {
             SubscriptionError::FuturePosition { .. } => ProblemKind::InvalidBody,
-            SubscriptionError::Conflict { .. } => ProblemKind::ChangedMeanwhile,
+            SubscriptionError::Conflict { .. } => ProblemKind::ConcurrentChange,
             SubscriptionError::Corrupt(_) => ProblemKind::UnreadableValue,
             SubscriptionError::EventRemoved { .. } => ProblemKind::EventsGone,
             SubscriptionError::NoDeadLetter { .. } => ProblemKind::DeadLetterNotFound,
@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn store_errors_have_their_kinds() {
+    fn maps_store_errors_to_problem_kinds() {
         let keyspace = KeyspaceId::new(1);
         let text = || String::from("text");
         for (error, kind) in [
