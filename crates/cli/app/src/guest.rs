@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use futures_util::FutureExt;
-use synod_build::group::until_empty;
+use synod_build::group::wait_until_empty;
 use synod_operation::Interrupts;
 use synod_sys::process::{Process, signal_group};
 use synod_sys::signal::Signal;
@@ -56,7 +56,7 @@ pub(crate) async fn run(
     let ended = async {
         let _ = child.wait().await;
         if has_group {
-            until_empty(pid).await;
+            wait_until_empty(pid).await;
         }
     };
     tokio::select! {

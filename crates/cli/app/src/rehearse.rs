@@ -15,7 +15,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Args;
 use synod_agent::SuppliedEnvironment;
-use synod_build::builds::{self, When};
+use synod_build::builds::{self, BuildPolicy};
 use synod_cli_session::manifest_file::{self, ManifestArgs};
 use synod_cli_session::{Session, block_on};
 use synod_datadir::StoreChoice;
@@ -199,9 +199,9 @@ async fn prepare(session: &Session, args: &RehearseArgs) -> Result<(Prepared, In
     if network != Some(NetworkMode::Private) {
         real.refuse_ports(&app, &args.allow)?;
     }
-    let (terminal, changed) = (&session.terminal, When::Changed);
+    let (terminal, changed) = (&session.terminal, BuildPolicy::IfChanged);
     // As `synod up` would: its builds are up to date then, too.
-    let turn = builds::Turn::take(&app, &session.data_dir, terminal, &mut interrupts).await?;
+    let turn = builds::AppLock::acquire(&app, &session.data_dir, terminal, &mut interrupts).await?;
     drop(
         builds::build_all(&app, &turn, &session.data_dir, changed, terminal, &mut interrupts)
             .await?,

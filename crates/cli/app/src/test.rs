@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Args;
 use serde_json::value::RawValue;
-use synod_build::builds::{Turn, When};
+use synod_build::builds::{AppLock, BuildPolicy};
 use synod_cli_session::manifest_file::{self, ManifestArgs};
 use synod_cli_session::{Session, of_apps};
 use synod_client::Client;
@@ -84,7 +84,7 @@ pub struct TestArgs {
 struct Prepared {
     app: App,
     sagas: Vec<(SagaSpec, Box<RawValue>)>,
-    turn: Turn,
+    turn: AppLock,
     interrupts: Interrupts,
 }
 
@@ -108,7 +108,8 @@ async fn prepare(session: &Session, args: &TestArgs) -> Result<Option<(Prepared,
     let sagas = sagas::find(&app, &args.sagas)?;
     let mut interrupts = Interrupts::new()?;
     // From here on no `up` can start the app before the test does.
-    let turn = Turn::take(&app, &session.data_dir, &session.terminal, &mut interrupts).await?;
+    let turn =
+        AppLock::acquire(&app, &session.data_dir, &session.terminal, &mut interrupts).await?;
     tokio::select! {
         biased;
         () = interrupts.next() => return Ok(None),
@@ -140,18 +141,26 @@ async fn start_and_stop(
     let name = app.name.clone();
     let orphans = Some(ORPHAN_AFTER);
     let heir = Heir::appoint(session, &name)?;
-    let client =
-        match crate::up::start(session, app, turn, When::Changed, orphans, &mut interrupts).await {
-            Ok(client) => client,
-            Err(error) => {
-                if is_sandboxed && kind_of(&error) != FailureKind::Interrupted {
-                    // The first error is the one to report.
-                    let _ = end_idle_daemon(session).await;
-                }
-                heir.dismiss();
-                return Err(error);
+    let client = match crate::up::start(
+        session,
+        app,
+        turn,
+        BuildPolicy::IfChanged,
+        orphans,
+        &mut interrupts,
+    )
+    .await
+    {
+        Ok(client) => client,
+        Err(error) => {
+            if is_sandboxed && kind_of(&error) != FailureKind::Interrupted {
+                // The first error is the one to report.
+                let _ = end_idle_daemon(session).await;
             }
-        };
+            heir.dismiss();
+            return Err(error);
+        }
+    };
     if is_sandboxed && !test_sandbox::is_shared(&session.data_dir) {
         mounts::warn_unprotected("another command started the daemon first", &session.terminal);
     }

@@ -12,7 +12,7 @@ use anyhow::Result;
 use clap::Args;
 use jiff::Timestamp;
 use synod_api::ApplyRequest;
-use synod_build::builds::{self, Turn, When};
+use synod_build::builds::{self, AppLock, BuildPolicy};
 use synod_build::sources;
 use synod_cli_session::manifest_file::{self, ManifestArgs};
 use synod_cli_session::{Session, of_apps, pending};
@@ -114,9 +114,10 @@ async fn execute(session: &Session, args: &UpArgs) -> Result<Exit> {
     if args.plan {
         return plan::run(session, app, args.force).await;
     }
-    let when = if args.build { When::Always } else { When::Changed };
+    let when = if args.build { BuildPolicy::Always } else { BuildPolicy::IfChanged };
     let mut interrupts = Interrupts::new()?;
-    let turn = Turn::take(&app, &session.data_dir, &session.terminal, &mut interrupts).await?;
+    let turn =
+        AppLock::acquire(&app, &session.data_dir, &session.terminal, &mut interrupts).await?;
     // Commands that wait get their turns in no order, and the last must not apply the oldest manifest.
     let app = if turn.has_waited { manifest_file::read(&args.manifest, session)? } else { app };
     let name = app.name.clone();
@@ -193,8 +194,8 @@ pub(crate) async fn open(session: &Session, client: &Client, app: &str) -> Resul
 pub(crate) async fn start(
     session: &Session,
     app: App,
-    turn: Turn,
-    when: When,
+    turn: AppLock,
+    when: BuildPolicy,
     orphan_after: Option<Duration>,
     interrupts: &mut Interrupts,
 ) -> Result<Client> {
@@ -204,8 +205,8 @@ pub(crate) async fn start(
 async fn start_or_change(
     session: &Session,
     app: App,
-    turn: Turn,
-    when: When,
+    turn: AppLock,
+    when: BuildPolicy,
     orphan_after: Option<Duration>,
     force: bool,
     interrupts: &mut Interrupts,
@@ -233,8 +234,8 @@ async fn apply(
     session: &Session,
     wanted: ApplyParams,
     seen: &App,
-    turn: Turn,
-    when: When,
+    turn: AppLock,
+    when: BuildPolicy,
     interrupts: &mut Interrupts,
 ) -> Result<Started> {
     let surroundings = Some(surroundings::gather(&wanted.app, &session.terminal)?);

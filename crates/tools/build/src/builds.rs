@@ -5,9 +5,9 @@
 //! the files that `run` names. So touching a source builds again, but a build that makes the same
 //! program restarts nothing.
 
-mod ignored;
+mod build_dir;
+mod ignore_rules;
 mod inputs;
-mod place;
 mod run;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,31 +23,31 @@ use synod_spec::{App, Service};
 use synod_sys::lock::{Error as LockError, LockFile};
 
 use crate::{program, sources};
-use inputs::Unread;
-pub use inputs::{Stamps, changed};
-use place::{Place, named_files};
+use build_dir::{BuildDir, run_paths};
+use inputs::InputExclusions;
+pub use inputs::{FileStamps, changed};
 
 /// How often to look whether another command has let go of a lock: a thread that waits for it could not be
 /// given up.
-const LOOK: Duration = Duration::from_millis(20);
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum When {
+pub enum BuildPolicy {
     Always,
     /// When an input changed, or a program is missing.
-    Changed,
+    IfChanged,
 }
 
 /// While this is kept, no other command builds or applies the same app.
 #[derive(Debug)]
-pub struct Turn {
+pub struct AppLock {
     /// Whether another command had the turn before. What was read before may be old by now.
     pub has_waited: bool,
     _lock: LockFile,
 }
 
-impl Turn {
-    pub async fn take(
+impl AppLock {
+    pub async fn acquire(
         app: &App,
         data_dir: &DataDir,
         reporter: &dyn Reporter,
@@ -69,7 +69,7 @@ impl Turn {
 
 /// What was built. While this is kept, nobody else builds in the same places.
 #[derive(Debug)]
-pub struct Built {
+pub struct BuildOutput {
     /// By service, a digest of the files that `run` names.
     pub programs: BTreeMap<String, String>,
     _locks: Vec<LockFile>,
@@ -78,24 +78,24 @@ pub struct Built {
 /// Builds what needs it.
 pub async fn build_all(
     app: &App,
-    _turn: &Turn,
+    _app_lock: &AppLock,
     data_dir: &DataDir,
-    when: When,
+    policy: BuildPolicy,
     reporter: &dyn Reporter,
     interrupts: &mut Interrupts,
-) -> Result<Built> {
-    let (records, unread) = (data_dir.builds(), unread(app, data_dir));
-    let places = Place::all(app, &records, &unread);
+) -> Result<BuildOutput> {
+    let (records, exclusions) = (data_dir.builds(), input_exclusions(app, data_dir));
+    let build_dirs = BuildDir::all(app, &records, &exclusions);
     // By path, so that no two commands wait for each other.
-    let paths = places.iter().map(Place::lock);
+    let paths = build_dirs.iter().map(BuildDir::lock_path);
     let mut locks = Vec::new();
     for path in paths {
         locks.push(lock(path, app, reporter, interrupts).await?);
     }
-    for place in &places {
-        place.build(when, reporter, interrupts).await?;
+    for build_dir in &build_dirs {
+        build_dir.build(policy, reporter, interrupts).await?;
     }
-    Ok(Built { programs: digests(app)?, _locks: locks })
+    Ok(BuildOutput { programs: digests(app)?, _locks: locks })
 }
 
 /// By service that is built, a digest of the files that `run` names, as they are now.
@@ -105,47 +105,47 @@ pub async fn build_all(
 pub fn digests(app: &App) -> Result<BTreeMap<String, String>> {
     let built = app.services.values().filter(|service| service.build.is_some());
     built
-        .filter(|service| !sources::names_data(service))
+        .filter(|service| !sources::has_data_argument(service))
         .map(|service| Ok((service.name.clone(), digest_programs(service)?)))
         .collect()
 }
 
 /// What builds would find now.
 #[derive(Debug, Default)]
-pub struct Look {
+pub struct BuildScan {
     /// Whether something is to be built that has not just failed.
     pub is_stale: bool,
     /// What it would be made from.
-    pub files: Stamps,
+    pub files: FileStamps,
     /// The directories in which that is.
     pub dirs: BTreeSet<PathBuf>,
 }
 
-pub fn look(app: &App, data_dir: &DataDir) -> Look {
-    let (records, unread) = (data_dir.builds(), unread(app, data_dir));
-    let mut look = Look::default();
-    for place in Place::all(app, &records, &unread) {
-        let (is_stale, inputs) = place.look();
-        look.is_stale |= is_stale;
-        look.files.extend(inputs.files);
-        look.dirs.extend(inputs.dirs);
+pub fn scan(app: &App, data_dir: &DataDir) -> BuildScan {
+    let (records, exclusions) = (data_dir.builds(), input_exclusions(app, data_dir));
+    let mut scan = BuildScan::default();
+    for build_dir in BuildDir::all(app, &records, &exclusions) {
+        let (is_stale, inputs) = build_dir.scan();
+        scan.is_stale |= is_stale;
+        scan.files.extend(inputs.files);
+        scan.dirs.extend(inputs.dirs);
     }
-    look
+    scan
 }
 
 /// What no build reads: the manifest, whose commands are known, and what belongs to services.
-fn unread(app: &App, data_dir: &DataDir) -> Unread {
-    let mut paths = sources::owned(app, data_dir);
+fn input_exclusions(app: &App, data_dir: &DataDir) -> InputExclusions {
+    let mut paths = sources::data_directories(app, data_dir);
     paths.extend(app.services.values().flat_map(|service| service.env_files.iter().cloned()));
     paths.insert(app.path.clone());
-    Unread { paths, top: app.path.parent().unwrap_or(&app.path).to_owned() }
+    InputExclusions { paths, manifest_dir: app.path.parent().unwrap_or(&app.path).to_owned() }
 }
 
 /// The services that `up` would build, with their commands.
 pub fn stale(app: &App, data_dir: &DataDir) -> Vec<(String, String)> {
-    let (records, unread) = (data_dir.builds(), unread(app, data_dir));
-    let places = Place::all(app, &records, &unread);
-    let stale = places.iter().flat_map(Place::stale);
+    let (records, exclusions) = (data_dir.builds(), input_exclusions(app, data_dir));
+    let build_dirs = BuildDir::all(app, &records, &exclusions);
+    let stale = build_dirs.iter().flat_map(BuildDir::stale);
     stale.map(|(service, command)| (service.to_owned(), command.to_owned())).collect()
 }
 
@@ -155,14 +155,14 @@ async fn lock(
     reporter: &dyn Reporter,
     interrupts: &mut Interrupts,
 ) -> Result<LockFile> {
-    let mut is_told = false;
+    let mut has_notified = false;
     loop {
         match LockFile::acquire(&path) {
             Ok(lock) => return Ok(lock),
             Err(LockError::Held { .. }) => {}
             Err(error) => return Err(error).context("cannot lock the builds"),
         }
-        if !std::mem::replace(&mut is_told, true) {
+        if !std::mem::replace(&mut has_notified, true) {
             reporter.message(&format!(
                 "waiting for another command that builds or starts {}",
                 app.name
@@ -174,14 +174,14 @@ async fn lock(
                 let message = "left while another command built; nothing was changed";
                 return Err(Failure::new(FailureKind::Interrupted, message).into());
             }
-            () = tokio::time::sleep(LOOK) => {}
+            () = tokio::time::sleep(LOCK_POLL_INTERVAL) => {}
         }
     }
 }
 
 fn digest_programs(service: &Service) -> Result<String> {
     let mut digest = Digest::default();
-    for path in named_files(service) {
+    for path in run_paths(service) {
         if !path.is_file() {
             continue;
         }

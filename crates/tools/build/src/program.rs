@@ -37,7 +37,7 @@ mod tests {
 
     /// As release 50ea954 gave them.
     #[test]
-    fn programs_keep_the_fingerprints_of_the_first_release() {
+    fn fingerprints_match_first_release() {
         let check = |content: &[u8], expected: &str| {
             let mut found = Digest::default();
             digest(Path::new("/srv/app/program"), content, &mut found).expect("it reads");

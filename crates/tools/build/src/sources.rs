@@ -9,7 +9,7 @@
 mod command;
 mod language;
 mod migration;
-mod package;
+mod package_script;
 mod packages;
 #[cfg(test)]
 mod tests;
@@ -28,12 +28,12 @@ use synod_datadir::DataDir;
 use synod_jobs::Sources;
 use synod_spec::{App, Kind, Service, Template, TemplateSegment};
 
-use command::{Command, base_name, commands};
+use command::{ParsedCommand, base_name, commands};
 use language::{Language, find_program, interpreter, is_interpreter, is_source};
-use tree::{Tree, own_outputs};
+use tree::{FileTree, redirected_outputs};
 
 /// Endings of files that programs write.
-const WRITTEN: [&str; 20] = [
+const RUNTIME_EXTENSIONS: [&str; 20] = [
     "aof", "db", "db3", "err", "journal", "ldb", "lock", "log", "mdb", "out", "pid", "rdb", "shm",
     "sock", "sqlite", "sqlite3", "swp", "tmp", "trace", "wal",
 ];
@@ -49,7 +49,7 @@ const DEPTH_MAX: u8 = 4;
 
 /// What was found of the files that services run from.
 #[derive(Debug, Default)]
-pub struct Found {
+pub struct SourceScan {
     pub sources: BTreeMap<String, Sources>,
     /// The directories in which they are.
     pub dirs: BTreeSet<PathBuf>,
@@ -58,46 +58,51 @@ pub struct Found {
 }
 
 /// Finds and reads the files that the services run from, as they are now.
-pub fn find(app: &App, data_dir: &DataDir) -> Found {
-    let owned = owned(app, data_dir);
-    let mut found = Found::default();
+pub fn find(app: &App, data_dir: &DataDir) -> SourceScan {
+    let data_dirs = data_directories(app, data_dir);
+    let mut scan = SourceScan::default();
     for service in app.services.values() {
-        let mut finder =
-            Finder { service, owned: &owned, sources: Sources::default(), found: &mut found };
-        let begun_ms = u64::try_from(Timestamp::now().as_millisecond()).unwrap_or(0);
-        finder.run();
-        finder.watch();
+        let mut finder = SourceFinder {
+            service,
+            data_dirs: &data_dirs,
+            sources: Sources::default(),
+            scan: &mut scan,
+        };
+        let started_ms = u64::try_from(Timestamp::now().as_millisecond()).unwrap_or(0);
+        finder.add_run();
+        finder.add_watched();
         let mut sources = finder.sources;
         // One that was written meanwhile may have been read before.
         let youngest_ms = latest_change_ms(&service.dir, &sources);
-        sources.youngest_ms = youngest_ms.filter(|youngest_ms| *youngest_ms <= begun_ms);
-        found.sources.insert(service.name.clone(), sources);
+        sources.youngest_ms = youngest_ms.filter(|youngest_ms| *youngest_ms <= started_ms);
+        scan.sources.insert(service.name.clone(), sources);
     }
-    found
+    scan
 }
 
 /// Directories that belong to something that runs.
-pub(crate) fn owned(app: &App, data_dir: &DataDir) -> BTreeSet<PathBuf> {
-    let named: Vec<PathBuf> = app.services.values().flat_map(Service::directories).collect();
-    let rebuilt: Vec<PathBuf> = named.iter().flat_map(|directory| rebuilt(directory)).collect();
-    named.into_iter().chain(rebuilt).chain([data_dir.path().to_owned()]).collect()
+pub(crate) fn data_directories(app: &App, data_dir: &DataDir) -> BTreeSet<PathBuf> {
+    let declared: Vec<PathBuf> = app.services.values().flat_map(Service::directories).collect();
+    let rebuilt: Vec<PathBuf> =
+        declared.iter().flat_map(|directory| rebuild_directories(directory)).collect();
+    declared.into_iter().chain(rebuilt).chain([data_dir.path().to_owned()]).collect()
 }
 
 /// What rebuilds have made beside a directory: its name with a number behind a dot.
-fn rebuilt(directory: &Path) -> Vec<PathBuf> {
-    let beside = directory.parent().and_then(|parent| fs::read_dir(parent).ok());
-    let named = directory.file_name().unwrap_or_default().to_string_lossy();
+fn rebuild_directories(directory: &Path) -> Vec<PathBuf> {
+    let siblings = directory.parent().and_then(|parent| fs::read_dir(parent).ok());
+    let base = directory.file_name().unwrap_or_default().to_string_lossy();
     let is_rebuilt = |path: &PathBuf| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let number = name.strip_prefix(&*named).and_then(|rest| rest.strip_prefix('.'));
+        let number = name.strip_prefix(&*base).and_then(|rest| rest.strip_prefix('.'));
         number.is_some_and(|number| number.parse::<u32>().is_ok())
     };
-    let paths = beside.into_iter().flatten().flatten().map(|entry| entry.path());
+    let paths = siblings.into_iter().flatten().flatten().map(|entry| entry.path());
     paths.filter(is_rebuilt).collect()
 }
 
 /// Whether one of the words of `run` is a file that the service may write, or a large one.
-pub(crate) fn names_data(service: &Service) -> bool {
+pub(crate) fn has_data_argument(service: &Service) -> bool {
     let words = service.run.iter().skip(1).filter_map(Template::as_literal);
     words
         .map(|word| service.dir.join(word))
@@ -106,24 +111,24 @@ pub(crate) fn names_data(service: &Service) -> bool {
 
 fn is_data(path: &Path, meta: &Metadata) -> bool {
     let is_executable = meta.permissions().mode() & 0o111 != 0;
-    !is_executable && (is_written(path) || meta.len() > TEXT_MAX && !is_source(path))
+    !is_executable && (is_runtime_file(path) || meta.len() > TEXT_MAX && !is_source(path))
 }
 
 /// Whether a file is named as programs name what they write, or as editors name what was not saved yet.
-pub(crate) fn is_written(path: &Path) -> bool {
+pub(crate) fn is_runtime_file(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     // As in `app.db-wal` and `app.log.1`.
-    let endings = name.split('.').skip(1).filter(|part| !part.starts_with(char::is_numeric));
-    let ending = endings.last().and_then(|ending| ending.split('-').next());
+    let extensions = name.split('.').skip(1).filter(|part| !part.starts_with(char::is_numeric));
+    let extension = extensions.last().and_then(|extension| extension.split('-').next());
     name.starts_with('#')
         || name.ends_with('~')
-        || ending.is_some_and(|ending| WRITTEN.contains(&ending))
+        || extension.is_some_and(|extension| RUNTIME_EXTENSIONS.contains(&extension))
 }
 
 /// What the words of a shell script may be as relative paths.
-pub(crate) fn named_by(dir: &Path, script: &str) -> Vec<PathBuf> {
+pub(crate) fn script_paths(dir: &Path, script: &str) -> Vec<PathBuf> {
     let words = ["sh".to_owned(), "-c".to_owned(), script.to_owned()];
-    let paths = |Command { dir, words }: Command| {
+    let paths = |ParsedCommand { dir, words }: ParsedCommand| {
         let values = words.into_iter().map(|word| match word.split_once('=') {
             // As in `--requirement=list.txt`.
             Some((_, value)) if word.starts_with('-') => value.to_owned(),
@@ -136,7 +141,7 @@ pub(crate) fn named_by(dir: &Path, script: &str) -> Vec<PathBuf> {
 }
 
 /// A text as the service gets it, but for what is known only when an instance starts.
-fn filled(text: &Template) -> String {
+fn expand(text: &Template) -> String {
     let known = |segment: &TemplateSegment| match segment {
         TemplateSegment::Env { name, default } => {
             let set = env::var(name).ok().filter(|value| !value.is_empty());
@@ -153,27 +158,27 @@ fn is_path(program: &str) -> bool {
     program.contains('/') || is_source(Path::new(program))
 }
 
-struct Finder<'a> {
+struct SourceFinder<'a> {
     service: &'a Service,
-    owned: &'a BTreeSet<PathBuf>,
+    data_dirs: &'a BTreeSet<PathBuf>,
     sources: Sources,
-    found: &'a mut Found,
+    scan: &'a mut SourceScan,
 }
 
-impl Finder<'_> {
-    fn run(&mut self) {
-        let words: Vec<String> = self.service.run.iter().map(filled).collect();
+impl SourceFinder<'_> {
+    fn add_run(&mut self) {
+        let words: Vec<String> = self.service.run.iter().map(expand).collect();
         for command in commands(&self.service.dir, &words) {
-            self.command(&command, 0);
+            self.add_command(&command, 0);
         }
     }
 
     /// `depth` is how many scripts of packages led here.
-    fn command(&mut self, command: &Command, depth: u8) {
+    fn add_command(&mut self, command: &ParsedCommand, depth: u8) {
         let Some((program, arguments)) = command.words.split_first() else { return };
-        let path = self.program(&command.dir, program);
+        let path = self.resolve_program(&command.dir, program);
         if is_path(program) {
-            self.named(&command.dir.join(program), true);
+            self.add_file(&command.dir.join(program), true);
         }
         let mut is_watched = false;
         for word in arguments {
@@ -183,111 +188,116 @@ impl Finder<'_> {
             }
             // As in `--config=app.toml`.
             let value = word.split_once('=').filter(|_| word.starts_with('-'));
-            self.named(&command.dir.join(value.map_or(word.as_str(), |(_, value)| value)), false);
+            self.add_file(
+                &command.dir.join(value.map_or(word.as_str(), |(_, value)| value)),
+                false,
+            );
         }
         if migration::migrates(command) {
-            self.steps(&command.dir);
+            self.add_migration_steps(&command.dir);
         }
-        let language =
-            Language::of_tool(base_name(program)).or_else(|| Language::of_script(path.as_deref()?));
+        let language = Language::from_tool(base_name(program))
+            .or_else(|| Language::from_script(path.as_deref()?));
         let Some(language) = language else { return };
         let mut reloads = command.reloads();
-        if let Some(script) = package::script(&command.dir, base_name(program), arguments) {
-            self.named(&command.dir.join("package.json"), false);
+        if let Some(script) = package_script::script(&command.dir, base_name(program), arguments) {
+            self.add_file(&command.dir.join("package.json"), false);
             let words = ["sh".to_owned(), "-c".to_owned(), script];
             for inner in commands(&command.dir, &words).iter().filter(|_| depth < DEPTH_MAX) {
                 reloads |= inner.reloads();
-                self.command(inner, depth + 1);
+                self.add_command(inner, depth + 1);
             }
         }
         if self.service.kind == Kind::Task {
-            return self.module(&command.dir, arguments);
+            return self.add_python_module(&command.dir, arguments);
         }
         // No program that starts anew by itself looks at these.
-        self.packages(&command.dir, path.as_deref(), language);
+        self.add_packages(&command.dir, path.as_deref(), language);
         if reloads {
             return;
         }
-        for root in roots(command, path.as_deref(), language) {
-            let kind = format!("*.{{{}}}", language.endings.join(","));
-            self.tree(&root, &kind, |path| language.has(path));
+        for root in source_roots(command, path.as_deref(), language) {
+            let kind = format!("*.{{{}}}", language.extensions.join(","));
+            self.add_tree(&root, &kind, |path| language.matches(path));
         }
     }
 
     /// The file of a program that is started, if it is found.
-    fn program(&self, dir: &Path, program: &str) -> Option<PathBuf> {
+    fn resolve_program(&self, dir: &Path, program: &str) -> Option<PathBuf> {
         if is_path(program) {
             return Some(dir.join(program)).filter(|path| path.is_file());
         }
-        let own = self.service.env.get("PATH").map(|path| filled(path).into());
-        let path = own.or_else(|| env::var_os("PATH")).unwrap_or_default();
+        let configured = self.service.env.get("PATH").map(|path| expand(path).into());
+        let path = configured.or_else(|| env::var_os("PATH")).unwrap_or_default();
         find_program(program, dir, &path)
     }
 
     /// Which packages are installed. They may come and go as a whole, so they are a tree of their own.
-    fn packages(&mut self, dir: &Path, program: Option<&Path>, language: Language) {
-        let words: Vec<String> = self.service.run.iter().map(filled).collect();
-        let programs = if packages::enters_environment(&words.join(" ")) {
+    fn add_packages(&mut self, dir: &Path, program: Option<&Path>, language: Language) {
+        let words: Vec<String> = self.service.run.iter().map(expand).collect();
+        let programs = if packages::activates_venv(&words.join(" ")) {
             Vec::new()
         } else {
             let interpreter = program.and_then(interpreter);
-            let interpreter = interpreter.and_then(|name| self.program(dir, &name));
+            let interpreter = interpreter.and_then(|name| self.resolve_program(dir, &name));
             program.map(Path::to_owned).into_iter().chain(interpreter).collect()
         };
-        if let Some((place, print)) = packages::installed(language, dir, &programs) {
-            let name = format!("packages of {}", self.shown(&place));
-            self.sources.trees.insert(name.clone(), [(name, shortened(&print))].into());
+        if let Some((location, hash)) = packages::installed(language, dir, &programs) {
+            let name = format!("packages of {}", self.relative_path(&location));
+            self.sources.trees.insert(name.clone(), [(name, shortened(&hash))].into());
         }
     }
 
     /// The file behind `python -m NAME`.
-    fn module(&mut self, dir: &Path, arguments: &[String]) {
-        let Some(at) = arguments.iter().position(|word| word == "-m") else { return };
-        let Some(name) = arguments.get(at + 1) else { return };
+    fn add_python_module(&mut self, dir: &Path, arguments: &[String]) {
+        let Some(index) = arguments.iter().position(|word| word == "-m") else { return };
+        let Some(name) = arguments.get(index + 1) else { return };
         let path = dir.join(name.replace('.', "/"));
-        self.named(&path.with_extension("py"), false);
-        self.named(&path.join("__main__.py"), false);
+        self.add_file(&path.with_extension("py"), false);
+        self.add_file(&path.join("__main__.py"), false);
     }
 
     /// A file that `run` names, if it is one.
-    fn named(&mut self, path: &Path, is_program: bool) {
+    fn add_file(&mut self, path: &Path, is_program: bool) {
         let Ok(meta) = fs::metadata(path) else { return };
-        let is_owned = self.owned.iter().any(|owned| path.starts_with(owned));
-        if !meta.is_file() || is_owned || !is_program && is_data(path, &meta) {
+        let is_in_data_dir = self.data_dirs.iter().any(|data_dirs| path.starts_with(data_dirs));
+        if !meta.is_file() || is_in_data_dir || !is_program && is_data(path, &meta) {
             return;
         }
-        if let Some(print) = fingerprint(path) {
-            self.sources.files.insert(self.shown(path), print);
-            self.found.dirs.extend(path.parent().map(Path::to_owned));
+        if let Some(hash) = fingerprint(path) {
+            self.sources.files.insert(self.relative_path(path), hash);
+            self.scan.dirs.extend(path.parent().map(Path::to_owned));
         }
     }
 
-    fn watch(&mut self) {
+    fn add_watched(&mut self) {
         for path in &self.service.watch {
             if path.is_dir() {
                 // A service that is restarted for what it or we write there would be restarted for ever.
-                let own = own_outputs();
-                let is_own = |path: &Path| {
-                    fs::metadata(path).is_ok_and(|meta| own.contains(&(meta.dev(), meta.ino())))
+                let redirects = redirected_outputs();
+                let is_redirect = |path: &Path| {
+                    fs::metadata(path)
+                        .is_ok_and(|meta| redirects.contains(&(meta.dev(), meta.ino())))
                 };
-                self.tree(path, "*", |path| !is_written(path) && !is_own(path));
+                self.add_tree(path, "*", |path| !is_runtime_file(path) && !is_redirect(path));
                 continue;
             }
             if !path.exists() {
                 let (name, path) = (&self.service.name, path.display());
-                self.found.warnings.push(format!("service.{name}.watch: {path} is not there"));
+                self.scan.warnings.push(format!("service.{name}.watch: {path} is not there"));
             }
             // One that comes later has changed then.
-            let print = fingerprint(path).unwrap_or_else(|| "none".to_owned());
-            self.sources.files.insert(self.shown(path), print);
-            self.found.dirs.extend(path.parent().map(Path::to_owned));
+            let hash = fingerprint(path).unwrap_or_else(|| "none".to_owned());
+            self.sources.files.insert(self.relative_path(path), hash);
+            self.scan.dirs.extend(path.parent().map(Path::to_owned));
         }
     }
 
     /// The steps of a migration in `dir`. Of many the last ones by name are enough to see a new one.
-    fn steps(&mut self, dir: &Path) {
-        let is_step =
-            |path: &Path| !is_written(path) && path.strip_prefix(dir).is_ok_and(migration::is_step);
+    fn add_migration_steps(&mut self, dir: &Path) {
+        let is_step = |path: &Path| {
+            !is_runtime_file(path) && path.strip_prefix(dir).is_ok_and(migration::is_step)
+        };
         let Some((id, mut steps)) = self.read_tree(dir, "migrations", is_step) else { return };
         while steps.len() > LISTED_MAX {
             steps.pop_first();
@@ -295,9 +305,9 @@ impl Finder<'_> {
         self.sources.steps.insert(id, steps);
     }
 
-    fn tree(&mut self, root: &Path, kind: &str, is_wanted: impl Fn(&Path) -> bool) {
-        if let Some((id, prints)) = self.read_tree(root, kind, is_wanted) {
-            self.sources.trees.insert(id, listed(prints));
+    fn add_tree(&mut self, root: &Path, kind: &str, is_wanted: impl Fn(&Path) -> bool) {
+        if let Some((id, hashes)) = self.read_tree(root, kind, is_wanted) {
+            self.sources.trees.insert(id, fold_large_tree(hashes));
         }
     }
 
@@ -308,9 +318,9 @@ impl Finder<'_> {
         kind: &str,
         is_wanted: impl Fn(&Path) -> bool,
     ) -> Option<(String, BTreeMap<String, String>)> {
-        let shown = self.shown(root);
-        let Some(tree) = Tree::read(root, self.owned, is_wanted) else {
-            self.found.warnings.push(format!(
+        let prefix = self.relative_path(root);
+        let Some(tree) = FileTree::read(root, self.data_dirs, is_wanted) else {
+            self.scan.warnings.push(format!(
                 "there is too much below {} to see what changed; name what service.{} runs from in its \
                  `watch`",
                 root.display(),
@@ -318,16 +328,18 @@ impl Finder<'_> {
             ));
             return None;
         };
-        let prints =
-            tree.files.iter().filter_map(|path| Some((self.shown(path), fingerprint(path)?)));
-        let id = if shown.is_empty() { kind.to_owned() } else { format!("{shown}/{kind}") };
-        let prints = prints.collect();
-        self.found.dirs.extend(tree.dirs);
-        Some((id, prints))
+        let hashes = tree
+            .files
+            .iter()
+            .filter_map(|path| Some((self.relative_path(path), fingerprint(path)?)));
+        let id = if prefix.is_empty() { kind.to_owned() } else { format!("{prefix}/{kind}") };
+        let hashes = hashes.collect();
+        self.scan.dirs.extend(tree.dirs);
+        Some((id, hashes))
     }
 
     /// A path as a reader of the manifest would write it.
-    fn shown(&self, path: &Path) -> String {
+    fn relative_path(&self, path: &Path) -> String {
         let path: PathBuf = path.components().collect();
         path.strip_prefix(&self.service.dir).unwrap_or(&path).display().to_string()
     }
@@ -335,12 +347,17 @@ impl Finder<'_> {
 
 /// The directories that the interpreter of a command reads from: that of the script, or else the one that it is
 /// started in, with others that it is given.
-fn roots(command: &Command, program: Option<&Path>, language: Language) -> BTreeSet<PathBuf> {
-    let Command { dir, words } = command;
+fn source_roots(
+    command: &ParsedCommand,
+    program: Option<&Path>,
+    language: Language,
+) -> BTreeSet<PathBuf> {
+    let ParsedCommand { dir, words } = command;
     let name = base_name(&words[0]);
-    let there = words[1..].iter().filter(|word| !word.starts_with('-')).map(|word| dir.join(word));
-    let there: Vec<_> = there.filter(|path| path.exists()).collect();
-    let scripts: Vec<PathBuf> = if Language::of_tool(name).is_none() {
+    let existing =
+        words[1..].iter().filter(|word| !word.starts_with('-')).map(|word| dir.join(word));
+    let existing: Vec<_> = existing.filter(|path| path.exists()).collect();
+    let scripts: Vec<PathBuf> = if Language::from_tool(name).is_none() {
         // An installed program works on the directory that it is started in.
         let is_installed = |path: &&Path| {
             let dirs = ["bin", "sbin"];
@@ -348,9 +365,9 @@ fn roots(command: &Command, program: Option<&Path>, language: Language) -> BTree
         };
         program.filter(|path| !is_installed(path)).map(Path::to_owned).into_iter().collect()
     } else if is_interpreter(name) && !words.iter().any(|word| word == "-m") {
-        let mut scripts = there.clone();
-        scripts.retain(|path| language.has(path));
-        let first = there.first().filter(|path| scripts.is_empty() && path.is_file());
+        let mut scripts = existing.clone();
+        scripts.retain(|path| language.matches(path));
+        let first = existing.first().filter(|path| scripts.is_empty() && path.is_file());
         scripts.extend(first.cloned());
         scripts
     } else {
@@ -359,7 +376,7 @@ fn roots(command: &Command, program: Option<&Path>, language: Language) -> BTree
     let mut roots: BTreeSet<PathBuf> =
         scripts.iter().filter_map(|path| Some(path.parent()?.components().collect())).collect();
     if roots.is_empty() {
-        let given = there.iter().filter(|path| path.is_dir()).chain([dir]);
+        let given = existing.iter().filter(|path| path.is_dir()).chain([dir]);
         roots = given.map(|path| path.components().collect()).collect();
     }
     let all = roots.clone();
@@ -368,15 +385,15 @@ fn roots(command: &Command, program: Option<&Path>, language: Language) -> BTree
 }
 
 /// The prints of a tree, of whole directories where there are many.
-fn listed(prints: BTreeMap<String, String>) -> BTreeMap<String, String> {
-    if prints.len() <= LISTED_MAX {
-        return prints;
+fn fold_large_tree(hashes: BTreeMap<String, String>) -> BTreeMap<String, String> {
+    if hashes.len() <= LISTED_MAX {
+        return hashes;
     }
-    let folded = |of: fn(&str) -> Option<&str>| {
+    let folded = |dir_of: fn(&str) -> Option<&str>| {
         let mut dirs = BTreeMap::<String, Digest>::new();
-        for (path, print) in &prints {
-            let dir = of(path).map_or_else(String::new, |dir| format!("{dir}/"));
-            dirs.entry(dir).or_default().add(format!("{path} {print}").as_bytes());
+        for (path, hash) in &hashes {
+            let dir = dir_of(path).map_or_else(String::new, |dir| format!("{dir}/"));
+            dirs.entry(dir).or_default().add(format!("{path} {hash}").as_bytes());
         }
         dirs.into_iter().map(|(dir, digest)| (dir, digest.to_string())).collect::<BTreeMap<_, _>>()
     };

@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use synod_build::builds::{self, Stamps, When};
+use synod_build::builds::{self, BuildPolicy, FileStamps};
 use synod_build::sources;
-use synod_build::watcher::Watcher;
+use synod_build::watcher::FileWatcher;
 use synod_cli_session::{Session, manifest_file};
 use synod_client::Client;
 use synod_jobs::{ApplyParams, Sources};
@@ -33,12 +33,12 @@ type Texts = BTreeMap<PathBuf, Option<Vec<u8>>>;
 /// What there was before an `up` began to build.
 pub(super) struct Before {
     texts: Texts,
-    files: Option<Stamps>,
+    files: Option<FileStamps>,
 }
 
 impl Before {
     pub(super) fn new(session: &Session, args: &UpArgs, app: &App) -> Self {
-        let files = args.watch.then(|| builds::look(app, &session.data_dir).files);
+        let files = args.watch.then(|| builds::scan(app, &session.data_dir).files);
         Self { texts: texts(args, app), files }
     }
 }
@@ -47,7 +47,7 @@ impl Before {
 pub(super) struct Saves<'a> {
     session: &'a Session,
     args: &'a UpArgs,
-    watcher: Option<Watcher>,
+    watcher: Option<FileWatcher>,
     app: App,
     sources: BTreeMap<String, Sources>,
     texts: Texts,
@@ -57,7 +57,7 @@ pub(super) struct Saves<'a> {
     /// How long the last change took to come.
     came_after: Duration,
     /// What builds found when they had nothing to do.
-    built_from: Option<Stamps>,
+    built_from: Option<FileStamps>,
     /// The files for which something is to be built.
     reasons: Vec<PathBuf>,
     circles: Circles,
@@ -96,7 +96,7 @@ impl<'a> Saves<'a> {
         };
         let seen = saves.seen(&saves.app);
         if args.watch || !seen.services.is_empty() {
-            saves.watcher = Watcher::new()
+            saves.watcher = FileWatcher::new()
                 .inspect_err(|error| session.terminal.say(&format!("warning: {error:#}")))
                 .ok();
         }
@@ -130,7 +130,7 @@ impl<'a> Saves<'a> {
                 Look::Rests(_) => watcher.settled().await,
                 Look::Same => {
                     came_after = None;
-                    watcher.saved().await;
+                    watcher.changed().await;
                 }
             }
             is_settled = true;
@@ -143,7 +143,7 @@ impl<'a> Saves<'a> {
         let mut before = None;
         loop {
             let found = sources::find(&seen, &self.session.data_dir);
-            let builds = builds::look(&seen, &self.session.data_dir);
+            let builds = builds::scan(&seen, &self.session.data_dir);
             let texts = texts(self.args, &self.app);
             let mut dirs = builds.dirs;
             dirs.extend(found.dirs);
@@ -156,7 +156,7 @@ impl<'a> Saves<'a> {
                 return self.judge(builds.is_stale, builds.files, is_edited);
             }
             // What is saved between a look and its watch would be missed: so there is another look.
-            if let Some(why) = self.watcher.as_mut().and_then(|one| one.look_at(dirs.clone())) {
+            if let Some(why) = self.watcher.as_mut().and_then(|one| one.watch(dirs.clone())) {
                 let message = format!("warning: files are looked at every 2 seconds only: {why}");
                 self.session.terminal.say(&message);
             }
@@ -164,7 +164,7 @@ impl<'a> Saves<'a> {
         }
     }
 
-    fn judge(&mut self, is_stale: bool, files: Stamps, is_edited: bool) -> Look {
+    fn judge(&mut self, is_stale: bool, files: FileStamps, is_edited: bool) -> Look {
         self.reasons.clear();
         if !is_stale {
             self.built_from = Some(files);
@@ -213,9 +213,10 @@ impl<'a> Saves<'a> {
                 let (builds, sources) = Default::default();
                 let (orphan_after_ms, force, on_save) = (None, false, true);
                 let wanted = ApplyParams { app, builds, sources, orphan_after_ms, force, on_save };
-                match builds::Turn::take(&seen, data_dir, terminal, interrupts).await {
+                match builds::AppLock::acquire(&seen, data_dir, terminal, interrupts).await {
                     Ok(turn) => {
-                        apply(self.session, wanted, &seen, turn, When::Changed, interrupts).await
+                        apply(self.session, wanted, &seen, turn, BuildPolicy::IfChanged, interrupts)
+                            .await
                     }
                     Err(error) => Err(error),
                 }

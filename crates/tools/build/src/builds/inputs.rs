@@ -15,9 +15,9 @@ use serde::{Deserialize, Serialize};
 use synod_base::Digest;
 use synod_spec::Build;
 
-use super::ignored::Ignored;
+use super::ignore_rules::IgnoreRules;
 use crate::sources;
-use crate::sources::tree::{Tree, own_outputs};
+use crate::sources::tree::{FileTree, redirected_outputs};
 
 /// Directories that hold outputs or tools, never inputs.
 const IGNORED_DIRS: [&str; 4] = ["__pycache__", "node_modules", "target", "venv"];
@@ -28,25 +28,25 @@ const OUTPUT_DIRS: [&str; 7] =
 
 /// Every file below a directory that may matter to what is built there.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Inputs {
+pub(super) struct BuildInputs {
     /// Those that people write.
-    pub files: Stamps,
+    pub files: FileStamps,
     /// The others, which the first release took for inputs as well.
-    passed: Stamps,
+    ignored: FileStamps,
     /// What links lead to, and what commands name outside of the directory. The first release looked at the links
     /// themselves.
-    linked: Stamps,
+    linked: FileStamps,
     /// The directories in which they are.
     pub dirs: BTreeSet<PathBuf>,
     /// The directories of outputs that are there.
     outputs: BTreeSet<String>,
 }
 
-pub type Stamps = BTreeMap<PathBuf, Stamp>;
+pub type FileStamps = BTreeMap<PathBuf, FileStamp>;
 
 /// By what a file that was changed is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stamp {
+pub struct FileStamp {
     size: u64,
     secs: i64,
     nanos: i64,
@@ -54,31 +54,31 @@ pub struct Stamp {
 
 /// What is below an app's directories and that no build reads.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Unread {
+pub(super) struct InputExclusions {
     /// Directories that belong to what runs, the manifest, and files that only services read.
     pub paths: BTreeSet<PathBuf>,
     /// Where the manifest is.
-    pub top: PathBuf,
+    pub manifest_dir: PathBuf,
 }
 
-impl Stamp {
-    fn of(meta: &Metadata) -> Self {
+impl FileStamp {
+    fn from_metadata(meta: &Metadata) -> Self {
         Self { size: meta.size(), secs: meta.mtime(), nanos: meta.mtime_nsec() }
     }
 }
 
-impl Inputs {
+impl BuildInputs {
     /// Reads all below `dir` but what services own: that changes while they run. What can't be read is
     /// passed over: it is somebody else's, or has just gone.
-    pub(super) fn read(dir: &Path, unread: &Unread) -> Self {
+    pub(super) fn read(dir: &Path, exclusions: &InputExclusions) -> Self {
         let outputs = OUTPUT_DIRS.into_iter().filter(|name| dir.join(name).is_dir());
         let outputs = outputs.map(str::to_owned).collect();
         let mut inputs = Self { outputs, ..Self::default() };
-        let own = own_outputs();
-        let mut ignored = Ignored::above(dir, &unread.top);
+        let redirects = redirected_outputs();
+        let mut ignored = IgnoreRules::from_ancestors(dir, &exclusions.manifest_dir);
         let mut pending = vec![(dir.to_owned(), false)];
-        while let Some((dir, is_passed)) = pending.pop() {
-            if !is_passed {
+        while let Some((dir, is_ignored)) = pending.pop() {
+            if !is_ignored {
                 inputs.dirs.insert(dir.clone());
                 ignored.enter(&dir);
             }
@@ -88,22 +88,22 @@ impl Inputs {
                 if name.as_encoded_bytes().starts_with(b".") {
                     continue;
                 }
-                let is_unread = unread.paths.contains(&path);
-                let is_left_out = is_unread || IGNORED_DIRS.iter().any(|ignored| name == *ignored);
-                let is_passed = is_passed || ignored.has(&path, kind.is_dir());
+                let is_excluded = exclusions.paths.contains(&path);
+                let is_skipped = is_excluded || IGNORED_DIRS.iter().any(|ignored| name == *ignored);
+                let is_ignored = is_ignored || ignored.is_ignored(&path, kind.is_dir());
                 if kind.is_dir() {
-                    if !is_left_out {
-                        pending.push((path, is_passed));
+                    if !is_skipped {
+                        pending.push((path, is_ignored));
                     }
                 } else if let Ok(meta) = entry.metadata()
-                    && !own.contains(&(meta.dev(), meta.ino()))
+                    && !redirects.contains(&(meta.dev(), meta.ino()))
                 {
-                    if kind.is_symlink() && !is_left_out && !is_passed {
-                        inputs.follow(&path, unread);
+                    if kind.is_symlink() && !is_skipped && !is_ignored {
+                        inputs.add_link_target(&path, exclusions);
                     }
-                    let is_passed = is_passed || is_unread || !is_input(&path);
-                    let files = if is_passed { &mut inputs.passed } else { &mut inputs.files };
-                    files.insert(path, Stamp::of(&meta));
+                    let is_ignored = is_ignored || is_excluded || !is_input(&path);
+                    let files = if is_ignored { &mut inputs.ignored } else { &mut inputs.files };
+                    files.insert(path, FileStamp::from_metadata(&meta));
                 }
             }
         }
@@ -111,46 +111,51 @@ impl Inputs {
     }
 
     /// Adds what `command` names outside of `dir`, such as `../requirements.txt`. Tools are no inputs.
-    pub(super) fn add_named(&mut self, dir: &Path, command: &str, unread: &Unread) {
+    pub(super) fn add_referenced(
+        &mut self,
+        dir: &Path,
+        command: &str,
+        exclusions: &InputExclusions,
+    ) {
         let is_tool = |part: &OsStr| {
             part != ".." && part.as_encoded_bytes().starts_with(b".")
                 || IGNORED_DIRS.iter().any(|ignored| part == *ignored)
         };
         let Ok(inside) = dir.canonicalize() else { return };
-        for path in sources::named_by(dir, command) {
+        for path in sources::script_paths(dir, command) {
             let named = path.strip_prefix(dir).unwrap_or(&path);
             let Ok(real) = path.canonicalize() else { continue };
-            let is_outside = !real.starts_with(&inside) && !unread.paths.contains(&real);
+            let is_outside = !real.starts_with(&inside) && !exclusions.paths.contains(&real);
             if is_outside && real.is_file() && is_input(&real) && !named.iter().any(is_tool) {
                 self.dirs.extend(real.parent().map(Path::to_owned));
-                self.follow(&real, unread);
+                self.add_link_target(&real, exclusions);
             }
         }
     }
 
-    fn follow(&mut self, link: &Path, unread: &Unread) {
+    fn add_link_target(&mut self, link: &Path, exclusions: &InputExclusions) {
         let tree = match link.is_dir() {
-            true => Tree::read(link, &unread.paths, is_input).unwrap_or_default(),
-            false => Tree { files: [link.to_owned()].into(), ..Tree::default() },
+            true => FileTree::read(link, &exclusions.paths, is_input).unwrap_or_default(),
+            false => FileTree { files: [link.to_owned()].into(), ..FileTree::default() },
         };
         self.dirs.extend(tree.dirs);
         let stamped = |path: PathBuf| {
-            let stamp = Stamp::of(&fs::metadata(&path).ok()?);
+            let stamp = FileStamp::from_metadata(&fs::metadata(&path).ok()?);
             Some((path, stamp))
         };
         self.linked.extend(tree.files.into_iter().filter_map(stamped));
     }
 
     /// Whether `known` is a digest of these. The first release took each file for one that is read.
-    fn is_digest(&self, known: &str, command: &str) -> bool {
+    fn matches_digest(&self, known: &str, command: &str) -> bool {
         let mut all = self.files.clone();
-        all.extend(self.passed.iter().map(|(path, stamp)| (path.clone(), *stamp)));
+        all.extend(self.ignored.iter().map(|(path, stamp)| (path.clone(), *stamp)));
         known == digest(command, &self.files) || known == digest_if(command, &all, |_| true)
     }
 }
 
 /// The files that differ, the last one that was saved first.
-pub fn changed(before: &Stamps, now: &Stamps) -> Vec<PathBuf> {
+pub fn changed(before: &FileStamps, now: &FileStamps) -> Vec<PathBuf> {
     let differ = now.iter().filter(|(path, stamp)| before.get(*path) != Some(*stamp));
     let mut differ: Vec<_> = differ.collect();
     differ.sort_by_key(|(_, stamp)| std::cmp::Reverse((stamp.secs, stamp.nanos)));
@@ -160,7 +165,7 @@ pub fn changed(before: &Stamps, now: &Stamps) -> Vec<PathBuf> {
 
 /// A service may write beside its sources for as long as it runs. Lists of packages end in `.lock`.
 fn is_input(path: &Path) -> bool {
-    !sources::is_written(path) || path.extension().is_some_and(|ending| ending == "lock")
+    !sources::is_runtime_file(path) || path.extension().is_some_and(|extension| extension == "lock")
 }
 
 /// As git tells it: by a zero byte near the beginning.
@@ -171,7 +176,7 @@ fn is_binary(path: &Path) -> bool {
 }
 
 /// Of the files that `command` reads.
-fn digest(command: &str, files: &Stamps) -> String {
+fn digest(command: &str, files: &FileStamps) -> String {
     let lists = Build::dependency_file_filter(command);
     let is_list = |path: &Path| lists.as_ref().is_some_and(|is_list| is_list(path));
     let lists_sources = |path: &PathBuf| {
@@ -184,10 +189,10 @@ fn digest(command: &str, files: &Stamps) -> String {
     digest_if(command, files, |path| reads_all || is_list(path))
 }
 
-fn digest_if(command: &str, files: &Stamps, is_read: impl Fn(&Path) -> bool) -> String {
+fn digest_if(command: &str, files: &FileStamps, is_read: impl Fn(&Path) -> bool) -> String {
     let mut digest = Digest::default();
     digest.add(format!("command {command}").as_bytes());
-    for (path, Stamp { size, secs, nanos }) in files.iter().filter(|(path, _)| is_read(path)) {
+    for (path, FileStamp { size, secs, nanos }) in files.iter().filter(|(path, _)| is_read(path)) {
         digest.add(format!("{} {size} {secs} {nanos}", path.display()).as_bytes());
     }
     digest.to_string()
@@ -195,7 +200,7 @@ fn digest_if(command: &str, files: &Stamps, is_read: impl Fn(&Path) -> bool) -> 
 
 /// What a past build was made from.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Record {
+pub(super) struct BuildRecord {
     inputs: String,
     /// What links led to; missing where earlier releases wrote this, or there were none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -205,7 +210,7 @@ pub(super) struct Record {
     failed: Option<String>,
     /// Files that came or changed while it ran.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    touched: BTreeMap<String, Touched>,
+    touched: BTreeMap<String, TouchedFile>,
     /// Directories of outputs that were there when it had run. One that somebody removed is made anew.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     outputs: BTreeSet<String>,
@@ -213,23 +218,24 @@ pub(super) struct Record {
 
 /// A file that changed while a build ran: by the build, or by somebody who saved it meanwhile.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Touched {
+struct TouchedFile {
     bytes: Option<String>,
     /// In how many more builds in a row it must change before it counts as an output whatever it holds.
-    doubt: u8,
+    #[serde(rename = "doubt")]
+    builds_left: u8,
 }
 
-impl Touched {
+impl TouchedFile {
     /// People save text during many builds in a row, but hardly a binary file during each since the first.
-    const DOUBT: u8 = 10;
-    const DOUBT_OF_FIRST_BINARY: u8 = 2;
+    const BUILDS_UNTIL_OUTPUT: u8 = 10;
+    const BINARY_BUILDS_UNTIL_OUTPUT: u8 = 2;
 
     fn is_output(&self, last: Option<&Self>) -> bool {
-        self.doubt == 0 || last.is_some_and(|last| last.bytes == self.bytes)
+        self.builds_left == 0 || last.is_some_and(|last| last.bytes == self.bytes)
     }
 }
 
-impl Record {
+impl BuildRecord {
     /// Where the build's record is.
     pub(super) fn path(records: &Path, dir: &Path, command: &str) -> PathBuf {
         let mut digest = Digest::default();
@@ -254,13 +260,13 @@ impl Record {
     /// may lack the change, so the next `up` builds once more.
     pub(super) fn new(
         command: &str,
-        before: &Inputs,
-        after: &Inputs,
+        before: &BuildInputs,
+        after: &BuildInputs,
         last: Option<&Self>,
         programs: &BTreeSet<PathBuf>,
     ) -> Self {
         let mut touched = BTreeMap::new();
-        let mut settled = |before: &Stamps, after: &Stamps| {
+        let mut digest_inputs = |before: &FileStamps, after: &FileStamps| {
             let mut files = after.clone();
             for (path, stamp) in &mut files {
                 let old = before.get(path);
@@ -268,26 +274,29 @@ impl Record {
                     continue;
                 }
                 let name = path.display().to_string();
-                let was = last.and_then(|last| last.touched.get(&name));
-                let doubt = match was {
+                let previous = last.and_then(|last| last.touched.get(&name));
+                let builds_left = match previous {
                     _ if old.is_none() || programs.contains(path) => 0,
-                    Some(was) => was.doubt.saturating_sub(1),
-                    None if last.is_none() && is_binary(path) => Touched::DOUBT_OF_FIRST_BINARY,
-                    None => Touched::DOUBT,
+                    Some(previous) => previous.builds_left.saturating_sub(1),
+                    None if last.is_none() && is_binary(path) => {
+                        TouchedFile::BINARY_BUILDS_UNTIL_OUTPUT
+                    }
+                    None => TouchedFile::BUILDS_UNTIL_OUTPUT,
                 };
-                let now = Touched {
-                    bytes: (doubt > 0).then(|| sources::fingerprint(path)).flatten(),
-                    doubt,
+                let now = TouchedFile {
+                    bytes: (builds_left > 0).then(|| sources::fingerprint(path)).flatten(),
+                    builds_left,
                 };
-                if let Some(old) = old.filter(|_| !now.is_output(was)) {
+                if let Some(old) = old.filter(|_| !now.is_output(previous)) {
                     *stamp = *old;
                 }
                 touched.insert(name, now);
             }
             digest(command, &files)
         };
-        let inputs = settled(&before.files, &after.files);
-        let linked = (!after.linked.is_empty()).then(|| settled(&before.linked, &after.linked));
+        let inputs = digest_inputs(&before.files, &after.files);
+        let linked =
+            (!after.linked.is_empty()).then(|| digest_inputs(&before.linked, &after.linked));
         Self { inputs, linked, failed: None, touched, outputs: after.outputs.clone() }
     }
 
@@ -305,20 +314,20 @@ impl Record {
     }
 
     /// Whether it failed, and nothing has changed since.
-    pub(super) fn fails(&self, command: &str, now: &Inputs) -> bool {
-        self.failed.as_ref().is_some_and(|inputs| now.is_digest(inputs, command))
+    pub(super) fn has_failed_with(&self, command: &str, now: &BuildInputs) -> bool {
+        self.failed.as_ref().is_some_and(|inputs| now.matches_digest(inputs, command))
     }
 
     /// Whether nothing has changed since, and nothing that it made is gone.
-    pub(super) fn is_of(&self, command: &str, now: &Inputs) -> bool {
+    pub(super) fn is_up_to_date(&self, command: &str, now: &BuildInputs) -> bool {
         let is_linked = |linked: &String| *linked == digest(command, &now.linked);
-        now.is_digest(&self.inputs, command)
+        now.matches_digest(&self.inputs, command)
             && self.linked.as_ref().is_none_or(is_linked)
             && self.outputs.is_subset(&now.outputs)
     }
 
     /// This one with what links lead to and the directories of outputs, if an earlier release left them out.
-    pub(super) fn filled_in(&self, command: &str, now: &Inputs) -> Option<Self> {
+    pub(super) fn upgraded(&self, command: &str, now: &BuildInputs) -> Option<Self> {
         let mut filled = self.clone();
         if filled.linked.is_none() && !now.linked.is_empty() {
             filled.linked = Some(digest(command, &now.linked));
@@ -336,22 +345,26 @@ mod tests {
 
     /// As release 50ea954 wrote it.
     #[test]
-    fn records_keep_the_form_of_the_first_release() {
-        let path = Record::path(Path::new("builds"), Path::new("/srv/app"), "make all");
+    fn record_format_matches_first_release() {
+        let path = BuildRecord::path(Path::new("builds"), Path::new("/srv/app"), "make all");
         assert_eq!(path, Path::new("builds/6cf33a98641c4d779b0f532a1a60ee21.json"));
-        let stamp = |size, secs, nanos| Stamp { size, secs, nanos };
+        let stamp = |size, secs, nanos| FileStamp { size, secs, nanos };
         let files =
             [("/srv/app/main.c", stamp(12, 1_790_000_000, 5)), ("/srv/app/ü", stamp(0, -1, 0))];
         let files = files.map(|(path, stamp)| (PathBuf::from(path), stamp)).into();
-        let now = Inputs { files, ..Inputs::default() };
+        let now = BuildInputs { files, ..BuildInputs::default() };
         let written = r#"{"inputs":"9087448da0e78ca948badca05fcc3a58"}"#;
-        assert!(serde_json::from_str::<Record>(written).expect("a record").is_of("make all", &now));
-        let record = Record::new("make all", &now, &now, None, &BTreeSet::new());
+        assert!(
+            serde_json::from_str::<BuildRecord>(written)
+                .expect("a record")
+                .is_up_to_date("make all", &now)
+        );
+        let record = BuildRecord::new("make all", &now, &now, None, &BTreeSet::new());
         assert_eq!(serde_json::to_string(&record).expect("plain text"), written);
     }
 
     #[test]
-    fn a_changed_input_is_noticed_and_outputs_are_not_asked() {
+    fn detects_changed_inputs_and_ignores_outputs() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let write = |name: &str, text: &str| {
             let path = dir.path().join(name);
@@ -359,8 +372,8 @@ mod tests {
             fs::write(path, text).expect("it writes");
         };
         let paths = ["data/0", "api.env"].map(|name| dir.path().join(name)).into();
-        let unread = Unread { paths, top: dir.path().to_owned() };
-        let read = || digest("make", &Inputs::read(dir.path(), &unread).files);
+        let exclusions = InputExclusions { paths, manifest_dir: dir.path().to_owned() };
+        let read = || digest("make", &BuildInputs::read(dir.path(), &exclusions).files);
         write(".gitignore", "uploads\n");
         write("src/main.c", "one");
         let before = read();
@@ -388,48 +401,48 @@ mod tests {
     }
 
     #[test]
-    fn a_saved_source_is_no_reason_to_install_packages_and_old_records_hold() {
+    fn install_depends_only_on_package_lists() {
         let command = "pip install -r requirements.txt";
         let stamps = |source, list| {
-            let stamp = |size| Stamp { size, secs: 1, nanos: 0 };
+            let stamp = |size| FileStamp { size, secs: 1, nanos: 0 };
             let files = [("/app/main.py", stamp(source)), ("/app/requirements.txt", stamp(list))];
             let files = files.map(|(path, stamp)| (PathBuf::from(path), stamp)).into();
-            Inputs { files, ..Inputs::default() }
+            BuildInputs { files, ..BuildInputs::default() }
         };
         let now = stamps(1, 1);
-        let record = Record::new(command, &now, &now, None, &BTreeSet::new());
-        assert!(record.is_of(command, &stamps(2, 1)));
-        assert!(!record.is_of(command, &stamps(1, 2)));
+        let record = BuildRecord::new(command, &now, &now, None, &BTreeSet::new());
+        assert!(record.is_up_to_date(command, &stamps(2, 1)));
+        assert!(!record.is_up_to_date(command, &stamps(1, 2)));
         let dir = tempfile::tempdir().expect("a temporary directory");
         let list = dir.path().join("requirements.txt");
         fs::write(&list, "flask\n./lib\n").expect("it writes");
         let local = |size| {
-            let stamp = |size| Stamp { size, secs: 1, nanos: 0 };
+            let stamp = |size| FileStamp { size, secs: 1, nanos: 0 };
             let files = [(dir.path().join("lib/a.py"), stamp(size)), (list.clone(), stamp(1))];
             digest(command, &files.into())
         };
         assert_ne!(local(1), local(2), "sources in a listed directory are installed");
         let inputs = digest_if(command, &now.files, |_| true);
-        let released = Record { inputs, ..Record::default() };
-        assert!(released.is_of(command, &now));
+        let legacy = BuildRecord { inputs, ..BuildRecord::default() };
+        assert!(legacy.is_up_to_date(command, &now));
     }
 
     #[test]
-    fn packages_that_somebody_removed_are_installed_anew() {
+    fn removed_output_directory_triggers_rebuild() {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let read = || Inputs::read(dir.path(), &Unread::default());
+        let read = || BuildInputs::read(dir.path(), &InputExclusions::default());
         let before = read();
         fs::create_dir(dir.path().join("node_modules")).expect("a directory");
-        let record = Record::new("npm install", &before, &read(), None, &BTreeSet::new());
-        assert!(record.is_of("npm install", &read()));
-        let released = Record { outputs: BTreeSet::new(), ..record.clone() };
-        assert_eq!(released.filled_in("npm install", &read()), Some(record.clone()));
+        let record = BuildRecord::new("npm install", &before, &read(), None, &BTreeSet::new());
+        assert!(record.is_up_to_date("npm install", &read()));
+        let legacy = BuildRecord { outputs: BTreeSet::new(), ..record.clone() };
+        assert_eq!(legacy.upgraded("npm install", &read()), Some(record.clone()));
         fs::remove_dir(dir.path().join("node_modules")).expect("it is empty");
-        assert!(!record.is_of("npm install", &read()));
+        assert!(!record.is_up_to_date("npm install", &read()));
     }
 
     #[test]
-    fn a_file_elsewhere_that_the_command_names_counts() {
+    fn tracks_referenced_files_outside_directory() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let app = dir.path().join("api");
         fs::create_dir_all(&app).expect("a directory");
@@ -441,34 +454,34 @@ mod tests {
         let names = ["list.txt", "bounds.txt", "other.txt", ".venv/pip"];
         names.iter().for_each(|name| write(name, "one"));
         let read = || {
-            let mut inputs = Inputs::read(&app, &Unread::default());
-            inputs.add_named(&app, command, &Unread::default());
+            let mut inputs = BuildInputs::read(&app, &InputExclusions::default());
+            inputs.add_referenced(&app, command, &InputExclusions::default());
             inputs
         };
         for (name, counts) in names.into_iter().zip([true, true, false, false]) {
             let now = read();
-            let record = Record::new(command, &now, &now, None, &BTreeSet::new());
-            assert!(record.is_of(command, &now));
+            let record = BuildRecord::new(command, &now, &now, None, &BTreeSet::new());
+            assert!(record.is_up_to_date(command, &now));
             write(name, "longer");
-            assert_eq!(record.is_of(command, &read()), !counts, "{name}");
+            assert_eq!(record.is_up_to_date(command, &read()), !counts, "{name}");
         }
     }
 
     #[test]
-    fn what_links_lead_to_counts_once_it_was_recorded() {
+    fn tracks_symlink_targets_after_upgrade() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let (app, shared) = (dir.path().join("app"), dir.path().join("shared"));
         fs::create_dir_all(&app).expect("a directory");
         fs::create_dir_all(&shared).expect("a directory");
         fs::write(shared.join("main.c"), "one").expect("it writes");
         std::os::unix::fs::symlink(&shared, app.join("src")).expect("a link");
-        let read = || Inputs::read(&app, &Unread::default());
+        let read = || BuildInputs::read(&app, &InputExclusions::default());
         let now = read();
-        let released = Record { inputs: digest("make", &now.files), ..Record::default() };
-        let record = released.filled_in("make", &now).expect("it lacks what the link leads to");
-        assert!(record.is_of("make", &now) && record.filled_in("make", &now).is_none());
+        let legacy = BuildRecord { inputs: digest("make", &now.files), ..BuildRecord::default() };
+        let record = legacy.upgraded("make", &now).expect("it lacks what the link leads to");
+        assert!(record.is_up_to_date("make", &now) && record.upgraded("make", &now).is_none());
         fs::write(shared.join("main.c"), "longer").expect("it writes");
-        assert!(released.is_of("make", &read()));
-        assert!(!record.is_of("make", &read()));
+        assert!(legacy.is_up_to_date("make", &read()));
+        assert!(!record.is_up_to_date("make", &read()));
     }
 }

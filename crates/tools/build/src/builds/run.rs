@@ -14,19 +14,19 @@ use synod_sys::signal::Signal;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::process::{Child, Command};
 
-use crate::group::until_empty;
+use crate::group::wait_until_empty;
 
 /// How many lines of a failed build are shown again when output was hidden.
 const TAIL_LINES: usize = 20;
 
 /// How long the last lines of a build may take after its end. What it left behind, such as a compiler's
 /// server, may hold its output open for ever.
-const LAST_LINES_MAX: Duration = Duration::from_millis(200);
+const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// How long a build that is given up may clean up.
-const ENDING_MAX: Duration = Duration::from_secs(5);
+const GRACE_PERIOD: Duration = Duration::from_secs(5);
 
-enum Ended {
+enum BuildOutcome {
     Exited(ExitStatus),
     Interrupted,
     TimedOut,
@@ -37,14 +37,14 @@ enum Ended {
 pub(super) async fn run(
     service: &Service,
     build: &Build,
-    trace: &Path,
+    pid_file: &Path,
     reporter: &dyn Reporter,
     interrupts: &mut Interrupts,
 ) -> Result<()> {
     let name = &service.name;
-    if let Some(group) = left(trace) {
+    if let Some(group) = find_orphan(pid_file) {
         reporter.message("ending the build that an earlier command has left running");
-        give_up(group, async {}, interrupts).await;
+        terminate(group, async {}, interrupts).await;
     }
     reporter.message(&format!("building {name}: {}", build.command));
     let mut child = Command::new("sh")
@@ -57,74 +57,78 @@ pub(super) async fn run(
         .spawn()
         .with_context(|| format!("cannot start the build in {}", service.dir.display()))?;
     let group = child.id().expect("it has not been waited for");
-    note(trace, group)?;
-    let ended = end(&mut child, group, service, build, reporter, interrupts).await?;
+    write_pid_file(pid_file, group)?;
+    let outcome = supervise(&mut child, group, service, build, reporter, interrupts).await?;
     let unchanged = "nothing was changed [SYN-0011]";
-    let (kind, what) = match ended {
-        Ended::Exited(status) if status.success() => return Ok(()),
-        Ended::Exited(status) => (FailureKind::Failed, format!("failed: {status}; {unchanged}")),
-        Ended::Interrupted => (FailureKind::Interrupted, format!("was interrupted; {unchanged}")),
-        Ended::TimedOut => {
+    let (kind, reason) = match outcome {
+        BuildOutcome::Exited(status) if status.success() => return Ok(()),
+        BuildOutcome::Exited(status) => {
+            (FailureKind::Failed, format!("failed: {status}; {unchanged}"))
+        }
+        BuildOutcome::Interrupted => {
+            (FailureKind::Interrupted, format!("was interrupted; {unchanged}"))
+        }
+        BuildOutcome::TimedOut => {
             let timeout = humantime::format_duration(build.timeout);
             (FailureKind::Failed, format!("passed its build.timeout of {timeout}; {unchanged}"))
         }
     };
-    Err(Failure::new(kind, format!("the build of {name} {what}")).into())
+    Err(Failure::new(kind, format!("the build of {name} {reason}")).into())
 }
 
 /// Waits for the build's end, showing what it prints.
-async fn end(
+async fn supervise(
     child: &mut Child,
     group: u32,
     service: &Service,
     build: &Build,
     reporter: &dyn Reporter,
     interrupts: &mut Interrupts,
-) -> Result<Ended> {
-    let mut followed = std::pin::pin!(follow(child, service, reporter));
-    let ended = tokio::select! {
+) -> Result<BuildOutcome> {
+    let mut running = std::pin::pin!(stream_output(child, service, reporter));
+    let outcome = tokio::select! {
         biased;
-        () = interrupts.next() => Ended::Interrupted,
-        status = &mut followed => return Ok(Ended::Exited(status?)),
-        () = tokio::time::sleep(build.timeout) => Ended::TimedOut,
+        () = interrupts.next() => BuildOutcome::Interrupted,
+        status = &mut running => return Ok(BuildOutcome::Exited(status?)),
+        () = tokio::time::sleep(build.timeout) => BuildOutcome::TimedOut,
     };
     // Its output is still read: a program that prints into a closed pipe would die before it has cleaned up.
-    give_up(group, async { drop(followed.await) }, interrupts).await;
-    Ok(ended)
+    terminate(group, async { drop(running.await) }, interrupts).await;
+    Ok(outcome)
 }
 
 /// Ends a build. `make` deletes a half-written target when it gets TERM, and would else take it for up to date.
-async fn give_up(group: u32, leader: impl Future<Output = ()>, interrupts: &mut Interrupts) {
+async fn terminate(group: u32, leader: impl Future<Output = ()>, interrupts: &mut Interrupts) {
     // It may have ended by itself just now.
     let _ = signal_group(group, Signal::TERM);
-    let ended = async {
+    let exited = async {
         leader.await;
-        until_empty(group).await;
+        wait_until_empty(group).await;
     };
     tokio::select! {
         biased;
-        () = ended => return,
+        () = exited => return,
         () = interrupts.next() => {}
-        () = tokio::time::sleep(ENDING_MAX) => {}
+        () = tokio::time::sleep(GRACE_PERIOD) => {}
     }
     let _ = signal_group(group, Signal::KILL);
 }
 
 /// Writes down which process builds. It outlives a command that is killed or loses its terminal.
-fn note(trace: &Path, pid: u32) -> Result<()> {
-    let noted = Process::find(pid).map(|process| (boot_id(), process.pid, process.start));
-    fs::write(trace, serde_json::to_vec(&noted)?)
-        .with_context(|| format!("cannot write {}", trace.display()))
+fn write_pid_file(pid_file: &Path, pid: u32) -> Result<()> {
+    let identity = Process::find(pid).map(|process| (boot_id(), process.pid, process.start));
+    fs::write(pid_file, serde_json::to_vec(&identity)?)
+        .with_context(|| format!("cannot write {}", pid_file.display()))
 }
 
 /// The build that an earlier command has left running here.
-fn left(trace: &Path) -> Option<u32> {
-    let (of_boot, pid, start): (Option<String>, _, _) =
-        serde_json::from_slice(&fs::read(trace).ok()?).ok()?;
-    (of_boot == boot_id() && Process { pid, start }.is_running()).then_some(pid)
+fn find_orphan(pid_file: &Path) -> Option<u32> {
+    let (recorded_boot, pid, start): (Option<String>, _, _) =
+        serde_json::from_slice(&fs::read(pid_file).ok()?).ok()?;
+    (recorded_boot == boot_id() && Process { pid, start }.is_running()).then_some(pid)
 }
 
-async fn follow(
+async fn stream_output(
     child: &mut Child,
     service: &Service,
     reporter: &dyn Reporter,
@@ -132,23 +136,23 @@ async fn follow(
     let stdout = child.stdout.take().expect("stdout is piped");
     let stderr = child.stderr.take().expect("stderr is piped");
     let tail = Mutex::new(Vec::new());
-    let printed = async {
+    let output = async {
         let (out, err) = tokio::join!(
             print_lines(stdout, &service.name, reporter, &tail),
             print_lines(stderr, &service.name, reporter, &tail)
         );
         out.and(err)
     };
-    tokio::pin!(printed);
+    tokio::pin!(output);
     let status = tokio::select! {
         biased;
-        printed = &mut printed => {
-            printed?;
+        output = &mut output => {
+            output?;
             child.wait().await
         }
         status = child.wait() => {
-            if let Ok(printed) = tokio::time::timeout(LAST_LINES_MAX, printed).await {
-                printed?;
+            if let Ok(output) = tokio::time::timeout(OUTPUT_DRAIN_TIMEOUT, output).await {
+                output?;
             }
             status
         }

@@ -8,7 +8,7 @@ use super::language::Language;
 
 /// A program with its arguments, and the directory in which it runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Command {
+pub(super) struct ParsedCommand {
     pub(super) dir: PathBuf,
     pub(super) words: Vec<String>,
 }
@@ -38,38 +38,38 @@ const WRAPPERS: [&str; 20] = [
 ];
 
 /// The commands that `words` come to.
-pub(super) fn commands(dir: &Path, words: &[String]) -> Vec<Command> {
-    let command = Command { dir: dir.to_owned(), words: unwrapped(words).to_vec() };
+pub(super) fn commands(dir: &Path, words: &[String]) -> Vec<ParsedCommand> {
+    let command = ParsedCommand { dir: dir.to_owned(), words: strip_wrappers(words).to_vec() };
     let Some(script) = command.script() else { return vec![command] };
     let (mut dir, mut all) = (dir.to_owned(), Vec::new());
     for words in input_words(script) {
-        match unwrapped(&words) {
+        match strip_wrappers(&words) {
             [cd, to] if cd == "cd" => dir = dir.join(to),
             [program, ..] if program == "tee" => {}
             [] => {}
-            words => all.push(Command { dir: dir.clone(), words: words.to_vec() }),
+            words => all.push(ParsedCommand { dir: dir.clone(), words: words.to_vec() }),
         }
     }
     // What follows the script are its arguments, which may be files as well.
     let arguments = command.words.iter().skip_while(|word| *word != script).skip(1);
     let words: Vec<_> = ["true".to_owned()].into_iter().chain(arguments.cloned()).collect();
-    all.extend((words.len() > 1).then(|| Command { dir: command.dir.clone(), words }));
+    all.extend((words.len() > 1).then(|| ParsedCommand { dir: command.dir.clone(), words }));
     all
 }
 
-impl Command {
+impl ParsedCommand {
     /// Whether the program itself starts anew when a file is saved, so that it need not be replaced.
     pub(super) fn reloads(&self) -> bool {
         let Some((program, arguments)) = self.words.split_first() else { return false };
-        let says = |words: &[&str]| arguments.iter().any(|word| words.contains(&word.as_str()));
-        says(&["--hot", "--reload", "--watch"])
-            || says(&["runserver"]) && !says(&["--noreload"])
+        let has_any = |words: &[&str]| arguments.iter().any(|word| words.contains(&word.as_str()));
+        has_any(&["--hot", "--reload", "--watch"])
+            || has_any(&["runserver"]) && !has_any(&["--noreload"])
             || match base_name(program) {
                 "air" | "nodemon" | "react-scripts" | "watchexec" => true,
-                "vite" => !says(&["build", "preview"]),
-                "astro" | "fastapi" | "next" | "nuxt" => says(&["dev"]),
-                "flask" => says(&["--debug"]),
-                "ng" | "vue-cli-service" | "webpack" => says(&["serve"]),
+                "vite" => !has_any(&["build", "preview"]),
+                "astro" | "fastapi" | "next" | "nuxt" => has_any(&["dev"]),
+                "flask" => has_any(&["--debug"]),
+                "ng" | "vue-cli-service" | "webpack" => has_any(&["serve"]),
                 _ => false,
             }
     }
@@ -77,7 +77,7 @@ impl Command {
     /// The text after `sh -c`.
     fn script(&self) -> Option<&String> {
         let (program, arguments) = self.words.split_first()?;
-        Language::of_tool(base_name(program)).filter(|language| language.is_shell())?;
+        Language::from_tool(base_name(program)).filter(|language| language.is_shell())?;
         let options = arguments.iter().take_while(|word| word.starts_with(['-', '+']));
         let is_command = |word: &String| !word.starts_with("--") && word.ends_with('c');
         let last = options.clone().count();
@@ -90,7 +90,7 @@ pub(super) fn base_name(program: &str) -> &str {
 }
 
 /// The words from the program on that does the work.
-fn unwrapped(words: &[String]) -> &[String] {
+fn strip_wrappers(words: &[String]) -> &[String] {
     let is_assignment = |word: &String| {
         let name = word.split_once('=').map_or("", |(name, _)| name);
         !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
@@ -103,11 +103,11 @@ fn unwrapped(words: &[String]) -> &[String] {
     }
     // Among options and their values a known tool or a path is surely the program.
     let is_program =
-        |word: &String| Language::of_tool(base_name(word)).is_some() || word.starts_with("./");
+        |word: &String| Language::from_tool(base_name(word)).is_some() || word.starts_with("./");
     let is_plain = |word: &String| !word.starts_with('-') && !is_assignment(word) && word != "run";
     let program = arguments.iter().position(is_program);
     match program.or_else(|| arguments.iter().position(is_plain)) {
-        Some(at) => unwrapped(&arguments[at..]),
+        Some(index) => strip_wrappers(&arguments[index..]),
         None => words,
     }
 }
@@ -119,14 +119,16 @@ mod tests {
     fn check(run: &[&str], expected: &[(&str, &str)]) {
         let words: Vec<_> = run.iter().map(|word| (*word).to_owned()).collect();
         let found = commands(Path::new("/srv"), &words);
-        let found: Vec<_> =
-            found.iter().map(|one| (one.dir.display().to_string(), one.words.join(" "))).collect();
+        let found: Vec<_> = found
+            .iter()
+            .map(|command| (command.dir.display().to_string(), command.words.join(" ")))
+            .collect();
         let found: Vec<_> = found.iter().map(|(dir, words)| (&**dir, &**words)).collect();
         assert_eq!(found, expected, "{run:?}");
     }
 
     #[test]
-    fn the_program_is_found_behind_what_starts_it() {
+    fn strips_wrappers() {
         check(&["./web", "--fast"], &[("/srv", "./web --fast")]);
         check(&["env", "-i", "A=1", "python3", "a.py"], &[("/srv", "python3 a.py")]);
         check(&["poetry", "run", "uvicorn", "app:app"], &[("/srv", "uvicorn app:app")]);
@@ -136,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shell_runs_the_commands_of_its_script() {
+    fn splits_shell_scripts() {
         check(
             &["sh", "-ec", "cd api && A=1 exec python3 'a b.py' > out.txt 2>&1", "x.conf"],
             &[("/srv/api", "python3 a b.py"), ("/srv", "true x.conf")],

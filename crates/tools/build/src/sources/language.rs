@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 /// How the files of a language end. Part of what is recorded of a tree: a longer list is another tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Language {
-    pub(super) endings: &'static [&'static str],
+    pub(super) extensions: &'static [&'static str],
 }
 
-const fn language(endings: &'static [&'static str]) -> Language {
-    Language { endings }
+const fn language(extensions: &'static [&'static str]) -> Language {
+    Language { extensions }
 }
 
 const ELIXIR: Language = language(&["ex", "exs"]);
@@ -79,33 +79,33 @@ const INTERPRETERS: [&str; 23] = [
 
 /// Whether a tool by this name runs the file among its arguments.
 pub(super) fn is_interpreter(name: &str) -> bool {
-    INTERPRETERS.contains(&bare(name))
+    INTERPRETERS.contains(&strip_version(name))
 }
 
 /// `python3.11` without its version.
-fn bare(name: &str) -> &str {
+fn strip_version(name: &str) -> &str {
     name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.')
 }
 
 impl Language {
     /// That of a tool by its name.
-    pub(super) fn of_tool(name: &str) -> Option<Self> {
-        let is_it = |(_, tools): &&(Self, &[&str])| tools.contains(&bare(name));
-        TOOLS.iter().find(is_it).map(|(language, _)| *language)
+    pub(super) fn from_tool(name: &str) -> Option<Self> {
+        let has_tool = |(_, tools): &&(Self, &[&str])| tools.contains(&strip_version(name));
+        TOOLS.iter().find(has_tool).map(|(language, _)| *language)
     }
 
     /// That of a script by its first line, or else by its ending.
-    pub(super) fn of_script(path: &Path) -> Option<Self> {
+    pub(super) fn from_script(path: &Path) -> Option<Self> {
         interpreter(path).map_or_else(
-            || LANGUAGES.into_iter().find(|language| language.has(path)),
-            |interpreter| Self::of_tool(&interpreter),
+            || LANGUAGES.into_iter().find(|language| language.matches(path)),
+            |interpreter| Self::from_tool(&interpreter),
         )
     }
 
     /// Whether a file is of this language.
-    pub(super) fn has(self, path: &Path) -> bool {
-        let ending = path.extension().and_then(|ending| ending.to_str());
-        ending.is_some_and(|ending| self.endings.contains(&ending))
+    pub(super) fn matches(self, path: &Path) -> bool {
+        let extension = path.extension().and_then(|extension| extension.to_str());
+        extension.is_some_and(|extension| self.extensions.contains(&extension))
     }
 
     pub(super) fn is_shell(self) -> bool {
@@ -115,12 +115,12 @@ impl Language {
 
 /// Whether any language calls its files so.
 pub(super) fn is_source(path: &Path) -> bool {
-    LANGUAGES.iter().any(|language| language.has(path))
+    LANGUAGES.iter().any(|language| language.matches(path))
 }
 
 /// The file that a shell in `dir` would run for a word without a slash.
 pub(super) fn find_program(name: &str, dir: &Path, path: &OsStr) -> Option<PathBuf> {
-    env::split_paths(path).map(|place| dir.join(place).join(name)).find(|path| path.is_file())
+    env::split_paths(path).map(|entry| dir.join(entry).join(name)).find(|path| path.is_file())
 }
 
 /// What the first line of a script names, as in `#!/usr/bin/env python3`.
@@ -143,8 +143,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tools_are_known_by_name_and_scripts_by_their_first_line() {
-        let check = |name, expected| assert_eq!(Language::of_tool(name), expected, "{name}");
+    fn detects_language_by_name_or_shebang() {
+        let check = |name, expected| assert_eq!(Language::from_tool(name), expected, "{name}");
         check("python3.11", Some(PYTHON));
         check("node", Some(JAVASCRIPT));
         check("nginx", None);
@@ -152,7 +152,7 @@ mod tests {
         let check = |name: &str, text: &str, expected| {
             let path = dir.path().join(name);
             fs::write(&path, text).expect("it writes");
-            assert_eq!(Language::of_script(&path), expected, "{text}");
+            assert_eq!(Language::from_script(&path), expected, "{text}");
         };
         check("manage", "#!/usr/bin/env python3\nimport os\n", Some(PYTHON));
         check("start", "#!/usr/bin/env -S A=1 ruby -w\n", Some(RUBY));

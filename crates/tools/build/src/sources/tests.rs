@@ -66,7 +66,7 @@ fn check(manifest: &str, expected: &[&str]) {
 }
 
 #[test]
-fn a_service_runs_from_what_it_names_and_from_files_of_its_language() {
+fn finds_service_sources() {
     let python = [
         "app.py",
         "conf/gunicorn.py",
@@ -114,7 +114,7 @@ fn a_service_runs_from_what_it_names_and_from_files_of_its_language() {
 }
 
 #[test]
-fn a_task_runs_from_what_it_names() {
+fn finds_task_sources() {
     let check = |run, expected: &[&str]| {
         check(&format!("kind = \"task\"\nrun = \"{run}\""), expected);
     };
@@ -131,7 +131,7 @@ fn a_task_runs_from_what_it_names() {
 }
 
 #[test]
-fn a_service_runs_from_the_packages_that_are_installed() {
+fn detects_package_changes() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let write = |name: &str, text: &str| {
         let path = dir.path().join(name);
@@ -179,8 +179,8 @@ fn a_service_runs_from_the_packages_that_are_installed() {
 
 #[test]
 fn long_lists_are_folded() {
-    let prints = |count| (0..count).map(|n| (format!("{}/{n}", n % 3), "x".to_owned())).collect();
-    assert_eq!(listed(prints(LISTED_MAX)).len(), LISTED_MAX);
-    let folded = listed(prints(LISTED_MAX + 1));
+    let hashes = |count| (0..count).map(|n| (format!("{}/{n}", n % 3), "x".to_owned())).collect();
+    assert_eq!(fold_large_tree(hashes(LISTED_MAX)).len(), LISTED_MAX);
+    let folded = fold_large_tree(hashes(LISTED_MAX + 1));
     assert_eq!(folded.keys().collect::<Vec<_>>(), ["0/", "1/", "2/"]);
 }

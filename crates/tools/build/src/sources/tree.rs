@@ -21,26 +21,26 @@ const IGNORED_DIRS: [&str; 10] = [
     "venv",
 ];
 /// Files that say the same of the directory in which they are.
-const MARKS: [&str; 2] = ["CACHEDIR.TAG", "pyvenv.cfg"];
+const MARKER_FILES: [&str; 2] = ["CACHEDIR.TAG", "pyvenv.cfg"];
 
 /// With more than this a directory is somebody's home, and not a program.
 const ENTRIES_MAX: usize = 50_000;
 
 /// What is below a directory.
 #[derive(Debug, Default)]
-pub(crate) struct Tree {
+pub(crate) struct FileTree {
     /// The files that are wanted, links to such files included.
     pub(crate) files: BTreeSet<PathBuf>,
     /// The directory itself, and all below it in which files would count.
     pub(crate) dirs: BTreeSet<PathBuf>,
 }
 
-impl Tree {
+impl FileTree {
     /// Reads what is below `root`, except for the directories in `owned`. What can't be read is passed
     /// over: it is somebody else's, or has just gone. `None` when there is too much.
     pub(crate) fn read(
         root: &Path,
-        owned: &BTreeSet<PathBuf>,
+        excluded: &BTreeSet<PathBuf>,
         is_wanted: impl Fn(&Path) -> bool,
     ) -> Option<Self> {
         let mut tree = Self::default();
@@ -60,13 +60,13 @@ impl Tree {
                 return None;
             }
             let is_mark =
-                |entry: &fs::DirEntry| MARKS.iter().any(|mark| entry.file_name() == *mark);
+                |entry: &fs::DirEntry| MARKER_FILES.iter().any(|mark| entry.file_name() == *mark);
             if dir != root && entries.iter().any(is_mark) {
                 continue;
             }
             for entry in entries {
                 let (path, name) = (entry.path(), entry.file_name());
-                if name.as_encoded_bytes().starts_with(b".") || owned.contains(&path) {
+                if name.as_encoded_bytes().starts_with(b".") || excluded.contains(&path) {
                     continue;
                 }
                 let Ok(kind) = entry.file_type() else { continue };
@@ -86,7 +86,7 @@ impl Tree {
 }
 
 /// The files that this command prints to, as in `synod up > log`: whatever it says would count as a change.
-pub(crate) fn own_outputs() -> Vec<(u64, u64)> {
+pub(crate) fn redirected_outputs() -> Vec<(u64, u64)> {
     let outputs =
         [io::stdout().as_fd().try_clone_to_owned(), io::stderr().as_fd().try_clone_to_owned()];
     let metas =
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_made_fetched_or_is_owned_is_left_out_and_links_are_followed() {
+    fn skips_generated_files_and_follows_symlinks() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let root = dir.path().join("app");
         let elsewhere = dir.path().join("shared");
@@ -120,8 +120,9 @@ mod tests {
         }
         std::os::unix::fs::symlink(&elsewhere, root.join("shared")).expect("a link");
         std::os::unix::fs::symlink(&root, root.join("lib/circle")).expect("a link");
-        let owned = [root.join("data")].into();
-        let tree = Tree::read(&root, &owned, |path| path.extension().is_some_and(|e| e == "py"));
+        let data_dirs = [root.join("data")].into();
+        let tree =
+            FileTree::read(&root, &data_dirs, |path| path.extension().is_some_and(|e| e == "py"));
         let tree = tree.expect("it is small");
         let files: Vec<_> =
             tree.files.iter().map(|path| path.strip_prefix(&root).expect("below")).collect();

@@ -6,17 +6,17 @@ use ignore::gitignore::Gitignore;
 
 /// The patterns that count for files below a directory.
 #[derive(Debug, Default)]
-pub(super) struct Ignored {
+pub(super) struct IgnoreRules {
     /// A file of them each, those of outer directories first.
     files: Vec<Gitignore>,
 }
 
-impl Ignored {
+impl IgnoreRules {
     /// Those that stand above `dir`: up to the root of its repository, or up to `top` where there is none.
     ///
     /// Where they name `dir` itself they are not about what is in it. Somebody's home may be such a
     /// repository, which leaves out everything.
-    pub(super) fn above(dir: &Path, top: &Path) -> Self {
+    pub(super) fn from_ancestors(dir: &Path, top: &Path) -> Self {
         let is_root = |dir: &&Path| dir.join(".git").exists();
         let root = dir.ancestors().find(is_root);
         let root = root.or_else(|| Some(top).filter(|top| dir.starts_with(top))).unwrap_or(dir);
@@ -26,7 +26,7 @@ impl Ignored {
         let mut ignored = Self::default();
         above.into_iter().for_each(|above| ignored.enter(above));
         let parts = dir.ancestors().take_while(|part| *part != root);
-        if parts.into_iter().any(|part| ignored.has(part, true)) {
+        if parts.into_iter().any(|part| ignored.is_ignored(part, true)) {
             Self::default()
         } else {
             ignored
@@ -43,10 +43,11 @@ impl Ignored {
     }
 
     /// Whether `path` is left out, in a directory that is not.
-    pub(super) fn has(&self, path: &Path, is_dir: bool) -> bool {
-        let own = self.files.iter().rev().filter(|file| path.starts_with(file.path()));
-        let mut said = own.map(|file| file.matched(path, is_dir)).filter(|said| !said.is_none());
-        said.next().is_some_and(|said| said.is_ignore())
+    pub(super) fn is_ignored(&self, path: &Path, is_dir: bool) -> bool {
+        let applicable = self.files.iter().rev().filter(|file| path.starts_with(file.path()));
+        let mut matched =
+            applicable.map(|file| file.matched(path, is_dir)).filter(|matched| !matched.is_none());
+        matched.next().is_some_and(|matched| matched.is_ignore())
     }
 }
 
@@ -57,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_count_from_the_root_of_the_repository_and_inner_ones_more() {
+    fn inner_rules_override_outer_rules() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let root = dir.path().join("home/shop");
         let write = |name: &str, text: &str| {
@@ -69,9 +70,9 @@ mod tests {
         write("shop/.gitignore", "uploads/\n*.csv\n");
         write("shop/api/.gitignore", "!prices.csv\n/cache\n");
         let check = |path: &str, is_dir, expected| {
-            let mut ignored = Ignored::above(&root.join("api"), &root);
+            let mut ignored = IgnoreRules::from_ancestors(&root.join("api"), &root);
             ignored.enter(&root.join("api"));
-            assert_eq!(ignored.has(&root.join(path), is_dir), expected, "{path}");
+            assert_eq!(ignored.is_ignored(&root.join(path), is_dir), expected, "{path}");
         };
         check("api/uploads", true, true);
         check("api/uploads", false, false);

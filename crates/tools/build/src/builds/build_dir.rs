@@ -12,37 +12,37 @@ use synod_base::Digest;
 use synod_operation::{Interrupts, Reporter};
 use synod_spec::{App, Build, Service, Template};
 
-use super::When;
-use super::inputs::{Inputs, Record, Unread};
+use super::BuildPolicy;
+use super::inputs::{BuildInputs, BuildRecord, InputExclusions};
 use super::run::run;
 
 /// A directory in which an app builds, with the services of each command.
-pub(super) struct Place<'a> {
+pub(super) struct BuildDir<'a> {
     records: PathBuf,
-    unread: &'a Unread,
+    exclusions: &'a InputExclusions,
     dir: &'a Path,
     builds: BTreeMap<&'a str, Vec<(&'a Service, &'a Build)>>,
 }
 
-impl<'a> Place<'a> {
+impl<'a> BuildDir<'a> {
     /// Every one of the app's, by path.
-    pub(super) fn all(app: &'a App, records: &Path, unread: &'a Unread) -> Vec<Self> {
-        let mut places = BTreeMap::<&Path, Self>::new();
+    pub(super) fn all(app: &'a App, records: &Path, exclusions: &'a InputExclusions) -> Vec<Self> {
+        let mut build_dirs = BTreeMap::<&Path, Self>::new();
         for service in app.services.values() {
             let Some(build) = &service.build else { continue };
-            let place = places.entry(&service.dir).or_insert_with(|| Self {
+            let build_dir = build_dirs.entry(&service.dir).or_insert_with(|| Self {
                 records: records.to_owned(),
-                unread,
+                exclusions,
                 dir: &service.dir,
                 builds: BTreeMap::new(),
             });
-            place.builds.entry(&build.command).or_default().push((service, build));
+            build_dir.builds.entry(&build.command).or_default().push((service, build));
         }
-        places.into_values().collect()
+        build_dirs.into_values().collect()
     }
 
     /// What one process at a time holds while it builds here.
-    pub(super) fn lock(&self) -> PathBuf {
+    pub(super) fn lock_path(&self) -> PathBuf {
         self.path("lock")
     }
 
@@ -51,37 +51,38 @@ impl<'a> Place<'a> {
         let now = self.inputs();
         let stale = self.builds.iter().filter(|(command, _)| !self.is_up_to_date(command, &now));
         stale
-            .flat_map(|(command, of)| of.iter().map(|(service, _)| (&*service.name, *command)))
+            .flat_map(|(command, services)| {
+                services.iter().map(|(service, _)| (&*service.name, *command))
+            })
             .collect()
     }
 
     pub(super) async fn build(
         &self,
-        when: When,
+        policy: BuildPolicy,
         reporter: &dyn Reporter,
         interrupts: &mut Interrupts,
     ) -> Result<()> {
         let before = self.inputs();
-        let needs_it =
-            |command: &&str| when == When::Always || !self.is_up_to_date(command, &before);
-        let stale: Vec<&str> = self.builds.keys().copied().filter(needs_it).collect();
-        let last: BTreeMap<&str, Option<Record>> =
+        let needs_build =
+            |command: &&str| policy == BuildPolicy::Always || !self.is_up_to_date(command, &before);
+        let stale: Vec<&str> = self.builds.keys().copied().filter(needs_build).collect();
+        let last: BTreeMap<&str, Option<BuildRecord>> =
             self.builds.keys().map(|command| (*command, self.record(command))).collect();
         if stale.is_empty() {
             let records = last.iter().filter_map(|(command, last)| Some((command, last.as_ref()?)));
             for (command, record) in records {
-                if let Some(record) = record.filled_in(command, &before) {
+                if let Some(record) = record.upgraded(command, &before) {
                     self.write(command, &record)?;
                 }
             }
             return Ok(());
         }
-        self.begin(&stale)?;
+        self.invalidate(&stale)?;
         let services = self.builds.values().flatten();
-        let programs: BTreeSet<_> =
-            services.flat_map(|(service, _)| named_files(service)).collect();
-        let record = |command: &str, after: &Inputs| {
-            Record::new(command, &before, after, last[command].as_ref(), &programs)
+        let programs: BTreeSet<_> = services.flat_map(|(service, _)| run_paths(service)).collect();
+        let record = |command: &str, after: &BuildInputs| {
+            BuildRecord::new(command, &before, after, last[command].as_ref(), &programs)
         };
         for command in &stale {
             let (service, build) = self.builds[command][0];
@@ -100,17 +101,18 @@ impl<'a> Place<'a> {
     }
 
     /// Whether a build may do better than the last time, and what it would be made from.
-    pub(super) fn look(&self) -> (bool, Inputs) {
+    pub(super) fn scan(&self) -> (bool, BuildInputs) {
         let now = self.inputs();
-        let fails =
-            |command: &str| self.record(command).is_some_and(|last| last.fails(command, &now));
+        let fails = |command: &str| {
+            self.record(command).is_some_and(|last| last.has_failed_with(command, &now))
+        };
         let mut commands = self.builds.keys();
         (commands.any(|command| !self.is_up_to_date(command, &now) && !fails(command)), now)
     }
 
     /// Writes down that these builds are not done, so that one that fails runs again, and that what other
     /// commands made here may be gone.
-    fn begin(&self, stale: &[&str]) -> Result<()> {
+    fn invalidate(&self, stale: &[&str]) -> Result<()> {
         let path = self.path("commands.json");
         let others: BTreeSet<String> = fs::read(&path)
             .ok()
@@ -119,7 +121,7 @@ impl<'a> Place<'a> {
         let others = others.iter().map(String::as_str);
         let others = others.filter(|command| !self.builds.contains_key(command));
         for command in stale.iter().copied().chain(others) {
-            self.write(command, &Record::stale(self.record(command)))?;
+            self.write(command, &BuildRecord::stale(self.record(command)))?;
         }
         let commands: BTreeSet<_> = self.builds.keys().collect();
         let text = serde_json::to_vec(&commands).context("commands are plain text")?;
@@ -127,37 +129,37 @@ impl<'a> Place<'a> {
     }
 
     /// Whether nothing changed since the last build, and all that it made is still there.
-    fn is_up_to_date(&self, command: &str, now: &Inputs) -> bool {
+    fn is_up_to_date(&self, command: &str, now: &BuildInputs) -> bool {
         let is_made = self.builds[command].iter().all(|(service, _)| program_exists(service));
-        is_made && self.record(command).is_some_and(|last| last.is_of(command, now))
+        is_made && self.record(command).is_some_and(|last| last.is_up_to_date(command, now))
     }
 
-    fn inputs(&self) -> Inputs {
-        let mut inputs = Inputs::read(self.dir, self.unread);
+    fn inputs(&self) -> BuildInputs {
+        let mut inputs = BuildInputs::read(self.dir, self.exclusions);
         for command in self.builds.keys() {
-            inputs.add_named(self.dir, command, self.unread);
+            inputs.add_referenced(self.dir, command, self.exclusions);
         }
         inputs
     }
 
-    fn record(&self, command: &str) -> Option<Record> {
-        Record::read(&Record::path(&self.records, self.dir, command))
+    fn record(&self, command: &str) -> Option<BuildRecord> {
+        BuildRecord::read(&BuildRecord::path(&self.records, self.dir, command))
     }
 
-    fn write(&self, command: &str, record: &Record) -> Result<()> {
-        record.write(&Record::path(&self.records, self.dir, command))
+    fn write(&self, command: &str, record: &BuildRecord) -> Result<()> {
+        record.write(&BuildRecord::path(&self.records, self.dir, command))
     }
 
-    fn path(&self, ending: &str) -> PathBuf {
+    fn path(&self, extension: &str) -> PathBuf {
         let mut digest = Digest::default();
         digest.add(self.dir.as_os_str().as_encoded_bytes());
-        self.records.join(format!("{digest}.{ending}"))
+        self.records.join(format!("{digest}.{extension}"))
     }
 }
 
 /// The files that the words of `run` name: the program, when it has a slash, and any argument that
 /// is a file below `dir`.
-pub(super) fn named_files(service: &Service) -> Vec<PathBuf> {
+pub(super) fn run_paths(service: &Service) -> Vec<PathBuf> {
     let words = service.run.iter().filter_map(Template::as_literal);
     words.map(|word| service.dir.join(word)).collect()
 }
