@@ -9,7 +9,7 @@ use anyhow::Result;
 use clap::Args;
 use synod_api::{ConsoleLink, ConsoleRole, ConsoleUser};
 use synod_cli_session::{Session, block_on};
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_correlate::printable;
 use synod_daemon::launch::{self, GLANCE_MAX};
 use synod_operation::{Failure, FailureKind, kind_of};
@@ -52,7 +52,7 @@ async fn execute(session: &Session, args: &ConsoleArgs) -> Result<Exit> {
         return quorum::run(session, args, roster).await;
     }
     let Session { data_dir, terminal } = session;
-    let client = Client::new(&data_dir.socket());
+    let client = AdminClient::new(&data_dir.socket());
     if !launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await? {
         let message = "no daemon runs, and the console is a part of it; `synod up` or `synod daemon start` starts one";
         return Err(Failure::new(FailureKind::Unreachable, message).into());
@@ -84,7 +84,7 @@ fn print(terminal: &Terminal, args: &ConsoleArgs, invitation: &ConsoleLink) -> R
 }
 
 /// Says a link to an app, if the daemon has a console.
-pub(crate) async fn mention(client: &Client, app: &str, terminal: &Terminal) {
+pub(crate) async fn mention(client: &AdminClient, app: &str, terminal: &Terminal) {
     if terminal.is_quiet() {
         return;
     }

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use synod_agent::offline;
 use synod_cli_session::{Session, block_on};
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_daemon::launch::{self, GLANCE_MAX, HELD_MAX, succession};
 use synod_daemon::settings;
 use synod_datadir::DataDir;
@@ -75,7 +75,7 @@ fn say_running(session: &Session) -> Exit {
 }
 
 pub(crate) async fn restart(session: &Session) -> Result<Exit> {
-    let client = Client::new(&session.data_dir.socket());
+    let client = AdminClient::new(&session.data_dir.socket());
     // One that was killed is followed by another.
     let Session { data_dir, terminal } = session;
     let health = match launch::is_there(&client, data_dir, terminal, HELD_MAX).await? {
@@ -103,7 +103,7 @@ fn refuse_unit(data_dir: &DataDir) -> Result<()> {
 }
 
 async fn status(session: &Session, output: Output) -> Result<Exit> {
-    let client = Client::new(&session.data_dir.socket());
+    let client = AdminClient::new(&session.data_dir.socket());
     let dir = session.data_dir.path().display();
     let Session { data_dir, terminal } = session;
     if let Some(cause) = disk::full(data_dir) {
@@ -145,7 +145,7 @@ async fn status(session: &Session, output: Output) -> Result<Exit> {
 }
 
 async fn stop(session: &Session) -> Result<Exit> {
-    let client = Client::new(&session.data_dir.socket());
+    let client = AdminClient::new(&session.data_dir.socket());
     let Session { data_dir, terminal } = session;
     if !launch::is_there(&client, data_dir, terminal, HELD_MAX).await? {
         // One that was killed may be about to be followed by another.

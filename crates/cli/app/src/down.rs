@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use synod_agent::offline;
 use synod_cli_session::manifest_file::{self, Own};
 use synod_cli_session::{Session, named, of_apps, pending};
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_daemon::data_plane;
 use synod_daemon::launch::{self, succession};
 use synod_datadir::{LocalCluster, StoreChoice, taken_down};
@@ -116,7 +116,7 @@ fn nothing_runs(args: &DownArgs, message: &str) -> Result<Exit> {
 
 async fn stop_named(
     session: &Session,
-    client: &Client,
+    client: &AdminClient,
     args: &DownArgs,
     interrupts: &mut Interrupts,
 ) -> Result<()> {
@@ -175,7 +175,7 @@ fn gone_is_good(args: &DownArgs, stopped: Result<()>) -> Result<()> {
     }
 }
 
-async fn take_down(client: &Client, app: &str) -> Result<()> {
+async fn take_down(client: &AdminClient, app: &str) -> Result<()> {
     client.app(app).delete().await
 }
 
@@ -183,7 +183,7 @@ async fn take_down(client: &Client, app: &str) -> Result<()> {
 /// it waits for as long as that takes. Who has followed the app already gives `follow`.
 pub(crate) async fn stop_app(
     session: &Session,
-    client: &Client,
+    client: &AdminClient,
     app: &str,
     interrupts: &mut Interrupts,
     first: FirstInterrupt,

@@ -11,7 +11,7 @@ use synod_agent::offline::{self, RunningInstance};
 use synod_cli_session::manifest_file::Own;
 use synod_cli_session::named::{self, Named};
 use synod_cli_session::{Session, block_on};
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_daemon::launch::{self, GLANCE_MAX};
 use synod_operation::{Failure, FailureKind};
 use synod_shell::quote;
@@ -115,7 +115,7 @@ fn beside(session: &Session, word: &str, program: &str) -> Result<Command> {
 
 /// The service, and the instance of it that is most likely at work.
 async fn find(session: &Session, word: &str) -> Result<(Named, Option<String>)> {
-    let client = Client::new(&session.data_dir.socket());
+    let client = AdminClient::new(&session.data_dir.socket());
     let Session { data_dir, terminal } = session;
     // What instances run with is on disk. A daemon would start what else is to run, which nobody asked for.
     if !matches!(launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await, Ok(true)) {

@@ -10,7 +10,7 @@ use anyhow::Result;
 use jiff::Timestamp;
 use synod_agent::offline;
 use synod_cli_session::log_lines;
-use synod_client::{Client, Lines};
+use synod_client::{AdminClient, JsonLineStream};
 use synod_correlate::printable;
 use synod_daemon::launch::GLANCE_MAX;
 use synod_datadir::DataDir;
@@ -67,9 +67,9 @@ pub(crate) enum Goal {
 /// One app on the screen.
 pub(crate) struct Follow {
     app: String,
-    client: Client,
+    client: AdminClient,
     live: Live,
-    lines: Lines,
+    lines: JsonLineStream,
     beside: Beside,
     /// Failed instances whose last lines were shown.
     shown: BTreeSet<String>,
@@ -85,7 +85,7 @@ pub(crate) struct Follow {
 }
 
 impl Follow {
-    pub(crate) async fn open(client: &Client, app: &str, terminal: Terminal) -> Result<Self> {
+    pub(crate) async fn open(client: &AdminClient, app: &str, terminal: Terminal) -> Result<Self> {
         let health = client.show_health().await?;
         let lines = client.app(app).watch().await?;
         Ok(Self {

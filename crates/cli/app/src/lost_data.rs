@@ -9,7 +9,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::Result;
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_jobs::AppStatus;
 use synod_operation::{FailureKind, kind_of};
 use synod_placement::ServiceState;
@@ -38,7 +38,7 @@ fn is_lost(kind: Kind, dir: &Path) -> bool {
 /// anything else is asked for: what needs them then waits for them, and does not begin with an empty directory.
 /// `may` is asked first, unless there are none.
 pub(crate) async fn redo(
-    client: &Client,
+    client: &AdminClient,
     app: &App,
     may: impl AsyncFnOnce() -> Result<()>,
 ) -> Result<BTreeMap<String, String>> {

@@ -10,7 +10,7 @@ use synod_agent::offline::{self, RunningInstance};
 use synod_agent::variable_name;
 use synod_cli_session::manifest_file::{self, Own};
 use synod_cli_session::{Session, named, of_apps};
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_daemon::launch::{self, GLANCE_MAX};
 use synod_diagnose::stalled::{causes, disk, stalled, summary};
 use synod_operation::{Failure, FailureKind, kind_of};
@@ -49,7 +49,7 @@ pub fn run(session: &Session, args: &PsArgs) -> Result<Exit> {
 }
 
 async fn execute(session: &Session, args: &PsArgs) -> Result<Exit> {
-    let client = Client::new(&session.data_dir.socket());
+    let client = AdminClient::new(&session.data_dir.socket());
     let Session { data_dir, terminal } = session;
     let full_disk = disk::full(data_dir);
     if let Some(cause) = &full_disk {
@@ -117,7 +117,7 @@ async fn execute(session: &Session, args: &PsArgs) -> Result<Exit> {
 
 /// Adds the addresses that stay: all that there is of services that have no name at the gateway, as databases have
 /// none.
-async fn add_addresses(client: &Client, view: &mut PsView) {
+async fn add_addresses(client: &AdminClient, view: &mut PsView) {
     for app in &view.apps {
         let rows = view.instances.iter_mut().filter(|row| row.app == app.app);
         let mut rows = rows.filter(|row| !row.ports.is_empty()).peekable();
@@ -139,7 +139,7 @@ async fn add_addresses(client: &Client, view: &mut PsView) {
 /// An app, or one of its services.
 pub(crate) type Meant = (String, Option<String>);
 
-async fn of_daemon(client: &Client, only: &[String]) -> Result<PsView> {
+async fn of_daemon(client: &AdminClient, only: &[String]) -> Result<PsView> {
     let health = client.show_health().await?;
     if only.is_empty() {
         return Ok(PsView::new(health, &client.apps(None).await?));
@@ -161,7 +161,7 @@ async fn of_daemon(client: &Client, only: &[String]) -> Result<PsView> {
 }
 
 /// What the word means.
-pub(crate) async fn find(client: &Client, word: &str) -> Result<Meant> {
+pub(crate) async fn find(client: &AdminClient, word: &str) -> Result<Meant> {
     match named::app(client, Some(word)).await {
         Ok(app) => Ok((app, None)),
         // A manifest that is named is no service, though its app may not run.

@@ -9,7 +9,7 @@ use serde_json::json;
 use synod_agent::{offline, variable_name};
 use synod_api::{RegistrationList, ServiceParams};
 use synod_cli_session::{Session, named, of_apps};
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_daemon::launch::{self, GLANCE_MAX};
 use synod_operation::{Failure, FailureKind};
 use synod_registry::Registration;
@@ -36,7 +36,7 @@ pub fn run(session: &Session, args: &ServicesArgs) -> Result<Exit> {
 }
 
 async fn execute(session: &Session, args: &ServicesArgs) -> Result<Exit> {
-    let client = Client::new(&session.data_dir.socket());
+    let client = AdminClient::new(&session.data_dir.socket());
     let Session { data_dir, terminal } = session;
     // Without a daemon, who runs on is known to `synod ps` alone.
     if !launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await?

@@ -14,7 +14,7 @@ use serde_json::value::RawValue;
 use synod_build::builds::{AppLock, BuildPolicy};
 use synod_cli_session::manifest_file::{self, ManifestArgs};
 use synod_cli_session::{Session, of_apps};
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_daemon::{launch, programs};
 use synod_datadir::test_sandbox;
 use synod_isolation::RealApp;
@@ -128,7 +128,7 @@ async fn prepare(session: &Session, args: &TestArgs) -> Result<Option<(Prepared,
 }
 
 async fn end_idle_daemon(session: &Session) -> Result<()> {
-    launch::shutdown_if_idle(&Client::new(&session.data_dir.socket()), &session.data_dir).await
+    launch::shutdown_if_idle(&AdminClient::new(&session.data_dir.socket()), &session.data_dir).await
 }
 
 async fn start_and_stop(
@@ -230,7 +230,7 @@ enum Ended {
 
 async fn ready_and_run(
     session: &Session,
-    client: &Client,
+    client: &AdminClient,
     args: &TestArgs,
     sagas: Vec<(SagaSpec, Box<RawValue>)>,
     app: &str,

@@ -16,7 +16,7 @@ use synod_build::builds::{self, AppLock, BuildPolicy};
 use synod_build::sources;
 use synod_cli_session::manifest_file::{self, ManifestArgs};
 use synod_cli_session::{Session, of_apps, pending};
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_daemon::launch;
 use synod_datadir::{Chosen, StoreChoice, taken_down};
 use synod_jobs::{ApplyParams, Sources};
@@ -179,7 +179,11 @@ async fn execute(session: &Session, args: &UpArgs) -> Result<Exit> {
 }
 
 /// Follows the app that was just applied, unless another command has taken it down meanwhile.
-pub(crate) async fn open(session: &Session, client: &Client, app: &str) -> Result<Option<Follow>> {
+pub(crate) async fn open(
+    session: &Session,
+    client: &AdminClient,
+    app: &str,
+) -> Result<Option<Follow>> {
     match session.steadily(async || Follow::open(client, app, session.terminal).await).await {
         Err(error) if kind_of(&error) == FailureKind::NotFound => {
             session.terminal.say(&format!("{app} was taken down"));
@@ -198,7 +202,7 @@ pub(crate) async fn start(
     when: BuildPolicy,
     orphan_after: Option<Duration>,
     interrupts: &mut Interrupts,
-) -> Result<Client> {
+) -> Result<AdminClient> {
     Ok(start_or_change(session, app, turn, when, orphan_after, false, interrupts).await?.client)
 }
 
@@ -221,7 +225,7 @@ async fn start_or_change(
 
 /// An app that was applied.
 struct Started {
-    client: Client,
+    client: AdminClient,
     /// The files that its services run from, as they were then.
     sources: BTreeMap<String, Sources>,
     /// Whether that changed nothing.
@@ -256,7 +260,7 @@ async fn apply(
         synod_datadir::test_only::clear(data_dir, &seen.name)?;
     }
     let applied =
-        session.steadily(async || ask(session, &client, Client::apply_app, &mut call).await);
+        session.steadily(async || ask(session, &client, AdminClient::apply_app, &mut call).await);
     let mut plan = interrupts.beside(terminal, applied).await?;
     crashed::name_redone(&redone, &mut plan);
     crashed::replace(&client, seen, &found.sources, &mut plan).await?;
@@ -274,11 +278,11 @@ async fn apply(
 /// Has tasks run again whose data is gone. Whoever may not apply the app has none of them run.
 async fn redo(
     session: &Session,
-    client: &Client,
+    client: &AdminClient,
     seen: &App,
     call: &mut ApplyRequest,
 ) -> Result<BTreeMap<String, String>> {
-    let may = async || ask(session, client, Client::plan_app, call).await.map(drop);
+    let may = async || ask(session, client, AdminClient::plan_app, call).await.map(drop);
     lost_data::redo(client, seen, may).await
 }
 
@@ -288,11 +292,11 @@ async fn refuse_early(
     call: &mut ApplyRequest,
     interrupts: &mut Interrupts,
 ) -> Result<()> {
-    let client = Client::new(&session.data_dir.socket());
+    let client = AdminClient::new(&session.data_dir.socket());
     if !client.is_up().await {
         return Ok(());
     }
-    let planned = ask(session, &client, Client::plan_app, call);
+    let planned = ask(session, &client, AdminClient::plan_app, call);
     match interrupts.beside(&session.terminal, planned).await {
         Err(error)
             if matches!(kind_of(&error), FailureKind::Conflict | FailureKind::Interrupted) =>
@@ -305,7 +309,7 @@ async fn refuse_early(
 }
 
 /// The app of this file may have had another name before; that one runs on.
-async fn warn_of_renamed(session: &Session, client: &Client, app: &App) -> Result<()> {
+async fn warn_of_renamed(session: &Session, client: &AdminClient, app: &App) -> Result<()> {
     let apps = client.list_apps().await?;
     for other in apps.iter().filter(|other| other.path == app.path && other.app != app.name) {
         let name = &other.app;

@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::Args;
 use synod_agent::offline;
 use synod_cli_session::{Session, of_apps};
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_correlate::printable;
 use synod_daemon::launch::{self, GLANCE_MAX};
 use synod_diagnose::{stalled, why};
@@ -39,7 +39,7 @@ pub fn run(session: &Session, args: &WhyArgs) -> Result<Exit> {
 
 async fn execute(session: &Session, args: &WhyArgs) -> Result<Exit> {
     let Session { data_dir, terminal } = session;
-    let client = Client::new(&data_dir.socket());
+    let client = AdminClient::new(&data_dir.socket());
     let reader = LogReader::new(data_dir.path());
     let what = args.what.as_deref();
     if let Some(trace) = what.and_then(trace_id) {

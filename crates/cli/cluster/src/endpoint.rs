@@ -7,7 +7,7 @@ use std::{env, fmt};
 use anyhow::Result;
 use clap::Args;
 use synod_cli_session::Session;
-use synod_client::{Candidate, Client};
+use synod_client::{AdminClient, MemberCandidate};
 use synod_datadir::access::{self, Access, is_tls};
 use synod_datadir::credentials::{credentials_file, tls_of_member};
 use synod_datadir::{DataDir, LocalCluster, StoreChoice, StoreMembers};
@@ -65,22 +65,21 @@ impl EndpointArgs {
 
     /// A way to ask one of the named members. Without any, that is whoever runs on the data directory, or else a
     /// member that the directory has learned of.
-    pub(crate) fn client(&self, session: &Session) -> Result<Client> {
+    pub(crate) fn client(&self, session: &Session) -> Result<AdminClient> {
         let mut named = self.named().map(|url| self.named_client(url, session));
         let Some(first) = named.next() else {
-            return Ok(
-                Client::of_cluster(&session.data_dir.socket()).or_any(self.learned(session)?)
-            );
+            return Ok(AdminClient::for_cluster(&session.data_dir.socket())
+                .with_fallbacks(self.learned(session)?));
         };
-        let others = named.map(|client| Ok(Candidate { client: client?, cluster: None }));
-        Ok(first?.or_any(others.collect::<Result<_>>()?))
+        let others = named.map(|client| Ok(MemberCandidate { client: client?, cluster: None }));
+        Ok(first?.with_fallbacks(others.collect::<Result<_>>()?))
     }
 
     fn named(&self) -> impl Iterator<Item = &str> {
         self.endpoint.iter().flat_map(|list| list.split(',')).map(str::trim)
     }
 
-    fn named_client(&self, url: &str, session: &Session) -> Result<Client> {
+    fn named_client(&self, url: &str, session: &Session) -> Result<AdminClient> {
         if self.cacert.is_some() && !is_tls(url) {
             let message = format!("{url} asks for no TLS, and --cacert does; write https://");
             return Err(Failure::new(FailureKind::Usage, message).into());
@@ -98,7 +97,7 @@ impl EndpointArgs {
     }
 
     /// The members of the cluster that keeps the data directory's apps.
-    fn learned(&self, session: &Session) -> Result<Vec<Candidate>> {
+    fn learned(&self, session: &Session) -> Result<Vec<MemberCandidate>> {
         let data_dir = &session.data_dir;
         let Ok(StoreChoice::Elsewhere(store)) = StoreChoice::of(data_dir) else {
             return Ok(Vec::new());
@@ -112,7 +111,7 @@ impl EndpointArgs {
         };
         let book = AddressBook { learned, security: protection, ..AddressBook::default() };
         let candidate = |DialTarget { address, cluster }| {
-            Ok(Candidate {
+            Ok(MemberCandidate {
                 client: self.client_at(&format!("{scheme}://{address}"), session)?,
                 cluster,
             })
@@ -122,7 +121,7 @@ impl EndpointArgs {
 
     /// A way to ask the member whose clients connect to `url`. A member that was not named gets the password only
     /// once its certificate is checked.
-    pub(crate) fn client_at(&self, url: &str, session: &Session) -> Result<Client> {
+    pub(crate) fn client_at(&self, url: &str, session: &Session) -> Result<AdminClient> {
         let client = self.nameless_client_at(url, session)?;
         let address = host_and_port(url);
         let is_named_here = address.as_deref().is_some_and(is_loopback)
@@ -157,9 +156,9 @@ impl EndpointArgs {
         Ok(Some(EtcdCredentials { name, password: self.password.get_or_init(|| password).clone() }))
     }
 
-    fn nameless_client_at(&self, url: &str, session: &Session) -> Result<Client> {
+    fn nameless_client_at(&self, url: &str, session: &Session) -> Result<AdminClient> {
         if !is_tls(url) {
-            return Client::over(url, None);
+            return AdminClient::from_url(url, None);
         }
         let Some(tls) = self.tls(&session.data_dir)? else {
             let message = format!(
@@ -168,7 +167,7 @@ impl EndpointArgs {
             );
             return Err(Failure::new(FailureKind::Denied, message).into());
         };
-        Client::over(url, Some(tls))
+        AdminClient::from_url(url, Some(tls))
     }
 
     /// By the files that were named, or as whom the members know the data directory.

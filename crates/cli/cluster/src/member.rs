@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use synod_api::{ClusterMember, MemberAddition, MemberList, MemberStatus, MemberUpdate};
 use synod_cli_session::{Session, block_on};
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_diagnose::doctor::cluster::NO_QUORUM_REMEDY;
 use synod_operation::{Failure, FailureKind, kind_of};
 use synod_term::{Exit, Output, Table};
@@ -126,7 +126,7 @@ async fn execute(session: &Session, args: &MemberArgs) -> Result<Exit> {
 }
 
 /// Returns the missing voters and the next step, if the contacted member reaches too few voters for a quorum.
-async fn diagnose_quorum(client: &Client) -> Option<String> {
+async fn diagnose_quorum(client: &AdminClient) -> Option<String> {
     let status = client.show_status().await.ok()?;
     let MemberList { members } = client.list_members_locally().await.ok()?;
     let missing = voters_blocking_quorum(&members, &status)?.join(", ");
@@ -152,7 +152,7 @@ fn voters_blocking_quorum<'a>(
 async fn run_verb(
     session: &Session,
     args: &MemberArgs,
-    client: &Client,
+    client: &AdminClient,
     status: &MemberStatus,
 ) -> Result<Exit> {
     let done = match &args.verb {
@@ -264,7 +264,7 @@ impl Done {
 /// Without a quorum this shows what the member that is asked knows, and ends as the doctor would.
 async fn list(
     session: &Session,
-    client: &Client,
+    client: &AdminClient,
     status: &MemberStatus,
     output: Output,
     local: bool,
@@ -292,7 +292,7 @@ async fn list(
 
 /// The members that a quorum agrees on, if there is one. It is not waited for in vain.
 async fn agreed(
-    client: &Client,
+    client: &AdminClient,
     members: &[ClusterMember],
     status: &MemberStatus,
 ) -> Result<Option<Vec<ClusterMember>>> {
@@ -351,7 +351,7 @@ fn name<'a>(member: &'a ClusterMember, status: &MemberStatus) -> &'a str {
 }
 
 /// The id of the member that is called so.
-async fn find(client: &Client, word: &str) -> Result<String> {
+async fn find(client: &AdminClient, word: &str) -> Result<String> {
     let listing = client.list_members().await?;
     let id = word.trim_start_matches("0x");
     let id = format!("{id:0>16}").to_ascii_lowercase();

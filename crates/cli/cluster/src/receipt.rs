@@ -8,7 +8,7 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use synod_cli_session::{Session, block_on};
-use synod_client::roster::survey;
+use synod_client::roster::poll_members;
 use synod_datadir::access::Access;
 use synod_operation::{Failure, FailureKind};
 use synod_pbft::Epoch;
@@ -109,7 +109,7 @@ async fn execute(session: &Session, args: &ReceiptArgs) -> Result<Exit> {
 async fn get(session: &Session, args: &GetArgs, roster: &RosterFile) -> Result<Receipt> {
     let key = checked_key(&args.wanted)?;
     let surveyed = match roster.epochs() {
-        Ok(epochs) => witnessed(survey(epochs).await),
+        Ok(epochs) => witnessed(poll_members(epochs).await),
         Err(error) => Err(Failure::from_error(FailureKind::Usage, error)),
     };
     let epochs = match surveyed {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
-use synod_client::roster::{read_roster, survey};
+use synod_client::roster::{poll_members, read_roster};
 use synod_crypto::ed25519::{KeyFileError, SigningKey};
 use synod_operation::{Failure, FailureKind};
 use synod_pbft::{EpochChain, PbftRequestError};
@@ -46,7 +46,7 @@ impl RosterFileArgs {
     }
 
     pub(crate) async fn survey(&self) -> Result<PbftClusterStatus, Failure> {
-        Ok(survey(self.read()?).await)
+        Ok(poll_members(self.read()?).await)
     }
 }
 

@@ -4,7 +4,7 @@ use anyhow::Result;
 use synod_api::EventParams;
 use synod_cli_session::manifest_file::{self, Own};
 use synod_cli_session::{Session, named};
-use synod_client::{AppClient, Client};
+use synod_client::{AdminClient, AppClient};
 use synod_daemon::launch;
 use synod_datadir::StoreChoice;
 use synod_operation::{Failure, FailureKind, kind_of};
@@ -14,7 +14,7 @@ pub(crate) struct Asked {
     pub(crate) app: String,
     /// Whether it is there, or only what it has published.
     pub(crate) is_there: bool,
-    client: Client,
+    client: AdminClient,
     /// Whether the daemon was started for this alone.
     is_woken: bool,
 }
@@ -41,7 +41,7 @@ impl Asked {
         else {
             return Err(missing);
         };
-        let is_woken = !Client::new(&session.data_dir.socket()).is_up().await;
+        let is_woken = !AdminClient::new(&session.data_dir.socket()).is_up().await;
         let client = launch::ensure(&session.data_dir, &session.terminal).await?;
         let asked = Self { app, is_there: false, client, is_woken };
         let running = asked.client.list_apps().await?;
@@ -69,7 +69,7 @@ impl Asked {
 
     /// The same for requests that are done once, however often they are sent.
     pub(crate) fn keyed(&self, key: &str) -> Self {
-        Self { app: self.app.clone(), client: self.client.keyed(key), ..*self }
+        Self { app: self.app.clone(), client: self.client.with_idempotency_key(key), ..*self }
     }
 
     /// Returns the app's routes.

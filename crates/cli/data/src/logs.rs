@@ -10,7 +10,7 @@ use clap::Args;
 use synod_agent::offline;
 use synod_cli_session::manifest_file::{self, Own};
 use synod_cli_session::{Session, log_lines, named, of_apps};
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_daemon::launch::{self, GLANCE_MAX};
 use synod_logs::{LogFilter, LogLevel, LogLine, LogQuery, LogReader, trace_id};
 use synod_operation::{Failure, FailureKind, Interrupts, kind_of};
@@ -88,7 +88,7 @@ async fn execute(session: &Session, args: &LogsArgs) -> Result<Exit> {
     let dir = session.data_dir.path();
     let reader = LogReader::new(dir);
     let kept = reader.services()?;
-    let client = Client::new(&session.data_dir.socket());
+    let client = AdminClient::new(&session.data_dir.socket());
     let Session { data_dir, terminal } = session;
     let looked = launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await;
     let is_there = matches!(looked, Ok(true));
@@ -130,7 +130,7 @@ async fn execute(session: &Session, args: &LogsArgs) -> Result<Exit> {
 /// Shows the printed lines, and between them what a daemon has of SDKs.
 async fn show(
     reader: LogReader,
-    client: Option<Client>,
+    client: Option<AdminClient>,
     mut query: LogQuery,
     output: Output,
     terminal: &Terminal,
@@ -219,7 +219,7 @@ async fn follow_records(
 }
 
 /// What is meant among the apps that run.
-async fn which(client: &Client, args: &LogsArgs) -> Result<Which> {
+async fn which(client: &AdminClient, args: &LogsArgs) -> Result<Which> {
     let mut app = match &args.app {
         Some(app) => Some(named::app(client, Some(app)).await?),
         None => None,

@@ -9,7 +9,7 @@ use serde_json::json;
 use synod_api::ProjectionChange;
 use synod_cli_session::named::{self, Named};
 use synod_cli_session::{Session, of_apps};
-use synod_client::{AppClient, Client, ResponseFuture};
+use synod_client::{AdminClient, AppClient, ResponseFuture};
 use synod_daemon::launch;
 use synod_events::{ProjectionStatus, RebuildStatus};
 use synod_operation::{Failure, FailureKind, Interrupts};
@@ -110,7 +110,7 @@ async fn execute(session: &Session, args: &ProjectionArgs) -> Result<Exit> {
 /// Warns if a rebuild would lack events, and asks for confirmation on a terminal.
 async fn confirm_missing_events(
     session: &Session,
-    client: &Client,
+    client: &AdminClient,
     named: &Named,
     yes: bool,
 ) -> Result<()> {
@@ -134,7 +134,7 @@ async fn confirm_missing_events(
 
 async fn list(
     session: &Session,
-    client: &Client,
+    client: &AdminClient,
     output: Output,
     app: Option<&str>,
 ) -> Result<Exit> {
@@ -181,7 +181,7 @@ fn progress(rebuild: &RebuildStatus) -> String {
 }
 
 /// Waits until no rebuild is under way, and says how far it is and how fast.
-async fn until_rebuilt(session: &Session, client: &Client, named: &Named) -> Result<Exit> {
+async fn until_rebuilt(session: &Session, client: &AdminClient, named: &Named) -> Result<Exit> {
     let Named { app, service } = named;
     let mut interrupts = Interrupts::new()?;
     let mut said = (Instant::now(), 0);

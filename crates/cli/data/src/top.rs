@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde_json::json;
 use synod_api::{InstanceUsageReport, ServiceUsage, UsageParams, UsageSnapshot};
 use synod_cli_session::{Session, named, of_apps};
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_daemon::launch::{self, GLANCE_MAX};
 use synod_operation::{Failure, FailureKind, Interrupts};
 use synod_term::{Canvas, Cell, Exit, Output, Table, Terminal, Tone};
@@ -60,7 +60,7 @@ pub fn run(session: &Session, args: &TopArgs) -> Result<Exit> {
 }
 
 async fn execute(session: &Session, args: &TopArgs) -> Result<Exit> {
-    let client = Client::new(&session.data_dir.socket());
+    let client = AdminClient::new(&session.data_dir.socket());
     let Session { data_dir, terminal } = session;
     if !launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await? {
         let message = "no daemon runs, and without it nothing is counted; `synod up` starts one";

@@ -13,7 +13,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use serde::Deserialize;
 use synod_api::{TelemetryResult, TraceParams};
 use synod_cli_session::{Session, of_apps};
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_daemon::launch;
 use synod_operation::Interrupts;
 use synod_sys::clock::unix_time;
@@ -126,7 +126,7 @@ async fn execute(session: &Session, args: &TraceArgs) -> Result<Exit> {
 }
 
 async fn list(
-    client: &Client,
+    client: &AdminClient,
     terminal: &Terminal,
     asked: &LsArgs,
     output: Output,
@@ -168,7 +168,7 @@ async fn list(
 
 /// Shows new traces until nobody wants them any more.
 async fn follow(
-    client: &Client,
+    client: &AdminClient,
     terminal: &Terminal,
     asked: &LsArgs,
     output: Output,

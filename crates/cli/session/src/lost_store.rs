@@ -4,7 +4,7 @@ use std::future::Future;
 use std::pin::Pin;
 
 use anyhow::Result;
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_datadir::{DataDir, StoreChoice};
 use synod_operation::{Failure, FailureKind, kind_of};
 use synod_term::Exit;
@@ -20,7 +20,7 @@ pub(crate) async fn explained(
         outcome => return outcome,
     };
     let is_elsewhere = StoreChoice::of(data_dir)? != StoreChoice::Own;
-    if !is_elsewhere || !Client::new(&data_dir.socket()).is_up().await {
+    if !is_elsewhere || !AdminClient::new(&data_dir.socket()).is_up().await {
         return Err(error);
     }
     let message = format!(

@@ -7,7 +7,7 @@ use std::path::{Component, Path, PathBuf};
 
 use anyhow::Result;
 use clap::Args;
-use synod_client::manifest::{NAME, app_at};
+use synod_client::manifest::{NAME, read_app};
 use synod_manifest::ManifestOptions;
 use synod_operation::{Failure, FailureKind};
 use synod_spec::App;
@@ -157,7 +157,7 @@ fn nearest() -> Option<PathBuf> {
 
 /// The name of the app in the manifest at `path`, if there is a good one.
 pub fn app_name(path: impl AsRef<Path>) -> Option<String> {
-    Some(app_at(path.as_ref())?.name)
+    Some(read_app(path.as_ref())?.name)
 }
 
 /// Refuses services whose directory is not there; every one has been shown then.
@@ -195,7 +195,7 @@ fn unreadable(shown: &str, error: &std::io::Error) -> Failure {
 /// What to do for who names the app of the manifest here, or one of its services, and not a file.
 fn of_own(word: &str) -> Option<String> {
     let file = nearest()?;
-    let app = app_at(&file)?;
+    let app = read_app(&file)?;
     let file = file.display();
     if app.name == word {
         return Some(format!("{word} is the app of {file}, which is meant without a name"));

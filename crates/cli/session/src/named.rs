@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::Result;
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_jobs::AppOverview;
 use synod_operation::{Failure, FailureKind};
 use synod_placement::JobSummary;
@@ -22,7 +22,7 @@ pub struct Named {
 }
 
 /// The app that `word` means: a name, a manifest's path, or without a word the app of the manifest here.
-pub async fn app(client: &Client, word: Option<&str>) -> Result<String> {
+pub async fn app(client: &AdminClient, word: Option<&str>) -> Result<String> {
     let apps = client.list_apps().await?;
     match word {
         Some(word) => named_app(&apps, word),
@@ -32,7 +32,7 @@ pub async fn app(client: &Client, word: Option<&str>) -> Result<String> {
 
 /// The service that `word` means: `APP/SERVICE`, or one of the app of the manifest here. Where there is no
 /// manifest, it is one that a single app has.
-pub async fn service(client: &Client, word: &str) -> Result<Named> {
+pub async fn service(client: &AdminClient, word: &str) -> Result<Named> {
     let apps = client.list_apps().await?;
     named_service(&apps, word, Own::find().as_ref())
 }
@@ -82,7 +82,7 @@ pub fn services(
 }
 
 /// Refuses a service that its app does not have. An app that is not there has none to refuse.
-pub async fn expect_service(client: &Client, named: &Named) -> Result<()> {
+pub async fn expect_service(client: &AdminClient, named: &Named) -> Result<()> {
     check_service(&client.list_apps().await?, named)
 }
 

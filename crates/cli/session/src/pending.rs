@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use synod_api::PendingWork;
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_correlate::printable;
 use synod_operation::{FailureKind, is_gone, kind_of};
 use synod_term::Terminal;
@@ -14,7 +14,7 @@ use tokio::time::timeout;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Prints the work that waits while `app` is down.
-pub async fn warn_before_stop(client: &Client, app: &str, terminal: &Terminal) {
+pub async fn warn_before_stop(client: &AdminClient, app: &str, terminal: &Terminal) {
     let request = client.app(app).show_pending_work();
     let response = timeout(TIMEOUT, request).await.unwrap_or_else(|late| Err(late.into()));
     // The app or the daemon is gone already, or the daemon is of a release without the route.

@@ -10,7 +10,7 @@ use std::{fs, io};
 use anyhow::{Context, Result, anyhow};
 use futures_util::future::join_all;
 use synod_api::MemberStatus;
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_console::{
     Console, ConsoleFront, DiagnoseFn, MemberReport, MemberReportsFn, WatchReport,
 };
@@ -75,7 +75,7 @@ fn bind(port: u16) -> io::Result<Vec<FrontListener>> {
 
 /// Answers as `synod why` does, by the same code, which asks this daemon.
 pub(crate) fn why(data_dir: &DataDir, tasks: Tasks) -> DiagnoseFn {
-    let (client, reader) = (Client::new(&data_dir.socket()), LogReader::new(data_dir.path()));
+    let (client, reader) = (AdminClient::new(&data_dir.socket()), LogReader::new(data_dir.path()));
     let data_dir = data_dir.clone();
     Arc::new(move |trace| {
         let data_dir = data_dir.clone();
@@ -137,7 +137,7 @@ async fn of_cluster(cluster: &dyn Cluster) -> Option<MemberReport> {
 }
 
 async fn of_process(socket: PathBuf) -> Option<MemberReport> {
-    let client = Client::of_cluster(&socket);
+    let client = AdminClient::for_cluster(&socket);
     let MemberStatus { id, leader, term, committed, applied, .. } =
         client.show_status().await.ok()?;
     let watchers = client.list_watchers().await.unwrap_or_default();

@@ -14,7 +14,7 @@ use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use synod_agent::offline;
 use synod_api::ShutdownResponse;
-use synod_client::{Answer, Client};
+use synod_client::{AdminClient, ProbeReply};
 use synod_datadir::{DataDir, StoreChoice};
 use synod_operation::{DirectoryHeld, Failure, FailureKind, Reporter, is_gone, kind_of};
 use synod_sys::lock::{LockFile, LockHolder};
@@ -54,7 +54,7 @@ pub(crate) enum Report {
 ///
 /// # Errors
 /// [`DaemonUnresponsive`] when there is one that does not answer.
-pub async fn ensure(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<Client> {
+pub async fn ensure(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<AdminClient> {
     // `synod daemon restart` chooses the next daemon's program and settings.
     let give_up = Instant::now() + ENDING_MAX;
     while LockFile::holder(&data_dir.restart_lock()).is_ok_and(|holder| holder.is_some())
@@ -66,12 +66,12 @@ pub async fn ensure(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<Clien
 }
 
 /// The same for the command that restarts the daemon.
-pub async fn ensure_now(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<Client> {
-    let client = Client::new(&data_dir.socket());
+pub async fn ensure_now(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<AdminClient> {
+    let client = AdminClient::new(&data_dir.socket());
     let mut wait = Wait::new(HELD_MAX);
     loop {
-        let answer = client.answer().await;
-        if let Answer::Daemon { version } = &answer {
+        let answer = client.probe().await;
+        if let ProbeReply::Daemon { version } = &answer {
             warn_of_other_version(version, reporter);
             return Ok(client);
         }
@@ -79,7 +79,7 @@ pub async fn ensure_now(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<C
             Ok(()) => return Ok(client),
             // Another command starts a daemon at this moment, or one that was killed or is about
             // to end still holds the directory.
-            Err(error) if error.is::<DirectoryHeld>() && answer == Answer::None => {
+            Err(error) if error.is::<DirectoryHeld>() && answer == ProbeReply::NoResponse => {
                 if let Some(silent) = silent::detect(&answer, data_dir)? {
                     wait.more(silent, reporter).await?;
                 }
@@ -102,7 +102,7 @@ pub async fn steadily<T>(
             answer => return answer,
         }
         // Where instances run, the gateway or systemd starts the next daemon, with the settings of the last.
-        let (client, give_up) = (Client::new(&data_dir.socket()), Instant::now() + GLANCE_MAX);
+        let (client, give_up) = (AdminClient::new(&data_dir.socket()), Instant::now() + GLANCE_MAX);
         while offline::is_any_running(data_dir.path())?
             && !client.is_up().await
             && Instant::now() < give_up
@@ -116,8 +116,8 @@ pub async fn steadily<T>(
 
 /// A client of the daemon that has apps, running or not. The one that has ended is started again: what it had
 /// started runs on, and cannot be changed without it.
-pub async fn find(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<Client> {
-    let client = Client::new(&data_dir.socket());
+pub async fn find(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<AdminClient> {
+    let client = AdminClient::new(&data_dir.socket());
     if client.is_up().await {
         return Ok(client);
     }
@@ -137,16 +137,16 @@ pub async fn find(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<Client>
 /// # Errors
 /// [`DaemonUnresponsive`] when there is one that does not answer.
 pub async fn is_there(
-    client: &Client,
+    client: &AdminClient,
     data_dir: &DataDir,
     reporter: &dyn Reporter,
     patience: Duration,
 ) -> Result<bool> {
     let mut wait = Wait::new(patience);
     loop {
-        let answer = client.answer().await;
+        let answer = client.probe().await;
         match silent::detect(&answer, data_dir)? {
-            None => return Ok(matches!(answer, Answer::Daemon { .. })),
+            None => return Ok(matches!(answer, ProbeReply::Daemon { .. })),
             Some(silent) => wait.more(silent, reporter).await?,
         }
     }
@@ -226,7 +226,7 @@ fn command(data_dir: &DataDir, program: &Path, log: File) -> Command {
 
 /// Ends a daemon that has no app left, and waits until it is gone. One that was started in the
 /// foreground stays.
-pub async fn shutdown_if_idle(client: &Client, data_dir: &DataDir) -> Result<()> {
+pub async fn shutdown_if_idle(client: &AdminClient, data_dir: &DataDir) -> Result<()> {
     let daemon = LockFile::holder(&data_dir.lock())?;
     let asked = client.shutdown_if_idle().await;
     match asked {

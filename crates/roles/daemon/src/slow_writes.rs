@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use synod_api::SlowWriteTiming;
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_otlp::platform::{WriteTimings, record_slow_writes};
 use synod_store::Cluster;
 use synod_telemetry::Telemetry;
@@ -38,7 +38,7 @@ async fn ask(cluster: &dyn Cluster, sockets: &[PathBuf]) -> Vec<(String, Vec<Slo
     }
     let mut found = Vec::new();
     for socket in sockets {
-        if let Ok(status) = Client::of_cluster(socket).show_status().await {
+        if let Ok(status) = AdminClient::for_cluster(socket).show_status().await {
             found.push((status.id, status.slow_writes));
         }
     }

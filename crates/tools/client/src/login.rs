@@ -10,11 +10,11 @@ use synod_etcd_store::EtcdCredentials;
 use synod_operation::{Failure, FailureKind};
 use tokio::sync::OnceCell;
 
-use crate::{Asked, Endpoint, hung_up, refusal};
+use crate::{AdminEndpoint, RequestSpec, connection_lost, response_failure};
 
 /// A user at one member.
 #[derive(Debug)]
-pub(crate) struct Login {
+pub(crate) struct UserLogin {
     user: EtcdCredentials,
     /// None where the cluster has no users.
     token: OnceCell<Option<HeaderValue>>,
@@ -23,47 +23,52 @@ pub(crate) struct Login {
 /// What the member answers to a password.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Verdict {
+struct LoginResponse {
     token: String,
     message: String,
 }
 
-impl Login {
+impl UserLogin {
     pub(crate) fn new(user: EtcdCredentials) -> Self {
         Self { user, token: OnceCell::new() }
     }
 
     /// The token, if the member has given one already.
-    pub(crate) fn present(&self) -> Option<&HeaderValue> {
+    pub(crate) fn cached_token(&self) -> Option<&HeaderValue> {
         self.token.get()?.as_ref()
     }
 
     /// The token, for which the password is sent once.
-    pub(crate) async fn token(&self, endpoint: &Endpoint) -> Result<Option<&HeaderValue>> {
+    pub(crate) async fn token(&self, endpoint: &AdminEndpoint) -> Result<Option<&HeaderValue>> {
         Ok(self.token.get_or_try_init(|| self.authenticate(endpoint)).await?.as_ref())
     }
 
-    async fn authenticate(&self, endpoint: &Endpoint) -> Result<Option<HeaderValue>> {
+    async fn authenticate(&self, endpoint: &AdminEndpoint) -> Result<Option<HeaderValue>> {
         let EtcdCredentials { name, password } = &self.user;
         let body = Bytes::from(json!({ "name": name, "password": password }).to_string());
-        let asked = Asked { method: Method::POST, path: "/v3/auth/authenticate", body, key: None };
-        let response = endpoint.exchange(&asked, None).await?;
+        let spec = RequestSpec {
+            method: Method::POST,
+            path: "/v3/auth/authenticate",
+            body,
+            idempotency_key: None,
+        };
+        let response = endpoint.exchange(&spec, None).await?;
         let status = response.status();
-        let bytes = response.into_body().collect().await.map_err(hung_up)?.to_bytes();
-        let verdict: Verdict = serde_json::from_slice(&bytes).unwrap_or_default();
+        let bytes = response.into_body().collect().await.map_err(connection_lost)?.to_bytes();
+        let parsed: LoginResponse = serde_json::from_slice(&bytes).unwrap_or_default();
         match status {
             StatusCode::OK => {
-                let header = HeaderValue::try_from(format!("Bearer {}", verdict.token));
+                let header = HeaderValue::try_from(format!("Bearer {}", parsed.token));
                 let mut header = header.context("the member gave a token that cannot be sent")?;
                 header.set_sensitive(true);
                 Ok(Some(header))
             }
-            _ if verdict.message.ends_with("authentication is not enabled") => Ok(None),
-            _ if verdict.message.contains("authentication failed") => {
+            _ if parsed.message.ends_with("authentication is not enabled") => Ok(None),
+            _ if parsed.message.contains("authentication failed") => {
                 let message = format!("{endpoint} knows no user {name} with this password");
                 Err(Failure::new(FailureKind::Denied, message).into())
             }
-            _ => Err(refusal(status, &bytes).into()),
+            _ => Err(response_failure(status, &bytes).into()),
         }
     }
 }

@@ -9,13 +9,13 @@ use synod_pbft::EpochChain;
 use synod_pbft_client::PbftClusterStatus;
 
 /// How long a member may take to say how it stands, which it knows by itself.
-const SURVEY_MAX: Duration = Duration::from_secs(3);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub fn read_roster(path: &Path) -> Result<EpochChain, Failure> {
     synod_pbft_client::read_roster(path)
         .map_err(|error| Failure::from_error(FailureKind::Usage, error))
 }
 
-pub async fn survey(epochs: EpochChain) -> PbftClusterStatus {
-    synod_pbft_client::cluster_status(epochs, SURVEY_MAX).await
+pub async fn poll_members(epochs: EpochChain) -> PbftClusterStatus {
+    synod_pbft_client::cluster_status(epochs, STATUS_TIMEOUT).await
 }

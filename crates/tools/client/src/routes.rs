@@ -19,7 +19,7 @@ use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::value::to_raw_value;
 
-use crate::{Client, escaped};
+use crate::{AdminClient, escaped};
 pub use sagas::decode_saga;
 
 /// The future of a request. Nothing is sent until it is polled.
@@ -28,7 +28,7 @@ pub type ResponseFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T>> + Send +
 /// The routes of one app.
 #[derive(Clone, Copy, Debug)]
 pub struct AppClient<'a> {
-    client: &'a Client,
+    client: &'a AdminClient,
     app: &'a str,
 }
 
@@ -38,7 +38,7 @@ impl AppClient<'_> {
     }
 }
 
-impl Client {
+impl AdminClient {
     /// Returns the routes of `app`.
     #[must_use]
     pub fn app<'a>(&'a self, app: &'a str) -> AppClient<'a> {

@@ -8,12 +8,12 @@ mod rebuilds;
 mod sagas;
 mod subscriptions;
 
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_correlate::printable;
 use synod_diagnosis::Cause;
 
 /// Returns the findings of an app, or only those of the subscriptions that deliver to `service`.
-pub async fn causes(client: &Client, app: &str, service: Option<&str>) -> Vec<Cause> {
+pub async fn causes(client: &AdminClient, app: &str, service: Option<&str>) -> Vec<Cause> {
     let subscriptions = async {
         let mut found = subscriptions::causes(client, app, service).await;
         found.extend(rebuilds::causes(client, app, service).await);
@@ -33,7 +33,7 @@ pub async fn causes(client: &Client, app: &str, service: Option<&str>) -> Vec<Ca
 }
 
 /// Returns one line for each finding of an app.
-pub async fn stalled(client: &Client, app: &str) -> Vec<String> {
+pub async fn stalled(client: &AdminClient, app: &str) -> Vec<String> {
     causes(client, app, None).await.iter().map(summary).collect()
 }
 

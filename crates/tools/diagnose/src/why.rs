@@ -8,7 +8,7 @@ mod request;
 mod trace;
 
 use anyhow::Result;
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_diagnosis::{Cause, Reason, SLOW_MS, diagnose_response, diagnose_services};
 use synod_jobs::AppStatus;
 use synod_logs::LogReader;
@@ -18,7 +18,11 @@ pub use facts::without_daemon;
 pub use trace::of_trace;
 
 /// All that is not well in these apps.
-pub async fn of_all(client: &Client, reader: &LogReader, apps: &[AppStatus]) -> Result<Vec<Cause>> {
+pub async fn of_all(
+    client: &AdminClient,
+    reader: &LogReader,
+    apps: &[AppStatus],
+) -> Result<Vec<Cause>> {
     let mut facts = facts::of_apps(client, reader, apps).await?;
     failing::add(client, reader, &mut facts, None).await?;
     let mut found = diagnose_services(&facts, None);
@@ -51,7 +55,7 @@ pub fn no_daemon(error: Option<anyhow::Error>) -> Cause {
 }
 
 /// Requests a gateway URL once, and diagnoses the response.
-pub async fn of_url(client: &Client, reader: &LogReader, url: &str) -> Result<Vec<Cause>> {
+pub async fn of_url(client: &AdminClient, reader: &LogReader, url: &str) -> Result<Vec<Cause>> {
     let apps = client.apps(None).await?;
     let trace = synod_sys::random::hex(16)?;
     let answer = request::ask(client, reader, &apps, url, &trace).await?;
@@ -70,7 +74,7 @@ pub async fn of_url(client: &Client, reader: &LogReader, url: &str) -> Result<Ve
 
 /// Diagnoses an app, or one of its services.
 pub async fn of_app(
-    client: &Client,
+    client: &AdminClient,
     reader: &LogReader,
     app: &str,
     service: Option<&str>,

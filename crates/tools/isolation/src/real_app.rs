@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use synod_agent::offline;
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_client::manifest::applied;
 use synod_datadir::DataDir;
 use synod_manifest::ManifestOptions;
@@ -37,7 +37,7 @@ impl RealApp {
         for dir in &daemon_dirs {
             // An unreadable directory belongs to another user.
             if offline::is_running(dir, &copy.name).unwrap_or(false) {
-                let client = Client::new(&DataDir::resolve(Some(dir.clone()))?.socket());
+                let client = AdminClient::new(&DataDir::resolve(Some(dir.clone()))?.socket());
                 let app = if client.is_up().await {
                     applied(&client, &copy.name, &copy.path).await
                 } else {

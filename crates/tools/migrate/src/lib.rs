@@ -23,7 +23,7 @@ use std::cell::Cell;
 use std::time::SystemTime;
 
 use anyhow::Result;
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_datadir::access::Access;
 use synod_operation::{Failure, Interrupts, Reporter, kind_of};
 use synod_store::{KeyRange, Revision};
@@ -83,7 +83,7 @@ pub async fn run(
     let target = Side::connect(to, &schemes[2..], access, &options.prefix, &tasks).await?;
     let (silent_since, silence) = watch::channel(None);
     let migration = Migration {
-        admin: Client::over(to, access.tls(&["http/1.1"])?)?,
+        admin: AdminClient::from_url(to, access.tls(&["http/1.1"])?)?,
         keys: match &options.prefix[..] {
             // No key is empty, and etcd takes no range that begins with one that is.
             "" => KeyRange::From("\0".into()),
@@ -127,7 +127,7 @@ struct Migration<'a> {
     source: Side,
     target: Side,
     /// The target's admin API.
-    admin: Client,
+    admin: AdminClient,
     keys: KeyRange,
     leases: Leases,
     mark: Mark,

@@ -4,14 +4,14 @@ use std::future::pending;
 
 use anyhow::{Context, Result};
 use jiff::Timestamp;
-use synod_client::{Client, Lines};
+use synod_client::{AdminClient, JsonLineStream};
 use synod_logs::{LogLine, LogQuery};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// The window, and what services print if that is wanted.
 pub(super) struct Beside {
     resized: Signal,
-    logs: Option<Lines>,
+    logs: Option<JsonLineStream>,
     /// The time of the line that came last, in microseconds since 1970.
     last_us: u64,
     /// The same when this stream of lines began: what is older was shown.
@@ -40,7 +40,7 @@ impl Beside {
     /// Shows what services of `app` print from this time on, without what was shown before.
     pub(super) async fn show_logs(
         &mut self,
-        client: &Client,
+        client: &AdminClient,
         app: &str,
         since: Timestamp,
     ) -> Result<()> {
@@ -68,7 +68,7 @@ impl Beside {
 }
 
 /// The next line that is not older than what was shown.
-async fn printed(logs: &mut Option<Lines>, shown_us: u64) -> Result<LogLine> {
+async fn printed(logs: &mut Option<JsonLineStream>, shown_us: u64) -> Result<LogLine> {
     while let Some(lines) = logs {
         match lines.next::<LogLine>().await? {
             Some(line) if line.at_us > shown_us => return Ok(line),

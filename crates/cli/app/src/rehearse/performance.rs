@@ -8,7 +8,7 @@ use anyhow::Result;
 use serde_json::Value;
 use synod_agent::SuppliedEnvironment;
 use synod_api::ApplyRequest;
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_daemon::launch;
 use synod_datadir::StoreChoice;
 use synod_isolation::DataCopy;
@@ -71,7 +71,7 @@ pub(super) struct Performance<'a> {
 /// The app of one seed.
 pub(super) struct Scene<'a> {
     pub(super) performance: &'a Performance<'a>,
-    pub(super) client: Client,
+    pub(super) client: AdminClient,
     pub(super) detours: Detours,
     pub(super) heir: Heir,
     intermediary: Intermediary,
@@ -115,7 +115,7 @@ impl Performance<'_> {
             heir.dismiss();
             return Err(error);
         }
-        let client = Client::new(&session.data_dir.socket());
+        let client = AdminClient::new(&session.data_dir.socket());
         let exits = Exits::default();
         let scene = Scene { performance: self, client, intermediary, detours, exits, heir, stamps };
         let victims = Victims::new(self.app, &scene.client, &session.data_dir);

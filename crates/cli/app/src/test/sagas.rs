@@ -8,7 +8,7 @@ use anyhow::Result;
 use serde_json::value::RawValue;
 use synod_api::ServiceUrls;
 use synod_caller::ServiceClient;
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_operation::{Failure, FailureKind};
 use synod_rehearsal::difference;
 use synod_sagas::{IdMismatch, IdempotencyReport, check_idempotency, http_transport};
@@ -50,7 +50,7 @@ pub(super) fn find(app: &App, samples: &[Sample]) -> Result<Vec<(SagaSpec, Box<R
 
 /// Tries them out, and prints which steps do harm. Whether none does.
 pub(super) async fn are_safe(
-    client: &Client,
+    client: &AdminClient,
     terminal: &Terminal,
     app: &str,
     sagas: Vec<(SagaSpec, Box<RawValue>)>,

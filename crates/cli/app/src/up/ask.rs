@@ -6,19 +6,19 @@ use std::path::Path;
 use anyhow::Result;
 use synod_api::ApplyRequest;
 use synod_cli_session::Session;
-use synod_client::{Client, ResponseFuture};
+use synod_client::{AdminClient, ResponseFuture};
 use synod_datadir::StoreChoice;
 use synod_jobs::ApplyPlan;
 use synod_operation::{Failure, FailureKind, kind_of};
 use synod_spec::App;
 
-/// [`Client::plan_app`] or [`Client::apply_app`].
-type Route = for<'a> fn(&'a Client, &ApplyRequest) -> ResponseFuture<'a, ApplyPlan>;
+/// [`AdminClient::plan_app`] or [`AdminClient::apply_app`].
+type Route = for<'a> fn(&'a AdminClient, &ApplyRequest) -> ResponseFuture<'a, ApplyPlan>;
 
 /// What the daemon answers, also where the manifest has moved since the last time.
 pub(super) async fn ask(
     session: &Session,
-    client: &Client,
+    client: &AdminClient,
     route: Route,
     call: &mut ApplyRequest,
 ) -> Result<ApplyPlan> {
@@ -43,7 +43,7 @@ pub(super) async fn ask(
 
 async fn send(
     session: &Session,
-    client: &Client,
+    client: &AdminClient,
     route: Route,
     call: &mut ApplyRequest,
 ) -> Result<ApplyPlan> {

@@ -11,7 +11,7 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
 use anyhow::Result;
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_jobs::{ApplyPlan, PlanChange, PlanTarget, Sources};
 use synod_spec::{App, Service};
 
@@ -19,7 +19,7 @@ use crate::lost_data::undone;
 
 /// Adds these services to a plan that leaves them as they are.
 pub(super) async fn add(
-    client: &Client,
+    client: &AdminClient,
     app: &App,
     sources: &BTreeMap<String, Sources>,
     lost: &BTreeSet<String>,
@@ -54,7 +54,7 @@ pub(super) async fn add(
 
 /// The same of those that crashed, and replaces them.
 pub(super) async fn replace(
-    client: &Client,
+    client: &AdminClient,
     app: &App,
     sources: &BTreeMap<String, Sources>,
     plan: &mut ApplyPlan,

@@ -8,7 +8,7 @@ use synod_agent::EnvironmentStore;
 use synod_api::ApplyRequest;
 use synod_build::{builds, sources};
 use synod_cli_session::Session;
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_daemon::kept::Kept;
 use synod_daemon::{DaemonOptions, launch};
 use synod_datadir::StoreChoice;
@@ -57,7 +57,7 @@ pub(super) async fn run(session: &Session, app: App, force: bool) -> Result<Exit
 
 /// Asks the daemon, or its store where none runs: a daemon would start every app that it keeps.
 async fn plan(session: &Session, mut call: ApplyRequest) -> Result<ApplyPlan> {
-    let client = Client::new(&session.data_dir.socket());
+    let client = AdminClient::new(&session.data_dir.socket());
     if !client.is_up().await
         && let Ok(_lock) = LockFile::acquire(&session.data_dir.lock())
     {
@@ -65,8 +65,9 @@ async fn plan(session: &Session, mut call: ApplyRequest) -> Result<ApplyPlan> {
     }
     // One that starts at this moment is waited for.
     let client = launch::ensure(&session.data_dir, &session.terminal).await?;
-    let mut plan =
-        session.steadily(async || ask(session, &client, Client::plan_app, &mut call).await).await?;
+    let mut plan = session
+        .steadily(async || ask(session, &client, AdminClient::plan_app, &mut call).await)
+        .await?;
     let lost = lost_data::lost(&call.apply.app);
     crashed::add(&client, &call.apply.app, &call.apply.sources, &lost, &mut plan).await?;
     Ok(plan)

@@ -14,7 +14,7 @@ use synod_build::builds::{self, BuildPolicy, FileStamps};
 use synod_build::sources;
 use synod_build::watcher::FileWatcher;
 use synod_cli_session::{Session, manifest_file};
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_jobs::{ApplyParams, Sources};
 use synod_operation::{FailureKind, Interrupts, kind_of};
 use synod_spec::App;
@@ -255,7 +255,7 @@ impl<'a> Saves<'a> {
 
     /// Waits until the daemon answers again. Returns whether to go on watching: not after Ctrl-C.
     async fn daemon_answers(&self, interrupts: &mut Interrupts) -> bool {
-        let client = Client::new(&self.session.data_dir.socket());
+        let client = AdminClient::new(&self.session.data_dir.socket());
         let answers = async {
             while !client.is_up().await {
                 tokio::time::sleep(DAEMON_LOOK).await;

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use serde_json::json;
 use synod_cli_session::Session;
-use synod_client::roster::survey;
+use synod_client::roster::poll_members;
 use synod_operation::{Failure, FailureKind};
 use synod_pbft::{EpochChain, Hash, PublicKey, Roster, RosterMember};
 use synod_pbft_client::{Endorsement, EndorsementCount, MemberCondition, PbftClusterStatus};
@@ -133,7 +133,9 @@ async fn endorse(
     match answer.map(Vouchers::split) {
         Ok((endorsed, vouchers)) => Ok(Standing::Endorsed(endorsed, vouchers)),
         // Other operators may have completed the change meanwhile.
-        Err(_) if is_in_force(change, &survey(epochs).await.epochs) => Ok(Standing::InForceAlready),
+        Err(_) if is_in_force(change, &poll_members(epochs).await.epochs) => {
+            Ok(Standing::InForceAlready)
+        }
         Err(failure) => Err(failure.into()),
     }
 }

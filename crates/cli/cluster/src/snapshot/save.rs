@@ -11,7 +11,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use synod_api::WITHOUT_QUORUM;
 use synod_cli_session::Session;
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_operation::{Failure, FailureKind, kind_of};
 use synod_term::Exit;
 
@@ -22,7 +22,7 @@ struct Saved {
     log_end: Option<String>,
 }
 
-pub(super) async fn run(session: &Session, client: &Client, path: &Path) -> Result<Exit> {
+pub(super) async fn run(session: &Session, client: &AdminClient, path: &Path) -> Result<Exit> {
     let (Saved { bytes, log_end }, place) = if path == Path::new("-") {
         (to_stdout(session, client).await?, "on standard output".to_owned())
     } else {
@@ -39,7 +39,7 @@ pub(super) async fn run(session: &Session, client: &Client, path: &Path) -> Resu
     Ok(Exit::Done)
 }
 
-async fn to_stdout(session: &Session, client: &Client) -> Result<Saved> {
+async fn to_stdout(session: &Session, client: &AdminClient) -> Result<Saved> {
     if session.terminal.shows_data() {
         let message = "a backup is not for a terminal; redirect standard output, or name a file";
         return Err(Failure::new(FailureKind::Usage, message).into());
@@ -56,7 +56,7 @@ async fn to_stdout(session: &Session, client: &Client) -> Result<Saved> {
     Ok(saved)
 }
 
-async fn to_file(client: &Client, path: &Path) -> Result<Saved> {
+async fn to_file(client: &AdminClient, path: &Path) -> Result<Saved> {
     let directory = match path.parent() {
         Some(parent) if parent != Path::new("") => parent,
         _ => Path::new("."),
@@ -91,7 +91,7 @@ async fn to_file(client: &Client, path: &Path) -> Result<Saved> {
 }
 
 /// A member that has had no quorum since its start does not know its users, and answers only its owner.
-async fn ask(client: &Client) -> Result<Response<Incoming>> {
+async fn ask(client: &AdminClient) -> Result<Response<Incoming>> {
     let error = match client.download_snapshot().await {
         Err(error) if kind_of(&error) == FailureKind::Unreachable => error,
         answer => return answer,
@@ -165,7 +165,7 @@ mod tests {
         });
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("backup");
-        let client = Client::over(&url, None).unwrap();
+        let client = AdminClient::from_url(&url, None).unwrap();
         assert_eq!(to_file(&client, &file).await.unwrap().bytes, 4);
         assert_eq!(std::fs::read(file).unwrap(), b"data");
         member.await.unwrap();
@@ -188,7 +188,8 @@ mod tests {
             let directory = tempfile::tempdir().unwrap();
             let file = directory.path().join("backup");
             std::fs::write(&file, "older").unwrap();
-            let error = to_file(&Client::over(&url, None).unwrap(), &file).await.unwrap_err();
+            let error =
+                to_file(&AdminClient::from_url(&url, None).unwrap(), &file).await.unwrap_err();
             assert!(error.to_string().contains("stopped after"), "{error}");
             assert_eq!(std::fs::read(file).unwrap(), b"older");
             assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use synod_api::LogRecordParams;
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_correlate::{DUPLICATE_WINDOW_US, as_line, drop_printed, severity};
 use synod_logs::{LogQuery, LogReader};
 use synod_telemetry::Log;
@@ -24,7 +24,7 @@ const FOLLOWED: Duration = Duration::from_secs(30);
 
 /// Finds the records that a query means, each once.
 pub(crate) struct Records {
-    client: Client,
+    client: AdminClient,
     reader: LogReader,
     query: LogQuery,
     /// What the last look found, by time, instance and text.
@@ -34,7 +34,7 @@ pub(crate) struct Records {
 }
 
 impl Records {
-    pub(crate) fn new(client: Client, reader: LogReader, query: LogQuery) -> Self {
+    pub(crate) fn new(client: AdminClient, reader: LogReader, query: LogQuery) -> Self {
         Self { client, reader, query, seen: HashSet::new(), is_cut: false }
     }
 

@@ -4,7 +4,7 @@ use anyhow::Result;
 use synod_api::TraceParams;
 use synod_cli_session::manifest_file::{self, Own};
 use synod_cli_session::named::{self, Named};
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_jobs::AppOverview;
 use synod_operation::{Failure, FailureKind};
 use synod_text::did_you_mean;
@@ -50,7 +50,7 @@ impl Whose {
     }
 
     /// Refuses a name that nothing runs by and that no trace has: traces outlive their apps.
-    pub(super) async fn expect_known(&self, client: &Client) -> Result<()> {
+    pub(super) async fn expect_known(&self, client: &AdminClient) -> Result<()> {
         let Err(unknown) = self.expect_running(client).await else { return Ok(()) };
         let page = client.list_traces(&self.params(1)).await?;
         if page.traces.is_empty() && page.searched_since_us.is_none() {
@@ -59,7 +59,7 @@ impl Whose {
         Ok(())
     }
 
-    async fn expect_running(&self, client: &Client) -> Result<()> {
+    async fn expect_running(&self, client: &AdminClient) -> Result<()> {
         let is_own_part = self.service.as_deref().is_some_and(|name| OWN_PARTS.contains(&name));
         match (self.app.as_deref(), &self.service) {
             (Some(""), _) | (None, None) => Ok(()),

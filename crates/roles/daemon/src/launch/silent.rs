@@ -6,7 +6,7 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use synod_client::Answer;
+use synod_client::ProbeReply;
 use synod_datadir::DataDir;
 use synod_operation::{DaemonUnresponsive, Reporter};
 use synod_sys::lock::LockFile;
@@ -49,11 +49,11 @@ impl Wait {
 
 /// Returns the daemon that holds the lock but sent no response. It may be starting or stopping.
 pub(super) fn detect(
-    answer: &Answer,
+    answer: &ProbeReply,
     data_dir: &DataDir,
 ) -> io::Result<Option<DaemonUnresponsive>> {
     match answer {
-        Answer::None => Ok(LockFile::holder(&data_dir.lock())?.map(DaemonUnresponsive)),
-        Answer::Daemon { .. } | Answer::Other => Ok(None),
+        ProbeReply::NoResponse => Ok(LockFile::holder(&data_dir.lock())?.map(DaemonUnresponsive)),
+        ProbeReply::Daemon { .. } | ProbeReply::Other => Ok(None),
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_events::{DeadLetter, DeliveryFailure, SubscriptionStatus};
 use synod_operation::Interrupts;
 use synod_sagas::{SagaView, StepView};
@@ -52,7 +52,7 @@ impl<'a> Aftermath<'a> {
     pub async fn wait(
         app: &'a App,
         allowed: &'a [String],
-        client: &Client,
+        client: &AdminClient,
         wait_for_daemon: impl AsyncFn() -> Result<()>,
         patience: Duration,
         interrupts: &mut Interrupts,
@@ -69,7 +69,7 @@ impl<'a> Aftermath<'a> {
 
     async fn watch(
         &mut self,
-        client: &Client,
+        client: &AdminClient,
         wait_for_daemon: impl AsyncFn() -> Result<()>,
         patience: Duration,
     ) -> Result<Left> {
@@ -86,7 +86,7 @@ impl<'a> Aftermath<'a> {
         }
     }
 
-    async fn look(&mut self, client: &Client) -> Result<Left> {
+    async fn look(&mut self, client: &AdminClient) -> Result<Left> {
         let app = client.app(&self.app.name);
         let mut left = Left::default();
         for state in ["running", "stuck"] {

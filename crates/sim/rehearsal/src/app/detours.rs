@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use anyhow::{Context, Result};
 use synod_agent::variable_name;
 use synod_api::ServiceUrls;
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_spec::{
     App, EndpointPart, Listener, Port, Protocol, SagaAction, Service, Template, TemplateSegment,
 };
@@ -183,7 +183,10 @@ fn first_http(service: &Service) -> Option<(&Service, &Port)> {
 }
 
 /// Where the intermediary sends calls on to: the stable addresses of the app that runs. `None` while some are missing.
-pub async fn upstreams(app: &App, client: &Client) -> Result<Option<BTreeMap<String, Upstream>>> {
+pub async fn upstreams(
+    app: &App,
+    client: &AdminClient,
+) -> Result<Option<BTreeMap<String, Upstream>>> {
     let addresses: ServiceUrls = client.addresses(&app.name).await;
     let health = client.show_health().await?;
     let mut upstreams = BTreeMap::new();

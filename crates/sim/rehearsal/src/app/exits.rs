@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
 
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_jobs::AppStatus;
 use synod_placement::ExitCause;
 use synod_spec::Kind;
@@ -26,7 +26,7 @@ pub struct Exits {
 
 impl Exits {
     /// Notes them, for ever.
-    pub async fn follow(&self, client: &Client, app: &str) -> Infallible {
+    pub async fn follow(&self, client: &AdminClient, app: &str) -> Infallible {
         loop {
             if let Ok(mut lines) = client.app(app).watch().await {
                 while let Ok(Some(status)) = lines.next::<AppStatus>().await {

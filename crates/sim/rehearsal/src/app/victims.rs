@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use anyhow::Result;
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_daemon::data_plane;
 use synod_datadir::{DataDir, LocalCluster, StoreChoice};
 use synod_spec::App;
@@ -26,7 +26,7 @@ const LOOK: Duration = Duration::from_millis(10);
 /// The processes of one rehearsal, and which of its instances were killed.
 pub struct Victims<'a> {
     app: &'a App,
-    client: &'a Client,
+    client: &'a AdminClient,
     data_dir: &'a DataDir,
     killed: RefCell<BTreeSet<String>>,
     /// How many members were to be killed.
@@ -35,7 +35,7 @@ pub struct Victims<'a> {
 }
 
 impl<'a> Victims<'a> {
-    pub fn new(app: &'a App, client: &'a Client, data_dir: &'a DataDir) -> Self {
+    pub fn new(app: &'a App, client: &'a AdminClient, data_dir: &'a DataDir) -> Self {
         let (killed, members, is_calm) = Default::default();
         Self { app, client, data_dir, killed, members, is_calm }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_isolation::is_allowed;
 use synod_operation::{Failure, FailureKind};
 use synod_sys::process::{descendants, written_files};
@@ -14,7 +14,7 @@ pub(super) const OF_NOBODY: [&str; 3] = ["/dev", "/proc", "/sys"];
 
 /// Refuses an app with a service that has a file open for writing which is no copy, unless that was allowed.
 pub async fn refuse_own_files(
-    client: &Client,
+    client: &AdminClient,
     app: &str,
     stage: &Path,
     allowed: &[String],

@@ -12,9 +12,9 @@ use synod_api::{
 use synod_jobs::{AppOverview, AppStatus, ApplyPlan};
 
 use super::{AppClient, ResponseFuture, discard, with_query};
-use crate::{Client, Lines, escaped};
+use crate::{AdminClient, JsonLineStream, escaped};
 
-impl Client {
+impl AdminClient {
     pub fn list_apps(&self) -> ResponseFuture<'_, Vec<AppOverview>> {
         self.fetch("/v1/apps".into())
     }
@@ -103,7 +103,7 @@ impl<'a> AppClient<'a> {
     }
 
     /// Streams an [`AppStatus`] on each change, until the app is gone.
-    pub fn watch(self) -> ResponseFuture<'a, Lines> {
+    pub fn watch(self) -> ResponseFuture<'a, JsonLineStream> {
         Box::pin(async move { self.client.stream(&self.path("/watch")).await })
     }
 }

@@ -8,9 +8,9 @@ use synod_api::{
 };
 
 use super::{ResponseFuture, discard, with_query};
-use crate::Client;
+use crate::AdminClient;
 
-impl Client {
+impl AdminClient {
     pub fn show_status(&self) -> ResponseFuture<'_, MemberStatus> {
         self.fetch("/v1/status".into())
     }
@@ -68,6 +68,6 @@ impl Client {
 
     /// Has no timeout, because the member may first have to write a large snapshot.
     pub fn download_snapshot(&self) -> ResponseFuture<'_, Response<Incoming>> {
-        Box::pin(self.raw("/v1/snapshot"))
+        Box::pin(self.get_raw("/v1/snapshot"))
     }
 }

@@ -7,9 +7,9 @@ use synod_api::{
 };
 
 use super::{ResponseFuture, discard, with_query};
-use crate::Client;
+use crate::AdminClient;
 
-impl Client {
+impl AdminClient {
     pub fn show_health(&self) -> ResponseFuture<'_, DaemonHealth> {
         self.fetch("/v1/health".into())
     }

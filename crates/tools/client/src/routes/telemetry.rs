@@ -9,9 +9,9 @@ use synod_logs::LogQuery;
 use synod_telemetry::{LogPage, TracePage};
 
 use super::{ResponseFuture, with_query};
-use crate::{Client, Lines};
+use crate::{AdminClient, JsonLineStream};
 
-impl Client {
+impl AdminClient {
     pub fn list_traces(&self, params: &TraceParams) -> ResponseFuture<'_, TracePage> {
         self.fetch(with_query("/v1/traces", params))
     }
@@ -41,7 +41,7 @@ impl Client {
     }
 
     /// Streams a [`synod_logs::LogLine`] for each line that instances printed.
-    pub fn read_logs(&self, query: &LogQuery) -> ResponseFuture<'_, Lines> {
+    pub fn read_logs(&self, query: &LogQuery) -> ResponseFuture<'_, JsonLineStream> {
         let LogQuery { app, services, instance, since_ms, filter, tail, follow, .. } =
             query.clone();
         let params = LogLineParams {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_member::split_url;
 use synod_operation::{Failure, FailureKind};
 
@@ -23,8 +23,8 @@ pub const NO_QUORUM_REMEDY: &str = "Start the missing members. If they have move
 
 /// Checks the cluster of the member behind `client`. `client_at` creates a client for the URL of another member.
 pub async fn check(
-    client: &Client,
-    client_at: &dyn Fn(&str) -> Result<Client>,
+    client: &AdminClient,
+    client_at: &dyn Fn(&str) -> Result<AdminClient>,
 ) -> Result<Vec<Finding>> {
     let first = survey::ask(client).await?;
     if first.status.is_pbft() {

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use synod_client::roster::{read_roster, survey};
+use synod_client::roster::{poll_members, read_roster};
 use synod_crypto::Ed25519;
 use synod_pbft_client::{MemberCondition, PbftClusterStatus};
 
@@ -23,7 +23,7 @@ pub async fn check(path: &Path) -> Result<Vec<Finding>> {
         Err(failure) => return Ok(vec![independence::duplicate_key(path).ok_or(failure)?]),
     };
     let start = Instant::now();
-    let survey = survey(epochs).await;
+    let survey = poll_members(epochs).await;
     let clocks = Clocks::of(&survey, start);
     let roster = &survey.epochs.current().roster;
     Ok(vec![

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::Result;
 use futures_util::future::join_all;
 use synod_api::{CheckedMember, ClusterMember, MemberHealthReport, MemberList, MemberStatus};
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_datadir::access::is_loopback_url;
 use synod_operation::{FailureKind, kind_of};
 use synod_sys::clock::unix_time;
@@ -69,7 +69,7 @@ pub(super) fn answers(
 }
 
 /// The clock is compared with the middle of the time that the answer took.
-pub(super) async fn ask(client: &Client) -> Result<Asked> {
+pub(super) async fn ask(client: &AdminClient) -> Result<Asked> {
     let before = now_ms();
     let status = client.show_status().await?;
     let middle = i64::midpoint(before, now_ms());
@@ -79,8 +79,8 @@ pub(super) async fn ask(client: &Client) -> Result<Asked> {
 
 /// Surveys the cluster of the member behind `client`, which has answered `first`.
 pub(super) async fn survey(
-    client_at: &dyn Fn(&str) -> Result<Client>,
-    client: &Client,
+    client_at: &dyn Fn(&str) -> Result<AdminClient>,
+    client: &AdminClient,
     first: &Asked,
 ) -> Result<Vec<Surveyed>> {
     // What this member knows, since there may be no quorum to ask.
@@ -106,7 +106,7 @@ pub(super) async fn survey(
 }
 
 /// Empty where the question is not known.
-async fn checkup(client: &Client) -> Vec<CheckedMember> {
+async fn checkup(client: &AdminClient) -> Vec<CheckedMember> {
     match tokio::time::timeout(CHECKUP_MAX, client.show_checkup()).await {
         Ok(Ok(checkup)) => checkup.members.unwrap_or_default(),
         Ok(Err(_)) | Err(_) => Vec::new(),
@@ -123,7 +123,7 @@ fn has_one_way_link(checked: &[CheckedMember]) -> bool {
 async fn ask_as_client(
     member: &ClusterMember,
     first: &Asked,
-    at: impl Fn(&str) -> Result<Client>,
+    at: impl Fn(&str) -> Result<AdminClient>,
 ) -> Heard {
     if member.id == first.status.id {
         return answer(first, first);

@@ -1,10 +1,10 @@
 //! An app whose quota is full.
 
 use synod_api::QuotaUsage;
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_diagnosis::{Cause, Reason};
 
-pub(super) async fn read(client: &Client, app: &str) -> Option<QuotaUsage> {
+pub(super) async fn read(client: &AdminClient, app: &str) -> Option<QuotaUsage> {
     client.app(app).show_quota().await.ok()
 }
 

@@ -1,10 +1,10 @@
 //! Projection rebuilds that make no progress.
 
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_diagnosis::{Cause, Reason};
 use synod_events::ProjectionStatus;
 
-pub(super) async fn causes(client: &Client, app: &str, service: Option<&str>) -> Vec<Cause> {
+pub(super) async fn causes(client: &AdminClient, app: &str, service: Option<&str>) -> Vec<Cause> {
     let all = client.app(app).list_projections().await.unwrap_or_default();
     let selected = all.into_iter().filter(|one| service.is_none_or(|name| name == one.service));
     selected.filter_map(|one| cause(app, one)).collect()

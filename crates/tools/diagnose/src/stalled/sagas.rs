@@ -1,6 +1,6 @@
 //! Sagas that are stuck: all services may be well while somebody waits for a refund.
 
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_diagnosis::{Cause, Reason};
 use synod_sagas::SagaView;
 
@@ -12,7 +12,7 @@ const REMEDY: &str =
 const RESTORED_REMEDY: &str = "check the services, then run `synod saga retry --restored`, `undo --restored` or \
     `give-up --restored`; to decide for one saga, pass its id instead";
 
-pub(super) async fn stuck(client: &Client, app: &str) -> Vec<Cause> {
+pub(super) async fn stuck(client: &AdminClient, app: &str) -> Vec<Cause> {
     let Ok(sagas) = client.app(app).list_sagas_in_state("stuck", NAMED_MAX + 1).await else {
         return Vec::new();
     };

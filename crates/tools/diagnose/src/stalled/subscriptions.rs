@@ -1,10 +1,10 @@
 //! Subscriptions that are blocked, have dead letters, or lost events to retention.
 
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_diagnosis::{Cause, Reason};
 use synod_events::{RemovedEvents, SubscriptionStatus};
 
-pub(super) async fn causes(client: &Client, app: &str, service: Option<&str>) -> Vec<Cause> {
+pub(super) async fn causes(client: &AdminClient, app: &str, service: Option<&str>) -> Vec<Cause> {
     let listed = client.app(app).list_subscriptions().await;
     let all = listed.map(|listed| listed.subscriptions).unwrap_or_default();
     let selected = all.iter().filter(|one| service.is_none() || service_of(one) == service);

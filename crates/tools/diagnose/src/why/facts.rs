@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result};
 use synod_agent::{offline, variable_name};
 use synod_api::{LogRecordParams, ServiceUrls};
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_client::manifest::applied;
 use synod_datadir::DataDir;
 use synod_diagnosis::{Cause, ServiceFacts, SystemFacts, diagnose_services, taken_port};
@@ -30,7 +30,7 @@ pub(super) const LATELY: Duration = Duration::from_secs(600);
 
 /// What is known of these apps.
 pub(super) async fn of_apps(
-    client: &Client,
+    client: &AdminClient,
     reader: &LogReader,
     apps: &[AppStatus],
 ) -> Result<SystemFacts> {
@@ -80,7 +80,7 @@ fn calls<'a>(service: &Applied, others: impl Iterator<Item = &'a String>) -> Vec
 
 /// The last lines that a service printed, and the errors that its SDK logged in their place.
 async fn lines_of(
-    client: &Client,
+    client: &AdminClient,
     reader: &LogReader,
     app: &str,
     service: &str,

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use synod_api::{MetricParams, ServiceUsage, TraceParams, UsageParams};
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_diagnosis::{FailedRequests, RequestTrace, SLOW_MS, ServiceFacts, SystemFacts};
 use synod_logs::LogReader;
 use synod_proxy::is_failure;
@@ -19,7 +19,7 @@ const STATUSES: [u16; 4] = [500, 502, 503, 504];
 
 /// Tells it of all services, or of the one with this name. Slow answers are told only of that: most apps have some.
 pub(super) async fn add(
-    client: &Client,
+    client: &AdminClient,
     reader: &LogReader,
     facts: &mut SystemFacts,
     only: Option<&str>,
@@ -55,7 +55,7 @@ pub(super) async fn add(
 
 /// The last request that the service has failed, if that was lately.
 async fn last_failed(
-    client: &Client,
+    client: &AdminClient,
     service: &ServiceFacts,
     is_counted: bool,
 ) -> Option<RequestTrace> {
@@ -75,7 +75,7 @@ async fn last_failed(
 
 /// Of the newest traces that a search finds of the service, the first that is meant.
 async fn last(
-    client: &Client,
+    client: &AdminClient,
     service: &ServiceFacts,
     search: TraceParams,
     is_meant: fn(&RequestTrace, &str, &str) -> bool,
@@ -99,7 +99,7 @@ async fn last(
 }
 
 /// How many of how many requests have failed lately, if any: the counts of now less the last that were kept before.
-async fn counts(client: &Client, now: &ServiceUsage) -> Result<Option<(u64, u64)>> {
+async fn counts(client: &AdminClient, now: &ServiceUsage) -> Result<Option<(u64, u64)>> {
     let ServiceUsage { app, service, .. } = now;
     // Counts begin anew with the daemon.
     let since_us = timeline(client, app, "started").await.last().map_or(0, |event| event.at_us);

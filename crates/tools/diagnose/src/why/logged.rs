@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 use synod_api::LogRecordParams;
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_correlate::printable;
 use synod_diagnosis::{SpanException, matches_rule};
 use synod_logs::{LogLevel, LogLine, LogStream};
@@ -15,7 +15,7 @@ pub(super) const SEVERITY_ERROR: u8 = 17;
 
 /// The errors that SDKs have logged and that `params` selects, as if they were printed. The handler of
 /// Python's SDK takes the place of the one that prints.
-pub(super) async fn errors(client: &Client, params: LogRecordParams) -> Vec<LogLine> {
+pub(super) async fn errors(client: &AdminClient, params: LogRecordParams) -> Vec<LogLine> {
     let params = LogRecordParams { severity: Some(SEVERITY_ERROR), ..params };
     let logs = client.list_log_records(&params).await.unwrap_or_default().logs;
     let lines = logs.into_iter().map(|log| LogLine {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use synod_api::TimelineParams;
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_diagnosis::{InstanceCrash, ServiceFacts, TimelineChange};
 use synod_logs::LogLine;
 use synod_placement::{Phase, ServiceState};
@@ -27,7 +27,7 @@ pub(super) struct Past {
 }
 
 impl Past {
-    pub(super) async fn of(client: &Client, app: &str) -> Self {
+    pub(super) async fn of(client: &AdminClient, app: &str) -> Self {
         Self {
             deployed: timeline(client, app, "deployed").await,
             exited: timeline(client, app, "exited").await,
@@ -84,7 +84,7 @@ fn has_ended_silently(service: &ServiceFacts, lines: &[LogLine], changed_ms: u64
 }
 
 /// What of a kind happened to an app, oldest first. Nothing where nobody can say.
-pub(super) async fn timeline(client: &Client, app: &str, kind: &str) -> Vec<TimelineEvent> {
+pub(super) async fn timeline(client: &AdminClient, app: &str, kind: &str) -> Vec<TimelineEvent> {
     let params = TimelineParams {
         app: Some(app.into()),
         kind: Some(kind.into()),

@@ -8,7 +8,7 @@ use http::uri::{Authority, PathAndQuery};
 use http::{Request, Uri};
 use serde::Deserialize;
 use synod_api::LogRecordParams;
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_diagnosis::GatewayResponse;
 use synod_http_client::{ClientBody, read_body, send_once};
 use synod_jobs::AppStatus;
@@ -45,7 +45,7 @@ struct Problem {
 
 /// Asks the gateway for a URL as a browser would, and follows where that leads as long as it is the gateway's.
 pub(super) async fn ask(
-    client: &Client,
+    client: &AdminClient,
     reader: &LogReader,
     apps: &[AppStatus],
     url: &str,
@@ -112,7 +112,7 @@ pub(super) async fn ask(
 }
 
 /// The errors that SDKs log about a request, once that of the service has sent one. Only one that logs is waited for.
-async fn logged_about(client: &Client, app: &str, service: &str, trace: &str) -> Vec<LogLine> {
+async fn logged_about(client: &AdminClient, app: &str, service: &str, trace: &str) -> Vec<LogLine> {
     let params = LogRecordParams { limit: 1, ..logged::of_service(app, service) };
     let any = client.list_log_records(&params).await;
     let wait =

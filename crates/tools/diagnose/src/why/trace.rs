@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result};
 use serde_json::Value;
-use synod_client::Client;
+use synod_client::AdminClient;
 use synod_diagnosis::{
     Cause, Reason, RequestSpan, RequestTrace, SpanRole, SystemFacts, TraceLogLine, explain_line,
 };
@@ -21,7 +21,7 @@ const AFTER_US: u64 = 2_000_000;
 const MEANWHILE_MAX: usize = 10_000;
 
 /// What went wrong with the request of this trace: by its spans, or else by the lines that name it.
-pub async fn of_trace(client: &Client, reader: &LogReader, id: &str) -> Result<Vec<Cause>> {
+pub async fn of_trace(client: &AdminClient, reader: &LogReader, id: &str) -> Result<Vec<Cause>> {
     if let Some(mut trace) = fetch(client, id).await {
         let names: BTreeSet<_> = trace.spans.iter().map(|span| span.app.clone()).collect();
         let mut apps = client.apps(None).await?;
@@ -36,7 +36,7 @@ pub async fn of_trace(client: &Client, reader: &LogReader, id: &str) -> Result<V
 }
 
 /// Its spans and what SDKs logged in it, if the daemon has any.
-pub(super) async fn fetch(client: &Client, id: &str) -> Option<RequestTrace> {
+pub(super) async fn fetch(client: &AdminClient, id: &str) -> Option<RequestTrace> {
     let details = client.show_trace(id).await.ok()?;
     let (spans, logs) = (details.trace.spans, details.logs);
     let lines = logs.into_iter().map(|log| TraceLogLine {
@@ -136,7 +136,7 @@ fn span(span: TracedSpan) -> RequestSpan {
 }
 
 /// The first error that services printed with the trace's id.
-async fn by_lines(client: &Client, reader: &LogReader, trace: &str) -> Result<Vec<Cause>> {
+async fn by_lines(client: &AdminClient, reader: &LogReader, trace: &str) -> Result<Vec<Cause>> {
     let mut lines: Vec<(String, LogLine)> = Vec::new();
     for app in reader.services()?.into_keys() {
         let filter = LogFilter { trace: Some(trace.to_owned()), ..LogFilter::default() };

@@ -11,63 +11,67 @@ use synod_base::ClusterId;
 use synod_operation::{Failure, FailureKind, kind_of};
 use tokio::sync::OnceCell;
 
-use crate::{Asked, Client, hung_up};
+use crate::{AdminClient, RequestSpec, connection_lost};
 
 /// How long a member may take to say how it stands: enough for a name whose first address is dead.
-const STATUS_MAX: Duration = Duration::from_secs(8);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A member that may be asked.
 #[derive(Debug)]
-pub struct Candidate {
-    pub client: Client,
+pub struct MemberCandidate {
+    pub client: AdminClient,
     /// The cluster that has to answer there, if the address was learned.
     pub cluster: Option<ClusterId>,
 }
 
 #[derive(Debug)]
-pub(crate) struct Choice {
-    candidates: Vec<Candidate>,
-    chosen: OnceCell<usize>,
+pub(crate) struct MemberSelector {
+    candidates: Vec<MemberCandidate>,
+    selected: OnceCell<usize>,
 }
 
-impl Choice {
-    pub(crate) fn new(candidates: Vec<Candidate>) -> Self {
-        Self { candidates, chosen: OnceCell::new() }
+impl MemberSelector {
+    pub(crate) fn new(candidates: Vec<MemberCandidate>) -> Self {
+        Self { candidates, selected: OnceCell::new() }
     }
 
-    pub(crate) async fn member(&self) -> Result<&Client> {
-        let chosen = self.chosen.get_or_try_init(|| self.choose()).await?;
+    pub(crate) async fn member(&self) -> Result<&AdminClient> {
+        let chosen = self.selected.get_or_try_init(|| self.choose()).await?;
         Ok(&self.candidates[*chosen].client)
     }
 
     /// The first that knows a leader, or else the first that answers.
     async fn choose(&self) -> Result<usize> {
         let (mut leaderless, mut errors) = (None, Vec::new());
-        for (at, candidate) in self.candidates.iter().enumerate() {
+        for (index, candidate) in self.candidates.iter().enumerate() {
             match candidate.status().await {
-                Ok(status) if status.leader.is_some() => return Ok(at),
-                Ok(_) => leaderless = leaderless.or(Some(at)),
+                Ok(status) if status.leader.is_some() => return Ok(index),
+                Ok(_) => leaderless = leaderless.or(Some(index)),
                 Err(error) => errors.push(error),
             }
         }
-        leaderless.ok_or_else(|| none_answers(errors))
+        leaderless.ok_or_else(|| combine_errors(errors))
     }
 }
 
-impl Candidate {
+impl MemberCandidate {
     async fn status(&self) -> Result<MemberStatus> {
         let endpoint = &self.client.endpoint;
-        let asked =
-            Asked { method: Method::GET, path: "/v1/status", body: Bytes::new(), key: None };
-        let answer = async {
-            let response = self.client.ask_own(&asked).await?;
-            anyhow::Ok(response.into_body().collect().await.map_err(hung_up)?.to_bytes())
+        let spec = RequestSpec {
+            method: Method::GET,
+            path: "/v1/status",
+            body: Bytes::new(),
+            idempotency_key: None,
         };
-        let unusable = |why: &str| {
-            Failure::new(FailureKind::Unreachable, format!("{endpoint} {why} [SYN-0005]"))
+        let result = async {
+            let response = self.client.send_direct(&spec).await?;
+            anyhow::Ok(response.into_body().collect().await.map_err(connection_lost)?.to_bytes())
         };
-        let answer = tokio::time::timeout(STATUS_MAX, answer).await;
-        let bytes = answer.map_err(|_| unusable("does not answer in time"))??;
+        let unusable = |reason: &str| {
+            Failure::new(FailureKind::Unreachable, format!("{endpoint} {reason} [SYN-0005]"))
+        };
+        let result = tokio::time::timeout(STATUS_TIMEOUT, result).await;
+        let bytes = result.map_err(|_| unusable("does not answer in time"))??;
         let status: MemberStatus = serde_json::from_slice(&bytes)
             .with_context(|| format!("{endpoint} is no member of a Synod cluster"))?;
         if self.cluster.is_some_and(|cluster| cluster.to_string() != status.cluster_id) {
@@ -78,12 +82,12 @@ impl Candidate {
 }
 
 /// A refusal says more than silence does.
-fn none_answers(mut errors: Vec<anyhow::Error>) -> anyhow::Error {
-    if let Some(at) = errors
+fn combine_errors(mut errors: Vec<anyhow::Error>) -> anyhow::Error {
+    if let Some(index) = errors
         .iter()
         .position(|error| matches!(kind_of(error), FailureKind::Denied | FailureKind::Usage))
     {
-        return errors.swap_remove(at);
+        return errors.swap_remove(index);
     }
     let reasons: Vec<String> = errors.iter().map(|error| format!("\n  {error:#}")).collect();
     Failure::new(FailureKind::Unreachable, format!("no member can be asked:{}", reasons.concat()))
