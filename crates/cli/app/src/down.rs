@@ -11,7 +11,7 @@ use synod_cli_session::{Session, named, of_apps, pending};
 use synod_client::AdminClient;
 use synod_daemon::data_plane;
 use synod_daemon::launch::{self, succession};
-use synod_datadir::{LocalCluster, StoreChoice, taken_down};
+use synod_datadir::{LocalCluster, StoreChoice, pending_down};
 use synod_jobs::AppOverview;
 use synod_operation::{
     DaemonUnresponsive, DirectoryHeld, Failure, FailureKind, Interrupts, kind_of,
@@ -66,7 +66,7 @@ async fn execute(session: &Session, args: &DownArgs) -> Result<Exit> {
         return Ok(Exit::Done);
     }
     let dir = session.data_dir.path();
-    if !StoreChoice::is_begun(&session.data_dir)? {
+    if !StoreChoice::may_have_state(&session.data_dir)? {
         if !offline::apps(dir)?.is_empty() {
             return without_daemon(session, args, "there is no store in the data directory").await;
         }
@@ -279,7 +279,7 @@ async fn without_daemon(session: &Session, args: &DownArgs, why: &str) -> Result
     session.terminal.error(&format!("warning: {why}"));
     session.terminal.error("stopping the instances without the daemon");
     let dir = session.data_dir.path();
-    if let StoreChoice::Members(size) = StoreChoice::of(&session.data_dir)? {
+    if let StoreChoice::Members(size) = StoreChoice::load(&session.data_dir)? {
         // Those of a daemon that was killed.
         LocalCluster::new(&session.data_dir, size)?.stop().await?;
     }
@@ -288,7 +288,7 @@ async fn without_daemon(session: &Session, args: &DownArgs, why: &str) -> Result
     succession::call_off(&session.data_dir)?;
     // First of all: a daemon may start at any moment.
     for app in &apps {
-        taken_down::note(&session.data_dir, app)?;
+        pending_down::record(&session.data_dir, app)?;
     }
     for app in apps {
         let ended = offline::stop_all(dir, &app, None)?;

@@ -154,7 +154,7 @@ pub fn run(session: &Session, args: &RehearseArgs) -> Result<Exit> {
         load,
         spared,
         wait: args.wait,
-        store: args.members.map_or(StoreChoice::Own, StoreChoice::Members),
+        store: args.members.map_or(StoreChoice::Embedded, StoreChoice::Members),
     };
     let search = Search { session, args, faults: &faults, performance: &performance };
     let outcome = block_on(search.run(&mut interrupts));

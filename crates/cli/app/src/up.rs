@@ -18,7 +18,7 @@ use synod_cli_session::manifest_file::{self, ManifestArgs};
 use synod_cli_session::{Session, of_apps, pending};
 use synod_client::AdminClient;
 use synod_daemon::launch;
-use synod_datadir::{Chosen, StoreChoice, taken_down};
+use synod_datadir::{ChoiceEffect, StoreChoice, pending_down};
 use synod_jobs::{ApplyParams, Sources};
 use synod_operation::{FailureKind, Interrupts, kind_of};
 use synod_spec::App;
@@ -106,7 +106,7 @@ async fn execute(session: &Session, args: &UpArgs) -> Result<Exit> {
     hint(session, &app);
     let members = args.members.map(StoreChoice::Members);
     if let Some(store) = members.as_ref().or(args.store.as_ref())
-        && store.choose(&session.data_dir).await? == Chosen::ForNextDaemon
+        && store.choose(&session.data_dir).await? == ChoiceEffect::ForNextDaemon
     {
         session.terminal.say("the store is noted for the next daemon, so the daemon is restarted");
         crate::daemon::restart(session).await?;
@@ -254,7 +254,7 @@ async fn apply(
     let client = launch::ensure(data_dir, terminal).await?;
     (call.apply.builds, call.apply.sources) = (built.programs.clone(), found.sources.clone());
     let redone = session.steadily(async || redo(session, &client, seen, &mut call).await).await?;
-    taken_down::forget(data_dir, &seen.name)?;
+    pending_down::cancel(data_dir, &seen.name)?;
     // Only a test's instances stop with their daemon.
     if call.apply.orphan_after_ms.is_none() {
         synod_datadir::test_only::clear(data_dir, &seen.name)?;

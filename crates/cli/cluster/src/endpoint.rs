@@ -8,8 +8,8 @@ use anyhow::Result;
 use clap::Args;
 use synod_cli_session::Session;
 use synod_client::{AdminClient, MemberCandidate};
-use synod_datadir::access::{self, Access, is_tls};
-use synod_datadir::credentials::{credentials_file, tls_of_member};
+use synod_datadir::access::{self, ClusterAccess, is_tls};
+use synod_datadir::credentials::{credentials_file, member_tls_config};
 use synod_datadir::{DataDir, LocalCluster, StoreChoice, StoreMembers};
 use synod_dial::{AddressBook, ConnectionSecurity, DialTarget, is_loopback};
 use synod_etcd_store::EtcdCredentials;
@@ -99,10 +99,10 @@ impl EndpointArgs {
     /// The members of the cluster that keeps the data directory's apps.
     fn learned(&self, session: &Session) -> Result<Vec<MemberCandidate>> {
         let data_dir = &session.data_dir;
-        let Ok(StoreChoice::Elsewhere(store)) = StoreChoice::of(data_dir) else {
+        let Ok(StoreChoice::External(store)) = StoreChoice::load(data_dir) else {
             return Ok(Vec::new());
         };
-        let learned = StoreMembers::of(data_dir, &store).and_then(|known| known.for_commands());
+        let learned = StoreMembers::load(data_dir, &store).and_then(|known| known.for_commands());
         let is_encrypted = self.cacert.is_some() || store.access().cacert.is_some();
         let (protection, scheme) = if is_encrypted {
             (ConnectionSecurity::Tls, "https")
@@ -135,8 +135,8 @@ impl EndpointArgs {
     /// The user that was named. Else that of `--store`, as long as only that store's members are asked.
     fn user(&self, data_dir: &DataDir) -> Result<Option<EtcdCredentials>> {
         let Some(name) = self.user.clone() else {
-            return match StoreChoice::of(data_dir) {
-                Ok(StoreChoice::Elsewhere(store)) if !self.is_named() && self.cacert.is_none() => {
+            return match StoreChoice::load(data_dir) {
+                Ok(StoreChoice::External(store)) if !self.is_named() && self.cacert.is_none() => {
                     store.access().user(store.members())
                 }
                 _ => Ok(None),
@@ -146,7 +146,7 @@ impl EndpointArgs {
         let password = self.password.get().cloned();
         let password = match (password, &self.password_file, in_variable) {
             (Some(password), ..) | (None, None, Some(password)) => password,
-            (None, Some(file), _) => access::password(file)?,
+            (None, Some(file), _) => access::read_password(file)?,
             (None, None, None) => {
                 let message = "--user takes a name alone, and needs a password: name a file with \
                                --password-file FILE, or set SYNOD_PASSWORD";
@@ -174,17 +174,17 @@ impl EndpointArgs {
     fn tls(&self, data_dir: &DataDir) -> Result<Option<Arc<ClientConfig>>> {
         const PROTOCOLS: &[&str] = &["http/1.1"];
         let cert = self.cert.clone().zip(self.key.clone());
-        let named = Access { cacert: self.cacert.clone(), cert, user: None };
+        let named = ClusterAccess { cacert: self.cacert.clone(), cert, user: None };
         if let Some(tls) = named.tls(PROTOCOLS)? {
             return Ok(Some(tls));
         }
-        match StoreChoice::of(data_dir)? {
-            StoreChoice::Elsewhere(url) => url.access().tls(PROTOCOLS),
+        match StoreChoice::load(data_dir)? {
+            StoreChoice::External(url) => url.access().tls(PROTOCOLS),
             StoreChoice::Members(size) => LocalCluster::new(data_dir, size)?.tls().map(Some),
-            StoreChoice::Own if credentials_file(data_dir).exists() => {
-                tls_of_member(data_dir).map(Some)
+            StoreChoice::Embedded if credentials_file(data_dir).exists() => {
+                member_tls_config(data_dir).map(Some)
             }
-            StoreChoice::Own => Ok(None),
+            StoreChoice::Embedded => Ok(None),
         }
     }
 }

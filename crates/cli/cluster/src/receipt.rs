@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use synod_cli_session::{Session, block_on};
 use synod_client::roster::poll_members;
-use synod_datadir::access::Access;
+use synod_datadir::access::ClusterAccess;
 use synod_operation::{Failure, FailureKind};
 use synod_pbft::Epoch;
 use synod_pbft_client::RosterFile;
@@ -129,7 +129,7 @@ async fn get_under_raft(
     key: Bytes,
     not_pbft: Failure,
 ) -> Result<Receipt> {
-    let access = Access {
+    let access = ClusterAccess {
         cacert: args.cacert.clone(),
         cert: args.cert.clone().zip(args.key.clone()),
         user: None,

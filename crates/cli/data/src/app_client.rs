@@ -37,7 +37,8 @@ impl Asked {
             Some(word) => Some(manifest_file::app_name(word).unwrap_or_else(|| word.to_owned())),
             None => Own::find().and_then(|own| own.app),
         };
-        let Some(app) = app.filter(|_| StoreChoice::is_begun(&session.data_dir).unwrap_or(false))
+        let Some(app) =
+            app.filter(|_| StoreChoice::may_have_state(&session.data_dir).unwrap_or(false))
         else {
             return Err(missing);
         };

@@ -19,7 +19,7 @@ pub(crate) async fn explained(
         Err(error) if kind_of(&error) == FailureKind::Unreachable => error,
         outcome => return outcome,
     };
-    let is_elsewhere = StoreChoice::of(data_dir)? != StoreChoice::Own;
+    let is_elsewhere = StoreChoice::load(data_dir)? != StoreChoice::Embedded;
     if !is_elsewhere || !AdminClient::new(&data_dir.socket()).is_up().await {
         return Err(error);
     }

@@ -40,7 +40,7 @@ const MEMBER_WITHIN: Duration = Duration::from_secs(1);
 pub(crate) fn listen(console: &Console, data_dir: &DataDir) -> Result<(FrontServer, u16)> {
     let path = data_dir.path().join("console.port");
     let before = fs::read_to_string(&path).ok().and_then(|text| text.trim().parse().ok());
-    let mut ports = before.into_iter().chain(data_dir.ports(PORTS));
+    let mut ports = before.into_iter().chain(data_dir.candidate_ports(PORTS));
     let bound = ports.find_map(|port| Some((port, bind(port).ok()?)));
     let (port, listeners) = bound.with_context(|| format!("no port of {PORTS:?} is free"))?;
     if before != Some(port) {

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use synod_controller::RangeWatcher;
-use synod_datadir::{DataDir, OutsideStore, StoreChoice, StoreClient, StoreMembers, StoreUrl};
+use synod_datadir::{DataDir, ExternalStore, StoreChoice, StoreClient, StoreMembers, StoreUrl};
 use synod_dial::LearnedUrls;
 use synod_store::SYNOD;
 use synod_task::{TaskKind, Tasks};
@@ -21,7 +21,7 @@ const FOLLOWING: TaskKind = TaskKind::long_running("store-members");
 
 struct Following {
     data_dir: DataDir,
-    store: OutsideStore,
+    store: ExternalStore,
     notes: Mutex<Notes>,
     tasks: Tasks,
 }
@@ -35,8 +35,8 @@ struct Notes {
 }
 
 /// Learns the members now, and from then on as one of `tasks`.
-pub(crate) async fn start(data_dir: &DataDir, url: StoreUrl, store: OutsideStore, tasks: &Tasks) {
-    let written = StoreMembers::of(data_dir, &url);
+pub(crate) async fn start(data_dir: &DataDir, url: StoreUrl, store: ExternalStore, tasks: &Tasks) {
+    let written = StoreMembers::load(data_dir, &url);
     let known = StoreMembers { store: url.to_string(), ..written.clone().unwrap_or_default() };
     let notes = Mutex::new(Notes { known, written, is_failing: false });
     let following = Following { data_dir: data_dir.clone(), store, notes, tasks: tasks.clone() };
@@ -74,7 +74,7 @@ impl Following {
     async fn learn(&self) {
         let endpoints = &self.store.endpoints;
         let before = endpoints.last_connection();
-        let listing = match self.store.listing().await {
+        let listing = match self.store.list_members().await {
             Ok(listing) => listing,
             Err(error) => return tracing::debug!(%error, "the store's members are not listed"),
         };
@@ -100,8 +100,13 @@ impl Following {
     async fn follow_choice(&self, mut used: StoreUrl) {
         loop {
             sleep(LOOK).await;
-            let Ok(StoreChoice::Elsewhere(url)) = StoreChoice::of(&self.data_dir) else { continue };
-            if url == used || !url.is_reached_like(&used) || !self.is_same_cluster(&url).await {
+            let Ok(StoreChoice::External(url)) = StoreChoice::load(&self.data_dir) else {
+                continue;
+            };
+            if url == used
+                || !url.differs_only_in_members(&used)
+                || !self.is_same_cluster(&url).await
+            {
                 continue;
             }
             tracing::info!(store = %url, "the store has a new list of members");
@@ -116,8 +121,8 @@ impl Following {
     /// A restored cluster is for the next daemon, which must not inherit the members of this one.
     async fn is_same_cluster(&self, url: &StoreUrl) -> bool {
         let tasks = self.tasks.child();
-        let found = match OutsideStore::connect(url, None, &tasks).await {
-            Ok(store) => store.listing().await.ok().map(|listing| listing.cluster),
+        let found = match ExternalStore::connect(url, None, &tasks).await {
+            Ok(store) => store.list_members().await.ok().map(|listing| listing.cluster),
             Err(_) => None,
         };
         tasks.cancel();

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use synod_datadir::{
-    DataDir, LocalCluster, OutsideStore, StoreChoice, StoreMembers, start_failure,
+    DataDir, ExternalStore, LocalCluster, StoreChoice, StoreMembers, start_failure,
 };
 use synod_member::{Member, MemberAnnouncement, OpenMemberError};
 use synod_operation::{Failure, FailureKind};
@@ -46,12 +46,12 @@ enum Runs {
 impl Kept {
     /// Opens the store that the data directory uses.
     pub async fn open(data_dir: &DataDir, args: &DaemonOptions, tasks: &Tasks) -> Result<Self> {
-        match StoreChoice::of(data_dir)? {
-            StoreChoice::Own => Self::open_member(data_dir, args, tasks),
+        match StoreChoice::load(data_dir)? {
+            StoreChoice::Embedded => Self::open_member(data_dir, args, tasks),
             StoreChoice::Members(size) => {
                 let local = LocalCluster::new(data_dir, size)?;
                 let keepers = tasks.child();
-                local.keep(&keepers)?;
+                local.supervise(&keepers)?;
                 let connected = local.connect(tasks).await;
                 let runs = Runs::Cluster(local, keepers);
                 match connected {
@@ -62,10 +62,10 @@ impl Kept {
                     }
                 }
             }
-            StoreChoice::Elsewhere(url) => {
-                let known = StoreMembers::of(data_dir, &url);
-                let outside = OutsideStore::connect(&url, known.as_ref(), tasks).await?;
-                let (store, cluster) = outside.ports();
+            StoreChoice::External(url) => {
+                let known = StoreMembers::load(data_dir, &url);
+                let outside = ExternalStore::connect(&url, known.as_ref(), tasks).await?;
+                let (store, cluster) = outside.handles();
                 tracing::info!(store = %url, "apps are kept elsewhere");
                 following::start(data_dir, url, outside, tasks).await;
                 Ok(Self { store, cluster, node: node_name(data_dir)?, runs: Runs::Nothing })
@@ -78,7 +78,7 @@ impl Kept {
         options.tasks = tasks.child();
         options.flight_recorder_bytes =
             args.flight_recorder.as_deref().map(flight_recorder::parse).transpose()?;
-        let member = Member::open(options).map_err(start_failure::open)?;
+        let member = Member::open(options).map_err(start_failure::from_open_error)?;
         member.announce(MemberAnnouncement {
             name: NODE.to_owned(),
             ..MemberAnnouncement::default()
@@ -155,10 +155,10 @@ pub(crate) fn explain_store_error(data_dir: &DataDir, error: anyhow::Error) -> a
     let options = synod_member::MemberOptions::new(data_dir.store());
     let (path, needed) = (options.data_dir, options.replica.segment_bytes.into());
     if !is_busy
-        || !matches!(StoreChoice::of(data_dir), Ok(StoreChoice::Own))
+        || !matches!(StoreChoice::load(data_dir), Ok(StoreChoice::Embedded))
         || synod_sys::file::has_free_space(&path, needed + MORE_BYTES)
     {
         return error;
     }
-    start_failure::open(OpenMemberError::DiskFull { path, needed })
+    start_failure::from_open_error(OpenMemberError::DiskFull { path, needed })
 }

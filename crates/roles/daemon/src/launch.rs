@@ -121,7 +121,7 @@ pub async fn find(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<AdminCl
     if client.is_up().await {
         return Ok(client);
     }
-    if StoreChoice::is_begun(data_dir)? {
+    if StoreChoice::may_have_state(data_dir)? {
         let client = ensure(data_dir, reporter).await?;
         let apps = steadily(data_dir, reporter, async || client.list_apps().await).await?;
         if !apps.is_empty() {

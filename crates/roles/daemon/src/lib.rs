@@ -59,7 +59,7 @@ fn serve(data_dir: &DataDir, args: &DaemonOptions) -> Result<()> {
     if let Err(error) = synod_sys::limit::raise_open_files() {
         tracing::warn!(%error, "the limit of open files stays as it is");
     }
-    data_dir.refuse_other_consensus(false)?;
+    data_dir.reject_other_consensus(false)?;
     data_dir.create()?;
     let _lock = start_failure::lock(data_dir)?;
     if args.successor && !succession::is_arranged(data_dir) {

@@ -11,7 +11,7 @@ use synod_agent::{
 };
 use synod_api::{DaemonInfo, RejectedObject};
 use synod_console::Console;
-use synod_datadir::{DataDir, taken_down};
+use synod_datadir::{DataDir, pending_down};
 use synod_http::{AdminApi, ClusterApi};
 use synod_jobs::{ControlLoop, ControlLoopOptions, Jobs};
 use synod_logs::LogReader;
@@ -84,7 +84,7 @@ impl Parts {
         let api_address = api_tcp.as_ref().and_then(FrontListener::address);
         let health = health(node, data_plane.port(), api_address.map(|address| address.port()));
 
-        taken_down::carry_out(data_dir, &Jobs::new(Arc::clone(store))).await?;
+        pending_down::apply(data_dir, &Jobs::new(Arc::clone(store))).await?;
         if let Err(error) = report_lost_instances(Arc::clone(store), node, data_dir.path()).await {
             tracing::warn!(%error, "instances that are gone may still be called ready");
         }

@@ -59,7 +59,9 @@ pub(crate) fn bind(data_dir: &DataDir, view: &DataPlaneView) -> Result<()> {
             })
             .ok()
     });
-    let new = || data_dir.ports(PORTS).map(bind).find_map(Result::ok).map_or_else(|| bind(0), Ok);
+    let new = || {
+        data_dir.candidate_ports(PORTS).map(bind).find_map(Result::ok).map_or_else(|| bind(0), Ok)
+    };
     let socket = found.map_or_else(new, Ok).context("there is no port for programs")?;
     let port = socket.local_addr()?.port();
     if before != Some(port) {

@@ -56,7 +56,7 @@ pub fn refusal_of_pbft() -> Failure {
 
 /// It is no log line, so that no log level hides it.
 fn print_report(data_dir: &DataDir) -> Result<()> {
-    let report = DataDir::read(&data_dir.force_report())?.unwrap_or_default();
+    let report = DataDir::read_trusted(&data_dir.force_report())?.unwrap_or_default();
     // A closed stderr is nobody to tell, and the file stays.
     let _ = std::io::stderr().write_all(report.as_bytes());
     Ok(())
@@ -65,7 +65,7 @@ fn print_report(data_dir: &DataDir) -> Result<()> {
 /// Writes the new cluster's files beside the old ones, which it leaves as they are.
 async fn prepare(config: &Config, data_dir: &DataDir) -> Result<()> {
     let store = data_dir.store();
-    if synod_member::identity(&store).map_err(start_failure::open)?.is_none() {
+    if synod_member::identity(&store).map_err(start_failure::from_open_error)?.is_none() {
         let message = format!(
             "{} holds no member's data, so --force-new-cluster has nothing to begin with; name the \
              survivor's directory with --data-dir",

@@ -40,7 +40,8 @@ pub(crate) async fn find(
     config: &Config,
     data_dir: &DataDir,
 ) -> Result<(Option<ClusterBootstrap>, Option<PeerNetworkOptions>)> {
-    let known = identity(&data_dir.store()).map_err(synod_datadir::start_failure::open)?;
+    let known =
+        identity(&data_dir.store()).map_err(synod_datadir::start_failure::from_open_error)?;
     if let Some(known) = known {
         refuse_other_cluster(config, data_dir, known).await?;
         tracing::info!(
@@ -120,7 +121,7 @@ pub(crate) fn stranger(security: Option<PeerSecurity>) -> JoinSecurity {
 
 /// What the member of this directory was called when it last started.
 pub fn name_before(data_dir: &DataDir) -> Result<Option<String>> {
-    let name = DataDir::read(&data_dir.member_name())?;
+    let name = DataDir::read_trusted(&data_dir.member_name())?;
     Ok(name.map(|name| name.trim().to_owned()))
 }
 

@@ -60,7 +60,9 @@ pub(crate) fn resume(
     token: Option<&JoinToken>,
 ) -> Result<Option<ClusterBootstrap>> {
     let (path, own) = (file(data_dir), credentials_file(data_dir));
-    let Some(text) = DataDir::read(&path)?.filter(|_| own.exists()) else { return Ok(None) };
+    let Some(text) = DataDir::read_trusted(&path)?.filter(|_| own.exists()) else {
+        return Ok(None);
+    };
     let joined: Joined = serde_json::from_str(&text).with_context(|| {
         format!("{} is damaged; remove it, and join with a new token", path.display())
     })?;

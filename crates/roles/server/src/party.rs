@@ -72,7 +72,7 @@ impl Party {
             PbftMemberOptions::new(data_dir.pbft(), self.key, self.epochs, self.listen_peer);
         options.client_urls.clone_from(&config.advertise_client);
         options.tasks = tasks.child();
-        let member = PbftMember::open(options).map_err(start_failure::open)?;
+        let member = PbftMember::open(options).map_err(start_failure::from_open_error)?;
         let identity = member.identity();
         tracing::info!(name = self.name, member = %identity.member, cluster = %identity.cluster, "up");
         let (store, cluster) = (Arc::new(member.store()), Arc::new(member.cluster()));

@@ -58,11 +58,11 @@ pub fn run(config: &Config, party: Option<Party>) -> Result<Shutdown> {
         FILES_USUAL
     });
     let data_dir = DataDir::resolve(Some(config.data_dir.clone()))?;
-    data_dir.refuse_etcds()?;
+    data_dir.reject_etcd_data()?;
     if config.forces_new_cluster && data_dir.pbft().exists() {
         return Err(force::refusal_of_pbft().into());
     }
-    data_dir.refuse_other_consensus(party.is_some())?;
+    data_dir.reject_other_consensus(party.is_some())?;
     data_dir.create()?;
     let _lock = start_failure::lock_for_member(&data_dir)?;
     // The member's log and its peers have threads of their own, which need one processor together.
@@ -215,7 +215,7 @@ async fn open(config: &Config, data_dir: &DataDir, tasks: &Tasks) -> Result<Memb
     options.replica.raft.heartbeat_interval = config.timing.heartbeat;
     options.replica.raft.election_timeout = config.timing.election;
     options.replica.feature_level = config.feature_level;
-    let member = Member::open(options).map_err(start_failure::open)?;
+    let member = Member::open(options).map_err(start_failure::from_open_error)?;
     let identity = member.identity();
     tracing::info!(name = config.name, member = %identity.member, cluster = %identity.cluster, "up");
     if let Err(error) = identity::keep_name(data_dir, &config.name) {

@@ -16,7 +16,7 @@ use tokio_rustls::rustls::ClientConfig;
 
 /// What connections to a cluster begin with.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Access {
+pub struct ClusterAccess {
     /// The authority of the cluster's certificates (PEM). Without one, nothing is encrypted.
     pub cacert: Option<PathBuf>,
     /// A certificate for those who ask for one, and its key.
@@ -25,7 +25,7 @@ pub struct Access {
     pub user: Option<(String, PathBuf)>,
 }
 
-impl Access {
+impl ClusterAccess {
     /// How to encrypt what speaks one of these protocols.
     pub fn tls(&self, protocols: &[&str]) -> Result<Option<Arc<ClientConfig>>> {
         let Some(cacert) = &self.cacert else { return Ok(None) };
@@ -38,8 +38,8 @@ impl Access {
     /// if nothing were encrypted.
     pub fn user(&self, members: &[String]) -> Result<Option<EtcdCredentials>> {
         let Some((name, file)) = &self.user else { return Ok(None) };
-        let distant = members.iter().find(|member| !is_loopback(member));
-        if let (None, Some(member)) = (&self.cacert, distant) {
+        let remote = members.iter().find(|member| !is_loopback(member));
+        if let (None, Some(member)) = (&self.cacert, remote) {
             let message = format!(
                 "the password of {name} would go to {member} in clear, and was not sent; name the \
                  authority of the cluster's certificates, with ?cacert=FILE behind a store's address or \
@@ -47,7 +47,7 @@ impl Access {
             );
             return Err(Failure::new(FailureKind::Usage, message).into());
         }
-        Ok(Some(EtcdCredentials { name: name.clone(), password: password(file)? }))
+        Ok(Some(EtcdCredentials { name: name.clone(), password: read_password(file)? }))
     }
 
     pub(crate) fn protection(&self) -> ConnectionSecurity {
@@ -65,7 +65,7 @@ pub fn is_tls(url: &str) -> bool {
 }
 
 /// The password in a file.
-pub fn password(file: &Path) -> Result<String> {
+pub fn read_password(file: &Path) -> Result<String> {
     let password = String::from_utf8(read(file)?)
         .with_context(|| format!("{} holds no text", file.display()))?;
     // Editors end a file with a line's end.
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_loopback_is_here() {
+    fn detects_loopback_addresses() {
         for member in ["127.0.0.1:1", "127.1.2.3:1", "[::1]:1", "localhost:1"] {
             assert!(is_loopback(member), "{member}");
         }

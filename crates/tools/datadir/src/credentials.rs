@@ -15,7 +15,7 @@ pub fn credentials_file(data_dir: &DataDir) -> PathBuf {
 }
 
 /// How to speak with the members of a cluster as the one whose directory this is. Nobody else is spoken to.
-pub fn tls_of_member(data_dir: &DataDir) -> Result<Arc<ClientConfig>> {
+pub fn member_tls_config(data_dir: &DataDir) -> Result<Arc<ClientConfig>> {
     let credentials = MemberCredentials::load(&credentials_file(data_dir))?;
     let trust = ClusterTrust::Authority(credentials.authority_certificate().clone());
     Ok(member_client(trust, Some(&credentials))?)

@@ -30,7 +30,7 @@ impl DataDir {
 
     /// Makes the directory, readable by this user alone.
     pub fn create(&self) -> Result<()> {
-        self.refuse_others()?;
+        self.check_ownership()?;
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)
@@ -42,44 +42,44 @@ impl DataDir {
 
     /// Refuses a directory that another user has made, or has led here. What lies there would have its way
     /// with this user's rights.
-    fn refuse_others(&self) -> Result<(), Failure> {
+    fn check_ownership(&self) -> Result<(), Failure> {
         for path in self.0.ancestors() {
             // What is not there yet is nobody's.
-            let Ok(found) = fs::symlink_metadata(path) else { continue };
-            if found.is_symlink() && !is_trusted(&found) {
-                return Err(foreign(path, &found));
+            let Ok(metadata) = fs::symlink_metadata(path) else { continue };
+            if metadata.is_symlink() && !is_trusted(&metadata) {
+                return Err(wrong_owner(path, &metadata));
             }
-            let others_may_replace = found.mode() & 0o1002 == 0o002;
-            if found.is_dir() && path != self.0 && others_may_replace {
+            let others_may_replace = metadata.mode() & 0o1002 == 0o002;
+            if metadata.is_dir() && path != self.0 && others_may_replace {
                 let (directory, parent) = (self.0.display(), path.display());
                 tracing::warn!(%directory, %parent, "any user may put another directory in its place");
             }
         }
         match fs::metadata(&self.0) {
-            Ok(found) if !is_trusted(&found) => Err(foreign(&self.0, &found)),
+            Ok(metadata) if !is_trusted(&metadata) => Err(wrong_owner(&self.0, &metadata)),
             _ => Ok(()),
         }
     }
 
     /// Reads a file of the directory whose word counts, if it is there and nobody else has written it.
-    pub fn read(path: &Path) -> Result<Option<String>> {
-        let cannot = || format!("cannot read {}", path.display());
+    pub fn read_trusted(path: &Path) -> Result<Option<String>> {
+        let context = || format!("cannot read {}", path.display());
         let mut file = match File::open(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            file => file.with_context(cannot)?,
+            file => file.with_context(context)?,
         };
-        let found = file.metadata().with_context(cannot)?;
-        if !is_trusted(&found) {
-            return Err(foreign(path, &found).into());
+        let metadata = file.metadata().with_context(context)?;
+        if !is_trusted(&metadata) {
+            return Err(wrong_owner(path, &metadata).into());
         }
         let mut text = String::new();
-        file.read_to_string(&mut text).with_context(cannot)?;
+        file.read_to_string(&mut text).with_context(context)?;
         Ok(Some(text))
     }
 
     /// Refuses a directory of etcd: a member would begin there with nothing, beside data that its
     /// clients expect.
-    pub fn refuse_etcds(&self) -> Result<(), Failure> {
+    pub fn reject_etcd_data(&self) -> Result<(), Failure> {
         if !self.0.join("member/wal").exists() || self.store().exists() {
             return Ok(());
         }
@@ -93,8 +93,8 @@ impl DataDir {
     }
 
     /// Refuses a directory with the data of the other protocol: a store would begin there with nothing.
-    pub fn refuse_other_consensus(&self, is_pbft: bool) -> Result<(), Failure> {
-        let (other, holds, remedy) = match is_pbft {
+    pub fn reject_other_consensus(&self, is_pbft: bool) -> Result<(), Failure> {
+        let (other, content, hint) = match is_pbft {
             true => (self.store(), "a Raft store", "name an empty directory with --data-dir"),
             false => (
                 self.pbft(),
@@ -105,7 +105,7 @@ impl DataDir {
         if !other.exists() {
             return Ok(());
         }
-        let message = format!("{} holds {holds}; nothing was started; {remedy}", self.0.display());
+        let message = format!("{} holds {content}; nothing was started; {hint}", self.0.display());
         Err(Failure::new(FailureKind::Conflict, message))
     }
 
@@ -119,11 +119,11 @@ impl DataDir {
     }
 
     /// Where its first daemon looks for a port. Another directory's may stand still, and want its own again.
-    pub fn ports(&self, among: Range<u16>) -> impl Iterator<Item = u16> + use<> {
+    pub fn candidate_ports(&self, range: Range<u16>) -> impl Iterator<Item = u16> + use<> {
         let mut hasher = DefaultHasher::new();
         self.path().hash(&mut hasher);
-        let first = usize::try_from(hasher.finish() % among.len() as u64).unwrap_or_default();
-        among.clone().cycle().skip(first).take(among.len())
+        let first = usize::try_from(hasher.finish() % range.len() as u64).unwrap_or_default();
+        range.clone().cycle().skip(first).take(range.len())
     }
 
     pub fn store(&self) -> PathBuf {
@@ -185,7 +185,7 @@ impl DataDir {
     }
 
     /// How the next daemon is started, should this one die.
-    pub fn succession(&self) -> PathBuf {
+    pub fn restart_file(&self) -> PathBuf {
         self.0.join("succession.json")
     }
 
@@ -201,16 +201,16 @@ impl DataDir {
 }
 
 /// Whether it is of this user, or of root, who may do anything anyway.
-fn is_trusted(found: &Metadata) -> bool {
-    [0, user::id()].contains(&found.uid())
+fn is_trusted(metadata: &Metadata) -> bool {
+    [0, user::id()].contains(&metadata.uid())
 }
 
-fn foreign(path: &Path, found: &Metadata) -> Failure {
+fn wrong_owner(path: &Path, metadata: &Metadata) -> Failure {
     let path = path.display();
     let message = format!(
         "{path} belongs to user {}, and was not used; run the command as that user, name another \
          directory with --data-dir, or make this one yours with `chown -hR {} {path}`, if you know what is in it",
-        found.uid(),
+        metadata.uid(),
         user::id()
     );
     Failure::new(FailureKind::Denied, message)
@@ -233,10 +233,10 @@ mod tests {
 
     use super::*;
 
-    const SOMEBODY: u32 = 12_345;
+    const OTHER_UID: u32 = 12_345;
 
     #[test]
-    fn what_another_user_has_made_is_refused() {
+    fn rejects_paths_of_other_users() {
         let home = tempfile::tempdir().expect("a temporary directory");
         let path = |name: &str| home.path().join(name);
         let create = |name: &str| DataDir(path(name)).create();
@@ -251,13 +251,13 @@ mod tests {
             return;
         }
         for name in ["link", "theirs", "store.url"] {
-            lchown(path(name), Some(SOMEBODY), None).expect("root may do so");
+            lchown(path(name), Some(OTHER_UID), None).expect("root may do so");
         }
         for name in ["link/data", "link/new", "theirs"] {
             let error = create(name).expect_err(name).to_string();
             assert!(error.contains("belongs to user 12345"), "{error}");
         }
         assert!(!path("own/new").exists(), "nothing was made behind the link");
-        DataDir::read(&path("store.url")).expect_err("it is theirs");
+        DataDir::read_trusted(&path("store.url")).expect_err("it is theirs");
     }
 }

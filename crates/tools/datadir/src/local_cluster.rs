@@ -26,26 +26,26 @@ use synod_sys::process::Process;
 use synod_task::{TaskKind, Tasks};
 use tokio_rustls::rustls::ClientConfig;
 
-use crate::credentials::{credentials_file, tls_of_member};
+use crate::credentials::{credentials_file, member_tls_config};
 use crate::data_dir::DataDir;
-use crate::outside_store::{Ports, ports};
+use crate::external_store::{StoreAndCluster, into_handles};
 use crate::start_failure;
 
 /// How long calls wait while no member can be reached: all of them come back, on a slow machine late.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
-const KEEPER: TaskKind = TaskKind::long_running("member-keeper");
+const SUPERVISOR_TASK: TaskKind = TaskKind::long_running("member-keeper");
 
 /// The members, running or not.
 #[derive(Clone, Debug)]
 pub struct LocalCluster {
     directory: PathBuf,
-    members: Vec<Member>,
+    members: Vec<LocalMemberConfig>,
 }
 
 /// One of them, as it is remembered. Members know each other by their ports, so these stay.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Member {
+struct LocalMemberConfig {
     name: String,
     client_port: u16,
     native_port: u16,
@@ -60,7 +60,7 @@ impl LocalCluster {
         let members = match fs::read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let local = Self { directory, members: choose_ports(size)? };
-                local.certify()?;
+                local.issue_certificates()?;
                 // Last, since it says that everything else is there.
                 replace(&path, &serde_json::to_vec(&local.members)?, Durability::Durable)?;
                 return Ok(local);
@@ -74,35 +74,38 @@ impl LocalCluster {
     }
 
     /// Keeps all members running until `tasks` are cancelled.
-    pub fn keep(&self, tasks: &Tasks) -> Result<()> {
-        self.check_room()?;
+    pub fn supervise(&self, tasks: &Tasks) -> Result<()> {
+        self.check_disk_space()?;
         for member in &self.members {
-            tasks.spawn(KEEPER, self.companion(member)?.supervise());
+            tasks.spawn(SUPERVISOR_TASK, self.system_process(member)?.supervise());
         }
         Ok(())
     }
 
     /// Refuses a disk on which not all members can begin: each would only say so in its own log.
-    fn check_room(&self) -> Result<()> {
-        let is_new = |member: &&Member| {
+    fn check_disk_space(&self) -> Result<()> {
+        let is_new = |member: &&LocalMemberConfig| {
             self.data_dir(member).is_ok_and(|data_dir| !data_dir.store().exists())
         };
-        let each = synod_member::MemberOptions::new(&self.directory).replica.segment_bytes;
-        let needed = self.members.iter().filter(is_new).map(|_| u64::from(each)).sum();
+        let per_member = synod_member::MemberOptions::new(&self.directory).replica.segment_bytes;
+        let needed = self.members.iter().filter(is_new).map(|_| u64::from(per_member)).sum();
         if synod_sys::file::has_free_space(&self.directory, needed) {
             return Ok(());
         }
-        Err(start_failure::open(OpenMemberError::DiskFull { path: self.directory.clone(), needed }))
+        Err(start_failure::from_open_error(OpenMemberError::DiskFull {
+            path: self.directory.clone(),
+            needed,
+        }))
     }
 
     /// Connects to the first member that serves clients, which takes a quorum.
-    pub async fn connect(&self, tasks: &Tasks) -> Result<Ports> {
-        let members = self.members.iter().map(|member| at(member.native_port));
+    pub async fn connect(&self, tasks: &Tasks) -> Result<StoreAndCluster> {
+        let members = self.members.iter().map(|member| loopback_address(member.native_port));
         let mut options = synod_remote::RemoteOptions::new(members);
         options.security = RemoteSecurity::Tls(self.tls()?);
         options.tasks = tasks.child();
-        options.timeout = PATIENCE;
-        RemoteStore::connect(options).await.map(ports).map_err(|error| {
+        options.timeout = RECONNECT_TIMEOUT;
+        RemoteStore::connect(options).await.map(into_handles).map_err(|error| {
             let message = format!(
                 "the members on this machine cannot be used, and nothing was started: {error}; their \
                  messages are in {}",
@@ -114,12 +117,12 @@ impl LocalCluster {
 
     /// How to speak with the members: to them the data directory's owner is one of them.
     pub fn tls(&self) -> Result<Arc<ClientConfig>> {
-        tls_of_member(&self.data_dir(&self.members[0])?)
+        member_tls_config(&self.data_dir(&self.members[0])?)
     }
 
     /// Ends all members, once nobody keeps them any more.
     pub async fn stop(self) -> Result<()> {
-        let members = self.members.iter().map(|member| self.companion(member));
+        let members = self.members.iter().map(|member| self.system_process(member));
         let members = members.collect::<Result<Vec<_>>>()?;
         // All at once, since none has anything to hand over to the others.
         let stopped = join_all(members.into_iter().map(SystemProcess::stop)).await;
@@ -137,12 +140,12 @@ impl LocalCluster {
     pub fn processes(&self) -> Result<Vec<Process>> {
         let mut processes = Vec::new();
         for member in &self.members {
-            processes.extend(self.companion(member)?.process()?);
+            processes.extend(self.system_process(member)?.process()?);
         }
         Ok(processes)
     }
 
-    fn companion(&self, member: &Member) -> Result<SystemProcess> {
+    fn system_process(&self, member: &LocalMemberConfig) -> Result<SystemProcess> {
         let text = |path: &Path| {
             path.to_str().map(str::to_owned).context("the data directory's name is no text")
         };
@@ -150,9 +153,9 @@ impl LocalCluster {
         let credentials = text(&credentials_file(&data_dir))?;
         let flags = [
             ("--name", member.name.clone()),
-            ("--listen-client", at(member.client_port)),
-            ("--listen-native", at(member.native_port)),
-            ("--listen-peer", at(member.peer_port)),
+            ("--listen-client", loopback_address(member.client_port)),
+            ("--listen-native", loopback_address(member.native_port)),
+            ("--listen-peer", loopback_address(member.peer_port)),
             ("--initial-cluster", self.initial_cluster()),
             ("--initial-cluster-token", self.token()),
             ("--client-cert", credentials.clone()),
@@ -165,7 +168,7 @@ impl LocalCluster {
     }
 
     /// Gives each member a certificate of the cluster's own authority.
-    fn certify(&self) -> Result<()> {
+    fn issue_certificates(&self) -> Result<()> {
         let cluster = InitialCluster::parse(&self.token(), &self.initial_cluster())?;
         let first = cluster.bootstrap_config(&self.members[0].name)?.identity();
         let authority = ClusterCa::create(first.cluster)?;
@@ -185,13 +188,14 @@ impl LocalCluster {
         self.directory.join("authority.pem")
     }
 
-    fn data_dir(&self, member: &Member) -> Result<DataDir> {
+    fn data_dir(&self, member: &LocalMemberConfig) -> Result<DataDir> {
         DataDir::resolve(Some(self.directory.join(&member.name).join("data")))
     }
 
     fn initial_cluster(&self) -> String {
         let members = self.members.iter();
-        let members = members.map(|one| format!("{}=http://{}", one.name, at(one.peer_port)));
+        let members = members
+            .map(|member| format!("{}=http://{}", member.name, loopback_address(member.peer_port)));
         members.collect::<Vec<_>>().join(",")
     }
 
@@ -201,11 +205,11 @@ impl LocalCluster {
     }
 }
 
-fn at(port: u16) -> String {
+fn loopback_address(port: u16) -> String {
     format!("{}:{port}", Ipv4Addr::LOCALHOST)
 }
 
-fn choose_ports(size: u8) -> io::Result<Vec<Member>> {
+fn choose_ports(size: u8) -> io::Result<Vec<LocalMemberConfig>> {
     // Held until all are chosen, so that none is chosen twice.
     let mut held = Vec::new();
     let mut free = || {
@@ -216,7 +220,12 @@ fn choose_ports(size: u8) -> io::Result<Vec<Member>> {
     };
     let member = |number| {
         let name = format!("n{number}");
-        Ok(Member { name, client_port: free()?, native_port: free()?, peer_port: free()? })
+        Ok(LocalMemberConfig {
+            name,
+            client_port: free()?,
+            native_port: free()?,
+            peer_port: free()?,
+        })
     };
     (1..=size).map(member).collect()
 }

@@ -10,8 +10,8 @@ use synod_sys::lock::{self, LockFile};
 use crate::data_dir::DataDir;
 
 /// How often the lock is tried: who only looks whether it is held, holds it for that moment.
-const TRIES: u32 = 20;
-const AGAIN: Duration = Duration::from_millis(5);
+const LOCK_ATTEMPTS: u32 = 20;
+const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Takes the directory for a daemon.
 pub fn lock(data_dir: &DataDir) -> Result<LockFile> {
@@ -23,19 +23,19 @@ pub fn lock_for_member(data_dir: &DataDir) -> Result<LockFile> {
     acquire(data_dir, "member or daemon", "each member needs its own --data-dir")
 }
 
-fn acquire(data_dir: &DataDir, rival: &str, remedy: &str) -> Result<LockFile> {
-    let mut tries = 1;
+fn acquire(data_dir: &DataDir, holder_kind: &str, hint: &str) -> Result<LockFile> {
+    let mut attempts = 1;
     loop {
         match LockFile::acquire(&data_dir.lock()) {
             Ok(lock) => return Ok(lock),
-            Err(lock::Error::Held { .. }) if tries < TRIES => {
-                tries += 1;
-                std::thread::sleep(AGAIN);
+            Err(lock::Error::Held { .. }) if attempts < LOCK_ATTEMPTS => {
+                attempts += 1;
+                std::thread::sleep(RETRY_INTERVAL);
             }
             Err(lock::Error::Held { holder, .. }) => {
                 let dir = data_dir.path().display();
                 let message =
-                    format!("another {rival}, {holder}, holds {dir}; {remedy} [SYN-0003]");
+                    format!("another {holder_kind}, {holder}, holds {dir}; {hint} [SYN-0003]");
                 return Err(DirectoryHeld(message).into());
             }
             Err(error) => return Err(error.into()),
@@ -44,7 +44,7 @@ fn acquire(data_dir: &DataDir, rival: &str, remedy: &str) -> Result<LockFile> {
 }
 
 /// Says what is wrong with the store.
-pub fn open(error: OpenMemberError) -> anyhow::Error {
+pub fn from_open_error(error: OpenMemberError) -> anyhow::Error {
     let code = match &error {
         OpenMemberError::DiskFull { .. } => {
             let message = format!(

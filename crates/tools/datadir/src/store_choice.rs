@@ -15,8 +15,8 @@ use synod_sys::lock::LockFile;
 use synod_task::Tasks;
 
 use crate::data_dir::DataDir;
+use crate::external_store::ExternalStore;
 use crate::local_cluster::LocalCluster;
-use crate::outside_store::OutsideStore;
 use crate::store_members::StoreMembers;
 use crate::store_url::StoreUrl;
 
@@ -24,17 +24,17 @@ use crate::store_url::StoreUrl;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum StoreChoice {
     /// In a cluster that others look after.
-    Elsewhere(StoreUrl),
+    External(StoreUrl),
     /// In a cluster of so many members on this machine.
     Members(u8),
     /// In its own process.
     #[default]
-    Own,
+    Embedded,
 }
 
 /// From when a choice counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Chosen {
+pub enum ChoiceEffect {
     /// The daemon that runs cannot take it: it has other credentials, is bound to the cluster from before a restore,
     /// or is of an earlier release.
     ForNextDaemon,
@@ -43,30 +43,30 @@ pub enum Chosen {
 
 /// What the cluster behind a new list is to the one that keeps the directory's apps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kinship {
+enum ClusterRelation {
     /// Its id is not the known one, but it holds this directory's instances, as after a restore.
-    Heir,
-    None,
+    Restored,
+    Unrelated,
     Same,
 }
 
 /// How long a daemon may take to notice a new list, and how often to look whether it has.
-const TAKEN_MAX: Duration = Duration::from_secs(10);
-const LOOK: Duration = Duration::from_millis(50);
+const SWITCH_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How many members are named.
-const MEMBERS: &str = "members:";
+const MEMBERS_PREFIX: &str = "members:";
 
 impl FromStr for StoreChoice {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
         if text == "own" {
-            return Ok(Self::Own);
+            return Ok(Self::Embedded);
         }
-        match text.strip_prefix(MEMBERS).map(str::parse) {
+        match text.strip_prefix(MEMBERS_PREFIX).map(str::parse) {
             Some(Ok(size)) => Ok(Self::Members(size)),
-            _ => text.parse().map(Self::Elsewhere),
+            _ => text.parse().map(Self::External),
         }
     }
 }
@@ -74,72 +74,74 @@ impl FromStr for StoreChoice {
 impl fmt::Display for StoreChoice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Elsewhere(url) => url.fmt(f),
-            Self::Members(size) => write!(f, "{MEMBERS}{size}"),
-            Self::Own => f.write_str("own"),
+            Self::External(url) => url.fmt(f),
+            Self::Members(size) => write!(f, "{MEMBERS_PREFIX}{size}"),
+            Self::Embedded => f.write_str("own"),
         }
     }
 }
 
 impl StoreChoice {
     /// What the directory's daemons use.
-    pub fn of(data_dir: &DataDir) -> Result<Self> {
+    pub fn load(data_dir: &DataDir) -> Result<Self> {
         let path = data_dir.store_choice();
-        let Some(text) = DataDir::read(&path)? else { return Ok(Self::Own) };
+        let Some(text) = DataDir::read_trusted(&path)? else { return Ok(Self::Embedded) };
         text.trim().parse().map_err(anyhow::Error::msg).with_context(|| {
             format!("{} can't be read; delete it to use the daemon's own store", path.display())
         })
     }
 
     /// Whether a daemon of this directory may have kept something: always, where others keep it, too.
-    pub fn is_begun(data_dir: &DataDir) -> Result<bool> {
-        Ok(Self::of(data_dir)? != Self::Own || data_dir.store().exists())
+    pub fn may_have_state(data_dir: &DataDir) -> Result<bool> {
+        Ok(Self::load(data_dir)? != Self::Embedded || data_dir.store().exists())
     }
 
     /// Has the directory's daemons use this store, if it can be used. Nothing that runs may be left behind in the
     /// one before, so while something runs only another way to the same store is taken.
-    pub async fn choose(&self, data_dir: &DataDir) -> Result<Chosen> {
-        let used = Self::of(data_dir)?;
-        if used == *self {
-            return Ok(Chosen::InUse);
+    pub async fn choose(&self, data_dir: &DataDir) -> Result<ChoiceEffect> {
+        let current = Self::load(data_dir)?;
+        if current == *self {
+            return Ok(ChoiceEffect::InUse);
         }
         let has_daemon = LockFile::holder(&data_dir.lock())?.is_some();
         if has_daemon || offline::is_any_running(data_dir.path())? {
-            return match (&used, self) {
-                (Self::Elsewhere(old), Self::Elsewhere(new)) if new.speaks_like(old) => {
-                    let kinship = kinship(data_dir, old, new).await?;
-                    if kinship == Kinship::None {
-                        return Err(self.conflict(&used, data_dir).into());
+            return match (&current, self) {
+                (Self::External(old), Self::External(new)) if new.has_same_protocol(old) => {
+                    let relation = cluster_relation(data_dir, old, new).await?;
+                    if relation == ClusterRelation::Unrelated {
+                        return Err(self.conflict(&current, data_dir).into());
                     }
-                    self.remember(data_dir)?;
-                    let may_take = kinship == Kinship::Same && new.is_reached_like(old);
-                    let is_in_use = !has_daemon || may_take && is_taken(data_dir, new).await;
-                    Ok(if is_in_use { Chosen::InUse } else { Chosen::ForNextDaemon })
+                    self.save(data_dir)?;
+                    let can_switch =
+                        relation == ClusterRelation::Same && new.differs_only_in_members(old);
+                    let is_in_use =
+                        !has_daemon || can_switch && wait_for_switch(data_dir, new).await;
+                    Ok(if is_in_use { ChoiceEffect::InUse } else { ChoiceEffect::ForNextDaemon })
                 }
-                _ => Err(self.conflict(&used, data_dir).into()),
+                _ => Err(self.conflict(&current, data_dir).into()),
             };
         }
-        if let Self::Members(size) = used {
+        if let Self::Members(size) = current {
             // Those of a daemon that was killed.
             LocalCluster::new(data_dir, size)?.stop().await?;
         }
-        if let Self::Elsewhere(url) = self {
+        if let Self::External(url) = self {
             let tasks = Tasks::new();
-            OutsideStore::connect(url, None, &tasks).await?;
+            ExternalStore::connect(url, None, &tasks).await?;
             tasks.cancel();
         }
         data_dir.create()?;
-        self.remember(data_dir)?;
-        Ok(Chosen::InUse)
+        self.save(data_dir)?;
+        Ok(ChoiceEffect::InUse)
     }
 
-    fn conflict(&self, used: &Self, data_dir: &DataDir) -> Failure {
+    fn conflict(&self, current: &Self, data_dir: &DataDir) -> Failure {
         let message = format!(
             "{} keeps its apps in {}, and not in {}; end them with `synod down --all`, and a daemon \
              that stays with `synod daemon stop`, or name another directory with --data-dir \
              [SYN-0015]",
             data_dir.path().display(),
-            used.description(),
+            current.description(),
             self.description()
         );
         Failure::new(FailureKind::Conflict, message)
@@ -147,16 +149,16 @@ impl StoreChoice {
 
     fn description(&self) -> String {
         match self {
-            Self::Elsewhere(url) => format!("the store {url}"),
+            Self::External(url) => format!("the store {url}"),
             Self::Members(size) => format!("a cluster of {size} members on this machine"),
-            Self::Own => "a store of its own".into(),
+            Self::Embedded => "a store of its own".into(),
         }
     }
 
-    fn remember(&self, data_dir: &DataDir) -> Result<()> {
+    fn save(&self, data_dir: &DataDir) -> Result<()> {
         let path = data_dir.store_choice();
         let written = match self {
-            Self::Own => match fs::remove_file(&path) {
+            Self::Embedded => match fs::remove_file(&path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
                 removed => removed,
             },
@@ -166,36 +168,40 @@ impl StoreChoice {
     }
 }
 
-async fn kinship(data_dir: &DataDir, old: &StoreUrl, new: &StoreUrl) -> Result<Kinship> {
+async fn cluster_relation(
+    data_dir: &DataDir,
+    old: &StoreUrl,
+    new: &StoreUrl,
+) -> Result<ClusterRelation> {
     let tasks = Tasks::new();
-    let store = OutsideStore::connect(new, None, &tasks).await?;
+    let store = ExternalStore::connect(new, None, &tasks).await?;
     let unusable = |error: synod_store::Error| {
         let message = format!("the store {new} cannot be used, and nothing was changed: {error}");
         Failure::new(FailureKind::Unreachable, message)
     };
-    let found = store.listing().await.map_err(unusable)?.cluster;
-    let known = StoreMembers::of(data_dir, old).and_then(|known| known.cluster());
-    let kinship = match DataDir::read(&data_dir.node())? {
-        _ if known == Some(found) => Kinship::Same,
+    let found = store.list_members().await.map_err(unusable)?.cluster;
+    let known = StoreMembers::load(data_dir, old).and_then(|known| known.cluster());
+    let relation = match DataDir::read_trusted(&data_dir.node())? {
+        _ if known == Some(found) => ClusterRelation::Same,
         Some(node) => {
             let (assigned, _) =
-                AssignmentWatch::open(store.ports().0, node.trim()).await.map_err(unusable)?;
-            if assigned.is_empty() { Kinship::None } else { Kinship::Heir }
+                AssignmentWatch::open(store.handles().0, node.trim()).await.map_err(unusable)?;
+            if assigned.is_empty() { ClusterRelation::Unrelated } else { ClusterRelation::Restored }
         }
-        None => Kinship::None,
+        None => ClusterRelation::Unrelated,
     };
     tasks.cancel();
-    Ok(kinship)
+    Ok(relation)
 }
 
 /// Whether the daemon writes down in time that it uses this list.
-async fn is_taken(data_dir: &DataDir, url: &StoreUrl) -> bool {
-    let noted = async {
-        while StoreMembers::of(data_dir, url).is_none() {
-            tokio::time::sleep(LOOK).await;
+async fn wait_for_switch(data_dir: &DataDir, url: &StoreUrl) -> bool {
+    let switched = async {
+        while StoreMembers::load(data_dir, url).is_none() {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
-    tokio::time::timeout(TAKEN_MAX, noted).await.is_ok()
+    tokio::time::timeout(SWITCH_TIMEOUT, switched).await.is_ok()
 }
 
 #[cfg(test)]
@@ -203,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_choice_is_read_as_it_was_written() {
+    fn choice_round_trips() {
         for text in ["own", "members:3", "synod://a:1,b:2"] {
             assert_eq!(text.parse::<StoreChoice>().expect("a choice").to_string(), text);
         }

@@ -26,10 +26,10 @@ pub struct StoreMembers {
 
 impl StoreMembers {
     /// What is known of this store. Without a readable file nothing is, and the named addresses have to do.
-    pub fn of(data_dir: &DataDir, url: &StoreUrl) -> Option<Self> {
+    pub fn load(data_dir: &DataDir, url: &StoreUrl) -> Option<Self> {
         let path = data_dir.store_members();
         let read = || -> Result<Option<Self>> {
-            Ok(DataDir::read(&path)?.as_deref().map(serde_json::from_str).transpose()?)
+            Ok(DataDir::read_trusted(&path)?.as_deref().map(serde_json::from_str).transpose()?)
         };
         let known = read().unwrap_or_else(|error| {
             tracing::warn!(file = %path.display(), %error, "the store's members are learned anew");

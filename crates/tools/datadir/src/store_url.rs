@@ -11,12 +11,12 @@ use std::str::FromStr;
 
 use anyhow::Result;
 
-use crate::access::{Access, is_tls};
+use crate::access::{ClusterAccess, is_tls};
 
 /// A cluster, by what it speaks and where its members are.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreUrl {
-    pub kind: Kind,
+    pub kind: StoreProtocol,
     /// As `host:port`.
     members: Vec<String>,
     /// What comes after the question mark, by its name.
@@ -27,7 +27,7 @@ pub struct StoreUrl {
 const FIELDS: [&str; 5] = ["cacert", "cert", "key", "password-file", "user"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum StoreProtocol {
     Etcd,
     Synod,
 }
@@ -39,19 +39,19 @@ impl StoreUrl {
 
     /// Whether both name the same keys, if they name the same cluster. A Synod cluster keeps those of its etcd API
     /// apart.
-    pub(crate) fn speaks_like(&self, other: &Self) -> bool {
+    pub(crate) fn has_same_protocol(&self, other: &Self) -> bool {
         self.kind == other.kind
     }
 
     /// Whether they differ in nothing but their members.
-    pub fn is_reached_like(&self, other: &Self) -> bool {
-        self.speaks_like(other) && self.fields == other.fields
+    pub fn differs_only_in_members(&self, other: &Self) -> bool {
+        self.has_same_protocol(other) && self.fields == other.fields
     }
 
-    pub fn access(&self) -> Access {
+    pub fn access(&self) -> ClusterAccess {
         let file = |name: &str| self.fields.get(name).map(PathBuf::from);
         let user = self.fields.get("user").and_then(|name| name.to_str());
-        Access {
+        ClusterAccess {
             cacert: file("cacert"),
             cert: file("cert").zip(file("key")),
             user: user.map(str::to_owned).zip(file("password-file")),
@@ -63,13 +63,13 @@ impl FromStr for StoreUrl {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || {
+        let invalid = || {
             format!(
                 "{text:?} names no store; write synod://HOST:PORT or etcd://HOST:PORT, with a comma \
                  between several members, or own"
             )
         };
-        let (scheme, rest) = text.split_once("://").ok_or_else(wrong)?;
+        let (scheme, rest) = text.split_once("://").ok_or_else(invalid)?;
         let (members, query) = rest.split_once('?').unwrap_or((rest, ""));
         if members.contains('@') {
             return Err("a password would be seen and kept here; name a user and a file with \
@@ -77,27 +77,27 @@ impl FromStr for StoreUrl {
                 .into());
         }
         let kind = match scheme {
-            "etcd" | "etcds" | "https" => Kind::Etcd,
-            "synod" | "synods" => Kind::Synod,
-            _ => return Err(wrong()),
+            "etcd" | "etcds" | "https" => StoreProtocol::Etcd,
+            "synod" | "synods" => StoreProtocol::Synod,
+            _ => return Err(invalid()),
         };
-        let fields = fields(query)?;
+        let fields = parse_query(query)?;
         if is_tls(text) && !fields.contains_key("cacert") {
             return Err("name the authority of the store's certificates with ?cacert=FILE".into());
         }
-        if kind == Kind::Synod && fields.contains_key("user") {
+        if kind == StoreProtocol::Synod && fields.contains_key("user") {
             return Err("only etcd:// has users; synod:// knows its clients by ?cert=FILE".into());
         }
         let members: Vec<&str> = members.trim_end_matches('/').split(',').collect();
         if !members.iter().all(|member| is_address(member)) {
-            return Err(wrong());
+            return Err(invalid());
         }
         Ok(Self { kind, members: members.into_iter().map(str::to_owned).collect(), fields })
     }
 }
 
 /// Reads what follows the question mark.
-fn fields(query: &str) -> Result<BTreeMap<&'static str, OsString>, String> {
+fn parse_query(query: &str) -> Result<BTreeMap<&'static str, OsString>, String> {
     let mut given = BTreeMap::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -114,15 +114,15 @@ fn fields(query: &str) -> Result<BTreeMap<&'static str, OsString>, String> {
         };
         given.insert(field, value);
     }
-    for (one, other) in [
+    for (field, required) in [
         ("cert", "key"),
         ("key", "cert"),
         ("cert", "cacert"),
         ("user", "password-file"),
         ("password-file", "user"),
     ] {
-        if given.contains_key(one) && !given.contains_key(other) {
-            return Err(format!("{one}= needs {other}="));
+        if given.contains_key(field) && !given.contains_key(required) {
+            return Err(format!("{field}= needs {required}="));
         }
     }
     Ok(given)
@@ -165,12 +165,12 @@ pub fn is_address(text: &str) -> bool {
 impl fmt::Display for StoreUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = match self.kind {
-            Kind::Etcd => "etcd",
-            Kind::Synod => "synod",
+            StoreProtocol::Etcd => "etcd",
+            StoreProtocol::Synod => "synod",
         };
         write!(f, "{scheme}://{}", self.members.join(","))?;
-        for (at, (name, value)) in self.fields.iter().enumerate() {
-            write!(f, "{}{name}=", if at == 0 { '?' } else { '&' })?;
+        for (index, (name, value)) in self.fields.iter().enumerate() {
+            write!(f, "{}{name}=", if index == 0 { '?' } else { '&' })?;
             encode(value, f)?;
         }
         Ok(())
@@ -182,17 +182,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stores_are_named_by_url() {
+    fn parses_and_validates_urls() {
         for text in ["etcd://a:1", "synod://a:1,[::1]:2"] {
             assert_eq!(text.parse::<StoreUrl>().expect("a store").to_string(), text);
         }
-        for wrong in
+        for invalid in
             ["", "a:1", "etcd://", "etcd://a", "http://a:1", "etcd://a:1/prefix", "etcd://:1"]
         {
-            let error = wrong.parse::<StoreUrl>().expect_err("no store");
-            assert!(error.contains("synod://HOST:PORT"), "{wrong:?}: {error}");
+            let error = invalid.parse::<StoreUrl>().expect_err("no store");
+            assert!(error.contains("synod://HOST:PORT"), "{invalid:?}: {error}");
         }
-        for (wrong, part) in [
+        for (invalid, part) in [
             ("etcd://me:secret@a:1", "password-file=FILE"),
             ("https://a:1", "?cacert=FILE"),
             ("etcd://a:1?cert=/c&cacert=/a", "cert= needs key="),
@@ -204,23 +204,23 @@ mod tests {
             ("etcd://a:1?cacert=/100%", "%25"),
             ("etcd://a:1?cacert=/%+1", "%25"),
         ] {
-            let error = wrong.parse::<StoreUrl>().expect_err(wrong);
+            let error = invalid.parse::<StoreUrl>().expect_err(invalid);
             assert!(error.contains(part) && !error.contains("secret"), "{error}");
         }
     }
 
     #[test]
-    fn what_a_store_asks_for_is_kept_as_names_of_files() {
+    fn stores_credentials_as_absolute_paths() {
         let text = "https://a:1,b:2?user=me&password-file=/p&cacert=ca.pem&key=/k&cert=/c";
         let url: StoreUrl = text.parse().expect("a store");
         let cacert = std::path::absolute("ca.pem").expect("there is a current directory");
-        let kept = format!(
+        let canonical = format!(
             "etcd://a:1,b:2?cacert={}&cert=/c&key=/k&password-file=/p&user=me",
             cacert.display()
         );
-        assert_eq!(url.to_string(), kept);
-        assert_eq!(kept.parse(), Ok(url.clone()));
-        let access = Access {
+        assert_eq!(url.to_string(), canonical);
+        assert_eq!(canonical.parse(), Ok(url.clone()));
+        let access = ClusterAccess {
             cacert: Some(cacert),
             cert: Some(("/c".into(), "/k".into())),
             user: Some(("me".into(), "/p".into())),
@@ -229,11 +229,11 @@ mod tests {
     }
 
     #[test]
-    fn any_path_is_read_as_it_was_written() {
+    fn any_path_round_trips() {
         let path = OsString::from_vec((1..=255).collect());
         let path = PathBuf::from("/").join(path);
         let fields = BTreeMap::from([("cacert", path.clone().into())]);
-        let url = StoreUrl { kind: Kind::Synod, members: vec!["a:1".into()], fields };
+        let url = StoreUrl { kind: StoreProtocol::Synod, members: vec!["a:1".into()], fields };
         let text = url.to_string();
         assert!(text.bytes().all(|byte| byte.is_ascii_graphic()), "{text}");
         assert_eq!(text.parse(), Ok(url.clone()));

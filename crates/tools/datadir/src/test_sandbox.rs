@@ -28,14 +28,14 @@ pub(crate) fn is_inside() -> bool {
 /// Whether the daemon or its gateway, which restarts it, is in a sandbox that this process is not in.
 pub fn is_foreign(data_dir: &DataDir) -> bool {
     let own = sandbox_of(std::process::id());
-    let gateway = marker(data_dir).exists().then(|| gateway(data_dir)).flatten();
-    let processes = daemon(data_dir).into_iter().chain(gateway);
+    let gateway = marker(data_dir).exists().then(|| gateway_pid(data_dir)).flatten();
+    let processes = daemon_pid(data_dir).into_iter().chain(gateway);
     processes.filter_map(sandbox_of).any(|sandbox| Some(sandbox) != own)
 }
 
 /// Whether the daemon is in the same sandbox as this process, or both are in none.
 pub fn is_shared(data_dir: &DataDir) -> bool {
-    daemon(data_dir).and_then(sandbox_of) == sandbox_of(std::process::id())
+    daemon_pid(data_dir).and_then(sandbox_of) == sandbox_of(std::process::id())
 }
 
 /// Fails if an app that needs its real data would start in the sandbox of a test.
@@ -51,14 +51,14 @@ pub fn refuse_foreign(data_dir: &DataDir) -> Result<()> {
     Err(Failure::new(FailureKind::Conflict, message).into())
 }
 
-fn daemon(data_dir: &DataDir) -> Option<u32> {
+fn daemon_pid(data_dir: &DataDir) -> Option<u32> {
     match LockFile::holder(&data_dir.lock()) {
         Ok(Some(LockHolder::Process(pid))) => Some(pid),
         _ => None,
     }
 }
 
-fn gateway(data_dir: &DataDir) -> Option<u32> {
+fn gateway_pid(data_dir: &DataDir) -> Option<u32> {
     let own = data_dir.path().canonicalize().ok()?;
     let is_own = |dir: &[u8]| fs::canonicalize(OsStr::from_bytes(dir)).is_ok_and(|dir| dir == own);
     let entries = fs::read_dir("/proc").ok()?.flatten();

@@ -24,7 +24,7 @@ use std::time::SystemTime;
 
 use anyhow::Result;
 use synod_client::AdminClient;
-use synod_datadir::access::Access;
+use synod_datadir::access::ClusterAccess;
 use synod_operation::{Failure, Interrupts, Reporter, kind_of};
 use synod_store::{KeyRange, Revision};
 use synod_task::Tasks;
@@ -48,10 +48,10 @@ fn is_ahead(revision: Revision, at: Revision) -> bool {
 pub struct MigrationOptions {
     /// The members of the source, such as `etcd://10.0.0.1:2379,10.0.0.2:2379`.
     pub source: String,
-    pub source_access: Access,
+    pub source_access: ClusterAccess,
     /// The client URL of a member of the target.
     pub to: String,
-    pub target_access: Access,
+    pub target_access: ClusterAccess,
     /// Only keys with this prefix are copied.
     pub prefix: String,
     /// Keep applying the source's changes until the first interrupt.

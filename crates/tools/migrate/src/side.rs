@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
-use synod_datadir::access::{Access, is_tls};
+use synod_datadir::access::{ClusterAccess, is_tls};
 use synod_etcd_store::{EtcdStore, EtcdStoreOptions, StorageUsage};
 use synod_keyspace::Error as Refusal;
 use synod_operation::{Failure, FailureKind};
@@ -76,7 +76,7 @@ impl Side {
     pub(crate) async fn connect(
         url: &str,
         schemes: &[&str],
-        access: &Access,
+        access: &ClusterAccess,
         prefix: &str,
         tasks: &Tasks,
     ) -> Result<Self> {

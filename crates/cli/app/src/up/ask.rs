@@ -83,6 +83,6 @@ pub(super) fn has_moved(session: &Session, known: &Path, app: &App) -> Result<bo
     Ok(match fs::canonicalize(known) {
         Ok(path) => fs::canonicalize(&app.path).is_ok_and(|own| own == path),
         // With a store elsewhere it may be a file of another machine.
-        Err(_) => !matches!(StoreChoice::of(&session.data_dir)?, StoreChoice::Elsewhere(_)),
+        Err(_) => !matches!(StoreChoice::load(&session.data_dir)?, StoreChoice::External(_)),
     })
 }

@@ -33,7 +33,7 @@ pub(super) async fn run(session: &Session, app: App, force: bool) -> Result<Exit
     let surroundings = Some(surroundings::gather(&app, terminal)?);
     let named = surroundings::named(&app);
     // Without a store there never was a daemon.
-    let mut plan = if StoreChoice::is_begun(data_dir)? {
+    let mut plan = if StoreChoice::may_have_state(data_dir)? {
         // What is yet to be built may come out as it was.
         let mut builds = builds::digests(&app)?;
         builds.retain(|name, _| stale.iter().all(|(service, _)| service != name));

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use synod_datadir::access::Access;
+use synod_datadir::access::ClusterAccess;
 
 /// Access to the source. The flags are etcdctl's, prefixed with `source-`.
 #[derive(Debug, Args)]
@@ -46,8 +46,8 @@ pub(super) struct TargetAccess {
 }
 
 impl SourceAccess {
-    pub(super) fn access(&self) -> Access {
-        Access {
+    pub(super) fn access(&self) -> ClusterAccess {
+        ClusterAccess {
             cacert: self.source_cacert.clone(),
             cert: self.source_cert.clone().zip(self.source_key.clone()),
             user: self.source_user.clone().zip(self.source_password_file.clone()),
@@ -56,8 +56,8 @@ impl SourceAccess {
 }
 
 impl TargetAccess {
-    pub(super) fn access(&self) -> Access {
+    pub(super) fn access(&self) -> ClusterAccess {
         let cert = self.to_cert.clone().zip(self.to_key.clone());
-        Access { cacert: self.to_cacert.clone(), cert, user: None }
+        ClusterAccess { cacert: self.to_cacert.clone(), cert, user: None }
     }
 }

@@ -46,14 +46,14 @@ fn arrange(data_dir: &DataDir) -> Result<()> {
     };
     let environment = env::vars_os().filter_map(text).collect();
     let note = Note { program: env::current_exe()?, environment };
-    let path = data_dir.succession();
+    let path = data_dir.restart_file();
     replace(&path, &serde_json::to_vec(&note)?, Durability::Volatile)
         .with_context(|| format!("cannot write {}", path.display()))
 }
 
 /// Has no daemon follow the one that died.
 pub fn call_off(data_dir: &DataDir) -> Result<()> {
-    let path = data_dir.succession();
+    let path = data_dir.restart_file();
     match fs::remove_file(&path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             Err(error).with_context(|| format!("cannot remove {}", path.display()))
@@ -64,7 +64,7 @@ pub fn call_off(data_dir: &DataDir) -> Result<()> {
 
 /// Whether a daemon is to follow.
 pub(crate) fn is_arranged(data_dir: &DataDir) -> bool {
-    data_dir.succession().exists()
+    data_dir.restart_file().exists()
 }
 
 /// Why no daemon is heard.
@@ -79,7 +79,7 @@ pub(crate) fn absence(data_dir: &DataDir) -> DaemonLiveness {
 /// Starts the daemon that is to follow, and does not wait for it.
 pub(crate) fn follow(data_dir: &DataDir) -> Result<()> {
     // It was called off just now.
-    let Some(note) = DataDir::read(&data_dir.succession())? else { return Ok(()) };
+    let Some(note) = DataDir::read_trusted(&data_dir.restart_file())? else { return Ok(()) };
     let Note { mut program, environment } = serde_json::from_str(&note)?;
     if !program.exists() {
         // It was moved. This process is the same program, wherever that is now.

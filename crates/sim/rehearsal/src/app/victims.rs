@@ -75,7 +75,7 @@ impl<'a> Victims<'a> {
             },
             Victim::DataPlane => data_plane::processes(self.data_dir)?.pop(),
             Victim::Member => {
-                let StoreChoice::Members(size) = StoreChoice::of(self.data_dir)? else {
+                let StoreChoice::Members(size) = StoreChoice::load(self.data_dir)? else {
                     return Ok(false);
                 };
                 // Another one each time.

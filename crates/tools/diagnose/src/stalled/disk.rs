@@ -8,7 +8,7 @@ pub fn full(data_dir: &DataDir) -> Option<Cause> {
     let needed =
         u64::from(synod_member::MemberOptions::new(data_dir.store()).replica.segment_bytes);
     let room = synod_sys::file::disk_space(data_dir.path())?;
-    if room.free >= needed || matches!(StoreChoice::of(data_dir), Ok(StoreChoice::Elsewhere(_))) {
+    if room.free >= needed || matches!(StoreChoice::load(data_dir), Ok(StoreChoice::External(_))) {
         return None;
     }
     let (path, free_mib, needed_mib) = (data_dir.path().display(), room.free >> 20, needed >> 20);

@@ -12,10 +12,10 @@ use synod_store::{Cluster, Consistency, Error, Store};
 use synod_task::Tasks;
 
 use crate::store_members::StoreMembers;
-use crate::store_url::{Kind, StoreUrl};
+use crate::store_url::{StoreProtocol, StoreUrl};
 
 /// A store that `--store` names.
-pub struct OutsideStore {
+pub struct ExternalStore {
     pub client: StoreClient,
     /// Where the client looks for members.
     pub endpoints: SharedEndpoints,
@@ -27,7 +27,7 @@ pub enum StoreClient {
 }
 
 /// Who belongs to a cluster.
-pub struct Listing {
+pub struct ClusterListing {
     pub cluster: ClusterId,
     /// Where the members speak this client's protocol.
     pub store_urls: Vec<String>,
@@ -35,7 +35,7 @@ pub struct Listing {
     pub client_urls: Vec<String>,
 }
 
-impl OutsideStore {
+impl ExternalStore {
     /// Connects to the first member that answers, of those that are named and those that are `known`.
     pub async fn connect(
         url: &StoreUrl,
@@ -50,7 +50,7 @@ impl OutsideStore {
             preferred: known.and_then(|known| known.reached.clone()),
         });
         let connected = match url.kind {
-            Kind::Etcd => {
+            StoreProtocol::Etcd => {
                 let mut options = synod_etcd_store::EtcdStoreOptions::new(url.members());
                 options.tasks = tasks.child();
                 options.endpoints = endpoints.clone();
@@ -58,7 +58,7 @@ impl OutsideStore {
                 options.user = access.user(url.members())?;
                 synod_etcd_store::EtcdStore::connect(options).await.map(StoreClient::Etcd)
             }
-            Kind::Synod => {
+            StoreProtocol::Synod => {
                 let mut options = synod_remote::RemoteOptions::new(url.members());
                 options.tasks = tasks.child();
                 options.endpoints = endpoints.clone();
@@ -69,37 +69,37 @@ impl OutsideStore {
         };
         connected.map(|client| Self { client, endpoints }).map_err(|error| {
             // Asking again would not help.
-            let is_lasting = matches!(error, synod_store::Error::Unsupported { .. });
+            let is_permanent = matches!(error, synod_store::Error::Unsupported { .. });
             let message = format!(
                 "the store {url} cannot be used, and nothing was started: {error}; `synod up --store \
                  own` keeps apps in the data directory"
             );
-            Failure::new(if is_lasting { FailureKind::Failed } else { FailureKind::Unreachable }, message).into()
+            Failure::new(if is_permanent { FailureKind::Failed } else { FailureKind::Unreachable }, message).into()
         })
     }
 
-    pub fn ports(&self) -> Ports {
+    pub fn handles(&self) -> StoreAndCluster {
         match &self.client {
-            StoreClient::Etcd(store) => ports(store.clone()),
-            StoreClient::Synod(store) => ports(store.clone()),
+            StoreClient::Etcd(store) => into_handles(store.clone()),
+            StoreClient::Synod(store) => into_handles(store.clone()),
         }
     }
 
     /// The members that a quorum agrees on. A member that is cut off would list those of long ago.
-    pub async fn listing(&self) -> Result<Listing, Error> {
+    pub async fn list_members(&self) -> Result<ClusterListing, Error> {
         match &self.client {
             StoreClient::Etcd(store) => {
                 let (cluster, members) = store.member_list(Consistency::Linearizable).await?;
                 // Etcd's learners accept connections and refuse nearly every call.
                 let voters = members.into_iter().filter(|member| !member.is_learner);
                 let client_urls: Vec<_> = voters.flat_map(|member| member.client_urls).collect();
-                Ok(Listing { cluster, store_urls: client_urls.clone(), client_urls })
+                Ok(ClusterListing { cluster, store_urls: client_urls.clone(), client_urls })
             }
             StoreClient::Synod(store) => {
                 let members = store.members(Consistency::Linearizable).await?;
                 let mut native = synod_member::native_urls(store).await?;
                 let store_urls = members.iter().filter_map(|member| native.remove(&member.id));
-                Ok(Listing {
+                Ok(ClusterListing {
                     cluster: store.cluster_id(),
                     store_urls: store_urls.flatten().collect(),
                     client_urls: members
@@ -113,8 +113,8 @@ impl OutsideStore {
 }
 
 /// Both ports to a store that is not in this process.
-pub(crate) type Ports = (Arc<dyn Store>, Arc<dyn Cluster>);
+pub(crate) type StoreAndCluster = (Arc<dyn Store>, Arc<dyn Cluster>);
 
-pub(crate) fn ports(store: impl Store + Cluster + Clone) -> Ports {
+pub(crate) fn into_handles(store: impl Store + Cluster + Clone) -> StoreAndCluster {
     (Arc::new(store.clone()), Arc::new(store))
 }

@@ -11,43 +11,43 @@ use synod_sys::file::{Durability, replace};
 use crate::data_dir::DataDir;
 
 /// Leaves a note for the next daemon.
-pub fn note(data_dir: &DataDir, app: &str) -> Result<()> {
-    let notes = notes(data_dir);
-    fs::create_dir_all(&notes)
-        .and_then(|()| replace(&notes.join(app), b"", Durability::Durable))
-        .with_context(|| format!("cannot write below {}", notes.display()))
+pub fn record(data_dir: &DataDir, app: &str) -> Result<()> {
+    let directory = marker_dir(data_dir);
+    fs::create_dir_all(&directory)
+        .and_then(|()| replace(&directory.join(app), b"", Durability::Durable))
+        .with_context(|| format!("cannot write below {}", directory.display()))
 }
 
 /// Removes the note, since the app is started again.
-pub fn forget(data_dir: &DataDir, app: &str) -> Result<()> {
-    let note = notes(data_dir).join(app);
-    match fs::remove_file(&note) {
+pub fn cancel(data_dir: &DataDir, app: &str) -> Result<()> {
+    let marker = marker_dir(data_dir).join(app);
+    match fs::remove_file(&marker) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(error).with_context(|| format!("cannot remove {}", note.display()))
+            Err(error).with_context(|| format!("cannot remove {}", marker.display()))
         }
         _ => Ok(()),
     }
 }
 
 /// Takes down the apps that there are notes for.
-pub async fn carry_out(data_dir: &DataDir, jobs: &Jobs) -> Result<()> {
-    let noted = match fs::read_dir(notes(data_dir)) {
+pub async fn apply(data_dir: &DataDir, jobs: &Jobs) -> Result<()> {
+    let markers = match fs::read_dir(marker_dir(data_dir)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        noted => noted?,
+        markers => markers?,
     };
-    for note in noted {
-        let note = note?;
-        let Ok(app) = note.file_name().into_string() else { continue };
+    for marker in markers {
+        let marker = marker?;
+        let Ok(app) = marker.file_name().into_string() else { continue };
         match jobs.down(&app).await {
             Ok(()) => tracing::info!(app, "taken down, as was asked for without a daemon"),
             Err(AppChangeError::NotFound(_)) => {}
             Err(error) => return Err(error.into()),
         }
-        fs::remove_file(note.path())?;
+        fs::remove_file(marker.path())?;
     }
     Ok(())
 }
 
-fn notes(data_dir: &DataDir) -> PathBuf {
+fn marker_dir(data_dir: &DataDir) -> PathBuf {
     data_dir.path().join("down")
 }
