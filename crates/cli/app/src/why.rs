@@ -43,12 +43,12 @@ async fn execute(session: &Session, args: &WhyArgs) -> Result<Exit> {
     let reader = LogReader::new(data_dir.path());
     let what = args.what.as_deref();
     if let Some(trace) = what.and_then(trace_id) {
-        let found = why::of_trace(&client, &reader, &trace).await?;
+        let found = why::diagnose_trace(&client, &reader, &trace).await?;
         return show(terminal, args.output, &found, &trace);
     }
     let is_there = launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await;
     if !matches!(is_there, Ok(true)) {
-        let mut found = why::without_daemon(data_dir, what).await?;
+        let mut found = why::diagnose_offline(data_dir, what).await?;
         found.extend(stalled::disk::full(data_dir));
         if is_there.is_ok() && offline::apps(data_dir.path())?.is_empty() {
             terminal.say("nothing runs; `synod up FILE` starts an app");
@@ -58,17 +58,17 @@ async fn execute(session: &Session, args: &WhyArgs) -> Result<Exit> {
         return show(terminal, args.output, &found, "the daemon");
     }
     let found = match what {
-        Some(url) if url.contains("://") => why::of_url(&client, &reader, url).await?,
+        Some(url) if url.contains("://") => why::diagnose_url(&client, &reader, url).await?,
         Some(word) => {
             let (app, service) = ps::find(&client, word).await?;
-            why::of_app(&client, &reader, &app, service.as_deref()).await?
+            why::diagnose_app(&client, &reader, &app, service.as_deref()).await?
         }
         None => {
             let apps = client.apps(None).await?;
             if apps.is_empty() {
                 terminal.say("nothing runs; `synod up FILE` starts an app");
             }
-            why::of_all(&client, &reader, &apps).await?
+            why::diagnose_all(&client, &reader, &apps).await?
         }
     };
     let found: Vec<_> = stalled::disk::full(data_dir).into_iter().chain(found).collect();

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::Args;
 use synod_cli_session::{Session, block_on};
-use synod_diagnose::doctor::{Finding, State, cluster, disk, pbft};
+use synod_diagnose::doctor::{CheckState, DoctorFinding, cluster, disk, pbft};
 use synod_term::{Cell, Exit, Output, Table, Tone};
 
 use crate::endpoint::EndpointArgs;
@@ -50,7 +50,7 @@ async fn execute(session: &Session, args: &DoctorArgs) -> Result<Exit> {
         (Some(directory), _) => disk::check(directory)?,
         (None, Some(roster)) => pbft::check(&roster).await?,
         (None, None) if !args.asked.is_named() && session.data_dir.pbft().is_dir() => {
-            return Err(cluster::runs_pbft().into());
+            return Err(cluster::pbft_error().into());
         }
         (None, None) => {
             let client_at = |url: &str| args.asked.client_at(url, session);
@@ -61,17 +61,17 @@ async fn execute(session: &Session, args: &DoctorArgs) -> Result<Exit> {
         session.terminal.data(&serde_json::to_string_pretty(&findings)?)?;
     } else {
         let mut table = Table::new(["CHECK", "STATE", "DETAIL"]);
-        for Finding { check, state, detail } in &findings {
+        for DoctorFinding { check, state, detail } in &findings {
             let state = match state {
-                State::Good => Cell::toned("good", Tone::Good),
-                State::Warning => Cell::toned("warning", Tone::Busy),
-                State::Bad => Cell::toned("bad", Tone::Bad),
+                CheckState::Good => Cell::toned("good", Tone::Good),
+                CheckState::Warning => Cell::toned("warning", Tone::Busy),
+                CheckState::Bad => Cell::toned("bad", Tone::Bad),
             };
             table.row([(*check).into(), state, detail.as_str().into()]);
         }
         let lines = table.lines(&session.terminal.for_data(), usize::MAX);
         session.terminal.data(&lines.join("\n"))?;
     }
-    let is_bad = findings.iter().any(|finding| finding.state == State::Bad);
+    let is_bad = findings.iter().any(|finding| finding.state == CheckState::Bad);
     Ok(if is_bad { Exit::Failed } else { Exit::Done })
 }

@@ -16,7 +16,7 @@ use synod_console::{
 };
 use synod_datadir::DataDir;
 use synod_diagnose::stalled;
-use synod_diagnose::why::{of_all, of_trace};
+use synod_diagnose::why::{diagnose_all, diagnose_trace};
 use synod_logs::LogReader;
 use synod_serve::{ConnectionLimit, FrontListener, FrontServer};
 use synod_store::Cluster;
@@ -82,9 +82,9 @@ pub(crate) fn why(data_dir: &DataDir, tasks: Tasks) -> DiagnoseFn {
         let (client, reader, tasks) = (client.clone(), reader.clone(), tasks.clone());
         let find = async move {
             match trace {
-                Some(trace) => of_trace(&client, &reader, &trace.to_string()).await,
+                Some(trace) => diagnose_trace(&client, &reader, &trace.to_string()).await,
                 None => {
-                    let found = of_all(&client, &reader, &client.apps(None).await?).await?;
+                    let found = diagnose_all(&client, &reader, &client.apps(None).await?).await?;
                     Ok(stalled::disk::full(&data_dir).into_iter().chain(found).collect())
                 }
             }

@@ -8,7 +8,7 @@ use synod_diagnosis::DiskFacts;
 use synod_spec::{Service, TemplateSegment};
 
 /// Where a service of an app writes most, and its name as `app/service`.
-pub fn written(app: &str, service: &Service) -> (PathBuf, String) {
+pub fn write_dir(app: &str, service: &Service) -> (PathBuf, String) {
     let data = service.data.as_ref().and_then(|data| match data.segments.first() {
         Some(TemplateSegment::Literal(path)) => Some(PathBuf::from(path)),
         _ => None,
@@ -18,17 +18,17 @@ pub fn written(app: &str, service: &Service) -> (PathBuf, String) {
 }
 
 /// The disks behind the directories that services write to.
-pub fn behind(writes: Vec<(PathBuf, String)>) -> Vec<DiskFacts> {
+pub fn group_by_disk(writes: Vec<(PathBuf, String)>) -> Vec<DiskFacts> {
     let mut disks: BTreeMap<u64, DiskFacts> = BTreeMap::new();
     for (path, service) in writes {
         // A directory that is not there yet will be on its parent's disk.
         let Some(path) = path.ancestors().find(|path| path.exists()) else { continue };
         let Ok(device) = path.metadata().map(|found| found.dev()) else { continue };
-        let Some(room) = synod_sys::file::disk_space(path) else { continue };
+        let Some(space) = synod_sys::file::disk_space(path) else { continue };
         let disk = disks.entry(device).or_insert_with(|| DiskFacts {
-            path: mounted(path, device).display().to_string(),
-            free: room.free,
-            size: room.size,
+            path: mount_point(path, device).display().to_string(),
+            free: space.free,
+            size: space.size,
             services: Vec::new(),
         });
         disk.services.push(service);
@@ -37,7 +37,7 @@ pub fn behind(writes: Vec<(PathBuf, String)>) -> Vec<DiskFacts> {
 }
 
 /// The highest directory above the path on the same device.
-fn mounted(path: &Path, device: u64) -> &Path {
+fn mount_point(path: &Path, device: u64) -> &Path {
     let is_same = |path: &&Path| path.metadata().is_ok_and(|found| found.dev() == device);
     path.ancestors().take_while(is_same).last().unwrap_or(path)
 }

@@ -2,37 +2,37 @@
 
 pub mod cluster;
 pub mod disk;
+mod maintenance;
 pub mod pbft;
-mod survey;
-mod upkeep;
+mod poll;
 
 use serde::Serialize;
 
 /// What was looked at, and how it is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Finding {
+pub struct DoctorFinding {
     pub check: &'static str,
-    pub state: State,
+    pub state: CheckState,
     pub detail: String,
 }
 
-impl Finding {
+impl DoctorFinding {
     pub(crate) fn good(check: &'static str, detail: impl Into<String>) -> Self {
-        Self { check, state: State::Good, detail: detail.into() }
+        Self { check, state: CheckState::Good, detail: detail.into() }
     }
 
     pub fn warning(check: &'static str, detail: impl Into<String>) -> Self {
-        Self { check, state: State::Warning, detail: detail.into() }
+        Self { check, state: CheckState::Warning, detail: detail.into() }
     }
 
     pub(crate) fn bad(check: &'static str, detail: impl Into<String>) -> Self {
-        Self { check, state: State::Bad, detail: detail.into() }
+        Self { check, state: CheckState::Bad, detail: detail.into() }
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum State {
+pub enum CheckState {
     Good,
     /// It works, and should be better.
     Warning,

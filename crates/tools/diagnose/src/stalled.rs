@@ -38,7 +38,7 @@ pub async fn stalled(client: &AdminClient, app: &str) -> Vec<String> {
 }
 
 /// Formats a finding as one line: the diagnosis, the first piece of evidence and the remedy.
-pub fn summary(Cause { problem: wrong, reasons: why, remedy, .. }: &Cause) -> String {
-    let evidence = why.first().map(|reason| format!(" ({})", reason.text)).unwrap_or_default();
-    printable(&format!("{wrong}{evidence}: {remedy}"), false)
+pub fn summary(Cause { problem, reasons, remedy, .. }: &Cause) -> String {
+    let evidence = reasons.first().map(|reason| format!(" ({})", reason.text)).unwrap_or_default();
+    printable(&format!("{problem}{evidence}: {remedy}"), false)
 }

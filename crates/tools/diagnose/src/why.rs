@@ -1,9 +1,9 @@
 //! Collects facts from the daemon and the logs, and derives the causes of a problem from them.
 
 mod facts;
-mod failing;
-mod logged;
-mod past;
+mod failed_requests;
+mod history;
+mod log_text;
 mod request;
 mod trace;
 
@@ -14,17 +14,17 @@ use synod_jobs::AppStatus;
 use synod_logs::LogReader;
 
 use crate::stalled;
-pub use facts::without_daemon;
-pub use trace::of_trace;
+pub use facts::diagnose_offline;
+pub use trace::diagnose_trace;
 
 /// All that is not well in these apps.
-pub async fn of_all(
+pub async fn diagnose_all(
     client: &AdminClient,
     reader: &LogReader,
     apps: &[AppStatus],
 ) -> Result<Vec<Cause>> {
-    let mut facts = facts::of_apps(client, reader, apps).await?;
-    failing::add(client, reader, &mut facts, None).await?;
+    let mut facts = facts::collect(client, reader, apps).await?;
+    failed_requests::add(client, reader, &mut facts, None).await?;
     let mut found = diagnose_services(&facts, None);
     for status in apps {
         found.extend(stalled::causes(client, &status.app, None).await);
@@ -32,13 +32,13 @@ pub async fn of_all(
     Ok(found)
 }
 
-fn of_its_trace(trace: &str) -> Reason {
+fn trace_hint(trace: &str) -> Reason {
     let text = "services that tell of traces soon tell more about this request".to_owned();
     Reason { text, at_ms: None, command: Some(format!("synod why {trace}")) }
 }
 
 pub fn no_daemon(error: Option<anyhow::Error>) -> Cause {
-    let why = Reason {
+    let reason = Reason {
         text: error
             .map_or_else(|| "instances run on without it".to_owned(), |error| format!("{error:#}")),
         at_ms: None,
@@ -49,39 +49,43 @@ pub fn no_daemon(error: Option<anyhow::Error>) -> Cause {
         service: None,
         rule: "no-daemon",
         problem: "no daemon runs, so nobody restarts what ends, and what waits is not known".into(),
-        reasons: vec![why],
+        reasons: vec![reason],
         remedy: "`synod daemon start` takes everything up again".into(),
     }
 }
 
 /// Requests a gateway URL once, and diagnoses the response.
-pub async fn of_url(client: &AdminClient, reader: &LogReader, url: &str) -> Result<Vec<Cause>> {
+pub async fn diagnose_url(
+    client: &AdminClient,
+    reader: &LogReader,
+    url: &str,
+) -> Result<Vec<Cause>> {
     let apps = client.apps(None).await?;
     let trace = synod_sys::random::hex(16)?;
-    let answer = request::ask(client, reader, &apps, url, &trace).await?;
-    let app = answer.service.as_deref().and_then(|name| name.split_once('/'));
+    let response = request::fetch(client, reader, &apps, url, &trace).await?;
+    let app = response.service.as_deref().and_then(|name| name.split_once('/'));
     let apps = apps.into_iter().filter(|status| app.is_some_and(|(app, _)| app == status.app));
-    let facts = facts::of_apps(client, reader, &apps.collect::<Vec<_>>()).await?;
-    let mut found = diagnose_response(&answer, &facts);
+    let facts = facts::collect(client, reader, &apps.collect::<Vec<_>>()).await?;
+    let mut found = diagnose_response(&response, &facts);
     // Services send their spans some seconds later.
     if let Some(first) =
-        found.first_mut().filter(|_| answer.status >= 500 || answer.took_ms >= SLOW_MS)
+        found.first_mut().filter(|_| response.status >= 500 || response.took_ms >= SLOW_MS)
     {
-        first.reasons.push(of_its_trace(&trace));
+        first.reasons.push(trace_hint(&trace));
     }
     Ok(found)
 }
 
 /// Diagnoses an app, or one of its services.
-pub async fn of_app(
+pub async fn diagnose_app(
     client: &AdminClient,
     reader: &LogReader,
     app: &str,
     service: Option<&str>,
 ) -> Result<Vec<Cause>> {
     let apps = client.apps(Some(app)).await?;
-    let mut facts = facts::of_apps(client, reader, &apps).await?;
-    failing::add(client, reader, &mut facts, service).await?;
+    let mut facts = facts::collect(client, reader, &apps).await?;
+    failed_requests::add(client, reader, &mut facts, service).await?;
     let mut found = diagnose_services(&facts, service.map(|service| (app, service)));
     found.extend(stalled::causes(client, app, service).await);
     Ok(found)

@@ -80,10 +80,10 @@ impl Watched {
         for name in apps {
             // One that was just taken down, or can't be read, writes nothing that is known.
             let Ok(app) = self.jobs.app(name).await else { continue };
-            writes.extend(app.services.values().map(|service| disks::written(name, service)));
+            writes.extend(app.services.values().map(|service| disks::write_dir(name, service)));
         }
         // A disk that is reached by the network may take its time.
-        let disks = tokio::task::spawn_blocking(|| disks::behind(writes)).await?;
+        let disks = tokio::task::spawn_blocking(|| disks::group_by_disk(writes)).await?;
         let alarm = |disk: DiskFacts| {
             let [free, size] = [disk.free, disk.size].map(|bytes| bytes >> 20);
             let who = disk.services.join(", ");

@@ -7,11 +7,11 @@ use synod_diagnosis::{Cause, Reason};
 pub fn full(data_dir: &DataDir) -> Option<Cause> {
     let needed =
         u64::from(synod_member::MemberOptions::new(data_dir.store()).replica.segment_bytes);
-    let room = synod_sys::file::disk_space(data_dir.path())?;
-    if room.free >= needed || matches!(StoreChoice::load(data_dir), Ok(StoreChoice::External(_))) {
+    let space = synod_sys::file::disk_space(data_dir.path())?;
+    if space.free >= needed || matches!(StoreChoice::load(data_dir), Ok(StoreChoice::External(_))) {
         return None;
     }
-    let (path, free_mib, needed_mib) = (data_dir.path().display(), room.free >> 20, needed >> 20);
+    let (path, free_mib, needed_mib) = (data_dir.path().display(), space.free >> 20, needed >> 20);
     let text =
         format!("{free_mib} MiB are free, and the store's log needs {needed_mib} MiB to grow");
     Some(Cause {

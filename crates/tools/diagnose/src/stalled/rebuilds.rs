@@ -6,8 +6,8 @@ use synod_events::ProjectionStatus;
 
 pub(super) async fn causes(client: &AdminClient, app: &str, service: Option<&str>) -> Vec<Cause> {
     let all = client.app(app).list_projections().await.unwrap_or_default();
-    let selected = all.into_iter().filter(|one| service.is_none_or(|name| name == one.service));
-    selected.filter_map(|one| cause(app, one)).collect()
+    let selected = all.into_iter().filter(|item| service.is_none_or(|name| name == item.service));
+    selected.filter_map(|item| cause(app, item)).collect()
 }
 
 fn cause(app: &str, ProjectionStatus { service, rebuild, .. }: ProjectionStatus) -> Option<Cause> {

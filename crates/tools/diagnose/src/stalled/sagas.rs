@@ -5,7 +5,7 @@ use synod_diagnosis::{Cause, Reason};
 use synod_sagas::SagaView;
 
 /// So many are named of each app.
-const NAMED_MAX: usize = 5;
+const LISTED_MAX: usize = 5;
 
 const REMEDY: &str =
     "fix the cause and run `synod saga retry ID`, or decide with `skip` or `give-up`";
@@ -13,10 +13,10 @@ const RESTORED_REMEDY: &str = "check the services, then run `synod saga retry --
     `give-up --restored`; to decide for one saga, pass its id instead";
 
 pub(super) async fn stuck(client: &AdminClient, app: &str) -> Vec<Cause> {
-    let Ok(sagas) = client.app(app).list_sagas_in_state("stuck", NAMED_MAX + 1).await else {
+    let Ok(sagas) = client.app(app).list_sagas_in_state("stuck", LISTED_MAX + 1).await else {
         return Vec::new();
     };
-    let is_partial = sagas.len() > NAMED_MAX;
+    let is_partial = sagas.len() > LISTED_MAX;
     let (restored, others): (Vec<_>, Vec<_>) = sagas.into_iter().partition(|saga| saga.restored);
     [restored, others].iter().filter_map(|sagas| cause(app, sagas, is_partial)).collect()
 }
@@ -29,15 +29,15 @@ fn cause(app: &str, sagas: &[SagaView], is_partial: bool) -> Option<Cause> {
         ("stuck", REMEDY)
     };
     let count = match sagas.len() {
-        count if count > NAMED_MAX => format!("more than {NAMED_MAX} sagas that are"),
+        count if count > LISTED_MAX => format!("more than {LISTED_MAX} sagas that are"),
         count if is_partial => format!("{count} or more sagas that are"),
         1 => "a saga that is".to_owned(),
         count => format!("{count} sagas that are"),
     };
-    let reason = |SagaView { id, why, restored, .. }: &SagaView| Reason {
-        text: match why {
+    let reason = |SagaView { id, why: detail, restored, .. }: &SagaView| Reason {
+        text: match detail {
             _ if *restored => format!("{id} may have continued or finished after the backup"),
-            Some(why) => format!("{id}: {why}"),
+            Some(detail) => format!("{id}: {detail}"),
             None => id.clone(),
         },
         at_ms: None,
@@ -48,7 +48,7 @@ fn cause(app: &str, sagas: &[SagaView], is_partial: bool) -> Option<Cause> {
         service: None,
         rule: "saga-stuck",
         problem: format!("{app} has {count} {state}"),
-        reasons: sagas.iter().take(NAMED_MAX).map(reason).collect(),
+        reasons: sagas.iter().take(LISTED_MAX).map(reason).collect(),
         remedy: remedy.into(),
     })
 }

@@ -7,8 +7,8 @@ use synod_events::{RemovedEvents, SubscriptionStatus};
 pub(super) async fn causes(client: &AdminClient, app: &str, service: Option<&str>) -> Vec<Cause> {
     let listed = client.app(app).list_subscriptions().await;
     let all = listed.map(|listed| listed.subscriptions).unwrap_or_default();
-    let selected = all.iter().filter(|one| service.is_none() || service_of(one) == service);
-    selected.flat_map(|one| causes_of(one, app)).collect()
+    let selected = all.iter().filter(|item| service.is_none() || service_of(item) == service);
+    selected.flat_map(|item| causes_of(item, app)).collect()
 }
 
 fn service_of(status: &SubscriptionStatus) -> Option<&str> {
@@ -51,7 +51,8 @@ fn legacy_block_reason(status: &SubscriptionStatus) -> Option<String> {
     }
     status.wait_reason.clone().or_else(|| {
         // Only the first unfinished event is known not to have succeeded since it failed.
-        let failure = status.failure.as_ref().filter(|one| one.position == status.position + 1)?;
+        let failure =
+            status.failure.as_ref().filter(|item| item.position == status.position + 1)?;
         Some(format!("event {}: {}", failure.position, failure.reason))
     })
 }
@@ -124,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn each_problem_is_reported_with_its_remedy() {
+    fn reports_each_problem_with_remedy() {
         let blocked = json!({"cause": "failing", "position": 5, "reason": "answered 500"});
         check(&json!({}), &[]);
         check(&json!({"blocked": blocked}), &["and 3 events are pending (answered 500)"]);
@@ -137,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_letter_is_not_attributed_to_the_last_failure() {
+    fn dead_letter_ignores_last_failure() {
         let failure = json!({"position": 7, "reason": "answered 500", "attempt": 1, "at_ms": 1});
         check(
             &json!({"failure": failure, "dead": 1}),
@@ -146,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_of_an_older_daemon_shows_a_blocked_subscription() {
+    fn detects_blockage_with_older_daemon() {
         let failure = json!({"position": 5, "reason": "answered 404", "attempt": 1, "at_ms": 1});
         check(&json!({"failure": failure}), &["(event 5: answered 404)"]);
         check(&json!({"failure": failure, "position": 5}), &[]);

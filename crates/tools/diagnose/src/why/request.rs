@@ -17,34 +17,34 @@ use synod_operation::{Failure, FailureKind};
 use synod_spec::Route;
 use tokio::net::TcpStream;
 
-use super::facts::{ago_us, read};
-use super::logged::{self, text};
+use super::facts::{ago_us, read_lines};
+use super::log_text::{self, line_text};
 
 /// How long an answer may take: longer than a route lets it, unless its `timeout` was raised.
-const ANSWER_MAX: Duration = Duration::from_secs(40);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(40);
 /// How many redirects are followed. Browsers give up after 20.
 const REDIRECTS_MAX: usize = 20;
 /// After so long without a line, a service has said what it has to say about a request.
-const QUIET: Duration = Duration::from_millis(200);
+const QUIET_PERIOD: Duration = Duration::from_millis(200);
 /// How long it may go on about it, since it may have much to do besides.
-const PRINTED_MAX: Duration = Duration::from_secs(1);
+const OUTPUT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How many lines are read of those that the whole app printed meanwhile.
-const OTHERS_MAX: usize = 2000;
+const APP_LINES_MAX: usize = 2000;
 /// How long SDKs take to send what is logged: five seconds at most, unless they are told otherwise.
-const LOGGED_MAX: Duration = Duration::from_secs(6);
+const LOG_EXPORT_TIMEOUT: Duration = Duration::from_secs(6);
 /// How much of an answer is read.
 const BODY_MAX: usize = 64 << 10;
 
 /// What the gateway says in the place of a service.
 #[derive(Default, Deserialize)]
-struct Problem {
+struct GatewayProblem {
     cause: Option<String>,
     detail: Option<String>,
     service: Option<String>,
 }
 
 /// Asks the gateway for a URL as a browser would, and follows where that leads as long as it is the gateway's.
-pub(super) async fn ask(
+pub(super) async fn fetch(
     client: &AdminClient,
     reader: &LogReader,
     apps: &[AppStatus],
@@ -52,116 +52,129 @@ pub(super) async fn ask(
     trace: &str,
 ) -> Result<GatewayResponse> {
     let gateway_port = client.show_health().await?.info.gateway_port;
-    let begun_us = ago_us(Duration::ZERO)?;
-    let mut answer = GatewayResponse { url: url.to_owned(), ..GatewayResponse::default() };
-    let mut next = checked(url, gateway_port)?;
+    let start_us = ago_us(Duration::ZERO)?;
+    let mut response = GatewayResponse { url: url.to_owned(), ..GatewayResponse::default() };
+    let mut next = parse_gateway_url(url, gateway_port)?;
     loop {
-        let begun = Instant::now();
-        let asked = tokio::time::timeout(ANSWER_MAX, get(&next, gateway_port, trace)).await;
-        let Ok(asked) = asked else {
-            let who = behind(apps, &next).unwrap_or_else(|| "the gateway".to_owned());
+        let start = Instant::now();
+        let result = tokio::time::timeout(RESPONSE_TIMEOUT, get(&next, gateway_port, trace)).await;
+        let Ok(result) = result else {
+            let responder = routed_service(apps, &next).unwrap_or_else(|| "the gateway".to_owned());
             let message = format!(
-                "{who} has not answered {next} for {} s; `synod why {trace}` soon tells more",
-                ANSWER_MAX.as_secs()
+                "{responder} has not answered {next} for {} s; `synod why {trace}` soon tells \
+                 more",
+                RESPONSE_TIMEOUT.as_secs()
             );
             return Err(Failure::new(FailureKind::TimedOut, message).into());
         };
-        let Got { status, location, problem } = asked?;
-        answer.status = status;
-        answer.took_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);
-        (answer.cause, answer.detail) = (problem.cause, problem.detail);
-        answer.service = problem.service.or_else(|| behind(apps, &next));
+        let FetchedResponse { status, location, problem } = result?;
+        response.status = status;
+        response.took_ms = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
+        (response.cause, response.detail) = (problem.cause, problem.detail);
+        response.service = problem.service.or_else(|| routed_service(apps, &next));
         let Some(to) = location.filter(|_| (300..400).contains(&status)) else { break };
-        let to = target(&next, &to);
-        let is_circle = to == answer.url || answer.redirects.contains(&to);
-        answer.redirects.push(to.clone());
-        if is_circle || answer.redirects.len() > REDIRECTS_MAX {
+        let to = resolve_redirect(&next, &to);
+        let is_loop = to == response.url || response.redirects.contains(&to);
+        response.redirects.push(to.clone());
+        if is_loop || response.redirects.len() > REDIRECTS_MAX {
             break;
         }
         // What is elsewhere is not ours to ask.
-        let Ok(to) = checked(&to, gateway_port) else { break };
+        let Ok(to) = parse_gateway_url(&to, gateway_port) else { break };
         next = to;
     }
-    if let Some((app, service)) = answer.service.as_deref().and_then(|name| name.split_once('/')) {
+    if let Some((app, service)) = response.service.as_deref().and_then(|name| name.split_once('/'))
+    {
         let query = LogQuery {
             services: vec![service.to_owned()],
-            since_ms: Some(begun_us / 1000),
+            since_ms: Some(start_us / 1000),
             follow: true,
             ..LogQuery::new(app)
         };
-        answer.output = printed(reader, query).await?;
+        response.output = read_until_quiet(reader, query).await?;
         // Where services log the trace, these lines are about no other request, whoever printed them.
         let filter = LogFilter { trace: Some(trace.to_owned()), ..LogFilter::default() };
-        let since_ms = Some(begun_us / 1000);
-        let named = read(reader, LogQuery { since_ms, filter, ..LogQuery::new(app) }).await?;
-        answer.output.extend(named.iter().map(text));
-        let query = LogQuery { since_ms, tail: Some(OTHERS_MAX), ..LogQuery::new(app) };
-        let others = read(reader, query).await?.into_iter().filter(|line| line.service != service);
-        answer.other_output = others.map(|line| (line.service.clone(), text(&line))).collect();
-        if answer.status >= 500 && answer.cause.is_none() && !answer.has_error() {
-            for line in logged_about(client, app, service, trace).await {
+        let since_ms = Some(start_us / 1000);
+        let traced =
+            read_lines(reader, LogQuery { since_ms, filter, ..LogQuery::new(app) }).await?;
+        response.output.extend(traced.iter().map(line_text));
+        let query = LogQuery { since_ms, tail: Some(APP_LINES_MAX), ..LogQuery::new(app) };
+        let others =
+            read_lines(reader, query).await?.into_iter().filter(|line| line.service != service);
+        response.other_output =
+            others.map(|line| (line.service.clone(), line_text(&line))).collect();
+        if response.status >= 500 && response.cause.is_none() && !response.has_error() {
+            for line in wait_for_error_records(client, app, service, trace).await {
                 if line.service == service {
-                    answer.output.push(text(&line));
+                    response.output.push(line_text(&line));
                 } else {
-                    answer.other_output.push((line.service.clone(), text(&line)));
+                    response.other_output.push((line.service.clone(), line_text(&line)));
                 }
             }
         }
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// The errors that SDKs log about a request, once that of the service has sent one. Only one that logs is waited for.
-async fn logged_about(client: &AdminClient, app: &str, service: &str, trace: &str) -> Vec<LogLine> {
-    let params = LogRecordParams { limit: 1, ..logged::of_service(app, service) };
+async fn wait_for_error_records(
+    client: &AdminClient,
+    app: &str,
+    service: &str,
+    trace: &str,
+) -> Vec<LogLine> {
+    let params = LogRecordParams { limit: 1, ..log_text::service_params(app, service) };
     let any = client.list_log_records(&params).await;
-    let wait =
-        if any.is_ok_and(|page| !page.logs.is_empty()) { LOGGED_MAX } else { Duration::ZERO };
-    let end = Instant::now() + wait;
+    let wait = if any.is_ok_and(|page| !page.logs.is_empty()) {
+        LOG_EXPORT_TIMEOUT
+    } else {
+        Duration::ZERO
+    };
+    let deadline = Instant::now() + wait;
     loop {
-        let lines = logged::errors(client, logged::of_trace(app, trace)).await;
-        if lines.iter().any(|line| line.service == service) || Instant::now() >= end {
+        let lines = log_text::errors(client, log_text::trace_params(app, trace)).await;
+        if lines.iter().any(|line| line.service == service) || Instant::now() >= deadline {
             return lines;
         }
-        tokio::time::sleep(QUIET).await;
+        tokio::time::sleep(QUIET_PERIOD).await;
     }
 }
 
 /// What a service prints until it is quiet: its answer may come before the lines about it are in the log.
-async fn printed(reader: &LogReader, query: LogQuery) -> Result<Vec<String>> {
+async fn read_until_quiet(reader: &LogReader, query: LogQuery) -> Result<Vec<String>> {
     let mut lines = reader.query(query).context("the logs cannot be read")?;
     let mut printed = Vec::new();
-    let end = Instant::now() + PRINTED_MAX;
-    while Instant::now() < end
-        && let Ok(line) = tokio::time::timeout(QUIET, lines.next()).await
+    let deadline = Instant::now() + OUTPUT_TIMEOUT;
+    while Instant::now() < deadline
+        && let Ok(line) = tokio::time::timeout(QUIET_PERIOD, lines.next()).await
     {
         let Some(line) = line.context("the logs cannot be read")? else { break };
-        printed.push(text(&line));
+        printed.push(line_text(&line));
     }
     Ok(printed)
 }
 
 /// The URL, if the gateway of this machine answers to it.
-fn checked(url: &str, gateway_port: u16) -> Result<Uri, Failure> {
-    let wrong = |why: String| Failure::new(FailureKind::Usage, format!("{url}: {why}"));
-    let uri = url.parse::<Uri>().map_err(|error| wrong(error.to_string()))?;
+fn parse_gateway_url(url: &str, gateway_port: u16) -> Result<Uri, Failure> {
+    let usage_error = |reason: String| Failure::new(FailureKind::Usage, format!("{url}: {reason}"));
+    let uri = url.parse::<Uri>().map_err(|error| usage_error(error.to_string()))?;
     let host = uri.host().unwrap_or_default();
-    let is_here = host == "localhost" || host.ends_with(".localhost") || host == "127.0.0.1";
-    if uri.scheme_str() != Some("http") || uri.port_u16().unwrap_or(80) != gateway_port || !is_here
+    let is_local = host == "localhost" || host.ends_with(".localhost") || host == "127.0.0.1";
+    if uri.scheme_str() != Some("http") || uri.port_u16().unwrap_or(80) != gateway_port || !is_local
     {
-        let why = "only URLs of the gateway here are asked for; `synod ps` lists them";
-        return Err(wrong(why.to_owned()));
+        let reason = "only URLs of the gateway here are asked for; `synod ps` lists them";
+        return Err(usage_error(reason.to_owned()));
     }
     Ok(uri)
 }
 
-struct Got {
+struct FetchedResponse {
     status: u16,
     location: Option<String>,
-    problem: Problem,
+    problem: GatewayProblem,
 }
 
-async fn get(uri: &Uri, gateway_port: u16, trace: &str) -> Result<Got> {
+async fn get(uri: &Uri, gateway_port: u16, trace: &str) -> Result<FetchedResponse> {
     let stream = TcpStream::connect(("127.0.0.1", gateway_port)).await;
     let stream =
         stream.with_context(|| format!("the gateway does not answer on port {gateway_port}"))?;
@@ -178,16 +191,16 @@ async fn get(uri: &Uri, gateway_port: u16, trace: &str) -> Result<Got> {
     let status = response.status().as_u16();
     let location =
         response.headers().get(LOCATION).and_then(|to| to.to_str().ok()).map(str::to_owned);
-    let is_own = response.headers().contains_key("x-synod-cause");
-    let mut problem = Problem::default();
-    if is_own && let Ok(body) = read_body(response.into_body(), BODY_MAX).await {
+    let is_gateway_error = response.headers().contains_key("x-synod-cause");
+    let mut problem = GatewayProblem::default();
+    if is_gateway_error && let Ok(body) = read_body(response.into_body(), BODY_MAX).await {
         problem = serde_json::from_slice(&body).unwrap_or_default();
     }
-    Ok(Got { status, location, problem })
+    Ok(FetchedResponse { status, location, problem })
 }
 
 /// Where a redirect leads, as a whole URL.
-fn target(from: &Uri, to: &str) -> String {
+fn resolve_redirect(from: &Uri, to: &str) -> String {
     let authority = from.authority().map_or("", Authority::as_str);
     if to.contains("://") {
         to.to_owned()
@@ -200,9 +213,9 @@ fn target(from: &Uri, to: &str) -> String {
 }
 
 /// The service to which the gateway sends what is asked for, as `app/service`: of a route the first one.
-fn behind(apps: &[AppStatus], uri: &Uri) -> Option<String> {
+fn routed_service(apps: &[AppStatus], uri: &Uri) -> Option<String> {
     let host = uri.host()?.to_ascii_lowercase();
-    let answers = |route: &Route| {
+    let matches_route = |route: &Route| {
         let is_host = match route.host.strip_prefix('*') {
             Some(suffix) => host.ends_with(suffix),
             None => route.host == host,
@@ -215,7 +228,7 @@ fn behind(apps: &[AppStatus], uri: &Uri) -> Option<String> {
                 .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
     let routes = apps.iter().flat_map(|app| app.routes.values().map(move |route| (app, route)));
-    let routes = routes.filter(|(_, route)| answers(route));
+    let routes = routes.filter(|(_, route)| matches_route(route));
     if let Some((app, route)) = routes.max_by_key(|(_, route)| route.path.len()) {
         return route.to.first().map(|to| format!("{}/{}", app.app, to.service));
     }
@@ -232,23 +245,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn redirects_lead_to_whole_urls() {
+    fn resolves_redirects() {
         let from: Uri = "http://shop.localhost:8080/a/b?c".parse().unwrap();
         for (to, whole) in [
             ("/login", "http://shop.localhost:8080/login"),
             ("c", "http://shop.localhost:8080/a/c"),
             ("https://shop.localhost/", "https://shop.localhost/"),
         ] {
-            assert_eq!(target(&from, to), whole);
+            assert_eq!(resolve_redirect(&from, to), whole);
         }
     }
 
     #[test]
-    fn only_the_gateway_is_asked() {
+    fn accepts_only_gateway_urls() {
         for url in
             ["http://shop.localhost:8080/", "http://localhost:8080", "http://127.0.0.1:8080/x"]
         {
-            assert!(checked(url, 8080).is_ok(), "{url}");
+            assert!(parse_gateway_url(url, 8080).is_ok(), "{url}");
         }
         for url in [
             "http://example.org:8080/",
@@ -257,7 +270,7 @@ mod tests {
             "ftp://x",
             "://",
         ] {
-            assert!(checked(url, 8080).is_err(), "{url}");
+            assert!(parse_gateway_url(url, 8080).is_err(), "{url}");
         }
     }
 }

@@ -12,27 +12,31 @@ use synod_logs::{LogFilter, LogLevel, LogLine, LogQuery, LogReader};
 use synod_operation::{Failure, FailureKind};
 use synod_telemetry::Span as TracedSpan;
 
-use super::facts::{self, read};
-use super::logged::{self, SEVERITY_ERROR, of_record, text, thrown};
+use super::facts::{self, read_lines};
+use super::log_text::{self, SEVERITY_ERROR, line_text, parse_exception, record_text};
 
 /// How long after a request has failed a service may still print about it, as when it ends of it.
-const AFTER_US: u64 = 2_000_000;
+const LOG_WINDOW_US: u64 = 2_000_000;
 /// How many lines of a service are read of those that it printed meanwhile.
-const MEANWHILE_MAX: usize = 10_000;
+const LINES_MAX: usize = 10_000;
 
 /// What went wrong with the request of this trace: by its spans, or else by the lines that name it.
-pub async fn of_trace(client: &AdminClient, reader: &LogReader, id: &str) -> Result<Vec<Cause>> {
+pub async fn diagnose_trace(
+    client: &AdminClient,
+    reader: &LogReader,
+    id: &str,
+) -> Result<Vec<Cause>> {
     if let Some(mut trace) = fetch(client, id).await {
         let names: BTreeSet<_> = trace.spans.iter().map(|span| span.app.clone()).collect();
         let mut apps = client.apps(None).await?;
         apps.retain(|app| names.contains(&app.app));
-        let facts = facts::of_apps(client, reader, &apps).await?;
-        add_printed(reader, &mut trace, &facts).await?;
+        let facts = facts::collect(client, reader, &apps).await?;
+        add_output(reader, &mut trace, &facts).await?;
         if let Some(cause) = synod_diagnosis::diagnose_trace(&trace, &facts) {
             return Ok(vec![cause]);
         }
     }
-    by_lines(client, reader, id).await
+    diagnose_from_logs(client, reader, id).await
 }
 
 /// Its spans and what SDKs logged in it, if the daemon has any.
@@ -40,7 +44,7 @@ pub(super) async fn fetch(client: &AdminClient, id: &str) -> Option<RequestTrace
     let details = client.show_trace(id).await.ok()?;
     let (spans, logs) = (details.trace.spans, details.logs);
     let lines = logs.into_iter().map(|log| TraceLogLine {
-        text: of_record(&log),
+        text: record_text(&log),
         app: log.app,
         service: log.service,
         at_us: log.at_us,
@@ -49,13 +53,13 @@ pub(super) async fn fetch(client: &AdminClient, id: &str) -> Option<RequestTrace
     });
     Some(RequestTrace {
         id: id.to_owned(),
-        spans: spans.into_iter().map(span).collect(),
+        spans: spans.into_iter().map(convert_span).collect(),
         lines: lines.collect(),
     })
 }
 
 /// Adds what services printed while something failed in them, or while a call of them failed.
-pub(super) async fn add_printed(
+pub(super) async fn add_output(
     reader: &LogReader,
     trace: &mut RequestTrace,
     facts: &SystemFacts,
@@ -68,7 +72,7 @@ pub(super) async fn add_printed(
             span.address.as_ref().is_some_and(|address| service.addresses.contains(address))
         });
         let called = called.map(|service| (&*service.summary.app, &*service.summary.service));
-        let end_us = span.start_us.saturating_add(span.duration_us).saturating_add(AFTER_US);
+        let end_us = span.start_us.saturating_add(span.duration_us).saturating_add(LOG_WINDOW_US);
         for name in called.chain([(&*span.app, &*span.service)]) {
             let time = times.entry(name).or_insert((span.start_us, end_us));
             *time = (time.0.min(span.start_us), time.1.max(end_us));
@@ -79,14 +83,14 @@ pub(super) async fn add_printed(
         let since_ms = Some(start_us / 1000);
         let query = LogQuery { services: vec![service.to_owned()], since_ms, ..LogQuery::new(app) };
         let mut lines = reader.query(query).context("the logs cannot be read")?;
-        for _ in 0..MEANWHILE_MAX {
+        for _ in 0..LINES_MAX {
             let line = lines.next().await.context("the logs cannot be read")?;
             let Some(line) = line.filter(|line| line.at_us <= end_us) else { break };
             trace.lines.push(TraceLogLine {
                 app: app.to_owned(),
                 service: service.to_owned(),
                 at_us: line.at_us,
-                text: text(&line),
+                text: line_text(&line),
                 is_error: line.level >= Some(LogLevel::Error),
                 has_trace_id: line.raw.as_ref().unwrap_or(&line.text).contains(&trace.id),
             });
@@ -97,7 +101,7 @@ pub(super) async fn add_printed(
 }
 
 /// A span as the rules want it. SDKs name attributes by old and by new conventions.
-fn span(span: TracedSpan) -> RequestSpan {
+fn convert_span(span: TracedSpan) -> RequestSpan {
     let first = |names: &[&str]| {
         names.iter().find_map(|name| span.attributes.get(*name)).map(|value| match value {
             Value::String(text) => text.clone(),
@@ -131,17 +135,21 @@ fn span(span: TracedSpan) -> RequestSpan {
         status: status.and_then(|status| status.parse().ok()),
         subject: subject.filter(|_| role == SpanRole::Client),
         address: address.filter(|_| role == SpanRole::Client),
-        exception: span.events.iter().rev().find_map(|event| thrown(&event.attributes)),
+        exception: span.events.iter().rev().find_map(|event| parse_exception(&event.attributes)),
     }
 }
 
 /// The first error that services printed with the trace's id.
-async fn by_lines(client: &AdminClient, reader: &LogReader, trace: &str) -> Result<Vec<Cause>> {
+async fn diagnose_from_logs(
+    client: &AdminClient,
+    reader: &LogReader,
+    trace: &str,
+) -> Result<Vec<Cause>> {
     let mut lines: Vec<(String, LogLine)> = Vec::new();
     for app in reader.services()?.into_keys() {
         let filter = LogFilter { trace: Some(trace.to_owned()), ..LogFilter::default() };
-        let found = read(reader, LogQuery { filter, ..LogQuery::new(&*app) }).await?;
-        let logged = logged::errors(client, logged::of_trace(&app, trace)).await;
+        let found = read_lines(reader, LogQuery { filter, ..LogQuery::new(&*app) }).await?;
+        let logged = log_text::errors(client, log_text::trace_params(&app, trace)).await;
         lines.extend(found.into_iter().chain(logged).map(|line| (app.clone(), line)));
     }
     lines.sort_by_key(|(_, line)| line.at_us);
@@ -153,9 +161,9 @@ async fn by_lines(client: &AdminClient, reader: &LogReader, trace: &str) -> Resu
         return Err(Failure::new(FailureKind::NotFound, message).into());
     };
     // What failed first has most likely made the others fail.
-    let is_bad = |line: &LogLine| line.level >= Some(LogLevel::Error);
-    let Some((app, bad)) = lines.iter().find(|(_, line)| is_bad(line)) else {
-        let why = Reason {
+    let is_error = |line: &LogLine| line.level >= Some(LogLevel::Error);
+    let Some((app, first_error)) = lines.iter().find(|(_, line)| is_error(line)) else {
+        let evidence = Reason {
             text: format!("{} lines name it, and none is an error", lines.len()),
             at_ms: None,
             command: command(first),
@@ -165,22 +173,22 @@ async fn by_lines(client: &AdminClient, reader: &LogReader, trace: &str) -> Resu
             service: None,
             rule: "no-error",
             problem: format!("nothing that was printed about {trace} is an error"),
-            reasons: vec![why],
+            reasons: vec![evidence],
             remedy: "read what was printed about it".into(),
         }]);
     };
-    let (rule, meaning, remedy) = explain_line(&text(bad));
-    let why = lines.iter().filter(|(_, line)| is_bad(line)).map(|(app, line)| Reason {
-        text: format!("{app}/{} printed: {}", line.service, text(line)),
+    let (rule, explanation, remedy) = explain_line(&line_text(first_error));
+    let evidence = lines.iter().filter(|(_, line)| is_error(line)).map(|(app, line)| Reason {
+        text: format!("{app}/{} printed: {}", line.service, line_text(line)),
         at_ms: Some(line.at_us / 1000),
         command: command(app),
     });
     Ok(vec![Cause {
         app: Some(app.clone()),
-        service: Some(bad.service.clone()),
+        service: Some(first_error.service.clone()),
         rule,
-        problem: format!("{trace} failed in {app}/{}: {meaning}", bad.service),
-        reasons: why.take(10).collect(),
+        problem: format!("{trace} failed in {app}/{}: {explanation}", first_error.service),
+        reasons: evidence.take(10).collect(),
         remedy: remedy.to_owned(),
     }])
 }

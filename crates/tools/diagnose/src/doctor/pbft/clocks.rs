@@ -6,50 +6,53 @@ use std::time::{Duration, Instant};
 use synod_pbft_client::PbftClusterStatus;
 use synod_sys::clock::unix_time;
 
-use crate::doctor::Finding;
+use crate::doctor::DoctorFinding;
 
 /// How far this machine's clock may be from the members'.
-const OWN_OFFSET_MAX: Duration = Duration::from_secs(60);
+const LOCAL_OFFSET_MAX: Duration = Duration::from_secs(60);
 
 /// Readings of clocks, as times since 1970.
-pub(super) struct Clocks<'a> {
+pub(super) struct ClockReadings<'a> {
     members: Vec<(&'a str, Duration)>,
-    own: Duration,
+    local: Duration,
     /// The readings were taken within this time, so equal clocks may differ by as much.
     spread: Duration,
 }
 
-impl<'a> Clocks<'a> {
+impl<'a> ClockReadings<'a> {
     /// The survey began at `start`, and has just ended.
-    pub(super) fn of(survey: &'a PbftClusterStatus, start: Instant) -> Self {
-        let members = survey.members.iter().filter_map(|(member, said)| {
-            Some((member.name.as_str(), Duration::from_nanos(said.as_ref().ok()?.wall.as_nanos())))
+    pub(super) fn new(statuses: &'a PbftClusterStatus, start: Instant) -> Self {
+        let members = statuses.members.iter().filter_map(|(member, response)| {
+            Some((
+                member.name.as_str(),
+                Duration::from_nanos(response.as_ref().ok()?.wall.as_nanos()),
+            ))
         });
-        let own = unix_time();
-        Self { members: members.collect(), own, spread: start.elapsed() }
+        let local = unix_time();
+        Self { members: members.collect(), local, spread: start.elapsed() }
     }
 
-    pub(super) fn is_wrong(&self, name: &str) -> bool {
+    pub(super) fn is_skewed(&self, name: &str) -> bool {
         self.members
             .iter()
-            .any(|(one, wall)| *one == name && self.offset(*wall, skew_max()).is_some())
+            .any(|(member, wall)| *member == name && self.offset(*wall, skew_max()).is_some())
     }
 
-    pub(super) fn finding(&self) -> Finding {
+    pub(super) fn finding(&self) -> DoctorFinding {
         if self.members.is_empty() {
-            return Finding::warning("clocks", "no member answers");
+            return DoctorFinding::warning("clocks", "no member answers");
         }
         let members = self.members.iter().map(|(name, wall)| (*name, *wall, skew_max()));
-        let all = members.chain([("this machine", self.own, OWN_OFFSET_MAX)]);
-        let troubles: Vec<String> = all
+        let all = members.chain([("this machine", self.local, LOCAL_OFFSET_MAX)]);
+        let problems: Vec<String> = all
             .filter_map(|(name, wall, max)| Some(format!("{name} is {}", self.offset(wall, max)?)))
             .collect();
-        if troubles.is_empty() {
-            return Finding::good("clocks", "the members that answer agree on the time");
+        if problems.is_empty() {
+            return DoctorFinding::good("clocks", "the members that answer agree on the time");
         }
         let detail =
-            format!("against the members' median, {}; synchronise the clocks", troubles.join(", "));
-        Finding::warning("clocks", detail)
+            format!("against the members' median, {}; synchronise the clocks", problems.join(", "));
+        DoctorFinding::warning("clocks", detail)
     }
 
     /// How far a reading is from the median, if that is surely more than `max`.
@@ -65,7 +68,7 @@ impl<'a> Clocks<'a> {
         let mut walls: Vec<Duration> = self.members.iter().map(|(_, wall)| *wall).collect();
         walls.sort_unstable();
         let middle = [walls[walls.len().checked_sub(1)? / 2], walls[walls.len() / 2]];
-        middle.into_iter().min_by_key(|wall| wall.abs_diff(self.own))
+        middle.into_iter().min_by_key(|wall| wall.abs_diff(self.local))
     }
 }
 
@@ -76,29 +79,29 @@ fn skew_max() -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::doctor::State;
+    use crate::doctor::CheckState;
 
     /// All in seconds.
-    fn clocks(members: [u64; 4], own: u64, spread: u64) -> Clocks<'static> {
+    fn clocks(members: [u64; 4], local: u64, spread: u64) -> ClockReadings<'static> {
         let walls = members.map(Duration::from_secs);
-        Clocks {
+        ClockReadings {
             members: ["n1", "n2", "n3", "n4"].into_iter().zip(walls).collect(),
-            own: Duration::from_secs(own),
+            local: Duration::from_secs(local),
             spread: Duration::from_secs(spread),
         }
     }
 
     #[test]
-    fn a_member_is_wrong_only_if_a_slow_survey_does_not_explain_it() {
+    fn allows_for_poll_duration() {
         let quick = clocks([100, 100, 105, 100], 100, 0);
-        assert!(quick.is_wrong("n3") && !quick.is_wrong("n1"));
+        assert!(quick.is_skewed("n3") && !quick.is_skewed("n1"));
         assert!(quick.finding().detail.contains("n3 is 5 s ahead"));
-        assert_eq!(clocks([100, 100, 105, 100], 100, 3).finding().state, State::Good);
+        assert_eq!(clocks([100, 100, 105, 100], 100, 3).finding().state, CheckState::Good);
     }
 
     #[test]
-    fn this_machine_may_be_a_minute_off() {
-        assert_eq!(clocks([100; 4], 40, 0).finding().state, State::Good);
+    fn tolerates_one_minute_of_local_skew() {
+        assert_eq!(clocks([100; 4], 40, 0).finding().state, CheckState::Good);
         assert!(clocks([100; 4], 39, 0).finding().detail.contains("this machine is 61 s behind"));
     }
 }

@@ -10,25 +10,26 @@ use futures_util::future::join_all;
 use synod_pbft::{AccessLevel, Roster, RosterMember};
 use synod_toml::TomlNode;
 
-use crate::doctor::Finding;
+use crate::doctor::DoctorFinding;
 
-const LOOKUP_MAX: Duration = Duration::from_secs(3);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The names of the members that have something in common, by what it is.
-type Groups<'a> = BTreeMap<String, BTreeSet<&'a str>>;
+type MemberGroups<'a> = BTreeMap<String, BTreeSet<&'a str>>;
 
 /// The addresses of each member's host, in the roster's order; none if its name does not resolve.
 pub(super) async fn resolve(roster: &Roster) -> Vec<Vec<IpAddr>> {
     let lookup = async |member: &RosterMember| {
         let found =
-            tokio::time::timeout(LOOKUP_MAX, tokio::net::lookup_host(&member.peer_address)).await;
+            tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host(&member.peer_address))
+                .await;
         found.into_iter().flatten().flatten().map(|address| address.ip().to_canonical()).collect()
     };
     join_all(roster.members().iter().map(lookup)).await
 }
 
-pub(super) fn hosts(roster: &Roster, addresses: &[Vec<IpAddr>]) -> Finding {
-    let (mut groups, mut unknown) = (Groups::new(), Vec::new());
+pub(super) fn hosts(roster: &Roster, addresses: &[Vec<IpAddr>]) -> DoctorFinding {
+    let (mut groups, mut unknown) = (MemberGroups::new(), Vec::new());
     for (member, addresses) in roster.members().iter().zip(addresses) {
         // All of 127.0.0.0/8 is one machine.
         let host =
@@ -42,34 +43,34 @@ pub(super) fn hosts(roster: &Roster, addresses: &[Vec<IpAddr>]) -> Finding {
             groups.entry(host).or_default().insert(&member.name);
         }
     }
-    shared("hosts", "host", &groups, roster).unwrap_or_else(|| match unknown.is_empty() {
-        true => Finding::good("hosts", "each member has a host of its own"),
-        false => Finding::warning(
+    check_shared("hosts", "host", &groups, roster).unwrap_or_else(|| match unknown.is_empty() {
+        true => DoctorFinding::good("hosts", "each member has a host of its own"),
+        false => DoctorFinding::warning(
             "hosts",
             format!("the peer address of {} does not resolve here", unknown.join(", ")),
         ),
     })
 }
 
-pub(super) fn operators(roster: &Roster) -> Finding {
-    let mut groups = Groups::new();
+pub(super) fn operators(roster: &Roster) -> DoctorFinding {
+    let mut groups = MemberGroups::new();
     for member in roster.members() {
         groups.entry(member.operator.trim().to_lowercase()).or_default().insert(&member.name);
     }
     let unnamed = groups.remove("");
-    shared("operators", "operator", &groups, roster).unwrap_or_else(|| match unnamed {
-        None => Finding::good("operators", "each member has an operator of its own"),
+    check_shared("operators", "operator", &groups, roster).unwrap_or_else(|| match unnamed {
+        None => DoctorFinding::good("operators", "each member has an operator of its own"),
         Some(names) => {
             let detail = format!(
                 "the roster names no operator for {}, so one person may run several members",
                 listed(&names)
             );
-            Finding::warning("operators", detail)
+            DoctorFinding::warning("operators", detail)
         }
     })
 }
 
-pub(super) fn keys(roster: &Roster) -> Finding {
+pub(super) fn keys(roster: &Roster) -> DoctorFinding {
     let shared = roster.clients().iter().filter_map(|client| {
         let (member, name) = (&roster.member_by_key(client.key)?.name, &client.name);
         Some(match client.access {
@@ -78,16 +79,16 @@ pub(super) fn keys(roster: &Roster) -> Finding {
         })
     });
     match &*shared.collect::<Vec<_>>() {
-        [] => Finding::good("keys", "each member has a key of its own"),
-        shared => Finding::warning("keys", shared.join("; ")),
+        [] => DoctorFinding::good("keys", "each member has a key of its own"),
+        shared => DoctorFinding::warning("keys", shared.join("; ")),
     }
 }
 
 /// Explains a file that is refused as a roster, if members in it have one key.
-pub(super) fn duplicate_key(path: &Path) -> Option<Finding> {
+pub(super) fn duplicate_key(path: &Path) -> Option<DoctorFinding> {
     let text = std::fs::read_to_string(path).ok()?;
     let document = TomlNode::parse(&text).ok()?;
-    let mut groups = Groups::new();
+    let mut groups = MemberGroups::new();
     for member in document.get("member")?.entries() {
         if let Some(key) = member.node.get("key").and_then(TomlNode::as_str) {
             groups.entry(key.to_lowercase()).or_default().insert(member.key.as_str());
@@ -100,32 +101,35 @@ pub(super) fn duplicate_key(path: &Path) -> Option<Finding> {
         listed(names),
         names.len()
     );
-    Some(Finding::bad("keys", detail))
+    Some(DoctorFinding::bad("keys", detail))
 }
 
 /// `None` if no two members have the same `what`.
-fn shared(
+fn check_shared(
     check: &'static str,
-    what: &str,
-    groups: &Groups<'_>,
+    resource: &str,
+    groups: &MemberGroups<'_>,
     roster: &Roster,
-) -> Option<Finding> {
+) -> Option<DoctorFinding> {
     // A host with several addresses counts once.
-    let crowds: BTreeMap<_, _> =
+    let shared_groups: BTreeMap<_, _> =
         groups.iter().filter(|(_, names)| names.len() > 1).map(|(it, names)| (names, it)).collect();
-    let largest = crowds.keys().map(|names| names.len()).max()?;
-    let told = crowds.iter().map(|(names, it)| format!("{} share the {what} {it}", listed(names)));
-    let (told, f) = (told.collect::<Vec<_>>().join("; "), roster.max_faulty());
+    let largest = shared_groups.keys().map(|names| names.len()).max()?;
+    let summary = shared_groups
+        .iter()
+        .map(|(names, it)| format!("{} share the {resource} {it}", listed(names)));
+    let (summary, f) = (summary.collect::<Vec<_>>().join("; "), roster.max_faulty());
     Some(if largest > f {
-        Finding::bad(
+        DoctorFinding::bad(
             check,
-            format!("{told}; that is more than f = {f}, so one {what} can forge answers"),
+            format!("{summary}; that is more than f = {f}, so one {resource} can forge answers"),
         )
     } else {
-        Finding::warning(
+        DoctorFinding::warning(
             check,
             format!(
-                "{told}; one {what} takes {largest} of the f = {f} faults that the store survives"
+                "{summary}; one {resource} takes {largest} of the f = {f} faults that the store \
+                 survives"
             ),
         )
     })
@@ -140,7 +144,7 @@ mod tests {
     use synod_pbft::{PublicKey, RosterClient};
 
     use super::*;
-    use crate::doctor::State;
+    use crate::doctor::CheckState;
 
     /// One member for each of these operators.
     fn roster(operators: &[&str], clients: Vec<RosterClient>) -> Roster {
@@ -159,38 +163,38 @@ mod tests {
     }
 
     #[track_caller]
-    fn expect(finding: &Finding, state: State, part: &str) {
+    fn expect(finding: &DoctorFinding, state: CheckState, part: &str) {
         assert!(finding.state == state && finding.detail.contains(part), "{finding:?}");
     }
 
     #[test]
-    fn an_operator_of_more_than_f_members_is_bad_and_one_of_fewer_a_warning() {
+    fn shared_operator_is_bad_above_f() {
         let check = |names: &[&str]| operators(&roster(names, Vec::new()));
-        expect(&check(&["a", "b", "c", "d"]), State::Good, "of its own");
-        expect(&check(&["a", "b", "A ", "d"]), State::Bad, "n1, n3 share the operator a");
-        expect(&check(&["a", "a", "c", "d", "e", "f", "g"]), State::Warning, "2 of the f = 2");
-        expect(&check(&["a", "", "", "d"]), State::Warning, "no operator for n2, n3");
+        expect(&check(&["a", "b", "c", "d"]), CheckState::Good, "of its own");
+        expect(&check(&["a", "b", "A ", "d"]), CheckState::Bad, "n1, n3 share the operator a");
+        expect(&check(&["a", "a", "c", "d", "e", "f", "g"]), CheckState::Warning, "2 of the f = 2");
+        expect(&check(&["a", "", "", "d"]), CheckState::Warning, "no operator for n2, n3");
     }
 
     #[test]
-    fn hosts_are_compared_by_their_addresses() {
+    fn compares_hosts_by_address() {
         let check = |last: &[&str]| {
             let hosts = [&["192.0.2.1", "2001:db8::1"], &["192.0.2.2"][..], &["127.0.0.3"], last];
             let addresses = hosts.map(|ips| ips.iter().map(|ip| ip.parse().unwrap()).collect());
             super::hosts(&roster(&[""; 4], Vec::new()), &addresses)
         };
-        expect(&check(&["192.0.2.4"]), State::Good, "of its own");
+        expect(&check(&["192.0.2.4"]), CheckState::Good, "of its own");
         expect(
             &check(&["192.0.2.4", "2001:db8::1"]),
-            State::Bad,
+            CheckState::Bad,
             "n1, n4 share the host 2001:db8::1",
         );
-        expect(&check(&["::1"]), State::Bad, "n3, n4 share the host localhost");
-        expect(&check(&[]), State::Warning, "n4 does not resolve");
+        expect(&check(&["::1"]), CheckState::Bad, "n3, n4 share the host localhost");
+        expect(&check(&[]), CheckState::Warning, "n4 does not resolve");
     }
 
     #[test]
-    fn a_member_that_is_a_writing_client_is_named() {
+    fn warns_about_key_shared_with_client() {
         let check = |number| {
             let client = RosterClient {
                 name: "front".into(),
@@ -199,7 +203,7 @@ mod tests {
             };
             keys(&roster(&[""; 4], vec![client]))
         };
-        expect(&check(9), State::Good, "of its own");
-        expect(&check(2), State::Warning, "n2 alone can write");
+        expect(&check(9), CheckState::Good, "of its own");
+        expect(&check(2), CheckState::Warning, "n2 alone can write");
     }
 }

@@ -14,100 +14,100 @@ use synod_operation::{FailureKind, kind_of};
 use synod_sys::clock::unix_time;
 
 /// How long a member may take to say how it stands, which it knows by itself.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long it may take to ask the others, too.
-const CHECKUP_MAX: Duration = Duration::from_secs(7);
+const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The longest pause before a member dials a peer again.
-const REDIAL: Duration = Duration::from_millis(2200);
+const REDIAL_BACKOFF_MAX: Duration = Duration::from_millis(2200);
 
 /// A member, and what was heard of it.
 #[derive(Clone, Debug)]
-pub(super) struct Surveyed {
+pub(super) struct PolledMember {
     pub(super) member: ClusterMember,
-    pub(super) heard: Heard,
+    pub(super) outcome: MemberPollOutcome,
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Heard {
+pub(super) enum MemberPollOutcome {
     /// Its clock is compared with that of the member that was asked first.
-    Answer(Box<MemberHealthReport>),
+    Responded(Box<MemberHealthReport>),
     /// It may be up, and this command can't ask it for this reason.
-    Closed(String),
+    Inaccessible(String),
     /// The member that was asked first is connected to it, and can't ask it more.
     Connected,
-    Nothing,
+    NoResponse,
 }
 
 /// A member's status, and its clock against this machine's in milliseconds.
-pub(super) struct Asked {
+pub(super) struct StatusSample {
     pub(super) status: MemberStatus,
     clock_offset_ms: i64,
 }
 
-impl Surveyed {
+impl PolledMember {
     pub(super) fn name(&self) -> &str {
         self.member.display_name()
     }
 
     /// How commands name it.
-    pub(super) fn handle(&self) -> &str {
+    pub(super) fn name_or_id(&self) -> &str {
         if self.member.name.is_empty() { &self.member.id } else { &self.member.name }
     }
 
-    pub(super) fn vitals(&self) -> Option<&MemberHealthReport> {
-        if let Heard::Answer(vitals) = &self.heard { Some(vitals) } else { None }
+    pub(super) fn health(&self) -> Option<&MemberHealthReport> {
+        if let MemberPollOutcome::Responded(health) = &self.outcome { Some(health) } else { None }
     }
 }
 
 /// The members that answered, with their answers.
-pub(super) fn answers(
-    all: &[Surveyed],
-) -> impl Iterator<Item = (&Surveyed, &MemberHealthReport)> + Clone {
-    all.iter().filter_map(|one| Some((one, one.vitals()?)))
+pub(super) fn responses(
+    cluster: &[PolledMember],
+) -> impl Iterator<Item = (&PolledMember, &MemberHealthReport)> + Clone {
+    cluster.iter().filter_map(|polled| Some((polled, polled.health()?)))
 }
 
 /// The clock is compared with the middle of the time that the answer took.
-pub(super) async fn ask(client: &AdminClient) -> Result<Asked> {
+pub(super) async fn fetch_status(client: &AdminClient) -> Result<StatusSample> {
     let before = now_ms();
     let status = client.show_status().await?;
     let middle = i64::midpoint(before, now_ms());
     let clock_offset_ms = i64::try_from(status.clock_ms).unwrap_or(i64::MAX) - middle;
-    Ok(Asked { status, clock_offset_ms })
+    Ok(StatusSample { status, clock_offset_ms })
 }
 
 /// Surveys the cluster of the member behind `client`, which has answered `first`.
-pub(super) async fn survey(
+pub(super) async fn poll_members(
     client_at: &dyn Fn(&str) -> Result<AdminClient>,
     client: &AdminClient,
-    first: &Asked,
-) -> Result<Vec<Surveyed>> {
+    first: &StatusSample,
+) -> Result<Vec<PolledMember>> {
     // What this member knows, since there may be no quorum to ask.
     let MemberList { members } = client.list_members_locally().await?;
-    let mut checked = checkup(client).await;
+    let mut checked = fetch_health(client).await;
     if has_one_way_link(&checked) {
         // A member that has just started is not dialled again at once.
-        tokio::time::sleep(REDIAL).await;
-        checked = checkup(client).await;
+        tokio::time::sleep(REDIAL_BACKOFF_MAX).await;
+        checked = fetch_health(client).await;
     }
     let checked = &checked;
-    let each = members.into_iter().map(|member| async move {
-        let heard = match checked.iter().find(|checked| checked.id == member.id) {
-            Some(CheckedMember { health: Some(vitals), .. }) => {
-                Heard::Answer(Box::new(vitals.clone()))
+    let polls = members.into_iter().map(|member| async move {
+        let outcome = match checked.iter().find(|checked| checked.id == member.id) {
+            Some(CheckedMember { health: Some(health), .. }) => {
+                MemberPollOutcome::Responded(Box::new(health.clone()))
             }
-            Some(CheckedMember { is_up: false, .. }) => Heard::Nothing,
-            _ => ask_as_client(&member, first, client_at).await,
+            Some(CheckedMember { is_up: false, .. }) => MemberPollOutcome::NoResponse,
+            _ => poll_client_urls(&member, first, client_at).await,
         };
-        Surveyed { member, heard }
+        PolledMember { member, outcome }
     });
-    Ok(join_all(each).await)
+    Ok(join_all(polls).await)
 }
 
 /// Empty where the question is not known.
-async fn checkup(client: &AdminClient) -> Vec<CheckedMember> {
-    match tokio::time::timeout(CHECKUP_MAX, client.show_checkup()).await {
+async fn fetch_health(client: &AdminClient) -> Vec<CheckedMember> {
+    match tokio::time::timeout(HEALTH_CHECK_TIMEOUT, client.show_checkup()).await {
         Ok(Ok(checkup)) => checkup.members.unwrap_or_default(),
         Ok(Err(_)) | Err(_) => Vec::new(),
     }
@@ -115,51 +115,53 @@ async fn checkup(client: &AdminClient) -> Vec<CheckedMember> {
 
 /// Whether a member misses one that is up.
 fn has_one_way_link(checked: &[CheckedMember]) -> bool {
-    let vitals = checked.iter().filter_map(|member| member.health.as_ref());
-    let mut missing = vitals.flat_map(|vitals| &vitals.missing);
+    let health = checked.iter().filter_map(|member| member.health.as_ref());
+    let mut missing = health.flat_map(|health| &health.missing);
     missing.any(|id| checked.iter().any(|member| member.is_up && member.id == *id))
 }
 
-async fn ask_as_client(
+async fn poll_client_urls(
     member: &ClusterMember,
-    first: &Asked,
-    at: impl Fn(&str) -> Result<AdminClient>,
-) -> Heard {
+    first: &StatusSample,
+    client_at: impl Fn(&str) -> Result<AdminClient>,
+) -> MemberPollOutcome {
     if member.id == first.status.id {
-        return answer(first, first);
+        return outcome_from_status(first, first);
     }
-    let is_elsewhere = !member.peer_urls.iter().all(|url| is_loopback_url(url));
-    let mut closed = None;
+    let is_remote = !member.peer_urls.iter().all(|url| is_loopback_url(url));
+    let mut access_error = None;
     for url in &member.client_urls {
-        let asked = async { ask(&at(url)?).await };
-        match tokio::time::timeout(ANSWER_MAX, asked).await {
+        let sample = async { fetch_status(&client_at(url)?).await };
+        match tokio::time::timeout(STATUS_TIMEOUT, sample).await {
             // A loopback address may lead to another member.
-            Ok(Ok(asked)) if asked.status.id == member.id => return answer(&asked, first),
-            Ok(Err(error)) if kind_of(&error) == FailureKind::Denied => {
-                closed = Some(error.to_string());
+            Ok(Ok(sample)) if sample.status.id == member.id => {
+                return outcome_from_status(&sample, first);
             }
-            _ if is_elsewhere && is_loopback_url(url) => {
-                closed = Some("clients are served on loopback only".to_owned());
+            Ok(Err(error)) if kind_of(&error) == FailureKind::Denied => {
+                access_error = Some(error.to_string());
+            }
+            _ if is_remote && is_loopback_url(url) => {
+                access_error = Some("clients are served on loopback only".to_owned());
             }
             _ => {}
         }
     }
     match &first.status.missing {
-        Some(missing) if missing.contains(&member.id) => Heard::Nothing,
-        Some(_) => Heard::Connected,
-        None => closed.map_or(Heard::Nothing, Heard::Closed),
+        Some(missing) if missing.contains(&member.id) => MemberPollOutcome::NoResponse,
+        Some(_) => MemberPollOutcome::Connected,
+        None => access_error.map_or(MemberPollOutcome::NoResponse, MemberPollOutcome::Inaccessible),
     }
 }
 
-fn answer(asked: &Asked, first: &Asked) -> Heard {
+fn outcome_from_status(sample: &StatusSample, first: &StatusSample) -> MemberPollOutcome {
     let MemberStatus { version, leader, applied, digest, missing, duplicated: twice, .. } =
-        asked.status.clone();
-    Heard::Answer(Box::new(MemberHealthReport {
+        sample.status.clone();
+    MemberPollOutcome::Responded(Box::new(MemberHealthReport {
         version,
         leader,
         applied,
         digest,
-        clock_offset_ms: asked.clock_offset_ms.saturating_sub(first.clock_offset_ms),
+        clock_offset_ms: sample.clock_offset_ms.saturating_sub(first.clock_offset_ms),
         missing: missing.unwrap_or_default(),
         duplicated: twice,
         ..MemberHealthReport::default()

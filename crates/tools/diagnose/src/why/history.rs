@@ -15,10 +15,10 @@ use synod_telemetry::TimelineEvent;
 use super::facts::ago_us;
 
 /// How much later than it happened the timeline may date a deployment.
-const LATE_MS: u64 = 1500;
+const TIMELINE_LAG_MS: u64 = 1500;
 
 /// What has happened to an app, by kind: one that fails again and again has many ends for each deployment.
-pub(super) struct Past {
+pub(super) struct AppHistory {
     deployed: Vec<TimelineEvent>,
     exited: Vec<TimelineEvent>,
     ready: Vec<TimelineEvent>,
@@ -26,8 +26,8 @@ pub(super) struct Past {
     stopped: Vec<TimelineEvent>,
 }
 
-impl Past {
-    pub(super) async fn of(client: &AdminClient, app: &str) -> Self {
+impl AppHistory {
+    pub(super) async fn fetch(client: &AdminClient, app: &str) -> Self {
         Self {
             deployed: timeline(client, app, "deployed").await,
             exited: timeline(client, app, "exited").await,
@@ -44,7 +44,7 @@ impl Past {
     }
 
     /// Adds it to what is known of a service that has printed these lines.
-    pub(super) fn tell(&self, service: &mut ServiceFacts, lines: &[LogLine]) -> Result<()> {
+    pub(super) fn apply_to(&self, service: &mut ServiceFacts, lines: &[LogLine]) -> Result<()> {
         service.failing_since_ms = failing_since_ms(service, &self.exited);
         service.crashes = crashes(service, &self.exited);
         service.stops = stops(service, &self.stopped, &self.ready)?;
@@ -52,7 +52,7 @@ impl Past {
         let changes = changes.filter(|event| event.is_about(&service.summary.service));
         let changed_ms = changes.map(|event| event.at_us / 1000).max().unwrap_or_default();
         service.recent_since_ms = service.recent_since_ms.max(changed_ms);
-        if has_ended_silently(service, lines, changed_ms) {
+        if exited_silently(service, lines, changed_ms) {
             service.failure_output.clear();
         }
         Ok(())
@@ -63,7 +63,7 @@ impl Past {
 ///
 /// An exit does not name its instance, so it is told by the time: the lines are older than the version that failed, or
 /// another failure in their slot lies between.
-fn has_ended_silently(service: &ServiceFacts, lines: &[LogLine], changed_ms: u64) -> bool {
+fn exited_silently(service: &ServiceFacts, lines: &[LogLine], changed_ms: u64) -> bool {
     let is_running = |id: &str| {
         let mut statuses = service.instances.iter().filter_map(|(_, status)| status.as_ref());
         statuses.any(|status| status.id == id && status.phase == Phase::Running)
@@ -75,7 +75,7 @@ fn has_ended_silently(service: &ServiceFacts, lines: &[LogLine], changed_ms: u64
     let printed_ms = line.at_us / 1000;
     // Only the first run of a version can have printed before the timeline knew of it.
     let is_first = service.instances.iter().all(|(instance, _)| instance.restarts < 2);
-    let is_older = printed_ms + if is_first { LATE_MS } else { 0 } < changed_ms;
+    let is_older = printed_ms + if is_first { TIMELINE_LAG_MS } else { 0 } < changed_ms;
     let slot = format!("{}/{} ", line.service, line.slot);
     let is_between =
         |crash: &InstanceCrash| crash.at_ms >= printed_ms && crash.text.starts_with(&slot);
@@ -109,19 +109,20 @@ fn failing_since_ms(service: &ServiceFacts, exits: &[TimelineEvent]) -> Option<u
 /// The ends that were failures. The timeline has the last one a second late, so the instances are asked, too.
 fn crashes(service: &ServiceFacts, exits: &[TimelineEvent]) -> Vec<InstanceCrash> {
     let name = &service.summary.service;
-    let told = exits
+    let recorded = exits
         .iter()
         .filter(|exit| exit.is_about(name) && !exit.text.contains("ended as it should"));
-    let told = told.map(|exit| InstanceCrash { at_ms: exit.at_us / 1000, text: exit.text.clone() });
+    let recorded =
+        recorded.map(|exit| InstanceCrash { at_ms: exit.at_us / 1000, text: exit.text.clone() });
     let last = service.instances.iter().flat_map(|(instance, status)| {
-        let own = status.as_ref().and_then(|status| status.exit.as_ref());
-        let exits = own.into_iter().chain(&instance.previous_exit).filter(|exit| exit.failure);
+        let current = status.as_ref().and_then(|status| status.exit.as_ref());
+        let exits = current.into_iter().chain(&instance.previous_exit).filter(|exit| exit.failure);
         exits.map(move |exit| InstanceCrash {
             at_ms: exit.at_ms,
             text: format!("{name}/{} {}", instance.slot, exit.cause),
         })
     });
-    told.chain(last).collect::<BTreeSet<_>>().into_iter().collect()
+    recorded.chain(last).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// From each stop until an instance was ready again.
@@ -131,8 +132,8 @@ fn stops(
     ready: &[TimelineEvent],
 ) -> Result<Vec<Range<u64>>> {
     let times = |events: &[TimelineEvent]| -> Vec<u64> {
-        let own = events.iter().filter(|event| event.is_about(&service.summary.service));
-        own.map(|event| event.at_us / 1000).collect()
+        let matching = events.iter().filter(|event| event.is_about(&service.summary.service));
+        matching.map(|event| event.at_us / 1000).collect()
     };
     let ready = times(ready);
     let until =

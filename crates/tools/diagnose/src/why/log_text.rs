@@ -19,7 +19,7 @@ pub(super) async fn errors(client: &AdminClient, params: LogRecordParams) -> Vec
     let params = LogRecordParams { severity: Some(SEVERITY_ERROR), ..params };
     let logs = client.list_log_records(&params).await.unwrap_or_default().logs;
     let lines = logs.into_iter().map(|log| LogLine {
-        text: of_record(&log),
+        text: record_text(&log),
         at_us: log.at_us,
         slot: log
             .instance
@@ -40,34 +40,39 @@ pub(super) async fn errors(client: &AdminClient, params: LogRecordParams) -> Vec
 }
 
 /// Selects the log records of one service.
-pub(super) fn of_service(app: &str, service: &str) -> LogRecordParams {
+pub(super) fn service_params(app: &str, service: &str) -> LogRecordParams {
     LogRecordParams { app: Some(app.into()), service: Some(service.into()), ..Default::default() }
 }
 
 /// Selects the log records of one trace.
-pub(super) fn of_trace(app: &str, trace: &str) -> LogRecordParams {
+pub(super) fn trace_params(app: &str, trace: &str) -> LogRecordParams {
     LogRecordParams { app: Some(app.into()), trace: Some(trace.into()), ..Default::default() }
 }
 
 /// What a record says, with its exception.
-pub(super) fn of_record(log: &Log) -> String {
-    match thrown(&log.attributes).filter(|thrown| !log.text.contains(&thrown.message)) {
+pub(super) fn record_text(log: &Log) -> String {
+    match parse_exception(&log.attributes)
+        .filter(|exception| !log.text.contains(&exception.message))
+    {
         Some(SpanException { kind, message, .. }) => format!("{}: {kind}: {message}", log.text),
         None => log.text.clone(),
     }
 }
 
-pub(super) fn thrown(attributes: &Map<String, Value>) -> Option<SpanException> {
+pub(super) fn parse_exception(attributes: &Map<String, Value>) -> Option<SpanException> {
     let [kind, message, stack] = ["exception.type", "exception.message", "exception.stacktrace"]
         .map(|name| attributes.get(name).and_then(Value::as_str).unwrap_or_default().to_owned());
     (!kind.is_empty() || !message.is_empty()).then_some(SpanException { kind, message, stack })
 }
 
 /// A line without colours. Of a structured one the message, and the error that stands in its fields.
-pub(super) fn text(line: &LogLine) -> String {
+pub(super) fn line_text(line: &LogLine) -> String {
     // The fields of other lines are often what clients have sent.
-    let error =
-        line.level.is_none_or(|level| level >= LogLevel::Warn).then(|| error_in(line)).flatten();
+    let error = line
+        .level
+        .is_none_or(|level| level >= LogLevel::Warn)
+        .then(|| error_from_fields(line))
+        .flatten();
     printable(
         &error.map_or_else(|| line.text.clone(), |error| format!("{}: {error}", line.text)),
         false,
@@ -75,23 +80,23 @@ pub(super) fn text(line: &LogLine) -> String {
 }
 
 /// The field that loggers have for errors, or else any text that a rule knows.
-fn error_in(line: &LogLine) -> Option<String> {
-    let named = ["err", "error", "exception"].iter().find_map(|name| {
+fn error_from_fields(line: &LogLine) -> Option<String> {
+    let conventional = ["err", "error", "exception"].iter().find_map(|name| {
         let error = line.fields.get(*name)?;
         let message = error.get("message").unwrap_or(error).as_str()?.lines().next()?;
         let kind = error.get("type").and_then(Value::as_str).unwrap_or("Error");
         (!line.text.contains(message)).then(|| format!("{kind}: {message}"))
     });
-    if matches_rule(&line.text) || named.as_deref().is_some_and(matches_rule) {
-        return named;
+    if matches_rule(&line.text) || conventional.as_deref().is_some_and(matches_rule) {
+        return conventional;
     }
-    line.fields.values().find_map(known_in).map(str::to_owned).or(named)
+    line.fields.values().find_map(find_rule_match).map(str::to_owned).or(conventional)
 }
 
-fn known_in(value: &Value) -> Option<&str> {
+fn find_rule_match(value: &Value) -> Option<&str> {
     match value {
-        Value::Array(values) => values.iter().find_map(known_in),
-        Value::Object(fields) => fields.values().find_map(known_in),
+        Value::Array(values) => values.iter().find_map(find_rule_match),
+        Value::Object(fields) => fields.values().find_map(find_rule_match),
         Value::String(text) => text.lines().rfind(|line| matches_rule(line)),
         Value::Bool(_) | Value::Null | Value::Number(_) => None,
     }
@@ -104,13 +109,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_error_of_a_structured_line_stands_in_its_fields() {
+    fn extracts_error_from_structured_fields() {
         let check = |level: &str, fields: Value, expect: &str| {
             let line = json!({
                 "at_us": 1, "service": "web", "slot": 0, "instance": "web-0-1", "stream": "stdout",
                 "text": "failed", "level": level, "fields": fields,
             });
-            assert_eq!(text(&serde_json::from_value(line).expect("a line")), expect);
+            assert_eq!(line_text(&serde_json::from_value(line).expect("a line")), expect);
         };
         check(
             "error",

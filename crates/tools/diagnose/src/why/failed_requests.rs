@@ -8,9 +8,9 @@ use synod_logs::LogReader;
 use synod_proxy::is_failure;
 use synod_telemetry::Series;
 
-use super::facts::{LATELY, ago_us};
-use super::past::timeline;
-use super::trace::{add_printed, fetch};
+use super::facts::{RECENT_WINDOW, ago_us};
+use super::history::timeline;
+use super::trace::{add_output, fetch};
 
 /// How many traces of a search are looked into: the errors in them may all have been handled.
 const TRACES_MAX: usize = 5;
@@ -26,14 +26,14 @@ pub(super) async fn add(
 ) -> Result<()> {
     let usage = client.show_usage(&UsageParams { app: None }).await;
     let usage = usage.map(|usage| usage.services).unwrap_or_default();
-    for at in 0..facts.services.len() {
-        let service = &facts.services[at];
+    for index in 0..facts.services.len() {
+        let service = &facts.services[index];
         let (app, name) = (&service.summary.app, &service.summary.service);
         if only.is_some_and(|only| only != name) {
             continue;
         }
-        let counts = match usage.iter().find(|one| one.app == *app && one.service == *name) {
-            Some(usage) if usage.errors > 0 => counts(client, usage).await?,
+        let counts = match usage.iter().find(|item| item.app == *app && item.service == *name) {
+            Some(usage) if usage.errors > 0 => recent_counts(client, usage).await?,
             _ => None,
         };
         let failed = last_failed(client, service, counts.is_some()).await;
@@ -43,12 +43,12 @@ pub(super) async fn add(
                 min_us: Some(SLOW_MS * 1000),
                 ..Default::default()
             };
-            facts.services[at].slow_request =
-                last(client, service, slow, RequestTrace::is_slow_in).await;
+            facts.services[index].slow_request =
+                find_trace(client, service, slow, RequestTrace::is_slow_in).await;
         }
         let Some(mut trace) = failed else { continue };
-        add_printed(reader, &mut trace, facts).await?;
-        facts.services[at].failed_requests = Some(FailedRequests { counts, trace });
+        add_output(reader, &mut trace, facts).await?;
+        facts.services[index].failed_requests = Some(FailedRequests { counts, trace });
     }
     Ok(())
 }
@@ -66,7 +66,8 @@ async fn last_failed(
     }
     for attribute in attributes {
         let search = TraceParams { status: Some("error".into()), attribute, ..Default::default() };
-        if let Some(trace) = last(client, service, search, RequestTrace::has_failed_in).await {
+        if let Some(trace) = find_trace(client, service, search, RequestTrace::has_failed_in).await
+        {
             return Some(trace);
         }
     }
@@ -74,11 +75,11 @@ async fn last_failed(
 }
 
 /// Of the newest traces that a search finds of the service, the first that is meant.
-async fn last(
+async fn find_trace(
     client: &AdminClient,
     service: &ServiceFacts,
     search: TraceParams,
-    is_meant: fn(&RequestTrace, &str, &str) -> bool,
+    predicate: fn(&RequestTrace, &str, &str) -> bool,
 ) -> Option<RequestTrace> {
     let (app, name) = (&service.summary.app, &service.summary.service);
     let since_us = service.recent_since_ms * 1000;
@@ -91,7 +92,7 @@ async fn last(
     };
     for found in client.list_traces(&params).await.unwrap_or_default().traces {
         let trace = fetch(client, &found.trace_id.to_string()).await;
-        if let Some(trace) = trace.filter(|trace| is_meant(trace, app, name)) {
+        if let Some(trace) = trace.filter(|trace| predicate(trace, app, name)) {
             return Some(trace);
         }
     }
@@ -99,11 +100,11 @@ async fn last(
 }
 
 /// How many of how many requests have failed lately, if any: the counts of now less the last that were kept before.
-async fn counts(client: &AdminClient, now: &ServiceUsage) -> Result<Option<(u64, u64)>> {
+async fn recent_counts(client: &AdminClient, now: &ServiceUsage) -> Result<Option<(u64, u64)>> {
     let ServiceUsage { app, service, .. } = now;
     // Counts begin anew with the daemon.
     let since_us = timeline(client, app, "started").await.last().map_or(0, |event| event.at_us);
-    let until_us = ago_us(LATELY)?.max(since_us);
+    let until_us = ago_us(RECENT_WINDOW)?.max(since_us);
     let params = MetricParams {
         app: Some(app.clone()),
         service: Some(service.clone()),
@@ -113,11 +114,11 @@ async fn counts(client: &AdminClient, now: &ServiceUsage) -> Result<Option<(u64,
         limit: 500,
     };
     let before = client.list_metrics(&params).await.map(|list| list.series).unwrap_or_default();
-    let sum = |is_meant: fn(u16) -> bool| {
+    let sum = |predicate: fn(u16) -> bool| {
         let status =
             |series: &Series| u16::try_from(series.attributes.get("status")?.as_u64()?).ok();
-        let meant = before.iter().filter(|series| status(series).is_some_and(is_meant));
-        meant.filter_map(|series| series.points.last()?.value).sum::<f64>() as u64
+        let matching = before.iter().filter(|series| status(series).is_some_and(predicate));
+        matching.filter_map(|series| series.points.last()?.value).sum::<f64>() as u64
     };
     let failed = now.errors.saturating_sub(sum(is_failure));
     let all = now.requests.saturating_sub(sum(|_| true));

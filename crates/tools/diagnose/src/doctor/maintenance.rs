@@ -1,0 +1,343 @@
+//! What will hurt a running cluster soon, unless somebody sees to it.
+//!
+//! A check gives one finding for each trouble, or one that says that all is well. It gives none where it does not
+//! apply, as for the certificates of a cluster without any.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use synod_api::{CertificateExpiry, DiskSpace};
+use synod_datadir::access::is_loopback_url;
+
+use super::DoctorFinding;
+use super::poll::{MemberPollOutcome, PolledMember, now_ms, responses};
+
+const DAY: u64 = 86_400;
+
+/// Time enough to get a new certificate from whoever makes them.
+const EXPIRY_WARNING: u64 = 30 * DAY;
+
+/// So much free space is no worry, however large the disk is.
+const AMPLE_FREE_BYTES: u64 = 10 << 30;
+
+pub(super) fn check(cluster: &[PolledMember]) -> Vec<DoctorFinding> {
+    let now = now_ms().unsigned_abs() / 1000;
+    let mut findings = addresses(cluster);
+    findings.extend(clones(cluster));
+    findings.extend(copies(cluster));
+    findings.extend(other_clusters(cluster));
+    findings.extend(duplicate_names(cluster));
+    findings.extend(disks(cluster));
+    findings.extend(certificates(cluster, now));
+    findings.extend(authority(cluster));
+    findings
+}
+
+/// The troubles, or else what is good.
+fn or_good(
+    problems: Vec<DoctorFinding>,
+    check: &'static str,
+    good: Option<String>,
+) -> Vec<DoctorFinding> {
+    match problems.is_empty() {
+        true => good.map(|detail| DoctorFinding::good(check, detail)).into_iter().collect(),
+        false => problems,
+    }
+}
+
+/// Members that are up, and that others cannot connect to.
+fn addresses(cluster: &[PolledMember]) -> Vec<DoctorFinding> {
+    let up = cluster.iter().filter(|polled| {
+        matches!(polled.outcome, MemberPollOutcome::Responded(_) | MemberPollOutcome::Connected)
+    });
+    let unreached = up.clone().filter_map(|polled| {
+        let missing = responses(cluster).filter(|(_, health)| health.missing.contains(&polled.member.id));
+        let others: Vec<&str> = missing.map(|(other, _)| other.name()).collect();
+        let detail = format!(
+            "{} is up, but {} cannot reach it at {}. If it has moved, run `synod member update {} URL` \
+             on another member; otherwise check its --listen-peer and the firewall",
+            polled.name(),
+            others.join(", "),
+            polled.member.peer_urls.join(" "),
+            polled.name_or_id(),
+        );
+        (!others.is_empty()).then(|| DoctorFinding::warning("addresses", detail))
+    });
+    let mut good = "the members that are up reach each other".to_owned();
+    let loopback_only = cluster.iter().filter(|polled| serves_loopback_only(polled));
+    let loopback_only: Vec<&str> = loopback_only.map(PolledMember::name).collect();
+    if !loopback_only.is_empty() {
+        good += &format!("; clients reach {} on loopback only", loopback_only.join(", "));
+    }
+    or_good(unreached.collect(), "addresses", (up.count() > 1).then_some(good))
+}
+
+/// That is a sound set-up where each client runs beside a member.
+fn serves_loopback_only(PolledMember { member, .. }: &PolledMember) -> bool {
+    let are_loopback = |urls: &[String]| urls.iter().all(|url| is_loopback_url(url));
+    !member.client_urls.is_empty()
+        && are_loopback(&member.client_urls)
+        && !are_loopback(&member.peer_urls)
+}
+
+/// Members as which two processes have called: a machine was cloned with its data directory.
+fn clones(cluster: &[PolledMember]) -> impl Iterator<Item = DoctorFinding> {
+    cluster.iter().filter_map(move |polled| {
+        let seen = responses(cluster).filter(|(_, health)| health.duplicated.contains(&polled.member.id));
+        let others: Vec<&str> = seen.map(|(other, _)| other.name()).collect();
+        let detail = format!(
+            "{} is there twice: two processes have called {} in its name in the last ten minutes, so \
+             its data directory was cloned. Stop the one that is not at {} and empty its directory; see \
+             `synod explain SYN-0017`",
+            polled.name(),
+            others.join(", "),
+            polled.member.peer_urls.join(" "),
+        );
+        (!others.is_empty()).then(|| DoctorFinding::warning("clones", detail))
+    })
+}
+
+/// A member that waits answers, but is of no use to a quorum.
+fn copies(cluster: &[PolledMember]) -> impl Iterator<Item = DoctorFinding> {
+    responses(cluster).filter(|(_, health)| !health.awaited.is_empty()).map(move |(polled, health)| {
+        let awaited = health.awaited.iter().map(|id| {
+            cluster.iter().find(|other| other.member.id == *id).map_or(&**id, PolledMember::name)
+        });
+        let detail = format!(
+            "{} runs from a copy of its directory, and does not vote until it has heard from {}. Start \
+             or remove those, or see `synod explain SYN-0018` about --moved",
+            polled.name(),
+            awaited.collect::<Vec<_>>().join(", "),
+        );
+        DoctorFinding::warning("copies", detail)
+    })
+}
+
+/// After a restore or a forced start, members of the old cluster that come back meet the new one.
+fn other_clusters(cluster: &[PolledMember]) -> Option<DoctorFinding> {
+    let hosts: BTreeSet<&str> = responses(cluster)
+        .flat_map(|(_, health)| &health.foreign_hosts)
+        .map(String::as_str)
+        .collect();
+    let calling = (!hosts.is_empty()).then(|| {
+        let hosts = Vec::from_iter(hosts).join(", ");
+        format!("members of another cluster have called from {hosts} in the last ten seconds")
+    });
+    let is_displaced = |polled: &&PolledMember| {
+        responses(cluster).any(|(_, health)| health.displaced.contains(&polled.member.id))
+    };
+    let displaced = cluster.iter().filter(is_displaced).map(|polled| {
+        let urls = polled.member.peer_urls.join(" ");
+        format!("another cluster answers at {urls}, the address of {}", polled.name())
+    });
+    let symptoms: Vec<String> = calling.into_iter().chain(displaced).collect();
+    let detail = format!(
+        "{}. If one cluster was restored or forced from the other, stop the members of the old one \
+         before anything else: the new one never sees their writes. See `synod explain SYN-0019`",
+        symptoms.join("; ")
+    );
+    (!symptoms.is_empty()).then(|| DoctorFinding::bad("clusters", detail))
+}
+
+/// Commands can't tell members of one name apart.
+fn duplicate_names(cluster: &[PolledMember]) -> impl Iterator<Item = DoctorFinding> {
+    let mut ids = BTreeMap::<&str, Vec<&str>>::new();
+    for PolledMember { member, .. } in
+        cluster.iter().filter(|polled| !polled.member.name.is_empty())
+    {
+        ids.entry(&member.name).or_default().push(&member.id);
+    }
+    ids.into_iter().filter(|(_, ids)| ids.len() > 1).map(|(name, ids)| {
+        let detail = format!(
+            "the members {} are all called {name}. Restart one with another --name, or remove it if it \
+             is lost: `synod member remove ID`",
+            ids.join(" and ")
+        );
+        DoctorFinding::warning("names", detail)
+    })
+}
+
+fn disks(cluster: &[PolledMember]) -> Vec<DoctorFinding> {
+    let disks =
+        responses(cluster).filter_map(|(polled, health)| Some((polled.name(), health.disk?)));
+    let full = disks.clone().filter(|(_, disk)| is_nearly_full(*disk)).map(|(name, disk)| {
+        let detail = format!(
+            "the disk of {name} is nearly full: {} of {} are free, and its log and next snapshot need \
+             {}. A member stops when its log cannot grow. Free space there, or enlarge the disk; `df -h \
+             DIR` shows it",
+            format_bytes(disk.free_bytes),
+            format_bytes(disk.size_bytes),
+            format_bytes(disk.needed_bytes),
+        );
+        DoctorFinding::warning("disks", detail)
+    });
+    let least = disks.map(|(_, disk)| disk.free_bytes).min();
+    or_good(
+        full.collect(),
+        "disks",
+        least.map(|free| format!("each has {} or more free", format_bytes(free))),
+    )
+}
+
+fn is_nearly_full(disk: DiskSpace) -> bool {
+    disk.free_bytes < disk.needed_bytes.max((disk.size_bytes / 10).min(AMPLE_FREE_BYTES))
+}
+
+fn format_bytes(count: u64) -> String {
+    if count < 10 << 30 { format!("{} MiB", count >> 20) } else { format!("{} GiB", count >> 30) }
+}
+
+fn certificates(cluster: &[PolledMember], now: u64) -> Vec<DoctorFinding> {
+    let each = responses(cluster).flat_map(|(polled, health)| {
+        health.certificates.iter().map(move |end| (polled.name(), end))
+    });
+    let expiring = each.clone().filter(|(_, end)| end.expires_at < now + EXPIRY_WARNING);
+    let expiring = expiring.map(|(name, end)| expiry_finding(name, end, now)).collect();
+    let first = each.map(|(_, end)| end.expires_at.saturating_sub(now)).min();
+    or_good(
+        expiring,
+        "certificates",
+        first.map(|left| format!("the first ends in {}", format_seconds(left))),
+    )
+}
+
+fn expiry_finding(
+    name: &str,
+    CertificateExpiry { purpose, expires_at: ends }: &CertificateExpiry,
+    now: u64,
+) -> DoctorFinding {
+    let (certificate, time) =
+        (format!("the {purpose} of {name}"), format_seconds(ends.abs_diff(now)));
+    let remedy = "Replace its file, then send the member SIGHUP: `systemctl reload synod-server`";
+    match *ends > now {
+        true => DoctorFinding::warning(
+            "certificates",
+            format!("{certificate} ends in {time}; new connections fail after that. {remedy}"),
+        ),
+        false => DoctorFinding::bad(
+            "certificates",
+            format!("{certificate} ended {time} ago, so new connections fail. {remedy}"),
+        ),
+    }
+}
+
+fn format_seconds(seconds: u64) -> String {
+    match seconds {
+        ..7200 => format!("{} minutes", seconds / 60),
+        _ if seconds < 2 * DAY => format!("{} hours", seconds / 3600),
+        _ => format!("{} days", seconds / DAY),
+    }
+}
+
+/// Without the authority no new member can join, so no lost one can be replaced.
+fn authority(cluster: &[PolledMember]) -> Option<DoctorFinding> {
+    let having = |has| {
+        let matching =
+            responses(cluster).filter(move |(_, health)| health.has_authority == Some(has));
+        matching.map(|(polled, _)| polled).collect::<Vec<_>>()
+    };
+    let (holders, others) = (having(true), having(false));
+    // A member that has not said may have it.
+    let is_certain = holders.len() + others.len() == cluster.len();
+    match (&holders[..], others.first()) {
+        ([], Some(_)) => Some(DoctorFinding::warning(
+            "authority",
+            "no member that answers has it, so no new member can join. Start the member that has it, or \
+             put your copy of authority.pem into a member's data directory and send that member SIGHUP",
+        )),
+        ([only], Some(other)) if is_certain => {
+            let detail = format!(
+                "only {0} has it; if {0} is lost, no new member can join. Run `synod member \
+                 share-authority {1}` on {0}",
+                only.name(),
+                other.name_or_id(),
+            );
+            Some(DoctorFinding::warning("authority", detail))
+        }
+        ([], _) | ([_], _) => None,
+        _ => {
+            let names: Vec<&str> = holders.iter().copied().map(PolledMember::name).collect();
+            Some(DoctorFinding::good("authority", format!("{} have it", names.join(", "))))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use synod_api::MemberHealthReport;
+
+    use super::*;
+    use crate::doctor::CheckState;
+    use crate::doctor::cluster::tests::responding;
+
+    #[test]
+    fn warns_about_nearly_full_disk() {
+        for (free, size, needed, state) in [
+            (80, 150, 64, CheckState::Good),
+            (60, 150, 64, CheckState::Warning),
+            (900, 10_000, 64, CheckState::Warning),
+            (1100, 10_000, 64, CheckState::Good),
+            (1100, 10_000, 2000, CheckState::Warning),
+            (20_000, 1_000_000, 64, CheckState::Good),
+        ] {
+            let [free_bytes, size_bytes, needed_bytes] =
+                [free, size, needed].map(|mib: u64| mib << 20);
+            let disk = Some(DiskSpace { free_bytes, size_bytes, needed_bytes });
+            let found =
+                disks(&responding([MemberHealthReport { disk, ..MemberHealthReport::default() }]));
+            assert_eq!(found[0].state, state, "{}", found[0].detail);
+        }
+    }
+
+    #[test]
+    fn warns_a_month_before_certificate_expiry() {
+        let certificates_at = |day| {
+            let end = CertificateExpiry { purpose: "peer CA".into(), expires_at: 100 * DAY };
+            let cluster = responding([MemberHealthReport {
+                certificates: vec![end],
+                ..MemberHealthReport::default()
+            }]);
+            certificates(&cluster, day * DAY)[0].state
+        };
+        let (good, warning) = (CheckState::Good, CheckState::Warning);
+        assert_eq!(
+            [70, 71, 99, 100].map(certificates_at),
+            [good, warning, warning, CheckState::Bad]
+        );
+    }
+
+    #[test]
+    fn reports_cloned_member() {
+        let witness =
+            MemberHealthReport { duplicated: vec!["n2".into()], ..MemberHealthReport::default() };
+        let found: Vec<DoctorFinding> =
+            clones(&responding([witness, MemberHealthReport::default()])).collect();
+        assert_eq!(found.len(), 1);
+        assert!(found[0].detail.starts_with("n2 is there twice"), "{}", found[0].detail);
+    }
+
+    #[test]
+    fn reports_duplicate_names() {
+        let mut cluster =
+            responding([MemberHealthReport::default(), MemberHealthReport::default()]);
+        assert_eq!(duplicate_names(&cluster).count(), 0);
+        cluster[1].member.name = "n1".into();
+        let found: Vec<String> = duplicate_names(&cluster).map(|finding| finding.detail).collect();
+        assert!(found[0].starts_with("the members n1 and n2 are all called n1"), "{found:?}");
+    }
+
+    #[test]
+    fn checks_authority_only_if_cluster_has_one() {
+        let found = |has: [Option<bool>; 2]| {
+            let health = has.map(|has_authority| MemberHealthReport {
+                has_authority,
+                ..MemberHealthReport::default()
+            });
+            authority(&responding(health)).map(|finding| finding.state)
+        };
+        assert_eq!(found([None, None]), None);
+        assert_eq!(found([Some(true), None]), None);
+        assert_eq!(found([Some(true), Some(true)]), Some(CheckState::Good));
+        assert_eq!(found([Some(true), Some(false)]), Some(CheckState::Warning));
+        assert_eq!(found([Some(false), Some(false)]), Some(CheckState::Warning));
+    }
+}
