@@ -188,16 +188,17 @@ async fn prepare(session: &Session, args: &RehearseArgs) -> Result<(Prepared, In
     let network = args.sandbox.choose(needs_network, &session.terminal)?;
     let real = RealApp::find(&app, &session.data_dir).await?;
     let mut copy = DataCopy::new(stage.path(), &app, stage.session().data_dir.path());
-    let (hidden, copied) = (sandbox::hidden(&real, &app, &copy, &args.allow)?, copy.directories());
+    let (hidden, copied) =
+        (sandbox::hidden_directories(&real, &app, &copy, &args.allow)?, copy.directories());
     let mut exposed = &copied | &real.data;
     if network.is_some() {
         // A mount needs an existing directory.
         exposed.retain(|dir| !(hidden.contains(dir) || copied.contains(dir) && dir.is_dir()));
     }
-    synod_isolation::refuse_references(&app, &surroundings, &exposed, &args.allow)?;
-    real.refuse_builds(&app, &args.allow)?;
+    synod_isolation::check_references(&app, &surroundings, &exposed, &args.allow)?;
+    real.check_builds(&app, &args.allow)?;
     if network != Some(NetworkMode::Private) {
-        real.refuse_ports(&app, &args.allow)?;
+        real.check_ports(&app, &args.allow)?;
     }
     let (terminal, changed) = (&session.terminal, BuildPolicy::IfChanged);
     // As `synod up` would: its builds are up to date then, too.

@@ -4,7 +4,7 @@ use std::env;
 
 use anyhow::Result;
 use clap::{Args, ValueEnum};
-use synod_isolation::sandbox::refusal;
+use synod_isolation::sandbox::unavailable_reason;
 use synod_sys::namespace::{Namespaces, NetworkMode};
 use synod_term::{Exit, Terminal};
 
@@ -31,7 +31,7 @@ impl Mode {
             Self::Auto if !needs_network => NetworkMode::Private,
             Self::Auto | Self::Files => NetworkMode::Shared,
         };
-        let Some(reason) = refusal(network)? else { return Ok(Some(network)) };
+        let Some(reason) = unavailable_reason(network)? else { return Ok(Some(network)) };
         terminal.say(&format!(
             "warning: cannot create namespaces ({reason}); paths and addresses that are not in the \
              manifest can reach the real app"

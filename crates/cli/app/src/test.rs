@@ -120,8 +120,8 @@ async fn prepare(session: &Session, args: &TestArgs) -> Result<Option<(Prepared,
         end_idle_daemon(session).await?;
     }
     let real = RealApp::find(&app, &session.data_dir).await?;
-    real.refuse_builds(&app, &args.allow)?;
-    real.refuse_ports(&app, &args.allow)?;
+    real.check_builds(&app, &args.allow)?;
+    real.check_ports(&app, &args.allow)?;
     let mounts = data::prepare(session, args, &real, &mut app)?;
     synod_isolation::set_daemon(&mut app, &session.data_dir);
     Ok(Some((Prepared { app, sagas, turn, interrupts }, mounts)))

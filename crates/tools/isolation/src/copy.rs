@@ -80,7 +80,7 @@ impl DataCopy {
 
     /// The real paths that have been saved, each with its working copy. Parents come first.
     pub fn copies(&self) -> impl Iterator<Item = (&Path, PathBuf)> {
-        self.saved.iter().map(|real| (real.as_path(), self.under(DATA, real)))
+        self.saved.iter().map(|real| (real.as_path(), self.mirror_path(DATA, real)))
     }
 
     /// The services whose `data` is one of these resolved directories.
@@ -119,19 +119,19 @@ impl DataCopy {
             for (link, target) in
                 found.with_context(|| format!("cannot read {} ({LINK_HINT})", real.display()))?
             {
-                let target = if self.follows(&link, &target, allowed)? {
+                let target = if self.should_copy_target(&link, &target, allowed)? {
                     pending.insert(target.clone());
-                    self.under(DATA, &target)
+                    self.mirror_path(DATA, &target)
                 } else {
                     target
                 };
-                links.insert(self.under(ORIGINAL, &link), target);
+                links.insert(self.mirror_path(ORIGINAL, &link), target);
             }
             self.saved.retain(|saved| !saved.starts_with(&real));
             self.saved.insert(real);
         }
         DirBuilder::new().mode(0o700).create(self.base.join(ORIGINAL))?;
-        self.saved.iter().try_for_each(|real| copy(real, &self.under(ORIGINAL, real)))?;
+        self.saved.iter().try_for_each(|real| copy(real, &self.mirror_path(ORIGINAL, real)))?;
         for (link, target) in links {
             fs::remove_file(&link)
                 .and_then(|()| symlink(target, &link))
@@ -158,25 +158,26 @@ impl DataCopy {
     fn expose(&self) -> Result<()> {
         // The manifest may name a directory through a link.
         for named in self.owners.keys() {
-            let (alias, target) = (self.under(DATA, named), self.under(DATA, &resolve(named)));
+            let (alias, target) =
+                (self.mirror_path(DATA, named), self.mirror_path(DATA, &resolve(named)));
             if target.exists() && !alias.exists() {
                 alias.parent().map_or(Ok(()), fs::create_dir_all)?;
                 symlink(target, alias)?;
             }
         }
         if self.has_other_users {
-            self.admit_users().context("cannot set the permissions of the copied data")?;
+            self.mirror_permissions().context("cannot set the permissions of the copied data")?;
         }
         Ok(())
     }
 
     /// Lets exactly those users reach the working copy who can reach the real data.
-    fn admit_users(&self) -> std::io::Result<()> {
+    fn mirror_permissions(&self) -> std::io::Result<()> {
         let parents = self.saved.iter().flat_map(|real| real.ancestors().skip(1));
         let parents = parents.filter(|parent| parent.exists());
         // Deepest first: no user can enter before everything below is restricted.
         for parent in parents.chain([Path::new("/")]).collect::<BTreeSet<_>>().into_iter().rev() {
-            let (real, mirror) = (fs::metadata(parent)?, self.under(DATA, parent));
+            let (real, mirror) = (fs::metadata(parent)?, self.mirror_path(DATA, parent));
             fs::set_permissions(&mirror, Permissions::from_mode(real.mode() & 0o711))?;
             chown(&mirror, Some(real.uid()), Some(real.gid()))?;
         }
@@ -184,8 +185,8 @@ impl DataCopy {
     }
 
     /// Whether the link is redirected to a copy of its target.
-    fn follows(&self, link: &Path, target: &Path, allowed: &[String]) -> Result<bool> {
-        let kind = fs::metadata(target).map(|found| found.file_type()).ok();
+    fn should_copy_target(&self, link: &Path, target: &Path, allowed: &[String]) -> Result<bool> {
+        let kind = fs::metadata(target).map(|metadata| metadata.file_type()).ok();
         if self.directories().iter().any(|dir| target.starts_with(dir)) {
             return Ok(true);
         }
@@ -207,8 +208,8 @@ impl DataCopy {
         real.ancestors().any(|path| self.saved.contains(path))
     }
 
-    fn under(&self, part: &str, real: &Path) -> PathBuf {
-        self.base.join(part).join(real.strip_prefix("/").unwrap_or(real))
+    fn mirror_path(&self, subdir: &str, real: &Path) -> PathBuf {
+        self.base.join(subdir).join(real.strip_prefix("/").unwrap_or(real))
     }
 }
 
@@ -248,10 +249,10 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
     if copied.status.success() {
         return Ok(());
     }
-    let (from, why) = (from.display(), String::from_utf8_lossy(&copied.stderr));
+    let (from, stderr) = (from.display(), String::from_utf8_lossy(&copied.stderr));
     let message = format!(
         "cannot copy {from}: {}; if the disk is full, set TMPDIR or the --data-dir of a test; {LINK_HINT}",
-        why.trim()
+        stderr.trim()
     );
     Err(Failure::new(FailureKind::Failed, message).into())
 }

@@ -12,7 +12,7 @@ use synod_spec::{App, Template};
 pub use copy::{DataCopy, temporary_directory};
 pub use paths::{is_allowed, resolve};
 pub use real_app::RealApp;
-pub use references::refuse_references;
+pub use references::check_references;
 
 /// Makes `synod` commands that the app's services run use the daemon of `data_dir`.
 pub fn set_daemon(app: &mut App, data_dir: &DataDir) {

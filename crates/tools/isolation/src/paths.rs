@@ -3,7 +3,7 @@
 use std::path::{Component, Path, PathBuf};
 
 /// The files that SQLite keeps beside a database.
-const COMPANIONS: [&str; 3] = ["-journal", "-shm", "-wal"];
+const SQLITE_SUFFIXES: [&str; 3] = ["-journal", "-shm", "-wal"];
 
 /// Returns the absolute `path` without `..`, and without links in the part that exists.
 pub fn resolve(path: &Path) -> PathBuf {
@@ -21,7 +21,8 @@ pub fn resolve(path: &Path) -> PathBuf {
 /// Whether `--allow` names the file, the database that it belongs to, or a directory that it is in.
 pub fn is_allowed(file: &Path, allowed: &[String]) -> bool {
     let text = file.to_string_lossy();
-    let database = COMPANIONS.iter().find_map(|end| text.strip_suffix(end)).map(Path::new);
+    let database =
+        SQLITE_SUFFIXES.iter().find_map(|suffix| text.strip_suffix(suffix)).map(Path::new);
     let names = allowed.iter().map(|name| name.trim_start_matches("./"));
     let mut names = names.filter(|name| !name.is_empty());
     names.any(|name| file.ancestors().chain(database).any(|path| path.ends_with(name)))

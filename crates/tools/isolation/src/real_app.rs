@@ -28,11 +28,11 @@ pub struct RealApp {
 impl RealApp {
     /// Finds the app of which `copy` is a copy. Starts no daemon.
     pub async fn find(copy: &App, data_dir: &DataDir) -> Result<Self> {
-        let of_shell = std::env::var_os("SYNOD_DATA_DIR").map(PathBuf::from);
-        let others = [of_shell, None].into_iter().filter_map(|dir| DataDir::resolve(dir).ok());
+        let from_env = std::env::var_os("SYNOD_DATA_DIR").map(PathBuf::from);
+        let others = [from_env, None].into_iter().filter_map(|dir| DataDir::resolve(dir).ok());
         let daemon_dirs: BTreeSet<PathBuf> =
             others.chain([data_dir.clone()]).map(|dir| resolve(dir.path())).collect();
-        let plain = without_profile(&copy.path, data_dir);
+        let default_app = without_profile(&copy.path, data_dir);
         let mut running = Vec::new();
         for dir in &daemon_dirs {
             // An unreadable directory belongs to another user.
@@ -41,26 +41,26 @@ impl RealApp {
                 let app = if client.is_up().await {
                     applied(&client, &copy.name, &copy.path).await
                 } else {
-                    plain.clone()
+                    default_app.clone()
                 };
                 running.extend(app.into_iter().flat_map(|app| app.services.into_values()));
             }
         }
-        let services = plain.iter().flat_map(|app| app.services.values()).chain(&running);
-        let named = services.flat_map(Service::directories);
-        let data = named.flat_map(|dir| with_rebuilds(&dir)).map(|dir| resolve(&dir)).collect();
+        let services = default_app.iter().flat_map(|app| app.services.values()).chain(&running);
+        let declared = services.flat_map(Service::directories);
+        let data = declared.flat_map(|dir| with_rebuilds(&dir)).map(|dir| resolve(&dir)).collect();
         Ok(Self { daemon_dirs, data, running })
     }
 
     /// Fails if a build of `copy` could replace a program of the running app with another one.
-    pub fn refuse_builds(&self, copy: &App, allowed: &[String]) -> Result<()> {
+    pub fn check_builds(&self, copy: &App, allowed: &[String]) -> Result<()> {
         for service in copy.services.values() {
             let Some(build) = &service.build else { continue };
             let (dir, name) = (resolve(&service.dir), &service.name);
-            let neighbours: Vec<&Service> =
+            let in_same_dir: Vec<&Service> =
                 self.running.iter().filter(|real| resolve(&real.dir) == dir).collect();
-            let mut builds = neighbours.iter().filter_map(|real| real.build.as_ref());
-            if neighbours.is_empty()
+            let mut builds = in_same_dir.iter().filter_map(|real| real.build.as_ref());
+            if in_same_dir.is_empty()
                 || builds.any(|real| real.command == build.command)
                 || allowed.contains(&format!("{name}.build"))
             {
@@ -79,7 +79,7 @@ impl RealApp {
     }
 
     /// Fails if a fixed port of `copy` belongs to another process, which would get the copy's requests.
-    pub fn refuse_ports(&self, copy: &App, allowed: &[String]) -> Result<()> {
+    pub fn check_ports(&self, copy: &App, allowed: &[String]) -> Result<()> {
         // The port of a real service is free while that service restarts.
         let real: BTreeSet<u16> = self.running.iter().flat_map(fixed_ports).collect();
         let is_taken = |port: &u16| {

@@ -11,7 +11,7 @@ use synod_spec::{App, Service, Template, TemplateSegment};
 use crate::{is_allowed, resolve};
 
 /// Fails if `run`, `env` or `env_file` of any service names one of the resolved `directories`.
-pub fn refuse_references(
+pub fn check_references(
     app: &App,
     caller: &SuppliedEnvironment,
     directories: &BTreeSet<PathBuf>,
@@ -22,7 +22,7 @@ pub fn refuse_references(
         let guarded: Vec<&PathBuf> =
             directories.iter().filter(|dir| dir.exists() || own.contains(dir)).collect();
         for (setting, text) in settings(service, caller) {
-            for word in words(&text) {
+            for word in path_candidates(&text) {
                 let path = resolve(&service.dir.join(word));
                 let Some(directory) = guarded.iter().find(|dir| path.starts_with(dir)) else {
                     continue;
@@ -73,7 +73,7 @@ fn settings(service: &Service, caller: &SuppliedEnvironment) -> Vec<(String, Str
 }
 
 /// The parts of a text that could be paths. In `sqlite:///data/x`, the path may be relative.
-fn words(text: &str) -> impl Iterator<Item = &str> {
+fn path_candidates(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| c.is_whitespace() || "\"'=:,;<>?".contains(c))
         .flat_map(|word| [Some(word), word.strip_prefix("///")])
         .flatten()

@@ -19,7 +19,7 @@ use crate::{DataCopy, RealApp, is_allowed, resolve};
 const SOCKET_DIRS: [&str; 3] = ["/run/mysqld", "/run/postgresql", "/run/redis"];
 
 /// Returns why this user cannot create the namespaces, if the system refuses.
-pub fn refusal(network: NetworkMode) -> Result<Option<String>> {
+pub fn unavailable_reason(network: NetworkMode) -> Result<Option<String>> {
     let probe = Command::new(env::current_exe()?)
         .args(["probe-sandbox", "--color", "never", "--data-dir", "/"])
         .args((network == NetworkMode::Private).then_some("--network"))
@@ -30,20 +30,20 @@ pub fn refusal(network: NetworkMode) -> Result<Option<String>> {
 }
 
 /// Returns the paths that must stay visible in the sandbox.
-pub fn needed(app: &App) -> Result<Vec<PathBuf>> {
+pub fn required_paths(app: &App) -> Result<Vec<PathBuf>> {
     let mut needed = vec![env::current_exe()?, env::current_dir()?, resolve(&env::temp_dir())];
     needed.extend(app.services.values().map(|service| resolve(&service.dir)));
     Ok(needed)
 }
 
-/// Returns the real app's directories that have no copy, and hold nothing that is [`needed`].
-pub fn hidden(
+/// Returns the real app's directories that have no copy, and hold nothing that is [`required_paths`].
+pub fn hidden_directories(
     real: &RealApp,
     app: &App,
     copy: &DataCopy,
     allowed: &[String],
 ) -> Result<BTreeSet<PathBuf>> {
-    let needed = needed(app)?;
+    let needed = required_paths(app)?;
     let copied = copy.directories();
     let is_hidden = |dir: &&PathBuf| {
         dir.is_dir()
@@ -58,7 +58,7 @@ pub struct Sandbox {
     namespaces: Namespaces,
     working_dir: PathBuf,
     /// The real directories over which a copy is mounted.
-    covered: RefCell<Vec<PathBuf>>,
+    mount_points: RefCell<Vec<PathBuf>>,
 }
 
 impl Sandbox {
@@ -75,24 +75,24 @@ impl Sandbox {
                 namespaces.scratch(dir).with_context(|| cannot_hide(dir))?;
             }
         }
-        Ok(Self { namespaces, working_dir: env::current_dir()?, covered: RefCell::default() })
+        Ok(Self { namespaces, working_dir: env::current_dir()?, mount_points: RefCell::default() })
     }
 
     /// Resets the copy, and mounts it over the real directories. No service may be running.
     pub fn reset(&self, copy: &DataCopy) -> Result<()> {
-        for real in self.covered.take() {
+        for real in self.mount_points.take() {
             let unmounted = self.namespaces.unmount(&real);
             unmounted.with_context(|| format!("cannot unmount {}", real.display()))?;
         }
         copy.reset()?;
-        self.cover(copy)
+        self.mount_copy(copy)
     }
 
     /// Mounts the copy over the real directories.
-    pub fn cover(&self, copy: &DataCopy) -> Result<()> {
+    pub fn mount_copy(&self, copy: &DataCopy) -> Result<()> {
         for (real, working) in copy.copies().filter(|(real, _)| real.is_dir()) {
             self.namespaces.bind(&working, real).with_context(|| cannot_hide(real))?;
-            self.covered.borrow_mut().push(real.to_owned());
+            self.mount_points.borrow_mut().push(real.to_owned());
             // A working directory keeps referring to the directory below a new mount.
             if self.working_dir.starts_with(real) {
                 env::set_current_dir(&self.working_dir)?;

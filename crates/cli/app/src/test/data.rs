@@ -3,7 +3,7 @@
 use anyhow::{Context, Result};
 use synod_cli_session::Session;
 use synod_datadir::{DataDir, test_only, test_sandbox};
-use synod_isolation::{DataCopy, RealApp, refuse_references, resolve, sandbox};
+use synod_isolation::{DataCopy, RealApp, check_references, resolve, sandbox};
 use synod_operation::{Failure, FailureKind};
 use synod_spec::App;
 
@@ -54,14 +54,14 @@ pub(super) fn prepare(
     if !needs_copy && !directories.iter().any(|dir| dir.exists()) {
         return Ok(None);
     }
-    let mut hidden = sandbox::hidden(real, app, &copy, &args.allow)?;
+    let mut hidden = sandbox::hidden_directories(real, app, &copy, &args.allow)?;
     hidden.retain(|dir| !own.starts_with(dir) && !dir.starts_with(&own));
     let obstacle = mounts::obstacle(args.sandbox, data_dir, app, &copy)?;
     if obstacle.is_none() {
         directories = &(&directories - &hidden) - &copy.directories();
     }
     let caller = surroundings::gather(app, &terminal.hushed())?;
-    refuse_references(app, &caller, &directories, &args.allow).context(CANNOT_ISOLATE)?;
+    check_references(app, &caller, &directories, &args.allow).context(CANNOT_ISOLATE)?;
     if needs_copy {
         kept_copy::open(&kept, &mut copy, &args.allow, terminal).context(CANNOT_ISOLATE)?;
         copy.redirect(app);

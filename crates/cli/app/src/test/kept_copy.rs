@@ -30,7 +30,7 @@ pub(super) fn open(
     } else {
         "the test runs on a copy of the data (--in-place uses the real data)".to_owned()
     };
-    copy.complete()?;
+    copy.create_missing_directories()?;
     terminal.say(&format!("{origin}; its data is kept in {}", base.display()));
     Ok(())
 }

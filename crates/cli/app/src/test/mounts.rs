@@ -41,7 +41,7 @@ impl Mounts {
         fs::create_dir_all(&marker)
             .with_context(|| format!("cannot create {}", marker.display()))?;
         self.hidden.insert(marker);
-        Sandbox::enter(NetworkMode::Shared, &self.hidden)?.cover(&self.copy)
+        Sandbox::enter(NetworkMode::Shared, &self.hidden)?.mount_copy(&self.copy)
     }
 }
 
@@ -59,11 +59,11 @@ pub(super) fn obstacle(
         return Ok(Some(format!("a daemon already runs on {}", data_dir.path().display())));
     }
     let directories = copy.directories();
-    let mut needed = sandbox::needed(app)?.into_iter().chain([resolve(data_dir.path())]);
+    let mut needed = sandbox::required_paths(app)?.into_iter().chain([resolve(data_dir.path())]);
     if let Some(path) = needed.find(|path| directories.iter().any(|dir| path.starts_with(dir))) {
         return Ok(Some(format!("the test needs {}, which is inside `data`", path.display())));
     }
-    let refusal = sandbox::refusal(NetworkMode::Shared)?;
+    let refusal = sandbox::unavailable_reason(NetworkMode::Shared)?;
     Ok(refusal.map(|reason| format!("cannot create namespaces: {reason}")))
 }
 

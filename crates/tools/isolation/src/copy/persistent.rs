@@ -43,15 +43,15 @@ impl DataCopy {
     }
 
     /// Adds an empty directory for each `data` that the working copy lacks.
-    pub fn complete(&mut self) -> Result<()> {
+    pub fn create_missing_directories(&mut self) -> Result<()> {
         let directories = self.directories();
         let mut paths = std::mem::take(&mut self.saved);
-        paths.retain(|real| self.under(DATA, real).exists());
+        paths.retain(|real| self.mirror_path(DATA, real).exists());
         for real in &paths | &directories {
             if self.is_saved(&real) {
                 continue;
             }
-            let working = self.under(DATA, &real);
+            let working = self.mirror_path(DATA, &real);
             if !working.exists() {
                 let parent = working.parent().map_or(Ok(()), fs::create_dir_all);
                 parent
