@@ -16,103 +16,107 @@ use synod_store::{
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::Migration;
-use crate::copy::is_turn;
-use crate::side::{Stop, patiently};
-use crate::write::{Change, OPS_MAX};
+use crate::client::{MigrationError, with_retries};
+use crate::copy::is_lock_key;
+use crate::write::{KeyChange, OPS_MAX};
 
 /// How often the leases are compared and the lag is looked at.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a further batch is waited for, and how many events are repeated together.
-const GATHER: Duration = Duration::from_millis(2);
-const GATHERED_MAX: usize = 10_000;
+const COALESCE_TIMEOUT: Duration = Duration::from_millis(2);
+const COALESCE_EVENTS_MAX: usize = 10_000;
 
 /// What the source changes.
-struct Changes {
+struct SourceWatch {
     watch: Watch,
     /// Whether only those of the keys that move are seen.
-    is_part: bool,
+    is_partial: bool,
 }
 
 impl Migration<'_> {
     /// Repeats what the source changed after revision `at`, as long as the operator wants.
-    pub(crate) async fn follow(&self, at: Revision) -> Result<(), Stop> {
-        let mut changes = self.changes(at).await?;
-        self.here.set(Some(at));
-        self.meet(&mut changes).await?;
-        if self.options.follow && !self.cut_over.is_wanted.get() {
+    pub(crate) async fn follow(&self, start: Revision) -> Result<(), MigrationError> {
+        let mut source_watch = self.watch_source(start).await?;
+        self.synced_revision.set(Some(start));
+        self.sync_to_newest(&mut source_watch).await?;
+        if self.options.follow && !self.cut_over.is_requested.get() {
             self.cut_over.is_possible.set(true);
-            self.progress.say(&format!(
+            self.progress.print(&format!(
                 "{} is in step; to cut over, end what writes to {} and press Ctrl-C here: what is on \
                  its way still comes over",
                 self.target, self.source
             ));
-            self.catch_up(&mut changes, None).await?;
+            self.catch_up(&mut source_watch, None).await?;
         }
         // What comes with a new lease needs it, and what ended with an old one is on its way.
         for _ in 0..2 {
-            self.leases.sync(&self.mark).await?;
-            self.meet(&mut changes).await?;
+            self.leases.sync(&self.lock).await?;
+            self.sync_to_newest(&mut source_watch).await?;
         }
         self.leases.renew_all().await?;
         let newest = self.source.revision().await?;
-        self.progress.finish(self.here.get().unwrap_or(at), self.lag(newest));
+        self.progress.finish(self.synced_revision.get().unwrap_or(start), self.lag(newest));
         Ok(())
     }
 
     /// What the source changes after revision `at`.
-    async fn changes(&self, at: Revision) -> Result<Changes, Stop> {
+    async fn watch_source(&self, start: Revision) -> Result<SourceWatch, MigrationError> {
         let watch = async |range: KeyRange| {
-            let request = WatchRequest { keyspace: SYNOD, range, from: Some(at.next()) };
-            patiently(async || self.source.store.watch(request.clone()).await).await
+            let request = WatchRequest { keyspace: SYNOD, range, from: Some(start.next()) };
+            with_retries(async || self.source.store.watch(request.clone()).await).await
         };
         match watch(KeyRange::From("\0".into())).await {
             Err(Error::Denied { .. }) => {
-                Ok(Changes { watch: watch(self.keys.clone()).await?, is_part: true })
+                Ok(SourceWatch { watch: watch(self.keys.clone()).await?, is_partial: true })
             }
-            all => Ok(Changes { watch: all?, is_part: false }),
+            all => Ok(SourceWatch { watch: all?, is_partial: false }),
         }
     }
 
     /// Sees to it that everything is here that the source has now.
-    async fn meet(&self, changes: &mut Changes) -> Result<(), Stop> {
+    async fn sync_to_newest(&self, source_watch: &mut SourceWatch) -> Result<(), MigrationError> {
         let newest = self.source.revision().await?;
-        if !changes.is_part {
-            return self.catch_up(changes, Some(newest)).await;
+        if !source_watch.is_partial {
+            return self.catch_up(source_watch, Some(newest)).await;
         }
-        if self.here.get() < Some(newest) {
+        if self.synced_revision.get() < Some(newest) {
             self.copy(newest).await?;
             // What the old watch still has is older than the copy.
-            *changes = self.changes(newest).await?;
-            self.here.set(Some(newest));
+            *source_watch = self.watch_source(newest).await?;
+            self.synced_revision.set(Some(newest));
         }
         Ok(())
     }
 
     /// Repeats changes up to the revision `goal`, or until the cut-over.
-    async fn catch_up(&self, changes: &mut Changes, goal: Option<Revision>) -> Result<(), Stop> {
-        let Changes { watch, is_part } = changes;
-        let mut silence = self.silent_since.subscribe();
-        let mut next_look = Instant::now() + LOOK;
-        while goal.is_none_or(|goal| self.here.get() < Some(goal)) {
+    async fn catch_up(
+        &self,
+        source_watch: &mut SourceWatch,
+        goal: Option<Revision>,
+    ) -> Result<(), MigrationError> {
+        let SourceWatch { watch, is_partial } = source_watch;
+        let mut unreachable = self.unreachable_since.subscribe();
+        let mut next_poll = Instant::now() + POLL_INTERVAL;
+        while goal.is_none_or(|goal| self.synced_revision.get() < Some(goal)) {
             tokio::select! {
                 biased;
-                () = self.cut_over.wanted.notified(), if goal.is_none() => return Ok(()),
-                () = sleep_until(next_look), if goal.is_none() => {
-                    let begun = Instant::now();
+                () = self.cut_over.requested.notified(), if goal.is_none() => return Ok(()),
+                () = sleep_until(next_poll), if goal.is_none() => {
+                    let started = Instant::now();
                     tokio::select! {
                         biased;
                         // A source that is away is waited for, however long that takes.
-                        _ = silence.wait_for(Option::is_some) => {}
-                        looked = self.look(*is_part) => looked?,
+                        _ = unreachable.wait_for(Option::is_some) => {}
+                        result = self.poll_source(*is_partial) => result?,
                     }
                     // Over a slow link a look takes long. Changes get as much time.
-                    next_look = Instant::now() + begun.elapsed().max(LOOK);
+                    next_poll = Instant::now() + started.elapsed().max(POLL_INTERVAL);
                 }
                 batch = watch.next() => {
-                    let WatchBatch { events, revision } = gather(batch?, watch).await?;
-                    self.repeat(&events).await?;
-                    self.here.set(Some(revision));
+                    let WatchBatch { events, revision } = coalesce(batch?, watch).await?;
+                    self.replay(&events).await?;
+                    self.synced_revision.set(Some(revision));
                 }
             }
         }
@@ -120,51 +124,52 @@ impl Migration<'_> {
     }
 
     /// Compares the leases, and sees how far the target is behind, if that can be told.
-    async fn look(&self, is_part: bool) -> Result<(), Stop> {
-        self.leases.sync(&self.mark).await?;
-        if !is_part {
+    async fn poll_source(&self, is_partial: bool) -> Result<(), MigrationError> {
+        self.leases.sync(&self.lock).await?;
+        if !is_partial {
             let newest = self.source.revision().await?;
-            self.progress.lags(self.lag(newest));
+            self.progress.set_lag(self.lag(newest));
         }
         Ok(())
     }
 
     /// How many of the source's revisions are not here yet.
     fn lag(&self, newest: Revision) -> u64 {
-        newest.get().saturating_sub(self.here.get().map_or(0, Revision::get))
+        newest.get().saturating_sub(self.synced_revision.get().map_or(0, Revision::get))
     }
 
     /// Makes these changes. What changed at once does so here, as far as a transaction holds it.
-    async fn repeat(&self, events: &[Arc<Event>]) -> Result<(), Stop> {
-        let wanted = events.iter().filter(|event| self.keys.contains(&event.kv.key));
-        let wanted: Vec<&Arc<Event>> = wanted.collect();
-        let mut changes: Vec<Change> = wanted.iter().map(|event| change(event)).collect();
+    async fn replay(&self, events: &[Arc<Event>]) -> Result<(), MigrationError> {
+        let selected = events.iter().filter(|event| self.keys.contains(&event.kv.key));
+        let selected: Vec<&Arc<Event>> = selected.collect();
+        let mut changes: Vec<KeyChange> = selected.iter().map(|event| to_change(event)).collect();
         // All at once, because each is asked for at the source.
-        self.bring_leases(&mut changes).await?;
+        self.copy_leases(&mut changes).await?;
         let mut changes = changes.into_iter();
-        let mut waiting: BTreeMap<Bytes, Change> = BTreeMap::new();
-        for events in wanted.chunk_by(|one, next| one.kv.mod_revision == next.kv.mod_revision) {
+        let mut pending: BTreeMap<Bytes, KeyChange> = BTreeMap::new();
+        for events in selected.chunk_by(|one, next| one.kv.mod_revision == next.kv.mod_revision) {
             // Revisions tell whose turn came first, so each turn has one of its own.
             let is_new = |event: &Event| event.kv.create_revision == event.kv.mod_revision;
-            let takes_turn = events.iter().any(|event| is_new(event) && is_turn(&event.kv));
-            if takes_turn || waiting.len() + events.len() > OPS_MAX {
-                self.write(take(&mut waiting).into_values().collect()).await?;
+            let creates_lock_key =
+                events.iter().any(|event| is_new(event) && is_lock_key(&event.kv));
+            if creates_lock_key || pending.len() + events.len() > OPS_MAX {
+                self.write(take(&mut pending).into_values().collect()).await?;
             }
-            let now = changes.by_ref().take(events.len());
-            waiting.extend(now.map(|change| (change.key().clone(), change)));
-            if takes_turn {
-                self.write(take(&mut waiting).into_values().collect()).await?;
+            let group = changes.by_ref().take(events.len());
+            pending.extend(group.map(|change| (change.key().clone(), change)));
+            if creates_lock_key {
+                self.write(take(&mut pending).into_values().collect()).await?;
             }
         }
-        self.write(waiting.into_values().collect()).await
+        self.write(pending.into_values().collect()).await
     }
 }
 
 /// A batch with those that are right behind it: each costs a way to the source and back, if only for its
 /// leases.
-async fn gather(mut batch: WatchBatch, watch: &mut Watch) -> Result<WatchBatch, Error> {
-    while batch.events.len() < GATHERED_MAX
-        && let Ok(next) = timeout(GATHER, watch.next()).await
+async fn coalesce(mut batch: WatchBatch, watch: &mut Watch) -> Result<WatchBatch, Error> {
+    while batch.events.len() < COALESCE_EVENTS_MAX
+        && let Ok(next) = timeout(COALESCE_TIMEOUT, watch.next()).await
     {
         let WatchBatch { events, revision } = next?;
         batch.events.extend(events);
@@ -173,9 +178,9 @@ async fn gather(mut batch: WatchBatch, watch: &mut Watch) -> Result<WatchBatch, 
     Ok(batch)
 }
 
-fn change(event: &Event) -> Change {
+fn to_change(event: &Event) -> KeyChange {
     match event.kind() {
-        EventKind::Delete => Change::Delete(event.kv.key.clone()),
-        EventKind::Put => Change::Put((*event.kv).clone()),
+        EventKind::Delete => KeyChange::Delete(event.kv.key.clone()),
+        EventKind::Put => KeyChange::Put((*event.kv).clone()),
     }
 }

@@ -8,15 +8,15 @@
 //! has made or will make: whoever comes over with a revision of the source is told that it is compacted,
 //! as after a restored backup, and no comparison with one can hold by chance.
 
-mod check;
+mod client;
 mod copy;
 mod follow;
+mod known_revisions;
 mod leases;
-mod mark;
+mod lock;
+mod preflight;
 mod progress;
-mod pulse;
-mod seen;
-mod side;
+mod source_health;
 mod write;
 
 use std::cell::Cell;
@@ -30,18 +30,18 @@ use synod_store::{KeyRange, Revision};
 use synod_task::Tasks;
 use tokio::sync::{Notify, watch};
 
-use crate::leases::Leases;
-use crate::mark::Mark;
-use crate::progress::Progress;
-use crate::seen::Seen;
-use crate::side::{Side, Stop};
+use crate::client::{MigrationClient, MigrationError};
+use crate::known_revisions::KnownRevisions;
+use crate::leases::LeaseMirror;
+use crate::lock::MigrationLock;
+use crate::progress::MigrationProgress;
 
 /// How far the target's revisions go on past the source's: further than it comes while it moves.
-const AHEAD: u64 = 1 << 40;
+const REVISION_OFFSET: u64 = 1 << 40;
 
 /// Whether a revision of the target can't be taken for one of the source's, which is at `at`.
-fn is_ahead(revision: Revision, at: Revision) -> bool {
-    revision.get() > at.get() + AHEAD / 2
+fn is_ahead(revision: Revision, source_revision: Revision) -> bool {
+    revision.get() > source_revision.get() + REVISION_OFFSET / 2
 }
 
 /// The source, target and mode of a migration.
@@ -74,14 +74,20 @@ pub async fn run(
 ) -> Result<MigrationOutcome> {
     let tasks = Tasks::new();
     let schemes = ["etcd://", "etcds://", "http://", "https://"];
-    let source =
-        Side::connect(&options.source, &schemes, &options.source_access, &options.prefix, &tasks)
-            .await?;
+    let source = MigrationClient::connect(
+        &options.source,
+        &schemes,
+        &options.source_access,
+        &options.prefix,
+        &tasks,
+    )
+    .await?;
     let access = &options.target_access;
     // `SYNOD_ENDPOINT` may hold a list.
     let to = options.to.split_once(',').map_or(options.to.as_str(), |(first, _)| first);
-    let target = Side::connect(to, &schemes[2..], access, &options.prefix, &tasks).await?;
-    let (silent_since, silence) = watch::channel(None);
+    let target =
+        MigrationClient::connect(to, &schemes[2..], access, &options.prefix, &tasks).await?;
+    let (unreachable_since, unreachable_rx) = watch::channel(None);
     let migration = Migration {
         admin: AdminClient::from_url(to, access.tls(&["http/1.1"])?)?,
         keys: match &options.prefix[..] {
@@ -89,15 +95,15 @@ pub async fn run(
             "" => KeyRange::From("\0".into()),
             prefix => KeyRange::prefix(prefix),
         },
-        leases: Leases::new(&source, &target, !options.prefix.is_empty()),
-        mark: Mark::new(&target, &options.prefix)?,
-        progress: Progress::new(reporter, silence),
+        leases: LeaseMirror::new(&source, &target, !options.prefix.is_empty()),
+        lock: MigrationLock::new(&target, &options.prefix)?,
+        progress: MigrationProgress::new(reporter, unreachable_rx),
         cut_over: CutOver::default(),
-        is_begun: Cell::new(false),
-        seen: Seen::default(),
+        has_started: Cell::new(false),
+        known_revisions: KnownRevisions::default(),
         replaced: Cell::new(0),
-        here: Cell::new(None),
-        silent_since,
+        synced_revision: Cell::new(None),
+        unreachable_since,
         source,
         target,
         options,
@@ -108,14 +114,14 @@ pub async fn run(
     loop {
         tokio::select! {
             biased;
-            ended = &mut work => return ended.map(|()| MigrationOutcome::Complete),
+            result = &mut work => return result.map(|()| MigrationOutcome::Complete),
             () = interrupts.next() => {
-                if !migration.cut_over.ask() {
-                    migration.progress.say(&format!("interrupted; {}", migration.stand()));
+                if !migration.cut_over.request() {
+                    migration.progress.print(&format!("interrupted; {}", migration.resume_hint()));
                     return Ok(MigrationOutcome::Interrupted);
                 }
-                if let Some(lost) = migration.lost() {
-                    return Err(lost.into());
+                if let Some(failure) = migration.unreachable_error() {
+                    return Err(failure.into());
                 }
             }
         }
@@ -124,102 +130,106 @@ pub async fn run(
 
 /// What moves from where to where.
 struct Migration<'a> {
-    source: Side,
-    target: Side,
+    source: MigrationClient,
+    target: MigrationClient,
     /// The target's admin API.
     admin: AdminClient,
     keys: KeyRange,
-    leases: Leases,
-    mark: Mark,
-    progress: Progress,
+    leases: LeaseMirror,
+    lock: MigrationLock,
+    progress: MigrationProgress,
     options: &'a MigrationOptions,
     cut_over: CutOver,
     /// Whether something may have been written to the target.
-    is_begun: Cell<bool>,
-    seen: Seen,
+    has_started: Cell<bool>,
+    known_revisions: KnownRevisions,
     /// Keys of others that became what the source has.
     replaced: Cell<u64>,
     /// Everything up to this revision of the source is at the target; none while it is copied.
-    here: Cell<Option<Revision>>,
+    synced_revision: Cell<Option<Revision>>,
     /// Since when the source does not answer.
-    silent_since: watch::Sender<Option<SystemTime>>,
+    unreachable_since: watch::Sender<Option<SystemTime>>,
 }
 
 impl Migration<'_> {
     async fn run(&self) -> Result<()> {
-        self.check().await?;
-        self.mark.set().await?;
+        self.preflight().await?;
+        self.lock.acquire().await?;
         loop {
-            let stop = tokio::select! {
-                moved = self.pass() => match moved {
+            let cause = tokio::select! {
+                result = self.copy_and_follow() => match result {
                     Ok(()) => {
-                        self.mark.remove().await;
+                        self.lock.release().await;
                         return Ok(());
                     }
-                    Err(stop) => stop,
+                    Err(cause) => cause,
                 },
-                stop = self.mark.keep() => stop,
-                stop = self.leases.keep() => stop,
-                stop = self.feel_pulse() => stop,
+                cause = self.lock.renew_loop() => cause,
+                cause = self.leases.renew_loop() => cause,
+                cause = self.monitor_source() => cause,
             };
-            match stop {
-                Stop::Again(reason) => {
-                    self.progress.say(&format!("{reason}; what differs is copied again"));
+            match cause {
+                MigrationError::CopyAgain(reason) => {
+                    self.progress.print(&format!("{reason}; what differs is copied again"));
                 }
-                Stop::Failed(error) => {
-                    return Err(self.lost().map_or_else(|| self.failed(error), Into::into));
+                MigrationError::Failed(error) => {
+                    return Err(self
+                        .unreachable_error()
+                        .map_or_else(|| self.with_resume_hint(error), Into::into));
                 }
-                Stop::Overtaken => return Err(stop.into()),
+                MigrationError::Superseded => return Err(cause.into()),
             }
         }
     }
 
     /// Copies and follows, until the target is to take over or the way from the one to the other is
     /// lost.
-    async fn pass(&self) -> Result<(), Stop> {
-        self.here.set(None);
-        let at = self.source.revision().await?;
-        self.prepare(at).await?;
-        self.is_begun.set(true);
-        self.leases.sync(&self.mark).await?;
-        let others = match self.options.replace {
+    async fn copy_and_follow(&self) -> Result<(), MigrationError> {
+        self.synced_revision.set(None);
+        let source_revision = self.source.revision().await?;
+        self.prepare(source_revision).await?;
+        self.has_started.set(true);
+        self.leases.sync(&self.lock).await?;
+        let warning = match self.options.replace {
             true => "whose keys become what the source has",
             false => "for this ends where it finds their keys",
         };
-        self.progress.say(&format!(
-            "copying what {} had at revision {at}; until the cut-over let no others write to {}, {others}",
+        self.progress.print(&format!(
+            "copying what {} had at revision {source_revision}; until the cut-over let no others \
+             write to {}, {warning}",
             self.source, self.target
         ));
-        self.copy(at).await?;
-        self.follow(at).await
+        self.copy(source_revision).await?;
+        self.follow(source_revision).await
     }
 
     /// What of the source is at the target.
-    fn here(&self) -> String {
-        match self.here.get() {
+    fn progress_summary(&self) -> String {
+        match self.synced_revision.get() {
             Some(revision) => format!(
                 "everything up to its revision {revision} is at {}, and whether it has changed since is not \
                  known",
                 self.target
             ),
-            None if self.is_begun.get() => format!("not everything is at {}", self.target),
+            None if self.has_started.get() => format!("not everything is at {}", self.target),
             None => "no key was changed".into(),
         }
     }
 
     /// What there is to say when it ends early.
-    fn stand(&self) -> String {
-        let here = self.here();
+    fn resume_hint(&self) -> String {
+        let summary = self.progress_summary();
         format!(
-            "{here}. The source is as it was, and the same command with --replace goes on from here"
+            "{summary}. The source is as it was, and the same command with --replace goes on \
+             from here"
         )
     }
 
-    fn failed(&self, error: anyhow::Error) -> anyhow::Error {
-        if !self.is_begun.get() {
+    fn with_resume_hint(&self, error: anyhow::Error) -> anyhow::Error {
+        if !self.has_started.get() {
             return error;
         }
-        Failure::new(kind_of(&error), format!("{error:#}; {}", self.stand())).into()
+        Failure::new(kind_of(&error), format!("{error:#}; {}", self.resume_hint())).into()
     }
 }
 
@@ -228,17 +238,17 @@ impl Migration<'_> {
 struct CutOver {
     /// Whether the target is close behind, so that it makes sense.
     is_possible: Cell<bool>,
-    is_wanted: Cell<bool>,
-    wanted: Notify,
+    is_requested: Cell<bool>,
+    requested: Notify,
 }
 
 impl CutOver {
     /// Answers whether it can be had and was not asked for before.
-    fn ask(&self) -> bool {
-        let is_news = self.is_possible.get() && !self.is_wanted.replace(true);
-        if is_news {
-            self.wanted.notify_one();
+    fn request(&self) -> bool {
+        let is_accepted = self.is_possible.get() && !self.is_requested.replace(true);
+        if is_accepted {
+            self.requested.notify_one();
         }
-        is_news
+        is_accepted
     }
 }

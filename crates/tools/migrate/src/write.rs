@@ -10,26 +10,26 @@ use synod_store::{
 };
 
 use crate::Migration;
-use crate::side::{Side, Stop, patiently};
+use crate::client::{MigrationClient, MigrationError, with_retries};
 
 /// A server takes 128 operations and 1.5 MiB at once, unless it is told otherwise.
 pub(crate) const OPS_MAX: usize = 100;
 const BYTES_MAX: usize = 1 << 20;
 
 /// Keys that others wrote and that are named before the rest is not.
-const NAMED_MAX: u64 = 10;
+const REPORTED_CONFLICTS_MAX: u64 = 10;
 
 /// Transactions under way at once.
-const FLIGHTS_MAX: usize = 8;
+const CONCURRENCY: usize = 8;
 
 /// What is to become of one key.
 #[derive(Clone, Debug)]
-pub(crate) enum Change {
+pub(crate) enum KeyChange {
     Delete(Bytes),
     Put(KeyValue),
 }
 
-impl Change {
+impl KeyChange {
     pub(crate) fn key(&self) -> &Bytes {
         match self {
             Self::Delete(key) => key,
@@ -52,12 +52,11 @@ impl Change {
     }
 
     /// Whether the key is what it is to become.
-    fn is_made(&self, there: Option<&KeyValue>) -> bool {
+    fn is_applied(&self, existing: Option<&KeyValue>) -> bool {
         match self {
-            Self::Delete(_) => there.is_none(),
-            Self::Put(kv) => {
-                there.is_some_and(|there| (&kv.value, kv.lease) == (&there.value, there.lease))
-            }
+            Self::Delete(_) => existing.is_none(),
+            Self::Put(kv) => existing
+                .is_some_and(|existing| (&kv.value, kv.lease) == (&existing.value, existing.lease)),
         }
     }
 
@@ -77,97 +76,107 @@ impl Change {
 }
 
 /// A change, and what holds if nobody else has written the key.
-struct Step {
-    change: Change,
+struct GuardedWrite {
+    change: KeyChange,
     condition: Option<Compare>,
 }
 
 impl Migration<'_> {
     /// Makes these changes, each of another key, in any order. Few and short ones happen at once.
-    pub(crate) async fn make(&self, changes: Vec<Change>) -> Result<(), Stop> {
-        let txns = pack(changes).into_iter().map(|changes| self.commit(changes));
-        stream::iter(txns).buffer_unordered(FLIGHTS_MAX).try_collect().await
+    pub(crate) async fn commit_all(&self, changes: Vec<KeyChange>) -> Result<(), MigrationError> {
+        let txns = into_batches(changes).into_iter().map(|changes| self.commit(changes));
+        stream::iter(txns).buffer_unordered(CONCURRENCY).try_collect().await
     }
 
     /// Makes these changes at once, or in several parts where the target was told to take no more.
-    async fn commit(&self, changes: Vec<Change>) -> Result<(), Stop> {
-        let steps: Vec<Step> = changes.into_iter().map(|change| self.step(change)).collect();
-        let mut waiting = vec![steps];
-        while let Some(mut steps) = waiting.pop() {
-            let txn = txn(&steps);
-            match patiently(async || self.target.store.txn(txn.clone()).await).await {
-                Ok(done) if done.succeeded => self.note(&steps, &done),
-                Ok(done) => {
-                    self.mark.look().await?;
-                    waiting.extend(self.still_to_do(steps, &done)?);
+    async fn commit(&self, changes: Vec<KeyChange>) -> Result<(), MigrationError> {
+        let writes: Vec<GuardedWrite> =
+            changes.into_iter().map(|change| self.guard(change)).collect();
+        let mut pending = vec![writes];
+        while let Some(mut writes) = pending.pop() {
+            let txn = build_txn(&writes);
+            match with_retries(async || self.target.store.txn(txn.clone()).await).await {
+                Ok(response) if response.succeeded => self.record_writes(&writes, &response),
+                Ok(response) => {
+                    self.lock.renew().await?;
+                    pending.extend(self.resolve_conflicts(writes, &response)?);
                 }
-                Err(Error::TooLarge { .. } | Error::Unsupported { .. }) if steps.len() > 1 => {
-                    waiting.push(steps.split_off(steps.len() / 2));
-                    waiting.push(steps);
+                Err(Error::TooLarge { .. } | Error::Unsupported { .. }) if writes.len() > 1 => {
+                    pending.push(writes.split_off(writes.len() / 2));
+                    pending.push(writes);
                 }
-                Err(error) => return Err(refused(&self.target, steps[0].change.key(), error)),
+                Err(error) => return Err(write_error(&self.target, writes[0].change.key(), error)),
             }
         }
         Ok(())
     }
 
-    fn step(&self, change: Change) -> Step {
+    fn guard(&self, change: KeyChange) -> GuardedWrite {
         // A long one leaves no room for more in its request.
-        let is_short = change.size() <= BYTES_MAX;
-        let condition = self.seen.condition(change.key()).filter(|_| is_short);
-        self.seen.writes(change.key());
-        Step { change, condition }
+        let is_small = change.size() <= BYTES_MAX;
+        let condition = self.known_revisions.condition(change.key()).filter(|_| is_small);
+        self.known_revisions.record_pending_write(change.key());
+        GuardedWrite { change, condition }
     }
 
     /// Remembers the keys as they were written.
-    fn note(&self, steps: &[Step], done: &TxnResponse) {
-        let at = done.changed.first().map(|(_, revision)| *revision);
-        for Step { change, .. } in steps {
-            match (change, at) {
-                (Change::Put(kv), Some(at)) => self.seen.wrote(&kv.key, at),
-                _ => self.seen.found(change.key(), None),
+    fn record_writes(&self, writes: &[GuardedWrite], response: &TxnResponse) {
+        let written_at = response.changed.first().map(|(_, revision)| *revision);
+        for GuardedWrite { change, .. } in writes {
+            match (change, written_at) {
+                (KeyChange::Put(kv), Some(written_at)) => {
+                    self.known_revisions.record_write(&kv.key, written_at)
+                }
+                _ => self.known_revisions.record_state(change.key(), None),
             }
         }
     }
 
     /// What is left of changes of which nothing was done, because a key is not as it was left.
-    fn still_to_do(&self, steps: Vec<Step>, done: &TxnResponse) -> Result<Option<Vec<Step>>, Stop> {
-        let mut left = Vec::new();
-        for (mut step, response) in steps.into_iter().zip(&done.responses) {
+    fn resolve_conflicts(
+        &self,
+        writes: Vec<GuardedWrite>,
+        response: &TxnResponse,
+    ) -> Result<Option<Vec<GuardedWrite>>, MigrationError> {
+        let mut remaining = Vec::new();
+        for (mut write, response) in writes.into_iter().zip(&response.responses) {
             let OpResponse::Range(found) = response else { continue };
-            let (key, there) = (step.change.key(), found.kvs.first().map(|kv| &**kv));
-            if step.change.is_made(there) {
+            let (key, existing) = (write.change.key(), found.kvs.first().map(|kv| &**kv));
+            if write.change.is_applied(existing) {
                 // The answer to an earlier try was lost.
-                self.seen.found(key, there);
+                self.known_revisions.record_state(key, existing);
                 continue;
             }
-            if let Some(there) = there.filter(|there| !step.expects(there)) {
-                self.replaces_other(there)?;
+            if let Some(existing) = existing.filter(|existing| !write.expects(existing)) {
+                self.on_foreign_write(existing)?;
             }
-            if step.condition.is_some() {
-                self.seen.found(key, there);
-                step.condition = self.seen.condition(key);
-                self.seen.writes(key);
+            if write.condition.is_some() {
+                self.known_revisions.record_state(key, existing);
+                write.condition = self.known_revisions.condition(key);
+                self.known_revisions.record_pending_write(key);
             }
-            left.push(step);
+            remaining.push(write);
         }
-        Ok(Some(left).filter(|left| !left.is_empty()))
+        Ok(Some(remaining).filter(|remaining| !remaining.is_empty()))
     }
 
     /// Somebody else has written this to the target. That stays, unless the operator wants otherwise.
-    pub(crate) fn replaces_other(&self, there: &KeyValue) -> Result<(), Stop> {
-        let (key, target) = (there.key.to_text_lossy(), &self.target);
+    pub(crate) fn on_foreign_write(&self, existing: &KeyValue) -> Result<(), MigrationError> {
+        let (key, target) = (existing.key.to_text_lossy(), &self.target);
         if !self.options.replace {
             let message =
                 format!("somebody else has written {key:?} to {target}, and it was left as it is");
-            return Err(Stop::Failed(Failure::new(FailureKind::Conflict, message).into()));
+            return Err(MigrationError::Failed(
+                Failure::new(FailureKind::Conflict, message).into(),
+            ));
         }
         let count = self.replaced.get() + 1;
         self.replaced.set(count);
-        if count <= NAMED_MAX {
-            let last = if count == NAMED_MAX { "; further ones are not named" } else { "" };
-            self.progress.say(&format!(
-                "somebody else has written {key:?} to {target}: it becomes what {} has{last}",
+        if count <= REPORTED_CONFLICTS_MAX {
+            let suffix =
+                if count == REPORTED_CONFLICTS_MAX { "; further ones are not named" } else { "" };
+            self.progress.print(&format!(
+                "somebody else has written {key:?} to {target}: it becomes what {} has{suffix}",
                 self.source
             ));
         }
@@ -175,29 +184,31 @@ impl Migration<'_> {
     }
 }
 
-impl Step {
-    fn expects(&self, there: &KeyValue) -> bool {
+impl GuardedWrite {
+    fn expects(&self, existing: &KeyValue) -> bool {
         match &self.condition {
             None => true,
             Some(Compare { check, .. }) => {
-                *check == KeyCheck::ModRevision(CompareOp::Equal, there.mod_revision)
+                *check == KeyCheck::ModRevision(CompareOp::Equal, existing.mod_revision)
             }
         }
     }
 }
 
 /// Makes all changes, or tells how their keys are if one is not as it was left.
-fn txn(steps: &[Step]) -> Txn {
-    let compares: Vec<_> = steps.iter().filter_map(|step| step.condition.clone()).collect();
-    let read =
-        |step: &Step| Op::Range(RangeRequest::new(SYNOD, KeyRange::Key(step.change.key().clone())));
-    let otherwise = if compares.is_empty() { Vec::new() } else { steps.iter().map(read).collect() };
-    Txn { compares, then: steps.iter().map(|step| step.change.op()).collect(), otherwise }
+fn build_txn(writes: &[GuardedWrite]) -> Txn {
+    let compares: Vec<_> = writes.iter().filter_map(|write| write.condition.clone()).collect();
+    let read = |write: &GuardedWrite| {
+        Op::Range(RangeRequest::new(SYNOD, KeyRange::Key(write.change.key().clone())))
+    };
+    let otherwise =
+        if compares.is_empty() { Vec::new() } else { writes.iter().map(read).collect() };
+    Txn { compares, then: writes.iter().map(|write| write.change.op()).collect(), otherwise }
 }
 
 /// As few transactions as these changes fit in.
-fn pack(changes: Vec<Change>) -> Vec<Vec<Change>> {
-    let (mut txns, mut bytes): (Vec<Vec<Change>>, usize) = (Vec::new(), 0);
+fn into_batches(changes: Vec<KeyChange>) -> Vec<Vec<KeyChange>> {
+    let (mut txns, mut bytes): (Vec<Vec<KeyChange>>, usize) = (Vec::new(), 0);
     for change in changes {
         let size = change.size();
         match txns.last_mut() {
@@ -215,7 +226,7 @@ fn pack(changes: Vec<Change>) -> Vec<Vec<Change>> {
 }
 
 /// Says what to do where the target has to be started otherwise.
-fn refused(target: &Side, key: &Bytes, error: Error) -> Stop {
+fn write_error(target: &MigrationClient, key: &Bytes, error: Error) -> MigrationError {
     let message = match error {
         Error::TooLarge { len, max } => format!(
             "{:?} needs a request of {len} bytes, and {target} takes {max}: called by the name etcd, its \
@@ -229,7 +240,7 @@ fn refused(target: &Side, key: &Bytes, error: Error) -> Stop {
         ),
         error => return error.into(),
     };
-    Stop::Failed(Failure::new(FailureKind::Failed, message).into())
+    MigrationError::Failed(Failure::new(FailureKind::Failed, message).into())
 }
 
 #[cfg(test)]
@@ -237,11 +248,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_transaction_is_as_full_as_a_server_takes_it() {
-        let delete = |len: usize| Change::Delete(vec![b'k'; len].into());
-        let counts =
-            |changes: Vec<Change>| -> Vec<usize> { pack(changes).iter().map(Vec::len).collect() };
-        assert!(pack(vec![]).is_empty());
+    fn batches_respect_limits() {
+        let delete = |len: usize| KeyChange::Delete(vec![b'k'; len].into());
+        let counts = |changes: Vec<KeyChange>| -> Vec<usize> {
+            into_batches(changes).iter().map(Vec::len).collect()
+        };
+        assert!(into_batches(vec![]).is_empty());
         assert_eq!(counts(vec![delete(1); 250]), [100, 100, 50]);
         assert_eq!(counts(vec![delete(BYTES_MAX / 2); 5]), [2, 2, 1]);
         assert_eq!(counts(vec![delete(1), delete(2 * BYTES_MAX), delete(1)]), [1, 1, 1]);

@@ -14,64 +14,66 @@ use synod_store::{
 use synod_task::Tasks;
 
 /// How long a cluster may be without a leader, or away.
-const PATIENCE: Duration = Duration::from_secs(60);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause before it is asked again.
-const AGAIN: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// How long a lease lives that nobody needs.
-const MARK_TTL: Duration = Duration::from_secs(60);
+const PROBE_LEASE_TTL: Duration = Duration::from_secs(60);
 
 /// It does not say how to go on: that would undo what was written since the cut-over.
-const OVERTAKEN: &str = "a later `synod migrate` has taken over, or this one was cut off from the new \
+const SUPERSEDED_MESSAGE: &str = "a later `synod migrate` has taken over, or this one was cut off from the new \
     cluster for a minute. It has ended, and has changed nothing since";
 
 /// Why a migration does not go on.
-pub(crate) enum Stop {
+pub(crate) enum MigrationError {
     /// The copy and the changes since do not fit together any more; another copy mends that.
-    Again(&'static str),
+    CopyAgain(&'static str),
     Failed(anyhow::Error),
     /// Another migration has taken over.
-    Overtaken,
+    Superseded,
 }
 
-impl From<Error> for Stop {
+impl From<Error> for MigrationError {
     fn from(error: Error) -> Self {
         match error {
             Error::Rejected(Refusal::Compacted { .. }) => {
-                Self::Again("the source has compacted what was to be read next")
+                Self::CopyAgain("the source has compacted what was to be read next")
             }
             Error::Rejected(Refusal::LeaseNotFound(_)) => {
-                Self::Again("a lease ran out at the target, and its keys with it")
+                Self::CopyAgain("a lease ran out at the target, and its keys with it")
             }
             error => Self::Failed(error.into()),
         }
     }
 }
 
-impl From<Stop> for anyhow::Error {
-    fn from(stop: Stop) -> Self {
-        match stop {
-            Stop::Again(reason) => anyhow!(reason),
-            Stop::Failed(error) => error,
-            Stop::Overtaken => Failure::new(FailureKind::Conflict, OVERTAKEN).into(),
+impl From<MigrationError> for anyhow::Error {
+    fn from(error: MigrationError) -> Self {
+        match error {
+            MigrationError::CopyAgain(reason) => anyhow!(reason),
+            MigrationError::Failed(error) => error,
+            MigrationError::Superseded => {
+                Failure::new(FailureKind::Conflict, SUPERSEDED_MESSAGE).into()
+            }
         }
     }
 }
 
 /// One of the two clusters.
 #[derive(Clone)]
-pub(crate) struct Side {
+pub(crate) struct MigrationClient {
     name: String,
     pub(crate) store: EtcdStore,
 }
 
-impl fmt::Display for Side {
+impl fmt::Display for MigrationClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.name)
     }
 }
 
-impl Side {
+impl MigrationClient {
     /// The cluster at `url`, whose scheme is to be one of these.
     pub(crate) async fn connect(
         url: &str,
@@ -80,7 +82,7 @@ impl Side {
         prefix: &str,
         tasks: &Tasks,
     ) -> Result<Self> {
-        let Some(members) = schemes.iter().find_map(|scheme| members(url, scheme)) else {
+        let Some(members) = schemes.iter().find_map(|scheme| parse_endpoints(url, scheme)) else {
             let message = format!("{url:?} is not understood here; write {}HOST:PORT", schemes[0]);
             return Err(Failure::new(FailureKind::Usage, message).into());
         };
@@ -115,12 +117,12 @@ impl Side {
 
     pub(crate) async fn range(&self, request: &RangeRequest) -> Result<RangeResponse, Error> {
         let read = async || self.store.range(request.clone(), Consistency::Linearizable).await;
-        patiently(read).await
+        with_retries(read).await
     }
 
     /// Reads a page; a shorter one when nothing comes of the first.
     pub(crate) async fn page(&self, request: &mut RangeRequest) -> Result<RangeResponse, Error> {
-        patiently(async || {
+        with_retries(async || {
             let found = self.store.range(request.clone(), Consistency::Linearizable).await;
             if matches!(found, Err(Error::Unknown { .. } | Error::Unreachable { .. })) {
                 request.limit = request.limit.map(|limit| (limit / 2).max(1));
@@ -131,7 +133,7 @@ impl Side {
     }
 
     pub(crate) async fn revision(&self) -> Result<Revision, Error> {
-        patiently(async || self.store.newest_revision().await).await
+        with_retries(async || self.store.newest_revision().await).await
     }
 
     pub(crate) async fn count(&self, keys: &KeyRange) -> Result<usize, Error> {
@@ -140,21 +142,21 @@ impl Side {
     }
 
     /// How full it is, and what it may hold.
-    pub(crate) async fn room(&self) -> Result<StorageUsage, Error> {
-        patiently(async || self.store.storage_usage().await).await
+    pub(crate) async fn storage_usage(&self) -> Result<StorageUsage, Error> {
+        with_retries(async || self.store.storage_usage().await).await
     }
 
     /// Whether both lead to one cluster, whatever they are called and whoever is between. Then a lease that
     /// is granted here can be revoked there. The ids of clusters do not tell: those that were founded with
     /// the same flags have the same.
-    pub(crate) async fn is_also(&self, other: &Self) -> Result<bool> {
+    pub(crate) async fn is_same_cluster(&self, other: &Self) -> Result<bool> {
         let id = u64::from_le_bytes(synod_sys::random::bytes()?) >> 1;
         // With another lease each time, so that one that is gone was never there.
         let mut ids = (id.max(1)..).map(LeaseId::new);
-        let is_same = patiently(async || {
+        let is_same = with_retries(async || {
             let id = ids.next().expect("there are enough");
-            self.store.lease_grant(Some(id), MARK_TTL).await?;
-            let is_known = found(other.store.lease_revoke(id).await)?.is_some();
+            self.store.lease_grant(Some(id), PROBE_LEASE_TTL).await?;
+            let is_known = none_if_missing(other.store.lease_revoke(id).await)?.is_some();
             if !is_known {
                 // It ends by itself, too.
                 let _ = self.store.lease_revoke(id).await;
@@ -166,16 +168,16 @@ impl Side {
 }
 
 /// A lease that does not live is an answer here, not an error.
-pub(crate) fn found<T>(answer: Result<T, Error>) -> Result<Option<T>, Error> {
-    match answer {
-        Ok(answer) => Ok(Some(answer)),
+pub(crate) fn none_if_missing<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Ok(result) => Ok(Some(result)),
         Err(Error::Rejected(Refusal::LeaseNotFound(_))) => Ok(None),
         Err(error) => Err(error),
     }
 }
 
 /// The members as `host:port`. Those who copy etcdctl's endpoints have the scheme before each.
-fn members(url: &str, scheme: &str) -> Option<Vec<String>> {
+fn parse_endpoints(url: &str, scheme: &str) -> Option<Vec<String>> {
     let members = url.strip_prefix(scheme)?.split(',');
     let members = members.map(|member| {
         let member = member.strip_prefix(scheme).unwrap_or(member).trim_end_matches('/');
@@ -185,18 +187,18 @@ fn members(url: &str, scheme: &str) -> Option<Vec<String>> {
 }
 
 /// Asks again while nobody answers. Whatever a migration asks may be done twice.
-pub(crate) async fn patiently<T>(
-    mut ask: impl AsyncFnMut() -> Result<T, Error>,
+pub(crate) async fn with_retries<T>(
+    mut request: impl AsyncFnMut() -> Result<T, Error>,
 ) -> Result<T, Error> {
-    let give_up = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + RETRY_TIMEOUT;
     loop {
-        match ask().await {
+        match request().await {
             Err(Error::Busy | Error::Unknown { .. } | Error::Unreachable { .. })
-                if Instant::now() < give_up =>
+                if Instant::now() < deadline =>
             {
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
-            answer => return answer,
+            result => return result,
         }
     }
 }

@@ -8,34 +8,34 @@ use synod_store::{Bytes, Compare, CompareOp, KeyCheck, KeyRange, KeyValue, Revis
 
 /// The revision that wrote each key, by the key's checksum. Those that are not here are not there.
 #[derive(Default)]
-pub(crate) struct Seen(RefCell<HashMap<u64, Revision>>);
+pub(crate) struct KnownRevisions(RefCell<HashMap<u64, Revision>>);
 
 /// Stands for a write whose answer is not known.
 const UNKNOWN: Revision = Revision::ZERO;
 
-impl Seen {
+impl KnownRevisions {
     /// Whether the key is as it was, as far as is known.
-    pub(crate) fn is_same(&self, kv: &KeyValue) -> bool {
-        let seen = self.0.borrow().get(&checksum(&kv.key)).copied();
-        seen.is_some_and(|seen| seen == UNKNOWN || seen == kv.mod_revision)
+    pub(crate) fn is_unchanged(&self, kv: &KeyValue) -> bool {
+        let known = self.0.borrow().get(&checksum(&kv.key)).copied();
+        known.is_some_and(|known| known == UNKNOWN || known == kv.mod_revision)
     }
 
     /// The key was found like this.
-    pub(crate) fn found(&self, key: &Bytes, kv: Option<&KeyValue>) {
+    pub(crate) fn record_state(&self, key: &Bytes, kv: Option<&KeyValue>) {
         match kv {
-            Some(kv) => self.wrote(key, kv.mod_revision),
+            Some(kv) => self.record_write(key, kv.mod_revision),
             None => drop(self.0.borrow_mut().remove(&checksum(key))),
         }
     }
 
     /// The key was written at this revision.
-    pub(crate) fn wrote(&self, key: &Bytes, at: Revision) {
-        self.0.borrow_mut().insert(checksum(key), at);
+    pub(crate) fn record_write(&self, key: &Bytes, revision: Revision) {
+        self.0.borrow_mut().insert(checksum(key), revision);
     }
 
     /// The key is about to be written.
-    pub(crate) fn writes(&self, key: &Bytes) {
-        self.wrote(key, UNKNOWN);
+    pub(crate) fn record_pending_write(&self, key: &Bytes) {
+        self.record_write(key, UNKNOWN);
     }
 
     /// Holds if nobody else has written the key. `None` where that can't be told.
@@ -43,7 +43,7 @@ impl Seen {
         let check = match self.0.borrow().get(&checksum(key)) {
             None => KeyCheck::Absent,
             Some(&UNKNOWN) => return None,
-            Some(at) => KeyCheck::ModRevision(CompareOp::Equal, *at),
+            Some(revision) => KeyCheck::ModRevision(CompareOp::Equal, *revision),
         };
         Some(Compare { keyspace: SYNOD, range: KeyRange::Key(key.clone()), check })
     }

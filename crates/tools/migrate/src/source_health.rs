@@ -8,51 +8,51 @@ use synod_store::Error;
 use tokio::time::{sleep, timeout};
 
 use crate::Migration;
-use crate::side::Stop;
+use crate::client::MigrationError;
 
 /// From one question to the next, and after how long without an answer the source counts as silent.
-const ASK: Duration = Duration::from_secs(1);
-const ANSWER_MAX: Duration = Duration::from_secs(3);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A cluster that is silent for longer does not just elect a leader.
 const ELECTION_MAX: Duration = Duration::from_secs(5);
 
 impl Migration<'_> {
     /// Asks the source for a sign of life now and then. Ends a cut-over that waits for one in vain.
-    pub(crate) async fn feel_pulse(&self) -> Stop {
-        let ask = || (SystemTime::now(), Box::pin(self.source.store.newest_revision()));
-        let (mut asked, mut question) = ask();
+    pub(crate) async fn monitor_source(&self) -> MigrationError {
+        let start_probe = || (SystemTime::now(), Box::pin(self.source.store.newest_revision()));
+        let (mut sent_at, mut probe) = start_probe();
         loop {
             // A late answer counts, so the question stays: a new one would begin a slow login anew.
-            let answer = timeout(ANSWER_MAX, &mut question).await;
+            let result = timeout(PROBE_TIMEOUT, &mut probe).await;
             // Also a refusal is an answer.
-            let answers =
-                matches!(answer, Ok(Ok(_) | Err(Error::Denied { .. } | Error::Rejected(_))));
-            let is_news = self.silent_since.send_if_modified(|since| {
+            let is_reachable =
+                matches!(result, Ok(Ok(_) | Err(Error::Denied { .. } | Error::Rejected(_))));
+            let has_changed = self.unreachable_since.send_if_modified(|since| {
                 let before = since.is_some();
-                *since = if answers { None } else { since.or(Some(asked)) };
+                *since = if is_reachable { None } else { since.or(Some(sent_at)) };
                 since.is_some() != before
             });
-            if is_news {
-                self.progress.show_now();
-            } else if !answers {
-                self.progress.show();
+            if has_changed {
+                self.progress.report_now();
+            } else if !is_reachable {
+                self.progress.report();
             }
-            if self.cut_over.is_wanted.get()
-                && let Some(lost) = self.lost()
+            if self.cut_over.is_requested.get()
+                && let Some(failure) = self.unreachable_error()
             {
-                return Stop::Failed(lost.into());
+                return MigrationError::Failed(failure.into());
             }
-            if answer.is_ok() {
-                sleep(ASK).await;
-                (asked, question) = ask();
+            if result.is_ok() {
+                sleep(PROBE_INTERVAL).await;
+                (sent_at, probe) = start_probe();
             }
         }
     }
 
     /// What there is to say when the source is gone.
-    pub(crate) fn lost(&self) -> Option<Failure> {
-        let since = (*self.silent_since.borrow())?;
+    pub(crate) fn unreachable_error(&self) -> Option<Failure> {
+        let since = (*self.unreachable_since.borrow())?;
         if since.elapsed().unwrap_or_default() < ELECTION_MAX {
             return None;
         }
@@ -61,7 +61,7 @@ impl Migration<'_> {
              --replace goes on",
             self.source,
             humantime::format_rfc3339_seconds(since),
-            self.here()
+            self.progress_summary()
         );
         Some(Failure::new(FailureKind::Unreachable, message))
     }
