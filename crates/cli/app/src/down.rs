@@ -14,7 +14,7 @@ use synod_daemon::launch::{self, succession};
 use synod_datadir::{LocalCluster, StoreChoice, pending_down};
 use synod_jobs::AppOverview;
 use synod_operation::{
-    DaemonUnresponsive, DirectoryHeld, Failure, FailureKind, Interrupts, kind_of,
+    DaemonUnresponsiveError, DirectoryHeldError, Failure, FailureKind, Interrupts, kind_of,
 };
 use synod_sys::lock::LockFile;
 use synod_term::Exit;
@@ -77,9 +77,9 @@ async fn execute(session: &Session, args: &DownArgs) -> Result<Exit> {
     let client = match launch::ensure(&session.data_dir, &session.terminal).await {
         Ok(client) => client,
         // It would start again what ends behind its back.
-        Err(error) if error.is::<DaemonUnresponsive>() => return Err(error),
+        Err(error) if error.is::<DaemonUnresponsiveError>() => return Err(error),
         Err(error) => {
-            if error.is::<DirectoryHeld>()
+            if error.is::<DirectoryHeldError>()
                 && let Some(holder) = LockFile::holder(&session.data_dir.lock())?
                 && offline::apps(dir)?.is_empty()
             {
@@ -123,19 +123,19 @@ async fn stop_named(
     let patience = args.wait.patience();
     let apps = if args.all {
         let apps = session.steadily(async || client.list_apps().await);
-        let apps = interrupts.beside(&session.terminal, apps);
+        let apps = interrupts.defer_during(&session.terminal, apps);
         let apps: Vec<AppOverview> = apps.await?;
         apps.into_iter().map(|app| app.app).collect()
     } else {
         let app = session.steadily(async || named::app(client, args.app.as_deref()).await);
-        vec![interrupts.beside(&session.terminal, app).await?]
+        vec![interrupts.defer_during(&session.terminal, app).await?]
     };
     let warned = async {
         join_all(apps.iter().map(|app| pending::warn_before_stop(client, app, &session.terminal)))
             .await;
         Ok(())
     };
-    interrupts.beside(&session.terminal, warned).await?;
+    interrupts.defer_during(&session.terminal, warned).await?;
     if args.all || patience.is_none() {
         // They end side by side.
         let begun = async {
@@ -144,7 +144,7 @@ async fn stop_named(
             }
             Ok(())
         };
-        interrupts.beside(&session.terminal, begun).await?;
+        interrupts.defer_during(&session.terminal, begun).await?;
     }
     for app in &apps {
         if patience.is_none() {
@@ -155,7 +155,7 @@ async fn stop_named(
         let stopped = if args.all {
             // Taking it down again would overrule an `up` that came meanwhile.
             let open = session.steadily(async || Follow::open(client, app, session.terminal).await);
-            match interrupts.beside(&session.terminal, open).await {
+            match interrupts.defer_during(&session.terminal, open).await {
                 Ok(follow) => await_end(session, app, interrupts, first, patience, follow).await,
                 Err(error) => Err(error),
             }
@@ -208,7 +208,7 @@ pub(crate) async fn stop_app(
             None => begin.await,
         }
     };
-    let follow = interrupts.beside(&session.terminal, begun).await?;
+    let follow = interrupts.defer_during(&session.terminal, begun).await?;
     await_end(session, app, interrupts, first, patience, follow).await
 }
 

@@ -261,7 +261,7 @@ async fn apply(
     }
     let applied =
         session.steadily(async || ask(session, &client, AdminClient::apply_app, &mut call).await);
-    let mut plan = interrupts.beside(terminal, applied).await?;
+    let mut plan = interrupts.defer_during(terminal, applied).await?;
     crashed::name_redone(&redone, &mut plan);
     crashed::replace(&client, seen, &found.sources, &mut plan).await?;
     let named = surroundings::named(&call.apply.app);
@@ -297,7 +297,7 @@ async fn refuse_early(
         return Ok(());
     }
     let planned = ask(session, &client, AdminClient::plan_app, call);
-    match interrupts.beside(&session.terminal, planned).await {
+    match interrupts.defer_during(&session.terminal, planned).await {
         Err(error)
             if matches!(kind_of(&error), FailureKind::Conflict | FailureKind::Interrupted) =>
         {

@@ -16,7 +16,7 @@ use synod_agent::offline;
 use synod_api::ShutdownResponse;
 use synod_client::{AdminClient, ProbeReply};
 use synod_datadir::{DataDir, StoreChoice};
-use synod_operation::{DirectoryHeld, Failure, FailureKind, Reporter, is_gone, kind_of};
+use synod_operation::{DirectoryHeldError, Failure, FailureKind, Reporter, is_gone, kind_of};
 use synod_sys::lock::{LockFile, LockHolder};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
@@ -79,7 +79,7 @@ pub async fn ensure_now(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<A
             Ok(()) => return Ok(client),
             // Another command starts a daemon at this moment, or one that was killed or is about
             // to end still holds the directory.
-            Err(error) if error.is::<DirectoryHeld>() && answer == ProbeReply::NoResponse => {
+            Err(error) if error.is::<DirectoryHeldError>() && answer == ProbeReply::NoResponse => {
                 if let Some(silent) = silent::detect(&answer, data_dir)? {
                     wait.more(silent, reporter).await?;
                 }
@@ -198,7 +198,7 @@ async fn begin(data_dir: &DataDir, without: &[OsString], with: &[(&str, &str)]) 
     BufReader::new(stdout).read_line(&mut line).await.context("the daemon's report was lost")?;
     match serde_json::from_str(&line) {
         Ok(Report::Ready) => Ok(()),
-        Ok(Report::Held { message }) => Err(DirectoryHeld(message).into()),
+        Ok(Report::Held { message }) => Err(DirectoryHeldError(message).into()),
         Ok(Report::Failed { kind, message }) => Err(Failure::new(kind, message).into()),
         Err(_) => {
             let message = format!(

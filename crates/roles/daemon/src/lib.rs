@@ -28,7 +28,7 @@ use std::process;
 
 use anyhow::Result;
 use synod_datadir::{DataDir, start_failure};
-use synod_operation::{DirectoryHeld, Interrupts, kind_of};
+use synod_operation::{DirectoryHeldError, Interrupts, kind_of};
 use synod_process::{log_to_stderr, runtime, systemd};
 use synod_task::Tasks;
 
@@ -45,7 +45,7 @@ pub fn run(data_dir: &DataDir, args: &DaemonOptions) -> Result<()> {
         && args.detached
     {
         let message = format!("{error:#}");
-        tell(&match error.is::<DirectoryHeld>() {
+        tell(&match error.is::<DirectoryHeldError>() {
             true => Report::Held { message },
             false => Report::Failed { kind: kind_of(error), message },
         });

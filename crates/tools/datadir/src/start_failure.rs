@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use synod_member::OpenMemberError;
-use synod_operation::{DirectoryHeld, Failure, FailureKind};
+use synod_operation::{DirectoryHeldError, Failure, FailureKind};
 use synod_sys::lock::{self, LockFile};
 
 use crate::data_dir::DataDir;
@@ -36,7 +36,7 @@ fn acquire(data_dir: &DataDir, holder_kind: &str, hint: &str) -> Result<LockFile
                 let dir = data_dir.path().display();
                 let message =
                     format!("another {holder_kind}, {holder}, holds {dir}; {hint} [SYN-0003]");
-                return Err(DirectoryHeld(message).into());
+                return Err(DirectoryHeldError(message).into());
             }
             Err(error) => return Err(error.into()),
         }

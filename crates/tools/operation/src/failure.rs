@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::lock_holder::{DaemonUnresponsive, DirectoryHeld};
+use crate::lock_holder::{DaemonUnresponsiveError, DirectoryHeldError};
 
 /// The category of an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,10 +56,10 @@ pub fn is_gone(error: &anyhow::Error) -> bool {
 
 /// Returns the category of `error`, or [`FailureKind::Failed`] if it has none.
 pub fn kind_of(error: &anyhow::Error) -> FailureKind {
-    if error.is::<DirectoryHeld>() {
+    if error.is::<DirectoryHeldError>() {
         return FailureKind::Conflict;
     }
-    if error.is::<DaemonUnresponsive>() {
+    if error.is::<DaemonUnresponsiveError>() {
         return FailureKind::Unreachable;
     }
     error.downcast_ref::<Failure>().map_or(FailureKind::Failed, |failure| failure.kind)

@@ -23,23 +23,23 @@ impl Interrupts {
 
     /// What `asked` comes to, which the daemon is asked for. It takes long while the store is away. The first
     /// interrupt meanwhile is kept for what follows, and the second one leaves.
-    pub async fn beside<T>(
+    pub async fn defer_during<T>(
         &mut self,
         reporter: &dyn Reporter,
-        asked: impl Future<Output = Result<T>>,
+        request: impl Future<Output = Result<T>>,
     ) -> Result<T> {
-        tokio::pin!(asked);
+        tokio::pin!(request);
         tokio::select! {
             biased;
-            answer = &mut asked => return answer,
+            result = &mut request => return result,
             () = self.next() => {}
         }
         reporter.message("waiting for the daemon's answer; Ctrl-C again leaves");
         tokio::select! {
             biased;
-            answer = &mut asked => {
+            result = &mut request => {
                 self.is_pending = true;
-                answer
+                result
             }
             () = self.next() => {
                 let message = "left before the daemon answered: it may still do what it was asked to";

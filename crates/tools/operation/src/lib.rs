@@ -7,5 +7,5 @@ mod reporter;
 
 pub use failure::{Failure, FailureKind, is_gone, kind_of};
 pub use interrupts::Interrupts;
-pub use lock_holder::{DaemonUnresponsive, DirectoryHeld};
+pub use lock_holder::{DaemonUnresponsiveError, DirectoryHeldError};
 pub use reporter::Reporter;

@@ -6,21 +6,21 @@ use synod_sys::lock::LockHolder;
 
 /// Another process holds the data directory.
 #[derive(Debug)]
-pub struct DirectoryHeld(pub String);
+pub struct DirectoryHeldError(pub String);
 
-impl fmt::Display for DirectoryHeld {
+impl fmt::Display for DirectoryHeldError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-impl std::error::Error for DirectoryHeld {}
+impl std::error::Error for DirectoryHeldError {}
 
 /// Why nothing was done: this process holds the data directory, and does not answer.
 #[derive(Debug)]
-pub struct DaemonUnresponsive(pub LockHolder);
+pub struct DaemonUnresponsiveError(pub LockHolder);
 
-impl DaemonUnresponsive {
+impl DaemonUnresponsiveError {
     /// Returns the message without the remedy.
     pub fn summary(&self) -> String {
         match self.0 {
@@ -30,7 +30,7 @@ impl DaemonUnresponsive {
     }
 }
 
-impl fmt::Display for DaemonUnresponsive {
+impl fmt::Display for DaemonUnresponsiveError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let pid = match self.0 {
             LockHolder::Process(pid) => pid.to_string(),
@@ -45,4 +45,4 @@ impl fmt::Display for DaemonUnresponsive {
     }
 }
 
-impl std::error::Error for DaemonUnresponsive {}
+impl std::error::Error for DaemonUnresponsiveError {}

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use synod_client::ProbeReply;
 use synod_datadir::DataDir;
-use synod_operation::{DaemonUnresponsive, Reporter};
+use synod_operation::{DaemonUnresponsiveError, Reporter};
 use synod_sys::lock::LockFile;
 
 /// How often to ask again: nothing tells when a daemon begins to answer.
@@ -32,9 +32,9 @@ impl Wait {
     /// Waits a little longer, unless it was long enough.
     pub(super) async fn more(
         &mut self,
-        silent: DaemonUnresponsive,
+        silent: DaemonUnresponsiveError,
         reporter: &dyn Reporter,
-    ) -> Result<(), DaemonUnresponsive> {
+    ) -> Result<(), DaemonUnresponsiveError> {
         let waited = self.begun.elapsed();
         if waited >= self.patience {
             return Err(silent);
@@ -51,9 +51,11 @@ impl Wait {
 pub(super) fn detect(
     answer: &ProbeReply,
     data_dir: &DataDir,
-) -> io::Result<Option<DaemonUnresponsive>> {
+) -> io::Result<Option<DaemonUnresponsiveError>> {
     match answer {
-        ProbeReply::NoResponse => Ok(LockFile::holder(&data_dir.lock())?.map(DaemonUnresponsive)),
+        ProbeReply::NoResponse => {
+            Ok(LockFile::holder(&data_dir.lock())?.map(DaemonUnresponsiveError))
+        }
         ProbeReply::Daemon { .. } | ProbeReply::Other => Ok(None),
     }
 }
