@@ -11,7 +11,7 @@ use synod_api::{ConsoleLink, ConsoleRole, ConsoleUser};
 use synod_cli_session::{Session, block_on};
 use synod_client::AdminClient;
 use synod_correlate::printable;
-use synod_daemon::launch::{self, GLANCE_MAX};
+use synod_daemon::launch::{self, SHORT_DAEMON_TIMEOUT};
 use synod_operation::{Failure, FailureKind, kind_of};
 use synod_term::{Exit, Output, Terminal};
 
@@ -53,7 +53,7 @@ async fn execute(session: &Session, args: &ConsoleArgs) -> Result<Exit> {
     }
     let Session { data_dir, terminal } = session;
     let client = AdminClient::new(&data_dir.socket());
-    if !launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await? {
+    if !launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await? {
         let message = "no daemon runs, and the console is a part of it; `synod up` or `synod daemon start` starts one";
         return Err(Failure::new(FailureKind::Unreachable, message).into());
     }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use synod_agent::offline;
 use synod_cli_session::{Session, block_on};
 use synod_client::AdminClient;
-use synod_daemon::launch::{self, GLANCE_MAX, HELD_MAX, succession};
+use synod_daemon::launch::{self, DAEMON_TIMEOUT, SHORT_DAEMON_TIMEOUT, restart_file};
 use synod_daemon::settings;
 use synod_datadir::DataDir;
 use synod_diagnose::stalled::{disk, summary};
@@ -78,7 +78,7 @@ pub(crate) async fn restart(session: &Session) -> Result<Exit> {
     let client = AdminClient::new(&session.data_dir.socket());
     // One that was killed is followed by another.
     let Session { data_dir, terminal } = session;
-    let health = match launch::is_there(&client, data_dir, terminal, HELD_MAX).await? {
+    let health = match launch::is_running(&client, data_dir, terminal, DAEMON_TIMEOUT).await? {
         true => unless_gone(client.show_health_json().await)?,
         false => None,
     };
@@ -109,7 +109,7 @@ async fn status(session: &Session, output: Output) -> Result<Exit> {
     if let Some(cause) = disk::full(data_dir) {
         terminal.say(&format!("warning: {}", summary(&cause)));
     }
-    let is_there = launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await;
+    let is_there = launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await;
     if is_there.is_err() && output == Output::Json {
         let status = json!({ "running": true, "answers": false, "data_dir": dir.to_string() });
         terminal.data(&status.to_string())?;
@@ -147,10 +147,10 @@ async fn status(session: &Session, output: Output) -> Result<Exit> {
 async fn stop(session: &Session) -> Result<Exit> {
     let client = AdminClient::new(&session.data_dir.socket());
     let Session { data_dir, terminal } = session;
-    if !launch::is_there(&client, data_dir, terminal, HELD_MAX).await? {
+    if !launch::is_running(&client, data_dir, terminal, DAEMON_TIMEOUT).await? {
         // One that was killed may be about to be followed by another.
-        succession::call_off(data_dir)?;
-        if !launch::is_there(&client, data_dir, terminal, HELD_MAX).await? {
+        restart_file::remove(data_dir)?;
+        if !launch::is_running(&client, data_dir, terminal, DAEMON_TIMEOUT).await? {
             terminal.say("no daemon runs");
             return Ok(Exit::Done);
         }

@@ -10,7 +10,7 @@ use synod_cli_session::manifest_file::{self, Own};
 use synod_cli_session::{Session, named, of_apps, pending};
 use synod_client::AdminClient;
 use synod_daemon::data_plane;
-use synod_daemon::launch::{self, succession};
+use synod_daemon::launch::{self, restart_file};
 use synod_datadir::{LocalCluster, StoreChoice, pending_down};
 use synod_jobs::AppOverview;
 use synod_operation::{
@@ -285,7 +285,7 @@ async fn without_daemon(session: &Session, args: &DownArgs, why: &str) -> Result
     }
     let mut stopped = 0;
     let apps = apps_left(args, offline::apps(dir)?)?;
-    succession::call_off(&session.data_dir)?;
+    restart_file::remove(&session.data_dir)?;
     // First of all: a daemon may start at any moment.
     for app in &apps {
         pending_down::record(&session.data_dir, app)?;
@@ -296,7 +296,7 @@ async fn without_daemon(session: &Session, args: &DownArgs, why: &str) -> Result
     }
     // One that another command has started meanwhile needs its gateway.
     if LockFile::holder(&session.data_dir.lock())?.is_none() {
-        data_plane::stop_left(&session.data_dir).await?;
+        data_plane::stop_orphaned(&session.data_dir).await?;
     }
     session.terminal.say(&format!(
         "{stopped} instance{} stopped; the next daemon of this directory starts none of them again",

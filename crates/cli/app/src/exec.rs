@@ -12,7 +12,7 @@ use synod_cli_session::manifest_file::Own;
 use synod_cli_session::named::{self, Named};
 use synod_cli_session::{Session, block_on};
 use synod_client::AdminClient;
-use synod_daemon::launch::{self, GLANCE_MAX};
+use synod_daemon::launch::{self, SHORT_DAEMON_TIMEOUT};
 use synod_operation::{Failure, FailureKind};
 use synod_shell::quote;
 use synod_term::{Exit, Output};
@@ -118,7 +118,10 @@ async fn find(session: &Session, word: &str) -> Result<(Named, Option<String>)> 
     let client = AdminClient::new(&session.data_dir.socket());
     let Session { data_dir, terminal } = session;
     // What instances run with is on disk. A daemon would start what else is to run, which nobody asked for.
-    if !matches!(launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await, Ok(true)) {
+    if !matches!(
+        launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await,
+        Ok(true)
+    ) {
         return without_daemon(&offline::running(data_dir.path())?, word, Own::find());
     }
     let apps = client.list_apps().await?;

@@ -12,7 +12,7 @@ use synod_agent::offline;
 use synod_cli_session::log_lines;
 use synod_client::{AdminClient, JsonLineStream};
 use synod_correlate::printable;
-use synod_daemon::launch::GLANCE_MAX;
+use synod_daemon::launch::SHORT_DAEMON_TIMEOUT;
 use synod_datadir::DataDir;
 use synod_diagnose::stalled::stalled;
 use synod_jobs::{AppState, AppStatus, InstanceReport};
@@ -339,7 +339,7 @@ impl Follow {
     /// Fails if another command has started the app since it was taken down. The watch can't tell: it may lag, and
     /// it shows quick changes as one. A daemon that does not answer is no proof of a start.
     pub(crate) async fn expect_leaving(&self) -> Result<()> {
-        match tokio::time::timeout(GLANCE_MAX, self.client.app(&self.app).show()).await {
+        match tokio::time::timeout(SHORT_DAEMON_TIMEOUT, self.client.app(&self.app).show()).await {
             Ok(Ok(status)) if status.state == AppState::Run => {
                 let message = format!("{} was started again by another command", self.app);
                 Err(Failure::new(FailureKind::Conflict, message).into())

@@ -11,7 +11,7 @@ use synod_agent::variable_name;
 use synod_cli_session::manifest_file::{self, Own};
 use synod_cli_session::{Session, named, of_apps};
 use synod_client::AdminClient;
-use synod_daemon::launch::{self, GLANCE_MAX};
+use synod_daemon::launch::{self, SHORT_DAEMON_TIMEOUT};
 use synod_diagnose::stalled::{causes, disk, stalled, summary};
 use synod_operation::{Failure, FailureKind, kind_of};
 use synod_placement::{JobSummary, ServiceState};
@@ -55,7 +55,7 @@ async fn execute(session: &Session, args: &PsArgs) -> Result<Exit> {
     if let Some(cause) = &full_disk {
         terminal.say(&format!("warning: {}", summary(cause)));
     }
-    let is_there = launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await;
+    let is_there = launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await;
     let view = if matches!(is_there, Ok(true)) {
         let mut view = of_daemon(&client, &args.only).await?;
         add_addresses(&client, &mut view).await;

@@ -10,7 +10,7 @@ use synod_agent::{offline, variable_name};
 use synod_api::{RegistrationList, ServiceParams};
 use synod_cli_session::{Session, named, of_apps};
 use synod_client::AdminClient;
-use synod_daemon::launch::{self, GLANCE_MAX};
+use synod_daemon::launch::{self, SHORT_DAEMON_TIMEOUT};
 use synod_operation::{Failure, FailureKind};
 use synod_registry::Registration;
 use synod_term::{Exit, Output, Table};
@@ -39,7 +39,7 @@ async fn execute(session: &Session, args: &ServicesArgs) -> Result<Exit> {
     let client = AdminClient::new(&session.data_dir.socket());
     let Session { data_dir, terminal } = session;
     // Without a daemon, who runs on is known to `synod ps` alone.
-    if !launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await?
+    if !launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await?
         && !offline::is_any_running(session.data_dir.path())?
     {
         let message = "no app runs; `synod up` starts one";

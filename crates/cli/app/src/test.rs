@@ -15,7 +15,7 @@ use synod_build::builds::{AppLock, BuildPolicy};
 use synod_cli_session::manifest_file::{self, ManifestArgs};
 use synod_cli_session::{Session, of_apps};
 use synod_client::AdminClient;
-use synod_daemon::{launch, programs};
+use synod_daemon::{app_server, launch};
 use synod_datadir::test_sandbox;
 use synod_isolation::RealApp;
 use synod_jobs::AppState;
@@ -255,7 +255,7 @@ async fn ready_and_run(
             }
         };
     }
-    let mut environment = programs::told(&session.data_dir, app)?;
+    let mut environment = app_server::app_environment(&session.data_dir, app)?;
     // A service may be called `synod`.
     environment.extend(session.steadily(async || client.app(app).show_environment().await).await?);
     let mut command = Command::new(&args.command[0]);

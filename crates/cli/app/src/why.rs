@@ -6,7 +6,7 @@ use synod_agent::offline;
 use synod_cli_session::{Session, of_apps};
 use synod_client::AdminClient;
 use synod_correlate::printable;
-use synod_daemon::launch::{self, GLANCE_MAX};
+use synod_daemon::launch::{self, SHORT_DAEMON_TIMEOUT};
 use synod_diagnose::{stalled, why};
 use synod_diagnosis::{Cause, Reason};
 use synod_logs::{LogReader, trace_id};
@@ -46,7 +46,7 @@ async fn execute(session: &Session, args: &WhyArgs) -> Result<Exit> {
         let found = why::diagnose_trace(&client, &reader, &trace).await?;
         return show(terminal, args.output, &found, &trace);
     }
-    let is_there = launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await;
+    let is_there = launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await;
     if !matches!(is_there, Ok(true)) {
         let mut found = why::diagnose_offline(data_dir, what).await?;
         found.extend(stalled::disk::full(data_dir));

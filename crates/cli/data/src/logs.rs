@@ -11,7 +11,7 @@ use synod_agent::offline;
 use synod_cli_session::manifest_file::{self, Own};
 use synod_cli_session::{Session, log_lines, named, of_apps};
 use synod_client::AdminClient;
-use synod_daemon::launch::{self, GLANCE_MAX};
+use synod_daemon::launch::{self, SHORT_DAEMON_TIMEOUT};
 use synod_logs::{LogFilter, LogLevel, LogLine, LogQuery, LogReader, trace_id};
 use synod_operation::{Failure, FailureKind, Interrupts, kind_of};
 use synod_telemetry::Log;
@@ -90,7 +90,7 @@ async fn execute(session: &Session, args: &LogsArgs) -> Result<Exit> {
     let kept = reader.services()?;
     let client = AdminClient::new(&session.data_dir.socket());
     let Session { data_dir, terminal } = session;
-    let looked = launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await;
+    let looked = launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await;
     let is_there = matches!(looked, Ok(true));
     let found = match looked {
         Ok(_) => which(&client, args).await,

@@ -9,7 +9,7 @@ use serde_json::json;
 use synod_api::{InstanceUsageReport, ServiceUsage, UsageParams, UsageSnapshot};
 use synod_cli_session::{Session, named, of_apps};
 use synod_client::AdminClient;
-use synod_daemon::launch::{self, GLANCE_MAX};
+use synod_daemon::launch::{self, SHORT_DAEMON_TIMEOUT};
 use synod_operation::{Failure, FailureKind, Interrupts};
 use synod_term::{Canvas, Cell, Exit, Output, Table, Terminal, Tone};
 use tokio::time::sleep;
@@ -62,7 +62,7 @@ pub fn run(session: &Session, args: &TopArgs) -> Result<Exit> {
 async fn execute(session: &Session, args: &TopArgs) -> Result<Exit> {
     let client = AdminClient::new(&session.data_dir.socket());
     let Session { data_dir, terminal } = session;
-    if !launch::is_there(&client, data_dir, terminal, GLANCE_MAX).await? {
+    if !launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await? {
         let message = "no daemon runs, and without it nothing is counted; `synod up` starts one";
         return Err(Failure::new(FailureKind::NotFound, message).into());
     }

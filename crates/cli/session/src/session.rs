@@ -16,9 +16,9 @@ pub struct Session {
 }
 
 impl Session {
-    /// See [`synod_daemon::launch::steadily`].
+    /// See [`synod_daemon::launch::retry_across_restarts`].
     pub async fn steadily<T>(&self, ask: impl AsyncFnMut() -> Result<T>) -> Result<T> {
-        synod_daemon::launch::steadily(&self.data_dir, &self.terminal, ask).await
+        synod_daemon::launch::retry_across_restarts(&self.data_dir, &self.terminal, ask).await
     }
 }
 

@@ -23,7 +23,7 @@ use synod_store::Cluster;
 use synod_task::Tasks;
 use tokio::time::timeout;
 
-use crate::kept::Kept;
+use crate::store_handle::StoreHandle;
 
 /// Below the ports of services and programs, and those that the system gives to outgoing connections.
 const PORTS: Range<u16> = 18_000..20_000;
@@ -31,19 +31,19 @@ const PORTS: Range<u16> = 18_000..20_000;
 /// A browser has six, and few people look at one daemon.
 const CONNECTIONS_MAX: usize = 128;
 
-const WHY_WITHIN: Duration = Duration::from_secs(20);
+const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A member that takes longer is away.
-const MEMBER_WITHIN: Duration = Duration::from_secs(1);
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Listens where the last daemon did, if that port is free. Answers the port, too.
 pub(crate) fn listen(console: &Console, data_dir: &DataDir) -> Result<(FrontServer, u16)> {
     let path = data_dir.path().join("console.port");
-    let before = fs::read_to_string(&path).ok().and_then(|text| text.trim().parse().ok());
-    let mut ports = before.into_iter().chain(data_dir.candidate_ports(PORTS));
+    let previous = fs::read_to_string(&path).ok().and_then(|text| text.trim().parse().ok());
+    let mut ports = previous.into_iter().chain(data_dir.candidate_ports(PORTS));
     let bound = ports.find_map(|port| Some((port, bind(port).ok()?)));
     let (port, listeners) = bound.with_context(|| format!("no port of {PORTS:?} is free"))?;
-    if before != Some(port) {
+    if previous != Some(port) {
         fs::write(&path, port.to_string())
             .with_context(|| format!("cannot write {}", path.display()))?;
     }
@@ -74,7 +74,7 @@ fn bind(port: u16) -> io::Result<Vec<FrontListener>> {
 }
 
 /// Answers as `synod why` does, by the same code, which asks this daemon.
-pub(crate) fn why(data_dir: &DataDir, tasks: Tasks) -> DiagnoseFn {
+pub(crate) fn diagnosis_callback(data_dir: &DataDir, tasks: Tasks) -> DiagnoseFn {
     let (client, reader) = (AdminClient::new(&data_dir.socket()), LogReader::new(data_dir.path()));
     let data_dir = data_dir.clone();
     Arc::new(move |trace| {
@@ -91,7 +91,7 @@ pub(crate) fn why(data_dir: &DataDir, tasks: Tasks) -> DiagnoseFn {
         };
         let find = async move {
             tokio::select! {
-                found = timeout(WHY_WITHIN, find) => found.context("the search takes too long")?,
+                found = timeout(DIAGNOSIS_TIMEOUT, find) => found.context("the search takes too long")?,
                 () = tasks.cancelled() => Err(anyhow!("the daemon ends")),
             }
         };
@@ -105,16 +105,20 @@ pub(crate) fn why(data_dir: &DataDir, tasks: Tasks) -> DiagnoseFn {
 }
 
 /// Asks each member that is a process on this machine, or else the one that the daemon speaks to.
-pub(crate) fn members(kept: &Kept) -> MemberReportsFn {
-    let (cluster, sockets) = (Arc::clone(&kept.cluster), kept.sockets());
+pub(crate) fn members_callback(store_handle: &StoreHandle) -> MemberReportsFn {
+    let (cluster, sockets) = (Arc::clone(&store_handle.cluster), store_handle.sockets());
     Arc::new(move || {
         let (cluster, sockets) = (Arc::clone(&cluster), sockets.clone());
         Box::pin(async move {
             let reports = match sockets.is_empty() {
-                true => vec![timeout(MEMBER_WITHIN, of_cluster(&*cluster)).await],
+                true => vec![timeout(MEMBER_TIMEOUT, query_cluster(&*cluster)).await],
                 false => {
-                    join_all(sockets.into_iter().map(|at| timeout(MEMBER_WITHIN, of_process(at))))
-                        .await
+                    join_all(
+                        sockets
+                            .into_iter()
+                            .map(|socket| timeout(MEMBER_TIMEOUT, query_process(socket))),
+                    )
+                    .await
                 }
             };
             reports.into_iter().flatten().flatten().collect()
@@ -122,7 +126,7 @@ pub(crate) fn members(kept: &Kept) -> MemberReportsFn {
     })
 }
 
-async fn of_cluster(cluster: &dyn Cluster) -> Option<MemberReport> {
+async fn query_cluster(cluster: &dyn Cluster) -> Option<MemberReport> {
     let status = cluster.status().await.ok()?;
     Some(MemberReport {
         id: status.id.to_string(),
@@ -132,20 +136,20 @@ async fn of_cluster(cluster: &dyn Cluster) -> Option<MemberReport> {
         applied: status.applied.get(),
         watched: cluster
             .watch_revisions()
-            .map(|all| all.into_iter().map(|one| watched(one.into())).collect()),
+            .map(|all| all.into_iter().map(|range| to_console_range(range.into())).collect()),
     })
 }
 
-async fn of_process(socket: PathBuf) -> Option<MemberReport> {
+async fn query_process(socket: PathBuf) -> Option<MemberReport> {
     let client = AdminClient::for_cluster(&socket);
     let MemberStatus { id, leader, term, committed, applied, .. } =
         client.show_status().await.ok()?;
     let watchers = client.list_watchers().await.unwrap_or_default();
-    let watched = watchers.watched.map(|all| all.into_iter().map(watched).collect());
+    let watched = watchers.watched.map(|all| all.into_iter().map(to_console_range).collect());
     Some(MemberReport { id, leader, term, committed, applied, watched })
 }
 
-fn watched(
+fn to_console_range(
     synod_api::WatchedRange { keyspace, keys, watchers, slow }: synod_api::WatchedRange,
 ) -> WatchReport {
     WatchReport { keyspace, keys, watchers, slow }

@@ -14,17 +14,17 @@ const UNITS: [(&str, usize); 3] = [("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1
 
 /// Reads `512KiB`, `16MiB` or `1GiB`.
 pub(crate) fn parse(text: &str) -> Result<usize, Failure> {
-    let read = UNITS.iter().find_map(|(unit, factor)| {
+    let parsed = UNITS.iter().find_map(|(unit, factor)| {
         let count: usize = text.strip_suffix(unit)?.parse().ok()?;
         count.checked_mul(*factor)
     });
-    let flaw = match read {
+    let problem = match parsed {
         Some(bytes) if (BYTES_MIN..=BYTES_MAX).contains(&bytes) => return Ok(bytes),
         Some(_) => "out of range",
         None => "no size",
     };
     let message = format!(
-        "SYNOD_FLIGHT_RECORDER or --flight-recorder: {text:?} is {flaw}; write 64KiB to 1GiB, such \
+        "SYNOD_FLIGHT_RECORDER or --flight-recorder: {text:?} is {problem}; write 64KiB to 1GiB, such \
          as 16MiB, or leave it out"
     );
     Err(Failure::new(FailureKind::Usage, message))
@@ -35,17 +35,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flight_recorder_has_a_size_with_a_unit_and_within_bounds() {
+    fn requires_unit_and_valid_range() {
         for (text, bytes) in [("64KiB", 64 << 10), ("16MiB", 16 << 20), ("1GiB", 1 << 30)] {
             assert_eq!(parse(text).expect(text), bytes);
         }
-        for wrong in ["", "16", "16MB", "MiB", "-1MiB", "1.5MiB", "99999999999999999999MiB", "yes"]
+        for invalid in
+            ["", "16", "16MB", "MiB", "-1MiB", "1.5MiB", "99999999999999999999MiB", "yes"]
         {
-            let error = parse(wrong).expect_err(wrong).to_string();
+            let error = parse(invalid).expect_err(invalid).to_string();
             assert!(error.contains("is no size;") && error.contains("16MiB"), "{error}");
         }
-        for wrong in ["0KiB", "63KiB", "1025MiB", "2GiB"] {
-            let error = parse(wrong).expect_err(wrong).to_string();
+        for invalid in ["0KiB", "63KiB", "1025MiB", "2GiB"] {
+            let error = parse(invalid).expect_err(invalid).to_string();
             assert!(error.contains("out of range"), "{error}");
         }
     }

@@ -9,33 +9,37 @@ use synod_agent::offline;
 use synod_datadir::DataDir;
 use synod_operation::{Failure, FailureKind};
 
-const USUAL: u16 = 8080;
+const DEFAULT_PORT: u16 = 8080;
 /// Stands behind a port that was only taken because the usual one was not free.
-const STAND_IN: &str = "stand-in";
+const FALLBACK_MARKER: &str = "stand-in";
 
 /// The port to take, and whether only because the usual one was taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Choice {
+pub(crate) struct PortChoice {
     port: u16,
-    is_stand_in: bool,
+    is_fallback: bool,
 }
 
-impl Choice {
+impl PortChoice {
     /// A port that was asked for is taken or refused; otherwise links should stay what they were while
     /// an app runs, and `up` needs no port to be free.
     /// What is `ours` counts as free.
-    pub(crate) fn new(data_dir: &DataDir, asked: Option<u16>, ours: Option<u16>) -> Result<Self> {
+    pub(crate) fn new(
+        data_dir: &DataDir,
+        requested: Option<u16>,
+        current: Option<u16>,
+    ) -> Result<Self> {
         let is_free = |choice: &Self| {
-            ours == Some(choice.port) || TcpListener::bind(choice.address()).is_ok()
+            current == Some(choice.port) || TcpListener::bind(choice.address()).is_ok()
         };
-        let before = Self::before(data_dir);
-        let any = Self::asked_for(0);
-        match asked {
+        let previous = Self::load(data_dir);
+        let any = Self::fixed(0);
+        match requested {
             // Any port will do, so the one before does best.
             Some(0) => {
-                Ok(before.filter(is_free).map_or(any, |before| Self::asked_for(before.port)))
+                Ok(previous.filter(is_free).map_or(any, |previous| Self::fixed(previous.port)))
             }
-            Some(port) if is_free(&Self::asked_for(port)) => Ok(Self::asked_for(port)),
+            Some(port) if is_free(&Self::fixed(port)) => Ok(Self::fixed(port)),
             Some(port) => {
                 let message = format!(
                     "port {port} for the gateway is taken, and nothing was started; free it, or choose \
@@ -45,21 +49,22 @@ impl Choice {
             }
             None => {
                 let apps_run = offline::is_any_running(data_dir.path())?;
-                Ok(Self::usual(before, apps_run, is_free))
+                Ok(Self::automatic(previous, apps_run, is_free))
             }
         }
     }
 
     /// The choice where nobody asks for a port.
-    fn usual(before: Option<Self>, apps_run: bool, is_free: impl Fn(&Self) -> bool) -> Self {
-        let usual = Self::asked_for(USUAL);
-        let is_over = before.is_some_and(|before| before.is_stand_in && !apps_run);
-        let mut choices = is_over.then_some(usual).into_iter().chain(before).chain([usual]);
-        choices.find(is_free).unwrap_or(Self { port: 0, is_stand_in: true })
+    fn automatic(previous: Option<Self>, apps_run: bool, is_free: impl Fn(&Self) -> bool) -> Self {
+        let default = Self::fixed(DEFAULT_PORT);
+        let prefer_default = previous.is_some_and(|previous| previous.is_fallback && !apps_run);
+        let mut choices =
+            prefer_default.then_some(default).into_iter().chain(previous).chain([default]);
+        choices.find(is_free).unwrap_or(Self { port: 0, is_fallback: true })
     }
 
-    fn asked_for(port: u16) -> Self {
-        Self { port, is_stand_in: false }
+    fn fixed(port: u16) -> Self {
+        Self { port, is_fallback: false }
     }
 
     /// The port to take; 0 for any that is free.
@@ -72,16 +77,17 @@ impl Choice {
     }
 
     /// What the last daemon remembered.
-    fn before(data_dir: &DataDir) -> Option<Self> {
+    fn load(data_dir: &DataDir) -> Option<Self> {
         let text = fs::read_to_string(path(data_dir)).ok()?;
         let mut words = text.split_whitespace();
         let port = words.next()?.parse().ok()?;
-        Some(Self { port, is_stand_in: words.next() == Some(STAND_IN) })
+        Some(Self { port, is_fallback: words.next() == Some(FALLBACK_MARKER) })
     }
 
     /// Remembers for the next daemon that this became `port`.
-    pub(crate) fn remember(self, data_dir: &DataDir, port: u16) {
-        let text = if self.is_stand_in { format!("{port} {STAND_IN}") } else { port.to_string() };
+    pub(crate) fn save(self, data_dir: &DataDir, port: u16) {
+        let text =
+            if self.is_fallback { format!("{port} {FALLBACK_MARKER}") } else { port.to_string() };
         // Only a wish: without it the next daemon's links differ.
         if let Err(error) = fs::write(path(data_dir), text) {
             tracing::warn!(%error, "the gateway's port could not be remembered");
@@ -98,42 +104,45 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_asked_for_is_taken_or_refused() {
+    fn requested_port_must_be_free() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let data_dir = DataDir::resolve(Some(dir.path().to_owned())).expect("it resolves");
-        let choose = |asked| Choice::new(&data_dir, asked, None);
+        let choose = |requested| PortChoice::new(&data_dir, requested, None);
         let taken = TcpListener::bind(synod_testkit::reserved_address()).expect("a free port");
         let port = taken.local_addr().expect("an address").port();
         let error = choose(Some(port)).expect_err("it is taken");
         assert!(error.to_string().contains(&port.to_string()), "{error}");
-        Choice::asked_for(port).remember(&data_dir, port);
+        PortChoice::fixed(port).save(&data_dir, port);
         assert_eq!(choose(Some(0)).expect("any").port, 0, "the one before is taken");
-        assert_eq!(Choice::new(&data_dir, Some(port), Some(port)).expect("it is ours").port, port);
+        assert_eq!(
+            PortChoice::new(&data_dir, Some(port), Some(port)).expect("it is ours").port,
+            port
+        );
         drop(taken);
         assert_eq!(choose(Some(0)).expect("any").port, port);
         assert_eq!(choose(None).expect("any").port, port);
     }
 
     #[test]
-    fn a_stand_in_goes_with_the_last_app() {
+    fn drops_fallback_port_after_last_app() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let data_dir = DataDir::resolve(Some(dir.path().to_owned())).expect("it resolves");
         let choose = |apps_run, taken: &[u16]| {
-            let is_free = |choice: &Choice| !taken.contains(&choice.port);
-            Choice::usual(Choice::before(&data_dir), apps_run, is_free)
+            let is_free = |choice: &PortChoice| !taken.contains(&choice.port);
+            PortChoice::automatic(PortChoice::load(&data_dir), apps_run, is_free)
         };
-        let usual = Choice::asked_for(USUAL);
-        assert_eq!(choose(false, &[]), usual);
-        let stand_in = choose(false, &[USUAL]);
-        assert_eq!(stand_in, Choice { port: 0, is_stand_in: true });
+        let default = PortChoice::fixed(DEFAULT_PORT);
+        assert_eq!(choose(false, &[]), default);
+        let fallback = choose(false, &[DEFAULT_PORT]);
+        assert_eq!(fallback, PortChoice { port: 0, is_fallback: true });
         // The system gave it this one.
-        stand_in.remember(&data_dir, 4321);
-        let again = Choice { port: 4321, is_stand_in: true };
-        assert_eq!(choose(false, &[USUAL]), again);
+        fallback.save(&data_dir, 4321);
+        let again = PortChoice { port: 4321, is_fallback: true };
+        assert_eq!(choose(false, &[DEFAULT_PORT]), again);
         assert_eq!(choose(true, &[]), again, "links stay while an app runs");
-        assert_eq!(choose(false, &[]), usual);
+        assert_eq!(choose(false, &[]), default);
         // One that was asked for stays.
-        Choice::asked_for(4321).remember(&data_dir, 4321);
-        assert_eq!(choose(false, &[]), Choice::asked_for(4321));
+        PortChoice::fixed(4321).save(&data_dir, 4321);
+        assert_eq!(choose(false, &[]), PortChoice::fixed(4321));
     }
 }

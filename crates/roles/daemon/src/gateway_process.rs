@@ -11,13 +11,13 @@ use synod_process::{log_to_stderr, runtime};
 use synod_proxy::{DaemonLiveness, DaemonRestarter, DataPlane};
 use synod_task::Tasks;
 
-use crate::launch::succession;
+use crate::launch::restart_file;
 
 /// More threads only pay where there are many cores.
 const THREADS_MAX: usize = 4;
 
 /// How long requests get to be answered. Whoever asks it to end waits a little longer.
-const END_MAX: Duration = Duration::from_secs(9);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(9);
 
 /// Runs the gateway until a signal or the daemon stops it. The daemon connects to the socket `control`.
 pub fn run(data_dir: &DataDir, control: &Path) -> Result<()> {
@@ -30,31 +30,31 @@ pub fn run(data_dir: &DataDir, control: &Path) -> Result<()> {
     let runtime = runtime(cores.min(THREADS_MAX), "synod-data")?;
     synod_task::block_on(&runtime, async {
         let mut interrupts = Interrupts::new()?;
-        let restarter = DaemonRestarter(data_dir.clone());
+        let restarter = ProcessRestarter(data_dir.clone());
         let tasks = Tasks::new();
         let mut plane = DataPlane::new(control, tasks.clone())?;
-        let ended = tokio::select! {
+        let result = tokio::select! {
             biased;
             () = interrupts.next() => Ok(()),
-            ended = plane.run(&restarter) => ended,
+            result = plane.run(&restarter) => result,
         };
-        plane.shutdown(END_MAX).await;
+        plane.shutdown(DRAIN_TIMEOUT).await;
         tasks.cancel();
-        Ok(ended?)
+        Ok(result?)
     })
 }
 
 /// Starts the daemon of a data directory again after a crash.
-struct DaemonRestarter(DataDir);
+struct ProcessRestarter(DataDir);
 
-impl DaemonRestarter for DaemonRestarter {
+impl DaemonRestarter for ProcessRestarter {
     fn liveness(&self) -> DaemonLiveness {
-        succession::absence(&self.0)
+        restart_file::absence(&self.0)
     }
 
     fn restart(&self) {
         tracing::warn!("the daemon is gone; it is started again");
-        if let Err(error) = succession::follow(&self.0) {
+        if let Err(error) = restart_file::spawn_successor(&self.0) {
             tracing::warn!("the daemon could not be started: {error:#}");
         }
     }

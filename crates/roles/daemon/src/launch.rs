@@ -1,7 +1,7 @@
 //! Starting a daemon that outlives the command, and finding one that runs.
 
-mod silent;
-pub mod succession;
+pub mod restart_file;
+mod unresponsive;
 
 use std::env;
 use std::ffi::OsString;
@@ -22,23 +22,23 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
 use crate::settings;
-use silent::Wait;
+use unresponsive::DaemonWait;
 
 /// How long a daemon that does not answer is waited for by who needs one.
-pub const HELD_MAX: Duration = Duration::from_secs(10);
+pub const DAEMON_TIMEOUT: Duration = Duration::from_secs(10);
 /// The same for who can do without.
-pub const GLANCE_MAX: Duration = Duration::from_secs(2);
+pub const SHORT_DAEMON_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a daemon that was asked to end may take: each of its parts has its own deadline.
-const ENDING_MAX: Duration = Duration::from_secs(45);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(45);
 /// How many daemons a command may see end before it gives up.
-const DAEMONS_MAX: usize = 5;
+const ATTEMPTS_MAX: usize = 5;
 /// How often to look whether a daemon that ends is gone.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The line that a starting daemon prints on its stdout, once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Report {
+pub(crate) enum StartupReport {
     /// It could not start.
     Failed { kind: FailureKind, message: String },
     /// Another process holds the data directory.
@@ -56,11 +56,11 @@ pub(crate) enum Report {
 /// [`DaemonUnresponsive`] when there is one that does not answer.
 pub async fn ensure(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<AdminClient> {
     // `synod daemon restart` chooses the next daemon's program and settings.
-    let give_up = Instant::now() + ENDING_MAX;
+    let deadline = Instant::now() + EXIT_TIMEOUT;
     while LockFile::holder(&data_dir.restart_lock()).is_ok_and(|holder| holder.is_some())
-        && Instant::now() < give_up
+        && Instant::now() < deadline
     {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     ensure_now(data_dir, reporter).await
 }
@@ -68,20 +68,22 @@ pub async fn ensure(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<Admin
 /// The same for the command that restarts the daemon.
 pub async fn ensure_now(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<AdminClient> {
     let client = AdminClient::new(&data_dir.socket());
-    let mut wait = Wait::new(HELD_MAX);
+    let mut wait = DaemonWait::new(DAEMON_TIMEOUT);
     loop {
-        let answer = client.probe().await;
-        if let ProbeReply::Daemon { version } = &answer {
-            warn_of_other_version(version, reporter);
+        let response = client.probe().await;
+        if let ProbeReply::Daemon { version } = &response {
+            warn_on_version_mismatch(version, reporter);
             return Ok(client);
         }
         match start(data_dir).await {
             Ok(()) => return Ok(client),
             // Another command starts a daemon at this moment, or one that was killed or is about
             // to end still holds the directory.
-            Err(error) if error.is::<DirectoryHeldError>() && answer == ProbeReply::NoResponse => {
-                if let Some(silent) = silent::detect(&answer, data_dir)? {
-                    wait.more(silent, reporter).await?;
+            Err(error)
+                if error.is::<DirectoryHeldError>() && response == ProbeReply::NoResponse =>
+            {
+                if let Some(daemon) = unresponsive::detect(&response, data_dir)? {
+                    wait.sleep_or_fail(daemon, reporter).await?;
                 }
             }
             Err(error) => return Err(error),
@@ -91,27 +93,28 @@ pub async fn ensure_now(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<A
 
 /// What the daemon answers, or else the next one. At any moment a daemon may crash, be restarted, or end with its
 /// last app. `ask` must do no harm when it is repeated.
-pub async fn steadily<T>(
+pub async fn retry_across_restarts<T>(
     data_dir: &DataDir,
     reporter: &dyn Reporter,
-    mut ask: impl AsyncFnMut() -> Result<T>,
+    mut request: impl AsyncFnMut() -> Result<T>,
 ) -> Result<T> {
-    for _ in 1..DAEMONS_MAX {
-        match ask().await {
+    for _ in 1..ATTEMPTS_MAX {
+        match request().await {
             Err(error) if is_gone(&error) => {}
-            answer => return answer,
+            response => return response,
         }
         // Where instances run, the gateway or systemd starts the next daemon, with the settings of the last.
-        let (client, give_up) = (AdminClient::new(&data_dir.socket()), Instant::now() + GLANCE_MAX);
+        let (client, deadline) =
+            (AdminClient::new(&data_dir.socket()), Instant::now() + SHORT_DAEMON_TIMEOUT);
         while offline::is_any_running(data_dir.path())?
             && !client.is_up().await
-            && Instant::now() < give_up
+            && Instant::now() < deadline
         {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         ensure(data_dir, reporter).await?;
     }
-    ask().await
+    request().await
 }
 
 /// A client of the daemon that has apps, running or not. The one that has ended is started again: what it had
@@ -123,7 +126,8 @@ pub async fn find(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<AdminCl
     }
     if StoreChoice::may_have_state(data_dir)? {
         let client = ensure(data_dir, reporter).await?;
-        let apps = steadily(data_dir, reporter, async || client.list_apps().await).await?;
+        let apps =
+            retry_across_restarts(data_dir, reporter, async || client.list_apps().await).await?;
         if !apps.is_empty() {
             return Ok(client);
         }
@@ -136,23 +140,23 @@ pub async fn find(data_dir: &DataDir, reporter: &dyn Reporter) -> Result<AdminCl
 ///
 /// # Errors
 /// [`DaemonUnresponsive`] when there is one that does not answer.
-pub async fn is_there(
+pub async fn is_running(
     client: &AdminClient,
     data_dir: &DataDir,
     reporter: &dyn Reporter,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<bool> {
-    let mut wait = Wait::new(patience);
+    let mut wait = DaemonWait::new(timeout);
     loop {
-        let answer = client.probe().await;
-        match silent::detect(&answer, data_dir)? {
-            None => return Ok(matches!(answer, ProbeReply::Daemon { .. })),
-            Some(silent) => wait.more(silent, reporter).await?,
+        let response = client.probe().await;
+        match unresponsive::detect(&response, data_dir)? {
+            None => return Ok(matches!(response, ProbeReply::Daemon { .. })),
+            Some(daemon) => wait.sleep_or_fail(daemon, reporter).await?,
         }
     }
 }
 
-fn warn_of_other_version(version: &str, reporter: &dyn Reporter) {
+fn warn_on_version_mismatch(version: &str, reporter: &dyn Reporter) {
     let ours = env!("CARGO_PKG_VERSION");
     if version != ours {
         reporter.message(&format!(
@@ -166,19 +170,23 @@ fn warn_of_other_version(version: &str, reporter: &dyn Reporter) {
 pub async fn start(data_dir: &DataDir) -> Result<()> {
     // What a daemon can't read it could only tell its log.
     settings::check(data_dir, None)?;
-    begin(data_dir, &[], &[]).await
+    spawn_daemon(data_dir, &[], &[]).await
 }
 
 /// The same for a daemon beside that of this shell, whose ports and other settings are not for it.
-pub async fn start_apart(data_dir: &DataDir) -> Result<()> {
+pub async fn start_isolated(data_dir: &DataDir) -> Result<()> {
     let is_setting = |name: &OsString| name.to_string_lossy().starts_with("SYNOD_");
     let settings: Vec<OsString> = env::vars_os().map(|(name, _)| name).filter(is_setting).collect();
     // The default port is the real app's address, even while that app is down.
-    begin(data_dir, &settings, &[("SYNOD_GATEWAY_PORT", "0")]).await
+    spawn_daemon(data_dir, &settings, &[("SYNOD_GATEWAY_PORT", "0")]).await
 }
 
 /// Starts a daemon `without` some variables and `with` others, and waits until it answers.
-async fn begin(data_dir: &DataDir, without: &[OsString], with: &[(&str, &str)]) -> Result<()> {
+async fn spawn_daemon(
+    data_dir: &DataDir,
+    unset: &[OsString],
+    overrides: &[(&str, &str)],
+) -> Result<()> {
     data_dir.create()?;
     let log_path = data_dir.daemon_log();
     let log = File::options()
@@ -188,18 +196,18 @@ async fn begin(data_dir: &DataDir, without: &[OsString], with: &[(&str, &str)]) 
         .with_context(|| format!("cannot open {}", log_path.display()))?;
     let program = env::current_exe().context("the path of this program is not known")?;
     let mut command = command(data_dir, &program, log);
-    for name in without {
+    for name in unset {
         command.env_remove(name);
     }
-    command.envs(with.iter().copied());
+    command.envs(overrides.iter().copied());
     let mut child = command.spawn().context("the daemon could not be started")?;
     let stdout = child.stdout.take().expect("stdout is piped");
     let mut line = String::new();
     BufReader::new(stdout).read_line(&mut line).await.context("the daemon's report was lost")?;
     match serde_json::from_str(&line) {
-        Ok(Report::Ready) => Ok(()),
-        Ok(Report::Held { message }) => Err(DirectoryHeldError(message).into()),
-        Ok(Report::Failed { kind, message }) => Err(Failure::new(kind, message).into()),
+        Ok(StartupReport::Ready) => Ok(()),
+        Ok(StartupReport::Held { message }) => Err(DirectoryHeldError(message).into()),
+        Ok(StartupReport::Failed { kind, message }) => Err(Failure::new(kind, message).into()),
         Err(_) => {
             let message = format!(
                 "the daemon ended before it was ready; its messages are in {} [SYN-0005]",
@@ -228,8 +236,8 @@ fn command(data_dir: &DataDir, program: &Path, log: File) -> Command {
 /// foreground stays.
 pub async fn shutdown_if_idle(client: &AdminClient, data_dir: &DataDir) -> Result<()> {
     let daemon = LockFile::holder(&data_dir.lock())?;
-    let asked = client.shutdown_if_idle().await;
-    match asked {
+    let result = client.shutdown_if_idle().await;
+    match result {
         Ok(ShutdownResponse { stopping: true }) => wait_until_gone(data_dir, daemon).await,
         Ok(ShutdownResponse { stopping: false }) => Ok(()),
         // Someone else has ended it already.
@@ -243,17 +251,17 @@ pub async fn shutdown_if_idle(client: &AdminClient, data_dir: &DataDir) -> Resul
 pub async fn wait_until_gone(data_dir: &DataDir, daemon: Option<LockHolder>) -> Result<()> {
     // The kernel lets go of the lock once the daemon is gone, and not a moment before. It is asked
     // now and then: a thread that waits for it could not be given up.
-    let give_up = Instant::now() + ENDING_MAX;
+    let deadline = Instant::now() + EXIT_TIMEOUT;
     while let Some(holder) = LockFile::holder(&data_dir.lock())? {
         // One that begins or ends has no name for a moment.
         if holder != LockHolder::Unknown && Some(holder) != daemon {
             break;
         }
-        if Instant::now() > give_up {
+        if Instant::now() > deadline {
             let message = format!("the daemon, {holder}, does not end [SYN-0005]");
             return Err(Failure::new(FailureKind::Unreachable, message).into());
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
@@ -263,7 +271,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_next_daemon_is_not_waited_for() {
+    async fn does_not_wait_for_next_daemon() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let data_dir = DataDir::resolve(Some(dir.path().to_owned())).expect("it resolves");
         let _next = LockFile::acquire(&data_dir.lock()).expect("it is free");

@@ -4,22 +4,22 @@
 //! It decides nothing. It opens the store, hands its port to the loop, the gateway, the agent and
 //! the admin API, and waits for a reason to end: a signal, a request, or a part that cannot go on.
 
+pub mod app_server;
+mod components;
 pub mod console;
 pub mod data_plane;
 mod events;
 mod flight_recorder;
-mod following;
 mod gateway_port;
 pub mod gateway_process;
-pub mod kept;
 pub mod launch;
 mod measurements;
+mod member_tracker;
 mod options;
 mod otlp_backend;
-mod parts;
-pub mod programs;
 pub mod settings;
 mod slow_writes;
+pub mod store_handle;
 mod timeline;
 mod trusted_proxies;
 
@@ -32,9 +32,9 @@ use synod_operation::{DirectoryHeldError, Interrupts, kind_of};
 use synod_process::{log_to_stderr, runtime, systemd};
 use synod_task::Tasks;
 
-use crate::kept::Kept;
-use crate::launch::{Report, succession};
-use crate::parts::Parts;
+use crate::components::DaemonComponents;
+use crate::launch::{StartupReport, restart_file};
+use crate::store_handle::StoreHandle;
 pub use options::DaemonOptions;
 
 /// Runs the daemon until it is asked to end.
@@ -45,9 +45,9 @@ pub fn run(data_dir: &DataDir, args: &DaemonOptions) -> Result<()> {
         && args.detached
     {
         let message = format!("{error:#}");
-        tell(&match error.is::<DirectoryHeldError>() {
-            true => Report::Held { message },
-            false => Report::Failed { kind: kind_of(error), message },
+        print_report(&match error.is::<DirectoryHeldError>() {
+            true => StartupReport::Held { message },
+            false => StartupReport::Failed { kind: kind_of(error), message },
         });
     }
     outcome
@@ -62,50 +62,52 @@ fn serve(data_dir: &DataDir, args: &DaemonOptions) -> Result<()> {
     data_dir.reject_other_consensus(false)?;
     data_dir.create()?;
     let _lock = start_failure::lock(data_dir)?;
-    if args.successor && !succession::is_arranged(data_dir) {
+    if args.successor && !restart_file::exists(data_dir) {
         return Ok(());
     }
     let control = runtime(1, "synod-control")?;
     synod_task::block_on(&control, async {
         let mut interrupts = Interrupts::new()?;
         let tasks = Tasks::new();
-        let kept = Kept::open(data_dir, args, &tasks).await?;
-        let ended = async {
-            let parts = Parts::start(data_dir, args, &kept, tasks.clone()).await;
-            let parts = parts.map_err(|error| kept::explain_store_error(data_dir, error))?;
+        let store_handle = StoreHandle::open(data_dir, args, &tasks).await?;
+        let result = async {
+            let components =
+                DaemonComponents::start(data_dir, args, &store_handle, tasks.clone()).await;
+            let components =
+                components.map_err(|error| store_handle::explain_store_error(data_dir, error))?;
             // One that could not start leaves this as it was.
-            succession::begin(data_dir, args.detached);
-            greet(args, &parts);
-            let ended = parts.until_end(&mut interrupts, &kept).await;
+            restart_file::on_start(data_dir, args.detached);
+            announce_ready(args, &components);
+            let result = components.wait_for_shutdown(&mut interrupts, &store_handle).await;
             if !args.detached {
                 systemd::stopping();
             }
             // Before anybody can miss us.
-            succession::end(data_dir);
-            parts.stop().await;
-            ended
+            restart_file::on_shutdown(data_dir);
+            components.stop().await;
+            result
         };
-        let ended = ended.await;
+        let result = result.await;
         // Also what has started beside a part that could not.
         tasks.cancel();
-        kept.close().await;
+        store_handle.close().await;
         tracing::info!("stopped");
-        ended
+        result
     })
 }
 
-fn greet(args: &DaemonOptions, parts: &Parts) {
+fn announce_ready(args: &DaemonOptions, components: &DaemonComponents) {
     if args.detached {
-        tell(&Report::Ready);
+        print_report(&StartupReport::Ready);
     } else {
-        eprintln!("{}", parts.greeting());
-        systemd::ready(&format!("gateway on port {}", parts.gateway_port()));
+        eprintln!("{}", components.banner());
+        systemd::ready(&format!("gateway on port {}", components.gateway_port()));
     }
-    tracing::info!(pid = process::id(), gateway_port = parts.gateway_port(), "started");
+    tracing::info!(pid = process::id(), gateway_port = components.gateway_port(), "started");
 }
 
 /// Tells the command that started this daemon how it went.
-fn tell(report: &Report) {
+fn print_report(report: &StartupReport) {
     let line = serde_json::to_string(report).expect("a report is plain text");
     // Whoever asked may be gone already.
     let _ = writeln!(std::io::stdout(), "{line}");

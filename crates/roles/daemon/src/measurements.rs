@@ -12,7 +12,7 @@ use synod_telemetry::Telemetry;
 use tokio::time::{MissedTickBehavior, interval};
 
 /// A week of it has room beside what services measure.
-const EVERY: Duration = Duration::from_secs(30);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Measures until `tasks` are cancelled, and then keeps the last counts.
 pub(crate) async fn run(
@@ -22,29 +22,29 @@ pub(crate) async fn run(
     tasks: Tasks,
 ) {
     let start = SystemTime::now();
-    let mut told = SystemTime::UNIX_EPOCH;
-    let mut ticks = interval(EVERY);
+    let mut recorded_until = SystemTime::UNIX_EPOCH;
+    let mut ticks = interval(SAMPLE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        let ends = tokio::select! {
+        let is_stopping = tokio::select! {
          _ = ticks.tick() => false,
          () = tasks.cancelled() => true,
         };
-        let served = view.traffic();
+        let traffic = view.traffic();
         // While nobody asks for anything, the last counts hold.
-        if served.updated_at != told {
-            told = served.updated_at;
-            record_traffic(&telemetry, &served.services, start);
+        if traffic.updated_at != recorded_until {
+            recorded_until = traffic.updated_at;
+            record_traffic(&telemetry, &traffic.services, start);
         }
-        if ends {
+        if is_stopping {
             return;
         }
         let reader = usages.clone();
         let Ok(Ok((_, running))) = tokio::task::spawn_blocking(move || reader.read()).await else {
             continue;
         };
-        for one in &running {
-            record_usage(&telemetry, one);
+        for instance in &running {
+            record_usage(&telemetry, instance);
         }
     }
 }

@@ -45,8 +45,8 @@ fn variable(name: &str) -> Result<Option<String>, Failure> {
 
 fn parse_port(name: &str, value: &str) -> Result<u16, Failure> {
     let invalid = |reason: String| {
-        let remedy = "unset it, or name a port up to 65535, where 0 takes a free one";
-        Failure::new(FailureKind::Usage, format!("{name} can't be {value:?}: {reason}; {remedy}"))
+        let hint = "unset it, or name a port up to 65535, where 0 takes a free one";
+        Failure::new(FailureKind::Usage, format!("{name} can't be {value:?}: {reason}; {hint}"))
     };
     let number = value.parse::<i64>().map_err(|error| invalid(error.to_string()))?;
     u16::try_from(number).map_err(|_| invalid(format!("{number} is not in 0..=65535")))

@@ -16,12 +16,12 @@ use synod_task::Tasks;
 use crate::options::DaemonOptions;
 
 /// Where systems keep the authorities that they trust, as one file.
-const AUTHORITIES: [&str; 3] =
+const CA_BUNDLES: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 
 /// A backend as it was named.
 #[derive(Default, Serialize, Deserialize)]
-struct Named {
+struct BackendSettings {
     endpoint: String,
     headers: String,
 }
@@ -40,48 +40,48 @@ pub(crate) fn start(
 /// Reads what is named, and remembers it for the next daemon.
 fn choose(data_dir: &DataDir, args: &DaemonOptions) -> Result<Option<OtlpEndpoint>> {
     let path = data_dir.path().join("otlp.backend");
-    let Some(named) = named(args) else {
-        let before = fs::read(path).ok();
-        let before = before.and_then(|before| serde_json::from_slice(&before).ok());
-        return Ok(parse(&before.unwrap_or_default())?);
+    let Some(configured) = backend_settings(args) else {
+        let saved = fs::read(path).ok();
+        let saved = saved.and_then(|saved| serde_json::from_slice(&saved).ok());
+        return Ok(parse(&saved.unwrap_or_default())?);
     };
-    let endpoint = parse(&named)?;
+    let endpoint = parse(&configured)?;
     // Its headers hold secrets: nobody else can read the file.
-    replace(&path, &serde_json::to_vec(&named)?, Durability::Volatile)
+    replace(&path, &serde_json::to_vec(&configured)?, Durability::Volatile)
         .with_context(|| format!("cannot write {}", path.display()))?;
     Ok(endpoint)
 }
 
 /// Fails where [`start`] would for what is named.
 pub(crate) fn check(args: &DaemonOptions) -> Result<()> {
-    let Some(named) = named(args) else { return Ok(()) };
-    match parse(&named)? {
+    let Some(configured) = backend_settings(args) else { return Ok(()) };
+    match parse(&configured)? {
         Some(endpoint) if endpoint.needs_tls() => tls().map(drop),
         _ => Ok(()),
     }
 }
 
-fn named(args: &DaemonOptions) -> Option<Named> {
+fn backend_settings(args: &DaemonOptions) -> Option<BackendSettings> {
     let endpoint = args.otlp_endpoint.clone()?;
-    Some(Named { endpoint, headers: args.otlp_headers.clone().unwrap_or_default() })
+    Some(BackendSettings { endpoint, headers: args.otlp_headers.clone().unwrap_or_default() })
 }
 
-fn parse(named: &Named) -> Result<Option<OtlpEndpoint>, Failure> {
-    if named.endpoint.is_empty() {
+fn parse(configured: &BackendSettings) -> Result<Option<OtlpEndpoint>, Failure> {
+    if configured.endpoint.is_empty() {
         return Ok(None);
     }
-    let endpoint = OtlpEndpoint::parse(&named.endpoint, &named.headers);
+    let endpoint = OtlpEndpoint::parse(&configured.endpoint, &configured.headers);
     endpoint.map(Some).map_err(|error| Failure::new(FailureKind::Usage, error))
 }
 
 fn tls() -> Result<Arc<tokio_rustls::rustls::ClientConfig>> {
-    let named = env::var_os("SSL_CERT_FILE").map(PathBuf::from);
-    let usual = || AUTHORITIES.iter().map(PathBuf::from).find(|path| path.exists());
-    let path = named.or_else(usual).context(
+    let configured = env::var_os("SSL_CERT_FILE").map(PathBuf::from);
+    let system = || CA_BUNDLES.iter().map(PathBuf::from).find(|path| path.exists());
+    let path = configured.or_else(system).context(
         "there are no authorities to check the OTLP backend's certificate with; name a file of them in SSL_CERT_FILE",
     )?;
-    let authorities = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
-    synod_crypto::client_config(&authorities, None, &["http/1.1"])
+    let ca_bundle = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
+    synod_crypto::client_config(&ca_bundle, None, &["http/1.1"])
         .with_context(|| format!("{} is of no use", path.display()))
 }
 
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_named_holds_until_something_else_is() {
+    fn reuses_saved_backend_until_changed() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let data_dir = DataDir::resolve(Some(dir.path().to_owned())).expect("it resolves");
         let choose = |endpoint: Option<&str>, headers: Option<&str>| {
@@ -103,18 +103,19 @@ mod tests {
             )
         };
         assert_eq!(choose(None, None).expect("nothing"), None);
-        let named = choose(Some("http://backend:4318"), Some("key=secret")).expect("an endpoint");
+        let configured =
+            choose(Some("http://backend:4318"), Some("key=secret")).expect("an endpoint");
         assert_eq!(
-            named,
+            configured,
             Some(OtlpEndpoint::parse("http://backend:4318", "key=secret").expect("one"))
         );
-        assert_eq!(choose(None, None).expect("the same"), named);
+        assert_eq!(choose(None, None).expect("the same"), configured);
         let mode =
             fs::metadata(dir.path().join("otlp.backend")).expect("a file").permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         let error = choose(Some("backend:4318"), None).expect_err("it has no scheme").to_string();
         assert!(error.contains("begins with http://"), "{error}");
-        assert_eq!(choose(None, None).expect("the same"), named);
+        assert_eq!(choose(None, None).expect("the same"), configured);
         assert_eq!(choose(Some(""), None).expect("none"), None);
         assert_eq!(choose(None, None).expect("none"), None);
     }

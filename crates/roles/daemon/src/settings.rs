@@ -7,7 +7,7 @@ use serde_json::Value;
 use synod_datadir::DataDir;
 use synod_operation::{Failure, FailureKind};
 
-use crate::gateway_port::Choice;
+use crate::gateway_port::PortChoice;
 use crate::options::DaemonOptions;
 use crate::{flight_recorder, otlp_backend, trusted_proxies};
 
@@ -27,14 +27,14 @@ pub fn check(data_dir: &DataDir, health: Option<&Value>) -> Result<()> {
     }
     let Some(health) = health else { return Ok(()) };
     let port = |port: &Value| port.as_u64().and_then(|port| u16::try_from(port).ok());
-    Choice::new(data_dir, args.gateway_port, port(&health["gateway_port"]))?;
+    PortChoice::new(data_dir, args.gateway_port, port(&health["gateway_port"]))?;
     // A daemon of the first release does not tell this one.
-    if let Some(ours) = health.get("api_port").map(port)
-        && let Some(wanted) = args.api_port.filter(|wanted| ours != Some(*wanted))
-        && let Err(error) = TcpListener::bind((Ipv4Addr::LOCALHOST, wanted))
+    if let Some(current) = health.get("api_port").map(port)
+        && let Some(requested) = args.api_port.filter(|requested| current != Some(*requested))
+        && let Err(error) = TcpListener::bind((Ipv4Addr::LOCALHOST, requested))
     {
         let message = format!(
-            "port {wanted} for the admin API can't be used ({error}); choose another in SYNOD_API_PORT, where 0 \
+            "port {requested} for the admin API can't be used ({error}); choose another in SYNOD_API_PORT, where 0 \
              takes a free one"
         );
         return Err(Failure::new(FailureKind::Conflict, message).into());

@@ -12,28 +12,31 @@ use synod_store::Cluster;
 use synod_telemetry::Telemetry;
 
 /// Members remember more than come in that time.
-const EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Asks for ever, in the place of a store that can't tell itself the members at these sockets.
 pub(crate) async fn run(cluster: Arc<dyn Cluster>, sockets: Vec<PathBuf>, telemetry: Telemetry) {
     // Until when each member has told, by its id.
-    let mut told: BTreeMap<String, u64> = BTreeMap::new();
+    let mut recorded_until: BTreeMap<String, u64> = BTreeMap::new();
     loop {
-        for (member, writes) in ask(&*cluster, &sockets).await {
-            let newest = told.entry(member.clone()).or_default();
-            let news: Vec<_> =
+        for (member, writes) in fetch_slow_writes(&*cluster, &sockets).await {
+            let newest = recorded_until.entry(member.clone()).or_default();
+            let new_writes: Vec<_> =
                 writes.iter().filter(|write| write.ended_us > *newest).map(timings).collect();
-            *newest = news.iter().map(|write| write.ended_us).max().unwrap_or(*newest);
-            record_slow_writes(&telemetry, &member, &news);
+            *newest = new_writes.iter().map(|write| write.ended_us).max().unwrap_or(*newest);
+            record_slow_writes(&telemetry, &member, &new_writes);
         }
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// The slow writes that each member knows of. One that does not answer is asked again later.
-async fn ask(cluster: &dyn Cluster, sockets: &[PathBuf]) -> Vec<(String, Vec<SlowWriteTiming>)> {
-    if let Some(measured) = cluster.metrics() {
-        let writes = measured.slow_writes.into_iter().map(SlowWriteTiming::from).collect();
+async fn fetch_slow_writes(
+    cluster: &dyn Cluster,
+    sockets: &[PathBuf],
+) -> Vec<(String, Vec<SlowWriteTiming>)> {
+    if let Some(metrics) = cluster.metrics() {
+        let writes = metrics.slow_writes.into_iter().map(SlowWriteTiming::from).collect();
         return vec![(String::new(), writes)];
     }
     let mut found = Vec::new();

@@ -22,12 +22,12 @@ use synod_task::{TaskKind, Tasks};
 use synod_telemetry::{Telemetry, TimelineEvent};
 
 /// What changes within that time is seen as one change.
-const PAUSE: Duration = Duration::from_secs(1);
+const COALESCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a store that does not answer may keep the daemon from ending.
-const LAST_LOOK_MAX: Duration = Duration::from_millis(500);
+const FINAL_REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
-pub(crate) struct Told {
+pub(crate) struct TimelineSources {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) cluster: Arc<dyn Cluster>,
     pub(crate) data_dir: PathBuf,
@@ -38,37 +38,43 @@ pub(crate) struct Told {
 }
 
 /// Tells that the daemon has started, and from then on what happens, as tasks of `tasks`.
-pub(crate) fn start(told: Told, telemetry: &Telemetry, now_ms: fn() -> u64, tasks: &Tasks) {
-    let Told { store, cluster, data_dir, keyspaces, sagas, view, gateway_port } = told;
+pub(crate) fn start(
+    sources: TimelineSources,
+    telemetry: &Telemetry,
+    now_ms: fn() -> u64,
+    tasks: &Tasks,
+) {
+    let TimelineSources { store, cluster, data_dir, keyspaces, sagas, view, gateway_port } =
+        sources;
     let version = env!("CARGO_PKG_VERSION");
     let text = format!("synod {version} started, with the gateway on port {gateway_port}");
     let (at_us, kind) = (now_ms() * 1000, "started".to_owned());
     telemetry.record_event(TimelineEvent { at_us, kind, text, ..TimelineEvent::default() });
     let jobs = Jobs::new(Arc::clone(&store));
-    let watched = alarms::Watched { data_dir, jobs, keyspaces, sagas, view };
+    let monitor = alarms::AlarmMonitor { data_dir, jobs, keyspaces, sagas, view };
     let apps = run(store, telemetry.clone(), now_ms, tasks.clone());
     tasks.spawn(TaskKind::long_running("timeline").graceful(), apps);
     let members = cluster::run(cluster, telemetry.clone(), now_ms);
     tasks.spawn(TaskKind::long_running("timeline-of-members"), members);
-    let alarms = alarms::run(watched, telemetry.clone(), now_ms);
+    let alarms = alarms::run(monitor, telemetry.clone(), now_ms);
     tasks.spawn(TaskKind::long_running("alarms"), alarms);
 }
 
 /// Follows the apps until `tasks` are cancelled. What has happened before is not told again.
 async fn run(store: Arc<dyn Store>, telemetry: Telemetry, now_ms: fn() -> u64, tasks: Tasks) {
     let jobs = Jobs::new(Arc::clone(&store));
-    let mut apps = Apps { jobs, telemetry, now_ms, known: BTreeMap::new(), is_first: true };
+    let mut apps = AppTracker { jobs, telemetry, now_ms, known: BTreeMap::new(), is_first: true };
     tokio::select! {
         biased;
         () = tasks.cancelled() => {}
         () = apps.follow(store) => {}
     }
     // A daemon ends with its last app, which is sooner than the next look.
-    let _ = tokio::time::timeout(LAST_LOOK_MAX, apps.look_at_all()).await;
+    let _ = tokio::time::timeout(FINAL_REFRESH_TIMEOUT, apps.refresh_all()).await;
 }
 
 /// The apps as they were seen last.
-struct Apps {
+struct AppTracker {
     jobs: Jobs,
     telemetry: Telemetry,
     now_ms: fn() -> u64,
@@ -76,31 +82,31 @@ struct Apps {
     is_first: bool,
 }
 
-impl Apps {
+impl AppTracker {
     /// Cancel safety: an app is known as it was when its events were told.
     async fn follow(&mut self, store: Arc<dyn Store>) {
         let ranges = ["apps/", "instances/", "status/"].map(KeyRange::prefix);
         let mut follow = RangeWatcher::new(store, SYNOD, ranges);
         loop {
-            let news = follow.next().await;
-            let names = news.changes().filter_map(|(_, kv)| {
+            let updates = follow.next().await;
+            let names = updates.changes().filter_map(|(_, kv)| {
                 let key = kv.key.to_text_lossy();
                 key.split('/').nth(1).map(str::to_owned)
             });
             let changed = names.collect();
-            self.look_at(changed).await;
+            self.refresh(changed).await;
             self.is_first = false;
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(COALESCE_INTERVAL).await;
         }
     }
 
-    async fn look_at_all(&mut self) {
-        let there = self.jobs.apps().await.unwrap_or_default().into_iter().map(|app| app.app);
-        let all = there.chain(self.known.keys().cloned()).collect();
-        self.look_at(all).await;
+    async fn refresh_all(&mut self) {
+        let existing = self.jobs.apps().await.unwrap_or_default().into_iter().map(|app| app.app);
+        let all = existing.chain(self.known.keys().cloned()).collect();
+        self.refresh(all).await;
     }
 
-    async fn look_at(&mut self, apps: BTreeSet<String>) {
+    async fn refresh(&mut self, apps: BTreeSet<String>) {
         for app in apps {
             let after = match self.jobs.status(&app).await {
                 Ok(status) => Some(status),
@@ -142,11 +148,11 @@ fn changes(
         let text = format!("{app} was taken down");
         return before.map(|_| event(now_us, None, None, "removed", text)).into_iter().collect();
     };
-    let (old, new) = (before.map(moments).unwrap_or_default(), moments(after));
-    let news: Vec<_> = new.iter().filter(|(moment, _)| !old.contains_key(*moment)).collect();
+    let (old, new) = (before.map(instance_events).unwrap_or_default(), instance_events(after));
+    let updates: Vec<_> = new.iter().filter(|(key, _)| !old.contains_key(*key)).collect();
     // What came of it is known to the millisecond, and stands behind it.
-    let first_us = news.iter().map(|((.., at_ms, _), _)| at_ms * 1000).min();
-    let asked_us = first_us.map_or(now_us, |first_us| first_us.min(now_us));
+    let first_us = updates.iter().map(|((.., at_ms, _), _)| at_ms * 1000).min();
+    let requested_us = first_us.map_or(now_us, |first_us| first_us.min(now_us));
     let mut events = Vec::new();
     if before.is_none_or(|before| before.generation != after.generation) {
         let versions = |status: &AppStatus| -> BTreeMap<String, String> {
@@ -160,11 +166,15 @@ fn changes(
         // Edited files and other values of variables replace instances, and leave the version.
         let is_replaced = |name: &str| {
             let nonce = |status: &AppStatus| {
-                status.services.iter().find(|one| one.name == name).map(|one| one.restart_nonce)
+                status
+                    .services
+                    .iter()
+                    .find(|service| service.name == name)
+                    .map(|service| service.restart_nonce)
             };
             before.and_then(nonce) != nonce(after)
         };
-        let gone = old
+        let removed = old
             .keys()
             .filter(|name| !new.contains_key(*name))
             .map(|name| format!("{name} (removed)"));
@@ -172,26 +182,27 @@ fn changes(
             .iter()
             .filter(|(name, version)| old.get(*name) != Some(*version) || is_replaced(name))
             .map(|(name, _)| name.clone());
-        let what: Vec<String> = changed.chain(gone).chain(routes(before, after)).collect();
-        let what = if what.is_empty() { "no service".to_owned() } else { what.join(", ") };
+        let summary: Vec<String> =
+            changed.chain(removed).chain(changed_routes(before, after)).collect();
+        let summary = if summary.is_empty() { "no service".to_owned() } else { summary.join(", ") };
         events.push(event(
-            asked_us,
+            requested_us,
             None,
             None,
             "deployed",
-            format!("{app} was applied; changed: {what}"),
+            format!("{app} was applied; changed: {summary}"),
         ));
     }
     for service in &after.services {
         let mut known = before.iter().flat_map(|before| &before.services);
         let known = known.find(|known| known.name == service.name);
-        if let Some(kind) = known.and_then(|known| asked(known, service)) {
+        if let Some(kind) = known.and_then(|known| requested_action(known, service)) {
             let text = format!("{} was {kind}", service.name);
-            events.push(event(asked_us, Some(&service.name), None, kind, text));
+            events.push(event(requested_us, Some(&service.name), None, kind, text));
         }
     }
-    for (moment, text) in news {
-        let (service, slot, at_ms, kind) = moment;
+    for (key, text) in updates {
+        let (service, slot, at_ms, kind) = key;
         let text = format!("{service}/{slot} {text}");
         events.push(event(at_ms * 1000, Some(service.as_str()), None, kind, text));
     }
@@ -199,49 +210,49 @@ fn changes(
 }
 
 /// The routes that are new, changed or gone in an app that was there.
-fn routes(before: Option<&AppStatus>, after: &AppStatus) -> Vec<String> {
+fn changed_routes(before: Option<&AppStatus>, after: &AppStatus) -> Vec<String> {
     let Some(before) = before else { return Vec::new() };
     let (old, new) = (&before.routes, &after.routes);
     let changed = new.iter().filter(|(name, route)| old.get(*name) != Some(*route));
-    let gone = old.keys().filter(|name| !new.contains_key(*name));
+    let removed = old.keys().filter(|name| !new.contains_key(*name));
     let changed = changed.map(|(name, _)| format!("route {name}"));
-    changed.chain(gone.map(|name| format!("route {name} (removed)"))).collect()
+    changed.chain(removed.map(|name| format!("route {name} (removed)"))).collect()
 }
 
 /// What somebody asked for that is no new version.
-fn asked(before: &ServiceStatus, after: &ServiceStatus) -> Option<&'static str> {
+fn requested_action(before: &ServiceStatus, after: &ServiceStatus) -> Option<&'static str> {
     let restarts = |service: &ServiceStatus| {
         service.instances.iter().map(|report| report.instance.restart_nonce).max()
     };
     if before.desired == JobState::Run && after.desired == JobState::Stop {
         return Some("stopped");
     }
-    let is_again = restarts(before).is_some_and(|before| Some(before) < restarts(after));
-    is_again.then_some("restarted")
+    let is_restarted = restarts(before).is_some_and(|before| Some(before) < restarts(after));
+    is_restarted.then_some("restarted")
 }
 
 /// When instances became ready or ended, by service, slot and time, and how.
-fn moments(status: &AppStatus) -> BTreeMap<(String, u32, u64, &'static str), String> {
-    let mut moments = BTreeMap::new();
+fn instance_events(status: &AppStatus) -> BTreeMap<(String, u32, u64, &'static str), String> {
+    let mut events = BTreeMap::new();
     for service in &status.services {
         for report in &service.instances {
             let mut add = |at_ms: u64, kind, text: String| {
-                moments.insert((service.name.clone(), report.instance.slot, at_ms, kind), text);
+                events.insert((service.name.clone(), report.instance.slot, at_ms, kind), text);
             };
-            let ended = |exit: &Exit| match exit.failure {
+            let describe = |exit: &Exit| match exit.failure {
                 true => exit.cause.to_string(),
                 false => format!("ended as it should: it {}", exit.cause),
             };
             let own = report.status.as_ref().and_then(|status| status.exit.as_ref());
             for exit in own.into_iter().chain(&report.instance.previous_exit) {
-                add(exit.at_ms, "exited", ended(exit));
+                add(exit.at_ms, "exited", describe(exit));
             }
             if let Some(ready_ms) = report.status.as_ref().and_then(|status| status.ready_ms) {
                 add(ready_ms, "ready", format!("is ready as {}", report.instance.id));
             }
         }
     }
-    moments
+    events
 }
 
 #[cfg(test)]
@@ -304,11 +315,14 @@ mod tests {
     }
 
     #[test]
-    fn a_deployment_names_the_routes_that_changed() {
+    fn deployment_lists_changed_routes() {
         let with = |generation, routes: &[(&str, &str)]| {
             let route = |(name, path): &(&str, &str)| {
                 let (name, path, host) = ((*name).to_owned(), (*path).to_owned(), String::new());
-                (name.clone(), Route { name, host, path, to: Vec::new(), timeout: PAUSE })
+                (
+                    name.clone(),
+                    Route { name, host, path, to: Vec::new(), timeout: COALESCE_INTERVAL },
+                )
             };
             AppStatus {
                 routes: routes.iter().map(route).collect(),
@@ -317,46 +331,46 @@ mod tests {
         };
         let before = with(1, &[("api", "/api"), ("old", "/old"), ("site", "/")]);
         let after = with(2, &[("api", "/v2"), ("site", "/")]);
-        let told = changes("shop", Some(&before), Some(&after), 9).remove(0);
-        assert_eq!(told.text, "shop was applied; changed: route api, route old (removed)");
+        let recorded = changes("shop", Some(&before), Some(&after), 9).remove(0);
+        assert_eq!(recorded.text, "shop was applied; changed: route api, route old (removed)");
     }
 
     #[test]
-    fn an_exit_is_told_once_and_a_deployment_names_what_changed() {
+    fn records_each_change_once() {
         let exit = |at_ms| {
             Some(Exit { cause: ExitCause::Code(3), failure: true, at_ms, unobserved: false })
         };
-        let told = |before: Option<&AppStatus>, after: Option<&AppStatus>| -> Vec<_> {
+        let recorded = |before: Option<&AppStatus>, after: Option<&AppStatus>| -> Vec<_> {
             changes("shop", before, after, 9)
                 .into_iter()
                 .map(|event| (event.at_us, event.kind, event.text))
                 .collect()
         };
-        let (one, two) = (status(1, "a", exit(1)), status(2, "b", exit(2)));
-        let late = changes("shop", Some(&one), Some(&two), 9_000_000).remove(0);
+        let (first, second) = (status(1, "a", exit(1)), status(2, "b", exit(2)));
+        let late = changes("shop", Some(&first), Some(&second), 9_000_000).remove(0);
         assert_eq!((late.kind.as_str(), late.at_us), ("deployed", 2000), "what failed came after");
-        assert_eq!(told(Some(&one), Some(&one)), []);
+        assert_eq!(recorded(Some(&first), Some(&first)), []);
         let texts = [
             (9, "deployed".to_owned(), "shop was applied; changed: web".to_owned()),
             (2000, "exited".to_owned(), "web/0 exited with code 3".to_owned()),
         ];
-        assert_eq!(told(Some(&one), Some(&two)), texts);
-        let mut stopped = one.clone();
+        assert_eq!(recorded(Some(&first), Some(&second)), texts);
+        let mut stopped = first.clone();
         stopped.services[0].desired = JobState::Stop;
         assert_eq!(
-            told(Some(&one), Some(&stopped)),
+            recorded(Some(&first), Some(&stopped)),
             [(9, "stopped".to_owned(), "web was stopped".to_owned())]
         );
-        let mut again = one.clone();
+        let mut again = first.clone();
         again.services[0].instances[0].instance.restart_nonce = 1;
         assert_eq!(
-            told(Some(&one), Some(&again)),
+            recorded(Some(&first), Some(&again)),
             [(9, "restarted".to_owned(), "web was restarted".to_owned())]
         );
         (again.generation, again.services[0].restart_nonce) = (2, 1);
-        assert_eq!(told(Some(&one), Some(&again))[0].2, "shop was applied; changed: web");
+        assert_eq!(recorded(Some(&first), Some(&again))[0].2, "shop was applied; changed: web");
         assert_eq!(
-            told(Some(&one), None),
+            recorded(Some(&first), None),
             [(9, "removed".to_owned(), "shop was taken down".to_owned())]
         );
     }

@@ -9,20 +9,20 @@ use synod_operation::{Failure, FailureKind};
 use synod_proxy::TrustedProxies;
 
 /// Reads the list, and remembers it for the next daemon.
-pub(crate) fn choose(data_dir: &DataDir, named: Option<&str>) -> Result<TrustedProxies> {
+pub(crate) fn choose(data_dir: &DataDir, configured: Option<&str>) -> Result<TrustedProxies> {
     let path = data_dir.path().join("gateway.trusted");
-    let Some(named) = named else {
-        let before = fs::read_to_string(path).unwrap_or_default();
-        return Ok(before.parse().unwrap_or_default());
+    let Some(configured) = configured else {
+        let saved = fs::read_to_string(path).unwrap_or_default();
+        return Ok(saved.parse().unwrap_or_default());
     };
-    let trusted = parse(named)?;
+    let trusted = parse(configured)?;
     fs::write(&path, trusted.to_string())
         .with_context(|| format!("cannot write {}", path.display()))?;
     Ok(trusted)
 }
 
-pub(crate) fn parse(named: &str) -> Result<TrustedProxies, Failure> {
-    named.parse().map_err(|error| {
+pub(crate) fn parse(configured: &str) -> Result<TrustedProxies, Failure> {
+    configured.parse().map_err(|error| {
         Failure::new(FailureKind::Usage, format!("the gateway's trusted proxies: {error}"))
     })
 }
@@ -32,11 +32,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_was_named_is_trusted_until_others_are() {
+    fn reuses_saved_list_until_changed() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let data_dir = DataDir::resolve(Some(dir.path().to_owned())).expect("it resolves");
-        let trusts = |named| {
-            let trusted = choose(&data_dir, named).expect("a list");
+        let trusts = |configured| {
+            let trusted = choose(&data_dir, configured).expect("a list");
             trusted.contains([127, 0, 0, 1].into())
         };
         assert!(!trusts(None));

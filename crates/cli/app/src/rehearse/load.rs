@@ -5,7 +5,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::process::{ExitStatus, Stdio};
 
 use anyhow::{Context, Result};
-use synod_daemon::programs;
+use synod_daemon::app_server;
 use synod_jobs::AppStatus;
 use synod_logs::{LogQuery, LogReader};
 use synod_operation::{Failure, FailureKind, Interrupts};
@@ -80,7 +80,7 @@ impl Scene<'_> {
     async fn run_command(&self, words: &[String], interrupts: &mut Interrupts) -> Result<Ended> {
         let (stage, app) = (self.performance.stage, self.performance.app);
         let session = stage.session();
-        let mut environment = programs::told(&session.data_dir, &app.name)?;
+        let mut environment = app_server::app_environment(&session.data_dir, &app.name)?;
         environment.extend(self.client.app(&app.name).show_environment().await?);
         environment.extend(self.detours.environment(app, LOAD));
         let log = File::options()

@@ -111,7 +111,7 @@ impl Performance<'_> {
         let (intermediary, kills) = Intermediary::new(&tasks);
         let detours = Detours::open(self.app, &intermediary).await?;
         let heir = Heir::appoint(session, &self.app.name)?;
-        if let Err(error) = launch::start_apart(&session.data_dir).await {
+        if let Err(error) = launch::start_isolated(&session.data_dir).await {
             heir.dismiss();
             return Err(error);
         }
@@ -271,7 +271,7 @@ impl Scene<'_> {
         let give_up = Instant::now() + NEXT_DAEMON_MAX;
         while !self.client.is_up().await {
             if Instant::now() > give_up {
-                return launch::start_apart(&self.performance.stage.session().data_dir).await;
+                return launch::start_isolated(&self.performance.stage.session().data_dir).await;
             }
             sleep(LOOK).await;
         }

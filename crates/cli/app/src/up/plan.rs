@@ -9,7 +9,7 @@ use synod_api::ApplyRequest;
 use synod_build::{builds, sources};
 use synod_cli_session::Session;
 use synod_client::AdminClient;
-use synod_daemon::kept::Kept;
+use synod_daemon::store_handle::StoreHandle;
 use synod_daemon::{DaemonOptions, launch};
 use synod_datadir::StoreChoice;
 use synod_events::{AppKeyspaces, Subscriptions};
@@ -76,7 +76,7 @@ async fn plan(session: &Session, mut call: ApplyRequest) -> Result<ApplyPlan> {
 async fn of_store(session: &Session, call: ApplyRequest) -> Result<ApplyPlan> {
     let ApplyRequest { apply, caller_env: surroundings } = call;
     let tasks = Tasks::new();
-    let kept = Kept::open(&session.data_dir, &DaemonOptions::default(), &tasks).await?;
+    let kept = StoreHandle::open(&session.data_dir, &DaemonOptions::default(), &tasks).await?;
     let mut jobs = Jobs::new(kept.store.clone());
     if let Some(environment) = surroundings {
         let known = EnvironmentStore::new(session.data_dir.path());

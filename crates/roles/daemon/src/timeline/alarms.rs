@@ -15,16 +15,16 @@ use synod_sagas::{SagaFilter, Sagas};
 use synod_telemetry::{Telemetry, TimelineEvent};
 
 /// Disks, and how full apps are, tell nobody when they change.
-const EVERY: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A disk with less free is nearly full: telemetry begins to go then.
-const FREE_BYTES: u64 = 512 << 20;
+const FREE_BYTES_MIN: u64 = 512 << 20;
 
 /// An app with so many stuck sagas has an alarm for each of these alone.
 const SAGAS_MAX: usize = 100;
 
 /// What may need somebody.
-pub(super) struct Watched {
+pub(super) struct AlarmMonitor {
     pub(super) data_dir: PathBuf,
     pub(super) jobs: Jobs,
     pub(super) keyspaces: AppKeyspaces,
@@ -36,23 +36,23 @@ pub(super) struct Watched {
 type Alarms = BTreeMap<(Option<String>, String), String>;
 
 /// Looks for ever. An alarm that goes on when the daemon starts is told again.
-pub(super) async fn run(watched: Watched, telemetry: Telemetry, now_ms: fn() -> u64) {
+pub(super) async fn run(monitor: AlarmMonitor, telemetry: Telemetry, now_ms: fn() -> u64) {
     let mut known = Alarms::new();
     loop {
         // A store that does not answer says nothing about what it holds.
-        if let Ok(found) = watched.look().await {
-            for event in changes(&known, &found, now_ms() * 1000) {
+        if let Ok(active) = monitor.poll().await {
+            for event in changes(&known, &active, now_ms() * 1000) {
                 telemetry.record_event(event);
             }
-            known = found;
+            known = active;
         }
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-impl Watched {
-    async fn look(&self) -> Result<Alarms> {
-        let apps = self.jobs.apps().await?.into_iter().map(|one| one.app);
+impl AlarmMonitor {
+    async fn poll(&self) -> Result<Alarms> {
+        let apps = self.jobs.apps().await?.into_iter().map(|overview| overview.app);
         let apps: BTreeSet<String> = apps.collect();
         let mut alarms = self.full_disks(&apps).await?;
         for rejected in self.view.rejected() {
@@ -65,11 +65,13 @@ impl Watched {
                 let text = "are nearly as many as fit; new ones will be refused".to_owned();
                 alarms.insert((Some(app.clone()), format!("the keys of {app}")), text);
             }
-            let which = SagaFilter { state: Some("stuck".into()), saga: None, limit: SAGAS_MAX };
-            for saga in self.sagas.list(keyspace, &which).await? {
-                let synod_sagas::SagaView { id, why, .. } = synod_client::decode_saga(&saga)?;
-                let why = why.map(|why| format!(": {why}")).unwrap_or_default();
-                alarms.insert((Some(app.clone()), format!("saga {id}")), format!("is stuck{why}"));
+            let filter = SagaFilter { state: Some("stuck".into()), saga: None, limit: SAGAS_MAX };
+            for saga in self.sagas.list(keyspace, &filter).await? {
+                let synod_sagas::SagaView { id, why: reason, .. } =
+                    synod_client::decode_saga(&saga)?;
+                let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
+                alarms
+                    .insert((Some(app.clone()), format!("saga {id}")), format!("is stuck{reason}"));
             }
         }
         Ok(alarms)
@@ -86,8 +88,8 @@ impl Watched {
         let disks = tokio::task::spawn_blocking(|| disks::group_by_disk(writes)).await?;
         let alarm = |disk: DiskFacts| {
             let [free, size] = [disk.free, disk.size].map(|bytes| bytes >> 20);
-            let who = disk.services.join(", ");
-            let text = format!("has {free} MiB free of {size}, and is written by {who}");
+            let writers = disk.services.join(", ");
+            let text = format!("has {free} MiB free of {size}, and is written by {writers}");
             ((None, format!("the disk at {}", disk.path)), text)
         };
         Ok(disks.into_iter().filter(is_nearly_full).map(alarm).collect())
@@ -95,7 +97,7 @@ impl Watched {
 }
 
 fn is_nearly_full(disk: &DiskFacts) -> bool {
-    disk.free < FREE_BYTES && disk.free < disk.size / 10
+    disk.free < FREE_BYTES_MIN && disk.free < disk.size / 10
 }
 
 fn changes(before: &Alarms, after: &Alarms, at_us: u64) -> Vec<TimelineEvent> {
@@ -103,13 +105,14 @@ fn changes(before: &Alarms, after: &Alarms, at_us: u64) -> Vec<TimelineEvent> {
         let (app, kind) = (app.clone(), kind.to_owned());
         TimelineEvent { at_us, app, kind, text, ..TimelineEvent::default() }
     };
-    let news = after.iter().filter(|(key, _)| !before.contains_key(*key));
-    let news = news.map(|((app, thing), text)| event(app, "alarm", format!("{thing} {text}")));
-    let over = before.iter().filter(|(key, _)| !after.contains_key(*key));
-    let over = over.map(|((app, thing), text)| {
-        event(app, "alarm-over", format!("it is over that {thing} {text}"))
+    let raised = after.iter().filter(|(key, _)| !before.contains_key(*key));
+    let raised =
+        raised.map(|((app, subject), text)| event(app, "alarm", format!("{subject} {text}")));
+    let resolved = before.iter().filter(|(key, _)| !after.contains_key(*key));
+    let resolved = resolved.map(|((app, subject), text)| {
+        event(app, "alarm-over", format!("it is over that {subject} {text}"))
     });
-    news.chain(over).collect()
+    raised.chain(resolved).collect()
 }
 
 #[cfg(test)]
@@ -117,24 +120,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_alarm_is_told_when_it_begins_and_when_it_is_over() {
+    fn records_alarm_start_and_end() {
         let alarms = |free: u64| {
             let key = (None, "the disk with /srv".to_owned());
             Alarms::from([(key, format!("has {free} MiB free of 9000"))])
         };
-        let told = |before: &Alarms, after: &Alarms| -> Vec<_> {
+        let recorded = |before: &Alarms, after: &Alarms| -> Vec<_> {
             changes(before, after, 7).into_iter().map(|event| (event.kind, event.text)).collect()
         };
         let none = Alarms::new();
         let text = "the disk with /srv has 20 MiB free of 9000";
-        assert_eq!(told(&none, &alarms(20)), [("alarm".to_owned(), text.to_owned())]);
-        assert_eq!(told(&alarms(20), &alarms(19)), []);
-        let over = format!("it is over that {text}");
-        assert_eq!(told(&alarms(20), &none), [("alarm-over".to_owned(), over)]);
+        assert_eq!(recorded(&none, &alarms(20)), [("alarm".to_owned(), text.to_owned())]);
+        assert_eq!(recorded(&alarms(20), &alarms(19)), []);
+        let resolved = format!("it is over that {text}");
+        assert_eq!(recorded(&alarms(20), &none), [("alarm-over".to_owned(), resolved)]);
     }
 
     #[test]
-    fn a_small_disk_may_be_small() {
+    fn threshold_scales_down_for_small_disks() {
         let disk = |free: u64, size: u64| {
             let (path, services) = ("/srv".to_owned(), Vec::new());
             DiskFacts { path, free: free << 20, size: size << 20, services }

@@ -21,24 +21,24 @@ const CONNECTIONS_MAX: usize = 4096;
 const PORTS: Range<u16> = 30_000..32_768;
 
 /// The file with the port, beside the store.
-const PORT: &str = "programs.port";
+const PORT_FILE: &str = "programs.port";
 
 /// An empty file that says that the daemon accepts app tokens that expire. A daemon of release 0.2.0, which may still
 /// run after an upgrade, does not create it.
 const EXPIRING_TOKENS: &str = "programs.expiring-tokens";
 
-fn port(data_dir: &DataDir) -> Option<u16> {
-    fs::read_to_string(data_dir.path().join(PORT)).ok()?.trim().parse().ok()
+fn saved_port(data_dir: &DataDir) -> Option<u16> {
+    fs::read_to_string(data_dir.path().join(PORT_FILE)).ok()?.trim().parse().ok()
 }
 
 /// What a command is told that asks as programs of an app do. The token expires when this process exits.
-pub fn told(data_dir: &DataDir, app: &str) -> Result<BTreeMap<String, String>> {
-    let port = port(data_dir).context("no daemon listens for programs")?;
+pub fn app_environment(data_dir: &DataDir, app: &str) -> Result<BTreeMap<String, String>> {
+    let port = saved_port(data_dir).context("no daemon listens for programs")?;
     let url = format!("http://{}:{port}", Ipv4Addr::LOCALHOST);
-    let passes =
+    let tokens =
         TokenRegistry::new(data_dir.path(), url).context("the key of tokens is not usable")?;
     let is_current = data_dir.path().join(EXPIRING_TOKENS).exists();
-    Ok(if is_current { passes.app_variables(app) } else { passes.legacy_app_variables(app) })
+    Ok(if is_current { tokens.app_variables(app) } else { tokens.legacy_app_variables(app) })
 }
 
 /// Listens where the last daemon did, which the instances that run were told. Its data plane has kept the socket;
@@ -47,10 +47,10 @@ pub(crate) fn bind(data_dir: &DataDir, view: &DataPlaneView) -> Result<()> {
     if view.daemon_listener()?.is_some() {
         return Ok(());
     }
-    let path = data_dir.path().join(PORT);
-    let before = port(data_dir);
+    let path = data_dir.path().join(PORT_FILE);
+    let previous = saved_port(data_dir);
     let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
-    let found = before.and_then(|port| {
+    let rebound = previous.and_then(|port| {
         bind(port)
             .inspect_err(|error| {
                 tracing::error!(
@@ -59,12 +59,12 @@ pub(crate) fn bind(data_dir: &DataDir, view: &DataPlaneView) -> Result<()> {
             })
             .ok()
     });
-    let new = || {
+    let bind_new = || {
         data_dir.candidate_ports(PORTS).map(bind).find_map(Result::ok).map_or_else(|| bind(0), Ok)
     };
-    let socket = found.map_or_else(new, Ok).context("there is no port for programs")?;
+    let socket = rebound.map_or_else(bind_new, Ok).context("there is no port for programs")?;
     let port = socket.local_addr()?.port();
-    if before != Some(port) {
+    if previous != Some(port) {
         fs::write(&path, port.to_string())
             .with_context(|| format!("cannot write {}", path.display()))?;
     }
@@ -76,31 +76,31 @@ pub(crate) fn bind(data_dir: &DataDir, view: &DataPlaneView) -> Result<()> {
 ///
 /// However much they ask, it delays nothing of what Synod does for itself; and what they ask for at a time goes to the
 /// store as one.
-pub(crate) struct Programs {
+pub(crate) struct AppServer {
     listener: FrontListener,
-    passes: TokenRegistry,
-    thread: Thread,
+    tokens: TokenRegistry,
+    thread: AppRuntime,
 }
 
-impl Programs {
+impl AppServer {
     pub(crate) fn listen(data_dir: &DataDir, view: &DataPlaneView) -> Result<Self> {
-        let thread = Thread::start()?;
+        let thread = AppRuntime::start()?;
         let socket = view.daemon_listener()?.context("it was bound before")?;
         let listener = {
-            let _on_it = thread.enter();
+            let _runtime_guard = thread.enter();
             FrontListener::inherited(socket.into())?
         };
         let address = listener.address().context("a TCP listener has an address")?;
-        let passes = TokenRegistry::new(data_dir.path(), format!("http://{address}"))
+        let tokens = TokenRegistry::new(data_dir.path(), format!("http://{address}"))
             .context("the key of instances' tokens is not usable")?;
         let marker = data_dir.path().join(EXPIRING_TOKENS);
         fs::write(&marker, "").with_context(|| format!("cannot write {}", marker.display()))?;
-        Ok(Self { listener, passes, thread })
+        Ok(Self { listener, tokens, thread })
     }
 
     /// The tokens of those who ask.
-    pub(crate) fn passes(&self) -> &TokenRegistry {
-        &self.passes
+    pub(crate) fn tokens(&self) -> &TokenRegistry {
+        &self.tokens
     }
 
     /// Has what is begun meanwhile run on the thread.
@@ -114,21 +114,21 @@ impl Programs {
         front: AppFront,
         metrics: &ConnectionMetrics,
         tasks: &Tasks,
-    ) -> Thread {
+    ) -> AppRuntime {
         let Self { listener, thread, .. } = self;
         {
-            let _on_it = thread.enter();
-            let room = ConnectionLimit::new(CONNECTIONS_MAX);
-            FrontServer::new("programs", [listener], &room, front).start(metrics, tasks);
+            let _runtime_guard = thread.enter();
+            let limit = ConnectionLimit::new(CONNECTIONS_MAX);
+            FrontServer::new("programs", [listener], &limit, front).start(metrics, tasks);
         }
         thread
     }
 }
 
 /// A thread and its runtime. What runs there ends when this is dropped.
-pub(crate) struct Thread(Option<Runtime>);
+pub(crate) struct AppRuntime(Option<Runtime>);
 
-impl Thread {
+impl AppRuntime {
     fn start() -> Result<Self> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
@@ -145,7 +145,7 @@ impl Thread {
     }
 }
 
-impl Drop for Thread {
+impl Drop for AppRuntime {
     fn drop(&mut self) {
         // Another runtime's task may be what drops it, and must not wait.
         self.0.take().into_iter().for_each(Runtime::shutdown_background);

@@ -26,49 +26,49 @@ use synod_sys::clock::now_ms;
 use synod_task::{TaskKind, Tasks};
 use synod_telemetry::Telemetry;
 
-use crate::data_plane::DataPlane;
-use crate::kept::Kept;
+use crate::app_server::{AppRuntime, AppServer};
+use crate::data_plane::DataPlaneHandle;
 use crate::options::DaemonOptions;
-use crate::programs::{Programs, Thread};
+use crate::store_handle::StoreHandle;
 use crate::{console, events, measurements, otlp_backend, slow_writes, timeline, trusted_proxies};
 
 /// How long each part gets to finish what it holds.
-const STOP_DEADLINE: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(crate) struct Parts {
+pub(crate) struct DaemonComponents {
     api: AdminApi,
-    data_plane: DataPlane,
+    data_plane: DataPlaneHandle,
     tasks: Tasks,
     edge: Tasks,
     fronts: Tasks,
-    health: DaemonInfo,
+    info: DaemonInfo,
     telemetry: Telemetry,
     /// Where programs are served.
-    _programs: Thread,
+    _app_runtime: AppRuntime,
 }
 
-impl Parts {
+impl DaemonComponents {
     /// Starts everything that works with the store, as `tasks`.
     pub(crate) async fn start(
         data_dir: &DataDir,
         args: &DaemonOptions,
-        kept: &Kept,
+        store_handle: &StoreHandle,
         tasks: Tasks,
     ) -> Result<Self> {
-        let Kept { store, node, .. } = kept;
+        let StoreHandle { store, node, .. } = store_handle;
         // Before anything listens: a store that can't be read is the reason for all that would follow.
-        let nothing = RangeRequest::new(SYNOD, KeyRange::key("\0"));
-        store.range(nothing, Consistency::Linearizable).await?;
+        let probe = RangeRequest::new(SYNOD, KeyRange::key("\0"));
+        store.range(probe, Consistency::Linearizable).await?;
         let edge = tasks.child();
         let roster = ProbeRegistry::default();
         let probed = roster.clone();
-        let doubt = move |failed: FailedConnection<'_>| probed.request_probe(failed.instance);
+        let on_failure = move |failed: FailedConnection<'_>| probed.request_probe(failed.instance);
         let trusted = trusted_proxies::choose(data_dir, args.trusted_proxies.as_deref())?;
         // The data plane has something for it as soon as it is there.
         let telemetry =
             Telemetry::open(&data_dir.telemetry(), synod_telemetry::TelemetryOptions::default());
         let telemetry = telemetry.context("what happens cannot be kept")?;
-        let view = DataPlaneView::new(OnFailedConnection::new(doubt));
+        let view = DataPlaneView::new(OnFailedConnection::new(on_failure));
         let forwarder = otlp_backend::start(data_dir, args, &tasks)?;
         let view = view.with_spans({
             let (telemetry, forwarder) = (telemetry.clone(), forwarder.clone());
@@ -76,13 +76,14 @@ impl Parts {
         });
         let metrics = ConnectionMetrics::default();
         let data_plane =
-            DataPlane::start(data_dir, args, kept, &trusted, view, &metrics, &tasks).await?;
+            DataPlaneHandle::start(data_dir, args, store_handle, &trusted, view, &metrics, &tasks)
+                .await?;
         let api_tcp = match args.api_port {
             Some(port) => Some(FrontListener::tcp((Ipv4Addr::LOCALHOST, port).into()).await?),
             None => None,
         };
         let api_address = api_tcp.as_ref().and_then(FrontListener::address);
-        let health = health(node, data_plane.port(), api_address.map(|address| address.port()));
+        let info = daemon_info(node, data_plane.port(), api_address.map(|address| address.port()));
 
         pending_down::apply(data_dir, &Jobs::new(Arc::clone(store))).await?;
         if let Err(error) = report_lost_instances(Arc::clone(store), node, data_dir.path()).await {
@@ -96,7 +97,7 @@ impl Parts {
         let run = control.run(Box::pin(async move { cancelled.cancelled().await }));
         tasks.spawn(TaskKind::long_running("jobs-loop").graceful(), run);
 
-        let programs = Programs::listen(data_dir, data_plane.view())?;
+        let app_server = AppServer::listen(data_dir, data_plane.view())?;
         let view = data_plane.view();
         let mut options = AgentOptions::new(
             node.as_str(),
@@ -107,100 +108,105 @@ impl Parts {
         );
         options.gateway_port = Some(data_plane.port());
         options.probes = roster;
-        options.tokens = Some(programs.passes().clone());
-        let surroundings = options.environments.clone();
+        options.tokens = Some(app_server.tokens().clone());
+        let environments = options.environments.clone();
         tasks.spawn(TaskKind::long_running("agent"), Agent::run(options));
 
-        let (subscriptions, sagas) = events::start(kept, now_ms, &programs, &tasks).await?;
-        let told = timeline::Told {
+        let (subscriptions, sagas) =
+            events::start(store_handle, now_ms, &app_server, &tasks).await?;
+        let sources = timeline::TimelineSources {
             store: Arc::clone(store),
-            cluster: Arc::clone(&kept.cluster),
+            cluster: Arc::clone(&store_handle.cluster),
             data_dir: data_dir.path().to_owned(),
             keyspaces: subscriptions.keyspaces().clone(),
             sagas: sagas.clone(),
             view: Arc::clone(view),
             gateway_port: data_plane.port(),
         };
-        timeline::start(told, &telemetry, now_ms, &tasks);
-        let cluster = Arc::clone(&kept.cluster);
-        let slow_writes = slow_writes::run(cluster, kept.sockets(), telemetry.clone());
+        timeline::start(sources, &telemetry, now_ms, &tasks);
+        let cluster = Arc::clone(&store_handle.cluster);
+        let slow_writes = slow_writes::run(cluster, store_handle.sockets(), telemetry.clone());
         tasks.spawn(TaskKind::long_running("slow-writes"), slow_writes);
         let usages = UsageReader::new(data_dir.path());
-        let measured =
+        let sampler =
             measurements::run(Arc::clone(view), usages.clone(), telemetry.clone(), tasks.clone());
-        tasks.spawn(TaskKind::long_running("measurements").graceful(), measured);
+        tasks.spawn(TaskKind::long_running("measurements").graceful(), sampler);
         let fronts = tasks.child();
-        let shown = synod_console::ConsoleDeps {
+        let console_deps = synod_console::ConsoleDeps {
             data_dir: data_dir.path().to_owned(),
             node: node.clone(),
             store: Arc::clone(store),
-            cluster: Arc::clone(&kept.cluster),
-            member_reports: console::members(kept),
+            cluster: Arc::clone(&store_handle.cluster),
+            member_reports: console::members_callback(store_handle),
             subscriptions: subscriptions.clone(),
             sagas: sagas.clone(),
             telemetry: telemetry.clone(),
             data_plane: Arc::clone(view),
             gateway_port: data_plane.port(),
             usages: usages.clone(),
-            caller_envs: surroundings.clone(),
-            diagnose: console::why(data_dir, fronts.clone()),
+            caller_envs: environments.clone(),
+            diagnose: console::diagnosis_callback(data_dir, fronts.clone()),
         };
-        let mut beside = synod_jaeger::router(telemetry.clone());
+        let mut extra_routes = synod_jaeger::router(telemetry.clone());
         // Apps run without it.
-        let opened = Console::open(shown, fronts.clone()).map_err(anyhow::Error::from);
+        let opened = Console::open(console_deps, fronts.clone()).map_err(anyhow::Error::from);
         match opened.and_then(|opened| Ok((console::listen(&opened, data_dir)?, opened))) {
             Ok(((entry, port), opened)) => {
                 entry.start(&metrics, &fronts);
-                beside = beside.merge(opened.api(port));
+                extra_routes = extra_routes.merge(opened.api(port));
             }
             Err(error) => tracing::error!("there is no console: {error:#}"),
         }
         let version = env!("CARGO_PKG_VERSION");
-        let parts = synod_http::AdminDependencies {
+        let api_deps = synod_http::AdminDependencies {
             store: Arc::clone(store),
-            cluster: ClusterApi::new(Arc::clone(&kept.cluster), version),
+            cluster: ClusterApi::new(Arc::clone(&store_handle.cluster), version),
             jobs: Jobs::new(Arc::clone(store)),
             subscriptions,
             sagas,
             registry: Registry::new(Arc::clone(store)),
             logs: LogReader::new(data_dir.path()),
             telemetry: telemetry.clone(),
-            environments: surroundings,
+            environments,
             addresses: AddressStore::for_node(Arc::clone(store), node),
-            daemon_info: health.clone(),
-            rejected: rejected(Arc::clone(view)),
-            request_stats: served(Arc::clone(view)),
+            daemon_info: info.clone(),
+            rejected: rejected_callback(Arc::clone(view)),
+            request_stats: request_stats_callback(Arc::clone(view)),
             usages,
             connections: metrics.clone(),
             exits_when_idle: args.detached,
-            extra_routes: beside,
+            extra_routes,
         };
-        let api = AdminApi::new(parts, fronts.clone());
-        for entry in list(&api, data_dir, api_tcp)? {
+        let api = AdminApi::new(api_deps, fronts.clone());
+        for entry in list_fronts(&api, data_dir, api_tcp)? {
             entry.start(&metrics, &fronts);
         }
         let otlp = synod_otlp::router(telemetry.clone(), forwarder);
-        let front = api.app_api().front(programs.passes().clone(), otlp);
-        let programs = programs.serve(front, &metrics, &fronts);
-        Ok(Self { api, data_plane, tasks, edge, fronts, health, telemetry, _programs: programs })
+        let front = api.app_api().front(app_server.tokens().clone(), otlp);
+        let app_server = app_server.serve(front, &metrics, &fronts);
+        Ok(Self { api, data_plane, tasks, edge, fronts, info, telemetry, _app_runtime: app_server })
     }
 
     pub(crate) fn gateway_port(&self) -> u16 {
-        self.health.gateway_port
+        self.info.gateway_port
     }
 
     /// What a daemon in the foreground says of itself.
-    pub(crate) fn greeting(&self) -> String {
-        format!("synod {} runs; gateway on port {}", self.health.version, self.gateway_port())
+    pub(crate) fn banner(&self) -> String {
+        format!("synod {} runs; gateway on port {}", self.info.version, self.gateway_port())
     }
 
     /// Waits for a reason to end; an error is one that should be told.
-    pub(crate) async fn until_end(&self, interrupts: &mut Interrupts, kept: &Kept) -> Result<()> {
+    pub(crate) async fn wait_for_shutdown(
+        &self,
+        interrupts: &mut Interrupts,
+        store_handle: &StoreHandle,
+    ) -> Result<()> {
         tokio::select! {
             biased;
             () = interrupts.next() => Ok(()),
             () = self.api.shutdown_requested() => Ok(()),
-            reason = kept.stopped() => {
+            reason = store_handle.stopped() => {
                 let message = format!("the store has stopped: {reason} [SYN-0009]");
                 Err(Failure::new(FailureKind::Failed, message).into())
             }
@@ -212,15 +218,16 @@ impl Parts {
 
     /// Stops what takes work before what does it.
     pub(crate) async fn stop(self) {
-        self.data_plane.settle().await;
-        for (what, tasks) in [("fronts", &self.fronts), ("edge", &self.edge), ("loop", &self.tasks)]
+        self.data_plane.wait_until_serving().await;
+        for (group, tasks) in
+            [("fronts", &self.fronts), ("edge", &self.edge), ("loop", &self.tasks)]
         {
-            let overdue = tasks.shutdown(STOP_DEADLINE).await;
+            let overdue = tasks.shutdown(STOP_TIMEOUT).await;
             if !overdue.0.is_empty() {
-                tracing::warn!(part = what, tasks = ?overdue.0, "did not end in time");
+                tracing::warn!(part = group, tasks = ?overdue.0, "did not end in time");
             }
         }
-        if let Err(error) = self.data_plane.leave().await {
+        if let Err(error) = self.data_plane.detach().await {
             tracing::warn!("the data plane does not end: {error:#}");
         }
         self.telemetry.flush();
@@ -228,36 +235,42 @@ impl Parts {
 }
 
 /// What the gateway does not apply, whenever it is asked.
-fn rejected(view: Arc<DataPlaneView>) -> Arc<dyn Fn() -> Vec<RejectedObject> + Send + Sync> {
+fn rejected_callback(
+    view: Arc<DataPlaneView>,
+) -> Arc<dyn Fn() -> Vec<RejectedObject> + Send + Sync> {
     Arc::new(move || {
         let rejected = view.rejected().into_iter();
-        rejected.map(|one| RejectedObject { object: one.object, reason: one.reason }).collect()
+        rejected
+            .map(|rejection| RejectedObject { object: rejection.object, reason: rejection.reason })
+            .collect()
     })
 }
 
 /// What services were asked, whenever it is wanted.
-fn served(view: Arc<DataPlaneView>) -> Arc<dyn Fn() -> TrafficTotals + Send + Sync> {
+fn request_stats_callback(
+    view: Arc<DataPlaneView>,
+) -> Arc<dyn Fn() -> TrafficTotals + Send + Sync> {
     Arc::new(move || view.traffic())
 }
 
 /// The fronts of a daemon, as a list.
-fn list(
+fn list_fronts(
     api: &AdminApi,
     data_dir: &DataDir,
     api_tcp: Option<FrontListener>,
 ) -> Result<Vec<FrontServer>> {
-    let room = || ConnectionLimit::new(synod_http::CONNECTIONS_MAX);
+    let limit = || ConnectionLimit::new(synod_http::CONNECTIONS_MAX);
     let mut list = vec![FrontServer::new(
         "api",
         [FrontListener::unix(&data_dir.socket())?],
-        &room(),
+        &limit(),
         api.unix_front(),
     )];
     if let Some(listener) = api_tcp {
         let address = listener.address().context("a TCP listener has an address")?;
         tracing::info!(%address, token = %data_dir.token().display(), "admin API on TCP");
         let front = api.token_front(token(data_dir)?);
-        list.push(FrontServer::new("api-tcp", [listener], &room(), front));
+        list.push(FrontServer::new("api-tcp", [listener], &limit(), front));
     }
     Ok(list)
 }
@@ -289,7 +302,7 @@ fn token(data_dir: &DataDir) -> Result<AdminToken> {
     })
 }
 
-fn health(node: &str, gateway_port: u16, api_port: Option<u16>) -> DaemonInfo {
+fn daemon_info(node: &str, gateway_port: u16, api_port: Option<u16>) -> DaemonInfo {
     DaemonInfo {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         pid: process::id(),

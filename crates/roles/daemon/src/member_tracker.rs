@@ -12,21 +12,21 @@ use synod_task::{TaskKind, Tasks};
 use tokio::time::{sleep, timeout};
 
 /// How often the daemon asks for the members, and looks for a new list.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long the first list may delay the daemon's start.
-const FIRST_MAX: Duration = Duration::from_secs(3);
+const FIRST_REFRESH_TIMEOUT: Duration = Duration::from_secs(3);
 
-const FOLLOWING: TaskKind = TaskKind::long_running("store-members");
+const TRACKER_TASK: TaskKind = TaskKind::long_running("store-members");
 
-struct Following {
+struct MemberTracker {
     data_dir: DataDir,
     store: ExternalStore,
-    notes: Mutex<Notes>,
+    cache: Mutex<MemberCache>,
     tasks: Tasks,
 }
 
-struct Notes {
+struct MemberCache {
     known: StoreMembers,
     /// What the file says.
     written: Option<StoreMembers>,
@@ -38,18 +38,18 @@ struct Notes {
 pub(crate) async fn start(data_dir: &DataDir, url: StoreUrl, store: ExternalStore, tasks: &Tasks) {
     let written = StoreMembers::load(data_dir, &url);
     let known = StoreMembers { store: url.to_string(), ..written.clone().unwrap_or_default() };
-    let notes = Mutex::new(Notes { known, written, is_failing: false });
-    let following = Following { data_dir: data_dir.clone(), store, notes, tasks: tasks.clone() };
+    let cache = Mutex::new(MemberCache { known, written, is_failing: false });
+    let tracker = MemberTracker { data_dir: data_dir.clone(), store, cache, tasks: tasks.clone() };
     // The task asks again.
-    let _ = timeout(FIRST_MAX, following.learn()).await;
-    tasks.spawn(FOLLOWING, async move {
+    let _ = timeout(FIRST_REFRESH_TIMEOUT, tracker.refresh()).await;
+    tasks.spawn(TRACKER_TASK, async move {
         // Side by side: a new list is needed most while the old members keep the question waiting.
-        tokio::join!(following.follow_members(), following.follow_choice(url));
+        tokio::join!(tracker.watch_members(), tracker.watch_store_url(url));
     });
 }
 
-impl Following {
-    async fn follow_members(&self) {
+impl MemberTracker {
+    async fn watch_members(&self) {
         // Synod's members have records, whose changes tell at once. Etcd can only be asked.
         let mut records = match &self.store.client {
             StoreClient::Etcd(_) => None,
@@ -66,12 +66,12 @@ impl Following {
                     None => pending().await,
                 }
             };
-            let _ = timeout(LOOK, changed).await;
-            self.learn().await;
+            let _ = timeout(POLL_INTERVAL, changed).await;
+            self.refresh().await;
         }
     }
 
-    async fn learn(&self) {
+    async fn refresh(&self) {
         let endpoints = &self.store.endpoints;
         let before = endpoints.last_connection();
         let listing = match self.store.list_members().await {
@@ -83,10 +83,12 @@ impl Following {
         else {
             return;
         };
-        let kept = |urls: Vec<String>| LearnedUrls::new(listing.cluster, urls, reached.is_loopback);
-        let (for_store, for_commands) = (kept(listing.store_urls), kept(listing.client_urls));
+        let to_learned =
+            |urls: Vec<String>| LearnedUrls::new(listing.cluster, urls, reached.is_loopback);
+        let (for_store, for_commands) =
+            (to_learned(listing.store_urls), to_learned(listing.client_urls));
         endpoints.edit(|book| book.learned = Some(for_store.clone()));
-        self.note(|known| {
+        self.update_and_save(|known| {
             if known.store_urls != for_store.urls {
                 tracing::info!(members = for_store.urls.join(","), "learned the store's members");
             }
@@ -97,14 +99,14 @@ impl Following {
     }
 
     /// Takes each new list that needs nothing else of this daemon.
-    async fn follow_choice(&self, mut used: StoreUrl) {
+    async fn watch_store_url(&self, mut current: StoreUrl) {
         loop {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
             let Ok(StoreChoice::External(url)) = StoreChoice::load(&self.data_dir) else {
                 continue;
             };
-            if url == used
-                || !url.differs_only_in_members(&used)
+            if url == current
+                || !url.differs_only_in_members(&current)
                 || !self.is_same_cluster(&url).await
             {
                 continue;
@@ -113,8 +115,8 @@ impl Following {
             self.store
                 .endpoints
                 .edit(|book| (book.configured, book.preferred) = (url.members().to_vec(), None));
-            self.note(|known| known.store = url.to_string());
-            used = url;
+            self.update_and_save(|known| known.store = url.to_string());
+            current = url;
         }
     }
 
@@ -126,23 +128,23 @@ impl Following {
             Err(_) => None,
         };
         tasks.cancel();
-        let notes = self.notes.lock().unwrap_or_else(PoisonError::into_inner);
-        found.is_some() && found == notes.known.cluster()
+        let cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        found.is_some() && found == cache.known.cluster()
     }
 
     /// Changes what is known, and writes it down. After a failure the next call tries again.
-    fn note(&self, change: impl FnOnce(&mut StoreMembers)) {
-        let mut notes = self.notes.lock().unwrap_or_else(PoisonError::into_inner);
-        change(&mut notes.known);
-        if notes.written.as_ref() == Some(&notes.known) {
+    fn update_and_save(&self, change: impl FnOnce(&mut StoreMembers)) {
+        let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        change(&mut cache.known);
+        if cache.written.as_ref() == Some(&cache.known) {
             return;
         }
-        let outcome = notes.known.write(&self.data_dir);
+        let outcome = cache.known.write(&self.data_dir);
         match &outcome {
-            Ok(()) => notes.written = Some(notes.known.clone()),
-            Err(_) if notes.is_failing => {}
+            Ok(()) => cache.written = Some(cache.known.clone()),
+            Err(_) if cache.is_failing => {}
             Err(error) => tracing::warn!("the next daemon may not find the store: {error:#}"),
         }
-        notes.is_failing = outcome.is_err();
+        cache.is_failing = outcome.is_err();
     }
 }

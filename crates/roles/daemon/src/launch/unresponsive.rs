@@ -12,47 +12,47 @@ use synod_operation::{DaemonUnresponsiveError, Reporter};
 use synod_sys::lock::LockFile;
 
 /// How often to ask again: nothing tells when a daemon begins to answer.
-const AGAIN: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// After so long the user is told what is waited for.
-const QUIET_MAX: Duration = Duration::from_secs(1);
+const NOTIFY_AFTER: Duration = Duration::from_secs(1);
 
 /// The wait for a daemon that does not answer: most likely it is about to begin or to end.
 #[derive(Debug)]
-pub(super) struct Wait {
-    begun: Instant,
-    patience: Duration,
-    is_told: bool,
+pub(super) struct DaemonWait {
+    started: Instant,
+    timeout: Duration,
+    has_notified: bool,
 }
 
-impl Wait {
-    pub(super) fn new(patience: Duration) -> Self {
-        Self { begun: Instant::now(), patience, is_told: false }
+impl DaemonWait {
+    pub(super) fn new(timeout: Duration) -> Self {
+        Self { started: Instant::now(), timeout, has_notified: false }
     }
 
     /// Waits a little longer, unless it was long enough.
-    pub(super) async fn more(
+    pub(super) async fn sleep_or_fail(
         &mut self,
-        silent: DaemonUnresponsiveError,
+        error: DaemonUnresponsiveError,
         reporter: &dyn Reporter,
     ) -> Result<(), DaemonUnresponsiveError> {
-        let waited = self.begun.elapsed();
-        if waited >= self.patience {
-            return Err(silent);
+        let waited = self.started.elapsed();
+        if waited >= self.timeout {
+            return Err(error);
         }
-        if waited >= QUIET_MAX && !std::mem::replace(&mut self.is_told, true) {
-            reporter.message(&format!("{}; waiting for it", silent.summary()));
+        if waited >= NOTIFY_AFTER && !std::mem::replace(&mut self.has_notified, true) {
+            reporter.message(&format!("{}; waiting for it", error.summary()));
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         Ok(())
     }
 }
 
 /// Returns the daemon that holds the lock but sent no response. It may be starting or stopping.
 pub(super) fn detect(
-    answer: &ProbeReply,
+    response: &ProbeReply,
     data_dir: &DataDir,
 ) -> io::Result<Option<DaemonUnresponsiveError>> {
-    match answer {
+    match response {
         ProbeReply::NoResponse => {
             Ok(LockFile::holder(&data_dir.lock())?.map(DaemonUnresponsiveError))
         }

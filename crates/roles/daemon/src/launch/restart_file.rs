@@ -20,39 +20,39 @@ use synod_sys::lock::LockFile;
 
 /// What the next daemon is started with, as this one was.
 #[derive(Serialize, Deserialize)]
-struct Note {
+struct RestartFile {
     program: PathBuf,
     environment: BTreeMap<String, String>,
 }
 
 /// Has a daemon follow this one, should it die and be `detached`.
-pub(crate) fn begin(data_dir: &DataDir, detached: bool) {
-    let begun = if detached { arrange(data_dir) } else { call_off(data_dir) };
-    if let Err(error) = begun {
+pub(crate) fn on_start(data_dir: &DataDir, detached: bool) {
+    let result = if detached { write(data_dir) } else { remove(data_dir) };
+    if let Err(error) = result {
         tracing::warn!("who follows this daemon can't be settled: {error:#}");
     }
 }
 
 /// Has no daemon follow this one, which is about to end.
-pub(crate) fn end(data_dir: &DataDir) {
-    if let Err(error) = call_off(data_dir) {
+pub(crate) fn on_shutdown(data_dir: &DataDir) {
+    if let Err(error) = remove(data_dir) {
         tracing::warn!("another daemon will be started: {error:#}");
     }
 }
 
-fn arrange(data_dir: &DataDir) -> Result<()> {
+fn write(data_dir: &DataDir) -> Result<()> {
     let text = |(name, value): (OsString, OsString)| {
         Some((name.into_string().ok()?, value.into_string().ok()?))
     };
     let environment = env::vars_os().filter_map(text).collect();
-    let note = Note { program: env::current_exe()?, environment };
+    let content = RestartFile { program: env::current_exe()?, environment };
     let path = data_dir.restart_file();
-    replace(&path, &serde_json::to_vec(&note)?, Durability::Volatile)
+    replace(&path, &serde_json::to_vec(&content)?, Durability::Volatile)
         .with_context(|| format!("cannot write {}", path.display()))
 }
 
 /// Has no daemon follow the one that died.
-pub fn call_off(data_dir: &DataDir) -> Result<()> {
+pub fn remove(data_dir: &DataDir) -> Result<()> {
     let path = data_dir.restart_file();
     match fs::remove_file(&path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -63,7 +63,7 @@ pub fn call_off(data_dir: &DataDir) -> Result<()> {
 }
 
 /// Whether a daemon is to follow.
-pub(crate) fn is_arranged(data_dir: &DataDir) -> bool {
+pub(crate) fn exists(data_dir: &DataDir) -> bool {
     data_dir.restart_file().exists()
 }
 
@@ -71,16 +71,16 @@ pub(crate) fn is_arranged(data_dir: &DataDir) -> bool {
 pub(crate) fn absence(data_dir: &DataDir) -> DaemonLiveness {
     match LockFile::holder(&data_dir.lock()) {
         Ok(Some(_)) => DaemonLiveness::Running,
-        _ if is_arranged(data_dir) => DaemonLiveness::Died,
+        _ if exists(data_dir) => DaemonLiveness::Died,
         _ => DaemonLiveness::Stopped,
     }
 }
 
 /// Starts the daemon that is to follow, and does not wait for it.
-pub(crate) fn follow(data_dir: &DataDir) -> Result<()> {
+pub(crate) fn spawn_successor(data_dir: &DataDir) -> Result<()> {
     // It was called off just now.
-    let Some(note) = DataDir::read_trusted(&data_dir.restart_file())? else { return Ok(()) };
-    let Note { mut program, environment } = serde_json::from_str(&note)?;
+    let Some(content) = DataDir::read_trusted(&data_dir.restart_file())? else { return Ok(()) };
+    let RestartFile { mut program, environment } = serde_json::from_str(&content)?;
     if !program.exists() {
         // It was moved. This process is the same program, wherever that is now.
         program = "/proc/self/exe".into();

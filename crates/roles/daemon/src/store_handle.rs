@@ -17,58 +17,58 @@ use synod_sys::file::{Durability, replace};
 use synod_task::Tasks;
 
 use crate::options::DaemonOptions;
-use crate::{flight_recorder, following};
+use crate::{flight_recorder, member_tracker};
 
 /// The one node of a laptop.
 const NODE: &str = "local";
 
 /// How long those who keep members running may take to let go of them.
-const LET_GO_MAX: Duration = Duration::from_secs(1);
+const SUPERVISOR_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The store, and what of it is the daemon's to look after.
-pub struct Kept {
+pub struct StoreHandle {
     pub store: Arc<dyn Store>,
     pub(crate) cluster: Arc<dyn Cluster>,
     /// What this machine is called there.
     pub node: String,
-    runs: Runs,
+    members: OwnedMembers,
 }
 
 /// What runs for the store on this machine.
-enum Runs {
+enum OwnedMembers {
     /// Several members, each a process, and the tasks that keep them.
     Cluster(LocalCluster, Tasks),
     /// One member, in this process.
-    Member(Box<Member>),
-    Nothing,
+    Embedded(Box<Member>),
+    None,
 }
 
-impl Kept {
+impl StoreHandle {
     /// Opens the store that the data directory uses.
     pub async fn open(data_dir: &DataDir, args: &DaemonOptions, tasks: &Tasks) -> Result<Self> {
         match StoreChoice::load(data_dir)? {
             StoreChoice::Embedded => Self::open_member(data_dir, args, tasks),
             StoreChoice::Members(size) => {
                 let local = LocalCluster::new(data_dir, size)?;
-                let keepers = tasks.child();
-                local.supervise(&keepers)?;
+                let supervisors = tasks.child();
+                local.supervise(&supervisors)?;
                 let connected = local.connect(tasks).await;
-                let runs = Runs::Cluster(local, keepers);
+                let members = OwnedMembers::Cluster(local, supervisors);
                 match connected {
-                    Ok((store, cluster)) => Ok(Self { store, cluster, node: NODE.into(), runs }),
+                    Ok((store, cluster)) => Ok(Self { store, cluster, node: NODE.into(), members }),
                     Err(error) => {
-                        runs.end().await;
+                        members.stop().await;
                         Err(error)
                     }
                 }
             }
             StoreChoice::External(url) => {
                 let known = StoreMembers::load(data_dir, &url);
-                let outside = ExternalStore::connect(&url, known.as_ref(), tasks).await?;
-                let (store, cluster) = outside.handles();
+                let external = ExternalStore::connect(&url, known.as_ref(), tasks).await?;
+                let (store, cluster) = external.handles();
                 tracing::info!(store = %url, "apps are kept elsewhere");
-                following::start(data_dir, url, outside, tasks).await;
-                Ok(Self { store, cluster, node: node_name(data_dir)?, runs: Runs::Nothing })
+                member_tracker::start(data_dir, url, external, tasks).await;
+                Ok(Self { store, cluster, node: node_name(data_dir)?, members: OwnedMembers::None })
             }
         }
     }
@@ -84,44 +84,49 @@ impl Kept {
             ..MemberAnnouncement::default()
         });
         let (store, cluster) = (Arc::new(member.store()), Arc::new(member.cluster()));
-        Ok(Self { store, cluster, node: NODE.to_owned(), runs: Runs::Member(Box::new(member)) })
+        Ok(Self {
+            store,
+            cluster,
+            node: NODE.to_owned(),
+            members: OwnedMembers::Embedded(Box::new(member)),
+        })
     }
 
     /// Completes when the store has stopped by itself, with the reason. One in other processes comes
     /// back, or is waited for.
     pub(crate) async fn stopped(&self) -> String {
-        match &self.runs {
-            Runs::Member(member) => member.stopped().await,
-            Runs::Cluster(..) | Runs::Nothing => pending().await,
+        match &self.members {
+            OwnedMembers::Embedded(member) => member.stopped().await,
+            OwnedMembers::Cluster(..) | OwnedMembers::None => pending().await,
         }
     }
 
     /// Where members that are processes of their own on this machine can be asked how they stand.
     pub(crate) fn sockets(&self) -> Vec<PathBuf> {
-        match &self.runs {
-            Runs::Cluster(local, _) => local.sockets(),
-            Runs::Member(_) | Runs::Nothing => Vec::new(),
+        match &self.members {
+            OwnedMembers::Cluster(local, _) => local.sockets(),
+            OwnedMembers::Embedded(_) | OwnedMembers::None => Vec::new(),
         }
     }
 
     /// Ends what runs here for the store, once nobody uses it any more.
     pub async fn close(self) {
-        self.runs.end().await;
+        self.members.stop().await;
     }
 }
 
-impl Runs {
-    async fn end(self) {
+impl OwnedMembers {
+    async fn stop(self) {
         match self {
-            Self::Cluster(local, keepers) => {
+            Self::Cluster(local, supervisors) => {
                 // What is overdue is logged.
-                let _ = keepers.shutdown(LET_GO_MAX).await;
+                let _ = supervisors.shutdown(SUPERVISOR_SHUTDOWN_TIMEOUT).await;
                 if let Err(error) = local.stop().await {
                     tracing::error!("{error:#}");
                 }
             }
-            Self::Member(member) => member.shutdown().await,
-            Self::Nothing => {}
+            Self::Embedded(member) => member.shutdown().await,
+            Self::None => {}
         }
     }
 }
@@ -141,7 +146,7 @@ fn node_name(data_dir: &DataDir) -> Result<String> {
 }
 
 /// What else a daemon writes when it starts, at most.
-const MORE_BYTES: u64 = 1 << 20;
+const EXTRA_STARTUP_BYTES: u64 = 1 << 20;
 
 /// Says why the directory's own store does not work, if it has stopped or has no room for what it goes on with: on a
 /// full disk it waits for some.
@@ -156,7 +161,7 @@ pub(crate) fn explain_store_error(data_dir: &DataDir, error: anyhow::Error) -> a
     let (path, needed) = (options.data_dir, options.replica.segment_bytes.into());
     if !is_busy
         || !matches!(StoreChoice::load(data_dir), Ok(StoreChoice::Embedded))
-        || synod_sys::file::has_free_space(&path, needed + MORE_BYTES)
+        || synod_sys::file::has_free_space(&path, needed + EXTRA_STARTUP_BYTES)
     {
         return error;
     }
