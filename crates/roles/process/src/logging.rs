@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_filter_of_an_earlier_release_selects_the_moved_code() {
+    fn maps_old_log_targets() {
         assert_eq!(with_moved_targets("info,synod_net=debug"), "info,synod_net=debug");
         assert_eq!(
             with_moved_targets("warn,synod::server::run=info,synod_layer"),

@@ -27,13 +27,13 @@ pub fn stopping() {
 pub fn restart_command(pid: u32) -> Option<String> {
     process::env_var(pid, SOCKET)?;
     process::env_var(pid, "SYSTEMD_EXEC_PID").filter(|main| *main == pid.to_string())?;
-    restart_of(&fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?)
+    restart_command_from_cgroups(&fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?)
 }
 
-fn restart_of(cgroups: &str) -> Option<String> {
+fn restart_command_from_cgroups(cgroups: &str) -> Option<String> {
     let path = cgroups.lines().find(|line| line.ends_with(".service"))?;
-    let (above, unit) = path.rsplit_once('/')?;
-    let user = if above.contains("/user@") { " --user" } else { "" };
+    let (parent, unit) = path.rsplit_once('/')?;
+    let user = if parent.contains("/user@") { " --user" } else { "" };
     Some(format!("systemctl{user} restart {unit}"))
 }
 
@@ -57,12 +57,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_unit_is_found_in_the_control_group() {
+    fn finds_unit_in_cgroup() {
         let user = "0::/user.slice/user-1000.slice/user@1000.service/app.slice/synod.service\n";
         let system =
             "4:memory:/\n1:name=systemd:/system.slice/system-synod.slice/synod@shop.service\n";
-        assert_eq!(restart_of(user).as_deref(), Some("systemctl --user restart synod.service"));
-        assert_eq!(restart_of(system).as_deref(), Some("systemctl restart synod@shop.service"));
-        assert_eq!(restart_of("0::/user.slice/session-3.scope\n"), None);
+        assert_eq!(
+            restart_command_from_cgroups(user).as_deref(),
+            Some("systemctl --user restart synod.service")
+        );
+        assert_eq!(
+            restart_command_from_cgroups(system).as_deref(),
+            Some("systemctl restart synod@shop.service")
+        );
+        assert_eq!(restart_command_from_cgroups("0::/user.slice/session-3.scope\n"), None);
     }
 }
