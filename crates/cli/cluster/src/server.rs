@@ -11,10 +11,11 @@ use synod_keyspace::HistoryBudget;
 use synod_member::{FEATURE_LEVEL, InitialCluster};
 use synod_operation::Failure;
 use synod_server::config::{
-    Config, Join, Limits, Listen, Openness, PeerTls, Start, Timing, Tls, usage,
+    BootstrapMode, ClientTlsFiles, EtcdLimits, InsecureListenPolicy, JoinConfig, ListenAddress,
+    MemberConfig, PeerTlsFiles, RaftTiming, usage_error,
 };
-use synod_server::party::{Given, Party};
-use synod_server::{Shutdown, budgets, force, identity};
+use synod_server::party::{ListenOverrides, PbftServerConfig};
+use synod_server::{ServerShutdown, budgets, force, identity};
 use synod_term::Exit;
 
 /// Run one member of a store cluster.
@@ -188,16 +189,20 @@ enum Consensus {
 
 impl ServerArgs {
     /// Who the member is under PBFT; `None` under Raft.
-    fn party(&self) -> Result<Option<Party>, Failure> {
-        let given =
-            Given { peer: self.listen_peer.as_deref(), native: self.listen_native.as_deref() };
+    fn party(&self) -> Result<Option<PbftServerConfig>, Failure> {
+        let given = ListenOverrides {
+            peer: self.listen_peer.as_deref(),
+            native: self.listen_native.as_deref(),
+        };
         match (self.consensus, &self.roster, &self.signing_key) {
-            (Consensus::Pbft, ..) if self.force_new_cluster => Err(force::refusal_of_pbft()),
-            (Consensus::Pbft, Some(roster), Some(key)) => Party::read(roster, key, given).map(Some),
-            (Consensus::Raft, Some(_), _) => {
-                Err(usage("--roster is for PBFT; add --consensus pbft, or leave it out".into()))
+            (Consensus::Pbft, ..) if self.force_new_cluster => Err(force::pbft_unsupported()),
+            (Consensus::Pbft, Some(roster), Some(key)) => {
+                PbftServerConfig::read(roster, key, given).map(Some)
             }
-            (Consensus::Raft, None, Some(_)) if self.listen_native.is_none() => Err(usage(
+            (Consensus::Raft, Some(_), _) => Err(usage_error(
+                "--roster is for PBFT; add --consensus pbft, or leave it out".into(),
+            )),
+            (Consensus::Raft, None, Some(_)) if self.listen_native.is_none() => Err(usage_error(
                 "receipts are asked for at the native port; add --listen-native to --signing-key"
                     .into(),
             )),
@@ -206,23 +211,23 @@ impl ServerArgs {
     }
 
     /// The configuration that the arguments ask for. A party has its own native and peer ports.
-    fn config(&self, data_dir: PathBuf, party: Option<&Party>) -> Result<Config> {
-        let before = || identity::name_before(&DataDir::resolve(Some(data_dir.clone()))?);
+    fn config(&self, data_dir: PathBuf, party: Option<&PbftServerConfig>) -> Result<MemberConfig> {
+        let before = || identity::saved_name(&DataDir::resolve(Some(data_dir.clone()))?);
         let name = party.map(|party| &party.name).or(self.name.as_ref());
         let name = name.cloned().map_or_else(before, |name| Ok(Some(name)))?;
         let name = name.unwrap_or_else(|| "default".to_owned());
         let client_tls = self.client_tls();
         let is_raft = party.is_none();
-        let parse = |text: Option<&str>| text.map_or(Ok(Vec::new()), Listen::parse_all);
+        let parse = |text: Option<&str>| text.map_or(Ok(Vec::new()), ListenAddress::parse_all);
         let mut listen_client =
             parse(self.listen_client.as_deref().or(is_raft.then_some("127.0.0.1:2379")))?;
         listen_client.iter_mut().for_each(|listen| listen.is_tls |= client_tls.is_some());
         let mut listen_native = parse(self.listen_native.as_deref().filter(|_| is_raft))?;
         listen_native.iter_mut().for_each(|listen| listen.is_tls |= client_tls.is_some());
         let listen_peer = self.listen_peer.as_deref().filter(|_| is_raft);
-        let listen_peer = Listen::parse_all(listen_peer.unwrap_or("127.0.0.1:2380"))?;
-        let or_listened = |given: &[String], listens: &[Listen]| match given {
-            [] => listens.iter().map(Listen::url).collect(),
+        let listen_peer = ListenAddress::parse_all(listen_peer.unwrap_or("127.0.0.1:2380"))?;
+        let or_listened = |given: &[String], listens: &[ListenAddress]| match given {
+            [] => listens.iter().map(ListenAddress::url).collect(),
             given => given.to_vec(),
         };
         let advertise_peer: Vec<String> = or_listened(&self.advertise_peer, &listen_peer);
@@ -232,17 +237,17 @@ impl ServerArgs {
                 let alone = || advertise_peer.iter().map(pair).collect::<Vec<_>>().join(",");
                 let members = members.clone().unwrap_or_else(alone);
                 let cluster = InitialCluster::parse(&self.initial_cluster_token, &members);
-                let cluster = cluster.map_err(|error| usage(error.to_string()))?;
-                cluster.bootstrap_config(&name).map_err(|error| usage(error.to_string()))?;
-                Start::New(cluster)
+                let cluster = cluster.map_err(|error| usage_error(error.to_string()))?;
+                cluster.bootstrap_config(&name).map_err(|error| usage_error(error.to_string()))?;
+                BootstrapMode::New(cluster)
             }
-            (peers, _) => Start::Join(Join {
+            (peers, _) => BootstrapMode::Join(JoinConfig {
                 peers: peers.to_vec(),
                 token: self.join_token()?,
                 may_add: true,
             }),
         };
-        let config = Config {
+        let config = MemberConfig {
             name,
             data_dir,
             advertise_client: or_listened(&self.advertise_client, &listen_client),
@@ -254,15 +259,19 @@ impl ServerArgs {
             start,
             client_tls,
             peer_tls: self.peer_tls(),
-            makes_authority: self.init,
+            creates_authority: self.init,
             is_moved: self.moved,
             forces_new_cluster: self.force_new_cluster,
-            openness: if self.insecure_listen { Openness::Wanted } else { Openness::Refused },
-            timing: Timing::default(),
-            limits: Limits {
+            insecure_listen: if self.insecure_listen {
+                InsecureListenPolicy::Allow
+            } else {
+                InsecureListenPolicy::Deny
+            },
+            timing: RaftTiming::default(),
+            limits: EtcdLimits {
                 quota_bytes: self.quota,
                 history: self.retention,
-                ..Limits::default()
+                ..EtcdLimits::default()
             },
             feature_level: self.feature_level,
             signing_key: self.signing_key.clone().filter(|_| is_raft),
@@ -275,24 +284,25 @@ impl ServerArgs {
         let (text, origin) = match (&self.token_file, &self.token) {
             (Some(file), _) => {
                 let text = std::fs::read_to_string(file);
-                let text = text.map_err(|error| usage(format!("{}: {error}", file.display())))?;
+                let text =
+                    text.map_err(|error| usage_error(format!("{}: {error}", file.display())))?;
                 (text, file.display().to_string())
             }
             (None, Some(text)) => (text.clone(), "the join token".to_owned()),
             (None, None) => return Ok(None),
         };
         let token = text.trim().parse();
-        token.map(Some).map_err(|error| usage(format!("{origin}: {error}")))
+        token.map(Some).map_err(|error| usage_error(format!("{origin}: {error}")))
     }
 
-    fn peer_tls(&self) -> Option<PeerTls> {
+    fn peer_tls(&self) -> Option<PeerTlsFiles> {
         let (certificate, key) = (self.peer_cert.clone()?, self.peer_key.clone()?);
-        Some(PeerTls { certificate, key, ca: self.peer_ca.clone()? })
+        Some(PeerTlsFiles { certificate, key, ca: self.peer_ca.clone()? })
     }
 
-    fn client_tls(&self) -> Option<Tls> {
+    fn client_tls(&self) -> Option<ClientTlsFiles> {
         let (certificate, key) = (self.client_cert.clone()?, self.client_key.clone()?);
-        Some(Tls { certificate, key, client_ca: self.client_ca.clone() })
+        Some(ClientTlsFiles { certificate, key, client_ca: self.client_ca.clone() })
     }
 }
 
@@ -301,9 +311,9 @@ pub fn run(session: &Session, args: &ServerArgs) -> Result<Exit> {
     serve(&args.config(session.data_dir.path().to_owned(), party.as_ref())?, party)
 }
 
-pub(crate) fn serve(config: &Config, party: Option<Party>) -> Result<Exit> {
+pub(crate) fn serve(config: &MemberConfig, party: Option<PbftServerConfig>) -> Result<Exit> {
     Ok(match synod_server::run(config, party)? {
-        Shutdown::AfterStart => Exit::Done,
-        Shutdown::DuringStart => Exit::Interrupted,
+        ServerShutdown::AfterStart => Exit::Done,
+        ServerShutdown::DuringStart => Exit::Interrupted,
     })
 }

@@ -15,7 +15,7 @@ use synod_datadir::credentials::credentials_file;
 use synod_member::{Backup, InitialCluster, InitialClusterError, REVISIONS_SKIPPED, RestoreError};
 use synod_operation::{Failure, FailureKind};
 use synod_server::restored::{mark_sagas, revisions_to_skip};
-use synod_server::{authority_file, certify, keep_name};
+use synod_server::{authority_file, issue_certificate, save_name};
 use synod_term::{Exit, Output, Table};
 
 use crate::endpoint::EndpointArgs;
@@ -171,7 +171,7 @@ fn restore(session: &Session, args: &RestoreArgs) -> Result<Exit> {
     if let Some(authority) = &authority {
         let own = cluster.members().filter(|(name, _)| *name == args.name);
         let urls: Vec<String> = own.flat_map(|(_, urls)| urls).collect();
-        certify(&session.data_dir, authority, identity, &urls)?;
+        issue_certificate(&session.data_dir, authority, identity, &urls)?;
     }
     synod_member::restore(&store, backup, beginning).map_err(|error| match error {
         RestoreError::NotEmpty => {
@@ -180,7 +180,7 @@ fn restore(session: &Session, args: &RestoreArgs) -> Result<Exit> {
         }
         error => anyhow::Error::new(error).context(format!("{} is of no use", store.display())),
     })?;
-    keep_name(&session.data_dir, &args.name)?;
+    save_name(&session.data_dir, &args.name)?;
     session.terminal.say(&format!(
         "{} is member {} of the new cluster {}; start it with `synod server`, or with `synod up` \
          if the backup is of a daemon",

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 /// The pause before the cluster is told again. It may have no quorum, or members of an earlier release
 /// that do not understand it yet.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Reads the value of `--quota`. The store takes zero for no limit.
 pub fn quota(text: &str) -> Result<u64, &'static str> {
@@ -28,11 +28,11 @@ pub fn retention(text: &str) -> Result<HistoryBudget, &'static str> {
     if text == "default" {
         return Ok(HistoryBudget::default());
     }
-    let kept = match text.parse::<u64>() {
+    let budget = match text.parse::<u64>() {
         Ok(revisions) => (revisions > 0).then(|| by_revisions(revisions)),
         Err(_) => humantime::parse_duration(text).ok().filter(|age| !age.is_zero()).map(by_age),
     };
-    kept.ok_or("write a duration such as 10m, a number of revisions such as 10000, or `default`")
+    budget.ok_or("write a duration such as 10m, a number of revisions such as 10000, or `default`")
 }
 
 /// Keeps the history that is younger than `age`. Half of the quota bounds its bytes.
@@ -52,19 +52,19 @@ pub(crate) async fn set(
     quota_bytes: Option<u64>,
     history: Option<HistoryBudget>,
 ) {
-    let mut is_told = false;
+    let mut has_warned = false;
     loop {
         let command = Command::SetBudgets { keyspace, quota_bytes, history };
         match store.apply_once(RequestOrigin::default(), command).await {
             Ok(_) => return tracing::info!(?quota_bytes, ?history, "quota and history are set"),
             Err(Error::Stopped { .. }) => return,
-            Err(error) if !is_told => {
+            Err(error) if !has_warned => {
                 tracing::warn!(%error, "quota and history are not set yet; this goes on");
-                is_told = true;
+                has_warned = true;
             }
             Err(_) => {}
         }
-        sleep(AGAIN).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
@@ -73,20 +73,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_quota_is_a_size_or_none() {
+    fn parses_quota() {
         assert_eq!(["8GiB", "3000", "none"].map(quota), [Ok(8 << 30), Ok(3000), Ok(0)]);
-        for wrong in ["", "0", "0B", "-1", "8GB", "much"] {
-            assert!(quota(wrong).is_err(), "{wrong}");
+        for invalid in ["", "0", "0B", "-1", "8GB", "much"] {
+            assert!(quota(invalid).is_err(), "{invalid}");
         }
     }
 
     #[test]
-    fn a_retention_without_a_unit_counts_revisions() {
+    fn parses_retention() {
         assert_eq!(retention("10"), Ok(by_revisions(10)));
         assert_eq!(retention("10m"), Ok(by_age(Duration::from_secs(600))));
         assert_eq!(retention("default"), Ok(HistoryBudget::default()));
-        for wrong in ["", "0", "0s", "-1", "long"] {
-            assert!(retention(wrong).is_err(), "{wrong}");
+        for invalid in ["", "0", "0s", "-1", "long"] {
+            assert!(retention(invalid).is_err(), "{invalid}");
         }
     }
 }

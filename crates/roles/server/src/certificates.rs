@@ -14,13 +14,13 @@ use synod_member::Member;
 use synod_net::PeerSecurity;
 use synod_store::CertificateExpiry;
 
-use crate::config::Config;
-use crate::fronts::Fronts;
+use crate::config::MemberConfig;
+use crate::fronts::ServerFronts;
 use crate::identity::authority_file;
 
 /// Files that are replaced together or not at all.
 #[derive(Clone, Debug)]
-enum Set {
+enum CertificateFiles {
     Client {
         certificate: PathBuf,
         key: PathBuf,
@@ -37,51 +37,54 @@ enum Set {
 
 /// The certificates in force. Clones are the same.
 #[derive(Clone)]
-pub(crate) struct Certificates {
-    sets: Arc<[Set]>,
+pub(crate) struct ServerCertificates {
+    sets: Arc<[CertificateFiles]>,
     data_dir: DataDir,
     /// By purpose, when the one that was last read whole ends.
-    ends: Arc<Mutex<BTreeMap<&'static str, u64>>>,
+    expiries: Arc<Mutex<BTreeMap<&'static str, u64>>>,
 }
 
-impl Certificates {
+impl ServerCertificates {
     /// Those that the member has just started with.
-    pub(crate) fn new(config: &Config, data_dir: &DataDir) -> Self {
-        let client = config.client_tls.clone().map(|tls| Set::Client {
+    pub(crate) fn new(config: &MemberConfig, data_dir: &DataDir) -> Self {
+        let client = config.client_tls.clone().map(|tls| CertificateFiles::Client {
             certificate: tls.certificate,
             key: tls.key,
             ca: tls.client_ca,
         });
-        let own = Some(credentials_file(data_dir)).filter(|file| file.exists()).map(Set::Member);
-        let peer = config.peer_tls.clone().map(|tls| Set::Peer {
+        let own = Some(credentials_file(data_dir))
+            .filter(|file| file.exists())
+            .map(CertificateFiles::Member);
+        let peer = config.peer_tls.clone().map(|tls| CertificateFiles::Peer {
             certificate: tls.certificate,
             key: tls.key,
             ca: tls.ca,
         });
         let sets = client.into_iter().chain(own.or(peer)).collect();
-        let certificates = Self { sets, data_dir: data_dir.clone(), ends: Arc::default() };
-        certificates.sets.iter().for_each(|set| certificates.note(set));
+        let certificates = Self { sets, data_dir: data_dir.clone(), expiries: Arc::default() };
+        certificates.sets.iter().for_each(|set| certificates.record_expiries(set));
         certificates
     }
 
-    pub(crate) fn ends(&self) -> Vec<CertificateExpiry> {
+    pub(crate) fn expiries(&self) -> Vec<CertificateExpiry> {
         // A new certificate and key of the operator's are taken up without a reload.
-        let taken_up = self.sets.iter().filter(|set| !matches!(set, Set::Member(_)));
-        taken_up.for_each(|set| self.note_chain(set));
-        let end = |(purpose, ends): (&&str, &u64)| CertificateExpiry {
+        let auto_reloaded =
+            self.sets.iter().filter(|set| !matches!(set, CertificateFiles::Member(_)));
+        auto_reloaded.for_each(|set| self.record_chain_expiry(set));
+        let to_expiry = |(purpose, expires_at): (&&str, &u64)| CertificateExpiry {
             purpose: (*purpose).to_owned(),
-            expires_at: *ends,
+            expires_at: *expires_at,
         };
-        self.noted().iter().map(end).collect()
+        self.lock_expiries().iter().map(to_expiry).collect()
     }
 
     /// Reads all files again, and logs what came of each. Open connections go on as they are.
-    pub(crate) fn reload(&self, fronts: &Fronts, member: Option<&Member>) {
+    pub(crate) fn reload(&self, fronts: &ServerFronts, member: Option<&Member>) {
         let mut outcomes = Vec::new();
         for set in self.sets.iter() {
             let outcome = set.reload(fronts, member);
             if outcome.is_ok() {
-                self.note(set);
+                self.record_expiries(set);
             }
             outcomes.push((set.files(), outcome));
         }
@@ -104,43 +107,43 @@ impl Certificates {
         }
     }
 
-    fn note(&self, set: &Set) {
-        self.note_chain(set);
+    fn record_expiries(&self, set: &CertificateFiles) {
+        self.record_chain_expiry(set);
         let authorities = match set {
-            Set::Client { ca, .. } => ca.as_ref().map(|ca| ("client CA", ca)),
-            Set::Member(_) => None,
-            Set::Peer { ca, .. } => Some(("peer CA", ca)),
+            CertificateFiles::Client { ca, .. } => ca.as_ref().map(|ca| ("client CA", ca)),
+            CertificateFiles::Member(_) => None,
+            CertificateFiles::Peer { ca, .. } => Some(("peer CA", ca)),
         };
         if let Some((purpose, file)) = authorities
-            && let Ok(ends) = ca_expiry(file)
+            && let Ok(expires_at) = ca_expiry(file)
         {
-            self.noted().insert(purpose, ends);
+            self.lock_expiries().insert(purpose, expires_at);
         }
     }
 
     /// Files that can't be used are not in force, so they change nothing.
-    fn note_chain(&self, set: &Set) {
-        let (purpose, ends) = match set {
-            Set::Client { certificate, key, .. } => {
+    fn record_chain_expiry(&self, set: &CertificateFiles) {
+        let (purpose, expires_at) = match set {
+            CertificateFiles::Client { certificate, key, .. } => {
                 ("client certificate", chain_expiry(certificate, key))
             }
-            Set::Member(file) => ("member certificate", chain_expiry(file, file)),
-            Set::Peer { certificate, key, .. } => {
+            CertificateFiles::Member(file) => ("member certificate", chain_expiry(file, file)),
+            CertificateFiles::Peer { certificate, key, .. } => {
                 ("peer certificate", chain_expiry(certificate, key))
             }
         };
-        if let Ok(ends) = ends {
-            self.noted().insert(purpose, ends);
+        if let Ok(expires_at) = expires_at {
+            self.lock_expiries().insert(purpose, expires_at);
         }
     }
 
-    fn noted(&self) -> MutexGuard<'_, BTreeMap<&'static str, u64>> {
-        self.ends.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_expiries(&self) -> MutexGuard<'_, BTreeMap<&'static str, u64>> {
+        self.expiries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Set {
-    fn reload(&self, fronts: &Fronts, member: Option<&Member>) -> Result<()> {
+impl CertificateFiles {
+    fn reload(&self, fronts: &ServerFronts, member: Option<&Member>) -> Result<()> {
         let security = match self {
             Self::Client { .. } => return fronts.reload(),
             Self::Member(file) => {

@@ -19,14 +19,14 @@ use synod_operation::{Failure, FailureKind};
 use synod_sys::file::{Durability, replace};
 use synod_sys::lock::LockFile;
 
-use crate::config::Config;
-use crate::identity::{self, authority_file, stranger};
+use crate::config::MemberConfig;
+use crate::identity::{self, authority_file, non_member_security};
 use crate::restored::{mark_sagas, revisions_to_skip};
-use report::{Certificates, Report};
+use report::{CertificateIssuer, ForceReport};
 
 /// Begins the new cluster if that is asked for and was not done before. Every start comes here, since it may have to
 /// complete what a crash has interrupted.
-pub async fn run(config: &Config, data_dir: &DataDir) -> Result<()> {
+pub async fn run(config: &MemberConfig, data_dir: &DataDir) -> Result<()> {
     if stage::install(data_dir)? {
         tracing::warn!("an interrupted --force-new-cluster was completed");
         return print_report(data_dir);
@@ -48,7 +48,7 @@ pub async fn run(config: &Config, data_dir: &DataDir) -> Result<()> {
     print_report(data_dir)
 }
 
-pub fn refusal_of_pbft() -> Failure {
+pub fn pbft_unsupported() -> Failure {
     let message = "--force-new-cluster is for Raft stores: under PBFT nobody believes one member's \
                    directory; nothing was changed";
     Failure::new(FailureKind::Usage, message)
@@ -63,7 +63,7 @@ fn print_report(data_dir: &DataDir) -> Result<()> {
 }
 
 /// Writes the new cluster's files beside the old ones, which it leaves as they are.
-async fn prepare(config: &Config, data_dir: &DataDir) -> Result<()> {
+async fn prepare(config: &MemberConfig, data_dir: &DataDir) -> Result<()> {
     let store = data_dir.store();
     if synod_member::identity(&store).map_err(start_failure::from_open_error)?.is_none() {
         let message = format!(
@@ -74,8 +74,9 @@ async fn prepare(config: &Config, data_dir: &DataDir) -> Result<()> {
         return Err(Failure::new(FailureKind::NotFound, message).into());
     }
     let _lock = LockFile::acquire(&store.join("lock"))?;
-    let security = stranger(identity::network(config, data_dir)?.map(|network| network.security));
-    let SalvagedBackup { backup, report: found } = synod_member::salvage(&store).with_context(|| {
+    let security =
+        non_member_security(identity::network(config, data_dir)?.map(|network| network.security));
+    let SalvagedBackup { backup, report: salvage } = synod_member::salvage(&store).with_context(|| {
         let store = store.display();
         format!(
             "nothing was changed; take another survivor or a backup, since {store} can't be used"
@@ -83,31 +84,37 @@ async fn prepare(config: &Config, data_dir: &DataDir) -> Result<()> {
     })?;
     let up = synod_member::reachable_voters(&store, backup.membership(), &security).await;
     let up = up.with_context(|| format!("cannot read the addresses in {}", store.display()))?;
-    refuse_quorum(backup.membership(), found.identity.member, &up)?;
+    ensure_no_quorum(backup.membership(), salvage.identity.member, &up)?;
 
     let revisions = backup.keyspaces().map(|(name, stats)| (name.to_owned(), stats.revision));
     let revisions = revisions.collect();
-    let beginning = ClusterBootstrap::single_member().context("the system has no randomness")?;
-    let new = beginning.identity();
+    let bootstrap = ClusterBootstrap::single_member().context("the system has no randomness")?;
+    let new = bootstrap.identity();
     stage::write(data_dir, |staged| {
-        restore(staged, backup, beginning)?;
-        let certificates = certify(config, data_dir, staged, new)?;
-        let report =
-            Report { found, revisions, new, certificates, up, kept: stage::kept(data_dir, new) };
+        restore(staged, backup, bootstrap)?;
+        let certificates = reissue_certificate(config, data_dir, staged, new)?;
+        let report = ForceReport {
+            salvage,
+            revisions,
+            new,
+            certificates,
+            up,
+            archive_dir: stage::archive_dir(data_dir, new),
+        };
         Ok(replace(&staged.force_report(), report.to_string().as_bytes(), Durability::Durable)?)
     })
 }
 
-fn restore(staged: &DataDir, mut backup: Backup, beginning: ClusterBootstrap) -> Result<()> {
+fn restore(staged: &DataDir, mut backup: Backup, bootstrap: ClusterBootstrap) -> Result<()> {
     for warning in mark_sagas(&mut backup)? {
         tracing::warn!("{warning}");
     }
     backup.skip_revisions(revisions_to_skip(SystemTime::now()));
-    Ok(synod_member::restore(&staged.store(), backup, beginning)?)
+    Ok(synod_member::restore(&staged.store(), backup, bootstrap)?)
 }
 
 /// This member counts, since an ordinary start would bring it back. Alone it is never in its own way.
-fn refuse_quorum(
+fn ensure_no_quorum(
     membership: &Membership,
     own: MemberId,
     up: &[(MemberId, String)],
@@ -123,27 +130,27 @@ fn refuse_quorum(
         "the old cluster still has a quorum: {} answers, and a forced cluster would run beside it; \
          nothing was changed. Start this member without --force-new-cluster, and remove lost members \
          with `synod member remove`. To give the old cluster up, stop its members first [SYN-0016]",
-        report::members(up)
+        report::format_members(up)
     );
     Err(Failure::new(FailureKind::Conflict, message))
 }
 
 /// A certificate names cluster and member, so the old one is of no use.
-fn certify(
-    config: &Config,
+fn reissue_certificate(
+    config: &MemberConfig,
     data_dir: &DataDir,
     staged: &DataDir,
     new: StoreIdentity,
-) -> Result<Certificates> {
+) -> Result<CertificateIssuer> {
     if !credentials_file(data_dir).exists() {
-        return Ok(Certificates::None);
+        return Ok(CertificateIssuer::None);
     }
     let file = authority_file(data_dir);
     let (authority, certificates) = match file.exists() {
-        true => (ClusterCa::load(&file)?, Certificates::SameAuthority),
-        false => (ClusterCa::create(new.cluster)?, Certificates::NewAuthority),
+        true => (ClusterCa::load(&file)?, CertificateIssuer::SameAuthority),
+        false => (ClusterCa::create(new.cluster)?, CertificateIssuer::NewAuthority),
     };
-    identity::certify(staged, &authority, new, &config.advertise_peer)?;
+    identity::issue_certificate(staged, &authority, new, &config.advertise_peer)?;
     Ok(certificates)
 }
 
@@ -152,9 +159,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_quorum_counts_this_member_and_needs_somebody_who_answers() {
+    fn quorum_counts_self_and_needs_a_running_voter() {
         // Voters, who answers, and whether member 1 is refused.
-        for (voters, up, is_refused) in [
+        for (voters, up, is_rejected) in [
             (&[1][..], &[][..], false),
             (&[1], &[1], true),
             (&[1, 2], &[2], true),
@@ -167,8 +174,8 @@ mod tests {
         ] {
             let membership = Membership::new(voters.iter().copied().map(MemberId::new));
             let up: Vec<_> = up.iter().map(|id| (MemberId::new(*id), String::new())).collect();
-            let judged = refuse_quorum(&membership, MemberId::new(1), &up);
-            assert_eq!(judged.is_err(), is_refused, "{voters:?}, {up:?}");
+            let result = ensure_no_quorum(&membership, MemberId::new(1), &up);
+            assert_eq!(result.is_err(), is_rejected, "{voters:?}, {up:?}");
         }
     }
 }

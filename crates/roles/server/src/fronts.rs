@@ -16,81 +16,84 @@ use synod_task::Tasks;
 use tokio::sync::watch;
 use tokio_rustls::rustls::ServerConfig;
 
-use crate::config::{self, Config, Listen};
-use crate::probes::{Native, Port, Serving, Stage};
+use crate::config::{self, ListenAddress, MemberConfig};
+use crate::startup_gate::{EtcdPort, NativePort, StartupStage, StoreFronts};
 
 /// Files and connections of other kinds: the store's own, those of its peers, of probes and of operators.
 /// Where there are few, half are for clients.
-const OTHER_FILES: usize = 512;
+const RESERVED_FILES: usize = 512;
 
 /// Connections at ports for probes and metrics alone. They have their own places, so that a member full of
 /// clients does not look dead.
 const PROBES_MAX: usize = 256;
 
 /// What is served. Ports are taken and probes answered from the start, clients as soon as the store works.
-pub(crate) struct Fronts {
+pub(crate) struct ServerFronts {
     tasks: Tasks,
     /// Says who answers.
-    stage: watch::Sender<Stage>,
+    stage: watch::Sender<StartupStage>,
     /// By what names clients reach this machine.
     names: Arc<[String]>,
     metrics: ConnectionMetrics,
     clients: ConnectionLimit,
-    tls: Option<ClientTls>,
+    tls: Option<ClientPortTls>,
 }
 
 /// How clients are shown in.
-struct ClientTls {
-    files: config::Tls,
+struct ClientPortTls {
+    files: config::ClientTlsFiles,
     listeners: ListenerTls,
     /// What the files held when they were last read whole.
-    read: watch::Sender<Arc<ServerConfig>>,
+    loaded: watch::Sender<Arc<ServerConfig>>,
 }
 
-impl Fronts {
+impl ServerFronts {
     /// Binds every address, reads the certificates, and answers probes below `tasks`. Clients may have as
     /// many connections as this process may open files, less those that it needs itself.
-    pub(crate) async fn open(config: &Config, files_max: u64, tasks: &Tasks) -> Result<Self> {
-        let tls = config.client_tls.clone().map(ClientTls::open).transpose()?;
-        let shown = tls.as_ref().map(|tls| &tls.listeners);
-        let (stage, stages) = watch::channel(Stage::default());
-        let port =
-            |is_for_clients| Port { is_for_clients, stage: stages.clone(), tasks: tasks.clone() };
+    pub(crate) async fn open(config: &MemberConfig, files_max: u64, tasks: &Tasks) -> Result<Self> {
+        let tls = config.client_tls.clone().map(ClientPortTls::open).transpose()?;
+        let listener_tls = tls.as_ref().map(|tls| &tls.listeners);
+        let (stage, stages) = watch::channel(StartupStage::default());
+        let port = |is_for_clients| EtcdPort {
+            is_for_clients,
+            stage: stages.clone(),
+            tasks: tasks.clone(),
+        };
         let (clients, probes) =
             (ConnectionLimit::new(clients_max(files_max)), ConnectionLimit::new(PROBES_MAX));
-        let list = [
+        let entries = [
             FrontServer::new(
                 "etcd",
-                bind(&config.listen_client, shown).await?,
+                bind(&config.listen_client, listener_tls).await?,
                 &clients,
                 port(true),
             ),
             FrontServer::new(
                 "probes",
-                bind(&config.listen_metrics, shown).await?,
+                bind(&config.listen_metrics, listener_tls).await?,
                 &probes,
                 port(false),
             ),
             FrontServer::new(
                 "native",
-                bind(&config.listen_native, shown).await?,
+                bind(&config.listen_native, listener_tls).await?,
                 &clients,
-                Native(stages),
+                NativePort(stages),
             ),
         ];
         let metrics = ConnectionMetrics::default();
-        list.into_iter().for_each(|entry| entry.start(&metrics, tasks));
+        entries.into_iter().for_each(|entry| entry.start(&metrics, tasks));
         let names = config.advertise_client.iter().filter_map(|url| host(url)).collect();
         Ok(Self { tasks: tasks.clone(), stage, names, metrics, clients, tls })
     }
 
     /// Lets operators ask how the member stands, which has no quorum yet: at its ports, and at `socket`.
-    pub(crate) fn wait(&self, api: &ClusterApi, socket: &Path) -> Result<()> {
-        let (listener, room) =
+    pub(crate) fn serve_diagnostics(&self, api: &ClusterApi, socket: &Path) -> Result<()> {
+        let (listener, limit) =
             (FrontListener::unix(socket)?, ConnectionLimit::new(synod_http::CONNECTIONS_MAX));
-        let entry = FrontServer::new("api", [listener], &room, api.unix_front(&self.tasks));
+        let entry = FrontServer::new("api", [listener], &limit, api.unix_front(&self.tasks));
         entry.start(&self.metrics, &self.tasks);
-        self.stage.send_replace(Stage::Waiting(api.clone(), Arc::clone(&self.names)));
+        self.stage.send_replace(StartupStage::Waiting(api.clone(), Arc::clone(&self.names)));
         Ok(())
     }
 
@@ -112,10 +115,10 @@ impl Fronts {
         native: synod_native::NativeFront,
     ) {
         if let Some(tls) = &self.tls {
-            tls.listeners.replace(Arc::clone(&tls.read.borrow()));
+            tls.listeners.replace(Arc::clone(&tls.loaded.borrow()));
         }
         let etcd = etcd.with_admin_api(api.service(&self.names));
-        self.stage.send_replace(Stage::Serving(Arc::new(Serving { etcd, native })));
+        self.stage.send_replace(StartupStage::Serving(Arc::new(StoreFronts { etcd, native })));
     }
 
     /// Reads the certificates for clients again. They count from the next handshake on.
@@ -123,13 +126,13 @@ impl Fronts {
         let Some(tls) = &self.tls else { return Ok(()) };
         let config = read_tls(&tls.files)?;
         let is_serving = self.stage.borrow().is_serving();
-        tls.listeners.replace(if is_serving { Arc::clone(&config) } else { early(&config) });
-        tls.read.send_replace(config);
+        tls.listeners.replace(if is_serving { Arc::clone(&config) } else { prefer_http1(&config) });
+        tls.loaded.send_replace(config);
         Ok(())
     }
 
     /// What the etcd front has to know of the others.
-    pub(crate) fn described(
+    pub(crate) fn etcd_options(
         &self,
         options: synod_etcd::EtcdFrontOptions,
     ) -> synod_etcd::EtcdFrontOptions {
@@ -140,7 +143,7 @@ impl Fronts {
 
 fn clients_max(files_max: u64) -> usize {
     let files_max = usize::try_from(files_max).unwrap_or(usize::MAX);
-    files_max.saturating_sub(OTHER_FILES).max(files_max / 2)
+    files_max.saturating_sub(RESERVED_FILES).max(files_max / 2)
 }
 
 fn host(url: &str) -> Option<String> {
@@ -149,11 +152,11 @@ fn host(url: &str) -> Option<String> {
 }
 
 pub(crate) async fn bind(
-    listens: &[Listen],
+    addresses: &[ListenAddress],
     tls: Option<&ListenerTls>,
 ) -> Result<Vec<FrontListener>> {
     let mut bound = Vec::new();
-    for Listen { address, is_tls } in listens {
+    for ListenAddress { address, is_tls } in addresses {
         let listener = FrontListener::tcp(*address).await.map_err(|error| {
             let message = format!("{:#}; nothing was started", anyhow::Error::from(error));
             Failure::new(FailureKind::Conflict, message)
@@ -166,18 +169,18 @@ pub(crate) async fn bind(
     Ok(bound)
 }
 
-impl ClientTls {
-    fn open(files: config::Tls) -> Result<Self> {
+impl ClientPortTls {
+    fn open(files: config::ClientTlsFiles) -> Result<Self> {
         let config = read_tls(&files)?;
         Ok(Self {
             files,
-            listeners: ListenerTls::new(early(&config)),
-            read: watch::Sender::new(config),
+            listeners: ListenerTls::new(prefer_http1(&config)),
+            loaded: watch::Sender::new(config),
         })
     }
 }
 
-fn read_tls(files: &config::Tls) -> Result<Arc<ServerConfig>> {
+fn read_tls(files: &config::ClientTlsFiles) -> Result<Arc<ServerConfig>> {
     let read =
         |path: &Path| fs::read(path).with_context(|| format!("cannot read {}", path.display()));
     let authorities = files.client_ca.as_deref().map(read).transpose()?;
@@ -188,10 +191,10 @@ fn read_tls(files: &config::Tls) -> Result<Arc<ServerConfig>> {
 
 /// As long as only probes are answered, HTTP/1.1 is preferred: then clients of gRPC, which have no choice,
 /// are told apart.
-fn early(config: &ServerConfig) -> Arc<ServerConfig> {
-    let mut early = config.clone();
-    early.alpn_protocols.reverse();
-    Arc::new(early)
+fn prefer_http1(config: &ServerConfig) -> Arc<ServerConfig> {
+    let mut startup = config.clone();
+    startup.alpn_protocols.reverse();
+    Arc::new(startup)
 }
 
 #[cfg(test)]
@@ -199,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_leave_files_for_the_store() {
+    fn client_limit_reserves_file_descriptors() {
         for (files, clients) in [(256, 128), (1024, 512), (4096, 3584), (1 << 20, (1 << 20) - 512)]
         {
             assert_eq!(clients_max(files), clients, "{files}");

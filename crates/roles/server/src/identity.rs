@@ -22,32 +22,35 @@ use synod_net::{JoinRequestError, JoinSecurity, PeerSecurity};
 use synod_operation::{Failure, FailureKind};
 use synod_sys::file::{Durability, replace};
 
-use crate::config::{Config, Join, Listen, Openness, PeerTls, Start, usage};
-use crate::joined;
+use crate::config::{
+    BootstrapMode, InsecureListenPolicy, JoinConfig, ListenAddress, MemberConfig, PeerTlsFiles,
+    usage_error,
+};
+use crate::pending_join;
 
 /// The pause before a cluster that does not answer is asked again.
-const AGAIN: Duration = Duration::from_secs(1);
+const JOIN_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long the restart of a member waits for the cluster that its --join names.
-const ASK_MAX: Duration = Duration::from_secs(1);
+const CLUSTER_ID_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often it is asked: members that are started together may come up in any order.
-const TRIES: u32 = 30;
+const JOIN_ATTEMPTS: u32 = 30;
 /// How long a cluster is asked that answers that it can't let anybody in now. One that joins before this one
 /// may have much to read before it makes room.
-const BUSY_MAX: Duration = Duration::from_secs(600);
+const BUSY_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// What the member begins with if its directory is empty, and how it is reached.
-pub(crate) async fn find(
-    config: &Config,
+pub(crate) async fn resolve(
+    config: &MemberConfig,
     data_dir: &DataDir,
 ) -> Result<(Option<ClusterBootstrap>, Option<PeerNetworkOptions>)> {
     let known =
         identity(&data_dir.store()).map_err(synod_datadir::start_failure::from_open_error)?;
     if let Some(known) = known {
-        refuse_other_cluster(config, data_dir, known).await?;
+        check_join_target(config, data_dir, known).await?;
         tracing::info!(
             "the data directory says which member this is; --initial-cluster and --join change nothing"
         );
-        if config.makes_authority && !credentials_file(data_dir).exists() {
+        if config.creates_authority && !credentials_file(data_dir).exists() {
             tracing::warn!(
                 "--init has no effect: it makes certificates only for an empty data directory, and this \
                  one has data and no certificate. To have certificates, restore the backup with `synod \
@@ -56,42 +59,51 @@ pub(crate) async fn find(
         }
         return Ok((None, network(config, data_dir)?));
     }
-    let beginning = match &config.start {
-        Start::New(cluster) => {
-            let beginning =
-                cluster.bootstrap_config(&config.name).map_err(|e| usage(e.to_string()))?;
-            if config.makes_authority {
-                let authority = ClusterCa::create(beginning.identity().cluster)?;
-                certify(data_dir, &authority, beginning.identity(), &config.advertise_peer)?;
+    let bootstrap = match &config.start {
+        BootstrapMode::New(cluster) => {
+            let bootstrap =
+                cluster.bootstrap_config(&config.name).map_err(|e| usage_error(e.to_string()))?;
+            if config.creates_authority {
+                let authority = ClusterCa::create(bootstrap.identity().cluster)?;
+                issue_certificate(
+                    data_dir,
+                    &authority,
+                    bootstrap.identity(),
+                    &config.advertise_peer,
+                )?;
             }
-            beginning
+            bootstrap
         }
-        Start::Join(cluster) => match joined::resume(config, data_dir, cluster.token.as_ref())? {
-            Some(beginning) => beginning,
-            None => join_any(config, data_dir, cluster).await?,
-        },
+        BootstrapMode::Join(cluster) => {
+            match pending_join::resume(config, data_dir, cluster.token.as_ref())? {
+                Some(bootstrap) => bootstrap,
+                None => join_any(config, data_dir, cluster).await?,
+            }
+        }
     };
-    Ok((Some(beginning), network(config, data_dir)?))
+    Ok((Some(bootstrap), network(config, data_dir)?))
 }
 
 /// A directory with data never joins. Were it started all the same, the operator who means to add its machine to a new
 /// cluster would bring the old one back.
-async fn refuse_other_cluster(
-    config: &Config,
+async fn check_join_target(
+    config: &MemberConfig,
     data_dir: &DataDir,
     own: StoreIdentity,
 ) -> Result<()> {
-    let Start::Join(Join { peers, token, may_add: true }) = &config.start else { return Ok(()) };
+    let BootstrapMode::Join(JoinConfig { peers, token, may_add: true }) = &config.start else {
+        return Ok(());
+    };
     // The flags of a forced member still name the old cluster.
     if data_dir.force_report().exists() {
         return Ok(());
     }
     let security = match token {
         Some(token) => JoinSecurity::Trust(ClusterTrust::Digest(token.authority())),
-        None => stranger(network(config, data_dir)?.map(|network| network.security)),
+        None => non_member_security(network(config, data_dir)?.map(|network| network.security)),
     };
     for address in peers.iter().map(|url| host_and_port(url).unwrap_or_else(|| url.clone())) {
-        let found = query_cluster_id(&address, security.clone(), ASK_MAX).await;
+        let found = query_cluster_id(&address, security.clone(), CLUSTER_ID_TIMEOUT).await;
         if let Some(other) = found.filter(|found| *found != own.cluster) {
             let message = format!(
                 "{} holds a member of cluster {}, but --join leads to cluster {other} at {address}; \
@@ -107,7 +119,7 @@ async fn refuse_other_cluster(
 }
 
 /// How to make sure of members without speaking as one of them.
-pub(crate) fn stranger(security: Option<PeerSecurity>) -> JoinSecurity {
+pub(crate) fn non_member_security(security: Option<PeerSecurity>) -> JoinSecurity {
     match security {
         Some(PeerSecurity::MemberCertificates(own)) => {
             JoinSecurity::Trust(ClusterTrust::Authority(own.authority_certificate().clone()))
@@ -120,14 +132,14 @@ pub(crate) fn stranger(security: Option<PeerSecurity>) -> JoinSecurity {
 }
 
 /// What the member of this directory was called when it last started.
-pub fn name_before(data_dir: &DataDir) -> Result<Option<String>> {
+pub fn saved_name(data_dir: &DataDir) -> Result<Option<String>> {
     let name = DataDir::read_trusted(&data_dir.member_name())?;
     Ok(name.map(|name| name.trim().to_owned()))
 }
 
 /// Notes what the member is called, for starts that do not say so.
-pub fn keep_name(data_dir: &DataDir, name: &str) -> Result<()> {
-    if name_before(data_dir)?.as_deref() == Some(name) {
+pub fn save_name(data_dir: &DataDir, name: &str) -> Result<()> {
+    if saved_name(data_dir)?.as_deref() == Some(name) {
         return Ok(());
     }
     let path = data_dir.member_name();
@@ -141,7 +153,7 @@ pub fn authority_file(data_dir: &DataDir) -> PathBuf {
 }
 
 /// Gives the data directory `authority`, and a certificate of it for the member that is reached at `urls`.
-pub fn certify(
+pub fn issue_certificate(
     data_dir: &DataDir,
     authority: &ClusterCa,
     StoreIdentity { cluster, member }: StoreIdentity,
@@ -154,19 +166,23 @@ pub fn certify(
     Ok(authority.save(&authority_file(data_dir))?)
 }
 
-async fn join_any(config: &Config, data_dir: &DataDir, cluster: &Join) -> Result<ClusterBootstrap> {
+async fn join_any(
+    config: &MemberConfig,
+    data_dir: &DataDir,
+    cluster: &JoinConfig,
+) -> Result<ClusterBootstrap> {
     if cluster.peers.is_empty() {
         let message = "there is nobody to join: --initial-cluster names this member only, and with \
                        --initial-cluster-state existing it names those that run, too";
-        return Err(usage(message.to_owned()).into());
+        return Err(usage_error(message.to_owned()).into());
     }
-    try_peer_port(config)?;
+    check_peer_port(config)?;
     let hosts = host_credentials(config)?;
-    let mut last = None;
-    let (mut tries, begun) = (0, Instant::now());
-    while tries < TRIES {
-        tries += 1;
-        let mut foreign = None;
+    let mut last_error = None;
+    let (mut attempts, started) = (0, Instant::now());
+    while attempts < JOIN_ATTEMPTS {
+        attempts += 1;
+        let mut protocol_error = None;
         for url in &cluster.peers {
             let address = host_and_port(url).unwrap_or_else(|| url.clone());
             let request = JoinRequest {
@@ -175,15 +191,15 @@ async fn join_any(config: &Config, data_dir: &DataDir, cluster: &Join) -> Result
                 host_credentials: hosts.clone(),
                 may_add: cluster.may_add,
                 feature_level: config.feature_level,
-                allow_insecure: config.openness != Openness::Refused,
+                allow_insecure: config.insecure_listen != InsecureListenPolicy::Deny,
             };
             match join(&address, request).await {
-                Ok((beginning, credentials)) => {
+                Ok((bootstrap, credentials)) => {
                     if let Some(credentials) = credentials {
-                        joined::keep(config, data_dir, cluster.token.as_ref(), &beginning)?;
+                        pending_join::save(config, data_dir, cluster.token.as_ref(), &bootstrap)?;
                         credentials.save(&credentials_file(data_dir))?;
                     }
-                    return Ok(beginning);
+                    return Ok(bootstrap);
                 }
                 Err(JoinClusterError::Rejected(reason)) => {
                     return Err(Failure::new(
@@ -194,23 +210,26 @@ async fn join_any(config: &Config, data_dir: &DataDir, cluster: &Join) -> Result
                 }
                 // Others may be named rightly.
                 Err(JoinClusterError::Request(error @ JoinRequestError::WrongProtocol(_))) => {
-                    foreign = Some(error)
+                    protocol_error = Some(error)
                 }
                 Err(error) => {
-                    if matches!(error, JoinClusterError::Busy(_)) && begun.elapsed() < BUSY_MAX {
-                        tries = 0;
+                    if matches!(error, JoinClusterError::Busy(_))
+                        && started.elapsed() < BUSY_TIMEOUT
+                    {
+                        attempts = 0;
                     }
                     tracing::info!(address, %error, "the cluster can't be joined yet");
-                    last = Some(error);
+                    last_error = Some(error);
                 }
             }
         }
-        if let Some(error) = foreign {
-            return Err(usage(error.to_string()).into());
+        if let Some(error) = protocol_error {
+            return Err(usage_error(error.to_string()).into());
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(JOIN_RETRY_DELAY).await;
     }
-    let reason = last.map_or_else(|| "no member was named".to_owned(), |error| error.to_string());
+    let reason =
+        last_error.map_or_else(|| "no member was named".to_owned(), |error| error.to_string());
     Err(Failure::new(
         FailureKind::Unreachable,
         format!("the cluster could not be joined: {reason}"),
@@ -219,8 +238,8 @@ async fn join_any(config: &Config, data_dir: &DataDir, cluster: &Join) -> Result
 }
 
 /// A port that is taken should cost no token, and leave no learner at an address that is somebody else's.
-fn try_peer_port(config: &Config) -> Result<(), Failure> {
-    config.listen_peer.iter().try_for_each(|Listen { address, .. }| {
+fn check_peer_port(config: &MemberConfig) -> Result<(), Failure> {
+    config.listen_peer.iter().try_for_each(|ListenAddress { address, .. }| {
         TcpListener::bind(address).map(drop).map_err(|error| {
             let message =
                 format!("can't listen for peers on {address}: {error}; nothing was joined");
@@ -229,16 +248,19 @@ fn try_peer_port(config: &Config) -> Result<(), Failure> {
     })
 }
 
-fn host_credentials(config: &Config) -> Result<Option<HostCredentials>> {
-    let open = |tls: &PeerTls| HostCredentials::open(&tls.certificate, &tls.key, &tls.ca);
+fn host_credentials(config: &MemberConfig) -> Result<Option<HostCredentials>> {
+    let open = |tls: &PeerTlsFiles| HostCredentials::open(&tls.certificate, &tls.key, &tls.ca);
     Ok(config.peer_tls.as_ref().map(open).transpose()?)
 }
 
-pub(crate) fn network(config: &Config, data_dir: &DataDir) -> Result<Option<PeerNetworkOptions>> {
+pub(crate) fn network(
+    config: &MemberConfig,
+    data_dir: &DataDir,
+) -> Result<Option<PeerNetworkOptions>> {
     let listen = match config.listen_peer[..] {
         [] => return Ok(None),
         [ref listen] => listen.address,
-        _ => return Err(usage("other members reach this one at one address".into()).into()),
+        _ => return Err(usage_error("other members reach this one at one address".into()).into()),
     };
     let security = security(config, data_dir, listen)?;
     let authority = authority_file(data_dir);
@@ -247,7 +269,7 @@ pub(crate) fn network(config: &Config, data_dir: &DataDir) -> Result<Option<Peer
 }
 
 /// How members make sure of each other.
-fn security(config: &Config, data_dir: &DataDir, listen: SocketAddr) -> Result<PeerSecurity> {
+fn security(config: &MemberConfig, data_dir: &DataDir, listen: SocketAddr) -> Result<PeerSecurity> {
     let own = credentials_file(data_dir);
     if own.exists() {
         if config.peer_tls.is_some() {
@@ -261,7 +283,7 @@ fn security(config: &Config, data_dir: &DataDir, listen: SocketAddr) -> Result<P
     if listen.ip().is_loopback() {
         return Ok(PeerSecurity::LoopbackOnly);
     }
-    if config.openness == Openness::Refused {
+    if config.insecure_listen == InsecureListenPolicy::Deny {
         let message = format!(
             "whoever reaches {listen} could speak for a member of the cluster; start the first member \
              with --init and the others with --join and a token, listen on 127.0.0.1, or say \

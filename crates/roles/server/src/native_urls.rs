@@ -4,11 +4,11 @@ use std::net::{IpAddr, SocketAddr};
 
 use synod_member::host_and_port;
 
-use crate::config::{Config, Listen};
+use crate::config::{ListenAddress, MemberConfig};
 
 /// The URLs of the native listeners. Clients know a machine by the hosts that it advertises to them, and its
 /// certificate names these. So a native listener has those hosts wherever it shares the client listener's address.
-pub(crate) fn of(config: &Config) -> Vec<String> {
+pub(crate) fn from_config(config: &MemberConfig) -> Vec<String> {
     urls(
         &config.listen_native,
         &config.listen_client,
@@ -18,21 +18,23 @@ pub(crate) fn of(config: &Config) -> Vec<String> {
 }
 
 fn urls(
-    native: &[Listen],
-    clients: &[Listen],
-    for_clients: &[String],
-    for_peers: &[String],
+    native: &[ListenAddress],
+    clients: &[ListenAddress],
+    client_urls: &[String],
+    peer_urls: &[String],
 ) -> Vec<String> {
     let mut urls = Vec::new();
-    for Listen { address, is_tls } in native.iter().filter(|listen| listen.address.port() != 0) {
+    for ListenAddress { address, is_tls } in
+        native.iter().filter(|listen| listen.address.port() != 0)
+    {
         let mut hosts = Vec::new();
         if address.ip().is_unspecified() {
-            hosts.extend(for_clients.iter().chain(for_peers).filter_map(|url| host(url)));
+            hosts.extend(client_urls.iter().chain(peer_urls).filter_map(|url| host(url)));
         } else {
             if clients.iter().any(|client| client.address.ip() == address.ip()) {
-                hosts.extend(for_clients.iter().filter_map(|url| host(url)));
+                hosts.extend(client_urls.iter().filter_map(|url| host(url)));
             }
-            hosts.push(host_of(*address));
+            hosts.push(ip_host(*address));
         }
         let scheme = if *is_tls { "synods" } else { "synod" };
         for url in hosts.iter().map(|host| format!("{scheme}://{host}:{}", address.port())) {
@@ -48,7 +50,7 @@ fn host(url: &str) -> Option<String> {
     host_and_port(url)?.rsplit_once(':').map(|(host, _)| host.to_owned())
 }
 
-fn host_of(address: SocketAddr) -> String {
+fn ip_host(address: SocketAddr) -> String {
     match address.ip() {
         IpAddr::V4(ip) => ip.to_string(),
         IpAddr::V6(ip) => format!("[{ip}]"),
@@ -60,9 +62,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_native_listener_is_announced_under_the_hosts_that_lead_there() {
-        let listen = |text| Listen::parse_all(text).expect("addresses");
-        let (for_clients, for_peers) =
+    fn advertises_hosts_that_reach_listener() {
+        let listen = |text| ListenAddress::parse_all(text).expect("addresses");
+        let (client_urls, peer_urls) =
             (["https://n1:2379".into()], ["http://10.0.0.1:2380".into()]);
         for (native, expected) in [
             ("0.0.0.0:7", &["synod://n1:7", "synod://10.0.0.1:7"][..]),
@@ -70,7 +72,7 @@ mod tests {
             ("[::1]:7", &["synod://[::1]:7"]),
             ("127.0.0.1:0", &[]),
         ] {
-            let found = urls(&listen(native), &listen("10.0.0.2:2379"), &for_clients, &for_peers);
+            let found = urls(&listen(native), &listen("10.0.0.2:2379"), &client_urls, &peer_urls);
             assert_eq!(found, expected, "{native}");
         }
     }

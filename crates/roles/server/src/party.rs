@@ -16,58 +16,63 @@ use synod_party::PbftService as _;
 use synod_pbft::{EpochChain, PublicKey, Roster, RosterMember};
 use synod_task::Tasks;
 
-use crate::config::{Config, Listen, usage};
-use crate::fronts::{Fronts, bind};
+use crate::config::{ListenAddress, MemberConfig, usage_error};
+use crate::fronts::{ServerFronts, bind};
 
 /// Who the member is, and where it listens for members and for clients with keys.
 #[derive(Debug)]
-pub struct Party {
+pub struct PbftServerConfig {
     pub name: String,
     epochs: EpochChain,
     key: SigningKey,
     listen_peer: SocketAddr,
-    listen_native: Vec<Listen>,
+    listen_native: Vec<ListenAddress>,
 }
 
 /// Addresses from the command line, which go before the roster's.
 #[derive(Clone, Copy, Debug)]
-pub struct Given<'a> {
+pub struct ListenOverrides<'a> {
     pub peer: Option<&'a str>,
     pub native: Option<&'a str>,
 }
 
-impl Party {
-    pub fn read(roster: &Path, key_file: &Path, given: Given<'_>) -> Result<Self, Failure> {
-        let epochs = synod_pbft_client::read_roster(roster).map_err(explained)?;
+impl PbftServerConfig {
+    pub fn read(
+        roster: &Path,
+        key_file: &Path,
+        overrides: ListenOverrides<'_>,
+    ) -> Result<Self, Failure> {
+        let epochs = synod_pbft_client::read_roster(roster).map_err(to_usage_error)?;
         let key = read_key(key_file)?;
         let public = PublicKey(key.public_key());
         let Some(RosterMember { name, peer_address, client_address, .. }) =
             epochs.current().roster.member_by_key(public)
         else {
-            return Err(usage(format!(
+            return Err(usage_error(format!(
                 "{} lists no member with the key in {} ({public}); if the member was added or given this \
                  key later, start it with the file that `synod roster export` writes",
                 roster.display(),
                 key_file.display()
             )));
         };
-        let listen =
-            |given: Option<&str>, listed| given.map_or_else(|| listen_at(listed), Listen::parse);
-        let listen_peer = listen(given.peer, peer_address)?.address;
-        let listen_native = vec![listen(given.native, client_address)?];
+        let listen = |overrides: Option<&str>, listed| {
+            overrides.map_or_else(|| listen_address(listed), ListenAddress::parse)
+        };
+        let listen_peer = listen(overrides.peer, peer_address)?.address;
+        let listen_native = vec![listen(overrides.native, client_address)?];
         Ok(Self { name: name.clone(), epochs, key, listen_peer, listen_native })
     }
 
     /// Opens the member, and serves its native port below `clients`.
     pub(crate) async fn open(
         self,
-        config: &Config,
+        config: &MemberConfig,
         data_dir: &DataDir,
-        fronts: &Fronts,
+        fronts: &ServerFronts,
         (tasks, clients): (&Tasks, &Tasks),
     ) -> Result<PbftMember> {
         let listeners = bind(&self.listen_native, None).await?;
-        let in_file = self.epochs.current().roster.clone();
+        let file_roster = self.epochs.current().roster.clone();
         let mut options =
             PbftMemberOptions::new(data_dir.pbft(), self.key, self.epochs, self.listen_peer);
         options.client_urls.clone_from(&config.advertise_client);
@@ -83,23 +88,23 @@ impl Party {
         // A member that cannot answer has stopped, which the caller reports.
         let overview = member.cluster().overview().await;
         if let Ok((_, epochs)) = overview {
-            log_roster(&self.name, &in_file, &epochs.current().roster);
+            log_roster(&self.name, &file_roster, &epochs.current().roster);
         }
         Ok(member)
     }
 }
 
 /// Other lines of the log name peers by their ids alone.
-fn log_roster(name: &str, in_file: &Roster, newest: &Roster) {
+fn log_roster(name: &str, file_roster: &Roster, newest: &Roster) {
     let ids: Vec<String> =
-        newest.members().iter().map(|it| format!("{}={}", it.name, it.id)).collect();
+        newest.members().iter().map(|member| format!("{}={}", member.name, member.id)).collect();
     let members = ids.join(" ");
     tracing::info!(members, "the ids of the members");
     let addresses = |roster: &Roster| {
         let member = roster.members().iter().find(|member| member.name == name)?;
         Some(format!("peer {}, client {}", member.peer_address, member.client_address))
     };
-    if let (Some(old), Some(new)) = (addresses(in_file), addresses(newest))
+    if let (Some(old), Some(new)) = (addresses(file_roster), addresses(newest))
         && old != new
     {
         tracing::warn!(
@@ -110,26 +115,26 @@ fn log_roster(name: &str, in_file: &Roster, newest: &Roster) {
 }
 
 pub(crate) fn read_key(file: &Path) -> Result<SigningKey, Failure> {
-    SigningKey::read(file).map_err(explained)
+    SigningKey::read(file).map_err(to_usage_error)
 }
 
-fn explained(error: impl std::error::Error + Send + Sync + 'static) -> Failure {
-    usage(format!("{:#}", anyhow::Error::new(error)))
+fn to_usage_error(error: impl std::error::Error + Send + Sync + 'static) -> Failure {
+    usage_error(format!("{:#}", anyhow::Error::new(error)))
 }
 
 /// Where to listen so as to be reached at `host:port`. A name or a public address need not be one of this
 /// machine's own, so only a loopback address is taken as it is.
-fn listen_at(listed: &str) -> Result<Listen, Failure> {
+fn listen_address(listed: &str) -> Result<ListenAddress, Failure> {
     let split = listed.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
     let (host, port) =
-        split.ok_or_else(|| usage(format!("{listed:?} in the roster is no host:port")))?;
+        split.ok_or_else(|| usage_error(format!("{listed:?} in the roster is no host:port")))?;
     let ip = match host.trim_matches(['[', ']']).parse::<IpAddr>() {
         Ok(ip) if ip.is_loopback() => ip,
         Ok(IpAddr::V6(_)) => Ipv6Addr::UNSPECIFIED.into(),
         Err(_) if host == "localhost" => Ipv4Addr::LOCALHOST.into(),
         Ok(IpAddr::V4(_)) | Err(_) => Ipv4Addr::UNSPECIFIED.into(),
     };
-    Ok(Listen { address: SocketAddr::new(ip, port), is_tls: false })
+    Ok(ListenAddress { address: SocketAddr::new(ip, port), is_tls: false })
 }
 
 #[cfg(test)]
@@ -137,8 +142,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_listens_beyond_loopback_only_if_the_roster_lists_it_there() {
-        for (listed, listened) in [
+    fn uses_wildcard_only_for_non_loopback_hosts() {
+        for (listed, expected) in [
             ("127.0.0.2:7001", "127.0.0.2:7001"),
             ("localhost:7001", "127.0.0.1:7001"),
             ("[::1]:7001", "[::1]:7001"),
@@ -146,8 +151,8 @@ mod tests {
             ("store.example.org:7001", "0.0.0.0:7001"),
             ("[2001:db8::1]:7001", "[::]:7001"),
         ] {
-            assert_eq!(listen_at(listed).expect("it is one").address.to_string(), listened);
+            assert_eq!(listen_address(listed).expect("it is one").address.to_string(), expected);
         }
-        assert!(listen_at("store.example.org").is_err());
+        assert!(listen_address("store.example.org").is_err());
     }
 }

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_skip_grows_with_the_clock_and_has_a_minimum() {
+    fn skip_grows_with_time_from_minimum() {
         assert_eq!(revisions_to_skip(UNIX_EPOCH), REVISIONS_SKIPPED);
         let later = UNIX_EPOCH + SKIP_EPOCH + Duration::from_secs(2);
         assert_eq!(revisions_to_skip(later), REVISIONS_SKIPPED + 200_000);

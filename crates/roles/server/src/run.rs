@@ -20,49 +20,49 @@ use synod_store::{Cluster, Consistency, Error, MemberInfo, Store};
 use synod_task::{TaskKind, Tasks};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::certificates::Certificates;
-use crate::config::{Config, Limits};
-use crate::fronts::Fronts;
-use crate::party::{Party, read_key};
-use crate::{budgets, force, identity, joined, whereabouts};
+use crate::certificates::ServerCertificates;
+use crate::config::{EtcdLimits, MemberConfig};
+use crate::fronts::ServerFronts;
+use crate::party::{PbftServerConfig, read_key};
+use crate::{advertised_urls, budgets, force, identity, pending_join};
 
 /// How long connections get to finish what they are at.
-const STOP_DEADLINE: Duration = Duration::from_secs(10);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The pause before the store is asked again for what the front needs. Most often too few members
 /// are up for anything yet.
-const AGAIN: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// How often a member logs that it still waits for its first comparison of checksums.
 const WAIT_LOG_INTERVAL: Duration = Duration::from_secs(7);
 
 /// Files that a process may open where nobody has said anything else.
-const FILES_USUAL: u64 = 1024;
+const DEFAULT_OPEN_FILES: u64 = 1024;
 
 /// When a member stopped without an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shutdown {
+pub enum ServerShutdown {
     AfterStart,
     /// A signal arrived before the member had started.
     DuringStart,
 }
 
 /// Runs the member until it is asked to end.
-pub fn run(config: &Config, party: Option<Party>) -> Result<Shutdown> {
+pub fn run(config: &MemberConfig, pbft: Option<PbftServerConfig>) -> Result<ServerShutdown> {
     log_to_stderr(None);
     synod_sys::signal::ignore_write_signals();
     synod_sys::memory::use_single_arena();
     // Fewer open files than wished for is no reason not to start.
     let files_max = synod_sys::limit::raise_open_files().unwrap_or_else(|error| {
         tracing::warn!(%error, "the limit of open files stays as it is");
-        FILES_USUAL
+        DEFAULT_OPEN_FILES
     });
     let data_dir = DataDir::resolve(Some(config.data_dir.clone()))?;
     data_dir.reject_etcd_data()?;
     if config.forces_new_cluster && data_dir.pbft().exists() {
-        return Err(force::refusal_of_pbft().into());
+        return Err(force::pbft_unsupported().into());
     }
-    data_dir.reject_other_consensus(party.is_some())?;
+    data_dir.reject_other_consensus(pbft.is_some())?;
     data_dir.create()?;
     let _lock = start_failure::lock_for_member(&data_dir)?;
     // The member's log and its peers have threads of their own, which need one processor together.
@@ -73,17 +73,17 @@ pub fn run(config: &Config, party: Option<Party>) -> Result<Shutdown> {
         .enable_all()
         .build()
         .context("the runtime could not start")?;
-    synod_task::block_on(&runtime, serve(config, party, &data_dir, files_max))
+    synod_task::block_on(&runtime, serve(config, pbft, &data_dir, files_max))
 }
 
 /// The member, under either protocol.
-enum Running {
+enum RunningMember {
     Pbft(Box<PbftMember>),
     Raft(Box<Member>),
 }
 
-impl Running {
-    fn ports(&self) -> (Arc<dyn Store>, Arc<dyn Cluster>) {
+impl RunningMember {
+    fn handles(&self) -> (Arc<dyn Store>, Arc<dyn Cluster>) {
         match self {
             Self::Pbft(member) => (Arc::new(member.store()), Arc::new(member.cluster())),
             Self::Raft(member) => (Arc::new(member.store()), Arc::new(member.cluster())),
@@ -91,7 +91,7 @@ impl Running {
     }
 
     async fn native_front(&self, tasks: &Tasks) -> Result<synod_native::NativeFront, Error> {
-        let (store, cluster) = self.ports();
+        let (store, cluster) = self.handles();
         match self {
             Self::Pbft(member) => {
                 synod_native::NativeFront::for_pbft(store, Arc::new(member.cluster()), tasks).await
@@ -123,11 +123,11 @@ impl Running {
 }
 
 async fn serve(
-    config: &Config,
-    party: Option<Party>,
+    config: &MemberConfig,
+    pbft: Option<PbftServerConfig>,
     data_dir: &DataDir,
     files_max: u64,
-) -> Result<Shutdown> {
+) -> Result<ServerShutdown> {
     let signing_key = config.signing_key.as_deref().map(read_key).transpose()?;
     let mut interrupts = Interrupts::new()?;
     // A hangup that comes during the start is acted on after it.
@@ -135,27 +135,27 @@ async fn serve(
     let tasks = Tasks::new();
     let clients = tasks.child();
     // Before anything is written: a port that is taken should cost nothing.
-    let fronts = Fronts::open(config, files_max, &clients).await?;
+    let fronts = ServerFronts::open(config, files_max, &clients).await?;
     let opened = async {
-        match party {
-            Some(party) => {
-                let member = party.open(config, data_dir, &fronts, (&tasks, &clients)).await?;
-                Ok(Running::Pbft(Box::new(member)))
+        match pbft {
+            Some(pbft) => {
+                let member = pbft.open(config, data_dir, &fronts, (&tasks, &clients)).await?;
+                Ok(RunningMember::Pbft(Box::new(member)))
             }
-            None => open(config, data_dir, &tasks).await.map(Box::new).map(Running::Raft),
+            None => open(config, data_dir, &tasks).await.map(Box::new).map(RunningMember::Raft),
         }
     };
     let member = tokio::select! {
         biased;
-        () = interrupts.next() => return Ok(Shutdown::DuringStart),
+        () = interrupts.next() => return Ok(ServerShutdown::DuringStart),
         member = opened => member?,
     };
-    let certificates = Certificates::new(config, data_dir);
+    let certificates = ServerCertificates::new(config, data_dir);
     if let Some(member) = member.raft() {
         let certificates = certificates.clone();
-        member.set_certificate_source(move || certificates.ends());
+        member.set_certificate_source(move || certificates.expiries());
     }
-    let ended = tokio::select! {
+    let result = tokio::select! {
         biased;
         () = interrupts.next() => Ok(()),
         never = reload(hangups, &certificates, &fronts, member.raft()) => match never {},
@@ -173,22 +173,22 @@ async fn serve(
     // Clients that still wait for the store are hung up on.
     drop(fronts);
     // Leadership goes first, so that clients who are turned away find another member that works.
-    if let Running::Raft(member) = &member {
+    if let RunningMember::Raft(member) = &member {
         member.step_down().await;
     }
     // What is overdue is logged.
-    let _ = clients.shutdown(STOP_DEADLINE).await;
+    let _ = clients.shutdown(SHUTDOWN_TIMEOUT).await;
     member.shutdown().await;
-    let _ = tasks.shutdown(STOP_DEADLINE).await;
+    let _ = tasks.shutdown(SHUTDOWN_TIMEOUT).await;
     tracing::info!("stopped");
-    ended.map(|()| Shutdown::AfterStart)
+    result.map(|()| ServerShutdown::AfterStart)
 }
 
 /// Reads the certificates again at each SIGHUP.
 async fn reload(
     mut hangups: Signal,
-    certificates: &Certificates,
-    fronts: &Fronts,
+    certificates: &ServerCertificates,
+    fronts: &ServerFronts,
     member: Option<&Member>,
 ) -> Infallible {
     while hangups.recv().await.is_some() {
@@ -197,17 +197,17 @@ async fn reload(
     pending().await
 }
 
-async fn open(config: &Config, data_dir: &DataDir, tasks: &Tasks) -> Result<Member> {
+async fn open(config: &MemberConfig, data_dir: &DataDir, tasks: &Tasks) -> Result<Member> {
     force::run(config, data_dir).await?;
-    let (beginning, network) = identity::find(config, data_dir).await?;
+    let (bootstrap, network) = identity::resolve(config, data_dir).await?;
     let peer_urls = match network.as_ref().map(|network| &network.security) {
         Some(PeerSecurity::MemberCertificates(_) | PeerSecurity::HostCertificates(_)) => {
-            whereabouts::with_tls(&config.advertise_peer)
+            advertised_urls::with_tls(&config.advertise_peer)
         }
         _ => config.advertise_peer.clone(),
     };
     let mut options = synod_member::MemberOptions::new(data_dir.store());
-    options.bootstrap = beginning;
+    options.bootstrap = bootstrap;
     options.network = network;
     options.is_moved = config.is_moved;
     options.authority_file = Some(identity::authority_file(data_dir));
@@ -218,61 +218,61 @@ async fn open(config: &Config, data_dir: &DataDir, tasks: &Tasks) -> Result<Memb
     let member = Member::open(options).map_err(start_failure::from_open_error)?;
     let identity = member.identity();
     tracing::info!(name = config.name, member = %identity.member, cluster = %identity.cluster, "up");
-    if let Err(error) = identity::keep_name(data_dir, &config.name) {
+    if let Err(error) = identity::save_name(data_dir, &config.name) {
         // A full disk ends no member that could work.
         tracing::warn!("{error:#}");
     }
-    whereabouts::warn_of_hidden_clients(config);
+    advertised_urls::warn_if_clients_loopback_only(config);
     member.announce(MemberAnnouncement {
         name: config.name.clone(),
         peer_urls,
         client_urls: config.advertise_client.clone(),
-        native_urls: crate::native_urls::of(config),
+        native_urls: crate::native_urls::from_config(config),
     });
     Ok(member)
 }
 
 /// Serves clients as soon as the store works, and for ever.
 async fn serve_clients(
-    config: &Config,
+    config: &MemberConfig,
     data_dir: &DataDir,
-    member: &Running,
+    member: &RunningMember,
     signing_key: Option<SigningKey>,
-    fronts: &Fronts,
+    fronts: &ServerFronts,
     tasks: &Tasks,
 ) -> Result<Infallible> {
-    let (store, cluster) = member.ports();
+    let (store, cluster) = member.handles();
     let api = ClusterApi::new(Arc::clone(&cluster), env!("CARGO_PKG_VERSION"));
     // Operators can ask the member how it stands before it is of any use to others.
-    fronts.wait(&api, &data_dir.socket())?;
+    fronts.serve_diagnostics(&api, &data_dir.socket())?;
     while let Some(raft) = member.raft()
         && tokio::time::timeout(WAIT_LOG_INTERVAL, raft.verified()).await.is_err()
     {
-        tell_why_waiting(config, member, &*cluster).await;
+        log_waiting_for_quorum(config, member, &*cluster).await;
     }
     let front = loop {
-        let options = fronts.described(front_options(config.limits));
+        let options = fronts.etcd_options(front_options(config.limits));
         match EtcdFront::new(Arc::clone(&store), Arc::clone(&cluster), options, tasks).await {
             Ok(front) => break front,
             Err(Error::Busy | Error::Unknown { .. }) => {
-                tell_why_waiting(config, member, &*cluster).await;
-                tokio::time::sleep(AGAIN).await;
+                log_waiting_for_quorum(config, member, &*cluster).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
             // A PBFT member whose key the roster does not list, or not yet. It has said so.
-            Err(Error::Denied { .. }) => tokio::time::sleep(AGAIN).await,
+            Err(Error::Denied { .. }) => tokio::time::sleep(RETRY_DELAY).await,
             Err(error) => return Err(error.into()),
         }
     };
     let api = api.with_client_keyspace(Arc::clone(&store), front.keyspace());
     let native = member.native_front(tasks).await?;
     let native = signing_key.into_iter().fold(native, synod_native::NativeFront::with_signer);
-    let Limits { quota_bytes, history, .. } = config.limits;
+    let EtcdLimits { quota_bytes, history, .. } = config.limits;
     if quota_bytes.is_some() || history.is_some() {
         let work = budgets::set(store, front.keyspace(), quota_bytes, history);
         tasks.spawn(TaskKind::transient("budgets"), work);
     }
     fronts.serve(front, &api, native);
-    joined::forget(data_dir);
+    pending_join::remove(data_dir);
     // Tools wait for these words.
     tracing::info!(name = config.name, "ready to serve client requests");
     systemd::ready("serving clients");
@@ -280,9 +280,13 @@ async fn serve_clients(
 }
 
 /// A member that has moved reaches all others and misses nobody, but their answers do not reach it.
-async fn tell_why_waiting(config: &Config, member: &Running, cluster: &dyn Cluster) {
-    let missing = missing(cluster).await.join(", ");
-    match member.raft().and_then(|member| whereabouts::moved(config, member)) {
+async fn log_waiting_for_quorum(
+    config: &MemberConfig,
+    member: &RunningMember,
+    cluster: &dyn Cluster,
+) {
+    let missing = disconnected_peers(cluster).await.join(", ");
+    match member.raft().and_then(|member| advertised_urls::address_change_hint(config, member)) {
         Some(moved) => {
             let missing = Some(missing).filter(|missing| !missing.is_empty());
             tracing::warn!(missing, "waiting for a quorum: {moved}");
@@ -296,7 +300,7 @@ async fn tell_why_waiting(config: &Config, member: &Running, cluster: &dyn Clust
 }
 
 /// The members that there is no connection to, as people know them.
-async fn missing(cluster: &dyn Cluster) -> Vec<String> {
+async fn disconnected_peers(cluster: &dyn Cluster) -> Vec<String> {
     let peers = cluster.metrics().map(|measured| measured.peers).unwrap_or_default();
     let members = cluster.members(Consistency::Serializable).await.unwrap_or_default();
     let is_missing = |member: &MemberInfo| {
@@ -306,18 +310,18 @@ async fn missing(cluster: &dyn Cluster) -> Vec<String> {
     missing.map(|member| synod_api::ClusterMember::from(member).display_name().to_owned()).collect()
 }
 
-pub fn front_options(limits: Limits) -> synod_etcd::EtcdFrontOptions {
-    let usual = synod_etcd::EtcdFrontOptions::default();
+pub fn front_options(limits: EtcdLimits) -> synod_etcd::EtcdFrontOptions {
+    let defaults = synod_etcd::EtcdFrontOptions::default();
     let (interval, timeout) = limits.ping;
     let pings = ![interval, timeout].contains(&Some(Duration::ZERO));
     synod_etcd::EtcdFrontOptions {
-        quota_bytes: limits.quota_bytes.unwrap_or(usual.quota_bytes),
-        request_bytes_max: limits.request_bytes_max.unwrap_or(usual.request_bytes_max),
-        txn_ops_max: limits.txn_ops_max.unwrap_or(usual.txn_ops_max),
-        progress_interval: limits.progress_interval.unwrap_or(usual.progress_interval),
-        token_ttl: limits.token_ttl.unwrap_or(usual.token_ttl),
-        ping_interval: interval.or(usual.ping_interval).filter(|_| pings),
-        ping_timeout: timeout.unwrap_or(usual.ping_timeout),
-        ..usual
+        quota_bytes: limits.quota_bytes.unwrap_or(defaults.quota_bytes),
+        request_bytes_max: limits.request_bytes_max.unwrap_or(defaults.request_bytes_max),
+        txn_ops_max: limits.txn_ops_max.unwrap_or(defaults.txn_ops_max),
+        progress_interval: limits.progress_interval.unwrap_or(defaults.progress_interval),
+        token_ttl: limits.token_ttl.unwrap_or(defaults.token_ttl),
+        ping_interval: interval.or(defaults.ping_interval).filter(|_| pings),
+        ping_timeout: timeout.unwrap_or(defaults.ping_timeout),
+        ..defaults
     }
 }

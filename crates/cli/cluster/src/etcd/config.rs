@@ -7,7 +7,8 @@ use synod_member::{FEATURE_LEVEL, InitialCluster};
 use synod_operation::Failure;
 use synod_server::budgets::{by_age, by_revisions};
 use synod_server::config::{
-    Config, Join, Limits, Listen, Openness, PeerTls, Start, Timing, Tls, usage,
+    BootstrapMode, ClientTlsFiles, EtcdLimits, InsecureListenPolicy, JoinConfig, ListenAddress,
+    MemberConfig, PeerTlsFiles, RaftTiming, usage_error,
 };
 
 use super::flags::Given;
@@ -21,20 +22,24 @@ pub(crate) fn version() -> String {
 }
 
 /// The configuration that the flags ask for.
-pub(crate) fn config(given: &Given) -> Result<Config, Failure> {
+pub(crate) fn config(given: &Given) -> Result<MemberConfig, Failure> {
     let name = given.get("name").unwrap_or("default").to_owned();
     let data_dir = match given.get("data-dir") {
         Some(dir) => dir.into(),
         None => format!("{name}.etcd").into(),
     };
-    let listen = |flag: &str, default: &str| Listen::parse_all(given.get(flag).unwrap_or(default));
+    let listen =
+        |flag: &str, default: &str| ListenAddress::parse_all(given.get(flag).unwrap_or(default));
     let listen_client = listen("listen-client-urls", "http://localhost:2379")?;
     let mut listen_peer = listen("listen-peer-urls", "http://localhost:2380")?;
-    let listen_metrics =
-        given.get("listen-metrics-urls").map(Listen::parse_all).transpose()?.unwrap_or_default();
-    let advertised = |flag: &str, listens: &[Listen]| match given.get(flag) {
+    let listen_metrics = given
+        .get("listen-metrics-urls")
+        .map(ListenAddress::parse_all)
+        .transpose()?
+        .unwrap_or_default();
+    let advertised = |flag: &str, listens: &[ListenAddress]| match given.get(flag) {
         Some(urls) => urls.split(',').map(|url| url.trim().to_owned()).collect(),
-        None => listens.iter().map(Listen::url).collect::<Vec<String>>(),
+        None => listens.iter().map(ListenAddress::url).collect::<Vec<String>>(),
     };
     let advertise_peer = advertised("initial-advertise-peer-urls", &listen_peer);
     let advertise_client = advertised("advertise-client-urls", &listen_client);
@@ -44,8 +49,8 @@ pub(crate) fn config(given: &Given) -> Result<Config, Failure> {
         let given = given.number::<u64>(flag)?;
         Ok::<Duration, Failure>(given.map_or(default, Duration::from_millis))
     };
-    let usual = Timing::default();
-    Config {
+    let usual = RaftTiming::default();
+    MemberConfig {
         start,
         listen_client,
         listen_peer,
@@ -55,11 +60,11 @@ pub(crate) fn config(given: &Given) -> Result<Config, Failure> {
         advertise_peer,
         client_tls: tls(given, "", given.is_set("client-cert-auth")?)?,
         peer_tls,
-        makes_authority: false,
+        creates_authority: false,
         is_moved: given.is_set("moved")?,
         forces_new_cluster: given.is_set("force-new-cluster")?,
-        openness: Openness::Warned,
-        timing: Timing {
+        insecure_listen: InsecureListenPolicy::Warn,
+        timing: RaftTiming {
             heartbeat: millis("heartbeat-interval", usual.heartbeat)?,
             election: millis("election-timeout", usual.election)?,
         },
@@ -72,26 +77,26 @@ pub(crate) fn config(given: &Given) -> Result<Config, Failure> {
     .check()
 }
 
-fn start(given: &Given, name: &str, advertise_peer: &[String]) -> Result<Start, Failure> {
+fn start(given: &Given, name: &str, advertise_peer: &[String]) -> Result<BootstrapMode, Failure> {
     let token = given.get("initial-cluster-token").unwrap_or("etcd-cluster");
     let alone = || {
         let pairs: Vec<String> = advertise_peer.iter().map(|url| format!("{name}={url}")).collect();
         pairs.join(",")
     };
     let members = given.get("initial-cluster").map_or_else(alone, str::to_owned);
-    let cluster = InitialCluster::parse(token, &members).map_err(|e| usage(e.to_string()))?;
+    let cluster = InitialCluster::parse(token, &members).map_err(|e| usage_error(e.to_string()))?;
     match given.get("initial-cluster-state") {
         None | Some("new") => {
-            cluster.bootstrap_config(name).map_err(|error| usage(error.to_string()))?;
-            Ok(Start::New(cluster))
+            cluster.bootstrap_config(name).map_err(|error| usage_error(error.to_string()))?;
+            Ok(BootstrapMode::New(cluster))
         }
         Some("existing") => {
             let others = cluster.members().filter(|(other, _)| *other != name);
             let peers = others.flat_map(|(_, urls)| urls).collect();
-            Ok(Start::Join(Join { peers, token: None, may_add: false }))
+            Ok(BootstrapMode::Join(JoinConfig { peers, token: None, may_add: false }))
         }
         Some(other) => {
-            Err(usage(format!("--initial-cluster-state is new or existing, not {other:?}")))
+            Err(usage_error(format!("--initial-cluster-state is new or existing, not {other:?}")))
         }
     }
 }
@@ -99,13 +104,13 @@ fn start(given: &Given, name: &str, advertise_peer: &[String]) -> Result<Start, 
 /// What members show each other. It is the CA that tells them from strangers.
 fn peer_tls(
     given: &Given,
-    start: &Start,
-    listen: &mut Vec<Listen>,
-) -> Result<Option<PeerTls>, Failure> {
-    let is_alone = matches!(start, Start::New(cluster) if cluster.members().count() == 1);
+    start: &BootstrapMode,
+    listen: &mut Vec<ListenAddress>,
+) -> Result<Option<PeerTlsFiles>, Failure> {
+    let is_alone = matches!(start, BootstrapMode::New(cluster) if cluster.members().count() == 1);
     match tls(given, "peer-", given.is_set("peer-client-cert-auth")?)? {
-        Some(Tls { certificate, key, client_ca: Some(ca) }) => {
-            Ok(Some(PeerTls { certificate, key, ca }))
+        Some(ClientTlsFiles { certificate, key, client_ca: Some(ca) }) => {
+            Ok(Some(PeerTlsFiles { certificate, key, ca }))
         }
         Some(_) if is_alone => {
             // It has nobody to talk to, and must not be open to anybody else.
@@ -113,7 +118,7 @@ fn peer_tls(
             Ok(None)
         }
         None if listen.iter().all(|listen| !listen.is_tls) => Ok(None),
-        _ => Err(usage(
+        _ => Err(usage_error(
             "members that talk by TLS need --peer-cert-file, --peer-key-file and \
              --peer-trusted-ca-file"
                 .into(),
@@ -121,26 +126,30 @@ fn peer_tls(
     }
 }
 
-fn tls(given: &Given, prefix: &str, asks_who: bool) -> Result<Option<Tls>, Failure> {
+fn tls(given: &Given, prefix: &str, asks_who: bool) -> Result<Option<ClientTlsFiles>, Failure> {
     let file = |name: &str| given.get(&format!("{prefix}{name}"));
     let client_ca = file("trusted-ca-file").map(Into::into);
     if asks_who && client_ca.is_none() {
-        return Err(usage(format!("--{prefix}client-cert-auth needs --{prefix}trusted-ca-file")));
+        return Err(usage_error(format!(
+            "--{prefix}client-cert-auth needs --{prefix}trusted-ca-file"
+        )));
     }
     match (file("cert-file"), file("key-file")) {
         // A CA alone says that clients need a certificate, even if the switch is off, as with etcd.
         (Some(certificate), Some(key)) => {
-            Ok(Some(Tls { certificate: certificate.into(), key: key.into(), client_ca }))
+            Ok(Some(ClientTlsFiles { certificate: certificate.into(), key: key.into(), client_ca }))
         }
         (None, None) => Ok(None),
-        _ => Err(usage(format!("--{prefix}cert-file and --{prefix}key-file belong together"))),
+        _ => {
+            Err(usage_error(format!("--{prefix}cert-file and --{prefix}key-file belong together")))
+        }
     }
 }
 
-fn limits(given: &Given) -> Result<Limits, Failure> {
+fn limits(given: &Given) -> Result<EtcdLimits, Failure> {
     let quota = given.number::<i64>("quota-backend-bytes")?;
     let time = |flag: &str| given.get(flag).map(|text| duration(flag, text)).transpose();
-    Ok(Limits {
+    Ok(EtcdLimits {
         // Zero stands for the default, and less for no limit.
         quota_bytes: quota.map(|quota| match quota {
             0 => synod_etcd::EtcdFrontOptions::default().quota_bytes,
@@ -163,7 +172,7 @@ fn txn_ops_max(given: &Given) -> Result<Option<usize>, Failure> {
     let max = synod_keyspace::OPS_MAX - 16;
     let flag = "max-txn-ops";
     match given.number(flag)? {
-        Some(wanted) if wanted > max => Err(usage(format!("--{flag} is at most {max}"))),
+        Some(wanted) if wanted > max => Err(usage_error(format!("--{flag} is at most {max}"))),
         wanted => Ok(wanted),
     }
 }
@@ -183,23 +192,23 @@ fn history(given: &Given) -> Result<Option<HistoryBudget>, Failure> {
             Err(_) => duration(flag, retention).map(|kept| Some(by_age(kept))),
         },
         "revision" => Ok(given.number(flag)?.map(by_revisions)),
-        other => {
-            Err(usage(format!("--auto-compaction-mode is periodic or revision, not {other:?}")))
-        }
+        other => Err(usage_error(format!(
+            "--auto-compaction-mode is periodic or revision, not {other:?}"
+        ))),
     }
 }
 
 /// A duration as Go writes it: `5s`, `1h30m`, `300ms`.
 fn duration(flag: &str, text: &str) -> Result<Duration, Failure> {
     humantime::parse_duration(text)
-        .map_err(|_| usage(format!("--{flag}: {text:?} is no duration; write 5s or 1h30m")))
+        .map_err(|_| usage_error(format!("--{flag}: {text:?} is no duration; write 5s or 1h30m")))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn read(args: &str) -> Result<Config, Failure> {
+    fn read(args: &str) -> Result<MemberConfig, Failure> {
         let args = args.split_whitespace().map(str::to_owned);
         config(&Given::read(args, [])?)
     }
@@ -212,7 +221,7 @@ mod tests {
             ("default", Some("default.etcd"))
         );
         assert_eq!(config.advertise_client, ["http://127.0.0.1:2379"]);
-        let Start::New(cluster) = config.start else { panic!("{:?}", config.start) };
+        let BootstrapMode::New(cluster) = config.start else { panic!("{:?}", config.start) };
         let members: Vec<_> = cluster.members().collect();
         assert_eq!(members, [("default", vec!["http://127.0.0.1:2380".to_owned()])]);
         assert_eq!(config.limits.history, None);
@@ -225,8 +234,8 @@ mod tests {
              --initial-cluster-state existing",
         );
         let peers = vec!["http://127.0.0.1:1".to_owned()];
-        let join = Join { peers, token: None, may_add: false };
-        assert_eq!(config.unwrap().start, Start::Join(join));
+        let join = JoinConfig { peers, token: None, may_add: false };
+        assert_eq!(config.unwrap().start, BootstrapMode::Join(join));
     }
 
     #[test]
@@ -257,7 +266,7 @@ mod tests {
         let options = synod_server::front_options(limits);
         let usual = synod_etcd::EtcdFrontOptions::default();
         assert_eq!((options.ping_interval, options.quota_bytes), (None, usual.quota_bytes));
-        let options = synod_server::front_options(Limits::default());
+        let options = synod_server::front_options(EtcdLimits::default());
         assert_eq!(options.ping_interval, usual.ping_interval);
     }
 

@@ -7,31 +7,31 @@ use std::time::{Duration, UNIX_EPOCH};
 use synod_base::{LogPosition, MemberId, Revision};
 use synod_member::{SalvageReport, StoreIdentity};
 
-pub(super) struct Report {
-    pub(super) found: SalvageReport,
+pub(super) struct ForceReport {
+    pub(super) salvage: SalvageReport,
     /// Of each keyspace, at the last entry.
     pub(super) revisions: Vec<(String, Revision)>,
     pub(super) new: StoreIdentity,
-    pub(super) certificates: Certificates,
+    pub(super) certificates: CertificateIssuer,
     /// Old voters that still answer, and where.
     pub(super) up: Vec<(MemberId, String)>,
     /// Where the old store is.
-    pub(super) kept: PathBuf,
+    pub(super) archive_dir: PathBuf,
 }
 
 /// Who has signed the member's new certificate.
 #[derive(Clone, Copy)]
-pub(super) enum Certificates {
+pub(super) enum CertificateIssuer {
     NewAuthority,
     /// The cluster makes no certificates.
     None,
     SameAuthority,
 }
 
-impl Report {
+impl ForceReport {
     fn last_entry(&self) -> String {
-        let last = position(self.found.last);
-        match self.found.time.as_nanos() {
+        let last = format_position(self.salvage.last);
+        match self.salvage.time.as_nanos() {
             0 => last,
             nanos => {
                 let time = UNIX_EPOCH + Duration::from_nanos(nanos);
@@ -41,7 +41,7 @@ impl Report {
     }
 
     fn uncertain(&self) -> String {
-        match self.found.uncertain {
+        match self.salvage.uncertain {
             0 => "none: every entry is known to be committed".to_owned(),
             1 => "the last entry may never have been acknowledged; it was applied".to_owned(),
             count => format!(
@@ -51,9 +51,9 @@ impl Report {
     }
 
     fn revisions(&self) -> String {
-        let each = self.revisions.iter().map(|(name, revision)| format!("{revision} of {name}"));
-        let each = each.collect::<Vec<_>>().join(", ");
-        format!("were {each}; raised by at least 2^40, so clients have to read again")
+        let parts = self.revisions.iter().map(|(name, revision)| format!("{revision} of {name}"));
+        let parts = parts.collect::<Vec<_>>().join(", ");
+        format!("were {parts}; raised by at least 2^40, so clients have to read again")
     }
 
     fn log(&self) -> String {
@@ -62,7 +62,7 @@ impl Report {
             lost_up_to: lost,
             corrupt_snapshots: damaged,
             ..
-        } = &self.found;
+        } = &self.salvage;
         let mut text = match log_damage {
             None => "not damaged".to_owned(),
             // The rest of its text is advice for an ordinary start.
@@ -71,7 +71,10 @@ impl Report {
             }
         };
         if *lost != LogPosition::ZERO {
-            text += &format!("; it once reached {}, and those entries are lost", position(*lost));
+            text += &format!(
+                "; it once reached {}, and those entries are lost",
+                format_position(*lost)
+            );
         }
         for file in damaged {
             text += &format!("; {file} is DAMAGED, and was done without");
@@ -81,19 +84,21 @@ impl Report {
 
     fn certificates(&self) -> Option<&'static str> {
         match self.certificates {
-            Certificates::NewAuthority => Some(
+            CertificateIssuer::NewAuthority => Some(
                 "the directory had no authority.pem, so a NEW AUTHORITY was made; back it up, and \
                  give its certificate to whoever trusted the old one",
             ),
-            Certificates::None => None,
-            Certificates::SameAuthority => Some("a new member.pem, signed by the same authority"),
+            CertificateIssuer::None => None,
+            CertificateIssuer::SameAuthority => {
+                Some("a new member.pem, signed by the same authority")
+            }
         }
     }
 }
 
-impl fmt::Display for Report {
+impl fmt::Display for ForceReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (old, new) = (self.found.identity, self.new);
+        let (old, new) = (self.salvage.identity, self.new);
         writeln!(f, "forced the new cluster {}; its only voter is {}", new.cluster, new.member)?;
         let mut line = |label: &str, text: &str| writeln!(f, "  {label:14}{text}");
         line("source:", &format!("member {} of cluster {}", old.member, old.cluster))?;
@@ -108,19 +113,19 @@ impl fmt::Display for Report {
         if !self.up.is_empty() {
             line(
                 "still up:",
-                &format!("{}; stop it, it may hold later writes", members(&self.up)),
+                &format!("{}; stop it, it may hold later writes", format_members(&self.up)),
             )?;
         }
-        line("old store:", &format!("kept in {}", self.kept.display()))?;
+        line("old store:", &format!("kept in {}", self.archive_dir.display()))?;
         line("next:", "remove --force-new-cluster, and add members with empty directories")
     }
 }
 
-fn position(LogPosition { term, index }: LogPosition) -> String {
+fn format_position(LogPosition { term, index }: LogPosition) -> String {
     format!("(term {term}, index {index})")
 }
 
-pub(super) fn members(up: &[(MemberId, String)]) -> String {
-    let each: Vec<String> = up.iter().map(|(id, url)| format!("member {id} at {url}")).collect();
-    each.join(" and ")
+pub(super) fn format_members(up: &[(MemberId, String)]) -> String {
+    let parts: Vec<String> = up.iter().map(|(id, url)| format!("member {id} at {url}")).collect();
+    parts.join(" and ")
 }

@@ -22,13 +22,13 @@ const STAGE: &str = "forcing";
 const PARTS: [fn(&DataDir) -> PathBuf; 3] = [authority_file, credentials_file, DataDir::store];
 
 /// Where the files are kept that the cluster of `new` has replaced.
-pub(super) fn kept(data_dir: &DataDir, new: StoreIdentity) -> PathBuf {
+pub(super) fn archive_dir(data_dir: &DataDir, new: StoreIdentity) -> PathBuf {
     data_dir.path().join(format!("before-{}", new.cluster))
 }
 
 /// Has `fill` write the new files durably, and makes them count.
 pub(super) fn write(data_dir: &DataDir, fill: impl FnOnce(&DataDir) -> Result<()>) -> Result<()> {
-    let draft = within(data_dir, DRAFT)?;
+    let draft = subdirectory(data_dir, DRAFT)?;
     draft.create()?;
     if let Err(error) = fill(&draft) {
         // It takes room, and the next start tries to remove it again.
@@ -41,17 +41,17 @@ pub(super) fn write(data_dir: &DataDir, fill: impl FnOnce(&DataDir) -> Result<()
 /// Moves what is on the stage into place, and answers whether there was a stage.
 pub(super) fn install(data_dir: &DataDir) -> Result<bool> {
     remove(&data_dir.path().join(DRAFT))?;
-    let stage = within(data_dir, STAGE)?;
+    let stage = subdirectory(data_dir, STAGE)?;
     if !stage.path().exists() {
         return Ok(false);
     }
     if let Some(new) = synod_member::identity(&stage.store())? {
-        let kept = DataDir::resolve(Some(kept(data_dir, new)))?;
-        kept.create()?;
+        let archive = DataDir::resolve(Some(archive_dir(data_dir, new)))?;
+        archive.create()?;
         sync_directory(data_dir.path())?;
         for part in PARTS.into_iter().filter(|part| part(&stage).exists()) {
             if part(data_dir).exists() {
-                rename(&part(data_dir), &part(&kept))?;
+                rename(&part(data_dir), &part(&archive))?;
             }
             rename(&part(&stage), &part(data_dir))?;
         }
@@ -60,7 +60,7 @@ pub(super) fn install(data_dir: &DataDir) -> Result<bool> {
     Ok(true)
 }
 
-fn within(data_dir: &DataDir, name: &str) -> Result<DataDir> {
+fn subdirectory(data_dir: &DataDir, name: &str) -> Result<DataDir> {
     DataDir::resolve(Some(data_dir.path().join(name)))
 }
 

@@ -14,10 +14,10 @@ use synod_datadir::credentials::credentials_file;
 use synod_member::{ClusterBootstrap, StoreIdentity};
 use synod_sys::file::{Durability, replace};
 
-use crate::config::Config;
+use crate::config::MemberConfig;
 
 #[derive(Serialize, Deserialize)]
-struct Joined {
+struct PendingJoin {
     member: u64,
     /// The hash of the token that was spent.
     token: Option<Vec<u8>>,
@@ -36,26 +36,26 @@ fn hash(token: &JoinToken) -> Vec<u8> {
 }
 
 /// Writes down what `token` has brought.
-pub(crate) fn keep(
-    config: &Config,
+pub(crate) fn save(
+    config: &MemberConfig,
     data_dir: &DataDir,
     token: Option<&JoinToken>,
-    beginning: &ClusterBootstrap,
+    bootstrap: &ClusterBootstrap,
 ) -> Result<()> {
-    let joined = Joined {
-        member: beginning.identity().member.get(),
+    let pending = PendingJoin {
+        member: bootstrap.identity().member.get(),
         token: token.map(hash),
         peer_urls: config.advertise_peer.clone(),
-        others: beginning.addresses().iter().map(|(id, urls)| (id.get(), urls.clone())).collect(),
+        others: bootstrap.addresses().iter().map(|(id, urls)| (id.get(), urls.clone())).collect(),
     };
     let path = file(data_dir);
-    let written = replace(&path, &serde_json::to_vec(&joined)?, Durability::Durable);
+    let written = replace(&path, &serde_json::to_vec(&pending)?, Durability::Durable);
     written.with_context(|| format!("cannot write {}", path.display()))
 }
 
 /// What an earlier start was let in as. Another token than the one that was spent asks to join anew.
 pub(crate) fn resume(
-    config: &Config,
+    config: &MemberConfig,
     data_dir: &DataDir,
     token: Option<&JoinToken>,
 ) -> Result<Option<ClusterBootstrap>> {
@@ -63,29 +63,30 @@ pub(crate) fn resume(
     let Some(text) = DataDir::read_trusted(&path)?.filter(|_| own.exists()) else {
         return Ok(None);
     };
-    let joined: Joined = serde_json::from_str(&text).with_context(|| {
+    let pending: PendingJoin = serde_json::from_str(&text).with_context(|| {
         format!("{} is damaged; remove it, and join with a new token", path.display())
     })?;
     let MemberIdentity { cluster, member } = MemberCredentials::load(&own)?.identity();
-    if joined.member != member.get() || token.is_some_and(|token| Some(hash(token)) != joined.token)
+    if pending.member != member.get()
+        || token.is_some_and(|token| Some(hash(token)) != pending.token)
     {
         return Ok(None);
     }
     tracing::info!(%member, "an earlier start has joined; going on with its certificate");
-    if joined.peer_urls != config.advertise_peer {
+    if pending.peer_urls != config.advertise_peer {
         tracing::warn!(
             "the cluster looks for this member at {}; tell it the new address with \
              `synod member update {member} {}`",
-            joined.peer_urls.join(" "),
+            pending.peer_urls.join(" "),
             config.advertise_peer.join(" ")
         );
     }
-    let others = joined.others.into_iter().map(|(id, urls)| (MemberId::new(id), urls));
+    let others = pending.others.into_iter().map(|(id, urls)| (MemberId::new(id), urls));
     Ok(Some(ClusterBootstrap::joining(StoreIdentity { cluster, member }, others.collect())))
 }
 
 /// The store says who the member is. Should the store be lost, the member must not come back as the same one.
-pub(crate) fn forget(data_dir: &DataDir) {
+pub(crate) fn remove(data_dir: &DataDir) {
     // Most starts find none. If it stays, the others still refuse a member that has lost its data.
     let _ = std::fs::remove_file(file(data_dir));
 }

@@ -3,13 +3,13 @@
 use synod_datadir::access::is_loopback_url;
 use synod_member::{Member, is_same_address};
 
-use crate::config::Config;
+use crate::config::MemberConfig;
 
 /// Warns if the member is a part of a network, and tells clients of its loopback address alone.
-pub(crate) fn warn_of_hidden_clients(config: &Config) {
+pub(crate) fn warn_if_clients_loopback_only(config: &MemberConfig) {
     let clients = &config.advertise_client;
-    let is_hidden = !clients.is_empty() && clients.iter().all(|url| is_loopback_url(url));
-    if is_hidden && !config.advertise_peer.iter().all(|url| is_loopback_url(url)) {
+    let is_loopback_only = !clients.is_empty() && clients.iter().all(|url| is_loopback_url(url));
+    if is_loopback_only && !config.advertise_peer.iter().all(|url| is_loopback_url(url)) {
         tracing::warn!(
             "clients on other machines cannot reach this member: it advertises {} to them. To serve \
              them, listen for clients on an address of this machine, with certificates \
@@ -20,11 +20,11 @@ pub(crate) fn warn_of_hidden_clients(config: &Config) {
 }
 
 /// What to tell the operator of a member without a quorum, if it was last known at other URLs than it has now.
-pub(crate) fn moved(config: &Config, member: &Member) -> Option<String> {
-    let (name, urls, known_at) = (&config.name, &config.advertise_peer, member.last_known_urls());
-    let is_here = |known: &String| urls.iter().any(|url| is_same_address(url, known));
-    (!known_at.is_empty() && !known_at.iter().any(is_here)).then(|| {
-        let (old, new) = (known_at.join(" "), urls.join(" "));
+pub(crate) fn address_change_hint(config: &MemberConfig, member: &Member) -> Option<String> {
+    let (name, urls, known_urls) = (&config.name, &config.advertise_peer, member.last_known_urls());
+    let is_advertised = |known: &String| urls.iter().any(|url| is_same_address(url, known));
+    (!known_urls.is_empty() && !known_urls.iter().any(is_advertised)).then(|| {
+        let (old, new) = (known_urls.join(" "), urls.join(" "));
         if let Some(other) = member.peer_name_at(urls) {
             return format!(
                 "this directory belongs to the member at {old}, but it was started at {new}, the \

@@ -22,13 +22,13 @@ use tokio::io::DuplexStream;
 use tokio::sync::watch;
 
 /// How long a client is kept waiting for the store. Whether it is still there can't be seen before it is served.
-const WAIT_MAX: Duration = Duration::from_secs(30);
+const CONNECTION_WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a single request waits: the front would look for a leader as long.
-const ANSWER_MAX: Duration = Duration::from_secs(7);
+const REQUEST_WAIT_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// Both ends of a request that is passed on.
-const PASSED_ON: TaskKind = TaskKind::transient("early-request").graceful();
+const FORWARD_TASK: TaskKind = TaskKind::transient("early-request").graceful();
 
 /// An HTTP/2 request that arrives before the store works.
 const EARLY_STREAM: TaskKind = TaskKind::transient("early-stream").graceful();
@@ -40,23 +40,23 @@ const TEXT: &str = "text/plain; charset=utf-8";
 
 /// How far the member has come, which decides who answers.
 #[derive(Clone, Default)]
-pub(crate) enum Stage {
+pub(crate) enum StartupStage {
     /// It lives, and nothing else is known.
     #[default]
     Opening,
     /// It has no quorum, and can say how it stands. Clients know its machine by these names.
     Waiting(ClusterApi, Arc<[String]>),
     /// It serves clients.
-    Serving(Arc<Serving>),
+    Serving(Arc<StoreFronts>),
 }
 
 /// The fronts that need a store.
-pub(crate) struct Serving {
+pub(crate) struct StoreFronts {
     pub(crate) etcd: EtcdFront,
     pub(crate) native: synod_native::NativeFront,
 }
 
-impl Stage {
+impl StartupStage {
     pub(crate) fn is_serving(&self) -> bool {
         matches!(self, Self::Serving(_))
     }
@@ -64,79 +64,81 @@ impl Stage {
 
 /// A port of the etcd API.
 #[derive(Clone)]
-pub(crate) struct Port {
+pub(crate) struct EtcdPort {
     /// Whether clients come here, and not probes alone.
     pub(crate) is_for_clients: bool,
-    pub(crate) stage: watch::Receiver<Stage>,
+    pub(crate) stage: watch::Receiver<StartupStage>,
     pub(crate) tasks: Tasks,
 }
 
 /// A port of the native protocol, whose clients are kept waiting until there is a store.
 #[derive(Clone)]
-pub(crate) struct Native(pub(crate) watch::Receiver<Stage>);
+pub(crate) struct NativePort(pub(crate) watch::Receiver<StartupStage>);
 
-impl synod_serve::Front for Native {
+impl synod_serve::Front for NativePort {
     fn serve(&self, connection: FrontConnection) -> BoxFuture<'static, ()> {
-        if let Stage::Serving(serving) = &*self.0.borrow() {
-            return serving.native.serve(connection);
+        if let StartupStage::Serving(fronts) = &*self.0.borrow() {
+            return fronts.native.serve(connection);
         }
         let mut stage = self.0.clone();
         Box::pin(async move {
-            if let Some(serving) = serving(&mut stage).await {
-                serving.native.serve(connection).await;
+            if let Some(fronts) = wait_for_fronts(&mut stage).await {
+                fronts.native.serve(connection).await;
             }
         })
     }
 }
 
 /// The fronts, if they are there in time.
-async fn serving(stage: &mut watch::Receiver<Stage>) -> Option<Arc<Serving>> {
-    let stage = tokio::time::timeout(WAIT_MAX, stage.wait_for(Stage::is_serving)).await;
+async fn wait_for_fronts(stage: &mut watch::Receiver<StartupStage>) -> Option<Arc<StoreFronts>> {
+    let stage =
+        tokio::time::timeout(CONNECTION_WAIT_TIMEOUT, stage.wait_for(StartupStage::is_serving))
+            .await;
     match &*stage.ok()?.ok()? {
-        Stage::Serving(serving) => Some(Arc::clone(serving)),
-        Stage::Opening | Stage::Waiting(..) => None,
+        StartupStage::Serving(fronts) => Some(Arc::clone(fronts)),
+        StartupStage::Opening | StartupStage::Waiting(..) => None,
     }
 }
 
-impl synod_serve::Front for Port {
+impl synod_serve::Front for EtcdPort {
     fn serve(&self, connection: FrontConnection) -> BoxFuture<'static, ()> {
         // The front's future is returned unwrapped, so no code of this crate runs per request.
-        if let Stage::Serving(serving) = &*self.stage.borrow() {
-            return self.front(serving).serve(connection);
+        if let StartupStage::Serving(fronts) = &*self.stage.borrow() {
+            return self.front(fronts).serve(connection);
         }
         Box::pin(self.clone().serve_during_start(connection))
     }
 }
 
-impl Port {
+impl EtcdPort {
     async fn serve_during_start(mut self, connection: FrontConnection) {
         // gRPC needs HTTP/2, and probes do without it where they can choose.
         if !self.stage.borrow().is_serving()
             && self.is_for_clients
-            && self.speaks_http2(&connection).await
-            && serving(&mut self.stage).await.is_none()
+            && self.is_http2(&connection).await
+            && wait_for_fronts(&mut self.stage).await.is_none()
         {
             return;
         }
         let stage = self.stage.borrow_and_update().clone();
         match stage {
-            Stage::Serving(serving) => self.front(&serving).serve(connection).await,
+            StartupStage::Serving(fronts) => self.front(&fronts).serve(connection).await,
             _ => self.serve_early(connection).await,
         }
     }
 
-    fn front(&self, serving: &Serving) -> EtcdFront {
-        let front = serving.etcd.clone();
+    fn front(&self, fronts: &StoreFronts) -> EtcdFront {
+        let front = fronts.etcd.clone();
         if self.is_for_clients { front } else { front.probes_only() }
     }
 
-    async fn speaks_http2(&mut self, connection: &FrontConnection) -> bool {
+    async fn is_http2(&mut self, connection: &FrontConnection) -> bool {
         let ConnectionIo::Tcp(socket) = &connection.io else { return connection.negotiated_http2 };
-        let mut start = [0; 3];
+        let mut preface = [0; 3];
         tokio::select! {
-            _ = socket.peek(&mut start) => start == *b"PRI",
+            _ = socket.peek(&mut preface) => preface == *b"PRI",
             // Then it makes no difference.
-            _ = self.stage.wait_for(Stage::is_serving) => false,
+            _ = self.stage.wait_for(StartupStage::is_serving) => false,
         }
     }
 
@@ -147,7 +149,7 @@ impl Port {
         let http2 = Http2Options::new(RequestExecutor::spawning(&self.tasks, EARLY_STREAM));
         let options = HttpOptions { head_timeout: None, http2: Some(http2) };
         let service = HttpService::new(move |request| {
-            let response = self.clone().answer_early(request, certified.clone(), is_local);
+            let response = self.clone().handle_early_request(request, certified.clone(), is_local);
             Box::pin(async { Ok(response.await) })
         });
         // The client then reconnects and reaches the next stage.
@@ -157,67 +159,70 @@ impl Port {
 
     /// Answers probes and how the member stands. Everything else waits for the front, which alone knows
     /// who may do what.
-    async fn answer_early(
+    async fn handle_early_request(
         mut self,
         request: Request<Incoming>,
         certified: Option<String>,
         is_local: bool,
     ) -> Response<ResponseBody> {
-        if let Some(answer) = probe(request.uri()) {
-            return answer;
+        if let Some(probe_response) = probe(request.uri()) {
+            return probe_response;
         }
         if !self.is_for_clients {
             return no_leader();
         }
-        let asks_for_outlook =
+        let is_diagnostic =
             request.method() == Method::GET && ClusterApi::is_diagnostic_path(request.uri().path());
-        let is_due = |stage: &Stage| match stage {
-            Stage::Opening => false,
-            Stage::Waiting(..) => asks_for_outlook,
-            Stage::Serving(_) => true,
+        let can_serve = |stage: &StartupStage| match stage {
+            StartupStage::Opening => false,
+            StartupStage::Waiting(..) => is_diagnostic,
+            StartupStage::Serving(_) => true,
         };
-        let stage = match tokio::time::timeout(ANSWER_MAX, self.stage.wait_for(is_due)).await {
-            Ok(Ok(stage)) => Stage::clone(&stage),
-            Ok(Err(_)) | Err(_) => Stage::Opening,
+        let stage = match tokio::time::timeout(REQUEST_WAIT_TIMEOUT, self.stage.wait_for(can_serve))
+            .await
+        {
+            Ok(Ok(stage)) => StartupStage::clone(&stage),
+            Ok(Err(_)) | Err(_) => StartupStage::Opening,
         };
         match stage {
-            Stage::Opening => no_leader(),
-            Stage::Serving(serving) => {
-                let (ours, theirs) = tokio::io::duplex(PIPE_BYTES);
+            StartupStage::Opening => no_leader(),
+            StartupStage::Serving(fronts) => {
+                let (client_end, server_end) = tokio::io::duplex(PIPE_BYTES);
                 let connection = FrontConnection {
                     common_name: certified,
                     is_local,
-                    ..FrontConnection::new(ConnectionIo::Pipe(theirs))
+                    ..FrontConnection::new(ConnectionIo::Pipe(server_end))
                 };
-                self.tasks.spawn_boxed(PASSED_ON, self.front(&serving).serve(connection));
-                match self.pass_on(ours, request).await {
+                self.tasks.spawn_boxed(FORWARD_TASK, self.front(&fronts).serve(connection));
+                match self.forward(client_end, request).await {
                     Ok(response) => response.map(ResponseBody::new),
                     Err(_) => no_leader(),
                 }
             }
-            Stage::Waiting(api, names) => api.service(&names)(request).await,
+            StartupStage::Waiting(api, names) => api.service(&names)(request).await,
         }
     }
 
     /// Has the front behind `pipe` answer a request that came before it, as if its client had connected
     /// only now.
-    async fn pass_on(
+    async fn forward(
         &self,
         pipe: DuplexStream,
         request: Request<Incoming>,
     ) -> hyper::Result<Response<Incoming>> {
-        let mut connection = HttpConnection::open(Box::new(pipe), &self.tasks, PASSED_ON).await?;
+        let mut connection =
+            HttpConnection::open(Box::new(pipe), &self.tasks, FORWARD_TASK).await?;
         connection.send(request.map(ClientBody::Forwarded)).await
     }
 }
 
 /// What the front says to a probe of a member without a leader.
-fn probe(asked: &Uri) -> Option<Response<ResponseBody>> {
+fn probe(uri: &Uri) -> Option<Response<ResponseBody>> {
     const JSON: &str = "application/json";
-    let asks_for_life =
-        asked.query().unwrap_or_default().split('&').any(|pair| pair == "serializable=true");
-    Some(match asked.path() {
-        "/health" if asks_for_life => {
+    let is_liveness =
+        uri.query().unwrap_or_default().split('&').any(|pair| pair == "serializable=true");
+    Some(match uri.path() {
+        "/health" if is_liveness => {
             response(StatusCode::OK, JSON, r#"{"health":"true","reason":""}"#)
         }
         "/health" => {
@@ -240,11 +245,11 @@ fn no_leader() -> Response<ResponseBody> {
 
 fn response(
     status: StatusCode,
-    kind: &'static str,
+    content_type: &'static str,
     body: impl Into<ResponseBody>,
 ) -> Response<ResponseBody> {
     let mut response = Response::new(body.into());
     *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
 }
