@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use synod_diagram::{Caption, Charset, Diagram, Selection, TextOptions};
+use synod_diagram::{Caption, Charset, Diagram, EventSelection, TextOptions};
 use synod_lab::{Failure, REPLAYS_MAX, Subject, run_script, shrink, try_script, write_script};
 use synod_record::{FateOf, Script, Trace, Violation};
 use synod_term::Terminal;
@@ -58,7 +58,7 @@ pub(crate) fn save(
     write_script(&script, &failure.script)?;
     failure.path = Some(script.clone());
     let caption = caption(failure);
-    let diagram = Diagram::new(trace, Selection::Ancestors);
+    let diagram = Diagram::new(trace, EventSelection::Ancestors);
     write(&svg, &diagram.svg(&caption))?;
     write(&html, &diagram.html(&caption))?;
     Ok([script, svg, html])

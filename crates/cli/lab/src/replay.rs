@@ -6,7 +6,7 @@ use anyhow::Result;
 use clap::Args;
 use serde::Serialize;
 use synod_cli_session::Session;
-use synod_diagram::{Caption, Diagram, Selection};
+use synod_diagram::{Caption, Diagram, EventSelection};
 use synod_lab::{Failure, Figures, Swarm, run_script, told};
 use synod_operation::FailureKind;
 use synod_record::Script;
@@ -157,11 +157,11 @@ pub(crate) fn run(session: &Session, args: &ReplayArgs) -> Result<Exit> {
     Ok(if trial.violation.is_none() { Exit::Done } else { Exit::Failed })
 }
 
-fn selection(args: &ReplayArgs) -> Selection {
+fn selection(args: &ReplayArgs) -> EventSelection {
     match (args.all, args.last) {
-        (true, _) => Selection::All,
-        (false, Some(count)) => Selection::Last(count),
-        (false, None) => Selection::Ancestors,
+        (true, _) => EventSelection::All,
+        (false, Some(count)) => EventSelection::Last(count),
+        (false, None) => EventSelection::Ancestors,
     }
 }
 

@@ -10,7 +10,7 @@ use anyhow::Result;
 use clap::Args;
 use serde::Serialize;
 use synod_cli_session::Session;
-use synod_diagram::{Diagram, Selection};
+use synod_diagram::{Diagram, EventSelection};
 use synod_lab::{Failure, FaultClass, Report, Summary, Swarm, Sweep, run_script, told, try_script};
 use synod_record::{Script, Violation};
 use synod_term::{Cell, Exit, Output, Table, Tone};
@@ -232,7 +232,7 @@ fn tell(
     let name = format!("{}-{seed}", swarm.profile);
     let [script, svg, html] = failure::save(&args.dir, &name, &mut found, &trace)?;
     if args.output == Output::Table {
-        let diagram = Diagram::new(&trace, Selection::Ancestors);
+        let diagram = Diagram::new(&trace, EventSelection::Ancestors);
         let options = failure::text_options(&terminal, args.ascii);
         terminal.data(&format!("\n{}", diagram.text(&failure::caption(&found), options)))?;
     }

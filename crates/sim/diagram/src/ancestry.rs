@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use synod_record::{EventId, NodeId, Trace, TraceEvent, What};
 
-use crate::label::{first_word, kind_of_state, label};
-use crate::span::{Ends, ends_of};
+use crate::fault::{FaultEnd, fault_ends};
+use crate::label::{first_word, label, state_kind};
 
 /// Lost messages shown at most; the latest ones.
 const LOST_MAX: usize = 10;
@@ -27,20 +27,20 @@ const FAULTS_MAX: usize = 12;
 const LOOK_BACK: usize = 2_000;
 
 /// Clients are numbered from here.
-const CLIENTS: NodeId = 1_000;
+const FIRST_CLIENT_ID: NodeId = 1_000;
 
 /// Earlier answers shown beside a wrong one at most.
-const ANSWERS_MAX: usize = 3;
+const RESPONSES_MAX: usize = 3;
 
-const PRICE_ANSWER: u32 = 2;
-const PRICE_CAUSE: u32 = 2;
-const PRICE_QUORUM: u32 = 2;
-const PRICE_SAME_STEP: u32 = 3;
-const PRICE_FAULT_BEFORE: u32 = 3;
-const PRICE_STATE_BEFORE: u32 = 4;
+const COST_RESPONSE: u32 = 2;
+const COST_CAUSE: u32 = 2;
+const COST_QUORUM: u32 = 2;
+const COST_SAME_STEP: u32 = 3;
+const COST_PRIOR_FAULT: u32 = 3;
+const COST_PRIOR_STATE: u32 = 4;
 
 /// Nothing is worth more.
-const PRICE_MAX: u32 = 24;
+const COST_MAX: u32 = 24;
 
 /// The links of a trace, ready to be followed backward.
 pub(crate) struct Ancestry<'a> {
@@ -48,56 +48,59 @@ pub(crate) struct Ancestry<'a> {
     /// Each node's events in order.
     by_node: BTreeMap<NodeId, Vec<usize>>,
     /// State changes by what brought them about.
-    states_of: BTreeMap<usize, Vec<usize>>,
+    states_by_cause: BTreeMap<usize, Vec<usize>>,
 }
 
 impl<'a> Ancestry<'a> {
     pub(crate) fn new(trace: &'a Trace) -> Self {
         let mut by_node: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
-        let mut states_of: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
-        for (at, event) in trace.events.iter().enumerate() {
-            by_node.entry(event.node).or_default().push(at);
+        let mut states_by_cause: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
+        for (index, event) in trace.events.iter().enumerate() {
+            by_node.entry(event.node).or_default().push(index);
             if let (What::State { .. }, Some(EventId(cause))) = (&event.what, event.cause) {
-                states_of.entry(cause as usize).or_default().push(at);
+                states_by_cause.entry(cause as usize).or_default().push(index);
             }
         }
-        Self { trace, by_node, states_of }
+        Self { trace, by_node, states_by_cause }
     }
 
     /// What led to the event at this place: up to `max` ancestors, then faults and losses.
-    pub(crate) fn of(&self, end: usize, max: usize) -> BTreeSet<usize> {
-        let mut picked = BTreeSet::new();
+    pub(crate) fn select(&self, end: usize, max: usize) -> BTreeSet<usize> {
+        let mut selected = BTreeSet::new();
         // Cheapest first, then latest first.
-        let mut open = BinaryHeap::from([(Reverse(0), end)]);
+        let mut frontier = BinaryHeap::from([(Reverse(0), end)]);
         for node in self.mentioned(end) {
-            open.extend(self.states_before(node, end).map(|at| (Reverse(PRICE_CAUSE), at)));
+            frontier
+                .extend(self.states_before(node, end).map(|index| (Reverse(COST_CAUSE), index)));
         }
-        open.extend(self.answers_about(end).into_iter().map(|at| (Reverse(PRICE_ANSWER), at)));
-        while picked.len() < max
-            && let Some((Reverse(price), at)) = open.pop()
+        frontier.extend(
+            self.related_responses(end).into_iter().map(|index| (Reverse(COST_RESPONSE), index)),
+        );
+        while selected.len() < max
+            && let Some((Reverse(cost), index)) = frontier.pop()
         {
-            if price <= PRICE_MAX && picked.insert(at) {
-                let links = self.links(at).into_iter();
-                open.extend(links.map(|(more, to)| (Reverse(price + more), to)));
+            if cost <= COST_MAX && selected.insert(index) {
+                let links = self.links(index).into_iter();
+                frontier.extend(links.map(|(link_cost, to)| (Reverse(cost + link_cost), to)));
             }
         }
-        self.complete(&mut picked);
-        self.add_losses(&mut picked);
-        self.add_faults(&mut picked);
-        picked
+        self.pair_messages(&mut selected);
+        self.add_losses(&mut selected);
+        self.add_faults(&mut selected);
+        selected
     }
 
-    fn event(&self, at: usize) -> &'a TraceEvent {
-        &self.trace.events[at]
+    fn event(&self, index: usize) -> &'a TraceEvent {
+        &self.trace.events[index]
     }
 
-    fn cause(&self, at: usize) -> Option<usize> {
-        self.event(at).cause.map(|cause| cause.0 as usize).filter(|cause| *cause < at)
+    fn cause(&self, index: usize) -> Option<usize> {
+        self.event(index).cause.map(|cause| cause.0 as usize).filter(|cause| *cause < index)
     }
 
     /// Nodes that a violation's text names, and the one it happened on.
-    fn mentioned(&self, at: usize) -> Vec<NodeId> {
-        let event = self.event(at);
+    fn mentioned(&self, index: usize) -> Vec<NodeId> {
+        let event = self.event(index);
         let words = words(label(&event.what));
         let named = self
             .trace
@@ -109,61 +112,67 @@ impl<'a> Ancestry<'a> {
 
     /// What clients were told before of what a violation's text speaks of. A wrong answer is wrong
     /// only beside the right ones, and these are no ancestors of it.
-    fn answers_about(&self, at: usize) -> Vec<usize> {
-        let event = self.event(at);
-        if event.node < CLIENTS {
+    fn related_responses(&self, index: usize) -> Vec<usize> {
+        let event = self.event(index);
+        if event.node < FIRST_CLIENT_ID {
             return Vec::new();
         }
-        let told = words(label(&event.what)).into_iter();
-        let told: BTreeSet<&str> = told
+        let tokens = words(label(&event.what)).into_iter();
+        let tokens: BTreeSet<&str> = tokens
             .filter(|word| word.contains(|c: char| c.is_ascii_digit()))
             .filter(|word| self.trace.nodes.iter().all(|(_, name)| name != word))
             .collect();
-        let speaks_of_it = |at: &usize| match &self.event(*at).what {
-            What::Returned { label } => words(label).iter().any(|word| told.contains(word)),
+        let is_related = |index: &usize| match &self.event(*index).what {
+            What::Returned { label } => words(label).iter().any(|word| tokens.contains(word)),
             _ => false,
         };
-        (0..at).rev().filter(speaks_of_it).take(ANSWERS_MAX).collect()
+        (0..index).rev().filter(is_related).take(RESPONSES_MAX).collect()
     }
 
     /// Where to look next from an event, and at what price.
-    fn links(&self, at: usize) -> Vec<(u32, usize)> {
-        let event = self.event(at);
+    fn links(&self, index: usize) -> Vec<(u32, usize)> {
+        let event = self.event(index);
         let mut links = Vec::new();
-        if let Some(cause) = self.cause(at) {
+        if let Some(cause) = self.cause(index) {
             let is_arrival = matches!(event.what, What::Delivered { .. } | What::Dropped { .. });
-            links.push((if is_arrival { 0 } else { PRICE_CAUSE }, cause));
+            links.push((if is_arrival { 0 } else { COST_CAUSE }, cause));
             if let What::State { label } = &event.what {
-                let told = self.quorum(at, cause, first_word(label));
-                links.extend(told.into_iter().map(|at| (PRICE_QUORUM, at)));
+                let delivery = self.quorum(index, cause, first_word(label));
+                links.extend(delivery.into_iter().map(|index| (COST_QUORUM, index)));
             }
         }
-        let same_step = self.states_of.get(&at).into_iter().flatten();
-        links.extend(same_step.map(|state| (PRICE_SAME_STEP, *state)));
+        let same_step = self.states_by_cause.get(&index).into_iter().flatten();
+        links.extend(same_step.map(|state| (COST_SAME_STEP, *state)));
         match event.what {
             What::Violation { .. } if event.cause.is_none() => {
-                links.extend(self.before(event.node, at).next().map(|at| (PRICE_CAUSE, at)));
-                let asked = |at: &usize| matches!(self.event(*at).what, What::Invoked { .. });
-                let asked = self.before(event.node, at).find(asked);
-                links.extend(asked.map(|at| (PRICE_CAUSE, at)));
+                links
+                    .extend(self.before(event.node, index).next().map(|index| (COST_CAUSE, index)));
+                let invocation =
+                    |index: &usize| matches!(self.event(*index).what, What::Invoked { .. });
+                let invocation = self.before(event.node, index).find(invocation);
+                links.extend(invocation.map(|index| (COST_CAUSE, index)));
             }
             What::Sent { .. } | What::State { .. } | What::Violation { .. } => {
-                let states = self.states_before(event.node, at);
-                let states = states.filter(|before| self.is_role(*before) || !self.is_vote(at));
-                links.extend(states.map(|at| (PRICE_STATE_BEFORE, at)));
-                let fault = self.before(event.node, at).find(|at| self.is_fault(*at));
-                links.extend(fault.map(|at| (PRICE_FAULT_BEFORE, at)));
+                let states = self.states_before(event.node, index);
+                let states = states
+                    .filter(|before| self.is_role(*before) || !self.concerns_leadership(index));
+                links.extend(states.map(|index| (COST_PRIOR_STATE, index)));
+                let fault = self.before(event.node, index).find(|index| self.is_fault(*index));
+                links.extend(fault.map(|index| (COST_PRIOR_FAULT, index)));
             }
             What::Returned { .. } => {
                 // An answer that is not said to come from a message came from the one that came then.
-                let told = |at: &usize| matches!(self.event(*at).what, What::Delivered { .. });
-                let told = self.before(event.node, at).find(told);
-                let told =
-                    told.filter(|told| event.cause.is_none() && self.event(*told).at == event.at);
-                links.extend(told.map(|at| (PRICE_CAUSE, at)));
-                let asked = |at: &usize| matches!(self.event(*at).what, What::Invoked { .. });
-                let asked = self.before(event.node, at).find(asked);
-                links.extend(asked.map(|at| (PRICE_CAUSE, at)));
+                let delivery =
+                    |index: &usize| matches!(self.event(*index).what, What::Delivered { .. });
+                let delivery = self.before(event.node, index).find(delivery);
+                let delivery = delivery.filter(|delivery| {
+                    event.cause.is_none() && self.event(*delivery).at == event.at
+                });
+                links.extend(delivery.map(|index| (COST_CAUSE, index)));
+                let invocation =
+                    |index: &usize| matches!(self.event(*index).what, What::Invoked { .. });
+                let invocation = self.before(event.node, index).find(invocation);
+                links.extend(invocation.map(|index| (COST_CAUSE, index)));
             }
             _ => {}
         }
@@ -171,17 +180,17 @@ impl<'a> Ancestry<'a> {
     }
 
     /// A node's own events before a place, the nearest first.
-    fn before(&self, node: NodeId, at: usize) -> impl Iterator<Item = usize> {
-        let own = self.by_node.get(&node).map_or(&[][..], Vec::as_slice);
-        let end = own.partition_point(|other| *other < at);
-        own[..end].iter().rev().take(LOOK_BACK).copied()
+    fn before(&self, node: NodeId, index: usize) -> impl Iterator<Item = usize> {
+        let events = self.by_node.get(&node).map_or(&[][..], Vec::as_slice);
+        let end = events.partition_point(|other| *other < index);
+        events[..end].iter().rev().take(LOOK_BACK).copied()
     }
 
     /// The state that a node was in: its newest change of each kind.
-    fn states_before(&self, node: NodeId, at: usize) -> impl Iterator<Item = usize> {
+    fn states_before(&self, node: NodeId, index: usize) -> impl Iterator<Item = usize> {
         let mut kinds = BTreeSet::new();
-        self.before(node, at).filter(move |at| match &self.event(*at).what {
-            What::State { label } => kinds.insert(kind_of_state(first_word(label))),
+        self.before(node, index).filter(move |index| match &self.event(*index).what {
+            What::State { label } => kinds.insert(state_kind(first_word(label))),
             _ => false,
         })
     }
@@ -189,21 +198,20 @@ impl<'a> Ancestry<'a> {
     /// What other members told a node in the same words as `cause`, since the state last changed
     /// in this way.
     fn quorum(&self, state: usize, cause: usize, kind: &str) -> Vec<usize> {
-        let What::Delivered { label: told, message } = &self.event(cause).what else {
+        let What::Delivered { label: cause_label, message } = &self.event(cause).what else {
             return Vec::new();
         };
-        let mut tellers = BTreeSet::from([message.from]);
+        let mut senders = BTreeSet::from([message.from]);
         let mut siblings = Vec::new();
-        for at in self.before(self.event(state).node, cause) {
-            match &self.event(at).what {
+        for index in self.before(self.event(state).node, cause) {
+            match &self.event(index).what {
                 What::Delivered { label, message }
-                    if first_word(label) == first_word(told) && tellers.insert(message.from) =>
+                    if first_word(label) == first_word(cause_label)
+                        && senders.insert(message.from) =>
                 {
-                    siblings.push(at);
+                    siblings.push(index);
                 }
-                What::State { label }
-                    if kind_of_state(first_word(label)) == kind_of_state(kind) =>
-                {
+                What::State { label } if state_kind(first_word(label)) == state_kind(kind) => {
                     break;
                 }
                 _ => {}
@@ -213,84 +221,85 @@ impl<'a> Ancestry<'a> {
     }
 
     /// Whether this is a change of role, term or vote.
-    fn is_role(&self, at: usize) -> bool {
-        let word = first_word(label(&self.event(at).what));
-        matches!(kind_of_state(word), "role" | "term")
+    fn is_role(&self, index: usize) -> bool {
+        let word = first_word(label(&self.event(index).what));
+        matches!(state_kind(word), "role" | "term")
     }
 
     /// Whether this is about who leads: then how far a member has committed, which changes all the
     /// time, explains nothing.
-    fn is_vote(&self, at: usize) -> bool {
-        match &self.event(at).what {
-            What::Sent { to, .. } => *to < CLIENTS,
-            What::State { .. } => self.is_role(at),
+    fn concerns_leadership(&self, index: usize) -> bool {
+        match &self.event(index).what {
+            What::Sent { to, .. } => *to < FIRST_CLIENT_ID,
+            What::State { .. } => self.is_role(index),
             _ => false,
         }
     }
 
-    fn is_fault(&self, at: usize) -> bool {
-        matches!(self.event(at).what, What::Fault { .. })
+    fn is_fault(&self, index: usize) -> bool {
+        matches!(self.event(index).what, What::Fault { .. })
     }
 
     /// No arrival without its sending.
-    fn complete(&self, picked: &mut BTreeSet<usize>) {
-        let arrivals = picked.iter().filter(|at| {
-            matches!(self.event(**at).what, What::Delivered { .. } | What::Dropped { .. })
+    fn pair_messages(&self, selected: &mut BTreeSet<usize>) {
+        let arrivals = selected.iter().filter(|index| {
+            matches!(self.event(**index).what, What::Delivered { .. } | What::Dropped { .. })
         });
-        let sent: Vec<usize> = arrivals.filter_map(|at| self.cause(*at)).collect();
-        picked.extend(sent);
+        let sent: Vec<usize> = arrivals.filter_map(|index| self.cause(*index)).collect();
+        selected.extend(sent);
         // And no sending alone: it is there only for its arrival, which the budget cut off.
-        let arrived: BTreeSet<usize> = picked
+        let arrived: BTreeSet<usize> = selected
             .iter()
-            .filter(|at| !matches!(self.event(**at).what, What::Sent { .. }))
-            .filter_map(|at| self.cause(*at))
+            .filter(|index| !matches!(self.event(**index).what, What::Sent { .. }))
+            .filter_map(|index| self.cause(*index))
             .collect();
-        picked.retain(|at| {
-            !matches!(self.event(*at).what, What::Sent { .. }) || arrived.contains(at)
+        selected.retain(|index| {
+            !matches!(self.event(*index).what, What::Sent { .. }) || arrived.contains(index)
         });
     }
 
     /// Messages that were lost, if they were sent in a step that is shown.
-    fn add_losses(&self, picked: &mut BTreeSet<usize>) {
-        let steps: BTreeSet<usize> = picked
+    fn add_losses(&self, selected: &mut BTreeSet<usize>) {
+        let steps: BTreeSet<usize> = selected
             .iter()
-            .filter(|at| matches!(self.event(**at).what, What::Sent { .. }))
-            .filter_map(|at| self.cause(*at))
-            .chain(picked.iter().copied())
+            .filter(|index| matches!(self.event(**index).what, What::Sent { .. }))
+            .filter_map(|index| self.cause(*index))
+            .chain(selected.iter().copied())
             .collect();
-        let end = picked.last().copied().unwrap_or_default();
-        let lost = (0..=end).rev().filter_map(|at| {
-            let sent = self.cause(at)?;
-            let is_lost = matches!(self.event(at).what, What::Dropped { .. });
-            (is_lost && steps.contains(&self.cause(sent)?)).then_some([sent, at])
+        let end = selected.last().copied().unwrap_or_default();
+        let lost = (0..=end).rev().filter_map(|index| {
+            let sent = self.cause(index)?;
+            let is_lost = matches!(self.event(index).what, What::Dropped { .. });
+            (is_lost && steps.contains(&self.cause(sent)?)).then_some([sent, index])
         });
         let lost: Vec<usize> = lost.take(LOST_MAX).flatten().collect();
-        picked.extend(lost);
+        selected.extend(lost);
     }
 
     /// Faults of the time that is shown, on nodes that are shown or on the network, with the
     /// beginnings of those that still last.
-    fn add_faults(&self, picked: &mut BTreeSet<usize>) {
-        let (Some(first), Some(last)) = (picked.first().copied(), picked.last().copied()) else {
+    fn add_faults(&self, selected: &mut BTreeSet<usize>) {
+        let (Some(first), Some(last)) = (selected.first().copied(), selected.last().copied())
+        else {
             return;
         };
         let nodes: BTreeSet<NodeId> =
-            picked.iter().map(|at| self.event(*at).node).chain([0]).collect();
-        let ends = ends_of(self.trace);
-        let touches = |at: &usize| {
-            *at >= first
-                || match ends.get(at) {
-                    Some(Ends::At(end)) => *end >= first,
-                    Some(Ends::Never) => true,
-                    Some(Ends::Atonce) | None => false,
+            selected.iter().map(|index| self.event(*index).node).chain([0]).collect();
+        let ends = fault_ends(self.trace);
+        let overlaps = |index: &usize| {
+            *index >= first
+                || match ends.get(index) {
+                    Some(FaultEnd::At(end)) => *end >= first,
+                    Some(FaultEnd::Never) => true,
+                    Some(FaultEnd::Immediate) | None => false,
                 }
         };
         let faults = (0..last)
             .rev()
-            .filter(|at| self.is_fault(*at) && nodes.contains(&self.event(*at).node))
-            .filter(touches);
+            .filter(|index| self.is_fault(*index) && nodes.contains(&self.event(*index).node))
+            .filter(overlaps);
         let faults: Vec<usize> = faults.take(FAULTS_MAX).collect();
-        picked.extend(faults);
+        selected.extend(faults);
     }
 }
 

@@ -7,8 +7,8 @@
 use std::fmt::Write;
 
 use crate::Caption;
-use crate::moment::{Kind, Moment};
-use crate::story::Story;
+use crate::event::{DiagramEvent, DiagramEventKind};
+use crate::model::DiagramModel;
 use crate::svg;
 use crate::timing::seconds;
 use crate::xml::escape;
@@ -16,19 +16,19 @@ use crate::xml::escape;
 const STYLE: &str = include_str!("html/page.css");
 const SCRIPT: &str = include_str!("html/page.mjs");
 
-pub(crate) fn draw(story: &Story<'_>, caption: &Caption) -> String {
+pub(crate) fn draw(model: &DiagramModel<'_>, caption: &Caption) -> String {
     let title = match caption.title.as_str() {
         "" => "Space-time diagram",
         title => title,
     };
     let title = escape(title);
-    let picture = svg::draw(story, &Caption::default());
-    let rows: String = story.moments.iter().map(|moment| row(story, moment)).collect();
-    let count = match story.left_out {
-        0 => format!("All {} events.", story.shown),
-        left_out => format!("{} of {} events.", story.shown, story.shown + left_out),
+    let picture = svg::draw(model, &Caption::default());
+    let rows: String = model.events.iter().map(|event| row(model, event)).collect();
+    let count = match model.omitted_count {
+        0 => format!("All {} events.", model.shown_count),
+        omitted => format!("{} of {} events.", model.shown_count, model.shown_count + omitted),
     };
-    let foot = foot(caption);
+    let footer = footer(caption);
     format!(
         "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
          <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\
@@ -37,39 +37,39 @@ pub(crate) fn draw(story: &Story<'_>, caption: &Caption) -> String {
          <header><h1>{title}</h1><p>{count} Point at one, or move to it with the arrow keys, to see \
          what led to it; Escape lets go.</p></header>\n\
          <main>\n<figure>\n{picture}</figure>\n<ol class=\"events\">\n{rows}</ol>\n</main>\n\
-         {foot}<script type=\"module\">\n{SCRIPT}</script>\n</body>\n</html>\n"
+         {footer}<script type=\"module\">\n{SCRIPT}</script>\n</body>\n</html>\n"
     )
 }
 
-fn row(story: &Story<'_>, moment: &Moment<'_>) -> String {
-    let class = match moment.kind {
-        Kind::Fault { .. } => "fault",
-        Kind::Invoked | Kind::Returned => "client",
-        Kind::Message(journey) if journey.end.is_on_the_way() => "lost",
-        Kind::Message(_) => "message",
-        Kind::Violation => "violation",
-        Kind::Disk | Kind::State | Kind::Timer => "state",
+fn row(model: &DiagramModel<'_>, event: &DiagramEvent<'_>) -> String {
+    let class = match event.kind {
+        DiagramEventKind::Fault { .. } => "fault",
+        DiagramEventKind::Invoked | DiagramEventKind::Returned => "client",
+        DiagramEventKind::Message(arrow) if arrow.outcome.is_undelivered() => "lost",
+        DiagramEventKind::Message(_) => "message",
+        DiagramEventKind::Violation => "violation",
+        DiagramEventKind::Disk | DiagramEventKind::State | DiagramEventKind::Timer => "state",
     };
-    let cause = moment.cause.map(|cause| format!(" data-cause=\"{cause}\"")).unwrap_or_default();
+    let cause = event.cause.map(|cause| format!(" data-cause=\"{cause}\"")).unwrap_or_default();
     // A sending has no row of its own: behind a message comes the step that sent it.
-    let step = story.sent_causes.get(&moment.id).map(|step| format!(" data-step=\"{step}\""));
+    let step = model.sent_causes.get(&event.id).map(|step| format!(" data-step=\"{step}\""));
     format!(
         "<li class=\"{class}\" tabindex=\"-1\" data-id=\"{}\"{cause}{}><time>{}</time> {}</li>\n",
-        moment.id,
+        event.id,
         step.unwrap_or_default(),
-        seconds(moment.at),
-        escape(&moment.sentence(&story.lanes))
+        seconds(event.at),
+        escape(&event.describe(&model.lanes))
     )
 }
 
-fn foot(caption: &Caption) -> String {
-    let mut foot = String::from("<footer>\n");
+fn footer(caption: &Caption) -> String {
+    let mut footer = String::from("<footer>\n");
     for note in &caption.notes {
-        writeln!(foot, "<p>{}</p>", escape(note)).expect("a string takes all");
+        writeln!(footer, "<p>{}</p>", escape(note)).expect("a string takes all");
     }
     if let Some(replay) = &caption.replay {
-        writeln!(foot, "<p>Again: <code>{}</code></p>", escape(replay))
+        writeln!(footer, "<p>Again: <code>{}</code></p>", escape(replay))
             .expect("a string takes all");
     }
-    foot + "</footer>\n"
+    footer + "</footer>\n"
 }

@@ -3,8 +3,8 @@
 use synod_record::What;
 
 /// The text of an event.
-pub(crate) fn label(what: &What) -> &str {
-    match what {
+pub(crate) fn label(kind: &What) -> &str {
+    match kind {
         What::Delivered { label, .. }
         | What::Disk { label }
         | What::Dropped { label, .. }
@@ -19,7 +19,7 @@ pub(crate) fn label(what: &What) -> &str {
 }
 
 /// Roles replace each other; all else changes by itself.
-pub(crate) fn kind_of_state(word: &str) -> &str {
+pub(crate) fn state_kind(word: &str) -> &str {
     match word {
         "candidate" | "follower" | "leader" | "learner" | "pre-candidate" => "role",
         other => other,

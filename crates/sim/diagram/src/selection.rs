@@ -14,7 +14,7 @@ const TAIL: usize = 60;
 
 /// How much of a trace is drawn.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Selection {
+pub enum EventSelection {
     All,
     /// What led to the violation: its causes, the states that those acted on, the faults that
     /// struck meanwhile and the messages that were lost by them. Without a violation, the end of the
@@ -25,13 +25,13 @@ pub enum Selection {
     Last(usize),
 }
 
-impl Selection {
+impl EventSelection {
     /// The events that are drawn, by their place in the trace.
-    pub(crate) fn pick(self, trace: &Trace) -> BTreeSet<usize> {
+    pub(crate) fn select(self, trace: &Trace) -> BTreeSet<usize> {
         match self {
             Self::All => (0..trace.events.len()).collect(),
-            Self::Ancestors => match violation(trace) {
-                Some(at) => Ancestry::new(trace).of(at, ANCESTORS_MAX),
+            Self::Ancestors => match last_violation(trace) {
+                Some(index) => Ancestry::new(trace).select(index, ANCESTORS_MAX),
                 None => last(trace, TAIL),
             },
             Self::Last(count) => last(trace, count),
@@ -40,20 +40,20 @@ impl Selection {
 }
 
 /// The last violation, if any.
-fn violation(trace: &Trace) -> Option<usize> {
+fn last_violation(trace: &Trace) -> Option<usize> {
     trace.events.iter().rposition(|event| matches!(event.what, What::Violation { .. }))
 }
 
 fn last(trace: &Trace, count: usize) -> BTreeSet<usize> {
     let from = trace.events.len().saturating_sub(count);
-    let mut picked: BTreeSet<usize> = (from..trace.events.len()).collect();
-    for at in from..trace.events.len() {
-        let event = &trace.events[at];
+    let mut selected: BTreeSet<usize> = (from..trace.events.len()).collect();
+    for index in from..trace.events.len() {
+        let event = &trace.events[index];
         if let (What::Delivered { .. } | What::Dropped { .. }, Some(cause)) =
             (&event.what, event.cause)
         {
-            picked.insert(cause.0 as usize);
+            selected.insert(cause.0 as usize);
         }
     }
-    picked
+    selected
 }

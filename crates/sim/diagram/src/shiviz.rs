@@ -20,25 +20,25 @@ pub(crate) fn write(trace: &Trace) -> String {
     let mut clocks: BTreeMap<NodeId, Clock> = BTreeMap::new();
     let mut sent: BTreeMap<usize, Clock> = BTreeMap::new();
     let mut out = String::new();
-    for (at, event) in trace.events.iter().enumerate() {
+    for (index, event) in trace.events.iter().enumerate() {
         // The network is no host: what it does has no place in the order of the hosts.
         if event.node == 0 || matches!(event.what, What::Dropped { .. }) {
             continue;
         }
         let clock = clocks.entry(event.node).or_default();
         if let (What::Delivered { .. }, Some(cause)) = (&event.what, event.cause)
-            && let Some(told) = sent.get(&(cause.0 as usize))
+            && let Some(sender_clock) = sent.get(&(cause.0 as usize))
         {
-            for (node, count) in told {
+            for (node, count) in sender_clock {
                 let known = clock.entry(*node).or_default();
                 *known = (*known).max(*count);
             }
         }
         *clock.entry(event.node).or_default() += 1;
         if matches!(event.what, What::Sent { .. }) {
-            sent.insert(at, clock.clone());
+            sent.insert(index, clock.clone());
         }
-        let verb = match &event.what {
+        let prefix = match &event.what {
             What::Delivered { message, .. } => format!("gets from {}: ", name(message.from)),
             What::Fault { .. } => "fault: ".to_owned(),
             What::Invoked { .. } => "asks: ".to_owned(),
@@ -47,11 +47,12 @@ pub(crate) fn write(trace: &Trace) -> String {
             What::Violation { .. } => "VIOLATION: ".to_owned(),
             _ => String::new(),
         };
-        let places: Vec<String> =
+        let entries: Vec<String> =
             clock.iter().map(|(node, count)| format!("\"{}\":{count}", name(*node))).collect();
         let text = label(&event.what).replace('\n', " ");
-        writeln!(out, "{verb}{text} ({} s)", seconds(event.at)).expect("a string takes all");
-        writeln!(out, "{} {{{}}}", name(event.node), places.join(",")).expect("a string takes all");
+        writeln!(out, "{prefix}{text} ({} s)", seconds(event.at)).expect("a string takes all");
+        writeln!(out, "{} {{{}}}", name(event.node), entries.join(","))
+            .expect("a string takes all");
     }
     out
 }

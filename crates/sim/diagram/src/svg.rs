@@ -9,12 +9,12 @@ mod draw;
 mod layout;
 
 use crate::Caption;
-use crate::story::Story;
+use crate::model::DiagramModel;
 
-use draw::Drawing;
-use layout::Layout;
+use draw::SvgWriter;
+use layout::SvgLayout;
 
-pub(crate) fn draw(story: &Story<'_>, caption: &Caption) -> String {
-    let layout = Layout::of(story, caption);
-    Drawing::new(story, &layout).draw(caption)
+pub(crate) fn draw(model: &DiagramModel<'_>, caption: &Caption) -> String {
+    let layout = SvgLayout::new(model, caption);
+    SvgWriter::new(model, &layout).draw(caption)
 }

@@ -9,9 +9,9 @@ mod rows;
 mod symbols;
 
 use crate::Caption;
-use crate::story::Story;
+use crate::model::DiagramModel;
 
-pub(crate) use rows::Rows;
+pub(crate) use rows::RowRenderer;
 pub(crate) use symbols::Symbols;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,26 +37,26 @@ impl Default for TextOptions {
     }
 }
 
-pub(crate) fn draw(story: &Story<'_>, caption: &Caption, options: TextOptions) -> String {
-    let symbols = Symbols::of(options.charset);
+pub(crate) fn draw(model: &DiagramModel<'_>, caption: &Caption, options: TextOptions) -> String {
+    let symbols = Symbols::new(options.charset);
     let width = options.width.max(80);
-    let mut rows = Rows::new(story, symbols, width);
+    let mut rows = RowRenderer::new(model, symbols, width);
     let mut out = String::new();
     if !caption.title.is_empty() {
         out.push_str(&caption.title);
         out.push_str("\n\n");
     }
-    if story.moments.is_empty() {
+    if model.events.is_empty() {
         out.push_str("nothing happened\n");
     } else {
         rows.draw();
         out.push_str(&rows.finish());
         out.push('\n');
-        out.push_str(&legend::of(story, symbols, width));
+        out.push_str(&legend::render(model, symbols, width));
     }
-    if story.left_out > 0 {
-        let (shown, all) = (story.shown, story.shown + story.left_out);
-        out.push_str(&format!("{shown} of {all} events are shown\n"));
+    if model.omitted_count > 0 {
+        let (shown, total) = (model.shown_count, model.shown_count + model.omitted_count);
+        out.push_str(&format!("{shown} of {total} events are shown\n"));
     }
     for note in &caption.notes {
         out.push_str(note);

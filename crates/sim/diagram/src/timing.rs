@@ -5,18 +5,18 @@ use std::time::Duration;
 use synod_base::Time;
 
 /// A gap is long from here on, if it is also much longer than most.
-const GAP_MIN: Duration = Duration::from_millis(1);
-const GAP_TIMES: u32 = 10;
+const LONG_GAP_MIN: Duration = Duration::from_millis(1);
+const LONG_GAP_FACTOR: u32 = 10;
 
 /// How long a gap between these times, which are in order, must be to be remarkable.
 pub(crate) fn long_gap(times: impl Iterator<Item = Time>) -> Duration {
-    GAP_MIN.max(usual_gap(times) * GAP_TIMES)
+    LONG_GAP_MIN.max(median_gap(times) * LONG_GAP_FACTOR)
 }
 
 /// How long gaps between these times mostly are, of those that are any.
-pub(crate) fn usual_gap(times: impl Iterator<Item = Time>) -> Duration {
+pub(crate) fn median_gap(times: impl Iterator<Item = Time>) -> Duration {
     let times: Vec<Time> = times.collect();
-    let gaps = times.windows(2).map(|two| two[1].since(two[0]));
+    let gaps = times.windows(2).map(|pair| pair[1].since(pair[0]));
     median(gaps.filter(|gap| !gap.is_zero()).collect())
 }
 
@@ -27,7 +27,7 @@ pub(crate) fn seconds(at: Time) -> String {
 }
 
 /// A duration with two or three digits: `250 ms`, `1.2 s`.
-pub(crate) fn rough(duration: Duration) -> String {
+pub(crate) fn short_duration(duration: Duration) -> String {
     let micros = duration.as_micros();
     match micros {
         0..1_000 => format!("{micros} µs"),

@@ -2,10 +2,10 @@
 
 use std::fmt::Write;
 
-use super::layout::{BOX_HEIGHT, GUTTER, LINE, Layout, text_width};
+use super::layout::{BOX_HEIGHT, GUTTER, LINE_HEIGHT, SvgLayout, text_width};
 use crate::Caption;
-use crate::moment::{Journey, JourneyEnd, Kind, Moment};
-use crate::story::Story;
+use crate::event::{DiagramEvent, DiagramEventKind, MessageArrow, MessageOutcome};
+use crate::model::DiagramModel;
 use crate::xml::escape;
 
 const STYLE: &str = include_str!("style.css");
@@ -14,22 +14,22 @@ const STYLE: &str = include_str!("style.css");
 const LABEL_FROM_HEAD: f64 = 15.0;
 
 /// Degrees from which on a label along an arrow is hard to read.
-const STEEP: f64 = 35.0;
+const STEEP_DEGREES: f64 = 35.0;
 
 /// Writes shapes.
-pub(crate) struct Drawing<'a> {
-    story: &'a Story<'a>,
-    layout: &'a Layout,
+pub(crate) struct SvgWriter<'a> {
+    model: &'a DiagramModel<'a>,
+    layout: &'a SvgLayout,
     out: String,
 }
 
-impl<'a> Drawing<'a> {
-    pub(crate) fn new(story: &'a Story<'a>, layout: &'a Layout) -> Self {
-        Self { story, layout, out: String::new() }
+impl<'a> SvgWriter<'a> {
+    pub(crate) fn new(model: &'a DiagramModel<'a>, layout: &'a SvgLayout) -> Self {
+        Self { model, layout, out: String::new() }
     }
 
     pub(crate) fn draw(mut self, caption: &Caption) -> String {
-        let Layout { width, height, .. } = *self.layout;
+        let SvgLayout { width, height, .. } = *self.layout;
         let title = match caption.title.as_str() {
             "" => "Space-time diagram",
             title => title,
@@ -45,20 +45,24 @@ impl<'a> Drawing<'a> {
         for (line, y) in layout.title.iter().zip((30..).step_by(22)) {
             self.line(&format!("<text class=\"title\" x=\"16\" y=\"{y}\">{}</text>", escape(line)));
         }
-        self.spans();
+        self.fault_areas();
         self.lifelines();
         self.axis();
-        let moments = || self.story.moments.iter().enumerate();
-        let is_message = |moment: &Moment<'_>| matches!(moment.kind, Kind::Message(_));
+        let events = || self.model.events.iter().enumerate();
+        let is_message =
+            |event: &DiagramEvent<'_>| matches!(event.kind, DiagramEventKind::Message(_));
         // Boxes lie over arrows, and what an arrow carries over both.
-        let arrows: Vec<String> = moments().filter_map(|(at, m)| self.arrow(at, m)).collect();
-        let boxes: Vec<String> =
-            moments().filter(|(_, m)| !is_message(m)).map(|(at, m)| self.mark(at, m)).collect();
-        let labels: Vec<String> = moments().filter_map(|(at, m)| self.carried(at, m)).collect();
+        let arrows: Vec<String> = events().filter_map(|(index, m)| self.arrow(index, m)).collect();
+        let boxes: Vec<String> = events()
+            .filter(|(_, m)| !is_message(m))
+            .map(|(index, m)| self.mark(index, m))
+            .collect();
+        let labels: Vec<String> =
+            events().filter_map(|(index, m)| self.arrow_label(index, m)).collect();
         for shape in arrows.iter().chain(&boxes).chain(&labels) {
             self.line(shape);
         }
-        self.foot(caption);
+        self.footer(caption);
         self.line("</svg>");
         self.out
     }
@@ -69,29 +73,29 @@ impl<'a> Drawing<'a> {
     }
 
     /// The beginning of a group that belongs to a moment.
-    fn open(&self, class: &str, moment: &Moment<'_>) -> String {
-        let cause = moment.cause.map(|cause| format!(" data-cause=\"{cause}\""));
-        let sentence = escape(&moment.sentence(&self.story.lanes));
+    fn open_group(&self, class: &str, event: &DiagramEvent<'_>) -> String {
+        let cause = event.cause.map(|cause| format!(" data-cause=\"{cause}\""));
+        let sentence = escape(&event.describe(&self.model.lanes));
         format!(
             "<g class=\"moment {class}\" data-id=\"{}\"{}><title>{sentence}</title>",
-            moment.id,
+            event.id,
             cause.unwrap_or_default()
         )
     }
 
     fn lifelines(&mut self) {
-        let Layout { top, bottom, .. } = *self.layout;
-        for (lane, x) in self.story.lanes.iter().zip(&self.layout.columns) {
+        let SvgLayout { top, bottom, .. } = *self.layout;
+        for (lane, x) in self.model.lanes.iter().zip(&self.layout.columns) {
             let name = escape(lane.name);
             self.line(&format!("<text class=\"name\" x=\"{x}\" y=\"{}\">{name}</text>", top - 8));
             self.line(&format!(
                 "<line class=\"life\" x1=\"{x}\" y1=\"{top}\" x2=\"{x}\" y2=\"{bottom}\"/>"
             ));
         }
-        for span in self.story.spans.iter().filter(|span| span.is_standstill) {
+        for span in self.model.fault_spans.iter().filter(|span| span.halts_member) {
             let Some(x) = span.lane.map(|lane| self.layout.columns[lane]) else { continue };
-            let from = self.layout.height_at(span.from);
-            let until = span.until.map_or(bottom, |until| self.layout.height_at(until));
+            let from = self.layout.y_at(span.from);
+            let until = span.until.map_or(bottom, |until| self.layout.y_at(until));
             self.line(&format!(
                 "<line class=\"cover\" x1=\"{x}\" y1=\"{from}\" x2=\"{x}\" y2=\"{until}\"/>\
                  <rect class=\"still\" x=\"{}\" y=\"{from}\" width=\"12\" height=\"{}\"/>",
@@ -102,31 +106,31 @@ impl<'a> Drawing<'a> {
     }
 
     /// Faults of the network and lasting faults of members that go on working.
-    fn spans(&mut self) {
-        let Layout { bottom, width, .. } = *self.layout;
-        for span in self.story.spans.iter().filter(|span| !span.is_standstill) {
-            let from = self.layout.height_at(span.from);
-            let until = span.until.map_or(bottom, |until| self.layout.height_at(until));
-            let (x, wide) = match span.lane {
+    fn fault_areas(&mut self) {
+        let SvgLayout { bottom, width, .. } = *self.layout;
+        for span in self.model.fault_spans.iter().filter(|span| !span.halts_member) {
+            let from = self.layout.y_at(span.from);
+            let until = span.until.map_or(bottom, |until| self.layout.y_at(until));
+            let (x, box_width) = match span.lane {
                 Some(lane) => (self.layout.columns[lane] - 10, 20),
                 None => (GUTTER, width - GUTTER - 12),
             };
-            let tall = (until - from).max(4);
+            let box_height = (until - from).max(4);
             let label = escape(span.label);
             self.line(&format!(
-                "<rect class=\"area\" x=\"{x}\" y=\"{from}\" width=\"{wide}\" height=\"{tall}\">\
+                "<rect class=\"area\" x=\"{x}\" y=\"{from}\" width=\"{box_width}\" height=\"{box_height}\">\
                  <title>{label}</title></rect>"
             ));
         }
     }
 
     fn axis(&mut self) {
-        let mut free = i32::MIN;
+        let mut next_free_y = i32::MIN;
         for (y, time) in &self.layout.ticks {
-            if *y < free {
+            if *y < next_free_y {
                 continue;
             }
-            free = y + 14;
+            next_free_y = y + 14;
             self.line(&format!(
                 "<text class=\"tick\" x=\"{}\" y=\"{}\">{time} s</text>",
                 GUTTER - 16,
@@ -150,66 +154,76 @@ impl<'a> Drawing<'a> {
         }
     }
 
-    fn mark(&self, at: usize, moment: &Moment<'_>) -> String {
-        let y = self.layout.ends[at];
-        match (moment.kind, moment.lane) {
-            (Kind::Violation, lane) => self.banner(at, moment, lane, y),
-            (_, None) => self.network(moment, y),
-            (_, Some(lane)) => self.state(moment, lane, y),
+    fn mark(&self, index: usize, event: &DiagramEvent<'_>) -> String {
+        let y = self.layout.event_y[index];
+        match (event.kind, event.lane) {
+            (DiagramEventKind::Violation, lane) => self.banner(index, event, lane, y),
+            (_, None) => self.network(event, y),
+            (_, Some(lane)) => self.state(event, lane, y),
         }
     }
 
-    fn state(&self, moment: &Moment<'_>, lane: usize, y: i32) -> String {
+    fn state(&self, event: &DiagramEvent<'_>, lane: usize, y: i32) -> String {
         let x = self.layout.columns[lane];
-        let wide = text_width(moment.label) + 12;
-        let class = match moment.kind {
-            Kind::Fault { .. } => "fault",
-            Kind::Invoked | Kind::Returned => "client",
-            Kind::State if moment.word() == "leader" => "leader",
-            Kind::State if matches!(moment.word(), "candidate" | "pre-candidate") => "candidate",
-            Kind::Disk | Kind::Timer => "timer",
+        let box_width = text_width(event.label) + 12;
+        let class = match event.kind {
+            DiagramEventKind::Fault { .. } => "fault",
+            DiagramEventKind::Invoked | DiagramEventKind::Returned => "client",
+            DiagramEventKind::State if event.first_word() == "leader" => "leader",
+            DiagramEventKind::State
+                if matches!(event.first_word(), "candidate" | "pre-candidate") =>
+            {
+                "candidate"
+            }
+            DiagramEventKind::Disk | DiagramEventKind::Timer => "timer",
             _ => "state",
         };
-        let round = if matches!(moment.kind, Kind::Timer) { BOX_HEIGHT / 2 } else { 3 };
+        let radius = if matches!(event.kind, DiagramEventKind::Timer) { BOX_HEIGHT / 2 } else { 3 };
         format!(
             "{}<circle class=\"dot\" cx=\"{x}\" cy=\"{y}\" r=\"3.5\"/>\
-             <rect class=\"box\" x=\"{}\" y=\"{}\" width=\"{wide}\" height=\"{BOX_HEIGHT}\" \
-             rx=\"{round}\"/><text class=\"label\" x=\"{}\" y=\"{}\">{}</text></g>",
-            self.open(class, moment),
+             <rect class=\"box\" x=\"{}\" y=\"{}\" width=\"{box_width}\" height=\"{BOX_HEIGHT}\" \
+             rx=\"{radius}\"/><text class=\"label\" x=\"{}\" y=\"{}\">{}</text></g>",
+            self.open_group(class, event),
             x + 8,
             y - BOX_HEIGHT / 2,
             x + 14,
             y + 4,
-            escape(moment.label)
+            escape(event.label)
         )
     }
 
-    fn network(&self, moment: &Moment<'_>, y: i32) -> String {
+    fn network(&self, event: &DiagramEvent<'_>, y: i32) -> String {
         let right = self.layout.width - 12;
-        let wide = text_width(moment.label) + 12;
-        let x = right - wide;
+        let box_width = text_width(event.label) + 12;
+        let x = right - box_width;
         format!(
             "{}<path class=\"rule\" d=\"M{GUTTER} {y} H{right}\"/><rect class=\"box\" x=\"{x}\" \
-             y=\"{}\" width=\"{wide}\" height=\"{BOX_HEIGHT}\" rx=\"3\"/><text class=\"label\" \
+             y=\"{}\" width=\"{box_width}\" height=\"{BOX_HEIGHT}\" rx=\"3\"/><text class=\"label\" \
              x=\"{}\" y=\"{}\">{}</text></g>",
-            self.open("fault", moment),
+            self.open_group("fault", event),
             y - BOX_HEIGHT / 2,
             x + 6,
             y + 4,
-            escape(moment.label)
+            escape(event.label)
         )
     }
 
-    fn banner(&self, at: usize, moment: &Moment<'_>, lane: Option<usize>, y: i32) -> String {
-        let lines = self.layout.banners.get(&at).map_or(&[][..], Vec::as_slice);
-        let tall = i32::try_from(lines.len()).unwrap_or(1) * LINE + 14;
-        let wide = self.layout.width - GUTTER - 12;
-        let mut shape = self.open("violation", moment);
+    fn banner(
+        &self,
+        index: usize,
+        event: &DiagramEvent<'_>,
+        lane: Option<usize>,
+        y: i32,
+    ) -> String {
+        let lines = self.layout.banners.get(&index).map_or(&[][..], Vec::as_slice);
+        let box_height = i32::try_from(lines.len()).unwrap_or(1) * LINE_HEIGHT + 14;
+        let box_width = self.layout.width - GUTTER - 12;
+        let mut shape = self.open_group("violation", event);
         write!(
             shape,
-            "<rect class=\"box\" x=\"{GUTTER}\" y=\"{y}\" width=\"{wide}\" height=\"{tall}\" \
+            "<rect class=\"box\" x=\"{GUTTER}\" y=\"{y}\" width=\"{box_width}\" height=\"{box_height}\" \
              rx=\"4\"/>{}",
-            cross(f64::from(GUTTER + 18), f64::from(y + tall / 2), 6.0)
+            cross(f64::from(GUTTER + 18), f64::from(y + box_height / 2), 6.0)
         )
         .expect("a string takes all");
         for (line, y) in lines.iter().zip((y + 19..).step_by(17)) {
@@ -224,71 +238,73 @@ impl<'a> Drawing<'a> {
     }
 
     /// Both ends of a message's arrow. What does not arrive ends on the way.
-    fn ends(&self, at: usize, journey: Journey) -> [f64; 4] {
-        let x1 = f64::from(self.layout.columns[journey.from]);
-        let x2 = f64::from(self.layout.columns[journey.to]);
-        let y2 = f64::from(self.layout.ends[at]);
-        let y1 = self.layout.sendings.get(&at).map_or(y2 - 12.0, |y| f64::from(*y));
-        match journey.end {
-            JourneyEnd::Arrived | JourneyEnd::ArrivedAgain => [x1, y1, x2, y2],
-            JourneyEnd::Lost(_) | JourneyEnd::OnItsWay => [x1, y1, x1 + (x2 - x1) * 0.68, y2],
+    fn arrow_endpoints(&self, index: usize, arrow: MessageArrow) -> [f64; 4] {
+        let x1 = f64::from(self.layout.columns[arrow.from]);
+        let x2 = f64::from(self.layout.columns[arrow.to]);
+        let y2 = f64::from(self.layout.event_y[index]);
+        let y1 = self.layout.send_y.get(&index).map_or(y2 - 12.0, |y| f64::from(*y));
+        match arrow.outcome {
+            MessageOutcome::Delivered | MessageOutcome::Duplicate => [x1, y1, x2, y2],
+            MessageOutcome::Lost(_) | MessageOutcome::InFlight => {
+                [x1, y1, x1 + (x2 - x1) * 0.68, y2]
+            }
         }
     }
 
-    fn arrow(&self, at: usize, moment: &Moment<'_>) -> Option<String> {
-        let Kind::Message(journey) = moment.kind else { return None };
-        let [x1, y1, x2, y2] = self.ends(at, journey);
-        let (class, head) = match (journey.end, journey.is_late) {
-            (JourneyEnd::Lost(_), _) => ("arrow lost", cross(x2, y2, 5.0)),
-            (JourneyEnd::OnItsWay, _) => ("arrow late", String::new()),
-            (_, true) => ("arrow late", head("late-head", [x1, y1, x2, y2])),
-            (_, false) => ("arrow", head("head", [x1, y1, x2, y2])),
+    fn arrow(&self, index: usize, event: &DiagramEvent<'_>) -> Option<String> {
+        let DiagramEventKind::Message(arrow) = event.kind else { return None };
+        let [x1, y1, x2, y2] = self.arrow_endpoints(index, arrow);
+        let (class, head) = match (arrow.outcome, arrow.is_late) {
+            (MessageOutcome::Lost(_), _) => ("arrow lost", cross(x2, y2, 5.0)),
+            (MessageOutcome::InFlight, _) => ("arrow late", String::new()),
+            (_, true) => ("arrow late", arrowhead("late-head", [x1, y1, x2, y2])),
+            (_, false) => ("arrow", arrowhead("head", [x1, y1, x2, y2])),
         };
         Some(format!(
             "{}<line class=\"{class}\" x1=\"{x1}\" y1=\"{y1}\" x2=\"{x2:.1}\" y2=\"{y2}\"/>\
              <circle class=\"dot\" cx=\"{x1}\" cy=\"{y1}\" r=\"2\"/>{head}</g>",
-            self.open("message", moment)
+            self.open_group("message", event)
         ))
     }
 
     /// What an arrow carries: along it and near its head, where it is alone; level where the arrow
     /// is steep; and beyond the end of what does not arrive.
-    fn carried(&self, at: usize, moment: &Moment<'_>) -> Option<String> {
-        let Kind::Message(journey) = moment.kind else { return None };
-        let [x1, y1, x2, y2] = self.ends(at, journey);
+    fn arrow_label(&self, index: usize, event: &DiagramEvent<'_>) -> Option<String> {
+        let DiagramEventKind::Message(arrow) = event.kind else { return None };
+        let [x1, y1, x2, y2] = self.arrow_endpoints(index, arrow);
         let slope = ((y2 - y1) / (x2 - x1)).atan().to_degrees();
         let is_right = x1 < x2;
-        let (x, y, slope, anchor) = if journey.end.is_on_the_way() {
+        let (x, y, slope, anchor) = if arrow.outcome.is_undelivered() {
             let x = if is_right { x2 + 9.0 } else { x2 - 9.0 };
             (x, y2 + 4.0, 0.0, if is_right { "start" } else { "end" })
         } else {
             let back = LABEL_FROM_HEAD / (x2 - x1).hypot(y2 - y1).max(1.0);
             let anchor = if is_right { "end" } else { "start" };
-            if slope.abs() > STEEP {
+            if slope.abs() > STEEP_DEGREES {
                 let x = if is_right { x2 - 8.0 } else { x2 + 8.0 };
                 (x, y2 + 10.0, 0.0, anchor)
             } else {
                 (x2 - (x2 - x1) * back, y2 - (y2 - y1) * back, slope, anchor)
             }
         };
-        let turn = match slope {
+        let rotation = match slope {
             0.0 => String::new(),
             slope => format!(" dy=\"-4\" transform=\"rotate({slope:.1} {x:.1} {y:.1})\""),
         };
-        let remark = journey.end.remark().map(|remark| format!(" ({remark})"));
-        let text = escape(&format!("{}{}", moment.label, remark.unwrap_or_default()));
+        let remark = arrow.outcome.remark().map(|remark| format!(" ({remark})"));
+        let text = escape(&format!("{}{}", event.label, remark.unwrap_or_default()));
         Some(format!(
             "{}<text class=\"label halo\" x=\"{x:.1}\" y=\"{y:.1}\" \
-             text-anchor=\"{anchor}\"{turn}>{text}</text></g>",
-            self.open("carried", moment)
+             text-anchor=\"{anchor}\"{rotation}>{text}</text></g>",
+            self.open_group("carried", event)
         ))
     }
 
     /// What lines mean: only those that are there.
     fn legend(&mut self, y: i32) {
-        let journeys = || {
-            self.story.moments.iter().filter_map(|moment| match moment.kind {
-                Kind::Message(journey) => Some(journey),
+        let arrows = || {
+            self.model.events.iter().filter_map(|event| match event.kind {
+                DiagramEventKind::Message(message) => Some(message),
                 _ => None,
             })
         };
@@ -296,9 +312,9 @@ impl<'a> Drawing<'a> {
             let (end, y) = (x + 34, y - 4);
             format!("<line class=\"arrow {class}\" x1=\"{x}\" y1=\"{y}\" x2=\"{end}\" y2=\"{y}\"/>")
         };
-        let lost = journeys().any(|journey| matches!(journey.end, JourneyEnd::Lost(_)));
-        let late = journeys().any(|journey| journey.is_late);
-        let still = self.story.spans.iter().any(|span| span.is_standstill);
+        let lost = arrows().any(|message| matches!(message.outcome, MessageOutcome::Lost(_)));
+        let late = arrows().any(|message| message.is_late);
+        let is_down = self.model.fault_spans.iter().any(|span| span.halts_member);
         let mut x = 16;
         let mut shapes = String::new();
         let mut entry = |shape: &dyn Fn(i32) -> String, text: &str| {
@@ -311,10 +327,11 @@ impl<'a> Drawing<'a> {
             .expect("a string takes all");
             x = text_x + text_width(text) + 26;
         };
-        if journeys().next().is_some() {
+        if arrows().next().is_some() {
             let arrow = |x: i32| {
                 let end = f64::from(x + 34);
-                line("", x) + &head("head", [f64::from(x), f64::from(y - 4), end, f64::from(y - 4)])
+                line("", x)
+                    + &arrowhead("head", [f64::from(x), f64::from(y - 4), end, f64::from(y - 4)])
             };
             entry(&arrow, "delivered");
         }
@@ -325,7 +342,7 @@ impl<'a> Drawing<'a> {
             let cross = |x: i32| cross(f64::from(x + 34), f64::from(y - 4), 5.0);
             entry(&|x| line("lost", x) + &cross(x), "lost");
         }
-        if still {
+        if is_down {
             let bar = |x: i32| {
                 let (x, y) = (x + 22, y - 12);
                 format!("<rect class=\"still\" x=\"{x}\" y=\"{y}\" width=\"12\" height=\"16\"/>")
@@ -335,26 +352,26 @@ impl<'a> Drawing<'a> {
         self.line(&shapes);
     }
 
-    fn foot(&mut self, caption: &Caption) {
+    fn footer(&mut self, caption: &Caption) {
         let mut y = self.layout.bottom + 26;
         self.legend(y);
-        y += LINE + 6;
+        y += LINE_HEIGHT + 6;
         let mut lines = Vec::new();
-        if self.story.left_out > 0 {
-            let all = self.story.shown + self.story.left_out;
-            lines.push(format!("{} of {all} events are shown", self.story.shown));
+        if self.model.omitted_count > 0 {
+            let total = self.model.shown_count + self.model.omitted_count;
+            lines.push(format!("{} of {total} events are shown", self.model.shown_count));
         }
         lines.extend(caption.notes.iter().cloned());
         lines.extend(caption.replay.as_ref().map(|replay| format!("again: {replay}")));
         for line in lines {
             self.line(&format!("<text class=\"note\" x=\"16\" y=\"{y}\">{}</text>", escape(&line)));
-            y += LINE;
+            y += LINE_HEIGHT;
         }
     }
 }
 
 /// An arrow's head.
-fn head(class: &str, [x1, y1, x2, y2]: [f64; 4]) -> String {
+fn arrowhead(class: &str, [x1, y1, x2, y2]: [f64; 4]) -> String {
     let length = (x2 - x1).hypot(y2 - y1).max(1.0);
     let (dx, dy) = ((x2 - x1) / length, (y2 - y1) / length);
     let (bx, by) = (x2 - dx * 10.0, y2 - dy * 10.0);

@@ -10,23 +10,23 @@ use std::time::Duration;
 use synod_base::Time;
 
 use crate::Caption;
-use crate::moment::{Journey, Kind, Moment};
-use crate::story::Story;
-use crate::timing::{long_gap, rough, seconds, usual_gap};
+use crate::event::{DiagramEvent, DiagramEventKind, MessageArrow};
+use crate::model::DiagramModel;
+use crate::timing::{long_gap, median_gap, seconds, short_duration};
 use crate::wrap::wrap;
 
 pub(crate) const GUTTER: i32 = 96;
 pub(crate) const BOX_HEIGHT: i32 = 18;
-pub(crate) const LINE: i32 = 17;
+pub(crate) const LINE_HEIGHT: i32 = 17;
 /// A character of the fixed-width font at the size of labels, times ten.
 const CHAR_TENTHS: i32 = 68;
-const PITCH: i32 = 172;
-const GAP_USUAL: i64 = 22;
-const GAP_LEAST: i64 = 8;
-const GAP_MOST: i64 = 60;
+const LANE_SPACING: i32 = 172;
+const GAP_MEDIAN: i64 = 22;
+const GAP_MIN: i64 = 8;
+const GAP_MAX: i64 = 60;
 
 #[derive(Debug, Default)]
-pub(crate) struct Layout {
+pub(crate) struct SvgLayout {
     pub(crate) width: i32,
     pub(crate) height: i32,
     /// The middle of each column.
@@ -36,9 +36,9 @@ pub(crate) struct Layout {
     pub(crate) top: i32,
     pub(crate) bottom: i32,
     /// Each moment's height; of a message, that of its end.
-    pub(crate) ends: Vec<i32>,
+    pub(crate) event_y: Vec<i32>,
     /// Each message's height at its sending, by its moment.
-    pub(crate) sendings: BTreeMap<usize, i32>,
+    pub(crate) send_y: BTreeMap<usize, i32>,
     pub(crate) ticks: Vec<(i32, String)>,
     pub(crate) gaps: Vec<(i32, String)>,
     /// The violation's text, by its moment.
@@ -49,27 +49,28 @@ pub(crate) struct Layout {
 
 /// Something that needs a height.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Point {
+struct LayoutPoint {
     at: Time,
     id: usize,
-    moment: usize,
-    is_sending: bool,
+    event: usize,
+    is_send: bool,
 }
 
-impl Layout {
-    pub(crate) fn of(story: &Story<'_>, caption: &Caption) -> Self {
+impl SvgLayout {
+    pub(crate) fn new(model: &DiagramModel<'_>, caption: &Caption) -> Self {
         let mut layout = Self::default();
-        let last = story.lanes.len().saturating_sub(1);
-        layout.columns = (0..story.lanes.len()).map(|at| GUTTER + 30 + px(at) * PITCH).collect();
-        let right = layout.columns.last().copied().unwrap_or(GUTTER) + tail(story, last);
+        let last = model.lanes.len().saturating_sub(1);
+        layout.columns =
+            (0..model.lanes.len()).map(|index| GUTTER + 30 + px(index) * LANE_SPACING).collect();
+        let right = layout.columns.last().copied().unwrap_or(GUTTER) + right_margin(model, last);
         let notes = caption.notes.iter().chain(&caption.replay);
         let widest = notes.map(|note| text_width(note) + 150).max().unwrap_or_default();
         layout.width = right.max(widest.min(1_400)).max(560);
         layout.title = wrap(&caption.title, layout.characters(GUTTER) * 3 / 4);
         layout.top = 34 + px(layout.title.len()) * 22 + 22;
-        layout.place(story);
+        layout.place(model);
         layout.bottom = layout.bottom.max(layout.top + 30);
-        layout.height = layout.bottom + 66 + px(caption.notes.len() + 2) * LINE;
+        layout.height = layout.bottom + 66 + px(caption.notes.len() + 2) * LINE_HEIGHT;
         layout
     }
 
@@ -79,7 +80,7 @@ impl Layout {
     }
 
     /// The height of a time, also of one at which nothing is drawn.
-    pub(crate) fn height_at(&self, at: Time) -> i32 {
+    pub(crate) fn y_at(&self, at: Time) -> i32 {
         let next = self.instants.partition_point(|(time, _)| *time < at);
         match (next.checked_sub(1).map(|last| self.instants[last]), self.instants.get(next)) {
             (_, Some((time, y))) if *time == at => *y,
@@ -89,25 +90,25 @@ impl Layout {
         }
     }
 
-    fn place(&mut self, story: &Story<'_>) {
-        let points = points(story);
+    fn place(&mut self, model: &DiagramModel<'_>) {
+        let points = points(model);
         let times = || points.iter().map(|point| point.at);
-        let (usual, long) = (usual_gap(times()), long_gap(times()));
-        self.ends = vec![self.top; story.moments.len()];
-        let mut cursors = vec![self.top + 6; story.lanes.len()];
+        let (median, long) = (median_gap(times()), long_gap(times()));
+        self.event_y = vec![self.top; model.events.len()];
+        let mut cursors = vec![self.top + 6; model.lanes.len()];
         let mut base = self.top + 22;
         let mut bottom = base;
         let mut last: Option<Time> = None;
         let mut sent_here: BTreeMap<usize, i32> = BTreeMap::new();
         let mut lost_here: BTreeMap<(usize, i32), i32> = BTreeMap::new();
         for point in points {
-            let moment = &story.moments[point.moment];
+            let event = &model.events[point.event];
             if last != Some(point.at) {
                 let gap = last.map_or(Duration::ZERO, |last| point.at.since(last));
                 if last.is_some() {
-                    let next = (bottom + 8).max(base + gap_height(gap, usual));
+                    let next = (bottom + 8).max(base + gap_height(gap, median));
                     if gap >= long {
-                        self.gaps.push((i32::midpoint(bottom, next + 16), rough(gap)));
+                        self.gaps.push((i32::midpoint(bottom, next + 16), short_duration(gap)));
                         base = next + 16;
                     } else {
                         base = next;
@@ -118,28 +119,28 @@ impl Layout {
                 last = Some(point.at);
                 sent_here.clear();
             }
-            let y = if point.is_sending {
-                let lane = moment.lane.unwrap_or_default();
+            let y = if point.is_send {
+                let lane = event.lane.unwrap_or_default();
                 let y = *sent_here.entry(lane).or_insert_with(|| base.max(cursors[lane] + 2));
                 cursors[lane] = cursors[lane].max(y + 2);
-                self.sendings.insert(point.moment, y);
+                self.send_y.insert(point.event, y);
                 y
             } else {
-                let mut y = self.end(point.moment, moment, base, &mut cursors);
-                if let Kind::Message(Journey { from, end, .. }) = moment.kind
-                    && end.is_on_the_way()
+                let mut y = self.place_event(point.event, event, base, &mut cursors);
+                if let DiagramEventKind::Message(MessageArrow { from, outcome, .. }) = event.kind
+                    && outcome.is_undelivered()
                 {
                     // Those of one step one below the other, or their labels would collide.
-                    let sent = self.sendings.get(&point.moment).copied().unwrap_or(y);
-                    let free = lost_here.entry((from, sent)).or_insert(y);
-                    y = y.max(*free);
-                    *free = y + 16;
+                    let sent = self.send_y.get(&point.event).copied().unwrap_or(y);
+                    let next_free_y = lost_here.entry((from, sent)).or_insert(y);
+                    y = y.max(*next_free_y);
+                    *next_free_y = y + 16;
                 }
-                self.ends[point.moment] = y;
-                if matches!(moment.kind, Kind::Violation) {
-                    let lines = wrap(moment.label, self.characters(GUTTER + 110));
-                    let below = y + px(lines.len()) * LINE + 22;
-                    self.banners.insert(point.moment, lines);
+                self.event_y[point.event] = y;
+                if matches!(event.kind, DiagramEventKind::Violation) {
+                    let lines = wrap(event.label, self.characters(GUTTER + 110));
+                    let below = y + px(lines.len()) * LINE_HEIGHT + 22;
+                    self.banners.insert(point.event, lines);
                     cursors.fill(below);
                     below
                 } else {
@@ -152,20 +153,26 @@ impl Layout {
     }
 
     /// The height of a moment, or of a message's end.
-    fn end(&self, at: usize, moment: &Moment<'_>, base: i32, cursors: &mut [i32]) -> i32 {
-        match (moment.kind, moment.lane) {
-            (Kind::Message(Journey { from, to, end, .. }), _) => {
-                let sent = self.sendings.get(&at).copied().unwrap_or(base - 20);
-                if end.is_on_the_way() {
+    fn place_event(
+        &self,
+        index: usize,
+        event: &DiagramEvent<'_>,
+        base: i32,
+        cursors: &mut [i32],
+    ) -> i32 {
+        match (event.kind, event.lane) {
+            (DiagramEventKind::Message(MessageArrow { from, to, outcome, .. }), _) => {
+                let sent = self.send_y.get(&index).copied().unwrap_or(base - 20);
+                if outcome.is_undelivered() {
                     return base.max(sent + 26);
                 }
                 // A label hangs over the end of an arrow that comes from the right, beside boxes.
-                let clear = if from > to { 18 } else { 5 };
-                let y = base.max(cursors[to] + clear).max(sent + 12);
+                let clearance = if from > to { 18 } else { 5 };
+                let y = base.max(cursors[to] + clearance).max(sent + 12);
                 cursors[to] = y + 3;
                 y
             }
-            (Kind::Violation, _) | (_, None) => {
+            (DiagramEventKind::Violation, _) | (_, None) => {
                 let y = cursors.iter().copied().max().unwrap_or(base).max(base - 10) + 16;
                 cursors.fill(y + 10);
                 y
@@ -180,30 +187,32 @@ impl Layout {
 }
 
 /// Sendings and ends, in order.
-fn points(story: &Story<'_>) -> Vec<Point> {
+fn points(model: &DiagramModel<'_>) -> Vec<LayoutPoint> {
     let mut points = Vec::new();
-    for (moment, at) in story.moments.iter().zip(0..) {
-        points.push(Point { at: moment.at, id: moment.id, moment: at, is_sending: false });
-        if let Kind::Message(Journey { sent: Some(id), sent_at, .. }) = moment.kind {
-            points.push(Point { at: sent_at, id, moment: at, is_sending: true });
+    for (event, index) in model.events.iter().zip(0..) {
+        points.push(LayoutPoint { at: event.at, id: event.id, event: index, is_send: false });
+        if let DiagramEventKind::Message(MessageArrow { sent: Some(id), sent_at, .. }) = event.kind
+        {
+            points.push(LayoutPoint { at: sent_at, id, event: index, is_send: true });
         }
     }
-    points.sort_by_key(|point| (point.at, point.id, !point.is_sending));
+    points.sort_by_key(|point| (point.at, point.id, !point.is_send));
     points
 }
 
-fn gap_height(gap: Duration, usual: Duration) -> i32 {
+fn gap_height(gap: Duration, median: Duration) -> i32 {
     let nanos = |duration: Duration| i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX);
-    let height = nanos(gap).saturating_mul(GAP_USUAL) / nanos(usual).max(1);
-    i32::try_from(height.clamp(GAP_LEAST, GAP_MOST)).expect("between the bounds")
+    let height = nanos(gap).saturating_mul(GAP_MEDIAN) / nanos(median).max(1);
+    i32::try_from(height.clamp(GAP_MIN, GAP_MAX)).expect("between the bounds")
 }
 
 /// How far the words of the last column reach beyond it.
-fn tail(story: &Story<'_>, lane: usize) -> i32 {
-    let own = story.moments.iter().filter(|moment| {
-        moment.lane == Some(lane) && !matches!(moment.kind, Kind::Message(_) | Kind::Violation)
+fn right_margin(model: &DiagramModel<'_>, lane: usize) -> i32 {
+    let lane_events = model.events.iter().filter(|event| {
+        event.lane == Some(lane)
+            && !matches!(event.kind, DiagramEventKind::Message(_) | DiagramEventKind::Violation)
     });
-    own.map(|moment| text_width(moment.label) + 40).max().unwrap_or_default().max(90)
+    lane_events.map(|event| text_width(event.label) + 40).max().unwrap_or_default().max(90)
 }
 
 /// How wide a label is.

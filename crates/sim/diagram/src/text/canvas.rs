@@ -2,11 +2,11 @@
 
 /// One row of cells, which grows to the right as it is written on.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Row {
+pub(crate) struct CellRow {
     cells: Vec<char>,
 }
 
-impl Row {
+impl CellRow {
     /// Writes from `x` on, over what was there.
     pub(crate) fn put(&mut self, x: usize, text: &str) {
         for (cell, c) in (x..).zip(text.chars()) {

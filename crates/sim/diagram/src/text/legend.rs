@@ -1,19 +1,19 @@
 //! What the marks mean: only those that are there.
 
 use super::Symbols;
-use crate::moment::{Journey, JourneyEnd, Kind, Moment};
-use crate::story::Story;
+use crate::event::{DiagramEvent, DiagramEventKind, MessageArrow, MessageOutcome};
+use crate::model::DiagramModel;
 
-pub(crate) fn of(story: &Story<'_>, symbols: Symbols, width: usize) -> String {
+pub(crate) fn render(model: &DiagramModel<'_>, symbols: Symbols, width: usize) -> String {
     let mut parts: Vec<String> = Vec::new();
-    for moment in &story.moments {
-        let part = meaning(moment, symbols);
+    for event in &model.events {
+        let part = meaning(event, symbols);
         if !parts.contains(&part) {
             parts.push(part);
         }
     }
-    if story.spans.iter().any(|span| span.is_standstill) {
-        parts.push(format!("{} down or paused", symbols.standstill));
+    if model.fault_spans.iter().any(|span| span.halts_member) {
+        parts.push(format!("{} down or paused", symbols.halted));
     }
     parts.sort_by_key(|part| part.starts_with(symbols.violation));
     let mut out = String::new();
@@ -32,32 +32,34 @@ pub(crate) fn of(story: &Story<'_>, symbols: Symbols, width: usize) -> String {
     out + &line + "\n"
 }
 
-fn meaning(moment: &Moment<'_>, symbols: Symbols) -> String {
+fn meaning(event: &DiagramEvent<'_>, symbols: Symbols) -> String {
     let Symbols { dash, late, .. } = symbols;
-    let mark = symbols.mark(moment);
-    match moment.kind {
-        Kind::Disk => format!("{mark} disk"),
-        Kind::Fault { is_end: true } => format!("{mark} a fault ends"),
-        Kind::Fault { is_end: false } if moment.lane.is_none() => {
+    let mark = symbols.mark(event);
+    match event.kind {
+        DiagramEventKind::Disk => format!("{mark} disk"),
+        DiagramEventKind::Fault { is_end: true } => format!("{mark} a fault ends"),
+        DiagramEventKind::Fault { is_end: false } if event.lane.is_none() => {
             format!("{0}{0} network fault", symbols.rule)
         }
-        Kind::Fault { is_end: false } => match mark {
+        DiagramEventKind::Fault { is_end: false } => match mark {
             mark if mark == symbols.crash => format!("{mark} crash"),
             mark if mark == symbols.pause => format!("{mark} paused"),
             mark => format!("{mark} fault"),
         },
-        Kind::Invoked => format!("{mark} a client asks"),
-        Kind::Message(Journey { end: JourneyEnd::Lost(_), .. }) => {
+        DiagramEventKind::Invoked => format!("{mark} a client asks"),
+        DiagramEventKind::Message(MessageArrow { outcome: MessageOutcome::Lost(_), .. }) => {
             format!("o{dash}{dash}x lost")
         }
-        Kind::Message(Journey { end: JourneyEnd::OnItsWay, .. }) => {
+        DiagramEventKind::Message(MessageArrow { outcome: MessageOutcome::InFlight, .. }) => {
             format!("o{dash}{dash}. on its way")
         }
-        Kind::Message(Journey { is_late: true, .. }) => format!("o{late}{late}> late"),
-        Kind::Message(_) => format!("o{dash}{dash}> delivered"),
-        Kind::Returned => format!("{mark} is answered"),
-        Kind::State => format!("{mark} state"),
-        Kind::Timer => format!("{mark} timer"),
-        Kind::Violation => format!("{mark} what must not happen"),
+        DiagramEventKind::Message(MessageArrow { is_late: true, .. }) => {
+            format!("o{late}{late}> late")
+        }
+        DiagramEventKind::Message(_) => format!("o{dash}{dash}> delivered"),
+        DiagramEventKind::Returned => format!("{mark} is answered"),
+        DiagramEventKind::State => format!("{mark} state"),
+        DiagramEventKind::Timer => format!("{mark} timer"),
+        DiagramEventKind::Violation => format!("{mark} what must not happen"),
     }
 }

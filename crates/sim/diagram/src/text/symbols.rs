@@ -1,13 +1,13 @@
 //! The characters of a diagram, and their twins in ASCII.
 
 use super::Charset;
-use crate::moment::{Kind, Moment};
+use crate::event::{DiagramEvent, DiagramEventKind};
 
 /// The characters of a diagram. All are one cell wide wherever they are shown.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Symbols {
     pub(crate) line: char,
-    pub(crate) standstill: char,
+    pub(crate) halted: char,
     pub(crate) dash: char,
     pub(crate) late: char,
     pub(crate) rule: char,
@@ -18,15 +18,15 @@ pub(crate) struct Symbols {
     pub(crate) crash: char,
     pub(crate) pause: char,
     pub(crate) fault: char,
-    pub(crate) ends: char,
-    pub(crate) asks: char,
-    pub(crate) answered: char,
+    pub(crate) fault_end: char,
+    pub(crate) request: char,
+    pub(crate) response: char,
     pub(crate) violation: char,
 }
 
 const UNICODE: Symbols = Symbols {
     line: '│',
-    standstill: '┊',
+    halted: '┊',
     dash: '─',
     late: '~',
     rule: '═',
@@ -37,15 +37,15 @@ const UNICODE: Symbols = Symbols {
     crash: '↯',
     pause: '■',
     fault: '▼',
-    ends: '▲',
-    asks: '?',
-    answered: '=',
+    fault_end: '▲',
+    request: '?',
+    response: '=',
     violation: '✗',
 };
 
 const ASCII: Symbols = Symbols {
     line: '|',
-    standstill: ':',
+    halted: ':',
     dash: '-',
     late: '~',
     rule: '=',
@@ -56,14 +56,14 @@ const ASCII: Symbols = Symbols {
     crash: '#',
     pause: 'H',
     fault: 'V',
-    ends: '^',
-    asks: '?',
-    answered: '=',
+    fault_end: '^',
+    request: '?',
+    response: '=',
     violation: 'X',
 };
 
 impl Symbols {
-    pub(crate) fn of(charset: Charset) -> Self {
+    pub(crate) fn new(charset: Charset) -> Self {
         match charset {
             Charset::Ascii => ASCII,
             Charset::Unicode => UNICODE,
@@ -71,21 +71,21 @@ impl Symbols {
     }
 
     /// The mark on a column where something happens.
-    pub(crate) fn mark(&self, moment: &Moment<'_>) -> char {
-        match moment.kind {
-            Kind::Disk => self.disk,
-            Kind::Fault { is_end: true } => self.ends,
-            Kind::Fault { is_end: false } => match moment.word() {
+    pub(crate) fn mark(&self, event: &DiagramEvent<'_>) -> char {
+        match event.kind {
+            DiagramEventKind::Disk => self.disk,
+            DiagramEventKind::Fault { is_end: true } => self.fault_end,
+            DiagramEventKind::Fault { is_end: false } => match event.first_word() {
                 "crash" | "lost" | "wipe" => self.crash,
                 "pause" => self.pause,
                 _ => self.fault,
             },
-            Kind::Invoked => self.asks,
-            Kind::Message(_) => 'o',
-            Kind::Returned => self.answered,
-            Kind::State => self.state,
-            Kind::Timer => self.timer,
-            Kind::Violation => self.violation,
+            DiagramEventKind::Invoked => self.request,
+            DiagramEventKind::Message(_) => 'o',
+            DiagramEventKind::Returned => self.response,
+            DiagramEventKind::State => self.state,
+            DiagramEventKind::Timer => self.timer,
+            DiagramEventKind::Violation => self.violation,
         }
     }
 }

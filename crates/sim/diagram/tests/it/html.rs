@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use synod_diagram::{Caption, Diagram, Selection};
+use synod_diagram::{Caption, Diagram, EventSelection};
 
 use crate::lost_vote;
 
@@ -12,7 +12,7 @@ fn page() -> String {
         notes: vec!["seed 1742".to_owned()],
         replay: Some("synod lab replay 1742".to_owned()),
     };
-    Diagram::new(&lost_vote::trace(), Selection::Ancestors).html(&caption)
+    Diagram::new(&lost_vote::trace(), EventSelection::Ancestors).html(&caption)
 }
 
 /// The values of an attribute in lines that hold `mark`.
@@ -36,7 +36,7 @@ fn everything_drawn_is_listed() {
 
 /// From the violation back, row by row, as the page's script goes.
 #[test]
-fn the_chain_of_causes_leads_from_the_violation_to_a_timer() {
+fn cause_chain_leads_from_violation_to_timer() {
     let page = page();
     let row = |id: usize| {
         let mark = format!("data-id=\"{id}\"");

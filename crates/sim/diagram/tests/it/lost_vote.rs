@@ -3,103 +3,103 @@
 
 use synod_record::Trace;
 
-use crate::tale::Tale;
+use crate::trace_builder::TraceBuilder;
 
 /// The story. 5 members, 1 client.
 pub(crate) fn trace() -> Trace {
-    let mut tale = Tale::new(5, 1);
-    everyday(&mut tale);
-    let split = tale.fault(1_000_000, 0, "partition n1 n2 n5 | n3 n4");
-    assert_eq!(tale.trace.events[split.0 as usize].node, 0);
+    let mut builder = TraceBuilder::new(5, 1);
+    add_noise(&mut builder);
+    let split = builder.fault(1_000_000, 0, "partition n1 n2 n5 | n3 n4");
+    assert_eq!(builder.trace.events[split.0 as usize].node, 0);
 
     // n1 stands, and gets the votes of n2 and n5.
-    let timer = tale.timer(1_150_000, 1, "election timeout");
-    tale.state(1_150_000, 1, timer, "term 4 vote n1");
-    let stands = tale.state(1_150_000, 1, timer, "candidate t4");
-    let asks: Vec<_> =
-        (2..=5).map(|to| tale.send(1_150_800, stands, (1, to), "vote t4?")).collect();
-    tale.lose(1_150_800, asks[1], "partition");
-    tale.lose(1_150_800, asks[2], "partition");
-    let asked = tale.arrive(1_151_900, asks[0]);
-    tale.state(1_151_900, 2, asked, "term 4 vote n1");
-    let write = tale.disk(1_151_900, 2, asked, "write term 4 vote n1");
-    let yes = tale.send(1_151_900, write, (2, 1), "vote t4 yes");
-    let told = tale.arrive(1_152_700, yes);
-    assert_eq!(tale.trace.events[told.0 as usize].node, 1);
-    tale.fault(1_153_000, 2, "crash keeps nothing");
-    let asked = tale.arrive(1_153_400, asks[3]);
-    tale.state(1_153_400, 5, asked, "term 4 vote n1");
-    let yes = tale.send(1_154_200, asked, (5, 1), "vote t4 yes");
-    let told = tale.arrive(1_155_300, yes);
-    let leads = tale.state(1_155_300, 1, told, "leader t4");
-    let beats: Vec<_> =
-        (2..=5).map(|to| tale.send(1_155_300, leads, (1, to), "append 7..7 t4")).collect();
-    tale.lose(1_155_300, beats[1], "partition");
-    tale.lose(1_155_300, beats[2], "partition");
-    tale.lose(1_156_000, beats[0], "receiver down");
-    let beat = tale.arrive(1_156_300, beats[3]);
-    tale.state(1_156_300, 5, beat, "follower t4 of n1");
+    let timer = builder.timer(1_150_000, 1, "election timeout");
+    builder.state(1_150_000, 1, timer, "term 4 vote n1");
+    let candidate = builder.state(1_150_000, 1, timer, "candidate t4");
+    let requests: Vec<_> =
+        (2..=5).map(|to| builder.send(1_150_800, candidate, (1, to), "vote t4?")).collect();
+    builder.lose(1_150_800, requests[1], "partition");
+    builder.lose(1_150_800, requests[2], "partition");
+    let received = builder.deliver(1_151_900, requests[0]);
+    builder.state(1_151_900, 2, received, "term 4 vote n1");
+    let write = builder.disk(1_151_900, 2, received, "write term 4 vote n1");
+    let yes = builder.send(1_151_900, write, (2, 1), "vote t4 yes");
+    let vote_received = builder.deliver(1_152_700, yes);
+    assert_eq!(builder.trace.events[vote_received.0 as usize].node, 1);
+    builder.fault(1_153_000, 2, "crash keeps nothing");
+    let received = builder.deliver(1_153_400, requests[3]);
+    builder.state(1_153_400, 5, received, "term 4 vote n1");
+    let yes = builder.send(1_154_200, received, (5, 1), "vote t4 yes");
+    let vote_received = builder.deliver(1_155_300, yes);
+    let leader = builder.state(1_155_300, 1, vote_received, "leader t4");
+    let appends: Vec<_> =
+        (2..=5).map(|to| builder.send(1_155_300, leader, (1, to), "append 7..7 t4")).collect();
+    builder.lose(1_155_300, appends[1], "partition");
+    builder.lose(1_155_300, appends[2], "partition");
+    builder.lose(1_156_000, appends[0], "receiver down");
+    let append = builder.deliver(1_156_300, appends[3]);
+    builder.state(1_156_300, 5, append, "follower t4 of n1");
 
     // n2 comes back without its vote, on n3's side, and votes again.
-    tale.fault(1_300_000, 0, "partition ends");
-    tale.fault(1_300_000, 0, "partition n1 n5 | n2 n3 n4");
-    tale.fault(1_320_000, 2, "crash ends");
-    let back = tale.timer(1_320_000, 2, "opens its disk");
-    tale.state(1_320_000, 2, back, "term 3 vote n5");
-    let timer = tale.timer(1_330_000, 3, "election timeout");
-    tale.state(1_330_000, 3, timer, "term 4 vote n3");
-    let stands = tale.state(1_330_000, 3, timer, "candidate t4");
-    let asks: Vec<_> =
-        [1, 2, 4, 5].map(|to| tale.send(1_330_500, stands, (3, to), "vote t4?")).into();
-    tale.lose(1_330_500, asks[0], "partition");
-    tale.lose(1_330_500, asks[3], "partition");
-    let asked = tale.arrive(1_331_200, asks[2]);
-    tale.state(1_331_200, 4, asked, "term 4 vote n3");
-    let yes = tale.send(1_331_900, asked, (4, 3), "vote t4 yes");
-    let asked = tale.arrive(1_332_000, asks[1]);
-    tale.state(1_332_000, 2, asked, "term 4 vote n3");
-    let yes_too = tale.send(1_332_800, asked, (2, 3), "vote t4 yes");
-    tale.arrive(1_333_000, yes);
-    let told = tale.arrive(1_333_700, yes_too);
-    let leads = tale.state(1_333_700, 3, told, "leader t4");
-    tale.violation(
+    builder.fault(1_300_000, 0, "partition ends");
+    builder.fault(1_300_000, 0, "partition n1 n5 | n2 n3 n4");
+    builder.fault(1_320_000, 2, "crash ends");
+    let restart = builder.timer(1_320_000, 2, "opens its disk");
+    builder.state(1_320_000, 2, restart, "term 3 vote n5");
+    let timer = builder.timer(1_330_000, 3, "election timeout");
+    builder.state(1_330_000, 3, timer, "term 4 vote n3");
+    let candidate = builder.state(1_330_000, 3, timer, "candidate t4");
+    let requests: Vec<_> =
+        [1, 2, 4, 5].map(|to| builder.send(1_330_500, candidate, (3, to), "vote t4?")).into();
+    builder.lose(1_330_500, requests[0], "partition");
+    builder.lose(1_330_500, requests[3], "partition");
+    let received = builder.deliver(1_331_200, requests[2]);
+    builder.state(1_331_200, 4, received, "term 4 vote n3");
+    let yes = builder.send(1_331_900, received, (4, 3), "vote t4 yes");
+    let received = builder.deliver(1_332_000, requests[1]);
+    builder.state(1_332_000, 2, received, "term 4 vote n3");
+    let yes_too = builder.send(1_332_800, received, (2, 3), "vote t4 yes");
+    builder.deliver(1_333_000, yes);
+    let vote_received = builder.deliver(1_333_700, yes_too);
+    let leader = builder.state(1_333_700, 3, vote_received, "leader t4");
+    builder.violation(
         1_333_700,
         3,
-        leads,
+        leader,
         "one-leader-per-term: n1 and n3 both lead term 4 (Raft §5.2, election safety); the log of \
          each may now differ at the same index and term",
     );
-    tale.trace
+    builder.trace
 }
 
 /// What goes on all the time and explains nothing.
-fn everyday(tale: &mut Tale) {
-    let timer = tale.timer(200_000, 5, "election timeout");
-    let stands = tale.state(200_000, 5, timer, "candidate t3");
-    let ask = tale.send(200_000, stands, (5, 2), "vote t3?");
-    let asked = tale.arrive(201_000, ask);
-    tale.state(201_000, 2, asked, "term 3 vote n5");
-    let yes = tale.send(201_500, asked, (2, 5), "vote t3 yes");
-    let told = tale.arrive(202_300, yes);
-    tale.state(202_300, 5, told, "leader t3");
+fn add_noise(builder: &mut TraceBuilder) {
+    let timer = builder.timer(200_000, 5, "election timeout");
+    let candidate = builder.state(200_000, 5, timer, "candidate t3");
+    let request = builder.send(200_000, candidate, (5, 2), "vote t3?");
+    let received = builder.deliver(201_000, request);
+    builder.state(201_000, 2, received, "term 3 vote n5");
+    let yes = builder.send(201_500, received, (2, 5), "vote t3 yes");
+    let vote_received = builder.deliver(202_300, yes);
+    builder.state(202_300, 5, vote_received, "leader t3");
     for round in 0..5 {
         let at = 300_000 + round * 100_000;
-        let asks = tale.asks(at, 1000, "put k1=#9");
-        let call = tale.send(at, asks, (1000, 5), "put k1=#9");
-        let called = tale.arrive(at + 700, call);
-        let beats: Vec<_> = (1..=4)
-            .map(|to| tale.send(at + 700, called, (5, to), &format!("append {round} t3")))
+        let invoked = builder.invoked(at, 1000, "put k1=#9");
+        let call = builder.send(at, invoked, (1000, 5), "put k1=#9");
+        let called = builder.deliver(at + 700, call);
+        let appends: Vec<_> = (1..=4)
+            .map(|to| builder.send(at + 700, called, (5, to), &format!("append {round} t3")))
             .collect();
-        for (beat, late) in beats.into_iter().zip([100, 350, 200, 400]) {
-            let beat = tale.arrive(at + 1_200 + late, beat);
-            let to = tale.trace.events[beat.0 as usize].node;
-            let ack = tale.send(at + 1_900, beat, (to, 5), &format!("acked {round}"));
-            let ack = tale.arrive(at + 2_000 + late, ack);
+        for (append, late) in appends.into_iter().zip([100, 350, 200, 400]) {
+            let append = builder.deliver(at + 1_200 + late, append);
+            let to = builder.trace.events[append.0 as usize].node;
+            let ack = builder.send(at + 1_900, append, (to, 5), &format!("acked {round}"));
+            let ack = builder.deliver(at + 2_000 + late, ack);
             if to == 2 {
-                tale.state(at + 2_000 + late, 5, ack, &format!("commit {round}"));
-                let reply = tale.send(at + 2_000 + late, ack, (5, 1000), "done");
-                let reply = tale.arrive(at + 2_900 + late, reply);
-                tale.answered(at + 2_900 + late, 1000, reply, "done at revision 9");
+                builder.state(at + 2_000 + late, 5, ack, &format!("commit {round}"));
+                let reply = builder.send(at + 2_000 + late, ack, (5, 1000), "done");
+                let reply = builder.deliver(at + 2_900 + late, reply);
+                builder.returned(at + 2_900 + late, 1000, reply, "done at revision 9");
             }
         }
     }

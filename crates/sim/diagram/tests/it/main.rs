@@ -9,5 +9,5 @@ mod lost_vote;
 mod selection;
 mod shiviz;
 mod svg;
-mod tale;
 mod text;
+mod trace_builder;

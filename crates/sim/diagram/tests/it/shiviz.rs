@@ -1,18 +1,18 @@
 //! The log with vector clocks.
 
-use synod_diagram::{Diagram, Selection};
+use synod_diagram::{Diagram, EventSelection};
 
-use crate::tale::Tale;
+use crate::trace_builder::TraceBuilder;
 
 #[test]
-fn a_message_carries_its_senders_clock() {
-    let mut tale = Tale::new(2, 0);
-    let timer = tale.timer(1_000, 1, "election timeout");
-    let ask = tale.send(1_000, timer, (1, 2), "vote t1?");
-    tale.timer(1_200, 2, "heartbeat");
-    let asked = tale.arrive(1_500, ask);
-    tale.state(1_500, 2, asked, "term 1 vote n1");
-    let log = Diagram::new(&tale.trace, Selection::All).shiviz();
+fn message_carries_sender_clock() {
+    let mut builder = TraceBuilder::new(2, 0);
+    let timer = builder.timer(1_000, 1, "election timeout");
+    let sent = builder.send(1_000, timer, (1, 2), "vote t1?");
+    builder.timer(1_200, 2, "heartbeat");
+    let delivered = builder.deliver(1_500, sent);
+    builder.state(1_500, 2, delivered, "term 1 vote n1");
+    let log = Diagram::new(&builder.trace, EventSelection::All).shiviz();
     assert_eq!(
         log,
         "election timeout (0.001000 s)\nn1 {\"n1\":1}\n\

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use clap::{Parser, Subcommand};
 use serde::{Deserialize, Serialize};
-use synod_diagram::{Caption, Diagram, Selection, TextOptions};
+use synod_diagram::{Caption, Diagram, EventSelection, TextOptions};
 use synod_lab::catalogue::{self, Row};
 use synod_lab::{
     Arena, Failure, FaultClasses, Found, Hunt, Hunted, Kill, Matrix, Profile, REPLAYS_MAX, Shrunk,
@@ -332,7 +332,7 @@ fn draw(row: &'static Row, html: Option<&Path>) -> anyhow::Result<ExitCode> {
         notes: failure.notes(),
         replay: Some(format!("cargo xtask mutants draw {id}")),
     };
-    let diagram = Diagram::new(&trace, Selection::Ancestors);
+    let diagram = Diagram::new(&trace, EventSelection::Ancestors);
     if let Some(path) = html {
         fs::write(path, diagram.html(&caption))
             .with_context(|| format!("cannot write {}", path.display()))?;

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use synod_diagram::{Caption, Diagram, Selection, TextOptions};
+use synod_diagram::{Caption, Diagram, EventSelection, TextOptions};
 use synod_lab::{read_script, run_script, told, try_script};
 use synod_record::Fault;
 use synod_world::Recording;
@@ -19,7 +19,8 @@ fn check(name: &str, oracle: &str) {
 
     let caption = Caption { title: violation.to_string(), notes: Vec::new(), replay: None };
     let trace = told(run.trace, Some(&violation));
-    let diagram = Diagram::new(&trace, Selection::Ancestors).text(&caption, TextOptions::default());
+    let diagram =
+        Diagram::new(&trace, EventSelection::Ancestors).text(&caption, TextOptions::default());
     println!("{diagram}");
     assert!(diagram.contains("──o") && diagram.contains("VIOLATION"));
 

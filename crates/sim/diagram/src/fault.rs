@@ -9,32 +9,32 @@ use synod_record::{NodeId, Trace, What};
 
 use crate::label::first_word;
 
-const ENDS: &str = " ends";
+const END_SUFFIX: &str = " ends";
 
 /// How long a fault lasts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ends {
+pub(crate) enum FaultEnd {
     /// Until this event.
     At(usize),
     /// It struck once.
-    Atonce,
+    Immediate,
     /// To the end of the trace.
     Never,
 }
 
-impl Ends {
+impl FaultEnd {
     /// The event that tells of the end.
     pub(crate) fn event(self) -> Option<usize> {
         match self {
             Self::At(end) => Some(end),
-            Self::Atonce | Self::Never => None,
+            Self::Immediate | Self::Never => None,
         }
     }
 }
 
 /// Whether a fault's label tells of an end.
 pub(crate) fn is_end(label: &str) -> bool {
-    label.ends_with(ENDS)
+    label.ends_with(END_SUFFIX)
 }
 
 /// Whether a fault's label tells that a member is up again, or for the first time.
@@ -43,25 +43,29 @@ pub(crate) fn is_start(label: &str) -> bool {
 }
 
 /// The faults of a trace that begin something, by their place, and where that ends.
-pub(crate) fn ends_of(trace: &Trace) -> BTreeMap<usize, Ends> {
+pub(crate) fn fault_ends(trace: &Trace) -> BTreeMap<usize, FaultEnd> {
     let mut ends = BTreeMap::new();
-    let mut open: Vec<(NodeId, &str, usize)> = Vec::new();
-    for (at, event) in trace.events.iter().enumerate() {
+    let mut active: Vec<(NodeId, &str, usize)> = Vec::new();
+    for (index, event) in trace.events.iter().enumerate() {
         let What::Fault { label } = &event.what else { continue };
-        let Some(ended) = label.strip_suffix(ENDS) else {
+        let Some(ended) = label.strip_suffix(END_SUFFIX) else {
             let lasts = is_lasting(first_word(label));
-            ends.insert(at, if lasts { Ends::Never } else { Ends::Atonce });
-            open.push((event.node, label, at));
+            ends.insert(index, if lasts { FaultEnd::Never } else { FaultEnd::Immediate });
+            active.push((event.node, label, index));
             continue;
         };
-        let here = |(node, _, _): &&(NodeId, &str, usize)| *node == event.node;
-        let same = open.iter().filter(here).find(|(_, label, _)| *label == ended).or_else(|| {
-            let word = first_word(ended);
-            open.iter().filter(here).rfind(|(_, label, _)| first_word(label) == word)
-        });
-        if let Some((_, _, begin)) = same.copied() {
-            ends.insert(begin, Ends::At(at));
-            open.retain(|(_, _, at)| *at != begin);
+        let on_same_node = |(node, _, _): &&(NodeId, &str, usize)| *node == event.node;
+        let matching = active
+            .iter()
+            .filter(on_same_node)
+            .find(|(_, label, _)| *label == ended)
+            .or_else(|| {
+                let word = first_word(ended);
+                active.iter().filter(on_same_node).rfind(|(_, label, _)| first_word(label) == word)
+            });
+        if let Some((_, _, start)) = matching.copied() {
+            ends.insert(start, FaultEnd::At(index));
+            active.retain(|(_, _, index)| *index != start);
         }
     }
     ends
@@ -73,6 +77,6 @@ fn is_lasting(word: &str) -> bool {
 }
 
 /// Whether a member does nothing while this fault lasts.
-pub(crate) fn is_standstill(word: &str) -> bool {
+pub(crate) fn halts_member(word: &str) -> bool {
     matches!(word, "crash" | "disk-sync-error" | "lost" | "pause" | "rot" | "sector-swap" | "wipe")
 }

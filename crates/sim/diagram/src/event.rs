@@ -7,7 +7,7 @@ use crate::timing::seconds;
 
 /// One thing that is drawn.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Moment<'a> {
+pub(crate) struct DiagramEvent<'a> {
     /// Its place in the trace.
     pub(crate) id: usize,
     /// The place of what brought it about, if that is in the trace.
@@ -16,19 +16,19 @@ pub(crate) struct Moment<'a> {
     /// Its column; none for what concerns the whole network.
     pub(crate) lane: Option<usize>,
     pub(crate) label: &'a str,
-    pub(crate) kind: Kind,
+    pub(crate) kind: DiagramEventKind,
 }
 
 /// What sort of thing it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum DiagramEventKind {
     Disk,
     Fault {
         is_end: bool,
     },
     Invoked,
     /// A message, drawn where it ends. Its lane is the sender's.
-    Message(Journey),
+    Message(MessageArrow),
     Returned,
     State,
     Timer,
@@ -37,75 +37,77 @@ pub(crate) enum Kind {
 
 /// A message on its way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Journey {
+pub(crate) struct MessageArrow {
     /// The place of its sending in the trace, if it is there.
     pub(crate) sent: Option<usize>,
     pub(crate) sent_at: Time,
     pub(crate) from: usize,
     pub(crate) to: usize,
-    pub(crate) end: JourneyEnd,
+    pub(crate) outcome: MessageOutcome,
     /// Whether it took much longer than the others, or its sender changed meanwhile.
     pub(crate) is_late: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum JourneyEnd {
-    Arrived,
+pub(crate) enum MessageOutcome {
+    Delivered,
     /// Another copy had arrived before.
-    ArrivedAgain,
+    Duplicate,
     Lost(&'static str),
     /// The trace ends before it does.
-    OnItsWay,
+    InFlight,
 }
 
-impl JourneyEnd {
+impl MessageOutcome {
     /// Whether it does not get to its aim.
-    pub(crate) fn is_on_the_way(self) -> bool {
-        matches!(self, Self::Lost(_) | Self::OnItsWay)
+    pub(crate) fn is_undelivered(self) -> bool {
+        matches!(self, Self::Lost(_) | Self::InFlight)
     }
 
     /// In words, if it is not the usual one.
     pub(crate) fn remark(self) -> Option<&'static str> {
         match self {
-            Self::Arrived => None,
-            Self::ArrivedAgain => Some("again"),
-            Self::Lost(why) => Some(why),
-            Self::OnItsWay => Some("on its way"),
+            Self::Delivered => None,
+            Self::Duplicate => Some("again"),
+            Self::Lost(reason) => Some(reason),
+            Self::InFlight => Some("on its way"),
         }
     }
 }
 
-impl Moment<'_> {
+impl DiagramEvent<'_> {
     /// What a message's label leaves out: that it was late, lost, or a copy.
     pub(crate) fn remark(&self) -> Option<String> {
-        let Kind::Message(journey) = self.kind else { return None };
-        let late = journey.is_late.then(|| format!("sent {}", seconds(journey.sent_at)));
-        let end = journey.end.remark().map(str::to_owned);
-        let parts: Vec<String> = late.into_iter().chain(end).collect();
+        let DiagramEventKind::Message(arrow) = self.kind else { return None };
+        let late = arrow.is_late.then(|| format!("sent {}", seconds(arrow.sent_at)));
+        let outcome = arrow.outcome.remark().map(str::to_owned);
+        let parts: Vec<String> = late.into_iter().chain(outcome).collect();
         (!parts.is_empty()).then(|| parts.join(", "))
     }
 
     /// All of it in words, for whoever does not see the picture.
-    pub(crate) fn sentence(&self, lanes: &[Lane<'_>]) -> String {
+    pub(crate) fn describe(&self, lanes: &[Lane<'_>]) -> String {
         let name = |lane: usize| lanes[lane].name;
-        let place = self.lane.map_or("network", name);
+        let location = self.lane.map_or("network", name);
         let label = self.label;
         let remark = self.remark().map(|remark| format!(" ({remark})")).unwrap_or_default();
         match self.kind {
-            Kind::Fault { .. } => format!("{place}: fault: {label}"),
-            Kind::Invoked => format!("{place} asks: {label}"),
-            Kind::Message(Journey { to, end, .. }) => {
-                let lost = if matches!(end, JourneyEnd::Lost(_)) { " lost" } else { "" };
-                format!("{place} → {}{lost}: {label}{remark}", name(to))
+            DiagramEventKind::Fault { .. } => format!("{location}: fault: {label}"),
+            DiagramEventKind::Invoked => format!("{location} asks: {label}"),
+            DiagramEventKind::Message(MessageArrow { to, outcome, .. }) => {
+                let lost = if matches!(outcome, MessageOutcome::Lost(_)) { " lost" } else { "" };
+                format!("{location} → {}{lost}: {label}{remark}", name(to))
             }
-            Kind::Returned => format!("{place} is answered: {label}"),
-            Kind::Violation => format!("violation: {label}"),
-            Kind::Disk | Kind::State | Kind::Timer => format!("{place}: {label}"),
+            DiagramEventKind::Returned => format!("{location} is answered: {label}"),
+            DiagramEventKind::Violation => format!("violation: {label}"),
+            DiagramEventKind::Disk | DiagramEventKind::State | DiagramEventKind::Timer => {
+                format!("{location}: {label}")
+            }
         }
     }
 
     /// The first word of its label.
-    pub(crate) fn word(&self) -> &str {
+    pub(crate) fn first_word(&self) -> &str {
         crate::label::first_word(self.label)
     }
 }

@@ -7,12 +7,12 @@ use synod_record::{EventId, MessageKey, NodeId, Trace, TraceEvent, What};
 
 /// A trace in the making. Times are in microseconds.
 #[derive(Debug, Default)]
-pub(crate) struct Tale {
+pub(crate) struct TraceBuilder {
     pub(crate) trace: Trace,
     sent: BTreeMap<(NodeId, NodeId), u64>,
 }
 
-impl Tale {
+impl TraceBuilder {
     /// Members `n1` and so on, and clients `c0` and so on.
     pub(crate) fn new(members: u32, clients: u32) -> Self {
         let members = (1..=members).map(|member| (member, format!("n{member}")));
@@ -21,10 +21,10 @@ impl Tale {
         Self { trace: Trace { nodes, ..Trace::default() }, ..Self::default() }
     }
 
-    fn push(&mut self, at: u64, node: NodeId, cause: Option<EventId>, what: What) -> EventId {
+    fn push(&mut self, at: u64, node: NodeId, cause: Option<EventId>, kind: What) -> EventId {
         let id = EventId(u32::try_from(self.trace.events.len()).expect("a short tale"));
         let at = Time::from_nanos(at * 1_000);
-        self.trace.events.push(TraceEvent { at, node, cause, what });
+        self.trace.events.push(TraceEvent { at, node, cause, what: kind });
         id
     }
 
@@ -44,11 +44,11 @@ impl Tale {
         self.push(at, node, None, What::Fault { label: label.to_owned() })
     }
 
-    pub(crate) fn asks(&mut self, at: u64, node: NodeId, label: &str) -> EventId {
+    pub(crate) fn invoked(&mut self, at: u64, node: NodeId, label: &str) -> EventId {
         self.push(at, node, None, What::Invoked { label: label.to_owned() })
     }
 
-    pub(crate) fn answered(&mut self, at: u64, node: NodeId, cause: EventId, label: &str) {
+    pub(crate) fn returned(&mut self, at: u64, node: NodeId, cause: EventId, label: &str) {
         self.push(at, node, Some(cause), What::Returned { label: label.to_owned() });
     }
 
@@ -71,8 +71,8 @@ impl Tale {
         let number = self.sent.entry((from, to)).or_default();
         *number += 1;
         let message = MessageKey { from, to, number: *number };
-        let what = What::Sent { to, message, label: label.to_owned() };
-        self.push(at, from, Some(cause), what)
+        let kind = What::Sent { to, message, label: label.to_owned() };
+        self.push(at, from, Some(cause), kind)
     }
 
     fn sent(&self, sent: EventId) -> (NodeId, MessageKey, String) {
@@ -82,14 +82,14 @@ impl Tale {
         }
     }
 
-    pub(crate) fn arrive(&mut self, at: u64, sent: EventId) -> EventId {
+    pub(crate) fn deliver(&mut self, at: u64, sent: EventId) -> EventId {
         let (to, message, label) = self.sent(sent);
         self.push(at, to, Some(sent), What::Delivered { message, label })
     }
 
     /// It does not.
-    pub(crate) fn lose(&mut self, at: u64, sent: EventId, why: &'static str) {
+    pub(crate) fn lose(&mut self, at: u64, sent: EventId, reason: &'static str) {
         let (to, message, label) = self.sent(sent);
-        self.push(at, to, Some(sent), What::Dropped { message, label, why });
+        self.push(at, to, Some(sent), What::Dropped { message, label, why: reason });
     }
 }

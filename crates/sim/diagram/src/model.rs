@@ -1,0 +1,246 @@
+//! What is drawn, before it is known how: columns, moments, and the time faults last.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use synod_base::Time;
+use synod_record::{NodeId, Trace, TraceEvent, What};
+
+use crate::event::{DiagramEvent, DiagramEventKind, MessageArrow, MessageOutcome};
+use crate::fault::{FaultEnd, fault_ends, halts_member, is_end, is_start};
+use crate::label::{first_word, label, state_kind};
+use crate::lane::Lane;
+use crate::timing::median;
+
+/// A message is late when it takes this many times as long as most.
+const LATE_FACTOR: u32 = 4;
+
+/// What is drawn.
+#[derive(Debug)]
+pub(crate) struct DiagramModel<'a> {
+    pub(crate) lanes: Vec<Lane<'a>>,
+    pub(crate) events: Vec<DiagramEvent<'a>>,
+    pub(crate) fault_spans: Vec<FaultSpan<'a>>,
+    /// What brought the sending of a message about, by the message's moment.
+    pub(crate) sent_causes: BTreeMap<usize, usize>,
+    pub(crate) shown_count: usize,
+    pub(crate) omitted_count: usize,
+}
+
+/// The time that a fault lasts.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct FaultSpan<'a> {
+    /// Its column; none for the whole network.
+    pub(crate) lane: Option<usize>,
+    pub(crate) label: &'a str,
+    pub(crate) from: Time,
+    /// None: beyond what is drawn.
+    pub(crate) until: Option<Time>,
+    /// Whether the member does nothing meanwhile.
+    pub(crate) halts_member: bool,
+}
+
+impl<'a> DiagramModel<'a> {
+    pub(crate) fn new(trace: &'a Trace, selected: &BTreeSet<usize>) -> Self {
+        let lanes = lanes(trace, selected);
+        let column = |node: NodeId| lanes.iter().position(|lane| lane.node == node);
+        let completed_sends = completed_sends(trace, selected);
+        let mut events: Vec<DiagramEvent<'a>> = Vec::new();
+        let mut arrived = BTreeSet::new();
+        let ends = fault_ends(trace);
+        let ended: BTreeSet<usize> = ends.values().filter_map(|ends| ends.event()).collect();
+        for index in selected.iter().copied() {
+            let event = &trace.events[index];
+            let kind = match &event.what {
+                What::Delivered { message, .. } => {
+                    let end = match arrived.insert(*message) {
+                        true => MessageOutcome::Delivered,
+                        false => MessageOutcome::Duplicate,
+                    };
+                    message_kind(trace, event, (column(message.from), column(message.to)), end)
+                }
+                What::Disk { .. } => Some(DiagramEventKind::Disk),
+                What::Dropped { message, why: reason, .. } => {
+                    let ends = (column(message.from), column(message.to));
+                    message_kind(trace, event, ends, MessageOutcome::Lost(reason))
+                }
+                What::Fault { label } => Some(DiagramEventKind::Fault { is_end: is_end(label) }),
+                What::Invoked { .. } => Some(DiagramEventKind::Invoked),
+                What::Returned { .. } => Some(DiagramEventKind::Returned),
+                What::Sent { .. } if completed_sends.contains(&index) => None,
+                What::Sent { message, .. } => {
+                    let ends = (column(message.from), column(message.to));
+                    message_kind(trace, event, ends, MessageOutcome::InFlight).map(
+                        |kind| match kind {
+                            DiagramEventKind::Message(arrow) => {
+                                DiagramEventKind::Message(MessageArrow {
+                                    sent: Some(index),
+                                    ..arrow
+                                })
+                            }
+                            other => other,
+                        },
+                    )
+                }
+                What::State { .. } => Some(DiagramEventKind::State),
+                What::Timer { .. } => Some(DiagramEventKind::Timer),
+                What::Violation { .. } => Some(DiagramEventKind::Violation),
+            };
+            let Some(kind) = kind else { continue };
+            let label = label(&event.what);
+            // The end of a crash that never was is a member's first start.
+            let is_first = is_start(label) && !ended.contains(&index);
+            let (kind, label) =
+                if is_first { (DiagramEventKind::State, "starts") } else { (kind, label) };
+            events.push(DiagramEvent {
+                id: index,
+                cause: event.cause.map(|cause| cause.0 as usize),
+                at: event.at,
+                lane: match kind {
+                    DiagramEventKind::Message(arrow) => Some(arrow.from),
+                    _ => column(event.node),
+                },
+                label,
+                kind,
+            });
+        }
+        events.sort_by_key(|event| event.at);
+        mark_late(&mut events);
+        let fault_spans = fault_spans(trace, selected, &ends, column);
+        let sent_cause = |event: &DiagramEvent<'_>| {
+            let DiagramEventKind::Message(MessageArrow { sent: Some(sent), .. }) = event.kind
+            else {
+                return None;
+            };
+            trace.events[sent].cause.map(|cause| (event.id, cause.0 as usize))
+        };
+        let sent_causes = events.iter().filter_map(sent_cause).collect();
+        let shown_count = selected.len();
+        Self {
+            lanes,
+            events,
+            fault_spans,
+            sent_causes,
+            shown_count,
+            omitted_count: trace.events.len() - shown_count,
+        }
+    }
+
+    /// The faults that stop a member at a time.
+    pub(crate) fn is_halted(&self, lane: usize, at: Time) -> bool {
+        self.fault_spans.iter().any(|span| {
+            span.halts_member
+                && span.lane == Some(lane)
+                && span.from <= at
+                && span.until.is_none_or(|until| at < until)
+        })
+    }
+}
+
+/// The columns, in the trace's order, of nodes that something happens to.
+fn lanes<'a>(trace: &'a Trace, selected: &BTreeSet<usize>) -> Vec<Lane<'a>> {
+    let mut nodes = BTreeSet::new();
+    for index in selected {
+        let event = &trace.events[*index];
+        nodes.insert(event.node);
+        if let What::Delivered { message, .. }
+        | What::Dropped { message, .. }
+        | What::Sent { message, .. } = &event.what
+        {
+            nodes.extend([message.from, message.to]);
+        }
+    }
+    let known = trace.nodes.iter().filter(|(node, _)| *node != 0 && nodes.contains(node));
+    known.map(|(node, name)| Lane { node: *node, name }).collect()
+}
+
+/// Sendings whose end is drawn too.
+fn completed_sends(trace: &Trace, selected: &BTreeSet<usize>) -> BTreeSet<usize> {
+    let events = selected.iter().map(|index| &trace.events[*index]);
+    let ends =
+        events.filter(|event| matches!(event.what, What::Delivered { .. } | What::Dropped { .. }));
+    ends.filter_map(|event| event.cause).map(|cause| cause.0 as usize).collect()
+}
+
+fn message_kind(
+    trace: &Trace,
+    event: &TraceEvent,
+    (from, to): (Option<usize>, Option<usize>),
+    outcome: MessageOutcome,
+) -> Option<DiagramEventKind> {
+    let sent = event.cause.map(|cause| cause.0 as usize).filter(|sent| {
+        trace.events.get(*sent).is_some_and(|sent| matches!(sent.what, What::Sent { .. }))
+    });
+    let sent_at = sent.map_or(event.at, |sent| trace.events[sent].at);
+    Some(DiagramEventKind::Message(MessageArrow {
+        sent,
+        sent_at,
+        from: from?,
+        to: to?,
+        outcome,
+        is_late: false,
+    }))
+}
+
+/// Finds messages that took so long that the world had changed when they came.
+fn mark_late(events: &mut [DiagramEvent<'_>]) {
+    let delays = events.iter().filter_map(|event| match event.kind {
+        DiagramEventKind::Message(MessageArrow {
+            sent_at,
+            outcome: MessageOutcome::Delivered,
+            ..
+        }) => Some(event.at.since(sent_at)),
+        _ => None,
+    });
+    let median_delay = median(delays.collect());
+    // A sender that has changed since: it crashed, or it has another role or term.
+    let mut changes: BTreeMap<usize, Vec<Time>> = BTreeMap::new();
+    for event in &*events {
+        let is_change = match event.kind {
+            DiagramEventKind::Fault { .. } => true,
+            DiagramEventKind::State => matches!(state_kind(event.first_word()), "role" | "term"),
+            _ => false,
+        };
+        if let (true, Some(lane)) = (is_change, event.lane) {
+            changes.entry(lane).or_default().push(event.at);
+        }
+    }
+    for event in events {
+        let at = event.at;
+        if let DiagramEventKind::Message(arrow) = &mut event.kind
+            && matches!(arrow.outcome, MessageOutcome::Delivered | MessageOutcome::Duplicate)
+        {
+            let changed = changes.get(&arrow.from).is_some_and(|changes| {
+                changes.iter().any(|change| arrow.sent_at < *change && *change < at)
+            });
+            arrow.is_late = changed || at.since(arrow.sent_at) > median_delay * LATE_FACTOR;
+        }
+    }
+}
+
+fn fault_spans<'a>(
+    trace: &'a Trace,
+    selected: &BTreeSet<usize>,
+    ends: &BTreeMap<usize, FaultEnd>,
+    column: impl Fn(NodeId) -> Option<usize>,
+) -> Vec<FaultSpan<'a>> {
+    let mut fault_spans = Vec::new();
+    for (start, ends) in ends {
+        let event = &trace.events[*start];
+        let until = match ends {
+            FaultEnd::At(end) => Some(trace.events[*end].at),
+            FaultEnd::Never => None,
+            FaultEnd::Immediate => continue,
+        };
+        if selected.contains(start) && (event.node == 0 || column(event.node).is_some()) {
+            let label = label(&event.what);
+            fault_spans.push(FaultSpan {
+                lane: column(event.node),
+                label,
+                from: event.at,
+                until,
+                halts_member: event.node != 0 && halts_member(first_word(label)),
+            });
+        }
+    }
+    fault_spans
+}
