@@ -5,19 +5,21 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use synod_diagram::{Caption, Charset, Diagram, EventSelection, TextOptions};
-use synod_lab::{Failure, REPLAYS_MAX, Subject, run_script, shrink, try_script, write_script};
+use synod_lab::{
+    FailureReport, REPLAYS_MAX, ScriptRunner, check_script, run_script, shrink, write_script,
+};
 use synod_record::{FateOf, Script, Trace, Violation};
 use synod_term::Terminal;
 use synod_world::Recording;
 
 struct Code;
 
-impl Subject for Code {
+impl ScriptRunner for Code {
     fn run(&mut self, script: &Script) -> Option<Violation> {
-        try_script(script).violation
+        check_script(script).violation
     }
 
-    fn fates(&mut self, script: &Script) -> Vec<FateOf> {
+    fn message_faults(&mut self, script: &Script) -> Vec<FateOf> {
         run_script(script, Recording::Trace).1.fates
     }
 }
@@ -29,7 +31,7 @@ pub(crate) fn make_small(script: &Script, violation: &Violation) -> (Script, Vio
 }
 
 /// What stands above and below a failure's diagram.
-pub(crate) fn caption(failure: &Failure) -> Caption {
+pub(crate) fn caption(failure: &FailureReport) -> Caption {
     Caption {
         title: failure.violation.to_string(),
         notes: failure.notes(),
@@ -48,7 +50,7 @@ pub(crate) fn text_options(terminal: &Terminal, is_ascii: bool) -> TextOptions {
 pub(crate) fn save(
     dir: &Path,
     name: &str,
-    failure: &mut Failure,
+    failure: &mut FailureReport,
     trace: &Trace,
 ) -> Result<[PathBuf; 3]> {
     fs::create_dir_all(dir)

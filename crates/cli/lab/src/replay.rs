@@ -7,7 +7,7 @@ use clap::Args;
 use serde::Serialize;
 use synod_cli_session::Session;
 use synod_diagram::{Caption, Diagram, EventSelection};
-use synod_lab::{Failure, Figures, Swarm, run_script, told};
+use synod_lab::{FailureReport, RunCounters, Swarm, run_script, trace_with_violation};
 use synod_operation::FailureKind;
 use synod_record::Script;
 use synod_scenario::flight;
@@ -89,7 +89,7 @@ impl Drawing {
 struct ReplayView {
     /// Folded over everything that happened, in hexadecimal.
     hash: String,
-    figures: Figures,
+    figures: RunCounters,
     violation: Option<ViolationView>,
 }
 
@@ -119,10 +119,10 @@ pub(crate) fn run(session: &Session, args: &ReplayArgs) -> Result<Exit> {
     if let Some(path) = &args.save {
         failure::write(path, &synod_lab::format_script(&script))?;
     }
-    let trace = told(run.trace, trial.violation.as_ref());
+    let trace = trace_with_violation(run.trace, trial.violation.as_ref());
     let diagram = Diagram::new(&trace, selection(args));
     let caption = match &trial.violation {
-        Some(violation) => failure::caption(&Failure {
+        Some(violation) => failure::caption(&FailureReport {
             seed: match args.source {
                 Source::Seed(seed) => Some((swarm.profile, seed)),
                 Source::File(_) => None,
@@ -133,7 +133,7 @@ pub(crate) fn run(session: &Session, args: &ReplayArgs) -> Result<Exit> {
             script,
             violation: violation.clone(),
         }),
-        None => peace(args, &swarm, &script, &trial.figures),
+        None => peace(args, &swarm, &script, &trial.stats),
     };
     let caption = Caption { replay: Some(replay_command(args, &swarm)), ..caption };
     write_files(session, args, &diagram, &caption)?;
@@ -145,7 +145,7 @@ pub(crate) fn run(session: &Session, args: &ReplayArgs) -> Result<Exit> {
             let violation = trial.violation.as_ref();
             let view = ReplayView {
                 hash: format!("{:016x}", trial.hash),
-                figures: trial.figures,
+                figures: trial.stats,
                 violation: violation.map(|violation| ViolationView {
                     oracle: violation.oracle,
                     what: violation.what.clone(),
@@ -231,7 +231,7 @@ fn replay_command(args: &ReplayArgs, swarm: &Swarm) -> String {
 }
 
 /// What is said of a run in which nothing was broken.
-fn peace(args: &ReplayArgs, swarm: &Swarm, script: &Script, figures: &Figures) -> Caption {
+fn peace(args: &ReplayArgs, swarm: &Swarm, script: &Script, figures: &RunCounters) -> Caption {
     let title = match &args.source {
         Source::Seed(seed) => format!("seed {seed}, profile {}: nothing is broken", swarm.profile),
         Source::File(path) => format!("{}: nothing is broken", path.display()),

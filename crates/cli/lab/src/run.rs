@@ -11,7 +11,10 @@ use clap::Args;
 use serde::Serialize;
 use synod_cli_session::Session;
 use synod_diagram::{Diagram, EventSelection};
-use synod_lab::{Failure, FaultClass, Report, Summary, Swarm, Sweep, run_script, told, try_script};
+use synod_lab::{
+    FailureReport, FaultClass, SeedReport, SeedSweep, Swarm, SweepSummary, check_script,
+    run_script, trace_with_violation,
+};
 use synod_record::{Script, Violation};
 use synod_term::{Cell, Exit, Output, Table, Tone};
 use synod_world::Recording;
@@ -64,7 +67,7 @@ pub(crate) struct RunArgs {
 #[serde(rename_all = "kebab-case")]
 struct RunView {
     #[serde(flatten)]
-    summary: Summary,
+    summary: SweepSummary,
     /// Faults of the scripts by class, and in how many seeds each class occurred.
     faults: BTreeMap<&'static str, Tally>,
     elapsed_ms: u64,
@@ -96,7 +99,7 @@ pub(crate) fn run(session: &Session, args: &RunArgs) -> Result<Exit> {
     let terminal = session.terminal;
     let swarm = args.swarm.swarm()?;
     let jobs = args.jobs.or_else(|| thread::available_parallelism().ok());
-    let sweep = Sweep {
+    let sweep = SeedSweep {
         swarm: swarm.clone(),
         seeds: args.seeds.clone(),
         jobs: jobs.map_or(1, NonZeroUsize::get),
@@ -106,12 +109,12 @@ pub(crate) fn run(session: &Session, args: &RunArgs) -> Result<Exit> {
     let total = (args.seeds.end() - args.seeds.start()).saturating_add(1);
     let mut progress = Progress::new(terminal, args.output == Output::Table, total);
     let mut faults: BTreeMap<&'static str, Tally> = BTreeMap::new();
-    let mut first: Option<Report> = None;
+    let mut first: Option<SeedReport> = None;
     let (mut done, mut broken) = (0, 0);
-    let summary = sweep.run(try_script, |report| {
+    let summary = sweep.run(check_script, |report| {
         done += 1;
         count_faults(&swarm.script(report.seed), &mut faults);
-        if let Some(violation) = &report.trial.violation {
+        if let Some(violation) = &report.result.violation {
             broken += 1;
             progress.clear();
             let seed = terminal.paint(Tone::Bad, &format!("seed {}", report.seed));
@@ -133,8 +136,8 @@ pub(crate) fn run(session: &Session, args: &RunArgs) -> Result<Exit> {
     if args.output == Output::Table {
         print_summary(session, &view)?;
     }
-    if let Some((report, violation)) =
-        first.and_then(|report| report.trial.violation.clone().map(|violation| (report, violation)))
+    if let Some((report, violation)) = first
+        .and_then(|report| report.result.violation.clone().map(|violation| (report, violation)))
     {
         view.failure = Some(tell(session, args, &swarm, report.seed, &violation)?);
     }
@@ -147,10 +150,10 @@ pub(crate) fn run(session: &Session, args: &RunArgs) -> Result<Exit> {
 fn count_faults(script: &Script, faults: &mut BTreeMap<&'static str, Tally>) {
     let mut here: BTreeMap<&'static str, u64> = BTreeMap::new();
     for fault in &script.faults {
-        *here.entry(FaultClass::of(&fault.what).name()).or_default() += 1;
+        *here.entry(FaultClass::from_fault(&fault.what).name()).or_default() += 1;
     }
     // Classes that are rates, not events: they occur, uncounted.
-    let used = synod_lab::FaultClasses::of(script);
+    let used = synod_lab::FaultClasses::from_script(script);
     for class in FaultClass::ALL.into_iter().filter(|class| used.contains(*class)) {
         let tally = faults.entry(class.name()).or_default();
         tally.seeds += 1;
@@ -220,8 +223,8 @@ fn tell(
         (script, violation) = failure::make_small(&script, &violation);
     }
     let (_, run) = run_script(&script, Recording::Trace);
-    let trace = told(run.trace, Some(&violation));
-    let mut found = Failure {
+    let trace = trace_with_violation(run.trace, Some(&violation));
+    let mut found = FailureReport {
         seed: Some((swarm.profile, seed)),
         commit: None,
         mutant: None,

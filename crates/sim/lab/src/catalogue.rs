@@ -5,8 +5,8 @@
 //! until one fails, and the result is the kill matrix in `docs/mutants.md`. `P` is Paxos, `R` Raft and
 //! the store, `F` how members hand proposals on, `B` the Byzantine mode.
 
-mod overlaid;
-mod unplaced;
+mod inapplicable;
+mod overlays;
 
 use std::ops::RangeInclusive;
 use std::sync::LazyLock;
@@ -15,7 +15,7 @@ use synod_overlay::Number;
 
 /// How hard a bug is to find: how many seeds of one profile it may survive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Tier {
+pub enum BugTier {
     /// 200 seeds.
     Easy,
     /// 2,000 seeds.
@@ -24,7 +24,7 @@ pub enum Tier {
     Hard,
 }
 
-impl Tier {
+impl BugTier {
     /// The most seeds per profile.
     #[must_use]
     pub const fn seeds_max(self) -> u64 {
@@ -48,12 +48,12 @@ impl Tier {
 
 /// A known bug.
 #[derive(Clone, Copy, Debug)]
-pub struct Row {
+pub struct KnownBug {
     /// Its number.
     pub id: &'static str,
     /// How hard it is to find.
-    pub tier: Tier,
-    pub what: &'static str,
+    pub tier: BugTier,
+    pub description: &'static str,
     /// Which kinds of oracle should see it: `D` state digest, `E` durability before sending, `I`
     /// invariants, `L` linearizability and the serial oracle, `V` progress, `W` watches.
     pub oracles: &'static str,
@@ -63,10 +63,10 @@ pub struct Row {
     pub inapplicable: Option<&'static str>,
 }
 
-impl Row {
+impl KnownBug {
     /// Whether a failure counts as the bug's, and not as something beside it.
     #[must_use]
-    pub fn is_shown_by(&self, oracle: &str) -> bool {
+    pub fn is_detected_by(&self, oracle: &str) -> bool {
         match self.id {
             // An entry that was read back may not be durable yet, which the entry of one's own term
             // sees to as well. The bug is that a committed entry is overwritten.
@@ -81,7 +81,7 @@ impl Row {
 
 /// The order of the catalogue, by subject. A bug belongs to the first part that has its number, and
 /// bugs of no part come last.
-const PARTS: [(char, RangeInclusive<u16>); 8] = [
+const SECTIONS: [(char, RangeInclusive<u16>); 8] = [
     ('P', 1..=u16::MAX),
     // Elections, commitment, membership and reads.
     ('R', 1..=37),
@@ -94,46 +94,46 @@ const PARTS: [(char, RangeInclusive<u16>); 8] = [
     ('B', 1..=u16::MAX),
 ];
 
-static ROWS: LazyLock<Vec<&Row>> = LazyLock::new(|| {
-    let mut rows: Vec<&Row> = unplaced::ROWS.iter().chain(overlaid::rows()).collect();
-    rows.sort_by_key(|row| rank(row.id));
-    rows
+static BUGS: LazyLock<Vec<&KnownBug>> = LazyLock::new(|| {
+    let mut bugs: Vec<&KnownBug> = inapplicable::BUGS.iter().chain(overlays::all()).collect();
+    bugs.sort_by_key(|bug| sort_key(bug.id));
+    bugs
 });
 
 /// The whole catalogue, in its order.
 ///
 /// # Panics
 /// When a file in `overlays/` is no overlay.
-pub fn rows() -> impl Iterator<Item = &'static Row> {
-    ROWS.iter().copied()
+pub fn all() -> impl Iterator<Item = &'static KnownBug> {
+    BUGS.iter().copied()
 }
 
-fn rank(id: &str) -> (usize, Number) {
-    let number = Number::parse(id).expect("every row has a number");
-    let part = PARTS.iter().position(|(series, ordinals)| {
-        *series == number.series && ordinals.contains(&number.ordinal)
+fn sort_key(id: &str) -> (usize, Number) {
+    let bug_id = Number::parse(id).expect("every row has a number");
+    let section = SECTIONS.iter().position(|(series, ordinals)| {
+        *series == bug_id.series && ordinals.contains(&bug_id.ordinal)
     });
-    (part.unwrap_or(PARTS.len()), number)
+    (section.unwrap_or(SECTIONS.len()), bug_id)
 }
 
 /// The row with this number.
 #[must_use]
-pub fn row(id: &str) -> Option<&'static Row> {
-    rows().find(|row| row.id == id)
+pub fn find(id: &str) -> Option<&'static KnownBug> {
+    all().find(|bug| bug.id == id)
 }
 
 const fn medium(
     id: &'static str,
     oracles: &'static str,
-    what: &'static str,
+    description: &'static str,
     source: &'static str,
-) -> Row {
-    Row { id, tier: Tier::Medium, what, oracles, source, inapplicable: None }
+) -> KnownBug {
+    KnownBug { id, tier: BugTier::Medium, description, oracles, source, inapplicable: None }
 }
 
 /// The bug has no place in our code.
-const fn absent(row: Row, why: &'static str) -> Row {
-    Row { inapplicable: Some(why), ..row }
+const fn not_applicable(bug: KnownBug, reason: &'static str) -> KnownBug {
+    KnownBug { inapplicable: Some(reason), ..bug }
 }
 
 #[cfg(test)]
@@ -143,16 +143,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn catalogue_has_every_number_once() {
-        let ids: BTreeSet<&str> = rows().map(|row| row.id).collect();
-        assert_eq!(ids.len(), rows().count());
+    fn ids_are_unique() {
+        let ids: BTreeSet<&str> = all().map(|bug| bug.id).collect();
+        assert_eq!(ids.len(), all().count());
     }
 
     #[test]
-    fn what_a_bug_causes_beside_itself_does_not_count() {
-        let is_shown = |id: &str, oracle| row(id).expect("it is there").is_shown_by(oracle);
-        assert!(is_shown("P6", "agreement") && !is_shown("P6", "liveness"));
-        assert!(is_shown("R33", "liveness"));
-        assert!(is_shown("R1", "leader-completeness") && !is_shown("R1", "durability"));
+    fn side_effects_do_not_count_as_detection() {
+        let is_detected = |id: &str, oracle| find(id).expect("it is there").is_detected_by(oracle);
+        assert!(is_detected("P6", "agreement") && !is_detected("P6", "liveness"));
+        assert!(is_detected("R33", "liveness"));
+        assert!(is_detected("R1", "leader-completeness") && !is_detected("R1", "durability"));
     }
 }

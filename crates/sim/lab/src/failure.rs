@@ -5,11 +5,11 @@ use std::path::PathBuf;
 
 use synod_record::{EventId, Script, Trace, TraceEvent, Violation, What};
 
-use crate::{FaultClasses, Profile, story};
+use crate::{FaultClasses, Profile, summary};
 
 /// A failure and how to see it again.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Failure {
+pub struct FailureReport {
     /// The seed that found it, with its profile; none for a script that was replayed.
     pub seed: Option<(Profile, u64)>,
     /// The commit that was run, if known.
@@ -24,7 +24,7 @@ pub struct Failure {
     pub violation: Violation,
 }
 
-impl Failure {
+impl FailureReport {
     /// What stands under the diagram: everything but the violation and the command.
     #[must_use]
     pub fn notes(&self) -> Vec<String> {
@@ -49,11 +49,11 @@ impl Failure {
     }
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for FailureReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let script = &self.script;
         writeln!(f, "{}", self.violation)?;
-        writeln!(f, "story:   {}", story::tell(script, &self.violation))?;
+        writeln!(f, "story:   {}", summary::summarize(script, &self.violation))?;
         if let Some((profile, seed)) = self.seed {
             writeln!(f, "seed:    {seed}, profile {profile}")?;
         }
@@ -63,7 +63,7 @@ impl fmt::Display for Failure {
         if let Some(mutant) = self.mutant {
             writeln!(f, "mutant:  {mutant}, put back on purpose")?;
         }
-        writeln!(f, "faults:  {}", FaultClasses::of(script))?;
+        writeln!(f, "faults:  {}", FaultClasses::from_script(script))?;
         writeln!(
             f,
             "size:    {} members, {} clients, {} calls, {} faults, {} messages' fates, {}",
@@ -72,7 +72,7 @@ impl fmt::Display for Failure {
             script.calls.len(),
             script.faults.len(),
             script.fates.len(),
-            story::Seconds(script.duration_us),
+            summary::DisplaySeconds(script.duration_us),
         )?;
         if let Some(path) = &self.path {
             writeln!(f, "script:  {}", path.display())?;
@@ -86,7 +86,7 @@ impl fmt::Display for Failure {
 
 /// The story of a run, ending with what it broke.
 #[must_use]
-pub fn told(trace: Option<Trace>, violation: Option<&Violation>) -> Trace {
+pub fn trace_with_violation(trace: Option<Trace>, violation: Option<&Violation>) -> Trace {
     let mut trace = trace.unwrap_or_default();
     let has_violation =
         trace.events.iter().any(|event| matches!(event.what, What::Violation { .. }));
@@ -96,8 +96,8 @@ pub fn told(trace: Option<Trace>, violation: Option<&Violation>) -> Trace {
         let cause = trace.events.iter().rposition(|event| event.node == node);
         let cause = cause.and_then(|at| u32::try_from(at).ok()).map(EventId);
         let at = trace.events.last().map(|event| event.at).unwrap_or_default();
-        let what = What::Violation { label: violation.to_string() };
-        trace.events.push(TraceEvent { at, node, cause, what });
+        let kind = What::Violation { label: violation.to_string() };
+        trace.events.push(TraceEvent { at, node, cause, what: kind });
     }
     trace
 }
@@ -110,8 +110,8 @@ mod tests {
     use crate::Swarm;
 
     #[test]
-    fn footer_tells_how_to_see_it_again() {
-        let mut failure = Failure {
+    fn footer_has_replay_command() {
+        let mut failure = FailureReport {
             seed: Some((Profile::Disk, 17)),
             commit: Some("abc123".into()),
             mutant: None,
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_last_scan_finds_ends_the_story() {
+    fn appends_final_scan_violation_once() {
         let event = |node, label: &str| TraceEvent {
             at: Time::from_nanos(5),
             node,
@@ -140,9 +140,13 @@ mod tests {
         };
         let violation =
             Violation { oracle: "final-scan", what: "k1 is gone".to_owned(), nodes: vec![1] };
-        let trace = told(Some(trace), Some(&violation));
+        let trace = trace_with_violation(Some(trace), Some(&violation));
         let last = trace.events.last().expect("there are events");
         assert_eq!((last.node, last.cause), (1, Some(EventId(0))));
-        assert_eq!(told(Some(trace), Some(&violation)).events.len(), 3, "it is told once");
+        assert_eq!(
+            trace_with_violation(Some(trace), Some(&violation)).events.len(),
+            3,
+            "it is told once"
+        );
     }
 }

@@ -71,7 +71,7 @@ impl FaultClass {
     }
 
     #[must_use]
-    pub const fn of(fault: &Fault) -> Self {
+    pub const fn from_fault(fault: &Fault) -> Self {
         match fault {
             Fault::ClockJump { .. } => Self::Clock,
             Fault::Crash { .. } => Self::Crash,
@@ -132,23 +132,24 @@ impl FaultClasses {
 
     /// The classes that a script makes use of.
     #[must_use]
-    pub fn of(script: &Script) -> Self {
+    pub fn from_script(script: &Script) -> Self {
         let mut used: BTreeSet<FaultClass> =
-            script.faults.iter().map(|fault| FaultClass::of(&fault.what)).collect();
+            script.faults.iter().map(|fault| FaultClass::from_fault(&fault.what)).collect();
         let network = &script.network;
-        let is_lost = |fate: &synod_record::FateOf| {
-            let synod_record::Fate::Arrives { after_us } = &fate.fate;
+        let is_lost = |message_fault: &synod_record::FateOf| {
+            let synod_record::Fate::Arrives { after_us } = &message_fault.fate;
             after_us.is_empty()
         };
-        let is_doubled = |fate: &synod_record::FateOf| {
-            let synod_record::Fate::Arrives { after_us } = &fate.fate;
+        let is_duplicated = |message_fault: &synod_record::FateOf| {
+            let synod_record::Fate::Arrives { after_us } = &message_fault.fate;
             after_us.len() > 1
         };
-        let spoiled_ppm = network.loss_ppm + network.corrupt_ppm + network.chunk_damage_ppm;
-        if spoiled_ppm > 0 || script.fates.iter().any(is_lost) {
+        let lost_or_corrupt_ppm = network.loss_ppm + network.corrupt_ppm + network.chunk_damage_ppm;
+        if lost_or_corrupt_ppm > 0 || script.fates.iter().any(is_lost) {
             used.insert(FaultClass::Loss);
         }
-        if network.duplicate_ppm + network.replay_ppm > 0 || script.fates.iter().any(is_doubled) {
+        if network.duplicate_ppm + network.replay_ppm > 0 || script.fates.iter().any(is_duplicated)
+        {
             used.insert(FaultClass::Duplicate);
         }
         if script.disk.slow_ppm > 0 || script.disk.capacity_bytes > 0 {
@@ -178,8 +179,8 @@ impl fmt::Display for FaultClasses {
         if self.0.len() == FaultClass::ALL.len() {
             return f.write_str("all");
         }
-        for (place, class) in self.0.iter().enumerate() {
-            let separator = if place == 0 { "" } else { "," };
+        for (index, class) in self.0.iter().enumerate() {
+            let separator = if index == 0 { "" } else { "," };
             write!(f, "{separator}{}", class.name())?;
         }
         Ok(())
@@ -192,10 +193,10 @@ impl fmt::Display for FaultClasses {
     "no class of faults is called {0:?}; give all, none, or some of clock, crash, disk, duplicate, \
      lies, links, loss, membership, operator, partition, pause and rot, with commas between them"
 )]
-pub struct UnknownFaultClass(String);
+pub struct ParseFaultClassError(String);
 
 impl FromStr for FaultClasses {
-    type Err = UnknownFaultClass;
+    type Err = ParseFaultClassError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         match text {
@@ -205,7 +206,7 @@ impl FromStr for FaultClasses {
         }
         let class = |name: &str| {
             let found = FaultClass::ALL.into_iter().find(|class| class.name() == name);
-            found.ok_or_else(|| UnknownFaultClass(name.to_owned()))
+            found.ok_or_else(|| ParseFaultClassError(name.to_owned()))
         };
         text.split(',').map(|name| class(name.trim())).collect()
     }
@@ -216,11 +217,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sets_read_back() {
+    fn fault_classes_round_trip() {
         for text in ["all", "none", "crash", "crash,partition,rot"] {
             assert_eq!(text.parse::<FaultClasses>().map(|set| set.to_string()), Ok(text.into()));
         }
-        let refused = "crash,gremlins".parse::<FaultClasses>();
-        assert_eq!(refused, Err(UnknownFaultClass("gremlins".into())));
+        let result = "crash,gremlins".parse::<FaultClasses>();
+        assert_eq!(result, Err(ParseFaultClassError("gremlins".into())));
     }
 }

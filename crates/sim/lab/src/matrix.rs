@@ -7,30 +7,30 @@ use std::fmt::Write;
 
 use serde::{Deserialize, Serialize};
 
-use crate::catalogue::{self, Row, Tier};
-use crate::{Found, Kill};
+use crate::catalogue::{self, BugTier, KnownBug};
+use crate::{KillSource, MutantKill};
 
 /// All that is known of the bugs that were looked for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub struct Matrix {
+pub struct KillMatrix {
     /// Bugs that are found, and how.
-    pub kills: Vec<Kill>,
+    pub kills: Vec<MutantKill>,
     /// Bugs that no seed has found yet.
-    pub survivors: Vec<Survivor>,
+    pub survivors: Vec<SurvivingMutant>,
 }
 
 /// A bug that no seed has found.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub struct Survivor {
+pub struct SurvivingMutant {
     /// The bug's number.
     pub id: String,
     /// How many seeds were run, over all profiles.
     pub seeds_tried: u64,
 }
 
-impl Matrix {
+impl KillMatrix {
     /// Reads what machines read.
     ///
     /// # Errors
@@ -45,50 +45,50 @@ impl Matrix {
         let lines = |items: Vec<String>| {
             if items.is_empty() { "[]".into() } else { format!("[\n{}\n  ]", items.join(",\n")) }
         };
-        let json = |item: &dyn erased::Item| format!("    {}", item.to_json());
+        let json = |item: &dyn erased::ToJson| format!("    {}", item.to_json());
         let kills = self.kills.iter().map(|kill| json(kill)).collect();
         let survivors = self.survivors.iter().map(|survivor| json(survivor)).collect();
         format!("{{\n  \"kills\": {},\n  \"survivors\": {}\n}}\n", lines(kills), lines(survivors))
     }
 
     #[must_use]
-    pub fn kill(&self, id: &str) -> Option<&Kill> {
+    pub fn find_kill(&self, id: &str) -> Option<&MutantKill> {
         self.kills.iter().find(|kill| kill.id == id)
     }
 
     /// Notes that a bug is found.
-    pub fn add_kill(&mut self, kill: Kill) {
-        self.forget(&kill.id.clone());
+    pub fn add_kill(&mut self, kill: MutantKill) {
+        self.remove(&kill.id.clone());
         self.kills.push(kill);
-        self.kills.sort_by_key(|kill| place(&kill.id));
+        self.kills.sort_by_key(|kill| catalogue_index(&kill.id));
     }
 
     /// Notes that a bug was looked for in vain. A kill that was known is forgotten: it was for
     /// other code.
-    pub fn add_survivor(&mut self, survivor: Survivor) {
-        self.forget(&survivor.id.clone());
+    pub fn add_survivor(&mut self, survivor: SurvivingMutant) {
+        self.remove(&survivor.id.clone());
         self.survivors.push(survivor);
-        self.survivors.sort_by_key(|survivor| place(&survivor.id));
+        self.survivors.sort_by_key(|survivor| catalogue_index(&survivor.id));
     }
 
-    fn forget(&mut self, id: &str) {
+    fn remove(&mut self, id: &str) {
         self.kills.retain(|kill| kill.id != id);
         self.survivors.retain(|survivor| survivor.id != id);
     }
 
     /// The page for people.
     #[must_use]
-    pub fn page(&self) -> String {
-        let mut page = String::from(HEAD);
+    pub fn to_markdown(&self) -> String {
+        let mut page = String::from(PAGE_INTRO);
         self.write_counts(&mut page);
         page.push_str(TABLE_HEAD);
-        for row in catalogue::rows().filter(|row| row.inapplicable.is_none()) {
-            self.write_row(row, &mut page);
+        for bug in catalogue::all().filter(|bug| bug.inapplicable.is_none()) {
+            self.write_row(bug, &mut page);
         }
         page.push_str(INAPPLICABLE_HEAD);
-        for row in catalogue::rows() {
-            if let Some(why) = row.inapplicable {
-                writeln!(page, "| {} | {} | {why} | {} |", row.id, row.what, row.source)
+        for bug in catalogue::all() {
+            if let Some(reason) = bug.inapplicable {
+                writeln!(page, "| {} | {} | {reason} | {} |", bug.id, bug.description, bug.source)
                     .expect("strings take all");
             }
         }
@@ -96,62 +96,62 @@ impl Matrix {
     }
 
     fn write_counts(&self, page: &mut String) {
-        for (tier, name) in [(Tier::Easy, "E"), (Tier::Medium, "M"), (Tier::Hard, "H")] {
-            let rows =
-                || catalogue::rows().filter(|row| row.inapplicable.is_none() && row.tier == tier);
-            let killed = rows().filter(|row| self.kill(row.id).is_some()).count();
-            writeln!(page, "- {name}: {killed} of {} found.", rows().count())
+        for (tier, name) in [(BugTier::Easy, "E"), (BugTier::Medium, "M"), (BugTier::Hard, "H")] {
+            let bugs =
+                || catalogue::all().filter(|bug| bug.inapplicable.is_none() && bug.tier == tier);
+            let killed = bugs().filter(|bug| self.find_kill(bug.id).is_some()).count();
+            writeln!(page, "- {name}: {killed} of {} found.", bugs().count())
                 .expect("strings take all");
         }
     }
 
-    fn write_row(&self, row: &Row, page: &mut String) {
-        write!(page, "| {} | {} | {} | ", row.id, row.tier.letter(), row.what)
+    fn write_row(&self, bug: &KnownBug, page: &mut String) {
+        write!(page, "| {} | {} | {} | ", bug.id, bug.tier.letter(), bug.description)
             .expect("strings take all");
-        let survivor = self.survivors.iter().find(|survivor| survivor.id == row.id);
-        let found = match (self.kill(row.id), survivor) {
+        let survivor = self.survivors.iter().find(|survivor| survivor.id == bug.id);
+        let cells = match (self.find_kill(bug.id), survivor) {
             (Some(kill), _) => {
-                let script = match &kill.found {
-                    Found::Scenario(name) => format!("scenario {name}"),
-                    Found::Seed { profile, seed } => format!("{profile} {seed}"),
+                let script = match &kill.source {
+                    KillSource::Scenario(name) => format!("scenario {name}"),
+                    KillSource::Seed { profile, seed } => format!("{profile} {seed}"),
                 };
-                let left = kill.left;
+                let size = kill.shrunk_size;
                 format!(
                     "{} | {script} | {} | {} members, {} calls, {} faults, {} fates",
                     kill.seeds_tried,
                     kill.oracle,
-                    left.members,
-                    left.calls,
-                    left.faults,
-                    left.fates
+                    size.members,
+                    size.calls,
+                    size.faults,
+                    size.message_faults
                 )
             }
             (None, Some(survivor)) => format!("{} | not found | | ", survivor.seeds_tried),
             (None, None) => "| not looked for | | ".into(),
         };
-        writeln!(page, "{found} | {} | {} |", row.oracles, row.source).expect("strings take all");
+        writeln!(page, "{cells} | {} | {} |", bug.oracles, bug.source).expect("strings take all");
     }
 }
 
 /// Where the catalogue has the bug.
-fn place(id: &str) -> usize {
-    catalogue::rows().position(|row| row.id == id).unwrap_or(usize::MAX)
+fn catalogue_index(id: &str) -> usize {
+    catalogue::all().position(|bug| bug.id == id).unwrap_or(usize::MAX)
 }
 
 /// Writing items of two types by one function.
 mod erased {
-    pub(super) trait Item {
+    pub(super) trait ToJson {
         fn to_json(&self) -> String;
     }
 
-    impl<T: serde::Serialize> Item for T {
+    impl<T: serde::Serialize> ToJson for T {
         fn to_json(&self) -> String {
             serde_json::to_string(self).expect("only numbers, names and lists")
         }
     }
 }
 
-const HEAD: &str = "\
+const PAGE_INTRO: &str = "\
 # Known bugs, and the seeds that find them
 
 How far can the simulator be trusted? As far as the bugs that it finds. This is a catalogue of bugs
@@ -195,36 +195,36 @@ const INAPPLICABLE_HEAD: &str = "
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Left, Profile};
+    use crate::{Profile, ScriptSize};
 
-    fn kill(id: &str, seed: u64) -> Kill {
-        Kill {
+    fn kill(id: &str, seed: u64) -> MutantKill {
+        MutantKill {
             id: id.into(),
-            found: Found::Seed { profile: Profile::Disk, seed },
+            source: KillSource::Seed { profile: Profile::Disk, seed },
             oracle: "durability".into(),
-            what: "n2 voted too early".into(),
+            message: "n2 voted too early".into(),
             seeds_tried: 7,
-            left: Left { members: 3, calls: 0, faults: 1, fates: 2 },
+            shrunk_size: ScriptSize { members: 3, calls: 0, faults: 1, message_faults: 2 },
         }
     }
 
     #[test]
-    fn matrix_reads_back_in_the_catalogues_order() {
-        let mut matrix = Matrix::default();
-        assert_eq!(Matrix::parse(&matrix.format()).expect("it reads back"), matrix);
+    fn round_trips_in_catalogue_order() {
+        let mut matrix = KillMatrix::default();
+        assert_eq!(KillMatrix::parse(&matrix.format()).expect("it reads back"), matrix);
         matrix.add_kill(kill("R11", 3));
         matrix.add_kill(kill("R2", 4));
-        matrix.add_survivor(Survivor { id: "R60".into(), seeds_tried: 80_000 });
-        assert_eq!(Matrix::parse(&matrix.format()).expect("it reads back"), matrix);
+        matrix.add_survivor(SurvivingMutant { id: "R60".into(), seeds_tried: 80_000 });
+        assert_eq!(KillMatrix::parse(&matrix.format()).expect("it reads back"), matrix);
         let ids: Vec<&str> = matrix.kills.iter().map(|kill| kill.id.as_str()).collect();
         assert_eq!(ids, ["R2", "R11"]);
     }
 
     #[test]
-    fn newer_findings_replace_older_ones() {
-        let mut matrix = Matrix::default();
+    fn new_result_replaces_old() {
+        let mut matrix = KillMatrix::default();
         matrix.add_kill(kill("R11", 3));
-        matrix.add_survivor(Survivor { id: "R11".into(), seeds_tried: 100 });
+        matrix.add_survivor(SurvivingMutant { id: "R11".into(), seeds_tried: 100 });
         assert_eq!((matrix.kills.len(), matrix.survivors.len()), (0, 1));
         matrix.add_kill(kill("R11", 5));
         assert_eq!((matrix.kills.len(), matrix.survivors.len()), (1, 0));
@@ -232,12 +232,12 @@ mod tests {
 
     #[test]
     fn page_lists_every_bug_once() {
-        let mut matrix = Matrix::default();
+        let mut matrix = KillMatrix::default();
         matrix.add_kill(kill("R11", 3));
-        let page = matrix.page();
-        for row in catalogue::rows() {
-            let lines = page.lines().filter(|line| line.starts_with(&format!("| {} |", row.id)));
-            assert_eq!(lines.count(), 1, "{}", row.id);
+        let page = matrix.to_markdown();
+        for bug in catalogue::all() {
+            let lines = page.lines().filter(|line| line.starts_with(&format!("| {} |", bug.id)));
+            assert_eq!(lines.count(), 1, "{}", bug.id);
         }
         assert!(
             page.contains("| 7 | disk 3 | durability | 3 members, 0 calls, 1 faults, 2 fates |")

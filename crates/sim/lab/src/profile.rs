@@ -72,7 +72,7 @@ impl Profile {
     }
 
     /// What the dice of a seed begin with. These numbers never change, or pinned seeds would mean other scripts.
-    pub(crate) const fn dice_seed(self, seed: u64) -> u64 {
+    pub(crate) const fn rng_seed(self, seed: u64) -> u64 {
         let offset = match self {
             Self::Byzantine => 3 << 56,
             Self::Copies => 4 << 56,
@@ -103,14 +103,14 @@ impl fmt::Display for Profile {
     "no profile is called {0:?}; there are byzantine, copies, disk, keyspace, liveness, \
      membership, paxos, safety, snapshots, storage, strangers and streams"
 )]
-pub struct UnknownProfile(String);
+pub struct ParseProfileError(String);
 
 impl FromStr for Profile {
-    type Err = UnknownProfile;
+    type Err = ParseProfileError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let found = Self::ALL.into_iter().find(|profile| profile.name() == text);
-        found.ok_or_else(|| UnknownProfile(text.to_owned()))
+        found.ok_or_else(|| ParseProfileError(text.to_owned()))
     }
 }
 
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_read_back() {
+    fn names_round_trip() {
         for profile in Profile::ALL {
             assert_eq!(profile.to_string().parse(), Ok(profile));
         }

@@ -60,13 +60,13 @@ pub fn format_script(script: &Script) -> String {
     let value = serde_json::to_value(script).expect("a script has only numbers, names and lists");
     let fields = value.as_object().expect("a script has named fields");
     let mut text = String::from("{\n");
-    for (place, (name, field)) in fields.iter().enumerate() {
-        let comma = if place + 1 == fields.len() { "" } else { "," };
+    for (index, (name, field)) in fields.iter().enumerate() {
+        let comma = if index + 1 == fields.len() { "" } else { "," };
         match field.as_array() {
             Some(items) if !items.is_empty() => {
                 text.push_str(&format!("  \"{name}\": [\n"));
-                for (place, item) in items.iter().enumerate() {
-                    let comma = if place + 1 == items.len() { "" } else { "," };
+                for (index, item) in items.iter().enumerate() {
+                    let comma = if index + 1 == items.len() { "" } else { "," };
                     text.push_str(&format!("    {item}{comma}\n"));
                 }
                 text.push_str(&format!("  ]{comma}\n"));
@@ -81,20 +81,20 @@ pub fn format_script(script: &Script) -> String {
 fn parse_script(path: &Path, text: &str) -> Result<Script, ScriptFileError> {
     /// Read first, so that another version's fields are not called mistakes.
     #[derive(Deserialize)]
-    struct Head {
+    struct VersionHeader {
         version: u32,
     }
 
     let malformed = |error: &serde_json::Error| {
-        let place = format!(" at line {} column {}", error.line(), error.column());
+        let position = format!(" at line {} column {}", error.line(), error.column());
         ScriptFileError::Malformed {
             path: path.to_path_buf(),
             line: error.line(),
             column: error.column(),
-            what: error.to_string().replace(&place, ""),
+            what: error.to_string().replace(&position, ""),
         }
     };
-    let head: Head = serde_json::from_str(text).map_err(|error| malformed(&error))?;
+    let head: VersionHeader = serde_json::from_str(text).map_err(|error| malformed(&error))?;
     if head.version != VERSION {
         return Err(ScriptFileError::Version { path: path.to_path_buf(), found: head.version });
     }
@@ -107,7 +107,7 @@ mod tests {
     use crate::{Profile, Swarm};
 
     #[test]
-    fn scripts_of_every_profile_read_back() {
+    fn scripts_round_trip() {
         for profile in Profile::ALL {
             let script = Swarm::new(profile).script(7);
             let text = format_script(&script);
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named_with_their_place() {
+    fn errors_report_position_and_version() {
         let path = Path::new("a.json");
         let text = format_script(&Swarm::new(Profile::Safety).script(7));
         let wrong = text.replacen("\"seed\"", "\"sead\"", 1);

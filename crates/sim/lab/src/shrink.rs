@@ -8,25 +8,25 @@
 //! violation is another story. The order is that of the DEMi work (Scott et al., NSDI 2016); each
 //! reduction is delta debugging's (Zeller and Hildebrandt, TSE 2002).
 
+mod delta_debug;
 mod passes;
-mod remove;
 
 use synod_record::{FateOf, Script, Violation};
 
 /// Runs scripts for the shrinker.
-pub trait Subject {
+pub trait ScriptRunner {
     /// What the script breaks.
     fn run(&mut self, script: &Script) -> Option<Violation>;
 
     /// What became of every message in a run of the script; nothing if that is not known, and then
     /// messages are not shrunk.
-    fn fates(&mut self, script: &Script) -> Vec<FateOf> {
+    fn message_faults(&mut self, script: &Script) -> Vec<FateOf> {
         let _ = script;
         Vec::new()
     }
 }
 
-impl<F: FnMut(&Script) -> Option<Violation>> Subject for F {
+impl<F: FnMut(&Script) -> Option<Violation>> ScriptRunner for F {
     fn run(&mut self, script: &Script) -> Option<Violation> {
         self(script)
     }
@@ -34,7 +34,7 @@ impl<F: FnMut(&Script) -> Option<Violation>> Subject for F {
 
 /// A failure after shrinking.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Shrunk {
+pub struct ShrunkFailure {
     /// The smallest script found.
     pub script: Script,
     /// What it breaks.
@@ -43,11 +43,11 @@ pub struct Shrunk {
     pub replays: u32,
 }
 
-impl Shrunk {
+impl ShrunkFailure {
     /// How many things the script says to happen.
     #[must_use]
-    pub fn events(&self) -> usize {
-        events(&self.script)
+    pub fn event_count(&self) -> usize {
+        event_count(&self.script)
     }
 }
 
@@ -59,54 +59,58 @@ pub fn shrink(
     script: &Script,
     violation: &Violation,
     replays_max: u32,
-    subject: &mut impl Subject,
-) -> Shrunk {
-    let mut search = Search {
+    runner: &mut impl ScriptRunner,
+) -> ShrunkFailure {
+    let mut shrinker = Shrinker {
         best: script.clone(),
         violation: violation.clone(),
         replays: 0,
         replays_max,
-        subject,
+        runner,
     };
     loop {
-        let before = search.best.clone();
-        passes::cut_time(&mut search);
-        passes::drop_clients(&mut search);
-        passes::drop_faults(&mut search);
-        passes::drop_calls(&mut search);
-        passes::drop_members(&mut search);
-        passes::calm_dials(&mut search);
-        passes::write_fates_down(&mut search);
-        passes::simplify_faults(&mut search);
-        passes::simplify_calls(&mut search);
-        if search.best == before || search.is_exhausted() {
+        let before = shrinker.best.clone();
+        passes::shorten_duration(&mut shrinker);
+        passes::drop_clients(&mut shrinker);
+        passes::drop_faults(&mut shrinker);
+        passes::drop_calls(&mut shrinker);
+        passes::drop_members(&mut shrinker);
+        passes::reset_params(&mut shrinker);
+        passes::minimize_message_faults(&mut shrinker);
+        passes::simplify_faults(&mut shrinker);
+        passes::simplify_calls(&mut shrinker);
+        if shrinker.best == before || shrinker.is_exhausted() {
             break;
         }
     }
-    Shrunk { script: search.best, violation: search.violation, replays: search.replays }
+    ShrunkFailure {
+        script: shrinker.best,
+        violation: shrinker.violation,
+        replays: shrinker.replays,
+    }
 }
 
 /// The smallest script so far, and how it is looked for.
-struct Search<'a, S> {
+struct Shrinker<'a, S> {
     best: Script,
     violation: Violation,
     replays: u32,
     replays_max: u32,
-    subject: &'a mut S,
+    runner: &'a mut S,
 }
 
-impl<S: Subject> Search<'_, S> {
+impl<S: ScriptRunner> Shrinker<'_, S> {
     fn is_exhausted(&self) -> bool {
         self.replays >= self.replays_max
     }
 
     /// Takes a smaller script if it breaks the same.
-    fn accepts(&mut self, candidate: Script) -> bool {
+    fn try_candidate(&mut self, candidate: Script) -> bool {
         if candidate == self.best || self.is_exhausted() {
             return false;
         }
         self.replays += 1;
-        match self.subject.run(&candidate) {
+        match self.runner.run(&candidate) {
             Some(violation) if violation.oracle == self.violation.oracle => {
                 self.best = candidate;
                 self.violation = violation;
@@ -117,16 +121,16 @@ impl<S: Subject> Search<'_, S> {
     }
 
     /// Takes the script if it breaks the same after this change.
-    fn tries(&mut self, change: impl FnOnce(&mut Script)) -> bool {
+    fn try_change(&mut self, change: impl FnOnce(&mut Script)) -> bool {
         let mut candidate = self.best.clone();
         change(&mut candidate);
-        self.accepts(candidate)
+        self.try_candidate(candidate)
     }
 }
 
 /// How many things a script says to happen.
 #[must_use]
-pub fn events(script: &Script) -> usize {
+pub fn event_count(script: &Script) -> usize {
     script.calls.len() + script.faults.len() + script.fates.len()
 }
 

@@ -11,17 +11,17 @@
 
 mod byzantine;
 mod copies;
-mod dials;
 mod episodes;
+mod identity;
 mod lease_ids;
 mod membership;
-mod strangers;
+mod params;
 mod timeline;
 mod workload;
 
 use synod_record::{Mode, Protocol, Script};
 
-use crate::dice::Dice;
+use crate::rng::ScriptRng;
 use crate::script_file::VERSION;
 use crate::{FaultClass, FaultClasses, Profile};
 
@@ -54,17 +54,17 @@ impl Swarm {
     /// The script that a seed means. It is the same for ever as long as the swarm is.
     #[must_use]
     pub fn script(&self, seed: u64) -> Script {
-        let mut dice = Dice::new(self.profile.dice_seed(seed));
-        let setting = Setting::draw(self, &mut dice.fork(1));
+        let mut rng = ScriptRng::new(self.profile.rng_seed(seed));
+        let config = SeedConfig::generate(self, &mut rng.fork(1));
         if self.profile == Profile::Byzantine {
-            return byzantine::script(seed, &setting, self.operations, &mut dice);
+            return byzantine::script(seed, &config, self.operations, &mut rng);
         }
-        let tuning = dials::tuning(&setting, &mut dice.fork(2));
-        let network = dials::network(&setting, &mut dice.fork(3));
-        let disk = dials::disk(&setting, &mut dice.fork(4));
-        let clock = dials::clock(&setting, &mut dice.fork(5));
-        let faults = episodes::faults(&setting, &mut dice.fork(6));
-        let calls = workload::calls(&setting, self.operations, &mut dice.fork(7));
+        let tuning = params::tuning(&config, &mut rng.fork(2));
+        let network = params::network(&config, &mut rng.fork(3));
+        let disk = params::disk(&config, &mut rng.fork(4));
+        let clock = params::clock(&config, &mut rng.fork(5));
+        let faults = episodes::faults(&config, &mut rng.fork(6));
+        let calls = workload::calls(&config, self.operations, &mut rng.fork(7));
         let (protocol, mode) = match self.profile {
             Profile::Byzantine => (Protocol::Pbft, Mode::Safety),
             Profile::Liveness => (Protocol::Raft, Mode::Liveness),
@@ -84,8 +84,8 @@ impl Swarm {
             seed,
             protocol,
             mode,
-            members: setting.members,
-            clients: setting.clients,
+            members: config.members,
+            clients: config.clients,
             tuning,
             network,
             disk,
@@ -93,14 +93,14 @@ impl Swarm {
             calls,
             faults,
             fates: Vec::new(),
-            duration_us: setting.duration_us,
+            duration_us: config.duration_us,
         }
     }
 }
 
 /// What all parts of a script are drawn against.
 #[derive(Clone, Debug)]
-struct Setting {
+struct SeedConfig {
     profile: Profile,
     members: u32,
     clients: u32,
@@ -108,42 +108,46 @@ struct Setting {
     unit_us: u64,
     duration_us: u64,
     /// When clients fall silent: at the end, or some time before.
-    silent_us: u64,
+    workload_end_us: u64,
     /// The classes of faults that this seed makes use of.
     classes: FaultClasses,
     /// Whether clients append records and read them.
     has_streams: bool,
 }
 
-impl Setting {
-    fn draw(swarm: &Swarm, dice: &mut Dice) -> Self {
+impl SeedConfig {
+    fn generate(swarm: &Swarm, rng: &mut ScriptRng) -> Self {
         let profile = swarm.profile;
         let drawn_members = match profile {
-            Profile::Byzantine => dice.weighted(&[(4, 58), (5, 5), (6, 5), (7, 32)]),
-            Profile::Copies => dice.weighted(&[(3, 65), (4, 10), (5, 25)]),
-            Profile::Disk => dice.weighted(&[(1, 12), (2, 4), (3, 54), (4, 5), (5, 25)]),
-            Profile::Keyspace => dice.weighted(&[(1, 20), (3, 65), (5, 15)]),
-            Profile::Liveness => dice.weighted(&[(3, 40), (4, 8), (5, 44), (6, 3), (7, 5)]),
-            Profile::Membership => dice.weighted(&[(1, 10), (2, 12), (3, 48), (4, 10), (5, 20)]),
-            Profile::Paxos => dice.weighted(&[(1, 4), (2, 6), (3, 50), (4, 10), (5, 30)]),
+            Profile::Byzantine => rng.weighted(&[(4, 58), (5, 5), (6, 5), (7, 32)]),
+            Profile::Copies => rng.weighted(&[(3, 65), (4, 10), (5, 25)]),
+            Profile::Disk => rng.weighted(&[(1, 12), (2, 4), (3, 54), (4, 5), (5, 25)]),
+            Profile::Keyspace => rng.weighted(&[(1, 20), (3, 65), (5, 15)]),
+            Profile::Liveness => rng.weighted(&[(3, 40), (4, 8), (5, 44), (6, 3), (7, 5)]),
+            Profile::Membership => rng.weighted(&[(1, 10), (2, 12), (3, 48), (4, 10), (5, 20)]),
+            Profile::Paxos => rng.weighted(&[(1, 4), (2, 6), (3, 50), (4, 10), (5, 30)]),
             Profile::Safety => {
-                dice.weighted(&[(1, 5), (2, 5), (3, 38), (4, 7), (5, 37), (6, 3), (7, 5)])
+                rng.weighted(&[(1, 5), (2, 5), (3, 38), (4, 7), (5, 37), (6, 3), (7, 5)])
             }
-            Profile::Snapshots => dice.weighted(&[(3, 75), (5, 25)]),
-            Profile::Storage => dice.weighted(&[(1, 25), (2, 5), (3, 50), (5, 20)]),
-            Profile::Strangers => dice.weighted(&[(2, 5), (3, 50), (4, 20), (5, 25)]),
-            Profile::Streams => dice.weighted(&[(1, 15), (2, 5), (3, 60), (5, 20)]),
+            Profile::Snapshots => rng.weighted(&[(3, 75), (5, 25)]),
+            Profile::Storage => rng.weighted(&[(1, 25), (2, 5), (3, 50), (5, 20)]),
+            Profile::Strangers => rng.weighted(&[(2, 5), (3, 50), (4, 20), (5, 25)]),
+            Profile::Streams => rng.weighted(&[(1, 15), (2, 5), (3, 60), (5, 20)]),
         };
         let members = swarm.members.or(drawn_members).expect("some weight is not zero").max(1);
-        let drawn_clients = if dice.percent(50) { dice.count(1, 4) } else { dice.count(3, 10) };
+        let drawn_clients =
+            if rng.percent(50) { rng.uniform_u32(1, 4) } else { rng.uniform_u32(3, 10) };
         let is_paxos = profile == Profile::Paxos;
         // One decision takes a few messages: all that goes wrong must fall into that short time.
-        let unit_us =
-            if is_paxos { dice.spread(10_000, 160_000) } else { dice.spread(50_000, 800_000) };
+        let unit_us = if is_paxos {
+            rng.log_uniform(10_000, 160_000)
+        } else {
+            rng.log_uniform(50_000, 800_000)
+        };
         let units = match profile {
-            Profile::Byzantine => dice.between(6, 20),
-            Profile::Liveness => dice.between(12, 40),
-            Profile::Paxos => dice.between(10, 40),
+            Profile::Byzantine => rng.uniform(6, 20),
+            Profile::Liveness => rng.uniform(12, 40),
+            Profile::Paxos => rng.uniform(10, 40),
             Profile::Copies
             | Profile::Disk
             | Profile::Keyspace
@@ -152,27 +156,36 @@ impl Setting {
             | Profile::Snapshots
             | Profile::Storage
             | Profile::Strangers
-            | Profile::Streams => dice.between(25, 90),
+            | Profile::Streams => rng.uniform(25, 90),
         };
         // With nothing new to say, what is stuck stays stuck.
-        let silent = if dice.percent(20) { dice.between(50, 90) } else { 100 };
+        let workload_percent = if rng.percent(20) { rng.uniform(50, 90) } else { 100 };
         // Only PBFT draws for lies, so that they shift nothing in the seeds of other profiles.
-        let is_known =
+        let is_sampled =
             |class: &FaultClass| *class != FaultClass::Lies || profile == Profile::Byzantine;
-        let classes = FaultClass::ALL.into_iter().filter(is_known).filter(|class| {
+        let classes = FaultClass::ALL.into_iter().filter(is_sampled).filter(|class| {
             // Drawn for every class, so that what is allowed does not shift what follows.
-            let is_drawn = dice.percent(likelihood(profile, *class));
+            let is_drawn = rng.percent(likelihood(profile, *class));
             (is_drawn || swarm.always.contains(*class)) && swarm.faults.contains(*class)
         });
         let classes = classes.collect();
         // Under PBFT every call goes to all members, and a seed must stay cheap.
-        let most = if profile == Profile::Byzantine { 5 } else { u32::MAX };
-        let clients = swarm.clients.unwrap_or(drawn_clients.min(most)).max(1);
+        let max = if profile == Profile::Byzantine { 5 } else { u32::MAX };
+        let clients = swarm.clients.unwrap_or(drawn_clients.min(max)).max(1);
         let duration_us = unit_us * units;
-        let silent_us = duration_us * silent / 100;
+        let workload_end_us = duration_us * workload_percent / 100;
         let has_streams =
-            profile == Profile::Streams || profile == Profile::Snapshots && dice.percent(50);
-        Self { profile, members, clients, unit_us, duration_us, silent_us, classes, has_streams }
+            profile == Profile::Streams || profile == Profile::Snapshots && rng.percent(50);
+        Self {
+            profile,
+            members,
+            clients,
+            unit_us,
+            duration_us,
+            workload_end_us,
+            classes,
+            has_streams,
+        }
     }
 
     fn has(&self, class: FaultClass) -> bool {
@@ -180,7 +193,7 @@ impl Setting {
     }
 
     /// The members at the beginning.
-    fn founders(&self) -> Vec<u32> {
+    fn initial_members(&self) -> Vec<u32> {
         (1..=self.members).collect()
     }
 }

@@ -13,10 +13,11 @@ use anyhow::{Context, bail};
 use clap::{Parser, Subcommand};
 use serde::{Deserialize, Serialize};
 use synod_diagram::{Caption, Diagram, EventSelection, TextOptions};
-use synod_lab::catalogue::{self, Row};
+use synod_lab::catalogue::{self, KnownBug};
 use synod_lab::{
-    Arena, Failure, FaultClasses, Found, Hunt, Hunted, Kill, Matrix, Profile, REPLAYS_MAX, Shrunk,
-    Survivor, Swarm, Trial, format_script, read_script, run_script, told, try_script,
+    CheckedRun, FailureReport, FaultClasses, KillMatrix, KillSource, MutantKill, MutantRunner,
+    MutantSearch, Profile, REPLAYS_MAX, SearchOutcome, ShrunkFailure, SurvivingMutant, Swarm,
+    check_script, format_script, read_script, run_script, trace_with_violation,
 };
 use synod_overlay::switch;
 use synod_record::{FateOf, Script, What};
@@ -26,11 +27,11 @@ use synod_world::Recording;
 #[command(about = "Puts known bugs back and looks for seeds that find them")]
 struct Cli {
     #[command(subcommand)]
-    command: Action,
+    command: MutantsCommand,
 }
 
 #[derive(Subcommand)]
-enum Action {
+enum MutantsCommand {
     /// Makes the pinned kill of a bug small and draws what the bug leads to.
     Draw {
         /// The bug.
@@ -46,7 +47,7 @@ enum Action {
         /// The bug.
         id: String,
         #[command(flatten)]
-        bounds: Bounds,
+        bounds: SearchBounds,
     },
     /// Writes docs/mutants.md again.
     Page,
@@ -74,11 +75,11 @@ struct HuntOptions {
     #[arg(long)]
     stale: bool,
     #[command(flatten)]
-    bounds: Bounds,
+    bounds: SearchBounds,
 }
 
 #[derive(Clone, clap::Args)]
-struct Bounds {
+struct SearchBounds {
     /// The most seeds per profile; the tier's bound when not given.
     #[arg(long)]
     seeds: Option<u64>,
@@ -110,70 +111,76 @@ struct Bounds {
 
 fn main() -> anyhow::Result<ExitCode> {
     match Cli::parse().command {
-        Action::Draw { id, html } => draw(row(&id)?, html.as_deref()),
-        Action::Hunt(options) => hunt(&options),
-        Action::HuntOne { id, bounds } => {
-            let found = hunt_one(row(&id)?, &bounds)?;
-            println!("{}", serde_json::to_string(&found)?);
+        MutantsCommand::Draw { id, html } => draw(find_bug(&id)?, html.as_deref()),
+        MutantsCommand::Hunt(options) => hunt(&options),
+        MutantsCommand::HuntOne { id, bounds } => {
+            let result = hunt_one(find_bug(&id)?, &bounds)?;
+            println!("{}", serde_json::to_string(&result)?);
             Ok(ExitCode::SUCCESS)
         }
-        Action::Page => {
-            fs::write(page_path(), load_matrix()?.page())?;
+        MutantsCommand::Page => {
+            fs::write(page_path(), load_matrix()?.to_markdown())?;
             Ok(ExitCode::SUCCESS)
         }
-        Action::Replay { id: Some(id), script: Some(path), story } => show(row(&id)?, &path, story),
-        Action::Replay { id, .. } => replay(id.as_deref()),
+        MutantsCommand::Replay { id: Some(id), script: Some(path), story } => {
+            replay_script(find_bug(&id)?, &path, story)
+        }
+        MutantsCommand::Replay { id, .. } => replay(id.as_deref()),
     }
 }
 
 /// What one process found.
 #[derive(Serialize, Deserialize)]
-enum Told {
-    Killed(Kill),
-    Survived { seeds_tried: u64, dirty: Vec<(Profile, u64)> },
+enum ChildResult {
+    Killed(MutantKill),
+    Survived {
+        seeds_tried: u64,
+        #[serde(rename = "dirty")]
+        baseline_failures: Vec<(Profile, u64)>,
+    },
 }
 
 fn hunt(options: &HuntOptions) -> anyhow::Result<ExitCode> {
     let mut matrix = load_matrix()?;
-    let rows: Vec<&Row> = if options.ids.is_empty() {
-        catalogue::rows().filter(|row| row.inapplicable.is_none()).collect()
+    let bugs: Vec<&KnownBug> = if options.ids.is_empty() {
+        catalogue::all().filter(|bug| bug.inapplicable.is_none()).collect()
     } else {
-        options.ids.iter().map(|id| row(id)).collect::<anyhow::Result<_>>()?
+        options.ids.iter().map(|id| find_bug(id)).collect::<anyhow::Result<_>>()?
     };
     let mut survived = 0;
-    for row in rows {
-        if let Some(kill) = matrix.kill(row.id)
-            && (options.missing || options.stale && complaints(kill)?.is_empty())
+    for bug in bugs {
+        if let Some(kill) = matrix.find_kill(bug.id)
+            && (options.missing || options.stale && verify_kill(kill)?.is_empty())
         {
             continue;
         }
         let started = Instant::now();
-        let told = in_child(row, options)?;
+        let result = hunt_in_child(bug, options)?;
         let seconds = started.elapsed().as_secs_f64();
-        match told {
-            Some(Told::Killed(kill)) => {
+        match result {
+            Some(ChildResult::Killed(kill)) => {
                 eprintln!(
                     "{}: killed after {} seeds by {} ({:?}), {seconds:.1} s",
-                    row.id, kill.seeds_tried, kill.oracle, kill.found
+                    bug.id, kill.seeds_tried, kill.oracle, kill.source
                 );
                 matrix.add_kill(kill);
             }
-            Some(Told::Survived { seeds_tried, dirty }) => {
+            Some(ChildResult::Survived { seeds_tried, baseline_failures }) => {
                 survived += 1;
-                eprintln!("{}: SURVIVED {seeds_tried} seeds, {seconds:.1} s", row.id);
-                for (profile, seed) in dirty {
+                eprintln!("{}: SURVIVED {seeds_tried} seeds, {seconds:.1} s", bug.id);
+                for (profile, seed) in baseline_failures {
                     eprintln!("  {profile} {seed} also fails without the bug");
                 }
-                matrix.add_survivor(Survivor { id: row.id.into(), seeds_tried });
+                matrix.add_survivor(SurvivingMutant { id: bug.id.into(), seeds_tried });
             }
             None => {
                 survived += 1;
-                eprintln!("{}: gave up after {seconds:.1} s", row.id);
+                eprintln!("{}: gave up after {seconds:.1} s", bug.id);
             }
         }
         // After each: a search that is interrupted keeps what it has.
         fs::write(matrix_path(), matrix.format())?;
-        fs::write(page_path(), matrix.page())?;
+        fs::write(page_path(), matrix.to_markdown())?;
     }
     Ok(if survived == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -182,10 +189,10 @@ fn hunt(options: &HuntOptions) -> anyhow::Result<ExitCode> {
 const GRACE_SECONDS: u64 = 30;
 
 /// Hunts in a process of its own; nothing when that took too long.
-fn in_child(row: &Row, options: &HuntOptions) -> anyhow::Result<Option<Told>> {
+fn hunt_in_child(bug: &KnownBug, options: &HuntOptions) -> anyhow::Result<Option<ChildResult>> {
     let bounds = &options.bounds;
     let mut command = Command::new(std::env::current_exe()?);
-    command.args(["hunt-one", row.id, "--jobs", &bounds.jobs.to_string()]);
+    command.args(["hunt-one", bug.id, "--jobs", &bounds.jobs.to_string()]);
     command.args(["--replays", &bounds.replays.to_string()]);
     command.args(["--seconds", &bounds.seconds.to_string()]);
     if let Some(seeds) = bounds.seeds {
@@ -200,8 +207,8 @@ fn in_child(row: &Row, options: &HuntOptions) -> anyhow::Result<Option<Told>> {
     if let Some(members) = bounds.members {
         command.args(["--members", &members.to_string()]);
     }
-    if let Some(folder) = &bounds.save {
-        command.arg("--save").arg(folder);
+    if let Some(dir) = &bounds.save {
+        command.arg("--save").arg(dir);
     }
     let mut child = command.stdout(Stdio::piped()).spawn().context("cannot start the search")?;
     // It ends by itself in time, unless the bug keeps a run from ending.
@@ -220,52 +227,57 @@ fn in_child(row: &Row, options: &HuntOptions) -> anyhow::Result<Option<Told>> {
     };
     let output = child.wait_with_output()?;
     if !status.success() {
-        bail!("the search for {} ended with {status}", row.id);
+        bail!("the search for {} ended with {status}", bug.id);
     }
     Ok(Some(serde_json::from_slice(&output.stdout)?))
 }
 
-fn hunt_one(row: &'static Row, bounds: &Bounds) -> anyhow::Result<Told> {
+fn hunt_one(bug: &'static KnownBug, bounds: &SearchBounds) -> anyhow::Result<ChildResult> {
     let deadline = Instant::now() + Duration::from_secs(bounds.seconds);
-    let arena = Switched { mutant: mutant(row)?, deadline: Some(deadline) };
-    switch::select(Some(arena.mutant));
-    let profiles =
-        if bounds.profile.is_empty() { Hunt::profiles_for(row) } else { bounds.profile.clone() };
+    let runner = SwitchRunner { mutant: mutant_id(bug)?, deadline: Some(deadline) };
+    switch::select(Some(runner.mutant));
+    let profiles = if bounds.profile.is_empty() {
+        MutantSearch::profiles_for(bug)
+    } else {
+        bounds.profile.clone()
+    };
     let swarm = |profile| Swarm {
         members: bounds.members,
         always: bounds.always.clone(),
         ..Swarm::new(profile)
     };
-    let hunt = Hunt {
-        row,
+    let hunt = MutantSearch {
+        bug,
         swarms: profiles.into_iter().map(swarm).collect(),
-        seeds_max: bounds.seeds.unwrap_or(row.tier.seeds_max()),
+        seeds_max: bounds.seeds.unwrap_or(bug.tier.seeds_max()),
         jobs: bounds.jobs,
         replays_max: bounds.replays,
     };
     // What has a scenario was looked for in vain by seeds, or for long.
-    let name = format!("{}.json", row.id);
+    let name = format!("{}.json", bug.id);
     let scenario = scenario_path(&name);
     let by_scenario = if scenario.exists() && !bounds.pin {
-        hunt.run_scenario(&name, &read_script(&scenario)?, &arena)
+        hunt.run_scenario(&name, &read_script(&scenario)?, &runner)
     } else {
         None
     };
-    Ok(match by_scenario.unwrap_or_else(|| hunt.run(&arena)) {
-        Hunted::Killed(mut kill, shrunk) => {
+    Ok(match by_scenario.unwrap_or_else(|| hunt.run(&runner)) {
+        SearchOutcome::Killed(mut kill, shrunk) => {
             if bounds.pin {
-                if arena.clean(&shrunk.script).violation.is_some() {
-                    bail!("the shrunk script for {} also fails without the bug", row.id);
+                if runner.run_clean(&shrunk.script).violation.is_some() {
+                    bail!("the shrunk script for {} also fails without the bug", bug.id);
                 }
                 fs::write(scenario_path(&name), format_script(&shrunk.script))?;
-                kill.found = Found::Scenario(name.clone());
+                kill.source = KillSource::Scenario(name.clone());
             }
-            if let Some(folder) = &bounds.save {
-                fs::write(folder.join(name), format_script(&shrunk.script))?;
+            if let Some(dir) = &bounds.save {
+                fs::write(dir.join(name), format_script(&shrunk.script))?;
             }
-            Told::Killed(*kill)
+            ChildResult::Killed(*kill)
         }
-        Hunted::Survived { seeds_tried, dirty } => Told::Survived { seeds_tried, dirty },
+        SearchOutcome::Survived { seeds_tried, baseline_failures } => {
+            ChildResult::Survived { seeds_tried, baseline_failures }
+        }
     })
 }
 
@@ -275,9 +287,9 @@ fn replay(only: Option<&str>) -> anyhow::Result<ExitCode> {
     let mut count = 0;
     for kill in matrix.kills.iter().filter(|kill| only.is_none_or(|id| id == kill.id)) {
         count += 1;
-        for complaint in complaints(kill)? {
+        for problem in verify_kill(kill)? {
             failures += 1;
-            eprintln!("{complaint}");
+            eprintln!("{problem}");
         }
     }
     eprintln!("{count} kills replayed, {failures} not as pinned");
@@ -285,50 +297,54 @@ fn replay(only: Option<&str>) -> anyhow::Result<ExitCode> {
 }
 
 /// The script that finds the bug.
-fn pinned(kill: &Kill) -> anyhow::Result<Script> {
-    Ok(match &kill.found {
-        Found::Scenario(name) => read_script(&scenario_path(name))?,
-        Found::Seed { profile, seed } => Swarm::new(*profile).script(*seed),
+fn pinned_script(kill: &MutantKill) -> anyhow::Result<Script> {
+    Ok(match &kill.source {
+        KillSource::Scenario(name) => read_script(&scenario_path(name))?,
+        KillSource::Seed { profile, seed } => Swarm::new(*profile).script(*seed),
     })
 }
 
 /// What is not as it was pinned.
-fn complaints(kill: &Kill) -> anyhow::Result<Vec<String>> {
-    let script = pinned(kill)?;
-    let row = row(&kill.id)?;
-    let arena = Switched { mutant: mutant(row)?, deadline: None };
-    let mutated = arena.mutated(&script).violation;
-    let is_shown = mutated.is_some_and(|violation| row.is_shown_by(violation.oracle));
-    let clean = arena.clean(&script).violation;
+fn verify_kill(kill: &MutantKill) -> anyhow::Result<Vec<String>> {
+    let script = pinned_script(kill)?;
+    let bug = find_bug(&kill.id)?;
+    let runner = SwitchRunner { mutant: mutant_id(bug)?, deadline: None };
+    let mutated = runner.run_mutated(&script).violation;
+    let is_detected = mutated.is_some_and(|violation| bug.is_detected_by(violation.oracle));
+    let clean = runner.run_clean(&script).violation;
     switch::select(None);
-    let (id, found) = (&kill.id, &kill.found);
-    let mut complaints = Vec::new();
-    if !is_shown {
-        let remedy = "the code or the swarm has changed; search with `hunt --stale`";
-        complaints.push(format!("{id}: {found:?} no longer finds it ({remedy})"));
+    let (id, source) = (&kill.id, &kill.source);
+    let mut problems = Vec::new();
+    if !is_detected {
+        let hint = "the code or the swarm has changed; search with `hunt --stale`";
+        problems.push(format!("{id}: {source:?} no longer finds it ({hint})"));
     }
     if let Some(violation) = clean {
-        complaints.push(format!("{id}: {found:?} fails without the bug: {violation}"));
+        problems.push(format!("{id}: {source:?} fails without the bug: {violation}"));
     }
-    Ok(complaints)
+    Ok(problems)
 }
 
-fn draw(row: &'static Row, html: Option<&Path>) -> anyhow::Result<ExitCode> {
-    let id = row.id;
+fn draw(bug: &'static KnownBug, html: Option<&Path>) -> anyhow::Result<ExitCode> {
+    let id = bug.id;
     let matrix = load_matrix()?;
-    let kill = matrix.kill(id).with_context(|| format!("no kill of {id} is known"))?;
-    let arena = Switched { mutant: mutant(row)?, deadline: None };
-    let hunt = Hunt { row, swarms: Vec::new(), seeds_max: 0, jobs: 1, replays_max: REPLAYS_MAX };
-    let Some(Hunted::Killed(_, shrunk)) = hunt.run_scenario(id, &pinned(kill)?, &arena) else {
+    let kill = matrix.find_kill(id).with_context(|| format!("no kill of {id} is known"))?;
+    let runner = SwitchRunner { mutant: mutant_id(bug)?, deadline: None };
+    let hunt =
+        MutantSearch { bug, swarms: Vec::new(), seeds_max: 0, jobs: 1, replays_max: REPLAYS_MAX };
+    let Some(SearchOutcome::Killed(_, shrunk)) =
+        hunt.run_scenario(id, &pinned_script(kill)?, &runner)
+    else {
         bail!("the pinned kill of {id} no longer holds; search with `hunt --stale`");
     };
-    let Shrunk { script, violation, .. } = *shrunk;
-    switch::select(Some(arena.mutant));
-    let trace = told(run_script(&script, Recording::Trace).1.trace, Some(&violation));
+    let ShrunkFailure { script, violation, .. } = *shrunk;
+    switch::select(Some(runner.mutant));
+    let trace =
+        trace_with_violation(run_script(&script, Recording::Trace).1.trace, Some(&violation));
     let failure =
-        Failure { seed: None, commit: None, mutant: Some(id), script, path: None, violation };
+        FailureReport { seed: None, commit: None, mutant: Some(id), script, path: None, violation };
     let caption = Caption {
-        title: format!("{id}, {}: {}", row.what, failure.violation),
+        title: format!("{id}, {}: {}", bug.description, failure.violation),
         notes: failure.notes(),
         replay: Some(format!("cargo xtask mutants draw {id}")),
     };
@@ -341,24 +357,28 @@ fn draw(row: &'static Row, html: Option<&Path>) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn show(row: &'static Row, path: &Path, is_story: bool) -> anyhow::Result<ExitCode> {
+fn replay_script(
+    bug: &'static KnownBug,
+    path: &Path,
+    print_events: bool,
+) -> anyhow::Result<ExitCode> {
     let script = read_script(path)?;
-    let arena = Switched { mutant: mutant(row)?, deadline: None };
-    if is_story {
-        switch::select(Some(arena.mutant));
-        print_story(&script);
+    let runner = SwitchRunner { mutant: mutant_id(bug)?, deadline: None };
+    if print_events {
+        switch::select(Some(runner.mutant));
+        print_trace(&script);
     }
-    let Some(violation) = arena.mutated(&script).violation else {
-        println!("{}: nothing is broken", row.id);
+    let Some(violation) = runner.run_mutated(&script).violation else {
+        println!("{}: nothing is broken", bug.id);
         return Ok(ExitCode::SUCCESS);
     };
     let path = Some(path.to_path_buf());
-    let mutant = Some(row.id);
-    print!("{}", Failure { seed: None, commit: None, mutant, script, path, violation });
+    let mutant = Some(bug.id);
+    print!("{}", FailureReport { seed: None, commit: None, mutant, script, path, violation });
     Ok(ExitCode::FAILURE)
 }
 
-fn print_story(script: &Script) {
+fn print_trace(script: &Script) {
     let trace = run_script(script, Recording::Trace).1.trace.unwrap_or_default();
     for event in trace.events {
         let (What::Fault { label }
@@ -374,56 +394,56 @@ fn print_story(script: &Script) {
 }
 
 /// Runs scripts with and without one bug.
-struct Switched {
+struct SwitchRunner {
     mutant: &'static str,
     /// When the search is to end.
     deadline: Option<Instant>,
 }
 
-impl Arena for Switched {
-    fn mutated(&self, script: &Script) -> Trial {
+impl MutantRunner for SwitchRunner {
+    fn run_mutated(&self, script: &Script) -> CheckedRun {
         switch::select(Some(self.mutant));
-        try_script(script)
+        check_script(script)
     }
 
-    fn clean(&self, script: &Script) -> Trial {
+    fn run_clean(&self, script: &Script) -> CheckedRun {
         switch::select(None);
-        let trial = try_script(script);
+        let trial = check_script(script);
         switch::select(Some(self.mutant));
         trial
     }
 
-    fn is_time_up(&self) -> bool {
+    fn is_timed_out(&self) -> bool {
         self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
     }
 
-    fn fates(&self, script: &Script) -> Vec<FateOf> {
+    fn message_faults(&self, script: &Script) -> Vec<FateOf> {
         run_script(script, Recording::Trace).1.fates
     }
 }
 
-fn row(id: &str) -> anyhow::Result<&'static Row> {
-    catalogue::row(id).with_context(|| format!("no bug has the number {id}; see docs/mutants.md"))
+fn find_bug(id: &str) -> anyhow::Result<&'static KnownBug> {
+    catalogue::find(id).with_context(|| format!("no bug has the number {id}; see docs/mutants.md"))
 }
 
 /// What to select so that the bug is put back.
-fn mutant(row: &Row) -> anyhow::Result<&'static str> {
-    if let Some(why) = row.inapplicable {
-        bail!("{} cannot be put back: {why}", row.id);
+fn mutant_id(bug: &KnownBug) -> anyhow::Result<&'static str> {
+    if let Some(reason) = bug.inapplicable {
+        bail!("{} cannot be put back: {reason}", bug.id);
     }
     if !switch::IS_LAID {
         bail!("this build holds no bugs: start it as `cargo xtask mutants`");
     }
-    Ok(row.id)
+    Ok(bug.id)
 }
 
-fn load_matrix() -> anyhow::Result<Matrix> {
+fn load_matrix() -> anyhow::Result<KillMatrix> {
     let path = matrix_path();
     let text = fs::read_to_string(&path);
     let text = text.with_context(|| {
         format!("{} is missing: start this as `cargo xtask mutants`", path.display())
     })?;
-    Matrix::parse(&text).with_context(|| format!("{} is no kill matrix", path.display()))
+    KillMatrix::parse(&text).with_context(|| format!("{} is no kill matrix", path.display()))
 }
 
 // From the top of the tree, where we are started: what we are built from is a copy of it.

@@ -10,15 +10,15 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use clap::Parser;
 use synod_lab::{
-    Failure, FaultClasses, Profile, REPLAYS_MAX, Report, Subject, Swarm, Sweep, read_script,
-    run_script, shrink, try_script, write_script,
+    FailureReport, FaultClasses, Profile, REPLAYS_MAX, ScriptRunner, SeedReport, SeedSweep, Swarm,
+    check_script, read_script, run_script, shrink, write_script,
 };
 use synod_record::{FateOf, Script, Violation};
 use synod_world::Recording;
 
 #[derive(Parser)]
 #[command(about = "Runs seeds and says what they break")]
-struct Options {
+struct SeedsArgs {
     /// What the seeds are after.
     #[arg(long, default_value = "safety")]
     profile: Profile,
@@ -71,7 +71,7 @@ struct Options {
 }
 
 fn main() -> anyhow::Result<ExitCode> {
-    let options = Options::parse();
+    let options = SeedsArgs::parse();
     let code = match &options.script {
         Some(path) => replay(&options, path)?,
         None if options.sweep.is_empty() => {
@@ -85,16 +85,16 @@ fn main() -> anyhow::Result<ExitCode> {
 }
 
 /// The first seeds of each profile are run twice: a run must follow from its script alone.
-const TWICE: u64 = 50;
+const DETERMINISM_SEEDS: u64 = 50;
 
 /// In more undecided histories than one in so many, the search is too weak to be relied on.
 const UNDECIDED_ONE_IN: u64 = 100;
 
-fn sweep_all(options: &Options) -> anyhow::Result<ExitCode> {
+fn sweep_all(options: &SeedsArgs) -> anyhow::Result<ExitCode> {
     let mut code = ExitCode::SUCCESS;
     for (profile, seeds) in &options.sweep {
         let (first, last) = (*seeds.start(), *seeds.end());
-        let middle = last.min(first.saturating_add(TWICE - 1));
+        let middle = last.min(first.saturating_add(DETERMINISM_SEEDS - 1));
         for (seeds, twice) in [(first..=middle, true), (middle + 1..=last, false)] {
             if !seeds.is_empty() && sweep(options, *profile, seeds, twice)? != ExitCode::SUCCESS {
                 code = ExitCode::FAILURE;
@@ -105,7 +105,7 @@ fn sweep_all(options: &Options) -> anyhow::Result<ExitCode> {
 }
 
 fn sweep(
-    options: &Options,
+    options: &SeedsArgs,
     profile: Profile,
     seeds: RangeInclusive<u64>,
     twice: bool,
@@ -118,7 +118,7 @@ fn sweep(
         faults: options.faults.clone(),
         always: options.always.clone(),
     };
-    let sweep = Sweep {
+    let sweep = SeedSweep {
         swarm: swarm.clone(),
         seeds,
         jobs: options.jobs,
@@ -127,9 +127,9 @@ fn sweep(
     };
     let started = Instant::now();
     let budget = options.seconds.map(Duration::from_secs);
-    let mut first: Option<Report> = None;
-    let summary = sweep.run(try_script, |report| {
-        if let Some(violation) = &report.trial.violation {
+    let mut first: Option<SeedReport> = None;
+    let summary = sweep.run(check_script, |report| {
+        if let Some(violation) = &report.result.violation {
             eprintln!("seed {}: {violation}", report.seed);
             first.get_or_insert_with(|| report.clone());
         }
@@ -156,56 +156,56 @@ fn sweep(
         summary.figures.unknown,
         summary.figures.checked,
     );
-    let figures = &summary.figures;
-    if figures.unknown * UNDECIDED_ONE_IN > figures.checked {
+    let stats = &summary.figures;
+    if stats.unknown * UNDECIDED_ONE_IN > stats.checked {
         eprintln!("too many histories are undecided: the checker needs more room or fewer calls");
         return Ok(ExitCode::FAILURE);
     }
     let Some(report) = first else { return Ok(ExitCode::SUCCESS) };
     let script = swarm.script(report.seed);
-    let violation = report.trial.violation.expect("it is the first that has one");
-    tell(options, Some((profile, report.seed)), &script, &violation)?;
+    let violation = report.result.violation.expect("it is the first that has one");
+    report_failure(options, Some((profile, report.seed)), &script, &violation)?;
     Ok(ExitCode::FAILURE)
 }
 
-fn replay(options: &Options, path: &std::path::Path) -> anyhow::Result<ExitCode> {
+fn replay(options: &SeedsArgs, path: &std::path::Path) -> anyhow::Result<ExitCode> {
     let script = read_script(path)?;
-    let trial = try_script(&script);
-    println!("{:016x} {:?}", trial.hash, trial.figures);
+    let trial = check_script(&script);
+    println!("{:016x} {:?}", trial.hash, trial.stats);
     let Some(violation) = trial.violation else { return Ok(ExitCode::SUCCESS) };
-    tell(options, None, &script, &violation)?;
+    report_failure(options, None, &script, &violation)?;
     Ok(ExitCode::FAILURE)
 }
 
 /// Shrinks a failure and prints its footer.
-fn tell(
-    options: &Options,
+fn report_failure(
+    options: &SeedsArgs,
     seed: Option<(Profile, u64)>,
     script: &Script,
     violation: &Violation,
 ) -> anyhow::Result<()> {
     let (mut script, mut violation) = (script.clone(), violation.clone());
     if !options.no_shrink {
-        let shrunk = shrink(&script, &violation, REPLAYS_MAX, &mut Code);
+        let shrunk = shrink(&script, &violation, REPLAYS_MAX, &mut CleanRunner);
         (script, violation) = (shrunk.script, shrunk.violation);
     }
     if let Some(path) = &options.save {
         write_script(path, &script)?;
     }
     let path = options.save.clone();
-    print!("{}", Failure { seed, commit: None, mutant: None, script, path, violation });
+    print!("{}", FailureReport { seed, commit: None, mutant: None, script, path, violation });
     Ok(())
 }
 
 /// The code as it is.
-struct Code;
+struct CleanRunner;
 
-impl Subject for Code {
+impl ScriptRunner for CleanRunner {
     fn run(&mut self, script: &Script) -> Option<Violation> {
-        try_script(script).violation
+        check_script(script).violation
     }
 
-    fn fates(&mut self, script: &Script) -> Vec<FateOf> {
+    fn message_faults(&mut self, script: &Script) -> Vec<FateOf> {
         run_script(script, Recording::Trace).1.fates
     }
 }

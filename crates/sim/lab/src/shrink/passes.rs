@@ -4,56 +4,57 @@ use std::collections::BTreeSet;
 
 use synod_record::{Call, ClockDials, Fault, Keep, LinkState, Operator, Protocol, Script, Timed};
 
-use super::remove::remove_needless;
-use super::{Search, Subject};
-use crate::calm;
+use super::delta_debug::minimize;
+use super::{ScriptRunner, Shrinker};
+use crate::baseline;
 
 /// Ends the script as early as it still fails.
-pub(super) fn cut_time<S: Subject>(search: &mut Search<'_, S>) {
-    let mut fails_not = 0;
+pub(super) fn shorten_duration<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
+    let mut passing_us = 0;
     // A thousandth of the whole is near enough.
-    let near = (search.best.duration_us / 1000).max(1);
-    while search.best.duration_us > fails_not + near {
-        let end = fails_not + (search.best.duration_us - fails_not) / 2;
-        if !search.tries(|script| cut(script, end)) {
-            fails_not = end;
+    let precision = (shrinker.best.duration_us / 1000).max(1);
+    while shrinker.best.duration_us > passing_us + precision {
+        let end = passing_us + (shrinker.best.duration_us - passing_us) / 2;
+        if !shrinker.try_change(|script| truncate(script, end)) {
+            passing_us = end;
         }
     }
 }
 
-fn cut(script: &mut Script, end_us: u64) {
+fn truncate(script: &mut Script, end_us: u64) {
     script.calls.retain(|call| call.at_us <= end_us);
     script.faults.retain(|fault| fault.at_us <= end_us);
     script.duration_us = end_us;
 }
 
 /// Leaves out whole clients.
-pub(super) fn drop_clients<S: Subject>(search: &mut Search<'_, S>) {
-    let calling: BTreeSet<u32> = search.best.calls.iter().map(|call| call.what.client).collect();
-    for client in calling {
-        search.tries(|script| script.calls.retain(|call| call.what.client != client));
+pub(super) fn drop_clients<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
+    let active_clients: BTreeSet<u32> =
+        shrinker.best.calls.iter().map(|call| call.what.client).collect();
+    for client in active_clients {
+        shrinker.try_change(|script| script.calls.retain(|call| call.what.client != client));
     }
-    let needed = search.best.calls.iter().map(|call| call.what.client + 1).max().unwrap_or(0);
-    search.tries(|script| script.clients = script.clients.min(needed));
+    let needed = shrinker.best.calls.iter().map(|call| call.what.client + 1).max().unwrap_or(0);
+    shrinker.try_change(|script| script.clients = script.clients.min(needed));
 }
 
-pub(super) fn drop_calls<S: Subject>(search: &mut Search<'_, S>) {
-    let calls = search.best.calls.clone();
-    remove_needless(&calls, |kept| search.tries(|script| script.calls = kept.to_vec()));
+pub(super) fn drop_calls<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
+    let calls = shrinker.best.calls.clone();
+    minimize(&calls, |kept| shrinker.try_change(|script| script.calls = kept.to_vec()));
 }
 
-pub(super) fn drop_faults<S: Subject>(search: &mut Search<'_, S>) {
-    let faults = search.best.faults.clone();
-    remove_needless(&faults, |kept| search.tries(|script| script.faults = kept.to_vec()));
+pub(super) fn drop_faults<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
+    let faults = shrinker.best.faults.clone();
+    minimize(&faults, |kept| shrinker.try_change(|script| script.faults = kept.to_vec()));
 }
 
 /// Starts with fewer members: the last ones go, and the faults that concern them.
-pub(super) fn drop_members<S: Subject>(search: &mut Search<'_, S>) {
-    while search.best.members > members_min(&search.best) {
-        let is_smaller = search.tries(|script| {
-            let gone = script.members;
+pub(super) fn drop_members<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
+    while shrinker.best.members > members_min(&shrinker.best) {
+        let is_smaller = shrinker.try_change(|script| {
+            let removed = script.members;
             script.members -= 1;
-            script.faults.retain_mut(|fault| stays_without(&mut fault.what, gone));
+            script.faults.retain_mut(|fault| strip_member(&mut fault.what, removed));
             script.fates.clear();
         });
         if !is_smaller {
@@ -69,7 +70,7 @@ fn members_min(script: &Script) -> u32 {
 }
 
 /// Whether a fault is about anyone else; groups lose the member that is gone.
-fn stays_without(fault: &mut Fault, gone: u32) -> bool {
+fn strip_member(fault: &mut Fault, removed: u32) -> bool {
     match fault {
         Fault::ClockJump { member, .. }
         | Fault::Cloned { member }
@@ -97,18 +98,18 @@ fn stays_without(fault: &mut Fault, gone: u32) -> bool {
         | Fault::SegmentLost { member, .. }
         | Fault::SnapshotRot { member, .. }
         | Fault::TimerStarvation { member, .. }
-        | Fault::Wipe { member } => *member != gone,
-        Fault::DiskSwap { first, second } => *first != gone && *second != gone,
-        Fault::Link { from, to, .. } => *from != gone && *to != gone,
+        | Fault::Wipe { member } => *member != removed,
+        Fault::DiskSwap { first, second } => *first != removed && *second != removed,
+        Fault::Link { from, to, .. } => *from != removed && *to != removed,
         Fault::FaultyClient { .. } | Fault::Operator(Operator::Add) => true,
         Fault::Operator(Operator::Replace { voters }) => {
-            voters.retain(|member| *member != gone);
+            voters.retain(|member| *member != removed);
             !voters.is_empty()
         }
-        Fault::Operator(Operator::Transfer { to }) => *to != Some(gone),
+        Fault::Operator(Operator::Transfer { to }) => *to != Some(removed),
         Fault::Partition { groups, .. } => {
             for group in groups.iter_mut() {
-                group.retain(|member| *member != gone);
+                group.retain(|member| *member != removed);
             }
             groups.retain(|group| !group.is_empty());
             !groups.is_empty()
@@ -117,81 +118,88 @@ fn stays_without(fault: &mut Fault, gone: u32) -> bool {
 }
 
 /// Turns the dials to where nothing happens by chance, one after the other.
-pub(super) fn calm_dials<S: Subject>(search: &mut Search<'_, S>) {
-    search.tries(|script| {
-        script.network = calm::network(script);
-        script.disk = calm::disk(script);
+pub(super) fn reset_params<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
+    shrinker.try_change(|script| {
+        script.network = baseline::network(script);
+        script.disk = baseline::disk(script);
         script.clock = ClockDials::default();
-        script.tuning = calm::tuning(script);
+        script.tuning = baseline::tuning(script);
     });
-    search.tries(|script| script.network = calm::network(script));
-    search.tries(|script| script.disk = calm::disk(script));
-    search.tries(|script| script.clock = ClockDials::default());
-    search.tries(|script| script.tuning = calm::tuning(script));
-    search.tries(|script| script.network.replay_ppm = 0);
-    search.tries(|script| script.network.duplicate_ppm = 0);
-    search.tries(|script| script.network.corrupt_ppm = 0);
-    search.tries(|script| script.network.chunk_damage_ppm = 0);
-    search.tries(|script| script.network.loss_ppm = 0);
-    search.tries(|script| {
+    shrinker.try_change(|script| script.network = baseline::network(script));
+    shrinker.try_change(|script| script.disk = baseline::disk(script));
+    shrinker.try_change(|script| script.clock = ClockDials::default());
+    shrinker.try_change(|script| script.tuning = baseline::tuning(script));
+    shrinker.try_change(|script| script.network.replay_ppm = 0);
+    shrinker.try_change(|script| script.network.duplicate_ppm = 0);
+    shrinker.try_change(|script| script.network.corrupt_ppm = 0);
+    shrinker.try_change(|script| script.network.chunk_damage_ppm = 0);
+    shrinker.try_change(|script| script.network.loss_ppm = 0);
+    shrinker.try_change(|script| {
         script.network.zones.clear();
         script.network.zone_delay_us.clear();
         script.network.client_zones.clear();
     });
-    search.tries(|script| script.network.delay_mean_us = 0);
-    search.tries(|script| script.disk.slow_ppm = 0);
-    search.tries(|script| script.disk.sync_mean_us = 0);
-    let calm = calm::tuning(&search.best);
-    search.tries(|script| script.tuning.append_bytes_max = calm.append_bytes_max);
-    search.tries(|script| script.tuning.in_flight_max = calm.in_flight_max);
-    search.tries(|script| script.tuning.kept_bytes_max = calm.kept_bytes_max);
-    search.tries(|script| script.tuning.uncommitted_bytes_max = calm.uncommitted_bytes_max);
-    search.tries(|script| script.tuning.history_revisions = calm.history_revisions);
-    search.tries(|script| script.tuning.sessions_max = calm.sessions_max);
-    search.tries(|script| script.tuning.session_idle_us = calm.session_idle_us);
-    search.tries(|script| script.tuning.replay_bytes_max = calm.replay_bytes_max);
-    search.tries(|script| script.tuning.segment_bytes = calm.segment_bytes);
-    search.tries(|script| script.tuning.snapshot_after_bytes = calm.snapshot_after_bytes);
-    search.tries(|script| script.tuning.snapshot_chunk_bytes = calm.snapshot_chunk_bytes);
+    shrinker.try_change(|script| script.network.delay_mean_us = 0);
+    shrinker.try_change(|script| script.disk.slow_ppm = 0);
+    shrinker.try_change(|script| script.disk.sync_mean_us = 0);
+    let baseline_params = baseline::tuning(&shrinker.best);
+    shrinker.try_change(|script| script.tuning.append_bytes_max = baseline_params.append_bytes_max);
+    shrinker.try_change(|script| script.tuning.in_flight_max = baseline_params.in_flight_max);
+    shrinker.try_change(|script| script.tuning.kept_bytes_max = baseline_params.kept_bytes_max);
+    shrinker.try_change(|script| {
+        script.tuning.uncommitted_bytes_max = baseline_params.uncommitted_bytes_max
+    });
+    shrinker
+        .try_change(|script| script.tuning.history_revisions = baseline_params.history_revisions);
+    shrinker.try_change(|script| script.tuning.sessions_max = baseline_params.sessions_max);
+    shrinker.try_change(|script| script.tuning.session_idle_us = baseline_params.session_idle_us);
+    shrinker.try_change(|script| script.tuning.replay_bytes_max = baseline_params.replay_bytes_max);
+    shrinker.try_change(|script| script.tuning.segment_bytes = baseline_params.segment_bytes);
+    shrinker.try_change(|script| {
+        script.tuning.snapshot_after_bytes = baseline_params.snapshot_after_bytes
+    });
+    shrinker.try_change(|script| {
+        script.tuning.snapshot_chunk_bytes = baseline_params.snapshot_chunk_bytes
+    });
 }
 
 /// The most fates that are written down: with more, taking them out one by one would eat the
 /// budget, and nobody reads them.
-const FATES_MAX: usize = 4_000;
+const MESSAGE_FAULTS_MAX: usize = 4_000;
 
 /// Writes every message's fate down, turns the network's dials off, and takes out the fates that
 /// do not matter: what is left are the messages that were lost or late to some effect.
-pub(super) fn write_fates_down<S: Subject>(search: &mut Search<'_, S>) {
-    let calm = calm::network(&search.best);
-    if search.best.fates.is_empty() {
-        if search.best.network == calm {
+pub(super) fn minimize_message_faults<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
+    let baseline_params = baseline::network(&shrinker.best);
+    if shrinker.best.fates.is_empty() {
+        if shrinker.best.network == baseline_params {
             return;
         }
-        let fates = search.subject.fates(&search.best);
-        if fates.is_empty() || fates.len() > FATES_MAX {
+        let message_faults = shrinker.runner.message_faults(&shrinker.best);
+        if message_faults.is_empty() || message_faults.len() > MESSAGE_FAULTS_MAX {
             return;
         }
-        search.tries(|script| {
-            script.fates = fates;
-            script.network = calm;
+        shrinker.try_change(|script| {
+            script.fates = message_faults;
+            script.network = baseline_params;
         });
     }
-    let fates = search.best.fates.clone();
-    remove_needless(&fates, |kept| search.tries(|script| script.fates = kept.to_vec()));
+    let message_faults = shrinker.best.fates.clone();
+    minimize(&message_faults, |kept| shrinker.try_change(|script| script.fates = kept.to_vec()));
 }
 
 /// Makes each fault shorter and plainer.
-pub(super) fn simplify_faults<S: Subject>(search: &mut Search<'_, S>) {
-    for place in 0..search.best.faults.len() {
-        for plain in plainer(&search.best.faults[place].what) {
-            if search.tries(|script| script.faults[place].what = plain) {
+pub(super) fn simplify_faults<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
+    for index in 0..shrinker.best.faults.len() {
+        for simpler in simpler_variants(&shrinker.best.faults[index].what) {
+            if shrinker.try_change(|script| script.faults[index].what = simpler) {
                 break;
             }
         }
         for _ in 0..10 {
-            let is_shorter = search.tries(|script| {
-                if let Some(length) = length(&mut script.faults[place].what) {
-                    *length /= 2;
+            let is_shorter = shrinker.try_change(|script| {
+                if let Some(duration) = duration_mut(&mut script.faults[index].what) {
+                    *duration /= 2;
                 }
             });
             if !is_shorter {
@@ -199,16 +207,16 @@ pub(super) fn simplify_faults<S: Subject>(search: &mut Search<'_, S>) {
             }
         }
     }
-    let members: BTreeSet<u32> = (1..=search.best.members).collect();
-    for place in 0..search.best.faults.len() {
-        if let Fault::Partition { groups, .. } = &search.best.faults[place].what {
+    let members: BTreeSet<u32> = (1..=shrinker.best.members).collect();
+    for index in 0..shrinker.best.faults.len() {
+        if let Fault::Partition { groups, .. } = &shrinker.best.faults[index].what {
             let named: BTreeSet<u32> = groups.iter().flatten().copied().collect();
             // Those in no group form one of their own: the largest group need not be named.
-            let is_whole = named.is_superset(&members);
+            let covers_all = named.is_superset(&members);
             let largest = (0..groups.len()).max_by_key(|group| groups[*group].len());
-            if let Some(largest) = largest.filter(|_| is_whole && groups.len() > 1) {
-                search.tries(|script| {
-                    if let Fault::Partition { groups, .. } = &mut script.faults[place].what {
+            if let Some(largest) = largest.filter(|_| covers_all && groups.len() > 1) {
+                shrinker.try_change(|script| {
+                    if let Fault::Partition { groups, .. } = &mut script.faults[index].what {
                         groups.remove(largest);
                     }
                 });
@@ -217,7 +225,7 @@ pub(super) fn simplify_faults<S: Subject>(search: &mut Search<'_, S>) {
     }
 }
 
-fn plainer(fault: &Fault) -> Vec<Fault> {
+fn simpler_variants(fault: &Fault) -> Vec<Fault> {
     match *fault {
         Fault::Crash { member, keep, down_us } if keep != Keep::All => {
             let kinds: &[Keep] =
@@ -232,22 +240,22 @@ fn plainer(fault: &Fault) -> Vec<Fault> {
 }
 
 /// How long a fault lasts.
-fn length(fault: &mut Fault) -> Option<&mut u64> {
+fn duration_mut(fault: &mut Fault) -> Option<&mut u64> {
     match fault {
-        Fault::Crash { down_us: length, .. }
-        | Fault::DiskFull { for_us: length, .. }
-        | Fault::DiskStuck { for_us: length, .. }
-        | Fault::DiskSyncError { down_us: length, .. }
-        | Fault::Forged { for_us: length, .. }
-        | Fault::Link { for_us: length, .. }
-        | Fault::Partition { for_us: length, .. }
-        | Fault::Pause { for_us: length, .. }
-        | Fault::PutBack { down_us: length, .. }
-        | Fault::Reborn { down_us: length, .. }
-        | Fault::Rot { down_us: length, .. }
-        | Fault::SectorSwap { down_us: length, .. }
-        | Fault::SegmentLost { down_us: length, .. }
-        | Fault::TimerStarvation { for_us: length, .. } => Some(length),
+        Fault::Crash { down_us: duration, .. }
+        | Fault::DiskFull { for_us: duration, .. }
+        | Fault::DiskStuck { for_us: duration, .. }
+        | Fault::DiskSyncError { down_us: duration, .. }
+        | Fault::Forged { for_us: duration, .. }
+        | Fault::Link { for_us: duration, .. }
+        | Fault::Partition { for_us: duration, .. }
+        | Fault::Pause { for_us: duration, .. }
+        | Fault::PutBack { down_us: duration, .. }
+        | Fault::Reborn { down_us: duration, .. }
+        | Fault::Rot { down_us: duration, .. }
+        | Fault::SectorSwap { down_us: duration, .. }
+        | Fault::SegmentLost { down_us: duration, .. }
+        | Fault::TimerStarvation { for_us: duration, .. } => Some(duration),
         Fault::Lie { for_us, .. } => for_us.as_mut(),
         Fault::ClockJump { .. }
         | Fault::Cloned { .. }
@@ -264,20 +272,20 @@ fn length(fault: &mut Fault) -> Option<&mut u64> {
 }
 
 /// Makes calls plainer: no sessions, one key instead of all or two.
-pub(super) fn simplify_calls<S: Subject>(search: &mut Search<'_, S>) {
-    search.tries(|script| {
+pub(super) fn simplify_calls<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
+    shrinker.try_change(|script| {
         for call in &mut script.calls {
             call.what.retries = false;
         }
     });
     // With more calls than this nobody reads them one by one.
-    const READ_MAX: usize = 50;
-    if search.best.calls.len() > READ_MAX {
+    const READABLE_CALLS_MAX: usize = 50;
+    if shrinker.best.calls.len() > READABLE_CALLS_MAX {
         return;
     }
-    for place in 0..search.best.calls.len() {
-        let Timed { what, .. } = &search.best.calls[place];
-        let plainer = match what.call {
+    for index in 0..shrinker.best.calls.len() {
+        let Timed { what: client_call, .. } = &shrinker.best.calls[index];
+        let simpler = match client_call.call {
             Call::GetAll { linearizable } => Call::Get { key: 0, linearizable },
             Call::CompareAndPut { key, serial }
             | Call::PutBoth { first: key, serial, .. }
@@ -285,6 +293,6 @@ pub(super) fn simplify_calls<S: Subject>(search: &mut Search<'_, S>) {
             | Call::Lock { key, serial, .. } => Call::Put { key, serial },
             _ => continue,
         };
-        search.tries(|script| script.calls[place].what.call = plainer);
+        shrinker.try_change(|script| script.calls[index].what.call = simpler);
     }
 }

@@ -2,36 +2,37 @@
 
 use synod_record::{Fault, Keep};
 
-use super::timeline::Timeline;
+use super::timeline::FaultTimeline;
 use crate::FaultClass;
-use crate::dice::Dice;
+use crate::rng::ScriptRng;
 
 /// Places some, over the whole script and beside everything else.
-pub(super) fn place(timeline: &mut Timeline<'_>, dice: &mut Dice) {
-    let (unit, end) = (timeline.setting.unit_us, timeline.setting.duration_us);
-    for _ in 0..dice.between(2, 6) {
-        let (at, member) = (dice.between(unit * 2, end - unit), timeline.member(dice));
-        if dice.percent(20) {
+pub(super) fn schedule(timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) {
+    let (unit, end) = (timeline.config.unit_us, timeline.config.duration_us);
+    for _ in 0..rng.uniform(2, 6) {
+        let (at, member) = (rng.uniform(unit * 2, end - unit), timeline.pick_member(rng));
+        if rng.percent(20) {
             timeline.add(at, Fault::Cloned { member });
             continue;
         }
         timeline.add(at, Fault::Copied { member });
-        let (back, down_us) = (at + timeline.span(5, 1_500, dice), timeline.span(5, 300, dice));
-        timeline.add(back, Fault::PutBack { member, is_image: dice.percent(40), down_us });
+        let (rollback_at, down_us) =
+            (at + timeline.sample_duration(5, 1_500, rng), timeline.sample_duration(5, 300, rng));
+        timeline.add(rollback_at, Fault::PutBack { member, is_image: rng.percent(40), down_us });
         // Those who have the writes lose their latest notes, and are away when the copy starts.
         for other in timeline.members.clone() {
-            if other != member && timeline.setting.has(FaultClass::Crash) && dice.percent(40) {
-                let away_us = timeline.span(5, 600, dice);
-                timeline.crash(back + 1, other, away_us, dice);
+            if other != member && timeline.config.has(FaultClass::Crash) && rng.percent(40) {
+                let peer_down_us = timeline.sample_duration(5, 600, rng);
+                timeline.crash(rollback_at + 1, other, peer_down_us, rng);
             }
         }
     }
-    for _ in 0..dice.between(2, 6) {
-        let (at, member) = (dice.between(unit * 2, end - unit), timeline.member(dice));
-        let keep = dice
+    for _ in 0..rng.uniform(2, 6) {
+        let (at, member) = (rng.uniform(unit * 2, end - unit), timeline.pick_member(rng));
+        let keep = rng
             .weighted(&[(Keep::All, 1), (Keep::Nothing, 1), (Keep::Subset, 2)])
             .expect("some have a weight");
-        let is_forced = dice.percent(75);
+        let is_forced = rng.percent(75);
         timeline.add(
             at,
             if is_forced { Fault::Forced { member, keep } } else { Fault::Restored { member } },

@@ -11,17 +11,17 @@ mod links;
 
 use synod_record::{Fault, Operator, Timed};
 
-use super::Setting;
+use super::SeedConfig;
 use super::membership;
-use super::timeline::Timeline;
-use super::{copies, strangers};
-use crate::dice::Dice;
+use super::timeline::FaultTimeline;
+use super::{copies, identity};
+use crate::rng::ScriptRng;
 use crate::{FaultClass, Profile};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum EpisodeKind {
     /// A leader that leads while others do not hear it loses power; several times over.
-    Coup,
+    CrashLeaders,
     Crash,
     /// All lose power at about the same time.
     CrashAll,
@@ -42,7 +42,7 @@ enum Kind {
     /// A member is not scheduled, or its timers are late.
     Pause,
     /// Members stop one after the other, each before the last is well.
-    Relay,
+    RollingOutage,
     /// Members are restarted one after the other.
     RollingRestart,
     /// Acknowledged bytes are damaged.
@@ -57,92 +57,105 @@ enum Kind {
     Transfer,
 }
 
-pub(super) fn faults(setting: &Setting, dice: &mut Dice) -> Vec<Timed<Fault>> {
-    let mut timeline = Timeline::new(setting, dice);
-    jump_clocks(&mut timeline, dice);
-    if setting.profile == Profile::Storage && setting.has(FaultClass::Crash) && dice.percent(50) {
-        crashes::first_start(&mut timeline, dice);
+pub(super) fn faults(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<Timed<Fault>> {
+    let mut timeline = FaultTimeline::new(config, rng);
+    jump_clocks(&mut timeline, rng);
+    if config.profile == Profile::Storage && config.has(FaultClass::Crash) && rng.percent(50) {
+        crashes::crash_during_first_start(&mut timeline, rng);
     }
-    if setting.profile == Profile::Strangers && setting.has(FaultClass::Membership) {
-        strangers::place(&mut timeline, dice);
+    if config.profile == Profile::Strangers && config.has(FaultClass::Membership) {
+        identity::schedule(&mut timeline, rng);
     }
-    if setting.profile == Profile::Copies && setting.has(FaultClass::Membership) {
-        copies::place(&mut timeline, dice);
+    if config.profile == Profile::Copies && config.has(FaultClass::Membership) {
+        copies::schedule(&mut timeline, rng);
     }
-    let kinds = weights(setting, dice);
-    let unit = setting.unit_us;
+    let kinds = weights(config, rng);
+    let unit = config.unit_us;
     // Of the peace between episodes, and of how many episodes begin before the last is over.
-    let is_paxos = setting.profile == Profile::Paxos;
+    let is_paxos = config.profile == Profile::Paxos;
     // One decision does not take long; what is to disturb it must be quick.
-    let gap_us = *dice.pick(&[unit / 2, unit, unit * 2, unit * 4]) / if is_paxos { 8 } else { 1 };
-    let is_early = is_paxos || dice.percent(25);
-    let overlapping = *dice.pick(if is_paxos { &[20, 60, 80, 90] } else { &[0, 0, 20, 60] });
-    let mut at = if is_early { dice.between(1, unit / 2) } else { unit * 2 };
-    let end = setting.duration_us - unit * 2;
+    let gap_us = *rng.pick(&[unit / 2, unit, unit * 2, unit * 4]) / if is_paxos { 8 } else { 1 };
+    let is_early = is_paxos || rng.percent(25);
+    let overlap_percent = *rng.pick(if is_paxos { &[20, 60, 80, 90] } else { &[0, 0, 20, 60] });
+    let mut at = if is_early { rng.uniform(1, unit / 2) } else { unit * 2 };
+    let end = config.duration_us - unit * 2;
     while at < end {
-        let Some(kind) = dice.weighted(&kinds) else { break };
-        let length = place(kind, at, &mut timeline, dice);
-        let is_overlapped = dice.percent(overlapping);
-        at += if is_overlapped { dice.between(0, length) } else { length };
-        at += dice.wait(gap_us) + 1;
+        let Some(kind) = rng.weighted(&kinds) else { break };
+        let duration = schedule(kind, at, &mut timeline, rng);
+        let is_overlapped = rng.percent(overlap_percent);
+        at += if is_overlapped { rng.uniform(0, duration) } else { duration };
+        at += rng.exponential(gap_us) + 1;
     }
-    if setting.silent_us < end && setting.has(FaultClass::Operator) && dice.percent(60) {
-        disks::end_in_silence(&mut timeline, dice);
+    if config.workload_end_us < end && config.has(FaultClass::Operator) && rng.percent(60) {
+        disks::snapshot_after_workload(&mut timeline, rng);
     }
-    if setting.profile == Profile::Liveness {
-        links::make_permanent(&mut timeline, dice);
+    if config.profile == Profile::Liveness {
+        links::add_permanent_faults(&mut timeline, rng);
     }
     timeline.finish()
 }
 
 /// How likely each kind is, in this seed: often not at all.
-fn weights(setting: &Setting, dice: &mut Dice) -> Vec<(Kind, u32)> {
-    let has = |class| setting.has(class);
-    let steers = has(FaultClass::Operator);
+fn weights(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<(EpisodeKind, u32)> {
+    let has = |class| config.has(class);
+    let can_transfer = has(FaultClass::Operator);
     let possible = [
-        (Kind::Coup, steers && has(FaultClass::Crash) && has(FaultClass::Partition)),
-        (Kind::Crash, has(FaultClass::Crash)),
-        (Kind::CrashAll, has(FaultClass::Crash)),
-        (Kind::CrashLoop, has(FaultClass::Crash)),
-        (Kind::CrashSome, has(FaultClass::Crash)),
-        (Kind::Disk, has(FaultClass::Disk)),
-        (Kind::FlipFlop, steers),
-        (Kind::IsolateLeader, steers && (has(FaultClass::Partition) || has(FaultClass::Links))),
-        (Kind::Links, has(FaultClass::Links)),
-        (Kind::Membership, has(FaultClass::Membership)),
-        (Kind::Partition, has(FaultClass::Partition)),
-        (Kind::Pause, has(FaultClass::Pause)),
-        (Kind::Relay, has(FaultClass::Crash) || has(FaultClass::Pause)),
-        (Kind::RollingRestart, has(FaultClass::Operator)),
-        (Kind::Rot, has(FaultClass::Rot)),
-        (Kind::Snapshots, has(FaultClass::Operator)),
-        (Kind::StuckCrash, has(FaultClass::Crash) && has(FaultClass::Disk)),
-        (Kind::Swizzle, has(FaultClass::Links)),
-        (Kind::Transfer, has(FaultClass::Operator)),
+        (
+            EpisodeKind::CrashLeaders,
+            can_transfer && has(FaultClass::Crash) && has(FaultClass::Partition),
+        ),
+        (EpisodeKind::Crash, has(FaultClass::Crash)),
+        (EpisodeKind::CrashAll, has(FaultClass::Crash)),
+        (EpisodeKind::CrashLoop, has(FaultClass::Crash)),
+        (EpisodeKind::CrashSome, has(FaultClass::Crash)),
+        (EpisodeKind::Disk, has(FaultClass::Disk)),
+        (EpisodeKind::FlipFlop, can_transfer),
+        (
+            EpisodeKind::IsolateLeader,
+            can_transfer && (has(FaultClass::Partition) || has(FaultClass::Links)),
+        ),
+        (EpisodeKind::Links, has(FaultClass::Links)),
+        (EpisodeKind::Membership, has(FaultClass::Membership)),
+        (EpisodeKind::Partition, has(FaultClass::Partition)),
+        (EpisodeKind::Pause, has(FaultClass::Pause)),
+        (EpisodeKind::RollingOutage, has(FaultClass::Crash) || has(FaultClass::Pause)),
+        (EpisodeKind::RollingRestart, has(FaultClass::Operator)),
+        (EpisodeKind::Rot, has(FaultClass::Rot)),
+        (EpisodeKind::Snapshots, has(FaultClass::Operator)),
+        (EpisodeKind::StuckCrash, has(FaultClass::Crash) && has(FaultClass::Disk)),
+        (EpisodeKind::Swizzle, has(FaultClass::Links)),
+        (EpisodeKind::Transfer, has(FaultClass::Operator)),
     ];
-    let mut kinds: Vec<(Kind, u32)> = possible
+    let mut kinds: Vec<(EpisodeKind, u32)> = possible
         .into_iter()
         .map(|(kind, is_possible)| {
-            let drawn = *dice.pick(&[0, 1, 1, 2, 4]);
+            let drawn = *rng.pick(&[0, 1, 1, 2, 4]);
             (kind, if is_possible { drawn } else { 0 })
         })
         .collect();
     for (kind, weight) in &mut kinds {
-        let is_theme = matches!(
-            (setting.profile, *kind),
-            (Profile::Membership, Kind::Membership)
-                | (Profile::Disk, Kind::Rot | Kind::CrashAll | Kind::StuckCrash)
-                | (Profile::Paxos, Kind::CrashLoop | Kind::Links | Kind::StuckCrash)
-                | (Profile::Snapshots, Kind::Snapshots)
-                | (Profile::Storage, Kind::CrashAll | Kind::Disk | Kind::Rot)
+        let is_profile_focus = matches!(
+            (config.profile, *kind),
+            (Profile::Membership, EpisodeKind::Membership)
+                | (
+                    Profile::Disk,
+                    EpisodeKind::Rot | EpisodeKind::CrashAll | EpisodeKind::StuckCrash
+                )
+                | (
+                    Profile::Paxos,
+                    EpisodeKind::CrashLoop | EpisodeKind::Links | EpisodeKind::StuckCrash
+                )
+                | (Profile::Snapshots, EpisodeKind::Snapshots)
+                | (Profile::Storage, EpisodeKind::CrashAll | EpisodeKind::Disk | EpisodeKind::Rot)
         );
-        if is_theme && *weight > 0 {
+        if is_profile_focus && *weight > 0 {
             *weight *= 4;
         }
     }
-    if setting.has(FaultClass::Membership)
-        && setting.profile == Profile::Membership
-        && let Some((_, weight)) = kinds.iter_mut().find(|(kind, _)| *kind == Kind::Membership)
+    if config.has(FaultClass::Membership)
+        && config.profile == Profile::Membership
+        && let Some((_, weight)) =
+            kinds.iter_mut().find(|(kind, _)| *kind == EpisodeKind::Membership)
     {
         *weight = (*weight).max(4);
     }
@@ -150,46 +163,51 @@ fn weights(setting: &Setting, dice: &mut Dice) -> Vec<(Kind, u32)> {
 }
 
 /// Places one episode and says how long it takes.
-fn place(kind: Kind, at: u64, timeline: &mut Timeline<'_>, dice: &mut Dice) -> u64 {
+fn schedule(
+    kind: EpisodeKind,
+    at: u64,
+    timeline: &mut FaultTimeline<'_>,
+    rng: &mut ScriptRng,
+) -> u64 {
     match kind {
-        Kind::Coup => leaders::coup(at, timeline, dice),
-        Kind::Crash => {
-            let (member, down) = (timeline.member(dice), timeline.span(5, 800, dice));
-            timeline.crash(at, member, down, dice);
+        EpisodeKind::CrashLeaders => leaders::crash_leaders(at, timeline, rng),
+        EpisodeKind::Crash => {
+            let (member, down) = (timeline.pick_member(rng), timeline.sample_duration(5, 800, rng));
+            timeline.crash(at, member, down, rng);
             down
         }
-        Kind::CrashAll => crashes::crash_all(at, timeline, dice),
-        Kind::CrashLoop => crashes::crash_loop(at, timeline, dice),
-        Kind::CrashSome => crashes::crash_some(at, timeline, dice),
-        Kind::Disk => disks::disk(at, timeline, dice),
-        Kind::FlipFlop => leaders::flip_flop(at, timeline, dice),
-        Kind::IsolateLeader => leaders::isolate_leader(at, timeline, dice),
-        Kind::Links => links::links(at, timeline, dice),
-        Kind::Membership => membership::place(at, timeline, dice),
-        Kind::Partition => links::partition(at, timeline, dice),
-        Kind::Pause => crashes::pause(at, timeline, dice),
-        Kind::Relay => crashes::relay(at, timeline, dice),
-        Kind::RollingRestart => crashes::rolling_restart(at, timeline, dice),
-        Kind::Rot => disks::rot(at, timeline, dice),
-        Kind::Snapshots => disks::snapshots(at, timeline, dice),
-        Kind::StuckCrash => disks::stuck_crash(at, timeline, dice),
-        Kind::Swizzle => links::swizzle(at, timeline, dice),
-        Kind::Transfer => {
-            let to = dice.percent(80).then(|| timeline.member(dice));
-            timeline.operate(at, Operator::Transfer { to });
-            timeline.span(10, 100, dice)
+        EpisodeKind::CrashAll => crashes::crash_all(at, timeline, rng),
+        EpisodeKind::CrashLoop => crashes::crash_loop(at, timeline, rng),
+        EpisodeKind::CrashSome => crashes::crash_some(at, timeline, rng),
+        EpisodeKind::Disk => disks::disk(at, timeline, rng),
+        EpisodeKind::FlipFlop => leaders::flip_flop(at, timeline, rng),
+        EpisodeKind::IsolateLeader => leaders::isolate_leader(at, timeline, rng),
+        EpisodeKind::Links => links::links(at, timeline, rng),
+        EpisodeKind::Membership => membership::schedule(at, timeline, rng),
+        EpisodeKind::Partition => links::partition(at, timeline, rng),
+        EpisodeKind::Pause => crashes::pause(at, timeline, rng),
+        EpisodeKind::RollingOutage => crashes::rolling_outage(at, timeline, rng),
+        EpisodeKind::RollingRestart => crashes::rolling_restart(at, timeline, rng),
+        EpisodeKind::Rot => disks::rot(at, timeline, rng),
+        EpisodeKind::Snapshots => disks::snapshots(at, timeline, rng),
+        EpisodeKind::StuckCrash => disks::stuck_crash(at, timeline, rng),
+        EpisodeKind::Swizzle => links::swizzle(at, timeline, rng),
+        EpisodeKind::Transfer => {
+            let to = rng.percent(80).then(|| timeline.pick_member(rng));
+            timeline.add_operator_action(at, Operator::Transfer { to });
+            timeline.sample_duration(10, 100, rng)
         }
     }
 }
 
-fn jump_clocks(timeline: &mut Timeline<'_>, dice: &mut Dice) {
-    if !timeline.setting.has(FaultClass::Clock) || dice.percent(50) {
+fn jump_clocks(timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) {
+    if !timeline.config.has(FaultClass::Clock) || rng.percent(50) {
         return;
     }
-    for _ in 0..dice.between(1, 5) {
-        let (member, at) = (timeline.member(dice), dice.between(0, timeline.setting.duration_us));
-        let by = i64::try_from(dice.spread(1_000, 60_000_000)).expect("a minute");
-        let by_us = if dice.percent(50) { -by } else { by };
+    for _ in 0..rng.uniform(1, 5) {
+        let (member, at) = (timeline.pick_member(rng), rng.uniform(0, timeline.config.duration_us));
+        let by = i64::try_from(rng.log_uniform(1_000, 60_000_000)).expect("a minute");
+        let by_us = if rng.percent(50) { -by } else { by };
         timeline.add(at, Fault::ClockJump { member, by_us });
     }
 }

@@ -6,8 +6,8 @@
 
 use synod_record::{Call, ClientCall, ClientId, Key, Serial, Timed};
 
-use super::Setting;
-use crate::dice::Dice;
+use super::SeedConfig;
+use crate::rng::ScriptRng;
 
 pub(super) const CLIENTS: u32 = 2;
 
@@ -16,56 +16,57 @@ const FIRST_LOCK: Key = 100;
 
 /// The calls of the holder and of the client after it, in order of time.
 pub(super) fn calls(
-    setting: &Setting,
+    config: &SeedConfig,
     holder: ClientId,
-    serials: &mut Serial,
-    dice: &mut Dice,
+    last_serial: &mut Serial,
+    rng: &mut ScriptRng,
 ) -> Vec<Timed<ClientCall>> {
-    let (ids, retries) = (dice.count(1, 4), dice.percent(50));
-    let mut plan = Plan { setting, holder, ids, retries, serials, calls: Vec::new() };
+    let (ids, retries) = (rng.uniform_u32(1, 4), rng.percent(50));
+    let mut workload =
+        LeaseWorkload { setting: config, holder, ids, retries, last_serial, calls: Vec::new() };
     for id in 1..=ids {
-        let mut at = setting.unit_us * 2 + dice.between(0, 1_000_000);
-        while at < setting.silent_us {
-            at = plan.lease(id, at, dice);
+        let mut at = config.unit_us * 2 + rng.uniform(0, 1_000_000);
+        while at < config.workload_end_us {
+            at = workload.schedule_lease(id, at, rng);
         }
     }
-    let mut calls = plan.calls;
-    calls.retain(|call| call.at_us <= setting.silent_us);
+    let mut calls = workload.calls;
+    calls.retain(|call| call.at_us <= config.workload_end_us);
     calls.sort_by_key(|call| call.at_us);
     calls
 }
 
-struct Plan<'a> {
-    setting: &'a Setting,
+struct LeaseWorkload<'a> {
+    setting: &'a SeedConfig,
     holder: ClientId,
     ids: u32,
     retries: bool,
-    serials: &'a mut Serial,
+    last_serial: &'a mut Serial,
     calls: Vec<Timed<ClientCall>>,
 }
 
-impl Plan<'_> {
+impl LeaseWorkload<'_> {
     /// One lease from its grant to its end. Returns when the id is claimed again.
-    fn lease(&mut self, id: u32, at: u64, dice: &mut Dice) -> u64 {
+    fn schedule_lease(&mut self, id: u32, at: u64, rng: &mut ScriptRng) -> u64 {
         // The store grants no lease of less than a second.
-        let ttl_ms = dice.between(1000, 1500);
+        let ttl_ms = rng.uniform(1000, 1500);
         let (holder, ttl_us) = (self.holder, ttl_ms * 1000);
         self.push(at, holder, Call::LeaseClaim { id, ttl_ms });
         // Now and then the key moves here from another lease.
-        let key = FIRST_LOCK + if dice.percent(20) { dice.count(1, self.ids) } else { id };
-        let serial = self.attach(at + dice.between(0, ttl_us / 2), key, id);
-        if dice.percent(10) {
+        let key = FIRST_LOCK + if rng.percent(20) { rng.uniform_u32(1, self.ids) } else { id };
+        let serial = self.attach(at + rng.uniform(0, ttl_us / 2), key, id);
+        if rng.percent(10) {
             self.push(at + ttl_us * 3 / 4, holder, Call::LeaseClaim { id, ttl_ms });
         }
-        let end = at + ttl_us + self.moment(dice);
-        match dice.between(0, 9) {
+        let end = at + ttl_us + self.commit_delay(rng);
+        match rng.uniform(0, 9) {
             0..=5 => {
                 self.push(end, holder + 1, Call::LeaseBreak { id, key, holder, serial });
-                end + self.moment(dice) / 4
+                end + self.commit_delay(rng) / 4
             }
             6..=8 => {
                 self.push(end, holder, Call::LeaseKeepAlive { lease: id });
-                end + dice.between(ttl_us / 2, ttl_us * 3 / 2)
+                end + rng.uniform(ttl_us / 2, ttl_us * 3 / 2)
             }
             _ => {
                 self.attach(end + ttl_us / 8, key, id);
@@ -75,15 +76,15 @@ impl Plan<'_> {
     }
 
     fn attach(&mut self, at: u64, key: Key, id: u32) -> Serial {
-        *self.serials += 1;
-        let serial = *self.serials;
+        *self.last_serial += 1;
+        let serial = *self.last_serial;
         self.push(at, self.holder, Call::Attach { key, id, serial });
         serial
     }
 
     /// About as long as a commit may take.
-    fn moment(&self, dice: &mut Dice) -> u64 {
-        dice.spread(100, self.setting.unit_us / 20)
+    fn commit_delay(&self, rng: &mut ScriptRng) -> u64 {
+        rng.log_uniform(100, self.setting.unit_us / 20)
     }
 
     fn push(&mut self, at_us: u64, client: ClientId, call: Call) {

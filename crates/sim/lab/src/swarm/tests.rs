@@ -8,7 +8,7 @@ use synod_record::{Call, Fault};
 use super::*;
 
 #[test]
-fn seed_means_one_script() {
+fn seed_determines_script() {
     for profile in Profile::ALL {
         let swarm = Swarm::new(profile);
         assert_eq!(swarm.script(12), swarm.script(12));
@@ -17,7 +17,7 @@ fn seed_means_one_script() {
 }
 
 #[test]
-fn options_are_kept() {
+fn respects_fixed_options() {
     let swarm = Swarm {
         members: Some(5),
         clients: Some(3),
@@ -31,12 +31,12 @@ fn options_are_kept() {
 }
 
 #[test]
-fn forbidden_faults_do_not_occur_and_allowed_ones_sometimes_do_not() {
+fn uses_subsets_of_allowed_faults() {
     let mut swarm = Swarm::new(Profile::Safety);
     swarm.faults = "crash,partition".parse().expect("two classes");
     let mut seen = BTreeSet::new();
     for seed in 1..200 {
-        let used = FaultClasses::of(&swarm.script(seed));
+        let used = FaultClasses::from_script(&swarm.script(seed));
         seen.insert(used.to_string());
     }
     let all = ["none", "crash", "partition", "crash,partition"];
@@ -44,12 +44,12 @@ fn forbidden_faults_do_not_occur_and_allowed_ones_sometimes_do_not() {
 
     swarm.faults = FaultClasses::none();
     for seed in 1..200 {
-        assert_eq!(FaultClasses::of(&swarm.script(seed)), FaultClasses::none());
+        assert_eq!(FaultClasses::from_script(&swarm.script(seed)), FaultClasses::none());
     }
 }
 
 #[test]
-fn calls_and_faults_are_in_order_and_serials_unique() {
+fn events_are_sorted_and_serials_unique() {
     for profile in Profile::ALL {
         for seed in 1..100 {
             let script = Swarm::new(profile).script(seed);
@@ -76,7 +76,7 @@ fn calls_and_faults_are_in_order_and_serials_unique() {
 }
 
 #[test]
-fn every_kind_of_fault_and_call_occurs() {
+fn covers_every_fault_and_call() {
     let scripts: Vec<Script> = Profile::ALL
         .into_iter()
         .flat_map(|profile| (1..200).map(move |seed| Swarm::new(profile).script(seed)))

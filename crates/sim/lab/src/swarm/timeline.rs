@@ -2,13 +2,13 @@
 
 use synod_record::{Fault, Keep, LinkState, Operator, Timed};
 
-use super::Setting;
+use super::SeedConfig;
 use crate::Profile;
-use crate::dice::Dice;
+use crate::rng::ScriptRng;
 
 /// Collects a seed's faults.
-pub(super) struct Timeline<'a> {
-    pub(super) setting: &'a Setting,
+pub(super) struct FaultTimeline<'a> {
+    pub(super) config: &'a SeedConfig,
     /// Members that are thought to exist: those of the beginning, and those that operators add.
     pub(super) members: Vec<u32>,
     /// The number of the next member to be.
@@ -18,14 +18,14 @@ pub(super) struct Timeline<'a> {
     faults: Vec<Timed<Fault>>,
 }
 
-impl<'a> Timeline<'a> {
-    pub(super) fn new(setting: &'a Setting, dice: &mut Dice) -> Self {
+impl<'a> FaultTimeline<'a> {
+    pub(super) fn new(config: &'a SeedConfig, rng: &mut ScriptRng) -> Self {
         let kinds = [Keep::All, Keep::Nothing, Keep::Prefix, Keep::Subset];
-        let keep = dice.percent(60).then(|| *dice.pick(&kinds));
+        let keep = rng.percent(60).then(|| *rng.pick(&kinds));
         Self {
-            setting,
-            members: setting.founders(),
-            next_member: setting.members + 1,
+            config,
+            members: config.initial_members(),
+            next_member: config.members + 1,
             keep,
             faults: Vec::new(),
         }
@@ -37,21 +37,21 @@ impl<'a> Timeline<'a> {
         self.faults
     }
 
-    pub(super) fn add(&mut self, at_us: u64, what: Fault) {
-        self.faults.push(Timed { at_us, what });
+    pub(super) fn add(&mut self, at_us: u64, fault: Fault) {
+        self.faults.push(Timed { at_us, what: fault });
     }
 
-    pub(super) fn operate(&mut self, at_us: u64, operator: Operator) {
+    pub(super) fn add_operator_action(&mut self, at_us: u64, operator: Operator) {
         self.add(at_us, Fault::Operator(operator));
     }
 
-    pub(super) fn member(&self, dice: &mut Dice) -> u32 {
-        *dice.pick(&self.members)
+    pub(super) fn pick_member(&self, rng: &mut ScriptRng) -> u32 {
+        *rng.pick(&self.members)
     }
 
     /// So many of them, in random order.
-    pub(super) fn some(&self, count: usize, dice: &mut Dice) -> Vec<u32> {
-        dice.some_of(&self.members, count)
+    pub(super) fn pick_members(&self, count: usize, rng: &mut ScriptRng) -> Vec<u32> {
+        rng.sample(&self.members, count)
     }
 
     /// The least number of members that can decide.
@@ -60,15 +60,15 @@ impl<'a> Timeline<'a> {
     }
 
     /// A time between these two, in hundredths of the election timeout.
-    pub(super) fn span(&self, low: u64, high: u64, dice: &mut Dice) -> u64 {
+    pub(super) fn sample_duration(&self, low: u64, high: u64, rng: &mut ScriptRng) -> u64 {
         // The unit is that of a whole attempt for Paxos, and of a sign of life for Raft.
-        let parts = if self.setting.profile == Profile::Paxos { 400 } else { 100 };
-        dice.spread(low, high) * self.setting.unit_us / parts
+        let divisor = if self.config.profile == Profile::Paxos { 400 } else { 100 };
+        rng.log_uniform(low, high) * self.config.unit_us / divisor
     }
 
-    pub(super) fn crash(&mut self, at_us: u64, member: u32, down_us: u64, dice: &mut Dice) {
+    pub(super) fn crash(&mut self, at_us: u64, member: u32, down_us: u64, rng: &mut ScriptRng) {
         let kinds = [Keep::All, Keep::Nothing, Keep::Prefix, Keep::Subset];
-        let keep = self.keep.unwrap_or(*dice.pick(&kinds));
+        let keep = self.keep.unwrap_or(*rng.pick(&kinds));
         self.add(at_us, Fault::Crash { member, keep, down_us });
     }
 
@@ -76,32 +76,38 @@ impl<'a> Timeline<'a> {
     pub(super) fn slow_down(&mut self, at_us: u64, members: &[u32], by_us: u64, for_us: u64) {
         for from in members {
             for to in members.iter().filter(|to| *to != from) {
-                self.link(at_us, (*from, *to), LinkState::Slow { by_us }, for_us);
+                self.add_link_fault(at_us, (*from, *to), LinkState::Slow { by_us }, for_us);
             }
         }
     }
 
     /// One direction between two members.
-    pub(super) fn link(&mut self, at_us: u64, ends: (u32, u32), state: LinkState, for_us: u64) {
+    pub(super) fn add_link_fault(
+        &mut self,
+        at_us: u64,
+        ends: (u32, u32),
+        state: LinkState,
+        for_us: u64,
+    ) {
         let (from, to) = ends;
         self.add(at_us, Fault::Link { from, to, state, for_us });
     }
 
     /// All links of a member in the given directions.
-    pub(super) fn links_of(
+    pub(super) fn add_member_link_faults(
         &mut self,
         at_us: u64,
         member: u32,
-        way: Way,
+        direction: LinkDirection,
         state: LinkState,
         for_us: u64,
     ) {
         for other in self.members.clone() {
-            if other != member && way.is_out() {
-                self.link(at_us, (member, other), state, for_us);
+            if other != member && direction.is_out() {
+                self.add_link_fault(at_us, (member, other), state, for_us);
             }
-            if other != member && way.is_in() {
-                self.link(at_us, (other, member), state, for_us);
+            if other != member && direction.is_in() {
+                self.add_link_fault(at_us, (other, member), state, for_us);
             }
         }
     }
@@ -109,13 +115,13 @@ impl<'a> Timeline<'a> {
 
 /// Which of a member's directions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Way {
+pub(super) enum LinkDirection {
     Both,
     In,
     Out,
 }
 
-impl Way {
+impl LinkDirection {
     pub(super) const ALL: [Self; 3] = [Self::Both, Self::In, Self::Out];
 
     const fn is_in(self) -> bool {

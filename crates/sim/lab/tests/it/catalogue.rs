@@ -3,25 +3,26 @@
 use std::fs;
 use std::path::Path;
 
-use synod_lab::Matrix;
+use synod_lab::KillMatrix;
 
 #[test]
-fn page_is_the_one_that_the_kills_make() {
-    let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let kills = fs::read_to_string(here.join("testdata/kills.json")).expect("it is committed");
-    let page = fs::read_to_string(here.join("../../../docs/mutants.md")).expect("so is the page");
-    let matrix = Matrix::parse(&kills).expect("it is a kill matrix");
+fn mutants_page_is_up_to_date() {
+    let crate_dir = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let kills = fs::read_to_string(crate_dir.join("testdata/kills.json")).expect("it is committed");
+    let page =
+        fs::read_to_string(crate_dir.join("../../../docs/mutants.md")).expect("so is the page");
+    let matrix = KillMatrix::parse(&kills).expect("it is a kill matrix");
     assert!(
-        matrix.page() == page,
+        matrix.to_markdown() == page,
         "docs/mutants.md is not up to date: run `cargo xtask mutants page`"
     );
 }
 
 #[test]
-fn overlays_fit_the_code_that_they_change() {
+fn overlays_apply_cleanly() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
-    for folder in [synod_overlay::FOLDER, synod_overlay::LIAR_FOLDER] {
-        let overlays = synod_overlay::read_all(&root.join(folder));
+    for dir in [synod_overlay::FOLDER, synod_overlay::LIAR_FOLDER] {
+        let overlays = synod_overlay::read_all(&root.join(dir));
         let overlays = overlays.unwrap_or_else(|error| panic!("{error}"));
         if let Err(errors) =
             synod_overlay::lay(&overlays, |path| fs::read_to_string(root.join(path)).ok())

@@ -4,21 +4,21 @@
 use std::path::Path;
 
 use synod_diagram::{Caption, Diagram, EventSelection, TextOptions};
-use synod_lab::{read_script, run_script, told, try_script};
+use synod_lab::{check_script, read_script, run_script, trace_with_violation};
 use synod_record::Fault;
 use synod_world::Recording;
 
 /// The script breaks this oracle, but not without its last lie. `--nocapture` shows the diagram.
-fn check(name: &str, oracle: &str) {
-    let here = Path::new(env!("CARGO_MANIFEST_DIR"));
+fn assert_violates(name: &str, oracle: &str) {
+    let crate_dir = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut script =
-        read_script(&here.join("testdata/controls").join(name)).expect("it is a script");
-    let (trial, run) = run_script(&script, Recording::Trace);
-    let violation = trial.violation.expect("the control fails");
+        read_script(&crate_dir.join("testdata/controls").join(name)).expect("it is a script");
+    let (result, run) = run_script(&script, Recording::Trace);
+    let violation = result.violation.expect("the control fails");
     assert_eq!(violation.oracle, oracle, "{violation}");
 
     let caption = Caption { title: violation.to_string(), notes: Vec::new(), replay: None };
-    let trace = told(run.trace, Some(&violation));
+    let trace = trace_with_violation(run.trace, Some(&violation));
     let diagram =
         Diagram::new(&trace, EventSelection::Ancestors).text(&caption, TextOptions::default());
     println!("{diagram}");
@@ -26,15 +26,15 @@ fn check(name: &str, oracle: &str) {
 
     let last = script.faults.pop().expect("it has faults");
     assert!(matches!(last.what, Fault::Lie { .. }));
-    assert_eq!(try_script(&script).violation, None);
+    assert_eq!(check_script(&script).violation, None);
 }
 
 #[test]
 fn f_plus_1_liars_split_pbft() {
-    check("two-liars-under-pbft.json", "agreement");
+    assert_violates("two-liars-under-pbft.json", "agreement");
 }
 
 #[test]
 fn one_liar_splits_raft() {
-    check("one-liar-under-raft.json", "log-matching");
+    assert_violates("one-liar-under-raft.json", "log-matching");
 }

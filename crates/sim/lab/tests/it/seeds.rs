@@ -2,34 +2,34 @@
 
 use std::ops::ControlFlow;
 
-use synod_lab::{Profile, Swarm, Sweep, run_script, shrink, try_script};
+use synod_lab::{Profile, SeedSweep, Swarm, check_script, run_script, shrink};
 use synod_record::{Script, Violation, What};
 use synod_world::Recording;
 
 #[test]
-fn seeds_find_nothing_and_repeat_exactly() {
+fn seeds_pass_deterministically() {
     for profile in Profile::ALL {
         let swarm = Swarm { operations: Some(60), ..Swarm::new(profile) };
-        let sweep = Sweep {
+        let sweep = SeedSweep {
             swarm,
             seeds: 1..=4,
             jobs: 2,
             stops_at_violation: true,
             checks_determinism: true,
         };
-        let summary = sweep.run(try_script, |_| ControlFlow::Continue(()));
+        let summary = sweep.run(check_script, |_| ControlFlow::Continue(()));
         assert_eq!((summary.seeds, summary.violations), (4, Vec::new()), "{profile}");
         assert!(summary.figures.calls > 0 && summary.figures.messages > 0, "{profile}");
     }
 }
 
 #[test]
-fn liars_break_nothing_and_are_met_with_every_defence() {
+fn byzantine_seeds_exercise_every_defence() {
     let swarm = Swarm::new(Profile::Byzantine);
     let mut unseen = vec!["convicts", "epoch", "installs", "view"];
     for seed in 1..=48 {
-        let (trial, run) = run_script(&swarm.script(seed), Recording::Trace);
-        assert_eq!(trial.violation, None, "seed {seed}");
+        let (result, run) = run_script(&swarm.script(seed), Recording::Trace);
+        assert_eq!(result.violation, None, "seed {seed}");
         for event in run.trace.expect("it was asked for").events {
             let What::State { label } = event.what else { continue };
             unseen.retain(|word| !label.starts_with(word));
@@ -39,12 +39,12 @@ fn liars_break_nothing_and_are_met_with_every_defence() {
 }
 
 #[test]
-fn old_copies_and_clones_are_refused_and_nobody_else_is() {
+fn rejects_only_stale_copies_and_clones() {
     let swarm = Swarm { operations: Some(100), ..Swarm::new(Profile::Copies) };
     let mut unseen = vec!["a new cluster has begun", "clone is refused", "ends: Replaced"];
     for seed in 1..=24 {
-        let (trial, run) = run_script(&swarm.script(seed), Recording::Trace);
-        assert_eq!(trial.violation, None, "seed {seed}");
+        let (result, run) = run_script(&swarm.script(seed), Recording::Trace);
+        assert_eq!(result.violation, None, "seed {seed}");
         for event in run.trace.expect("it was asked for").events {
             let What::Fault { label } = event.what else { continue };
             unseen.retain(|words| label != *words);
@@ -69,19 +69,19 @@ fn streams_are_written_and_read_back() {
 }
 
 #[test]
-fn a_recorded_run_is_the_same_run() {
+fn tracing_does_not_change_run() {
     let script = Swarm { operations: Some(40), ..Swarm::new(Profile::Safety) }.script(3);
-    let (trial, run) = run_script(&script, Recording::Trace);
-    assert_eq!(trial, try_script(&script));
+    let (result, run) = run_script(&script, Recording::Trace);
+    assert_eq!(result, check_script(&script));
     assert!(run.trace.is_some_and(|trace| !trace.events.is_empty()));
 }
 
 #[test]
-fn the_production_code_is_shrunk_like_made_up_runs() {
+fn shrinks_real_run() {
     // Not a bug: a made-up claim about a real run, that some call is answered within the script.
     let script = Swarm { operations: Some(40), ..Swarm::new(Profile::Safety) }.script(3);
     let claim = |script: &Script| {
-        (try_script(script).figures.calls > 0).then(|| Violation {
+        (check_script(script).stats.calls > 0).then(|| Violation {
             oracle: "claim",
             what: "a call was answered".into(),
             nodes: Vec::new(),

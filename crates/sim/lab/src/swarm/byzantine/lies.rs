@@ -3,78 +3,79 @@
 use synod_record::{Fault, Lie, Timed, Trick};
 
 use crate::FaultClass;
-use crate::dice::Dice;
-use crate::swarm::Setting;
+use crate::rng::ScriptRng;
+use crate::swarm::SeedConfig;
 
-const TRICKS: [Trick; 5] =
+const CLIENT_ATTACKS: [Trick; 5] =
     [Trick::Chatter, Trick::Equivocate, Trick::Forge, Trick::Sessions, Trick::Whisper];
 
-pub(super) fn faults(setting: &Setting, dice: &mut Dice) -> Vec<Timed<Fault>> {
-    if !setting.has(FaultClass::Lies) {
+pub(super) fn faults(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<Timed<Fault>> {
+    if !config.has(FaultClass::Lies) {
         return Vec::new();
     }
-    let liars = liars(setting, dice);
+    let liars = pick_liars(config, rng);
     let mut faults = Vec::new();
-    for _ in 0..dice.count(1, 4) {
-        let at_us = if dice.percent(50) { 0 } else { dice.between(0, setting.duration_us) };
-        let for_us = dice.percent(25).then(|| dice.spread(setting.unit_us, 8 * setting.unit_us));
-        let members = if dice.percent(65) { liars.clone() } else { vec![*dice.pick(&liars)] };
-        for lie in plan(setting, dice) {
+    for _ in 0..rng.uniform_u32(1, 4) {
+        let at_us = if rng.percent(50) { 0 } else { rng.uniform(0, config.duration_us) };
+        let for_us = rng.percent(25).then(|| rng.log_uniform(config.unit_us, 8 * config.unit_us));
+        let members = if rng.percent(65) { liars.clone() } else { vec![*rng.pick(&liars)] };
+        for lie in pick_lies(config, rng) {
             if matches!(lie, Lie::Censor { .. }) {
                 faults.push(Timed { at_us, what: Fault::FaultyClient { trick: Trick::Chatter } });
             }
-            let told = |member| Fault::Lie { member, lie: lie.clone(), for_us };
-            faults.extend(members.iter().map(|member| Timed { at_us, what: told(*member) }));
+            let make_fault = |member| Fault::Lie { member, lie: lie.clone(), for_us };
+            faults.extend(members.iter().map(|member| Timed { at_us, what: make_fault(*member) }));
         }
     }
     // Liars that have helped some members ahead leave the honest ones to find each other.
-    if dice.percent(30) {
-        let (at_us, lie) = (setting.duration_us, Lie::Silent { to: setting.founders() });
-        let told = |member| Fault::Lie { member, lie: lie.clone(), for_us: None };
-        faults.extend(liars.iter().map(|member| Timed { at_us, what: told(*member) }));
+    if rng.percent(30) {
+        let (at_us, lie) = (config.duration_us, Lie::Silent { to: config.initial_members() });
+        let make_fault = |member| Fault::Lie { member, lie: lie.clone(), for_us: None };
+        faults.extend(liars.iter().map(|member| Timed { at_us, what: make_fault(*member) }));
     }
-    if dice.percent(15) {
-        let at_us = dice.between(0, setting.duration_us);
-        faults.push(Timed { at_us, what: Fault::FaultyClient { trick: *dice.pick(&TRICKS) } });
+    if rng.percent(15) {
+        let at_us = rng.uniform(0, config.duration_us);
+        faults
+            .push(Timed { at_us, what: Fault::FaultyClient { trick: *rng.pick(&CLIENT_ATTACKS) } });
     }
     faults
 }
 
 /// Mostly f members, and mostly among the first primaries, where they can do the most harm.
-fn liars(setting: &Setting, dice: &mut Dice) -> Vec<u32> {
-    let most = (setting.members - 1) / 3;
-    let count = if dice.percent(85) { most } else { dice.count(1, most) };
-    let among = if dice.percent(65) { count + 1 } else { setting.members };
-    dice.some_of(&(1..=among).collect::<Vec<_>>(), count as usize)
+fn pick_liars(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<u32> {
+    let max = (config.members - 1) / 3;
+    let count = if rng.percent(85) { max } else { rng.uniform_u32(1, max) };
+    let candidates = if rng.percent(65) { count + 1 } else { config.members };
+    rng.sample(&(1..=candidates).collect::<Vec<_>>(), count as usize)
 }
 
 /// A lie, or a few that need each other.
-fn plan(setting: &Setting, dice: &mut Dice) -> Vec<Lie> {
-    let unit = setting.unit_us;
-    let founders = setting.founders();
-    let some = dice.count(1, setting.members / 2 + 1);
-    let to = dice.some_of(&founders, some as usize);
-    match dice.count(0, 30) {
+fn pick_lies(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<Lie> {
+    let unit = config.unit_us;
+    let initial_members = config.initial_members();
+    let target_count = rng.uniform_u32(1, config.members / 2 + 1);
+    let to = rng.sample(&initial_members, target_count as usize);
+    match rng.uniform_u32(0, 30) {
         0 => vec![Lie::Boast],
-        1 => vec![Lie::Censor { client: dice.count(0, setting.clients - 1) }],
+        1 => vec![Lie::Censor { client: rng.uniform_u32(0, config.clients - 1) }],
         2 => vec![Lie::Complain],
-        3 => vec![Lie::Delay { by_us: unit * dice.between(30, 95) / 100 }],
+        3 => vec![Lie::Delay { by_us: unit * rng.uniform(30, 95) / 100 }],
         4..=6 => vec![Lie::Equivocate { to }],
         7 => vec![Lie::Flood],
         8 => vec![Lie::Garble],
         9 => vec![Lie::Impersonate],
         10 => vec![Lie::Invent],
-        11 => vec![Lie::Jump { by: *dice.pick(&[1, 3, 8, 11, 12, 16, 1 << 60, u64::MAX]) }],
-        12 => vec![Lie::Misdate { by_us: dice.spread(unit, 1_000 * unit) }],
+        11 => vec![Lie::Jump { by: *rng.pick(&[1, 3, 8, 11, 12, 16, 1 << 60, u64::MAX]) }],
+        12 => vec![Lie::Misdate { by_us: rng.log_uniform(unit, 1_000 * unit) }],
         13 => vec![Lie::Mismatch],
         14 => vec![Lie::Repeat],
         15 => vec![Lie::Replay],
-        16 => vec![Lie::Silent { to: founders }],
+        16 => vec![Lie::Silent { to: initial_members }],
         17 => vec![Lie::Silent { to }],
         18 => vec![Lie::Silent { to }, Lie::WithholdCommits],
         19..=21 => {
-            let period_us = dice.spread(unit / 4, 8 * unit);
-            vec![Lie::Twins { period_us, is_blank: dice.percent(30) }]
+            let period_us = rng.log_uniform(unit / 4, 8 * unit);
+            vec![Lie::Twins { period_us, is_blank: rng.percent(30) }]
         }
         22 => vec![Lie::Usurp],
         23 | 24 => vec![Lie::WrongCertificates],

@@ -2,98 +2,107 @@
 
 use synod_record::{Fault, Operator};
 
-use super::Timeline;
+use super::FaultTimeline;
 use crate::FaultClass;
-use crate::dice::Dice;
+use crate::rng::ScriptRng;
 
 /// Members lose power while they make their first files, some of them again and again.
-pub(super) fn first_start(timeline: &mut Timeline<'_>, dice: &mut Dice) {
+pub(super) fn crash_during_first_start(timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) {
     for member in timeline.members.clone() {
         let mut now = 0;
-        for _ in 0..dice.between(0, 3) {
-            now += dice.spread(1, 40_000);
-            let down = dice.spread(1, 1_000);
-            timeline.crash(now, member, down, dice);
+        for _ in 0..rng.uniform(0, 3) {
+            now += rng.log_uniform(1, 40_000);
+            let down = rng.log_uniform(1, 1_000);
+            timeline.crash(now, member, down, rng);
             now += down;
         }
     }
 }
 
-pub(super) fn crash_all(at: u64, timeline: &mut Timeline<'_>, dice: &mut Dice) -> u64 {
-    let is_at_once = dice.percent(60);
-    let down = timeline.span(5, 200, dice);
+pub(super) fn crash_all(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
+    let is_simultaneous = rng.percent(60);
+    let down = timeline.sample_duration(5, 200, rng);
     for member in timeline.members.clone() {
-        let after = if is_at_once { 0 } else { timeline.span(1, 20, dice) };
-        let longer = if dice.percent(50) { 0 } else { timeline.span(1, 300, dice) };
-        timeline.crash(at + after, member, down + longer, dice);
+        let delay = if is_simultaneous { 0 } else { timeline.sample_duration(1, 20, rng) };
+        let extra_downtime =
+            if rng.percent(50) { 0 } else { timeline.sample_duration(1, 300, rng) };
+        timeline.crash(at + delay, member, down + extra_downtime, rng);
     }
     down * 2
 }
 
-pub(super) fn crash_loop(at: u64, timeline: &mut Timeline<'_>, dice: &mut Dice) -> u64 {
-    let member = timeline.member(dice);
+pub(super) fn crash_loop(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
+    let member = timeline.pick_member(rng);
     let mut now = at;
-    for _ in 0..dice.between(2, 6) {
-        let down = timeline.span(1, 60, dice);
-        timeline.crash(now, member, down, dice);
-        now += down + timeline.span(1, 150, dice);
+    for _ in 0..rng.uniform(2, 6) {
+        let down = timeline.sample_duration(1, 60, rng);
+        timeline.crash(now, member, down, rng);
+        now += down + timeline.sample_duration(1, 150, rng);
     }
     now - at
 }
 
-pub(super) fn crash_some(at: u64, timeline: &mut Timeline<'_>, dice: &mut Dice) -> u64 {
-    let spared = timeline.members.len() - timeline.majority();
-    let count = if dice.percent(60) { spared } else { spared + 1 };
-    let down = timeline.span(20, 600, dice);
-    for member in timeline.some(count.max(1), dice) {
-        let after = timeline.span(1, 50, dice);
-        timeline.crash(at + after, member, down, dice);
+pub(super) fn crash_some(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
+    let tolerated = timeline.members.len() - timeline.majority();
+    let count = if rng.percent(60) { tolerated } else { tolerated + 1 };
+    let down = timeline.sample_duration(20, 600, rng);
+    for member in timeline.pick_members(count.max(1), rng) {
+        let delay = timeline.sample_duration(1, 50, rng);
+        timeline.crash(at + delay, member, down, rng);
     }
     down
 }
 
-pub(super) fn pause(at: u64, timeline: &mut Timeline<'_>, dice: &mut Dice) -> u64 {
-    let for_us = timeline.span(20, 800, dice);
-    if timeline.setting.has(FaultClass::Clock) && dice.percent(30) {
-        let (member, late_us) = (timeline.member(dice), timeline.span(20, 400, dice));
+pub(super) fn pause(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
+    let for_us = timeline.sample_duration(20, 800, rng);
+    if timeline.config.has(FaultClass::Clock) && rng.percent(30) {
+        let (member, late_us) = (timeline.pick_member(rng), timeline.sample_duration(20, 400, rng));
         timeline.add(at, Fault::TimerStarvation { member, late_us, for_us });
         return for_us;
     }
-    let count = if dice.percent(75) { 1 } else { timeline.majority() };
-    if count == 1 && timeline.setting.has(FaultClass::Operator) && dice.percent(50) {
-        let member = timeline.member(dice);
-        timeline.operate(at, Operator::Transfer { to: Some(member) });
-        let start = at + timeline.span(10, 100, dice);
+    let count = if rng.percent(75) { 1 } else { timeline.majority() };
+    if count == 1 && timeline.config.has(FaultClass::Operator) && rng.percent(50) {
+        let member = timeline.pick_member(rng);
+        timeline.add_operator_action(at, Operator::Transfer { to: Some(member) });
+        let start = at + timeline.sample_duration(10, 100, rng);
         timeline.add(start, Fault::Pause { member, for_us });
         return start - at + for_us;
     }
-    for member in timeline.some(count, dice) {
+    for member in timeline.pick_members(count, rng) {
         timeline.add(at, Fault::Pause { member, for_us });
     }
     for_us
 }
 
-pub(super) fn relay(at: u64, timeline: &mut Timeline<'_>, dice: &mut Dice) -> u64 {
+pub(super) fn rolling_outage(
+    at: u64,
+    timeline: &mut FaultTimeline<'_>,
+    rng: &mut ScriptRng,
+) -> u64 {
     let mut now = at;
-    let can_crash = timeline.setting.has(FaultClass::Crash);
-    let can_pause = timeline.setting.has(FaultClass::Pause);
-    for member in timeline.some(timeline.members.len(), dice) {
-        let for_us = timeline.span(50, 300, dice);
-        if can_crash && (!can_pause || dice.percent(70)) {
-            timeline.crash(now, member, for_us, dice);
+    let can_crash = timeline.config.has(FaultClass::Crash);
+    let can_pause = timeline.config.has(FaultClass::Pause);
+    for member in timeline.pick_members(timeline.members.len(), rng) {
+        let for_us = timeline.sample_duration(50, 300, rng);
+        if can_crash && (!can_pause || rng.percent(70)) {
+            timeline.crash(now, member, for_us, rng);
         } else {
             timeline.add(now, Fault::Pause { member, for_us });
         }
-        now += dice.between(for_us / 2, for_us + timeline.setting.unit_us);
+        now += rng.uniform(for_us / 2, for_us + timeline.config.unit_us);
     }
     now - at
 }
 
-pub(super) fn rolling_restart(at: u64, timeline: &mut Timeline<'_>, dice: &mut Dice) -> u64 {
+pub(super) fn rolling_restart(
+    at: u64,
+    timeline: &mut FaultTimeline<'_>,
+    rng: &mut ScriptRng,
+) -> u64 {
     let mut now = at;
-    for member in timeline.some(timeline.members.len(), dice) {
-        timeline.operate(now, Operator::Restart { member });
-        now += timeline.span(5, 300, dice);
+    for member in timeline.pick_members(timeline.members.len(), rng) {
+        timeline.add_operator_action(now, Operator::Restart { member });
+        now += timeline.sample_duration(5, 300, rng);
     }
     now - at
 }

@@ -3,39 +3,39 @@
 use synod_record::{Fault, LinkState};
 
 use crate::FaultClass;
-use crate::dice::Dice;
-use crate::swarm::timeline::{Timeline, Way};
+use crate::rng::ScriptRng;
+use crate::swarm::timeline::{FaultTimeline, LinkDirection};
 
-pub(super) fn links(at: u64, timeline: &mut Timeline<'_>, dice: &mut Dice) -> u64 {
-    let for_us = timeline.span(20, 800, dice);
-    let state = link_state(timeline, dice);
-    match dice.between(0, 4) {
+pub(super) fn links(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
+    let for_us = timeline.sample_duration(20, 800, rng);
+    let state = link_state(timeline, rng);
+    match rng.uniform(0, 4) {
         0 => {
-            let (member, way) = (timeline.member(dice), *dice.pick(&Way::ALL));
-            timeline.links_of(at, member, way, state, for_us);
+            let (member, direction) = (timeline.pick_member(rng), *rng.pick(&LinkDirection::ALL));
+            timeline.add_member_link_faults(at, member, direction, state, for_us);
         }
         // A bridge: two that do not reach each other, while others reach both.
         1 => {
-            if let [first, second] = *timeline.some(2, dice) {
-                timeline.link(at, (first, second), state, for_us);
-                timeline.link(at, (second, first), state, for_us);
+            if let [first, second] = *timeline.pick_members(2, rng) {
+                timeline.add_link_fault(at, (first, second), state, for_us);
+                timeline.add_link_fault(at, (second, first), state, for_us);
             }
         }
         // One hub: everybody reaches only one member.
         2 => {
-            let hub = timeline.member(dice);
+            let hub = timeline.pick_member(rng);
             let members = timeline.members.clone();
             for from in members.iter().copied().filter(|from| *from != hub) {
                 for to in members.iter().copied().filter(|to| *to != hub && *to != from) {
-                    timeline.link(at, (from, to), LinkState::Cut, for_us);
+                    timeline.add_link_fault(at, (from, to), LinkState::Cut, for_us);
                 }
             }
         }
         _ => {
-            for _ in 0..dice.between(1, 2 * timeline.members.len() as u64) {
-                if let [from, to] = *timeline.some(2, dice) {
-                    let state = link_state(timeline, dice);
-                    timeline.link(at, (from, to), state, for_us);
+            for _ in 0..rng.uniform(1, 2 * timeline.members.len() as u64) {
+                if let [from, to] = *timeline.pick_members(2, rng) {
+                    let state = link_state(timeline, rng);
+                    timeline.add_link_fault(at, (from, to), state, for_us);
                 }
             }
         }
@@ -43,19 +43,19 @@ pub(super) fn links(at: u64, timeline: &mut Timeline<'_>, dice: &mut Dice) -> u6
     for_us
 }
 
-pub(super) fn link_state(timeline: &Timeline<'_>, dice: &mut Dice) -> LinkState {
-    match dice.between(0, 5) {
+pub(super) fn link_state(timeline: &FaultTimeline<'_>, rng: &mut ScriptRng) -> LinkState {
+    match rng.uniform(0, 5) {
         0 | 1 => LinkState::Clogged,
         2..=4 => LinkState::Cut,
-        _ => LinkState::Slow { by_us: timeline.span(2, 100, dice) },
+        _ => LinkState::Slow { by_us: timeline.sample_duration(2, 100, rng) },
     }
 }
 
-pub(super) fn partition(at: u64, timeline: &mut Timeline<'_>, dice: &mut Dice) -> u64 {
-    let for_us = timeline.span(30, 800, dice);
+pub(super) fn partition(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
+    let for_us = timeline.sample_duration(30, 800, rng);
     let mut members = timeline.members.clone();
-    dice.shuffle(&mut members);
-    let groups = match dice.between(0, 5) {
+    rng.shuffle(&mut members);
+    let groups = match rng.uniform(0, 5) {
         // One alone.
         0 | 1 => vec![members.split_off(1), members],
         // A majority and the rest.
@@ -65,9 +65,9 @@ pub(super) fn partition(at: u64, timeline: &mut Timeline<'_>, dice: &mut Dice) -
         }
         // Each to any of two or three groups.
         4 => {
-            let mut groups = vec![Vec::new(); dice.count(2, 3) as usize];
+            let mut groups = vec![Vec::new(); rng.uniform_u32(2, 3) as usize];
             for member in members {
-                let group = dice.between(0, groups.len() as u64 - 1);
+                let group = rng.uniform(0, groups.len() as u64 - 1);
                 groups[usize::try_from(group).expect("two or three")].push(member);
             }
             groups
@@ -80,50 +80,50 @@ pub(super) fn partition(at: u64, timeline: &mut Timeline<'_>, dice: &mut Dice) -
     for_us
 }
 
-pub(super) fn swizzle(at: u64, timeline: &mut Timeline<'_>, dice: &mut Dice) -> u64 {
-    let count = dice.count(1, u32::try_from(timeline.members.len()).expect("few members"));
-    let chosen = timeline.some(count as usize, dice);
-    let step = timeline.span(10, 150, dice);
-    let state = if dice.percent(60) { LinkState::Clogged } else { LinkState::Cut };
+pub(super) fn swizzle(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
+    let count = rng.uniform_u32(1, u32::try_from(timeline.members.len()).expect("few members"));
+    let chosen = timeline.pick_members(count as usize, rng);
+    let step = timeline.sample_duration(10, 150, rng);
+    let state = if rng.percent(60) { LinkState::Clogged } else { LinkState::Cut };
     let stopped = step * u64::from(count);
-    let mut back: Vec<u64> = (0..u64::from(count)).collect();
-    dice.shuffle(&mut back);
-    for (order, (member, back)) in (0..).zip(chosen.into_iter().zip(back)) {
-        let begin = at + step * order;
-        let end = at + stopped + step * (back + 1);
-        timeline.links_of(begin, member, Way::Both, state, end - begin);
+    let mut heal_order: Vec<u64> = (0..u64::from(count)).collect();
+    rng.shuffle(&mut heal_order);
+    for (order, (member, heal_order)) in (0..).zip(chosen.into_iter().zip(heal_order)) {
+        let start = at + step * order;
+        let end = at + stopped + step * (heal_order + 1);
+        timeline.add_member_link_faults(start, member, LinkDirection::Both, state, end - start);
     }
     stopped + step * u64::from(count)
 }
 
 /// Faults that hold when the script ends, which in the liveness mode is for ever.
-pub(super) fn make_permanent(timeline: &mut Timeline<'_>, dice: &mut Dice) {
-    let duration = timeline.setting.duration_us;
-    let at = duration - timeline.setting.unit_us;
-    let for_us = timeline.setting.unit_us * 1000;
-    let has = |class| timeline.setting.has(class);
+pub(super) fn add_permanent_faults(timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) {
+    let duration = timeline.config.duration_us;
+    let at = duration - timeline.config.unit_us;
+    let for_us = timeline.config.unit_us * 1000;
+    let has = |class| timeline.config.has(class);
     let (links, crash, partition) =
         (has(FaultClass::Links), has(FaultClass::Crash), has(FaultClass::Partition));
-    if links && dice.percent(60) {
+    if links && rng.percent(60) {
         // Each pair of members may have lost one direction, or both.
-        let percent = *dice.pick(&[10, 25, 50]);
+        let percent = *rng.pick(&[10, 25, 50]);
         for from in timeline.members.clone() {
             for to in timeline.members.clone() {
-                if from != to && dice.percent(percent) {
-                    timeline.link(at, (from, to), LinkState::Cut, for_us);
+                if from != to && rng.percent(percent) {
+                    timeline.add_link_fault(at, (from, to), LinkState::Cut, for_us);
                 }
             }
         }
     } else if links {
-        let (member, way) = (timeline.member(dice), *dice.pick(&Way::ALL));
-        timeline.links_of(at, member, way, LinkState::Cut, for_us);
+        let (member, direction) = (timeline.pick_member(rng), *rng.pick(&LinkDirection::ALL));
+        timeline.add_member_link_faults(at, member, direction, LinkState::Cut, for_us);
     }
-    if crash && dice.percent(50) {
-        let member = timeline.member(dice);
-        timeline.crash(at, member, for_us, dice);
+    if crash && rng.percent(50) {
+        let member = timeline.pick_member(rng);
+        timeline.crash(at, member, for_us, rng);
     }
-    if partition && dice.percent(30) {
-        let member = timeline.member(dice);
+    if partition && rng.percent(30) {
+        let member = timeline.pick_member(rng);
         timeline.add(at, Fault::Partition { groups: vec![vec![member]], for_us });
     }
 }

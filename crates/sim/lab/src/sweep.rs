@@ -13,11 +13,11 @@ use std::thread;
 use serde::Serialize;
 use synod_record::{Script, Violation};
 
-use crate::{Figures, Profile, Swarm, Trial};
+use crate::{CheckedRun, Profile, RunCounters, Swarm};
 
 /// A range of seeds to run.
 #[derive(Clone, Debug)]
-pub struct Sweep {
+pub struct SeedSweep {
     /// What scripts are drawn from.
     pub swarm: Swarm,
     /// The seeds, both ends included.
@@ -32,38 +32,39 @@ pub struct Sweep {
 
 /// What came of one seed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Report {
+pub struct SeedReport {
     pub seed: u64,
     pub profile: Profile,
     /// How it went.
-    pub trial: Trial,
+    pub result: CheckedRun,
 }
 
 /// What came of a range of seeds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub struct Summary {
+pub struct SweepSummary {
     pub profile: Profile,
     /// How many seeds were run.
     pub seeds: u64,
     /// The last of them; the range may have ended early.
     pub last_seed: Option<u64>,
     /// The seeds that broke something, in order.
-    pub violations: Vec<Broken>,
+    pub violations: Vec<FailedSeed>,
     /// How much happened in all of them together.
-    pub figures: Figures,
+    pub figures: RunCounters,
 }
 
 /// A seed that broke something.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Broken {
+pub struct FailedSeed {
     pub seed: u64,
     pub oracle: String,
     /// What it saw.
-    pub what: String,
+    #[serde(rename = "what")]
+    pub message: String,
 }
 
-impl Sweep {
+impl SeedSweep {
     /// Runs the seeds with `run`, and tells `on_report` of each, in their order. It may end the
     /// sweep, which is how callers keep to a time budget.
     ///
@@ -71,92 +72,94 @@ impl Sweep {
     /// know, and the seed with it.
     pub fn run(
         &self,
-        run: impl Fn(&Script) -> Trial + Sync,
-        mut on_report: impl FnMut(&Report) -> ControlFlow<()>,
-    ) -> Summary {
+        run: impl Fn(&Script) -> CheckedRun + Sync,
+        mut on_report: impl FnMut(&SeedReport) -> ControlFlow<()>,
+    ) -> SweepSummary {
         let next = AtomicU64::new(*self.seeds.start());
-        let is_over = AtomicBool::new(false);
-        let (reports, arrived) = mpsc::sync_channel::<Report>(REPORTS_MAX);
-        let mut summary = Summary {
+        let should_stop = AtomicBool::new(false);
+        let (sender, receiver) = mpsc::sync_channel::<SeedReport>(REPORTS_MAX);
+        let mut summary = SweepSummary {
             profile: self.swarm.profile,
             seeds: 0,
             last_seed: None,
             violations: Vec::new(),
-            figures: Figures::default(),
+            figures: RunCounters::default(),
         };
         thread::scope(|scope| {
             for _ in 0..self.jobs.max(1) {
-                let reports = reports.clone();
+                let sender = sender.clone();
                 scope.spawn(|| {
-                    let reports = reports;
-                    while !is_over.load(Ordering::Relaxed) {
+                    let sender = sender;
+                    while !should_stop.load(Ordering::Relaxed) {
                         let seed = next.fetch_add(1, Ordering::Relaxed);
                         if seed > *self.seeds.end()
-                            || reports.send(self.report(seed, &run)).is_err()
+                            || sender.send(self.run_seed(seed, &run)).is_err()
                         {
                             break;
                         }
                     }
                 });
             }
-            drop(reports);
-            self.collect(&arrived, &mut summary, &mut on_report);
+            drop(sender);
+            self.collect(&receiver, &mut summary, &mut on_report);
             // Whoever still has something to say notices that nobody listens.
-            is_over.store(true, Ordering::Relaxed);
-            drop(arrived);
+            should_stop.store(true, Ordering::Relaxed);
+            drop(receiver);
         });
         summary
     }
 
     fn collect(
         &self,
-        arrived: &mpsc::Receiver<Report>,
-        summary: &mut Summary,
-        on_report: &mut impl FnMut(&Report) -> ControlFlow<()>,
+        receiver: &mpsc::Receiver<SeedReport>,
+        summary: &mut SweepSummary,
+        on_report: &mut impl FnMut(&SeedReport) -> ControlFlow<()>,
     ) {
         let mut expected = *self.seeds.start();
         // At most one per thread and slot of the channel lies here for one seed that takes long.
-        let mut early = BTreeMap::new();
-        for report in arrived {
-            early.insert(report.seed, report);
-            while let Some(report) = early.remove(&expected) {
+        let mut pending = BTreeMap::new();
+        for report in receiver {
+            pending.insert(report.seed, report);
+            while let Some(report) = pending.remove(&expected) {
                 expected += 1;
                 summary.add(&report);
-                let is_broken = report.trial.violation.is_some();
-                if on_report(&report).is_break() || (is_broken && self.stops_at_violation) {
+                let has_violation = report.result.violation.is_some();
+                if on_report(&report).is_break() || (has_violation && self.stops_at_violation) {
                     return;
                 }
             }
         }
     }
 
-    fn report(&self, seed: u64, run: &(impl Fn(&Script) -> Trial + Sync)) -> Report {
+    fn run_seed(&self, seed: u64, run: &(impl Fn(&Script) -> CheckedRun + Sync)) -> SeedReport {
         let script = self.swarm.script(seed);
-        let guarded = || {
-            panic::catch_unwind(AssertUnwindSafe(|| run(&script))).unwrap_or_else(|panic| Trial {
-                violation: Some(Violation {
-                    oracle: "lab",
-                    what: format!("the run itself panicked: {}", panic_text(panic.as_ref())),
-                    nodes: Vec::new(),
-                }),
-                ..Trial::default()
+        let run_catching_panic = || {
+            panic::catch_unwind(AssertUnwindSafe(|| run(&script))).unwrap_or_else(|panic| {
+                CheckedRun {
+                    violation: Some(Violation {
+                        oracle: "lab",
+                        what: format!("the run itself panicked: {}", panic_text(panic.as_ref())),
+                        nodes: Vec::new(),
+                    }),
+                    ..CheckedRun::default()
+                }
             })
         };
-        let mut trial = guarded();
-        if self.checks_determinism && trial.violation.is_none() {
-            let again = guarded();
-            if again != trial {
-                trial.violation = Some(Violation {
+        let mut result = run_catching_panic();
+        if self.checks_determinism && result.violation.is_none() {
+            let again = run_catching_panic();
+            if again != result {
+                result.violation = Some(Violation {
                     oracle: "determinism",
                     what: format!(
                         "two runs of one script differ: {:016x} and {:016x}",
-                        trial.hash, again.hash
+                        result.hash, again.hash
                     ),
                     nodes: Vec::new(),
                 });
             }
         }
-        Report { seed, profile: self.swarm.profile, trial }
+        SeedReport { seed, profile: self.swarm.profile, result }
     }
 }
 
@@ -164,16 +167,16 @@ impl Sweep {
 /// takes ten times as long as others stops nobody.
 const REPORTS_MAX: usize = 64;
 
-impl Summary {
-    fn add(&mut self, report: &Report) {
+impl SweepSummary {
+    fn add(&mut self, report: &SeedReport) {
         self.seeds += 1;
         self.last_seed = Some(report.seed);
-        self.figures.add(&report.trial.figures);
-        if let Some(violation) = &report.trial.violation {
-            self.violations.push(Broken {
+        self.figures.add(&report.result.stats);
+        if let Some(violation) = &report.result.violation {
+            self.violations.push(FailedSeed {
                 seed: report.seed,
                 oracle: violation.oracle.to_owned(),
-                what: violation.what.clone(),
+                message: violation.what.clone(),
             });
         }
     }
@@ -188,8 +191,8 @@ fn panic_text(panic: &(dyn std::any::Any + Send)) -> &str {
 mod tests {
     use super::*;
 
-    fn sweep(jobs: usize) -> Sweep {
-        Sweep {
+    fn sweep(jobs: usize) -> SeedSweep {
+        SeedSweep {
             swarm: Swarm::new(Profile::Safety),
             seeds: 1..=200,
             jobs,
@@ -198,20 +201,20 @@ mod tests {
         }
     }
 
-    fn broken_from_50(script: &Script) -> Trial {
+    fn fail_from_seed_50(script: &Script) -> CheckedRun {
         let violation = Violation { oracle: "fake", what: "broken".into(), nodes: Vec::new() };
-        Trial {
+        CheckedRun {
             violation: (script.seed >= 50).then_some(violation),
             hash: script.seed,
-            figures: Figures { calls: 1, ..Figures::default() },
+            stats: RunCounters { calls: 1, ..RunCounters::default() },
         }
     }
 
     #[test]
-    fn first_violation_is_the_same_with_any_number_of_threads() {
+    fn first_violation_is_independent_of_thread_count() {
         for jobs in [1, 2, 5] {
             let mut seen = Vec::new();
-            let summary = sweep(jobs).run(broken_from_50, |report| {
+            let summary = sweep(jobs).run(fail_from_seed_50, |report| {
                 seen.push(report.seed);
                 ControlFlow::Continue(())
             });
@@ -223,34 +226,36 @@ mod tests {
     }
 
     #[test]
-    fn sweep_goes_on_when_it_shall_and_ends_when_told() {
-        let going_on = Sweep { stops_at_violation: false, ..sweep(2) };
-        let summary = going_on.run(broken_from_50, |_| ControlFlow::Continue(()));
+    fn continues_until_callback_breaks() {
+        let keep_going = SeedSweep { stops_at_violation: false, ..sweep(2) };
+        let summary = keep_going.run(fail_from_seed_50, |_| ControlFlow::Continue(()));
         assert_eq!((summary.seeds, summary.violations.len()), (200, 151));
-        let summary = going_on.run(broken_from_50, |report| {
+        let summary = keep_going.run(fail_from_seed_50, |report| {
             if report.seed == 70 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
         assert_eq!((summary.seeds, summary.last_seed), (70, Some(70)));
     }
 
     #[test]
-    fn runs_that_differ_are_violations() {
-        let twice = Sweep { checks_determinism: true, ..sweep(1) };
+    fn reports_nondeterminism() {
+        let twice = SeedSweep { checks_determinism: true, ..sweep(1) };
         let runs = AtomicU64::new(0);
-        let unsteady =
-            |_: &Script| Trial { hash: runs.fetch_add(1, Ordering::Relaxed), ..Trial::default() };
-        let summary = twice.run(unsteady, |_| ControlFlow::Continue(()));
+        let nondeterministic = |_: &Script| CheckedRun {
+            hash: runs.fetch_add(1, Ordering::Relaxed),
+            ..CheckedRun::default()
+        };
+        let summary = twice.run(nondeterministic, |_| ControlFlow::Continue(()));
         assert_eq!(summary.violations[0].oracle, "determinism");
     }
 
     #[test]
-    fn panic_of_the_run_names_its_seed() {
+    fn reports_panic_with_seed() {
         let panicking = |script: &Script| {
             assert!(script.seed != 3, "three is too much");
-            Trial::default()
+            CheckedRun::default()
         };
         let summary = sweep(2).run(panicking, |_| ControlFlow::Continue(()));
         assert_eq!(summary.violations[0].seed, 3);
-        assert!(summary.violations[0].what.contains("three is too much"));
+        assert!(summary.violations[0].message.contains("three is too much"));
     }
 }

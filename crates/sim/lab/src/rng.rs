@@ -6,49 +6,50 @@ use synod_base::Xoshiro256;
 
 /// A generator with the draws that scripts need.
 #[derive(Clone, Debug)]
-pub(crate) struct Dice {
-    random: Xoshiro256,
+pub(crate) struct ScriptRng {
+    inner: Xoshiro256,
 }
 
-impl Dice {
+impl ScriptRng {
     pub(crate) const fn new(seed: u64) -> Self {
-        Self { random: Xoshiro256::new(seed) }
+        Self { inner: Xoshiro256::new(seed) }
     }
 
     /// Dice of its own for a part of the whole.
     pub(crate) const fn fork(&mut self, label: u64) -> Self {
-        Self { random: self.random.fork(label) }
+        Self { inner: self.inner.fork(label) }
     }
 
     /// From `low` to `high`, both inclusive, evenly.
-    pub(crate) fn between(&mut self, low: u64, high: u64) -> u64 {
+    pub(crate) fn uniform(&mut self, low: u64, high: u64) -> u64 {
         assert!(low <= high, "a range runs upwards");
-        low + self.random.below(high - low + 1)
+        low + self.inner.below(high - low + 1)
     }
 
-    /// As [`Self::between`], for counts.
-    pub(crate) fn count(&mut self, low: u32, high: u32) -> u32 {
-        u32::try_from(self.between(u64::from(low), u64::from(high))).expect("no more than `high`")
+    /// As [`Self::uniform`], for counts.
+    pub(crate) fn uniform_u32(&mut self, low: u32, high: u32) -> u32 {
+        u32::try_from(self.uniform(u64::from(low), u64::from(high))).expect("no more than `high`")
     }
 
     /// From `low` to `high`, both inclusive, each doubling as likely as the next.
-    pub(crate) fn spread(&mut self, low: u64, high: u64) -> u64 {
+    pub(crate) fn log_uniform(&mut self, low: u64, high: u64) -> u64 {
         assert!(0 < low && low <= high, "a range runs upwards from above zero");
         let doublings = (high / low).ilog2();
-        let from = low << self.between(0, u64::from(doublings));
-        self.between(from, (from * 2).min(high).max(from))
+        let from = low << self.uniform(0, u64::from(doublings));
+        self.uniform(from, (from * 2).min(high).max(from))
     }
 
-    /// As [`Self::spread`], for sizes.
-    pub(crate) fn size(&mut self, low: u32, high: u32) -> u32 {
-        u32::try_from(self.spread(u64::from(low), u64::from(high))).expect("no more than `high`")
+    /// As [`Self::log_uniform`], for sizes.
+    pub(crate) fn log_uniform_u32(&mut self, low: u32, high: u32) -> u32 {
+        u32::try_from(self.log_uniform(u64::from(low), u64::from(high)))
+            .expect("no more than `high`")
     }
 
     /// Around `mean`, as waits between independent happenings are: mostly short, now and then long.
     /// The logarithm is taken linearly between powers of two.
-    pub(crate) fn wait(&mut self, mean: u64) -> u64 {
+    pub(crate) fn exponential(&mut self, mean: u64) -> u64 {
         const LN_2: u128 = 45_426; // × 2^16
-        let drawn = self.random.next_u64() | 1;
+        let drawn = self.inner.next_u64() | 1;
         let zeros = drawn.leading_zeros();
         let mantissa = (drawn << zeros) >> 47; // from 1 to 2, × 2^16
         let halvings = u128::from((u64::from(zeros) << 16) + (2 << 16) - mantissa);
@@ -57,11 +58,11 @@ impl Dice {
 
     /// True in so many cases of a hundred.
     pub(crate) fn percent(&mut self, percent: u32) -> bool {
-        self.random.chance(percent * 10_000)
+        self.inner.chance(percent * 10_000)
     }
 
-    pub(crate) fn pick<'a, T>(&mut self, from: &'a [T]) -> &'a T {
-        &from[self.place(from.len())]
+    pub(crate) fn pick<'a, T>(&mut self, items: &'a [T]) -> &'a T {
+        &items[self.index(items.len())]
     }
 
     /// One of the kinds, each as likely as its weight says; none when all weights are zero.
@@ -70,7 +71,7 @@ impl Dice {
         if sum == 0 {
             return None;
         }
-        let mut drawn = self.random.below(sum);
+        let mut drawn = self.inner.below(sum);
         for (kind, weight) in kinds {
             match drawn.checked_sub(u64::from(*weight)) {
                 Some(rest) => drawn = rest,
@@ -81,8 +82,8 @@ impl Dice {
     }
 
     /// `count` of them (or all), in random order.
-    pub(crate) fn some_of<T: Clone>(&mut self, from: &[T], count: usize) -> Vec<T> {
-        let mut all = from.to_vec();
+    pub(crate) fn sample<T: Clone>(&mut self, items: &[T], count: usize) -> Vec<T> {
+        let mut all = items.to_vec();
         self.shuffle(&mut all);
         all.truncate(count);
         all
@@ -90,13 +91,13 @@ impl Dice {
 
     pub(crate) fn shuffle<T>(&mut self, items: &mut [T]) {
         for end in (1..items.len()).rev() {
-            items.swap(end, self.place(end + 1));
+            items.swap(end, self.index(end + 1));
         }
     }
 
-    fn place(&mut self, len: usize) -> usize {
+    fn index(&mut self, len: usize) -> usize {
         assert!(len > 0, "there is something to pick from");
-        usize::try_from(self.random.below(len as u64)).expect("below a length")
+        usize::try_from(self.inner.below(len as u64)).expect("below a length")
     }
 }
 
@@ -105,30 +106,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_have_their_mean() {
-        let mut dice = Dice::new(3);
-        let sum: u64 = (0..20_000).map(|_| dice.wait(1000)).sum();
+    fn exponential_has_given_mean() {
+        let mut rng = ScriptRng::new(3);
+        let sum: u64 = (0..20_000).map(|_| rng.exponential(1000)).sum();
         let mean = sum / 20_000;
         assert!((930..1070).contains(&mean), "{mean}");
     }
 
     #[test]
-    fn spread_favours_no_doubling() {
-        let mut dice = Dice::new(4);
-        let drawn: Vec<u64> = (0..10_000).map(|_| dice.spread(10, 10_240)).collect();
+    fn log_uniform_is_balanced() {
+        let mut rng = ScriptRng::new(4);
+        let drawn: Vec<u64> = (0..10_000).map(|_| rng.log_uniform(10, 10_240)).collect();
         assert!(drawn.iter().all(|value| (10..=10_240).contains(value)));
         let small = drawn.iter().filter(|value| **value <= 320).count();
         assert!((4_000..6_500).contains(&small), "{small}");
     }
 
     #[test]
-    fn weights_of_zero_are_never_drawn() {
-        let mut dice = Dice::new(5);
+    fn never_picks_zero_weight() {
+        let mut rng = ScriptRng::new(5);
         let kinds = [("a", 0), ("b", 1), ("c", 3)];
-        let drawn: Vec<_> = (0..4000).filter_map(|_| dice.weighted(&kinds)).collect();
+        let drawn: Vec<_> = (0..4000).filter_map(|_| rng.weighted(&kinds)).collect();
         let count = |name| drawn.iter().filter(|kind| **kind == name).count();
         assert_eq!(count("a"), 0);
         assert!((800..1200).contains(&count("b")));
-        assert_eq!(dice.weighted(&[("a", 0)]), None);
+        assert_eq!(rng.weighted(&[("a", 0)]), None);
     }
 }

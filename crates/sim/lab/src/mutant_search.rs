@@ -5,30 +5,30 @@ use std::ops::ControlFlow;
 use serde::{Deserialize, Serialize};
 use synod_record::{FateOf, Script, Violation};
 
-use crate::catalogue::Row;
-use crate::{Profile, Shrunk, Subject, Swarm, Sweep, Trial, shrink};
+use crate::catalogue::KnownBug;
+use crate::{CheckedRun, Profile, ScriptRunner, SeedSweep, ShrunkFailure, Swarm, shrink};
 
 /// Runs scripts on the code with the bug and on the code as it is.
-pub trait Arena: Sync {
+pub trait MutantRunner: Sync {
     /// Runs the script with the bug put back. Called from several threads at once.
-    fn mutated(&self, script: &Script) -> Trial;
+    fn run_mutated(&self, script: &Script) -> CheckedRun;
 
     /// Runs the script without it. Called from one thread, while nothing else runs.
-    fn clean(&self, script: &Script) -> Trial;
+    fn run_clean(&self, script: &Script) -> CheckedRun;
 
     /// Whether to stop searching and shrinking, and come to an end with what there is.
-    fn is_time_up(&self) -> bool {
+    fn is_timed_out(&self) -> bool {
         false
     }
 
     /// What became of every message in a run with the bug.
-    fn fates(&self, script: &Script) -> Vec<FateOf>;
+    fn message_faults(&self, script: &Script) -> Vec<FateOf>;
 }
 
 /// A search for one bug.
 #[derive(Clone, Debug)]
-pub struct Hunt<'a> {
-    pub row: &'a Row,
+pub struct MutantSearch<'a> {
+    pub bug: &'a KnownBug,
     /// Where to look.
     pub swarms: Vec<Swarm>,
     /// The most seeds of each.
@@ -42,24 +42,27 @@ pub struct Hunt<'a> {
 /// How a bug was found.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub struct Kill {
+pub struct MutantKill {
     /// The bug's number.
     pub id: String,
     /// The script that finds it.
-    pub found: Found,
+    #[serde(rename = "found")]
+    pub source: KillSource,
     pub oracle: String,
     /// What it saw, after shrinking.
-    pub what: String,
+    #[serde(rename = "what")]
+    pub message: String,
     /// How many seeds were run until then, over all profiles.
     pub seeds_tried: u64,
     /// How much was left after shrinking.
-    pub left: Left,
+    #[serde(rename = "left")]
+    pub shrunk_size: ScriptSize,
 }
 
 /// Where a script comes from.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Found {
+pub enum KillSource {
     /// A file in `testdata/scenarios`.
     Scenario(String),
     /// The swarm.
@@ -69,43 +72,44 @@ pub enum Found {
 /// How much a shrunk script says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub struct Left {
+pub struct ScriptSize {
     /// Voters at the beginning.
     pub members: u32,
     pub calls: usize,
     pub faults: usize,
     /// Messages whose fate is written down.
-    pub fates: usize,
+    #[serde(rename = "fates")]
+    pub message_faults: usize,
 }
 
 /// What came of a search.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Hunted {
+pub enum SearchOutcome {
     /// A script finds the bug; on the code as it is, it passes.
-    Killed(Box<Kill>, Box<Shrunk>),
+    Killed(Box<MutantKill>, Box<ShrunkFailure>),
     /// No seed found it.
     Survived {
         seeds_tried: u64,
         /// Seeds that failed with the bug, but also without it: those are bugs of ours.
-        dirty: Vec<(Profile, u64)>,
+        baseline_failures: Vec<(Profile, u64)>,
     },
 }
 
-impl Hunt<'_> {
+impl MutantSearch<'_> {
     /// Seeds of one profile before the next has its turn: a bug that only dies in one profile is
     /// not to wait for all seeds of the others.
-    const TURN: u64 = 50;
+    const BATCH_SIZE: u64 = 50;
 
     /// The profiles in which a bug is looked for.
     #[must_use]
-    pub fn profiles_for(row: &Row) -> Vec<Profile> {
-        if row.id.starts_with('P') {
+    pub fn profiles_for(bug: &KnownBug) -> Vec<Profile> {
+        if bug.id.starts_with('P') {
             return vec![Profile::Paxos];
         }
-        if row.id.starts_with('B') {
+        if bug.id.starts_with('B') {
             return vec![Profile::Byzantine];
         }
-        match row.id {
+        match bug.id {
             // Kernels keep the bytes of a failed sync there only.
             "R62" => vec![Profile::Storage],
             // Whole files of the log get lost there only.
@@ -124,49 +128,58 @@ impl Hunt<'_> {
     }
 
     /// Goes through the seeds, some of each profile at a time, until one finds the bug.
-    pub fn run(&self, arena: &impl Arena) -> Hunted {
+    pub fn run(&self, runner: &impl MutantRunner) -> SearchOutcome {
         let mut seeds_tried = 0;
-        let mut dirty = Vec::new();
+        let mut baseline_failures = Vec::new();
         let mut start = 1;
-        while start <= self.seeds_max && !arena.is_time_up() {
-            let end = (start + Self::TURN - 1).min(self.seeds_max);
+        while start <= self.seeds_max && !runner.is_timed_out() {
+            let end = (start + Self::BATCH_SIZE - 1).min(self.seeds_max);
             for swarm in &self.swarms {
-                let found = self.take_turn(swarm, start, end, &mut seeds_tried, arena);
-                match found {
-                    Turn::Dirty(seed) => dirty.push((swarm.profile, seed)),
-                    Turn::Killed(seed, violation) => {
-                        return self.kill(swarm, seed, &violation, seeds_tried, arena);
+                let outcome = self.run_batch(swarm, start, end, &mut seeds_tried, runner);
+                match outcome {
+                    BatchOutcome::BaselineFailure(seed) => {
+                        baseline_failures.push((swarm.profile, seed))
                     }
-                    Turn::Survived => {}
+                    BatchOutcome::Killed(seed, violation) => {
+                        return self.killed_by_seed(swarm, seed, &violation, seeds_tried, runner);
+                    }
+                    BatchOutcome::Survived => {}
                 }
             }
             start = end + 1;
         }
-        Hunted::Survived { seeds_tried, dirty }
+        SearchOutcome::Survived { seeds_tried, baseline_failures }
     }
 
     /// Runs a script that was written for the bug.
-    pub fn run_scenario(&self, name: &str, script: &Script, arena: &impl Arena) -> Option<Hunted> {
-        let violation = arena.mutated(script).violation?;
-        if !self.row.is_shown_by(violation.oracle) || arena.clean(script).violation.is_some() {
+    pub fn run_scenario(
+        &self,
+        name: &str,
+        script: &Script,
+        runner: &impl MutantRunner,
+    ) -> Option<SearchOutcome> {
+        let violation = runner.run_mutated(script).violation?;
+        if !self.bug.is_detected_by(violation.oracle)
+            || runner.run_clean(script).violation.is_some()
+        {
             return None;
         }
-        let found = Found::Scenario(name.to_owned());
-        Some(self.shrunk(found, script, &violation, 0, arena))
+        let source = KillSource::Scenario(name.to_owned());
+        Some(self.shrink_kill(source, script, &violation, 0, runner))
     }
 
-    fn take_turn(
+    fn run_batch(
         &self,
         swarm: &Swarm,
         start: u64,
         end: u64,
         seeds_tried: &mut u64,
-        arena: &impl Arena,
-    ) -> Turn {
+        runner: &impl MutantRunner,
+    ) -> BatchOutcome {
         let mut start = start;
-        let mut turn = Turn::Survived;
+        let mut outcome = BatchOutcome::Survived;
         while start <= end {
-            let sweep = Sweep {
+            let sweep = SeedSweep {
                 swarm: swarm.clone(),
                 seeds: start..=end,
                 jobs: self.jobs,
@@ -175,9 +188,9 @@ impl Hunt<'_> {
             };
             let mut first = None;
             let summary = sweep.run(
-                |script| arena.mutated(script),
+                |script| runner.run_mutated(script),
                 |report| {
-                    let violation = report.trial.violation.clone();
+                    let violation = report.result.violation.clone();
                     first = violation.map(|violation| (report.seed, violation));
                     ControlFlow::Continue(())
                 },
@@ -185,73 +198,73 @@ impl Hunt<'_> {
             *seeds_tried += summary.seeds;
             let Some((seed, violation)) = first else { break };
             start = seed + 1;
-            if !self.row.is_shown_by(violation.oracle) {
+            if !self.bug.is_detected_by(violation.oracle) {
                 continue;
             }
-            if arena.clean(&sweep.swarm.script(seed)).violation.is_none() {
-                return Turn::Killed(seed, violation);
+            if runner.run_clean(&sweep.swarm.script(seed)).violation.is_none() {
+                return BatchOutcome::Killed(seed, violation);
             }
-            turn = Turn::Dirty(seed);
+            outcome = BatchOutcome::BaselineFailure(seed);
         }
-        turn
+        outcome
     }
 
-    fn kill(
+    fn killed_by_seed(
         &self,
         swarm: &Swarm,
         seed: u64,
         violation: &Violation,
         seeds_tried: u64,
-        arena: &impl Arena,
-    ) -> Hunted {
+        runner: &impl MutantRunner,
+    ) -> SearchOutcome {
         let script = swarm.script(seed);
-        let found = Found::Seed { profile: swarm.profile, seed };
-        self.shrunk(found, &script, violation, seeds_tried, arena)
+        let source = KillSource::Seed { profile: swarm.profile, seed };
+        self.shrink_kill(source, &script, violation, seeds_tried, runner)
     }
 
-    fn shrunk(
+    fn shrink_kill(
         &self,
-        found: Found,
+        source: KillSource,
         script: &Script,
         violation: &Violation,
         seeds_tried: u64,
-        arena: &impl Arena,
-    ) -> Hunted {
-        let shrunk = shrink(script, violation, self.replays_max, &mut Mutated(arena));
-        let kill = Kill {
-            id: self.row.id.to_owned(),
-            found,
+        runner: &impl MutantRunner,
+    ) -> SearchOutcome {
+        let shrunk = shrink(script, violation, self.replays_max, &mut ShrinkAdapter(runner));
+        let kill = MutantKill {
+            id: self.bug.id.to_owned(),
+            source,
             oracle: violation.oracle.to_owned(),
-            what: shrunk.violation.what.clone(),
+            message: shrunk.violation.what.clone(),
             seeds_tried,
-            left: Left {
+            shrunk_size: ScriptSize {
                 members: shrunk.script.members,
                 calls: shrunk.script.calls.len(),
                 faults: shrunk.script.faults.len(),
-                fates: shrunk.script.fates.len(),
+                message_faults: shrunk.script.fates.len(),
             },
         };
-        Hunted::Killed(Box::new(kill), Box::new(shrunk))
+        SearchOutcome::Killed(Box::new(kill), Box::new(shrunk))
     }
 }
 
-enum Turn {
-    Dirty(u64),
+enum BatchOutcome {
+    BaselineFailure(u64),
     Killed(u64, Violation),
     Survived,
 }
 
 /// The code with the bug, as the shrinker runs it.
-struct Mutated<'a, A>(&'a A);
+struct ShrinkAdapter<'a, A>(&'a A);
 
-impl<A: Arena> Subject for Mutated<'_, A> {
+impl<A: MutantRunner> ScriptRunner for ShrinkAdapter<'_, A> {
     fn run(&mut self, script: &Script) -> Option<Violation> {
         // What is not run is not smaller.
-        if self.0.is_time_up() { None } else { self.0.mutated(script).violation }
+        if self.0.is_timed_out() { None } else { self.0.run_mutated(script).violation }
     }
 
-    fn fates(&mut self, script: &Script) -> Vec<FateOf> {
-        self.0.fates(script)
+    fn message_faults(&mut self, script: &Script) -> Vec<FateOf> {
+        self.0.message_faults(script)
     }
 }
 
@@ -261,49 +274,55 @@ mod tests {
     use crate::catalogue;
 
     /// With the bug, seeds of the disk profile fail from 60 on; seed 61 always fails.
-    struct Fake;
+    struct FakeRunner;
 
-    fn broken() -> Trial {
+    fn failed_run() -> CheckedRun {
         let violation = Violation { oracle: "fake", what: "broken".into(), nodes: Vec::new() };
-        Trial { violation: Some(violation), ..Trial::default() }
+        CheckedRun { violation: Some(violation), ..CheckedRun::default() }
     }
 
-    impl Arena for Fake {
-        fn mutated(&self, script: &Script) -> Trial {
+    impl MutantRunner for FakeRunner {
+        fn run_mutated(&self, script: &Script) -> CheckedRun {
             let is_disk = *script == Swarm::new(Profile::Disk).script(script.seed);
             let is_shrunk = script.calls.is_empty();
-            let is_old = script.seed >= 61;
-            if is_old && (is_disk || is_shrunk) { broken() } else { Trial::default() }
+            let is_failing_seed = script.seed >= 61;
+            if is_failing_seed && (is_disk || is_shrunk) {
+                failed_run()
+            } else {
+                CheckedRun::default()
+            }
         }
 
-        fn clean(&self, script: &Script) -> Trial {
-            if script.seed == 61 { broken() } else { Trial::default() }
+        fn run_clean(&self, script: &Script) -> CheckedRun {
+            if script.seed == 61 { failed_run() } else { CheckedRun::default() }
         }
 
-        fn fates(&self, _: &Script) -> Vec<FateOf> {
+        fn message_faults(&self, _: &Script) -> Vec<FateOf> {
             Vec::new()
         }
     }
 
-    fn hunt(seeds_max: u64) -> Hunt<'static> {
-        let row = catalogue::row("R10").expect("it is there");
-        let swarms = Hunt::profiles_for(row).into_iter().map(Swarm::new).collect();
-        Hunt { row, swarms, seeds_max, jobs: 2, replays_max: 2_000 }
+    fn search(seeds_max: u64) -> MutantSearch<'static> {
+        let bug = catalogue::find("R10").expect("it is there");
+        let swarms = MutantSearch::profiles_for(bug).into_iter().map(Swarm::new).collect();
+        MutantSearch { bug, swarms, seeds_max, jobs: 2, replays_max: 2_000 }
     }
 
     #[test]
-    fn kill_fails_with_the_bug_and_passes_without() {
-        let Hunted::Killed(kill, shrunk) = hunt(200).run(&Fake) else { panic!("it is found") };
-        assert_eq!(kill.found, Found::Seed { profile: Profile::Disk, seed: 62 });
+    fn kill_requires_passing_clean_run() {
+        let SearchOutcome::Killed(kill, shrunk) = search(200).run(&FakeRunner) else {
+            panic!("it is found")
+        };
+        assert_eq!(kill.source, KillSource::Seed { profile: Profile::Disk, seed: 62 });
         // 50 of each profile, 50 of safety, and 62 - 50 of disk.
         assert_eq!(kill.seeds_tried, 300 + 50 + 12);
-        assert_eq!((kill.left.calls, shrunk.events()), (0, 0));
+        assert_eq!((kill.shrunk_size.calls, shrunk.event_count()), (0, 0));
     }
 
     #[test]
-    fn seeds_that_fail_without_the_bug_too_are_told() {
-        let hunted = hunt(61).run(&Fake);
-        let dirty = vec![(Profile::Disk, 61)];
-        assert_eq!(hunted, Hunted::Survived { seeds_tried: 6 * 61, dirty });
+    fn reports_baseline_failures() {
+        let outcome = search(61).run(&FakeRunner);
+        let baseline_failures = vec![(Profile::Disk, 61)];
+        assert_eq!(outcome, SearchOutcome::Survived { seeds_tried: 6 * 61, baseline_failures });
     }
 }

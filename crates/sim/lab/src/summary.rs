@@ -5,9 +5,9 @@ use std::fmt;
 use synod_record::{Fault, Keep, LinkState, Operator, Script, Violation};
 
 /// Microseconds as seconds.
-pub(crate) struct Seconds(pub(crate) u64);
+pub(crate) struct DisplaySeconds(pub(crate) u64);
 
-impl fmt::Display for Seconds {
+impl fmt::Display for DisplaySeconds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{:03} s", self.0 / 1_000_000, self.0 / 1000 % 1000)
     }
@@ -17,19 +17,19 @@ impl fmt::Display for Seconds {
 const FAULTS_MAX: usize = 8;
 
 /// What happened, in one line: the faults in order, then what they led to.
-pub(crate) fn tell(script: &Script, violation: &Violation) -> String {
+pub(crate) fn summarize(script: &Script, violation: &Violation) -> String {
     let mut parts: Vec<String> = script
         .faults
         .iter()
         .take(FAULTS_MAX)
-        .map(|fault| format!("at {} {}", Seconds(fault.at_us), clause(&fault.what)))
+        .map(|fault| format!("at {} {}", DisplaySeconds(fault.at_us), describe_fault(&fault.what)))
         .collect();
     if script.faults.len() > FAULTS_MAX {
         parts.push(format!("{} more faults", script.faults.len() - FAULTS_MAX));
     }
     if !script.fates.is_empty() {
-        let lost = script.fates.iter().filter(|fate| {
-            let synod_record::Fate::Arrives { after_us } = &fate.fate;
+        let lost = script.fates.iter().filter(|message_fault| {
+            let synod_record::Fate::Arrives { after_us } = &message_fault.fate;
             after_us.is_empty()
         });
         let lost = lost.count();
@@ -39,11 +39,11 @@ pub(crate) fn tell(script: &Script, violation: &Violation) -> String {
     parts.join("; ")
 }
 
-fn clause(fault: &Fault) -> String {
+fn describe_fault(fault: &Fault) -> String {
     match fault {
         Fault::ClockJump { member, by_us } => {
             let sign = if *by_us < 0 { "back" } else { "ahead" };
-            format!("n{member}'s clock jumps {} {sign}", Seconds(by_us.unsigned_abs()))
+            format!("n{member}'s clock jumps {} {sign}", DisplaySeconds(by_us.unsigned_abs()))
         }
         Fault::Cloned { member } => format!("n{member} is cloned"),
         Fault::Forced { member, .. } => format!("a new cluster is forced from n{member}"),
@@ -57,13 +57,13 @@ fn clause(fault: &Fault) -> String {
                 Keep::Prefix => "keeps the first of what is not synced",
                 Keep::Subset => "keeps some of what is not synced",
             };
-            format!("n{member} crashes for {} and {kept}", Seconds(*down_us))
+            format!("n{member} crashes for {} and {kept}", DisplaySeconds(*down_us))
         }
         Fault::DiskFull { member, for_us, .. } => {
-            format!("n{member}'s disk is full for {}", Seconds(*for_us))
+            format!("n{member}'s disk is full for {}", DisplaySeconds(*for_us))
         }
         Fault::DiskStuck { member, for_us } => {
-            format!("n{member}'s disk is stuck for {}", Seconds(*for_us))
+            format!("n{member}'s disk is stuck for {}", DisplaySeconds(*for_us))
         }
         Fault::DiskSwap { first, second } => format!("n{first} and n{second} swap disks"),
         Fault::DiskSyncError { member, is_kept: true, .. } => {
@@ -72,7 +72,7 @@ fn clause(fault: &Fault) -> String {
         Fault::DiskSyncError { member, .. } => format!("n{member}'s sync fails"),
         Fault::FaultyClient { trick } => format!("a faulty client {trick}"),
         Fault::Forged { member, for_us } => {
-            format!("n{member} takes all others for other ones for {}", Seconds(*for_us))
+            format!("n{member} takes all others for other ones for {}", DisplaySeconds(*for_us))
         }
         Fault::Lie { member, lie, .. } => format!("n{member} {lie}"),
         Fault::Link { from, to, state, for_us } => {
@@ -81,17 +81,19 @@ fn clause(fault: &Fault) -> String {
                 LinkState::Cut => "cut",
                 LinkState::Slow { .. } => "slow",
             };
-            format!("n{from}->n{to} is {state} for {}", Seconds(*for_us))
+            format!("n{from}->n{to} is {state} for {}", DisplaySeconds(*for_us))
         }
-        Fault::Operator(operator) => operated(operator),
+        Fault::Operator(operator) => describe_operator_action(operator),
         Fault::Partition { groups, for_us } => {
             let group = |members: &Vec<u32>| {
                 members.iter().map(|member| format!("n{member}")).collect::<String>()
             };
             let groups: Vec<String> = groups.iter().map(group).collect();
-            format!("{} apart for {}", groups.join(" | "), Seconds(*for_us))
+            format!("{} apart for {}", groups.join(" | "), DisplaySeconds(*for_us))
         }
-        Fault::Pause { member, for_us } => format!("n{member} pauses for {}", Seconds(*for_us)),
+        Fault::Pause { member, for_us } => {
+            format!("n{member} pauses for {}", DisplaySeconds(*for_us))
+        }
         Fault::PutBack { member, .. } => format!("n{member} comes back with its old copy"),
         Fault::Reborn { member, .. } => format!("n{member} comes back with an empty disk"),
         Fault::Rot { member, is_unreadable: true, .. } => {
@@ -107,13 +109,13 @@ fn clause(fault: &Fault) -> String {
         Fault::SegmentLost { member, .. } => format!("n{member} lost a file of its log"),
         Fault::SnapshotRot { member, .. } => format!("n{member}'s newest snapshot rots"),
         Fault::TimerStarvation { member, late_us, .. } => {
-            format!("n{member}'s timers are {} late", Seconds(*late_us))
+            format!("n{member}'s timers are {} late", DisplaySeconds(*late_us))
         }
         Fault::Wipe { member } => format!("n{member} loses its disk"),
     }
 }
 
-fn operated(operator: &Operator) -> String {
+fn describe_operator_action(operator: &Operator) -> String {
     match operator {
         Operator::Add => "a member is added".into(),
         Operator::Rekey { member } => format!("n{member} gets a new key"),

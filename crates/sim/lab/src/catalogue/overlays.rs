@@ -5,30 +5,31 @@ use std::sync::LazyLock;
 
 use synod_overlay::{Overlay, read_all};
 
-use super::{Row, Tier};
+use super::{BugTier, KnownBug};
 
 /// Read once, from the tree that this was built from: the catalogue is for people with a checkout.
 static OVERLAYS: LazyLock<Vec<Overlay>> = LazyLock::new(|| {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("overlays");
-    read_all(&folder).unwrap_or_else(|error| panic!("{error}"))
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("overlays");
+    read_all(&dir).unwrap_or_else(|error| panic!("{error}"))
 });
 
-static ROWS: LazyLock<Vec<Row>> = LazyLock::new(|| OVERLAYS.iter().map(row).collect());
+static BUGS: LazyLock<Vec<KnownBug>> =
+    LazyLock::new(|| OVERLAYS.iter().map(bug_from_overlay).collect());
 
-pub(super) fn rows() -> &'static [Row] {
-    &ROWS
+pub(super) fn all() -> &'static [KnownBug] {
+    &BUGS
 }
 
-fn row(overlay: &'static Overlay) -> Row {
+fn bug_from_overlay(overlay: &'static Overlay) -> KnownBug {
     let tier = match overlay.tier {
-        'E' => Tier::Easy,
-        'H' => Tier::Hard,
-        _ => Tier::Medium,
+        'E' => BugTier::Easy,
+        'H' => BugTier::Hard,
+        _ => BugTier::Medium,
     };
-    Row {
+    KnownBug {
         id: &overlay.id,
         tier,
-        what: &overlay.what,
+        description: &overlay.what,
         oracles: &overlay.oracles,
         source: &overlay.source,
         inapplicable: overlay.harmless.as_deref(),

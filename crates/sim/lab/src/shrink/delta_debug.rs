@@ -2,10 +2,7 @@
 
 /// Takes out what is not needed for `still_fails` to hold: first everything, then halves, quarters,
 /// and so on down to single items.
-pub(super) fn remove_needless<T: Clone>(
-    items: &[T],
-    mut still_fails: impl FnMut(&[T]) -> bool,
-) -> Vec<T> {
+pub(super) fn minimize<T: Clone>(items: &[T], mut still_fails: impl FnMut(&[T]) -> bool) -> Vec<T> {
     let mut kept = items.to_vec();
     let mut size = kept.len();
     while size > 0 {
@@ -29,10 +26,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_needed_items_of_a_thousand_are_found() {
+    fn keeps_only_required_items() {
         let items: Vec<u32> = (0..1000).collect();
         let mut tests = 0;
-        let kept = remove_needless(&items, |candidate| {
+        let kept = minimize(&items, |candidate| {
             tests += 1;
             candidate.contains(&17) && candidate.contains(&803)
         });
@@ -41,7 +38,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_left_where_nothing_is_needed() {
-        assert!(remove_needless(&[1, 2, 3], |_| true).is_empty());
+    fn removes_all_if_none_required() {
+        assert!(minimize(&[1, 2, 3], |_| true).is_empty());
     }
 }

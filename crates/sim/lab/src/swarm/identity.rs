@@ -2,23 +2,23 @@
 
 use synod_record::{Fault, Operator};
 
-use super::timeline::Timeline;
-use crate::dice::Dice;
+use super::timeline::FaultTimeline;
+use crate::rng::ScriptRng;
 
 /// Places some, over the whole script and beside everything else.
-pub(super) fn place(timeline: &mut Timeline<'_>, dice: &mut Dice) {
-    let (unit, end) = (timeline.setting.unit_us, timeline.setting.duration_us);
-    for _ in 0..dice.between(1, 6) {
-        let (at, member) = (dice.between(unit * 2, end - unit), timeline.member(dice));
-        let for_us = timeline.span(5, 600, dice);
+pub(super) fn schedule(timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) {
+    let (unit, end) = (timeline.config.unit_us, timeline.config.duration_us);
+    for _ in 0..rng.uniform(1, 6) {
+        let (at, member) = (rng.uniform(unit * 2, end - unit), timeline.pick_member(rng));
+        let for_us = timeline.sample_duration(5, 600, rng);
         let kinds = [0, 1, 1, 2, 2];
-        match dice.pick(&kinds) {
+        match rng.pick(&kinds) {
             0 if timeline.members.len() > 2 => {
-                timeline.operate(at, Operator::Remove { member });
+                timeline.add_operator_action(at, Operator::Remove { member });
                 // Nobody gets its id again.
                 timeline.members.retain(|other| *other != member);
-                for _ in 0..dice.between(1, 3) {
-                    let later = timeline.span(50, 1_500, dice);
+                for _ in 0..rng.uniform(1, 3) {
+                    let later = timeline.sample_duration(50, 1_500, rng);
                     timeline.add(at + for_us + later, Fault::Comeback { member });
                 }
             }

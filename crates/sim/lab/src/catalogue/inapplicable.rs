@@ -1,11 +1,11 @@
 //! Bugs of mechanisms that Synod does not have.
 
-use super::{Row, absent, medium};
+use super::{KnownBug, medium, not_applicable};
 
 const NO_LEASE_READS: &str = "no read is answered from a lease";
 
-pub(super) const ROWS: &[Row] = &[
-    absent(
+pub(super) const BUGS: &[KnownBug] = &[
+    not_applicable(
         medium(
             "R27",
             "L",
@@ -14,7 +14,7 @@ pub(super) const ROWS: &[Row] = &[
         ),
         NO_LEASE_READS,
     ),
-    absent(
+    not_applicable(
         medium(
             "R28",
             "L",
@@ -23,11 +23,11 @@ pub(super) const ROWS: &[Row] = &[
         ),
         NO_LEASE_READS,
     ),
-    absent(
+    not_applicable(
         medium("R29", "L", "a lease knows no bound on the drift of clocks", "tikv #964"),
         NO_LEASE_READS,
     ),
-    absent(
+    not_applicable(
         medium(
             "R49",
             "L",

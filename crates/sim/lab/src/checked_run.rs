@@ -7,19 +7,19 @@ use synod_world::{Recording, Run, run};
 
 /// What came of running a script once.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Trial {
+pub struct CheckedRun {
     /// What must not have happened, if something did.
     pub violation: Option<Violation>,
     /// Folded over everything that happened: equal for equal runs.
     pub hash: u64,
     /// How much happened.
-    pub figures: Figures,
+    pub stats: RunCounters,
 }
 
 /// How much happened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub struct Figures {
+pub struct RunCounters {
     /// Inputs that members took.
     pub steps: u64,
     pub messages: u64,
@@ -33,7 +33,7 @@ pub struct Figures {
     pub unknown: u64,
 }
 
-impl Figures {
+impl RunCounters {
     /// Adds another run's.
     pub fn add(&mut self, other: &Self) {
         self.steps += other.steps;
@@ -47,13 +47,13 @@ impl Figures {
 
 /// Runs a script once, with all oracles watching.
 #[must_use]
-pub fn try_script(script: &Script) -> Trial {
+pub fn check_script(script: &Script) -> CheckedRun {
     run_script(script, Recording::Off).0
 }
 
 /// Runs a script once, with all oracles watching, and keeps its story if told to.
 #[must_use]
-pub fn run_script(script: &Script, recording: Recording) -> (Trial, Run) {
+pub fn run_script(script: &Script, recording: Recording) -> (CheckedRun, Run) {
     let mut oracles = Oracles::new(script);
     let run = run(script, &mut oracles, recording);
     // The world of PBFT has its own oracles, and leaves no store to scan.
@@ -62,7 +62,7 @@ pub fn run_script(script: &Script, recording: Recording) -> (Trial, Run) {
     } else {
         oracles.finish(&run.end)
     };
-    let figures = Figures {
+    let stats = RunCounters {
         steps: run.stats.steps,
         messages: run.stats.messages,
         calls: run.stats.calls,
@@ -72,5 +72,5 @@ pub fn run_script(script: &Script, recording: Recording) -> (Trial, Run) {
     };
     // What the run itself ended with came first; the end it then has is that of an ended run.
     let violation = run.violation.clone().or(verdict.violation);
-    (Trial { violation, hash: run.trace_hash, figures }, run)
+    (CheckedRun { violation, hash: run.trace_hash, stats }, run)
 }

@@ -1,0 +1,187 @@
+//! Sizes, times and rates of a seed.
+
+use synod_record::{ClockDials, DiskDials, NetworkDials, Tuning};
+
+use super::SeedConfig;
+use crate::rng::ScriptRng;
+use crate::{FaultClass, Profile};
+
+/// The feature level that brings streams.
+const STREAMS_LEVEL: u32 = 4;
+
+/// The members' sizes and times. Each size is tiny in some seeds: what happens once in a gigabyte
+/// in production shall happen many times per run.
+pub(super) fn tuning(config: &SeedConfig, rng: &mut ScriptRng) -> Tuning {
+    let unit = config.unit_us;
+    let snapshot_percent = match config.profile {
+        Profile::Disk | Profile::Storage => 85,
+        Profile::Membership => 70,
+        Profile::Snapshots => 100,
+        Profile::Streams => 85,
+        _ => 50,
+    };
+    let snapshot_after_bytes =
+        if rng.percent(snapshot_percent) { rng.log_uniform(1 << 10, 32 << 10) } else { 1 << 24 };
+    let append_bytes_max = if rng.percent(40) { rng.log_uniform_u32(1, 1 << 10) } else { 64 << 10 };
+    let in_flight_max =
+        if rng.percent(50) { rng.uniform_u32(1, 4) } else { rng.uniform_u32(8, 64) };
+    let uncommitted_bytes_max =
+        if rng.percent(15) { rng.log_uniform_u32(256, 8 << 10) } else { 1 << 20 };
+    let history_revisions = match config.profile {
+        // So short that a snapshot brings less history than a member's watchers have missed.
+        Profile::Snapshots if rng.percent(60) => rng.log_uniform(4, 32),
+        _ if rng.percent(30) => rng.log_uniform(16, 512),
+        _ => 100_000,
+    };
+    // Who asks again before the queue before it is done makes the queue longer: with one entry
+    // under way at a time, patience is needed.
+    let is_low_throughput = in_flight_max < 8 || append_bytes_max < 1 << 10;
+    let client_timeout = if is_low_throughput { rng.uniform(5, 15) } else { rng.uniform(1, 10) };
+    // Clients that lose their sessions may not have anything done twice, nor believe it undone.
+    let sessions_max = if rng.percent(15) { config.clients / 2 + 1 } else { 0 };
+    let session_idle_us = if rng.percent(15) { unit * rng.uniform(2, 20) } else { 0 };
+    let limits_replay = config.profile == Profile::Storage && rng.percent(50);
+    let replay_bytes_max = if limits_replay { rng.log_uniform_u32(1, 8 << 10) } else { 0 };
+    let (feature_level, upgraded_us, record_file_bytes) = match config.profile {
+        _ if config.has_streams => stream_params(config, rng),
+        // A new cluster has no conditional revokes.
+        Profile::Keyspace => (STREAMS_LEVEL, 0, 0),
+        _ => (0, 0, 0),
+    };
+    let small_retention_percent = if config.profile == Profile::Snapshots { 100 } else { 60 };
+    Tuning {
+        election_timeout_us: unit,
+        heartbeat_us: unit / rng.uniform(3, 10),
+        segment_bytes: rng.log_uniform_u32(4 << 10, 64 << 10),
+        snapshot_after_bytes,
+        snapshot_chunk_bytes: rng.log_uniform_u32(64, 8 << 10),
+        append_bytes_max,
+        in_flight_max,
+        kept_bytes_max: if rng.percent(small_retention_percent) {
+            rng.log_uniform_u32(1, 4 << 10)
+        } else {
+            1 << 20
+        },
+        uncommitted_bytes_max,
+        history_revisions,
+        sessions_max,
+        session_idle_us,
+        replay_bytes_max,
+        client_timeout_us: unit * client_timeout,
+        wait_max_us: 0,
+        clients_stay_near: false,
+        feature_level,
+        upgraded_us,
+        record_file_bytes,
+    }
+}
+
+/// The feature level, when the last member of the release before is gone, and how long files of records are.
+fn stream_params(config: &SeedConfig, rng: &mut ScriptRng) -> (u32, u64, u32) {
+    let upgraded_us = if rng.percent(25) { rng.uniform(0, config.duration_us / 2) } else { 0 };
+    let record_file_bytes = if rng.percent(80) { rng.log_uniform_u32(256, 8 << 10) } else { 0 };
+    (STREAMS_LEVEL, upgraded_us, record_file_bytes)
+}
+
+/// The network. Delays stay well below the election timeout, or nobody is ever elected.
+pub(super) fn network(config: &SeedConfig, rng: &mut ScriptRng) -> NetworkDials {
+    let delay_min_us = rng.log_uniform(20, 1_000).min(config.unit_us / 50);
+    let is_paxos = config.profile == Profile::Paxos;
+    let delay_mean_us = match rng.uniform(0, 9) {
+        // What belongs to one attempt arrives in the next.
+        0..=3 if is_paxos => rng.log_uniform(config.unit_us / 20, config.unit_us / 8),
+        _ if is_paxos => rng.log_uniform(50, config.unit_us / 20),
+        0 | 1 => 0,
+        2..=6 => rng.log_uniform(50, 2_000),
+        _ => rng.log_uniform(500, config.unit_us / 20),
+    };
+    let has_loss = config.has(FaultClass::Loss);
+    let damages_chunks = config.profile == Profile::Snapshots;
+    let has_duplicates = config.has(FaultClass::Duplicate);
+    let zones_max = rng.uniform_u32(2, 3);
+    let has_zones = rng.percent(15);
+    let (zones, client_zones, zone_delay_us) = if has_zones {
+        let zone = |_| rng.uniform_u32(0, zones_max - 1);
+        let all: Vec<u32> = (0..config.members + config.clients).map(zone).collect();
+        let (zones, client_zones) = all.split_at(config.members as usize);
+        let delay = |rng: &mut ScriptRng, from, to| {
+            if from == to { 0 } else { rng.log_uniform(100, config.unit_us / 15) }
+        };
+        let rows = (0..zones_max)
+            .map(|from| (0..zones_max).map(|to| delay(rng, from, to)).collect::<Vec<u64>>());
+        (zones.to_vec(), client_zones.to_vec(), rows.collect())
+    } else {
+        (Vec::new(), Vec::new(), Vec::new())
+    };
+    NetworkDials {
+        delay_min_us,
+        delay_mean_us,
+        loss_ppm: rate(
+            has_loss,
+            if damages_chunks { 20 } else { 80 },
+            if is_paxos { 700_000 } else { 300_000 },
+            rng,
+        ),
+        duplicate_ppm: rate(has_duplicates, 70, 500_000, rng),
+        replay_ppm: rate(has_duplicates, 70, 300_000, rng),
+        corrupt_ppm: rate(has_loss, 30, 50_000, rng),
+        chunk_damage_ppm: rate(has_loss && damages_chunks, 95, 300_000, rng),
+        zones,
+        zone_delay_us,
+        client_zones,
+    }
+}
+
+pub(super) fn disk(config: &SeedConfig, rng: &mut ScriptRng) -> DiskDials {
+    let is_slow = rng.percent(30);
+    let is_paxos = config.profile == Profile::Paxos;
+    let sync_mean_us = if is_paxos {
+        rng.log_uniform(50, config.unit_us / if is_slow { 5 } else { 15 })
+    } else if is_slow {
+        config.unit_us / 20
+    } else {
+        rng.log_uniform(50, 3_000)
+    };
+    let is_hdd = config.profile == Profile::Storage && rng.percent(40);
+    DiskDials {
+        // 10 ms, and with the slow ones a second, but no more than elections bear.
+        sync_min_us: if is_hdd {
+            (config.unit_us / 8).min(10_000)
+        } else {
+            rng.log_uniform(20, 500)
+        },
+        sync_mean_us,
+        slow_ppm: rate(
+            config.has(FaultClass::Disk),
+            60,
+            if is_paxos { 2_000 } else { 50_000 },
+            rng,
+        ),
+        capacity_bytes: 0,
+    }
+}
+
+/// The clocks: offsets of seconds, and speeds that differ by up to a twentieth; by up to a half in
+/// some seeds that ask for safety only, since no answer may be wrong whatever clocks do.
+pub(super) fn clock(config: &SeedConfig, rng: &mut ScriptRng) -> ClockDials {
+    if !config.has(FaultClass::Clock) {
+        return ClockDials::default();
+    }
+    let signed = |rng: &mut ScriptRng, max: u64| {
+        let drawn = i64::try_from(rng.uniform(0, max)).expect("a few seconds");
+        if rng.percent(50) { -drawn } else { drawn }
+    };
+    let offset_us = (0..config.members).map(|_| signed(rng, 10_000_000)).collect();
+    let has_extreme_drift = config.profile == Profile::Safety && rng.percent(25);
+    let max = if has_extreme_drift { 500_000 } else { 50_000 };
+    let rate = |rng: &mut ScriptRng| i32::try_from(signed(rng, max)).expect("at most a half");
+    let rate_ppm = (0..config.members).map(|_| rate(rng)).collect();
+    ClockDials { offset_us, rate_ppm }
+}
+
+/// A rate of zero, or of any magnitude up to `most`.
+fn rate(is_enabled: bool, percent: u32, max: u32, rng: &mut ScriptRng) -> u32 {
+    let drawn =
+        if rng.percent(70) { rng.log_uniform_u32(500, max) } else { rng.uniform_u32(max / 2, max) };
+    if rng.percent(percent) && is_enabled { drawn } else { 0 }
+}
