@@ -215,8 +215,10 @@ mod tests {
     #[test]
     fn every_command_of_the_manual_is_understood() {
         let commands = synod_manual::commands_of("cargo xtask");
-        let refused: Vec<_> =
-            commands.iter().filter_map(synod_manual::Command::refusal::<super::Cli>).collect();
+        let refused: Vec<_> = commands
+            .iter()
+            .filter_map(synod_manual::DocCommand::parse_error::<super::Cli>)
+            .collect();
         assert!(refused.is_empty(), "{}", refused.join("\n"));
     }
 }

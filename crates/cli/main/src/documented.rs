@@ -1,7 +1,7 @@
 //! The manual against the command line.
 
 use clap::CommandFactory;
-use synod_manual::Page;
+use synod_manual::DocPage;
 
 use crate::Cli;
 
@@ -10,13 +10,14 @@ fn every_command_of_the_manual_is_understood() {
     let commands = synod_manual::commands_of("synod");
     // `main` tells the shim apart before it reads the command line.
     let commands = commands.iter().filter(|command| command.words[1..] != ["shim"]);
-    let refused: Vec<String> = commands.filter_map(synod_manual::Command::refusal::<Cli>).collect();
+    let refused: Vec<String> =
+        commands.filter_map(synod_manual::DocCommand::parse_error::<Cli>).collect();
     assert!(refused.is_empty(), "{}", refused.join("\n"));
 }
 
 #[test]
 fn every_command_has_its_line_in_the_manual() {
-    let page = Page::read("docs/cli.md");
+    let page = DocPage::read("docs/cli.md");
     let mut cli = Cli::command();
     cli.build();
     let visible = cli.get_subcommands().filter(|command| !command.is_hide_set());

@@ -4,63 +4,63 @@ use clap::error::{ContextKind, ErrorKind};
 use clap::{Error, Parser};
 
 #[derive(Clone, Debug)]
-pub struct Command {
+pub struct DocCommand {
     /// File and line of its block.
-    pub place: String,
+    pub location: String,
     /// The program and its arguments.
     pub words: Vec<String>,
     /// It stands within a sentence, where it may lack arguments.
-    pub is_mention: bool,
+    pub is_inline: bool,
 }
 
-impl Command {
+impl DocCommand {
     /// The command with `program`, such as `cargo xtask`, as its first word, if it runs that.
     #[must_use]
-    pub fn of(&self, program: &str) -> Option<Self> {
+    pub fn for_program(&self, program: &str) -> Option<Self> {
         let start: Vec<&str> = program.split(' ').collect();
-        let (own, arguments) = self.words.split_at_checked(start.len())?;
+        let (prefix, arguments) = self.words.split_at_checked(start.len())?;
         let words = [program.to_owned()].into_iter().chain(arguments.iter().cloned()).collect();
-        (own == start).then(|| Self { words, ..self.clone() })
+        (prefix == start).then(|| Self { words, ..self.clone() })
     }
 
     /// Why the parser does not take it. Words in capitals and variables stand for any value.
     #[must_use]
-    pub fn refusal<P: Parser>(&self) -> Option<String> {
+    pub fn parse_error<P: Parser>(&self) -> Option<String> {
         let mut words = self.words.clone();
         words.retain(|word| !["...", "…"].contains(&word.as_str()));
-        let mut may_lack = self.is_mention;
+        let mut may_be_incomplete = self.is_inline;
         loop {
             let error = P::try_parse_from(&words).err()?;
             // The parser stops at the first value that it refuses, so the rest is tried without that.
-            if let Some(at) = placeholder(&error, &words) {
-                let start = if words[at - 1].starts_with('-') && !words[at].starts_with('-') {
-                    at - 1
+            if let Some(index) = placeholder_index(&error, &words) {
+                let start = if words[index - 1].starts_with('-') && !words[index].starts_with('-') {
+                    index - 1
                 } else {
-                    at
+                    index
                 };
-                words.drain(start..=at);
-                may_lack = true;
+                words.drain(start..=index);
+                may_be_incomplete = true;
                 continue;
             }
             let reason = error.to_string();
             let reason = reason.lines().next().unwrap_or_default();
             let is_help =
                 matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion);
-            let is_fine = is_help || (may_lack && is_incomplete(&error));
+            let is_fine = is_help || (may_be_incomplete && is_incomplete(&error));
             return (!is_fine)
-                .then(|| format!("{}: `{}`: {reason}", self.place, self.words.join(" ")));
+                .then(|| format!("{}: `{}`: {reason}", self.location, self.words.join(" ")));
         }
     }
 }
 
 /// The position of the word that was refused, if it only stands for a value.
-fn placeholder(error: &Error, words: &[String]) -> Option<usize> {
+fn placeholder_index(error: &Error, words: &[String]) -> Option<usize> {
     let value =
         error.get(ContextKind::InvalidValue).or(error.get(ContextKind::InvalidSubcommand))?;
     let value = value.to_string();
     let is_capitals = value.contains(char::is_uppercase) && !value.contains(char::is_lowercase);
-    let at = words.iter().skip(1).position(|word| word.contains(&value))?;
-    (is_capitals || value.contains('$')).then_some(at + 1)
+    let index = words.iter().skip(1).position(|word| word.contains(&value))?;
+    (is_capitals || value.contains('$')).then_some(index + 1)
 }
 
 fn is_incomplete(error: &Error) -> bool {
@@ -83,8 +83,8 @@ mod tests {
     }
 
     #[test]
-    fn only_a_mention_may_lack_arguments() {
-        for (line, is_mention, is_refused) in [
+    fn only_inline_commands_may_omit_arguments() {
+        for (line, is_inline, is_rejected) in [
             ("x --port 1", false, false),
             ("x --port PORT", false, false),
             ("x --port $port", false, false),
@@ -97,8 +97,8 @@ mod tests {
             ("x --port", true, false),
         ] {
             let words = line.split(' ').map(str::to_owned).collect();
-            let command = Command { place: String::new(), words, is_mention };
-            assert_eq!(command.refusal::<Cli>().is_some(), is_refused, "{line}");
+            let command = DocCommand { location: String::new(), words, is_inline };
+            assert_eq!(command.parse_error::<Cli>().is_some(), is_rejected, "{line}");
         }
     }
 }

@@ -9,8 +9,8 @@ mod shell;
 
 use std::path::{Path, PathBuf};
 
-pub use command::Command;
-pub use page::{Code, Page};
+pub use command::DocCommand;
+pub use page::{CodeSnippet, DocPage};
 
 /// The top of the repository that this crate was built in.
 #[must_use]
@@ -33,8 +33,8 @@ pub fn files(extension: &str) -> Vec<PathBuf> {
 }
 
 #[must_use]
-pub fn pages() -> Vec<Page> {
-    files("md").iter().map(Page::read).collect()
+pub fn pages() -> Vec<DocPage> {
+    files("md").iter().map(DocPage::read).collect()
 }
 
 /// The commands of all pages that begin with these words.
@@ -42,9 +42,10 @@ pub fn pages() -> Vec<Page> {
 /// # Panics
 /// When there is none: a check of them would prove nothing.
 #[must_use]
-pub fn commands_of(program: &str) -> Vec<Command> {
+pub fn commands_of(program: &str) -> Vec<DocCommand> {
     let all = pages().into_iter().flat_map(|page| page.commands());
-    let commands: Vec<Command> = all.filter_map(|command| command.of(program)).collect();
+    let commands: Vec<DocCommand> =
+        all.filter_map(|command| command.for_program(program)).collect();
     assert!(!commands.is_empty(), "no page has a command of {program}");
     commands
 }

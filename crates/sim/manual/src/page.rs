@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 
 use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag, TagEnd};
 
-use crate::{Command, repository, shell};
+use crate::{DocCommand, repository, shell};
 
 /// A page, as GitHub shows it.
 #[derive(Clone, Debug)]
-pub struct Page {
+pub struct DocPage {
     /// As seen from the repository's top.
     pub path: PathBuf,
     /// Its Markdown.
@@ -19,16 +19,16 @@ pub struct Page {
 
 /// A code block, or code within a line.
 #[derive(Clone, Debug)]
-pub struct Code {
+pub struct CodeSnippet {
     /// File and line.
-    pub place: String,
+    pub location: String,
     /// What follows a block's opening fence; `None` within a line.
     pub language: Option<String>,
     /// Without its fences or backticks.
     pub text: String,
 }
 
-impl Page {
+impl DocPage {
     /// # Panics
     /// When there is no such page.
     pub fn read(path: impl AsRef<Path>) -> Self {
@@ -42,7 +42,7 @@ impl Page {
     pub fn links(&self) -> Vec<(String, String)> {
         let link = |(event, range): (Event, Range<usize>)| match event {
             Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. }) => {
-                Some((self.place(&range), dest_url.into_string()))
+                Some((self.location(&range), dest_url.into_string()))
             }
             _ => None,
         };
@@ -66,10 +66,11 @@ impl Page {
 
     /// All its code, in order.
     #[must_use]
-    pub fn code(&self) -> Vec<Code> {
-        let (mut all, mut block) = (Vec::new(), None::<Code>);
+    pub fn code(&self) -> Vec<CodeSnippet> {
+        let (mut all, mut block) = (Vec::new(), None::<CodeSnippet>);
         for (event, range) in self.events() {
-            let code = |language, text| Code { place: self.place(&range), language, text };
+            let code =
+                |language, text| CodeSnippet { location: self.location(&range), language, text };
             match (event, &mut block) {
                 (Event::Code(text), _) => all.push(code(None, text.into_string())),
                 (Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(language))), _) => {
@@ -85,12 +86,12 @@ impl Page {
 
     /// The commands of its scripts, and those that it mentions within a line.
     #[must_use]
-    pub fn commands(&self) -> Vec<Command> {
-        let commands = |code: Code| {
-            let is_mention = code.language.is_none();
-            let script = if is_mention { Some(code.text.clone()) } else { code.script() };
+    pub fn commands(&self) -> Vec<DocCommand> {
+        let commands = |code: CodeSnippet| {
+            let is_inline = code.language.is_none();
+            let script = if is_inline { Some(code.text.clone()) } else { code.script() };
             let all = shell::commands(&script.unwrap_or_default()).into_iter();
-            all.map(move |words| Command { place: code.place.clone(), words, is_mention })
+            all.map(move |words| DocCommand { location: code.location.clone(), words, is_inline })
         };
         self.code().into_iter().flat_map(commands).collect()
     }
@@ -99,26 +100,26 @@ impl Page {
         Parser::new_ext(&self.text, Options::ENABLE_TABLES).into_offset_iter()
     }
 
-    fn place(&self, range: &Range<usize>) -> String {
+    fn location(&self, range: &Range<usize>) -> String {
         let line = self.text[..range.start].matches('\n').count() + 1;
         format!("{}:{line}", self.path.display())
     }
 }
 
-impl Code {
+impl CodeSnippet {
     /// What a reader types of it: all of an `sh` block, and what follows the prompts of a `console` block.
     #[must_use]
     pub fn script(&self) -> Option<String> {
         match self.language.as_deref()? {
             "sh" => Some(self.text.clone()),
-            "console" => Some(typed(&self.text)),
+            "console" => Some(console_input(&self.text)),
             _ => None,
         }
     }
 }
 
 /// A command goes on after a backslash, and within quotes.
-fn typed(session: &str) -> String {
+fn console_input(session: &str) -> String {
     let (mut script, mut command) = (String::new(), String::new());
     for line in session.lines() {
         let typed = if command.is_empty() { line.strip_prefix("$ ") } else { Some(line) };
@@ -132,24 +133,25 @@ fn typed(session: &str) -> String {
 }
 
 /// A heading's anchor by GitHub's rule. A repeated one gets a number.
-fn anchor(heading: &str, before: &[String]) -> String {
-    let kept = |c: &char| c.is_alphanumeric() || [' ', '-', '_'].contains(c);
-    let name = heading.to_lowercase().chars().filter(kept).collect::<String>().replace(' ', "-");
+fn anchor(heading: &str, existing: &[String]) -> String {
+    let is_allowed = |c: &char| c.is_alphanumeric() || [' ', '-', '_'].contains(c);
+    let name =
+        heading.to_lowercase().chars().filter(is_allowed).collect::<String>().replace(' ', "-");
     let numbered = (1..).map(|number| format!("{name}-{number}"));
     let mut names = std::iter::once(name.clone()).chain(numbered);
-    names.find(|name| !before.contains(name)).expect("numbers don't end")
+    names.find(|name| !existing.contains(name)).expect("numbers don't end")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn page(text: &str) -> Page {
-        Page { path: "a.md".into(), text: text.to_owned() }
+    fn page(text: &str) -> DocPage {
+        DocPage { path: "a.md".into(), text: text.to_owned() }
     }
 
     #[test]
-    fn anchors_are_those_of_github() {
+    fn anchors_match_github() {
         let page = page("# `[saga.NAME]`\n## Stop, then start\n## Stop, then start\n## 安装 Synod");
         assert_eq!(
             page.anchors(),
@@ -158,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn output_is_not_taken_for_commands() {
+    fn ignores_console_output() {
         let page =
             page("```console\n$ a '1\n2' \\\n  3\nb's output\n$ c\n```\n```text\nd\n```\n`e`");
         let words: Vec<_> = page.commands().into_iter().map(|command| command.words).collect();

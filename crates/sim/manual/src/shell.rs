@@ -11,7 +11,7 @@ const DIALECT: Dialect = Dialect {
 };
 
 /// Words after which a command begins.
-const BEFORE_A_COMMAND: [&str; 9] =
+const COMMAND_PREFIXES: [&str; 9] =
     ["!", "do", "else", "exec", "if", "sudo", "then", "until", "while"];
 
 /// The words of each command, without assignments before it and redirections.
@@ -20,7 +20,7 @@ pub(crate) fn commands(script: &str) -> Vec<Vec<String>> {
         let is_prefix = |word: &String| {
             let name = word.split_once('=').map(|(name, _)| name);
             let is_name = |name: &str| name.chars().all(|c| c.is_alphanumeric() || c == '_');
-            name.is_some_and(is_name) || BEFORE_A_COMMAND.contains(&word.as_str())
+            name.is_some_and(is_name) || COMMAND_PREFIXES.contains(&word.as_str())
         };
         let words = words.into_iter().skip_while(is_prefix);
         words.take_while(|word| !word.trim_start_matches('2').starts_with(['<', '>'])).collect()
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_are_found_within_loops_and_substitutions() {
+    fn finds_commands_in_loops_and_substitutions() {
         let script =
             "for n in 1; do X=1 a \"b c\" 2>log & done # it's d\nexport T=$(e --f) && g | h";
         let all: Vec<String> = commands(script).iter().map(|words| words.join("+")).collect();

@@ -7,59 +7,61 @@ use std::process;
 
 use regex_lite::Regex;
 use serde_json::Value;
-use synod_manual::{Code, Command, Page, commands_of, files, pages, repository};
+use synod_manual::{CodeSnippet, DocCommand, DocPage, commands_of, files, pages, repository};
 
 #[track_caller]
-fn expect_none(faults: impl IntoIterator<Item = String>) {
-    let faults: Vec<String> = faults.into_iter().collect();
-    assert!(faults.is_empty(), "\n{}", faults.join("\n"));
+fn assert_no_errors(errors: impl IntoIterator<Item = String>) {
+    let errors: Vec<String> = errors.into_iter().collect();
+    assert!(errors.is_empty(), "\n{}", errors.join("\n"));
 }
 
-fn all_code() -> Vec<Code> {
-    pages().iter().flat_map(Page::code).collect()
+fn all_code() -> Vec<CodeSnippet> {
+    pages().iter().flat_map(DocPage::code).collect()
 }
 
 #[test]
-fn every_link_leads_to_a_file_and_its_heading() {
-    let fault = |page: &Page, (place, target): (String, String)| {
+fn links_resolve() {
+    let check = |page: &DocPage, (location, target): (String, String)| {
         let (file, anchor) = target.split_once('#').unzip();
         let path = match file.unwrap_or(&target) {
             "" => page.path.clone(),
             file => page.path.with_file_name(file),
         };
-        let has = |anchor: &str| Page::read(&path).anchors().iter().any(|own| own == anchor);
-        let is_there = repository().join(&path).exists() && anchor.is_none_or(has);
-        (!is_there && !target.contains("://")).then(|| format!("{place}: nothing at {target}"))
+        let has = |anchor: &str| {
+            DocPage::read(&path).anchors().iter().any(|candidate| candidate == anchor)
+        };
+        let exists = repository().join(&path).exists() && anchor.is_none_or(has);
+        (!exists && !target.contains("://")).then(|| format!("{location}: nothing at {target}"))
     };
     for page in pages() {
-        expect_none(page.links().into_iter().filter_map(|link| fault(&page, link)));
+        assert_no_errors(page.links().into_iter().filter_map(|link| check(&page, link)));
     }
 }
 
 #[test]
-fn every_page_is_linked_from_the_readme() {
-    let links = Page::read("README.md").links();
+fn readme_links_every_page() {
+    let links = DocPage::read("README.md").links();
     let is_linked = |path: &Path| links.iter().any(|(_, target)| path == Path::new(target));
     let pages = files("md").into_iter().filter(|path| path.parent() == Some(Path::new("docs")));
-    expect_none(pages.filter(|path| !is_linked(path)).map(|path| path.display().to_string()));
+    assert_no_errors(pages.filter(|path| !is_linked(path)).map(|path| path.display().to_string()));
 }
 
 #[test]
-fn every_path_of_the_repository_that_is_named_exists() {
+fn mentioned_paths_exist() {
     let is_ours =
         Regex::new(r"^(\.ci|crates|docs|examples|fuzz|interop|packaging|xtask)/[\w./-]*$").unwrap();
-    let missing = |command: Command| {
+    let missing = |command: DocCommand| {
         let is_missing =
             |word: &String| is_ours.is_match(word) && !repository().join(word).exists();
         let word = command.words.into_iter().find(is_missing)?;
-        Some(format!("{}: there is no {word}", command.place))
+        Some(format!("{}: there is no {word}", command.location))
     };
-    expect_none(pages().iter().flat_map(Page::commands).filter_map(missing));
+    assert_no_errors(pages().iter().flat_map(DocPage::commands).filter_map(missing));
 }
 
 #[test]
-fn every_block_names_its_language_and_is_well_formed() {
-    let fault = |code: Code| {
+fn code_blocks_are_valid() {
+    let check = |code: CodeSnippet| {
         let error = match code.language.as_deref()? {
             "" => Some("the block names no language".to_owned()),
             "toml" if code.text.lines().any(|line| line.starts_with("app =")) => {
@@ -76,20 +78,20 @@ fn every_block_names_its_language_and_is_well_formed() {
                     .then(|| String::from_utf8_lossy(&shell.stderr).into_owned())
             }
         };
-        Some(format!("{}: {}", code.place, error?))
+        Some(format!("{}: {}", code.location, error?))
     };
-    expect_none(all_code().into_iter().filter_map(fault));
+    assert_no_errors(all_code().into_iter().filter_map(check));
 }
 
 #[test]
-fn cargo_is_given_packages_and_targets_that_exist() {
+fn cargo_packages_and_targets_exist() {
     let metadata = process::Command::new(env!("CARGO"))
         .args(["metadata", "--no-deps", "--offline", "--format-version", "1"])
         .current_dir(repository())
         .output();
     let metadata: Value = serde_json::from_slice(&metadata.expect("cargo runs").stdout).unwrap();
     let packages = metadata["packages"].as_array().unwrap();
-    let fault = |command: Command| {
+    let check = |command: DocCommand| {
         let values = |flag: &'static str| {
             command
                 .words
@@ -108,13 +110,13 @@ fn cargo_is_given_packages_and_targets_that_exist() {
         let missing = values("-p").filter(is_ours).find(|name| package(name).is_none());
         let missing = missing
             .or_else(|| values("--bench").chain(values("--test")).find(|name| !has_target(name)));
-        Some(format!("{}: cargo knows no {}", command.place, missing?))
+        Some(format!("{}: cargo knows no {}", command.location, missing?))
     };
-    expect_none(commands_of("cargo").into_iter().filter_map(fault));
+    assert_no_errors(commands_of("cargo").into_iter().filter_map(check));
 }
 
 #[test]
-fn every_variable_that_the_program_knows_is_on_the_page_of_the_command_line() {
+fn cli_page_lists_every_env_var() {
     let name = Regex::new(r"\bSYNOD_[A-Z0-9_]*[A-Z0-9]\b").unwrap();
     let names = |text: &str| -> BTreeSet<String> {
         name.find_iter(text).map(|found| found.as_str().to_owned()).collect()
@@ -122,7 +124,7 @@ fn every_variable_that_the_program_knows_is_on_the_page_of_the_command_line() {
     let in_file = |path: &Path| names(&fs::read_to_string(repository().join(path)).unwrap());
     let sources = ["rs", "py", "sh", "js"].into_iter().flat_map(files);
     let known: BTreeSet<String> = sources.flat_map(|path| in_file(&path)).collect();
-    let listed = names(&Page::read("docs/cli.md").text);
-    expect_none(known.difference(&listed).map(|name| format!("docs/cli.md lacks {name}")));
-    expect_none(listed.difference(&known).map(|name| format!("no code knows {name}")));
+    let listed = names(&DocPage::read("docs/cli.md").text);
+    assert_no_errors(known.difference(&listed).map(|name| format!("docs/cli.md lacks {name}")));
+    assert_no_errors(listed.difference(&known).map(|name| format!("no code knows {name}")));
 }

@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use synod_manual::{Code, Page};
+use synod_manual::{CodeSnippet, DocPage};
 
 use crate::home::Home;
 use crate::skipped::skipped;
@@ -17,7 +17,7 @@ fn the_tutorial_does_what_it_says() {
     let home = Home::new();
     home.run(["daemon", "start"]).expect_code(0);
     let script: String =
-        Page::read("docs/start.md").code().iter().filter_map(Code::script).collect();
+        DocPage::read("docs/start.md").code().iter().filter_map(CodeSnippet::script).collect();
     let script = script.replace(":8080", &format!(":{}", home.daemon_gateway_port()));
     let output = home.shell(&script);
     output.expect_code(0);
