@@ -1,7 +1,7 @@
 //! One run of one script.
 
 use serde::Serialize;
-use synod_oracle::{Oracles, Verdict};
+use synod_oracle::{OracleVerdict, Oracles};
 use synod_record::{Protocol, Script, Violation};
 use synod_world::{Recording, Run, run};
 
@@ -58,7 +58,7 @@ pub fn run_script(script: &Script, recording: Recording) -> (CheckedRun, Run) {
     let run = run(script, &mut oracles, recording);
     // The world of PBFT has its own oracles, and leaves no store to scan.
     let verdict = if script.protocol == Protocol::Pbft {
-        Verdict { violation: None, checked_partitions: 0, unknown_partitions: 0 }
+        OracleVerdict { violation: None, checked_partitions: 0, unknown_partitions: 0 }
     } else {
         oracles.finish(&run.end)
     };

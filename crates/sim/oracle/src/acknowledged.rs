@@ -8,86 +8,90 @@
 
 use synod_base::{LogIndex, LogPosition};
 
-use crate::cluster::Glimpse;
-use crate::oracle::{Context, Objection, Oracle, name_of};
-use crate::shadow::Shadow;
+use crate::cluster::MemberView;
+use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
+use crate::shadow::ShadowDisk;
 
 /// Compares what a restarted member holds with what it held.
 #[derive(Debug, Default)]
-pub(crate) struct Acknowledged;
+pub(crate) struct AcknowledgedOracle;
 
-impl Oracle for Acknowledged {
+impl Oracle for AcknowledgedOracle {
     const NAME: &'static str = "acknowledged";
 
-    fn glimpse(&mut self, cx: &Context<'_>, glimpse: &Glimpse<'_>) -> Result<(), Objection> {
-        if glimpse.before.is_some() {
+    fn check_member(
+        &mut self,
+        cx: &OracleContext<'_>,
+        view: &MemberView<'_>,
+    ) -> Result<(), OracleError> {
+        if view.before.is_some() {
             return Ok(());
         }
-        let Some(member) = cx.cluster.get(glimpse.member) else { return Ok(()) };
-        let flaw = if glimpse.is_damaged {
-            damaged(&member.shadow, glimpse)
+        let Some(member) = cx.cluster.get(view.member) else { return Ok(()) };
+        let problem = if view.is_damaged {
+            check_damaged(&member.shadow, view)
         } else {
-            undamaged(&member.shadow, glimpse)
+            check_undamaged(&member.shadow, view)
         };
-        match flaw {
+        match problem {
             None => Ok(()),
-            Some(flaw) => {
-                let what = format!("{} restarted {flaw}", name_of(glimpse.member));
-                Err(Objection::member(glimpse.member, what))
+            Some(problem) => {
+                let message = format!("{} restarted {problem}", member_name(view.member));
+                Err(OracleError::member(view.member, message))
             }
         }
     }
 }
 
-fn undamaged(shadow: &Shadow, glimpse: &Glimpse<'_>) -> Option<String> {
-    let (state, least) = (glimpse.state, shadow.least_last());
-    let doubt = shadow.durable.unknown;
-    let is_over = state.last >= doubt || shadow.may_be_certain();
-    if state.unknown < doubt && !is_over {
-        return Some(format!("without the doubt about entries up to {doubt} that was durable"));
+fn check_undamaged(shadow: &ShadowDisk, view: &MemberView<'_>) -> Option<String> {
+    let (state, min_last) = (view.state, shadow.min_recoverable_last());
+    let unknown = shadow.durable.unknown;
+    let is_resolved = state.last >= unknown || shadow.may_clear_unknown();
+    if state.unknown < unknown && !is_resolved {
+        return Some(format!("without the doubt about entries up to {unknown} that was durable"));
     }
     if is_contradicted(shadow, state.snapshot) {
         return None;
     }
-    if state.last.index < least.index {
-        return Some(format!("with a log up to {}, but {least} was durable", state.last));
+    if state.last.index < min_last.index {
+        return Some(format!("with a log up to {}, but {min_last} was durable", state.last));
     }
     if state.last.index < shadow.acked.index {
         return Some(format!("with {}, but it had acknowledged {}", state.last, shadow.acked));
     }
-    first_other(shadow, glimpse, least.index)
+    first_mismatch(shadow, view, min_last.index)
 }
 
 /// Whether the durable log has another entry where the snapshot ends. Power was lost when the
 /// snapshot had its name and the log was not told yet. What a snapshot covers is committed, so
 /// nothing of the log from there on ever was: it has to give way.
-fn is_contradicted(shadow: &Shadow, snapshot: LogPosition) -> bool {
+fn is_contradicted(shadow: &ShadowDisk, snapshot: LogPosition) -> bool {
     shadow.durable.term_at(snapshot.index).is_some_and(|term| term != snapshot.term)
 }
 
 /// The first entry that is not what was durable there.
-fn first_other(shadow: &Shadow, glimpse: &Glimpse<'_>, until: LogIndex) -> Option<String> {
-    let mut index = LogIndex::new(glimpse.state.first_kept.get().saturating_sub(1));
+fn first_mismatch(shadow: &ShadowDisk, view: &MemberView<'_>, until: LogIndex) -> Option<String> {
+    let mut index = LogIndex::new(view.state.first_kept.get().saturating_sub(1));
     while index < until {
         index = index.next();
         let (Some(term), Some(found)) =
-            (shadow.durable.term_at(index), glimpse.log.position_of(index))
+            (shadow.durable.term_at(index), view.log.position_of(index))
         else {
             continue;
         };
         if found.term != term {
-            let was = LogPosition::new(term, index);
-            return Some(format!("with entry {found}, but {was} was durable"));
+            let durable = LogPosition::new(term, index);
+            return Some(format!("with entry {found}, but {durable} was durable"));
         }
     }
     None
 }
 
-fn damaged(shadow: &Shadow, glimpse: &Glimpse<'_>) -> Option<String> {
-    let (state, acked) = (glimpse.state, shadow.acked);
+fn check_damaged(shadow: &ShadowDisk, view: &MemberView<'_>) -> Option<String> {
+    let (state, acked) = (view.state, shadow.acked);
     let claimed = state.last.max(state.unknown);
     let is_held =
-        glimpse.log.position_of(acked.index) == Some(acked) || state.snapshot.index >= acked.index;
+        view.log.position_of(acked.index) == Some(acked) || state.snapshot.index >= acked.index;
     if is_held || claimed >= acked {
         return None;
     }

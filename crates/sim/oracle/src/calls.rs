@@ -8,10 +8,10 @@ use synod_record::{
 };
 
 #[derive(Clone, Debug)]
-pub(crate) struct Op {
+pub(crate) struct TrackedCall {
     pub(crate) client: ClientId,
     pub(crate) call: Call,
-    pub(crate) invoked: Time,
+    pub(crate) invoked_at: Time,
     /// The newest revision that anybody had seen by then: what the call sees or writes is not older.
     pub(crate) floor: Revision,
     /// The newest revision that the caller had seen.
@@ -23,13 +23,13 @@ pub(crate) struct Op {
     /// What the caller knew of the streams.
     pub(crate) streams: StreamKnown,
     /// How it ended, if it has.
-    pub(crate) end: Option<End>,
+    pub(crate) end: Option<CallEnd>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum CallEnd {
     /// It was answered, at this revision.
-    Answered(Revision),
+    Completed(Revision),
     /// It certainly did nothing.
     Failed,
     Unknown,
@@ -37,8 +37,8 @@ pub(crate) enum End {
 
 /// All calls so far.
 #[derive(Debug, Default)]
-pub(crate) struct Calls {
-    ops: BTreeMap<OpId, Op>,
+pub(crate) struct CallHistory {
+    ops: BTreeMap<OpId, TrackedCall>,
     by_serial: BTreeMap<Serial, OpId>,
     clients: BTreeMap<ClientId, Knowledge>,
     floor: Revision,
@@ -47,7 +47,7 @@ pub(crate) struct Calls {
     deletes: BTreeMap<Key, u64>,
 }
 
-impl Calls {
+impl CallHistory {
     pub(crate) fn on_invoked(&mut self, at: Time, client: ClientId, id: OpId, call: &Call) {
         let expected = match call {
             Call::CompareAndPut { key, .. } => {
@@ -55,7 +55,7 @@ impl Calls {
             }
             _ => None,
         };
-        if let Some(serial) = serial_of(call) {
+        if let Some(serial) = written_serial(call) {
             self.by_serial.insert(serial, id);
         }
         for key in deleted_by(call) {
@@ -65,38 +65,48 @@ impl Calls {
         let known = knowledge.map(Knowledge::newest).unwrap_or_default();
         let (floor, position, call) = (self.floor, self.position, call.clone());
         let streams = knowledge.map(|known| known.streams().about(&call)).unwrap_or_default();
-        let op =
-            Op { client, call, invoked: at, floor, known, expected, position, streams, end: None };
+        let op = TrackedCall {
+            client,
+            call,
+            invoked_at: at,
+            floor,
+            known,
+            expected,
+            position,
+            streams,
+            end: None,
+        };
         self.ops.insert(id, op);
     }
 
     pub(crate) fn on_returned(&mut self, id: OpId, outcome: &Outcome) {
         let Some(op) = self.ops.get_mut(&id) else { return };
         let end = match outcome {
-            Outcome::Failed(_) => End::Failed,
+            Outcome::Failed(_) => CallEnd::Failed,
             Outcome::Appended { .. } | Outcome::Lease { .. } | Outcome::Records { .. } => {
-                End::Answered(Revision::ZERO)
+                CallEnd::Completed(Revision::ZERO)
             }
             Outcome::Seen { revision, .. } | Outcome::Written { revision, .. } => {
-                End::Answered(*revision)
+                CallEnd::Completed(*revision)
             }
-            Outcome::Unknown => End::Unknown,
+            Outcome::Unknown => CallEnd::Unknown,
         };
         op.end = Some(end);
-        let seen = match outcome {
+        let newest_position = match outcome {
             Outcome::Appended { positions, .. } => positions.iter().copied().max(),
             Outcome::Records { records, .. } => records.iter().map(|record| record.position).max(),
             _ => None,
         };
-        self.position = self.position.max(seen.unwrap_or_default());
-        if end == End::Failed {
+        self.position = self.position.max(newest_position.unwrap_or_default());
+        if end == CallEnd::Failed {
             for key in deleted_by(&op.call) {
                 *self.deletes.entry(key).or_default() -= 1;
             }
         }
         self.clients.entry(op.client).or_default().learn(&op.call, outcome);
         // A watch is answered with a revision that may lie ahead.
-        if let (End::Answered(revision), false) = (end, matches!(op.call, Call::Watch { .. })) {
+        if let (CallEnd::Completed(revision), false) = (end, matches!(op.call, Call::Watch { .. }))
+        {
             self.on_seen(revision);
         }
     }
@@ -111,12 +121,12 @@ impl Calls {
         self.floor = self.floor.max(revision);
     }
 
-    pub(crate) fn get(&self, id: OpId) -> Option<&Op> {
+    pub(crate) fn get(&self, id: OpId) -> Option<&TrackedCall> {
         self.ops.get(&id)
     }
 
     /// The call that writes this serial, if it was made yet.
-    pub(crate) fn writer(&self, serial: Serial) -> Option<(OpId, &Op)> {
+    pub(crate) fn writer(&self, serial: Serial) -> Option<(OpId, &TrackedCall)> {
         let id = *self.by_serial.get(&serial)?;
         self.ops.get(&id).map(|op| (id, op))
     }
@@ -128,7 +138,7 @@ impl Calls {
 }
 
 /// The serial that a call writes.
-pub(crate) fn serial_of(call: &Call) -> Option<Serial> {
+pub(crate) fn written_serial(call: &Call) -> Option<Serial> {
     match call {
         Call::Append { serial, .. }
         | Call::Attach { serial, .. }
@@ -151,7 +161,7 @@ pub(crate) fn deleted_by(call: &Call) -> std::ops::Range<Key> {
 }
 
 /// The keys that a call writes its serial to, each once.
-pub(crate) fn keys_of(call: &Call) -> Vec<Key> {
+pub(crate) fn written_keys(call: &Call) -> Vec<Key> {
     match *call {
         Call::CompareAndPut { key, .. } | Call::Put { key, .. } | Call::PutIfSpan { key, .. } => {
             vec![key]

@@ -1,6 +1,6 @@
 //! The members as they were last seen: what Raft's invariants look at.
 //!
-//! After each step that moved a member, the oracles get a [`Glimpse`]: its state now and before. The
+//! After each step that moved a member, the oracles get a [`MemberView`]: its state now and before. The
 //! cluster also keeps what no member keeps: who committed which entry first, for good.
 
 use std::collections::BTreeMap;
@@ -11,11 +11,11 @@ use synod_base::{
 use synod_raft::{AppendOutcome, EntryPayload, Membership, MessageBody, RaftMessage, RaftRole};
 use synod_replica::{DiskJob, DiskLane, Replica};
 
-use crate::shadow::{Adopted, Misplaced, Shadow, content_hash};
+use crate::shadow::{EntryBeforeTermError, ShadowDisk, StartupState, content_hash};
 
 /// What a member is, in short.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct State {
+pub(crate) struct RaftSummary {
     pub(crate) role: RaftRole,
     pub(crate) term: Term,
     pub(crate) vote: Option<MemberId>,
@@ -28,33 +28,34 @@ pub(crate) struct State {
 }
 
 /// A member after a step that moved it.
-pub(crate) struct Glimpse<'a> {
+pub(crate) struct MemberView<'a> {
     pub(crate) member: MemberId,
-    pub(crate) state: &'a State,
+    pub(crate) state: &'a RaftSummary,
     /// What it was before; `None` when it has just started.
-    pub(crate) before: Option<&'a State>,
+    pub(crate) before: Option<&'a RaftSummary>,
     /// It has started from a disk that was damaged on purpose.
     pub(crate) is_damaged: bool,
-    pub(crate) log: &'a dyn Log,
+    pub(crate) log: &'a dyn LogView,
 }
 
-impl Glimpse<'_> {
+impl MemberView<'_> {
     /// Whether it has just become the leader.
-    pub(crate) fn takes_over(&self) -> bool {
-        let led =
-            |before: &State| before.role == RaftRole::Leader && before.term == self.state.term;
+    pub(crate) fn became_leader(&self) -> bool {
+        let led = |before: &RaftSummary| {
+            before.role == RaftRole::Leader && before.term == self.state.term
+        };
         self.state.role == RaftRole::Leader && !self.before.is_some_and(led)
     }
 }
 
 /// What can be asked of a member's log and state.
-pub(crate) trait Log {
+pub(crate) trait LogView {
     /// The entry at an index, if it is in memory.
-    fn entry(&self, index: LogIndex) -> Option<LogEntry>;
+    fn entry(&self, index: LogIndex) -> Option<EntrySummary>;
     /// Its position, if it is in memory or just before what is.
     fn position_of(&self, index: LogIndex) -> Option<LogPosition>;
     /// The membership that an entry sets, if it is in memory and sets one.
-    fn change(&self, index: LogIndex) -> Option<&Membership>;
+    fn membership_change(&self, index: LogIndex) -> Option<&Membership>;
     /// Who belongs to the cluster.
     fn membership(&self) -> &Membership;
     /// The digest of the applied state.
@@ -63,15 +64,15 @@ pub(crate) trait Log {
 
 /// An entry, for comparing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct LogEntry {
+pub(crate) struct EntrySummary {
     pub(crate) position: LogPosition,
     /// A hash of what it says.
-    pub(crate) content: u64,
+    pub(crate) content_hash: u64,
     pub(crate) is_membership: bool,
 }
 
-impl Log for Replica {
-    fn entry(&self, index: LogIndex) -> Option<LogEntry> {
+impl LogView for Replica {
+    fn entry(&self, index: LogIndex) -> Option<EntrySummary> {
         let entry = self.raft().entry(index)?;
         let (content, is_membership) = match &entry.payload {
             EntryPayload::Command(command) => (content_hash(0, &command.bytes), false),
@@ -80,14 +81,14 @@ impl Log for Replica {
             }
             EntryPayload::Noop => (content_hash(2, &[]), false),
         };
-        Some(LogEntry { position: entry.position, content, is_membership })
+        Some(EntrySummary { position: entry.position, content_hash: content, is_membership })
     }
 
     fn position_of(&self, index: LogIndex) -> Option<LogPosition> {
         self.raft().position_of(index)
     }
 
-    fn change(&self, index: LogIndex) -> Option<&Membership> {
+    fn membership_change(&self, index: LogIndex) -> Option<&Membership> {
         match &self.raft().entry(index)?.payload {
             EntryPayload::Membership(membership) => Some(membership),
             EntryPayload::Command(_) | EntryPayload::Noop => None,
@@ -105,7 +106,7 @@ impl Log for Replica {
 
 /// A committed place in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Slot {
+pub(crate) struct CommittedSlot {
     /// The term of its entry.
     pub(crate) term: Term,
     /// The term in which it was first known to be committed.
@@ -114,36 +115,36 @@ pub(crate) struct Slot {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Member {
+pub(crate) struct TrackedMember {
     /// As it was last seen in this life; `None` while it is down.
-    pub(crate) state: Option<State>,
+    pub(crate) state: Option<RaftSummary>,
     /// As it was last seen, in whatever life.
     pub(crate) membership: Membership,
-    pub(crate) shadow: Shadow,
+    pub(crate) shadow: ShadowDisk,
     is_damaged: bool,
     /// Its disk when it was last copied.
-    copied: Option<Shadow>,
+    copied: Option<ShadowDisk>,
 }
 
 /// All members, and what they have agreed on.
 #[derive(Debug, Default)]
-pub(crate) struct Cluster {
-    members: BTreeMap<MemberId, Member>,
+pub(crate) struct ClusterTracker {
+    members: BTreeMap<MemberId, TrackedMember>,
     /// By index, from 1.
-    slots: Vec<Option<Slot>>,
+    slots: Vec<Option<CommittedSlot>>,
     /// The newest entry that any member knows to be committed.
     pub(crate) committed: LogIndex,
 }
 
-impl Cluster {
+impl ClusterTracker {
     /// A member that was seen.
-    pub(crate) fn get(&self, member: MemberId) -> Option<&Member> {
+    pub(crate) fn get(&self, member: MemberId) -> Option<&TrackedMember> {
         self.members.get(&member)
     }
 
     /// What is committed at a place.
-    pub(crate) fn slot(&self, index: LogIndex) -> Option<Slot> {
-        self.slots.get(place(index)?).copied().flatten()
+    pub(crate) fn slot(&self, index: LogIndex) -> Option<CommittedSlot> {
+        self.slots.get(slot_offset(index)?).copied().flatten()
     }
 
     /// Whether its disk was damaged since it last started.
@@ -152,14 +153,20 @@ impl Cluster {
     }
 
     /// A member has started. What was known of its disk is settled.
-    pub(crate) fn start(&mut self, id: MemberId, cluster: ClusterId, log: &dyn Log, state: State) {
+    pub(crate) fn start(
+        &mut self,
+        id: MemberId,
+        cluster: ClusterId,
+        log: &dyn LogView,
+        state: RaftSummary,
+    ) {
         let member = self.members.entry(id).or_default();
         member.shadow.set_cluster(cluster);
         let base = match state.first_kept.get() {
             0 | 1 => LogPosition::ZERO,
             first => log.position_of(LogIndex::new(first - 1)).unwrap_or(state.snapshot),
         };
-        let adopted = Adopted {
+        let recovered = StartupState {
             hard_state: HardState { term: state.term, vote: state.vote },
             base,
             last: state.last,
@@ -167,31 +174,31 @@ impl Cluster {
         };
         let found = |index| log.position_of(index);
         if std::mem::take(&mut member.is_damaged) {
-            member.shadow.rebuild(&found, adopted);
+            member.shadow.rebuild(&found, recovered);
         } else {
-            member.shadow.adopt(&found, adopted);
+            member.shadow.recover(&found, recovered);
         }
     }
 
     /// Keeps what a glimpse showed.
-    pub(crate) fn update(&mut self, glimpse: &Glimpse<'_>) {
-        let state = *glimpse.state;
-        let member = self.members.entry(glimpse.member).or_default();
+    pub(crate) fn update(&mut self, view: &MemberView<'_>) {
+        let state = *view.state;
+        let member = self.members.entry(view.member).or_default();
         let before = member.state.map_or(LogIndex::ZERO, |before| before.commit);
         member.state = Some(state);
-        if member.membership != *glimpse.log.membership() {
-            member.membership = glimpse.log.membership().clone();
+        if member.membership != *view.log.membership() {
+            member.membership = view.log.membership().clone();
         }
         let mut index = before;
         while index < state.commit {
             index = index.next();
-            let Some(position) = glimpse.log.position_of(index) else { continue };
-            let at = place(index).expect("entries begin at 1");
-            if self.slots.len() <= at {
-                self.slots.resize(at + 1, None);
+            let Some(position) = view.log.position_of(index) else { continue };
+            let offset = slot_offset(index).expect("entries begin at 1");
+            if self.slots.len() <= offset {
+                self.slots.resize(offset + 1, None);
             }
-            let (term, committed_in, by) = (position.term, state.term, glimpse.member);
-            self.slots[at].get_or_insert(Slot { term, committed_in, by });
+            let (term, committed_in, by) = (position.term, state.term, view.member);
+            self.slots[offset].get_or_insert(CommittedSlot { term, committed_in, by });
         }
         self.committed = self.committed.max(state.commit);
     }
@@ -210,7 +217,7 @@ impl Cluster {
     }
 
     /// A member holds only what it held when it was copied.
-    pub(crate) fn put_back(&mut self, id: MemberId) {
+    pub(crate) fn roll_back(&mut self, id: MemberId) {
         if let Some(member) = self.members.get_mut(&id)
             && let Some(copied) = member.copied.take()
         {
@@ -219,12 +226,12 @@ impl Cluster {
     }
 
     /// A member begins anew: nothing that it held counts any more.
-    pub(crate) fn forget(&mut self, id: MemberId) {
+    pub(crate) fn wipe(&mut self, id: MemberId) {
         self.members.remove(&id);
     }
 
     /// A disk job was issued.
-    pub(crate) fn issue(&mut self, id: MemberId, job: &DiskJob) {
+    pub(crate) fn on_job_issued(&mut self, id: MemberId, job: &DiskJob) {
         let member = self.members.entry(id).or_default();
         match job.lane {
             DiskLane::Log => member.shadow.issue_log(job),
@@ -233,29 +240,29 @@ impl Cluster {
     }
 
     /// A disk job is done.
-    pub(crate) fn done(
+    pub(crate) fn on_job_done(
         &mut self,
         id: MemberId,
         lane: DiskLane,
         ticket: synod_base::Ticket,
-    ) -> Result<(), Misplaced> {
+    ) -> Result<(), EntryBeforeTermError> {
         let member = self.members.entry(id).or_default();
         match lane {
-            DiskLane::Log => member.shadow.done_log(ticket),
+            DiskLane::Log => member.shadow.complete_log(ticket),
             DiskLane::Snapshot => {
-                member.shadow.done_snapshot(ticket);
+                member.shadow.complete_snapshot(ticket);
                 Ok(())
             }
         }
     }
 
     /// A job on the snapshots' lane failed.
-    pub(crate) fn give_up(&mut self, id: MemberId, ticket: synod_base::Ticket) {
-        self.members.entry(id).or_default().shadow.give_up_snapshot(ticket);
+    pub(crate) fn on_snapshot_job_failed(&mut self, id: MemberId, ticket: synod_base::Ticket) {
+        self.members.entry(id).or_default().shadow.fail_snapshot(ticket);
     }
 
     /// A message left a member: what it promises by it is kept in mind.
-    pub(crate) fn release(&mut self, from: MemberId, message: &RaftMessage) {
+    pub(crate) fn on_message_sent(&mut self, from: MemberId, message: &RaftMessage) {
         let MessageBody::AppendResponse { outcome: AppendOutcome::Matched { last }, .. } =
             message.body
         else {
@@ -272,9 +279,9 @@ impl Cluster {
 }
 
 /// What a replica is, in short.
-pub(crate) fn state_of(replica: &Replica) -> State {
+pub(crate) fn summarize(replica: &Replica) -> RaftSummary {
     let status = replica.status();
-    State {
+    RaftSummary {
         role: status.role,
         term: status.term,
         vote: status.vote,
@@ -287,6 +294,6 @@ pub(crate) fn state_of(replica: &Replica) -> State {
     }
 }
 
-fn place(index: LogIndex) -> Option<usize> {
+fn slot_offset(index: LogIndex) -> Option<usize> {
     usize::try_from(index.get()).ok()?.checked_sub(1)
 }

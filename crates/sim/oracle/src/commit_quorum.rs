@@ -10,53 +10,58 @@
 use synod_base::{LogIndex, LogPosition, MemberId};
 use synod_raft::{Membership, RaftRole};
 
-use crate::cluster::{Glimpse, State};
-use crate::oracle::{Context, Objection, Oracle, name_of};
+use crate::cluster::{MemberView, RaftSummary};
+use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 
 /// Counts the copies of what is newly committed.
 #[derive(Debug, Default)]
-pub(crate) struct CommitQuorum;
+pub(crate) struct CommitQuorumOracle;
 
-impl Oracle for CommitQuorum {
+impl Oracle for CommitQuorumOracle {
     const NAME: &'static str = "commit-quorum";
 
-    fn glimpse(&mut self, cx: &Context<'_>, glimpse: &Glimpse<'_>) -> Result<(), Objection> {
-        let (state, member) = (glimpse.state, glimpse.member);
-        let membership = glimpse.log.membership();
+    fn check_member(
+        &mut self,
+        cx: &OracleContext<'_>,
+        view: &MemberView<'_>,
+    ) -> Result<(), OracleError> {
+        let (state, member) = (view.state, view.member);
+        let membership = view.log.membership();
         let is_sole = membership.voters() == [member] && !membership.is_joint();
         // What a sole voter takes for committed when it starts, the oracle of durability judges.
-        if state.commit <= cx.cluster.committed || is_sole && glimpse.before.is_none() {
+        if state.commit <= cx.cluster.committed || is_sole && view.before.is_none() {
             return Ok(());
         }
-        let leads = |state: &State| state.role == RaftRole::Leader;
-        if !leads(state) && !glimpse.before.is_some_and(leads) {
-            let what = format!(
+        let leads = |state: &RaftSummary| state.role == RaftRole::Leader;
+        if !leads(state) && !view.before.is_some_and(leads) {
+            let message = format!(
                 "{} takes {} for committed, but no leader has committed more than {}",
-                name_of(member),
+                member_name(member),
                 state.commit,
                 cx.cluster.committed
             );
-            return Err(Objection::member(member, what));
+            return Err(OracleError::member(member, message));
         }
-        let entry = position(glimpse, state.commit);
-        let has_led = |before: &State| leads(before) && before.term == state.term;
-        if leads(state) && glimpse.before.is_some_and(has_led) && entry.term < state.term {
-            let (name, term) = (name_of(member), state.term);
-            let what = format!("{name} committed entry {entry} in term {term} by its copies alone");
-            return Err(Objection::member(member, what));
+        let entry = position(view, state.commit);
+        let has_led = |before: &RaftSummary| leads(before) && before.term == state.term;
+        if leads(state) && view.before.is_some_and(has_led) && entry.term < state.term {
+            let (name, term) = (member_name(member), state.term);
+            let message =
+                format!("{name} committed entry {entry} in term {term} by its copies alone");
+            return Err(OracleError::member(member, message));
         }
         // A change of membership may have been appended after the commit, in the same step.
         let before = cx.cluster.get(member).map(|member| &member.membership);
-        let now = glimpse.log.membership();
+        let now = view.log.membership();
         let memberships = before.into_iter().chain([now]);
         if memberships.into_iter().any(|membership| is_quorum(cx, membership, entry)) {
             return Ok(());
         }
         let holders: Vec<String> =
-            now.members().filter(|voter| holds(cx, *voter, entry)).map(name_of).collect();
-        let what = format!(
+            now.members().filter(|voter| holds(cx, *voter, entry)).map(member_name).collect();
+        let message = format!(
             "{} committed entry {entry}, which is durable only on [{}] of voters [{}]{}",
-            name_of(member),
+            member_name(member),
             holders.join(" "),
             names(now.voters()),
             if now.is_joint() {
@@ -65,31 +70,33 @@ impl Oracle for CommitQuorum {
                 String::new()
             },
         );
-        Err(Objection::member(member, what))
+        Err(OracleError::member(member, message))
     }
 }
 
-fn position(glimpse: &Glimpse<'_>, index: LogIndex) -> LogPosition {
+fn position(view: &MemberView<'_>, index: LogIndex) -> LogPosition {
     // A sole voter forgets an entry as soon as it is applied.
-    let applied = glimpse.state.applied;
-    let position = glimpse.log.position_of(index);
+    let applied = view.state.applied;
+    let position = view.log.position_of(index);
     let known = position.or_else(|| (applied.index == index).then_some(applied));
-    known.unwrap_or(LogPosition::new(glimpse.state.term, index))
+    known.unwrap_or(LogPosition::new(view.state.term, index))
 }
 
-fn is_quorum(cx: &Context<'_>, membership: &Membership, entry: LogPosition) -> bool {
-    let half = |voters: &[MemberId]| {
+fn is_quorum(cx: &OracleContext<'_>, membership: &Membership, entry: LogPosition) -> bool {
+    let has_majority = |voters: &[MemberId]| {
         let count = voters.iter().filter(|voter| holds(cx, **voter, entry)).count();
         voters.is_empty() || count > voters.len() / 2
     };
-    !membership.voters().is_empty() && half(membership.voters()) && half(membership.outgoing())
+    !membership.voters().is_empty()
+        && has_majority(membership.voters())
+        && has_majority(membership.outgoing())
 }
 
-fn holds(cx: &Context<'_>, voter: MemberId, entry: LogPosition) -> bool {
+fn holds(cx: &OracleContext<'_>, voter: MemberId, entry: LogPosition) -> bool {
     cx.cluster.get(voter).is_some_and(|member| member.shadow.durable.holds(entry))
 }
 
 fn names(members: &[MemberId]) -> String {
-    let names: Vec<String> = members.iter().map(|member| name_of(*member)).collect();
+    let names: Vec<String> = members.iter().map(|member| member_name(*member)).collect();
     names.join(" ")
 }

@@ -6,38 +6,45 @@
 
 use synod_base::{Digest, LogIndex, LogPosition, MemberId};
 
-use crate::cluster::Glimpse;
-use crate::oracle::{Context, Objection, Oracle, name_of};
+use crate::cluster::MemberView;
+use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 
 /// Remembers the first state seen at each index.
 #[derive(Debug, Default)]
-pub(crate) struct Digests {
+pub(crate) struct DigestOracle {
     /// By index.
     seen: Vec<Option<(LogPosition, Digest, MemberId)>>,
 }
 
-impl Oracle for Digests {
+impl Oracle for DigestOracle {
     const NAME: &'static str = "digest";
 
-    fn glimpse(&mut self, _: &Context<'_>, glimpse: &Glimpse<'_>) -> Result<(), Objection> {
-        let applied = glimpse.state.applied;
-        let before = glimpse.before.map(|before| before.applied);
+    fn check_member(
+        &mut self,
+        _: &OracleContext<'_>,
+        view: &MemberView<'_>,
+    ) -> Result<(), OracleError> {
+        let applied = view.state.applied;
+        let before = view.before.map(|before| before.applied);
         if applied.index == LogIndex::ZERO || before == Some(applied) {
             return Ok(());
         }
-        let at = usize::try_from(applied.index.get()).expect("a run's log is short");
-        if self.seen.len() <= at {
-            self.seen.resize(at + 1, None);
+        let index = usize::try_from(applied.index.get()).expect("a run's log is short");
+        if self.seen.len() <= index {
+            self.seen.resize(index + 1, None);
         }
-        let digest = glimpse.log.digest();
-        match self.seen[at] {
-            None => self.seen[at] = Some((applied, digest, glimpse.member)),
+        let digest = view.log.digest();
+        match self.seen[index] {
+            None => self.seen[index] = Some((applied, digest, view.member)),
             Some((position, other, by)) if (position, other) != (applied, digest) => {
-                let (one, two) = (name_of(glimpse.member), name_of(by));
-                return Err(Objection::members(
-                    glimpse.member,
+                let (first, second) = (member_name(view.member), member_name(by));
+                return Err(OracleError::members(
+                    view.member,
                     by,
-                    format!("{one} has applied {applied} to {digest}, {two} {position} to {other}"),
+                    format!(
+                        "{first} has applied {applied} to {digest}, {second} {position} to \
+                         {other}"
+                    ),
                 ));
             }
             Some(_) => (),

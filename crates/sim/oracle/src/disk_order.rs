@@ -7,26 +7,30 @@ use synod_base::{MemberId, Ticket};
 use synod_record::Observation;
 use synod_replica::DiskLane;
 
-use crate::oracle::{Context, Objection, Oracle, name_of};
+use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 
 /// The jobs on their way.
 #[derive(Debug, Default)]
-pub(crate) struct DiskOrder {
+pub(crate) struct DiskOrderOracle {
     log: BTreeMap<MemberId, VecDeque<Ticket>>,
     snapshot: BTreeMap<MemberId, VecDeque<Ticket>>,
 }
 
-impl Oracle for DiskOrder {
+impl Oracle for DiskOrderOracle {
     const NAME: &'static str = "disk-order";
 
-    fn observe(&mut self, _: &Context<'_>, seen: &Observation<'_>) -> Result<(), Objection> {
-        match *seen {
+    fn observe(
+        &mut self,
+        _: &OracleContext<'_>,
+        observation: &Observation<'_>,
+    ) -> Result<(), OracleError> {
+        match *observation {
             Observation::DiskIssued { member, job } => {
                 let jobs = self.jobs(member, job.lane);
                 if jobs.back().is_some_and(|last| *last >= job.ticket) {
-                    let name = name_of(member);
-                    let what = format!("{name} issued {:?} job {} late", job.lane, job.ticket);
-                    return Err(Objection::member(member, what));
+                    let name = member_name(member);
+                    let message = format!("{name} issued {:?} job {} late", job.lane, job.ticket);
+                    return Err(OracleError::member(member, message));
                 }
                 jobs.push_back(job.ticket);
             }
@@ -34,9 +38,9 @@ impl Oracle for DiskOrder {
             | Observation::DiskGivenUp { member, lane, ticket } => {
                 let first = self.jobs(member, lane).pop_front();
                 if first != Some(ticket) {
-                    let name = name_of(member);
-                    let what = format!("{lane:?} job {ticket} of {name} was ended out of order");
-                    return Err(Objection::member(member, what));
+                    let name = member_name(member);
+                    let message = format!("{lane:?} job {ticket} of {name} was ended out of order");
+                    return Err(OracleError::member(member, message));
                 }
             }
             Observation::Crashed { member, .. }
@@ -51,7 +55,7 @@ impl Oracle for DiskOrder {
     }
 }
 
-impl DiskOrder {
+impl DiskOrderOracle {
     fn jobs(&mut self, member: MemberId, lane: DiskLane) -> &mut VecDeque<Ticket> {
         match lane {
             DiskLane::Log => self.log.entry(member).or_default(),

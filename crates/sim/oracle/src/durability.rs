@@ -8,61 +8,74 @@ use synod_base::{LogPosition, MemberId};
 use synod_raft::{AppendOutcome, MessageBody, RaftMessage};
 use synod_record::Observation;
 
-use crate::cluster::Glimpse;
-use crate::oracle::{Context, Objection, Oracle, name_of};
+use crate::cluster::MemberView;
+use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 
 /// Holds each message against the disk of its sender.
 #[derive(Debug, Default)]
-pub(crate) struct Durability;
+pub(crate) struct DurabilityOracle;
 
-impl Oracle for Durability {
+impl Oracle for DurabilityOracle {
     const NAME: &'static str = "durability";
 
-    fn observe(&mut self, cx: &Context<'_>, seen: &Observation<'_>) -> Result<(), Objection> {
-        let Observation::Released { from, to, message } = *seen else { return Ok(()) };
-        match flaw(cx, from, to, message) {
+    fn observe(
+        &mut self,
+        cx: &OracleContext<'_>,
+        observation: &Observation<'_>,
+    ) -> Result<(), OracleError> {
+        let Observation::Released { from, to, message } = *observation else { return Ok(()) };
+        match check_message(cx, from, to, message) {
             None => Ok(()),
-            Some(flaw) => {
-                let what = format!("{} sent {flaw}", name_of(from));
-                Err(Objection::members(from, to, what))
+            Some(problem) => {
+                let message = format!("{} sent {problem}", member_name(from));
+                Err(OracleError::members(from, to, message))
             }
         }
     }
 
     /// A sole voter sends nobody anything: its clients are whom it promises to.
-    fn glimpse(&mut self, cx: &Context<'_>, glimpse: &Glimpse<'_>) -> Result<(), Objection> {
-        let (state, member) = (glimpse.state, glimpse.member);
-        let membership = glimpse.log.membership();
+    fn check_member(
+        &mut self,
+        cx: &OracleContext<'_>,
+        view: &MemberView<'_>,
+    ) -> Result<(), OracleError> {
+        let (state, member) = (view.state, view.member);
+        let membership = view.log.membership();
         let is_sole = membership.voters() == [member] && !membership.is_joint();
-        let commit = glimpse.before.map(|before| before.commit).unwrap_or_default();
+        let commit = view.before.map(|before| before.commit).unwrap_or_default();
         if !is_sole || state.commit == commit {
             return Ok(());
         }
         let Some(known) = cx.cluster.get(member) else { return Ok(()) };
         // A cluster that has just shrunk to one may still learn of what others have.
         let was_sole = known.membership.voters() == [member] && !known.membership.is_joint();
-        let durable = match glimpse.before {
+        let durable = match view.before {
             Some(_) => known.shadow.durable.last(),
             None => known.shadow.sealed_last(),
         };
         if was_sole && state.commit > durable.index && state.snapshot.index < state.commit {
-            let name = name_of(member);
-            let what =
+            let name = member_name(member);
+            let message =
                 format!("{name} committed {} alone when only {durable} was durable", state.commit);
-            return Err(Objection::member(member, what));
+            return Err(OracleError::member(member, message));
         }
         Ok(())
     }
 }
 
-fn flaw(cx: &Context<'_>, from: MemberId, to: MemberId, message: &RaftMessage) -> Option<String> {
+fn check_message(
+    cx: &OracleContext<'_>,
+    from: MemberId,
+    to: MemberId,
+    message: &RaftMessage,
+) -> Option<String> {
     let shadow = &cx.cluster.get(from)?.shadow;
     let (term, durable) = (message.term, shadow.durable.hard_state);
-    let is_would_be = matches!(
+    let is_prospective_term = matches!(
         message.body,
         MessageBody::PreVote { .. } | MessageBody::PreVoteResponse { granted: true }
     );
-    if term > durable.term && !is_would_be {
+    if term > durable.term && !is_prospective_term {
         let label = label(&message.body);
         return Some(format!("{label} of term {term} when only term {} was durable", durable.term));
     }
@@ -71,17 +84,17 @@ fn flaw(cx: &Context<'_>, from: MemberId, to: MemberId, message: &RaftMessage) -
             Some(format!("a request for votes in term {term} before its own vote was durable"))
         }
         MessageBody::VoteResponse { granted: true } if !shadow.has_voted(term, to) => {
-            Some(format!("its vote in term {term} to {} before it was durable", name_of(to)))
+            Some(format!("its vote in term {term} to {} before it was durable", member_name(to)))
         }
         // In a newer term the log may have been cut since; the older leader has no use for it.
         MessageBody::AppendResponse { outcome: AppendOutcome::Matched { last }, .. }
-            if term == durable.term && !shadow.reaches(*last) =>
+            if term == durable.term && !shadow.is_durable_through(*last) =>
         {
             let LogPosition { index, .. } = shadow.durable.last();
             Some(format!("Matched {last} before entry {last} was durable (only {index} was)"))
         }
         MessageBody::SnapshotResponse { is_done: true, snapshot, .. }
-            if term == durable.term && !shadow.reaches(snapshot.index) =>
+            if term == durable.term && !shadow.is_durable_through(snapshot.index) =>
         {
             let LogPosition { index, .. } = shadow.durable.last();
             Some(format!(

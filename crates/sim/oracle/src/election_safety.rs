@@ -4,29 +4,33 @@ use std::collections::BTreeMap;
 
 use synod_base::{MemberId, Term};
 
-use crate::cluster::Glimpse;
-use crate::oracle::{Context, Objection, Oracle, name_of};
+use crate::cluster::MemberView;
+use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 
 /// Remembers who led each term.
 #[derive(Debug, Default)]
-pub(crate) struct ElectionSafety {
+pub(crate) struct ElectionSafetyOracle {
     leaders: BTreeMap<Term, MemberId>,
 }
 
-impl Oracle for ElectionSafety {
+impl Oracle for ElectionSafetyOracle {
     const NAME: &'static str = "election-safety";
 
-    fn glimpse(&mut self, _: &Context<'_>, glimpse: &Glimpse<'_>) -> Result<(), Objection> {
-        if !glimpse.takes_over() {
+    fn check_member(
+        &mut self,
+        _: &OracleContext<'_>,
+        view: &MemberView<'_>,
+    ) -> Result<(), OracleError> {
+        if !view.became_leader() {
             return Ok(());
         }
-        let (term, member) = (glimpse.state.term, glimpse.member);
+        let (term, member) = (view.state.term, view.member);
         let leader = *self.leaders.entry(term).or_insert(member);
         if leader == member {
             return Ok(());
         }
-        let (one, two) = (name_of(leader), name_of(member));
-        let what = format!("{one} and {two} were both elected in term {term}");
-        Err(Objection::members(leader, member, what))
+        let (first, second) = (member_name(leader), member_name(member));
+        let message = format!("{first} and {second} were both elected in term {term}");
+        Err(OracleError::members(leader, member, message))
     }
 }

@@ -3,21 +3,25 @@
 use synod_base::Revision;
 use synod_record::{Call, EndMember, EndState, Observation, Outcome, Read};
 
-use crate::oracle::{Context, Objection, Oracle, name_of};
-use crate::serial::{first_difference, show};
+use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
+use crate::serial::{describe_read, first_difference};
 
 /// Compares the members' last states with each other and with the truth.
 #[derive(Debug, Default)]
-pub(crate) struct FinalScan {
+pub(crate) struct FinalScanOracle {
     /// The newest revision that a client was told of.
     promised: Revision,
 }
 
-impl Oracle for FinalScan {
+impl Oracle for FinalScanOracle {
     const NAME: &'static str = "final-scan";
 
-    fn observe(&mut self, cx: &Context<'_>, seen: &Observation<'_>) -> Result<(), Objection> {
-        match seen {
+    fn observe(
+        &mut self,
+        cx: &OracleContext<'_>,
+        observation: &Observation<'_>,
+    ) -> Result<(), OracleError> {
+        match observation {
             Observation::Returned {
                 op,
                 outcome: Outcome::Seen { revision, .. } | Outcome::Written { revision, .. },
@@ -38,9 +42,9 @@ impl Oracle for FinalScan {
         Ok(())
     }
 
-    fn finish(&mut self, cx: &Context<'_>, end: &EndState) -> Result<(), Objection> {
+    fn finish(&mut self, cx: &OracleContext<'_>, end: &EndState) -> Result<(), OracleError> {
         for member in &end.members {
-            judge(cx, member)?;
+            check_keys(cx, member)?;
         }
         let same = |pair: &&[EndMember]| pair[0].applied.index == pair[1].applied.index;
         for pair in end.members.windows(2).filter(same) {
@@ -51,11 +55,11 @@ impl Oracle for FinalScan {
         }
         for member in &end.members {
             if member.revision < self.promised {
-                return Err(Objection::member(
+                return Err(OracleError::member(
                     member.member,
                     format!(
                         "{} ends at revision {}, but clients were told of {}",
-                        name_of(member.member),
+                        member_name(member.member),
                         member.revision,
                         self.promised
                     ),
@@ -67,7 +71,7 @@ impl Oracle for FinalScan {
 }
 
 /// A member's keys are the truth of its revision.
-fn judge(cx: &Context<'_>, member: &EndMember) -> Result<(), Objection> {
+fn check_keys(cx: &OracleContext<'_>, member: &EndMember) -> Result<(), OracleError> {
     if !cx.truth.knows(member.revision) {
         return Ok(());
     }
@@ -76,38 +80,38 @@ fn judge(cx: &Context<'_>, member: &EndMember) -> Result<(), Objection> {
     reads.sort_unstable_by_key(|read| read.key);
     match first_difference(&reads, &truth) {
         None => Ok(()),
-        Some((held, was)) => Err(Objection::member(
+        Some((actual, expected)) => Err(OracleError::member(
             member.member,
             format!(
                 "{} ends at revision {} with {}, the truth is {}",
-                name_of(member.member),
+                member_name(member.member),
                 member.revision,
-                show(held),
-                show(was)
+                describe_read(actual),
+                describe_read(expected)
             ),
         )),
     }
 }
 
 /// Two members that applied the same entry are the same.
-fn compare(one: &EndMember, other: &EndMember) -> Result<(), Objection> {
-    let is_same = one.applied == other.applied
-        && one.digest == other.digest
-        && one.revision == other.revision
-        && one.reads == other.reads;
+fn compare(first: &EndMember, other: &EndMember) -> Result<(), OracleError> {
+    let is_same = first.applied == other.applied
+        && first.digest == other.digest
+        && first.revision == other.revision
+        && first.reads == other.reads;
     if is_same {
         return Ok(());
     }
-    Err(Objection::members(
-        one.member,
+    Err(OracleError::members(
+        first.member,
         other.member,
         format!(
             "{} and {} end differently at entry {}: {}, revision {} and {}, revision {}",
-            name_of(one.member),
-            name_of(other.member),
-            one.applied.index,
-            one.digest,
-            one.revision,
+            member_name(first.member),
+            member_name(other.member),
+            first.applied.index,
+            first.digest,
+            first.revision,
             other.digest,
             other.revision
         ),

@@ -3,21 +3,25 @@
 
 use synod_base::LogIndex;
 
-use crate::cluster::Glimpse;
-use crate::oracle::{Context, Objection, Oracle, name_of};
+use crate::cluster::MemberView;
+use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 
 /// Compares each new leader's log with what is committed.
 #[derive(Debug, Default)]
-pub(crate) struct LeaderCompleteness;
+pub(crate) struct LeaderCompletenessOracle;
 
-impl Oracle for LeaderCompleteness {
+impl Oracle for LeaderCompletenessOracle {
     const NAME: &'static str = "leader-completeness";
 
-    fn glimpse(&mut self, cx: &Context<'_>, glimpse: &Glimpse<'_>) -> Result<(), Objection> {
-        if !glimpse.takes_over() {
+    fn check_member(
+        &mut self,
+        cx: &OracleContext<'_>,
+        view: &MemberView<'_>,
+    ) -> Result<(), OracleError> {
+        if !view.became_leader() {
             return Ok(());
         }
-        let (state, log) = (glimpse.state, glimpse.log);
+        let (state, log) = (view.state, view.log);
         // What a snapshot covers was applied, and compared then.
         let mut index = LogIndex::new(state.first_kept.get().saturating_sub(1));
         while index < cx.cluster.committed {
@@ -28,13 +32,13 @@ impl Oracle for LeaderCompleteness {
             }
             let held = log.position_of(index).map(|position| position.term);
             if held != Some(slot.term) && (held.is_some() || index > state.last.index) {
-                let (one, two) = (name_of(glimpse.member), name_of(slot.by));
+                let (first, second) = (member_name(view.member), member_name(slot.by));
                 let term = state.term;
-                return Err(Objection::members(
-                    glimpse.member,
+                return Err(OracleError::members(
+                    view.member,
                     slot.by,
                     format!(
-                        "{one} leads term {term} without entry {index}@{}, which {two} knew to be \
+                        "{first} leads term {term} without entry {index}@{}, which {second} knew to be \
                          committed in term {}",
                         slot.term, slot.committed_in
                     ),

@@ -10,58 +10,66 @@ use std::time::Duration;
 use synod_base::{LeaseId, Revision, Time};
 use synod_record::{Call, NO_LEASE, Observation, Outcome, Serial, key_name};
 
-use crate::calls::Op;
-use crate::leases::sure;
-use crate::oracle::{Context, Objection, Oracle};
-use crate::truth::Change;
+use crate::calls::TrackedCall;
+use crate::leases::earliest_expiry;
+use crate::oracle::{Oracle, OracleContext, OracleError};
+use crate::truth::RevisionChange;
 
 #[derive(Debug, Default)]
-pub(crate) struct LeaseIds {
+pub(crate) struct LeaseIdOracle {
     /// The newest lease with each id that a client was told of.
-    claims: BTreeMap<LeaseId, Claim>,
+    claims: BTreeMap<LeaseId, ClaimedLease>,
     /// The values that calls to break a lease have named.
     breaks: BTreeMap<LeaseId, Vec<Serial>>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Claim {
+struct ClaimedLease {
     /// Its keys are written after this revision.
     floor: Revision,
     /// When the grant or the newest renewal was answered.
-    answered: Time,
+    confirmed_at: Time,
     alive_until: Time,
 }
 
-impl Oracle for LeaseIds {
+impl Oracle for LeaseIdOracle {
     const NAME: &'static str = "lease-ids";
 
-    fn observe(&mut self, cx: &Context<'_>, seen: &Observation<'_>) -> Result<(), Objection> {
-        match *seen {
+    fn observe(
+        &mut self,
+        cx: &OracleContext<'_>,
+        observation: &Observation<'_>,
+    ) -> Result<(), OracleError> {
+        match *observation {
             Observation::Invoked { call: &Call::LeaseBreak { id, serial, .. }, .. } => {
                 self.breaks.entry(LeaseId::new(id.into())).or_default().push(serial);
                 Ok(())
             }
             Observation::Returned { client, op, outcome } => {
                 let Some(op) = cx.calls.get(op) else { return Ok(()) };
-                self.returned(cx, op, outcome)
-                    .map_err(|what| Objection::client(client, format!("c{client} {what}")))
+                self.on_returned(cx, op, outcome)
+                    .map_err(|message| OracleError::client(client, format!("c{client} {message}")))
             }
             _ => Ok(()),
         }
     }
 
-    fn change(&mut self, cx: &Context<'_>, change: &Change) -> Result<(), Objection> {
+    fn check_revision(
+        &mut self,
+        cx: &OracleContext<'_>,
+        change: &RevisionChange,
+    ) -> Result<(), OracleError> {
         let before = Revision::new(change.revision.get().saturating_sub(1));
         for event in change.events.iter().filter(|event| event.serial.is_none()) {
             let Some(id) = cx.truth.version(event.key, before).and_then(|(_, key)| key.lease)
             else {
                 continue;
             };
-            if let Some(until) = self.alive_until(cx, id, cx.at) {
-                return Err(Objection::world(format!(
+            if let Some(until) = self.alive_until(cx, id, cx.now) {
+                return Err(OracleError::global(format!(
                     "{} was deleted at {}, while its lease {} was alive until {until} at least",
                     key_name(event.key),
-                    cx.at,
+                    cx.now,
                     id.get(),
                 )));
             }
@@ -70,19 +78,28 @@ impl Oracle for LeaseIds {
     }
 }
 
-impl LeaseIds {
-    fn returned(&mut self, cx: &Context<'_>, op: &Op, outcome: &Outcome) -> Result<(), String> {
-        let until = |ttl_ms| sure(cx, op.invoked, Duration::from_millis(ttl_ms));
+impl LeaseIdOracle {
+    fn on_returned(
+        &mut self,
+        cx: &OracleContext<'_>,
+        op: &TrackedCall,
+        outcome: &Outcome,
+    ) -> Result<(), String> {
+        let until = |ttl_ms| earliest_expiry(cx, op.invoked_at, Duration::from_millis(ttl_ms));
         match (&op.call, outcome) {
             (Call::LeaseClaim { .. }, &Outcome::Lease { id, ttl_ms }) => {
                 let id = LeaseId::new(id);
-                self.must_have_ended(cx, op, id, "was granted again")?;
-                let claim = Claim { floor: op.floor, answered: cx.at, alive_until: until(ttl_ms) };
+                self.check_ended(cx, op, id, "was granted again")?;
+                let claim = ClaimedLease {
+                    floor: op.floor,
+                    confirmed_at: cx.now,
+                    alive_until: until(ttl_ms),
+                };
                 self.claims.insert(id, claim);
             }
             (Call::LeaseKeepAlive { .. }, &Outcome::Lease { id, ttl_ms }) => {
                 if let Some(claim) = self.claims.get_mut(&LeaseId::new(id)) {
-                    claim.answered = cx.at;
+                    claim.confirmed_at = cx.now;
                     claim.alive_until = claim.alive_until.max(until(ttl_ms));
                 }
             }
@@ -90,7 +107,7 @@ impl LeaseIds {
                 &Call::Attach { id, .. } | &Call::LeaseBreak { id, .. },
                 Outcome::Failed(NO_LEASE),
             ) => {
-                self.must_have_ended(cx, op, LeaseId::new(id.into()), "is not there")?;
+                self.check_ended(cx, op, LeaseId::new(id.into()), "is not there")?;
             }
             _ => (),
         }
@@ -98,32 +115,34 @@ impl LeaseIds {
     }
 
     /// The answer to the call implies that the lease had ended.
-    fn must_have_ended(
+    fn check_ended(
         &self,
-        cx: &Context<'_>,
-        op: &Op,
+        cx: &OracleContext<'_>,
+        op: &TrackedCall,
         id: LeaseId,
-        told: &str,
+        reported: &str,
     ) -> Result<(), String> {
-        let Some(until) = self.alive_until(cx, id, op.invoked) else { return Ok(()) };
-        let (id, now) = (id.get(), cx.at);
-        Err(format!("is told at {now} that lease {id} {told}, but it lives until {until} at least"))
+        let Some(until) = self.alive_until(cx, id, op.invoked_at) else { return Ok(()) };
+        let (id, now) = (id.get(), cx.now);
+        Err(format!(
+            "is told at {now} that lease {id} {reported}, but it lives until {until} at least"
+        ))
     }
 
     /// Until when the lease lives, if it surely has lived from `since` until now.
-    fn alive_until(&self, cx: &Context<'_>, id: LeaseId, since: Time) -> Option<Time> {
+    fn alive_until(&self, cx: &OracleContext<'_>, id: LeaseId, since: Time) -> Option<Time> {
         let claim = self.claims.get(&id)?;
-        let is_sure = claim.answered <= since
-            && cx.at < claim.alive_until
+        let is_guaranteed = claim.confirmed_at <= since
+            && cx.now < claim.alive_until
             && !self.may_be_broken(cx, id, claim);
-        is_sure.then_some(claim.alive_until)
+        is_guaranteed.then_some(claim.alive_until)
     }
 
-    fn may_be_broken(&self, cx: &Context<'_>, id: LeaseId, claim: &Claim) -> bool {
-        let is_its = |serial: &Serial| match cx.truth.written(*serial) {
+    fn may_be_broken(&self, cx: &OracleContext<'_>, id: LeaseId, claim: &ClaimedLease) -> bool {
+        let may_match_claim = |serial: &Serial| match cx.truth.written_at(*serial) {
             Some(revision) => revision > claim.floor,
             None => cx.truth.has_gap_after(claim.floor),
         };
-        self.breaks.get(&id).is_some_and(|serials| serials.iter().any(is_its))
+        self.breaks.get(&id).is_some_and(|serials| serials.iter().any(may_match_claim))
     }
 }

@@ -17,33 +17,33 @@ use synod_record::{
     Call, ClientId, EndState, Key, LOCK_KEYS, LeaseName, Observation, OpId, Outcome, key_name,
 };
 
-use crate::calls::Op;
-use crate::oracle::{Context, Objection, Oracle};
-use crate::truth::Change;
+use crate::calls::TrackedCall;
+use crate::oracle::{Oracle, OracleContext, OracleError};
+use crate::truth::RevisionChange;
 
 /// What the end of a lease may take beyond its time: the expiry is proposed, agreed on, applied.
 const EXPIRY_SLACK: Duration = Duration::from_secs(10);
 
 /// Follows leases and the locks under them.
 #[derive(Debug, Default)]
-pub(crate) struct Leases {
-    leases: BTreeMap<LeaseId, Lease>,
+pub(crate) struct LeaseOracle {
+    leases: BTreeMap<LeaseId, TrackedLease>,
     names: BTreeMap<(ClientId, LeaseName), LeaseId>,
     /// Who believes to hold each lock.
-    holders: BTreeMap<Key, Vec<Holder>>,
+    holders: BTreeMap<Key, Vec<LockHolder>>,
     /// The largest token that anybody was given, by lock.
     tokens: BTreeMap<Key, Revision>,
     /// What [`tokens`](Self::tokens) and the lease were when a lock was asked for.
-    asked: BTreeMap<OpId, (Revision, Option<LeaseId>)>,
+    lock_calls: BTreeMap<OpId, (Revision, Option<LeaseId>)>,
     /// Locks that the client has tried to give up: it makes no claim on them any more.
-    given_up: BTreeMap<(ClientId, Key), Revision>,
+    released: BTreeMap<(ClientId, Key), Revision>,
     /// The last time that a member took over, from when every lease starts anew.
-    taken_over: Time,
+    leader_changed_at: Time,
 }
 
 /// A lease as its client knows it.
 #[derive(Clone, Copy, Debug)]
-struct Lease {
+struct TrackedLease {
     client: ClientId,
     /// Surely alive before this.
     alive_until: Time,
@@ -55,42 +55,50 @@ struct Lease {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Holder {
+struct LockHolder {
     client: ClientId,
     lease: Option<LeaseId>,
     token: Revision,
 }
 
-impl Oracle for Leases {
+impl Oracle for LeaseOracle {
     const NAME: &'static str = "locks";
 
-    fn observe(&mut self, cx: &Context<'_>, seen: &Observation<'_>) -> Result<(), Objection> {
-        match seen {
+    fn observe(
+        &mut self,
+        cx: &OracleContext<'_>,
+        observation: &Observation<'_>,
+    ) -> Result<(), OracleError> {
+        match observation {
             Observation::Invoked { client, op, call } => {
-                self.invoked(cx, *client, *op, call);
+                self.on_invoked(cx, *client, *op, call);
                 Ok(())
             }
             Observation::Returned { op: id, outcome, .. } => {
                 let Some(op) = cx.calls.get(*id) else { return Ok(()) };
-                self.returned(cx, *id, op, outcome)
+                self.on_returned(cx, *id, op, outcome)
             }
             _ => Ok(()),
         }
     }
 
-    fn glimpse(
+    fn check_member(
         &mut self,
-        cx: &Context<'_>,
-        glimpse: &crate::cluster::Glimpse<'_>,
-    ) -> Result<(), Objection> {
-        if glimpse.takes_over() {
-            self.taken_over = cx.at;
+        cx: &OracleContext<'_>,
+        view: &crate::cluster::MemberView<'_>,
+    ) -> Result<(), OracleError> {
+        if view.became_leader() {
+            self.leader_changed_at = cx.now;
         }
         Ok(())
     }
 
     /// A lock's key must not go while its lease is surely alive.
-    fn change(&mut self, cx: &Context<'_>, change: &Change) -> Result<(), Objection> {
+    fn check_revision(
+        &mut self,
+        cx: &OracleContext<'_>,
+        change: &RevisionChange,
+    ) -> Result<(), OracleError> {
         let before = Revision::new(change.revision.get().saturating_sub(1));
         for event in &change.events {
             if event.key < LOCK_KEYS || event.serial.is_some() {
@@ -99,16 +107,16 @@ impl Oracle for Leases {
             let Some((token, lock)) = cx.truth.version(event.key, before) else { continue };
             let Some(lease) = lock.lease.and_then(|id| self.leases.get(&id)) else { continue };
             let client = lease.client;
-            let is_given_up = lease.is_revoked || self.has_given_up(client, event.key, token);
-            if !is_given_up && lease.alive_until > cx.at {
-                return Err(Objection::client(
+            let is_released = lease.is_revoked || self.has_released(client, event.key, token);
+            if !is_released && lease.alive_until > cx.now {
+                return Err(OracleError::client(
                     client,
                     format!(
                         "{} of c{client} was deleted at revision {}, at {}, while its lease was \
                          alive until {} at least",
                         key_name(event.key),
                         change.revision,
-                        cx.at,
+                        cx.now,
                         lease.alive_until,
                     ),
                 ));
@@ -118,7 +126,7 @@ impl Oracle for Leases {
     }
 
     /// Locks that nobody keeps alive are gone at the end.
-    fn finish(&mut self, cx: &Context<'_>, end: &EndState) -> Result<(), Objection> {
+    fn finish(&mut self, cx: &OracleContext<'_>, end: &EndState) -> Result<(), OracleError> {
         if !end.converged {
             return Ok(());
         }
@@ -127,14 +135,14 @@ impl Oracle for Leases {
             let Some((_, lock)) = cx.truth.version(read.key, newest) else { continue };
             let Some(lease) = lock.lease.and_then(|id| self.leases.get(&id)) else { continue };
             // The slowest clock lets a lease live longer.
-            let lives = lease.ttl * 2 + EXPIRY_SLACK;
-            if lease.renewed.max(self.taken_over) + lives < cx.at {
-                return Err(Objection::client(
+            let lifetime_max = lease.ttl * 2 + EXPIRY_SLACK;
+            if lease.renewed.max(self.leader_changed_at) + lifetime_max < cx.now {
+                return Err(OracleError::client(
                     lease.client,
                     format!(
                         "{} is still there at {}, but its lease was last renewed at {}",
                         key_name(read.key),
-                        cx.at,
+                        cx.now,
                         lease.renewed
                     ),
                 ));
@@ -144,8 +152,8 @@ impl Oracle for Leases {
     }
 }
 
-impl Leases {
-    fn invoked(&mut self, cx: &Context<'_>, client: ClientId, id: OpId, call: &Call) {
+impl LeaseOracle {
+    fn on_invoked(&mut self, cx: &OracleContext<'_>, client: ClientId, id: OpId, call: &Call) {
         match *call {
             Call::LeaseRevoke { lease } => {
                 if let Some(lease) = self.lease_mut(client, lease) {
@@ -155,7 +163,7 @@ impl Leases {
             Call::Lock { key, lease, .. } => {
                 let token = self.tokens.get(&key).copied().unwrap_or_default();
                 let lease = self.names.get(&(client, lease)).copied();
-                self.asked.insert(id, (token, lease));
+                self.lock_calls.insert(id, (token, lease));
             }
             Call::Unlock { key } => {
                 if let Some(holders) = self.holders.get_mut(&key) {
@@ -163,10 +171,10 @@ impl Leases {
                 }
                 // Which lock it ends is not known: any that the client had been given by now, or a
                 // later one, if the call comes late. So much is certain only of an answered one.
-                self.given_up.insert((client, LOCK_KEYS + key), Revision::new(u64::MAX));
+                self.released.insert((client, LOCK_KEYS + key), Revision::new(u64::MAX));
             }
             Call::LeaseKeepAlive { lease } => {
-                let at = cx.at;
+                let at = cx.now;
                 if let Some(lease) = self.lease_mut(client, lease) {
                     lease.renewed = lease.renewed.max(at);
                 }
@@ -175,20 +183,20 @@ impl Leases {
         }
     }
 
-    fn returned(
+    fn on_returned(
         &mut self,
-        cx: &Context<'_>,
+        cx: &OracleContext<'_>,
         id: OpId,
-        op: &Op,
+        op: &TrackedCall,
         outcome: &Outcome,
-    ) -> Result<(), Objection> {
+    ) -> Result<(), OracleError> {
         match (&op.call, outcome) {
             (Call::LeaseGrant { lease: name, .. }, Outcome::Lease { id, ttl_ms }) => {
                 let ttl = Duration::from_millis(*ttl_ms);
-                let lease = Lease {
+                let lease = TrackedLease {
                     client: op.client,
-                    alive_until: sure(cx, op.invoked, ttl),
-                    renewed: cx.at,
+                    alive_until: earliest_expiry(cx, op.invoked_at, ttl),
+                    renewed: cx.now,
                     ttl,
                     is_revoked: false,
                 };
@@ -197,46 +205,48 @@ impl Leases {
             }
             (Call::LeaseKeepAlive { lease: name }, Outcome::Lease { id, ttl_ms }) => {
                 let ttl = Duration::from_millis(*ttl_ms);
-                let until = sure(cx, op.invoked, ttl);
-                let is_of = self.names.get(&(op.client, *name)) == Some(&LeaseId::new(*id));
-                if let Some(lease) = self.leases.get_mut(&LeaseId::new(*id)).filter(|_| is_of) {
+                let until = earliest_expiry(cx, op.invoked_at, ttl);
+                let is_same_lease = self.names.get(&(op.client, *name)) == Some(&LeaseId::new(*id));
+                if let Some(lease) =
+                    self.leases.get_mut(&LeaseId::new(*id)).filter(|_| is_same_lease)
+                {
                     lease.alive_until = lease.alive_until.max(until);
-                    lease.renewed = lease.renewed.max(cx.at);
+                    lease.renewed = lease.renewed.max(cx.now);
                 }
             }
             (Call::LeaseKeepAlive { lease }, _) => {
                 // A retry may have arrived at any time until now.
-                let at = cx.at;
+                let at = cx.now;
                 if let Some(lease) = self.lease_mut(op.client, *lease) {
                     lease.renewed = lease.renewed.max(at);
                 }
             }
             (Call::Unlock { key }, Outcome::Written { revision, .. }) => {
-                self.given_up.insert((op.client, LOCK_KEYS + key), *revision);
+                self.released.insert((op.client, LOCK_KEYS + key), *revision);
             }
             (Call::Unlock { key }, Outcome::Failed(_)) => {
-                self.given_up.insert((op.client, LOCK_KEYS + key), cx.truth.newest());
+                self.released.insert((op.client, LOCK_KEYS + key), cx.truth.newest());
             }
             (Call::Lock { key, .. }, Outcome::Written { revision, succeeded: true, .. }) => {
-                return self.locked(cx, id, op, *key, *revision);
+                return self.on_lock_acquired(cx, id, op, *key, *revision);
             }
             _ => (),
         }
         Ok(())
     }
 
-    fn locked(
+    fn on_lock_acquired(
         &mut self,
-        cx: &Context<'_>,
+        cx: &OracleContext<'_>,
         id: OpId,
-        op: &Op,
+        op: &TrackedCall,
         key: Key,
         token: Revision,
-    ) -> Result<(), Objection> {
-        let (before, lease) = self.asked.remove(&id).unwrap_or_default();
+    ) -> Result<(), OracleError> {
+        let (before, lease) = self.lock_calls.remove(&id).unwrap_or_default();
         let (client, name) = (op.client, key_name(LOCK_KEYS + key));
         if token <= before {
-            return Err(Objection::client(
+            return Err(OracleError::client(
                 client,
                 format!("c{client} got {name} with token {token}, but {before} was given before"),
             ));
@@ -244,40 +254,40 @@ impl Leases {
         let newest = self.tokens.entry(key).or_default();
         *newest = token.max(*newest);
         let leases = &self.leases;
-        let is_sure = |holder: &Holder| {
+        let has_live_lease = |holder: &LockHolder| {
             let lease = holder.lease.and_then(|id| leases.get(&id));
-            lease.is_some_and(|lease| !lease.is_revoked && lease.alive_until > cx.at)
+            lease.is_some_and(|lease| !lease.is_revoked && lease.alive_until > cx.now)
         };
-        let new = Holder { client, lease, token };
+        let new = LockHolder { client, lease, token };
         let holders = self.holders.entry(key).or_default();
-        holders.retain(|holder| is_sure(holder));
+        holders.retain(|holder| has_live_lease(holder));
         let other = holders.iter().find(|holder| holder.client != client).copied();
         holders.retain(|holder| holder.client != client);
         holders.push(new);
-        match other.filter(|_| is_sure(&new)) {
+        match other.filter(|_| has_live_lease(&new)) {
             None => Ok(()),
-            Some(other) => Err(Objection::client(
+            Some(other) => Err(OracleError::client(
                 client,
                 format!(
                     "c{client} (token {token}) and c{} (token {}) both hold {name} at {}",
-                    other.client, other.token, cx.at
+                    other.client, other.token, cx.now
                 ),
             )),
         }
     }
 
-    fn has_given_up(&self, client: ClientId, key: Key, token: Revision) -> bool {
-        self.given_up.get(&(client, key)).is_some_and(|until| token <= *until)
+    fn has_released(&self, client: ClientId, key: Key, token: Revision) -> bool {
+        self.released.get(&(client, key)).is_some_and(|until| token <= *until)
     }
 
-    fn lease_mut(&mut self, client: ClientId, name: LeaseName) -> Option<&mut Lease> {
+    fn lease_mut(&mut self, client: ClientId, name: LeaseName) -> Option<&mut TrackedLease> {
         let id = self.names.get(&(client, name))?;
         self.leases.get_mut(id)
     }
 }
 
 /// Until when a lease surely lives whose renewal was sent at `sent`.
-pub(crate) fn sure(cx: &Context<'_>, sent: Time, ttl: Duration) -> Time {
+pub(crate) fn earliest_expiry(cx: &OracleContext<'_>, sent: Time, ttl: Duration) -> Time {
     let fastest = cx.script.clock.rate_ppm.iter().copied().max().unwrap_or(0).max(0);
     let rate = 1_000_000 + u64::from(fastest.unsigned_abs());
     let nanos = u128::from(u64::try_from(ttl.as_nanos()).unwrap_or(u64::MAX)) * 1_000_000;

@@ -53,5 +53,5 @@ mod succession;
 mod truth;
 mod watches;
 
-pub use linearizability::{Effect, Step, explain};
-pub use oracles::{Letter, Options, Oracles, Verdict};
+pub use linearizability::{RegisterEffect, RegisterStep, check_linearizable};
+pub use oracles::{OracleCategory, OracleOptions, OracleVerdict, Oracles};

@@ -19,15 +19,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use synod_record::{Call, ClientId, Key, LOCK_KEYS, Observation, OpId, Outcome, Serial, key_name};
 
 use crate::calls::deleted_by;
-use crate::linearizability::search::{Verdict, search};
-use crate::oracle::{Context, Objection, Oracle};
+use crate::linearizability::search::{SearchOutcome, search};
+use crate::oracle::{Oracle, OracleContext, OracleError};
 
 /// A call on one key as the search sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Step {
+pub struct RegisterStep {
     pub client: ClientId,
     pub op: OpId,
-    pub effect: Effect,
+    pub effect: RegisterEffect,
     /// Place of the invocation among all events.
     pub invoked: u64,
     /// Place of the answer; `u64::MAX` when nobody knows the outcome.
@@ -36,7 +36,7 @@ pub struct Step {
 
 /// What a call does to a register that holds the serial of its last write, or nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Effect {
+pub enum RegisterEffect {
     /// Writes `to` where `from` was found, whether or not it was.
     MaybeSwap { from: Option<Serial>, to: Serial },
     /// Saw this.
@@ -55,21 +55,21 @@ pub enum Effect {
 ///
 /// # Errors
 /// When there is none: the call whose answer stopped the search that came furthest.
-pub fn explain(steps: &[Step], visits_max: u64) -> Result<bool, Step> {
-    let steps = relevant(steps);
+pub fn check_linearizable(steps: &[RegisterStep], visits_max: u64) -> Result<bool, RegisterStep> {
+    let steps = relevant_steps(steps);
     match search(&steps, visits_max) {
-        Verdict::Linearizable => Ok(true),
-        Verdict::Unknown => Ok(false),
-        Verdict::Violation { stuck } => Err(steps[stuck]),
+        SearchOutcome::Linearizable => Ok(true),
+        SearchOutcome::Unknown => Ok(false),
+        SearchOutcome::Violation { stuck } => Err(steps[stuck]),
     }
 }
 
 /// Collects the calls on each key, and judges them at the end.
 #[derive(Debug)]
-pub(crate) struct Linearizability {
+pub(crate) struct LinearizabilityOracle {
     /// Configurations that the search may visit per key before it gives up; zero for no check.
     visits_max: u64,
-    keys: BTreeMap<Key, Vec<Step>>,
+    keys: BTreeMap<Key, Vec<RegisterStep>>,
     open: BTreeMap<OpId, u64>,
     events: u64,
     /// Keys that were judged, and those among them that took too long.
@@ -77,7 +77,7 @@ pub(crate) struct Linearizability {
     pub(crate) unknown: u64,
 }
 
-impl Linearizability {
+impl LinearizabilityOracle {
     pub(crate) fn new(visits_max: u64) -> Self {
         Self {
             visits_max,
@@ -89,13 +89,13 @@ impl Linearizability {
         }
     }
 
-    fn add(&mut self, cx: &Context<'_>, id: OpId, outcome: &Outcome) {
+    fn add(&mut self, cx: &OracleContext<'_>, id: OpId, outcome: &Outcome) {
         let (Some(op), Some(invoked)) = (cx.calls.get(id), self.open.remove(&id)) else { return };
         self.events += 1;
         let is_known = !matches!(outcome, Outcome::Unknown);
         let returned = if is_known { self.events } else { u64::MAX };
-        let mut push = |key: Key, effect: Effect| {
-            let step = Step { client: op.client, op: id, effect, invoked, returned };
+        let mut push = |key: Key, effect: RegisterEffect| {
+            let step = RegisterStep { client: op.client, op: id, effect, invoked, returned };
             self.keys.entry(key).or_default().push(step);
         };
         let expected = op.expected.map(|read| read.serial);
@@ -103,67 +103,77 @@ impl Linearizability {
             (_, Outcome::Failed(_) | Outcome::Lease { .. }) => (),
             (Call::Get { key, linearizable: true }, Outcome::Seen { reads, .. }) => {
                 let found = reads.iter().find(|read| read.key == *key);
-                push(*key, Effect::Read(found.map(|read| read.serial)));
+                push(*key, RegisterEffect::Read(found.map(|read| read.serial)));
             }
             (Call::PutIfSpan { .. }, Outcome::Written { succeeded: false, .. }) => (),
             (Call::Put { key, serial } | Call::PutIfSpan { key, serial, .. }, _) => {
-                push(*key, Effect::Write(Some(*serial)));
+                push(*key, RegisterEffect::Write(Some(*serial)));
             }
             (Call::PutBoth { first, second, serial }, _) => {
-                push(*first, Effect::Write(Some(*serial)));
+                push(*first, RegisterEffect::Write(Some(*serial)));
                 if second != first {
-                    push(*second, Effect::Write(Some(*serial)));
+                    push(*second, RegisterEffect::Write(Some(*serial)));
                 }
             }
             (Call::Delete { .. } | Call::DeleteSpan { .. }, _) => {
                 let found_none = matches!(outcome, Outcome::Written { succeeded: false, .. });
-                let effect = if found_none { Effect::Read(None) } else { Effect::Write(None) };
+                let effect = if found_none {
+                    RegisterEffect::Read(None)
+                } else {
+                    RegisterEffect::Write(None)
+                };
                 deleted_by(&op.call).for_each(|key| push(key, effect));
             }
             (Call::CompareAndPut { key, serial }, Outcome::Unknown) => {
-                push(*key, Effect::MaybeSwap { from: expected, to: *serial });
+                push(*key, RegisterEffect::MaybeSwap { from: expected, to: *serial });
             }
             (Call::CompareAndPut { key, serial }, Outcome::Written { succeeded: true, .. }) => {
-                push(*key, Effect::Swap { from: expected, to: *serial });
+                push(*key, RegisterEffect::Swap { from: expected, to: *serial });
             }
             (Call::CompareAndPut { key, .. }, Outcome::Written { found, .. }) => match found {
-                Some(read) => push(*key, Effect::Read(Some(read.serial))),
+                Some(read) => push(*key, RegisterEffect::Read(Some(read.serial))),
                 // Absent is what it was, unless absent was expected: then the answer is silent.
-                None if expected.is_some() => push(*key, Effect::Read(None)),
-                None => push(*key, Effect::ReadOther(None)),
+                None if expected.is_some() => push(*key, RegisterEffect::Read(None)),
+                None => push(*key, RegisterEffect::ReadOther(None)),
             },
             _ => (),
         }
     }
 
     /// A read of everything is a read of each key that it could have seen.
-    fn add_read_of_all(&mut self, cx: &Context<'_>, id: OpId, reads: &[synod_record::Read]) {
+    fn add_read_of_all(&mut self, cx: &OracleContext<'_>, id: OpId, reads: &[synod_record::Read]) {
         let (Some(op), Some(invoked)) = (cx.calls.get(id), self.open.remove(&id)) else { return };
         self.events += 1;
         let (client, returned) = (op.client, self.events);
-        let seen = reads.iter().map(|read| read.key);
-        let keys: BTreeSet<Key> = self.keys.keys().copied().chain(seen).collect();
+        let read_keys = reads.iter().map(|read| read.key);
+        let keys: BTreeSet<Key> = self.keys.keys().copied().chain(read_keys).collect();
         for key in keys.into_iter().filter(|key| *key < LOCK_KEYS) {
             let found = reads.iter().find(|read| read.key == key).map(|read| read.serial);
-            let step = Step { client, op: id, effect: Effect::Read(found), invoked, returned };
+            let step = RegisterStep {
+                client,
+                op: id,
+                effect: RegisterEffect::Read(found),
+                invoked,
+                returned,
+            };
             self.keys.entry(key).or_default().push(step);
         }
     }
 
     /// Judges every key. Calls that never ended are unknown.
-    fn judge(&mut self, cx: &Context<'_>) -> Result<(), Objection> {
+    fn check_keys(&mut self, cx: &OracleContext<'_>) -> Result<(), OracleError> {
         for id in self.open.keys().copied().collect::<Vec<_>>() {
             self.add(cx, id, &Outcome::Unknown);
         }
         for (key, steps) in &self.keys {
-            let steps = relevant(steps);
+            let steps = relevant_steps(steps);
             self.checked += 1;
             match search(&steps, self.visits_max) {
-                Verdict::Linearizable => (),
-                Verdict::Unknown => self.unknown += 1,
-                Verdict::Violation { stuck } => {
+                SearchOutcome::Linearizable => (),
+                SearchOutcome::Unknown => self.unknown += 1,
+                SearchOutcome::Violation { stuck } => {
                     let step = steps[stuck];
-                    return Err(Objection::client(
+                    return Err(OracleError::client(
                         step.client,
                         format!(
                             "no order of the {} calls on {} explains the answers; the search gets \
@@ -172,7 +182,7 @@ impl Linearizability {
                             key_name(*key),
                             step.op.0,
                             step.client,
-                            step.effect.show(),
+                            step.effect.describe(),
                         ),
                     ));
                 }
@@ -182,14 +192,18 @@ impl Linearizability {
     }
 }
 
-impl Oracle for Linearizability {
+impl Oracle for LinearizabilityOracle {
     const NAME: &'static str = "linearizability";
 
-    fn observe(&mut self, cx: &Context<'_>, seen: &Observation<'_>) -> Result<(), Objection> {
+    fn observe(
+        &mut self,
+        cx: &OracleContext<'_>,
+        observation: &Observation<'_>,
+    ) -> Result<(), OracleError> {
         if self.visits_max == 0 {
             return Ok(());
         }
-        match seen {
+        match observation {
             Observation::Invoked { op, .. } => {
                 self.events += 1;
                 self.open.insert(*op, self.events);
@@ -205,34 +219,40 @@ impl Oracle for Linearizability {
         Ok(())
     }
 
-    fn finish(&mut self, cx: &Context<'_>, _: &synod_record::EndState) -> Result<(), Objection> {
-        if self.visits_max == 0 { Ok(()) } else { self.judge(cx) }
+    fn finish(
+        &mut self,
+        cx: &OracleContext<'_>,
+        _: &synod_record::EndState,
+    ) -> Result<(), OracleError> {
+        if self.visits_max == 0 { Ok(()) } else { self.check_keys(cx) }
     }
 }
 
-fn is_read_of_all(cx: &Context<'_>, id: OpId) -> bool {
+fn is_read_of_all(cx: &OracleContext<'_>, id: OpId) -> bool {
     let call = cx.calls.get(id).map(|op| &op.call);
     matches!(call, Some(Call::GetAll { linearizable: true }))
 }
 
 /// Without the writes of unknown outcome that nobody saw, and without unknown swaps that can't have
 /// happened because what they expect was never there.
-fn relevant(steps: &[Step]) -> Vec<Step> {
-    let seen: BTreeSet<Serial> = steps.iter().filter_map(|step| step.effect.sees()).collect();
-    let is_idle = |step: &&Step| match step.effect {
-        Effect::Write(Some(serial)) | Effect::MaybeSwap { to: serial, .. } => {
-            step.returned == u64::MAX && !seen.contains(&serial)
+fn relevant_steps(steps: &[RegisterStep]) -> Vec<RegisterStep> {
+    let observed: BTreeSet<Serial> =
+        steps.iter().filter_map(|step| step.effect.observed_serial()).collect();
+    let is_unobserved = |step: &&RegisterStep| match step.effect {
+        RegisterEffect::Write(Some(serial)) | RegisterEffect::MaybeSwap { to: serial, .. } => {
+            step.returned == u64::MAX && !observed.contains(&serial)
         }
         _ => false,
     };
-    let mut steps: Vec<Step> = steps.iter().filter(|step| !is_idle(step)).copied().collect();
+    let mut steps: Vec<RegisterStep> =
+        steps.iter().filter(|step| !is_unobserved(step)).copied().collect();
     steps.sort_unstable_by_key(|step| step.invoked);
     steps
 }
 
-impl Effect {
+impl RegisterEffect {
     /// The serial that must have been there.
-    fn sees(self) -> Option<Serial> {
+    fn observed_serial(self) -> Option<Serial> {
         match self {
             Self::MaybeSwap { from, .. } | Self::Swap { from, .. } => from,
             Self::Read(found) => found,
@@ -253,7 +273,7 @@ impl Effect {
         }
     }
 
-    fn show(self) -> String {
+    fn describe(self) -> String {
         let value = |serial: Option<Serial>| {
             serial.map_or_else(|| String::from("nothing"), |serial| format!("#{serial}"))
         };

@@ -8,44 +8,48 @@ use std::collections::BTreeMap;
 
 use synod_base::{LogIndex, MemberId, Term};
 
-use crate::cluster::{Glimpse, LogEntry};
-use crate::oracle::{Context, Objection, Oracle, name_of};
+use crate::cluster::{EntrySummary, MemberView};
+use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 
 /// Remembers every entry that any log has held.
 #[derive(Debug, Default)]
-pub(crate) struct LogMatching {
+pub(crate) struct LogMatchingOracle {
     /// By index: usually one entry.
-    seen: Vec<Vec<Known>>,
+    seen: Vec<Vec<ObservedEntry>>,
     /// How often each member has started.
-    lives: BTreeMap<MemberId, u32>,
+    generations: BTreeMap<MemberId, u32>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Known {
+struct ObservedEntry {
     term: Term,
     content: u64,
     /// The term of the entry before; `None` when it was not in memory.
     previous: Option<Term>,
     by: MemberId,
     /// Which of the lives of the member it was.
-    life: u32,
+    generation: u32,
     /// Others have had the entry too.
     is_shared: bool,
 }
 
-impl Oracle for LogMatching {
+impl Oracle for LogMatchingOracle {
     const NAME: &'static str = "log-matching";
 
-    fn glimpse(&mut self, _: &Context<'_>, glimpse: &Glimpse<'_>) -> Result<(), Objection> {
-        let (state, log) = (glimpse.state, glimpse.log);
-        if glimpse.before.is_some_and(|before| before.last == state.last) {
+    fn check_member(
+        &mut self,
+        _: &OracleContext<'_>,
+        view: &MemberView<'_>,
+    ) -> Result<(), OracleError> {
+        let (state, log) = (view.state, view.log);
+        if view.before.is_some_and(|before| before.last == state.last) {
             return Ok(());
         }
-        if glimpse.before.is_none() {
-            *self.lives.entry(glimpse.member).or_default() += 1;
+        if view.before.is_none() {
+            *self.generations.entry(view.member).or_default() += 1;
         }
         // Behind the old end everything is new; if the old end is gone, so may be all uncommitted.
-        let mut index = match glimpse.before {
+        let mut index = match view.before {
             Some(before) if log.position_of(before.last.index) == Some(before.last) => {
                 before.last.index
             }
@@ -56,48 +60,53 @@ impl Oracle for LogMatching {
             let previous = log.position_of(index).map(|position| position.term);
             index = index.next();
             let Some(entry) = log.entry(index) else { continue };
-            self.compare(glimpse.member, entry, previous)?;
+            self.compare(view.member, entry, previous)?;
         }
         Ok(())
     }
 }
 
-impl LogMatching {
+impl LogMatchingOracle {
     fn compare(
         &mut self,
         member: MemberId,
-        entry: LogEntry,
+        entry: EntrySummary,
         previous: Option<Term>,
-    ) -> Result<(), Objection> {
-        let LogEntry { position, content, .. } = entry;
-        let at = usize::try_from(position.index.get()).expect("a run's log is short");
-        if self.seen.len() <= at {
-            self.seen.resize(at + 1, Vec::new());
+    ) -> Result<(), OracleError> {
+        let EntrySummary { position, content_hash: content, .. } = entry;
+        let index = usize::try_from(position.index.get()).expect("a run's log is short");
+        if self.seen.len() <= index {
+            self.seen.resize(index + 1, Vec::new());
         }
-        let life = self.lives.get(&member).copied().unwrap_or_default();
+        let generation = self.generations.get(&member).copied().unwrap_or_default();
         let term = position.term;
-        let new = Known { term, content, previous, by: member, life, is_shared: false };
-        let Some(known) = self.seen[at].iter_mut().find(|known| known.term == position.term) else {
-            self.seen[at].push(new);
+        let new =
+            ObservedEntry { term, content, previous, by: member, generation, is_shared: false };
+        let Some(known) = self.seen[index].iter_mut().find(|known| known.term == position.term)
+        else {
+            self.seen[index].push(new);
             return Ok(());
         };
-        if known.by == member && known.life != life && !known.is_shared {
+        if known.by == member && known.generation != generation && !known.is_shared {
             // A sole voter that lost power may come to lead the same term again, if neither term
             // nor entry had become durable: then it has told nobody.
             *known = new;
             return Ok(());
         }
         known.is_shared |= known.by != member;
-        let (one, two) = (name_of(known.by), name_of(member));
+        let (first, second) = (member_name(known.by), member_name(member));
         if known.content != content {
-            let what = format!("{one} and {two} have different entries {position}");
-            return Err(Objection::members(known.by, member, what));
+            let message = format!("{first} and {second} have different entries {position}");
+            return Err(OracleError::members(known.by, member, message));
         }
         match (known.previous, previous) {
-            (Some(a), Some(b)) if a != b => Err(Objection::members(
+            (Some(a), Some(b)) if a != b => Err(OracleError::members(
                 known.by,
                 member,
-                format!("{one} has entry {position} after one of term {a}, {two} after one of {b}"),
+                format!(
+                    "{first} has entry {position} after one of term {a}, {second} after one of \
+                     {b}"
+                ),
             )),
             (None, Some(_)) => {
                 known.previous = previous;

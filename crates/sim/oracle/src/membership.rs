@@ -4,27 +4,31 @@
 use synod_base::{LogIndex, LogPosition};
 use synod_raft::RaftRole;
 
-use crate::cluster::Glimpse;
-use crate::oracle::{Context, Objection, Oracle, name_of};
+use crate::cluster::MemberView;
+use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 
 /// Follows the changes that leaders append.
 #[derive(Debug, Default)]
-pub(crate) struct MembershipChanges {
+pub(crate) struct MembershipChangeOracle {
     /// Of each leader: its term, and the changes in its log that were not committed when appended.
     pending: std::collections::BTreeMap<synod_base::MemberId, (LogPosition, Vec<LogIndex>)>,
 }
 
-impl Oracle for MembershipChanges {
+impl Oracle for MembershipChangeOracle {
     const NAME: &'static str = "membership";
 
-    fn glimpse(&mut self, cx: &Context<'_>, glimpse: &Glimpse<'_>) -> Result<(), Objection> {
-        let (state, member) = (glimpse.state, glimpse.member);
+    fn check_member(
+        &mut self,
+        cx: &OracleContext<'_>,
+        view: &MemberView<'_>,
+    ) -> Result<(), OracleError> {
+        let (state, member) = (view.state, view.member);
         if state.role != RaftRole::Leader {
             self.pending.remove(&member);
             return Ok(());
         }
         let committed = cx.cluster.committed.max(state.commit);
-        if glimpse.takes_over() {
+        if view.became_leader() {
             self.pending.remove(&member);
         }
         let start = LogPosition::new(state.term, committed);
@@ -32,18 +36,18 @@ impl Oracle for MembershipChanges {
         let mut index = scanned.index;
         while index < state.last.index {
             index = index.next();
-            if glimpse.log.entry(index).is_some_and(|entry| entry.is_membership) {
+            if view.log.entry(index).is_some_and(|entry| entry.is_membership) {
                 pending.push(index);
             }
         }
         scanned.index = index;
         pending.retain(|index| *index > committed);
         if let [first, second, ..] = pending[..] {
-            let what = format!(
+            let message = format!(
                 "{} has appended a membership at {second} while the one at {first} is not committed",
-                name_of(member)
+                member_name(member)
             );
-            return Err(Objection::member(member, what));
+            return Err(OracleError::member(member, message));
         }
         Ok(())
     }

@@ -13,64 +13,73 @@ use synod_base::{LogIndex, MemberId, Term};
 use synod_raft::{Membership, MessageBody};
 use synod_record::Observation;
 
-use crate::cluster::Glimpse;
-use crate::oracle::{Context, Objection, Oracle, name_of};
+use crate::cluster::MemberView;
+use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 
 /// Remembers every change of the membership that any log has held.
 #[derive(Debug, Default)]
-pub(crate) struct MembershipInForce {
+pub(crate) struct MembershipInForceOracle {
     /// What the cluster began with.
-    first: Option<Membership>,
+    initial: Option<Membership>,
     /// By the place and the term of their entries.
     changes: BTreeMap<(LogIndex, Term), Membership>,
 }
 
-impl Oracle for MembershipInForce {
+impl Oracle for MembershipInForceOracle {
     const NAME: &'static str = "membership-in-force";
 
-    fn observe(&mut self, cx: &Context<'_>, seen: &Observation<'_>) -> Result<(), Objection> {
-        let Observation::Released { from, to, message } = *seen else { return Ok(()) };
+    fn observe(
+        &mut self,
+        cx: &OracleContext<'_>,
+        observation: &Observation<'_>,
+    ) -> Result<(), OracleError> {
+        let Observation::Released { from, to, message } = *observation else { return Ok(()) };
         let MessageBody::SnapshotChunk { snapshot, .. } = &message.body else { return Ok(()) };
-        let (position, brought) = (snapshot.position, &snapshot.membership);
+        let (position, sent) = (snapshot.position, &snapshot.membership);
         match self.committed(cx, position.index) {
-            Some(expected) if expected != brought => {
-                let (name, brought, expected) = (name_of(from), names(brought), names(expected));
-                let what = format!(
-                    "{name} sent snapshot {position} with {brought}, but it was {expected}"
-                );
-                Err(Objection::members(from, to, what))
+            Some(expected) if expected != sent => {
+                let (name, sent, expected) =
+                    (member_name(from), describe_membership(sent), describe_membership(expected));
+                let message =
+                    format!("{name} sent snapshot {position} with {sent}, but it was {expected}");
+                Err(OracleError::members(from, to, message))
             }
             _ => Ok(()),
         }
     }
 
-    fn glimpse(&mut self, cx: &Context<'_>, glimpse: &Glimpse<'_>) -> Result<(), Objection> {
-        let (state, log, member) = (glimpse.state, glimpse.log, glimpse.member);
+    fn check_member(
+        &mut self,
+        cx: &OracleContext<'_>,
+        view: &MemberView<'_>,
+    ) -> Result<(), OracleError> {
+        let (state, log, member) = (view.state, view.log, view.member);
         let found = log.membership();
-        self.remember(glimpse);
-        if self.first.is_none() && self.changes.is_empty() {
+        self.record_changes(view);
+        if self.initial.is_none() && self.changes.is_empty() {
             // The founders start before anyone else.
-            self.first = Some(found.clone());
+            self.initial = Some(found.clone());
         }
-        let seen = cx.cluster.get(member);
-        let is_news = seen.is_none_or(|seen| seen.membership != *found)
-            || glimpse.before.is_none_or(|before| before.snapshot != state.snapshot);
-        let Some(expected) = is_news.then(|| self.expected(cx, glimpse)).flatten() else {
+        let tracked = cx.cluster.get(member);
+        let has_changed = tracked.is_none_or(|tracked| tracked.membership != *found)
+            || view.before.is_none_or(|before| before.snapshot != state.snapshot);
+        let Some(expected) = has_changed.then(|| self.expected(cx, view)).flatten() else {
             return Ok(());
         };
         if expected == found {
             return Ok(());
         }
-        let (name, found, expected) = (name_of(member), names(found), names(expected));
-        let what = format!("{name} goes by {found}, but its log says {expected}");
-        Err(Objection::member(member, what))
+        let (name, found, expected) =
+            (member_name(member), describe_membership(found), describe_membership(expected));
+        let message = format!("{name} goes by {found}, but its log says {expected}");
+        Err(OracleError::member(member, message))
     }
 }
 
-impl MembershipInForce {
-    fn remember(&mut self, glimpse: &Glimpse<'_>) {
-        let (state, log) = (glimpse.state, glimpse.log);
-        let mut index = match glimpse.before {
+impl MembershipInForceOracle {
+    fn record_changes(&mut self, view: &MemberView<'_>) {
+        let (state, log) = (view.state, view.log);
+        let mut index = match view.before {
             Some(before) if before.last == state.last => return,
             Some(before) if log.position_of(before.last.index) == Some(before.last) => {
                 before.last.index
@@ -80,7 +89,9 @@ impl MembershipInForce {
         };
         while index < state.last.index {
             index = index.next();
-            if let (Some(change), Some(position)) = (log.change(index), log.position_of(index)) {
+            if let (Some(change), Some(position)) =
+                (log.membership_change(index), log.position_of(index))
+            {
                 let key = (index, position.term);
                 self.changes.entry(key).or_insert_with(|| change.clone());
             }
@@ -90,19 +101,19 @@ impl MembershipInForce {
     /// What the member is to go by; `None` where that is not known.
     fn expected<'a>(
         &'a self,
-        cx: &Context<'_>,
-        glimpse: &'a Glimpse<'_>,
+        cx: &OracleContext<'_>,
+        view: &'a MemberView<'_>,
     ) -> Option<&'a Membership> {
-        let (state, log) = (glimpse.state, glimpse.log);
+        let (state, log) = (view.state, view.log);
         let mut index = state.last.index;
         while index >= state.first_kept && index > LogIndex::ZERO {
-            if let Some(change) = log.change(index) {
+            if let Some(change) = log.membership_change(index) {
                 return Some(change);
             }
             index = LogIndex::new(index.get() - 1);
         }
         // Who was added later begins without any.
-        if index == LogIndex::ZERO && !self.first.as_ref()?.voters().contains(&glimpse.member) {
+        if index == LogIndex::ZERO && !self.initial.as_ref()?.voters().contains(&view.member) {
             return None;
         }
         // The rest is gone from memory, so it is committed.
@@ -110,19 +121,19 @@ impl MembershipInForce {
     }
 
     /// What the committed entries up to `index` come to; `None` where that is not known.
-    fn committed(&self, cx: &Context<'_>, index: LogIndex) -> Option<&Membership> {
+    fn committed(&self, cx: &OracleContext<'_>, index: LogIndex) -> Option<&Membership> {
         for ((at, term), change) in self.changes.range(..=(index, Term::new(u64::MAX))).rev() {
             if cx.cluster.slot(*at)?.term == *term {
                 return Some(change);
             }
         }
-        self.first.as_ref()
+        self.initial.as_ref()
     }
 }
 
-fn names(membership: &Membership) -> String {
+fn describe_membership(membership: &Membership) -> String {
     let list = |members: &[MemberId]| {
-        members.iter().map(|member| name_of(*member)).collect::<Vec<_>>().join(" ")
+        members.iter().map(|member| member_name(*member)).collect::<Vec<_>>().join(" ")
     };
     let mut text = format!("[{}]", list(membership.voters()));
     if membership.is_joint() {

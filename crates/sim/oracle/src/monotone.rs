@@ -7,36 +7,40 @@
 
 use synod_base::HardState;
 
-use crate::cluster::{Glimpse, State};
-use crate::oracle::{Context, Objection, Oracle, name_of};
-use crate::shadow::Shadow;
+use crate::cluster::{MemberView, RaftSummary};
+use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
+use crate::shadow::ShadowDisk;
 
 /// Compares each member with what it was.
 #[derive(Debug, Default)]
-pub(crate) struct Monotone;
+pub(crate) struct MonotoneOracle;
 
-impl Oracle for Monotone {
+impl Oracle for MonotoneOracle {
     const NAME: &'static str = "monotone";
 
-    fn glimpse(&mut self, cx: &Context<'_>, glimpse: &Glimpse<'_>) -> Result<(), Objection> {
-        let flaw = match glimpse.before {
-            Some(before) => running(before, glimpse.state),
-            None => match cx.cluster.get(glimpse.member) {
-                Some(member) => restarted(&member.shadow, glimpse),
+    fn check_member(
+        &mut self,
+        cx: &OracleContext<'_>,
+        view: &MemberView<'_>,
+    ) -> Result<(), OracleError> {
+        let problem = match view.before {
+            Some(before) => check_running(before, view.state),
+            None => match cx.cluster.get(view.member) {
+                Some(member) => check_restarted(&member.shadow, view),
                 None => None,
             },
         };
-        match flaw {
+        match problem {
             None => Ok(()),
-            Some(flaw) => {
-                let what = format!("{}: {flaw}", name_of(glimpse.member));
-                Err(Objection::member(glimpse.member, what))
+            Some(problem) => {
+                let message = format!("{}: {problem}", member_name(view.member));
+                Err(OracleError::member(view.member, message))
             }
         }
     }
 }
 
-fn running(before: &State, now: &State) -> Option<String> {
+fn check_running(before: &RaftSummary, now: &RaftSummary) -> Option<String> {
     if now.term < before.term {
         return Some(format!("the term fell from {} to {}", before.term, now.term));
     }
@@ -53,8 +57,8 @@ fn running(before: &State, now: &State) -> Option<String> {
     None
 }
 
-fn restarted(shadow: &Shadow, glimpse: &Glimpse<'_>) -> Option<String> {
-    let (now, HardState { term, vote }) = (glimpse.state, shadow.durable.hard_state);
+fn check_restarted(shadow: &ShadowDisk, view: &MemberView<'_>) -> Option<String> {
+    let (now, HardState { term, vote }) = (view.state, shadow.durable.hard_state);
     if now.term < term {
         return Some(format!("it restarted in term {}, but term {term} was durable", now.term));
     }
@@ -62,7 +66,7 @@ fn restarted(shadow: &Shadow, glimpse: &Glimpse<'_>) -> Option<String> {
         return Some(format!("its durable vote in term {term} changed with the restart"));
     }
     let marker = shadow.durable.marker;
-    if !glimpse.is_damaged && now.applied.index < marker.index {
+    if !view.is_damaged && now.applied.index < marker.index {
         return Some(format!(
             "it restarted from entry {}, but a snapshot of entry {marker} was durable",
             now.applied

@@ -7,53 +7,53 @@ use synod_record::{
 };
 use synod_replica::Replica;
 
-use crate::acknowledged::Acknowledged;
-use crate::appends::Appends;
-use crate::bounds::Bounds;
-use crate::calls::Calls;
-use crate::cluster::{Cluster, Glimpse, Log, State, state_of};
-use crate::commit_quorum::CommitQuorum;
-use crate::digest::Digests;
-use crate::disk_order::DiskOrder;
-use crate::durability::Durability;
-use crate::election_safety::ElectionSafety;
-use crate::final_scan::FinalScan;
-use crate::leader_completeness::LeaderCompleteness;
-use crate::lease_ids::LeaseIds;
-use crate::leases::Leases;
-use crate::linearizability::Linearizability;
-use crate::log_matching::LogMatching;
-use crate::membership::MembershipChanges;
-use crate::membership_in_force::MembershipInForce;
-use crate::monotone::Monotone;
-use crate::oracle::{Context, Objection, Oracle, name_of, node_of};
-use crate::order::Order;
-use crate::record_files::RecordFiles;
-use crate::record_reads::RecordReads;
-use crate::records::{Records, Written, written};
-use crate::roles::Roles;
-use crate::serial::Serials;
-use crate::sessions::Sessions;
-use crate::spans::Spans;
-use crate::state_machine_safety::StateMachineSafety;
-use crate::stream_order::StreamOrder;
-use crate::succession::Succession;
-use crate::truth::{Change, Truth};
-use crate::watches::Watches;
+use crate::acknowledged::AcknowledgedOracle;
+use crate::appends::AppendOracle;
+use crate::bounds::BoundsOracle;
+use crate::calls::CallHistory;
+use crate::cluster::{ClusterTracker, LogView, MemberView, RaftSummary, summarize};
+use crate::commit_quorum::CommitQuorumOracle;
+use crate::digest::DigestOracle;
+use crate::disk_order::DiskOrderOracle;
+use crate::durability::DurabilityOracle;
+use crate::election_safety::ElectionSafetyOracle;
+use crate::final_scan::FinalScanOracle;
+use crate::leader_completeness::LeaderCompletenessOracle;
+use crate::lease_ids::LeaseIdOracle;
+use crate::leases::LeaseOracle;
+use crate::linearizability::LinearizabilityOracle;
+use crate::log_matching::LogMatchingOracle;
+use crate::membership::MembershipChangeOracle;
+use crate::membership_in_force::MembershipInForceOracle;
+use crate::monotone::MonotoneOracle;
+use crate::oracle::{Oracle, OracleContext, OracleError, member_name, member_node};
+use crate::order::IndexOrderOracle;
+use crate::record_files::RecordFileOracle;
+use crate::record_reads::RecordReadOracle;
+use crate::records::{RecordFrameWrite, RecordHistory, for_each_written_frame};
+use crate::roles::RoleOracle;
+use crate::serial::SerialOracle;
+use crate::sessions::SessionOracle;
+use crate::spans::SpanOracle;
+use crate::state_machine_safety::StateMachineSafetyOracle;
+use crate::stream_order::StreamOrderOracle;
+use crate::succession::SuccessionOracle;
+use crate::truth::{GroundTruth, RevisionChange};
+use crate::watches::WatchOracle;
 
 /// The keyspace that clients use.
 const KEYSPACE: KeyspaceId = KeyspaceId::new(1);
 
 /// What is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Options {
+pub struct OracleOptions {
     /// Configurations that the linearizability checker may visit per key before it says that it
     /// does not know; zero to leave it out, as for all but a sample of runs. The other oracles are
     /// always on.
     pub linearizability_visits_max: u64,
 }
 
-impl Default for Options {
+impl Default for OracleOptions {
     fn default() -> Self {
         Self { linearizability_visits_max: 200_000 }
     }
@@ -61,7 +61,7 @@ impl Default for Options {
 
 /// What kind of thing an oracle checks, as the kill matrix abbreviates it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Letter {
+pub enum OracleCategory {
     /// State digests.
     D,
     /// Effects: durability before send.
@@ -80,7 +80,7 @@ pub enum Letter {
 
 /// What all oracles came to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Verdict {
+pub struct OracleVerdict {
     /// What was wrong at the end, if anything.
     pub violation: Option<Violation>,
     /// Keys that the linearizability checker has judged.
@@ -99,82 +99,82 @@ macro_rules! oracles {
         }
 
         impl All {
-            fn observe(&mut self, cx: &Context<'_>, seen: &Observation<'_>) -> Result<(), Violation> {
+            fn observe(&mut self, cx: &OracleContext<'_>, seen: &Observation<'_>) -> Result<(), Violation> {
                 $(self.$field.observe(cx, seen).map_err(violation::<$oracle>)?;)*
                 Ok(())
             }
 
-            fn glimpse(&mut self, cx: &Context<'_>, glimpse: &Glimpse<'_>) -> Result<(), Violation> {
+            fn glimpse(&mut self, cx: &OracleContext<'_>, glimpse: &MemberView<'_>) -> Result<(), Violation> {
                 $(self.$field.glimpse(cx, glimpse).map_err(violation::<$oracle>)?;)*
                 Ok(())
             }
 
-            fn change(&mut self, cx: &Context<'_>, change: &Change) -> Result<(), Violation> {
+            fn change(&mut self, cx: &OracleContext<'_>, change: &RevisionChange) -> Result<(), Violation> {
                 $(self.$field.change(cx, change).map_err(violation::<$oracle>)?;)*
                 Ok(())
             }
 
-            fn record(&mut self, cx: &Context<'_>, written: &Written<'_>) -> Result<(), Violation> {
+            fn record(&mut self, cx: &OracleContext<'_>, written: &RecordFrameWrite<'_>) -> Result<(), Violation> {
                 $(self.$field.record(cx, written).map_err(violation::<$oracle>)?;)*
                 Ok(())
             }
 
-            fn finish(&mut self, cx: &Context<'_>, end: &EndState) -> Result<(), Violation> {
+            fn finish(&mut self, cx: &OracleContext<'_>, end: &EndState) -> Result<(), Violation> {
                 $(self.$field.finish(cx, end).map_err(violation::<$oracle>)?;)*
                 Ok(())
             }
         }
 
-        const NAMES: &[(&str, Letter)] = &[$((<$oracle>::NAME, Letter::$letter),)*];
+        const NAMES: &[(&str, OracleCategory)] = &[$((<$oracle>::NAME, OracleCategory::$letter),)*];
     };
 }
 
 // Those that say most precisely what is wrong come first.
 oracles! {
-    disk_order: DiskOrder, V;
-    durability: Durability, E;
-    acknowledged: Acknowledged, I;
-    monotone: Monotone, I;
-    election_safety: ElectionSafety, I;
-    leader_completeness: LeaderCompleteness, I;
-    state_machine_safety: StateMachineSafety, I;
-    log_matching: LogMatching, I;
-    commit_quorum: CommitQuorum, I;
-    membership: MembershipChanges, I;
-    membership_in_force: MembershipInForce, I;
-    order: Order, I;
-    roles: Roles, I;
-    digests: Digests, D;
-    sessions: Sessions, S;
-    leases: Leases, S;
-    lease_ids: LeaseIds, S;
-    serials: Serials, S;
-    spans: Spans, S;
-    appends: Appends, S;
-    stream_order: StreamOrder, S;
-    record_files: RecordFiles, D;
-    record_reads: RecordReads, S;
-    watches: Watches, W;
-    succession: Succession, S;
-    final_scan: FinalScan, S;
-    bounds: Bounds, V;
-    linearizability: Linearizability, L;
+    disk_order: DiskOrderOracle, V;
+    durability: DurabilityOracle, E;
+    acknowledged: AcknowledgedOracle, I;
+    monotone: MonotoneOracle, I;
+    election_safety: ElectionSafetyOracle, I;
+    leader_completeness: LeaderCompletenessOracle, I;
+    state_machine_safety: StateMachineSafetyOracle, I;
+    log_matching: LogMatchingOracle, I;
+    commit_quorum: CommitQuorumOracle, I;
+    membership: MembershipChangeOracle, I;
+    membership_in_force: MembershipInForceOracle, I;
+    order: IndexOrderOracle, I;
+    roles: RoleOracle, I;
+    digests: DigestOracle, D;
+    sessions: SessionOracle, S;
+    leases: LeaseOracle, S;
+    lease_ids: LeaseIdOracle, S;
+    serials: SerialOracle, S;
+    spans: SpanOracle, S;
+    appends: AppendOracle, S;
+    stream_order: StreamOrderOracle, S;
+    record_files: RecordFileOracle, D;
+    record_reads: RecordReadOracle, S;
+    watches: WatchOracle, W;
+    succession: SuccessionOracle, S;
+    final_scan: FinalScanOracle, S;
+    bounds: BoundsOracle, V;
+    linearizability: LinearizabilityOracle, L;
 }
 
-fn violation<O: Oracle>(objection: Objection) -> Violation {
-    let Objection { what, nodes } = objection;
-    Violation { oracle: O::NAME, what, nodes }
+fn violation<O: Oracle>(error: OracleError) -> Violation {
+    let OracleError { message, nodes } = error;
+    Violation { oracle: O::NAME, what: message, nodes }
 }
 
 /// All oracles. Give it to a run as its observer, and ask for the verdict when the run is over.
 #[derive(Debug)]
 pub struct Oracles {
     script: Script,
-    at: Time,
-    calls: Calls,
-    truth: Truth,
-    records: Records,
-    cluster: Cluster,
+    now: Time,
+    calls: CallHistory,
+    truth: GroundTruth,
+    records: RecordHistory,
+    cluster: ClusterTracker,
     all: All,
 }
 
@@ -182,80 +182,83 @@ impl Oracles {
     /// All oracles, for a run of this script.
     #[must_use]
     pub fn new(script: &Script) -> Self {
-        Self::with(script, Options::default())
+        Self::with_options(script, OracleOptions::default())
     }
 
     #[must_use]
-    pub fn with(script: &Script, options: Options) -> Self {
+    pub fn with_options(script: &Script, options: OracleOptions) -> Self {
         let all = All {
-            disk_order: DiskOrder::default(),
-            durability: Durability,
-            acknowledged: Acknowledged,
-            monotone: Monotone,
-            election_safety: ElectionSafety::default(),
-            leader_completeness: LeaderCompleteness,
-            state_machine_safety: StateMachineSafety,
-            log_matching: LogMatching::default(),
-            commit_quorum: CommitQuorum,
-            membership: MembershipChanges::default(),
-            membership_in_force: MembershipInForce::default(),
-            order: Order,
-            roles: Roles::default(),
-            digests: Digests::default(),
-            sessions: Sessions,
-            leases: Leases::default(),
-            lease_ids: LeaseIds::default(),
-            serials: Serials::default(),
-            spans: Spans,
-            appends: Appends,
-            stream_order: StreamOrder,
-            record_files: RecordFiles::default(),
-            record_reads: RecordReads,
-            watches: Watches::default(),
-            succession: Succession,
-            final_scan: FinalScan::default(),
-            bounds: Bounds,
-            linearizability: Linearizability::new(options.linearizability_visits_max),
+            disk_order: DiskOrderOracle::default(),
+            durability: DurabilityOracle,
+            acknowledged: AcknowledgedOracle,
+            monotone: MonotoneOracle,
+            election_safety: ElectionSafetyOracle::default(),
+            leader_completeness: LeaderCompletenessOracle,
+            state_machine_safety: StateMachineSafetyOracle,
+            log_matching: LogMatchingOracle::default(),
+            commit_quorum: CommitQuorumOracle,
+            membership: MembershipChangeOracle::default(),
+            membership_in_force: MembershipInForceOracle::default(),
+            order: IndexOrderOracle,
+            roles: RoleOracle::default(),
+            digests: DigestOracle::default(),
+            sessions: SessionOracle,
+            leases: LeaseOracle::default(),
+            lease_ids: LeaseIdOracle::default(),
+            serials: SerialOracle::default(),
+            spans: SpanOracle,
+            appends: AppendOracle,
+            stream_order: StreamOrderOracle,
+            record_files: RecordFileOracle::default(),
+            record_reads: RecordReadOracle,
+            watches: WatchOracle::default(),
+            succession: SuccessionOracle,
+            final_scan: FinalScanOracle::default(),
+            bounds: BoundsOracle,
+            linearizability: LinearizabilityOracle::new(options.linearizability_visits_max),
         };
         // Calls and fates are not looked at, and are most of a script.
         let script = Script { calls: Vec::new(), fates: Vec::new(), ..script.clone() };
         Self {
             script,
-            at: Time::ZERO,
-            calls: Calls::default(),
-            truth: Truth::default(),
-            records: Records::default(),
-            cluster: Cluster::default(),
+            now: Time::ZERO,
+            calls: CallHistory::default(),
+            truth: GroundTruth::default(),
+            records: RecordHistory::default(),
+            cluster: ClusterTracker::default(),
             all,
         }
     }
 
     /// The fixed names of all oracles, as violations carry them, with their letters.
     #[must_use]
-    pub fn names() -> &'static [(&'static str, Letter)] {
+    pub fn names() -> &'static [(&'static str, OracleCategory)] {
         NAMES
     }
 
     /// The letter of the oracle with this name. What the world raises by itself is `V`.
     #[must_use]
-    pub fn letter(oracle: &str) -> Letter {
-        NAMES.iter().find(|(name, _)| *name == oracle).map_or(Letter::V, |(_, letter)| *letter)
+    pub fn category(oracle: &str) -> OracleCategory {
+        NAMES
+            .iter()
+            .find(|(name, _)| *name == oracle)
+            .map_or(OracleCategory::V, |(_, category)| *category)
     }
 
     /// The run is over without a violation so far, and this is how it stands.
-    pub fn finish(&mut self, end: &EndState) -> Verdict {
+    pub fn finish(&mut self, end: &EndState) -> OracleVerdict {
         let (cx, all) = self.parts();
         let violation = all.finish(&cx, end).err();
-        Verdict {
+        OracleVerdict {
             violation,
             checked_partitions: self.all.linearizability.checked,
             unknown_partitions: self.all.linearizability.unknown,
         }
     }
 
-    fn parts(&mut self) -> (Context<'_>, &mut All) {
-        let cx = Context {
-            at: self.at,
+    fn parts(&mut self) -> (OracleContext<'_>, &mut All) {
+        let cx = OracleContext {
+            now: self.now,
             script: &self.script,
             calls: &self.calls,
             truth: &self.truth,
@@ -266,131 +269,135 @@ impl Oracles {
     }
 
     fn on_started(&mut self, id: MemberId, replica: &Replica) -> Result<(), Violation> {
-        self.truth.set_whole();
-        self.on_opened(id, replica.identity().cluster, replica, state_of(replica))?;
-        self.look(replica)
+        self.truth.set_authoritative();
+        self.on_opened(id, replica.identity().cluster, replica, summarize(replica))?;
+        self.record_new_revisions(replica)
     }
 
     fn on_opened(
         &mut self,
         member: MemberId,
         cluster: ClusterId,
-        log: &dyn Log,
-        state: State,
+        log: &dyn LogView,
+        state: RaftSummary,
     ) -> Result<(), Violation> {
         let is_damaged = self.cluster.is_damaged(member);
-        let glimpse = Glimpse { member, state: &state, before: None, is_damaged, log };
+        let view = MemberView { member, state: &state, before: None, is_damaged, log };
         let (cx, all) = self.parts();
-        all.glimpse(&cx, &glimpse)?;
+        all.glimpse(&cx, &view)?;
         self.cluster.start(member, cluster, log, state);
-        self.cluster.update(&glimpse);
+        self.cluster.update(&view);
         Ok(())
     }
 
     fn on_stepped(&mut self, id: MemberId, replica: &Replica) -> Result<(), Violation> {
-        let state = state_of(replica);
+        let state = summarize(replica);
         let before = self.cluster.get(id).and_then(|member| member.state);
         if before != Some(state) {
-            self.on_moved(id, replica, &state, before.as_ref())?;
+            self.on_state_changed(id, replica, &state, before.as_ref())?;
         }
         if before.is_none_or(|before| before.applied != state.applied) {
-            self.look(replica)?;
+            self.record_new_revisions(replica)?;
         }
         Ok(())
     }
 
-    fn on_moved(
+    fn on_state_changed(
         &mut self,
         member: MemberId,
-        log: &dyn Log,
-        state: &State,
-        before: Option<&State>,
+        log: &dyn LogView,
+        state: &RaftSummary,
+        before: Option<&RaftSummary>,
     ) -> Result<(), Violation> {
-        let glimpse = Glimpse { member, state, before, is_damaged: false, log };
+        let view = MemberView { member, state, before, is_damaged: false, log };
         let (cx, all) = self.parts();
-        all.glimpse(&cx, &glimpse)?;
-        self.cluster.update(&glimpse);
+        all.glimpse(&cx, &view)?;
+        self.cluster.update(&view);
         Ok(())
     }
 
     /// Learns of revisions that no member had reached before.
-    fn look(&mut self, replica: &Replica) -> Result<(), Violation> {
+    fn record_new_revisions(&mut self, replica: &Replica) -> Result<(), Violation> {
         let keyspaces = replica.keyspaces();
         let newest = keyspaces.revision(KEYSPACE).unwrap_or_default();
         while self.truth.newest() < newest {
             let revision = self.truth.newest().next();
             let events: Vec<_> = keyspaces.events(KEYSPACE, revision).cloned().collect();
             if events.is_empty() {
-                self.truth.leap(newest, &live(replica));
+                self.truth.skip_to(newest, &live_keys(replica));
                 return Ok(());
             }
-            self.learn(Change::read(revision, &events))?;
+            self.record_revision(RevisionChange::from_events(revision, &events))?;
         }
         Ok(())
     }
 
-    fn on_written(&mut self, written: &Written<'_>) -> Result<(), Violation> {
+    fn on_written(&mut self, written: &RecordFrameWrite<'_>) -> Result<(), Violation> {
         let (cx, all) = self.parts();
         all.record(&cx, written)?;
         if let Some(record) = written.record {
-            self.records.learn(record);
+            self.records.push(record);
         }
         Ok(())
     }
 
-    fn learn(&mut self, change: Change) -> Result<(), Violation> {
+    fn record_revision(&mut self, change: RevisionChange) -> Result<(), Violation> {
         let (cx, all) = self.parts();
         all.change(&cx, &change)?;
-        self.truth.learn(change);
+        self.truth.push(change);
         Ok(())
     }
 
     /// Without members to look at, watchers teach what happened.
-    fn learn_from_watcher(
+    fn record_watch_events(
         &mut self,
         events: &[std::sync::Arc<synod_keyspace::Event>],
     ) -> Result<(), Violation> {
-        for whole in events.chunk_by(|a, b| a.kv.mod_revision == b.kv.mod_revision) {
-            let revision = whole[0].kv.mod_revision;
+        for revision_events in events.chunk_by(|a, b| a.kv.mod_revision == b.kv.mod_revision) {
+            let revision = revision_events[0].kv.mod_revision;
             if revision == self.truth.newest().next() {
-                self.learn(Change::read(revision, whole))?;
+                self.record_revision(RevisionChange::from_events(revision, revision_events))?;
             }
         }
         Ok(())
     }
 
     /// What follows from an observation for what all oracles share.
-    fn follow(&mut self, seen: &Observation<'_>) -> Result<(), Violation> {
-        match *seen {
+    fn update_shared_state(&mut self, observation: &Observation<'_>) -> Result<(), Violation> {
+        match *observation {
             Observation::Copied { member } => self.cluster.copy(member),
             Observation::Crashed { member, is_damaged } => self.cluster.crash(member, is_damaged),
             Observation::DiskDone { member, lane, ticket } => {
-                self.cluster.done(member, lane, ticket).map_err(|misplaced| Violation {
-                    oracle: Durability::NAME,
+                self.cluster.on_job_done(member, lane, ticket).map_err(|misplaced| Violation {
+                    oracle: DurabilityOracle::NAME,
                     what: format!(
                         "{} made entry {} durable before its term: only term {} was",
-                        name_of(member),
+                        member_name(member),
                         misplaced.entry,
                         misplaced.term
                     ),
-                    nodes: vec![node_of(member)],
+                    nodes: vec![member_node(member)],
                 })?;
             }
-            Observation::DiskGivenUp { member, ticket, .. } => self.cluster.give_up(member, ticket),
-            Observation::DiskIssued { member, job } => self.cluster.issue(member, job),
-            Observation::Forgotten { member } => self.cluster.forget(member),
+            Observation::DiskGivenUp { member, ticket, .. } => {
+                self.cluster.on_snapshot_job_failed(member, ticket)
+            }
+            Observation::DiskIssued { member, job } => self.cluster.on_job_issued(member, job),
+            Observation::Forgotten { member } => self.cluster.wipe(member),
             Observation::Lost { member } => self.cluster.crash(member, true),
-            Observation::PutBack { member } => self.cluster.put_back(member),
-            Observation::Released { from, message, .. } => self.cluster.release(from, message),
+            Observation::PutBack { member } => self.cluster.roll_back(member),
+            Observation::Released { from, message, .. } => {
+                self.cluster.on_message_sent(from, message)
+            }
             Observation::Returned { op, outcome, .. } => self.calls.on_returned(op, outcome),
             Observation::Started { member, replica } => self.on_started(member, replica)?,
             Observation::Stepped { member, replica, outputs } => {
                 self.on_stepped(member, replica)?;
-                written(member, outputs, |written| self.on_written(&written))?;
+                for_each_written_frame(member, outputs, |written| self.on_written(&written))?;
             }
             Observation::WatchBatch { events, revision, .. } => {
-                if !self.truth.is_whole() {
-                    self.learn_from_watcher(events)?;
+                if !self.truth.is_authoritative() {
+                    self.record_watch_events(events)?;
                 }
                 self.calls.on_seen(revision);
             }
@@ -401,15 +408,15 @@ impl Oracles {
 }
 
 impl Observer for Oracles {
-    fn observe(&mut self, at: Time, seen: &Observation<'_>) -> Result<(), Violation> {
-        self.at = at;
-        match *seen {
+    fn observe(&mut self, at: Time, observation: &Observation<'_>) -> Result<(), Violation> {
+        self.now = at;
+        match *observation {
             // Single-decree Paxos keeps no store; the world itself checks agreement.
             _ if self.script.protocol == Protocol::Paxos => return Ok(()),
             // Most of what happens, and only one's concern.
             Observation::Taken { .. } => {
                 let (cx, all) = self.parts();
-                return all.roles.observe(&cx, seen).map_err(violation::<Roles>);
+                return all.roles.observe(&cx, observation).map_err(violation::<RoleOracle>);
             }
             Observation::Invoked { client, op, call } => {
                 self.calls.on_invoked(at, client, op, call);
@@ -417,13 +424,13 @@ impl Observer for Oracles {
             _ => (),
         }
         let (cx, all) = self.parts();
-        all.observe(&cx, seen)?;
-        self.follow(seen)
+        all.observe(&cx, observation)?;
+        self.update_shared_state(observation)
     }
 }
 
 /// All of the clients' keys as the replica has them.
-fn live(replica: &Replica) -> Vec<Read> {
+fn live_keys(replica: &Replica) -> Vec<Read> {
     let request = RangeRequest::new(KEYSPACE, KeyRange::all());
     let response = replica.keyspaces().range(&request).unwrap_or_default();
     let reads = response.kvs.iter().filter_map(|kv| {

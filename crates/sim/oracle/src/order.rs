@@ -5,41 +5,45 @@
 
 use synod_base::LogIndex;
 
-use crate::cluster::Glimpse;
-use crate::oracle::{Context, Objection, Oracle, name_of};
+use crate::cluster::MemberView;
+use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 
 /// Checks the order of each member's places in its log.
 #[derive(Debug, Default)]
-pub(crate) struct Order;
+pub(crate) struct IndexOrderOracle;
 
-impl Oracle for Order {
+impl Oracle for IndexOrderOracle {
     const NAME: &'static str = "order";
 
-    fn glimpse(&mut self, cx: &Context<'_>, glimpse: &Glimpse<'_>) -> Result<(), Objection> {
-        let state = glimpse.state;
-        let gone = LogIndex::new(state.first_kept.get().saturating_sub(1));
-        let places = [
-            ("gone from memory", gone, "applied", state.applied.index),
+    fn check_member(
+        &mut self,
+        cx: &OracleContext<'_>,
+        view: &MemberView<'_>,
+    ) -> Result<(), OracleError> {
+        let state = view.state;
+        let compacted = LogIndex::new(state.first_kept.get().saturating_sub(1));
+        let constraints = [
+            ("gone from memory", compacted, "applied", state.applied.index),
             ("in a snapshot", state.snapshot.index, "applied", state.applied.index),
             ("applied", state.applied.index, "committed", state.commit),
             ("committed", state.commit, "in the log", state.last.index),
         ];
-        for (lower, low, upper, high) in places {
+        for (lower, low, upper, high) in constraints {
             if low > high {
-                let name = name_of(glimpse.member);
-                let what = format!("{name}: {lower} up to {low}, but {upper} only up to {high}");
-                return Err(Objection::member(glimpse.member, what));
+                let name = member_name(view.member);
+                let message = format!("{name}: {lower} up to {low}, but {upper} only up to {high}");
+                return Err(OracleError::member(view.member, message));
             }
         }
-        let is_news = glimpse.before.is_some_and(|before| before.applied != state.applied);
-        if is_news
+        let has_changed = view.before.is_some_and(|before| before.applied != state.applied);
+        if has_changed
             && state.applied.index > state.snapshot.index
-            && let Some(member) = cx.cluster.get(glimpse.member)
-            && !member.shadow.has(state.applied)
+            && let Some(member) = cx.cluster.get(view.member)
+            && !member.shadow.is_durable_or_recovered(state.applied)
         {
-            let (name, applied) = (name_of(glimpse.member), state.applied);
-            let what = format!("{name} has applied {applied}, which is not durable on it");
-            return Err(Objection::member(glimpse.member, what));
+            let (name, applied) = (member_name(view.member), state.applied);
+            let message = format!("{name} has applied {applied}, which is not durable on it");
+            return Err(OracleError::member(view.member, message));
         }
         Ok(())
     }

@@ -8,68 +8,75 @@ use synod_base::checksum;
 use synod_record::{EndFile, EndState};
 use synod_wal::FileName;
 
-use crate::oracle::{Context, Objection, Oracle, name_of};
-use crate::records::Written;
+use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
+use crate::records::RecordFrameWrite;
 
 /// Remembers what was first written at each place.
 #[derive(Debug, Default)]
-pub(crate) struct RecordFiles {
+pub(crate) struct RecordFileOracle {
     /// The length and hash of the record there.
     frames: BTreeMap<(FileName, u64), (usize, u64)>,
 }
 
-impl Oracle for RecordFiles {
+impl Oracle for RecordFileOracle {
     const NAME: &'static str = "record-files";
 
-    fn record(&mut self, _: &Context<'_>, written: &Written<'_>) -> Result<(), Objection> {
-        let Written { member, file, offset, frame, .. } = written;
+    fn check_record(
+        &mut self,
+        _: &OracleContext<'_>,
+        written: &RecordFrameWrite<'_>,
+    ) -> Result<(), OracleError> {
+        let RecordFrameWrite { member, file, offset, frame, .. } = written;
         let found = (frame.len(), checksum(0, frame));
         let first = *self.frames.entry((*file, *offset)).or_insert(found);
         if first == found {
             return Ok(());
         }
-        let name = name_of(*member);
-        let what = format!("{name} wrote to byte {offset} of {file} what others do not have there");
-        Err(Objection::member(*member, what))
+        let name = member_name(*member);
+        let message =
+            format!("{name} wrote to byte {offset} of {file} what others do not have there");
+        Err(OracleError::member(*member, message))
     }
 
-    fn finish(&mut self, _: &Context<'_>, end: &EndState) -> Result<(), Objection> {
+    fn finish(&mut self, _: &OracleContext<'_>, end: &EndState) -> Result<(), OracleError> {
         for member in &end.members {
-            if let Some(flaw) = member.records.iter().find_map(|file| self.flaw(file)) {
-                let what = format!("{} ends with {flaw}", name_of(member.member));
-                return Err(Objection::member(member.member, what));
+            if let Some(problem) = member.records.iter().find_map(|file| self.check_file(file)) {
+                let message = format!("{} ends with {problem}", member_name(member.member));
+                return Err(OracleError::member(member.member, message));
             }
         }
-        let flaw = match &end.restored {
-            Some(Err(why)) => Some(format!("can't begin: {why}")),
-            Some(Ok(files)) => {
-                files.iter().find_map(|file| self.flaw(file)).map(|flaw| format!("has {flaw}"))
-            }
+        let problem = match &end.restored {
+            Some(Err(reason)) => Some(format!("can't begin: {reason}")),
+            Some(Ok(files)) => files
+                .iter()
+                .find_map(|file| self.check_file(file))
+                .map(|problem| format!("has {problem}")),
             None => None,
         };
-        let object = |flaw| Err(Objection::world(format!("a cluster made of a backup {flaw}")));
-        flaw.map_or(Ok(()), object)
+        let fail =
+            |problem| Err(OracleError::global(format!("a cluster made of a backup {problem}")));
+        problem.map_or(Ok(()), fail)
     }
 }
 
-impl RecordFiles {
+impl RecordFileOracle {
     /// What there is of a file is what was written to it by whoever came first.
-    fn flaw(&self, file: &EndFile) -> Option<String> {
-        let (name, mut at) = (file.name, 0);
-        while at < file.len {
-            let Some((len, hash)) = self.frames.get(&(name, at)) else {
-                return Some(format!("{name}, of which nobody has written byte {at}"));
+    fn check_file(&self, file: &EndFile) -> Option<String> {
+        let (name, mut offset) = (file.name, 0);
+        while offset < file.len {
+            let Some((len, hash)) = self.frames.get(&(name, offset)) else {
+                return Some(format!("{name}, of which nobody has written byte {offset}"));
             };
-            let from = usize::try_from(at).unwrap_or(usize::MAX);
+            let from = usize::try_from(offset).unwrap_or(usize::MAX);
             let Some(frame) = file.bytes.get(from..from + len) else {
-                let lacks = || format!("{name}, which has no record at byte {at}");
-                return file.is_written.then(lacks);
+                let missing = || format!("{name}, which has no record at byte {offset}");
+                return file.is_written.then(missing);
             };
             if checksum(0, frame) != *hash {
-                return Some(format!("{name}, which has another record at byte {at}"));
+                return Some(format!("{name}, which has another record at byte {offset}"));
             }
-            at += *len as u64;
+            offset += *len as u64;
         }
-        (at != file.len).then(|| format!("{name}, whose end {} lies in a record", file.len))
+        (offset != file.len).then(|| format!("{name}, whose end {} lies in a record", file.len))
     }
 }

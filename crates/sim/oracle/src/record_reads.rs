@@ -4,44 +4,54 @@
 use synod_base::Position;
 use synod_record::{Call, Key, Observation, Outcome, Recorded};
 
-use crate::calls::Op;
-use crate::oracle::{Context, Objection, Oracle};
+use crate::calls::TrackedCall;
+use crate::oracle::{Oracle, OracleContext, OracleError};
 
 /// Judges each answer by what stands in the streams.
 #[derive(Debug, Default)]
-pub(crate) struct RecordReads;
+pub(crate) struct RecordReadOracle;
 
-impl Oracle for RecordReads {
+impl Oracle for RecordReadOracle {
     const NAME: &'static str = "record-reads";
 
-    fn observe(&mut self, cx: &Context<'_>, seen: &Observation<'_>) -> Result<(), Objection> {
-        let Observation::Returned { op, outcome: Outcome::Records { records, next }, .. } = seen
+    fn observe(
+        &mut self,
+        cx: &OracleContext<'_>,
+        observation: &Observation<'_>,
+    ) -> Result<(), OracleError> {
+        let Observation::Returned { op, outcome: Outcome::Records { records, next }, .. } =
+            observation
         else {
             return Ok(());
         };
         let Some(op) = cx.calls.get(*op) else { return Ok(()) };
         if let Some(other) = records.iter().find(|read| cx.records.get(read.position) != Some(read))
         {
-            return object(op, &format!("read #{} at position {}", other.serial, other.position));
+            return fail(op, &format!("read #{} at position {}", other.serial, other.position));
         }
-        let flaw = match op.call {
+        let problem = match op.call {
             Call::ReadBack { stream, linearizable, .. } => {
                 let floor = if linearizable { op.position } else { Position::ZERO };
-                judge_back(cx, op, cx.records.last(stream, floor), records, *next)
+                check_backward(cx, op, cx.records.last(stream, floor), records, *next)
             }
-            Call::ReadOn { linearizable, .. } => judge_on(op, linearizable, records, *next),
+            Call::ReadOn { linearizable, .. } => check_forward(op, linearizable, records, *next),
             Call::ReadStream { stream, linearizable, .. } => {
                 let floor = if linearizable { op.position } else { Position::ZERO };
-                judge_stream(cx, op, (stream, floor), records, *next)
+                check_stream(cx, op, (stream, floor), records, *next)
             }
             _ => None,
         };
-        flaw.map_or(Ok(()), |flaw| object(op, &flaw))
+        problem.map_or(Ok(()), |problem| fail(op, &problem))
     }
 }
 
 /// All records after where the client had read.
-fn judge_on(op: &Op, linearizable: bool, records: &[Recorded], next: Position) -> Option<String> {
+fn check_forward(
+    op: &TrackedCall,
+    linearizable: bool,
+    records: &[Recorded],
+    next: Position,
+) -> Option<String> {
     let mut last = op.streams.read;
     for record in records {
         if record.position != last.next() {
@@ -57,9 +67,9 @@ fn judge_on(op: &Op, linearizable: bool, records: &[Recorded], next: Position) -
 }
 
 /// A stream onwards. What is between its records and `next`, or was known before, is none of it.
-fn judge_stream(
-    cx: &Context<'_>,
-    op: &Op,
+fn check_stream(
+    cx: &OracleContext<'_>,
+    op: &TrackedCall,
     (stream, floor): (Key, Position),
     records: &[Recorded],
     next: Position,
@@ -78,35 +88,35 @@ fn judge_stream(
 }
 
 /// A stream from its last record, or from where the last read ended, back. `least` is the last that was known.
-fn judge_back(
-    cx: &Context<'_>,
-    op: &Op,
-    least: Option<&Recorded>,
+fn check_backward(
+    cx: &OracleContext<'_>,
+    op: &TrackedCall,
+    newest_seen: Option<&Recorded>,
     records: &[Recorded],
     next: Position,
 ) -> Option<String> {
-    let begins = op.streams.back;
+    let start = op.streams.back;
     let first = records.first().map(|record| record.position);
-    if begins > Position::ZERO && first != Some(begins) {
-        return Some(format!("read {first:?}, and asked for {begins}"));
+    if start > Position::ZERO && first != Some(start) {
+        return Some(format!("read {first:?}, and asked for {start}"));
     }
-    let least = least.map(|record| record.position);
-    if begins == Position::ZERO && first < least {
-        return Some(format!("took {first:?} for the last of a stream that has {least:?}"));
+    let newest_seen = newest_seen.map(|record| record.position);
+    if start == Position::ZERO && first < newest_seen {
+        return Some(format!("took {first:?} for the last of a stream that has {newest_seen:?}"));
     }
-    let of_stream = |record: &Recorded| match op.call {
+    let is_in_stream = |record: &Recorded| match op.call {
         Call::ReadBack { stream, .. } => record.stream == stream,
         _ => true,
     };
     let last = records.last()?;
-    let follow = |pair: &[Recorded]| pair[0].before == pair[1].position;
-    let is_whole = records.iter().all(of_stream) && records.windows(2).all(follow);
+    let is_linked = |pair: &[Recorded]| pair[0].before == pair[1].position;
+    let is_contiguous = records.iter().all(is_in_stream) && records.windows(2).all(is_linked);
     let newest = cx.records.newest();
-    (!is_whole || next != last.before)
+    (!is_contiguous || next != last.before)
         .then(|| format!("read a stream with gaps back from {first:?} of {newest}, then {next}"))
 }
 
-fn object(op: &Op, what: &str) -> Result<(), Objection> {
+fn fail(op: &TrackedCall, message: &str) -> Result<(), OracleError> {
     let client = op.client;
-    Err(Objection::client(client, format!("c{client} {what}")))
+    Err(OracleError::client(client, format!("c{client} {message}")))
 }

@@ -12,7 +12,7 @@ use synod_replica::{DiskJob, DiskLane, ReplicaOutput};
 use synod_wal::{DiskOp, FileName, FrameCodec, FrameKind};
 
 /// A member writes a record to a file, or a part of the index that ends one.
-pub(crate) struct Written<'a> {
+pub(crate) struct RecordFrameWrite<'a> {
     pub(crate) member: MemberId,
     pub(crate) file: FileName,
     pub(crate) offset: u64,
@@ -24,14 +24,14 @@ pub(crate) struct Written<'a> {
 
 /// Every record, by position.
 #[derive(Debug, Default)]
-pub(crate) struct Records {
+pub(crate) struct RecordHistory {
     all: Vec<Recorded>,
     streams: BTreeMap<Key, Vec<Position>>,
     /// Where the records of each append begin.
     appends: BTreeMap<Serial, Position>,
 }
 
-impl Records {
+impl RecordHistory {
     pub(crate) fn newest(&self) -> Position {
         Position::new(self.all.len() as u64)
     }
@@ -41,7 +41,7 @@ impl Records {
     }
 
     /// The first record that an append stored.
-    pub(crate) fn of_append(&self, serial: Serial) -> Option<&Recorded> {
+    pub(crate) fn first_of_append(&self, serial: Serial) -> Option<&Recorded> {
         self.get(*self.appends.get(&serial)?)
     }
 
@@ -59,15 +59,16 @@ impl Records {
 
     /// The records after a position, up to another.
     pub(crate) fn between(&self, after: Position, until: Position) -> &[Recorded] {
-        let place = |position: Position| {
-            usize::try_from(position.get()).map_or(self.all.len(), |at| at.min(self.all.len()))
+        let to_index = |position: Position| {
+            usize::try_from(position.get())
+                .map_or(self.all.len(), |index| index.min(self.all.len()))
         };
-        let until = place(until);
-        &self.all[place(after).min(until)..until]
+        let until = to_index(until);
+        &self.all[to_index(after).min(until)..until]
     }
 
     /// Keeps the record after the newest.
-    pub(crate) fn learn(&mut self, record: Recorded) {
+    pub(crate) fn push(&mut self, record: Recorded) {
         if record.position == self.newest().next() {
             self.streams.entry(record.stream).or_default().push(record.position);
             self.appends.entry(record.serial).or_insert(record.position);
@@ -77,10 +78,10 @@ impl Records {
 }
 
 /// The records that a step has written, whole ones only: what another member sends may begin and end within one.
-pub(crate) fn written(
+pub(crate) fn for_each_written_frame(
     member: MemberId,
     outputs: &[ReplicaOutput],
-    mut each: impl FnMut(Written<'_>) -> Result<(), synod_record::Violation>,
+    mut visit: impl FnMut(RecordFrameWrite<'_>) -> Result<(), synod_record::Violation>,
 ) -> Result<(), synod_record::Violation> {
     for output in outputs {
         let ReplicaOutput::Disk(DiskJob { lane: DiskLane::Snapshot, ops, .. }) = output else {
@@ -90,17 +91,23 @@ pub(crate) fn written(
             let DiskOp::Write { file, offset, bytes } = op else { continue };
             let FileName::Records { keyspace, first } = *file else { continue };
             let stream = FrameCodec::records(keyspace, first);
-            let mut at = 0;
-            while let Ok(frame) = stream.decode(&bytes[at..], offset + at as u64) {
+            let mut cursor = 0;
+            while let Ok(frame) = stream.decode(&bytes[cursor..], offset + cursor as u64) {
                 let record = match frame.head.kind {
                     FrameKind::Record => StoredRecord::decode(keyspace, frame.payload).ok(),
                     _ => None,
                 };
                 let record = record.map(|appended| Recorded::of(&appended));
-                let (from, offset) = (at, offset + at as u64);
-                at += frame.end;
-                each(Written { member, file: *file, offset, frame: &bytes[from..at], record })?;
-                if at >= bytes.len() {
+                let (from, offset) = (cursor, offset + cursor as u64);
+                cursor += frame.end;
+                visit(RecordFrameWrite {
+                    member,
+                    file: *file,
+                    offset,
+                    frame: &bytes[from..cursor],
+                    record,
+                })?;
+                if cursor >= bytes.len() {
                     break;
                 }
             }

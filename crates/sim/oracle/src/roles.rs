@@ -13,39 +13,43 @@ use synod_raft::{MessageBody, RaftRole};
 use synod_record::Observation;
 use synod_replica::{Replica, ReplicaInput};
 
-use crate::oracle::{Context, Objection, Oracle, name_of};
+use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 
 #[derive(Debug, Default)]
-pub(crate) struct Roles {
-    members: BTreeMap<MemberId, Seen>,
+pub(crate) struct RoleOracle {
+    members: BTreeMap<MemberId, TrackedRole>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Seen {
+struct TrackedRole {
     role: RaftRole,
     /// It was handed leadership since it last became a follower.
-    is_asked: bool,
+    is_transfer_target: bool,
 }
 
-impl Oracle for Roles {
+impl Oracle for RoleOracle {
     const NAME: &'static str = "roles";
 
-    fn observe(&mut self, _: &Context<'_>, seen: &Observation<'_>) -> Result<(), Objection> {
-        match *seen {
+    fn observe(
+        &mut self,
+        _: &OracleContext<'_>,
+        observation: &Observation<'_>,
+    ) -> Result<(), OracleError> {
+        match *observation {
             Observation::Crashed { member, .. }
             | Observation::Forgotten { member }
             | Observation::Lost { member } => {
                 self.members.remove(&member);
             }
             Observation::Stepped { member, replica, .. } => {
-                self.on_role(member, replica.raft().role(), standing(member, replica))?;
+                self.on_role(member, replica.raft().role(), voter_status(member, replica))?;
             }
             Observation::Taken { member, replica, input } => {
-                self.on_role(member, replica.raft().role(), standing(member, replica))?;
+                self.on_role(member, replica.raft().role(), voter_status(member, replica))?;
                 if let ReplicaInput::Receive { message, .. } = input
                     && matches!(message.body, MessageBody::TimeoutNow)
                 {
-                    self.on_asked(member);
+                    self.on_transfer(member);
                 }
             }
             _ => (),
@@ -54,10 +58,10 @@ impl Oracle for Roles {
     }
 }
 
-impl Roles {
-    fn on_asked(&mut self, member: MemberId) {
-        if let Some(seen) = self.members.get_mut(&member) {
-            seen.is_asked = true;
+impl RoleOracle {
+    fn on_transfer(&mut self, member: MemberId) {
+        if let Some(tracked) = self.members.get_mut(&member) {
+            tracked.is_transfer_target = true;
         }
     }
 
@@ -65,34 +69,34 @@ impl Roles {
         &mut self,
         member: MemberId,
         role: RaftRole,
-        standing: impl FnOnce() -> Standing,
-    ) -> Result<(), Objection> {
-        let Some(seen) = self.members.get_mut(&member) else {
-            self.members.insert(member, Seen { role, is_asked: false });
+        voter_status: impl FnOnce() -> VoterStatus,
+    ) -> Result<(), OracleError> {
+        let Some(tracked) = self.members.get_mut(&member) else {
+            self.members.insert(member, TrackedRole { role, is_transfer_target: false });
             return Ok(());
         };
-        let before = std::mem::replace(&mut seen.role, role);
-        let is_asked = seen.is_asked;
-        seen.is_asked &= role == RaftRole::Follower;
+        let before = std::mem::replace(&mut tracked.role, role);
+        let is_transfer_target = tracked.is_transfer_target;
+        tracked.is_transfer_target &= role == RaftRole::Follower;
         if before == role || role == RaftRole::Follower {
             return Ok(());
         }
-        let Standing { is_alone, has_vote } = standing();
-        let is_right = match (before, role) {
+        let VoterStatus { is_sole_voter, has_vote } = voter_status();
+        let is_valid = match (before, role) {
             (RaftRole::Follower | RaftRole::PreCandidate, RaftRole::PreCandidate)
             | (RaftRole::PreCandidate, RaftRole::Candidate)
             | (RaftRole::Candidate, RaftRole::Leader | RaftRole::PreCandidate) => true,
             (RaftRole::Leader, _) => false,
-            _ => is_alone || is_asked,
+            _ => is_sole_voter || is_transfer_target,
         };
-        let name = name_of(member);
-        if !is_right {
-            let what = format!("{name} went from {before:?} to {role:?} at once");
-            return Err(Objection::member(member, what));
+        let name = member_name(member);
+        if !is_valid {
+            let message = format!("{name} went from {before:?} to {role:?} at once");
+            return Err(OracleError::member(member, message));
         }
         if !has_vote && role != RaftRole::Leader {
-            let what = format!("{name} asks for votes, but has none itself");
-            return Err(Objection::member(member, what));
+            let message = format!("{name} asks for votes, but has none itself");
+            return Err(OracleError::member(member, message));
         }
         Ok(())
     }
@@ -100,21 +104,21 @@ impl Roles {
 
 /// What a member is to its group.
 #[derive(Clone, Copy, Debug)]
-struct Standing {
+struct VoterStatus {
     /// It decides alone, so that it need not ask anyone.
-    is_alone: bool,
+    is_sole_voter: bool,
     has_vote: bool,
 }
 
 /// Looked at only when a role changes.
-fn standing(member: MemberId, replica: &Replica) -> impl FnOnce() -> Standing {
+fn voter_status(member: MemberId, replica: &Replica) -> impl FnOnce() -> VoterStatus {
     move || {
         let membership = replica.raft().membership();
         let is_only = |voters: &[MemberId]| voters.iter().all(|voter| *voter == member);
-        let is_alone = is_only(membership.voters()) && is_only(membership.outgoing());
+        let is_sole_voter = is_only(membership.voters()) && is_only(membership.outgoing());
         let has_vote =
             membership.is_voter(member) || replica.raft().committed_membership().is_voter(member);
-        Standing { is_alone, has_vote }
+        VoterStatus { is_sole_voter, has_vote }
     }
 }
 
@@ -124,48 +128,52 @@ mod tests {
 
     const ONE: MemberId = MemberId::new(1);
 
-    fn through(roles: &[RaftRole], is_asked: bool, is_alone: bool) -> bool {
-        let mut oracle = Roles::default();
-        let standing = || Standing { is_alone, has_vote: true };
-        oracle.on_role(ONE, RaftRole::Follower, standing).expect("everyone begins so");
-        if is_asked {
-            oracle.on_asked(ONE);
+    fn accepts_roles(roles: &[RaftRole], is_transfer_target: bool, is_sole_voter: bool) -> bool {
+        let mut oracle = RoleOracle::default();
+        let voter_status = || VoterStatus { is_sole_voter, has_vote: true };
+        oracle.on_role(ONE, RaftRole::Follower, voter_status).expect("everyone begins so");
+        if is_transfer_target {
+            oracle.on_transfer(ONE);
         }
-        roles.iter().all(|role| oracle.on_role(ONE, *role, standing).is_ok())
+        roles.iter().all(|role| oracle.on_role(ONE, *role, voter_status).is_ok())
     }
 
     #[test]
-    fn campaigns_need_pre_votes_or_a_reason() {
+    fn campaign_needs_pre_vote_or_exemption() {
         use RaftRole::{Candidate, Follower, Leader, PreCandidate};
-        assert!(through(&[PreCandidate, Candidate, Leader, Follower], false, false));
-        assert!(through(&[PreCandidate, PreCandidate, Follower], false, false));
-        assert!(through(&[PreCandidate, Candidate, PreCandidate, Candidate], false, false));
-        assert!(!through(&[Candidate], false, false));
-        assert!(!through(&[Leader], false, false));
-        assert!(through(&[Candidate, Leader], true, false));
-        assert!(!through(&[Candidate, Follower, Candidate], true, false));
-        assert!(through(&[Leader], false, true));
+        assert!(accepts_roles(&[PreCandidate, Candidate, Leader, Follower], false, false));
+        assert!(accepts_roles(&[PreCandidate, PreCandidate, Follower], false, false));
+        assert!(accepts_roles(&[PreCandidate, Candidate, PreCandidate, Candidate], false, false));
+        assert!(!accepts_roles(&[Candidate], false, false));
+        assert!(!accepts_roles(&[Leader], false, false));
+        assert!(accepts_roles(&[Candidate, Leader], true, false));
+        assert!(!accepts_roles(&[Candidate, Follower, Candidate], true, false));
+        assert!(accepts_roles(&[Leader], false, true));
     }
 
     #[test]
-    fn who_has_no_vote_asks_for_none() {
-        let told = |has_vote: bool| {
-            let mut oracle = Roles::default();
-            let standing = || Standing { is_alone: false, has_vote };
-            oracle.on_role(ONE, RaftRole::Follower, standing).expect("everyone begins so");
-            oracle.on_role(ONE, RaftRole::PreCandidate, standing)
+    fn non_voter_must_not_campaign() {
+        let check = |has_vote: bool| {
+            let mut oracle = RoleOracle::default();
+            let voter_status = || VoterStatus { is_sole_voter: false, has_vote };
+            oracle.on_role(ONE, RaftRole::Follower, voter_status).expect("everyone begins so");
+            oracle.on_role(ONE, RaftRole::PreCandidate, voter_status)
         };
-        assert!(told(true).is_ok());
-        assert!(told(false).is_err());
+        assert!(check(true).is_ok());
+        assert!(check(false).is_err());
     }
 
     #[test]
-    fn leaders_only_give_up() {
+    fn leader_only_becomes_follower() {
         use RaftRole::{Candidate, Follower, Leader, PreCandidate};
         for next in [Candidate, PreCandidate] {
-            assert!(!through(&[PreCandidate, Candidate, Leader, next], false, false));
-            assert!(!through(&[PreCandidate, Candidate, Leader, next], true, true));
+            assert!(!accepts_roles(&[PreCandidate, Candidate, Leader, next], false, false));
+            assert!(!accepts_roles(&[PreCandidate, Candidate, Leader, next], true, true));
         }
-        assert!(through(&[PreCandidate, Candidate, Leader, Follower, PreCandidate], false, false));
+        assert!(accepts_roles(
+            &[PreCandidate, Candidate, Leader, Follower, PreCandidate],
+            false,
+            false
+        ));
     }
 }

@@ -7,32 +7,36 @@
 
 use synod_record::key_name;
 
-use crate::oracle::{Context, Objection, Oracle};
-use crate::truth::Change;
+use crate::oracle::{Oracle, OracleContext, OracleError};
+use crate::truth::RevisionChange;
 
 /// Looks for writes that happened twice.
 #[derive(Debug, Default)]
-pub(crate) struct Sessions;
+pub(crate) struct SessionOracle;
 
-impl Oracle for Sessions {
+impl Oracle for SessionOracle {
     const NAME: &'static str = "sessions";
 
-    fn change(&mut self, cx: &Context<'_>, change: &Change) -> Result<(), Objection> {
+    fn check_revision(
+        &mut self,
+        cx: &OracleContext<'_>,
+        change: &RevisionChange,
+    ) -> Result<(), OracleError> {
         for event in &change.events {
             let Some(serial) = event.serial else { continue };
-            let Some(first) = cx.truth.written(serial).filter(|at| *at < change.revision) else {
+            let Some(first) = cx.truth.written_at(serial).filter(|at| *at < change.revision) else {
                 continue;
             };
             let client = cx.calls.writer(serial).map(|(_, op)| op.client);
-            let what = format!(
+            let message = format!(
                 "#{serial} took effect twice: {} has it at revision {} again, after revision \
                  {first}",
                 key_name(event.key),
                 change.revision,
             );
             return Err(match client {
-                Some(client) => Objection::client(client, what),
-                None => Objection::world(what),
+                Some(client) => OracleError::client(client, message),
+                None => OracleError::global(message),
             });
         }
         Ok(())

@@ -7,64 +7,74 @@
 use synod_base::Revision;
 use synod_record::{Call, Key, Observation, Outcome, Read, Span, key_name, revision_at};
 
-use crate::calls::Op;
-use crate::oracle::{Context, Objection, Oracle};
-use crate::serial::{first_difference, show};
-use crate::truth::Truth;
+use crate::calls::TrackedCall;
+use crate::oracle::{Oracle, OracleContext, OracleError};
+use crate::serial::{describe_read, first_difference};
+use crate::truth::GroundTruth;
 
 #[derive(Debug, Default)]
-pub(crate) struct Spans;
+pub(crate) struct SpanOracle;
 
-impl Oracle for Spans {
+impl Oracle for SpanOracle {
     const NAME: &'static str = "spans";
 
-    fn observe(&mut self, cx: &Context<'_>, seen: &Observation<'_>) -> Result<(), Objection> {
-        let Observation::Returned { op, outcome, .. } = seen else { return Ok(()) };
+    fn observe(
+        &mut self,
+        cx: &OracleContext<'_>,
+        observation: &Observation<'_>,
+    ) -> Result<(), OracleError> {
+        let Observation::Returned { op, outcome, .. } = observation else { return Ok(()) };
         let Some(op) = cx.calls.get(*op) else { return Ok(()) };
-        judge(cx.truth, op, outcome)
-            .map_err(|what| Objection::client(op.client, format!("c{} {what}", op.client)))
+        check_outcome(cx.truth, op, outcome)
+            .map_err(|message| OracleError::client(op.client, format!("c{} {message}", op.client)))
     }
 }
 
-fn judge(truth: &Truth, op: &Op, outcome: &Outcome) -> Result<(), String> {
+fn check_outcome(truth: &GroundTruth, op: &TrackedCall, outcome: &Outcome) -> Result<(), String> {
     match (&op.call, outcome) {
         (&Call::GetSpan { span, offset, limit, .. }, Outcome::Seen { revision, reads }) => {
             let at = offset.map_or(*revision, |offset| revision_at(op.known, offset));
             if at > *revision {
                 return Err(format!("read revision {at} from a store at revision {revision}"));
             }
-            judge_read(truth, span, at, limit, reads)
+            check_read(truth, span, at, limit, reads)
         }
         (&Call::DeleteSpan { span }, &Outcome::Written { revision, succeeded, .. }) => {
-            judge_delete(truth, span, revision, succeeded)
+            check_delete(truth, span, revision, succeeded)
         }
         (&Call::PutIfSpan { span, .. }, &Outcome::Written { revision, succeeded, .. }) => {
-            judge_compare(truth, span, op.known, revision, succeeded)
+            check_compare(truth, span, op.known, revision, succeeded)
         }
         _ => Ok(()),
     }
 }
 
-fn judge_read(
-    truth: &Truth,
+fn check_read(
+    truth: &GroundTruth,
     span: Span,
     at: Revision,
     limit: Option<usize>,
     reads: &[Read],
 ) -> Result<(), String> {
-    let Some(mut live) = live(truth, span, at) else { return Ok(()) };
+    let Some(mut live) = live_keys(truth, span, at) else { return Ok(()) };
     live.truncate(limit.unwrap_or(usize::MAX));
-    let Some((said, was)) = first_difference(reads, &live) else { return Ok(()) };
-    Err(format!("read {span} at revision {at}: it saw {}, the truth is {}", show(said), show(was)))
+    let Some((reported, actual)) = first_difference(reads, &live) else { return Ok(()) };
+    Err(format!(
+        "read {span} at revision {at}: it saw {}, the truth is {}",
+        describe_read(reported),
+        describe_read(actual)
+    ))
 }
 
-fn judge_delete(
-    truth: &Truth,
+fn check_delete(
+    truth: &GroundTruth,
     span: Span,
     revision: Revision,
     succeeded: bool,
 ) -> Result<(), String> {
-    let Some(live) = live(truth, span, judged_at(revision, succeeded)) else { return Ok(()) };
+    let Some(live) = live_keys(truth, span, evaluated_at(revision, succeeded)) else {
+        return Ok(());
+    };
     let held: Vec<Key> = live.iter().map(|read| read.key).collect();
     let deleted: Vec<Key> = match truth.change(revision) {
         _ if !succeeded => Vec::new(),
@@ -81,29 +91,35 @@ fn judge_delete(
     Err(format!("deleted [{deleted}] at revision {revision}, but {span} held [{held}]"))
 }
 
-fn judge_compare(
-    truth: &Truth,
+fn check_compare(
+    truth: &GroundTruth,
     span: Span,
     known: Revision,
     revision: Revision,
     succeeded: bool,
 ) -> Result<(), String> {
-    let Some(live) = live(truth, span, judged_at(revision, succeeded)) else { return Ok(()) };
-    let asked = format!("wrote if {span} has no key newer than revision {known}");
+    let Some(live) = live_keys(truth, span, evaluated_at(revision, succeeded)) else {
+        return Ok(());
+    };
+    let description = format!("wrote if {span} has no key newer than revision {known}");
     match live.iter().find(|read| read.mod_revision > known) {
-        Some(newer) if succeeded => Err(format!("{asked}: done despite {}", show(Some(newer)))),
-        None if !succeeded => Err(format!("{asked}: refused at {revision}, though it has none")),
+        Some(newer) if succeeded => {
+            Err(format!("{description}: done despite {}", describe_read(Some(newer))))
+        }
+        None if !succeeded => {
+            Err(format!("{description}: refused at {revision}, though it has none"))
+        }
         _ => Ok(()),
     }
 }
 
 /// The state that a write found. One that changed nothing made no revision.
-fn judged_at(revision: Revision, succeeded: bool) -> Revision {
+fn evaluated_at(revision: Revision, succeeded: bool) -> Revision {
     Revision::new(revision.get().saturating_sub(u64::from(succeeded)))
 }
 
 /// The keys of the span at a revision, if that revision is known.
-fn live(truth: &Truth, span: Span, at: Revision) -> Option<Vec<Read>> {
+fn live_keys(truth: &GroundTruth, span: Span, at: Revision) -> Option<Vec<Read>> {
     truth.knows(at).then(|| truth.state(at).filter(|read| span.contains(read.key)).collect())
 }
 

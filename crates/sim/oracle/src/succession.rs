@@ -3,30 +3,43 @@
 use synod_base::{LogIndex, MemberId, Revision};
 use synod_record::{Observation, Read, Successor};
 
-use crate::oracle::{Context, Objection, Oracle, name_of};
-use crate::serial::{first_difference, show};
+use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
+use crate::serial::{describe_read, first_difference};
 
 /// Compares a new cluster with what the old one had committed.
 #[derive(Debug, Default)]
-pub(crate) struct Succession;
+pub(crate) struct SuccessionOracle;
 
-impl Oracle for Succession {
+impl Oracle for SuccessionOracle {
     const NAME: &'static str = "succession";
 
-    fn observe(&mut self, cx: &Context<'_>, seen: &Observation<'_>) -> Result<(), Objection> {
-        let Observation::Succeeded { member, revision, successor } = seen else { return Ok(()) };
-        let flaw = match successor {
-            Ok(successor) => in_position(cx, *member, successor)
-                .or_else(|| in_revisions(cx, (*member, *revision), successor))
-                .or_else(|| in_keys(cx, successor)),
+    fn observe(
+        &mut self,
+        cx: &OracleContext<'_>,
+        observation: &Observation<'_>,
+    ) -> Result<(), OracleError> {
+        let Observation::Succeeded { member, revision, successor } = observation else {
+            return Ok(());
+        };
+        let problem = match successor {
+            Ok(successor) => check_position(cx, *member, successor)
+                .or_else(|| check_revisions(cx, (*member, *revision), successor))
+                .or_else(|| check_keys(cx, successor)),
             Err(reason) => Some(format!("does not begin: {reason}")),
         };
-        let Some(flaw) = flaw else { return Ok(()) };
-        Err(Objection::member(*member, format!("a new cluster from {} {flaw}", name_of(*member))))
+        let Some(problem) = problem else { return Ok(()) };
+        Err(OracleError::member(
+            *member,
+            format!("a new cluster from {} {problem}", member_name(*member)),
+        ))
     }
 }
 
-fn in_position(cx: &Context<'_>, member: MemberId, successor: &Successor) -> Option<String> {
+fn check_position(
+    cx: &OracleContext<'_>,
+    member: MemberId,
+    successor: &Successor,
+) -> Option<String> {
     let Successor { last, uncertain, .. } = successor;
     let certain = LogIndex::new(last.index.get() - uncertain.unwrap_or(0));
     if certain > cx.cluster.committed {
@@ -36,14 +49,14 @@ fn in_position(cx: &Context<'_>, member: MemberId, successor: &Successor) -> Opt
     let is_committed = |index: &LogIndex| {
         cx.cluster.slot(*index).is_some_and(|slot| durable.term_at(*index) == Some(slot.term))
     };
-    let behind = last.index.get() + 1..=durable.last().index.get();
+    let later = last.index.get() + 1..=durable.last().index.get();
     // A backup is as old as its snapshot.
-    let lacked = uncertain.and(behind.map(LogIndex::new).find(is_committed))?;
-    Some(format!("ends at {last}, but the disk had the committed entry {lacked}"))
+    let missing = uncertain.and(later.map(LogIndex::new).find(is_committed))?;
+    Some(format!("ends at {last}, but the disk had the committed entry {missing}"))
 }
 
-fn in_revisions(
-    cx: &Context<'_>,
+fn check_revisions(
+    cx: &OracleContext<'_>,
     (member, reached): (MemberId, Revision),
     successor: &Successor,
 ) -> Option<String> {
@@ -57,13 +70,17 @@ fn in_revisions(
 }
 
 /// What is uncertain has no truth yet.
-fn in_keys(cx: &Context<'_>, successor: &Successor) -> Option<String> {
+fn check_keys(cx: &OracleContext<'_>, successor: &Successor) -> Option<String> {
     let Successor { last, inherited, reads, .. } = successor;
     if cx.cluster.slot(last.index)?.term != last.term || !cx.truth.knows(*inherited) {
         return None;
     }
     let (mut reads, truth): (_, Vec<Read>) = (reads.clone(), cx.truth.state(*inherited).collect());
     reads.sort_unstable_by_key(|read| read.key);
-    let (held, was) = first_difference(&reads, &truth)?;
-    Some(format!("has {} at revision {inherited}, the truth is {}", show(held), show(was)))
+    let (reported, actual) = first_difference(&reads, &truth)?;
+    Some(format!(
+        "has {} at revision {inherited}, the truth is {}",
+        describe_read(reported),
+        describe_read(actual)
+    ))
 }

@@ -14,7 +14,7 @@ use synod_record::{Key, Read, Serial, key_named, serial_in};
 
 /// One revision.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Change {
+pub(crate) struct RevisionChange {
     pub(crate) revision: Revision,
     /// In order of key.
     pub(crate) events: Vec<KeyChange>,
@@ -32,16 +32,17 @@ pub(crate) struct KeyChange {
     pub(crate) lease: Option<LeaseId>,
 }
 
-impl Change {
+impl RevisionChange {
     /// From the events of one revision. Keys and values that no client writes are passed over.
-    pub(crate) fn read(revision: Revision, events: &[Arc<Event>]) -> Self {
-        let mut events: Vec<KeyChange> = events.iter().filter_map(|event| read(event)).collect();
+    pub(crate) fn from_events(revision: Revision, events: &[Arc<Event>]) -> Self {
+        let mut events: Vec<KeyChange> =
+            events.iter().filter_map(|event| decode_event(event)).collect();
         events.sort_unstable_by_key(|event| event.key);
         Self { revision, events }
     }
 }
 
-fn read(event: &Event) -> Option<KeyChange> {
+fn decode_event(event: &Event) -> Option<KeyChange> {
     let key = key_named(&event.kv.key)?;
     if event.kv.is_tombstone() {
         return Some(KeyChange { key, serial: None, created: Revision::ZERO, lease: None });
@@ -53,36 +54,36 @@ fn read(event: &Event) -> Option<KeyChange> {
 
 /// The clients' keys over all revisions.
 #[derive(Debug, Default)]
-pub(crate) struct Truth {
+pub(crate) struct GroundTruth {
     /// Revision 2 first; `None` where it is not known.
-    changes: Vec<Option<Change>>,
+    changes: Vec<Option<RevisionChange>>,
     versions: BTreeMap<Key, Vec<(Revision, KeyChange)>>,
     /// Where each serial was written first.
     written: BTreeMap<Serial, Revision>,
     /// Revisions were lost to compaction before anyone looked: states in between are not known.
     gaps: Vec<(Revision, Revision)>,
     /// Members are looked at: nobody can know of a revision that is not written down here.
-    is_whole: bool,
+    is_authoritative: bool,
 }
 
-impl Truth {
+impl GroundTruth {
     /// The newest revision known. A keyspace is born at 1, without an event.
     pub(crate) fn newest(&self) -> Revision {
         Revision::new(self.changes.len() as u64 + 1)
     }
 
     /// Members are looked at from now on.
-    pub(crate) fn set_whole(&mut self) {
-        self.is_whole = true;
+    pub(crate) fn set_authoritative(&mut self) {
+        self.is_authoritative = true;
     }
 
     /// Whether nobody can know of revisions that are not known here.
-    pub(crate) fn is_whole(&self) -> bool {
-        self.is_whole
+    pub(crate) fn is_authoritative(&self) -> bool {
+        self.is_authoritative
     }
 
     /// Writes down the revision after the newest.
-    pub(crate) fn learn(&mut self, change: Change) {
+    pub(crate) fn push(&mut self, change: RevisionChange) {
         debug_assert_eq!(change.revision, self.newest().next());
         for event in &change.events {
             self.versions.entry(event.key).or_default().push((change.revision, *event));
@@ -94,7 +95,7 @@ impl Truth {
     }
 
     /// The state at `revision` is known, and nothing of what lies between it and the newest.
-    pub(crate) fn leap(&mut self, revision: Revision, live: &[Read]) {
+    pub(crate) fn skip_to(&mut self, revision: Revision, live: &[Read]) {
         let newest = self.newest();
         self.gaps.push((newest.next(), revision));
         for (key, versions) in &mut self.versions {
@@ -117,14 +118,14 @@ impl Truth {
     }
 
     /// The first revision that holds this serial.
-    pub(crate) fn written(&self, serial: Serial) -> Option<Revision> {
+    pub(crate) fn written_at(&self, serial: Serial) -> Option<Revision> {
         self.written.get(&serial).copied()
     }
 
     /// What happened at a revision, if it is known.
-    pub(crate) fn change(&self, revision: Revision) -> Option<&Change> {
-        let at = usize::try_from(revision.get().checked_sub(2)?).ok()?;
-        self.changes.get(at)?.as_ref()
+    pub(crate) fn change(&self, revision: Revision) -> Option<&RevisionChange> {
+        let index = usize::try_from(revision.get().checked_sub(2)?).ok()?;
+        self.changes.get(index)?.as_ref()
     }
 
     /// Whether the state at a revision is known.
@@ -139,7 +140,7 @@ impl Truth {
     }
 
     /// What a key was at a revision, which must be known; `None` if it was not there.
-    pub(crate) fn found(&self, key: Key, revision: Revision) -> Option<Read> {
+    pub(crate) fn get(&self, key: Key, revision: Revision) -> Option<Read> {
         let (at, event) = self.version(key, revision)?;
         Some(Read { key, serial: event.serial?, mod_revision: at, create_revision: event.created })
     }
@@ -153,6 +154,6 @@ impl Truth {
 
     /// All keys at a revision, which must be known, ascending.
     pub(crate) fn state(&self, revision: Revision) -> impl Iterator<Item = Read> {
-        self.versions.keys().filter_map(move |key| self.found(*key, revision))
+        self.versions.keys().filter_map(move |key| self.get(*key, revision))
     }
 }

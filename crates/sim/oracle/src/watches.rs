@@ -15,120 +15,125 @@ use synod_base::Revision;
 use synod_keyspace::Event;
 use synod_record::{Call, ClientId, Observation, Read, Span, key_name, key_named, serial_in};
 
-use crate::oracle::{Context, Objection, Oracle};
-use crate::serial::show;
-use crate::truth::Change;
+use crate::oracle::{Oracle, OracleContext, OracleError};
+use crate::serial::describe_read;
+use crate::truth::RevisionChange;
 
 /// A keyspace is born at revision 1, without an event.
-const FIRST: Revision = Revision::new(2);
+const FIRST_EVENT_REVISION: Revision = Revision::new(2);
 
 #[derive(Debug, Default)]
-pub(crate) struct Watches {
+pub(crate) struct WatchOracle {
     /// The first revision that each watcher has not seen.
     next: BTreeMap<ClientId, Revision>,
     /// What had been seen when a watch from now on was asked for.
-    now: BTreeMap<ClientId, Revision>,
+    floors: BTreeMap<ClientId, Revision>,
     /// The keys that each watcher wants; `None` for all.
     spans: BTreeMap<ClientId, Option<Span>>,
 }
 
-impl Oracle for Watches {
+impl Oracle for WatchOracle {
     const NAME: &'static str = "watch";
 
-    fn observe(&mut self, cx: &Context<'_>, seen: &Observation<'_>) -> Result<(), Objection> {
-        match *seen {
+    fn observe(
+        &mut self,
+        cx: &OracleContext<'_>,
+        observation: &Observation<'_>,
+    ) -> Result<(), OracleError> {
+        match *observation {
             Observation::Invoked { client, call: Call::Watch { span, .. }, .. } => {
                 self.spans.insert(client, *span);
                 Ok(())
             }
             Observation::WatchFrom { client, from } => {
-                self.now.remove(&client);
+                self.floors.remove(&client);
                 self.next.insert(client, from);
                 Ok(())
             }
             Observation::WatchNow { client } => {
                 self.next.remove(&client);
-                self.now.insert(client, cx.calls.floor());
+                self.floors.insert(client, cx.calls.floor());
                 Ok(())
             }
             Observation::WatchOpened { client, start } => {
                 self.next.insert(client, start);
-                match self.now.remove(&client) {
+                match self.floors.remove(&client) {
                     Some(floor) if start <= floor => {
-                        let what = format!(
+                        let message = format!(
                             "the watch of c{client} from now on begins at revision {start}, but \
                              {floor} had been seen when it was asked for"
                         );
-                        Err(Objection::client(client, what))
+                        Err(OracleError::client(client, message))
                     }
                     _ => Ok(()),
                 }
             }
             Observation::WatchBatch { client, events, revision } => {
-                self.batch(cx, client, events, revision)
+                self.check_batch(cx, client, events, revision)
             }
             Observation::WatchCompacted { client, compacted } => {
-                self.compacted(cx, client, compacted)
+                self.check_compacted(cx, client, compacted)
             }
             _ => Ok(()),
         }
     }
 }
 
-impl Watches {
-    fn batch(
+impl WatchOracle {
+    fn check_batch(
         &mut self,
-        cx: &Context<'_>,
+        cx: &OracleContext<'_>,
         client: ClientId,
         events: &[Arc<Event>],
         revision: Revision,
-    ) -> Result<(), Objection> {
-        let object = |what: String| {
-            Err(Objection::client(client, format!("the watch of c{client}: {what}")))
+    ) -> Result<(), OracleError> {
+        let fail = |message: String| {
+            Err(OracleError::client(client, format!("the watch of c{client}: {message}")))
         };
         let Some(next) = self.next.get_mut(&client) else {
-            return object(format!("a batch up to revision {revision} before it started"));
+            return fail(format!("a batch up to revision {revision} before it started"));
         };
-        *next = (*next).max(FIRST);
+        *next = (*next).max(FIRST_EVENT_REVISION);
         let span = self.spans.get(&client).copied().flatten();
-        for whole in events.chunk_by(|a, b| a.kv.mod_revision == b.kv.mod_revision) {
-            let at = whole[0].kv.mod_revision;
+        for revision_events in events.chunk_by(|a, b| a.kv.mod_revision == b.kv.mod_revision) {
+            let at = revision_events[0].kv.mod_revision;
             if at < *next {
-                return object(format!("revision {at} comes after revision {next} was due"));
+                return fail(format!("revision {at} comes after revision {next} was due"));
             }
             *next = first_wanted(cx, span, *next, at);
             if at > *next {
-                return object(format!("revision {next} is missing, {at} came"));
+                return fail(format!("revision {next} is missing, {at} came"));
             }
             *next = at.next();
-            compare(cx, span, at, whole).or_else(object)?;
+            compare(cx, span, at, revision_events).or_else(fail)?;
         }
         *next = first_wanted(cx, span, *next, revision.next());
         if revision.next() != *next {
-            return object(format!("told that all up to {revision} was delivered, {next} was not"));
+            return fail(format!("told that all up to {revision} was delivered, {next} was not"));
         }
         Ok(())
     }
 
     /// Compaction may overtake a watcher, but it does not go ahead of everybody.
-    fn compacted(
+    fn check_compacted(
         &mut self,
-        cx: &Context<'_>,
+        cx: &OracleContext<'_>,
         client: ClientId,
         compacted: Revision,
-    ) -> Result<(), Objection> {
+    ) -> Result<(), OracleError> {
         let next = self.next.remove(&client).unwrap_or_default();
         let newest = cx.truth.newest();
         if compacted <= next {
-            let what = format!(
+            let message = format!(
                 "the watch of c{client} is told that it lost revisions below {compacted}, but it \
                  only wanted {next} and later"
             );
-            return Err(Objection::client(client, what));
+            return Err(OracleError::client(client, message));
         }
-        if cx.truth.is_whole() && compacted > newest {
-            let what = format!("c{client} is told of compaction at {compacted}, ahead of {newest}");
-            return Err(Objection::client(client, what));
+        if cx.truth.is_authoritative() && compacted > newest {
+            let message =
+                format!("c{client} is told of compaction at {compacted}, ahead of {newest}");
+            return Err(OracleError::client(client, message));
         }
         Ok(())
     }
@@ -137,13 +142,14 @@ impl Watches {
 /// The first revision from `next` on that is known to change a key of the span; `until` at the latest. Every
 /// revision changes some key, so a watcher of all keys wants each.
 fn first_wanted(
-    cx: &Context<'_>,
+    cx: &OracleContext<'_>,
     span: Option<Span>,
     mut next: Revision,
     until: Revision,
 ) -> Revision {
     let Some(span) = span else { return next };
-    let is_wanted = |change: &Change| change.events.iter().any(|event| span.contains(event.key));
+    let is_wanted =
+        |change: &RevisionChange| change.events.iter().any(|event| span.contains(event.key));
     while next < until && !cx.truth.change(next).is_some_and(is_wanted) {
         next = next.next();
     }
@@ -152,30 +158,30 @@ fn first_wanted(
 
 /// A revision as a watcher got it, against the truth.
 fn compare(
-    cx: &Context<'_>,
+    cx: &OracleContext<'_>,
     span: Option<Span>,
     revision: Revision,
     events: &[Arc<Event>],
 ) -> Result<(), String> {
-    if let Some(double) = double_key(events) {
-        return Err(format!("revision {revision} has two events of {double}"));
+    if let Some(duplicate) = duplicate_key(events) {
+        return Err(format!("revision {revision} has two events of {duplicate}"));
     }
     if revision > cx.truth.newest() {
-        return if cx.truth.is_whole() {
+        return if cx.truth.is_authoritative() {
             Err(format!("revision {revision} came, but no member is past {}", cx.truth.newest()))
         } else {
             Ok(())
         };
     }
     if let Some(change) = cx.truth.change(revision) {
-        let got = Change::read(revision, events);
+        let got = RevisionChange::from_events(revision, events);
         let mut wanted = change.clone();
         wanted.events.retain(|event| span.is_none_or(|span| span.contains(event.key)));
         if got != wanted {
             return Err(format!(
                 "revision {revision} came as {}, the truth is {}",
-                list(&got),
-                list(&wanted)
+                describe_change(&got),
+                describe_change(&wanted)
             ));
         }
     }
@@ -186,32 +192,32 @@ fn compare(
     for event in events {
         // A predecessor may be lost to compaction, but it is never a wrong one.
         let (Some(prev), Some(key)) = (&event.prev, key_named(&event.kv.key)) else { continue };
-        let said = Read {
+        let reported = Read {
             key,
             serial: serial_in(&prev.value).unwrap_or(u64::MAX),
             mod_revision: prev.mod_revision,
             create_revision: prev.create_revision,
         };
-        let truth = cx.truth.found(key, before);
-        if truth != Some(said) {
+        let truth = cx.truth.get(key, before);
+        if truth != Some(reported) {
             return Err(format!(
                 "revision {revision} came with {} as what was before, the truth is {}",
-                show(Some(&said)),
-                show(truth.as_ref())
+                describe_read(Some(&reported)),
+                describe_read(truth.as_ref())
             ));
         }
     }
     Ok(())
 }
 
-fn double_key(events: &[Arc<Event>]) -> Option<String> {
+fn duplicate_key(events: &[Arc<Event>]) -> Option<String> {
     let mut keys: Vec<&[u8]> = events.iter().map(|event| &*event.kv.key).collect();
     keys.sort_unstable();
-    let double = keys.windows(2).find(|pair| pair[0] == pair[1])?;
-    Some(String::from_utf8_lossy(double[0]).into_owned())
+    let duplicate = keys.windows(2).find(|pair| pair[0] == pair[1])?;
+    Some(String::from_utf8_lossy(duplicate[0]).into_owned())
 }
 
-fn list(change: &Change) -> String {
+fn describe_change(change: &RevisionChange) -> String {
     if change.events.is_empty() {
         return String::from("nothing");
     }

@@ -11,11 +11,11 @@ use std::hash::{BuildHasherDefault, Hasher};
 use synod_base::Xoshiro256;
 use synod_record::Serial;
 
-use crate::linearizability::Step;
+use crate::linearizability::RegisterStep;
 
 /// What the search found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum SearchOutcome {
     /// There is an order.
     Linearizable,
     /// It took too long.
@@ -26,69 +26,69 @@ pub(crate) enum Verdict {
 
 /// Looks for an order of `steps`, which come in order of invocation, in at most `visits_max`
 /// configurations.
-pub(crate) fn search(steps: &[Step], visits_max: u64) -> Verdict {
-    let mut list = List::new(steps);
-    let mut left = steps.iter().filter(|step| step.returned != u64::MAX).count();
-    let most = left;
-    let names = names(steps.len());
-    let mut seen = Seen::default();
+pub(crate) fn search(steps: &[RegisterStep], visits_max: u64) -> SearchOutcome {
+    let mut list = HistoryList::new(steps);
+    let mut remaining = steps.iter().filter(|step| step.returned != u64::MAX).count();
+    let total = remaining;
+    let hashes = call_hashes(steps.len());
+    let mut visited = VisitedSet::default();
     // The calls taken, each with what the register held before.
-    let mut taken: Vec<(usize, Option<Serial>)> = Vec::with_capacity(steps.len());
+    let mut linearized: Vec<(usize, Option<Serial>)> = Vec::with_capacity(steps.len());
     let (mut register, mut set) = (None, 0u128);
-    let (mut stuck, mut least_left) = (0, usize::MAX);
+    let (mut stuck, mut min_remaining) = (0, usize::MAX);
     let mut visits = 0;
-    let mut at = list.first();
-    while left > 0 {
-        let node = list.nodes[at];
+    let mut index = list.first();
+    while remaining > 0 {
+        let node = list.nodes[index];
         let step = node.call;
         if node.is_call {
             let after = steps[step].effect.apply(register);
-            let next_set = set ^ names[step];
-            let is_new = after.is_some_and(|after| seen.insert(next_set, after));
+            let next_set = set ^ hashes[step];
+            let is_new = after.is_some_and(|after| visited.insert(next_set, after));
             if let (Some(after), true) = (after, is_new) {
                 visits += 1;
                 if visits > visits_max {
-                    return Verdict::Unknown;
+                    return SearchOutcome::Unknown;
                 }
-                taken.push((step, register));
+                linearized.push((step, register));
                 (register, set) = (after, next_set);
-                left -= usize::from(steps[step].returned != u64::MAX);
-                list.take(step);
-                at = list.first();
+                remaining -= usize::from(steps[step].returned != u64::MAX);
+                list.remove(step);
+                index = list.first();
                 continue;
             }
-            at = node.next;
+            index = node.next;
             continue;
         }
         // The first answer that is left, or the end: nothing before it fits.
-        if left < least_left {
-            (stuck, least_left) = (step, left);
+        if remaining < min_remaining {
+            (stuck, min_remaining) = (step, remaining);
         }
-        let Some((last, before)) = taken.pop() else {
-            debug_assert!(least_left <= most);
-            return Verdict::Violation { stuck };
+        let Some((last, prev)) = linearized.pop() else {
+            debug_assert!(min_remaining <= total);
+            return SearchOutcome::Violation { stuck };
         };
-        (register, set) = (before, set ^ names[last]);
-        left += usize::from(steps[last].returned != u64::MAX);
-        list.put_back(last);
-        at = list.nodes[list.call(last)].next;
+        (register, set) = (prev, set ^ hashes[last]);
+        remaining += usize::from(steps[last].returned != u64::MAX);
+        list.restore(last);
+        index = list.nodes[list.invocation_node(last)].next;
     }
-    Verdict::Linearizable
+    SearchOutcome::Linearizable
 }
 
 /// A random name per call: a set is the sum of its members' names. Two sets with one name are as
 /// likely as two files with one 128-bit checksum.
-fn names(count: usize) -> Vec<u128> {
-    let mut random = Xoshiro256::new(count as u64);
-    let mut next = || u128::from(random.next_u64()) << 64 | u128::from(random.next_u64());
+fn call_hashes(count: usize) -> Vec<u128> {
+    let mut rng = Xoshiro256::new(count as u64);
+    let mut next = || u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64());
     (0..count).map(|_| next()).collect()
 }
 
 /// Configurations visited. Only membership is asked, so no order of iteration can matter.
 #[derive(Default)]
-struct Seen(HashSet<u128, BuildHasherDefault<Fold>>);
+struct VisitedSet(HashSet<u128, BuildHasherDefault<XorHasher>>);
 
-impl Seen {
+impl VisitedSet {
     fn insert(&mut self, set: u128, register: Option<Serial>) -> bool {
         let content = register.map_or(0, |serial| u128::from(serial) + 1);
         self.0.insert(set ^ content.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835))
@@ -97,9 +97,9 @@ impl Seen {
 
 /// The keys are random already.
 #[derive(Default)]
-struct Fold(u64);
+struct XorHasher(u64);
 
-impl Hasher for Fold {
+impl Hasher for XorHasher {
     fn finish(&self) -> u64 {
         self.0
     }
@@ -119,80 +119,80 @@ impl Hasher for Fold {
 }
 
 /// Invocations and answers in order, doubly linked, with one node that ends the list on both sides.
-struct List {
-    nodes: Vec<Node>,
+struct HistoryList {
+    nodes: Vec<HistoryNode>,
     /// Node of each call's invocation, and of its answer if it has one.
-    places: Vec<(usize, Option<usize>)>,
+    call_nodes: Vec<(usize, Option<usize>)>,
 }
 
 #[derive(Clone, Copy)]
-struct Node {
+struct HistoryNode {
     call: usize,
     is_call: bool,
-    before: usize,
+    prev: usize,
     next: usize,
 }
 
 /// The node that ends the list.
 const END: usize = 0;
 
-impl List {
-    fn new(steps: &[Step]) -> Self {
+impl HistoryList {
+    fn new(steps: &[RegisterStep]) -> Self {
         let calls = steps.iter().enumerate().map(|(call, step)| (step.invoked, true, call));
-        let answers = steps.iter().enumerate().filter(|(_, step)| step.returned != u64::MAX);
-        let answers = answers.map(|(call, step)| (step.returned, false, call));
-        let mut events: Vec<(u64, bool, usize)> = calls.chain(answers).collect();
+        let responses = steps.iter().enumerate().filter(|(_, step)| step.returned != u64::MAX);
+        let responses = responses.map(|(call, step)| (step.returned, false, call));
+        let mut events: Vec<(u64, bool, usize)> = calls.chain(responses).collect();
         events.sort_unstable();
-        let mut nodes = vec![Node { call: 0, is_call: false, before: END, next: END }];
-        let mut places = vec![(END, None); steps.len()];
+        let mut nodes = vec![HistoryNode { call: 0, is_call: false, prev: END, next: END }];
+        let mut call_nodes = vec![(END, None); steps.len()];
         for (_, is_call, call) in events {
-            let at = nodes.len();
-            nodes.push(Node { call, is_call, before: at - 1, next: END });
-            nodes[at - 1].next = at;
+            let index = nodes.len();
+            nodes.push(HistoryNode { call, is_call, prev: index - 1, next: END });
+            nodes[index - 1].next = index;
             if is_call {
-                places[call].0 = at;
+                call_nodes[call].0 = index;
             } else {
-                places[call].1 = Some(at);
+                call_nodes[call].1 = Some(index);
             }
         }
-        nodes[END].before = nodes.len() - 1;
-        Self { nodes, places }
+        nodes[END].prev = nodes.len() - 1;
+        Self { nodes, call_nodes }
     }
 
     fn first(&self) -> usize {
         self.nodes[END].next
     }
 
-    fn call(&self, call: usize) -> usize {
-        self.places[call].0
+    fn invocation_node(&self, call: usize) -> usize {
+        self.call_nodes[call].0
     }
 
-    fn take(&mut self, call: usize) {
-        let (invoked, answered) = self.places[call];
+    fn remove(&mut self, call: usize) {
+        let (invoked, returned) = self.call_nodes[call];
         self.unlink(invoked);
-        if let Some(answered) = answered {
-            self.unlink(answered);
+        if let Some(returned) = returned {
+            self.unlink(returned);
         }
     }
 
     /// Undoes the last `take`.
-    fn put_back(&mut self, call: usize) {
-        let (invoked, answered) = self.places[call];
-        if let Some(answered) = answered {
-            self.link(answered);
+    fn restore(&mut self, call: usize) {
+        let (invoked, returned) = self.call_nodes[call];
+        if let Some(returned) = returned {
+            self.link(returned);
         }
         self.link(invoked);
     }
 
-    fn unlink(&mut self, at: usize) {
-        let Node { before, next, .. } = self.nodes[at];
-        self.nodes[before].next = next;
-        self.nodes[next].before = before;
+    fn unlink(&mut self, index: usize) {
+        let HistoryNode { prev, next, .. } = self.nodes[index];
+        self.nodes[prev].next = next;
+        self.nodes[next].prev = prev;
     }
 
-    fn link(&mut self, at: usize) {
-        let Node { before, next, .. } = self.nodes[at];
-        self.nodes[before].next = at;
-        self.nodes[next].before = at;
+    fn link(&mut self, index: usize) {
+        let HistoryNode { prev, next, .. } = self.nodes[index];
+        self.nodes[prev].next = index;
+        self.nodes[next].prev = index;
     }
 }

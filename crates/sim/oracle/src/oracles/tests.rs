@@ -2,9 +2,9 @@
 //! else.
 
 mod clients;
+mod harness;
 mod lease_ids;
 mod members;
 mod memberships;
 mod spans;
 mod steps;
-mod story;

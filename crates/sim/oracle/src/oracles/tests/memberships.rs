@@ -3,8 +3,8 @@
 use synod_base::{Bytes, Encode, LogIndex, MemberId, decode_all, encode_to_vec};
 use synod_raft::{Membership, MessageBody, SnapshotMeta};
 
-use super::story::{FakeLog, Frame, Story, Told, at, objector, voters};
-use crate::cluster::State;
+use super::harness::{CheckResult, FakeFrame, FakeLog, OracleHarness, at, failed_oracle, voters};
+use crate::cluster::RaftSummary;
 
 /// Member 4 is taking the place of member 3.
 fn joint() -> Membership {
@@ -18,44 +18,44 @@ fn joint() -> Membership {
 }
 
 /// Three members; the first leads. The second entry makes the membership joint and is committed.
-fn changed() -> (Story, FakeLog) {
-    let mut story = Story::new();
+fn joint_cluster() -> (OracleHarness, FakeLog) {
+    let mut harness = OracleHarness::new();
     let empty = FakeLog::new(&[]);
     for member in 1..=3 {
-        story.start(member, empty.follower(0, 0), &empty).expect("a fresh member");
-        story.persist(member, &[Frame::HardState(1, Some(1))]);
+        harness.start(member, empty.follower(0, 0), &empty).expect("a fresh member");
+        harness.persist(member, &[FakeFrame::HardState(1, Some(1))]);
     }
-    let log = FakeLog::new(&[1, 1]).setting(2, joint());
+    let log = FakeLog::new(&[1, 1]).with_membership_at(2, joint());
     for member in [1, 2] {
-        story.persist(member, &[Frame::Entry(at(1, 1)), Frame::Entry(at(2, 1))]);
+        harness.persist(member, &[FakeFrame::Entry(at(1, 1)), FakeFrame::Entry(at(2, 1))]);
     }
-    story.step(1, log.leader(1, 0), &log).expect("a change of the membership");
-    story.step(1, log.leader(1, 2), &log).expect("it is committed");
-    (story, log)
+    harness.step(1, log.leader(1, 0), &log).expect("a change of the membership");
+    harness.step(1, log.leader(1, 2), &log).expect("it is committed");
+    (harness, log)
 }
 
-fn send(index: u64, membership: Membership) -> Told {
-    let (mut story, _) = changed();
+fn send(index: u64, membership: Membership) -> CheckResult {
+    let (mut harness, _) = joint_cluster();
     let snapshot = SnapshotMeta { position: at(index, 1), membership, len: 1, checksum: 0 };
     let bytes = Bytes::from(&[0][..]);
-    story.send(1, 3, 1, MessageBody::SnapshotChunk { snapshot, offset: 0, digest: 0, bytes })
+    harness.send(1, 3, 1, MessageBody::SnapshotChunk { snapshot, offset: 0, digest: 0, bytes })
 }
 
 /// Member `member` has started behind a snapshot of both entries.
-fn restore(member: u64, membership: Membership) -> Told {
-    let (mut story, log) = changed();
-    let state = State {
+fn restore(member: u64, membership: Membership) -> CheckResult {
+    let (mut harness, log) = joint_cluster();
+    let state = RaftSummary {
         first_kept: LogIndex::new(3),
         snapshot: at(2, 1),
         vote: (member == 3).then(|| MemberId::new(1)),
         ..log.follower(1, 2)
     };
-    story.crash(member, false);
-    story.start(member, state, &log.of(membership))
+    harness.crash(member, false);
+    harness.start(member, state, &log.with_membership(membership))
 }
 
 #[test]
-fn a_snapshot_brings_the_membership_of_its_last_entry() {
+fn snapshot_carries_membership_of_last_entry() {
     send(1, voters(&[1, 2, 3])).expect("the change came later");
     send(2, joint()).expect("both halves");
     for (index, wrong) in [
@@ -64,34 +64,34 @@ fn a_snapshot_brings_the_membership_of_its_last_entry() {
         (2, voters(&[1, 2, 3])),
         (2, Membership::default()),
     ] {
-        assert_eq!(objector(send(index, wrong)), "membership-in-force");
+        assert_eq!(failed_oracle(send(index, wrong)), "membership-in-force");
     }
 }
 
 #[test]
-fn a_member_behind_a_snapshot_goes_by_both_halves() {
+fn restored_member_uses_joint_membership() {
     for member in [3, 4] {
         restore(member, joint()).expect("as the snapshot has it");
         for wrong in [joint().without_outgoing(), voters(&[1, 2, 3])] {
-            assert_eq!(objector(restore(member, wrong)), "membership-in-force");
+            assert_eq!(failed_oracle(restore(member, wrong)), "membership-in-force");
         }
     }
 }
 
 #[test]
-fn a_member_to_be_added_begins_without_a_membership() {
-    let (mut story, _) = changed();
-    let empty = FakeLog::new(&[]).of(Membership::default());
-    story.start(4, empty.follower(0, 0), &empty).expect("nobody has told it anything");
+fn new_member_starts_without_membership() {
+    let (mut harness, _) = joint_cluster();
+    let empty = FakeLog::new(&[]).with_membership(Membership::default());
+    harness.start(4, empty.follower(0, 0), &empty).expect("nobody has told it anything");
     // A founder knows whom it began with.
-    let restart = |membership: Membership| -> Told {
-        let (mut story, _) = changed();
-        story.crash(3, false);
-        let state = State { vote: Some(MemberId::new(1)), ..empty.follower(1, 0) };
-        story.start(3, state, &empty.clone().of(membership))
+    let restart = |membership: Membership| -> CheckResult {
+        let (mut harness, _) = joint_cluster();
+        harness.crash(3, false);
+        let state = RaftSummary { vote: Some(MemberId::new(1)), ..empty.follower(1, 0) };
+        harness.start(3, state, &empty.clone().with_membership(membership))
     };
     restart(voters(&[1, 2, 3])).expect("as it began");
     for wrong in [voters(&[1, 2]), Membership::default()] {
-        assert_eq!(objector(restart(wrong)), "membership-in-force");
+        assert_eq!(failed_oracle(restart(wrong)), "membership-in-force");
     }
 }

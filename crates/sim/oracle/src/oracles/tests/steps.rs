@@ -8,13 +8,13 @@ use synod_replica::{
 };
 use synod_wal::FileName;
 
-use super::story::{Story, Told, objector};
+use super::harness::{CheckResult, OracleHarness, failed_oracle};
 use crate::bounds::OUTPUTS_MAX;
 
 /// An empty directory.
-struct Empty;
+struct EmptyDirectory;
 
-impl DirectoryImage for Empty {
+impl DirectoryImage for EmptyDirectory {
     fn files(&self) -> Vec<FileName> {
         Vec::new()
     }
@@ -28,29 +28,30 @@ impl DirectoryImage for Empty {
     }
 }
 
-fn step(wanted: usize) -> Told {
+fn step(output_count: usize) -> CheckResult {
     let member = MemberId::new(1);
     let identity = StoreIdentity { cluster: ClusterId::new(7), member };
     let fresh = BootstrapConfig { identity, membership: Membership::new([member]) };
-    let (replica, _) = Replica::open(Time::ZERO, ReplicaOptions::default(), fresh, 1, &Empty)
-        .expect("an empty directory opens");
-    let mut story = Story::new();
+    let (replica, _) =
+        Replica::open(Time::ZERO, ReplicaOptions::default(), fresh, 1, &EmptyDirectory)
+            .expect("an empty directory opens");
+    let mut harness = OracleHarness::new();
     let started = Observation::Started { member, replica: &replica };
-    story.oracles.observe(Time::ZERO, &started).expect("a fresh member");
+    harness.oracles.observe(Time::ZERO, &started).expect("a fresh member");
     let read = ReplicaOutput::DiskRead {
         ticket: Ticket::new(1),
         file: FileName::Format,
         offset: 0,
         len: 1,
     };
-    let outputs = vec![read; wanted];
-    story
+    let outputs = vec![read; output_count];
+    harness
         .oracles
         .observe(Time::ZERO, &Observation::Stepped { member, replica: &replica, outputs: &outputs })
 }
 
 #[test]
-fn a_step_that_wants_too_much_is_seen() {
+fn detects_too_many_outputs() {
     step(OUTPUTS_MAX).expect("much, but bounded");
-    assert_eq!(objector(step(OUTPUTS_MAX + 1)), "bounds");
+    assert_eq!(failed_oracle(step(OUTPUTS_MAX + 1)), "bounds");
 }

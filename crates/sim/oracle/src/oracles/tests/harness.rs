@@ -18,77 +18,77 @@ use synod_record::{
 use synod_replica::{DiskJob, DiskLane};
 use synod_wal::{DiskOp, FileName, FrameCodec, FrameHeader, FrameKind};
 
-use crate::cluster::{Log, LogEntry, State};
+use crate::cluster::{EntrySummary, LogView, RaftSummary};
 use crate::oracles::Oracles;
 
 const CLUSTER: ClusterId = ClusterId::new(7);
 /// A client that only watches; what it gets is the truth.
-const SPY: ClientId = 99;
+const TRUTH_WATCHER: ClientId = 99;
 
-pub(super) struct Story {
+pub(super) struct OracleHarness {
     pub(super) oracles: Oracles,
-    at: Time,
+    now: Time,
     ops: u64,
     newest: u64,
     keys: BTreeMap<Key, Arc<KeyValue>>,
-    states: BTreeMap<u64, State>,
+    states: BTreeMap<u64, RaftSummary>,
     tickets: BTreeMap<u64, u64>,
 }
 
-pub(super) type Told = Result<(), Violation>;
+pub(super) type CheckResult = Result<(), Violation>;
 
 #[expect(clippy::needless_pass_by_value, reason = "stories are told in literals")]
-impl Story {
+impl OracleHarness {
     pub(super) fn new() -> Self {
-        let mut story = Self {
+        let mut harness = Self {
             oracles: Oracles::new(&script()),
-            at: Time::ZERO,
+            now: Time::ZERO,
             ops: 0,
             newest: 1,
             keys: BTreeMap::new(),
             states: BTreeMap::new(),
             tickets: BTreeMap::new(),
         };
-        story.watch(SPY, 2);
-        story
+        harness.watch(TRUTH_WATCHER, 2);
+        harness
     }
 
-    fn see(&mut self, seen: &Observation<'_>) -> Told {
-        self.at = self.at + Duration::from_micros(10);
-        self.oracles.observe(self.at, seen)
+    fn observe(&mut self, observation: &Observation<'_>) -> CheckResult {
+        self.now = self.now + Duration::from_micros(10);
+        self.oracles.observe(self.now, observation)
     }
 
     pub(super) fn wait(&mut self, millis: u64) {
-        self.at = self.at + Duration::from_millis(millis);
+        self.now = self.now + Duration::from_millis(millis);
     }
 
     pub(super) fn invoke(&mut self, client: ClientId, call: Call) -> OpId {
         let op = OpId(self.ops);
         self.ops += 1;
-        self.see(&Observation::Invoked { client, op, call: &call }).expect("anyone may ask");
+        self.observe(&Observation::Invoked { client, op, call: &call }).expect("anyone may ask");
         op
     }
 
-    pub(super) fn answer(&mut self, client: ClientId, op: OpId, outcome: Outcome) -> Told {
-        self.see(&Observation::Returned { client, op, outcome: &outcome })
+    pub(super) fn respond(&mut self, client: ClientId, op: OpId, outcome: Outcome) -> CheckResult {
+        self.observe(&Observation::Returned { client, op, outcome: &outcome })
     }
 
     /// A call that is answered at once.
-    pub(super) fn call(&mut self, client: ClientId, call: Call, outcome: Outcome) -> Told {
+    pub(super) fn call(&mut self, client: ClientId, call: Call, outcome: Outcome) -> CheckResult {
         let op = self.invoke(client, call);
-        self.answer(client, op, outcome)
+        self.respond(client, op, outcome)
     }
 
     /// The store reaches its next revision; `None` deletes.
-    pub(super) fn apply(&mut self, writes: &[(Key, Option<Serial>)]) -> Told {
-        self.apply_under(None, writes)
+    pub(super) fn apply(&mut self, writes: &[(Key, Option<Serial>)]) -> CheckResult {
+        self.apply_with_lease(None, writes)
     }
 
-    pub(super) fn apply_under(
+    pub(super) fn apply_with_lease(
         &mut self,
         lease: Option<u64>,
         writes: &[(Key, Option<Serial>)],
-    ) -> Told {
+    ) -> CheckResult {
         self.newest += 1;
         let mut events = Vec::new();
         for (key, serial) in writes {
@@ -99,40 +99,45 @@ impl Story {
             }
             events.push(event);
         }
-        self.batch(SPY, &events, self.newest)
+        self.batch(TRUTH_WATCHER, &events, self.newest)
     }
 
-    pub(super) fn batch(&mut self, client: ClientId, events: &[Arc<Event>], until: u64) -> Told {
+    pub(super) fn batch(
+        &mut self,
+        client: ClientId,
+        events: &[Arc<Event>],
+        until: u64,
+    ) -> CheckResult {
         let revision = Revision::new(until);
-        self.see(&Observation::WatchBatch { client, events, revision })
+        self.observe(&Observation::WatchBatch { client, events, revision })
     }
 
     pub(super) fn watch(&mut self, client: ClientId, from: u64) {
         let from = Revision::new(from);
-        self.see(&Observation::WatchFrom { client, from }).expect("a watch may start");
+        self.observe(&Observation::WatchFrom { client, from }).expect("a watch may start");
     }
 
     /// A watch from now on is asked for.
     pub(super) fn watch_now(&mut self, client: ClientId) {
-        self.see(&Observation::WatchNow { client }).expect("a watch may be asked for");
+        self.observe(&Observation::WatchNow { client }).expect("a watch may be asked for");
     }
 
     /// It runs.
-    pub(super) fn opened(&mut self, client: ClientId, start: u64) -> Told {
+    pub(super) fn watch_opened(&mut self, client: ClientId, start: u64) -> CheckResult {
         let start = Revision::new(start);
-        self.see(&Observation::WatchOpened { client, start })
+        self.observe(&Observation::WatchOpened { client, start })
     }
 
-    pub(super) fn compacted(&mut self, client: ClientId, compacted: u64) -> Told {
+    pub(super) fn compacted(&mut self, client: ClientId, compacted: u64) -> CheckResult {
         let compacted = Revision::new(compacted);
-        self.see(&Observation::WatchCompacted { client, compacted })
+        self.observe(&Observation::WatchCompacted { client, compacted })
     }
 
     /// A write that happens and is acknowledged at once.
-    pub(super) fn put(&mut self, client: ClientId, key: Key, serial: Serial) -> Told {
+    pub(super) fn put(&mut self, client: ClientId, key: Key, serial: Serial) -> CheckResult {
         let op = self.invoke(client, Call::Put { key, serial });
         self.apply(&[(key, Some(serial))])?;
-        self.answer(client, op, written(self.newest))
+        self.respond(client, op, written(self.newest))
     }
 
     pub(super) fn newest(&self) -> u64 {
@@ -142,24 +147,24 @@ impl Story {
     // Members.
 
     /// A member starts with what its log holds.
-    pub(super) fn start(&mut self, member: u64, state: State, log: &FakeLog) -> Told {
+    pub(super) fn start(&mut self, member: u64, state: RaftSummary, log: &FakeLog) -> CheckResult {
         self.states.insert(member, state);
         self.oracles.on_opened(MemberId::new(member), CLUSTER, log, state)
     }
 
     /// A member has moved.
-    pub(super) fn step(&mut self, member: u64, state: State, log: &FakeLog) -> Told {
+    pub(super) fn step(&mut self, member: u64, state: RaftSummary, log: &FakeLog) -> CheckResult {
         let before = self.states.insert(member, state);
-        self.oracles.on_moved(MemberId::new(member), log, &state, before.as_ref())
+        self.oracles.on_state_changed(MemberId::new(member), log, &state, before.as_ref())
     }
 
     pub(super) fn crash(&mut self, member: u64, is_damaged: bool) {
         let member = MemberId::new(member);
-        self.see(&Observation::Crashed { member, is_damaged }).expect("members may crash");
+        self.observe(&Observation::Crashed { member, is_damaged }).expect("members may crash");
     }
 
     /// A member issues a job that writes these frames to its log.
-    pub(super) fn write(&mut self, member: u64, frames: &[Frame], has_sync: bool) {
+    pub(super) fn write(&mut self, member: u64, frames: &[FakeFrame], has_sync: bool) {
         let ticket = self.tickets.entry(member).or_default();
         *ticket += 1;
         let ticket = *ticket;
@@ -176,41 +181,41 @@ impl Story {
         }
         let job = DiskJob { lane: DiskLane::Log, ticket: Ticket::new(ticket), ops };
         let member = MemberId::new(member);
-        self.see(&Observation::DiskIssued { member, job: &job }).expect("members may write");
+        self.observe(&Observation::DiskIssued { member, job: &job }).expect("members may write");
     }
 
     /// The member's newest job is done.
-    pub(super) fn done(&mut self, member: u64) -> Told {
+    pub(super) fn complete_job(&mut self, member: u64) -> CheckResult {
         let ticket = Ticket::new(self.tickets[&member]);
         let member = MemberId::new(member);
-        self.see(&Observation::DiskDone { member, lane: DiskLane::Log, ticket })
+        self.observe(&Observation::DiskDone { member, lane: DiskLane::Log, ticket })
     }
 
     /// Writes frames and waits for them.
-    pub(super) fn persist(&mut self, member: u64, frames: &[Frame]) {
+    pub(super) fn persist(&mut self, member: u64, frames: &[FakeFrame]) {
         self.write(member, frames, true);
-        self.done(member).expect("the disk keeps its order");
+        self.complete_job(member).expect("the disk keeps its order");
     }
 
     /// A snapshot gets its name, durably.
-    pub(super) fn name_snapshot(&mut self, member: u64, index: u64) {
+    pub(super) fn persist_snapshot(&mut self, member: u64, index: u64) {
         let index = LogIndex::new(index);
         let (from, to) = (FileName::SnapshotIncoming(index), FileName::Snapshot(index));
         let ops = vec![DiskOp::Rename { from, to }, DiskOp::SyncDirectory];
         let (lane, ticket, member) = (DiskLane::Snapshot, Ticket::new(1), MemberId::new(member));
         let job = DiskJob { lane, ticket, ops };
-        self.see(&Observation::DiskIssued { member, job: &job }).expect("members may write");
-        self.see(&Observation::DiskDone { member, lane, ticket }).expect("in order");
+        self.observe(&Observation::DiskIssued { member, job: &job }).expect("members may write");
+        self.observe(&Observation::DiskDone { member, lane, ticket }).expect("in order");
     }
 
-    pub(super) fn send(&mut self, from: u64, to: u64, term: u64, body: MessageBody) -> Told {
+    pub(super) fn send(&mut self, from: u64, to: u64, term: u64, body: MessageBody) -> CheckResult {
         let message = RaftMessage { term: Term::new(term), body };
         let (from, to) = (MemberId::new(from), MemberId::new(to));
-        self.see(&Observation::Released { from, to, message: &message })
+        self.observe(&Observation::Released { from, to, message: &message })
     }
 
-    pub(super) fn finish(&mut self, converged: bool, members: Vec<EndMember>) -> Told {
-        self.oracles.at = self.at;
+    pub(super) fn finish(&mut self, converged: bool, members: Vec<EndMember>) -> CheckResult {
+        self.oracles.now = self.now;
         let end = EndState { converged, members, ..EndState::default() };
         self.oracles.finish(&end).violation.map_or(Ok(()), Err)
     }
@@ -235,14 +240,14 @@ impl Story {
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum Frame {
+pub(super) enum FakeFrame {
     Entry(LogPosition),
     HardState(u64, Option<u64>),
     Last(LogPosition),
     Unknown(LogPosition),
 }
 
-impl Frame {
+impl FakeFrame {
     fn head(self) -> FrameHeader {
         let (kind, position) = match self {
             Self::Entry(position) => (FrameKind::Entry, position),
@@ -269,7 +274,7 @@ impl Frame {
 /// A log in memory, without holes.
 #[derive(Clone)]
 pub(super) struct FakeLog {
-    entries: Vec<LogEntry>,
+    entries: Vec<EntrySummary>,
     changes: BTreeMap<LogIndex, Membership>,
     membership: Membership,
     pub(super) digest: Digest,
@@ -278,9 +283,9 @@ pub(super) struct FakeLog {
 impl FakeLog {
     /// Entries of these terms, in a cluster of three.
     pub(super) fn new(terms: &[u64]) -> Self {
-        let entry = |(number, term): (usize, &u64)| LogEntry {
+        let entry = |(number, term): (usize, &u64)| EntrySummary {
             position: at(number as u64 + 1, *term),
-            content: 0,
+            content_hash: 0,
             is_membership: false,
         };
         Self {
@@ -291,26 +296,26 @@ impl FakeLog {
         }
     }
 
-    pub(super) fn of(mut self, membership: Membership) -> Self {
+    pub(super) fn with_membership(mut self, membership: Membership) -> Self {
         self.membership = membership;
         self
     }
 
     /// The entry at `index` changes the membership.
-    pub(super) fn changing(mut self, index: usize) -> Self {
+    pub(super) fn with_change_at(mut self, index: usize) -> Self {
         self.entries[index - 1].is_membership = true;
         self
     }
 
     /// The entry at `index` sets this membership, by which the member goes.
-    pub(super) fn setting(mut self, index: usize, membership: Membership) -> Self {
+    pub(super) fn with_membership_at(mut self, index: usize, membership: Membership) -> Self {
         self.changes.insert(LogIndex::new(index as u64), membership.clone());
-        self.changing(index).of(membership)
+        self.with_change_at(index).with_membership(membership)
     }
 
     /// The entry at `index` says something else than usual.
-    pub(super) fn saying(mut self, index: usize, content: u64) -> Self {
-        self.entries[index - 1].content = content;
+    pub(super) fn with_content_at(mut self, index: usize, content: u64) -> Self {
+        self.entries[index - 1].content_hash = content;
         self
     }
 
@@ -319,9 +324,9 @@ impl FakeLog {
     }
 
     /// A follower with this log, in a term, with this much committed and applied.
-    pub(super) fn follower(&self, term: u64, commit: u64) -> State {
+    pub(super) fn follower(&self, term: u64, commit: u64) -> RaftSummary {
         let applied = self.position_of(LogIndex::new(commit)).expect("it is in the log");
-        State {
+        RaftSummary {
             role: RaftRole::Follower,
             term: Term::new(term),
             vote: None,
@@ -334,15 +339,15 @@ impl FakeLog {
         }
     }
 
-    pub(super) fn leader(&self, term: u64, commit: u64) -> State {
-        State { role: RaftRole::Leader, ..self.follower(term, commit) }
+    pub(super) fn leader(&self, term: u64, commit: u64) -> RaftSummary {
+        RaftSummary { role: RaftRole::Leader, ..self.follower(term, commit) }
     }
 }
 
-impl Log for FakeLog {
-    fn entry(&self, index: LogIndex) -> Option<LogEntry> {
-        let at = usize::try_from(index.get()).expect("small").checked_sub(1)?;
-        self.entries.get(at).copied()
+impl LogView for FakeLog {
+    fn entry(&self, index: LogIndex) -> Option<EntrySummary> {
+        let offset = usize::try_from(index.get()).expect("small").checked_sub(1)?;
+        self.entries.get(offset).copied()
     }
 
     fn position_of(&self, index: LogIndex) -> Option<LogPosition> {
@@ -352,7 +357,7 @@ impl Log for FakeLog {
         self.entry(index).map(|entry| entry.position)
     }
 
-    fn change(&self, index: LogIndex) -> Option<&Membership> {
+    fn membership_change(&self, index: LogIndex) -> Option<&Membership> {
         self.changes.get(&index)
     }
 
@@ -382,7 +387,7 @@ pub(super) fn written(revision: u64) -> Outcome {
     Outcome::Written { revision: Revision::new(revision), succeeded: true, found: None }
 }
 
-pub(super) fn refused(revision: u64, found: Option<Read>) -> Outcome {
+pub(super) fn condition_failed(revision: u64, found: Option<Read>) -> Outcome {
     Outcome::Written { revision: Revision::new(revision), succeeded: false, found }
 }
 
@@ -430,8 +435,8 @@ pub(super) fn event(
 }
 
 /// The oracle that objects to what was told last.
-pub(super) fn objector(told: Told) -> &'static str {
-    told.expect_err("somebody objects").oracle
+pub(super) fn failed_oracle(result: CheckResult) -> &'static str {
+    result.expect_err("somebody objects").oracle
 }
 
 fn script() -> Script {
