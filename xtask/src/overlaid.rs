@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use anyhow::{Context, anyhow};
-use synod_overlay::{FOLDER, LIAR_FOLDER, lay, read_all, switch_on};
+use synod_overlay::{FOLDER, LIAR_FOLDER, apply, read_all, switch_on};
 
 use crate::{build, cargo};
 
@@ -41,7 +41,7 @@ pub(crate) fn liar(root: &Path) -> anyhow::Result<PathBuf> {
 /// The files that the overlays of a folder change.
 fn laid(root: &Path, folder: &str) -> anyhow::Result<BTreeMap<String, String>> {
     let overlays = read_all(&root.join(folder))?;
-    lay(&overlays, |path| fs::read_to_string(root.join(path)).ok()).map_err(|errors| {
+    apply(&overlays, |path| fs::read_to_string(root.join(path)).ok()).map_err(|errors| {
         let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
         anyhow!("{}", errors.join("\nerror: "))
     })

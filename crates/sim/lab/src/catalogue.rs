@@ -11,7 +11,7 @@ mod overlays;
 use std::ops::RangeInclusive;
 use std::sync::LazyLock;
 
-use synod_overlay::Number;
+use synod_overlay::BugId;
 
 /// How hard a bug is to find: how many seeds of one profile it may survive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -108,8 +108,8 @@ pub fn all() -> impl Iterator<Item = &'static KnownBug> {
     BUGS.iter().copied()
 }
 
-fn sort_key(id: &str) -> (usize, Number) {
-    let bug_id = Number::parse(id).expect("every row has a number");
+fn sort_key(id: &str) -> (usize, BugId) {
+    let bug_id = BugId::parse(id).expect("every row has a number");
     let section = SECTIONS.iter().position(|(series, ordinals)| {
         *series == bug_id.series && ordinals.contains(&bug_id.ordinal)
     });

@@ -10,12 +10,12 @@ pub struct OverlayError {
     pub id: String,
     /// Why not.
     #[source]
-    pub problem: Problem,
+    pub problem: OverlayErrorKind,
 }
 
 /// Why an overlay cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum Problem {
+pub enum OverlayErrorKind {
     /// Its text is in the file more than once.
     #[error(
         "`{key}` occurs {count} times in {path}, and must occur once: put it into a longer text that \
@@ -27,33 +27,33 @@ pub enum Problem {
         "`{key}` does not occur in {path}: the code has changed; copy the text anew, or delete the \
          overlay if the bug has no place any more"
     )]
-    Gone { key: &'static str, path: String },
+    SnippetNotFound { key: &'static str, path: String },
     /// A key that every overlay has is not there.
     #[error("`{0}` is missing, or is no text")]
-    Missing(&'static str),
+    MissingKey(&'static str),
     /// The file's name cannot be a switch.
     #[error("the name must be a letter and a number, such as R64")]
-    Name,
+    InvalidName,
     /// There is no such file in the tree.
     #[error("there is no {0}; a path begins at the top of the tree")]
-    NoFile(String),
+    FileNotFound(String),
     /// The lab does not run the code, or it cannot ask for the switch.
     #[error(
         "{0} is not in a crate of crates/core that uses synod-base, so no seed would find the bug"
     )]
-    OutOfReach(String),
+    UnsupportedCrate(String),
     /// Two overlays change texts that overlap, and neither text holds the other.
     #[error(
         "its `right` and that of {other} overlap in {path}: make one hold the other, or keep them apart"
     )]
     Overlap { other: String, path: String },
     #[error("`tier` must be E, M or H")]
-    Tier,
+    InvalidTier,
     #[error("{0}")]
     Toml(#[source] toml_edit::TomlError),
     /// A key that no overlay has.
     #[error("`{0}` is no key of an overlay; see docs/lab.md")]
-    Unknown(String),
+    UnknownKey(String),
     /// The file cannot be read.
     #[error("it cannot be read")]
     Unreadable(#[source] std::io::Error),

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use toml_edit::{Document, Item, Table};
 
-use crate::{Number, OverlayError, Problem};
+use crate::{BugId, OverlayError, OverlayErrorKind};
 
 /// A known bug that stands in no source file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -13,7 +13,7 @@ pub struct Overlay {
     /// Its number in the catalogue.
     pub id: String,
     /// What is wrong, in one line.
-    pub what: String,
+    pub description: String,
     /// Who had it; empty where nobody is known.
     pub source: String,
     /// How hard it is to find: `E`, `M` or `H`.
@@ -21,16 +21,16 @@ pub struct Overlay {
     /// Which kinds of oracle should see it.
     pub oracles: String,
     /// Where it is; at least one.
-    pub places: Vec<Place>,
+    pub replacements: Vec<CodeReplacement>,
     /// What the code at those places needs beside the code that is there.
-    pub additions: Vec<Addition>,
+    pub additions: Vec<CodeAddition>,
     /// Why the bug has no effect in our code, if it has none.
     pub harmless: Option<String>,
 }
 
 /// Text that a bug adds to a file, behind no switch: a field, its first value, a function.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Addition {
+pub struct CodeAddition {
     /// The file, from the top of the tree.
     pub path: String,
     /// The text that it follows, which occurs once. Without one, it goes to the end of the file.
@@ -40,7 +40,7 @@ pub struct Addition {
 
 /// A text in a source file, and what the bug makes of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct CodeReplacement {
     /// The file, from the top of the tree.
     pub path: String,
     /// A longer text that occurs once, where `right` alone does not.
@@ -55,11 +55,13 @@ pub struct Place {
 ///
 /// # Errors
 /// When a file is no overlay.
-pub fn read_all(folder: &Path) -> Result<Vec<Overlay>, OverlayError> {
-    let unreadable =
-        |id: &str, error| OverlayError { id: id.to_owned(), problem: Problem::Unreadable(error) };
+pub fn read_all(dir: &Path) -> Result<Vec<Overlay>, OverlayError> {
+    let unreadable = |id: &str, error| OverlayError {
+        id: id.to_owned(),
+        problem: OverlayErrorKind::Unreadable(error),
+    };
     let mut overlays = Vec::new();
-    for entry in fs::read_dir(folder).map_err(|error| unreadable("*", error))? {
+    for entry in fs::read_dir(dir).map_err(|error| unreadable("*", error))? {
         let path = entry.map_err(|error| unreadable("*", error))?.path();
         if path.extension().is_none_or(|extension| extension != "toml") {
             continue;
@@ -68,7 +70,7 @@ pub fn read_all(folder: &Path) -> Result<Vec<Overlay>, OverlayError> {
         let text = fs::read_to_string(&path).map_err(|error| unreadable(&id, error))?;
         overlays.push(Overlay::parse(&id, &text)?);
     }
-    overlays.sort_by_key(|overlay| Number::parse(&overlay.id));
+    overlays.sort_by_key(|overlay| BugId::parse(&overlay.id));
     Ok(overlays)
 }
 
@@ -82,50 +84,51 @@ impl Overlay {
     }
 }
 
-fn parse(id: &str, text: &str) -> Result<Overlay, Problem> {
-    Number::parse(id).ok_or(Problem::Name)?;
-    let document = Document::parse(text).map_err(Problem::Toml)?;
+fn parse(id: &str, text: &str) -> Result<Overlay, OverlayErrorKind> {
+    BugId::parse(id).ok_or(OverlayErrorKind::InvalidName)?;
+    let document = Document::parse(text).map_err(OverlayErrorKind::Toml)?;
     let table = document.as_table();
-    know_all(table, &["what", "source", "tier", "oracles", "harmless", "place", "add"])?;
+    reject_unknown_keys(table, &["what", "source", "tier", "oracles", "harmless", "place", "add"])?;
     let tier = match optional(table, "tier").as_deref() {
         None | Some("M") => 'M',
         Some("E") => 'E',
         Some("H") => 'H',
-        Some(_) => return Err(Problem::Tier),
+        Some(_) => return Err(OverlayErrorKind::InvalidTier),
     };
-    let places = table.get("place").and_then(Item::as_array_of_tables);
-    let places = places.ok_or(Problem::Missing("[[place]]"))?;
+    let replacements = table.get("place").and_then(Item::as_array_of_tables);
+    let replacements = replacements.ok_or(OverlayErrorKind::MissingKey("[[place]]"))?;
     let additions = table.get("add").map(|item| item.as_array_of_tables());
-    let additions =
-        additions.map(|tables| tables.ok_or(Problem::Missing("[[add]]"))).transpose()?;
+    let additions = additions
+        .map(|tables| tables.ok_or(OverlayErrorKind::MissingKey("[[add]]")))
+        .transpose()?;
     Ok(Overlay {
         id: id.to_owned(),
-        what: required(table, "what")?,
+        description: required(table, "what")?,
         source: optional(table, "source").unwrap_or_default(),
         tier,
         oracles: optional(table, "oracles").unwrap_or_default(),
-        places: places.iter().map(parse_place).collect::<Result<_, _>>()?,
+        replacements: replacements.iter().map(parse_replacement).collect::<Result<_, _>>()?,
         additions: additions.into_iter().flatten().map(parse_addition).collect::<Result<_, _>>()?,
         harmless: optional(table, "harmless"),
     })
 }
 
-fn parse_addition(table: &Table) -> Result<Addition, Problem> {
-    know_all(table, &["path", "after", "text"])?;
-    Ok(Addition {
+fn parse_addition(table: &Table) -> Result<CodeAddition, OverlayErrorKind> {
+    reject_unknown_keys(table, &["path", "after", "text"])?;
+    Ok(CodeAddition {
         path: required(table, "path")?,
         after: optional(table, "after"),
         text: required(table, "text")?,
     })
 }
 
-fn parse_place(table: &Table) -> Result<Place, Problem> {
-    know_all(table, &["path", "within", "right", "wrong"])?;
+fn parse_replacement(table: &Table) -> Result<CodeReplacement, OverlayErrorKind> {
+    reject_unknown_keys(table, &["path", "within", "right", "wrong"])?;
     let right = required(table, "right")?.trim().to_owned();
     if right.is_empty() {
-        return Err(Problem::Missing("right"));
+        return Err(OverlayErrorKind::MissingKey("right"));
     }
-    Ok(Place {
+    Ok(CodeReplacement {
         path: required(table, "path")?,
         within: optional(table, "within"),
         right,
@@ -133,15 +136,15 @@ fn parse_place(table: &Table) -> Result<Place, Problem> {
     })
 }
 
-fn know_all(table: &Table, known: &[&str]) -> Result<(), Problem> {
+fn reject_unknown_keys(table: &Table, known: &[&str]) -> Result<(), OverlayErrorKind> {
     match table.iter().find(|(key, _)| !known.contains(key)) {
-        Some((key, _)) => Err(Problem::Unknown(key.to_owned())),
+        Some((key, _)) => Err(OverlayErrorKind::UnknownKey(key.to_owned())),
         None => Ok(()),
     }
 }
 
-fn required(table: &Table, key: &'static str) -> Result<String, Problem> {
-    optional(table, key).ok_or(Problem::Missing(key))
+fn required(table: &Table, key: &'static str) -> Result<String, OverlayErrorKind> {
+    optional(table, key).ok_or(OverlayErrorKind::MissingKey(key))
 }
 
 fn optional(table: &Table, key: &str) -> Option<String> {
@@ -152,7 +155,7 @@ fn optional(table: &Table, key: &str) -> Option<String> {
 mod tests {
     use super::*;
 
-    const WHOLE: &str = "
+    const VALID: &str = "
 what = 'a vote is forgotten'
 source = 'somebody #7'
 tier = 'E'
@@ -164,34 +167,35 @@ right = 'self.vote'
 wrong = 'None'
 ";
 
-    fn problem(id: &str, text: &str) -> String {
+    fn parse_error(id: &str, text: &str) -> String {
         Overlay::parse(id, text).expect_err("it is no overlay").to_string()
     }
 
     #[test]
-    fn what_a_file_says_is_read() {
-        let overlay = Overlay::parse("R64", WHOLE).expect("it is an overlay");
+    fn parses_overlay() {
+        let overlay = Overlay::parse("R64", VALID).expect("it is an overlay");
         assert_eq!((overlay.id.as_str(), overlay.tier), ("R64", 'E'));
         assert_eq!((overlay.source.as_str(), overlay.oracles.as_str()), ("somebody #7", "I"));
-        let place = &overlay.places[0];
-        assert_eq!((place.right.as_str(), place.wrong.as_str()), ("self.vote", "None"));
-        assert_eq!(place.within, None);
+        let replacement = &overlay.replacements[0];
+        assert_eq!((replacement.right.as_str(), replacement.wrong.as_str()), ("self.vote", "None"));
+        assert_eq!(replacement.within, None);
     }
 
     #[test]
-    fn what_is_wrong_with_a_file_is_told_with_its_name() {
-        let of = |from, to| problem("R64", &WHOLE.replace(from, to));
+    fn rejects_invalid_overlays() {
+        let error_for = |from, to| parse_error("R64", &VALID.replace(from, to));
         assert_eq!(
-            of("what =", "why ="),
+            error_for("what =", "why ="),
             "crates/sim/lab/overlays/R64.toml: `why` is no key of an overlay; see docs/lab.md"
         );
         assert!(
-            of("what = 'a vote is forgotten'", "").ends_with("`what` is missing, or is no text")
+            error_for("what = 'a vote is forgotten'", "")
+                .ends_with("`what` is missing, or is no text")
         );
-        assert!(of("[[place]]", "[place]").contains("`[[place]]` is missing"));
-        assert!(of("'self.vote'", "' '").contains("`right` is missing"));
-        assert!(of("tier = 'E'", "tier = 'X'").ends_with("`tier` must be E, M or H"));
-        assert!(problem("vote", WHOLE).ends_with("such as R64"));
-        assert!(problem("R64", "what = ").contains("R64.toml: TOML parse error"));
+        assert!(error_for("[[place]]", "[place]").contains("`[[place]]` is missing"));
+        assert!(error_for("'self.vote'", "' '").contains("`right` is missing"));
+        assert!(error_for("tier = 'E'", "tier = 'X'").ends_with("`tier` must be E, M or H"));
+        assert!(parse_error("vote", VALID).ends_with("such as R64"));
+        assert!(parse_error("R64", "what = ").contains("R64.toml: TOML parse error"));
     }
 }

@@ -1,12 +1,12 @@
 //! Which bug is switched on: one at a time, for the whole process.
 //!
-//! The cores can't depend on this crate. So [`lay`](crate::lay()) copies this file into `synod-base`,
+//! The cores can't depend on this crate. So [`apply`](crate::lay()) copies this file into `synod-base`,
 //! and points the lab's program at that copy.
 
 use core::sync::atomic::{AtomicU64, Ordering};
 
 /// Whether this build holds the bugs. It is true in the copy only.
-pub const IS_LAID: bool = false;
+pub const HAS_MUTANTS: bool = false;
 
 static SELECTED: AtomicU64 = AtomicU64::new(0);
 

@@ -431,7 +431,7 @@ fn mutant_id(bug: &KnownBug) -> anyhow::Result<&'static str> {
     if let Some(reason) = bug.inapplicable {
         bail!("{} cannot be put back: {reason}", bug.id);
     }
-    if !switch::IS_LAID {
+    if !switch::HAS_MUTANTS {
         bail!("this build holds no bugs: start it as `cargo xtask mutants`");
     }
     Ok(bug.id)

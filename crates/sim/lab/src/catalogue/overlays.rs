@@ -29,7 +29,7 @@ fn bug_from_overlay(overlay: &'static Overlay) -> KnownBug {
     KnownBug {
         id: &overlay.id,
         tier,
-        description: &overlay.what,
+        description: &overlay.description,
         oracles: &overlay.oracles,
         source: &overlay.source,
         inapplicable: overlay.harmless.as_deref(),

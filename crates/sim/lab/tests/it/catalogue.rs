@@ -25,7 +25,7 @@ fn overlays_apply_cleanly() {
         let overlays = synod_overlay::read_all(&root.join(dir));
         let overlays = overlays.unwrap_or_else(|error| panic!("{error}"));
         if let Err(errors) =
-            synod_overlay::lay(&overlays, |path| fs::read_to_string(root.join(path)).ok())
+            synod_overlay::apply(&overlays, |path| fs::read_to_string(root.join(path)).ok())
         {
             let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
             panic!("{}", errors.join("\n"));

@@ -2,7 +2,7 @@
 
 /// The parts of a bug's number. Numbers sort as people expect: `R9`, `R10`, `R10a`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Number {
+pub struct BugId {
     /// The part of the catalogue: an upper-case letter.
     pub series: char,
     pub ordinal: u16,
@@ -10,14 +10,14 @@ pub struct Number {
     pub variant: Option<char>,
 }
 
-impl Number {
+impl BugId {
     #[must_use]
     pub fn parse(id: &str) -> Option<Self> {
         let series = id.chars().next().filter(char::is_ascii_uppercase)?;
         let variant = id.chars().next_back().filter(char::is_ascii_lowercase);
         let digits = &id[1..id.len() - usize::from(variant.is_some())];
-        let is_plain = digits.starts_with(|first: char| ('1'..='9').contains(&first));
-        let ordinal = digits.parse().ok().filter(|_| is_plain)?;
+        let is_canonical = digits.starts_with(|first: char| ('1'..='9').contains(&first));
+        let ordinal = digits.parse().ok().filter(|_| is_canonical)?;
         Some(Self { series, ordinal, variant })
     }
 }
@@ -27,15 +27,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_sort_by_series_ordinal_and_variant() {
-        let sorted = ["P10", "R9", "R10", "R10a", "R10b", "R11"].map(Number::parse);
+    fn ids_sort_naturally() {
+        let sorted = ["P10", "R9", "R10", "R10a", "R10b", "R11"].map(BugId::parse);
         assert!(sorted.iter().all(Option::is_some) && sorted.is_sorted());
     }
 
     #[test]
-    fn other_names_are_no_numbers() {
+    fn rejects_invalid_ids() {
         for id in ["", "R", "Ra", "r1", "R01", "R+1", "R1ab", "R1A", "R1é", "R70000"] {
-            assert_eq!(Number::parse(id), None, "{id}");
+            assert_eq!(BugId::parse(id), None, "{id}");
         }
     }
 }
