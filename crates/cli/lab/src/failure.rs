@@ -8,7 +8,7 @@ use synod_diagram::{Caption, Charset, Diagram, EventSelection, TextOptions};
 use synod_lab::{
     FailureReport, REPLAYS_MAX, ScriptRunner, check_script, run_script, shrink, write_script,
 };
-use synod_record::{FateOf, Script, Trace, Violation};
+use synod_record::{Script, ScriptedMessageFault, Trace, Violation};
 use synod_term::Terminal;
 use synod_world::Recording;
 
@@ -19,7 +19,7 @@ impl ScriptRunner for Code {
         check_script(script).violation
     }
 
-    fn message_faults(&mut self, script: &Script) -> Vec<FateOf> {
+    fn message_faults(&mut self, script: &Script) -> Vec<ScriptedMessageFault> {
         run_script(script, Recording::Trace).1.fates
     }
 }

@@ -148,7 +148,7 @@ pub(crate) fn run(session: &Session, args: &ReplayArgs) -> Result<Exit> {
                 figures: trial.stats,
                 violation: violation.map(|violation| ViolationView {
                     oracle: violation.oracle,
-                    what: violation.what.clone(),
+                    what: violation.message.clone(),
                 }),
             };
             terminal.data(&serde_json::to_string_pretty(&view)?)?;

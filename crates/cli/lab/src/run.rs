@@ -150,7 +150,7 @@ pub(crate) fn run(session: &Session, args: &RunArgs) -> Result<Exit> {
 fn count_faults(script: &Script, faults: &mut BTreeMap<&'static str, Tally>) {
     let mut here: BTreeMap<&'static str, u64> = BTreeMap::new();
     for fault in &script.faults {
-        *here.entry(FaultClass::from_fault(&fault.what).name()).or_default() += 1;
+        *here.entry(FaultClass::from_fault(&fault.item).name()).or_default() += 1;
     }
     // Classes that are rates, not events: they occur, uncounted.
     let used = synod_lab::FaultClasses::from_script(script);
@@ -243,7 +243,7 @@ fn tell(
     Ok(FailureView {
         seed,
         oracle: violation.oracle.to_owned(),
-        what: violation.what,
+        what: violation.message,
         script,
         svg,
         html,

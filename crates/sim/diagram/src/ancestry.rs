@@ -12,7 +12,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-use synod_record::{EventId, NodeId, Trace, TraceEvent, What};
+use synod_record::{EventId, NodeId, Trace, TraceEvent, TraceEventKind};
 
 use crate::fault::{FaultEnd, fault_ends};
 use crate::label::{first_word, label, state_kind};
@@ -57,7 +57,8 @@ impl<'a> Ancestry<'a> {
         let mut states_by_cause: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
         for (index, event) in trace.events.iter().enumerate() {
             by_node.entry(event.node).or_default().push(index);
-            if let (What::State { .. }, Some(EventId(cause))) = (&event.what, event.cause) {
+            if let (TraceEventKind::State { .. }, Some(EventId(cause))) = (&event.kind, event.cause)
+            {
                 states_by_cause.entry(cause as usize).or_default().push(index);
             }
         }
@@ -101,7 +102,7 @@ impl<'a> Ancestry<'a> {
     /// Nodes that a violation's text names, and the one it happened on.
     fn mentioned(&self, index: usize) -> Vec<NodeId> {
         let event = self.event(index);
-        let words = words(label(&event.what));
+        let words = words(label(&event.kind));
         let named = self
             .trace
             .nodes
@@ -117,13 +118,15 @@ impl<'a> Ancestry<'a> {
         if event.node < FIRST_CLIENT_ID {
             return Vec::new();
         }
-        let tokens = words(label(&event.what)).into_iter();
+        let tokens = words(label(&event.kind)).into_iter();
         let tokens: BTreeSet<&str> = tokens
             .filter(|word| word.contains(|c: char| c.is_ascii_digit()))
             .filter(|word| self.trace.nodes.iter().all(|(_, name)| name != word))
             .collect();
-        let is_related = |index: &usize| match &self.event(*index).what {
-            What::Returned { label } => words(label).iter().any(|word| tokens.contains(word)),
+        let is_related = |index: &usize| match &self.event(*index).kind {
+            TraceEventKind::Returned { label } => {
+                words(label).iter().any(|word| tokens.contains(word))
+            }
             _ => false,
         };
         (0..index).rev().filter(is_related).take(RESPONSES_MAX).collect()
@@ -134,25 +137,31 @@ impl<'a> Ancestry<'a> {
         let event = self.event(index);
         let mut links = Vec::new();
         if let Some(cause) = self.cause(index) {
-            let is_arrival = matches!(event.what, What::Delivered { .. } | What::Dropped { .. });
+            let is_arrival = matches!(
+                event.kind,
+                TraceEventKind::Delivered { .. } | TraceEventKind::Dropped { .. }
+            );
             links.push((if is_arrival { 0 } else { COST_CAUSE }, cause));
-            if let What::State { label } = &event.what {
+            if let TraceEventKind::State { label } = &event.kind {
                 let delivery = self.quorum(index, cause, first_word(label));
                 links.extend(delivery.into_iter().map(|index| (COST_QUORUM, index)));
             }
         }
         let same_step = self.states_by_cause.get(&index).into_iter().flatten();
         links.extend(same_step.map(|state| (COST_SAME_STEP, *state)));
-        match event.what {
-            What::Violation { .. } if event.cause.is_none() => {
+        match event.kind {
+            TraceEventKind::Violation { .. } if event.cause.is_none() => {
                 links
                     .extend(self.before(event.node, index).next().map(|index| (COST_CAUSE, index)));
-                let invocation =
-                    |index: &usize| matches!(self.event(*index).what, What::Invoked { .. });
+                let invocation = |index: &usize| {
+                    matches!(self.event(*index).kind, TraceEventKind::Invoked { .. })
+                };
                 let invocation = self.before(event.node, index).find(invocation);
                 links.extend(invocation.map(|index| (COST_CAUSE, index)));
             }
-            What::Sent { .. } | What::State { .. } | What::Violation { .. } => {
+            TraceEventKind::Sent { .. }
+            | TraceEventKind::State { .. }
+            | TraceEventKind::Violation { .. } => {
                 let states = self.states_before(event.node, index);
                 let states = states
                     .filter(|before| self.is_role(*before) || !self.concerns_leadership(index));
@@ -160,17 +169,19 @@ impl<'a> Ancestry<'a> {
                 let fault = self.before(event.node, index).find(|index| self.is_fault(*index));
                 links.extend(fault.map(|index| (COST_PRIOR_FAULT, index)));
             }
-            What::Returned { .. } => {
+            TraceEventKind::Returned { .. } => {
                 // An answer that is not said to come from a message came from the one that came then.
-                let delivery =
-                    |index: &usize| matches!(self.event(*index).what, What::Delivered { .. });
+                let delivery = |index: &usize| {
+                    matches!(self.event(*index).kind, TraceEventKind::Delivered { .. })
+                };
                 let delivery = self.before(event.node, index).find(delivery);
                 let delivery = delivery.filter(|delivery| {
                     event.cause.is_none() && self.event(*delivery).at == event.at
                 });
                 links.extend(delivery.map(|index| (COST_CAUSE, index)));
-                let invocation =
-                    |index: &usize| matches!(self.event(*index).what, What::Invoked { .. });
+                let invocation = |index: &usize| {
+                    matches!(self.event(*index).kind, TraceEventKind::Invoked { .. })
+                };
                 let invocation = self.before(event.node, index).find(invocation);
                 links.extend(invocation.map(|index| (COST_CAUSE, index)));
             }
@@ -189,8 +200,8 @@ impl<'a> Ancestry<'a> {
     /// The state that a node was in: its newest change of each kind.
     fn states_before(&self, node: NodeId, index: usize) -> impl Iterator<Item = usize> {
         let mut kinds = BTreeSet::new();
-        self.before(node, index).filter(move |index| match &self.event(*index).what {
-            What::State { label } => kinds.insert(state_kind(first_word(label))),
+        self.before(node, index).filter(move |index| match &self.event(*index).kind {
+            TraceEventKind::State { label } => kinds.insert(state_kind(first_word(label))),
             _ => false,
         })
     }
@@ -198,20 +209,23 @@ impl<'a> Ancestry<'a> {
     /// What other members told a node in the same words as `cause`, since the state last changed
     /// in this way.
     fn quorum(&self, state: usize, cause: usize, kind: &str) -> Vec<usize> {
-        let What::Delivered { label: cause_label, message } = &self.event(cause).what else {
+        let TraceEventKind::Delivered { label: cause_label, message } = &self.event(cause).kind
+        else {
             return Vec::new();
         };
         let mut senders = BTreeSet::from([message.from]);
         let mut siblings = Vec::new();
         for index in self.before(self.event(state).node, cause) {
-            match &self.event(index).what {
-                What::Delivered { label, message }
+            match &self.event(index).kind {
+                TraceEventKind::Delivered { label, message }
                     if first_word(label) == first_word(cause_label)
                         && senders.insert(message.from) =>
                 {
                     siblings.push(index);
                 }
-                What::State { label } if state_kind(first_word(label)) == state_kind(kind) => {
+                TraceEventKind::State { label }
+                    if state_kind(first_word(label)) == state_kind(kind) =>
+                {
                     break;
                 }
                 _ => {}
@@ -222,39 +236,43 @@ impl<'a> Ancestry<'a> {
 
     /// Whether this is a change of role, term or vote.
     fn is_role(&self, index: usize) -> bool {
-        let word = first_word(label(&self.event(index).what));
+        let word = first_word(label(&self.event(index).kind));
         matches!(state_kind(word), "role" | "term")
     }
 
     /// Whether this is about who leads: then how far a member has committed, which changes all the
     /// time, explains nothing.
     fn concerns_leadership(&self, index: usize) -> bool {
-        match &self.event(index).what {
-            What::Sent { to, .. } => *to < FIRST_CLIENT_ID,
-            What::State { .. } => self.is_role(index),
+        match &self.event(index).kind {
+            TraceEventKind::Sent { to, .. } => *to < FIRST_CLIENT_ID,
+            TraceEventKind::State { .. } => self.is_role(index),
             _ => false,
         }
     }
 
     fn is_fault(&self, index: usize) -> bool {
-        matches!(self.event(index).what, What::Fault { .. })
+        matches!(self.event(index).kind, TraceEventKind::Fault { .. })
     }
 
     /// No arrival without its sending.
     fn pair_messages(&self, selected: &mut BTreeSet<usize>) {
         let arrivals = selected.iter().filter(|index| {
-            matches!(self.event(**index).what, What::Delivered { .. } | What::Dropped { .. })
+            matches!(
+                self.event(**index).kind,
+                TraceEventKind::Delivered { .. } | TraceEventKind::Dropped { .. }
+            )
         });
         let sent: Vec<usize> = arrivals.filter_map(|index| self.cause(*index)).collect();
         selected.extend(sent);
         // And no sending alone: it is there only for its arrival, which the budget cut off.
         let arrived: BTreeSet<usize> = selected
             .iter()
-            .filter(|index| !matches!(self.event(**index).what, What::Sent { .. }))
+            .filter(|index| !matches!(self.event(**index).kind, TraceEventKind::Sent { .. }))
             .filter_map(|index| self.cause(*index))
             .collect();
         selected.retain(|index| {
-            !matches!(self.event(*index).what, What::Sent { .. }) || arrived.contains(index)
+            !matches!(self.event(*index).kind, TraceEventKind::Sent { .. })
+                || arrived.contains(index)
         });
     }
 
@@ -262,14 +280,14 @@ impl<'a> Ancestry<'a> {
     fn add_losses(&self, selected: &mut BTreeSet<usize>) {
         let steps: BTreeSet<usize> = selected
             .iter()
-            .filter(|index| matches!(self.event(**index).what, What::Sent { .. }))
+            .filter(|index| matches!(self.event(**index).kind, TraceEventKind::Sent { .. }))
             .filter_map(|index| self.cause(*index))
             .chain(selected.iter().copied())
             .collect();
         let end = selected.last().copied().unwrap_or_default();
         let lost = (0..=end).rev().filter_map(|index| {
             let sent = self.cause(index)?;
-            let is_lost = matches!(self.event(index).what, What::Dropped { .. });
+            let is_lost = matches!(self.event(index).kind, TraceEventKind::Dropped { .. });
             (is_lost && steps.contains(&self.cause(sent)?)).then_some([sent, index])
         });
         let lost: Vec<usize> = lost.take(LOST_MAX).flatten().collect();

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use synod_record::{NodeId, Trace, What};
+use synod_record::{NodeId, Trace, TraceEventKind};
 
 use crate::label::first_word;
 
@@ -47,7 +47,7 @@ pub(crate) fn fault_ends(trace: &Trace) -> BTreeMap<usize, FaultEnd> {
     let mut ends = BTreeMap::new();
     let mut active: Vec<(NodeId, &str, usize)> = Vec::new();
     for (index, event) in trace.events.iter().enumerate() {
-        let What::Fault { label } = &event.what else { continue };
+        let TraceEventKind::Fault { label } = &event.kind else { continue };
         let Some(ended) = label.strip_suffix(END_SUFFIX) else {
             let lasts = is_lasting(first_word(label));
             ends.insert(index, if lasts { FaultEnd::Never } else { FaultEnd::Immediate });

@@ -1,20 +1,20 @@
 //! Reads the labels of trace events.
 
-use synod_record::What;
+use synod_record::TraceEventKind;
 
 /// The text of an event.
-pub(crate) fn label(kind: &What) -> &str {
+pub(crate) fn label(kind: &TraceEventKind) -> &str {
     match kind {
-        What::Delivered { label, .. }
-        | What::Disk { label }
-        | What::Dropped { label, .. }
-        | What::Fault { label }
-        | What::Invoked { label }
-        | What::Returned { label }
-        | What::Sent { label, .. }
-        | What::State { label }
-        | What::Timer { label }
-        | What::Violation { label } => label,
+        TraceEventKind::Delivered { label, .. }
+        | TraceEventKind::Disk { label }
+        | TraceEventKind::Dropped { label, .. }
+        | TraceEventKind::Fault { label }
+        | TraceEventKind::Invoked { label }
+        | TraceEventKind::Returned { label }
+        | TraceEventKind::Sent { label, .. }
+        | TraceEventKind::State { label }
+        | TraceEventKind::Timer { label }
+        | TraceEventKind::Violation { label } => label,
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use synod_base::Time;
-use synod_record::{NodeId, Trace, TraceEvent, What};
+use synod_record::{NodeId, Trace, TraceEvent, TraceEventKind};
 
 use crate::event::{DiagramEvent, DiagramEventKind, MessageArrow, MessageOutcome};
 use crate::fault::{FaultEnd, fault_ends, halts_member, is_end, is_start};
@@ -50,24 +50,26 @@ impl<'a> DiagramModel<'a> {
         let ended: BTreeSet<usize> = ends.values().filter_map(|ends| ends.event()).collect();
         for index in selected.iter().copied() {
             let event = &trace.events[index];
-            let kind = match &event.what {
-                What::Delivered { message, .. } => {
+            let kind = match &event.kind {
+                TraceEventKind::Delivered { message, .. } => {
                     let end = match arrived.insert(*message) {
                         true => MessageOutcome::Delivered,
                         false => MessageOutcome::Duplicate,
                     };
                     message_kind(trace, event, (column(message.from), column(message.to)), end)
                 }
-                What::Disk { .. } => Some(DiagramEventKind::Disk),
-                What::Dropped { message, why: reason, .. } => {
+                TraceEventKind::Disk { .. } => Some(DiagramEventKind::Disk),
+                TraceEventKind::Dropped { message, reason, .. } => {
                     let ends = (column(message.from), column(message.to));
                     message_kind(trace, event, ends, MessageOutcome::Lost(reason))
                 }
-                What::Fault { label } => Some(DiagramEventKind::Fault { is_end: is_end(label) }),
-                What::Invoked { .. } => Some(DiagramEventKind::Invoked),
-                What::Returned { .. } => Some(DiagramEventKind::Returned),
-                What::Sent { .. } if completed_sends.contains(&index) => None,
-                What::Sent { message, .. } => {
+                TraceEventKind::Fault { label } => {
+                    Some(DiagramEventKind::Fault { is_end: is_end(label) })
+                }
+                TraceEventKind::Invoked { .. } => Some(DiagramEventKind::Invoked),
+                TraceEventKind::Returned { .. } => Some(DiagramEventKind::Returned),
+                TraceEventKind::Sent { .. } if completed_sends.contains(&index) => None,
+                TraceEventKind::Sent { message, .. } => {
                     let ends = (column(message.from), column(message.to));
                     message_kind(trace, event, ends, MessageOutcome::InFlight).map(
                         |kind| match kind {
@@ -81,12 +83,12 @@ impl<'a> DiagramModel<'a> {
                         },
                     )
                 }
-                What::State { .. } => Some(DiagramEventKind::State),
-                What::Timer { .. } => Some(DiagramEventKind::Timer),
-                What::Violation { .. } => Some(DiagramEventKind::Violation),
+                TraceEventKind::State { .. } => Some(DiagramEventKind::State),
+                TraceEventKind::Timer { .. } => Some(DiagramEventKind::Timer),
+                TraceEventKind::Violation { .. } => Some(DiagramEventKind::Violation),
             };
             let Some(kind) = kind else { continue };
-            let label = label(&event.what);
+            let label = label(&event.kind);
             // The end of a crash that never was is a member's first start.
             let is_first = is_start(label) && !ended.contains(&index);
             let (kind, label) =
@@ -142,9 +144,9 @@ fn lanes<'a>(trace: &'a Trace, selected: &BTreeSet<usize>) -> Vec<Lane<'a>> {
     for index in selected {
         let event = &trace.events[*index];
         nodes.insert(event.node);
-        if let What::Delivered { message, .. }
-        | What::Dropped { message, .. }
-        | What::Sent { message, .. } = &event.what
+        if let TraceEventKind::Delivered { message, .. }
+        | TraceEventKind::Dropped { message, .. }
+        | TraceEventKind::Sent { message, .. } = &event.kind
         {
             nodes.extend([message.from, message.to]);
         }
@@ -156,8 +158,9 @@ fn lanes<'a>(trace: &'a Trace, selected: &BTreeSet<usize>) -> Vec<Lane<'a>> {
 /// Sendings whose end is drawn too.
 fn completed_sends(trace: &Trace, selected: &BTreeSet<usize>) -> BTreeSet<usize> {
     let events = selected.iter().map(|index| &trace.events[*index]);
-    let ends =
-        events.filter(|event| matches!(event.what, What::Delivered { .. } | What::Dropped { .. }));
+    let ends = events.filter(|event| {
+        matches!(event.kind, TraceEventKind::Delivered { .. } | TraceEventKind::Dropped { .. })
+    });
     ends.filter_map(|event| event.cause).map(|cause| cause.0 as usize).collect()
 }
 
@@ -168,7 +171,7 @@ fn message_kind(
     outcome: MessageOutcome,
 ) -> Option<DiagramEventKind> {
     let sent = event.cause.map(|cause| cause.0 as usize).filter(|sent| {
-        trace.events.get(*sent).is_some_and(|sent| matches!(sent.what, What::Sent { .. }))
+        trace.events.get(*sent).is_some_and(|sent| matches!(sent.kind, TraceEventKind::Sent { .. }))
     });
     let sent_at = sent.map_or(event.at, |sent| trace.events[sent].at);
     Some(DiagramEventKind::Message(MessageArrow {
@@ -232,7 +235,7 @@ fn fault_spans<'a>(
             FaultEnd::Immediate => continue,
         };
         if selected.contains(start) && (event.node == 0 || column(event.node).is_some()) {
-            let label = label(&event.what);
+            let label = label(&event.kind);
             fault_spans.push(FaultSpan {
                 lane: column(event.node),
                 label,

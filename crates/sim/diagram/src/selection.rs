@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use synod_record::{Trace, What};
+use synod_record::{Trace, TraceEventKind};
 
 use crate::ancestry::Ancestry;
 
@@ -41,7 +41,7 @@ impl EventSelection {
 
 /// The last violation, if any.
 fn last_violation(trace: &Trace) -> Option<usize> {
-    trace.events.iter().rposition(|event| matches!(event.what, What::Violation { .. }))
+    trace.events.iter().rposition(|event| matches!(event.kind, TraceEventKind::Violation { .. }))
 }
 
 fn last(trace: &Trace, count: usize) -> BTreeSet<usize> {
@@ -49,8 +49,8 @@ fn last(trace: &Trace, count: usize) -> BTreeSet<usize> {
     let mut selected: BTreeSet<usize> = (from..trace.events.len()).collect();
     for index in from..trace.events.len() {
         let event = &trace.events[index];
-        if let (What::Delivered { .. } | What::Dropped { .. }, Some(cause)) =
-            (&event.what, event.cause)
+        if let (TraceEventKind::Delivered { .. } | TraceEventKind::Dropped { .. }, Some(cause)) =
+            (&event.kind, event.cause)
         {
             selected.insert(cause.0 as usize);
         }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use synod_record::{NodeId, Trace, What};
+use synod_record::{NodeId, Trace, TraceEventKind};
 
 use crate::label::label;
 use crate::timing::seconds;
@@ -22,11 +22,11 @@ pub(crate) fn write(trace: &Trace) -> String {
     let mut out = String::new();
     for (index, event) in trace.events.iter().enumerate() {
         // The network is no host: what it does has no place in the order of the hosts.
-        if event.node == 0 || matches!(event.what, What::Dropped { .. }) {
+        if event.node == 0 || matches!(event.kind, TraceEventKind::Dropped { .. }) {
             continue;
         }
         let clock = clocks.entry(event.node).or_default();
-        if let (What::Delivered { .. }, Some(cause)) = (&event.what, event.cause)
+        if let (TraceEventKind::Delivered { .. }, Some(cause)) = (&event.kind, event.cause)
             && let Some(sender_clock) = sent.get(&(cause.0 as usize))
         {
             for (node, count) in sender_clock {
@@ -35,21 +35,23 @@ pub(crate) fn write(trace: &Trace) -> String {
             }
         }
         *clock.entry(event.node).or_default() += 1;
-        if matches!(event.what, What::Sent { .. }) {
+        if matches!(event.kind, TraceEventKind::Sent { .. }) {
             sent.insert(index, clock.clone());
         }
-        let prefix = match &event.what {
-            What::Delivered { message, .. } => format!("gets from {}: ", name(message.from)),
-            What::Fault { .. } => "fault: ".to_owned(),
-            What::Invoked { .. } => "asks: ".to_owned(),
-            What::Returned { .. } => "is answered: ".to_owned(),
-            What::Sent { to, .. } => format!("sends to {}: ", name(*to)),
-            What::Violation { .. } => "VIOLATION: ".to_owned(),
+        let prefix = match &event.kind {
+            TraceEventKind::Delivered { message, .. } => {
+                format!("gets from {}: ", name(message.from))
+            }
+            TraceEventKind::Fault { .. } => "fault: ".to_owned(),
+            TraceEventKind::Invoked { .. } => "asks: ".to_owned(),
+            TraceEventKind::Returned { .. } => "is answered: ".to_owned(),
+            TraceEventKind::Sent { to, .. } => format!("sends to {}: ", name(*to)),
+            TraceEventKind::Violation { .. } => "VIOLATION: ".to_owned(),
             _ => String::new(),
         };
         let entries: Vec<String> =
             clock.iter().map(|(node, count)| format!("\"{}\":{count}", name(*node))).collect();
-        let text = label(&event.what).replace('\n', " ");
+        let text = label(&event.kind).replace('\n', " ");
         writeln!(out, "{prefix}{text} ({} s)", seconds(event.at)).expect("a string takes all");
         writeln!(out, "{} {{{}}}", name(event.node), entries.join(","))
             .expect("a string takes all");

@@ -1,11 +1,11 @@
 //! Dials at which nothing happens by chance: what failing scripts are brought towards.
 
-use synod_record::{DiskDials, NetworkDials, Script, Tuning};
+use synod_record::{DiskParams, NetworkParams, Script, Tuning};
 
 /// A network that delivers everything once, in order, at the same pace.
 #[must_use]
-pub fn network(script: &Script) -> NetworkDials {
-    NetworkDials {
+pub fn network(script: &Script) -> NetworkParams {
+    NetworkParams {
         delay_min_us: script.network.delay_min_us,
         delay_mean_us: 0,
         loss_ppm: 0,
@@ -21,8 +21,8 @@ pub fn network(script: &Script) -> NetworkDials {
 
 /// A disk whose syncs all take the same time.
 #[must_use]
-pub fn disk(script: &Script) -> DiskDials {
-    DiskDials {
+pub fn disk(script: &Script) -> DiskParams {
+    DiskParams {
         sync_min_us: script.disk.sync_min_us,
         sync_mean_us: 0,
         slow_ppm: 0,

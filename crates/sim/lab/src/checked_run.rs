@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use synod_oracle::{OracleVerdict, Oracles};
-use synod_record::{Protocol, Script, Violation};
+use synod_record::{ConsensusProtocol, Script, Violation};
 use synod_world::{Recording, Run, run};
 
 /// What came of running a script once.
@@ -57,7 +57,7 @@ pub fn run_script(script: &Script, recording: Recording) -> (CheckedRun, Run) {
     let mut oracles = Oracles::new(script);
     let run = run(script, &mut oracles, recording);
     // The world of PBFT has its own oracles, and leaves no store to scan.
-    let verdict = if script.protocol == Protocol::Pbft {
+    let verdict = if script.protocol == ConsensusProtocol::Pbft {
         OracleVerdict { violation: None, checked_partitions: 0, unknown_partitions: 0 }
     } else {
         oracles.finish(&run.end)

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use synod_record::{EventId, Script, Trace, TraceEvent, Violation, What};
+use synod_record::{EventId, Script, Trace, TraceEvent, TraceEventKind, Violation};
 
 use crate::{FaultClasses, Profile, summary};
 
@@ -71,7 +71,7 @@ impl fmt::Display for FailureReport {
             script.clients,
             script.calls.len(),
             script.faults.len(),
-            script.fates.len(),
+            script.message_faults.len(),
             summary::DisplaySeconds(script.duration_us),
         )?;
         if let Some(path) = &self.path {
@@ -89,15 +89,15 @@ impl fmt::Display for FailureReport {
 pub fn trace_with_violation(trace: Option<Trace>, violation: Option<&Violation>) -> Trace {
     let mut trace = trace.unwrap_or_default();
     let has_violation =
-        trace.events.iter().any(|event| matches!(event.what, What::Violation { .. }));
+        trace.events.iter().any(|event| matches!(event.kind, TraceEventKind::Violation { .. }));
     if let (Some(violation), false) = (violation, has_violation) {
         // Found by the scan at the end: it happened where its subject last did something.
         let node = violation.nodes.first().copied().unwrap_or_default();
         let cause = trace.events.iter().rposition(|event| event.node == node);
         let cause = cause.and_then(|at| u32::try_from(at).ok()).map(EventId);
         let at = trace.events.last().map(|event| event.at).unwrap_or_default();
-        let kind = What::Violation { label: violation.to_string() };
-        trace.events.push(TraceEvent { at, node, cause, what: kind });
+        let kind = TraceEventKind::Violation { label: violation.to_string() };
+        trace.events.push(TraceEvent { at, node, cause, kind });
     }
     trace
 }
@@ -117,7 +117,7 @@ mod tests {
             mutant: None,
             script: Swarm::new(Profile::Disk).script(17),
             path: None,
-            violation: Violation { oracle: "fake", what: "n2 forgot".into(), nodes: vec![2] },
+            violation: Violation { oracle: "fake", message: "n2 forgot".into(), nodes: vec![2] },
         };
         let footer = failure.to_string();
         assert!(footer.starts_with("fake: n2 forgot\n"), "{footer}");
@@ -132,14 +132,14 @@ mod tests {
             at: Time::from_nanos(5),
             node,
             cause: None,
-            what: What::State { label: label.to_owned() },
+            kind: TraceEventKind::State { label: label.to_owned() },
         };
         let trace = Trace {
             nodes: vec![(1, "n1".to_owned()), (2, "n2".to_owned())],
             events: vec![event(1, "leader t4"), event(2, "follower t4")],
         };
         let violation =
-            Violation { oracle: "final-scan", what: "k1 is gone".to_owned(), nodes: vec![1] };
+            Violation { oracle: "final-scan", message: "k1 is gone".to_owned(), nodes: vec![1] };
         let trace = trace_with_violation(Some(trace), Some(&violation));
         let last = trace.events.last().expect("there are events");
         assert_eq!((last.node, last.cause), (1, Some(EventId(0))));

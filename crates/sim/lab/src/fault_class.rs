@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-use synod_record::{Fault, Operator, Script};
+use synod_record::{Fault, OperatorAction, Script};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum FaultClass {
@@ -82,10 +82,10 @@ impl FaultClass {
             Fault::FaultyClient { .. } | Fault::Lie { .. } => Self::Lies,
             Fault::Link { .. } => Self::Links,
             Fault::Operator(
-                Operator::Add
-                | Operator::Rekey { .. }
-                | Operator::Remove { .. }
-                | Operator::Replace { .. },
+                OperatorAction::Add
+                | OperatorAction::Rekey { .. }
+                | OperatorAction::Remove { .. }
+                | OperatorAction::Replace { .. },
             )
             | Fault::Cloned { .. }
             | Fault::Comeback { .. }
@@ -97,7 +97,9 @@ impl FaultClass {
             | Fault::Restored { .. }
             | Fault::Wipe { .. } => Self::Membership,
             Fault::Operator(
-                Operator::Restart { .. } | Operator::Snapshot { .. } | Operator::Transfer { .. },
+                OperatorAction::Restart { .. }
+                | OperatorAction::Snapshot { .. }
+                | OperatorAction::Transfer { .. },
             ) => Self::Operator,
             Fault::Partition { .. } => Self::Partition,
             Fault::Pause { .. } | Fault::TimerStarvation { .. } => Self::Pause,
@@ -134,21 +136,22 @@ impl FaultClasses {
     #[must_use]
     pub fn from_script(script: &Script) -> Self {
         let mut used: BTreeSet<FaultClass> =
-            script.faults.iter().map(|fault| FaultClass::from_fault(&fault.what)).collect();
+            script.faults.iter().map(|fault| FaultClass::from_fault(&fault.item)).collect();
         let network = &script.network;
-        let is_lost = |message_fault: &synod_record::FateOf| {
-            let synod_record::Fate::Arrives { after_us } = &message_fault.fate;
+        let is_lost = |message_fault: &synod_record::ScriptedMessageFault| {
+            let synod_record::MessageFault::Arrives { after_us } = &message_fault.fault;
             after_us.is_empty()
         };
-        let is_duplicated = |message_fault: &synod_record::FateOf| {
-            let synod_record::Fate::Arrives { after_us } = &message_fault.fate;
+        let is_duplicated = |message_fault: &synod_record::ScriptedMessageFault| {
+            let synod_record::MessageFault::Arrives { after_us } = &message_fault.fault;
             after_us.len() > 1
         };
         let lost_or_corrupt_ppm = network.loss_ppm + network.corrupt_ppm + network.chunk_damage_ppm;
-        if lost_or_corrupt_ppm > 0 || script.fates.iter().any(is_lost) {
+        if lost_or_corrupt_ppm > 0 || script.message_faults.iter().any(is_lost) {
             used.insert(FaultClass::Loss);
         }
-        if network.duplicate_ppm + network.replay_ppm > 0 || script.fates.iter().any(is_duplicated)
+        if network.duplicate_ppm + network.replay_ppm > 0
+            || script.message_faults.iter().any(is_duplicated)
         {
             used.insert(FaultClass::Duplicate);
         }

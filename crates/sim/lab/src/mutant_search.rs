@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use serde::{Deserialize, Serialize};
-use synod_record::{FateOf, Script, Violation};
+use synod_record::{Script, ScriptedMessageFault, Violation};
 
 use crate::catalogue::KnownBug;
 use crate::{CheckedRun, Profile, ScriptRunner, SeedSweep, ShrunkFailure, Swarm, shrink};
@@ -22,7 +22,7 @@ pub trait MutantRunner: Sync {
     }
 
     /// What became of every message in a run with the bug.
-    fn message_faults(&self, script: &Script) -> Vec<FateOf>;
+    fn message_faults(&self, script: &Script) -> Vec<ScriptedMessageFault>;
 }
 
 /// A search for one bug.
@@ -235,13 +235,13 @@ impl MutantSearch<'_> {
             id: self.bug.id.to_owned(),
             source,
             oracle: violation.oracle.to_owned(),
-            message: shrunk.violation.what.clone(),
+            message: shrunk.violation.message.clone(),
             seeds_tried,
             shrunk_size: ScriptSize {
                 members: shrunk.script.members,
                 calls: shrunk.script.calls.len(),
                 faults: shrunk.script.faults.len(),
-                message_faults: shrunk.script.fates.len(),
+                message_faults: shrunk.script.message_faults.len(),
             },
         };
         SearchOutcome::Killed(Box::new(kill), Box::new(shrunk))
@@ -263,7 +263,7 @@ impl<A: MutantRunner> ScriptRunner for ShrinkAdapter<'_, A> {
         if self.0.is_timed_out() { None } else { self.0.run_mutated(script).violation }
     }
 
-    fn message_faults(&mut self, script: &Script) -> Vec<FateOf> {
+    fn message_faults(&mut self, script: &Script) -> Vec<ScriptedMessageFault> {
         self.0.message_faults(script)
     }
 }
@@ -277,7 +277,7 @@ mod tests {
     struct FakeRunner;
 
     fn failed_run() -> CheckedRun {
-        let violation = Violation { oracle: "fake", what: "broken".into(), nodes: Vec::new() };
+        let violation = Violation { oracle: "fake", message: "broken".into(), nodes: Vec::new() };
         CheckedRun { violation: Some(violation), ..CheckedRun::default() }
     }
 
@@ -297,7 +297,7 @@ mod tests {
             if script.seed == 61 { failed_run() } else { CheckedRun::default() }
         }
 
-        fn message_faults(&self, _: &Script) -> Vec<FateOf> {
+        fn message_faults(&self, _: &Script) -> Vec<ScriptedMessageFault> {
             Vec::new()
         }
     }

@@ -11,7 +11,7 @@
 mod delta_debug;
 mod passes;
 
-use synod_record::{FateOf, Script, Violation};
+use synod_record::{Script, ScriptedMessageFault, Violation};
 
 /// Runs scripts for the shrinker.
 pub trait ScriptRunner {
@@ -20,7 +20,7 @@ pub trait ScriptRunner {
 
     /// What became of every message in a run of the script; nothing if that is not known, and then
     /// messages are not shrunk.
-    fn message_faults(&mut self, script: &Script) -> Vec<FateOf> {
+    fn message_faults(&mut self, script: &Script) -> Vec<ScriptedMessageFault> {
         let _ = script;
         Vec::new()
     }
@@ -131,7 +131,7 @@ impl<S: ScriptRunner> Shrinker<'_, S> {
 /// How many things a script says to happen.
 #[must_use]
 pub fn event_count(script: &Script) -> usize {
-    script.calls.len() + script.faults.len() + script.fates.len()
+    script.calls.len() + script.faults.len() + script.message_faults.len()
 }
 
 #[cfg(test)]

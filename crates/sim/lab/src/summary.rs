@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use synod_record::{Fault, Keep, LinkState, Operator, Script, Violation};
+use synod_record::{CrashRetention, Fault, LinkState, OperatorAction, Script, Violation};
 
 /// Microseconds as seconds.
 pub(crate) struct DisplaySeconds(pub(crate) u64);
@@ -22,20 +22,20 @@ pub(crate) fn summarize(script: &Script, violation: &Violation) -> String {
         .faults
         .iter()
         .take(FAULTS_MAX)
-        .map(|fault| format!("at {} {}", DisplaySeconds(fault.at_us), describe_fault(&fault.what)))
+        .map(|fault| format!("at {} {}", DisplaySeconds(fault.at_us), describe_fault(&fault.item)))
         .collect();
     if script.faults.len() > FAULTS_MAX {
         parts.push(format!("{} more faults", script.faults.len() - FAULTS_MAX));
     }
-    if !script.fates.is_empty() {
-        let lost = script.fates.iter().filter(|message_fault| {
-            let synod_record::Fate::Arrives { after_us } = &message_fault.fate;
+    if !script.message_faults.is_empty() {
+        let lost = script.message_faults.iter().filter(|message_fault| {
+            let synod_record::MessageFault::Arrives { after_us } = &message_fault.fault;
             after_us.is_empty()
         });
         let lost = lost.count();
-        parts.push(format!("{lost} messages lost, {} late", script.fates.len() - lost));
+        parts.push(format!("{lost} messages lost, {} late", script.message_faults.len() - lost));
     }
-    parts.push(violation.what.clone());
+    parts.push(violation.message.clone());
     parts.join("; ")
 }
 
@@ -52,10 +52,10 @@ fn describe_fault(fault: &Fault) -> String {
         Fault::Comeback { member } => format!("n{member} is started again, though removed"),
         Fault::Crash { member, keep, down_us } => {
             let kept = match keep {
-                Keep::All => "loses nothing written",
-                Keep::Nothing => "loses what is not synced",
-                Keep::Prefix => "keeps the first of what is not synced",
-                Keep::Subset => "keeps some of what is not synced",
+                CrashRetention::All => "loses nothing written",
+                CrashRetention::Nothing => "loses what is not synced",
+                CrashRetention::Prefix => "keeps the first of what is not synced",
+                CrashRetention::Subset => "keeps some of what is not synced",
             };
             format!("n{member} crashes for {} and {kept}", DisplaySeconds(*down_us))
         }
@@ -115,18 +115,18 @@ fn describe_fault(fault: &Fault) -> String {
     }
 }
 
-fn describe_operator_action(operator: &Operator) -> String {
+fn describe_operator_action(operator: &OperatorAction) -> String {
     match operator {
-        Operator::Add => "a member is added".into(),
-        Operator::Rekey { member } => format!("n{member} gets a new key"),
-        Operator::Remove { member } => format!("n{member} is removed"),
-        Operator::Replace { voters } => {
+        OperatorAction::Add => "a member is added".into(),
+        OperatorAction::Rekey { member } => format!("n{member} gets a new key"),
+        OperatorAction::Remove { member } => format!("n{member} is removed"),
+        OperatorAction::Replace { voters } => {
             let voters: String = voters.iter().map(|member| format!("n{member}")).collect();
             format!("the voters become {voters}")
         }
-        Operator::Restart { member } => format!("n{member} restarts"),
-        Operator::Snapshot { member } => format!("n{member} cuts a snapshot"),
-        Operator::Transfer { to: Some(to) } => format!("n{to} is made leader"),
-        Operator::Transfer { to: None } => "leadership moves".into(),
+        OperatorAction::Restart { member } => format!("n{member} restarts"),
+        OperatorAction::Snapshot { member } => format!("n{member} cuts a snapshot"),
+        OperatorAction::Transfer { to: Some(to) } => format!("n{to} is made leader"),
+        OperatorAction::Transfer { to: None } => "leadership moves".into(),
     }
 }

@@ -19,7 +19,7 @@ mod params;
 mod timeline;
 mod workload;
 
-use synod_record::{Mode, Protocol, Script};
+use synod_record::{ConsensusProtocol, RunMode, Script};
 
 use crate::rng::ScriptRng;
 use crate::script_file::VERSION;
@@ -66,9 +66,9 @@ impl Swarm {
         let faults = episodes::faults(&config, &mut rng.fork(6));
         let calls = workload::calls(&config, self.operations, &mut rng.fork(7));
         let (protocol, mode) = match self.profile {
-            Profile::Byzantine => (Protocol::Pbft, Mode::Safety),
-            Profile::Liveness => (Protocol::Raft, Mode::Liveness),
-            Profile::Paxos => (Protocol::Paxos, Mode::Safety),
+            Profile::Byzantine => (ConsensusProtocol::Pbft, RunMode::Safety),
+            Profile::Liveness => (ConsensusProtocol::Raft, RunMode::Liveness),
+            Profile::Paxos => (ConsensusProtocol::Paxos, RunMode::Safety),
             Profile::Copies
             | Profile::Disk
             | Profile::Keyspace
@@ -77,7 +77,7 @@ impl Swarm {
             | Profile::Snapshots
             | Profile::Storage
             | Profile::Strangers
-            | Profile::Streams => (Protocol::Raft, Mode::Safety),
+            | Profile::Streams => (ConsensusProtocol::Raft, RunMode::Safety),
         };
         Script {
             version: VERSION,
@@ -92,7 +92,7 @@ impl Swarm {
             clock,
             calls,
             faults,
-            fates: Vec::new(),
+            message_faults: Vec::new(),
             duration_us: config.duration_us,
         }
     }

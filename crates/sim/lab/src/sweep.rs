@@ -138,7 +138,7 @@ impl SeedSweep {
                 CheckedRun {
                     violation: Some(Violation {
                         oracle: "lab",
-                        what: format!("the run itself panicked: {}", panic_text(panic.as_ref())),
+                        message: format!("the run itself panicked: {}", panic_text(panic.as_ref())),
                         nodes: Vec::new(),
                     }),
                     ..CheckedRun::default()
@@ -151,7 +151,7 @@ impl SeedSweep {
             if again != result {
                 result.violation = Some(Violation {
                     oracle: "determinism",
-                    what: format!(
+                    message: format!(
                         "two runs of one script differ: {:016x} and {:016x}",
                         result.hash, again.hash
                     ),
@@ -176,7 +176,7 @@ impl SweepSummary {
             self.violations.push(FailedSeed {
                 seed: report.seed,
                 oracle: violation.oracle.to_owned(),
-                message: violation.what.clone(),
+                message: violation.message.clone(),
             });
         }
     }
@@ -202,7 +202,7 @@ mod tests {
     }
 
     fn fail_from_seed_50(script: &Script) -> CheckedRun {
-        let violation = Violation { oracle: "fake", what: "broken".into(), nodes: Vec::new() };
+        let violation = Violation { oracle: "fake", message: "broken".into(), nodes: Vec::new() };
         CheckedRun {
             violation: (script.seed >= 50).then_some(violation),
             hash: script.seed,

@@ -2,7 +2,9 @@
 //! and whatever stands was asked for.
 
 use synod_base::{Position, Revision};
-use synod_record::{Call, Expecting, Observation, Outcome, Recorded, Serial};
+use synod_record::{
+    CallOutcome, ExpectedStreamState, Observation, ObservedRecord, Serial, StoreCall,
+};
 
 use crate::calls::{CallEnd, TrackedCall};
 use crate::oracle::{Oracle, OracleContext, OracleError};
@@ -22,12 +24,12 @@ impl Oracle for AppendOracle {
     ) -> Result<(), OracleError> {
         let Observation::Returned { op, outcome, .. } = observation else { return Ok(()) };
         let Some(op) = cx.calls.get(*op) else { return Ok(()) };
-        let Call::Append { serial, count, .. } = op.call else { return Ok(()) };
+        let StoreCall::Append { serial, count, .. } = op.call else { return Ok(()) };
         match outcome {
-            Outcome::Appended { revision, positions } => {
+            CallOutcome::Appended { revision, positions } => {
                 check_response(cx, op, (serial, count), *revision, positions)
             }
-            Outcome::Failed(reason) if cx.records.first_of_append(serial).is_some() => {
+            CallOutcome::Failed(reason) if cx.records.first_of_append(serial).is_some() => {
                 fail(op, &format!("was told of #{serial} that it failed ({reason}), and it stands"))
             }
             _ => Ok(()),
@@ -49,7 +51,7 @@ impl Oracle for AppendOracle {
                 "nobody wrote #{serial} at position {position}"
             )));
         };
-        let Call::Append { stream, count, expect, .. } = op.call else {
+        let StoreCall::Append { stream, count, expect, .. } = op.call else {
             return fail(op, &format!("put #{serial}, which became a record"));
         };
         let first = cx.records.first_of_append(serial);
@@ -100,18 +102,19 @@ fn check_response(
 fn check_condition(
     cx: &OracleContext<'_>,
     op: &TrackedCall,
-    expect: Expecting,
-    record: &Recorded,
+    expect: ExpectedStreamState,
+    record: &ObservedRecord,
 ) -> Result<(), OracleError> {
     let known = &op.streams;
     let (serial, newest) = (record.serial, cx.records.newest());
     match expect {
         // That nothing stands twice was looked at before.
-        Expecting::Anything | Expecting::New => Ok(()),
-        Expecting::NoneLike => {
-            let mut unread = cx.records.between(known.read, newest).iter();
-            let is_same_kind =
-                |other: &&Recorded| (other.stream, other.kind()) == (record.stream, record.kind());
+        ExpectedStreamState::Anything | ExpectedStreamState::New => Ok(()),
+        ExpectedStreamState::NoneLike => {
+            let mut unread = cx.records.between(known.read_position, newest).iter();
+            let is_same_kind = |other: &&ObservedRecord| {
+                (other.stream, other.kind()) == (record.stream, record.kind())
+            };
             match unread.find(is_same_kind) {
                 None => Ok(()),
                 Some(other) => {
@@ -120,8 +123,10 @@ fn check_condition(
                 }
             }
         }
-        Expecting::Revision if cx.records.revision(record.stream) == known.revision => Ok(()),
-        Expecting::Revision => {
+        ExpectedStreamState::Revision if cx.records.revision(record.stream) == known.revision => {
+            Ok(())
+        }
+        ExpectedStreamState::Revision => {
             let (found, expected) = (cx.records.revision(record.stream), known.revision);
             fail(op, &format!("has #{serial} stored after revision {found}, not {expected}"))
         }

@@ -4,24 +4,25 @@ use std::collections::BTreeMap;
 
 use synod_base::{Position, Revision, Time};
 use synod_record::{
-    Call, ClientId, Key, Knowledge, LOCK_KEYS, OpId, Outcome, Read, Serial, StreamKnown,
+    CallOutcome, ClientId, ClientKnowledge, Key, KeyRead, LOCK_KEYS, OpId, Serial, StoreCall,
+    StreamCursors,
 };
 
 #[derive(Clone, Debug)]
 pub(crate) struct TrackedCall {
     pub(crate) client: ClientId,
-    pub(crate) call: Call,
+    pub(crate) call: StoreCall,
     pub(crate) invoked_at: Time,
     /// The newest revision that anybody had seen by then: what the call sees or writes is not older.
     pub(crate) floor: Revision,
     /// The newest revision that the caller had seen.
     pub(crate) known: Revision,
     /// What the caller believed of the key that a `CompareAndPut` is about.
-    pub(crate) expected: Option<Read>,
+    pub(crate) expected: Option<KeyRead>,
     /// The newest record that anybody had seen by then.
     pub(crate) position: Position,
     /// What the caller knew of the streams.
-    pub(crate) streams: StreamKnown,
+    pub(crate) streams: StreamCursors,
     /// How it ended, if it has.
     pub(crate) end: Option<CallEnd>,
 }
@@ -40,7 +41,7 @@ pub(crate) enum CallEnd {
 pub(crate) struct CallHistory {
     ops: BTreeMap<OpId, TrackedCall>,
     by_serial: BTreeMap<Serial, OpId>,
-    clients: BTreeMap<ClientId, Knowledge>,
+    clients: BTreeMap<ClientId, ClientKnowledge>,
     floor: Revision,
     position: Position,
     /// Deletes of a key that may have had an effect, by key.
@@ -48,10 +49,10 @@ pub(crate) struct CallHistory {
 }
 
 impl CallHistory {
-    pub(crate) fn on_invoked(&mut self, at: Time, client: ClientId, id: OpId, call: &Call) {
+    pub(crate) fn on_invoked(&mut self, at: Time, client: ClientId, id: OpId, call: &StoreCall) {
         let expected = match call {
-            Call::CompareAndPut { key, .. } => {
-                self.clients.get(&client).and_then(|known| known.found(*key))
+            StoreCall::CompareAndPut { key, .. } => {
+                self.clients.get(&client).and_then(|known| known.last_seen(*key))
             }
             _ => None,
         };
@@ -62,9 +63,9 @@ impl CallHistory {
             *self.deletes.entry(key).or_default() += 1;
         }
         let knowledge = self.clients.get(&client);
-        let known = knowledge.map(Knowledge::newest).unwrap_or_default();
+        let known = knowledge.map(ClientKnowledge::newest).unwrap_or_default();
         let (floor, position, call) = (self.floor, self.position, call.clone());
-        let streams = knowledge.map(|known| known.streams().about(&call)).unwrap_or_default();
+        let streams = knowledge.map(|known| known.streams().cursors_for(&call)).unwrap_or_default();
         let op = TrackedCall {
             client,
             call,
@@ -79,22 +80,24 @@ impl CallHistory {
         self.ops.insert(id, op);
     }
 
-    pub(crate) fn on_returned(&mut self, id: OpId, outcome: &Outcome) {
+    pub(crate) fn on_returned(&mut self, id: OpId, outcome: &CallOutcome) {
         let Some(op) = self.ops.get_mut(&id) else { return };
         let end = match outcome {
-            Outcome::Failed(_) => CallEnd::Failed,
-            Outcome::Appended { .. } | Outcome::Lease { .. } | Outcome::Records { .. } => {
-                CallEnd::Completed(Revision::ZERO)
-            }
-            Outcome::Seen { revision, .. } | Outcome::Written { revision, .. } => {
+            CallOutcome::Failed(_) => CallEnd::Failed,
+            CallOutcome::Appended { .. }
+            | CallOutcome::Lease { .. }
+            | CallOutcome::Records { .. } => CallEnd::Completed(Revision::ZERO),
+            CallOutcome::Seen { revision, .. } | CallOutcome::Written { revision, .. } => {
                 CallEnd::Completed(*revision)
             }
-            Outcome::Unknown => CallEnd::Unknown,
+            CallOutcome::Unknown => CallEnd::Unknown,
         };
         op.end = Some(end);
         let newest_position = match outcome {
-            Outcome::Appended { positions, .. } => positions.iter().copied().max(),
-            Outcome::Records { records, .. } => records.iter().map(|record| record.position).max(),
+            CallOutcome::Appended { positions, .. } => positions.iter().copied().max(),
+            CallOutcome::Records { records, .. } => {
+                records.iter().map(|record| record.position).max()
+            }
             _ => None,
         };
         self.position = self.position.max(newest_position.unwrap_or_default());
@@ -103,9 +106,10 @@ impl CallHistory {
                 *self.deletes.entry(key).or_default() -= 1;
             }
         }
-        self.clients.entry(op.client).or_default().learn(&op.call, outcome);
+        self.clients.entry(op.client).or_default().record(&op.call, outcome);
         // A watch is answered with a revision that may lie ahead.
-        if let (CallEnd::Completed(revision), false) = (end, matches!(op.call, Call::Watch { .. }))
+        if let (CallEnd::Completed(revision), false) =
+            (end, matches!(op.call, StoreCall::Watch { .. }))
         {
             self.on_seen(revision);
         }
@@ -138,37 +142,39 @@ impl CallHistory {
 }
 
 /// The serial that a call writes.
-pub(crate) fn written_serial(call: &Call) -> Option<Serial> {
+pub(crate) fn written_serial(call: &StoreCall) -> Option<Serial> {
     match call {
-        Call::Append { serial, .. }
-        | Call::Attach { serial, .. }
-        | Call::CompareAndPut { serial, .. }
-        | Call::Lock { serial, .. }
-        | Call::Put { serial, .. }
-        | Call::PutBoth { serial, .. }
-        | Call::PutIfSpan { serial, .. } => Some(*serial),
+        StoreCall::Append { serial, .. }
+        | StoreCall::Attach { serial, .. }
+        | StoreCall::CompareAndPut { serial, .. }
+        | StoreCall::Lock { serial, .. }
+        | StoreCall::Put { serial, .. }
+        | StoreCall::PutBoth { serial, .. }
+        | StoreCall::PutIfSpan { serial, .. } => Some(*serial),
         _ => None,
     }
 }
 
 /// The keys that a call deletes, if they are there. Locks are not among them.
-pub(crate) fn deleted_by(call: &Call) -> std::ops::Range<Key> {
+pub(crate) fn deleted_by(call: &StoreCall) -> std::ops::Range<Key> {
     match *call {
-        Call::Delete { key } => key..key + 1,
-        Call::DeleteSpan { span } => span.keys(),
+        StoreCall::Delete { key } => key..key + 1,
+        StoreCall::DeleteSpan { span } => span.keys(),
         _ => 0..0,
     }
 }
 
 /// The keys that a call writes its serial to, each once.
-pub(crate) fn written_keys(call: &Call) -> Vec<Key> {
+pub(crate) fn written_keys(call: &StoreCall) -> Vec<Key> {
     match *call {
-        Call::CompareAndPut { key, .. } | Call::Put { key, .. } | Call::PutIfSpan { key, .. } => {
+        StoreCall::CompareAndPut { key, .. }
+        | StoreCall::Put { key, .. }
+        | StoreCall::PutIfSpan { key, .. } => {
             vec![key]
         }
-        Call::Attach { key, .. } | Call::Lock { key, .. } => vec![LOCK_KEYS + key],
-        Call::PutBoth { first, second, .. } if first == second => vec![first],
-        Call::PutBoth { first, second, .. } => vec![first, second],
+        StoreCall::Attach { key, .. } | StoreCall::Lock { key, .. } => vec![LOCK_KEYS + key],
+        StoreCall::PutBoth { first, second, .. } if first == second => vec![first],
+        StoreCall::PutBoth { first, second, .. } => vec![first, second],
         _ => Vec::new(),
     }
 }

@@ -35,7 +35,7 @@ impl Oracle for DiskOrderOracle {
                 jobs.push_back(job.ticket);
             }
             Observation::DiskDone { member, lane, ticket }
-            | Observation::DiskGivenUp { member, lane, ticket } => {
+            | Observation::DiskFailed { member, lane, ticket } => {
                 let first = self.jobs(member, lane).pop_front();
                 if first != Some(ticket) {
                     let name = member_name(member);
@@ -44,7 +44,7 @@ impl Oracle for DiskOrderOracle {
                 }
             }
             Observation::Crashed { member, .. }
-            | Observation::Forgotten { member }
+            | Observation::Wiped { member }
             | Observation::Lost { member } => {
                 self.log.remove(&member);
                 self.snapshot.remove(&member);

@@ -1,7 +1,7 @@
 //! The final scan: when all is healed, every member holds everything that was ever promised.
 
 use synod_base::Revision;
-use synod_record::{Call, EndMember, EndState, Observation, Outcome, Read};
+use synod_record::{CallOutcome, EndState, KeyRead, MemberEndState, Observation, StoreCall};
 
 use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 use crate::serial::{describe_read, first_difference};
@@ -24,12 +24,12 @@ impl Oracle for FinalScanOracle {
         match observation {
             Observation::Returned {
                 op,
-                outcome: Outcome::Seen { revision, .. } | Outcome::Written { revision, .. },
+                outcome: CallOutcome::Seen { revision, .. } | CallOutcome::Written { revision, .. },
                 ..
             } => {
                 // A watch is answered with where it begins, which may lie ahead.
                 let is_watch =
-                    cx.calls.get(*op).is_some_and(|op| matches!(op.call, Call::Watch { .. }));
+                    cx.calls.get(*op).is_some_and(|op| matches!(op.call, StoreCall::Watch { .. }));
                 if !is_watch {
                     self.promised = self.promised.max(*revision);
                 }
@@ -46,7 +46,7 @@ impl Oracle for FinalScanOracle {
         for member in &end.members {
             check_keys(cx, member)?;
         }
-        let same = |pair: &&[EndMember]| pair[0].applied.index == pair[1].applied.index;
+        let same = |pair: &&[MemberEndState]| pair[0].applied.index == pair[1].applied.index;
         for pair in end.members.windows(2).filter(same) {
             compare(&pair[0], &pair[1])?;
         }
@@ -71,11 +71,11 @@ impl Oracle for FinalScanOracle {
 }
 
 /// A member's keys are the truth of its revision.
-fn check_keys(cx: &OracleContext<'_>, member: &EndMember) -> Result<(), OracleError> {
+fn check_keys(cx: &OracleContext<'_>, member: &MemberEndState) -> Result<(), OracleError> {
     if !cx.truth.knows(member.revision) {
         return Ok(());
     }
-    let truth: Vec<Read> = cx.truth.state(member.revision).collect();
+    let truth: Vec<KeyRead> = cx.truth.state(member.revision).collect();
     let mut reads = member.reads.clone();
     reads.sort_unstable_by_key(|read| read.key);
     match first_difference(&reads, &truth) {
@@ -94,7 +94,7 @@ fn check_keys(cx: &OracleContext<'_>, member: &EndMember) -> Result<(), OracleEr
 }
 
 /// Two members that applied the same entry are the same.
-fn compare(first: &EndMember, other: &EndMember) -> Result<(), OracleError> {
+fn compare(first: &MemberEndState, other: &MemberEndState) -> Result<(), OracleError> {
     let is_same = first.applied == other.applied
         && first.digest == other.digest
         && first.revision == other.revision

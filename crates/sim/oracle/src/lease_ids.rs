@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use synod_base::{LeaseId, Revision, Time};
-use synod_record::{Call, NO_LEASE, Observation, Outcome, Serial, key_name};
+use synod_record::{CallOutcome, NO_LEASE, Observation, Serial, StoreCall, key_name};
 
 use crate::calls::TrackedCall;
 use crate::leases::earliest_expiry;
@@ -41,7 +41,7 @@ impl Oracle for LeaseIdOracle {
         observation: &Observation<'_>,
     ) -> Result<(), OracleError> {
         match *observation {
-            Observation::Invoked { call: &Call::LeaseBreak { id, serial, .. }, .. } => {
+            Observation::Invoked { call: &StoreCall::LeaseBreak { id, serial, .. }, .. } => {
                 self.breaks.entry(LeaseId::new(id.into())).or_default().push(serial);
                 Ok(())
             }
@@ -83,11 +83,11 @@ impl LeaseIdOracle {
         &mut self,
         cx: &OracleContext<'_>,
         op: &TrackedCall,
-        outcome: &Outcome,
+        outcome: &CallOutcome,
     ) -> Result<(), String> {
         let until = |ttl_ms| earliest_expiry(cx, op.invoked_at, Duration::from_millis(ttl_ms));
         match (&op.call, outcome) {
-            (Call::LeaseClaim { .. }, &Outcome::Lease { id, ttl_ms }) => {
+            (StoreCall::LeaseClaim { .. }, &CallOutcome::Lease { id, ttl_ms }) => {
                 let id = LeaseId::new(id);
                 self.check_ended(cx, op, id, "was granted again")?;
                 let claim = ClaimedLease {
@@ -97,15 +97,15 @@ impl LeaseIdOracle {
                 };
                 self.claims.insert(id, claim);
             }
-            (Call::LeaseKeepAlive { .. }, &Outcome::Lease { id, ttl_ms }) => {
+            (StoreCall::LeaseKeepAlive { .. }, &CallOutcome::Lease { id, ttl_ms }) => {
                 if let Some(claim) = self.claims.get_mut(&LeaseId::new(id)) {
                     claim.confirmed_at = cx.now;
                     claim.alive_until = claim.alive_until.max(until(ttl_ms));
                 }
             }
             (
-                &Call::Attach { id, .. } | &Call::LeaseBreak { id, .. },
-                Outcome::Failed(NO_LEASE),
+                &StoreCall::Attach { id, .. } | &StoreCall::LeaseBreak { id, .. },
+                CallOutcome::Failed(NO_LEASE),
             ) => {
                 self.check_ended(cx, op, LeaseId::new(id.into()), "is not there")?;
             }

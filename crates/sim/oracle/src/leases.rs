@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use synod_base::{LeaseId, Revision, Time};
 use synod_record::{
-    Call, ClientId, EndState, Key, LOCK_KEYS, LeaseName, Observation, OpId, Outcome, key_name,
+    CallOutcome, ClientId, EndState, Key, LOCK_KEYS, LeaseName, Observation, OpId, StoreCall,
+    key_name,
 };
 
 use crate::calls::TrackedCall;
@@ -153,19 +154,19 @@ impl Oracle for LeaseOracle {
 }
 
 impl LeaseOracle {
-    fn on_invoked(&mut self, cx: &OracleContext<'_>, client: ClientId, id: OpId, call: &Call) {
+    fn on_invoked(&mut self, cx: &OracleContext<'_>, client: ClientId, id: OpId, call: &StoreCall) {
         match *call {
-            Call::LeaseRevoke { lease } => {
+            StoreCall::LeaseRevoke { lease } => {
                 if let Some(lease) = self.lease_mut(client, lease) {
                     lease.is_revoked = true;
                 }
             }
-            Call::Lock { key, lease, .. } => {
+            StoreCall::Lock { key, lease, .. } => {
                 let token = self.tokens.get(&key).copied().unwrap_or_default();
                 let lease = self.names.get(&(client, lease)).copied();
                 self.lock_calls.insert(id, (token, lease));
             }
-            Call::Unlock { key } => {
+            StoreCall::Unlock { key } => {
                 if let Some(holders) = self.holders.get_mut(&key) {
                     holders.retain(|holder| holder.client != client);
                 }
@@ -173,7 +174,7 @@ impl LeaseOracle {
                 // later one, if the call comes late. So much is certain only of an answered one.
                 self.released.insert((client, LOCK_KEYS + key), Revision::new(u64::MAX));
             }
-            Call::LeaseKeepAlive { lease } => {
+            StoreCall::LeaseKeepAlive { lease } => {
                 let at = cx.now;
                 if let Some(lease) = self.lease_mut(client, lease) {
                     lease.renewed = lease.renewed.max(at);
@@ -188,10 +189,10 @@ impl LeaseOracle {
         cx: &OracleContext<'_>,
         id: OpId,
         op: &TrackedCall,
-        outcome: &Outcome,
+        outcome: &CallOutcome,
     ) -> Result<(), OracleError> {
         match (&op.call, outcome) {
-            (Call::LeaseGrant { lease: name, .. }, Outcome::Lease { id, ttl_ms }) => {
+            (StoreCall::LeaseGrant { lease: name, .. }, CallOutcome::Lease { id, ttl_ms }) => {
                 let ttl = Duration::from_millis(*ttl_ms);
                 let lease = TrackedLease {
                     client: op.client,
@@ -203,7 +204,7 @@ impl LeaseOracle {
                 self.names.insert((op.client, *name), LeaseId::new(*id));
                 self.leases.insert(LeaseId::new(*id), lease);
             }
-            (Call::LeaseKeepAlive { lease: name }, Outcome::Lease { id, ttl_ms }) => {
+            (StoreCall::LeaseKeepAlive { lease: name }, CallOutcome::Lease { id, ttl_ms }) => {
                 let ttl = Duration::from_millis(*ttl_ms);
                 let until = earliest_expiry(cx, op.invoked_at, ttl);
                 let is_same_lease = self.names.get(&(op.client, *name)) == Some(&LeaseId::new(*id));
@@ -214,20 +215,23 @@ impl LeaseOracle {
                     lease.renewed = lease.renewed.max(cx.now);
                 }
             }
-            (Call::LeaseKeepAlive { lease }, _) => {
+            (StoreCall::LeaseKeepAlive { lease }, _) => {
                 // A retry may have arrived at any time until now.
                 let at = cx.now;
                 if let Some(lease) = self.lease_mut(op.client, *lease) {
                     lease.renewed = lease.renewed.max(at);
                 }
             }
-            (Call::Unlock { key }, Outcome::Written { revision, .. }) => {
+            (StoreCall::Unlock { key }, CallOutcome::Written { revision, .. }) => {
                 self.released.insert((op.client, LOCK_KEYS + key), *revision);
             }
-            (Call::Unlock { key }, Outcome::Failed(_)) => {
+            (StoreCall::Unlock { key }, CallOutcome::Failed(_)) => {
                 self.released.insert((op.client, LOCK_KEYS + key), cx.truth.newest());
             }
-            (Call::Lock { key, .. }, Outcome::Written { revision, succeeded: true, .. }) => {
+            (
+                StoreCall::Lock { key, .. },
+                CallOutcome::Written { revision, succeeded: true, .. },
+            ) => {
                 return self.on_lock_acquired(cx, id, op, *key, *revision);
             }
             _ => (),

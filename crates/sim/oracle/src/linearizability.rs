@@ -16,7 +16,9 @@ mod search;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use synod_record::{Call, ClientId, Key, LOCK_KEYS, Observation, OpId, Outcome, Serial, key_name};
+use synod_record::{
+    CallOutcome, ClientId, Key, LOCK_KEYS, Observation, OpId, Serial, StoreCall, key_name,
+};
 
 use crate::calls::deleted_by;
 use crate::linearizability::search::{SearchOutcome, search};
@@ -89,10 +91,10 @@ impl LinearizabilityOracle {
         }
     }
 
-    fn add(&mut self, cx: &OracleContext<'_>, id: OpId, outcome: &Outcome) {
+    fn add(&mut self, cx: &OracleContext<'_>, id: OpId, outcome: &CallOutcome) {
         let (Some(op), Some(invoked)) = (cx.calls.get(id), self.open.remove(&id)) else { return };
         self.events += 1;
-        let is_known = !matches!(outcome, Outcome::Unknown);
+        let is_known = !matches!(outcome, CallOutcome::Unknown);
         let returned = if is_known { self.events } else { u64::MAX };
         let mut push = |key: Key, effect: RegisterEffect| {
             let step = RegisterStep { client: op.client, op: id, effect, invoked, returned };
@@ -100,23 +102,23 @@ impl LinearizabilityOracle {
         };
         let expected = op.expected.map(|read| read.serial);
         match (&op.call, outcome) {
-            (_, Outcome::Failed(_) | Outcome::Lease { .. }) => (),
-            (Call::Get { key, linearizable: true }, Outcome::Seen { reads, .. }) => {
+            (_, CallOutcome::Failed(_) | CallOutcome::Lease { .. }) => (),
+            (StoreCall::Get { key, linearizable: true }, CallOutcome::Seen { reads, .. }) => {
                 let found = reads.iter().find(|read| read.key == *key);
                 push(*key, RegisterEffect::Read(found.map(|read| read.serial)));
             }
-            (Call::PutIfSpan { .. }, Outcome::Written { succeeded: false, .. }) => (),
-            (Call::Put { key, serial } | Call::PutIfSpan { key, serial, .. }, _) => {
+            (StoreCall::PutIfSpan { .. }, CallOutcome::Written { succeeded: false, .. }) => (),
+            (StoreCall::Put { key, serial } | StoreCall::PutIfSpan { key, serial, .. }, _) => {
                 push(*key, RegisterEffect::Write(Some(*serial)));
             }
-            (Call::PutBoth { first, second, serial }, _) => {
+            (StoreCall::PutBoth { first, second, serial }, _) => {
                 push(*first, RegisterEffect::Write(Some(*serial)));
                 if second != first {
                     push(*second, RegisterEffect::Write(Some(*serial)));
                 }
             }
-            (Call::Delete { .. } | Call::DeleteSpan { .. }, _) => {
-                let found_none = matches!(outcome, Outcome::Written { succeeded: false, .. });
+            (StoreCall::Delete { .. } | StoreCall::DeleteSpan { .. }, _) => {
+                let found_none = matches!(outcome, CallOutcome::Written { succeeded: false, .. });
                 let effect = if found_none {
                     RegisterEffect::Read(None)
                 } else {
@@ -124,24 +126,34 @@ impl LinearizabilityOracle {
                 };
                 deleted_by(&op.call).for_each(|key| push(key, effect));
             }
-            (Call::CompareAndPut { key, serial }, Outcome::Unknown) => {
+            (StoreCall::CompareAndPut { key, serial }, CallOutcome::Unknown) => {
                 push(*key, RegisterEffect::MaybeSwap { from: expected, to: *serial });
             }
-            (Call::CompareAndPut { key, serial }, Outcome::Written { succeeded: true, .. }) => {
+            (
+                StoreCall::CompareAndPut { key, serial },
+                CallOutcome::Written { succeeded: true, .. },
+            ) => {
                 push(*key, RegisterEffect::Swap { from: expected, to: *serial });
             }
-            (Call::CompareAndPut { key, .. }, Outcome::Written { found, .. }) => match found {
-                Some(read) => push(*key, RegisterEffect::Read(Some(read.serial))),
-                // Absent is what it was, unless absent was expected: then the answer is silent.
-                None if expected.is_some() => push(*key, RegisterEffect::Read(None)),
-                None => push(*key, RegisterEffect::ReadOther(None)),
-            },
+            (StoreCall::CompareAndPut { key, .. }, CallOutcome::Written { found, .. }) => {
+                match found {
+                    Some(read) => push(*key, RegisterEffect::Read(Some(read.serial))),
+                    // Absent is what it was, unless absent was expected: then the answer is silent.
+                    None if expected.is_some() => push(*key, RegisterEffect::Read(None)),
+                    None => push(*key, RegisterEffect::ReadOther(None)),
+                }
+            }
             _ => (),
         }
     }
 
     /// A read of everything is a read of each key that it could have seen.
-    fn add_read_of_all(&mut self, cx: &OracleContext<'_>, id: OpId, reads: &[synod_record::Read]) {
+    fn add_read_of_all(
+        &mut self,
+        cx: &OracleContext<'_>,
+        id: OpId,
+        reads: &[synod_record::KeyRead],
+    ) {
         let (Some(op), Some(invoked)) = (cx.calls.get(id), self.open.remove(&id)) else { return };
         self.events += 1;
         let (client, returned) = (op.client, self.events);
@@ -163,7 +175,7 @@ impl LinearizabilityOracle {
     /// Judges every key. Calls that never ended are unknown.
     fn check_keys(&mut self, cx: &OracleContext<'_>) -> Result<(), OracleError> {
         for id in self.open.keys().copied().collect::<Vec<_>>() {
-            self.add(cx, id, &Outcome::Unknown);
+            self.add(cx, id, &CallOutcome::Unknown);
         }
         for (key, steps) in &self.keys {
             let steps = relevant_steps(steps);
@@ -208,7 +220,7 @@ impl Oracle for LinearizabilityOracle {
                 self.events += 1;
                 self.open.insert(*op, self.events);
             }
-            Observation::Returned { op, outcome: Outcome::Seen { reads, .. }, .. }
+            Observation::Returned { op, outcome: CallOutcome::Seen { reads, .. }, .. }
                 if is_read_of_all(cx, *op) =>
             {
                 self.add_read_of_all(cx, *op, reads);
@@ -230,7 +242,7 @@ impl Oracle for LinearizabilityOracle {
 
 fn is_read_of_all(cx: &OracleContext<'_>, id: OpId) -> bool {
     let call = cx.calls.get(id).map(|op| &op.call);
-    matches!(call, Some(Call::GetAll { linearizable: true }))
+    matches!(call, Some(StoreCall::GetAll { linearizable: true }))
 }
 
 /// Without the writes of unknown outcome that nobody saw, and without unknown swaps that can't have

@@ -3,7 +3,8 @@
 use synod_base::{ClusterId, KeyspaceId, MemberId, Time};
 use synod_keyspace::{KeyRange, RangeRequest};
 use synod_record::{
-    EndState, Observation, Observer, Protocol, Read, Script, Violation, key_named, serial_in,
+    ConsensusProtocol, EndState, KeyRead, Observation, Observer, Script, Violation, decode_serial,
+    parse_key,
 };
 use synod_replica::Replica;
 
@@ -163,7 +164,7 @@ oracles! {
 
 fn violation<O: Oracle>(error: OracleError) -> Violation {
     let OracleError { message, nodes } = error;
-    Violation { oracle: O::NAME, what: message, nodes }
+    Violation { oracle: O::NAME, message, nodes }
 }
 
 /// All oracles. Give it to a run as its observer, and ask for the verdict when the run is over.
@@ -218,7 +219,7 @@ impl Oracles {
             linearizability: LinearizabilityOracle::new(options.linearizability_visits_max),
         };
         // Calls and fates are not looked at, and are most of a script.
-        let script = Script { calls: Vec::new(), fates: Vec::new(), ..script.clone() };
+        let script = Script { calls: Vec::new(), message_faults: Vec::new(), ..script.clone() };
         Self {
             script,
             now: Time::ZERO,
@@ -370,7 +371,7 @@ impl Oracles {
             Observation::DiskDone { member, lane, ticket } => {
                 self.cluster.on_job_done(member, lane, ticket).map_err(|misplaced| Violation {
                     oracle: DurabilityOracle::NAME,
-                    what: format!(
+                    message: format!(
                         "{} made entry {} durable before its term: only term {} was",
                         member_name(member),
                         misplaced.entry,
@@ -379,13 +380,13 @@ impl Oracles {
                     nodes: vec![member_node(member)],
                 })?;
             }
-            Observation::DiskGivenUp { member, ticket, .. } => {
+            Observation::DiskFailed { member, ticket, .. } => {
                 self.cluster.on_snapshot_job_failed(member, ticket)
             }
             Observation::DiskIssued { member, job } => self.cluster.on_job_issued(member, job),
-            Observation::Forgotten { member } => self.cluster.wipe(member),
+            Observation::Wiped { member } => self.cluster.wipe(member),
             Observation::Lost { member } => self.cluster.crash(member, true),
-            Observation::PutBack { member } => self.cluster.roll_back(member),
+            Observation::RolledBack { member } => self.cluster.roll_back(member),
             Observation::Released { from, message, .. } => {
                 self.cluster.on_message_sent(from, message)
             }
@@ -412,9 +413,9 @@ impl Observer for Oracles {
         self.now = at;
         match *observation {
             // Single-decree Paxos keeps no store; the world itself checks agreement.
-            _ if self.script.protocol == Protocol::Paxos => return Ok(()),
+            _ if self.script.protocol == ConsensusProtocol::Paxos => return Ok(()),
             // Most of what happens, and only one's concern.
-            Observation::Taken { .. } => {
+            Observation::InputReceived { .. } => {
                 let (cx, all) = self.parts();
                 return all.roles.observe(&cx, observation).map_err(violation::<RoleOracle>);
             }
@@ -430,13 +431,13 @@ impl Observer for Oracles {
 }
 
 /// All of the clients' keys as the replica has them.
-fn live_keys(replica: &Replica) -> Vec<Read> {
+fn live_keys(replica: &Replica) -> Vec<KeyRead> {
     let request = RangeRequest::new(KEYSPACE, KeyRange::all());
     let response = replica.keyspaces().range(&request).unwrap_or_default();
     let reads = response.kvs.iter().filter_map(|kv| {
-        let serial = serial_in(&kv.value).unwrap_or(u64::MAX);
+        let serial = decode_serial(&kv.value).unwrap_or(u64::MAX);
         let (mod_revision, create_revision) = (kv.mod_revision, kv.create_revision);
-        Some(Read { key: key_named(&kv.key)?, serial, mod_revision, create_revision })
+        Some(KeyRead { key: parse_key(&kv.key)?, serial, mod_revision, create_revision })
     });
     reads.collect()
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use synod_base::checksum;
-use synod_record::{EndFile, EndState};
+use synod_record::{EndState, FileEndState};
 use synod_wal::FileName;
 
 use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
@@ -61,7 +61,7 @@ impl Oracle for RecordFileOracle {
 
 impl RecordFileOracle {
     /// What there is of a file is what was written to it by whoever came first.
-    fn check_file(&self, file: &EndFile) -> Option<String> {
+    fn check_file(&self, file: &FileEndState) -> Option<String> {
         let (name, mut offset) = (file.name, 0);
         while offset < file.len {
             let Some((len, hash)) = self.frames.get(&(name, offset)) else {

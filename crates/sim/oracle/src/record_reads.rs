@@ -2,7 +2,7 @@
 //! linearizable read misses nothing that anybody had been told of before.
 
 use synod_base::Position;
-use synod_record::{Call, Key, Observation, Outcome, Recorded};
+use synod_record::{CallOutcome, Key, Observation, ObservedRecord, StoreCall};
 
 use crate::calls::TrackedCall;
 use crate::oracle::{Oracle, OracleContext, OracleError};
@@ -19,7 +19,7 @@ impl Oracle for RecordReadOracle {
         cx: &OracleContext<'_>,
         observation: &Observation<'_>,
     ) -> Result<(), OracleError> {
-        let Observation::Returned { op, outcome: Outcome::Records { records, next }, .. } =
+        let Observation::Returned { op, outcome: CallOutcome::Records { records, next }, .. } =
             observation
         else {
             return Ok(());
@@ -30,12 +30,14 @@ impl Oracle for RecordReadOracle {
             return fail(op, &format!("read #{} at position {}", other.serial, other.position));
         }
         let problem = match op.call {
-            Call::ReadBack { stream, linearizable, .. } => {
+            StoreCall::ReadBack { stream, linearizable, .. } => {
                 let floor = if linearizable { op.position } else { Position::ZERO };
                 check_backward(cx, op, cx.records.last(stream, floor), records, *next)
             }
-            Call::ReadOn { linearizable, .. } => check_forward(op, linearizable, records, *next),
-            Call::ReadStream { stream, linearizable, .. } => {
+            StoreCall::ReadOn { linearizable, .. } => {
+                check_forward(op, linearizable, records, *next)
+            }
+            StoreCall::ReadStream { stream, linearizable, .. } => {
                 let floor = if linearizable { op.position } else { Position::ZERO };
                 check_stream(cx, op, (stream, floor), records, *next)
             }
@@ -49,10 +51,10 @@ impl Oracle for RecordReadOracle {
 fn check_forward(
     op: &TrackedCall,
     linearizable: bool,
-    records: &[Recorded],
+    records: &[ObservedRecord],
     next: Position,
 ) -> Option<String> {
-    let mut last = op.streams.read;
+    let mut last = op.streams.read_position;
     for record in records {
         if record.position != last.next() {
             return Some(format!("read position {} after {last}", record.position));
@@ -71,10 +73,10 @@ fn check_stream(
     cx: &OracleContext<'_>,
     op: &TrackedCall,
     (stream, floor): (Key, Position),
-    records: &[Recorded],
+    records: &[ObservedRecord],
     next: Position,
 ) -> Option<String> {
-    let mut last = op.streams.on;
+    let mut last = op.streams.forward;
     for record in records {
         if record.stream != stream || record.revision != last.next() {
             return Some(format!("read revision {} after {last}", record.revision));
@@ -91,11 +93,11 @@ fn check_stream(
 fn check_backward(
     cx: &OracleContext<'_>,
     op: &TrackedCall,
-    newest_seen: Option<&Recorded>,
-    records: &[Recorded],
+    newest_seen: Option<&ObservedRecord>,
+    records: &[ObservedRecord],
     next: Position,
 ) -> Option<String> {
-    let start = op.streams.back;
+    let start = op.streams.backward;
     let first = records.first().map(|record| record.position);
     if start > Position::ZERO && first != Some(start) {
         return Some(format!("read {first:?}, and asked for {start}"));
@@ -104,15 +106,15 @@ fn check_backward(
     if start == Position::ZERO && first < newest_seen {
         return Some(format!("took {first:?} for the last of a stream that has {newest_seen:?}"));
     }
-    let is_in_stream = |record: &Recorded| match op.call {
-        Call::ReadBack { stream, .. } => record.stream == stream,
+    let is_in_stream = |record: &ObservedRecord| match op.call {
+        StoreCall::ReadBack { stream, .. } => record.stream == stream,
         _ => true,
     };
     let last = records.last()?;
-    let is_linked = |pair: &[Recorded]| pair[0].before == pair[1].position;
+    let is_linked = |pair: &[ObservedRecord]| pair[0].previous == pair[1].position;
     let is_contiguous = records.iter().all(is_in_stream) && records.windows(2).all(is_linked);
     let newest = cx.records.newest();
-    (!is_contiguous || next != last.before)
+    (!is_contiguous || next != last.previous)
         .then(|| format!("read a stream with gaps back from {first:?} of {newest}, then {next}"))
 }
 

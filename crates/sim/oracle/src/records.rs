@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use synod_base::{MemberId, Position, Revision};
 use synod_keyspace::StoredRecord;
-use synod_record::{Key, Recorded, Serial};
+use synod_record::{Key, ObservedRecord, Serial};
 use synod_replica::{DiskJob, DiskLane, ReplicaOutput};
 use synod_wal::{DiskOp, FileName, FrameCodec, FrameKind};
 
@@ -19,13 +19,13 @@ pub(crate) struct RecordFrameWrite<'a> {
     /// All its bytes there.
     pub(crate) frame: &'a [u8],
     /// None for a part of the index.
-    pub(crate) record: Option<Recorded>,
+    pub(crate) record: Option<ObservedRecord>,
 }
 
 /// Every record, by position.
 #[derive(Debug, Default)]
 pub(crate) struct RecordHistory {
-    all: Vec<Recorded>,
+    all: Vec<ObservedRecord>,
     streams: BTreeMap<Key, Vec<Position>>,
     /// Where the records of each append begin.
     appends: BTreeMap<Serial, Position>,
@@ -36,17 +36,17 @@ impl RecordHistory {
         Position::new(self.all.len() as u64)
     }
 
-    pub(crate) fn get(&self, position: Position) -> Option<&Recorded> {
+    pub(crate) fn get(&self, position: Position) -> Option<&ObservedRecord> {
         self.all.get(usize::try_from(position.get()).ok()?.checked_sub(1)?)
     }
 
     /// The first record that an append stored.
-    pub(crate) fn first_of_append(&self, serial: Serial) -> Option<&Recorded> {
+    pub(crate) fn first_of_append(&self, serial: Serial) -> Option<&ObservedRecord> {
         self.get(*self.appends.get(&serial)?)
     }
 
     /// The last record of a stream at or before a position.
-    pub(crate) fn last(&self, stream: Key, until: Position) -> Option<&Recorded> {
+    pub(crate) fn last(&self, stream: Key, until: Position) -> Option<&ObservedRecord> {
         let positions = self.streams.get(&stream)?;
         let count = positions.partition_point(|position| *position <= until);
         self.get(*positions.get(count.checked_sub(1)?)?)
@@ -58,7 +58,7 @@ impl RecordHistory {
     }
 
     /// The records after a position, up to another.
-    pub(crate) fn between(&self, after: Position, until: Position) -> &[Recorded] {
+    pub(crate) fn between(&self, after: Position, until: Position) -> &[ObservedRecord] {
         let to_index = |position: Position| {
             usize::try_from(position.get())
                 .map_or(self.all.len(), |index| index.min(self.all.len()))
@@ -68,7 +68,7 @@ impl RecordHistory {
     }
 
     /// Keeps the record after the newest.
-    pub(crate) fn push(&mut self, record: Recorded) {
+    pub(crate) fn push(&mut self, record: ObservedRecord) {
         if record.position == self.newest().next() {
             self.streams.entry(record.stream).or_default().push(record.position);
             self.appends.entry(record.serial).or_insert(record.position);
@@ -97,7 +97,7 @@ pub(crate) fn for_each_written_frame(
                     FrameKind::Record => StoredRecord::decode(keyspace, frame.payload).ok(),
                     _ => None,
                 };
-                let record = record.map(|appended| Recorded::of(&appended));
+                let record = record.map(|appended| ObservedRecord::from_appended(&appended));
                 let (from, offset) = (cursor, offset + cursor as u64);
                 cursor += frame.end;
                 visit(RecordFrameWrite {

@@ -37,14 +37,14 @@ impl Oracle for RoleOracle {
     ) -> Result<(), OracleError> {
         match *observation {
             Observation::Crashed { member, .. }
-            | Observation::Forgotten { member }
+            | Observation::Wiped { member }
             | Observation::Lost { member } => {
                 self.members.remove(&member);
             }
             Observation::Stepped { member, replica, .. } => {
                 self.on_role(member, replica.raft().role(), voter_status(member, replica))?;
             }
-            Observation::Taken { member, replica, input } => {
+            Observation::InputReceived { member, replica, input } => {
                 self.on_role(member, replica.raft().role(), voter_status(member, replica))?;
                 if let ReplicaInput::Receive { message, .. } = input
                     && matches!(message.body, MessageBody::TimeoutNow)

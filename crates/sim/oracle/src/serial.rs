@@ -12,7 +12,9 @@
 use std::collections::BTreeMap;
 
 use synod_base::Revision;
-use synod_record::{Call, Key, LOCK_KEYS, Observation, OpId, Outcome, Read, Serial, key_name};
+use synod_record::{
+    CallOutcome, Key, KeyRead, LOCK_KEYS, Observation, OpId, Serial, StoreCall, key_name,
+};
 
 use crate::calls::{CallEnd, TrackedCall, written_keys, written_serial};
 use crate::oracle::{Oracle, OracleContext, OracleError};
@@ -35,13 +37,13 @@ impl Oracle for SerialOracle {
         let Observation::Returned { op: id, outcome, .. } = observation else { return Ok(()) };
         let Some(op) = cx.calls.get(*id) else { return Ok(()) };
         match outcome {
-            Outcome::Failed(_) => check_failed(cx, op),
-            Outcome::Appended { .. }
-            | Outcome::Lease { .. }
-            | Outcome::Records { .. }
-            | Outcome::Unknown => Ok(()),
-            Outcome::Seen { revision, reads } => check_read(cx, op, *revision, reads),
-            Outcome::Written { revision, succeeded, found } => {
+            CallOutcome::Failed(_) => check_failed(cx, op),
+            CallOutcome::Appended { .. }
+            | CallOutcome::Lease { .. }
+            | CallOutcome::Records { .. }
+            | CallOutcome::Unknown => Ok(()),
+            CallOutcome::Seen { revision, reads } => check_read(cx, op, *revision, reads),
+            CallOutcome::Written { revision, succeeded, found } => {
                 check_write(cx, *id, op, *revision, *succeeded, *found)
             }
         }
@@ -146,15 +148,17 @@ fn check_read(
     cx: &OracleContext<'_>,
     op: &TrackedCall,
     revision: Revision,
-    reads: &[Read],
+    reads: &[KeyRead],
 ) -> Result<(), OracleError> {
     let fail = |message: String| {
         let message = format!("c{} read at revision {revision}: {message}", op.client);
         Err(OracleError::client(op.client, message))
     };
     let (key, linearizable) = match op.call {
-        Call::Get { key, linearizable } => (Some(key), linearizable),
-        Call::GetAll { linearizable } | Call::GetSpan { linearizable, .. } => (None, linearizable),
+        StoreCall::Get { key, linearizable } => (Some(key), linearizable),
+        StoreCall::GetAll { linearizable } | StoreCall::GetSpan { linearizable, .. } => {
+            (None, linearizable)
+        }
         _ => return fail(String::from("the call is no read")),
     };
     if linearizable && revision < op.floor {
@@ -162,10 +166,10 @@ fn check_read(
         return fail(format!("stale, revision {floor} had been seen when it was asked"));
     }
     // What a read of a span saw is for the span oracle.
-    if !is_checkable(cx, op, revision)? || matches!(op.call, Call::GetSpan { .. }) {
+    if !is_checkable(cx, op, revision)? || matches!(op.call, StoreCall::GetSpan { .. }) {
         return Ok(());
     }
-    let truth: Vec<Read> = match key {
+    let truth: Vec<KeyRead> = match key {
         Some(key) => cx.truth.get(key, revision).into_iter().collect(),
         None => cx.truth.state(revision).collect(),
     };
@@ -209,7 +213,7 @@ fn check_write(
     op: &TrackedCall,
     revision: Revision,
     succeeded: bool,
-    found: Option<Read>,
+    found: Option<KeyRead>,
 ) -> Result<(), OracleError> {
     let (client, number) = (op.client, id.0);
     let fail = |message: String| {
@@ -217,7 +221,7 @@ fn check_write(
             format!("call {number} of c{client}, answered at revision {revision}: {message}");
         Err(OracleError::client(client, message))
     };
-    if matches!(op.call, Call::Compact { .. } | Call::Watch { .. }) {
+    if matches!(op.call, StoreCall::Compact { .. } | StoreCall::Watch { .. }) {
         return Ok(());
     }
     if revision < op.floor {
@@ -243,20 +247,20 @@ fn check_write(
             }
             check_condition(cx, op, before).or_else(fail)
         }
-        Call::Delete { key } if succeeded => {
+        StoreCall::Delete { key } if succeeded => {
             let is_deleted = change.is_none_or(|change| {
                 change.events.iter().any(|event| event.key == *key && event.serial.is_none())
             });
             if is_deleted { Ok(()) } else { fail(format!("{} was not deleted", key_name(*key))) }
         }
-        Call::Delete { key } => match cx.truth.get(*key, revision) {
+        StoreCall::Delete { key } => match cx.truth.get(*key, revision) {
             Some(read) => {
                 fail(format!("nothing to delete, but there is {}", describe_read(Some(&read))))
             }
             None => Ok(()),
         },
-        Call::CompareAndPut { key, .. } | Call::Lock { key, .. } => {
-            let is_lock = matches!(op.call, Call::Lock { .. });
+        StoreCall::CompareAndPut { key, .. } | StoreCall::Lock { key, .. } => {
+            let is_lock = matches!(op.call, StoreCall::Lock { .. });
             let key = if is_lock { LOCK_KEYS + key } else { *key };
             let truth = cx.truth.get(key, revision);
             if truth != found {
@@ -281,8 +285,8 @@ fn check_condition(
     before: Revision,
 ) -> Result<(), String> {
     let (key, expected) = match op.call {
-        Call::CompareAndPut { key, .. } => (key, op.expected.map(|read| read.mod_revision)),
-        Call::Lock { key, .. } => (LOCK_KEYS + key, None),
+        StoreCall::CompareAndPut { key, .. } => (key, op.expected.map(|read| read.mod_revision)),
+        StoreCall::Lock { key, .. } => (LOCK_KEYS + key, None),
         _ => return Ok(()),
     };
     if !cx.truth.knows(before) {
@@ -300,9 +304,9 @@ fn check_condition(
 
 /// The first place where two ascending lists of reads differ.
 pub(crate) fn first_difference<'a>(
-    left: &'a [Read],
-    right: &'a [Read],
-) -> Option<(Option<&'a Read>, Option<&'a Read>)> {
+    left: &'a [KeyRead],
+    right: &'a [KeyRead],
+) -> Option<(Option<&'a KeyRead>, Option<&'a KeyRead>)> {
     let index = left.iter().zip(right).take_while(|(a, b)| a == b).count();
     match (left.get(index), right.get(index)) {
         (None, None) => None,
@@ -313,10 +317,10 @@ pub(crate) fn first_difference<'a>(
 }
 
 /// A read for people.
-pub(crate) fn describe_read(read: Option<&Read>) -> String {
+pub(crate) fn describe_read(read: Option<&KeyRead>) -> String {
     match read {
         None => String::from("nothing"),
-        Some(Read { key, serial, mod_revision, create_revision }) => {
+        Some(KeyRead { key, serial, mod_revision, create_revision }) => {
             let key = key_name(*key);
             format!("{key}=#{serial} of revision {mod_revision} (created at {create_revision})")
         }

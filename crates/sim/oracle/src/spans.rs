@@ -5,7 +5,9 @@
 //! oracle follows watches of spans.
 
 use synod_base::Revision;
-use synod_record::{Call, Key, Observation, Outcome, Read, Span, key_name, revision_at};
+use synod_record::{
+    CallOutcome, Key, KeyRead, KeySpan, Observation, StoreCall, key_name, revision_at,
+};
 
 use crate::calls::TrackedCall;
 use crate::oracle::{Oracle, OracleContext, OracleError};
@@ -30,19 +32,26 @@ impl Oracle for SpanOracle {
     }
 }
 
-fn check_outcome(truth: &GroundTruth, op: &TrackedCall, outcome: &Outcome) -> Result<(), String> {
+fn check_outcome(
+    truth: &GroundTruth,
+    op: &TrackedCall,
+    outcome: &CallOutcome,
+) -> Result<(), String> {
     match (&op.call, outcome) {
-        (&Call::GetSpan { span, offset, limit, .. }, Outcome::Seen { revision, reads }) => {
+        (
+            &StoreCall::GetSpan { span, offset, limit, .. },
+            CallOutcome::Seen { revision, reads },
+        ) => {
             let at = offset.map_or(*revision, |offset| revision_at(op.known, offset));
             if at > *revision {
                 return Err(format!("read revision {at} from a store at revision {revision}"));
             }
             check_read(truth, span, at, limit, reads)
         }
-        (&Call::DeleteSpan { span }, &Outcome::Written { revision, succeeded, .. }) => {
+        (&StoreCall::DeleteSpan { span }, &CallOutcome::Written { revision, succeeded, .. }) => {
             check_delete(truth, span, revision, succeeded)
         }
-        (&Call::PutIfSpan { span, .. }, &Outcome::Written { revision, succeeded, .. }) => {
+        (&StoreCall::PutIfSpan { span, .. }, &CallOutcome::Written { revision, succeeded, .. }) => {
             check_compare(truth, span, op.known, revision, succeeded)
         }
         _ => Ok(()),
@@ -51,10 +60,10 @@ fn check_outcome(truth: &GroundTruth, op: &TrackedCall, outcome: &Outcome) -> Re
 
 fn check_read(
     truth: &GroundTruth,
-    span: Span,
+    span: KeySpan,
     at: Revision,
     limit: Option<usize>,
-    reads: &[Read],
+    reads: &[KeyRead],
 ) -> Result<(), String> {
     let Some(mut live) = live_keys(truth, span, at) else { return Ok(()) };
     live.truncate(limit.unwrap_or(usize::MAX));
@@ -68,7 +77,7 @@ fn check_read(
 
 fn check_delete(
     truth: &GroundTruth,
-    span: Span,
+    span: KeySpan,
     revision: Revision,
     succeeded: bool,
 ) -> Result<(), String> {
@@ -93,7 +102,7 @@ fn check_delete(
 
 fn check_compare(
     truth: &GroundTruth,
-    span: Span,
+    span: KeySpan,
     known: Revision,
     revision: Revision,
     succeeded: bool,
@@ -119,7 +128,7 @@ fn evaluated_at(revision: Revision, succeeded: bool) -> Revision {
 }
 
 /// The keys of the span at a revision, if that revision is known.
-fn live_keys(truth: &GroundTruth, span: Span, at: Revision) -> Option<Vec<Read>> {
+fn live_keys(truth: &GroundTruth, span: KeySpan, at: Revision) -> Option<Vec<KeyRead>> {
     truth.knows(at).then(|| truth.state(at).filter(|read| span.contains(read.key)).collect())
 }
 

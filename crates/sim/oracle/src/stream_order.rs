@@ -35,12 +35,12 @@ impl Oracle for StreamOrderOracle {
         }
         let before = cx.records.last(record.stream, newest).map(|last| last.position);
         let expected = (cx.records.revision(record.stream).next(), before.unwrap_or_default());
-        if (record.revision, record.before) == expected {
+        if (record.revision, record.previous) == expected {
             return Ok(());
         }
         fail(format!(
             "wrote position {position} as revision {} after {}, and it is revision {} after {}",
-            record.revision, record.before, expected.0, expected.1
+            record.revision, record.previous, expected.0, expected.1
         ))
     }
 }

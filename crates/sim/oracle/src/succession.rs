@@ -1,7 +1,7 @@
 //! A cluster that is forced or restored from another has what it says it has, and says what it may lack.
 
 use synod_base::{LogIndex, MemberId, Revision};
-use synod_record::{Observation, Read, Successor};
+use synod_record::{KeyRead, Observation, Successor};
 
 use crate::oracle::{Oracle, OracleContext, OracleError, member_name};
 use crate::serial::{describe_read, first_difference};
@@ -18,7 +18,7 @@ impl Oracle for SuccessionOracle {
         cx: &OracleContext<'_>,
         observation: &Observation<'_>,
     ) -> Result<(), OracleError> {
-        let Observation::Succeeded { member, revision, successor } = observation else {
+        let Observation::SuccessorStarted { member, revision, successor } = observation else {
             return Ok(());
         };
         let problem = match successor {
@@ -75,7 +75,8 @@ fn check_keys(cx: &OracleContext<'_>, successor: &Successor) -> Option<String> {
     if cx.cluster.slot(last.index)?.term != last.term || !cx.truth.knows(*inherited) {
         return None;
     }
-    let (mut reads, truth): (_, Vec<Read>) = (reads.clone(), cx.truth.state(*inherited).collect());
+    let (mut reads, truth): (_, Vec<KeyRead>) =
+        (reads.clone(), cx.truth.state(*inherited).collect());
     reads.sort_unstable_by_key(|read| read.key);
     let (reported, actual) = first_difference(&reads, &truth)?;
     Some(format!(

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use synod_base::{LeaseId, Revision};
 use synod_keyspace::Event;
-use synod_record::{Key, Read, Serial, key_named, serial_in};
+use synod_record::{Key, KeyRead, Serial, decode_serial, parse_key};
 
 /// One revision.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,12 +43,12 @@ impl RevisionChange {
 }
 
 fn decode_event(event: &Event) -> Option<KeyChange> {
-    let key = key_named(&event.kv.key)?;
+    let key = parse_key(&event.kv.key)?;
     if event.kv.is_tombstone() {
         return Some(KeyChange { key, serial: None, created: Revision::ZERO, lease: None });
     }
     // A value that nobody wrote gets a serial that nobody has: the serial oracle objects.
-    let serial = Some(serial_in(&event.kv.value).unwrap_or(Serial::MAX));
+    let serial = Some(decode_serial(&event.kv.value).unwrap_or(Serial::MAX));
     Some(KeyChange { key, serial, created: event.kv.create_revision, lease: event.kv.lease })
 }
 
@@ -95,7 +95,7 @@ impl GroundTruth {
     }
 
     /// The state at `revision` is known, and nothing of what lies between it and the newest.
-    pub(crate) fn skip_to(&mut self, revision: Revision, live: &[Read]) {
+    pub(crate) fn skip_to(&mut self, revision: Revision, live: &[KeyRead]) {
         let newest = self.newest();
         self.gaps.push((newest.next(), revision));
         for (key, versions) in &mut self.versions {
@@ -140,9 +140,14 @@ impl GroundTruth {
     }
 
     /// What a key was at a revision, which must be known; `None` if it was not there.
-    pub(crate) fn get(&self, key: Key, revision: Revision) -> Option<Read> {
+    pub(crate) fn get(&self, key: Key, revision: Revision) -> Option<KeyRead> {
         let (at, event) = self.version(key, revision)?;
-        Some(Read { key, serial: event.serial?, mod_revision: at, create_revision: event.created })
+        Some(KeyRead {
+            key,
+            serial: event.serial?,
+            mod_revision: at,
+            create_revision: event.created,
+        })
     }
 
     /// The newest version of a key at or before a revision, deletions included.
@@ -153,7 +158,7 @@ impl GroundTruth {
     }
 
     /// All keys at a revision, which must be known, ascending.
-    pub(crate) fn state(&self, revision: Revision) -> impl Iterator<Item = Read> {
+    pub(crate) fn state(&self, revision: Revision) -> impl Iterator<Item = KeyRead> {
         self.versions.keys().filter_map(move |key| self.get(*key, revision))
     }
 }

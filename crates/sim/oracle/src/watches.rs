@@ -13,7 +13,9 @@ use std::sync::Arc;
 
 use synod_base::Revision;
 use synod_keyspace::Event;
-use synod_record::{Call, ClientId, Observation, Read, Span, key_name, key_named, serial_in};
+use synod_record::{
+    ClientId, KeyRead, KeySpan, Observation, StoreCall, decode_serial, key_name, parse_key,
+};
 
 use crate::oracle::{Oracle, OracleContext, OracleError};
 use crate::serial::describe_read;
@@ -29,7 +31,7 @@ pub(crate) struct WatchOracle {
     /// What had been seen when a watch from now on was asked for.
     floors: BTreeMap<ClientId, Revision>,
     /// The keys that each watcher wants; `None` for all.
-    spans: BTreeMap<ClientId, Option<Span>>,
+    spans: BTreeMap<ClientId, Option<KeySpan>>,
 }
 
 impl Oracle for WatchOracle {
@@ -41,7 +43,7 @@ impl Oracle for WatchOracle {
         observation: &Observation<'_>,
     ) -> Result<(), OracleError> {
         match *observation {
-            Observation::Invoked { client, call: Call::Watch { span, .. }, .. } => {
+            Observation::Invoked { client, call: StoreCall::Watch { span, .. }, .. } => {
                 self.spans.insert(client, *span);
                 Ok(())
             }
@@ -143,7 +145,7 @@ impl WatchOracle {
 /// revision changes some key, so a watcher of all keys wants each.
 fn first_wanted(
     cx: &OracleContext<'_>,
-    span: Option<Span>,
+    span: Option<KeySpan>,
     mut next: Revision,
     until: Revision,
 ) -> Revision {
@@ -159,7 +161,7 @@ fn first_wanted(
 /// A revision as a watcher got it, against the truth.
 fn compare(
     cx: &OracleContext<'_>,
-    span: Option<Span>,
+    span: Option<KeySpan>,
     revision: Revision,
     events: &[Arc<Event>],
 ) -> Result<(), String> {
@@ -191,10 +193,10 @@ fn compare(
     }
     for event in events {
         // A predecessor may be lost to compaction, but it is never a wrong one.
-        let (Some(prev), Some(key)) = (&event.prev, key_named(&event.kv.key)) else { continue };
-        let reported = Read {
+        let (Some(prev), Some(key)) = (&event.prev, parse_key(&event.kv.key)) else { continue };
+        let reported = KeyRead {
             key,
-            serial: serial_in(&prev.value).unwrap_or(u64::MAX),
+            serial: decode_serial(&prev.value).unwrap_or(u64::MAX),
             mod_revision: prev.mod_revision,
             create_revision: prev.create_revision,
         };

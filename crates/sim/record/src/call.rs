@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use synod_base::{Position, Revision};
 
 use crate::layout::{ClientId, Key, Serial};
-use crate::{Recorded, Span};
+use crate::{KeySpan, ObservedRecord};
 
 /// Why a call fails that names a lease which the store does not have.
 pub const NO_LEASE: &str = "the lease is not there";
@@ -19,14 +19,14 @@ pub struct OpId(pub u64);
 /// Something that a client asks. Values hold serials, so each write is told from every other.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Call {
+pub enum StoreCall {
     /// Appends so many records to a stream at once. Those that are `once` have names: whoever hears nothing
     /// asks again without a session, and they are stored once all the same.
     Append {
         stream: Key,
         serial: Serial,
         count: u32,
-        expect: Expecting,
+        expect: ExpectedStreamState,
         is_once: bool,
     },
     /// Writes lock `key` under the lease with this id, whoever holds the lock.
@@ -49,7 +49,7 @@ pub enum Call {
         key: Key,
     },
     DeleteSpan {
-        span: Span,
+        span: KeySpan,
     },
     /// Reads one key; from the answering member's own state when not `linearizable`.
     Get {
@@ -63,7 +63,7 @@ pub enum Call {
     /// Reads the first `limit` keys of a span. With an `offset`, it reads them at this client's newest known
     /// revision plus the offset.
     GetSpan {
-        span: Span,
+        span: KeySpan,
         offset: Option<i64>,
         limit: Option<usize>,
         linearizable: bool,
@@ -108,7 +108,7 @@ pub enum Call {
     },
     /// Writes one key, if no key of the span is newer than this client's newest known revision.
     PutIfSpan {
-        span: Span,
+        span: KeySpan,
         key: Key,
         serial: Serial,
     },
@@ -139,14 +139,14 @@ pub enum Call {
     Watch {
         credit: u32,
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        span: Option<Span>,
+        span: Option<KeySpan>,
     },
 }
 
 /// What an append needs to hold, by what its client knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Expecting {
+pub enum ExpectedStreamState {
     /// Nothing.
     Anything,
     /// None of the records was there before. Only those with names can tell.
@@ -159,7 +159,7 @@ pub enum Expecting {
 
 /// What a read saw of one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Read {
+pub struct KeyRead {
     pub key: Key,
     /// Which write its value comes from.
     pub serial: Serial,
@@ -182,7 +182,7 @@ pub struct Read {
 /// - Any: `Failed` and `Unknown`. A call that can't be made at all (a keep-alive of a lease that its
 ///   client never got) fails at once.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum CallOutcome {
     /// The records stand at these positions; the stream's revision.
     Appended { revision: Revision, positions: Vec<Position> },
     /// Certainly not done; why.
@@ -191,12 +191,12 @@ pub enum Outcome {
     Lease { id: u64, ttl_ms: u64 },
     /// These records, and where the next read goes on: zero when there is nothing further back; of a stream,
     /// up to where it is known.
-    Records { records: Vec<Recorded>, next: Position },
+    Records { records: Vec<ObservedRecord>, next: Position },
     /// What was read, at this revision; keys that are absent are left out.
-    Seen { revision: Revision, reads: Vec<Read> },
+    Seen { revision: Revision, reads: Vec<KeyRead> },
     /// Whether it was done is not known.
     Unknown,
     /// Done at this revision (the store's newest, where nothing changed). `succeeded` is whether
     /// the condition held; `found` is what the key was when it did not.
-    Written { revision: Revision, succeeded: bool, found: Option<Read> },
+    Written { revision: Revision, succeeded: bool, found: Option<KeyRead> },
 }

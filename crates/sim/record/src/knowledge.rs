@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 
 use synod_base::{Position, Revision};
 
-use crate::{Call, Key, Outcome, Read};
+use crate::{CallOutcome, Key, KeyRead, StoreCall};
 
 /// What one client has learned from its own calls. Watches teach it nothing.
 #[derive(Clone, Debug, Default)]
-pub struct Knowledge {
+pub struct ClientKnowledge {
     newest: Revision,
     /// The newest revision that an answer about the key was of, and what the key was then.
-    keys: BTreeMap<Key, (Revision, Option<Read>)>,
-    streams: StreamsKnown,
+    keys: BTreeMap<Key, (Revision, Option<KeyRead>)>,
+    streams: StreamKnowledge,
 }
 
-impl Knowledge {
+impl ClientKnowledge {
     /// A client that knows nothing.
     #[must_use]
     pub fn new() -> Self {
@@ -24,34 +24,34 @@ impl Knowledge {
     }
 
     /// A call of the client ended.
-    pub fn learn(&mut self, call: &Call, outcome: &Outcome) {
+    pub fn record(&mut self, call: &StoreCall, outcome: &CallOutcome) {
         match (call, outcome) {
-            (_, Outcome::Appended { .. } | Outcome::Records { .. }) => {
-                self.streams.learn(call, outcome);
+            (_, CallOutcome::Appended { .. } | CallOutcome::Records { .. }) => {
+                self.streams.record(call, outcome);
             }
-            (_, Outcome::Failed(_) | Outcome::Lease { .. } | Outcome::Unknown) => (),
-            (Call::Get { key, .. }, Outcome::Seen { revision, reads }) => {
+            (_, CallOutcome::Failed(_) | CallOutcome::Lease { .. } | CallOutcome::Unknown) => (),
+            (StoreCall::Get { key, .. }, CallOutcome::Seen { revision, reads }) => {
                 let found = reads.iter().find(|read| read.key == *key);
-                self.hear(*key, *revision, found.copied());
+                self.update_key(*key, *revision, found.copied());
             }
             // It may have read a part of the keys, or an earlier state.
-            (Call::GetSpan { .. }, Outcome::Seen { revision, .. }) => {
+            (StoreCall::GetSpan { .. }, CallOutcome::Seen { revision, .. }) => {
                 self.newest = self.newest.max(*revision);
             }
-            (_, Outcome::Seen { revision, reads }) => {
-                for (at, found) in &mut self.keys.values_mut() {
-                    if *revision >= *at {
-                        (*at, *found) = (*revision, None);
+            (_, CallOutcome::Seen { revision, reads }) => {
+                for (seen_at, found) in &mut self.keys.values_mut() {
+                    if *revision >= *seen_at {
+                        (*seen_at, *found) = (*revision, None);
                     }
                 }
                 for read in reads {
-                    self.hear(read.key, *revision, Some(*read));
+                    self.update_key(read.key, *revision, Some(*read));
                 }
                 self.newest = self.newest.max(*revision);
             }
-            (call, Outcome::Written { revision, succeeded, found }) => {
+            (call, CallOutcome::Written { revision, succeeded, found }) => {
                 self.newest = self.newest.max(*revision);
-                self.learn_write(call, *revision, *succeeded, *found);
+                self.record_write(call, *revision, *succeeded, *found);
             }
         }
     }
@@ -64,41 +64,51 @@ impl Knowledge {
 
     /// What the client's newest answer about the key said: absent, if there was none.
     #[must_use]
-    pub fn found(&self, key: Key) -> Option<Read> {
+    pub fn last_seen(&self, key: Key) -> Option<KeyRead> {
         self.keys.get(&key).and_then(|(_, found)| *found)
     }
 
     /// What it knows of the streams.
     #[must_use]
-    pub fn streams(&self) -> &StreamsKnown {
+    pub fn streams(&self) -> &StreamKnowledge {
         &self.streams
     }
 
-    fn learn_write(&mut self, call: &Call, revision: Revision, done: bool, found: Option<Read>) {
+    fn record_write(
+        &mut self,
+        call: &StoreCall,
+        revision: Revision,
+        succeeded: bool,
+        found: Option<KeyRead>,
+    ) {
         let written = |key, serial| {
             // The creating revision is not told to the writer, and nobody decides by it.
-            Some(Read { key, serial, mod_revision: revision, create_revision: Revision::ZERO })
+            Some(KeyRead { key, serial, mod_revision: revision, create_revision: Revision::ZERO })
         };
         match *call {
-            Call::CompareAndPut { key, .. } if !done => self.hear(key, revision, found),
-            Call::CompareAndPut { key, serial } | Call::Put { key, serial } => {
-                self.hear(key, revision, written(key, serial));
+            StoreCall::CompareAndPut { key, .. } if !succeeded => {
+                self.update_key(key, revision, found)
             }
-            Call::Delete { key } => self.hear(key, revision, None),
-            Call::DeleteSpan { span } => span.keys().for_each(|key| self.hear(key, revision, None)),
-            Call::PutIfSpan { key, serial, .. } if done => {
-                self.hear(key, revision, written(key, serial));
+            StoreCall::CompareAndPut { key, serial } | StoreCall::Put { key, serial } => {
+                self.update_key(key, revision, written(key, serial));
             }
-            Call::PutBoth { first, second, serial } => {
-                self.hear(first, revision, written(first, serial));
-                self.hear(second, revision, written(second, serial));
+            StoreCall::Delete { key } => self.update_key(key, revision, None),
+            StoreCall::DeleteSpan { span } => {
+                span.keys().for_each(|key| self.update_key(key, revision, None))
+            }
+            StoreCall::PutIfSpan { key, serial, .. } if succeeded => {
+                self.update_key(key, revision, written(key, serial));
+            }
+            StoreCall::PutBoth { first, second, serial } => {
+                self.update_key(first, revision, written(first, serial));
+                self.update_key(second, revision, written(second, serial));
             }
             _ => (),
         }
     }
 
     /// Answers of serializable reads may be older than what is known; they don't replace it.
-    fn hear(&mut self, key: Key, revision: Revision, found: Option<Read>) {
+    fn update_key(&mut self, key: Key, revision: Revision, found: Option<KeyRead>) {
         self.newest = self.newest.max(revision);
         let known = self.keys.entry(key).or_default();
         if revision >= known.0 {
@@ -115,64 +125,64 @@ pub fn revision_at(newest: Revision, offset: i64) -> Revision {
 
 /// What a client has learned of the streams from its own calls.
 #[derive(Clone, Debug, Default)]
-pub struct StreamsKnown {
-    read: Position,
-    streams: BTreeMap<Key, StreamKnown>,
+pub struct StreamKnowledge {
+    read_position: Position,
+    streams: BTreeMap<Key, StreamCursors>,
 }
 
 /// What a client knows of one stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct StreamKnown {
+pub struct StreamCursors {
     /// Up to where it has read the keyspace.
-    pub read: Position,
+    pub read_position: Position,
     /// The newest revision of the stream that it has heard of.
     pub revision: Revision,
     /// Where it goes on when it reads the stream back; zero to begin at the end.
-    pub back: Position,
+    pub backward: Position,
     /// The last record that it has read onwards.
-    pub on: Revision,
+    pub forward: Revision,
 }
 
-impl StreamsKnown {
+impl StreamKnowledge {
     /// What is known where a call needs it.
     #[must_use]
-    pub fn about(&self, call: &Call) -> StreamKnown {
+    pub fn cursors_for(&self, call: &StoreCall) -> StreamCursors {
         let stream = match call {
-            Call::Append { stream, .. }
-            | Call::ReadBack { stream, .. }
-            | Call::ReadStream { stream, .. } => Some(stream),
+            StoreCall::Append { stream, .. }
+            | StoreCall::ReadBack { stream, .. }
+            | StoreCall::ReadStream { stream, .. } => Some(stream),
             _ => None,
         };
         let known = stream.and_then(|stream| self.streams.get(stream).copied());
-        StreamKnown { read: self.read, ..known.unwrap_or_default() }
+        StreamCursors { read_position: self.read_position, ..known.unwrap_or_default() }
     }
 
-    pub(crate) fn learn(&mut self, call: &Call, outcome: &Outcome) {
+    pub(crate) fn record(&mut self, call: &StoreCall, outcome: &CallOutcome) {
         match (call, outcome) {
-            (Call::Append { stream, .. }, Outcome::Appended { revision, .. }) => {
-                self.hear(*stream, *revision);
+            (StoreCall::Append { stream, .. }, CallOutcome::Appended { revision, .. }) => {
+                self.update_revision(*stream, *revision);
             }
-            (call, Outcome::Records { records, next }) => {
+            (call, CallOutcome::Records { records, next }) => {
                 for record in records {
-                    self.hear(record.stream, record.revision);
+                    self.update_revision(record.stream, record.revision);
                 }
                 match call {
-                    Call::ReadBack { stream, .. } => {
-                        self.streams.entry(*stream).or_default().back = *next;
+                    StoreCall::ReadBack { stream, .. } => {
+                        self.streams.entry(*stream).or_default().backward = *next;
                     }
-                    Call::ReadStream { stream, .. } => {
-                        let on = &mut self.streams.entry(*stream).or_default().on;
-                        *on = records.last().map_or(*on, |last| last.revision);
+                    StoreCall::ReadStream { stream, .. } => {
+                        let forward = &mut self.streams.entry(*stream).or_default().forward;
+                        *forward = records.last().map_or(*forward, |last| last.revision);
                     }
                     // A member that is behind knows of no newer ones.
-                    _ => self.read = self.read.max(*next),
+                    _ => self.read_position = self.read_position.max(*next),
                 }
             }
             _ => (),
         }
     }
 
-    fn hear(&mut self, stream: Key, revision: Revision) {
+    fn update_revision(&mut self, stream: Key, revision: Revision) {
         let known = &mut self.streams.entry(stream).or_default().revision;
         *known = revision.max(*known);
     }
@@ -183,26 +193,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn newer_answers_replace_older_ones_and_older_ones_nothing() {
-        let mut client = Knowledge::new();
-        assert_eq!((client.newest(), client.found(1)), (Revision::ZERO, None));
+    fn keeps_newest_response() {
+        let mut client = ClientKnowledge::new();
+        assert_eq!((client.newest(), client.last_seen(1)), (Revision::ZERO, None));
         let revision = Revision::new;
-        let done = |at| Outcome::Written { revision: revision(at), succeeded: true, found: None };
-        client.learn(&Call::Put { key: 1, serial: 10 }, &done(5));
+        let done =
+            |at| CallOutcome::Written { revision: revision(at), succeeded: true, found: None };
+        client.record(&StoreCall::Put { key: 1, serial: 10 }, &done(5));
         assert_eq!(
-            client.found(1).map(|read| (read.serial, read.mod_revision)),
+            client.last_seen(1).map(|read| (read.serial, read.mod_revision)),
             Some((10, revision(5)))
         );
 
-        let stale = Outcome::Seen { revision: revision(4), reads: vec![] };
-        client.learn(&Call::Get { key: 1, linearizable: false }, &stale);
-        assert_eq!(client.found(1).map(|read| read.serial), Some(10));
+        let stale = CallOutcome::Seen { revision: revision(4), reads: vec![] };
+        client.record(&StoreCall::Get { key: 1, linearizable: false }, &stale);
+        assert_eq!(client.last_seen(1).map(|read| read.serial), Some(10));
         assert_eq!(client.newest(), revision(5));
 
-        let fresh = Outcome::Seen { revision: revision(6), reads: vec![] };
-        client.learn(&Call::GetAll { linearizable: true }, &fresh);
-        assert_eq!((client.newest(), client.found(1)), (revision(6), None));
-        client.learn(&Call::Put { key: 1, serial: 11 }, &Outcome::Unknown);
-        assert_eq!(client.found(1), None);
+        let fresh = CallOutcome::Seen { revision: revision(6), reads: vec![] };
+        client.record(&StoreCall::GetAll { linearizable: true }, &fresh);
+        assert_eq!((client.newest(), client.last_seen(1)), (revision(6), None));
+        client.record(&StoreCall::Put { key: 1, serial: 11 }, &CallOutcome::Unknown);
+        assert_eq!(client.last_seen(1), None);
     }
 }

@@ -23,7 +23,7 @@ pub fn key_name(key: Key) -> String {
 
 /// The key with this name; `None` for a name that no client writes.
 #[must_use]
-pub fn key_named(name: &[u8]) -> Option<Key> {
+pub fn parse_key(name: &[u8]) -> Option<Key> {
     let (digits, base) = match name.strip_prefix(b"lock") {
         Some(digits) => (digits, LOCK_KEYS),
         None => (name.strip_prefix(b"k")?, 0),
@@ -37,7 +37,7 @@ pub fn key_named(name: &[u8]) -> Option<Key> {
 
 /// The value that a client's write stores: the serial, then who wrote it.
 #[must_use]
-pub fn value_of(serial: Serial, client: ClientId) -> [u8; 12] {
+pub fn encode_value(serial: Serial, client: ClientId) -> [u8; 12] {
     let mut value = [0; 12];
     value[..8].copy_from_slice(&serial.to_le_bytes());
     value[8..].copy_from_slice(&client.to_le_bytes());
@@ -46,7 +46,7 @@ pub fn value_of(serial: Serial, client: ClientId) -> [u8; 12] {
 
 /// The serial of a value; `None` for one that no client wrote.
 #[must_use]
-pub fn serial_in(value: &[u8]) -> Option<Serial> {
+pub fn decode_serial(value: &[u8]) -> Option<Serial> {
     let (serial, client) = value.split_first_chunk::<8>()?;
     (client.len() == 4).then(|| Serial::from_le_bytes(*serial))
 }
@@ -56,14 +56,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_and_values_read_back() {
+    fn keys_and_values_round_trip() {
         for key in [0, 7, 65_535, LOCK_KEYS, LOCK_KEYS + 12] {
-            assert_eq!(key_named(key_name(key).as_bytes()), Some(key));
+            assert_eq!(parse_key(key_name(key).as_bytes()), Some(key));
         }
         for name in ["", "k", "lock", "kx", "lock-1", "x1", "k999999"] {
-            assert_eq!(key_named(name.as_bytes()), None, "{name}");
+            assert_eq!(parse_key(name.as_bytes()), None, "{name}");
         }
-        assert_eq!(serial_in(&value_of(77, 3)), Some(77));
-        assert_eq!(serial_in(b"short"), None);
+        assert_eq!(decode_serial(&encode_value(77, 3)), Some(77));
+        assert_eq!(decode_serial(b"short"), None);
     }
 }

@@ -66,7 +66,7 @@ pub enum Lie {
 /// What the faulty client does, several times in each timeout. The roster lists its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Trick {
+pub enum ClientAttack {
     /// It sends good requests, so that a primary always has something to show.
     Chatter,
     /// It signs two requests with one timestamp, for different members.
@@ -113,7 +113,7 @@ impl fmt::Display for Lie {
 }
 
 /// What follows "a client".
-impl fmt::Display for Trick {
+impl fmt::Display for ClientAttack {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Chatter => "chatters",

@@ -8,7 +8,7 @@ use synod_raft::RaftMessage;
 use synod_replica::{DiskJob, DiskLane, Replica, ReplicaInput, ReplicaOutput};
 use synod_wal::FileName;
 
-use crate::{Call, ClientId, OpId, Outcome, Read};
+use crate::{CallOutcome, ClientId, KeyRead, OpId, StoreCall};
 
 /// Whoever has a column in the diagram: members from 1, clients from 1000, 0 for the world.
 pub type NodeId = u32;
@@ -25,30 +25,34 @@ pub enum Observation<'a> {
     /// A disk job was completed: everything in it is durable.
     DiskDone { member: MemberId, lane: DiskLane, ticket: Ticket },
     /// A disk job failed: not all of it was done, and the member goes on.
-    DiskGivenUp { member: MemberId, lane: DiskLane, ticket: Ticket },
+    DiskFailed { member: MemberId, lane: DiskLane, ticket: Ticket },
     /// A disk job was issued.
     DiskIssued { member: MemberId, job: &'a DiskJob },
     /// The member begins anew under its old id: it has forgotten everything.
-    Forgotten { member: MemberId },
+    Wiped { member: MemberId },
     /// A client calls.
-    Invoked { client: ClientId, op: OpId, call: &'a Call },
+    Invoked { client: ClientId, op: OpId, call: &'a StoreCall },
     /// The member will never come back.
     Lost { member: MemberId },
     /// The member is down, and its directory is again what was copied last.
-    PutBack { member: MemberId },
+    RolledBack { member: MemberId },
     /// A message leaves for the network: what it had to wait for is durable.
     Released { from: MemberId, to: MemberId, message: &'a RaftMessage },
     /// A call ended.
-    Returned { client: ClientId, op: OpId, outcome: &'a Outcome },
+    Returned { client: ClientId, op: OpId, outcome: &'a CallOutcome },
     /// The member was opened from its disk, for the first time or again.
     Started { member: MemberId, replica: &'a Replica },
     /// The member took the inputs that came before and was flushed: this is what it wants done.
     Stepped { member: MemberId, replica: &'a Replica, outputs: &'a [ReplicaOutput] },
     /// Another cluster began with the data of this member, which is at `revision`; or why it could not.
-    Succeeded { member: MemberId, revision: Revision, successor: &'a Result<Successor, String> },
+    SuccessorStarted {
+        member: MemberId,
+        revision: Revision,
+        successor: &'a Result<Successor, String>,
+    },
     /// The member is about to take an input. Several may come before a `Stepped`, and all of them
     /// before what they bring about.
-    Taken { member: MemberId, replica: &'a Replica, input: &'a ReplicaInput },
+    InputReceived { member: MemberId, replica: &'a Replica, input: &'a ReplicaInput },
     /// A client's watch got a batch: whole revisions up to and including `revision`.
     WatchBatch { client: ClientId, events: &'a [std::sync::Arc<Event>], revision: Revision },
     /// A client's watch (re)starts: it expects every event from `from` on, in order.
@@ -73,7 +77,7 @@ pub struct Successor {
     /// Its own revision as it begins.
     pub revision: Revision,
     /// Every live key of the keyspace, by name.
-    pub reads: Vec<Read>,
+    pub reads: Vec<KeyRead>,
 }
 
 /// What a run came to: for the final scan.
@@ -84,16 +88,16 @@ pub struct EndState {
     pub converged: bool,
     /// Members that live and belong to the cluster, ascending. In liveness mode only those of the
     /// core quorum.
-    pub members: Vec<EndMember>,
+    pub members: Vec<MemberEndState>,
     /// The voters, as the leader has them.
     pub voters: Vec<MemberId>,
     /// The files of records of another cluster that began with a backup of this one, or why it could not.
-    pub restored: Option<Result<Vec<EndFile>, String>>,
+    pub restored: Option<Result<Vec<FileEndState>, String>>,
 }
 
 /// What a member came to.
 #[derive(Clone, Debug)]
-pub struct EndMember {
+pub struct MemberEndState {
     pub member: MemberId,
     /// The last entry that it applied.
     pub applied: LogPosition,
@@ -101,13 +105,13 @@ pub struct EndMember {
     /// The newest revision of the keyspace.
     pub revision: Revision,
     /// Every live key of the keyspace, by name.
-    pub reads: Vec<Read>,
+    pub reads: Vec<KeyRead>,
     /// Its files of streams' records.
-    pub records: Vec<EndFile>,
+    pub records: Vec<FileEndState>,
 }
 
 #[derive(Clone, Debug)]
-pub struct EndFile {
+pub struct FileEndState {
     pub name: FileName,
     /// How long it is to be once everything is written.
     pub len: u64,
@@ -132,13 +136,13 @@ pub struct Violation {
     /// Which oracle saw it: a fixed name.
     pub oracle: &'static str,
     /// What it saw, in one line for people, with members as `n1` and clients as `c0`.
-    pub what: String,
+    pub message: String,
     /// Whom it concerns.
     pub nodes: Vec<NodeId>,
 }
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.oracle, self.what)
+        write!(f, "{}: {}", self.oracle, self.message)
     }
 }

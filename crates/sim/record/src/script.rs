@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Call, ClientId, Lie, Trick};
+use crate::{ClientAttack, ClientId, Lie, StoreCall};
 
 /// Members are numbered from 1, in the order in which they come to be.
-type Member = u32;
+type MemberNumber = u32;
 
 /// A whole run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -21,24 +21,25 @@ pub struct Script {
     pub version: u32,
     /// Decides what the script leaves open.
     pub seed: u64,
-    pub protocol: Protocol,
+    pub protocol: ConsensusProtocol,
     /// What is asked of the run.
-    pub mode: Mode,
+    pub mode: RunMode,
     /// Voters at the beginning.
     pub members: u32,
     /// Clients, numbered from 0.
     pub clients: u32,
     /// Sizes and times of the members.
     pub tuning: Tuning,
-    pub network: NetworkDials,
-    pub disk: DiskDials,
-    pub clock: ClockDials,
+    pub network: NetworkParams,
+    pub disk: DiskParams,
+    pub clock: ClockParams,
     /// Client calls by time, the number of each being its place in the list.
     pub calls: Vec<Timed<ClientCall>>,
     /// Faults and operator actions by time.
     pub faults: Vec<Timed<Fault>>,
     /// Messages whose fate is written down.
-    pub fates: Vec<FateOf>,
+    #[serde(rename = "fates")]
+    pub message_faults: Vec<ScriptedMessageFault>,
     /// When faults and calls end, in microseconds. What comes after is healing and judgement.
     pub duration_us: u64,
 }
@@ -46,8 +47,8 @@ pub struct Script {
 impl Script {
     /// The members that lie at some time. They count as faulty for the whole run.
     #[must_use]
-    pub fn liars(&self) -> BTreeSet<Member> {
-        let liar = |fault: &Timed<Fault>| match fault.what {
+    pub fn liars(&self) -> BTreeSet<MemberNumber> {
+        let liar = |fault: &Timed<Fault>| match fault.item {
             Fault::Lie { member, .. } => Some(member),
             _ => None,
         };
@@ -57,7 +58,7 @@ impl Script {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Protocol {
+pub enum ConsensusProtocol {
     /// Single-decree Paxos.
     Paxos,
     /// Registers on PBFT.
@@ -69,7 +70,7 @@ pub enum Protocol {
 /// What is asked of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Mode {
+pub enum RunMode {
     /// A quorum is healed at the end and every other fault becomes permanent: the quorum must make
     /// progress.
     Liveness,
@@ -81,7 +82,8 @@ pub enum Mode {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timed<T> {
     pub at_us: u64,
-    pub what: T,
+    #[serde(rename = "what")]
+    pub item: T,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,7 +92,7 @@ pub struct ClientCall {
     /// Who calls. A client makes its calls one after the other: one that is due while the client
     /// still waits comes next.
     pub client: ClientId,
-    pub call: Call,
+    pub call: StoreCall,
     /// Whether the client retries under its session when it hears nothing, or gives up and takes
     /// the outcome for unknown.
     pub retries: bool,
@@ -141,7 +143,7 @@ pub struct Tuning {
 /// The network. Chances are in parts per million, per message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub struct NetworkDials {
+pub struct NetworkParams {
     pub delay_min_us: u64,
     /// The mean of what comes on top (exponential); zero for links that keep the order.
     pub delay_mean_us: u64,
@@ -166,7 +168,7 @@ pub struct NetworkDials {
 /// The disks. Chances are in parts per million, per operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub struct DiskDials {
+pub struct DiskParams {
     /// The least time that a sync takes.
     pub sync_min_us: u64,
     /// The mean of what comes on top (exponential).
@@ -180,7 +182,7 @@ pub struct DiskDials {
 /// The clocks, one place per member; members without a place have a true clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub struct ClockDials {
+pub struct ClockParams {
     /// Wall clock minus true time.
     pub offset_us: Vec<i64>,
     /// How much faster than true time the timers' clock runs.
@@ -192,67 +194,67 @@ pub struct ClockDials {
 #[serde(rename_all = "kebab-case")]
 pub enum Fault {
     /// The member's wall clock jumps.
-    ClockJump { member: Member, by_us: i64 },
+    ClockJump { member: MemberNumber, by_us: i64 },
     /// A clone of the member runs at another address, and calls the others until one refuses it.
-    Cloned { member: Member },
+    Cloned { member: MemberNumber },
     /// A member that was removed, and has ended when it heard so, is started again. Its directory was edited:
     /// it says that every other member is another than it was.
-    Comeback { member: Member },
+    Comeback { member: MemberNumber },
     /// Somebody copies the member's directory, for a later `PutBack`.
-    Copied { member: Member },
+    Copied { member: MemberNumber },
     /// The member loses power and comes back.
-    Crash { member: Member, keep: Keep, down_us: u64 },
+    Crash { member: MemberNumber, keep: CrashRetention, down_us: u64 },
     /// Two members that are down swap disks, which both must notice (they stay down if they do).
-    DiskSwap { first: Member, second: Member },
+    DiskSwap { first: MemberNumber, second: MemberNumber },
     /// Syncs do not return for this long.
-    DiskStuck { member: Member, for_us: u64 },
+    DiskStuck { member: MemberNumber, for_us: u64 },
     /// The next sync fails. The pages that it was to write are dropped; or some are written, and the
     /// kernel keeps the others in its cache and takes them for written. The member stops, and is
     /// restarted after a while.
     DiskSyncError {
-        member: Member,
+        member: MemberNumber,
         down_us: u64,
         #[serde(default)]
         is_kept: bool,
     },
     /// The disk has no room for this long, once so many operations that need some have found it.
     DiskFull {
-        member: Member,
+        member: MemberNumber,
         for_us: u64,
         #[serde(default)]
         spared: u32,
     },
     /// One more client than the script has does this from now on. Only under PBFT.
-    FaultyClient { trick: Trick },
+    FaultyClient { trick: ClientAttack },
     /// A new cluster is forced from the member's directory, as a crash would leave it. The old cluster goes on.
-    Forced { member: Member, keep: Keep },
+    Forced { member: MemberNumber, keep: CrashRetention },
     /// The member is restarted with an edited directory, and takes every other one for another than it was.
     /// After a while somebody puts it in order.
-    Forged { member: Member, for_us: u64 },
+    Forged { member: MemberNumber, for_us: u64 },
     /// The member lies for this long, or for good. A lie outlasts the end of the other faults.
-    Lie { member: Member, lie: Lie, for_us: Option<u64> },
+    Lie { member: MemberNumber, lie: Lie, for_us: Option<u64> },
     /// One direction of a link changes for a while.
-    Link { from: Member, to: Member, state: LinkState, for_us: u64 },
+    Link { from: MemberNumber, to: MemberNumber, state: LinkState, for_us: u64 },
     /// An operator's action.
-    Operator(Operator),
+    Operator(OperatorAction),
     /// The member is not scheduled for this long; its disk goes on.
-    Pause { member: Member, for_us: u64 },
+    Pause { member: MemberNumber, for_us: u64 },
     /// Members of different groups do not reach each other for this long. Those in no group form
     /// one of their own.
-    Partition { groups: Vec<Vec<Member>>, for_us: u64 },
+    Partition { groups: Vec<Vec<MemberNumber>>, for_us: u64 },
     /// The member is stopped, and started from the copy that was made of its directory. An image does not look
     /// like a copy. An operator replaces the member if it is refused.
-    PutBack { member: Member, is_image: bool, down_us: u64 },
+    PutBack { member: MemberNumber, is_image: bool, down_us: u64 },
     /// The member loses its disk and is started again as the one that it was, with an empty one. Others have
     /// to see that. An operator replaces it when it has ended.
-    Reborn { member: Member, down_us: u64 },
+    Reborn { member: MemberNumber, down_us: u64 },
     /// A new cluster is restored from a backup of the member. The old cluster goes on.
-    Restored { member: Member },
+    Restored { member: MemberNumber },
     /// The member loses power; before it comes back, acknowledged bytes of its log or newest
     /// snapshot rot, or a sector of them can't be read any more, within what the others can repair; or
     /// the file that says whose disk it is is gone.
     Rot {
-        member: Member,
+        member: MemberNumber,
         place: u64,
         down_us: u64,
         #[serde(default)]
@@ -260,42 +262,42 @@ pub enum Fault {
     },
     /// As `Rot`, but a whole sector or frame holds another one's content (a misdirected write), or
     /// what it held before (a lost write).
-    SectorSwap { member: Member, place: u64, is_lost: bool, down_us: u64 },
+    SectorSwap { member: MemberNumber, place: u64, is_lost: bool, down_us: u64 },
     /// As `Rot`, but a whole file of the log is gone.
-    SegmentLost { member: Member, place: u64, down_us: u64 },
+    SegmentLost { member: MemberNumber, place: u64, down_us: u64 },
     /// Bytes of the newest snapshot rot while the member runs on. It finds out when it sends the
     /// snapshot to a follower, or starts from it.
-    SnapshotRot { member: Member, place: u64 },
+    SnapshotRot { member: MemberNumber, place: u64 },
     /// Timers fire late by this much for a while.
-    TimerStarvation { member: Member, late_us: u64, for_us: u64 },
+    TimerStarvation { member: MemberNumber, late_us: u64, for_us: u64 },
     /// The member loses its disk for good. An operator removes it and adds a new one in its place.
-    Wipe { member: Member },
+    Wipe { member: MemberNumber },
 }
 
 /// What an operator does.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Operator {
+pub enum OperatorAction {
     /// Starts a new member and adds it: as a learner, then as a voter.
     Add,
     /// Gives the member a new key. Only under PBFT.
-    Rekey { member: Member },
+    Rekey { member: MemberNumber },
     /// Removes the member; it keeps running for a while, unaware.
-    Remove { member: Member },
+    Remove { member: MemberNumber },
     /// Makes these the voters in one joint change; members that do not exist yet are started.
-    Replace { voters: Vec<Member> },
+    Replace { voters: Vec<MemberNumber> },
     /// Stops and starts the member cleanly.
-    Restart { member: Member },
+    Restart { member: MemberNumber },
     /// Cuts a snapshot on the member.
-    Snapshot { member: Member },
+    Snapshot { member: MemberNumber },
     /// Hands leadership over.
-    Transfer { to: Option<Member> },
+    Transfer { to: Option<MemberNumber> },
 }
 
 /// Which unsynced writes survive a loss of power.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Keep {
+pub enum CrashRetention {
     /// Everything, as when only the process dies.
     All,
     Nothing,
@@ -328,15 +330,16 @@ pub struct MessageKey {
 
 /// The fate of one message, written down.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FateOf {
+pub struct ScriptedMessageFault {
     pub message: MessageKey,
-    pub fate: Fate,
+    #[serde(rename = "fate")]
+    pub fault: MessageFault,
 }
 
 /// What becomes of a message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Fate {
+pub enum MessageFault {
     /// It arrives once after each of these delays: none for a lost message, two for a duplicate. What a
     /// client asks arrives once at most, as over TCP.
     Arrives { after_us: Vec<u64> },

@@ -10,12 +10,12 @@ use crate::{Key, key_name};
 /// their numbers do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Span {
+pub struct KeySpan {
     pub start: Key,
     pub end: Key,
 }
 
-impl Span {
+impl KeySpan {
     /// The keys in ascending order; none if the span ends before it starts.
     #[must_use]
     pub fn keys(self) -> std::ops::Range<Key> {
@@ -28,7 +28,7 @@ impl Span {
     }
 }
 
-impl fmt::Display for Span {
+impl fmt::Display for KeySpan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}..{}", key_name(self.start), key_name(self.end))
     }

@@ -26,18 +26,18 @@ pub struct TraceEvent {
     /// What brought it about: the step it happened in, the message that was delivered, the write
     /// that became durable.
     pub cause: Option<EventId>,
-    pub what: What,
+    pub kind: TraceEventKind,
 }
 
 /// What happened. Labels are short: `vote t4?`, `append 7..9`, `put k3=#12`.
 #[derive(Clone, Debug)]
-pub enum What {
+pub enum TraceEventKind {
     /// A message arrived. The cause is its sending.
     Delivered { message: MessageKey, label: String },
     /// A disk write was issued or became durable.
     Disk { label: String },
     /// A message that will not arrive, and why. The cause is its sending.
-    Dropped { message: MessageKey, label: String, why: &'static str },
+    Dropped { message: MessageKey, label: String, reason: &'static str },
     /// Something went wrong from outside, on `node` or (node 0) in the network: `crash`, `pause`,
     /// `partition n1 n2 | n3`. The end of one that lasts is another, with the same first word and
     /// `ends`: `pause ends`.

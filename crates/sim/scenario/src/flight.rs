@@ -10,7 +10,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use serde::Serialize;
 use synod_base::{MemberId, Time};
 use synod_raft::RaftRole;
-use synod_record::{EventId, MessageKey, NodeId, Trace, TraceEvent, What};
+use synod_record::{EventId, MessageKey, NodeId, Trace, TraceEvent, TraceEventKind};
 use synod_replica::{
     DiskLane, FlightRecording, RaftStatus, RecordedStep, ReplicaInput, ReplicaOutput,
 };
@@ -70,7 +70,7 @@ pub fn fly(recording: &FlightRecording) -> Flown {
     let verdict = match problem {
         None => format!("n{id}: all {steps} steps went the same way again"),
         Some(problem) => {
-            story.tell(MEMBER, None, What::Violation { label: problem.clone() });
+            story.tell(MEMBER, None, TraceEventKind::Violation { label: problem.clone() });
             format!("n{id}: {problem}")
         }
     };
@@ -98,9 +98,9 @@ impl Story {
         }
     }
 
-    fn tell(&mut self, node: NodeId, cause: Option<EventId>, what: What) -> EventId {
+    fn tell(&mut self, node: NodeId, cause: Option<EventId>, what: TraceEventKind) -> EventId {
         let id = EventId(u32::try_from(self.trace.events.len()).expect("recordings are bounded"));
-        self.trace.events.push(TraceEvent { at: self.now, node, cause, what });
+        self.trace.events.push(TraceEvent { at: self.now, node, cause, kind: what });
         id
     }
 
@@ -113,7 +113,7 @@ impl Story {
         let number = self.sent.entry((from, to)).or_default();
         let message = MessageKey { from, to, number: *number };
         *number += 1;
-        self.tell(from, cause, What::Sent { to, message, label })
+        self.tell(from, cause, TraceEventKind::Sent { to, message, label })
     }
 
     /// Something that arrived. When it was sent is not known here.
@@ -121,7 +121,11 @@ impl Story {
         let sent = self.send(from, MEMBER, None, label.to_owned());
         let number = self.sent[&(from, MEMBER)] - 1;
         let message = MessageKey { from, to: MEMBER, number };
-        self.tell(MEMBER, Some(sent), What::Delivered { message, label: label.to_owned() })
+        self.tell(
+            MEMBER,
+            Some(sent),
+            TraceEventKind::Delivered { message, label: label.to_owned() },
+        )
     }
 
     fn step(&mut self, step: &RecordedStep, result: Option<(RaftStatus, &[ReplicaOutput])>) {
@@ -133,7 +137,7 @@ impl Story {
         self.now = step.flushed_at;
         let Some((status, outputs)) = result else { return };
         for label in changes(self.status.as_ref(), &status) {
-            self.tell(MEMBER, cause, What::State { label });
+            self.tell(MEMBER, cause, TraceEventKind::State { label });
         }
         self.status = Some(status);
         for output in outputs {
@@ -145,30 +149,34 @@ impl Story {
         let asked = match input {
             ReplicaInput::DiskDone { lane, ticket } => {
                 let label = format!("{} {ticket} durable", name(*lane));
-                return self.tell(MEMBER, None, What::Disk { label });
+                return self.tell(MEMBER, None, TraceEventKind::Disk { label });
             }
             ReplicaInput::DiskFailed { reason } => {
                 let label = format!("disk failed: {reason}");
-                return self.tell(MEMBER, None, What::Fault { label });
+                return self.tell(MEMBER, None, TraceEventKind::Fault { label });
             }
             ReplicaInput::LogFull => {
                 let label = "no room for the log".to_owned();
-                return self.tell(MEMBER, None, What::Fault { label });
+                return self.tell(MEMBER, None, TraceEventKind::Fault { label });
             }
             ReplicaInput::SnapshotFailed { ticket, failure } => {
                 let label = format!("snapshot {ticket} failed: {}", failure.reason);
-                return self.tell(MEMBER, None, What::Fault { label });
+                return self.tell(MEMBER, None, TraceEventKind::Fault { label });
             }
             ReplicaInput::DiskRead { ticket, .. } => {
                 let label = format!("read {ticket} done");
-                return self.tell(MEMBER, None, What::Disk { label });
+                return self.tell(MEMBER, None, TraceEventKind::Disk { label });
             }
             ReplicaInput::Receive { from, message } => {
                 let from = self.peer(*from);
                 return self.receive(from, &message_label(message));
             }
             ReplicaInput::Timeout => {
-                return self.tell(MEMBER, None, What::Timer { label: "timeout".to_owned() });
+                return self.tell(
+                    MEMBER,
+                    None,
+                    TraceEventKind::Timer { label: "timeout".to_owned() },
+                );
             }
             ReplicaInput::ChangeMembership { .. } => "change the membership",
             ReplicaInput::LeaseKeepAlive { .. } => "renew a lease",
@@ -191,18 +199,26 @@ impl Story {
         let label = match output {
             ReplicaOutput::Disk(job) => {
                 let label = format!("{} {} begins", name(job.lane), job.ticket);
-                self.tell(MEMBER, cause, What::Disk { label });
+                self.tell(MEMBER, cause, TraceEventKind::Disk { label });
                 return;
             }
             ReplicaOutput::DiskRead { ticket, .. } => {
-                self.tell(MEMBER, cause, What::Disk { label: format!("read {ticket} begins") });
+                self.tell(
+                    MEMBER,
+                    cause,
+                    TraceEventKind::Disk { label: format!("read {ticket} begins") },
+                );
                 return;
             }
             ReplicaOutput::RecordsAppended { keyspace, last } => {
                 format!("keyspace {keyspace} has records up to {last}")
             }
             ReplicaOutput::Halt { reason } => {
-                self.tell(MEMBER, cause, What::Fault { label: format!("halt: {reason}") });
+                self.tell(
+                    MEMBER,
+                    cause,
+                    TraceEventKind::Fault { label: format!("halt: {reason}") },
+                );
                 return;
             }
             ReplicaOutput::Send { to, message, .. } => {
@@ -325,7 +341,7 @@ mod tests {
     fn a_whole_recording_goes_the_same_way_again() {
         let flown = fly(&recorded(1 << 20));
         assert!(flown.is_good, "{}", flown.verdict);
-        let leads = |event: &TraceEvent| matches!(&event.what, What::State { label } if label.starts_with("leader t"));
+        let leads = |event: &TraceEvent| matches!(&event.kind, TraceEventKind::State { label } if label.starts_with("leader t"));
         assert!(flown.trace.events.iter().any(leads), "a lone voter comes to lead");
     }
 

@@ -3,7 +3,7 @@
 use synod_base::Time;
 use synod_oracle::Oracles;
 use synod_raft::RaftRole;
-use synod_record::{Call, Observation, Observer, OpId, Outcome, Script, Violation};
+use synod_record::{CallOutcome, Observation, Observer, OpId, Script, StoreCall, Violation};
 
 /// Notes what users notice; the oracles watch too. Times are the scenario's: what happens in the
 /// warm-up happens at zero.
@@ -54,11 +54,11 @@ impl CallKind {
         }
     }
 
-    const fn of(call: &Call) -> Option<Self> {
+    const fn of(call: &StoreCall) -> Option<Self> {
         match call {
-            Call::Put { .. } => Some(Self::Put),
-            Call::Get { linearizable: true, .. } => Some(Self::Get),
-            Call::Get { linearizable: false, .. } => Some(Self::GetSerializable),
+            StoreCall::Put { .. } => Some(Self::Put),
+            StoreCall::Get { linearizable: true, .. } => Some(Self::Get),
+            StoreCall::Get { linearizable: false, .. } => Some(Self::GetSerializable),
             _ => None,
         }
     }
@@ -90,25 +90,25 @@ impl Meter {
         before.max_by_key(|leader| leader.term).map(|leader| leader.member)
     }
 
-    fn invoked(&mut self, at_us: u64, OpId(op): OpId, call: &Call) {
+    fn invoked(&mut self, at_us: u64, OpId(op): OpId, call: &StoreCall) {
         let place = usize::try_from(op).ok().and_then(|op| self.calls.get_mut(op));
         if let (Some(place), Some(kind)) = (place, CallKind::of(call)) {
             *place = Some(Measured { kind, invoked_us: at_us, floor: self.newest, end: None });
         }
     }
 
-    fn returned(&mut self, at_us: u64, OpId(op): OpId, outcome: &Outcome) {
+    fn returned(&mut self, at_us: u64, OpId(op): OpId, outcome: &CallOutcome) {
         let place = usize::try_from(op).ok().and_then(|op| self.calls.get_mut(op));
         let Some(Some(call)) = place else { return };
         let revision = match outcome {
-            Outcome::Seen { revision, .. } | Outcome::Written { revision, .. } => {
+            CallOutcome::Seen { revision, .. } | CallOutcome::Written { revision, .. } => {
                 Some(revision.get())
             }
-            Outcome::Appended { .. }
-            | Outcome::Failed(_)
-            | Outcome::Lease { .. }
-            | Outcome::Records { .. }
-            | Outcome::Unknown => None,
+            CallOutcome::Appended { .. }
+            | CallOutcome::Failed(_)
+            | CallOutcome::Lease { .. }
+            | CallOutcome::Records { .. }
+            | CallOutcome::Unknown => None,
         };
         call.end = Some(Ended { at_us, revision });
         if let (CallKind::Put, Some(revision)) = (call.kind, revision) {

@@ -121,7 +121,7 @@ fn call_rows(scenario: &Scenario, script: &Script, meter: &Meter) -> Vec<CallRow
                 .calls
                 .iter()
                 .zip(&meter.calls)
-                .filter(|(call, _)| clients.contains(&call.what.client))
+                .filter(|(call, _)| clients.contains(&call.item.client))
                 .filter_map(|(call, measured)| {
                     Some((call.at_us - scenario.warm_up_us(), measured.as_ref()?))
                 })

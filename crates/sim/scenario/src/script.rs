@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 use synod_base::Xoshiro256;
 use synod_lab::VERSION;
 use synod_record::{
-    Call, ClientCall, ClockDials, DiskDials, Fault, Keep, LinkState, Mode, NetworkDials, Protocol,
-    Script, Timed, Tuning,
+    ClientCall, ClockParams, ConsensusProtocol, CrashRetention, DiskParams, Fault, LinkState,
+    NetworkParams, RunMode, Script, StoreCall, Timed, Tuning,
 };
 
 use crate::plan::{Scenario, Target, Trouble, TroubleKind};
@@ -35,7 +35,7 @@ pub fn script(scenario: &Scenario, mut leader: impl FnMut(&Script, u64) -> Optio
             false => None,
         };
         let faults = faults(scenario, trouble, leads);
-        script.faults.extend(faults.into_iter().map(|what| Timed { at_us, what }));
+        script.faults.extend(faults.into_iter().map(|what| Timed { at_us, item: what }));
     }
     script
 }
@@ -54,8 +54,8 @@ fn peaceful(scenario: &Scenario) -> Script {
     Script {
         version: VERSION,
         seed: scenario.seed,
-        protocol: Protocol::Raft,
-        mode: Mode::Safety,
+        protocol: ConsensusProtocol::Raft,
+        mode: RunMode::Safety,
         members: scenario.members(),
         clients: scenario.clients(),
         tuning: Tuning {
@@ -79,7 +79,7 @@ fn peaceful(scenario: &Scenario) -> Script {
             upgraded_us: 0,
             record_file_bytes: 0,
         },
-        network: NetworkDials {
+        network: NetworkParams {
             delay_min_us: scenario.delay_us,
             delay_mean_us: scenario.jitter_us,
             loss_ppm: scenario.loss_ppm,
@@ -91,16 +91,16 @@ fn peaceful(scenario: &Scenario) -> Script {
             client_zones: zones().flat_map(|(zone, at)| repeat(zone.clients, at)).collect(),
             zone_delay_us: scenario.zone_delay_us.clone(),
         },
-        disk: DiskDials {
+        disk: DiskParams {
             sync_min_us: scenario.sync_us,
             sync_mean_us: scenario.sync_us / 4,
             slow_ppm: 0,
             capacity_bytes: 0,
         },
-        clock: ClockDials::default(),
+        clock: ClockParams::default(),
         calls: calls(scenario),
         faults: Vec::new(),
-        fates: Vec::new(),
+        message_faults: Vec::new(),
         duration_us: scenario.warm_up_us() + scenario.duration_us,
     }
 }
@@ -120,12 +120,12 @@ fn calls(scenario: &Scenario) -> Vec<Timed<ClientCall>> {
             let drawn = random.below(shares.max(1));
             let call = if drawn < workload.puts {
                 serial += 1;
-                Call::Put { key, serial }
+                StoreCall::Put { key, serial }
             } else {
-                Call::Get { key, linearizable: drawn < workload.puts + workload.gets }
+                StoreCall::Get { key, linearizable: drawn < workload.puts + workload.gets }
             };
             let what = ClientCall { client, call, retries: false };
-            calls.push(Timed { at_us: scenario.warm_up_us() + at_us, what });
+            calls.push(Timed { at_us: scenario.warm_up_us() + at_us, item: what });
             at_us += exponential(&mut random, gap_us).max(1);
         }
     }
@@ -156,7 +156,8 @@ fn faults(scenario: &Scenario, trouble: &Trouble, leader: Option<u32>) -> Vec<Fa
     let for_us = trouble.for_us;
     match &trouble.kind {
         TroubleKind::Crash(targets) => {
-            let crash = |member| Fault::Crash { member, keep: Keep::Nothing, down_us: for_us };
+            let crash =
+                |member| Fault::Crash { member, keep: CrashRetention::Nothing, down_us: for_us };
             members(scenario, targets, leader).into_iter().map(crash).collect()
         }
         TroubleKind::Pause(targets) => {
@@ -222,7 +223,8 @@ mod tests {
         let calls = script.calls.len();
         assert!((4_700..5_300).contains(&calls), "{calls} in 10 s");
         assert!(script.calls.is_sorted_by_key(|call| call.at_us));
-        let puts = script.calls.iter().filter(|call| matches!(call.what.call, Call::Put { .. }));
+        let puts =
+            script.calls.iter().filter(|call| matches!(call.item.call, StoreCall::Put { .. }));
         let share = puts.count() * 110 / calls;
         assert!((27..=33).contains(&share), "{share} of 110");
     }
@@ -238,7 +240,7 @@ mod tests {
             Some(if at_us < 3_000_000 { 2 } else { 3 })
         });
         assert_eq!(asked, [(0, true), (1, true)], "each look holds the faults before it");
-        let faults: Vec<&Fault> = script.faults.iter().map(|fault| &fault.what).collect();
+        let faults: Vec<&Fault> = script.faults.iter().map(|fault| &fault.item).collect();
         assert!(matches!(faults[0], Fault::Crash { member: 2, .. }), "{faults:?}");
         assert!(matches!(faults[1], Fault::Pause { member: 1, .. }), "{faults:?}");
         assert!(matches!(faults[2], Fault::Pause { member: 3, .. }), "{faults:?}");
@@ -250,7 +252,7 @@ mod tests {
         let script = script(&scenario(text), |_, _| None);
         let mut cut = BTreeSet::new();
         for fault in &script.faults {
-            match &fault.what {
+            match &fault.item {
                 Fault::Partition { groups, .. } => assert_eq!(*groups, [[1, 2]]),
                 Fault::Link { from, to, .. } => _ = cut.insert((*from, *to)),
                 other => panic!("{other:?} was not asked for"),

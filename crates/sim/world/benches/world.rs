@@ -11,7 +11,10 @@ mod scripts;
 use std::time::Instant;
 
 use synod_base::Time;
-use synod_record::{Call, Fault, Keep, Observation, Observer, Protocol, Script, Timed, Violation};
+use synod_record::{
+    ConsensusProtocol, CrashRetention, Fault, Observation, Observer, Script, StoreCall, Timed,
+    Violation,
+};
 use synod_world::{Recording, Stats, run};
 
 const RUNS: u32 = 40;
@@ -26,21 +29,21 @@ impl Observer for Nobody {
 }
 
 fn script(seed: u64, clients: u32, watchers: u32, duration_us: u64) -> Script {
-    let mut script = scripts::calm(Protocol::Raft, 5, clients, seed);
+    let mut script = scripts::calm(ConsensusProtocol::Raft, 5, clients, seed);
     script.duration_us = duration_us;
     script.network.loss_ppm = 10_000;
     script.network.duplicate_ppm = 10_000;
     let mut script = scripts::with_calls(script, CALLS);
     for timed in &mut script.calls {
-        if matches!(timed.what.call, Call::Watch { .. }) {
-            timed.what.client %= watchers;
+        if matches!(timed.item.call, StoreCall::Watch { .. }) {
+            timed.item.client %= watchers;
         }
     }
     for at in 0..6 {
         let member = 1 + u32::try_from((seed + at) % 5).expect("few");
-        let keep = if at % 2 == 0 { Keep::Subset } else { Keep::All };
+        let keep = if at % 2 == 0 { CrashRetention::Subset } else { CrashRetention::All };
         let what = Fault::Crash { member, keep, down_us: duration_us / 30 };
-        script.faults.push(Timed { at_us: duration_us * (at + 1) / 7, what });
+        script.faults.push(Timed { at_us: duration_us * (at + 1) / 7, item: what });
     }
     script
 }

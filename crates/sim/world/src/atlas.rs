@@ -9,7 +9,7 @@
 //! alone; nobody can tell its rot from a write that never finished.
 
 use synod_base::{ClusterId, LogIndex, Xoshiro256};
-use synod_record::Keep;
+use synod_record::CrashRetention;
 use synod_wal::{FileName, FrameCodec, FrameKind, ModelDisk, acknowledged_end};
 
 use crate::guest::Guest;
@@ -149,7 +149,7 @@ impl<G: Guest> World<'_, G> {
         // Only others can bring records back.
         let prefers_records = place.is_multiple_of(3) && self.can_lose(number);
         let is_any = self.members.len() == 1 || self.can_lose(number);
-        self.crash_for(number, Keep::All, down_us, true);
+        self.crash_for(number, CrashRetention::All, down_us, true);
         let newest = self.members.iter().map(|member| member.standing().last).max();
         let member = self.member(number);
         member.drive.settle();

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use synod_base::{MemberId, Ticket, checksum};
-use synod_record::{EventId, Observation, What};
+use synod_record::{EventId, Observation, TraceEventKind};
 use synod_replica::{DiskJob, DiskLane};
 use synod_wal::DiskOp;
 
@@ -22,7 +22,7 @@ impl<G: Guest> World<'_, G> {
             }
         }
         let (lane, ticket) = (job.lane, job.ticket);
-        let issued = self.hub.tell(number, cause, || What::Disk {
+        let issued = self.hub.tell(number, cause, || TraceEventKind::Disk {
             label: format!("{} #{ticket} begins", lane_name(lane)),
         });
         self.hub.observe(&Observation::DiskIssued { member: id, job: &job });
@@ -43,22 +43,18 @@ impl<G: Guest> World<'_, G> {
             match advance {
                 Advance::Done { ticket, issued } => {
                     self.hub.observe(&Observation::DiskDone { member: id, lane, ticket });
-                    let cause = self.hub.tell(number, issued, || What::Disk {
+                    let cause = self.hub.tell(number, issued, || TraceEventKind::Disk {
                         label: format!("{} #{ticket} durable", lane_name(lane)),
                     });
                     self.deliver(number, Take::DiskDone { lane, ticket }, cause);
                 }
                 Advance::Failed { ticket, failure } => {
                     let label = failure.reason.clone();
-                    let cause = self.hub.tell(number, None, || What::Fault { label });
+                    let cause = self.hub.tell(number, None, || TraceEventKind::Fault { label });
                     let take = match lane {
                         DiskLane::Log => Take::DiskFailed { reason: failure.reason },
                         DiskLane::Snapshot => {
-                            self.hub.observe(&Observation::DiskGivenUp {
-                                member: id,
-                                lane,
-                                ticket,
-                            });
+                            self.hub.observe(&Observation::DiskFailed { member: id, lane, ticket });
                             Take::SnapshotFailed { ticket, failure }
                         }
                     };

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use synod_base::{Bytes, Ticket, Time, Xoshiro256};
-use synod_record::{DiskDials, EventId, Keep};
+use synod_record::{CrashRetention, DiskParams, EventId};
 use synod_replica::{DiskJob, DiskLane};
 use synod_wal::{DiskOp, FileName, ModelDisk, SyncFailureMode};
 
@@ -89,7 +89,7 @@ pub(crate) enum Advance {
 pub(crate) struct At<'a> {
     pub(crate) now: Time,
     pub(crate) keyed: Keyed,
-    pub(crate) dials: &'a DiskDials,
+    pub(crate) dials: &'a DiskParams,
     pub(crate) member: u32,
 }
 
@@ -235,7 +235,7 @@ impl Drive {
 
     /// The member is gone: what was to be done is forgotten, and of what was not synced only what
     /// `keep` says is left.
-    pub(crate) fn crash(&mut self, keep: Keep, dice: &mut Xoshiro256) {
+    pub(crate) fn crash(&mut self, keep: CrashRetention, dice: &mut Xoshiro256) {
         self.log = Queue::default();
         self.snapshot = Queue::default();
         self.readings.clear();
@@ -244,7 +244,7 @@ impl Drive {
         match keep {
             // The process dies, the machine goes on: what was written is found again, and is no
             // more durable than before. A loss of power may still take it.
-            Keep::All => {
+            CrashRetention::All => {
                 // Whatever it has taken for written since, the kernel may have forgotten.
                 if self.model.has_unwritten() {
                     let share =
@@ -252,8 +252,8 @@ impl Drive {
                     self.model.evict(|| dice.chance(share));
                 }
             }
-            Keep::Nothing => self.model.crash(|| false),
-            Keep::Prefix => {
+            CrashRetention::Nothing => self.model.crash(|| false),
+            CrashRetention::Prefix => {
                 let loss = [500_000, 200_000, 50_000]
                     [usize::from(dice.chance(333_333)) + usize::from(dice.chance(500_000))];
                 let mut is_over = false;
@@ -262,7 +262,7 @@ impl Drive {
                     !is_over
                 });
             }
-            Keep::Subset => {
+            CrashRetention::Subset => {
                 let survival = [100_000, 500_000, 900_000]
                     [usize::from(dice.chance(333_333)) + usize::from(dice.chance(500_000))];
                 self.model.crash(|| dice.chance(survival));

@@ -6,7 +6,7 @@ use synod_base::{
     Bytes, LogIndex, LogPosition, MemberId, Revision, Term, Ticket, Time, Xoshiro256,
 };
 use synod_raft::{Membership, MembershipChange, Raft};
-use synod_record::{Call, EndFile, EndMember, NodeId, OpId, Script, Successor};
+use synod_record::{FileEndState, MemberEndState, NodeId, OpId, Script, StoreCall, Successor};
 use synod_replica::{DiskJob, DiskJobFailure, DiskLane};
 use synod_wal::{FileName, ModelDisk};
 
@@ -65,10 +65,10 @@ pub(crate) trait Guest: Sized {
     fn revision(&self) -> Revision;
 
     /// What it and its disk have come to, for the final scan; `None` where there is none.
-    fn end(&self, drive: &Drive) -> Option<EndMember>;
+    fn end(&self, drive: &Drive) -> Option<MemberEndState>;
 
     /// The files of records of another cluster that begins with what this disk has, or why it can't.
-    fn restored(_drive: &Drive, _script: &Script) -> Option<Result<Vec<EndFile>, String>> {
+    fn restored(_drive: &Drive, _script: &Script) -> Option<Result<Vec<FileEndState>, String>> {
         None
     }
 
@@ -120,7 +120,7 @@ pub(crate) trait Clients<G: Guest> {
     fn new(script: &Script) -> Self;
 
     /// The client makes its call; it has no other under way.
-    fn on_call(&mut self, hub: &mut Hub<'_, G>, op: OpId, call: &Call, retries: bool);
+    fn on_call(&mut self, hub: &mut Hub<'_, G>, op: OpId, call: &StoreCall, retries: bool);
 
     /// A packet for the client. Whether its call ended is in [`is_idle`](Self::is_idle).
     fn on_tell(&mut self, hub: &mut Hub<'_, G>, client: NodeId, from: NodeId, tell: G::Tell);

@@ -37,13 +37,13 @@ mod world;
 pub use run::{Recording, Run, Stats};
 pub use store::message_label;
 
-use synod_record::{Observer, Protocol, Script};
+use synod_record::{ConsensusProtocol, Observer, Script};
 
 /// Runs a script from beginning to end, or to the first violation.
 pub fn run(script: &Script, observer: &mut dyn Observer, recording: Recording) -> Run {
     match script.protocol {
-        Protocol::Paxos => world::World::<paxos::Node>::run(script, observer, recording),
-        Protocol::Pbft => byzantine::run(script, recording),
-        Protocol::Raft => world::World::<store::Store>::run(script, observer, recording),
+        ConsensusProtocol::Paxos => world::World::<paxos::Node>::run(script, observer, recording),
+        ConsensusProtocol::Pbft => byzantine::run(script, recording),
+        ConsensusProtocol::Raft => world::World::<store::Store>::run(script, observer, recording),
     }
 }

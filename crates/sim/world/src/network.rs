@@ -7,7 +7,9 @@
 use std::collections::BTreeMap;
 
 use synod_base::{Time, Xoshiro256};
-use synod_record::{Fate, FateOf, LinkState, MessageKey, NetworkDials, NodeId};
+use synod_record::{
+    LinkState, MessageFault, MessageKey, NetworkParams, NodeId, ScriptedMessageFault,
+};
 
 use crate::keyed::{About, Keyed, exponential};
 
@@ -25,8 +27,8 @@ const REPLAY_US: u64 = 3_000_000;
 #[derive(Debug)]
 pub(crate) struct Network {
     keyed: Keyed,
-    dials: NetworkDials,
-    fates: BTreeMap<MessageKey, Fate>,
+    dials: NetworkParams,
+    fates: BTreeMap<MessageKey, MessageFault>,
     /// Row by row: the links from one node to all others.
     links: Vec<Link>,
     members: usize,
@@ -94,8 +96,8 @@ impl Network {
     /// [`CLIENTS`].
     pub(crate) fn new(
         keyed: Keyed,
-        dials: NetworkDials,
-        fates: &[FateOf],
+        dials: NetworkParams,
+        fates: &[ScriptedMessageFault],
         members: usize,
         clients: usize,
     ) -> Self {
@@ -103,7 +105,7 @@ impl Network {
         Self {
             keyed,
             dials,
-            fates: fates.iter().map(|fate| (fate.message, fate.fate.clone())).collect(),
+            fates: fates.iter().map(|fate| (fate.message, fate.fault.clone())).collect(),
             links: vec![Link::default(); width * width],
             members,
             width,
@@ -121,7 +123,7 @@ impl Network {
         let link = *link;
         let lost = |why| Sending { number, arrivals: Arrivals::default(), why };
         if !self.fates.is_empty()
-            && let Some(Fate::Arrives { after_us }) =
+            && let Some(MessageFault::Arrives { after_us }) =
                 self.fates.get(&MessageKey { from, to, number })
         {
             let mut sending = lost("lost as the script has it");

@@ -8,7 +8,10 @@ use std::time::Duration;
 use synod_base::{Bytes, LogIndex, MemberId, Revision, Time, decode_all, encode_to_vec};
 use synod_paxos::{AcceptorState, PaxosInput, PaxosMessage, PaxosOptions, PaxosOutput};
 use synod_raft::Membership;
-use synod_record::{Call, EndMember, NodeId, Observation, OpId, Outcome, Read, Script, What};
+use synod_record::{
+    CallOutcome, KeyRead, MemberEndState, NodeId, Observation, OpId, Script, StoreCall,
+    TraceEventKind,
+};
 use synod_replica::{DiskJob, DiskLane};
 use synod_wal::{DiskOp, FileName, ModelDisk};
 
@@ -145,7 +148,7 @@ impl Guest for Node {
         Revision::ZERO
     }
 
-    fn end(&self, _: &Drive) -> Option<EndMember> {
+    fn end(&self, _: &Drive) -> Option<MemberEndState> {
         None
     }
 
@@ -239,12 +242,12 @@ impl Proposers {
         hub.send(client, to, Packet::Ask(Propose(serial)), None);
     }
 
-    fn end(&mut self, hub: &mut Hub<'_, Node>, client: NodeId, outcome: &Outcome) {
+    fn end(&mut self, hub: &mut Hub<'_, Node>, client: NodeId, outcome: &CallOutcome) {
         let proposer = &mut self.clients[(client - CLIENTS) as usize];
         let Some((op, ..)) = proposer.call.take() else { return };
         hub.stats.calls += 1;
-        hub.stats.unknown += u64::from(*outcome == Outcome::Unknown);
-        hub.tell(client, None, || What::Returned { label: format!("{outcome:?}") });
+        hub.stats.unknown += u64::from(*outcome == CallOutcome::Unknown);
+        hub.tell(client, None, || TraceEventKind::Returned { label: format!("{outcome:?}") });
         hub.observe(&Observation::Returned { client: client - CLIENTS, op, outcome });
     }
 }
@@ -259,12 +262,12 @@ impl Clients<Node> for Proposers {
         }
     }
 
-    fn on_call(&mut self, hub: &mut Hub<'_, Node>, op: OpId, call: &Call, retries: bool) {
-        let client = hub.script.calls[usize::try_from(op.0).expect("a place")].what.client;
-        hub.tell(CLIENTS + client, None, || What::Invoked { label: format!("{call:?}") });
+    fn on_call(&mut self, hub: &mut Hub<'_, Node>, op: OpId, call: &StoreCall, retries: bool) {
+        let client = hub.script.calls[usize::try_from(op.0).expect("a place")].item.client;
+        hub.tell(CLIENTS + client, None, || TraceEventKind::Invoked { label: format!("{call:?}") });
         hub.observe(&Observation::Invoked { client, op, call });
-        let Call::Put { serial, .. } = *call else {
-            let outcome = Outcome::Failed("single-decree Paxos only chooses a value");
+        let StoreCall::Put { serial, .. } = *call else {
+            let outcome = CallOutcome::Failed("single-decree Paxos only chooses a value");
             self.clients[client as usize].call = Some((op, 0, false));
             return self.end(hub, CLIENTS + client, &outcome);
         };
@@ -283,9 +286,9 @@ impl Clients<Node> for Proposers {
         let Some((_, serial, _)) = self.clients[(client - CLIENTS) as usize].call else { return };
         let revision = Revision::new(1);
         let (mod_revision, create_revision) = (revision, revision);
-        let read = Read { key: 0, serial: chosen, mod_revision, create_revision };
+        let read = KeyRead { key: 0, serial: chosen, mod_revision, create_revision };
         let succeeded = chosen == serial;
-        let outcome = Outcome::Written { revision, succeeded, found: Some(read) };
+        let outcome = CallOutcome::Written { revision, succeeded, found: Some(read) };
         self.end(hub, client, &outcome);
     }
 
@@ -298,7 +301,7 @@ impl Clients<Node> for Proposers {
         if retries {
             self.attempt(hub, client);
         } else {
-            self.end(hub, client, &Outcome::Unknown);
+            self.end(hub, client, &CallOutcome::Unknown);
         }
     }
 

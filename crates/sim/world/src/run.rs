@@ -1,7 +1,7 @@
 //! What comes out of a run.
 
 use synod_base::Time;
-use synod_record::{EndState, FateOf, Trace, Violation};
+use synod_record::{EndState, ScriptedMessageFault, Trace, Violation};
 
 /// Whether the story of a run is kept.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub struct Run {
     pub trace: Option<Trace>,
     /// Every message's actual fate, when it was recorded. With these as the script's fates and all
     /// dials off, the run is the same.
-    pub fates: Vec<FateOf>,
+    pub fates: Vec<ScriptedMessageFault>,
     /// How much happened.
     pub stats: Stats,
     /// What was reached.

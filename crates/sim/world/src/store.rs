@@ -12,7 +12,7 @@ use synod_keyspace::{
     SessionBudget,
 };
 use synod_raft::{RaftMessage, RaftRole};
-use synod_record::{EndFile, EndMember, NodeId, Observation, Script, Successor};
+use synod_record::{FileEndState, MemberEndState, NodeId, Observation, Script, Successor};
 use synod_replica::{
     BootstrapConfig, DirectoryImage, DiskLane, ImageReadError, MachineOpenError, MachineResponse,
     ReadConsistency, Replica, ReplicaInput, ReplicaOptions, ReplicaOutput, ReplicaOutputs,
@@ -224,12 +224,12 @@ impl Guest for Store {
         Some(message)
     }
 
-    fn end(&self, drive: &Drive) -> Option<EndMember> {
+    fn end(&self, drive: &Drive) -> Option<MemberEndState> {
         let request = RangeRequest::new(KEYSPACE, KeyRange::all());
         let keyspaces = self.replica.keyspaces();
         let found = keyspaces.range(&request).ok()?;
         let (files, is_written) = (self.replica.record_files(), drive.is_idle(DiskLane::Snapshot));
-        Some(EndMember {
+        Some(MemberEndState {
             member: self.replica.identity().member,
             applied: self.replica.applied_position(),
             digest: keyspaces.digest(),
@@ -241,7 +241,7 @@ impl Guest for Store {
         })
     }
 
-    fn restored(drive: &Drive, script: &Script) -> Option<Result<Vec<EndFile>, String>> {
+    fn restored(drive: &Drive, script: &Script) -> Option<Result<Vec<FileEndState>, String>> {
         restored::restored(&drive.model, script)
     }
 
@@ -456,7 +456,7 @@ impl Store {
 
     fn take_input(&mut self, scene: &mut Scene<'_>, now: Time, input: ReplicaInput) {
         let (member, replica) = (scene.member, &self.replica);
-        scene.observe(&Observation::Taken { member, replica, input: &input });
+        scene.observe(&Observation::InputReceived { member, replica, input: &input });
         self.replica.handle(now, input);
     }
 }
@@ -481,9 +481,9 @@ impl Upgrade {
     }
 }
 
-fn end_file(disk: &ModelDisk, name: FileName, len: u64, is_written: bool) -> EndFile {
+fn end_file(disk: &ModelDisk, name: FileName, len: u64, is_written: bool) -> FileEndState {
     let there = usize::try_from(len).ok().and_then(|len| disk.read(name, 0, len));
-    EndFile { name, len, bytes: there.unwrap_or_default(), is_written }
+    FileEndState { name, len, bytes: there.unwrap_or_default(), is_written }
 }
 
 fn consistency(is_linearizable: bool) -> ReadConsistency {

@@ -3,7 +3,7 @@
 //! A new cluster has another id, so it exchanges no message with the old one. It is begun on a disk of its own and
 //! shown to the oracles, and the old cluster goes on.
 
-use synod_record::{Keep, Observation, Successor, What};
+use synod_record::{CrashRetention, Observation, Successor, TraceEventKind};
 
 use crate::drive::Drive;
 use crate::guest::Guest;
@@ -11,7 +11,7 @@ use crate::keyed::About;
 use crate::world::World;
 
 impl<G: Guest> World<'_, G> {
-    pub(crate) fn force(&mut self, number: u32, keep: Keep) -> bool {
+    pub(crate) fn force(&mut self, number: u32, keep: CrashRetention) -> bool {
         let mut dice = self.hub.keyed.dice(About::Crash, u64::from(number) << 33, 0);
         let mut drive = Drive::default();
         drive.model = self.member(number).drive.model.clone();
@@ -41,8 +41,10 @@ impl<G: Guest> World<'_, G> {
         let successor = begin();
         self.at_work = None;
         let Some(successor) = &successor else { return false };
-        self.hub.tell(number, None, || What::Fault { label: "a new cluster has begun".into() });
-        self.hub.observe(&Observation::Succeeded { member, revision, successor });
+        self.hub.tell(number, None, || TraceEventKind::Fault {
+            label: "a new cluster has begun".into(),
+        });
+        self.hub.observe(&Observation::SuccessorStarted { member, revision, successor });
         true
     }
 }

@@ -1,7 +1,7 @@
 //! What is kept of a run: always a hash, and the story when someone will look.
 
 use synod_base::Time;
-use synod_record::{EventId, FateOf, NodeId, Trace, TraceEvent, What};
+use synod_record::{EventId, NodeId, ScriptedMessageFault, Trace, TraceEvent, TraceEventKind};
 
 /// The hash of everything that happened so far, and perhaps the story.
 #[derive(Debug)]
@@ -13,7 +13,7 @@ pub(crate) struct Tape {
 #[derive(Debug, Default)]
 pub(crate) struct Story {
     pub(crate) trace: Trace,
-    pub(crate) fates: Vec<FateOf>,
+    pub(crate) fates: Vec<ScriptedMessageFault>,
 }
 
 impl Tape {
@@ -49,11 +49,11 @@ impl Tape {
         at: Time,
         node: NodeId,
         cause: Option<EventId>,
-        what: impl FnOnce() -> What,
+        what: impl FnOnce() -> TraceEventKind,
     ) -> Option<EventId> {
         let events = &mut self.story.as_mut()?.trace.events;
         let id = EventId(u32::try_from(events.len()).expect("stories are short"));
-        events.push(TraceEvent { at, node, cause, what: what() });
+        events.push(TraceEvent { at, node, cause, kind: what() });
         Some(id)
     }
 }

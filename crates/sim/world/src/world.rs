@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use synod_base::{MemberId, Time};
 use synod_record::{
-    EndFile, EndState, EventId, Fault, Keep, MessageKey, Mode, NodeId, Observation, Observer,
-    Script, Timed, Violation, What,
+    CrashRetention, EndState, EventId, Fault, FileEndState, MessageKey, NodeId, Observation,
+    Observer, RunMode, Script, Timed, TraceEventKind, Violation,
 };
 use synod_replica::DiskLane;
 
@@ -188,7 +188,7 @@ impl<'r, G: Guest> World<'r, G> {
         let label = if self.hub.tape.tells() { G::label(&arrived.packet) } else { String::new() };
         let (from, to) = (arrived.from, arrived.to);
         if to >= CLIENTS {
-            self.hub.tell(to, arrived.sent, || What::Delivered { message, label });
+            self.hub.tell(to, arrived.sent, || TraceEventKind::Delivered { message, label });
             if let Packet::Tell(tell) = arrived.packet {
                 self.clients.on_tell(&mut self.hub, to, from, tell);
                 self.next_call(to);
@@ -198,15 +198,24 @@ impl<'r, G: Guest> World<'r, G> {
         let is_up = self.members.get(to as usize - 1).is_some_and(Member::is_up);
         if !is_up {
             let why = "the member is down";
-            self.hub.tell(to, arrived.sent, || What::Dropped { message, label, why });
+            self.hub.tell(to, arrived.sent, || TraceEventKind::Dropped {
+                message,
+                label,
+                reason: why,
+            });
             return;
         }
         if from < CLIENTS && !self.is_connected(from, to) {
             let why = "there is no connection";
-            self.hub.tell(to, arrived.sent, || What::Dropped { message, label, why });
+            self.hub.tell(to, arrived.sent, || TraceEventKind::Dropped {
+                message,
+                label,
+                reason: why,
+            });
             return;
         }
-        let cause = self.hub.tell(to, arrived.sent, || What::Delivered { message, label });
+        let cause =
+            self.hub.tell(to, arrived.sent, || TraceEventKind::Delivered { message, label });
         let take = match arrived.packet {
             Packet::Ask(ask) => Take::Ask { client: from, ask },
             Packet::Message(message) => {
@@ -278,7 +287,7 @@ impl<'r, G: Guest> World<'r, G> {
         if let (Some(before), Some(after)) = (before, after) {
             let cause = causes.last().and_then(|(_, cause)| *cause);
             for label in G::news(&before, &after) {
-                self.hub.tell(number, cause, || What::State { label });
+                self.hub.tell(number, cause, || TraceEventKind::State { label });
             }
         }
         self.carry_out(number, &mut effects, &causes);
@@ -373,7 +382,8 @@ impl<'r, G: Guest> World<'r, G> {
         let local = member.clock.local(now);
         let due = member.guest.as_ref().and_then(|guest| guest.next_timeout());
         if due.is_some_and(|due| due <= local) {
-            let cause = self.hub.tell(number, None, || What::Timer { label: "timeout".into() });
+            let cause =
+                self.hub.tell(number, None, || TraceEventKind::Timer { label: "timeout".into() });
             self.deliver(number, Take::Timeout, cause);
         } else {
             self.set_timer(number);
@@ -407,7 +417,8 @@ impl<'r, G: Guest> World<'r, G> {
             }
             Ok(guest) => {
                 member.guest = Some(Box::new(guest));
-                self.hub.tell(number, None, || What::Fault { label: "crash ends".into() });
+                self.hub
+                    .tell(number, None, || TraceEventKind::Fault { label: "crash ends".into() });
                 // An empty step: what opening wants done comes with its flush.
                 let (epoch, at) = (member.epoch, now);
                 member.is_due = true;
@@ -421,7 +432,7 @@ impl<'r, G: Guest> World<'r, G> {
 
     /// Stops a member: what was only in memory is gone, and of what was not synced what `keep`
     /// says.
-    pub(crate) fn crash(&mut self, number: u32, keep: Keep, is_damaged: bool) {
+    pub(crate) fn crash(&mut self, number: u32, keep: CrashRetention, is_damaged: bool) {
         let mut dice = self.hub.keyed.dice(
             About::Crash,
             u64::from(number),
@@ -468,13 +479,15 @@ impl<'r, G: Guest> World<'r, G> {
             }
         };
         // The process ends; the machine keeps what was written.
-        self.crash(number, Keep::All, false);
-        self.hub.tell(number, None, || What::Fault { label: "crash: its disk failed".into() });
+        self.crash(number, CrashRetention::All, false);
+        self.hub.tell(number, None, || TraceEventKind::Fault {
+            label: "crash: its disk failed".into(),
+        });
         self.open_after(number, down_us);
     }
 
     fn on_call(&mut self, op: u32) {
-        let client = self.hub.script.calls[op as usize].what.client;
+        let client = self.hub.script.calls[op as usize].item.client;
         if let Some(queue) = self.queues.get_mut(client as usize) {
             queue.push_back(op);
             self.next_call(CLIENTS + client);
@@ -489,7 +502,7 @@ impl<'r, G: Guest> World<'r, G> {
             && self.clients.is_idle(client)
         {
             let op = self.queues[place].pop_front().expect("it is not empty");
-            let call = &self.hub.script.calls[op as usize].what;
+            let call = &self.hub.script.calls[op as usize].item;
             let (op, call, retries) = (synod_record::OpId(u64::from(op)), &call.call, call.retries);
             self.clients.on_call(&mut self.hub, op, call, retries);
         }
@@ -523,9 +536,9 @@ impl<'r, G: Guest> World<'r, G> {
         let mut stats = self.hub.stats;
         stats.simulated = self.hub.now;
         stats.syncs = self.members.iter().map(|member| member.drive.syncs()).sum();
-        if let Some(Violation { what, nodes, .. }) = self.hub.violation.clone() {
+        if let Some(Violation { message: what, nodes, .. }) = self.hub.violation.clone() {
             let node = nodes.first().copied().unwrap_or(0);
-            self.hub.tell(node, None, || What::Violation { label: what });
+            self.hub.tell(node, None, || TraceEventKind::Violation { label: what });
         }
         let trace_hash = self.hub.tape.hash();
         let violation = self.hub.violation;
@@ -540,7 +553,7 @@ impl<'r, G: Guest> World<'r, G> {
         let membership = leader.and_then(Member::membership);
         let belongs = |member: &Member<G>| {
             let is_in = membership.is_none_or(|all| all.members().any(|id| id == member.id()));
-            is_in && (self.hub.script.mode == Mode::Safety || self.judge.is_core(member.number))
+            is_in && (self.hub.script.mode == RunMode::Safety || self.judge.is_core(member.number))
         };
         EndState {
             converged: self.judge.has_converged(),
@@ -556,11 +569,11 @@ impl<'r, G: Guest> World<'r, G> {
     }
 
     /// What a backup of the leader would begin with, where there are streams and nothing rots.
-    fn restored(&self) -> Option<Result<Vec<EndFile>, String>> {
+    fn restored(&self) -> Option<Result<Vec<FileEndState>, String>> {
         let script = self.hub.script;
         let rots = |fault: &Timed<Fault>| {
             matches!(
-                fault.what,
+                fault.item,
                 Fault::Rot { .. }
                     | Fault::SectorSwap { .. }
                     | Fault::SegmentLost { .. }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use synod_base::Time;
-use synod_record::{EventId, MessageKey, NodeId, Trace, TraceEvent, What};
+use synod_record::{EventId, MessageKey, NodeId, Trace, TraceEvent, TraceEventKind};
 
 /// A trace in the making. Times are in microseconds.
 #[derive(Debug, Default)]
@@ -21,43 +21,49 @@ impl TraceBuilder {
         Self { trace: Trace { nodes, ..Trace::default() }, ..Self::default() }
     }
 
-    fn push(&mut self, at: u64, node: NodeId, cause: Option<EventId>, kind: What) -> EventId {
+    fn push(
+        &mut self,
+        at: u64,
+        node: NodeId,
+        cause: Option<EventId>,
+        kind: TraceEventKind,
+    ) -> EventId {
         let id = EventId(u32::try_from(self.trace.events.len()).expect("a short tale"));
         let at = Time::from_nanos(at * 1_000);
-        self.trace.events.push(TraceEvent { at, node, cause, what: kind });
+        self.trace.events.push(TraceEvent { at, node, cause, kind });
         id
     }
 
     pub(crate) fn timer(&mut self, at: u64, node: NodeId, label: &str) -> EventId {
-        self.push(at, node, None, What::Timer { label: label.to_owned() })
+        self.push(at, node, None, TraceEventKind::Timer { label: label.to_owned() })
     }
 
     pub(crate) fn state(&mut self, at: u64, node: NodeId, cause: EventId, label: &str) -> EventId {
-        self.push(at, node, Some(cause), What::State { label: label.to_owned() })
+        self.push(at, node, Some(cause), TraceEventKind::State { label: label.to_owned() })
     }
 
     pub(crate) fn disk(&mut self, at: u64, node: NodeId, cause: EventId, label: &str) -> EventId {
-        self.push(at, node, Some(cause), What::Disk { label: label.to_owned() })
+        self.push(at, node, Some(cause), TraceEventKind::Disk { label: label.to_owned() })
     }
 
     pub(crate) fn fault(&mut self, at: u64, node: NodeId, label: &str) -> EventId {
-        self.push(at, node, None, What::Fault { label: label.to_owned() })
+        self.push(at, node, None, TraceEventKind::Fault { label: label.to_owned() })
     }
 
     pub(crate) fn invoked(&mut self, at: u64, node: NodeId, label: &str) -> EventId {
-        self.push(at, node, None, What::Invoked { label: label.to_owned() })
+        self.push(at, node, None, TraceEventKind::Invoked { label: label.to_owned() })
     }
 
     pub(crate) fn returned(&mut self, at: u64, node: NodeId, cause: EventId, label: &str) {
-        self.push(at, node, Some(cause), What::Returned { label: label.to_owned() });
+        self.push(at, node, Some(cause), TraceEventKind::Returned { label: label.to_owned() });
     }
 
     pub(crate) fn violation(&mut self, at: u64, node: NodeId, cause: EventId, label: &str) {
-        self.push(at, node, Some(cause), What::Violation { label: label.to_owned() });
+        self.push(at, node, Some(cause), TraceEventKind::Violation { label: label.to_owned() });
     }
 
     pub(crate) fn violation_without_cause(&mut self, at: u64, node: NodeId, label: &str) {
-        self.push(at, node, None, What::Violation { label: label.to_owned() });
+        self.push(at, node, None, TraceEventKind::Violation { label: label.to_owned() });
     }
 
     /// A message leaves.
@@ -71,25 +77,25 @@ impl TraceBuilder {
         let number = self.sent.entry((from, to)).or_default();
         *number += 1;
         let message = MessageKey { from, to, number: *number };
-        let kind = What::Sent { to, message, label: label.to_owned() };
+        let kind = TraceEventKind::Sent { to, message, label: label.to_owned() };
         self.push(at, from, Some(cause), kind)
     }
 
     fn sent(&self, sent: EventId) -> (NodeId, MessageKey, String) {
-        match &self.trace.events[sent.0 as usize].what {
-            What::Sent { to, message, label } => (*to, *message, label.clone()),
+        match &self.trace.events[sent.0 as usize].kind {
+            TraceEventKind::Sent { to, message, label } => (*to, *message, label.clone()),
             other => panic!("{other:?} is no sending"),
         }
     }
 
     pub(crate) fn deliver(&mut self, at: u64, sent: EventId) -> EventId {
         let (to, message, label) = self.sent(sent);
-        self.push(at, to, Some(sent), What::Delivered { message, label })
+        self.push(at, to, Some(sent), TraceEventKind::Delivered { message, label })
     }
 
     /// It does not.
     pub(crate) fn lose(&mut self, at: u64, sent: EventId, reason: &'static str) {
         let (to, message, label) = self.sent(sent);
-        self.push(at, to, Some(sent), What::Dropped { message, label, why: reason });
+        self.push(at, to, Some(sent), TraceEventKind::Dropped { message, label, reason });
     }
 }

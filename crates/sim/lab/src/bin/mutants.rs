@@ -20,7 +20,7 @@ use synod_lab::{
     check_script, format_script, read_script, run_script, trace_with_violation,
 };
 use synod_overlay::switch;
-use synod_record::{FateOf, Script, What};
+use synod_record::{Script, ScriptedMessageFault, TraceEventKind};
 use synod_world::Recording;
 
 #[derive(Parser)]
@@ -381,11 +381,11 @@ fn replay_script(
 fn print_trace(script: &Script) {
     let trace = run_script(script, Recording::Trace).1.trace.unwrap_or_default();
     for event in trace.events {
-        let (What::Fault { label }
-        | What::Invoked { label }
-        | What::Returned { label }
-        | What::State { label }
-        | What::Violation { label }) = event.what
+        let (TraceEventKind::Fault { label }
+        | TraceEventKind::Invoked { label }
+        | TraceEventKind::Returned { label }
+        | TraceEventKind::State { label }
+        | TraceEventKind::Violation { label }) = event.kind
         else {
             continue;
         };
@@ -417,7 +417,7 @@ impl MutantRunner for SwitchRunner {
         self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
     }
 
-    fn message_faults(&self, script: &Script) -> Vec<FateOf> {
+    fn message_faults(&self, script: &Script) -> Vec<ScriptedMessageFault> {
         run_script(script, Recording::Trace).1.fates
     }
 }

@@ -13,7 +13,7 @@ use synod_lab::{
     FailureReport, FaultClasses, Profile, REPLAYS_MAX, ScriptRunner, SeedReport, SeedSweep, Swarm,
     check_script, read_script, run_script, shrink, write_script,
 };
-use synod_record::{FateOf, Script, Violation};
+use synod_record::{Script, ScriptedMessageFault, Violation};
 use synod_world::Recording;
 
 #[derive(Parser)]
@@ -205,7 +205,7 @@ impl ScriptRunner for CleanRunner {
         check_script(script).violation
     }
 
-    fn message_faults(&mut self, script: &Script) -> Vec<FateOf> {
+    fn message_faults(&mut self, script: &Script) -> Vec<ScriptedMessageFault> {
         run_script(script, Recording::Trace).1.fates
     }
 }

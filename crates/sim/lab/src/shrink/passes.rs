@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use synod_record::{Call, ClockDials, Fault, Keep, LinkState, Operator, Protocol, Script, Timed};
+use synod_record::{
+    ClockParams, ConsensusProtocol, CrashRetention, Fault, LinkState, OperatorAction, Script,
+    StoreCall, Timed,
+};
 
 use super::delta_debug::minimize;
 use super::{ScriptRunner, Shrinker};
@@ -30,11 +33,11 @@ fn truncate(script: &mut Script, end_us: u64) {
 /// Leaves out whole clients.
 pub(super) fn drop_clients<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
     let active_clients: BTreeSet<u32> =
-        shrinker.best.calls.iter().map(|call| call.what.client).collect();
+        shrinker.best.calls.iter().map(|call| call.item.client).collect();
     for client in active_clients {
-        shrinker.try_change(|script| script.calls.retain(|call| call.what.client != client));
+        shrinker.try_change(|script| script.calls.retain(|call| call.item.client != client));
     }
-    let needed = shrinker.best.calls.iter().map(|call| call.what.client + 1).max().unwrap_or(0);
+    let needed = shrinker.best.calls.iter().map(|call| call.item.client + 1).max().unwrap_or(0);
     shrinker.try_change(|script| script.clients = script.clients.min(needed));
 }
 
@@ -54,8 +57,8 @@ pub(super) fn drop_members<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
         let is_smaller = shrinker.try_change(|script| {
             let removed = script.members;
             script.members -= 1;
-            script.faults.retain_mut(|fault| strip_member(&mut fault.what, removed));
-            script.fates.clear();
+            script.faults.retain_mut(|fault| strip_member(&mut fault.item, removed));
+            script.message_faults.clear();
         });
         if !is_smaller {
             break;
@@ -66,7 +69,7 @@ pub(super) fn drop_members<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
 /// With too few members for its liars, PBFT would fail without any bug.
 fn members_min(script: &Script) -> u32 {
     let liars = u32::try_from(script.liars().len()).expect("a few members");
-    if script.protocol == Protocol::Pbft { 3 * liars.max(1) + 1 } else { 1 }
+    if script.protocol == ConsensusProtocol::Pbft { 3 * liars.max(1) + 1 } else { 1 }
 }
 
 /// Whether a fault is about anyone else; groups lose the member that is gone.
@@ -85,10 +88,10 @@ fn strip_member(fault: &mut Fault, removed: u32) -> bool {
         | Fault::Forged { member, .. }
         | Fault::Lie { member, .. }
         | Fault::Operator(
-            Operator::Rekey { member }
-            | Operator::Remove { member }
-            | Operator::Restart { member }
-            | Operator::Snapshot { member },
+            OperatorAction::Rekey { member }
+            | OperatorAction::Remove { member }
+            | OperatorAction::Restart { member }
+            | OperatorAction::Snapshot { member },
         )
         | Fault::Pause { member, .. }
         | Fault::PutBack { member, .. }
@@ -101,12 +104,12 @@ fn strip_member(fault: &mut Fault, removed: u32) -> bool {
         | Fault::Wipe { member } => *member != removed,
         Fault::DiskSwap { first, second } => *first != removed && *second != removed,
         Fault::Link { from, to, .. } => *from != removed && *to != removed,
-        Fault::FaultyClient { .. } | Fault::Operator(Operator::Add) => true,
-        Fault::Operator(Operator::Replace { voters }) => {
+        Fault::FaultyClient { .. } | Fault::Operator(OperatorAction::Add) => true,
+        Fault::Operator(OperatorAction::Replace { voters }) => {
             voters.retain(|member| *member != removed);
             !voters.is_empty()
         }
-        Fault::Operator(Operator::Transfer { to }) => *to != Some(removed),
+        Fault::Operator(OperatorAction::Transfer { to }) => *to != Some(removed),
         Fault::Partition { groups, .. } => {
             for group in groups.iter_mut() {
                 group.retain(|member| *member != removed);
@@ -122,12 +125,12 @@ pub(super) fn reset_params<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
     shrinker.try_change(|script| {
         script.network = baseline::network(script);
         script.disk = baseline::disk(script);
-        script.clock = ClockDials::default();
+        script.clock = ClockParams::default();
         script.tuning = baseline::tuning(script);
     });
     shrinker.try_change(|script| script.network = baseline::network(script));
     shrinker.try_change(|script| script.disk = baseline::disk(script));
-    shrinker.try_change(|script| script.clock = ClockDials::default());
+    shrinker.try_change(|script| script.clock = ClockParams::default());
     shrinker.try_change(|script| script.tuning = baseline::tuning(script));
     shrinker.try_change(|script| script.network.replay_ppm = 0);
     shrinker.try_change(|script| script.network.duplicate_ppm = 0);
@@ -171,7 +174,7 @@ const MESSAGE_FAULTS_MAX: usize = 4_000;
 /// do not matter: what is left are the messages that were lost or late to some effect.
 pub(super) fn minimize_message_faults<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
     let baseline_params = baseline::network(&shrinker.best);
-    if shrinker.best.fates.is_empty() {
+    if shrinker.best.message_faults.is_empty() {
         if shrinker.best.network == baseline_params {
             return;
         }
@@ -180,25 +183,27 @@ pub(super) fn minimize_message_faults<S: ScriptRunner>(shrinker: &mut Shrinker<'
             return;
         }
         shrinker.try_change(|script| {
-            script.fates = message_faults;
+            script.message_faults = message_faults;
             script.network = baseline_params;
         });
     }
-    let message_faults = shrinker.best.fates.clone();
-    minimize(&message_faults, |kept| shrinker.try_change(|script| script.fates = kept.to_vec()));
+    let message_faults = shrinker.best.message_faults.clone();
+    minimize(&message_faults, |kept| {
+        shrinker.try_change(|script| script.message_faults = kept.to_vec())
+    });
 }
 
 /// Makes each fault shorter and plainer.
 pub(super) fn simplify_faults<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
     for index in 0..shrinker.best.faults.len() {
-        for simpler in simpler_variants(&shrinker.best.faults[index].what) {
-            if shrinker.try_change(|script| script.faults[index].what = simpler) {
+        for simpler in simpler_variants(&shrinker.best.faults[index].item) {
+            if shrinker.try_change(|script| script.faults[index].item = simpler) {
                 break;
             }
         }
         for _ in 0..10 {
             let is_shorter = shrinker.try_change(|script| {
-                if let Some(duration) = duration_mut(&mut script.faults[index].what) {
+                if let Some(duration) = duration_mut(&mut script.faults[index].item) {
                     *duration /= 2;
                 }
             });
@@ -209,14 +214,14 @@ pub(super) fn simplify_faults<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
     }
     let members: BTreeSet<u32> = (1..=shrinker.best.members).collect();
     for index in 0..shrinker.best.faults.len() {
-        if let Fault::Partition { groups, .. } = &shrinker.best.faults[index].what {
+        if let Fault::Partition { groups, .. } = &shrinker.best.faults[index].item {
             let named: BTreeSet<u32> = groups.iter().flatten().copied().collect();
             // Those in no group form one of their own: the largest group need not be named.
             let covers_all = named.is_superset(&members);
             let largest = (0..groups.len()).max_by_key(|group| groups[*group].len());
             if let Some(largest) = largest.filter(|_| covers_all && groups.len() > 1) {
                 shrinker.try_change(|script| {
-                    if let Fault::Partition { groups, .. } = &mut script.faults[index].what {
+                    if let Fault::Partition { groups, .. } = &mut script.faults[index].item {
                         groups.remove(largest);
                     }
                 });
@@ -227,9 +232,12 @@ pub(super) fn simplify_faults<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
 
 fn simpler_variants(fault: &Fault) -> Vec<Fault> {
     match *fault {
-        Fault::Crash { member, keep, down_us } if keep != Keep::All => {
-            let kinds: &[Keep] =
-                if keep == Keep::Nothing { &[Keep::All] } else { &[Keep::All, Keep::Nothing] };
+        Fault::Crash { member, keep, down_us } if keep != CrashRetention::All => {
+            let kinds: &[CrashRetention] = if keep == CrashRetention::Nothing {
+                &[CrashRetention::All]
+            } else {
+                &[CrashRetention::All, CrashRetention::Nothing]
+            };
             kinds.iter().map(|keep| Fault::Crash { member, keep: *keep, down_us }).collect()
         }
         Fault::Link { from, to, state, for_us } if state != LinkState::Cut => {
@@ -275,7 +283,7 @@ fn duration_mut(fault: &mut Fault) -> Option<&mut u64> {
 pub(super) fn simplify_calls<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
     shrinker.try_change(|script| {
         for call in &mut script.calls {
-            call.what.retries = false;
+            call.item.retries = false;
         }
     });
     // With more calls than this nobody reads them one by one.
@@ -284,15 +292,15 @@ pub(super) fn simplify_calls<S: ScriptRunner>(shrinker: &mut Shrinker<'_, S>) {
         return;
     }
     for index in 0..shrinker.best.calls.len() {
-        let Timed { what: client_call, .. } = &shrinker.best.calls[index];
+        let Timed { item: client_call, .. } = &shrinker.best.calls[index];
         let simpler = match client_call.call {
-            Call::GetAll { linearizable } => Call::Get { key: 0, linearizable },
-            Call::CompareAndPut { key, serial }
-            | Call::PutBoth { first: key, serial, .. }
-            | Call::PutIfSpan { key, serial, .. }
-            | Call::Lock { key, serial, .. } => Call::Put { key, serial },
+            StoreCall::GetAll { linearizable } => StoreCall::Get { key: 0, linearizable },
+            StoreCall::CompareAndPut { key, serial }
+            | StoreCall::PutBoth { first: key, serial, .. }
+            | StoreCall::PutIfSpan { key, serial, .. }
+            | StoreCall::Lock { key, serial, .. } => StoreCall::Put { key, serial },
             _ => continue,
         };
-        shrinker.try_change(|script| script.calls[index].what.call = simpler);
+        shrinker.try_change(|script| script.calls[index].item.call = simpler);
     }
 }

@@ -1,12 +1,12 @@
 //! The shrinker against made-up violations.
 
-use synod_record::{Call, Fate, Fault, MessageKey};
+use synod_record::{Fault, MessageFault, MessageKey, StoreCall};
 
 use super::*;
 use crate::{Profile, Swarm};
 
 fn violation(oracle: &'static str) -> Violation {
-    Violation { oracle, what: "made up".into(), nodes: Vec::new() }
+    Violation { oracle, message: "made up".into(), nodes: Vec::new() }
 }
 
 /// A script of the swarm that has what `is_wanted` looks for.
@@ -17,12 +17,12 @@ fn script_with(profile: Profile, is_wanted: impl Fn(&Script) -> bool) -> Script 
 
 fn count_member_2_crashes(script: &Script) -> usize {
     let is_crash = |fault: &Fault| matches!(fault, Fault::Crash { member: 2, .. });
-    script.faults.iter().filter(|fault| is_crash(&fault.what)).count()
+    script.faults.iter().filter(|fault| is_crash(&fault.item)).count()
 }
 
 fn count_compare_and_puts(script: &Script) -> usize {
-    let is_match = |call: &Call| matches!(call, Call::CompareAndPut { .. });
-    script.calls.iter().filter(|call| is_match(&call.what.call)).count()
+    let is_match = |call: &StoreCall| matches!(call, StoreCall::CompareAndPut { .. });
+    script.calls.iter().filter(|call| is_match(&call.item.call)).count()
 }
 
 #[test]
@@ -82,18 +82,20 @@ impl LostMessageRunner {
 
 impl ScriptRunner for LostMessageRunner {
     fn run(&mut self, script: &Script) -> Option<Violation> {
-        let lost = Fate::Arrives { after_us: Vec::new() };
-        let is_fatal = |message_fault: &FateOf| {
-            message_fault.message == Self::FATAL && message_fault.fate == lost
+        let lost = MessageFault::Arrives { after_us: Vec::new() };
+        let is_fatal = |message_fault: &ScriptedMessageFault| {
+            message_fault.message == Self::FATAL && message_fault.fault == lost
         };
-        let is_lost = script.network.loss_ppm > 0 || script.fates.iter().any(is_fatal);
+        let is_lost = script.network.loss_ppm > 0 || script.message_faults.iter().any(is_fatal);
         is_lost.then(|| violation("fake"))
     }
 
-    fn message_faults(&mut self, _: &Script) -> Vec<FateOf> {
-        let message_fault = |number| FateOf {
+    fn message_faults(&mut self, _: &Script) -> Vec<ScriptedMessageFault> {
+        let message_fault = |number| ScriptedMessageFault {
             message: MessageKey { number, ..Self::FATAL },
-            fate: Fate::Arrives { after_us: if number % 8 == 0 { vec![] } else { vec![100] } },
+            fault: MessageFault::Arrives {
+                after_us: if number % 8 == 0 { vec![] } else { vec![100] },
+            },
         };
         (0..500).map(message_fault).collect()
     }
@@ -104,7 +106,7 @@ fn isolates_fatal_message_loss() {
     let script = script_with(Profile::Safety, |script| script.network.loss_ppm > 0);
     let shrunk = shrink(&script, &violation("fake"), REPLAYS_MAX, &mut LostMessageRunner);
     assert_eq!(shrunk.script.network.loss_ppm, 0);
-    assert_eq!(shrunk.script.fates.len(), 1);
-    assert_eq!(shrunk.script.fates[0].message, LostMessageRunner::FATAL);
+    assert_eq!(shrunk.script.message_faults.len(), 1);
+    assert_eq!(shrunk.script.message_faults[0].message, LostMessageRunner::FATAL);
     assert!(shrunk.script.calls.is_empty() && shrunk.script.faults.is_empty());
 }

@@ -6,7 +6,8 @@ mod benign_faults;
 mod lies;
 
 use synod_record::{
-    Call, ClientCall, ClockDials, DiskDials, Mode, NetworkDials, Protocol, Script, Timed, Tuning,
+    ClientCall, ClockParams, ConsensusProtocol, DiskParams, NetworkParams, RunMode, Script,
+    StoreCall, Timed, Tuning,
 };
 
 use super::SeedConfig;
@@ -30,8 +31,8 @@ pub(super) fn script(
     Script {
         version: VERSION,
         seed,
-        protocol: Protocol::Pbft,
-        mode: Mode::Safety,
+        protocol: ConsensusProtocol::Pbft,
+        mode: RunMode::Safety,
         members: config.members,
         clients: config.clients,
         tuning: tuning(config, &mut rng.fork(4)),
@@ -40,7 +41,7 @@ pub(super) fn script(
         clock: clock(config, &mut rng.fork(7)),
         calls: calls(config, operations, &mut rng.fork(8)),
         faults,
-        fates: Vec::new(),
+        message_faults: Vec::new(),
         duration_us: config.duration_us,
     }
 }
@@ -71,7 +72,7 @@ fn tuning(config: &SeedConfig, rng: &mut ScriptRng) -> Tuning {
     }
 }
 
-fn network(config: &SeedConfig, rng: &mut ScriptRng) -> NetworkDials {
+fn network(config: &SeedConfig, rng: &mut ScriptRng) -> NetworkParams {
     let mut rate = |class, max| if config.has(class) { rng.log_uniform_u32(5_000, max) } else { 0 };
     let (loss_ppm, duplicate_ppm, replay_ppm) = (
         rate(FaultClass::Loss, 400_000),
@@ -79,7 +80,7 @@ fn network(config: &SeedConfig, rng: &mut ScriptRng) -> NetworkDials {
         rate(FaultClass::Duplicate, 100_000),
     );
     let unit = config.unit_us;
-    NetworkDials {
+    NetworkParams {
         delay_min_us: rng.log_uniform(unit / 1_000, unit / 16),
         delay_mean_us: if rng.percent(85) { rng.log_uniform(unit / 1_000, unit / 8) } else { 0 },
         loss_ppm,
@@ -94,10 +95,10 @@ fn network(config: &SeedConfig, rng: &mut ScriptRng) -> NetworkDials {
 }
 
 /// Now and then a sync takes about a timeout, to the very end: only timers that grow get through that.
-fn disk(config: &SeedConfig, rng: &mut ScriptRng) -> DiskDials {
+fn disk(config: &SeedConfig, rng: &mut ScriptRng) -> DiskParams {
     let (unit, has_disk_faults) = (config.unit_us, config.has(FaultClass::Disk));
     let is_very_slow = rng.percent(12) && has_disk_faults;
-    DiskDials {
+    DiskParams {
         sync_min_us: if is_very_slow { unit } else { rng.log_uniform(unit / 1_000, unit / 16) },
         sync_mean_us: rng.log_uniform(unit / 1_000, unit / 16),
         slow_ppm: if has_disk_faults && !is_very_slow {
@@ -109,12 +110,12 @@ fn disk(config: &SeedConfig, rng: &mut ScriptRng) -> DiskDials {
     }
 }
 
-fn clock(config: &SeedConfig, rng: &mut ScriptRng) -> ClockDials {
+fn clock(config: &SeedConfig, rng: &mut ScriptRng) -> ClockParams {
     if !config.has(FaultClass::Clock) {
-        return ClockDials::default();
+        return ClockParams::default();
     }
     let mut sample_signed = |max: u64| rng.uniform(0, 2 * max).cast_signed() - max.cast_signed();
-    ClockDials {
+    ClockParams {
         offset_us: (0..config.members).map(|_| sample_signed(config.unit_us / 2)).collect(),
         rate_ppm: (0..config.members).map(|_| sample_signed(500) as i32).collect(),
     }
@@ -134,10 +135,13 @@ fn calls(
         }
         let key = rng.uniform_u32(0, KEYS - 1);
         let is_put = rng.percent(70);
-        let call =
-            if is_put { Call::Put { key, serial } } else { Call::Get { key, linearizable: true } };
+        let call = if is_put {
+            StoreCall::Put { key, serial }
+        } else {
+            StoreCall::Get { key, linearizable: true }
+        };
         let client = rng.uniform_u32(0, config.clients - 1);
-        Timed { at_us, what: ClientCall { client, call, retries: true } }
+        Timed { at_us, item: ClientCall { client, call, retries: true } }
     };
     let mut calls: Vec<_> = (1..=u64::from(count)).map(&mut call).collect();
     calls.sort_by_key(|call| call.at_us);

@@ -1,6 +1,6 @@
 //! Members that get old copies of their directories back or are cloned, and clusters that begin anew from them.
 
-use synod_record::{Fault, Keep};
+use synod_record::{CrashRetention, Fault};
 
 use super::timeline::FaultTimeline;
 use crate::FaultClass;
@@ -30,7 +30,11 @@ pub(super) fn schedule(timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) {
     for _ in 0..rng.uniform(2, 6) {
         let (at, member) = (rng.uniform(unit * 2, end - unit), timeline.pick_member(rng));
         let keep = rng
-            .weighted(&[(Keep::All, 1), (Keep::Nothing, 1), (Keep::Subset, 2)])
+            .weighted(&[
+                (CrashRetention::All, 1),
+                (CrashRetention::Nothing, 1),
+                (CrashRetention::Subset, 2),
+            ])
             .expect("some have a weight");
         let is_forced = rng.percent(75);
         timeline.add(

@@ -9,7 +9,7 @@ mod disks;
 mod leaders;
 mod links;
 
-use synod_record::{Fault, Operator, Timed};
+use synod_record::{Fault, OperatorAction, Timed};
 
 use super::SeedConfig;
 use super::membership;
@@ -194,7 +194,7 @@ fn schedule(
         EpisodeKind::Swizzle => links::swizzle(at, timeline, rng),
         EpisodeKind::Transfer => {
             let to = rng.percent(80).then(|| timeline.pick_member(rng));
-            timeline.add_operator_action(at, Operator::Transfer { to });
+            timeline.add_operator_action(at, OperatorAction::Transfer { to });
             timeline.sample_duration(10, 100, rng)
         }
     }

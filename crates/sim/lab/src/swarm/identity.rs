@@ -1,6 +1,6 @@
 //! Members that come back as others than they were.
 
-use synod_record::{Fault, Operator};
+use synod_record::{Fault, OperatorAction};
 
 use super::timeline::FaultTimeline;
 use crate::rng::ScriptRng;
@@ -14,7 +14,7 @@ pub(super) fn schedule(timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) {
         let kinds = [0, 1, 1, 2, 2];
         match rng.pick(&kinds) {
             0 if timeline.members.len() > 2 => {
-                timeline.add_operator_action(at, Operator::Remove { member });
+                timeline.add_operator_action(at, OperatorAction::Remove { member });
                 // Nobody gets its id again.
                 timeline.members.retain(|other| *other != member);
                 for _ in 0..rng.uniform(1, 3) {

@@ -4,7 +4,7 @@
 //! again. If both requests are in the log when the leader's timer fires, the expiry of the old lease is applied
 //! after the grant of the new one. That window is one commit long, so calls at random times would miss it.
 
-use synod_record::{Call, ClientCall, ClientId, Key, Serial, Timed};
+use synod_record::{ClientCall, ClientId, Key, Serial, StoreCall, Timed};
 
 use super::SeedConfig;
 use crate::rng::ScriptRng;
@@ -51,21 +51,21 @@ impl LeaseWorkload<'_> {
         // The store grants no lease of less than a second.
         let ttl_ms = rng.uniform(1000, 1500);
         let (holder, ttl_us) = (self.holder, ttl_ms * 1000);
-        self.push(at, holder, Call::LeaseClaim { id, ttl_ms });
+        self.push(at, holder, StoreCall::LeaseClaim { id, ttl_ms });
         // Now and then the key moves here from another lease.
         let key = FIRST_LOCK + if rng.percent(20) { rng.uniform_u32(1, self.ids) } else { id };
         let serial = self.attach(at + rng.uniform(0, ttl_us / 2), key, id);
         if rng.percent(10) {
-            self.push(at + ttl_us * 3 / 4, holder, Call::LeaseClaim { id, ttl_ms });
+            self.push(at + ttl_us * 3 / 4, holder, StoreCall::LeaseClaim { id, ttl_ms });
         }
         let end = at + ttl_us + self.commit_delay(rng);
         match rng.uniform(0, 9) {
             0..=5 => {
-                self.push(end, holder + 1, Call::LeaseBreak { id, key, holder, serial });
+                self.push(end, holder + 1, StoreCall::LeaseBreak { id, key, holder, serial });
                 end + self.commit_delay(rng) / 4
             }
             6..=8 => {
-                self.push(end, holder, Call::LeaseKeepAlive { lease: id });
+                self.push(end, holder, StoreCall::LeaseKeepAlive { lease: id });
                 end + rng.uniform(ttl_us / 2, ttl_us * 3 / 2)
             }
             _ => {
@@ -78,7 +78,7 @@ impl LeaseWorkload<'_> {
     fn attach(&mut self, at: u64, key: Key, id: u32) -> Serial {
         *self.last_serial += 1;
         let serial = *self.last_serial;
-        self.push(at, self.holder, Call::Attach { key, id, serial });
+        self.push(at, self.holder, StoreCall::Attach { key, id, serial });
         serial
     }
 
@@ -87,7 +87,7 @@ impl LeaseWorkload<'_> {
         rng.log_uniform(100, self.setting.unit_us / 20)
     }
 
-    fn push(&mut self, at_us: u64, client: ClientId, call: Call) {
-        self.calls.push(Timed { at_us, what: ClientCall { client, call, retries: self.retries } });
+    fn push(&mut self, at_us: u64, client: ClientId, call: StoreCall) {
+        self.calls.push(Timed { at_us, item: ClientCall { client, call, retries: self.retries } });
     }
 }

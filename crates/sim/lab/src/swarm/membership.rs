@@ -1,6 +1,6 @@
 //! Episodes about who is a member.
 
-use synod_record::{Fault, Operator};
+use synod_record::{Fault, OperatorAction};
 
 use super::timeline::FaultTimeline;
 use crate::FaultClass;
@@ -28,7 +28,7 @@ pub(super) fn schedule(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut Scri
 }
 
 fn add(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
-    timeline.add_operator_action(at, Operator::Add);
+    timeline.add_operator_action(at, OperatorAction::Add);
     timeline.members.push(timeline.next_member);
     timeline.next_member += 1;
     timeline.sample_duration(20, 400, rng)
@@ -38,14 +38,14 @@ fn add(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
 fn remove(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
     let member = timeline.pick_member(rng);
     if timeline.config.has(FaultClass::Operator) && rng.percent(40) {
-        timeline.add_operator_action(at, Operator::Transfer { to: Some(member) });
+        timeline.add_operator_action(at, OperatorAction::Transfer { to: Some(member) });
     }
     let start = at + timeline.sample_duration(5, 50, rng);
     let for_us = timeline.sample_duration(50, 600, rng);
     if timeline.config.has(FaultClass::Partition) && rng.percent(40) {
         timeline.add(start, Fault::Partition { groups: vec![vec![member]], for_us });
     }
-    timeline.add_operator_action(start + 1, Operator::Remove { member });
+    timeline.add_operator_action(start + 1, OperatorAction::Remove { member });
     timeline.members.retain(|other| *other != member);
     for_us
 }
@@ -53,12 +53,14 @@ fn remove(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64
 /// Any other voters at once: some stay, some go, some are new.
 fn replace(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
     let voters = next_voters(timeline, rng);
-    timeline.add_operator_action(at, Operator::Replace { voters: voters.clone() });
+    timeline.add_operator_action(at, OperatorAction::Replace { voters: voters.clone() });
     let length = timeline.sample_duration(20, 400, rng);
     if timeline.config.has(FaultClass::Operator) && rng.percent(50) {
         for member in timeline.members.clone() {
-            timeline
-                .add_operator_action(at + rng.uniform(1, length), Operator::Snapshot { member });
+            timeline.add_operator_action(
+                at + rng.uniform(1, length),
+                OperatorAction::Snapshot { member },
+            );
         }
     }
     if timeline.config.has(FaultClass::Crash) && rng.percent(40) {
@@ -73,7 +75,7 @@ fn replace(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u6
 fn replace_and_partition(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u64 {
     let old = timeline.members.clone();
     let voters = next_voters(timeline, rng);
-    timeline.add_operator_action(at, Operator::Replace { voters: voters.clone() });
+    timeline.add_operator_action(at, OperatorAction::Replace { voters: voters.clone() });
     let start = at + timeline.sample_duration(1, 100, rng);
     let for_us = timeline.sample_duration(50, 500, rng);
     let group: Vec<u32> = if rng.percent(50) {
@@ -98,15 +100,17 @@ fn replace_slowly(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng
     let by_us = timeline.sample_duration(5, 30, rng);
     let for_us = timeline.sample_duration(400, 1200, rng);
     timeline.slow_down(at, &all, by_us, for_us);
-    timeline.add_operator_action(at + 1, Operator::Replace { voters: voters.clone() });
+    timeline.add_operator_action(at + 1, OperatorAction::Replace { voters: voters.clone() });
     let has = |class| timeline.config.has(class);
     let (crashes, operators, partitions) =
         (has(FaultClass::Crash), has(FaultClass::Operator), has(FaultClass::Partition));
     if operators {
         let step = for_us / 24;
         for (index, member) in (0..24).zip(all.iter().cycle().copied()) {
-            timeline
-                .add_operator_action(at + step * index + step / 2, Operator::Snapshot { member });
+            timeline.add_operator_action(
+                at + step * index + step / 2,
+                OperatorAction::Snapshot { member },
+            );
         }
     }
     let middle = at + rng.uniform(for_us / 8, for_us);

@@ -1,6 +1,6 @@
 //! Sizes, times and rates of a seed.
 
-use synod_record::{ClockDials, DiskDials, NetworkDials, Tuning};
+use synod_record::{ClockParams, DiskParams, NetworkParams, Tuning};
 
 use super::SeedConfig;
 use crate::rng::ScriptRng;
@@ -84,7 +84,7 @@ fn stream_params(config: &SeedConfig, rng: &mut ScriptRng) -> (u32, u64, u32) {
 }
 
 /// The network. Delays stay well below the election timeout, or nobody is ever elected.
-pub(super) fn network(config: &SeedConfig, rng: &mut ScriptRng) -> NetworkDials {
+pub(super) fn network(config: &SeedConfig, rng: &mut ScriptRng) -> NetworkParams {
     let delay_min_us = rng.log_uniform(20, 1_000).min(config.unit_us / 50);
     let is_paxos = config.profile == Profile::Paxos;
     let delay_mean_us = match rng.uniform(0, 9) {
@@ -113,7 +113,7 @@ pub(super) fn network(config: &SeedConfig, rng: &mut ScriptRng) -> NetworkDials 
     } else {
         (Vec::new(), Vec::new(), Vec::new())
     };
-    NetworkDials {
+    NetworkParams {
         delay_min_us,
         delay_mean_us,
         loss_ppm: rate(
@@ -132,7 +132,7 @@ pub(super) fn network(config: &SeedConfig, rng: &mut ScriptRng) -> NetworkDials 
     }
 }
 
-pub(super) fn disk(config: &SeedConfig, rng: &mut ScriptRng) -> DiskDials {
+pub(super) fn disk(config: &SeedConfig, rng: &mut ScriptRng) -> DiskParams {
     let is_slow = rng.percent(30);
     let is_paxos = config.profile == Profile::Paxos;
     let sync_mean_us = if is_paxos {
@@ -143,7 +143,7 @@ pub(super) fn disk(config: &SeedConfig, rng: &mut ScriptRng) -> DiskDials {
         rng.log_uniform(50, 3_000)
     };
     let is_hdd = config.profile == Profile::Storage && rng.percent(40);
-    DiskDials {
+    DiskParams {
         // 10 ms, and with the slow ones a second, but no more than elections bear.
         sync_min_us: if is_hdd {
             (config.unit_us / 8).min(10_000)
@@ -163,9 +163,9 @@ pub(super) fn disk(config: &SeedConfig, rng: &mut ScriptRng) -> DiskDials {
 
 /// The clocks: offsets of seconds, and speeds that differ by up to a twentieth; by up to a half in
 /// some seeds that ask for safety only, since no answer may be wrong whatever clocks do.
-pub(super) fn clock(config: &SeedConfig, rng: &mut ScriptRng) -> ClockDials {
+pub(super) fn clock(config: &SeedConfig, rng: &mut ScriptRng) -> ClockParams {
     if !config.has(FaultClass::Clock) {
-        return ClockDials::default();
+        return ClockParams::default();
     }
     let signed = |rng: &mut ScriptRng, max: u64| {
         let drawn = i64::try_from(rng.uniform(0, max)).expect("a few seconds");
@@ -176,7 +176,7 @@ pub(super) fn clock(config: &SeedConfig, rng: &mut ScriptRng) -> ClockDials {
     let max = if has_extreme_drift { 500_000 } else { 50_000 };
     let rate = |rng: &mut ScriptRng| i32::try_from(signed(rng, max)).expect("at most a half");
     let rate_ppm = (0..config.members).map(|_| rate(rng)).collect();
-    ClockDials { offset_us, rate_ppm }
+    ClockParams { offset_us, rate_ppm }
 }
 
 /// A rate of zero, or of any magnitude up to `most`.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::mem::discriminant;
 
-use synod_record::{Call, Fault};
+use synod_record::{Fault, StoreCall};
 
 use super::*;
 
@@ -59,14 +59,14 @@ fn events_are_sorted_and_serials_unique() {
             let serials: Vec<u64> = script
                 .calls
                 .iter()
-                .filter_map(|call| match call.what.call {
-                    Call::Append { serial, .. }
-                    | Call::Attach { serial, .. }
-                    | Call::CompareAndPut { serial, .. }
-                    | Call::Lock { serial, .. }
-                    | Call::Put { serial, .. }
-                    | Call::PutBoth { serial, .. }
-                    | Call::PutIfSpan { serial, .. } => Some(serial),
+                .filter_map(|call| match call.item.call {
+                    StoreCall::Append { serial, .. }
+                    | StoreCall::Attach { serial, .. }
+                    | StoreCall::CompareAndPut { serial, .. }
+                    | StoreCall::Lock { serial, .. }
+                    | StoreCall::Put { serial, .. }
+                    | StoreCall::PutBoth { serial, .. }
+                    | StoreCall::PutIfSpan { serial, .. } => Some(serial),
                     _ => None,
                 })
                 .collect();
@@ -85,9 +85,9 @@ fn covers_every_fault_and_call() {
     let mut calls = Vec::new();
     for script in &scripts {
         for fault in &script.faults {
-            let kind = match &fault.what {
+            let kind = match &fault.item {
                 Fault::Operator(operator) => {
-                    (discriminant(&fault.what), Some(discriminant(operator)))
+                    (discriminant(&fault.item), Some(discriminant(operator)))
                 }
                 other => (discriminant(other), None),
             };
@@ -96,7 +96,7 @@ fn covers_every_fault_and_call() {
             }
         }
         for call in &script.calls {
-            let kind = discriminant(&call.what.call);
+            let kind = discriminant(&call.item.call);
             if !calls.contains(&kind) {
                 calls.push(kind);
             }

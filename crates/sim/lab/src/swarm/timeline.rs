@@ -1,6 +1,6 @@
 //! Faults as they are placed in time.
 
-use synod_record::{Fault, Keep, LinkState, Operator, Timed};
+use synod_record::{CrashRetention, Fault, LinkState, OperatorAction, Timed};
 
 use super::SeedConfig;
 use crate::Profile;
@@ -14,13 +14,18 @@ pub(super) struct FaultTimeline<'a> {
     /// The number of the next member to be.
     pub(super) next_member: u32,
     /// How a loss of power treats what is not synced, in this seed; drawn each time when empty.
-    keep: Option<Keep>,
+    keep: Option<CrashRetention>,
     faults: Vec<Timed<Fault>>,
 }
 
 impl<'a> FaultTimeline<'a> {
     pub(super) fn new(config: &'a SeedConfig, rng: &mut ScriptRng) -> Self {
-        let kinds = [Keep::All, Keep::Nothing, Keep::Prefix, Keep::Subset];
+        let kinds = [
+            CrashRetention::All,
+            CrashRetention::Nothing,
+            CrashRetention::Prefix,
+            CrashRetention::Subset,
+        ];
         let keep = rng.percent(60).then(|| *rng.pick(&kinds));
         Self {
             config,
@@ -38,10 +43,10 @@ impl<'a> FaultTimeline<'a> {
     }
 
     pub(super) fn add(&mut self, at_us: u64, fault: Fault) {
-        self.faults.push(Timed { at_us, what: fault });
+        self.faults.push(Timed { at_us, item: fault });
     }
 
-    pub(super) fn add_operator_action(&mut self, at_us: u64, operator: Operator) {
+    pub(super) fn add_operator_action(&mut self, at_us: u64, operator: OperatorAction) {
         self.add(at_us, Fault::Operator(operator));
     }
 
@@ -67,7 +72,12 @@ impl<'a> FaultTimeline<'a> {
     }
 
     pub(super) fn crash(&mut self, at_us: u64, member: u32, down_us: u64, rng: &mut ScriptRng) {
-        let kinds = [Keep::All, Keep::Nothing, Keep::Prefix, Keep::Subset];
+        let kinds = [
+            CrashRetention::All,
+            CrashRetention::Nothing,
+            CrashRetention::Prefix,
+            CrashRetention::Subset,
+        ];
         let keep = self.keep.unwrap_or(*rng.pick(&kinds));
         self.add(at_us, Fault::Crash { member, keep, down_us });
     }

@@ -3,7 +3,7 @@
 //! Keys are few, so that calls meet; values are serials that occur once, so that each read names
 //! the write it saw.
 
-use synod_record::{Call, ClientCall, ClientId, Expecting, Span, Timed};
+use synod_record::{ClientCall, ClientId, ExpectedStreamState, KeySpan, StoreCall, Timed};
 
 use super::{SeedConfig, lease_ids};
 use crate::Profile;
@@ -90,8 +90,8 @@ fn dedicated_clients(
             // Each keeps one watch, and so is still with a member when that falls behind and gets a snapshot.
             let others = config.clients.div_ceil(2);
             let watch = |client| {
-                let call = Call::Watch { credit: rng.uniform_u32(1, 16), span: None };
-                Timed { at_us: config.unit_us, what: ClientCall { client, call, retries: true } }
+                let call = StoreCall::Watch { credit: rng.uniform_u32(1, 16), span: None };
+                Timed { at_us: config.unit_us, item: ClientCall { client, call, retries: true } }
             };
             (others, (others..config.clients).map(watch).collect())
         }
@@ -183,88 +183,88 @@ impl ClientWorkload<'_> {
             }
             let call = self.call(rng);
             let client_call = ClientCall { client: self.client, call, retries: self.retries };
-            calls.push(Timed { at_us: at.min(end), what: client_call });
+            calls.push(Timed { at_us: at.min(end), item: client_call });
         }
     }
 
-    fn call(&mut self, rng: &mut ScriptRng) -> Call {
+    fn call(&mut self, rng: &mut ScriptRng) -> StoreCall {
         let key = rng.uniform_u32(0, self.keys - 1);
         // Not always: a member's own state may be stale, which only its own oracle judges.
         let linearizable = rng.percent(80);
         match rng.weighted(&self.weights).expect("every client puts") {
             OpKind::Append => self.append(key, rng),
-            OpKind::CompareAndPut => Call::CompareAndPut { key, serial: self.next_serial() },
-            OpKind::Compact => Call::Compact { keep: rng.log_uniform(1, 200) },
-            OpKind::Delete => Call::Delete { key },
-            OpKind::DeleteSpan => Call::DeleteSpan { span: self.span(rng) },
-            OpKind::Get => Call::Get { key, linearizable },
-            OpKind::GetAll => Call::GetAll { linearizable },
+            OpKind::CompareAndPut => StoreCall::CompareAndPut { key, serial: self.next_serial() },
+            OpKind::Compact => StoreCall::Compact { keep: rng.log_uniform(1, 200) },
+            OpKind::Delete => StoreCall::Delete { key },
+            OpKind::DeleteSpan => StoreCall::DeleteSpan { span: self.span(rng) },
+            OpKind::Get => StoreCall::Get { key, linearizable },
+            OpKind::GetAll => StoreCall::GetAll { linearizable },
             OpKind::GetSpan => self.read_span(linearizable, rng),
             OpKind::Lock => self.lock(rng),
-            OpKind::Put => Call::Put { key, serial: self.next_serial() },
+            OpKind::Put => StoreCall::Put { key, serial: self.next_serial() },
             OpKind::PutBoth if self.keys > 1 => {
                 let second = (key + rng.uniform_u32(1, self.keys - 1)) % self.keys;
-                Call::PutBoth { first: key, second, serial: self.next_serial() }
+                StoreCall::PutBoth { first: key, second, serial: self.next_serial() }
             }
-            OpKind::PutBoth => Call::Put { key, serial: self.next_serial() },
+            OpKind::PutBoth => StoreCall::Put { key, serial: self.next_serial() },
             OpKind::PutIfSpan => {
-                Call::PutIfSpan { span: self.span(rng), key, serial: self.next_serial() }
+                StoreCall::PutIfSpan { span: self.span(rng), key, serial: self.next_serial() }
             }
-            OpKind::ReadBack => Call::ReadBack {
+            OpKind::ReadBack => StoreCall::ReadBack {
                 stream: key,
                 bytes_max: rng.log_uniform_u32(1, 4 << 10),
                 linearizable,
             },
             OpKind::ReadOn => {
-                Call::ReadOn { bytes_max: rng.log_uniform_u32(1, 16 << 10), linearizable }
+                StoreCall::ReadOn { bytes_max: rng.log_uniform_u32(1, 16 << 10), linearizable }
             }
-            OpKind::ReadStream => Call::ReadStream {
+            OpKind::ReadStream => StoreCall::ReadStream {
                 stream: key,
                 bytes_max: rng.log_uniform_u32(1, 4 << 10),
                 linearizable,
             },
-            OpKind::Watch => Call::Watch { credit: rng.uniform_u32(1, 16), span: None },
+            OpKind::Watch => StoreCall::Watch { credit: rng.uniform_u32(1, 16), span: None },
             OpKind::WatchSpan => {
-                Call::Watch { credit: rng.uniform_u32(1, 16), span: Some(self.span(rng)) }
+                StoreCall::Watch { credit: rng.uniform_u32(1, 16), span: Some(self.span(rng)) }
             }
         }
     }
 
     /// Most spans end at a key that clients write. Some are empty, or end before they start.
-    fn span(&self, rng: &mut ScriptRng) -> Span {
+    fn span(&self, rng: &mut ScriptRng) -> KeySpan {
         let start = rng.uniform_u32(0, self.keys - 1);
         let end_min = if rng.percent(90) { start + 1 } else { 0 };
-        Span { start, end: rng.uniform_u32(end_min, self.keys) }
+        KeySpan { start, end: rng.uniform_u32(end_min, self.keys) }
     }
 
     /// Earlier revisions reach below those that compaction keeps, and a few lie ahead.
-    fn read_span(&self, linearizable: bool, rng: &mut ScriptRng) -> Call {
+    fn read_span(&self, linearizable: bool, rng: &mut ScriptRng) -> StoreCall {
         let offset = match rng.uniform(0, 9) {
             0..=3 => None,
             4 => Some(i64::from(rng.uniform_u32(0, 3))),
             _ => Some(-i64::from(rng.log_uniform_u32(1, 256))),
         };
         let limit = rng.percent(25).then(|| rng.uniform_u32(1, 3) as usize);
-        Call::GetSpan { span: self.span(rng), offset, limit, linearizable }
+        StoreCall::GetSpan { span: self.span(rng), offset, limit, linearizable }
     }
 
-    fn append(&mut self, stream: u32, rng: &mut ScriptRng) -> Call {
+    fn append(&mut self, stream: u32, rng: &mut ScriptRng) -> StoreCall {
         let expect = *rng.pick(&[
-            Expecting::Anything,
-            Expecting::Anything,
-            Expecting::New,
-            Expecting::NoneLike,
-            Expecting::NoneLike,
-            Expecting::Revision,
-            Expecting::Revision,
+            ExpectedStreamState::Anything,
+            ExpectedStreamState::Anything,
+            ExpectedStreamState::New,
+            ExpectedStreamState::NoneLike,
+            ExpectedStreamState::NoneLike,
+            ExpectedStreamState::Revision,
+            ExpectedStreamState::Revision,
         ]);
         let count = if rng.percent(70) { 1 } else { rng.uniform_u32(0, 5) };
-        let is_once = rng.percent(50) || expect == Expecting::New;
-        Call::Append { stream, serial: self.next_serial(), count, expect, is_once }
+        let is_once = rng.percent(50) || expect == ExpectedStreamState::New;
+        StoreCall::Append { stream, serial: self.next_serial(), count, expect, is_once }
     }
 
     /// The next call in the life of a lock: a lease, the lock, renewals, giving it up.
-    fn lock(&mut self, rng: &mut ScriptRng) -> Call {
+    fn lock(&mut self, rng: &mut ScriptRng) -> StoreCall {
         // Lease names are the client's own.
         let lease = self.client * 1000 + self.leases;
         let key = rng.uniform_u32(0, 1);
@@ -273,25 +273,25 @@ impl ClientWorkload<'_> {
             0 => self.grant(rng),
             1 => {
                 self.holds_lock = false;
-                Call::LeaseRevoke { lease }
+                StoreCall::LeaseRevoke { lease }
             }
-            2..=4 if self.holds_lock => Call::LeaseKeepAlive { lease },
+            2..=4 if self.holds_lock => StoreCall::LeaseKeepAlive { lease },
             5 | 6 if self.holds_lock => {
                 self.holds_lock = false;
-                Call::Unlock { key }
+                StoreCall::Unlock { key }
             }
             _ => {
                 self.holds_lock = true;
-                Call::Lock { key, lease, serial: self.next_serial() }
+                StoreCall::Lock { key, lease, serial: self.next_serial() }
             }
         }
     }
 
-    fn grant(&mut self, rng: &mut ScriptRng) -> Call {
+    fn grant(&mut self, rng: &mut ScriptRng) -> StoreCall {
         self.leases += 1;
         self.holds_lock = false;
         let ttl_ms = rng.log_uniform(1, 20) * self.config.unit_us / 1000;
-        Call::LeaseGrant { lease: self.client * 1000 + self.leases, ttl_ms: ttl_ms.max(1) }
+        StoreCall::LeaseGrant { lease: self.client * 1000 + self.leases, ttl_ms: ttl_ms.max(1) }
     }
 
     fn next_serial(&mut self) -> u64 {

@@ -25,7 +25,7 @@ fn assert_violates(name: &str, oracle: &str) {
     assert!(diagram.contains("──o") && diagram.contains("VIOLATION"));
 
     let last = script.faults.pop().expect("it has faults");
-    assert!(matches!(last.what, Fault::Lie { .. }));
+    assert!(matches!(last.item, Fault::Lie { .. }));
     assert_eq!(check_script(&script).violation, None);
 }
 

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use synod_lab::{Profile, SeedSweep, Swarm, check_script, run_script, shrink};
-use synod_record::{Script, Violation, What};
+use synod_record::{Script, TraceEventKind, Violation};
 use synod_world::Recording;
 
 #[test]
@@ -31,7 +31,7 @@ fn byzantine_seeds_exercise_every_defence() {
         let (result, run) = run_script(&swarm.script(seed), Recording::Trace);
         assert_eq!(result.violation, None, "seed {seed}");
         for event in run.trace.expect("it was asked for").events {
-            let What::State { label } = event.what else { continue };
+            let TraceEventKind::State { label } = event.kind else { continue };
             unseen.retain(|word| !label.starts_with(word));
         }
     }
@@ -46,7 +46,7 @@ fn rejects_only_stale_copies_and_clones() {
         let (result, run) = run_script(&swarm.script(seed), Recording::Trace);
         assert_eq!(result.violation, None, "seed {seed}");
         for event in run.trace.expect("it was asked for").events {
-            let What::Fault { label } = event.what else { continue };
+            let TraceEventKind::Fault { label } = event.kind else { continue };
             unseen.retain(|words| label != *words);
         }
     }
@@ -60,7 +60,7 @@ fn streams_are_written_and_read_back() {
     for seed in 1..=5 {
         let trace = run_script(&swarm.script(seed), Recording::Trace).1.trace;
         for event in trace.expect("it was asked for").events {
-            let What::Returned { label } = event.what else { continue };
+            let TraceEventKind::Returned { label } = event.kind else { continue };
             stored += u32::from(label.starts_with("stored at"));
             read += u32::from(label.starts_with("[1:#"));
         }
@@ -83,7 +83,7 @@ fn shrinks_real_run() {
     let claim = |script: &Script| {
         (check_script(script).stats.calls > 0).then(|| Violation {
             oracle: "claim",
-            what: "a call was answered".into(),
+            message: "a call was answered".into(),
             nodes: Vec::new(),
         })
     };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use synod_base::Time;
 use synod_pbft::{EpochChain, ReplyCollector, SignedReply, SignedRequest};
-use synod_record::{Call, NodeId, Script, What};
+use synod_record::{NodeId, Script, StoreCall, TraceEventKind};
 
 use super::keys::{Checker, Key};
 use super::oracles::Oracles;
@@ -47,10 +47,10 @@ impl Clients {
     }
 
     pub(super) fn on_call(&mut self, stage: &mut Stage<'_>, op: usize) {
-        let call = &stage.script.calls[op].what;
+        let call = &stage.script.calls[op].item;
         let command = match call.call {
-            Call::Get { key, .. } => (key, None),
-            Call::Put { key, serial } => (key, Some(serial)),
+            StoreCall::Get { key, .. } => (key, None),
+            StoreCall::Put { key, serial } => (key, Some(serial)),
             _ => (0, None),
         };
         if let Some(client) = self.0.get_mut(call.client as usize) {
@@ -119,7 +119,8 @@ impl Client {
         let timestamp = stage.wall().max(last + Duration::from_nanos(1));
         let (key, cluster) = (Key::new(self.node, 0), self.epochs.first().cluster);
         let request = SignedRequest::sign(&key, cluster, 1, timestamp, operation(command));
-        stage.cause = stage.tell(self.node, || What::Invoked { label: labels::request(&request) });
+        stage.cause =
+            stage.tell(self.node, || TraceEventKind::Invoked { label: labels::request(&request) });
         let replies = ReplyCollector::new(request.digest());
         self.call = Some(Asked { command, request, replies, is_answered: false });
     }
@@ -149,7 +150,7 @@ impl Client {
         if !std::mem::replace(&mut call.is_answered, true) {
             stage.stats.calls += 1;
             let label = || format!("#{} {}", agreed.sequence, labels::result(&agreed.result));
-            stage.cause = stage.tell(self.node, || What::Returned { label: label() });
+            stage.cause = stage.tell(self.node, || TraceEventKind::Returned { label: label() });
         }
         stage.check(oracles.on_accepted(self.node, &call.request, &agreed));
         self.go_on(stage);

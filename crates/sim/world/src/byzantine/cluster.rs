@@ -1,7 +1,7 @@
 //! A run: what happens, one thing after the other.
 
 use synod_pbft::EpochChain;
-use synod_record::{EndState, Fault, NodeId, Operator as Order, Script, What};
+use synod_record::{EndState, Fault, NodeId, OperatorAction as Order, Script, TraceEventKind};
 
 use super::clients::Clients;
 use super::driver::Driver;
@@ -49,7 +49,7 @@ impl<'r> Cluster<'r> {
     fn new(script: &'r Script, tells: bool) -> Self {
         let founders = EpochChain::new(settings::founders(script));
         let count = founders.first().roster.members().len();
-        let adds = script.faults.iter().filter(|it| it.what == Fault::Operator(Order::Add));
+        let adds = script.faults.iter().filter(|it| it.item == Fault::Operator(Order::Add));
         let members_max = count + adds.count();
         let mut stage = Stage::new(script, members_max, tells);
         if let Some(story) = stage.tape.story() {
@@ -138,11 +138,15 @@ impl<'r> Cluster<'r> {
         let up = self.place(key.to, side).filter(|place| self.hosts[*place].process.is_some());
         if key.to < CLIENTS && up.is_none() {
             let why = "the member is down";
-            let dropped = || What::Dropped { message: key, label: labels::of(&packet), why };
+            let dropped = || TraceEventKind::Dropped {
+                message: key,
+                label: labels::of(&packet),
+                reason: why,
+            };
             self.stage.tell(key.to, dropped);
             return;
         }
-        let delivered = || What::Delivered { message: key, label: labels::of(&packet) };
+        let delivered = || TraceEventKind::Delivered { message: key, label: labels::of(&packet) };
         self.stage.cause = self.stage.tell(key.to, delivered);
         match up {
             Some(place) => self.driver(place).on_packet(key.from, packet),
@@ -174,7 +178,7 @@ impl<'r> Cluster<'r> {
 /// The columns of the diagram.
 fn columns(script: &Script, members: usize) -> Vec<(NodeId, String)> {
     let members = (1..).take(members).map(|number| (number, format!("n{number}")));
-    let has_faulty = script.faults.iter().any(|it| matches!(it.what, Fault::FaultyClient { .. }));
+    let has_faulty = script.faults.iter().any(|it| matches!(it.item, Fault::FaultyClient { .. }));
     let clients = 0..script.clients + u32::from(has_faulty);
     members.chain(clients.map(|client| (CLIENTS + client, format!("c{client}")))).collect()
 }

@@ -2,7 +2,7 @@
 
 use synod_base::{Bytes, Ticket, Time, Xoshiro256, decode_all, encode_to_vec};
 use synod_pbft::{JournalRecord, Sequence};
-use synod_record::Keep;
+use synod_record::CrashRetention;
 
 use super::registers::Image;
 
@@ -44,13 +44,15 @@ impl Disk {
     }
 
     /// What survives stays in the page cache as far as the member knows, so a second crash may take it.
-    pub(super) fn crash(&mut self, keep: Keep, dice: &mut Xoshiro256) {
+    pub(super) fn crash(&mut self, keep: CrashRetention, dice: &mut Xoshiro256) {
         let durable = self.count_until(self.durable);
         let others = self.journal.len() - durable;
         let kept = match keep {
-            Keep::All => others,
-            Keep::Nothing => 0,
-            Keep::Prefix | Keep::Subset => dice.below(others as u64 + 1) as usize,
+            CrashRetention::All => others,
+            CrashRetention::Nothing => 0,
+            CrashRetention::Prefix | CrashRetention::Subset => {
+                dice.below(others as u64 + 1) as usize
+            }
         };
         self.journal.truncate(durable + kept);
     }

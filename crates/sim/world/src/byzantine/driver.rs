@@ -7,7 +7,7 @@ use synod_pbft::{
     BatchExecution, Epoch, EpochChain, JournalRecord, Pbft, PbftInput, PbftOutput, PbftSnapshot,
     PbftStartState, SignedRequest,
 };
-use synod_record::{NodeId, Violation, What};
+use synod_record::{NodeId, TraceEventKind, Violation};
 
 use super::host::{Host, Process};
 use super::liars::Liars;
@@ -103,7 +103,7 @@ impl Driver<'_, '_> {
         let pbft = Pbft::open(host.clock.local(self.stage.now), self.stage.options, restored);
         let status = pbft.status();
         host.process = Some(Box::new(Process::new(pbft, registers.unwrap_or_default())));
-        self.stage.tell(host.number, || What::Fault { label: "crash ends".into() });
+        self.stage.tell(host.number, || TraceEventKind::Fault { label: "crash ends".into() });
         self.watch(|oracles, number| oracles.on_started(number, &status));
         self.step();
     }
@@ -271,7 +271,7 @@ impl Driver<'_, '_> {
     }
 
     fn tell(&mut self, label: impl FnOnce() -> String) {
-        self.stage.tell(self.host.number, || What::State { label: label() });
+        self.stage.tell(self.host.number, || TraceEventKind::State { label: label() });
     }
 
     fn process(&mut self) -> &mut Process {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use synod_record::{Fault, Keep, Lie, NodeId, What};
+use synod_record::{CrashRetention, Fault, Lie, NodeId, TraceEventKind};
 
 use super::cluster::Cluster;
 use super::stage::{Happening, Job};
@@ -13,7 +13,7 @@ use crate::world::faults::{lasting, told};
 impl Cluster<'_> {
     pub(super) fn on_fault(&mut self, fault: usize) {
         let script = self.stage.script;
-        let what = &script.faults[fault].what;
+        let what = &script.faults[fault].item;
         if self.judge.is_healed() {
             return;
         }
@@ -28,7 +28,7 @@ impl Cluster<'_> {
 
     pub(super) fn on_fault_end(&mut self, fault: usize) {
         let script = self.stage.script;
-        let what = &script.faults[fault].what;
+        let what = &script.faults[fault].item;
         self.tell_fault(what, " ends");
         self.liars.end(fault);
         if let Fault::Lie { member, lie: Lie::Twins { .. }, .. } = what
@@ -81,7 +81,7 @@ impl Cluster<'_> {
         Some(())
     }
 
-    pub(super) fn crash(&mut self, place: usize, keep: Keep) {
+    pub(super) fn crash(&mut self, place: usize, keep: CrashRetention) {
         let host = &mut self.hosts[place];
         let (number, life) = (u64::from(host.number), u64::from(host.life));
         host.disk.crash(keep, &mut self.stage.keyed.dice(About::Crash, number, life));
@@ -91,7 +91,7 @@ impl Cluster<'_> {
     }
 
     pub(super) fn retire(&mut self, place: usize) {
-        self.crash(place, Keep::All);
+        self.crash(place, CrashRetention::All);
         self.hosts[place].is_retired = true;
     }
 
@@ -110,7 +110,7 @@ impl Cluster<'_> {
     fn tell_fault(&mut self, what: &Fault, ends: &str) {
         if self.stage.tape.tells() {
             let (node, label) = told(what, ends);
-            self.stage.tell(node, || What::Fault { label });
+            self.stage.tell(node, || TraceEventKind::Fault { label });
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use synod_base::Time;
 use synod_pbft::{Committee, SignedRequest, Signer};
-use synod_record::Trick;
+use synod_record::ClientAttack;
 
 use super::keys::{Impostor, Key};
 use super::registers::operation;
@@ -13,12 +13,12 @@ use crate::network::CLIENTS;
 
 #[derive(Default)]
 pub(super) struct FaultyClient {
-    tricks: Vec<Trick>,
+    tricks: Vec<ClientAttack>,
     rounds: u64,
 }
 
 impl FaultyClient {
-    pub(super) fn begin(&mut self, stage: &mut Stage<'_>, trick: Trick) {
+    pub(super) fn begin(&mut self, stage: &mut Stage<'_>, trick: ClientAttack) {
         if self.tricks.is_empty() {
             stage.at(stage.now, Happening::FaultyClient);
         }
@@ -35,7 +35,7 @@ impl FaultyClient {
         stage.after(stage.options.timeout * 2 / 3, Happening::FaultyClient);
     }
 
-    fn play(&self, stage: &mut Stage<'_>, committee: &Committee, trick: Trick) {
+    fn play(&self, stage: &mut Stage<'_>, committee: &Committee, trick: ClientAttack) {
         let node = CLIENTS + stage.script.clients;
         let (key, wall) = (Key::new(node, 0), stage.wall());
         let forger = Impostor { own: Key::new(node, 1), victim: key.public_key() };
@@ -55,12 +55,12 @@ impl FaultyClient {
         let chosen = dice.below(committee.roster.members().len() as u64) as usize;
         for (place, to) in settings::numbers(&committee.roster).enumerate() {
             let request = match trick {
-                Trick::Chatter => sign(&key, 1, wall, 0),
-                Trick::Equivocate => sign(&key, 2, wall, u64::from(place < chosen)),
-                Trick::Forge => sign(&forger, 3, wall, 0),
-                Trick::Sessions => sign(&key, 10 + self.rounds, some_time, 0),
-                Trick::Whisper if place == chosen => sign(&key, 4, wall, 0),
-                Trick::Whisper => continue,
+                ClientAttack::Chatter => sign(&key, 1, wall, 0),
+                ClientAttack::Equivocate => sign(&key, 2, wall, u64::from(place < chosen)),
+                ClientAttack::Forge => sign(&forger, 3, wall, 0),
+                ClientAttack::Sessions => sign(&key, 10 + self.rounds, some_time, 0),
+                ClientAttack::Whisper if place == chosen => sign(&key, 4, wall, 0),
+                ClientAttack::Whisper => continue,
             };
             let epoch = committee.epoch;
             stage.send(node, to, Packet::Request { request, epoch, is_alone: false });

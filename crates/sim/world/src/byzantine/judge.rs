@@ -5,7 +5,7 @@
 
 use synod_base::Time;
 use synod_pbft::Sequence;
-use synod_record::{Violation, What};
+use synod_record::{TraceEventKind, Violation};
 
 use super::cluster::Cluster;
 use super::host::{self, Host};
@@ -59,7 +59,9 @@ impl Cluster<'_> {
 
     fn heal(&mut self) {
         let stage = &mut self.stage;
-        stage.tell(0, || What::Fault { label: "judgement: faults end, liars stay".into() });
+        stage.tell(0, || TraceEventKind::Fault {
+            label: "judgement: faults end, liars stay".into(),
+        });
         stage.network.heal();
         for host in &mut self.hosts {
             if host.is_honest {
@@ -103,6 +105,10 @@ impl Cluster<'_> {
             parts.push("the roster does not change".into());
         }
         let what = format!("no rest after healing: {}", parts.join(", "));
-        Violation { oracle: "liveness", what, nodes: self.honest().map(|it| it.number).collect() }
+        Violation {
+            oracle: "liveness",
+            message: what,
+            nodes: self.honest().map(|it| it.number).collect(),
+        }
     }
 }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use synod_pbft::{Committee, PbftInput, PbftOperation, Roster, RosterMember, SignedRequest};
-use synod_record::{Keep, NodeId, Operator as Order, What};
+use synod_record::{CrashRetention, NodeId, OperatorAction as Order, TraceEventKind};
 
 use super::cluster::Cluster;
 use super::keys::Key;
@@ -110,11 +110,11 @@ impl Cluster<'_> {
         let (Order::Rekey { member } | Order::Remove { member }) = change.order else { return };
         let listed = change.roster.member(settings::id(member));
         let label = if listed.is_some() { "crash for a new key" } else { "crash for good" };
-        self.stage.tell(member, || What::Fault { label: label.into() });
+        self.stage.tell(member, || TraceEventKind::Fault { label: label.into() });
         for copy in [Side::First, Side::Second] {
             let Some(place) = self.place(member, copy) else { continue };
             if let Some(listed) = listed {
-                self.crash(place, Keep::All);
+                self.crash(place, CrashRetention::All);
                 self.hosts[place].key = Key::behind(listed.key);
                 let now = self.stage.now;
                 self.hosts[place].schedule(&mut self.stage, now, Job::Open);

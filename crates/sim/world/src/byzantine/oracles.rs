@@ -46,7 +46,7 @@ pub(super) struct Oracles {
 /// `what` follows the name of the member or client.
 pub(super) fn broken(oracle: &'static str, node: NodeId, what: &str) -> Verdict {
     let name = node.checked_sub(CLIENTS).map_or(format!("n{node}"), |client| format!("c{client}"));
-    Err(Violation { oracle, what: format!("{name} {what}"), nodes: vec![node] })
+    Err(Violation { oracle, message: format!("{name} {what}"), nodes: vec![node] })
 }
 
 impl Oracles {

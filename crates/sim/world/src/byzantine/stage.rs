@@ -6,7 +6,10 @@ use synod_base::{Ticket, Time};
 use synod_pbft::{
     Epoch, Handover, PbftInput, PbftMessage, PbftOptions, SignedReply, SignedRequest,
 };
-use synod_record::{EventId, Fate, FateOf, MessageKey, NodeId, Script, Violation, What};
+use synod_record::{
+    EventId, MessageFault, MessageKey, NodeId, Script, ScriptedMessageFault, TraceEventKind,
+    Violation,
+};
 
 use super::registers::Image;
 use super::twins::{Side, Twins};
@@ -105,7 +108,7 @@ impl<'r> Stage<'r> {
             options: settings::options(script),
             keyed,
             now: Time::ZERO,
-            network: Network::new(keyed, dials, &script.fates, members_max, clients),
+            network: Network::new(keyed, dials, &script.message_faults, members_max, clients),
             twins: Twins::new(keyed),
             tape: Tape::new(tells),
             cause: None,
@@ -142,13 +145,17 @@ impl<'r> Stage<'r> {
     pub(super) fn check(&mut self, verdict: Result<(), Violation>) {
         if let (Err(violation), None) = (verdict, &self.violation) {
             let node = violation.nodes.first().copied().unwrap_or(0);
-            self.tell(node, || What::Violation { label: violation.what.clone() });
+            self.tell(node, || TraceEventKind::Violation { label: violation.message.clone() });
             self.violation = Some(violation);
         }
     }
 
     /// The story ends with the violation, though the step goes on.
-    pub(super) fn tell(&mut self, node: NodeId, what: impl FnOnce() -> What) -> Option<EventId> {
+    pub(super) fn tell(
+        &mut self,
+        node: NodeId,
+        what: impl FnOnce() -> TraceEventKind,
+    ) -> Option<EventId> {
         self.violation.is_none().then(|| self.tape.tell(self.now, node, self.cause, what))?
     }
 
@@ -170,14 +177,25 @@ impl<'r> Stage<'r> {
         self.stats.messages += 1;
         self.tape.fold(u64::from(from) << 48 ^ u64::from(to) << 32 ^ labels::fingerprint(&packet));
         let key = MessageKey { from, to, number: sending.number };
-        let sent = self.tell(from, || What::Sent { to, message: key, label: labels::of(&packet) });
+        let sent = self.tell(from, || TraceEventKind::Sent {
+            to,
+            message: key,
+            label: labels::of(&packet),
+        });
         if let Some(story) = self.tape.story() {
             let after_us: Vec<u64> = sending.arrivals.iter().collect();
             let is_lost = after_us.is_empty();
-            story.fates.push(FateOf { message: key, fate: Fate::Arrives { after_us } });
+            story.fates.push(ScriptedMessageFault {
+                message: key,
+                fault: MessageFault::Arrives { after_us },
+            });
             if is_lost && sent.is_some() {
                 let (label, why) = (labels::of(&packet), sending.why);
-                self.tape.tell(self.now, to, sent, || What::Dropped { message: key, label, why });
+                self.tape.tell(self.now, to, sent, || TraceEventKind::Dropped {
+                    message: key,
+                    label,
+                    reason: why,
+                });
             }
         }
         let mut arrive = |after_us: u64, packet| {

@@ -5,11 +5,11 @@ use super::*;
 const FILE: FileName = FileName::Snapshot(LogIndex::new(1));
 const DRAFT: FileName = FileName::SnapshotDraft(LogIndex::new(1));
 
-fn dials() -> DiskDials {
-    DiskDials { sync_min_us: 100, sync_mean_us: 0, slow_ppm: 0, capacity_bytes: 0 }
+fn dials() -> DiskParams {
+    DiskParams { sync_min_us: 100, sync_mean_us: 0, slow_ppm: 0, capacity_bytes: 0 }
 }
 
-fn at(us: u64, dials: &DiskDials) -> At<'_> {
+fn at(us: u64, dials: &DiskParams) -> At<'_> {
     let now = Time::ZERO + Duration::from_micros(us);
     At { now, keyed: Keyed::new(1), dials, member: 1 }
 }
@@ -27,7 +27,7 @@ fn create() -> Vec<DiskOp> {
 }
 
 /// A drive with an empty, durable file.
-fn drive(dials: &DiskDials) -> Drive {
+fn drive(dials: &DiskParams) -> Drive {
     let mut drive = Drive::default();
     assert!(drive.submit(job(1, create()), None));
     assert!(matches!(drive.advance(at(0, dials), DiskLane::Log), Advance::Wait(_)));
@@ -70,14 +70,14 @@ fn a_crash_keeps_what_it_is_told_to() {
         drive.crash(keep, &mut Xoshiro256::new(seed));
         sectors(&drive)
     };
-    assert_eq!(crashed(Keep::All, 1), [true; 64]);
-    assert_eq!(crashed(Keep::Nothing, 1), [false; 64]);
+    assert_eq!(crashed(CrashRetention::All, 1), [true; 64]);
+    assert_eq!(crashed(CrashRetention::Nothing, 1), [false; 64]);
     for seed in 0..20 {
-        let prefix = crashed(Keep::Prefix, seed);
+        let prefix = crashed(CrashRetention::Prefix, seed);
         assert!(prefix.is_sorted_by(|before, after| before >= after), "{prefix:?}");
     }
     let is_mixed =
-        |seed| !crashed(Keep::Subset, seed).is_sorted_by(|before, after| before >= after);
+        |seed| !crashed(CrashRetention::Subset, seed).is_sorted_by(|before, after| before >= after);
     assert!((0..20).any(is_mixed));
 }
 
@@ -87,9 +87,9 @@ fn a_process_that_dies_leaves_its_writes_to_a_later_loss_of_power() {
     let mut drive = drive(&dials);
     drive.submit(job(2, vec![write(0, 1, 8), DiskOp::Sync { file: FILE }]), None);
     drive.advance(at(200, &dials), DiskLane::Log);
-    drive.crash(Keep::All, &mut Xoshiro256::new(1));
+    drive.crash(CrashRetention::All, &mut Xoshiro256::new(1));
     assert_eq!(drive.model.content(FILE).expect("it is there"), [1; 8]);
-    drive.crash(Keep::Nothing, &mut Xoshiro256::new(1));
+    drive.crash(CrashRetention::Nothing, &mut Xoshiro256::new(1));
     assert!(drive.model.content(FILE).expect("it is there").is_empty());
 }
 
@@ -107,7 +107,7 @@ fn a_failed_sync_drops_the_pages_and_the_next_one_lies() {
     assert!(matches!(drive.advance(at(300, &dials), DiskLane::Log), Advance::Wait(_)));
     assert!(matches!(drive.advance(at(400, &dials), DiskLane::Log), Advance::Done { .. }));
     assert!(drive.model.content(FILE).expect("it is there").is_empty());
-    drive.crash(Keep::All, &mut Xoshiro256::new(1));
+    drive.crash(CrashRetention::All, &mut Xoshiro256::new(1));
     assert_eq!(drive.failure(), None);
 }
 
@@ -127,14 +127,14 @@ fn a_stuck_disk_goes_on_when_it_is_free() {
 
 #[test]
 fn a_full_disk_takes_what_lies_within_its_files_and_nothing_more() {
-    let dials = DiskDials { capacity_bytes: 1000, ..dials() };
+    let dials = DiskParams { capacity_bytes: 1000, ..dials() };
     let mut drive = drive(&dials);
     drive.submit(job(2, vec![write(0, 1, 900), write(100, 2, 800)]), None);
     assert!(matches!(drive.advance(at(200, &dials), DiskLane::Log), Advance::Done { .. }));
     drive.submit(job(3, vec![DiskOp::Create { file: DRAFT, len: 200 }]), None);
     assert!(matches!(drive.advance(at(200, &dials), DiskLane::Log), Advance::Failed { .. }));
     assert_eq!(drive.failure(), Some(Failure::Full));
-    drive.crash(Keep::All, &mut Xoshiro256::new(1));
+    drive.crash(CrashRetention::All, &mut Xoshiro256::new(1));
     drive.fill(at(400, &dials).now, 0);
     drive.submit(job(4, vec![write(0, 3, 900)]), None);
     assert!(matches!(drive.advance(at(300, &dials), DiskLane::Log), Advance::Done { .. }));
@@ -172,10 +172,10 @@ fn bytes_of_a_failed_sync_can_stay_until_the_kernel_forgets_them() {
             content.chunks(512).filter(|sector| sector[0] == 1).count()
         };
         assert_eq!(sectors(&drive), 8);
-        drive.crash(Keep::All, &mut Xoshiro256::new(seed));
+        drive.crash(CrashRetention::All, &mut Xoshiro256::new(seed));
         kept += sectors(&drive);
-        drive.crash(Keep::All, &mut Xoshiro256::new(seed));
-        drive.crash(Keep::Nothing, &mut Xoshiro256::new(seed));
+        drive.crash(CrashRetention::All, &mut Xoshiro256::new(seed));
+        drive.crash(CrashRetention::Nothing, &mut Xoshiro256::new(seed));
         reached += sectors(&drive);
     }
     assert!(reached > 40 && kept > reached + 20, "{reached} of {kept}");

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use synod_base::{MemberId, Time, Xoshiro256};
 use synod_record::{
-    DiskDials, EventId, Fate, FateOf, MessageKey, NodeId, Observation, Observer, Script, Violation,
-    What,
+    DiskParams, EventId, MessageFault, MessageKey, NodeId, Observation, Observer, Script,
+    ScriptedMessageFault, TraceEventKind, Violation,
 };
 use synod_replica::DiskLane;
 
@@ -99,7 +99,7 @@ pub(crate) struct Hub<'r, G: Guest> {
     pub(crate) now: Time,
     pub(crate) network: Network,
     /// As in the script, until they are healed.
-    pub(crate) disk: DiskDials,
+    pub(crate) disk: DiskParams,
     /// Members that clients may turn to.
     pub(crate) addresses: Vec<u32>,
     pub(crate) packets: Slab<InFlight<G>>,
@@ -141,7 +141,13 @@ impl<'r, G: Guest> Hub<'r, G> {
             script,
             keyed,
             now: Time::ZERO,
-            network: Network::new(keyed, script.network.clone(), &script.fates, members, clients),
+            network: Network::new(
+                keyed,
+                script.network.clone(),
+                &script.message_faults,
+                members,
+                clients,
+            ),
             disk: script.disk.clone(),
             addresses: Vec::new(),
             packets: Slab::new(),
@@ -167,7 +173,7 @@ impl<'r, G: Guest> Hub<'r, G> {
     }
 
     pub(crate) fn fail(&mut self, oracle: &'static str, nodes: Vec<NodeId>, what: String) {
-        self.violation.get_or_insert(Violation { oracle, what, nodes });
+        self.violation.get_or_insert(Violation { oracle, message: what, nodes });
     }
 
     pub(crate) fn at(&mut self, at: Time, happening: Happening) {
@@ -195,7 +201,7 @@ impl<'r, G: Guest> Hub<'r, G> {
         &mut self,
         node: NodeId,
         cause: Option<EventId>,
-        what: impl FnOnce() -> What,
+        what: impl FnOnce() -> TraceEventKind,
     ) -> Option<EventId> {
         self.tape.tell(self.now, node, cause, what)
     }
@@ -221,13 +227,17 @@ impl<'r, G: Guest> Hub<'r, G> {
         if self.tape.tells() {
             let label = G::label(&packet) + if is_damaged { ", damaged" } else { "" };
             let copy = label.clone();
-            sent = self.tell(from, cause, || What::Sent { to, message, label });
+            sent = self.tell(from, cause, || TraceEventKind::Sent { to, message, label });
             let after_us: Vec<u64> = sending.arrivals.iter().collect();
             if after_us.is_empty() {
                 let why = sending.why;
-                self.tell(to, sent, || What::Dropped { message, label: copy, why });
+                self.tell(to, sent, || TraceEventKind::Dropped {
+                    message,
+                    label: copy,
+                    reason: why,
+                });
             }
-            let fate = FateOf { message, fate: Fate::Arrives { after_us } };
+            let fate = ScriptedMessageFault { message, fault: MessageFault::Arrives { after_us } };
             self.tape.story().expect("it is told").fates.push(fate);
         }
         let mut arrivals = sending.arrivals.iter().peekable();

@@ -2,8 +2,8 @@ use std::time::Duration;
 
 use super::*;
 
-fn dials() -> NetworkDials {
-    NetworkDials {
+fn dials() -> NetworkParams {
+    NetworkParams {
         delay_min_us: 100,
         delay_mean_us: 50,
         loss_ppm: 0,
@@ -17,7 +17,7 @@ fn dials() -> NetworkDials {
     }
 }
 
-fn network(dials: NetworkDials, fates: &[FateOf]) -> Network {
+fn network(dials: NetworkParams, fates: &[ScriptedMessageFault]) -> Network {
     Network::new(Keyed::new(1), dials, fates, 5, 2)
 }
 
@@ -31,7 +31,7 @@ fn arrivals(sending: &Sending) -> Vec<u64> {
 
 #[test]
 fn a_fate_follows_from_the_name_of_the_message_alone() {
-    let dials = NetworkDials { loss_ppm: 300_000, duplicate_ppm: 300_000, ..dials() };
+    let dials = NetworkParams { loss_ppm: 300_000, duplicate_ppm: 300_000, ..dials() };
     let mut alone = network(dials.clone(), &[]);
     let alone: Vec<_> = (0..50).map(|_| arrivals(&alone.send(Time::ZERO, 1, 2, false))).collect();
     let mut busy = network(dials, &[]);
@@ -48,7 +48,7 @@ fn a_fate_follows_from_the_name_of_the_message_alone() {
 
 #[test]
 fn streams_are_neither_repeated_nor_replayed() {
-    let dials = NetworkDials { duplicate_ppm: 1_000_000, replay_ppm: 1_000_000, ..dials() };
+    let dials = NetworkParams { duplicate_ppm: 1_000_000, replay_ppm: 1_000_000, ..dials() };
     let mut network = network(dials, &[]);
     assert_eq!(arrivals(&network.send(Time::ZERO, CLIENTS, 1, true)).len(), 1);
     let repeated = arrivals(&network.send(Time::ZERO, CLIENTS, 1, false));
@@ -59,9 +59,9 @@ fn streams_are_neither_repeated_nor_replayed() {
 #[test]
 fn a_written_fate_beats_dials_and_cuts() {
     let message = MessageKey { from: 1, to: 2, number: 1 };
-    let fate = Fate::Arrives { after_us: vec![5, 6, 7, 8] };
-    let dials = NetworkDials { loss_ppm: 1_000_000, ..dials() };
-    let mut network = network(dials, &[FateOf { message, fate }]);
+    let fate = MessageFault::Arrives { after_us: vec![5, 6, 7, 8] };
+    let dials = NetworkParams { loss_ppm: 1_000_000, ..dials() };
+    let mut network = network(dials, &[ScriptedMessageFault { message, fault: fate }]);
     network.set_link(1, 2, LinkState::Cut, us(1000));
     assert!(arrivals(&network.send(Time::ZERO, 1, 2, false)).is_empty());
     assert_eq!(arrivals(&network.send(Time::ZERO, 1, 2, false)), [5, 6, 7, 8]);
@@ -70,7 +70,7 @@ fn a_written_fate_beats_dials_and_cuts() {
 
 #[test]
 fn links_fail_one_way_and_for_a_while() {
-    let mut network = network(NetworkDials { delay_mean_us: 0, ..dials() }, &[]);
+    let mut network = network(NetworkParams { delay_mean_us: 0, ..dials() }, &[]);
     network.set_link(1, 2, LinkState::Cut, us(1000));
     network.set_link(2, 3, LinkState::Clogged, us(1000));
     network.set_link(3, 1, LinkState::Slow { by_us: 33 }, us(1000));
@@ -100,7 +100,7 @@ fn a_partition_parts_its_groups_and_the_rest_and_spares_clients() {
 
 #[test]
 fn zones_lie_apart() {
-    let zones = NetworkDials {
+    let zones = NetworkParams {
         delay_mean_us: 0,
         zones: vec![0, 1, 1],
         client_zones: vec![1],

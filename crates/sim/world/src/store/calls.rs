@@ -10,10 +10,12 @@ use synod_keyspace::{
     Txn, TxnResponse,
 };
 use synod_record::{
-    Call, ClientId, Expecting, Key, LOCK_KEYS, NO_LEASE, Outcome, Read, Recorded, Serial, Span,
-    StreamKnown,
+    CallOutcome, ClientId, ExpectedStreamState, Key, KeyRead, KeySpan, LOCK_KEYS, NO_LEASE,
+    ObservedRecord, Serial, StoreCall, StreamCursors,
 };
-use synod_record::{key_name, key_named, query_of, record_of, revision_at, serial_in, value_of};
+use synod_record::{
+    build_record, decode_serial, encode_value, key_name, parse_key, revision_at, same_kind_query,
+};
 use synod_replica::MachineResponse;
 
 /// Where clients write.
@@ -32,7 +34,7 @@ pub(crate) enum Plan {
 /// What a client knows that decides how it calls.
 pub(crate) struct Knows<'a> {
     pub(crate) client: ClientId,
-    pub(crate) knowledge: &'a synod_record::Knowledge,
+    pub(crate) knowledge: &'a synod_record::ClientKnowledge,
     /// The store's id of the call's lease.
     pub(crate) lease: Option<LeaseId>,
     /// The create revision of the lock that the client holds, as far as it knows.
@@ -40,12 +42,12 @@ pub(crate) struct Knows<'a> {
 }
 
 /// How a call is asked; why it can't be.
-pub(crate) fn plan(call: &Call, knows: &Knows<'_>) -> Result<Plan, &'static str> {
+pub(crate) fn plan(call: &StoreCall, knows: &Knows<'_>) -> Result<Plan, &'static str> {
     let no_lease = "the client has no such lease";
-    let known = knows.knowledge.streams().about(call);
+    let known = knows.knowledge.streams().cursors_for(call);
     Ok(match *call {
-        Call::Append { stream, serial, count, expect, is_once } => {
-            let record = |nth| record_of(stream, (serial, nth), knows.client, is_once);
+        StoreCall::Append { stream, serial, count, expect, is_once } => {
+            let record = |nth| build_record(stream, (serial, nth), knows.client, is_once);
             txn(Txn::new(vec![Op::Append(Append {
                 keyspace: KEYSPACE,
                 stream: key_name(stream).as_str().into(),
@@ -53,18 +55,18 @@ pub(crate) fn plan(call: &Call, knows: &Knows<'_>) -> Result<Plan, &'static str>
                 records: (0..count).map(record).collect(),
             })]))
         }
-        Call::Attach { key, id, serial } => {
+        StoreCall::Attach { key, id, serial } => {
             let put = put(LOCK_KEYS + key, serial, knows.client);
             txn(Txn::new(vec![Op::Put(put.with_lease(LeaseId::new(id.into())))]))
         }
-        Call::CompareAndPut { key, serial } => {
-            let check = match knows.knowledge.found(key) {
+        StoreCall::CompareAndPut { key, serial } => {
+            let check = match knows.knowledge.last_seen(key) {
                 Some(found) => KeyCheck::ModRevision(CompareOp::Equal, found.mod_revision),
                 None => KeyCheck::CreateRevision(CompareOp::Equal, Revision::ZERO),
             };
             conditional(key, check, Op::Put(put(key, serial, knows.client)))
         }
-        Call::Compact { keep } => {
+        StoreCall::Compact { keep } => {
             let newest = knows.knowledge.newest().get();
             let revision = Revision::new(newest.saturating_sub(keep));
             if revision == Revision::ZERO {
@@ -72,82 +74,84 @@ pub(crate) fn plan(call: &Call, knows: &Knows<'_>) -> Result<Plan, &'static str>
             }
             propose(Command::Compact { keyspace: KEYSPACE, revision })
         }
-        Call::Delete { key } => txn(Txn::new(vec![delete(key), count(key)])),
-        Call::DeleteSpan { span } => {
+        StoreCall::Delete { key } => txn(Txn::new(vec![delete(key), count(key)])),
+        StoreCall::DeleteSpan { span } => {
             let delete = Op::Delete(DeleteRange::new(KEYSPACE, range_of(span)));
             txn(Txn::new(vec![delete, count(span.start)]))
         }
-        Call::Get { key, linearizable } => {
+        StoreCall::Get { key, linearizable } => {
             Plan::Read(RangeRequest::new(KEYSPACE, KeyRange::key(&*key_name(key))), linearizable)
         }
-        Call::GetAll { linearizable } => {
+        StoreCall::GetAll { linearizable } => {
             Plan::Read(RangeRequest::new(KEYSPACE, KeyRange::all()), linearizable)
         }
-        Call::GetSpan { span, offset, limit, linearizable } => {
+        StoreCall::GetSpan { span, offset, limit, linearizable } => {
             let revision = offset.map(|offset| revision_at(knows.knowledge.newest(), offset));
             let whole = RangeRequest::new(KEYSPACE, range_of(span));
             Plan::Read(RangeRequest { revision, limit, ..whole }, linearizable)
         }
-        Call::LeaseBreak { id, key, holder, serial } => {
-            break_lease(LeaseId::new(id.into()), LOCK_KEYS + key, &value_of(serial, holder))
+        StoreCall::LeaseBreak { id, key, holder, serial } => {
+            break_lease(LeaseId::new(id.into()), LOCK_KEYS + key, &encode_value(serial, holder))
         }
-        Call::LeaseClaim { id, ttl_ms } => {
+        StoreCall::LeaseClaim { id, ttl_ms } => {
             let ttl = Duration::from_millis(ttl_ms);
             propose(Command::LeaseGrant { id: LeaseId::new(id.into()), ttl })
         }
-        Call::LeaseGrant { ttl_ms, .. } => {
+        StoreCall::LeaseGrant { ttl_ms, .. } => {
             let ttl = Duration::from_millis(ttl_ms);
             propose(Command::LeaseGrant { id: LeaseId::new(0), ttl })
         }
-        Call::LeaseKeepAlive { .. } => Plan::KeepAlive(knows.lease.ok_or(no_lease)?),
-        Call::LeaseRevoke { .. } => {
+        StoreCall::LeaseKeepAlive { .. } => Plan::KeepAlive(knows.lease.ok_or(no_lease)?),
+        StoreCall::LeaseRevoke { .. } => {
             propose(Command::LeaseRevoke { id: knows.lease.ok_or(no_lease)? })
         }
-        Call::Lock { key, serial, .. } => {
+        StoreCall::Lock { key, serial, .. } => {
             let key = LOCK_KEYS + key;
             let put = put(key, serial, knows.client).with_lease(knows.lease.ok_or(no_lease)?);
             conditional(key, KeyCheck::Absent, Op::Put(put))
         }
-        Call::Put { key, serial } => txn(Txn::new(vec![Op::Put(put(key, serial, knows.client))])),
-        Call::PutBoth { first, second, serial } => txn(Txn::new(vec![
+        StoreCall::Put { key, serial } => {
+            txn(Txn::new(vec![Op::Put(put(key, serial, knows.client))]))
+        }
+        StoreCall::PutBoth { first, second, serial } => txn(Txn::new(vec![
             Op::Put(put(first, serial, knows.client)),
             Op::Put(put(second, serial, knows.client)),
         ])),
-        Call::PutIfSpan { span, key, serial } => {
+        StoreCall::PutIfSpan { span, key, serial } => {
             let check = KeyCheck::ModRevision(CompareOp::Less, knows.knowledge.newest().next());
             let compares = vec![Compare { keyspace: KEYSPACE, range: range_of(span), check }];
             let then = vec![Op::Put(put(key, serial, knows.client))];
             txn(Txn { compares, then, otherwise: vec![count(key)] })
         }
-        Call::ReadBack { stream, bytes_max, linearizable } => {
-            let pick = match known.back {
+        StoreCall::ReadBack { stream, bytes_max, linearizable } => {
+            let pick = match known.backward {
                 Position::ZERO => RecordSelector::Last(key_name(stream).as_str().into()),
                 back => RecordSelector::BackwardFrom(back),
             };
             read_records(pick, bytes_max, linearizable)
         }
-        Call::ReadOn { bytes_max, linearizable } => {
-            read_records(RecordSelector::After(known.read), bytes_max, linearizable)
+        StoreCall::ReadOn { bytes_max, linearizable } => {
+            read_records(RecordSelector::After(known.read_position), bytes_max, linearizable)
         }
-        Call::ReadStream { stream, bytes_max, linearizable } => {
+        StoreCall::ReadStream { stream, bytes_max, linearizable } => {
             let stream = key_name(stream).as_str().into();
             read_records(
-                RecordSelector::Stream { stream, after: known.on },
+                RecordSelector::Stream { stream, after: known.forward },
                 bytes_max,
                 linearizable,
             )
         }
-        Call::Unlock { key } => {
+        StoreCall::Unlock { key } => {
             let token = knows.lock.ok_or("the client does not hold the lock")?;
             let key = LOCK_KEYS + key;
             let held = KeyCheck::CreateRevision(CompareOp::Equal, token);
             conditional(key, held, delete(key))
         }
-        Call::Watch { .. } => Plan::Watch,
+        StoreCall::Watch { .. } => Plan::Watch,
     })
 }
 
-pub(crate) fn range_of(span: Span) -> KeyRange {
+pub(crate) fn range_of(span: KeySpan) -> KeyRange {
     KeyRange::Span(key_name(span.start).as_str().into(), key_name(span.end).as_str().into())
 }
 
@@ -160,17 +164,18 @@ fn break_lease(id: LeaseId, key: Key, value: &[u8]) -> Plan {
 }
 
 fn expected(
-    expect: Expecting,
+    expect: ExpectedStreamState,
     (stream, serial): (Key, Serial),
-    known: StreamKnown,
+    known: StreamCursors,
 ) -> AppendCondition {
     match expect {
-        Expecting::Anything => AppendCondition::Any,
-        Expecting::New => AppendCondition::New,
-        Expecting::NoneLike => {
-            AppendCondition::Unmatched { query: query_of(stream, serial), after: known.read }
-        }
-        Expecting::Revision => AppendCondition::Revision(known.revision),
+        ExpectedStreamState::Anything => AppendCondition::Any,
+        ExpectedStreamState::New => AppendCondition::New,
+        ExpectedStreamState::NoneLike => AppendCondition::Unmatched {
+            query: same_kind_query(stream, serial),
+            after: known.read_position,
+        },
+        ExpectedStreamState::Revision => AppendCondition::Revision(known.revision),
     }
 }
 
@@ -195,7 +200,7 @@ fn conditional(key: Key, check: KeyCheck, then: Op) -> Plan {
 }
 
 fn put(key: Key, serial: Serial, client: ClientId) -> Put {
-    Put::new(KEYSPACE, &*key_name(key), &value_of(serial, client))
+    Put::new(KEYSPACE, &*key_name(key), &encode_value(serial, client))
 }
 
 fn delete(key: Key) -> Op {
@@ -209,49 +214,50 @@ fn count(key: Key) -> Op {
 }
 
 /// What an answer says of a call.
-pub(crate) fn outcome(call: &Call, answer: MachineResponse) -> Outcome {
+pub(crate) fn outcome(call: &StoreCall, answer: MachineResponse) -> CallOutcome {
     use synod_keyspace::CommandOutcome as Done;
 
     match answer {
         MachineResponse::Applied(ApplyEffects { outcome, .. }) => match outcome {
-            Done::Compacted => Outcome::Written {
+            Done::Compacted => CallOutcome::Written {
                 // The caller puts in what it asked for.
                 revision: Revision::ZERO,
                 succeeded: true,
                 found: None,
             },
             Done::LeaseGranted(lease) => {
-                Outcome::Lease { id: lease.id.get(), ttl_ms: millis(lease.ttl) }
+                CallOutcome::Lease { id: lease.id.get(), ttl_ms: millis(lease.ttl) }
             }
-            Done::LeaseRevoked(lease) => Outcome::Lease { id: lease.get(), ttl_ms: 0 },
-            Done::Noop => Outcome::Failed("the lease holds something else"),
+            Done::LeaseRevoked(lease) => CallOutcome::Lease { id: lease.get(), ttl_ms: 0 },
+            Done::Noop => CallOutcome::Failed("the lease holds something else"),
             Done::Txn(response) => match response.responses.first() {
                 Some(OpResponse::Append { revision, positions }) => {
-                    Outcome::Appended { revision: *revision, positions: positions.clone() }
+                    CallOutcome::Appended { revision: *revision, positions: positions.clone() }
                 }
                 _ => written(call, &response),
             },
-            _ => Outcome::Failed("an answer to something else"),
+            _ => CallOutcome::Failed("an answer to something else"),
         },
         MachineResponse::Lease(status) => {
-            Outcome::Lease { id: status.lease.get(), ttl_ms: millis(status.remaining) }
+            CallOutcome::Lease { id: status.lease.get(), ttl_ms: millis(status.remaining) }
         }
         MachineResponse::Range(RangeResponse { kvs, revision, .. }) => {
             let reads = kvs.iter().filter_map(|kv| read_of(kv)).collect();
-            Outcome::Seen { revision, reads }
+            CallOutcome::Seen { revision, reads }
         }
         MachineResponse::Records { records, next, .. } => {
-            let records = records.iter().map(|record| Recorded::of(record)).collect();
-            Outcome::Records { records, next }
+            let records =
+                records.iter().map(|record| ObservedRecord::from_appended(record)).collect();
+            CallOutcome::Records { records, next }
         }
         MachineResponse::WatchOpened { start } => {
-            Outcome::Written { revision: start, succeeded: true, found: None }
+            CallOutcome::Written { revision: start, succeeded: true, found: None }
         }
-        _ => Outcome::Failed("an answer to something else"),
+        _ => CallOutcome::Failed("an answer to something else"),
     }
 }
 
-fn written(call: &Call, response: &TxnResponse) -> Outcome {
+fn written(call: &StoreCall, response: &TxnResponse) -> CallOutcome {
     let mut revision = Revision::ZERO;
     let mut found = None;
     let mut deleted = None;
@@ -268,17 +274,17 @@ fn written(call: &Call, response: &TxnResponse) -> Outcome {
     let changed = response.changed.iter().find(|(keyspace, _)| *keyspace == KEYSPACE);
     let revision = changed.map_or(revision, |(_, revision)| *revision);
     let succeeded = match call {
-        Call::Delete { .. } | Call::DeleteSpan { .. } => deleted == Some(true),
+        StoreCall::Delete { .. } | StoreCall::DeleteSpan { .. } => deleted == Some(true),
         _ => response.succeeded && deleted != Some(false),
     };
-    Outcome::Written { revision, succeeded, found }
+    CallOutcome::Written { revision, succeeded, found }
 }
 
 /// What a version of a key says to clients; `None` for a key that none of them wrote.
-pub(crate) fn read_of(kv: &KeyValue) -> Option<Read> {
-    Some(Read {
-        key: key_named(&kv.key)?,
-        serial: serial_in(&kv.value)?,
+pub(crate) fn read_of(kv: &KeyValue) -> Option<KeyRead> {
+    Some(KeyRead {
+        key: parse_key(&kv.key)?,
+        serial: decode_serial(&kv.value)?,
         mod_revision: kv.mod_revision,
         create_revision: kv.create_revision,
     })

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use synod_base::{ClientId, LeaseId, Revision, Time};
-use synod_record::{Call, Expecting, Key, Knowledge, LeaseName, OpId, Outcome};
+use synod_record::{
+    CallOutcome, ClientKnowledge, ExpectedStreamState, Key, LeaseName, OpId, StoreCall,
+};
 
 use super::calls::Plan;
 use super::watching::Watching;
@@ -18,7 +20,7 @@ pub(crate) struct Client {
     pub(crate) number: u64,
     /// The member that it takes for the leader.
     pub(crate) leader: u32,
-    pub(crate) knowledge: Knowledge,
+    pub(crate) knowledge: ClientKnowledge,
     pub(crate) leases: BTreeMap<LeaseName, LeaseId>,
     pub(crate) locks: BTreeMap<Key, Revision>,
     pub(crate) watching: Option<Watching>,
@@ -27,7 +29,7 @@ pub(crate) struct Client {
 #[derive(Debug)]
 pub(crate) struct UnderWay {
     pub(crate) op: OpId,
-    pub(crate) call: Call,
+    pub(crate) call: StoreCall,
     pub(crate) retries: bool,
     pub(crate) plan: Plan,
     /// The number under which it was asked last, or waits for its turn.
@@ -59,7 +61,9 @@ impl UnderWay {
     /// a second try is refused by who expects them to be new.
     pub(crate) fn needs_session(&self) -> bool {
         let has_names = match self.call {
-            Call::Append { is_once, expect, .. } => is_once && expect != Expecting::New,
+            StoreCall::Append { is_once, expect, .. } => {
+                is_once && expect != ExpectedStreamState::New
+            }
             _ => false,
         };
         self.retries && !has_names
@@ -68,19 +72,22 @@ impl UnderWay {
 
 impl Client {
     /// Learns from the outcome of a call.
-    pub(crate) fn learn(&mut self, call: &Call, outcome: &Outcome) {
-        self.knowledge.learn(call, outcome);
+    pub(crate) fn learn(&mut self, call: &StoreCall, outcome: &CallOutcome) {
+        self.knowledge.record(call, outcome);
         match (call, outcome) {
             (
-                Call::LeaseClaim { id: lease, .. } | Call::LeaseGrant { lease, .. },
-                Outcome::Lease { id, .. },
+                StoreCall::LeaseClaim { id: lease, .. } | StoreCall::LeaseGrant { lease, .. },
+                CallOutcome::Lease { id, .. },
             ) => {
                 self.leases.insert(*lease, LeaseId::new(*id));
             }
-            (Call::Lock { key, .. }, Outcome::Written { revision, succeeded: true, .. }) => {
+            (
+                StoreCall::Lock { key, .. },
+                CallOutcome::Written { revision, succeeded: true, .. },
+            ) => {
                 self.locks.insert(*key, *revision);
             }
-            (Call::Unlock { key }, Outcome::Written { .. }) => {
+            (StoreCall::Unlock { key }, CallOutcome::Written { .. }) => {
                 self.locks.remove(key);
             }
             _ => {}

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use synod_base::{ClientId, Revision};
 use synod_keyspace::Command;
-use synod_record::{Call, NodeId, Observation, OpId, Outcome, Script, What};
+use synod_record::{CallOutcome, NodeId, Observation, OpId, Script, StoreCall, TraceEventKind};
 use synod_replica::{Error, MachineResponse};
 
 use super::Store;
@@ -41,23 +41,23 @@ impl Clients<Store> for StoreClients {
         Self { clients, timeout_us: script.tuning.client_timeout_us.max(1000) }
     }
 
-    fn on_call(&mut self, hub: &mut StoreHub<'_>, op: OpId, call: &Call, retries: bool) {
+    fn on_call(&mut self, hub: &mut StoreHub<'_>, op: OpId, call: &StoreCall, retries: bool) {
         let place = usize::try_from(op.0).expect("a place in the script");
-        let client = CLIENTS + hub.script.calls[place].what.client;
-        hub.tell(client, None, || What::Invoked { label: super::labels::call(call) });
+        let client = CLIENTS + hub.script.calls[place].item.client;
+        hub.tell(client, None, || TraceEventKind::Invoked { label: super::labels::call(call) });
         hub.observe(&Observation::Invoked { client: client - CLIENTS, op, call });
         let me = self.client(client);
         let knows = Knows {
             client: client - CLIENTS,
             knowledge: &me.knowledge,
             lease: match call {
-                Call::LeaseKeepAlive { lease }
-                | Call::LeaseRevoke { lease }
-                | Call::Lock { lease, .. } => me.leases.get(lease).copied(),
+                StoreCall::LeaseKeepAlive { lease }
+                | StoreCall::LeaseRevoke { lease }
+                | StoreCall::Lock { lease, .. } => me.leases.get(lease).copied(),
                 _ => None,
             },
             lock: match call {
-                Call::Unlock { key } => me.locks.get(key).copied(),
+                StoreCall::Unlock { key } => me.locks.get(key).copied(),
                 _ => None,
             },
         };
@@ -68,7 +68,7 @@ impl Clients<Store> for StoreClients {
             op,
             call: call.clone(),
             // A watch is always resumed; that is what it is.
-            retries: retries || matches!(call, Call::Watch { .. }),
+            retries: retries || matches!(call, StoreCall::Watch { .. }),
             plan: planned.clone().unwrap_or(Plan::Watch),
             number: 0,
             sequence: 0,
@@ -78,8 +78,8 @@ impl Clients<Store> for StoreClients {
             until,
         });
         match (planned, call) {
-            (Err(why), _) => self.end(hub, client, &Outcome::Failed(why)),
-            (Ok(Plan::Watch), Call::Watch { credit, span }) => {
+            (Err(why), _) => self.end(hub, client, &CallOutcome::Failed(why)),
+            (Ok(Plan::Watch), StoreCall::Watch { credit, span }) => {
                 self.begin_watch(hub, client, *credit, *span);
             }
             (Ok(_), _) => self.attempt(hub, client),
@@ -117,9 +117,9 @@ impl Clients<Store> for StoreClients {
             return self.attempt(hub, client);
         }
         let outcome = if call.unanswered == 0 {
-            Outcome::Failed("no member served it in time")
+            CallOutcome::Failed("no member served it in time")
         } else {
-            Outcome::Unknown
+            CallOutcome::Unknown
         };
         self.end(hub, client, &outcome);
     }
@@ -241,7 +241,7 @@ impl StoreClients {
         let error = match result {
             Ok(answer) => {
                 let mut outcome = outcome(&call.call, answer);
-                if let (Plan::Propose(command), Outcome::Written { revision, .. }) =
+                if let (Plan::Propose(command), CallOutcome::Written { revision, .. }) =
                     (&call.plan, &mut outcome)
                     && let Command::Compact { revision: compacted, .. } = **command
                 {
@@ -256,13 +256,13 @@ impl StoreClients {
                 me.session = None;
                 call.sequence = 0;
                 if call.unanswered > 1 {
-                    return self.end(hub, client, &Outcome::Unknown);
+                    return self.end(hub, client, &CallOutcome::Unknown);
                 }
                 call.unanswered = 0;
                 self.attempt(hub, client);
             }
             Error::Rejected(synod_keyspace::Error::ResponseEvicted { .. }) => {
-                self.end(hub, client, &Outcome::Unknown);
+                self.end(hub, client, &CallOutcome::Unknown);
             }
             // Members of the last release are still there, or this one has not heard that they are gone.
             Error::Rejected(synod_keyspace::Error::FeatureLevel { .. }) => {
@@ -270,12 +270,12 @@ impl StoreClients {
                 self.again_after(hub, client, from, None);
             }
             Error::Rejected(error) => {
-                self.end(hub, client, &Outcome::Failed(refusal(&error)));
+                self.end(hub, client, &CallOutcome::Failed(refusal(&error)));
             }
             Error::TooLarge { .. } => {
-                self.end(hub, client, &Outcome::Failed("the request is too large"));
+                self.end(hub, client, &CallOutcome::Failed("the request is too large"));
             }
-            Error::Unknown { .. } if !call.retries => self.end(hub, client, &Outcome::Unknown),
+            Error::Unknown { .. } if !call.retries => self.end(hub, client, &CallOutcome::Unknown),
             Error::Unknown { .. } => self.again_after(hub, client, from, None),
             // Nothing was done by this attempt.
             error => {
@@ -315,18 +315,20 @@ impl StoreClients {
         hub.after_us(us, Happening::ClientTimer { client, timer });
     }
 
-    pub(crate) fn end(&mut self, hub: &mut StoreHub<'_>, client: NodeId, outcome: &Outcome) {
+    pub(crate) fn end(&mut self, hub: &mut StoreHub<'_>, client: NodeId, outcome: &CallOutcome) {
         let me = self.client(client);
         let Some(call) = me.under_way.take() else { return };
         me.learn(&call.call, outcome);
         hub.stats.calls += 1;
         match outcome {
-            Outcome::Unknown => hub.stats.unknown += 1,
-            Outcome::Failed(_) => hub.stats.failed += 1,
+            CallOutcome::Unknown => hub.stats.unknown += 1,
+            CallOutcome::Failed(_) => hub.stats.failed += 1,
             _ => {}
         }
         hub.tape.fold(u64::from(client) << 32 ^ call.op.0);
-        hub.tell(client, None, || What::Returned { label: super::labels::outcome(outcome) });
+        hub.tell(client, None, || TraceEventKind::Returned {
+            label: super::labels::outcome(outcome),
+        });
         let (client, op) = (client - CLIENTS, call.op);
         hub.observe(&Observation::Returned { client, op, outcome });
     }

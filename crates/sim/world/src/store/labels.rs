@@ -3,7 +3,10 @@
 use synod_base::LogPosition;
 use synod_keyspace::{Command, Op, RecordSelector, Txn};
 use synod_raft::{AppendOutcome, MessageBody, RaftMessage};
-use synod_record::{Call, Expecting, LOCK_KEYS, Outcome, Read, Recorded, key_name, serial_in};
+use synod_record::{
+    CallOutcome, ExpectedStreamState, KeyRead, LOCK_KEYS, ObservedRecord, StoreCall, decode_serial,
+    key_name,
+};
 
 use super::Store;
 use super::wire::{Asking, Telling};
@@ -233,7 +236,7 @@ fn txn_label(txn: &Txn) -> String {
         },
         Op::Put(put) => {
             let value = match &put.value {
-                synod_keyspace::ValueChange::Set(value) => serial_in(value),
+                synod_keyspace::ValueChange::Set(value) => decode_serial(value),
                 synod_keyspace::ValueChange::Keep => None,
             };
             let key = String::from_utf8_lossy(&put.key).into_owned();
@@ -245,79 +248,88 @@ fn txn_label(txn: &Txn) -> String {
 }
 
 /// A call in a few words.
-pub(crate) fn call(call: &Call) -> String {
+pub(crate) fn call(call: &StoreCall) -> String {
     let how = |linearizable: bool| if linearizable { "get" } else { "stale get" };
     match call {
-        Call::Append { stream, serial, count, expect, is_once } => {
+        StoreCall::Append { stream, serial, count, expect, is_once } => {
             let once = if *is_once { " once" } else { "" };
             let condition = match expect {
-                Expecting::Anything => "",
-                Expecting::New => " if new",
-                Expecting::NoneLike => " if none like it came",
-                Expecting::Revision => " if nothing came",
+                ExpectedStreamState::Anything => "",
+                ExpectedStreamState::New => " if new",
+                ExpectedStreamState::NoneLike => " if none like it came",
+                ExpectedStreamState::Revision => " if nothing came",
             };
             format!("append {count} #{serial} to {}{once}{condition}", key_name(*stream))
         }
-        Call::Attach { key, id, serial } => {
+        StoreCall::Attach { key, id, serial } => {
             format!("put {}=#{serial} under lease {id}", key_name(LOCK_KEYS + key))
         }
-        Call::CompareAndPut { key, serial } => {
+        StoreCall::CompareAndPut { key, serial } => {
             format!("put {}=#{serial} if unchanged", key_name(*key))
         }
-        Call::Compact { keep } => format!("compact, keep {keep}"),
-        Call::Delete { key } => format!("delete {}", key_name(*key)),
-        Call::DeleteSpan { span } => format!("delete {span}"),
-        Call::Get { key, linearizable } => format!("{} {}", how(*linearizable), key_name(*key)),
-        Call::GetAll { linearizable } => format!("{} all", how(*linearizable)),
-        Call::GetSpan { span, offset, limit, linearizable } => {
+        StoreCall::Compact { keep } => format!("compact, keep {keep}"),
+        StoreCall::Delete { key } => format!("delete {}", key_name(*key)),
+        StoreCall::DeleteSpan { span } => format!("delete {span}"),
+        StoreCall::Get { key, linearizable } => {
+            format!("{} {}", how(*linearizable), key_name(*key))
+        }
+        StoreCall::GetAll { linearizable } => format!("{} all", how(*linearizable)),
+        StoreCall::GetSpan { span, offset, limit, linearizable } => {
             let at = offset.map_or(String::new(), |offset| format!(" at {offset:+}"));
             let limit = limit.map_or(String::new(), |limit| format!(", first {limit}"));
             format!("{} {span}{at}{limit}", how(*linearizable))
         }
-        Call::LeaseBreak { id, serial, .. } => format!("revoke lease {id} if it holds #{serial}"),
-        Call::LeaseClaim { id, ttl_ms } => format!("claim lease {id} {ttl_ms} ms"),
-        Call::LeaseGrant { lease, ttl_ms } => format!("grant lease {lease} {ttl_ms} ms"),
-        Call::LeaseKeepAlive { lease } => format!("keep lease {lease}"),
-        Call::LeaseRevoke { lease } => format!("revoke lease {lease}"),
-        Call::Lock { key, serial, .. } => format!("take {} #{serial}", key_name(LOCK_KEYS + key)),
-        Call::Put { key, serial } => format!("put {}=#{serial}", key_name(*key)),
-        Call::PutBoth { first, second, serial } => {
+        StoreCall::LeaseBreak { id, serial, .. } => {
+            format!("revoke lease {id} if it holds #{serial}")
+        }
+        StoreCall::LeaseClaim { id, ttl_ms } => format!("claim lease {id} {ttl_ms} ms"),
+        StoreCall::LeaseGrant { lease, ttl_ms } => format!("grant lease {lease} {ttl_ms} ms"),
+        StoreCall::LeaseKeepAlive { lease } => format!("keep lease {lease}"),
+        StoreCall::LeaseRevoke { lease } => format!("revoke lease {lease}"),
+        StoreCall::Lock { key, serial, .. } => {
+            format!("take {} #{serial}", key_name(LOCK_KEYS + key))
+        }
+        StoreCall::Put { key, serial } => format!("put {}=#{serial}", key_name(*key)),
+        StoreCall::PutBoth { first, second, serial } => {
             format!("put {}, {}=#{serial}", key_name(*first), key_name(*second))
         }
-        Call::PutIfSpan { span, key, serial } => {
+        StoreCall::PutIfSpan { span, key, serial } => {
             format!("put {}=#{serial} if {span} is unchanged", key_name(*key))
         }
-        Call::ReadBack { stream, .. } => format!("records of {} back", key_name(*stream)),
-        Call::ReadStream { stream, .. } => format!("more records of {}", key_name(*stream)),
-        Call::ReadOn { .. } => "more records".into(),
-        Call::Unlock { key } => format!("free {}", key_name(LOCK_KEYS + key)),
-        Call::Watch { credit, span: None } => format!("watch, {credit} at a time"),
-        Call::Watch { credit, span: Some(span) } => format!("watch {span}, {credit} at a time"),
+        StoreCall::ReadBack { stream, .. } => format!("records of {} back", key_name(*stream)),
+        StoreCall::ReadStream { stream, .. } => format!("more records of {}", key_name(*stream)),
+        StoreCall::ReadOn { .. } => "more records".into(),
+        StoreCall::Unlock { key } => format!("free {}", key_name(LOCK_KEYS + key)),
+        StoreCall::Watch { credit, span: None } => format!("watch, {credit} at a time"),
+        StoreCall::Watch { credit, span: Some(span) } => {
+            format!("watch {span}, {credit} at a time")
+        }
     }
 }
 
 /// An outcome in a few words.
-pub(crate) fn outcome(outcome: &Outcome) -> String {
-    let read = |read: &Read| format!("{}=#{}", key_name(read.key), read.serial);
+pub(crate) fn outcome(outcome: &CallOutcome) -> String {
+    let read = |read: &KeyRead| format!("{}=#{}", key_name(read.key), read.serial);
     match outcome {
-        Outcome::Appended { revision, positions } => {
+        CallOutcome::Appended { revision, positions } => {
             let positions = positions.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
             format!("stored at {positions}, revision {revision}")
         }
-        Outcome::Failed(why) => format!("failed: {why}"),
-        Outcome::Lease { id, ttl_ms } => format!("lease {id:x} {ttl_ms} ms"),
-        Outcome::Records { records, next } => {
-            let record = |record: &Recorded| format!("{}:#{}", record.position, record.serial);
+        CallOutcome::Failed(why) => format!("failed: {why}"),
+        CallOutcome::Lease { id, ttl_ms } => format!("lease {id:x} {ttl_ms} ms"),
+        CallOutcome::Records { records, next } => {
+            let record =
+                |record: &ObservedRecord| format!("{}:#{}", record.position, record.serial);
             let records = records.iter().map(record).collect::<Vec<_>>().join(" ");
             format!("[{records}], then {next}")
         }
-        Outcome::Seen { revision, reads } => {
+        CallOutcome::Seen { revision, reads } => {
             let reads = reads.iter().map(read).collect::<Vec<_>>().join(" ");
             format!("[{reads}] at {revision}")
         }
-        Outcome::Unknown => "unknown".into(),
-        Outcome::Written { revision, succeeded: true, .. } => format!("done at {revision}"),
-        Outcome::Written { revision, found, .. } => {
+        CallOutcome::Unknown => "unknown".into(),
+        CallOutcome::Written { revision, succeeded: true, .. } => format!("done at {revision}"),
+        CallOutcome::Written { revision, found, .. } => {
             let found = found.as_ref().map_or("absent".into(), read);
             format!("not so: {found} at {revision}")
         }

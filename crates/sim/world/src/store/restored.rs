@@ -6,7 +6,7 @@ use std::time::Duration;
 use synod_base::{ClusterId, MemberId, Revision, Time};
 use synod_keyspace::{KeyRange, RangeRequest};
 use synod_raft::Membership;
-use synod_record::{EndFile, Script, Successor};
+use synod_record::{FileEndState, Script, Successor};
 use synod_replica::{
     Backup, BootstrapConfig, Replica, SalvageError, SalvagedBackup, StoreIdentity, salvage,
     snapshot_records,
@@ -21,7 +21,10 @@ const REVISIONS_SKIPPED: u64 = 1 << 40;
 
 /// The files of records of a member that begins with the newest snapshot on a disk, as a backup has it. Nothing
 /// when there is no snapshot.
-pub(super) fn restored(disk: &ModelDisk, script: &Script) -> Option<Result<Vec<EndFile>, String>> {
+pub(super) fn restored(
+    disk: &ModelDisk,
+    script: &Script,
+) -> Option<Result<Vec<FileEndState>, String>> {
     let begun = newest_backup(disk)?.and_then(|backup| begin(backup, script));
     Some(begun.map(|(replica, disk)| {
         replica.record_files().map(|(name, len)| end_file(&disk, name, len, true)).collect()

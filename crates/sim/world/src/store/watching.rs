@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use synod_base::Revision;
 use synod_keyspace::Event;
-use synod_record::{Call, NodeId, Observation, Outcome, Span};
+use synod_record::{CallOutcome, KeySpan, NodeId, Observation, StoreCall};
 use synod_replica::{Error, MachineResponse};
 
 use super::Store;
@@ -25,7 +25,7 @@ pub(crate) struct Watching {
     pub(crate) member: u32,
     pub(crate) credit: u32,
     /// `None` for all keys.
-    pub(crate) span: Option<Span>,
+    pub(crate) span: Option<KeySpan>,
     /// The first revision that is still to come; zero for a watch from now on that does not run yet.
     pub(crate) from: Revision,
     pub(crate) is_open: bool,
@@ -107,7 +107,7 @@ impl StoreClients {
         hub: &mut Hub<'_, Store>,
         client: NodeId,
         credit: u32,
-        span: Option<Span>,
+        span: Option<KeySpan>,
     ) {
         let timeout_us = self.timeout_us;
         let me = self.client(client);
@@ -256,8 +256,8 @@ impl StoreClients {
 
     fn end_watch_call(&mut self, hub: &mut Hub<'_, Store>, client: NodeId, start: Revision) {
         let call = self.client(client).under_way.as_ref().map(|call| &call.call);
-        if matches!(call, Some(Call::Watch { .. })) {
-            let outcome = Outcome::Written { revision: start, succeeded: true, found: None };
+        if matches!(call, Some(StoreCall::Watch { .. })) {
+            let outcome = CallOutcome::Written { revision: start, succeeded: true, found: None };
             self.end(hub, client, &outcome);
         }
     }

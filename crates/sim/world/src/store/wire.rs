@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use synod_base::{ClientId, LeaseId, Revision};
 use synod_keyspace::{Command, Event, RangeRequest, RecordSelector};
-use synod_record::Span;
+use synod_record::KeySpan;
 use synod_replica::{Error, MachineResponse};
 
 /// Something that a client asks. The number is the client's own, one for each time that it asks.
@@ -43,7 +43,7 @@ pub(crate) enum Asking {
     Watch {
         from: Revision,
         credit: u32,
-        span: Option<Span>,
+        span: Option<KeySpan>,
     },
 }
 

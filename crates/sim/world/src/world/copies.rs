@@ -17,7 +17,7 @@ use synod_peer_identity::{
     RollbackDetector,
 };
 use synod_raft::{Membership, Raft};
-use synod_record::{Fault, Keep, Observation, Script, What};
+use synod_record::{CrashRetention, Fault, Observation, Script, TraceEventKind};
 use synod_wal::ModelDisk;
 
 use crate::guest::{Effect, Guest, Take};
@@ -69,7 +69,7 @@ struct Witness {
 
 impl Notebooks {
     pub(crate) fn new(script: &Script, members_max: usize) -> Self {
-        let is_needed = script.faults.iter().any(|timed| needs_notes(&timed.what));
+        let is_needed = script.faults.iter().any(|timed| needs_notes(&timed.item));
         Self((0..if is_needed { members_max } else { 0 }).map(|_| Notebook::default()).collect())
     }
 
@@ -241,7 +241,9 @@ impl<G: Guest> World<'_, G> {
             }
             if self.sight(number, other, CLONE) == CloneCheck::RejectedClone {
                 self.notebooks.of(number).clone = None;
-                self.hub.tell(number, None, || What::Fault { label: "clone is refused".into() });
+                self.hub.tell(number, None, || TraceEventKind::Fault {
+                    label: "clone is refused".into(),
+                });
                 return;
             }
             self.meetings.disconnect(number, other);
@@ -299,7 +301,7 @@ impl<G: Guest> World<'_, G> {
         let acknowledged = matched.and_then(|(_, progress)| raft.position_of(progress.matched));
         let epoch = Some(self.epoch_of(leader));
         let is_copy = !is_image || !self.is_remembered_by_all(number, kept.reach);
-        self.crash(number, Keep::Nothing, false);
+        self.crash(number, CrashRetention::Nothing, false);
         self.notebooks.forget(number);
         let notebook = self.notebooks.of(number);
         (notebook.written, notebook.is_copy) = (kept.written, is_copy);
@@ -309,7 +311,7 @@ impl<G: Guest> World<'_, G> {
         self.meetings.set_forgetful(number, true);
         let member = self.member(number);
         (member.drive.model, member.damaged) = (kept.disk, Some(newest));
-        self.hub.observe(&Observation::PutBack { member: id });
+        self.hub.observe(&Observation::RolledBack { member: id });
         self.open_after(number, down_us);
         true
     }

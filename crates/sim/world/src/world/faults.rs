@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use synod_base::MemberId;
-use synod_record::{Fault, Keep, Lie, LinkState, Observation, Operator, Script, What};
+use synod_record::{
+    CrashRetention, Fault, Lie, LinkState, Observation, OperatorAction, Script, TraceEventKind,
+};
 
 use synod_wal::{FileName, SyncFailureMode};
 
@@ -20,8 +22,8 @@ const POSTPONED_US: u64 = 50_000;
 pub(crate) fn members_max(script: &Script) -> usize {
     let mut members = script.members as usize;
     for timed in &script.faults {
-        members += match &timed.what {
-            Fault::Operator(Operator::Add)
+        members += match &timed.item {
+            Fault::Operator(OperatorAction::Add)
             | Fault::PutBack { .. }
             | Fault::Reborn { .. }
             | Fault::Wipe { .. }
@@ -29,7 +31,7 @@ pub(crate) fn members_max(script: &Script) -> usize {
             | Fault::SectorSwap { .. }
             | Fault::SegmentLost { .. }
             | Fault::SnapshotRot { .. } => 1,
-            Fault::Operator(Operator::Replace { voters }) => voters.len(),
+            Fault::Operator(OperatorAction::Replace { voters }) => voters.len(),
             _ => 0,
         };
     }
@@ -44,13 +46,13 @@ impl<G: Guest> World<'_, G> {
             return;
         }
         self.hub.tape.fold(u64::from(fault) << 16 ^ 0xfa);
-        if let Some(for_us) = lasting(&timed.what)
+        if let Some(for_us) = lasting(&timed.item)
             && self.hub.tape.tells()
         {
             self.hub.after_us(for_us, Happening::FaultEnds { fault });
         }
-        self.tell_fault(&timed.what, "");
-        if !self.carry_out_fault(fault, timed.at_us, &timed.what) {
+        self.tell_fault(&timed.item, "");
+        if !self.carry_out_fault(fault, timed.at_us, &timed.item) {
             self.hub.stats.skipped += 1;
         }
     }
@@ -144,7 +146,7 @@ impl<G: Guest> World<'_, G> {
     }
 
     pub(crate) fn on_fault_end(&mut self, fault: u32) {
-        let what = &self.hub.script.faults[fault as usize].what;
+        let what = &self.hub.script.faults[fault as usize].item;
         self.tell_fault(what, " ends");
     }
 
@@ -152,7 +154,7 @@ impl<G: Guest> World<'_, G> {
     pub(crate) fn crash_for(
         &mut self,
         member: u32,
-        keep: Keep,
+        keep: CrashRetention,
         down_us: u64,
         is_damaged: bool,
     ) -> bool {
@@ -174,11 +176,11 @@ impl<G: Guest> World<'_, G> {
         f: impl FnOnce(&mut Self) -> bool,
     ) -> bool {
         let is_wipe = matches!(
-            self.hub.script.faults[fault as usize].what,
+            self.hub.script.faults[fault as usize].item,
             Fault::PutBack { .. } | Fault::Reborn { .. } | Fault::Wipe { .. }
         );
         let is_snapshot =
-            matches!(self.hub.script.faults[fault as usize].what, Fault::SnapshotRot { .. });
+            matches!(self.hub.script.faults[fault as usize].item, Fault::SnapshotRot { .. });
         let is_entries = !is_wipe && !is_snapshot;
         if self.can_lose(member) || is_entries && self.can_lose_entries(member) {
             return f(self);
@@ -247,7 +249,7 @@ impl<G: Guest> World<'_, G> {
 
     /// The disk is gone for good. An operator sees to a new member in its place.
     fn wipe(&mut self, member: u32) -> bool {
-        self.crash(member, Keep::Nothing, true);
+        self.crash(member, CrashRetention::Nothing, true);
         self.lose(member);
         self.hub.stats.wipes += 1;
         self.replace_lost(member);
@@ -304,7 +306,7 @@ impl<G: Guest> World<'_, G> {
     /// A member did not start from what its disk holds.
     pub(crate) fn on_refusal(&mut self, number: u32, refused: &crate::guest::OpenRefused) {
         let label = format!("does not start: {}", refused.reason);
-        self.hub.tell(number, None, || What::Fault { label });
+        self.hub.tell(number, None, || TraceEventKind::Fault { label });
         let is_alone = self.members.len() == 1;
         let member = self.member(number);
         if let Some(other) = member.swapped {
@@ -338,7 +340,7 @@ impl<G: Guest> World<'_, G> {
             return;
         }
         let (node, label) = told(what, ends);
-        self.hub.tell(node, None, || What::Fault { label });
+        self.hub.tell(node, None, || TraceEventKind::Fault { label });
     }
 }
 
@@ -410,10 +412,10 @@ fn label(fault: &Fault) -> (u32, String) {
         Fault::Copied { member } => (*member, "directory is copied".into()),
         Fault::Crash { member, keep, .. } => {
             let keeps = match keep {
-                Keep::All => "everything",
-                Keep::Nothing => "nothing",
-                Keep::Prefix => "a prefix",
-                Keep::Subset => "some",
+                CrashRetention::All => "everything",
+                CrashRetention::Nothing => "nothing",
+                CrashRetention::Prefix => "a prefix",
+                CrashRetention::Subset => "some",
             };
             (*member, format!("crash keeps {keeps}"))
         }
@@ -465,15 +467,15 @@ fn label(fault: &Fault) -> (u32, String) {
     }
 }
 
-fn operator_label(operator: &Operator) -> String {
+fn operator_label(operator: &OperatorAction) -> String {
     match operator {
-        Operator::Add => "add a member".into(),
-        Operator::Rekey { member } => format!("new key for n{member}"),
-        Operator::Remove { member } => format!("remove n{member}"),
-        Operator::Replace { voters } => format!("make {voters:?} the voters"),
-        Operator::Restart { member } => format!("restart n{member}"),
-        Operator::Snapshot { member } => format!("snapshot on n{member}"),
-        Operator::Transfer { to: Some(to) } => format!("leadership to n{to}"),
-        Operator::Transfer { to: None } => "leadership to another".into(),
+        OperatorAction::Add => "add a member".into(),
+        OperatorAction::Rekey { member } => format!("new key for n{member}"),
+        OperatorAction::Remove { member } => format!("remove n{member}"),
+        OperatorAction::Replace { voters } => format!("make {voters:?} the voters"),
+        OperatorAction::Restart { member } => format!("restart n{member}"),
+        OperatorAction::Snapshot { member } => format!("snapshot on n{member}"),
+        OperatorAction::Transfer { to: Some(to) } => format!("leadership to n{to}"),
+        OperatorAction::Transfer { to: None } => "leadership to another".into(),
     }
 }

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use synod_base::{MemberId, Time};
-use synod_record::{Mode, What};
+use synod_record::{RunMode, TraceEventKind};
 
 use crate::guest::hub::Happening;
 use crate::guest::{Clients, Guest};
@@ -84,11 +84,11 @@ impl<G: Guest> World<'_, G> {
 
     /// Ends the faults, all of them or those of the core.
     fn heal(&mut self) {
-        self.hub.tell(0, None, || What::Fault { label: "judgement: faults end".into() });
+        self.hub.tell(0, None, || TraceEventKind::Fault { label: "judgement: faults end".into() });
         self.hub.network.heal();
         self.hub.disk.capacity_bytes = 0;
         self.hub.disk.slow_ppm = 0;
-        let is_liveness = self.hub.script.mode == Mode::Liveness;
+        let is_liveness = self.hub.script.mode == RunMode::Liveness;
         self.judge.core = if is_liveness { self.choose_core() } else { self.living() };
         if is_liveness {
             self.operators.stop();
@@ -198,10 +198,12 @@ impl<G: Guest> World<'_, G> {
             }
             let (hears, speaks) = match dice.below(4) {
                 0 => {
-                    self.crash(number, synod_record::Keep::All, false);
+                    self.crash(number, synod_record::CrashRetention::All, false);
                     // Whatever would have started it is of another life.
                     self.member(number).epoch += 1;
-                    self.hub.tell(number, None, || What::Fault { label: "crash for good".into() });
+                    self.hub.tell(number, None, || TraceEventKind::Fault {
+                        label: "crash for good".into(),
+                    });
                     continue;
                 }
                 1 => (false, true),
@@ -213,7 +215,7 @@ impl<G: Guest> World<'_, G> {
                 (false, true) => "deaf for good",
                 _ => "cut off for good",
             };
-            self.hub.tell(number, None, || What::Fault { label: label.into() });
+            self.hub.tell(number, None, || TraceEventKind::Fault { label: label.into() });
             // A client that is still heard there would wait for a watch that stands still.
             for client in (0..self.hub.script.clients).map(|client| CLIENTS + client) {
                 self.hub.network.sever(client, number);
@@ -251,7 +253,7 @@ impl<G: Guest> World<'_, G> {
         if calls_wait || !self.clients.is_at_rest(revision) || !self.operators.is_idle() {
             return false;
         }
-        if self.hub.script.mode == Mode::Liveness {
+        if self.hub.script.mode == RunMode::Liveness {
             let calm_us = 5 * self.hub.script.tuning.election_timeout_us;
             if self.hub.now.since(self.judge.term.1) < Duration::from_micros(calm_us) {
                 return false;
@@ -264,7 +266,8 @@ impl<G: Guest> World<'_, G> {
             && self.members.iter().all(|member| {
                 let id = member.id();
                 let must = membership.members().any(|at| at == id)
-                    && (self.hub.script.mode == Mode::Safety || self.judge.is_core(member.number));
+                    && (self.hub.script.mode == RunMode::Safety
+                        || self.judge.is_core(member.number));
                 let found = member.standing();
                 !must || member.is_up() && found.applied == standing.applied && !found.is_damaged
             })

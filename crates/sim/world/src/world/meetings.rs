@@ -14,7 +14,7 @@ use synod_peer_identity::{
     ExclusionReason, ExclusionReports, Incarnation, KnownIncarnations, LocalMembership,
     PeerAdmission,
 };
-use synod_record::{Fault, Keep, Observation, Script, What};
+use synod_record::{CrashRetention, Fault, Observation, Script, TraceEventKind};
 
 use crate::drive::Drive;
 use crate::guest::Guest;
@@ -58,9 +58,9 @@ struct Place {
 impl Meetings {
     pub(crate) fn new(script: &Script, members_max: usize) -> Self {
         let is_needed = script.faults.iter().any(|timed| {
-            needs_notes(&timed.what)
+            needs_notes(&timed.item)
                 || matches!(
-                    timed.what,
+                    timed.item,
                     Fault::Comeback { .. } | Fault::Forged { .. } | Fault::Reborn { .. }
                 )
         });
@@ -246,10 +246,11 @@ impl<G: Guest> World<'_, G> {
             let what = format!("n{number} ends as {verdict:?}, though it belongs to the cluster");
             return self.hub.fail("expelled", vec![number], what);
         }
-        self.hub.tell(number, None, || What::Fault { label: format!("ends: {verdict:?}") });
+        self.hub
+            .tell(number, None, || TraceEventKind::Fault { label: format!("ends: {verdict:?}") });
         let place = self.meetings.place(number);
         place.known.as_mut().expect("it has entered").exclude_self(verdict);
-        self.crash(number, Keep::All, is_forgetful);
+        self.crash(number, CrashRetention::All, is_forgetful);
         self.lose(number);
         if is_forgetful {
             self.replace_lost(number);
@@ -269,13 +270,13 @@ impl<G: Guest> World<'_, G> {
         if !is_founder || own.is_none() || !self.members.iter().all(has_met) {
             return false;
         }
-        self.crash(number, Keep::Nothing, true);
+        self.crash(number, CrashRetention::Nothing, true);
         *self.meetings.place(number) = Place { is_forgetful: true, ..Place::default() };
         self.notebooks.forget(number);
         let member = self.member(number);
         member.drive = Drive::default();
         member.damaged = Some(LogIndex::new(u64::MAX));
-        self.hub.observe(&Observation::Forgotten { member: id });
+        self.hub.observe(&Observation::Wiped { member: id });
         self.hub.stats.wipes += 1;
         self.open_after(number, down_us);
         true
@@ -303,7 +304,7 @@ impl<G: Guest> World<'_, G> {
         let pause = Duration::from_micros(2 * self.hub.script.tuning.election_timeout_us);
         self.meetings.forged_until = now + Duration::from_micros(for_us) + pause;
         self.hub.after_us(for_us, Happening::Mend { member: number });
-        self.crash_for(number, Keep::All, RESTART_US, false)
+        self.crash_for(number, CrashRetention::All, RESTART_US, false)
     }
 
     /// Somebody puts an edited directory in order.
@@ -313,7 +314,7 @@ impl<G: Guest> World<'_, G> {
         }
         let Some(original) = self.meetings.place(number).original.take() else { return };
         self.meetings.place(number).known = Some(original);
-        self.crash_for(number, Keep::All, RESTART_US, false);
+        self.crash_for(number, CrashRetention::All, RESTART_US, false);
     }
 
     /// A member that was removed and has ended is started again, with an edited directory that says neither.
@@ -331,7 +332,7 @@ impl<G: Guest> World<'_, G> {
         place.known = place.known.as_ref().map(forged);
         member.is_lost = false;
         // It ended as a process does.
-        member.drive.crash(Keep::All, &mut dice);
+        member.drive.crash(CrashRetention::All, &mut dice);
         self.open_after(number, 0);
         true
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use synod_base::{MemberId, Time};
 use synod_raft::{Membership, MembershipChange};
-use synod_record::Operator;
+use synod_record::OperatorAction;
 
 use crate::guest::hub::Happening;
 use crate::guest::{Action, Guest, Take};
@@ -94,28 +94,28 @@ impl Operators {
 }
 
 impl<G: Guest> World<'_, G> {
-    pub(crate) fn on_operator_fault(&mut self, operator: &Operator) {
+    pub(crate) fn on_operator_fault(&mut self, operator: &OperatorAction) {
         match operator {
-            Operator::Add => self.operate(Task::add()),
+            OperatorAction::Add => self.operate(Task::add()),
             // Members of Raft have no keys here.
-            Operator::Rekey { .. } => {}
-            Operator::Remove { member } => self.operate(Task::remove(*member)),
-            Operator::Replace { voters } => {
+            OperatorAction::Rekey { .. } => {}
+            OperatorAction::Remove { member } => self.operate(Task::remove(*member)),
+            OperatorAction::Replace { voters } => {
                 self.operate(Task { goal: Goal::Replace(voters.clone()), looks: 0 });
             }
-            Operator::Restart { member } => {
+            OperatorAction::Restart { member } => {
                 if self.members.get((*member as usize).wrapping_sub(1)).is_some() {
-                    self.crash_for(*member, synod_record::Keep::All, RESTART_US, false);
+                    self.crash_for(*member, synod_record::CrashRetention::All, RESTART_US, false);
                 }
             }
-            Operator::Snapshot { member } => {
+            OperatorAction::Snapshot { member } => {
                 let at = self.members.get((*member as usize).wrapping_sub(1));
                 if at.is_some_and(crate::member::Member::is_up) {
                     let action = Action::Snapshot;
                     self.deliver(*member, Take::Operate { token: 0, action }, None);
                 }
             }
-            Operator::Transfer { to } => {
+            OperatorAction::Transfer { to } => {
                 self.operate(Task { goal: Goal::Transfer(*to), looks: 0 });
             }
         }

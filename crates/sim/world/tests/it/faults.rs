@@ -1,13 +1,15 @@
 //! Faults of members, disks, clocks and links, and operators.
 
 use synod_base::Xoshiro256;
-use synod_record::{Fault, Keep, LinkState, Mode, Operator, Protocol, Script, Timed};
+use synod_record::{
+    ConsensusProtocol, CrashRetention, Fault, LinkState, OperatorAction, RunMode, Script, Timed,
+};
 
 use crate::scripts::{calm, with_calls, with_fault};
 use crate::store::played;
 
-fn keep(dice: &mut Xoshiro256) -> Keep {
-    [Keep::All, Keep::Nothing, Keep::Prefix, Keep::Subset]
+fn keep(dice: &mut Xoshiro256) -> CrashRetention {
+    [CrashRetention::All, CrashRetention::Nothing, CrashRetention::Prefix, CrashRetention::Subset]
         [usize::try_from(dice.below(4)).expect("few")]
 }
 
@@ -37,14 +39,14 @@ fn fault(dice: &mut Xoshiro256, members: u32) -> Fault {
             down_us: for_us,
         },
         17 => Fault::TimerStarvation { member, late_us: 50_000, for_us },
-        18 => Fault::Operator(Operator::Transfer { to: Some(other) }),
-        19 => Fault::Operator(Operator::Snapshot { member }),
-        _ => Fault::Operator(Operator::Restart { member }),
+        18 => Fault::Operator(OperatorAction::Transfer { to: Some(other) }),
+        19 => Fault::Operator(OperatorAction::Snapshot { member }),
+        _ => Fault::Operator(OperatorAction::Restart { member }),
     }
 }
 
 fn rough(seed: u64, members: u32) -> Script {
-    let mut script = calm(Protocol::Raft, members, 4, seed);
+    let mut script = calm(ConsensusProtocol::Raft, members, 4, seed);
     script.duration_us = 4_000_000;
     if seed.is_multiple_of(3) {
         script.network.loss_ppm = 50_000;
@@ -55,7 +57,7 @@ fn rough(seed: u64, members: u32) -> Script {
     let mut dice = Xoshiro256::new(seed ^ 0xfa);
     for at in 0..12 {
         let what = fault(&mut dice, members);
-        script.faults.push(Timed { at_us: 500_000 + at * 280_000, what });
+        script.faults.push(Timed { at_us: 500_000 + at * 280_000, item: what });
     }
     script
 }
@@ -79,7 +81,7 @@ fn a_cluster_survives_faults_of_all_kinds_and_converges() {
 fn a_core_makes_progress_after_faults() {
     for seed in 0..40 {
         let mut script = rough(seed, 5);
-        script.mode = Mode::Liveness;
+        script.mode = RunMode::Liveness;
         let (run, witness) = played(&script);
         assert!(run.end.converged);
         assert_eq!(witness.returned, witness.invoked);
@@ -97,14 +99,16 @@ fn the_same_faults_give_the_same_run() {
 #[test]
 fn operators_change_who_belongs() {
     for seed in 0..10 {
-        let mut script = calm(Protocol::Raft, 3, 4, seed);
+        let mut script = calm(ConsensusProtocol::Raft, 3, 4, seed);
         script.duration_us = 5_000_000;
         let script = with_calls(script, 200);
-        let script = with_fault(script, 600_000, Fault::Operator(Operator::Add));
-        let script = with_fault(script, 1_500_000, Fault::Operator(Operator::Remove { member: 1 }));
+        let script = with_fault(script, 600_000, Fault::Operator(OperatorAction::Add));
+        let script =
+            with_fault(script, 1_500_000, Fault::Operator(OperatorAction::Remove { member: 1 }));
         let script = with_fault(script, 2_500_000, Fault::Wipe { member: 2 });
         let voters = vec![3, 4, 6, 7];
-        let script = with_fault(script, 4_000_000, Fault::Operator(Operator::Replace { voters }));
+        let script =
+            with_fault(script, 4_000_000, Fault::Operator(OperatorAction::Replace { voters }));
         let (run, witness) = played(&script);
         assert!(run.end.converged);
         assert_eq!(run.stats.skipped, 0);
@@ -119,7 +123,7 @@ fn operators_change_who_belongs() {
 fn a_sole_voter_with_damage_does_not_start() {
     let mut refused = 0;
     for seed in 0..20 {
-        let script = with_calls(calm(Protocol::Raft, 1, 2, seed), 60);
+        let script = with_calls(calm(ConsensusProtocol::Raft, 1, 2, seed), 60);
         let rot = Fault::Rot { member: 1, place: seed, down_us: 10_000, is_unreadable: false };
         let (run, _) = played(&with_fault(script, 900_000, rot));
         assert_eq!(run.stats.damages, 1);
@@ -132,7 +136,7 @@ fn a_sole_voter_with_damage_does_not_start() {
 fn entries_rot_on_a_majority_while_the_leader_has_them() {
     let mut majorities = 0;
     for seed in 0..20 {
-        let mut script = with_calls(calm(Protocol::Raft, 3, 2, seed), 100);
+        let mut script = with_calls(calm(ConsensusProtocol::Raft, 3, 2, seed), 100);
         script.duration_us = 4_000_000;
         for member in 1..=3 {
             // Down for so long that none is repaired before the next is hit.
@@ -148,10 +152,10 @@ fn entries_rot_on_a_majority_while_the_leader_has_them() {
 
 #[test]
 fn swapped_disks_are_noticed() {
-    let mut script = with_calls(calm(Protocol::Raft, 3, 2, 1), 60);
+    let mut script = with_calls(calm(ConsensusProtocol::Raft, 3, 2, 1), 60);
     script.duration_us = 2_000_000;
     for member in [1, 2] {
-        let crash = Fault::Crash { member, keep: Keep::All, down_us: 50_000 };
+        let crash = Fault::Crash { member, keep: CrashRetention::All, down_us: 50_000 };
         script = with_fault(script, 800_000, crash);
     }
     let script = with_fault(script, 810_000, Fault::DiskSwap { first: 1, second: 2 });

@@ -1,26 +1,28 @@
 //! Paxos as a guest.
 
-use synod_record::{Call, ClientCall, Fault, Keep, Protocol, Timed};
+use synod_record::{ClientCall, ConsensusProtocol, CrashRetention, Fault, StoreCall, Timed};
 use synod_world::{Recording, Run, run};
 
 use crate::scripts::calm;
 use crate::witness::Witness;
 
 fn rough(seed: u64) -> synod_record::Script {
-    let mut script = calm(Protocol::Paxos, 5, 3, seed);
+    let mut script = calm(ConsensusProtocol::Paxos, 5, 3, seed);
     script.network.loss_ppm = 100_000;
     script.network.duplicate_ppm = 100_000;
     script.network.replay_ppm = 50_000;
     script.disk.slow_ppm = 100_000;
     for client in 0..3 {
-        let call = Call::Put { key: 0, serial: 1 + u64::from(client) };
+        let call = StoreCall::Put { key: 0, serial: 1 + u64::from(client) };
         let what = ClientCall { client, call, retries: true };
-        script.calls.push(Timed { at_us: 1000 + 10 * u64::from(client), what });
+        script.calls.push(Timed { at_us: 1000 + 10 * u64::from(client), item: what });
     }
     for member in 1..=5 {
-        let keep = [Keep::Nothing, Keep::Subset][member as usize % 2];
+        let keep = [CrashRetention::Nothing, CrashRetention::Subset][member as usize % 2];
         let what = Fault::Crash { member, keep, down_us: 50_000 };
-        script.faults.push(Timed { at_us: 1500 + seed % 7 * 300 + u64::from(member) * 400, what });
+        script
+            .faults
+            .push(Timed { at_us: 1500 + seed % 7 * 300 + u64::from(member) * 400, item: what });
     }
     script
 }

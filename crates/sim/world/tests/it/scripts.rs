@@ -2,17 +2,17 @@
 
 use synod_base::Xoshiro256;
 use synod_record::{
-    Call, ClientCall, ClockDials, DiskDials, Fault, Mode, NetworkDials, Protocol, Script, Timed,
-    Tuning,
+    ClientCall, ClockParams, ConsensusProtocol, DiskParams, Fault, NetworkParams, RunMode, Script,
+    StoreCall, Timed, Tuning,
 };
 
 /// A calm cluster with nothing to do.
-pub(crate) fn calm(protocol: Protocol, members: u32, clients: u32, seed: u64) -> Script {
+pub(crate) fn calm(protocol: ConsensusProtocol, members: u32, clients: u32, seed: u64) -> Script {
     Script {
         version: 1,
         seed,
         protocol,
-        mode: Mode::Safety,
+        mode: RunMode::Safety,
         members,
         clients,
         tuning: Tuning {
@@ -36,7 +36,7 @@ pub(crate) fn calm(protocol: Protocol, members: u32, clients: u32, seed: u64) ->
             upgraded_us: 0,
             record_file_bytes: 0,
         },
-        network: NetworkDials {
+        network: NetworkParams {
             delay_min_us: 100,
             delay_mean_us: 100,
             loss_ppm: 0,
@@ -48,11 +48,11 @@ pub(crate) fn calm(protocol: Protocol, members: u32, clients: u32, seed: u64) ->
             zone_delay_us: Vec::new(),
             client_zones: Vec::new(),
         },
-        disk: DiskDials { sync_min_us: 100, sync_mean_us: 100, slow_ppm: 0, capacity_bytes: 0 },
-        clock: ClockDials::default(),
+        disk: DiskParams { sync_min_us: 100, sync_mean_us: 100, slow_ppm: 0, capacity_bytes: 0 },
+        clock: ClockParams::default(),
         calls: Vec::new(),
         faults: Vec::new(),
-        fates: Vec::new(),
+        message_faults: Vec::new(),
         duration_us: 1_000_000,
     }
 }
@@ -66,35 +66,35 @@ pub(crate) fn with_calls(mut script: Script, calls: u64) -> Script {
         let client = u32::try_from(dice.below(u64::from(script.clients))).expect("few");
         let call = call(&mut dice, serial);
         let retries = dice.chance(700_000);
-        script.calls.push(Timed { at_us, what: ClientCall { client, call, retries } });
+        script.calls.push(Timed { at_us, item: ClientCall { client, call, retries } });
     }
     script
 }
 
-fn call(dice: &mut Xoshiro256, serial: u64) -> Call {
+fn call(dice: &mut Xoshiro256, serial: u64) -> StoreCall {
     let mut key = || u32::try_from(dice.below(5)).expect("few");
     let (key, second) = (key(), 5 + key());
     let linearizable = dice.chance(700_000);
     match dice.below(100) {
-        0..30 => Call::Put { key, serial },
-        30..45 => Call::Get { key, linearizable },
-        45..60 => Call::CompareAndPut { key, serial },
-        60..65 => Call::Delete { key },
-        65..70 => Call::GetAll { linearizable },
-        70..75 => Call::PutBoth { first: key, second, serial },
-        75..78 => Call::Watch { credit: 2, span: None },
-        78..81 => Call::LeaseGrant { lease: key, ttl_ms: 1000 },
-        81..86 => Call::LeaseKeepAlive { lease: key },
-        86..88 => Call::LeaseRevoke { lease: key },
-        88..94 => Call::Lock { key, lease: key, serial },
-        94..98 => Call::Unlock { key },
-        _ => Call::Compact { keep: 20 },
+        0..30 => StoreCall::Put { key, serial },
+        30..45 => StoreCall::Get { key, linearizable },
+        45..60 => StoreCall::CompareAndPut { key, serial },
+        60..65 => StoreCall::Delete { key },
+        65..70 => StoreCall::GetAll { linearizable },
+        70..75 => StoreCall::PutBoth { first: key, second, serial },
+        75..78 => StoreCall::Watch { credit: 2, span: None },
+        78..81 => StoreCall::LeaseGrant { lease: key, ttl_ms: 1000 },
+        81..86 => StoreCall::LeaseKeepAlive { lease: key },
+        86..88 => StoreCall::LeaseRevoke { lease: key },
+        88..94 => StoreCall::Lock { key, lease: key, serial },
+        94..98 => StoreCall::Unlock { key },
+        _ => StoreCall::Compact { keep: 20 },
     }
 }
 
 /// Adds a fault.
 #[allow(dead_code, reason = "the bench has its own")]
 pub(crate) fn with_fault(mut script: Script, at_us: u64, what: Fault) -> Script {
-    script.faults.push(Timed { at_us, what });
+    script.faults.push(Timed { at_us, item: what });
     script
 }

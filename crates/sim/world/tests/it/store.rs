@@ -1,6 +1,6 @@
 //! The store as a guest, without faults of members.
 
-use synod_record::{Fault, Mode, Protocol, Script, Timed};
+use synod_record::{ConsensusProtocol, Fault, RunMode, Script, Timed};
 use synod_world::{Recording, Run, run};
 
 use crate::scripts::{calm, with_calls};
@@ -16,7 +16,7 @@ pub(crate) fn played(script: &Script) -> (Run, Witness) {
 #[test]
 fn a_calm_cluster_answers_every_call() {
     for members in [1, 2, 3, 5] {
-        let mut script = calm(Protocol::Raft, members, 4, u64::from(members));
+        let mut script = calm(ConsensusProtocol::Raft, members, 4, u64::from(members));
         script.duration_us = 3_000_000;
         let (run, witness) = played(&with_calls(script, 300));
         assert!(run.end.converged);
@@ -33,7 +33,7 @@ fn a_calm_cluster_answers_every_call() {
 #[test]
 fn a_lossy_network_loses_no_call_that_retries() {
     for seed in 0..10 {
-        let mut script = calm(Protocol::Raft, 3, 4, seed);
+        let mut script = calm(ConsensusProtocol::Raft, 3, 4, seed);
         script.duration_us = 3_000_000;
         script.network.loss_ppm = 100_000;
         script.network.duplicate_ppm = 200_000;
@@ -42,7 +42,7 @@ fn a_lossy_network_loses_no_call_that_retries() {
         script.clock.rate_ppm = vec![5000, -5000, 0];
         script.clock.offset_us = vec![1_000_000, -3_000_000];
         let mut script = with_calls(script, 200);
-        script.calls.iter_mut().for_each(|call| call.what.retries = true);
+        script.calls.iter_mut().for_each(|call| call.item.retries = true);
         let (run, witness) = played(&script);
         assert!(run.end.converged);
         assert_eq!(witness.returned, 200);
@@ -52,11 +52,11 @@ fn a_lossy_network_loses_no_call_that_retries() {
 
 #[test]
 fn garbled_messages_are_read_and_lost() {
-    let mut script = calm(Protocol::Raft, 3, 4, 1);
+    let mut script = calm(ConsensusProtocol::Raft, 3, 4, 1);
     script.duration_us = 3_000_000;
     script.network.corrupt_ppm = 300_000;
     let mut script = with_calls(script, 200);
-    script.calls.iter_mut().for_each(|call| call.what.retries = true);
+    script.calls.iter_mut().for_each(|call| call.item.retries = true);
     let (run, _) = played(&script);
     assert!(run.end.converged);
     assert!(run.stats.garbled > 50, "{} were read", run.stats.garbled);
@@ -65,7 +65,7 @@ fn garbled_messages_are_read_and_lost() {
 #[test]
 fn the_same_script_gives_the_same_run_with_and_without_recording() {
     for seed in 0..5 {
-        let mut script = calm(Protocol::Raft, 3, 4, seed);
+        let mut script = calm(ConsensusProtocol::Raft, 3, 4, seed);
         script.network.loss_ppm = 50_000;
         let script = with_calls(script, 100);
         let hash = played(&script).0.trace_hash;
@@ -80,8 +80,8 @@ fn the_same_script_gives_the_same_run_with_and_without_recording() {
 #[test]
 fn a_core_makes_progress_without_the_rest() {
     for seed in 0..30 {
-        let mut script = calm(Protocol::Raft, 5, 4, seed);
-        script.mode = Mode::Liveness;
+        let mut script = calm(ConsensusProtocol::Raft, 5, 4, seed);
+        script.mode = RunMode::Liveness;
         let (run, witness) = played(&with_calls(script, 100));
         assert!(run.end.converged);
         assert_eq!(run.end.members.len(), 3);
@@ -93,14 +93,14 @@ fn a_core_makes_progress_without_the_rest() {
 #[test]
 fn clients_that_stay_near_do_not_ask_a_zone_that_is_cut_off() {
     let done = |clients_stay_near| {
-        let mut script = calm(Protocol::Raft, 4, 4, 1);
+        let mut script = calm(ConsensusProtocol::Raft, 4, 4, 1);
         script.duration_us = 3_000_000;
         script.network.zones = vec![0, 0, 0, 1];
         script.tuning.clients_stay_near = clients_stay_near;
         // Longer than clients wait.
         script.tuning.wait_max_us = 7_000_000;
         let what = Fault::Partition { groups: vec![vec![4]], for_us: 3_000_000 };
-        script.faults = vec![Timed { at_us: 0, what }];
+        script.faults = vec![Timed { at_us: 0, item: what }];
         played(&with_calls(script, 200)).1.done
     };
     let (near, anywhere) = (done(true), done(false));

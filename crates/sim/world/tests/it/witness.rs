@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use synod_base::{Revision, Ticket, Time};
-use synod_record::{ClientId, Observation, Observer, Outcome, Violation};
+use synod_record::{CallOutcome, ClientId, Observation, Observer, Violation};
 
 /// What was seen.
 #[derive(Debug, Default)]
@@ -40,7 +40,7 @@ impl Observer for Witness {
             Observation::Released { .. } => self.released += 1,
             Observation::Returned { outcome, .. } => {
                 self.returned += 1;
-                let is_done = !matches!(outcome, Outcome::Unknown | Outcome::Failed(_));
+                let is_done = !matches!(outcome, CallOutcome::Unknown | CallOutcome::Failed(_));
                 self.done += u64::from(is_done);
             }
             Observation::Started { .. } => self.started += 1,

@@ -1,6 +1,6 @@
 //! What goes wrong by accident, and what operators do, while the liars are at work.
 
-use synod_record::{Fault, Keep, LinkState, Operator, Timed};
+use synod_record::{CrashRetention, Fault, LinkState, OperatorAction, Timed};
 
 use crate::FaultClass;
 use crate::rng::ScriptRng;
@@ -17,7 +17,8 @@ const EPISODES: [(FaultClass, u32); 7] = [
     (FaultClass::Pause, 3),
 ];
 
-const CRASH_MODES: [Keep; 4] = [Keep::All, Keep::Nothing, Keep::Nothing, Keep::Prefix];
+const CRASH_MODES: [CrashRetention; 4] =
+    [CrashRetention::All, CrashRetention::Nothing, CrashRetention::Nothing, CrashRetention::Prefix];
 
 pub(super) fn faults(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<Timed<Fault>> {
     let mut faults = Vec::new();
@@ -25,7 +26,7 @@ pub(super) fn faults(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<Timed<Faul
         for _ in 0..rng.uniform_u32(1, max) {
             let at_us = rng.uniform(0, config.duration_us);
             let episode = episode(config, class, rng);
-            faults.extend(episode.into_iter().map(|fault| Timed { at_us, what: fault }));
+            faults.extend(episode.into_iter().map(|fault| Timed { at_us, item: fault }));
         }
     }
     if config.has(FaultClass::Crash) && rng.percent(40) {
@@ -43,7 +44,7 @@ fn power_cuts(config: &SeedConfig, from_us: u64, rng: &mut ScriptRng) -> Vec<Tim
         let (member, down_us) =
             (rng.uniform_u32(1, config.members), rng.log_uniform(unit / 256, unit / 4));
         let fault = Fault::Crash { member, keep: *rng.pick(&CRASH_MODES), down_us };
-        Timed { at_us: (from_us + rng.uniform(0, for_us)).min(config.duration_us), what: fault }
+        Timed { at_us: (from_us + rng.uniform(0, for_us)).min(config.duration_us), item: fault }
     };
     (0..count).map(cut).collect()
 }
@@ -80,7 +81,11 @@ fn episode(config: &SeedConfig, class: FaultClass, rng: &mut ScriptRng) -> Vec<F
             others.map(link).collect()
         }
         FaultClass::Membership => {
-            let changes = [Operator::Add, Operator::Rekey { member }, Operator::Remove { member }];
+            let changes = [
+                OperatorAction::Add,
+                OperatorAction::Rekey { member },
+                OperatorAction::Remove { member },
+            ];
             vec![Fault::Operator(rng.pick(&changes).clone())]
         }
         FaultClass::Partition => vec![Fault::Partition { groups: vec![targets], for_us }],

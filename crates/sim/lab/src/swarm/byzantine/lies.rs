@@ -1,13 +1,18 @@
 //! Who lies in a seed, how and when.
 
-use synod_record::{Fault, Lie, Timed, Trick};
+use synod_record::{ClientAttack, Fault, Lie, Timed};
 
 use crate::FaultClass;
 use crate::rng::ScriptRng;
 use crate::swarm::SeedConfig;
 
-const CLIENT_ATTACKS: [Trick; 5] =
-    [Trick::Chatter, Trick::Equivocate, Trick::Forge, Trick::Sessions, Trick::Whisper];
+const CLIENT_ATTACKS: [ClientAttack; 5] = [
+    ClientAttack::Chatter,
+    ClientAttack::Equivocate,
+    ClientAttack::Forge,
+    ClientAttack::Sessions,
+    ClientAttack::Whisper,
+];
 
 pub(super) fn faults(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<Timed<Fault>> {
     if !config.has(FaultClass::Lies) {
@@ -21,22 +26,25 @@ pub(super) fn faults(config: &SeedConfig, rng: &mut ScriptRng) -> Vec<Timed<Faul
         let members = if rng.percent(65) { liars.clone() } else { vec![*rng.pick(&liars)] };
         for lie in pick_lies(config, rng) {
             if matches!(lie, Lie::Censor { .. }) {
-                faults.push(Timed { at_us, what: Fault::FaultyClient { trick: Trick::Chatter } });
+                faults.push(Timed {
+                    at_us,
+                    item: Fault::FaultyClient { trick: ClientAttack::Chatter },
+                });
             }
             let make_fault = |member| Fault::Lie { member, lie: lie.clone(), for_us };
-            faults.extend(members.iter().map(|member| Timed { at_us, what: make_fault(*member) }));
+            faults.extend(members.iter().map(|member| Timed { at_us, item: make_fault(*member) }));
         }
     }
     // Liars that have helped some members ahead leave the honest ones to find each other.
     if rng.percent(30) {
         let (at_us, lie) = (config.duration_us, Lie::Silent { to: config.initial_members() });
         let make_fault = |member| Fault::Lie { member, lie: lie.clone(), for_us: None };
-        faults.extend(liars.iter().map(|member| Timed { at_us, what: make_fault(*member) }));
+        faults.extend(liars.iter().map(|member| Timed { at_us, item: make_fault(*member) }));
     }
     if rng.percent(15) {
         let at_us = rng.uniform(0, config.duration_us);
         faults
-            .push(Timed { at_us, what: Fault::FaultyClient { trick: *rng.pick(&CLIENT_ATTACKS) } });
+            .push(Timed { at_us, item: Fault::FaultyClient { trick: *rng.pick(&CLIENT_ATTACKS) } });
     }
     faults
 }

@@ -1,6 +1,6 @@
 //! Members that lose power, are restarted, or are not scheduled.
 
-use synod_record::{Fault, Operator};
+use synod_record::{Fault, OperatorAction};
 
 use super::FaultTimeline;
 use crate::FaultClass;
@@ -63,7 +63,7 @@ pub(super) fn pause(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptR
     let count = if rng.percent(75) { 1 } else { timeline.majority() };
     if count == 1 && timeline.config.has(FaultClass::Operator) && rng.percent(50) {
         let member = timeline.pick_member(rng);
-        timeline.add_operator_action(at, Operator::Transfer { to: Some(member) });
+        timeline.add_operator_action(at, OperatorAction::Transfer { to: Some(member) });
         let start = at + timeline.sample_duration(10, 100, rng);
         timeline.add(start, Fault::Pause { member, for_us });
         return start - at + for_us;
@@ -101,7 +101,7 @@ pub(super) fn rolling_restart(
 ) -> u64 {
     let mut now = at;
     for member in timeline.pick_members(timeline.members.len(), rng) {
-        timeline.add_operator_action(now, Operator::Restart { member });
+        timeline.add_operator_action(now, OperatorAction::Restart { member });
         now += timeline.sample_duration(5, 300, rng);
     }
     now - at

@@ -1,6 +1,6 @@
 //! Disks, and what is kept on them.
 
-use synod_record::{Fault, Keep, Operator};
+use synod_record::{CrashRetention, Fault, OperatorAction};
 
 use super::FaultTimeline;
 use crate::rng::ScriptRng;
@@ -60,7 +60,8 @@ fn storage(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng) -> u6
             if has_crash {
                 for member in timeline.members.clone() {
                     let down_us = timeline.sample_duration(1, 60, rng);
-                    timeline.add(now, Fault::Crash { member, keep: Keep::Nothing, down_us });
+                    timeline
+                        .add(now, Fault::Crash { member, keep: CrashRetention::Nothing, down_us });
                 }
             }
             now - at
@@ -75,7 +76,7 @@ pub(super) fn rot(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut ScriptRng
     if timeline.config.has(FaultClass::Operator) && rng.percent(30) {
         timeline.add_operator_action(
             at.saturating_sub(timeline.sample_duration(1, 50, rng)),
-            Operator::Snapshot { member },
+            OperatorAction::Snapshot { member },
         );
     }
     let is_storage = timeline.config.profile == Profile::Storage;
@@ -110,7 +111,12 @@ pub(super) fn stuck_crash(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut S
         timeline.add(at, Fault::DiskStuck { member, for_us });
         let end = at + rng.uniform(for_us / 4, for_us.saturating_sub(1));
         let down_us = timeline.sample_duration(2, 200, rng);
-        let keep = *rng.pick(&[Keep::Nothing, Keep::Nothing, Keep::Prefix, Keep::Subset]);
+        let keep = *rng.pick(&[
+            CrashRetention::Nothing,
+            CrashRetention::Nothing,
+            CrashRetention::Prefix,
+            CrashRetention::Subset,
+        ]);
         timeline.add(end, Fault::Crash { member, keep, down_us });
     }
     for_us
@@ -127,8 +133,10 @@ pub(super) fn snapshots(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut Scr
     }
     for member in timeline.members.clone() {
         if rng.percent(70) {
-            timeline
-                .add_operator_action(at + rng.uniform(0, for_us), Operator::Snapshot { member });
+            timeline.add_operator_action(
+                at + rng.uniform(0, for_us),
+                OperatorAction::Snapshot { member },
+            );
         }
     }
     if timeline.config.has(FaultClass::Rot) {
@@ -142,9 +150,9 @@ pub(super) fn snapshots(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut Scr
         // Another leader goes on with what the first began.
         for _ in 0..rng.uniform(1, 4) {
             now += timeline.sample_duration(1, 40, rng);
-            timeline.add_operator_action(now, Operator::Transfer { to: None });
+            timeline.add_operator_action(now, OperatorAction::Transfer { to: None });
             let member = timeline.pick_member(rng);
-            timeline.add_operator_action(now, Operator::Snapshot { member });
+            timeline.add_operator_action(now, OperatorAction::Snapshot { member });
         }
     }
     if timeline.config.has(FaultClass::Crash) && rng.percent(50) {
@@ -171,6 +179,9 @@ pub(super) fn snapshot_after_workload(timeline: &mut FaultTimeline<'_>, rng: &mu
         timeline.crash(start, lagging, for_us, rng);
     }
     for member in timeline.members.clone() {
-        timeline.add_operator_action(rng.uniform(workload_end, end), Operator::Snapshot { member });
+        timeline.add_operator_action(
+            rng.uniform(workload_end, end),
+            OperatorAction::Snapshot { member },
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! What happens to leaders. Scripts are written before anyone knows who will lead: leadership is
 //! handed to the member that an episode is about.
 
-use synod_record::{Fault, Operator};
+use synod_record::{Fault, OperatorAction};
 
 use super::links::link_state;
 use crate::FaultClass;
@@ -13,7 +13,7 @@ pub(super) fn crash_leaders(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut
     let mut now = at;
     for _ in 0..rng.uniform(2, 5) {
         let leader = timeline.pick_member(rng);
-        timeline.add_operator_action(now, Operator::Transfer { to: Some(leader) });
+        timeline.add_operator_action(now, OperatorAction::Transfer { to: Some(leader) });
         now += timeline.sample_duration(10, 100, rng);
         let reached = timeline.pick_members(rng.uniform_u32(0, 1) as usize, rng);
         let group: Vec<u32> =
@@ -35,7 +35,7 @@ pub(super) fn flip_flop(at: u64, timeline: &mut FaultTimeline<'_>, rng: &mut Scr
     let mut now = at;
     for turn in 0..rng.uniform(2, 6) {
         let (leader, other) = if turn % 2 == 0 { (first, second) } else { (second, first) };
-        timeline.add_operator_action(now, Operator::Transfer { to: Some(leader) });
+        timeline.add_operator_action(now, OperatorAction::Transfer { to: Some(leader) });
         now += timeline.sample_duration(10, 150, rng);
         let for_us = timeline.sample_duration(10, 150, rng);
         if let Some(third) = rest.get(1)
@@ -64,7 +64,7 @@ pub(super) fn isolate_leader(
     rng: &mut ScriptRng,
 ) -> u64 {
     let leader = timeline.pick_member(rng);
-    timeline.add_operator_action(at, Operator::Transfer { to: Some(leader) });
+    timeline.add_operator_action(at, OperatorAction::Transfer { to: Some(leader) });
     let start = at + timeline.sample_duration(20, 200, rng);
     let for_us = timeline.sample_duration(50, 600, rng);
     // Whose timers stand still does not notice that the others have moved on: only the round that

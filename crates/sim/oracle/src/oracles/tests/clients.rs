@@ -1,13 +1,13 @@
 //! What clients see.
 
 use synod_base::Revision;
-use synod_record::{Call, LOCK_KEYS, Outcome, Read};
+use synod_record::{CallOutcome, KeyRead, LOCK_KEYS, StoreCall};
 
 use super::harness::{
     CheckResult, OracleHarness, condition_failed, event, failed_oracle, read, seen, written,
 };
 
-const GET: Call = Call::Get { key: 1, linearizable: true };
+const GET: StoreCall = StoreCall::Get { key: 1, linearizable: true };
 
 #[test]
 fn accepts_valid_history() {
@@ -15,11 +15,11 @@ fn accepts_valid_history() {
     harness.put(0, 1, 10).expect("a write");
     harness.call(1, GET, seen(2, &[(1, 10, 2, 2)])).expect("a read of it");
     harness.put(0, 1, 11).expect("a write over it");
-    let stale = Call::Get { key: 1, linearizable: false };
+    let stale = StoreCall::Get { key: 1, linearizable: false };
     harness.call(1, stale, seen(2, &[(1, 10, 2, 2)])).expect("a serializable read may be stale");
-    let all = Call::GetAll { linearizable: true };
+    let all = StoreCall::GetAll { linearizable: true };
     harness.call(1, all, seen(3, &[(1, 11, 3, 2)])).expect("a read of everything");
-    let delete = harness.invoke(2, Call::Delete { key: 1 });
+    let delete = harness.invoke(2, StoreCall::Delete { key: 1 });
     harness.apply(&[(1, None)]).expect("a deletion");
     harness.respond(2, delete, written(4)).expect("a deletion is told");
     harness.call(1, GET, seen(4, &[])).expect("nothing is left");
@@ -45,7 +45,7 @@ fn detects_stale_read() {
 fn concurrent_read_may_miss_write() {
     let mut harness = OracleHarness::new();
     harness.put(0, 1, 10).expect("a write");
-    let put = harness.invoke(0, Call::Put { key: 1, serial: 11 });
+    let put = harness.invoke(0, StoreCall::Put { key: 1, serial: 11 });
     let get = harness.invoke(1, GET);
     harness.apply(&[(1, Some(11))]).expect("a write meanwhile");
     harness.respond(0, put, written(3)).expect("it is told");
@@ -54,22 +54,22 @@ fn concurrent_read_may_miss_write() {
 
 #[test]
 fn detects_wrong_read_result() {
-    let check = |call: Call, outcome: Outcome| {
+    let check = |call: StoreCall, outcome: CallOutcome| {
         let mut harness = OracleHarness::new();
         harness.put(0, 1, 10).expect("a write");
         failed_oracle(harness.call(1, call, outcome))
     };
     assert_eq!(check(GET, seen(2, &[])), "serial");
     assert_eq!(check(GET, seen(2, &[(1, 10, 2, 1)])), "serial");
-    let all = Call::GetAll { linearizable: true };
+    let all = StoreCall::GetAll { linearizable: true };
     assert_eq!(check(all, seen(2, &[(1, 10, 2, 2), (2, 10, 2, 2)])), "serial");
 }
 
 #[test]
 fn detects_wrong_write_revision() {
     let mut harness = OracleHarness::new();
-    let put = harness.invoke(0, Call::Put { key: 1, serial: 10 });
-    let other = harness.invoke(1, Call::Put { key: 1, serial: 11 });
+    let put = harness.invoke(0, StoreCall::Put { key: 1, serial: 10 });
+    let other = harness.invoke(1, StoreCall::Put { key: 1, serial: 11 });
     harness.apply(&[(1, Some(11))]).expect("a write");
     harness.apply(&[(1, Some(10))]).expect("a write over it");
     harness.respond(1, other, written(2)).expect("it is told");
@@ -81,31 +81,31 @@ fn detects_write_before_invocation() {
     let mut harness = OracleHarness::new();
     harness.put(0, 1, 10).expect("a write");
     harness.put(0, 1, 11).expect("a write");
-    let put = harness.invoke(0, Call::Put { key: 2, serial: 12 });
+    let put = harness.invoke(0, StoreCall::Put { key: 2, serial: 12 });
     assert_eq!(failed_oracle(harness.respond(0, put, written(2))), "serial");
 }
 
 #[test]
 fn allows_unknown_write_but_not_failed_write() {
-    let put = |serial| Call::Put { key: 1, serial };
+    let put = |serial| StoreCall::Put { key: 1, serial };
     let mut harness = OracleHarness::new();
-    harness.call(0, put(10), Outcome::Unknown).expect("a timeout");
+    harness.call(0, put(10), CallOutcome::Unknown).expect("a timeout");
     harness.put(1, 1, 11).expect("a write");
     harness.apply(&[(1, Some(10))]).expect("it happens late");
 
     let mut harness = OracleHarness::new();
-    harness.call(0, put(10), Outcome::Failed("refused")).expect("a refusal");
+    harness.call(0, put(10), CallOutcome::Failed("refused")).expect("a refusal");
     assert_eq!(failed_oracle(harness.apply(&[(1, Some(10))])), "serial");
 
     let mut harness = OracleHarness::new();
     let op = harness.invoke(0, put(10));
     harness.apply(&[(1, Some(10))]).expect("it happens");
-    assert_eq!(failed_oracle(harness.respond(0, op, Outcome::Failed("refused"))), "serial");
+    assert_eq!(failed_oracle(harness.respond(0, op, CallOutcome::Failed("refused"))), "serial");
 }
 
 #[test]
 fn detects_partial_transaction() {
-    let both = Call::PutBoth { first: 1, second: 2, serial: 10 };
+    let both = StoreCall::PutBoth { first: 1, second: 2, serial: 10 };
     let mut harness = OracleHarness::new();
     harness.invoke(0, both.clone());
     harness.apply(&[(1, Some(10)), (2, Some(10))]).expect("both");
@@ -116,7 +116,7 @@ fn detects_partial_transaction() {
 
 #[test]
 fn checks_conditions_against_client_knowledge() {
-    let swap = |serial| Call::CompareAndPut { key: 1, serial };
+    let swap = |serial| StoreCall::CompareAndPut { key: 1, serial };
     let mut harness = OracleHarness::new();
     let first = harness.invoke(0, swap(10));
     harness.apply(&[(1, Some(10))]).expect("nothing was there");
@@ -139,7 +139,7 @@ fn checks_conditions_against_client_knowledge() {
 fn detects_wrong_deletions() {
     let mut harness = OracleHarness::new();
     harness.put(0, 1, 10).expect("a write");
-    let delete = harness.invoke(0, Call::Delete { key: 1 });
+    let delete = harness.invoke(0, StoreCall::Delete { key: 1 });
     harness.apply(&[(1, None)]).expect("a deletion");
     harness.respond(0, delete, written(3)).expect("it is told");
     harness.put(1, 1, 11).expect("a write");
@@ -148,7 +148,7 @@ fn detects_wrong_deletions() {
     let mut harness = OracleHarness::new();
     harness.put(0, 1, 10).expect("a write");
     assert_eq!(
-        failed_oracle(harness.call(0, Call::Delete { key: 1 }, condition_failed(2, None))),
+        failed_oracle(harness.call(0, StoreCall::Delete { key: 1 }, condition_failed(2, None))),
         "serial"
     );
 }
@@ -162,7 +162,7 @@ fn detects_duplicate_write() {
 
 #[test]
 fn linearizability_needs_no_ground_truth() {
-    let put = |serial| Call::Put { key: 1, serial };
+    let put = |serial| StoreCall::Put { key: 1, serial };
     let mut harness = OracleHarness::new();
     harness.call(0, put(10), written(12)).expect("no truth about it");
     harness.call(0, put(11), written(13)).expect("no truth about it");
@@ -250,14 +250,14 @@ fn detects_spurious_compaction_error() {
 const LOCK: u32 = LOCK_KEYS + 3;
 
 fn grant(harness: &mut OracleHarness, client: u32, id: u64) {
-    let grant = Call::LeaseGrant { lease: 1, ttl_ms: 2000 };
-    harness.call(client, grant, Outcome::Lease { id, ttl_ms: 2000 }).expect("a lease");
+    let grant = StoreCall::LeaseGrant { lease: 1, ttl_ms: 2000 };
+    harness.call(client, grant, CallOutcome::Lease { id, ttl_ms: 2000 }).expect("a lease");
 }
 
 /// Client `client` gets lease `id`, and lock 3 under it at the next revision.
 fn lock(harness: &mut OracleHarness, client: u32, id: u64, serial: u64) -> CheckResult {
     grant(harness, client, id);
-    let lock = harness.invoke(client, Call::Lock { key: 3, lease: 1, serial });
+    let lock = harness.invoke(client, StoreCall::Lock { key: 3, lease: 1, serial });
     harness.apply_with_lease(Some(id), &[(LOCK, Some(serial))])?;
     harness.respond(client, lock, written(harness.newest()))
 }
@@ -267,8 +267,8 @@ fn detects_early_lock_loss() {
     let mut harness = OracleHarness::new();
     lock(&mut harness, 0, 100, 10).expect("a lock");
     harness.wait(1500);
-    let renew = Call::LeaseKeepAlive { lease: 1 };
-    harness.call(0, renew, Outcome::Lease { id: 100, ttl_ms: 2000 }).expect("a renewal");
+    let renew = StoreCall::LeaseKeepAlive { lease: 1 };
+    harness.call(0, renew, CallOutcome::Lease { id: 100, ttl_ms: 2000 }).expect("a renewal");
     harness.wait(1500);
     assert_eq!(failed_oracle(harness.apply(&[(LOCK, None)])), "locks");
 }
@@ -280,13 +280,13 @@ fn allows_lock_expiry_and_release() {
     harness.wait(2100);
     harness.apply(&[(LOCK, None)]).expect("the lease is over");
     lock(&mut harness, 1, 101, 11).expect("another holder");
-    let unlock = harness.invoke(1, Call::Unlock { key: 3 });
+    let unlock = harness.invoke(1, StoreCall::Unlock { key: 3 });
     harness.apply(&[(LOCK, None)]).expect("it was given up");
     harness.respond(1, unlock, written(harness.newest())).expect("it is told");
     lock(&mut harness, 0, 102, 12).expect("the first again");
-    let revoke = harness.invoke(0, Call::LeaseRevoke { lease: 1 });
+    let revoke = harness.invoke(0, StoreCall::LeaseRevoke { lease: 1 });
     harness.apply(&[(LOCK, None)]).expect("its lease was revoked");
-    harness.respond(0, revoke, Outcome::Lease { id: 102, ttl_ms: 0 }).expect("it is told");
+    harness.respond(0, revoke, CallOutcome::Lease { id: 102, ttl_ms: 0 }).expect("it is told");
     lock(&mut harness, 1, 103, 13).expect("the second again");
     assert_eq!(failed_oracle(harness.apply(&[(LOCK, None)])), "locks", "the first unlock is over");
 }
@@ -294,7 +294,7 @@ fn allows_lock_expiry_and_release() {
 #[test]
 fn detects_two_holders_and_stale_tokens() {
     // Nobody says that the first lock was deleted: the two claims contradict by themselves.
-    let lock = |serial| Call::Lock { key: 3, lease: 1, serial };
+    let lock = |serial| StoreCall::Lock { key: 3, lease: 1, serial };
     let mut harness = OracleHarness::new();
     grant(&mut harness, 0, 100);
     grant(&mut harness, 1, 101);
@@ -322,7 +322,7 @@ fn detects_lock_outliving_lease() {
 
 #[test]
 fn final_scan_detects_missing_writes() {
-    let check = |change: &dyn Fn(&mut Vec<Read>, &mut Revision), converged| {
+    let check = |change: &dyn Fn(&mut Vec<KeyRead>, &mut Revision), converged| {
         let mut harness = OracleHarness::new();
         harness.put(0, 1, 10).expect("a write");
         harness.put(0, 2, 11).expect("a write");
@@ -332,9 +332,9 @@ fn final_scan_detects_missing_writes() {
         harness.finish(converged, vec![good, bad])
     };
     check(&|_, _| (), true).expect("two good members");
-    let lost = |reads: &mut Vec<Read>, _: &mut Revision| reads.truncate(1);
+    let lost = |reads: &mut Vec<KeyRead>, _: &mut Revision| reads.truncate(1);
     assert_eq!(failed_oracle(check(&lost, true)), "final-scan");
-    let behind = |reads: &mut Vec<Read>, revision: &mut Revision| {
+    let behind = |reads: &mut Vec<KeyRead>, revision: &mut Revision| {
         reads.truncate(1);
         *revision = Revision::new(2);
     };

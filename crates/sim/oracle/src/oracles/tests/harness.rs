@@ -11,9 +11,9 @@ use synod_base::{
 use synod_keyspace::{Event, KeyValue};
 use synod_raft::{AppendOutcome, Membership, MessageBody, RaftMessage, RaftRole};
 use synod_record::{
-    Call, ClientId, ClockDials, DiskDials, EndMember, EndState, Key, Mode, NetworkDials,
-    Observation, Observer, OpId, Outcome, Protocol, Read, Script, Serial, Tuning, Violation,
-    key_name, value_of,
+    CallOutcome, ClientId, ClockParams, ConsensusProtocol, DiskParams, EndState, Key, KeyRead,
+    MemberEndState, NetworkParams, Observation, Observer, OpId, RunMode, Script, Serial, StoreCall,
+    Tuning, Violation, encode_value, key_name,
 };
 use synod_replica::{DiskJob, DiskLane};
 use synod_wal::{DiskOp, FileName, FrameCodec, FrameHeader, FrameKind};
@@ -62,19 +62,29 @@ impl OracleHarness {
         self.now = self.now + Duration::from_millis(millis);
     }
 
-    pub(super) fn invoke(&mut self, client: ClientId, call: Call) -> OpId {
+    pub(super) fn invoke(&mut self, client: ClientId, call: StoreCall) -> OpId {
         let op = OpId(self.ops);
         self.ops += 1;
         self.observe(&Observation::Invoked { client, op, call: &call }).expect("anyone may ask");
         op
     }
 
-    pub(super) fn respond(&mut self, client: ClientId, op: OpId, outcome: Outcome) -> CheckResult {
+    pub(super) fn respond(
+        &mut self,
+        client: ClientId,
+        op: OpId,
+        outcome: CallOutcome,
+    ) -> CheckResult {
         self.observe(&Observation::Returned { client, op, outcome: &outcome })
     }
 
     /// A call that is answered at once.
-    pub(super) fn call(&mut self, client: ClientId, call: Call, outcome: Outcome) -> CheckResult {
+    pub(super) fn call(
+        &mut self,
+        client: ClientId,
+        call: StoreCall,
+        outcome: CallOutcome,
+    ) -> CheckResult {
         let op = self.invoke(client, call);
         self.respond(client, op, outcome)
     }
@@ -135,7 +145,7 @@ impl OracleHarness {
 
     /// A write that happens and is acknowledged at once.
     pub(super) fn put(&mut self, client: ClientId, key: Key, serial: Serial) -> CheckResult {
-        let op = self.invoke(client, Call::Put { key, serial });
+        let op = self.invoke(client, StoreCall::Put { key, serial });
         self.apply(&[(key, Some(serial))])?;
         self.respond(client, op, written(self.newest))
     }
@@ -214,21 +224,21 @@ impl OracleHarness {
         self.observe(&Observation::Released { from, to, message: &message })
     }
 
-    pub(super) fn finish(&mut self, converged: bool, members: Vec<EndMember>) -> CheckResult {
+    pub(super) fn finish(&mut self, converged: bool, members: Vec<MemberEndState>) -> CheckResult {
         self.oracles.now = self.now;
         let end = EndState { converged, members, ..EndState::default() };
         self.oracles.finish(&end).violation.map_or(Ok(()), Err)
     }
 
     /// A member as it should be at the end.
-    pub(super) fn end_member(&self, member: u64) -> EndMember {
-        let read = |(key, kv): (&Key, &Arc<KeyValue>)| Read {
+    pub(super) fn end_member(&self, member: u64) -> MemberEndState {
+        let read = |(key, kv): (&Key, &Arc<KeyValue>)| KeyRead {
             key: *key,
-            serial: synod_record::serial_in(&kv.value).expect("a client wrote it"),
+            serial: synod_record::decode_serial(&kv.value).expect("a client wrote it"),
             mod_revision: kv.mod_revision,
             create_revision: kv.create_revision,
         };
-        EndMember {
+        MemberEndState {
             member: MemberId::new(member),
             applied: at(9, 1),
             digest: Digest::default(),
@@ -383,25 +393,25 @@ pub(super) fn matched(last: u64) -> MessageBody {
     MessageBody::AppendResponse { outcome, round: 1 }
 }
 
-pub(super) fn written(revision: u64) -> Outcome {
-    Outcome::Written { revision: Revision::new(revision), succeeded: true, found: None }
+pub(super) fn written(revision: u64) -> CallOutcome {
+    CallOutcome::Written { revision: Revision::new(revision), succeeded: true, found: None }
 }
 
-pub(super) fn condition_failed(revision: u64, found: Option<Read>) -> Outcome {
-    Outcome::Written { revision: Revision::new(revision), succeeded: false, found }
+pub(super) fn condition_failed(revision: u64, found: Option<KeyRead>) -> CallOutcome {
+    CallOutcome::Written { revision: Revision::new(revision), succeeded: false, found }
 }
 
 /// Key, serial, revision of the write, revision that created the key.
-pub(super) fn seen(revision: u64, reads: &[(Key, Serial, u64, u64)]) -> Outcome {
+pub(super) fn seen(revision: u64, reads: &[(Key, Serial, u64, u64)]) -> CallOutcome {
     let reads = reads
         .iter()
         .map(|(key, serial, modified, created)| read(*key, *serial, *modified, *created));
-    Outcome::Seen { revision: Revision::new(revision), reads: reads.collect() }
+    CallOutcome::Seen { revision: Revision::new(revision), reads: reads.collect() }
 }
 
-pub(super) fn read(key: Key, serial: Serial, modified: u64, created: u64) -> Read {
+pub(super) fn read(key: Key, serial: Serial, modified: u64, created: u64) -> KeyRead {
     let (mod_revision, create_revision) = (Revision::new(modified), Revision::new(created));
-    Read { key, serial, mod_revision, create_revision }
+    KeyRead { key, serial, mod_revision, create_revision }
 }
 
 pub(super) fn event(
@@ -424,7 +434,7 @@ pub(super) fn event(
     let kv = match serial {
         None => tombstone,
         Some(serial) => KeyValue {
-            value: Bytes::from(&value_of(serial, 0)[..]),
+            value: Bytes::from(&encode_value(serial, 0)[..]),
             create_revision: prev.as_ref().map_or(revision, |prev| prev.create_revision),
             version: prev.as_ref().map_or(1, |prev| prev.version + 1),
             lease: lease.map(LeaseId::new),
@@ -443,8 +453,8 @@ fn script() -> Script {
     Script {
         version: 1,
         seed: 1,
-        protocol: Protocol::Raft,
-        mode: Mode::Safety,
+        protocol: ConsensusProtocol::Raft,
+        mode: RunMode::Safety,
         members: 3,
         clients: 3,
         tuning: Tuning {
@@ -468,7 +478,7 @@ fn script() -> Script {
             upgraded_us: 0,
             record_file_bytes: 0,
         },
-        network: NetworkDials {
+        network: NetworkParams {
             delay_min_us: 100,
             delay_mean_us: 0,
             loss_ppm: 0,
@@ -480,11 +490,11 @@ fn script() -> Script {
             client_zones: Vec::new(),
             zone_delay_us: Vec::new(),
         },
-        disk: DiskDials { sync_min_us: 100, sync_mean_us: 0, slow_ppm: 0, capacity_bytes: 0 },
-        clock: ClockDials::default(),
+        disk: DiskParams { sync_min_us: 100, sync_mean_us: 0, slow_ppm: 0, capacity_bytes: 0 },
+        clock: ClockParams::default(),
         calls: Vec::new(),
         faults: Vec::new(),
-        fates: Vec::new(),
+        message_faults: Vec::new(),
         duration_us: 1_000_000,
     }
 }

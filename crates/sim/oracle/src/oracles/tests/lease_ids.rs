@@ -1,17 +1,17 @@
 //! Leases that have the same id, one after the other.
 
-use synod_record::{Call, LOCK_KEYS, NO_LEASE, Outcome};
+use synod_record::{CallOutcome, LOCK_KEYS, NO_LEASE, StoreCall};
 
 use super::harness::{CheckResult, OracleHarness, failed_oracle, written};
 
-const LEASE: Outcome = Outcome::Lease { id: 7, ttl_ms: 2000 };
+const LEASE: CallOutcome = CallOutcome::Lease { id: 7, ttl_ms: 2000 };
 
 fn claim(harness: &mut OracleHarness) -> CheckResult {
-    harness.call(0, Call::LeaseClaim { id: 7, ttl_ms: 2000 }, LEASE)
+    harness.call(0, StoreCall::LeaseClaim { id: 7, ttl_ms: 2000 }, LEASE)
 }
 
 fn attach(harness: &mut OracleHarness, serial: u64) {
-    let op = harness.invoke(0, Call::Attach { key: 3, id: 7, serial });
+    let op = harness.invoke(0, StoreCall::Attach { key: 3, id: 7, serial });
     harness.apply_with_lease(Some(7), &[(LOCK_KEYS + 3, Some(serial))]).expect("a write");
     harness.respond(0, op, written(harness.newest())).expect("it is told");
 }
@@ -25,7 +25,7 @@ fn granted_again() -> OracleHarness {
     let mut harness = OracleHarness::new();
     claim(&mut harness).expect("a lease");
     attach(&mut harness, 10);
-    harness.invoke(1, Call::LeaseBreak { id: 7, key: 3, holder: 0, serial: 10 });
+    harness.invoke(1, StoreCall::LeaseBreak { id: 7, key: 3, holder: 0, serial: 10 });
     delete(&mut harness).expect("its lease was broken");
     claim(&mut harness).expect("the id is free");
     harness
@@ -34,7 +34,11 @@ fn granted_again() -> OracleHarness {
 #[test]
 fn reused_id_gets_full_ttl() {
     let expiry_signs: [fn(&mut OracleHarness) -> CheckResult; 3] = [claim, delete, |harness| {
-        harness.call(0, Call::Attach { key: 3, id: 7, serial: 12 }, Outcome::Failed(NO_LEASE))
+        harness.call(
+            0,
+            StoreCall::Attach { key: 3, id: 7, serial: 12 },
+            CallOutcome::Failed(NO_LEASE),
+        )
     }];
     for sign in expiry_signs {
         let after = |millis| {
@@ -52,7 +56,7 @@ fn reused_id_gets_full_ttl() {
 fn renewal_extends_lease() {
     let mut harness = granted_again();
     harness.wait(1500);
-    harness.call(0, Call::LeaseKeepAlive { lease: 7 }, LEASE).expect("a renewal");
+    harness.call(0, StoreCall::LeaseKeepAlive { lease: 7 }, LEASE).expect("a renewal");
     harness.wait(1500);
     assert_eq!(failed_oracle(claim(&mut harness)), "lease-ids");
 }

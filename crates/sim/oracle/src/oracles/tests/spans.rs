@@ -1,10 +1,10 @@
 //! Spans of keys, and reads of earlier revisions.
 
-use synod_record::{Call, Span};
+use synod_record::{KeySpan, StoreCall};
 
 use super::harness::{OracleHarness, condition_failed, event, failed_oracle, seen, written};
 
-const SPAN: Span = Span { start: 1, end: 3 };
+const SPAN: KeySpan = KeySpan { start: 1, end: 3 };
 
 /// Client 0 has written the keys 1, 2 and 3 at the revisions 2, 3 and 4.
 fn three_keys() -> OracleHarness {
@@ -25,7 +25,7 @@ fn checks_span_reads() {
         (Some(1), None, None),
     ] {
         for len in 0..=3 {
-            let get = Call::GetSpan { span: SPAN, offset, limit, linearizable: true };
+            let get = StoreCall::GetSpan { span: SPAN, offset, limit, linearizable: true };
             let result = three_keys().call(0, get, seen(4, &all[..len]));
             let expected = (expected_len != Some(len)).then_some("spans");
             assert_eq!(
@@ -41,14 +41,15 @@ fn checks_span_reads() {
 fn checks_span_deletes() {
     let delete = |keys: &[(u32, Option<u64>)]| {
         let mut harness = three_keys();
-        let op = harness.invoke(0, Call::DeleteSpan { span: SPAN });
+        let op = harness.invoke(0, StoreCall::DeleteSpan { span: SPAN });
         harness.apply(keys)?;
         harness.respond(0, op, written(5))
     };
     delete(&[(1, None), (2, None)]).expect("the span");
     assert_eq!(failed_oracle(delete(&[(1, None)])), "spans");
     assert_eq!(failed_oracle(delete(&[(1, None), (2, None), (3, None)])), "serial");
-    let nothing = three_keys().call(0, Call::DeleteSpan { span: SPAN }, condition_failed(4, None));
+    let nothing =
+        three_keys().call(0, StoreCall::DeleteSpan { span: SPAN }, condition_failed(4, None));
     assert_eq!(failed_oracle(nothing), "spans");
 }
 
@@ -57,7 +58,7 @@ fn checks_span_compares() {
     let put = |changed, is_done: bool| {
         let mut harness = three_keys();
         harness.put(1, changed, 40).expect("a write that client 0 does not know of");
-        let op = harness.invoke(0, Call::PutIfSpan { span: SPAN, key: 0, serial: 50 });
+        let op = harness.invoke(0, StoreCall::PutIfSpan { span: SPAN, key: 0, serial: 50 });
         if !is_done {
             return harness.respond(0, op, condition_failed(5, None));
         }
@@ -74,7 +75,7 @@ fn checks_span_compares() {
 fn checks_span_watches() {
     let watch = |keys: &[u32]| {
         let mut harness = three_keys();
-        harness.invoke(1, Call::Watch { credit: 1, span: Some(SPAN) });
+        harness.invoke(1, StoreCall::Watch { credit: 1, span: Some(SPAN) });
         harness.watch(1, 2);
         let put =
             |key: &u32| event(u64::from(*key) + 1, *key, Some(u64::from(*key) * 10), None, None);

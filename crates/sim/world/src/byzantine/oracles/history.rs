@@ -80,7 +80,11 @@ impl History {
             let (own, other) = (labels::short(execution.digest), labels::short(known.digest));
             let what =
                 format!("n{member} executes {own} at #{sequence}, and n{} {other}", known.by);
-            return Err(Violation { oracle: "agreement", what, nodes: vec![member, known.by] });
+            return Err(Violation {
+                oracle: "agreement",
+                message: what,
+                nodes: vec![member, known.by],
+            });
         }
         if known.results != results {
             let what = format!("has other results at #{sequence} than n{}", known.by);
