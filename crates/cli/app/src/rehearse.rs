@@ -22,8 +22,8 @@ use synod_datadir::StoreChoice;
 use synod_isolation::sandbox::{self, Sandbox};
 use synod_isolation::{DataCopy, RealApp};
 use synod_operation::{Failure, FailureKind, Interrupts};
-use synod_rehearsal::app::files::Files;
-use synod_rehearsal::{Fault, outside};
+use synod_rehearsal::app::files::UserFiles;
+use synod_rehearsal::{CallFault, external};
 use synod_spec::App;
 use synod_sys::namespace::NetworkMode;
 use synod_term::{Exit, Output};
@@ -65,7 +65,7 @@ pub struct RehearseArgs {
     /// Inject only these faults: cut, delay, kill-called, kill-caller, kill-daemon,
     /// kill-data-plane, kill-member, lose-answer, send-twice [default: all]
     #[arg(long, value_name = "FAULT,...", value_delimiter = ',')]
-    faults: Vec<Fault>,
+    faults: Vec<CallFault>,
 
     /// Inject faults only into calls to this service or route
     #[arg(long, value_name = "NAME")]
@@ -150,7 +150,7 @@ pub fn run(session: &Session, args: &RehearseArgs) -> Result<Exit> {
         app,
         surroundings,
         allowed: &allowed,
-        files: &Files::new(app, &unwatched, &allowed),
+        files: &UserFiles::new(app, &unwatched, &allowed),
         load,
         spared,
         wait: args.wait,
@@ -216,10 +216,10 @@ async fn prepare(session: &Session, args: &RehearseArgs) -> Result<(Prepared, In
 }
 
 /// The faults that are wanted and possible.
-fn faults(args: &RehearseArgs) -> Result<Vec<Fault>> {
-    let is_possible = |fault: &Fault| *fault != Fault::KillMember || args.members.is_some();
+fn faults(args: &RehearseArgs) -> Result<Vec<CallFault>> {
+    let is_possible = |fault: &CallFault| *fault != CallFault::KillMember || args.members.is_some();
     if args.faults.is_empty() {
-        return Ok(Fault::ALL.into_iter().filter(is_possible).collect());
+        return Ok(CallFault::ALL.into_iter().filter(is_possible).collect());
     }
     if !args.faults.iter().all(is_possible) {
         let message = "--faults kill-member: there are members to kill with --members 3";
@@ -236,7 +236,7 @@ fn refuse_outside(
     files: &BTreeMap<String, BTreeMap<String, String>>,
     stage: &Path,
 ) -> Result<bool> {
-    let mut found = outside(app, files);
+    let mut found = external_addresses(app, files);
     // A socket below `${daemon.dir}` belongs to the copy.
     found.retain(|found| !found.address.contains(&*stage.to_string_lossy()));
     let has_addresses = !found.is_empty();

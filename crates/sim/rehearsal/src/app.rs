@@ -1,11 +1,11 @@
 //! Prepares the copy of an app for a rehearsal, and inspects it afterwards.
 
-pub mod aftermath;
-pub mod detours;
+pub mod drain;
 pub mod exits;
 pub mod files;
+pub mod killer;
+pub mod proxy_routes;
 pub mod relay;
-pub mod victims;
 pub mod writes;
 
 /// Who calls, as the report says it, and what the task is called.

@@ -4,14 +4,14 @@ use std::fmt;
 
 use serde::Serialize;
 
-use crate::{Difference, Fault};
+use crate::{CallFault, ResponseDifference};
 
 /// So much of a body is kept for the report.
 const EXCERPT_CHARS_MAX: usize = 200;
 
 /// A call, what it met, and what came back.
 #[derive(Clone, Debug, Serialize)]
-pub struct Call {
+pub struct RecordedCall {
     pub from: String,
     pub to: String,
     /// How many such calls there were, this one included.
@@ -27,26 +27,27 @@ pub struct Call {
     pub body: String,
     /// What it met.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub fault: Option<Fault>,
+    pub fault: Option<CallFault>,
     /// What the called service answered, whether or not that reached the caller.
-    pub answers: Vec<Answer>,
+    #[serde(rename = "answers")]
+    pub responses: Vec<RecordedResponse>,
     /// The id of the trace that it belongs to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trace: Option<String>,
     /// How an answer differs, in what it says was done, from the first one to a call with the same key.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub difference: Option<Difference>,
+    pub difference: Option<ResponseDifference>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Answer {
+pub struct RecordedResponse {
     pub status: u16,
     /// The beginning of the body.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub body: String,
 }
 
-impl fmt::Display for Answer {
+impl fmt::Display for RecordedResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.status, self.body)
     }
@@ -69,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_excerpt_is_a_short_line() {
+    fn excerpt_is_one_short_line() {
         assert_eq!(excerpt(b"{\n  \"id\": 7\n}\n"), "{ \"id\": 7 }");
         let long = excerpt("ä".repeat(1000).as_bytes());
         assert_eq!(long.chars().count(), EXCERPT_CHARS_MAX + 1);

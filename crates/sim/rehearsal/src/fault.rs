@@ -8,7 +8,7 @@ use serde::Serialize;
 /// What a call can meet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Fault {
+pub enum CallFault {
     /// The connection ends before the call is sent.
     Cut,
     /// It is sent after a while.
@@ -24,15 +24,16 @@ pub enum Fault {
     /// A member of Synod's store is killed, and the call is sent.
     KillMember,
     /// It is answered, and the connection ends before the answer.
-    LoseAnswer,
+    #[serde(rename = "lose-answer")]
+    LoseResponse,
     /// It is sent a second time once it is answered. The caller gets the first answer.
     SendTwice,
 }
 
-impl Fault {
+impl CallFault {
     pub const ALL: [Self; 9] = [
         Self::SendTwice,
-        Self::LoseAnswer,
+        Self::LoseResponse,
         Self::Cut,
         Self::KillCalled,
         Self::Delay,
@@ -53,14 +54,14 @@ impl Fault {
             Self::KillDaemon => "kill-daemon",
             Self::KillDataPlane => "kill-data-plane",
             Self::KillMember => "kill-member",
-            Self::LoseAnswer => "lose-answer",
+            Self::LoseResponse => "lose-answer",
             Self::SendTwice => "send-twice",
         }
     }
 }
 
 /// What happened, for people.
-impl fmt::Display for Fault {
+impl fmt::Display for CallFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Cut => "never sent",
@@ -70,13 +71,13 @@ impl fmt::Display for Fault {
             Self::KillDaemon => "daemon killed before it",
             Self::KillDataPlane => "data plane killed before it",
             Self::KillMember => "member killed before it",
-            Self::LoseAnswer => "answer lost",
+            Self::LoseResponse => "answer lost",
             Self::SendTwice => "sent twice",
         })
     }
 }
 
-impl FromStr for Fault {
+impl FromStr for CallFault {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -93,11 +94,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_fault_has_one_name() {
-        for fault in Fault::ALL {
+    fn cli_and_json_names_match() {
+        for fault in CallFault::ALL {
             assert_eq!(fault.name().parse(), Ok(fault));
             assert_eq!(serde_json::to_value(fault).unwrap(), fault.name());
         }
-        assert!("kill".parse::<Fault>().is_err_and(|error| error.contains("kill-daemon")));
+        assert!("kill".parse::<CallFault>().is_err_and(|error| error.contains("kill-daemon")));
     }
 }

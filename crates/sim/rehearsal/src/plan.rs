@@ -2,39 +2,40 @@
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::Fault;
+use crate::CallFault;
 
 /// One call in so many meets a fault; a seed has one of these paces.
-const PACES: [u64; 3] = [3, 6, 12];
+const FAULT_PERIODS: [u64; 3] = [3, 6, 12];
 
 /// What a seed means.
 ///
 /// A call is named by who calls whom and by how many such calls came before. No stream of random numbers runs
 /// through it, so a call that comes or stays away changes nothing for the others.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Plan {
+pub struct FaultPlan {
     seed: u64,
-    faults: Vec<Fault>,
-    pace: u64,
+    faults: Vec<CallFault>,
+    period: u64,
     /// Whose calls meet something, if not everybody's.
     only: Option<String>,
 }
 
-impl Plan {
+impl FaultPlan {
     /// The plan of a seed that makes use of `allowed` faults. Each seed has some of them, so that what it brings to
     /// light has few possible causes; as many seeds in a row as there are faults have each of them.
     #[must_use]
-    pub fn new(seed: u64, allowed: &[Fault]) -> Self {
-        let plan = Self { seed, faults: Vec::new(), pace: 1, only: None };
-        let own =
+    pub fn new(seed: u64, allowed: &[CallFault]) -> Self {
+        let plan = Self { seed, faults: Vec::new(), period: 1, only: None };
+        let required =
             usize::try_from(seed % allowed.len().max(1) as u64).expect("it is below a length");
-        let is_chosen = |(index, fault): &(usize, &Fault)| {
-            *index == own || plan.roll(&["fault", fault.name()]).is_multiple_of(3)
+        let is_chosen = |(index, fault): &(usize, &CallFault)| {
+            *index == required || plan.hash(&["fault", fault.name()]).is_multiple_of(3)
         };
         let faults =
             allowed.iter().enumerate().filter(is_chosen).map(|(_, fault)| *fault).collect();
-        let pace = PACES[usize::try_from(plan.roll(&["pace"]) % 3).expect("it is below three")];
-        Self { faults, pace, ..plan }
+        let period =
+            FAULT_PERIODS[usize::try_from(plan.hash(&["pace"]) % 3).expect("it is below three")];
+        Self { faults, period, ..plan }
     }
 
     /// The same for the calls to one service. They meet what they did, and others nothing.
@@ -45,18 +46,18 @@ impl Plan {
 
     /// What the `nth` call from one service to another meets; the first one is 1.
     #[must_use]
-    pub fn fault(&self, from: &str, to: &str, nth: u32) -> Option<Fault> {
-        let roll = self.roll(&["call", from, to, &nth.to_string()]);
-        let is_meant = self.only.as_ref().is_none_or(|only| only == to);
-        if self.faults.is_empty() || !is_meant || !roll.is_multiple_of(self.pace) {
+    pub fn fault(&self, from: &str, to: &str, nth: u32) -> Option<CallFault> {
+        let hash = self.hash(&["call", from, to, &nth.to_string()]);
+        let is_targeted = self.only.as_ref().is_none_or(|only| only == to);
+        if self.faults.is_empty() || !is_targeted || !hash.is_multiple_of(self.period) {
             return None;
         }
         let kinds = self.faults.len() as u64;
-        let index = usize::try_from(roll / self.pace % kinds).expect("it is below a length");
+        let index = usize::try_from(hash / self.period % kinds).expect("it is below a length");
         Some(self.faults[index])
     }
 
-    fn roll(&self, words: &[&str]) -> u64 {
+    fn hash(&self, words: &[&str]) -> u64 {
         // No name of a service holds a line end.
         xxh3_64_with_seed(words.join("\n").as_bytes(), self.seed)
     }
@@ -68,39 +69,54 @@ mod tests {
 
     use super::*;
 
-    fn met(plan: &Plan, from: &str) -> Vec<Option<Fault>> {
+    fn faults_from(plan: &FaultPlan, from: &str) -> Vec<Option<CallFault>> {
         (1..=100).map(|nth| plan.fault(from, "payment", nth)).collect()
     }
 
     #[test]
-    fn a_seed_means_the_same_each_time_and_another_one_something_else() {
-        let plan = Plan::new(7, &Fault::ALL);
-        assert_eq!(met(&plan, "order"), met(&Plan::new(7, &Fault::ALL), "order"));
-        assert_ne!(met(&plan, "order"), met(&plan, "cart"));
-        assert_ne!(met(&plan, "order"), met(&Plan::new(8, &Fault::ALL), "order"));
+    fn faults_depend_on_seed_and_edge() {
+        let plan = FaultPlan::new(7, &CallFault::ALL);
+        assert_eq!(
+            faults_from(&plan, "order"),
+            faults_from(&FaultPlan::new(7, &CallFault::ALL), "order")
+        );
+        assert_ne!(faults_from(&plan, "order"), faults_from(&plan, "cart"));
+        assert_ne!(
+            faults_from(&plan, "order"),
+            faults_from(&FaultPlan::new(8, &CallFault::ALL), "order")
+        );
     }
 
     #[test]
-    fn seeds_in_a_row_bring_every_fault() {
+    fn consecutive_seeds_cover_every_fault() {
         for first in [1, 50] {
-            let seeds = first..first + Fault::ALL.len() as u64;
-            let plans = seeds.map(|seed| Plan::new(seed, &Fault::ALL));
-            let met: BTreeSet<_> = plans.flat_map(|plan| met(&plan, "order")).flatten().collect();
-            assert_eq!(met.len(), Fault::ALL.len(), "{met:?}");
+            let seeds = first..first + CallFault::ALL.len() as u64;
+            let plans = seeds.map(|seed| FaultPlan::new(seed, &CallFault::ALL));
+            let injected: BTreeSet<_> =
+                plans.flat_map(|plan| faults_from(&plan, "order")).flatten().collect();
+            assert_eq!(injected.len(), CallFault::ALL.len(), "{injected:?}");
         }
     }
 
     #[test]
-    fn one_service_alone_meets_what_it_did() {
-        let plan = Plan::new(7, &Fault::ALL);
-        assert_eq!(met(&plan, "order"), met(&plan.clone().only("payment"), "order"));
-        assert!(met(&plan.only("stock"), "order").iter().all(Option::is_none));
+    fn restricting_to_service_keeps_its_faults() {
+        let plan = FaultPlan::new(7, &CallFault::ALL);
+        assert_eq!(
+            faults_from(&plan, "order"),
+            faults_from(&plan.clone().only("payment"), "order")
+        );
+        assert!(faults_from(&plan.only("stock"), "order").iter().all(Option::is_none));
     }
 
     #[test]
-    fn only_what_is_allowed_happens() {
-        let plan = Plan::new(3, &[Fault::Delay]);
-        assert!(met(&plan, "order").into_iter().flatten().all(|fault| fault == Fault::Delay));
-        assert!(met(&Plan::new(3, &[]), "order").iter().all(Option::is_none));
+    fn uses_only_allowed_faults() {
+        let plan = FaultPlan::new(3, &[CallFault::Delay]);
+        assert!(
+            faults_from(&plan, "order")
+                .into_iter()
+                .flatten()
+                .all(|fault| fault == CallFault::Delay)
+        );
+        assert!(faults_from(&FaultPlan::new(3, &[]), "order").iter().all(Option::is_none));
     }
 }

@@ -7,13 +7,13 @@ use xxhash_rust::xxh3::xxh3_128;
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 
 /// The id of the trace that a call belongs to, if it says so.
-pub(crate) fn given(headers: &HeaderMap) -> Option<String> {
+pub(crate) fn from_headers(headers: &HeaderMap) -> Option<String> {
     let context = TraceContext::parse(headers.get(TRACEPARENT)?.as_bytes())?;
     Some(id(&context))
 }
 
 /// Begins a trace for a call that belongs to none. It is the same one when the same seed is rehearsed again.
-pub(crate) fn begin(headers: &mut HeaderMap, [from, to]: [&str; 2], nth: u32) -> String {
+pub(crate) fn start(headers: &mut HeaderMap, [from, to]: [&str; 2], nth: u32) -> String {
     let trace = (xxh3_128(format!("{from}\n{to}\n{nth}").as_bytes()) | 1).to_be_bytes();
     let span = trace[8..].try_into().expect("half of a trace's id is as long as that of a span");
     let context = TraceContext { trace, span, is_sampled: true };
@@ -31,12 +31,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_call_without_a_trace_begins_one_that_is_its_own() {
+    fn starts_deterministic_trace_per_call() {
         let mut headers = HeaderMap::new();
-        assert_eq!(given(&headers), None);
-        let first = begin(&mut headers, ["order", "payment"], 1);
-        assert_eq!(given(&headers), Some(first.clone()));
-        assert_eq!(begin(&mut headers, ["order", "payment"], 1), first);
-        assert_ne!(begin(&mut headers, ["order", "payment"], 2), first);
+        assert_eq!(from_headers(&headers), None);
+        let first = start(&mut headers, ["order", "payment"], 1);
+        assert_eq!(from_headers(&headers), Some(first.clone()));
+        assert_eq!(start(&mut headers, ["order", "payment"], 1), first);
+        assert_ne!(start(&mut headers, ["order", "payment"], 2), first);
     }
 }

@@ -10,7 +10,7 @@ use synod_jobs::AppStatus;
 use synod_logs::{LogQuery, LogReader};
 use synod_operation::{Failure, FailureKind, Interrupts};
 use synod_placement::ServiceState;
-use synod_rehearsal::Finding;
+use synod_rehearsal::RehearsalFinding;
 use synod_rehearsal::app::{LOAD, relay};
 use synod_spec::{App, Kind};
 use tokio::process::Command;
@@ -54,7 +54,7 @@ impl Load {
 pub(super) enum Ended {
     Interrupted,
     Well,
-    Wrong(Finding),
+    Wrong(RehearsalFinding),
 }
 
 impl Scene<'_> {
@@ -71,7 +71,8 @@ impl Scene<'_> {
                 };
                 let output = self.printed().await?;
                 self.apply(false).await?;
-                let wrong = ended.map(|reason| Ended::Wrong(Finding::Load { reason, output }));
+                let wrong =
+                    ended.map(|reason| Ended::Wrong(RehearsalFinding::Load { reason, output }));
                 Ok(wrong.unwrap_or(Ended::Well))
             }
         }
@@ -112,7 +113,7 @@ impl Scene<'_> {
         let lines: Vec<&str> = text.lines().collect();
         let last = &lines[lines.len().saturating_sub(OUTPUT_LINES)..];
         let output = last.iter().map(|line| (*line).to_owned()).collect();
-        Ok(Ended::Wrong(Finding::Load { reason: reason(status), output }))
+        Ok(Ended::Wrong(RehearsalFinding::Load { reason: reason(status), output }))
     }
 
     /// Waits for the task's end. How it failed, if it did.

@@ -16,13 +16,16 @@ use synod_isolation::sandbox::Sandbox;
 use synod_jobs::ApplyParams;
 use synod_operation::{FailureKind, Interrupts, kind_of};
 use synod_rehearsal::app::LOAD;
-use synod_rehearsal::app::aftermath::{Aftermath, Left};
-use synod_rehearsal::app::detours::{Detours, upstreams};
-use synod_rehearsal::app::exits::Exits;
-use synod_rehearsal::app::files::{Files, Stamps};
-use synod_rehearsal::app::victims::Victims;
-use synod_rehearsal::app::writes::refuse_own_files;
-use synod_rehearsal::{Call as Disturbed, Case, Finding, Intermediary, Plan, Storm};
+use synod_rehearsal::app::drain::{DrainMonitor, DrainStatus};
+use synod_rehearsal::app::exits::ExitMonitor;
+use synod_rehearsal::app::files::{FileStamps, UserFiles};
+use synod_rehearsal::app::killer::ProcessKiller;
+use synod_rehearsal::app::proxy_routes::{ProxyRoutes, upstreams};
+use synod_rehearsal::app::writes::ensure_no_outside_writes;
+use synod_rehearsal::{
+    FaultInjector, FaultPlan, FaultProxy, RecordedCall as Disturbed, RehearsalFinding,
+    RehearsalReport,
+};
 use synod_spec::App;
 use synod_task::Tasks;
 use tokio::time::{Instant, sleep};
@@ -61,7 +64,7 @@ pub(super) struct Performance<'a> {
     pub(super) surroundings: &'a SuppliedEnvironment,
     /// What outside the app it may use.
     pub(super) allowed: &'a [String],
-    pub(super) files: &'a Files,
+    pub(super) files: &'a UserFiles,
     pub(super) load: &'a Load,
     pub(super) spared: &'a BTreeSet<String>,
     pub(super) wait: Duration,
@@ -72,20 +75,20 @@ pub(super) struct Performance<'a> {
 pub(super) struct Scene<'a> {
     pub(super) performance: &'a Performance<'a>,
     pub(super) client: AdminClient,
-    pub(super) detours: Detours,
+    pub(super) detours: ProxyRoutes,
     pub(super) heir: Heir,
-    intermediary: Intermediary,
-    exits: Exits,
+    intermediary: FaultProxy,
+    exits: ExitMonitor,
     /// The user's files before the app started.
-    stamps: Stamps,
+    stamps: FileStamps,
 }
 
 /// The calls, what is wrong, and what is still under way.
-type Seen = (Vec<Disturbed>, Vec<Finding>, Option<String>);
+type Seen = (Vec<Disturbed>, Vec<RehearsalFinding>, Option<String>);
 
 /// What a seed brought to light.
 pub(super) struct Played {
-    pub(super) case: Case,
+    pub(super) case: RehearsalReport,
     /// The trace of the call that tells most, as the API has it, if something is wrong.
     pub(super) trace: Option<Value>,
     /// The sagas and deliveries that had not ended and were not judged, in words.
@@ -97,7 +100,7 @@ impl Performance<'_> {
     pub(super) async fn of(
         &self,
         seed: u64,
-        plan: Plan,
+        plan: FaultPlan,
         interrupts: &mut Interrupts,
     ) -> Result<Option<Played>> {
         self.stage.set()?;
@@ -105,27 +108,28 @@ impl Performance<'_> {
             Some(sandbox) => sandbox.reset(self.copy)?,
             None => self.copy.reset()?,
         }
-        let stamps = self.files.stamps();
+        let stamps = self.files.scan();
         let (session, tasks) = (self.stage.session(), Tasks::new());
         self.store.choose(&session.data_dir).await?;
-        let (intermediary, kills) = Intermediary::new(&tasks);
-        let detours = Detours::open(self.app, &intermediary).await?;
+        let (intermediary, kills) = FaultProxy::new(&tasks);
+        let detours = ProxyRoutes::open(self.app, &intermediary).await?;
         let heir = Heir::appoint(session, &self.app.name)?;
         if let Err(error) = launch::start_isolated(&session.data_dir).await {
             heir.dismiss();
             return Err(error);
         }
         let client = AdminClient::new(&session.data_dir.socket());
-        let exits = Exits::default();
+        let exits = ExitMonitor::default();
         let scene = Scene { performance: self, client, intermediary, detours, exits, heir, stamps };
-        let victims = Victims::new(self.app, &scene.client, &session.data_dir);
+        let victims = ProcessKiller::new(self.app, &scene.client, &session.data_dir);
         let seen = tokio::select! {
             biased;
             never = victims.serve(kills) => match never {},
             never = scene.exits.follow(&scene.client, &self.app.name) => match never {},
             seen = scene.play(plan, &victims, interrupts) => seen,
         };
-        let judge = |(calls, findings, open): Seen| (Case::new(seed, calls, findings), open);
+        let judge =
+            |(calls, findings, open): Seen| (RehearsalReport::new(seed, calls, findings), open);
         let case = seen.map(|seen| seen.map(judge));
         let judged = case.as_ref().ok().and_then(Option::as_ref);
         let telling = judged.and_then(|(case, _)| telling_trace(case));
@@ -138,7 +142,7 @@ impl Performance<'_> {
         let trace = ended?;
         let Some((case, open)) = case else { return Ok(None) };
         // Some write when they end.
-        self.files.refuse_changed(&scene.stamps)?;
+        self.files.ensure_unchanged(&scene.stamps)?;
         Ok(Some(Played { case, trace, open }))
     }
 }
@@ -146,16 +150,16 @@ impl Performance<'_> {
 impl Scene<'_> {
     async fn play(
         &self,
-        plan: Plan,
-        victims: &Victims<'_>,
+        plan: FaultPlan,
+        victims: &ProcessKiller<'_>,
         interrupts: &mut Interrupts,
     ) -> Result<Option<Seen>> {
         if !self.start(interrupts).await? {
             return Ok(None);
         }
         self.refuse_own_files().await?;
-        self.exits.begin();
-        self.intermediary.begin(Storm::new(plan, self.performance.spared.clone()));
+        self.exits.reset();
+        self.intermediary.start(FaultInjector::new(plan, self.performance.spared.clone()));
         let mut findings = match self.use_app(interrupts).await? {
             Ended::Interrupted => return Ok(None),
             Ended::Well => Vec::new(),
@@ -165,8 +169,8 @@ impl Scene<'_> {
         if let Ok(None) = self.wait_for_pending_work(STORM_AFTER_LOAD_MAX, interrupts).await {
             return Ok(None);
         }
-        self.intermediary.calm();
-        victims.calm();
+        self.intermediary.disable_faults();
+        victims.disable();
         // Some open their files when they are used.
         self.wait_for_daemon().await?;
         self.refuse_own_files().await?;
@@ -175,14 +179,16 @@ impl Scene<'_> {
             Ok(true) => {
                 let left = self.wait_for_pending_work(self.performance.wait, interrupts).await?;
                 let Some(left) = left else { return Ok(None) };
-                open = left.open();
+                open = left.describe_unfinished();
                 findings.extend(left.findings);
             }
             Ok(false) => return Ok(None),
-            Err(error) => findings.push(Finding::Away { message: format!("{error:#}") }),
+            Err(error) => {
+                findings.push(RehearsalFinding::NotRecovered { message: format!("{error:#}") })
+            }
         }
         findings.extend(self.exits.findings(&victims.killed()));
-        Ok(Some((self.intermediary.end(), findings, open)))
+        Ok(Some((self.intermediary.finish(), findings, open)))
     }
 
     /// Starts the app and waits until it is ready; false when the user ends it.
@@ -202,13 +208,13 @@ impl Scene<'_> {
 
     async fn refuse_own_files(&self) -> Result<()> {
         let Performance { stage, app, allowed, files, .. } = self.performance;
-        refuse_own_files(&self.client, &app.name, stage.path(), allowed).await?;
-        files.refuse_changed(&self.stamps)
+        ensure_no_outside_writes(&self.client, &app.name, stage.path(), allowed).await?;
+        files.ensure_unchanged(&self.stamps)
     }
 
     /// Has the app run, with the task that uses it or without.
     pub(super) async fn apply(&self, with_load: bool) -> Result<()> {
-        let mut app = self.detours.lead(self.performance.app)?;
+        let mut app = self.detours.rewrite_app(self.performance.app)?;
         match app.services.get_mut(LOAD) {
             // Once it fails it has said that something is wrong.
             Some(load) if with_load => load.restart.tries = Some(1),
@@ -239,7 +245,7 @@ impl Scene<'_> {
     async fn lead(&self) -> Result<()> {
         loop {
             if let Some(upstreams) = upstreams(self.performance.app, &self.client).await? {
-                self.intermediary.lead(upstreams);
+                self.intermediary.set_upstreams(upstreams);
                 return Ok(());
             }
             sleep(LOOK).await;
@@ -261,10 +267,10 @@ impl Scene<'_> {
         &self,
         timeout: Duration,
         interrupts: &mut Interrupts,
-    ) -> Result<Option<Left>> {
+    ) -> Result<Option<DrainStatus>> {
         let Performance { app, allowed, .. } = self.performance;
         let wait_for_daemon = async || self.wait_for_daemon().await;
-        Aftermath::wait(app, allowed, &self.client, wait_for_daemon, timeout, interrupts).await
+        DrainMonitor::wait(app, allowed, &self.client, wait_for_daemon, timeout, interrupts).await
     }
 
     pub(super) async fn wait_for_daemon(&self) -> Result<()> {
@@ -317,7 +323,7 @@ fn is_not_empty(error: &anyhow::Error) -> bool {
 }
 
 /// The trace that shows what is wrong, if something is.
-fn telling_trace(case: &Case) -> Option<&str> {
-    let call = case.telling().filter(|_| !case.findings.is_empty())?;
+fn telling_trace(case: &RehearsalReport) -> Option<&str> {
+    let call = case.most_relevant_call().filter(|_| !case.findings.is_empty())?;
     case.calls[call].trace.as_deref()
 }

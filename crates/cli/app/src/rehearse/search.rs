@@ -8,8 +8,8 @@ use serde_json::Value;
 use synod_cli_data::trace::waterfall;
 use synod_cli_session::Session;
 use synod_operation::{Failure, FailureKind, Interrupts};
-use synod_rehearsal::app::aftermath::allowance;
-use synod_rehearsal::{Case, Fault, Finding, Plan};
+use synod_rehearsal::app::drain::allow_name;
+use synod_rehearsal::{CallFault, FaultPlan, RehearsalFinding, RehearsalReport};
 use synod_term::{Exit, Output, Tone};
 
 use super::performance::{Performance, Played};
@@ -23,7 +23,7 @@ const NO_FAULTS: &str = "nothing was rehearsed: no call was disturbed. Have the 
 pub(super) struct Search<'a> {
     pub(super) session: &'a Session,
     pub(super) args: &'a RehearseArgs,
-    pub(super) faults: &'a [Fault],
+    pub(super) faults: &'a [CallFault],
     pub(super) performance: &'a Performance<'a>,
 }
 
@@ -35,7 +35,7 @@ struct Report<'a> {
     /// How many calls met something.
     faults: usize,
     /// The first seed that found something.
-    case: Option<&'a Case>,
+    case: Option<&'a RehearsalReport>,
     /// The command that repeats it.
     repeat: Option<String>,
     /// The trace of the call that tells most of it.
@@ -61,8 +61,8 @@ impl Search<'_> {
             };
             let Played { mut case, mut trace, open } = played;
             seeds += 1;
-            faults += case.faults();
-            let (calls, met) = (case.calls.len(), case.faults());
+            faults += case.fault_count();
+            let (calls, met) = (case.calls.len(), case.fault_count());
             let how = if case.findings.is_empty() { "well" } else { "something is wrong" };
             let said = format!("seed {seed}: {calls} calls, {met} of them disturbed: {how}");
             session.terminal.say(&said);
@@ -100,8 +100,8 @@ impl Search<'_> {
         Ok(Exit::Done)
     }
 
-    fn plan(&self, seed: u64, only: Option<&str>) -> Plan {
-        let plan = Plan::new(seed, self.faults);
+    fn plan(&self, seed: u64, only: Option<&str>) -> FaultPlan {
+        let plan = FaultPlan::new(seed, self.faults);
         match only {
             Some(service) => plan.only(service),
             None => plan,
@@ -109,9 +109,14 @@ impl Search<'_> {
     }
 
     /// Refuses an app or a load that is not well when nothing is done to it. False when the user has enough.
-    async fn refuse_broken(&self, case: &Case, interrupts: &mut Interrupts) -> Result<bool> {
+    async fn refuse_broken(
+        &self,
+        case: &RehearsalReport,
+        interrupts: &mut Interrupts,
+    ) -> Result<bool> {
         self.session.terminal.say("trying the same without any fault");
-        let calm = self.performance.of(case.seed, Plan::new(case.seed, &[]), interrupts).await?;
+        let calm =
+            self.performance.of(case.seed, FaultPlan::new(case.seed, &[]), interrupts).await?;
         let Some(Played { case: calm, .. }) = calm else { return Ok(false) };
         if calm.findings.is_empty() {
             return Ok(true);
@@ -119,7 +124,7 @@ impl Search<'_> {
         self.session.terminal.error(&calm.to_string());
         let mut message =
             "this happens without any fault, too, so a rehearsal tells nothing; try it with `synod test`".to_owned();
-        if let Some(name) = calm.findings.iter().find_map(allowance) {
+        if let Some(name) = calm.findings.iter().find_map(allow_name) {
             message += &format!(". If it is meant to be so, write --allow {name}");
         }
         Err(Failure::new(FailureKind::Usage, message).into())
@@ -128,10 +133,10 @@ impl Search<'_> {
     /// The first service that is enough: something is wrong also when nothing but calls to it is disturbed.
     async fn narrow(
         &self,
-        case: &Case,
+        case: &RehearsalReport,
         interrupts: &mut Interrupts,
     ) -> Result<Option<(String, Played)>> {
-        for service in case.disturbed() {
+        for service in case.faulted_services() {
             self.session
                 .terminal
                 .say(&format!("trying it with nothing but calls to {service} disturbed"));
@@ -162,7 +167,7 @@ impl Search<'_> {
             terminal.data(&terminal.paint(Tone::Good, &text))?;
             return Ok(());
         };
-        let trace = match (&report.trace, case.telling()) {
+        let trace = match (&report.trace, case.most_relevant_call()) {
             (Some(trace), Some(call)) => {
                 let mut trace = trace.clone();
                 let folded = match retries::fold(&mut trace) {
@@ -184,8 +189,9 @@ impl Search<'_> {
 }
 
 /// Whether it says which service is to be mended.
-fn names_service(case: &Case) -> bool {
-    let is_named =
-        |finding: &Finding| matches!(finding, Finding::Doubled { .. } | Finding::Ended { .. });
+fn names_service(case: &RehearsalReport) -> bool {
+    let is_named = |finding: &RehearsalFinding| {
+        matches!(finding, RehearsalFinding::AppliedTwice { .. } | RehearsalFinding::Exited { .. })
+    };
     case.findings.iter().any(is_named)
 }

@@ -10,7 +10,7 @@ use synod_api::ServiceUrls;
 use synod_caller::ServiceClient;
 use synod_client::AdminClient;
 use synod_operation::{Failure, FailureKind};
-use synod_rehearsal::difference;
+use synod_rehearsal::compare_bodies;
 use synod_sagas::{IdMismatch, IdempotencyReport, check_idempotency, http_transport};
 use synod_spec::{App, Listener, SagaAction, SagaSpec};
 use synod_term::Terminal;
@@ -123,6 +123,6 @@ fn addresses(urls: &ServiceUrls) -> BTreeMap<(String, String), SocketAddr> {
 }
 
 fn differ(first: &[u8], second: &[u8]) -> Option<IdMismatch> {
-    let found = difference(first, second)?;
+    let found = compare_bodies(first, second)?;
     Some(IdMismatch { field: found.field, first: found.first, second: found.second })
 }

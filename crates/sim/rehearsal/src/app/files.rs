@@ -14,85 +14,87 @@ use synod_operation::{Failure, FailureKind};
 use synod_spec::App;
 use synod_sys::process::written_files;
 
-use super::writes::OF_NOBODY;
+use super::writes::SYSTEM_DIRS;
 
 /// Directories in which tools keep what they can make again, and the files that mark others as such.
-const OF_TOOLS: [&str; 9] =
+const TOOL_DIRS: [&str; 9] =
     [".cache", ".git", ".gradle", ".hg", ".idea", ".jj", ".next", "__pycache__", "node_modules"];
-const MARKS: [&str; 2] = ["CACHEDIR.TAG", "pyvenv.cfg"];
+const TOOL_DIR_MARKERS: [&str; 2] = ["CACHEDIR.TAG", "pyvenv.cfg"];
 /// Deeper levels are left out once so many names were read.
-const NAMES_MAX: usize = 100_000;
+const ENTRIES_MAX: usize = 100_000;
 /// So many changed files are named.
-const NAMED_MAX: usize = 5;
+const LISTED_MAX: usize = 5;
 
-pub struct Files {
+pub struct UserFiles {
     roots: BTreeSet<PathBuf>,
     /// Files and directories that are known to change.
-    others: BTreeSet<PathBuf>,
+    ignored: BTreeSet<PathBuf>,
     allowed: Vec<String>,
 }
 
 /// The files at one moment.
-pub struct Stamps {
+pub struct FileStamps {
     files: BTreeMap<PathBuf, (u64, Option<SystemTime>)>,
     /// The directories that were found and not read.
     unread: BTreeSet<PathBuf>,
 }
 
-impl Files {
+impl UserFiles {
     /// Those beside the manifest and in the directories of its services, but for `others` and what is `allowed`.
-    pub fn new(app: &App, others: &[PathBuf], allowed: &[String]) -> Self {
-        let real = |path: &Path| path.canonicalize().ok();
+    pub fn new(app: &App, ignored: &[PathBuf], allowed: &[String]) -> Self {
+        let canonical = |path: &Path| path.canonicalize().ok();
         let dirs = app.services.values().map(|service| service.dir.as_path());
-        let roots = dirs.chain(app.path.parent()).filter_map(real).collect();
-        let mut others: BTreeSet<PathBuf> = others.iter().filter_map(|path| real(path)).collect();
-        others.extend(OF_NOBODY.map(PathBuf::from));
+        let roots = dirs.chain(app.path.parent()).filter_map(canonical).collect();
+        let mut ignored: BTreeSet<PathBuf> =
+            ignored.iter().filter_map(|path| canonical(path)).collect();
+        ignored.extend(SYSTEM_DIRS.map(PathBuf::from));
         // What this command prints may go to a file.
-        others.extend(written_files(std::process::id()));
-        Self { roots, others, allowed: allowed.to_vec() }
+        ignored.extend(written_files(std::process::id()));
+        Self { roots, ignored, allowed: allowed.to_vec() }
     }
 
-    pub fn stamps(&self) -> Stamps {
-        let (mut files, mut names) = (BTreeMap::new(), 0);
+    pub fn scan(&self) -> FileStamps {
+        let (mut files, mut entry_count) = (BTreeMap::new(), 0);
         let mut unread: VecDeque<PathBuf> = self.roots.iter().cloned().collect();
-        while names < NAMES_MAX
+        while entry_count < ENTRIES_MAX
             && let Some(dir) = unread.pop_front()
         {
             let mut entries: Vec<_> = fs::read_dir(dir).into_iter().flatten().flatten().collect();
             entries.sort_by_cached_key(fs::DirEntry::file_name);
-            names += entries.len();
+            entry_count += entries.len();
             for path in entries.iter().map(fs::DirEntry::path) {
                 // A link to a file stands for that file. Links to directories may lead anywhere.
-                let Ok(found) = fs::metadata(&path) else { continue };
-                if self.others.contains(&path) || self.roots.contains(&path) {
+                let Ok(metadata) = fs::metadata(&path) else { continue };
+                if self.ignored.contains(&path) || self.roots.contains(&path) {
                     continue;
                 }
-                if found.is_file() {
-                    files.insert(path, (found.len(), found.modified().ok()));
-                } else if found.is_dir() && !path.is_symlink() && !is_of_tools(&path) {
+                if metadata.is_file() {
+                    files.insert(path, (metadata.len(), metadata.modified().ok()));
+                } else if metadata.is_dir() && !path.is_symlink() && !is_tool_dir(&path) {
                     unread.push_back(path);
                 }
             }
         }
-        Stamps { files, unread: unread.into_iter().collect() }
+        FileStamps { files, unread: unread.into_iter().collect() }
     }
 
     /// Refuses to go on when files were made, changed or removed since `before`.
-    pub fn refuse_changed(&self, before: &Stamps) -> Result<()> {
+    pub fn ensure_unchanged(&self, before: &FileStamps) -> Result<()> {
         let changed = self.changed(before);
         if changed.is_empty() {
             return Ok(());
         }
-        let named = || changed.iter().take(NAMED_MAX);
-        let mut shown =
-            named().map(|file| file.display().to_string()).collect::<Vec<_>>().join(", ");
-        if changed.len() > NAMED_MAX {
-            shown += &format!(" and {} more", changed.len() - NAMED_MAX);
+        let listed = || changed.iter().take(LISTED_MAX);
+        let mut display =
+            listed().map(|file| file.display().to_string()).collect::<Vec<_>>().join(", ");
+        if changed.len() > LISTED_MAX {
+            display += &format!(" and {} more", changed.len() - LISTED_MAX);
         }
-        let short = named().map(|file| file.file_name().unwrap_or_default().to_string_lossy());
-        let allow: Vec<String> = short.map(|name| format!("--allow {name}")).collect();
+        let file_names =
+            listed().map(|file| file.file_name().unwrap_or_default().to_string_lossy());
+        let allow: Vec<String> = file_names.map(|name| format!("--allow {name}")).collect();
         let message = format!(
-            "the rehearsal ends, since files of yours changed while the app ran, and stay so: {shown}. Keep what a \
+            "the rehearsal ends, since files of yours changed while the app ran, and stay so: {display}. Keep what a \
              service writes in a directory that it owns (data = \"...\" in the manifest, and $SYNOD_DATA in the \
              program). If they may change, or the load or somebody else wrote them, write {}, or allow their directory",
             allow.join(" ")
@@ -100,8 +102,8 @@ impl Files {
         Err(Failure::new(FailureKind::Denied, message).into())
     }
 
-    fn changed(&self, before: &Stamps) -> BTreeSet<PathBuf> {
-        let now = self.stamps();
+    fn changed(&self, before: &FileStamps) -> BTreeSet<PathBuf> {
+        let now = self.scan();
         let is_unread = |dir: &Path| before.unread.contains(dir) || now.unread.contains(dir);
         let all = before.files.keys().chain(now.files.keys());
         let changed = all.filter(|file| before.files.get(*file) != now.files.get(*file));
@@ -110,9 +112,9 @@ impl Files {
     }
 }
 
-fn is_of_tools(dir: &Path) -> bool {
-    OF_TOOLS.iter().any(|name| dir.ends_with(name))
-        || MARKS.iter().any(|mark| dir.join(mark).exists())
+fn is_tool_dir(dir: &Path) -> bool {
+    TOOL_DIRS.iter().any(|name| dir.ends_with(name))
+        || TOOL_DIR_MARKERS.iter().any(|mark| dir.join(mark).exists())
 }
 
 #[cfg(test)]
@@ -122,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_that_are_made_changed_or_removed_are_found_unless_they_may_change() {
+    fn detects_changes_except_ignored() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let root = dir.path().canonicalize().expect("it is there");
         let write = |name: &str, text: &str| {
@@ -137,8 +139,8 @@ mod tests {
         let app =
             synod_manifest::parse(manifest, &root.join("app.toml"), &ManifestOptions::default());
         let allowed = ["logs".to_owned(), "./own.db".to_owned()];
-        let files = Files::new(&app.expect("a good manifest"), &[root.join("live")], &allowed);
-        let before = files.stamps();
+        let files = UserFiles::new(&app.expect("a good manifest"), &[root.join("live")], &allowed);
+        let before = files.scan();
         for name in
             ["deep/grows", "new", "live/db", "target/x", "__pycache__/x", "logs/x", "own.db-wal"]
         {

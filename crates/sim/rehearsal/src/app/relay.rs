@@ -19,12 +19,12 @@ use tokio::task::JoinSet;
 pub const SERVICE: &str = "rehearsal";
 
 /// The service of an app whose manifest is at `path`. By its port, each way leads to an address.
-pub(crate) fn service(path: &Path, ways: &BTreeMap<String, SocketAddr>) -> Result<Service> {
+pub(crate) fn service(path: &Path, forwards: &BTreeMap<String, SocketAddr>) -> Result<Service> {
     let program = std::env::current_exe().context("the path of this program is not known")?;
     let mut run = vec![program.to_string_lossy().into_owned(), "relay".to_owned()];
-    run.extend(ways.iter().map(|(port, address)| format!("{port}={address}")));
+    run.extend(forwards.iter().map(|(port, address)| format!("{port}={address}")));
     // What a manifest has where it says no more.
-    let ports: Vec<String> = ways.keys().map(|port| format!("{port} = \"auto\"")).collect();
+    let ports: Vec<String> = forwards.keys().map(|port| format!("{port} = \"auto\"")).collect();
     let text = format!(
         "app = \"a\"\n[service.{SERVICE}]\nrun = \"x\"\nports = {{ {} }}",
         ports.join(", ")
@@ -39,20 +39,20 @@ pub(crate) fn service(path: &Path, ways: &BTreeMap<String, SocketAddr>) -> Resul
 
 /// Forwards the connections of each named port to its address, until the process is stopped.
 pub async fn run(targets: &[(String, SocketAddr)]) -> Result<()> {
-    let mut ways = JoinSet::new();
+    let mut forwards = JoinSet::new();
     for (name, address) in targets {
         let variable = format!("PORT_{}", variable_name(name));
         let port = std::env::var(&variable).ok().and_then(|port| port.parse::<u16>().ok());
         let port = port.with_context(|| format!("{variable} is not set"))?;
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await?;
-        ways.spawn(pass(listener, *address));
+        forwards.spawn(forward_connections(listener, *address));
     }
     // It runs until it is told to end.
-    while ways.join_next().await.is_some() {}
+    while forwards.join_next().await.is_some() {}
     Ok(())
 }
 
-async fn pass(listener: TcpListener, to: SocketAddr) {
+async fn forward_connections(listener: TcpListener, to: SocketAddr) {
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {

@@ -16,33 +16,33 @@ use synod_sys::signal::Signal;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-use crate::{Kill, Victim};
+use crate::{KillRequest, KillTarget};
 
 /// How long a process may be missing that is to be killed, such as a daemon that was killed just before.
-const COMING_MAX: Duration = Duration::from_secs(10);
+const VICTIM_TIMEOUT: Duration = Duration::from_secs(10);
 /// From one look for it to the next.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The processes of one rehearsal, and which of its instances were killed.
-pub struct Victims<'a> {
+pub struct ProcessKiller<'a> {
     app: &'a App,
     client: &'a AdminClient,
     data_dir: &'a DataDir,
     killed: RefCell<BTreeSet<String>>,
     /// How many members were to be killed.
-    members: Cell<usize>,
-    is_calm: Cell<bool>,
+    member_kills: Cell<usize>,
+    is_disabled: Cell<bool>,
 }
 
-impl<'a> Victims<'a> {
+impl<'a> ProcessKiller<'a> {
     pub fn new(app: &'a App, client: &'a AdminClient, data_dir: &'a DataDir) -> Self {
-        let (killed, members, is_calm) = Default::default();
-        Self { app, client, data_dir, killed, members, is_calm }
+        let (killed, member_kills, is_disabled) = Default::default();
+        Self { app, client, data_dir, killed, member_kills, is_disabled }
     }
 
     /// Kills nobody any more, also for calls that wait for it: the app is about to be judged.
-    pub fn calm(&self) {
-        self.is_calm.set(true);
+    pub fn disable(&self) {
+        self.is_disabled.set(true);
     }
 
     /// The instances that were killed, by id.
@@ -51,14 +51,14 @@ impl<'a> Victims<'a> {
     }
 
     /// Kills whom it is asked to, for ever.
-    pub async fn serve(&self, mut kills: mpsc::Receiver<Kill>) -> Infallible {
-        while let Some(Kill { victim, done }) = kills.recv().await {
-            let give_up = Instant::now() + COMING_MAX;
-            while !self.is_calm.get()
+    pub async fn serve(&self, mut kills: mpsc::Receiver<KillRequest>) -> Infallible {
+        while let Some(KillRequest { victim, done }) = kills.recv().await {
+            let deadline = Instant::now() + VICTIM_TIMEOUT;
+            while !self.is_disabled.get()
                 && !self.kill(&victim).await.unwrap_or(false)
-                && Instant::now() < give_up
+                && Instant::now() < deadline
             {
-                sleep(LOOK).await;
+                sleep(POLL_INTERVAL).await;
             }
             // The call may have been given up.
             let _ = done.send(());
@@ -67,23 +67,23 @@ impl<'a> Victims<'a> {
     }
 
     /// Whether there was somebody to kill.
-    async fn kill(&self, victim: &Victim) -> Result<bool> {
+    async fn kill(&self, victim: &KillTarget) -> Result<bool> {
         let process = match victim {
-            Victim::Daemon => match LockFile::holder(&self.data_dir.lock())? {
+            KillTarget::Daemon => match LockFile::holder(&self.data_dir.lock())? {
                 Some(LockHolder::Process(pid)) => Process::find(pid),
                 _ => None,
             },
-            Victim::DataPlane => data_plane::processes(self.data_dir)?.pop(),
-            Victim::Member => {
+            KillTarget::DataPlane => data_plane::processes(self.data_dir)?.pop(),
+            KillTarget::Member => {
                 let StoreChoice::Members(size) = StoreChoice::load(self.data_dir)? else {
                     return Ok(false);
                 };
                 // Another one each time.
-                self.members.set(self.members.get() + 1);
+                self.member_kills.set(self.member_kills.get() + 1);
                 let members = LocalCluster::new(self.data_dir, size)?.processes()?;
-                members.get(self.members.get() % usize::from(size)).copied()
+                members.get(self.member_kills.get() % usize::from(size)).copied()
             }
-            Victim::Instance(name) => {
+            KillTarget::Instance(name) => {
                 // A route's calls may reach any of its services; the first one stands for all.
                 let route =
                     self.app.routes.get(name).filter(|_| !self.app.services.contains_key(name));

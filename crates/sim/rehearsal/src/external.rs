@@ -6,7 +6,7 @@ use synod_spec::{App, Template, TemplateSegment};
 
 /// An address outside the app, and the value that names it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Outside {
+pub struct ExternalAddress {
     /// The variable, or `SERVICE.run` for an argument.
     pub name: String,
     /// The address, without user and password.
@@ -14,7 +14,7 @@ pub struct Outside {
 }
 
 /// Stands for what Synod fills in: that is inside the app. No text of a manifest holds one.
-const INSIDE: char = '\0';
+const INTERNAL_MARKER: char = '\0';
 
 /// Schemes whose URLs name a file or nothing that can be reached.
 const LOCAL_SCHEMES: [&str; 5] = ["data", "file", "sqlite", "sqlite3", "urn"];
@@ -27,43 +27,47 @@ const SERVER_SCHEMES: [&str; 9] =
     ["amqp", "mariadb", "mongodb", "mysql", "mysql2", "postgres", "postgresql", "redis", "rediss"];
 
 /// A word like `redis:6379` is an address from this port on; before it, `postgres:16` is something else.
-const PORT_OF_BARE_NAME_MIN: u16 = 1000;
+const BARE_HOST_PORT_MIN: u16 = 1000;
 
 /// Keys of connection strings that name a host, beside those that end as one of `HOST_ENDS`.
 const HOST_KEYS: [&str; 3] = ["datasource", "server", "servername"];
-const HOST_ENDS: [&str; 3] = ["host", "hostaddr", "hostname"];
+const HOST_SUFFIXES: [&str; 3] = ["host", "hostaddr", "hostname"];
 /// With an address of this machine these say where a program listens.
 const LISTEN_KEYS: [&str; 3] = ["--host", "--hostname", "HOST"];
 /// `Data Source=shop.db` names a file.
-const FILE_ENDS: [&str; 4] = [".db", ".sqlite", ".sqlite3", ":memory:"];
+const FILE_SUFFIXES: [&str; 4] = [".db", ".sqlite", ".sqlite3", ":memory:"];
 /// Variables that end so hold hosts, or something else, such as a path or a mail address.
-const MAYBE_HOST_ENDS: [&str; 5] = ["_ADDR", "_ADDRESS", "_BROKERS", "_ENDPOINT", "_SERVERS"];
+const MAYBE_HOST_SUFFIXES: [&str; 5] = ["_ADDR", "_ADDRESS", "_BROKERS", "_ENDPOINT", "_SERVERS"];
 
 /// Every address outside the app that a service is told. `files` are the variables of its `env_file`, by service.
 #[must_use]
-pub fn outside(app: &App, files: &BTreeMap<String, BTreeMap<String, String>>) -> Vec<Outside> {
+pub fn external_addresses(
+    app: &App,
+    files: &BTreeMap<String, BTreeMap<String, String>>,
+) -> Vec<ExternalAddress> {
     let ports = app.services.values().flat_map(|service| &service.ports);
-    let own: BTreeSet<u16> = ports.filter_map(|port| port.number).collect();
+    let app_ports: BTreeSet<u16> = ports.filter_map(|port| port.number).collect();
     let mut found = BTreeSet::new();
-    let mut look = |name: &str, text: &str| {
-        let addresses = addresses(name, text).into_iter().filter(|address| !is_own(address, &own));
-        found.extend(addresses.map(|address| Outside { name: name.to_owned(), address }));
+    let mut scan = |name: &str, text: &str| {
+        let addresses =
+            addresses(name, text).into_iter().filter(|address| !is_internal(address, &app_ports));
+        found.extend(addresses.map(|address| ExternalAddress { name: name.to_owned(), address }));
     };
     for service in app.services.values() {
         for (name, value) in files.get(&service.name).into_iter().flatten() {
             if !service.env.contains_key(name) {
-                look(name, value);
+                scan(name, value);
             }
         }
-        service.env.iter().for_each(|(name, value)| look(name, &text_of(value)));
+        service.env.iter().for_each(|(name, value)| scan(name, &expand(value)));
         let run = format!("{}.run", service.name);
-        let words: Vec<String> = service.run.iter().map(text_of).collect();
-        words.iter().for_each(|word| look(&run, word));
+        let words: Vec<String> = service.run.iter().map(expand).collect();
+        words.iter().for_each(|word| scan(&run, word));
         // `--db-host db` says what `--db-host=db` does, also in a line for a shell.
         let words: Vec<&str> = words.iter().flat_map(|word| word.split_whitespace()).collect();
         for (option, value) in words.iter().zip(words.iter().skip(1)) {
             if option.starts_with("--") && !option.contains('=') && !value.starts_with('-') {
-                look(&run, &format!("{option}={value}"));
+                scan(&run, &format!("{option}={value}"));
             }
         }
     }
@@ -71,24 +75,24 @@ pub fn outside(app: &App, files: &BTreeMap<String, BTreeMap<String, String>>) ->
 }
 
 /// The text as an instance gets it that has nothing of a shell around it.
-fn text_of(template: &Template) -> String {
+fn expand(template: &Template) -> String {
     let text = |segment: &TemplateSegment| match segment {
         TemplateSegment::Literal(text) => text.clone(),
         TemplateSegment::Env { default, .. } => default.clone().unwrap_or_default(),
-        _ => INSIDE.to_string(),
+        _ => INTERNAL_MARKER.to_string(),
     };
     template.segments.iter().map(text).collect()
 }
 
 /// Whether the app itself listens there.
-fn is_own(address: &str, own: &BTreeSet<u16>) -> bool {
+fn is_internal(address: &str, app_ports: &BTreeSet<u16>) -> bool {
     let address = address.split_once("://").map_or(address, |(_, address)| address);
-    if address.contains(INSIDE) {
+    if address.contains(INTERNAL_MARKER) {
         return true;
     }
     let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
     [host, address].iter().any(|host| ["0.0.0.0", "[::]", "::"].contains(host))
-        || is_loopback(host) && port.parse().is_ok_and(|port| own.contains(&port))
+        || is_loopback(host) && port.parse().is_ok_and(|port| app_ports.contains(&port))
 }
 
 fn is_loopback(host: &str) -> bool {
@@ -101,7 +105,7 @@ fn addresses(name: &str, text: &str) -> Vec<String> {
     let mut found = Vec::new();
     for word in text.split(|c: char| c.is_whitespace() || "\"'<>()".contains(c)) {
         match word.split_once("://") {
-            Some((before, after)) => found.extend(of_url(before, after)),
+            Some((before, after)) => found.extend(url_addresses(before, after)),
             None => {
                 found.extend(word.split([',', '=', ';']).filter_map(socket_path));
                 let words = word.split([',', '=', ';']).map(|word| word.split(['/', '?']).next());
@@ -111,13 +115,13 @@ fn addresses(name: &str, text: &str) -> Vec<String> {
             }
         }
     }
-    found.extend(of_settings(text));
-    if found.is_empty() && MAYBE_HOST_ENDS.iter().any(|end| name.ends_with(end)) {
-        let is_far = |host: &&str| is_name(host) && host.contains('.') && !is_loopback(host);
-        found.extend(text.split(',').map(str::trim).filter(is_far).map(str::to_owned));
+    found.extend(connection_string_hosts(text));
+    if found.is_empty() && MAYBE_HOST_SUFFIXES.iter().any(|end| name.ends_with(end)) {
+        let is_remote = |host: &&str| is_hostname(host) && host.contains('.') && !is_loopback(host);
+        found.extend(text.split(',').map(str::trim).filter(is_remote).map(str::to_owned));
     }
     if found.is_empty()
-        && names_host(name)
+        && is_host_variable(name)
         && !text.is_empty()
         && !text.contains(char::is_whitespace)
     {
@@ -127,12 +131,13 @@ fn addresses(name: &str, text: &str) -> Vec<String> {
 }
 
 /// The hosts of a connection string, such as `host=db port=5432` or `Server=tcp:db,1433;Database=shop`.
-fn of_settings(text: &str) -> Vec<String> {
+fn connection_string_hosts(text: &str) -> Vec<String> {
     let settings = settings(text);
     let port = settings.iter().find(|(key, _)| key.eq_ignore_ascii_case("port"));
     let mut found = Vec::new();
     for (key, value) in settings.iter().filter(|(key, value)| is_host_setting(key, value)) {
-        let is_port = |part: &&str| part.parse::<u16>().is_ok() || part.starts_with(INSIDE);
+        let is_port =
+            |part: &&str| part.parse::<u16>().is_ok() || part.starts_with(INTERNAL_MARKER);
         let parts = value.trim_start_matches("tcp:").split(',').filter(|part| !part.is_empty());
         let (ports, hosts): (Vec<&str>, Vec<&str>) = parts.partition(is_port);
         let port = ports.first().copied().or(port.map(|(_, port)| *port)).filter(is_port);
@@ -140,7 +145,7 @@ fn of_settings(text: &str) -> Vec<String> {
             let host = host.rsplit_once('@').map_or(host, |(_, host)| host);
             let listens = LISTEN_KEYS.contains(&key.as_str()) && is_loopback(host);
             // A port of the app makes no other machine a part of it.
-            let port = port.filter(|port| is_loopback(host) || !port.contains(INSIDE));
+            let port = port.filter(|port| is_loopback(host) || !port.contains(INTERNAL_MARKER));
             match port {
                 _ if listens => {}
                 Some(port) if !host.contains(':') => found.push(format!("{host}:{port}")),
@@ -153,14 +158,14 @@ fn of_settings(text: &str) -> Vec<String> {
 
 /// Each `key=value` of a text, and each `"key": "value"` of JSON. `Data Source` is `datasource`.
 fn settings(text: &str) -> Vec<(String, &str)> {
-    let is_of_key = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    let is_key_char = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     let ends_value = |c: char| c.is_whitespace() || ";&)}\"'".contains(c);
     let mut settings = Vec::new();
-    for (at, sign) in text.match_indices('=').chain(text.match_indices("\":")) {
-        let before = text[..at].trim_end();
-        let key = before.rsplit(|c| !is_of_key(c)).next().unwrap_or_default();
+    for (offset, separator) in text.match_indices('=').chain(text.match_indices("\":")) {
+        let before = text[..offset].trim_end();
+        let key = before.rsplit(|c| !is_key_char(c)).next().unwrap_or_default();
         let is_source = before.to_ascii_lowercase().ends_with("data source");
-        let after = text[at + sign.len()..].trim_start().trim_start_matches(['"', '\'']);
+        let after = text[offset + separator.len()..].trim_start().trim_start_matches(['"', '\'']);
         let value = after.split(ends_value).next().unwrap_or_default().trim_end_matches(',');
         settings.push((if is_source { "datasource" } else { key }.to_owned(), value));
     }
@@ -170,17 +175,17 @@ fn settings(text: &str) -> Vec<(String, &str)> {
 fn is_host_setting(key: &str, value: &str) -> bool {
     let key = key.to_ascii_lowercase();
     let is_file = key == "datasource"
-        && (value.contains('/') || FILE_ENDS.iter().any(|end| value.ends_with(end)));
+        && (value.contains('/') || FILE_SUFFIXES.iter().any(|end| value.ends_with(end)));
     let is_key =
-        HOST_KEYS.contains(&key.as_str()) || HOST_ENDS.iter().any(|end| key.ends_with(end));
+        HOST_KEYS.contains(&key.as_str()) || HOST_SUFFIXES.iter().any(|end| key.ends_with(end));
     // A URL is found as one, and after an empty value comes the next setting, which may be a password. What `$DB_HOST`
     // holds is looked at by that name.
     is_key && !is_file && !value.contains("://") && !value.contains(['=', '$'])
 }
 
-fn of_url(before: &str, after: &str) -> Vec<String> {
-    let is_part = |c: char| c.is_ascii_alphanumeric() || "+.-".contains(c);
-    let scheme = before.rsplit(|c| !is_part(c)).next().unwrap_or_default();
+fn url_addresses(before: &str, after: &str) -> Vec<String> {
+    let is_scheme_char = |c: char| c.is_ascii_alphanumeric() || "+.-".contains(c);
+    let scheme = before.rsplit(|c| !is_scheme_char(c)).next().unwrap_or_default();
     let authority = after.split(['/', '?', '#']).next().unwrap_or_default();
     let hosts = authority.rsplit_once('@').map_or(authority, |(_, hosts)| hosts);
     let is_among = |schemes: &[&str]| scheme.split('+').any(|part| schemes.contains(&part));
@@ -213,16 +218,16 @@ fn is_host_and_port(word: &str) -> bool {
     let Ok(port) = port.parse::<u16>() else { return false };
     let has_letter = host.contains(|c: char| c.is_ascii_alphabetic());
     let is_ip = word.parse::<std::net::SocketAddr>().is_ok();
-    is_ip || is_name(host) && has_letter && (host.contains('.') || port >= PORT_OF_BARE_NAME_MIN)
+    is_ip || is_hostname(host) && has_letter && (host.contains('.') || port >= BARE_HOST_PORT_MIN)
 }
 
-fn is_name(host: &str) -> bool {
-    let is_of_label = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-    host.split('.').all(|label| !label.is_empty() && label.chars().all(is_of_label))
+fn is_hostname(host: &str) -> bool {
+    let is_label_char = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+    host.split('.').all(|label| !label.is_empty() && label.chars().all(is_label_char))
 }
 
 /// Whether a variable with this name holds a host that is called; `HOST` alone is one to listen on.
-fn names_host(name: &str) -> bool {
+fn is_host_variable(name: &str) -> bool {
     name != "HOST"
         && ["HOST", "HOSTADDR", "HOSTNAME", "_SERVER"].iter().any(|end| name.ends_with(end))
 }
@@ -248,13 +253,13 @@ mod tests {
         );
         let app =
             synod_manifest::parse(&manifest, Path::new("/a/app.toml"), &ManifestOptions::default());
-        let found = outside(&app.expect("a good manifest"), &BTreeMap::new());
+        let found = external_addresses(&app.expect("a good manifest"), &BTreeMap::new());
         let found: Vec<_> = found.iter().map(|found| found.address.as_str()).collect();
         assert_eq!(found, addresses, "{value}");
     }
 
     #[test]
-    fn addresses_outside_are_found() {
+    fn finds_external_addresses() {
         check("https://user:secret@bank.example.com/v1?x=1", &["https://bank.example.com"]);
         check("postgres://localhost:5432/shop", &["postgres://localhost:5432"]);
         check("mongodb://a:1,b:2/x", &["mongodb://a:1", "mongodb://b:2"]);
@@ -265,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn unix_sockets_and_default_servers_are_found() {
+    fn finds_unix_sockets_and_default_servers() {
         check("postgresql:///shop", &["postgresql:///shop"]);
         check("mysql+pymysql://u:secret@/shop?password=secret", &["mysql+pymysql:///shop"]);
         check("unix://:secret@/run/db.sock?db=1", &["unix:///run/db.sock"]);
@@ -278,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_of_connection_strings_are_found() {
+    fn finds_connection_string_hosts() {
         check("host=db.test port=5432 dbname=shop password=secret", &["db.test:5432"]);
         check("dbname=shop hostaddr = 192.0.2.1", &["192.0.2.1"]);
         check("host=a,b", &["a", "b"]);
@@ -296,18 +301,18 @@ mod tests {
     }
 
     #[test]
-    fn hosts_of_options_are_found_but_where_a_program_listens() {
+    fn finds_option_hosts_except_listen_addresses() {
         let manifest = "app = \"a\"\n[service.s]\n\
             run = \"s --host 127.0.0.1 --hostname=localhost --db-host db --smtp-host=mail.test\"";
         let app =
             synod_manifest::parse(manifest, Path::new("/a/app.toml"), &ManifestOptions::default());
-        let found = outside(&app.expect("a good manifest"), &BTreeMap::new());
+        let found = external_addresses(&app.expect("a good manifest"), &BTreeMap::new());
         let found: Vec<_> = found.iter().map(|found| found.address.as_str()).collect();
         assert_eq!(found, ["db", "mail.test"]);
     }
 
     #[test]
-    fn what_is_inside_or_no_address_is_not() {
+    fn ignores_internal_and_non_addresses() {
         for value in [
             "${service.t.url}/x",
             "http://localhost:${service.t.port}",

@@ -12,20 +12,20 @@ use synod_spec::{
 };
 
 use super::{LOAD, relay};
-use crate::{Caller, Edge, Intermediary, Upstream};
+use crate::{CallEdge, CallerKind, EdgeUpstream, FaultProxy};
 
 /// What is called by HTTP.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Target {
+enum CallTarget {
     Route(String),
     Service(String, String),
 }
 
 /// By caller and target, where the intermediary takes their calls.
-pub struct Detours(BTreeMap<(String, Target), SocketAddr>);
+pub struct ProxyRoutes(BTreeMap<(String, CallTarget), SocketAddr>);
 
-impl Target {
-    fn of(to: &Listener) -> Self {
+impl CallTarget {
+    fn from_listener(to: &Listener) -> Self {
         Self::Service(to.service.clone(), to.port.clone())
     }
 
@@ -45,31 +45,33 @@ impl Target {
     }
 }
 
-impl Detours {
+impl ProxyRoutes {
     /// Has the intermediary listen for everyone who may call somebody of the app.
-    pub async fn open(app: &App, intermediary: &Intermediary) -> Result<Self> {
-        let mut detours = BTreeMap::new();
-        for (from, target) in wanted(app) {
+    pub async fn open(app: &App, proxy: &FaultProxy) -> Result<Self> {
+        let mut routes = BTreeMap::new();
+        for (from, target) in call_edges(app) {
             let (to, key) = (target.name().to_owned(), target.key());
             let caller = match from.as_str() {
-                LOAD => Caller::Load,
-                service if app.services.contains_key(service) => Caller::Service,
-                _ => Caller::Synod,
+                LOAD => CallerKind::Load,
+                service if app.services.contains_key(service) => CallerKind::Service,
+                _ => CallerKind::Synod,
             };
-            let edge = Edge { caller, from: from.clone(), to, target: key };
-            let address = intermediary.listen(edge).await.context("no port is free")?;
-            detours.insert((from, target), address);
+            let edge = CallEdge { caller, from: from.clone(), to, target: key };
+            let address = proxy.listen(edge).await.context("no port is free")?;
+            routes.insert((from, target), address);
         }
-        Ok(Self(detours))
+        Ok(Self(routes))
     }
 
     /// The app whose services know the intermediary's addresses instead of each other's, and whose events pass it, too.
-    pub fn lead(&self, app: &App) -> Result<App> {
-        let mut led = app.clone();
-        for service in led.services.values_mut() {
+    pub fn rewrite_app(&self, app: &App) -> Result<App> {
+        let mut rewritten = app.clone();
+        for service in rewritten.services.values_mut() {
             let fill = |text: &Template| {
-                let segments =
-                    text.segments.iter().map(|segment| self.fill(app, &service.name, segment));
+                let segments = text
+                    .segments
+                    .iter()
+                    .map(|segment| self.rewrite_segment(app, &service.name, segment));
                 Template { segments: segments.collect() }
             };
             service.run = service.run.iter().map(fill).collect();
@@ -79,33 +81,37 @@ impl Detours {
                 service.env.entry(name).or_insert_with(|| Template::literal(&value));
             }
         }
-        let mut ways = BTreeMap::new();
-        for (number, (from, to)) in listeners(&mut led).into_iter().enumerate() {
-            let Some(address) = self.0.get(&(from, Target::of(to))) else { continue };
-            (to.service, to.port) = (relay::SERVICE.to_owned(), format!("way-{number}"));
-            ways.insert(to.port.clone(), *address);
+        let mut forwards = BTreeMap::new();
+        for (index, (from, to)) in listeners(&mut rewritten).into_iter().enumerate() {
+            let Some(address) = self.0.get(&(from, CallTarget::from_listener(to))) else {
+                continue;
+            };
+            (to.service, to.port) = (relay::SERVICE.to_owned(), format!("way-{index}"));
+            forwards.insert(to.port.clone(), *address);
         }
-        if !ways.is_empty() {
-            led.services.insert(relay::SERVICE.to_owned(), relay::service(&app.path, &ways)?);
+        if !forwards.is_empty() {
+            rewritten
+                .services
+                .insert(relay::SERVICE.to_owned(), relay::service(&app.path, &forwards)?);
         }
-        Ok(led)
+        Ok(rewritten)
     }
 
     /// The variables by which a caller finds the services.
     pub fn environment(&self, app: &App, from: &str) -> BTreeMap<String, String> {
-        let mut told = BTreeMap::new();
+        let mut variables = BTreeMap::new();
         for (service, port) in app.services.values().filter_map(first_http) {
-            let target = Target::Service(service.name.clone(), port.name.clone());
+            let target = CallTarget::Service(service.name.clone(), port.name.clone());
             let Some(address) = self.0.get(&(from.to_owned(), target)) else { continue };
             let name = variable_name(&service.name);
-            told.insert(format!("{name}_URL"), format!("http://{address}"));
-            told.insert(format!("{name}_HOST"), address.ip().to_string());
-            told.insert(format!("{name}_PORT"), address.port().to_string());
+            variables.insert(format!("{name}_URL"), format!("http://{address}"));
+            variables.insert(format!("{name}_HOST"), address.ip().to_string());
+            variables.insert(format!("{name}_PORT"), address.port().to_string());
         }
-        told
+        variables
     }
 
-    fn fill(&self, app: &App, from: &str, segment: &TemplateSegment) -> TemplateSegment {
+    fn rewrite_segment(&self, app: &App, from: &str, segment: &TemplateSegment) -> TemplateSegment {
         let Some((target, part)) = target_of(segment) else { return segment.clone() };
         let Some(address) = self.0.get(&(from.to_owned(), target)) else { return segment.clone() };
         TemplateSegment::Literal(match (part, segment) {
@@ -121,57 +127,61 @@ impl Detours {
 }
 
 /// Who may call whom: everyone the first port of each service, and what their manifest refers to.
-fn wanted(app: &App) -> BTreeSet<(String, Target)> {
-    let of = |(service, port): (&Service, &Port)| {
-        Target::Service(service.name.clone(), port.name.clone())
+fn call_edges(app: &App) -> BTreeSet<(String, CallTarget)> {
+    let make_target = |(service, port): (&Service, &Port)| {
+        CallTarget::Service(service.name.clone(), port.name.clone())
     };
-    let mut wanted = BTreeSet::new();
+    let mut edges = BTreeSet::new();
     for from in app.services.keys().map(String::as_str).chain([LOAD]) {
         let others = app.services.values().filter(|service| service.name != from);
-        wanted.extend(others.filter_map(first_http).map(|first| (from.to_owned(), of(first))));
+        edges.extend(
+            others.filter_map(first_http).map(|first| (from.to_owned(), make_target(first))),
+        );
     }
-    let mut called = app.clone();
-    let called = listeners(&mut called).into_iter();
-    wanted.extend(called.map(|(from, to)| (from, Target::of(to))));
+    let mut app_copy = app.clone();
+    let app_copy = listeners(&mut app_copy).into_iter();
+    edges.extend(app_copy.map(|(from, to)| (from, CallTarget::from_listener(to))));
     for service in app.services.values() {
         let texts = service.run.iter().chain(service.env.values());
         let targets = texts.flat_map(|text| &text.segments).filter_map(target_of);
         let by_http = targets.map(|(target, _)| target).filter(|target| is_http(app, target));
-        wanted.extend(by_http.map(|target| (service.name.clone(), target)));
+        edges.extend(by_http.map(|target| (service.name.clone(), target)));
     }
-    wanted
+    edges
 }
 
 /// Whom Synod itself calls, and on whose behalf, as the report says it.
 fn listeners(app: &mut App) -> Vec<(String, &mut Listener)> {
-    let told = app.subscriptions.values_mut();
-    let told =
-        told.filter_map(|one| Some((format!("subscription {}", one.name), one.to.as_mut()?)));
-    let mut listeners: Vec<_> = told.collect();
+    let subscriptions = app.subscriptions.values_mut();
+    let subscriptions = subscriptions.filter_map(|subscription| {
+        Some((format!("subscription {}", subscription.name), subscription.to.as_mut()?))
+    });
+    let mut listeners: Vec<_> = subscriptions.collect();
     for saga in app.sagas.values_mut() {
         for step in &mut saga.steps {
-            let of = format!("{} of saga {}", step.name, saga.name);
+            let step_name = format!("{} of saga {}", step.name, saga.name);
             if let SagaAction::Call(to) = &mut step.action {
-                listeners.push((format!("step {of}"), to));
+                listeners.push((format!("step {step_name}"), to));
             }
-            listeners.extend(step.undo.as_mut().map(|to| (format!("undo of step {of}"), to)));
+            listeners
+                .extend(step.undo.as_mut().map(|to| (format!("undo of step {step_name}"), to)));
         }
     }
     listeners
 }
 
-fn target_of(segment: &TemplateSegment) -> Option<(Target, EndpointPart)> {
+fn target_of(segment: &TemplateSegment) -> Option<(CallTarget, EndpointPart)> {
     match segment {
-        TemplateSegment::Route { route, part } => Some((Target::Route(route.clone()), *part)),
+        TemplateSegment::Route { route, part } => Some((CallTarget::Route(route.clone()), *part)),
         TemplateSegment::Service { service, port, part } => {
-            Some((Target::Service(service.clone(), port.clone()), *part))
+            Some((CallTarget::Service(service.clone(), port.clone()), *part))
         }
         _ => None,
     }
 }
 
-fn is_http(app: &App, target: &Target) -> bool {
-    let Target::Service(service, port) = target else { return true };
+fn is_http(app: &App, target: &CallTarget) -> bool {
+    let CallTarget::Service(service, port) = target else { return true };
     let mut ports = app.services.get(service).into_iter().flat_map(|service| &service.ports);
     ports.any(|known| known.name == *port && known.protocol == Protocol::Http)
 }
@@ -186,7 +196,7 @@ fn first_http(service: &Service) -> Option<(&Service, &Port)> {
 pub async fn upstreams(
     app: &App,
     client: &AdminClient,
-) -> Result<Option<BTreeMap<String, Upstream>>> {
+) -> Result<Option<BTreeMap<String, EdgeUpstream>>> {
     let addresses: ServiceUrls = client.addresses(&app.name).await;
     let health = client.show_health().await?;
     let mut upstreams = BTreeMap::new();
@@ -195,16 +205,16 @@ pub async fn upstreams(
             let url = addresses.get(&service.name).and_then(|ports| ports.get(&port.name));
             let address = url.and_then(|url| url.strip_prefix("http://")?.parse().ok());
             let Some(address) = address else { return Ok(None) };
-            let target = Target::Service(service.name.clone(), port.name.clone());
-            upstreams.insert(target.key(), Upstream { address, host: None });
+            let target = CallTarget::Service(service.name.clone(), port.name.clone());
+            upstreams.insert(target.key(), EdgeUpstream { address, host: None });
         }
     }
     let gateway = SocketAddr::from(([127, 0, 0, 1], health.info.gateway_port));
     for route in app.routes.values() {
         // Any name below it is as good.
         let host = format!("{}:{}", route.host.replace('*', "rehearsal"), health.info.gateway_port);
-        let upstream = Upstream { address: gateway, host: Some(host) };
-        upstreams.insert(Target::Route(route.name.clone()).key(), upstream);
+        let upstream = EdgeUpstream { address: gateway, host: Some(host) };
+        upstreams.insert(CallTarget::Route(route.name.clone()).key(), upstream);
     }
     Ok(Some(upstreams))
 }
@@ -247,39 +257,60 @@ steps = [
 "#;
 
     #[tokio::test]
-    async fn services_reach_each_other_through_the_intermediary() {
+    async fn routes_calls_through_proxy() {
         let app =
             synod_manifest::parse(MANIFEST, Path::new("/a/app.toml"), &ManifestOptions::default());
         let app = app.expect("a good manifest");
         let tasks = Tasks::new();
-        let (intermediary, _kills) = Intermediary::new(&tasks);
-        let detours = Detours::open(&app, &intermediary).await.expect("ports are free");
-        let led = detours.lead(&app).expect("the relay is described");
-        let at = |target| detours.0[&("order".to_owned(), target)];
-        let order = &led.services["order"];
+        let (proxy, _kills) = FaultProxy::new(&tasks);
+        let routes = ProxyRoutes::open(&app, &proxy).await.expect("ports are free");
+        let rewritten = routes.rewrite_app(&app).expect("the relay is described");
+        let address_of = |target| routes.0[&("order".to_owned(), target)];
+        let order = &rewritten.services["order"];
         let value = |name: &str| order.env[name].to_string();
-        let of = |service: &str, port: &str| Target::Service(service.to_owned(), port.to_owned());
-        assert_eq!(value("PAY"), format!("http://{}/pay/x", at(Target::Route("pay".to_owned()))));
-        assert_eq!(value("PAYMENT_URL"), format!("http://{}", at(of("payment", "http"))));
-        assert_eq!(order.run[2].to_string(), at(of("payment", "admin")).port().to_string());
+        let make_target =
+            |service: &str, port: &str| CallTarget::Service(service.to_owned(), port.to_owned());
+        assert_eq!(
+            value("PAY"),
+            format!("http://{}/pay/x", address_of(CallTarget::Route("pay".to_owned())))
+        );
+        assert_eq!(
+            value("PAYMENT_URL"),
+            format!("http://{}", address_of(make_target("payment", "http")))
+        );
+        assert_eq!(
+            order.run[2].to_string(),
+            address_of(make_target("payment", "admin")).port().to_string()
+        );
         assert_eq!(value("STOCK_URL"), "mine", "the manifest's own word counts");
         assert_eq!(value("DB"), "${service.db.sql.url}", "only HTTP is understood");
         assert!(!order.env.contains_key("ORDER_URL") && !order.env.contains_key("DB_URL"));
-        assert_eq!(detours.environment(&app, LOAD).len(), 9);
-        let to = led.subscriptions["mail"].to.as_ref().expect("it is told");
-        let pay = &led.sagas["checkout"].steps[0];
+        assert_eq!(routes.environment(&app, LOAD).len(), 9);
+        let to = rewritten.subscriptions["mail"].to.as_ref().expect("it is told");
+        let pay = &rewritten.sagas["checkout"].steps[0];
         let SagaAction::Call(charge) = &pay.action else { panic!("it calls a service") };
         let refund = pay.undo.as_ref().expect("it can be undone");
-        let ways: Vec<_> = led.services["rehearsal"].run.iter().map(ToString::to_string).collect();
-        for (number, listener, path, from, target) in [
-            (0, to, "/events", "subscription mail", of("order", "http")),
-            (1, charge, "/charges", "step pay of saga checkout", of("payment", "http")),
-            (2, refund, "/refunds", "undo of step pay of saga checkout", of("payment", "http")),
+        let forwards: Vec<_> =
+            rewritten.services["rehearsal"].run.iter().map(ToString::to_string).collect();
+        for (index, listener, path, from, target) in [
+            (0, to, "/events", "subscription mail", make_target("order", "http")),
+            (1, charge, "/charges", "step pay of saga checkout", make_target("payment", "http")),
+            (
+                2,
+                refund,
+                "/refunds",
+                "undo of step pay of saga checkout",
+                make_target("payment", "http"),
+            ),
         ] {
-            let port = format!("way-{number}");
-            let way = format!("{port}={}", detours.0[&(from.to_owned(), target)]);
+            let port = format!("way-{index}");
+            let forward = format!("{port}={}", routes.0[&(from.to_owned(), target)]);
             let expect = Listener { service: "rehearsal".into(), port, path: path.into() };
-            assert_eq!((listener, ways.contains(&way)), (&expect, true), "{way}: {ways:?}");
+            assert_eq!(
+                (listener, forwards.contains(&forward)),
+                (&expect, true),
+                "{forward}: {forwards:?}"
+            );
         }
     }
 }

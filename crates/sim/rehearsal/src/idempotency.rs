@@ -11,7 +11,7 @@ use serde_json::Value;
 
 /// What an answer said, as far as it tells what was done.
 #[derive(Clone, Debug)]
-pub(crate) struct Said {
+pub(crate) struct ResponseSummary {
     pub(crate) status: StatusCode,
     pub(crate) location: Option<String>,
     pub(crate) body: Bytes,
@@ -21,7 +21,7 @@ pub(crate) struct Said {
 
 /// What is another one in the second answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Difference {
+pub struct ResponseDifference {
     /// Where it stands, such as `charge.id`; `location` for the header and `status` for the status.
     pub field: String,
     pub first: String,
@@ -29,10 +29,10 @@ pub struct Difference {
 }
 
 /// The field of a difference that says: done, and then refused.
-pub(crate) const STATUS: &str = "status";
+pub(crate) const STATUS_FIELD: &str = "status";
 
 /// Words in the name of a field that is about the request, its time or who served it.
-const OF_THE_REQUEST: &[&str] = &[
+const REQUEST_WORDS: &[&str] = &[
     "age",
     "at",
     "attempt",
@@ -76,7 +76,7 @@ const OF_THE_REQUEST: &[&str] = &[
 ];
 
 /// The same for one that others change, too.
-const OF_ALL: &[&str] = &[
+const SHARED_STATE_WORDS: &[&str] = &[
     "available",
     "balance",
     "count",
@@ -91,23 +91,27 @@ const OF_ALL: &[&str] = &[
     "total",
 ];
 
-impl Said {
+impl ResponseSummary {
     /// How a second answer to the same request tells that it was not taken for the same.
-    pub(crate) fn differ(&self, second: &Self) -> Option<Difference> {
+    pub(crate) fn compare(&self, second: &Self) -> Option<ResponseDifference> {
         if !self.status.is_success() {
             return None;
         }
         if second.status.is_success() {
             let location = || {
                 let (first, second) = (self.location.clone()?, second.location.clone()?);
-                (first != second).then(|| Difference { field: LOCATION.to_string(), first, second })
+                (first != second).then(|| ResponseDifference {
+                    field: LOCATION.to_string(),
+                    first,
+                    second,
+                })
             };
-            return difference(&self.body, &second.body).or_else(location);
+            return compare_bodies(&self.body, &second.body).or_else(location);
         }
-        let is_refused = second.status.is_client_error()
+        let is_rejected = second.status.is_client_error()
             && ![401, 403, 408, 425, 429].contains(&second.status.as_u16());
-        (is_refused && second.is_final).then(|| Difference {
-            field: STATUS.to_owned(),
+        (is_rejected && second.is_final).then(|| ResponseDifference {
+            field: STATUS_FIELD.to_owned(),
             first: self.status.as_str().to_owned(),
             second: second.status.as_str().to_owned(),
         })
@@ -116,36 +120,36 @@ impl Said {
 
 /// How the bodies of two answers, both of which say that it was done, tell that it was done twice.
 #[must_use]
-pub fn difference(first: &[u8], second: &[u8]) -> Option<Difference> {
+pub fn compare_bodies(first: &[u8], second: &[u8]) -> Option<ResponseDifference> {
     let parse = |body| serde_json::from_slice::<Value>(body).ok();
-    differ("", &parse(first)?, &parse(second)?)
+    compare_objects("", &parse(first)?, &parse(second)?)
 }
 
-fn differ(path: &str, first: &Value, second: &Value) -> Option<Difference> {
+fn compare_objects(path: &str, first: &Value, second: &Value) -> Option<ResponseDifference> {
     let (Value::Object(first), Value::Object(second)) = (first, second) else { return None };
     first.iter().find_map(|(name, first)| {
         let second = second.get(name)?;
         let field = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
-        match (scalar(first), scalar(second)) {
-            (Some(first), Some(second)) if first != second && !names_no_thing(name) => {
-                Some(Difference { field, first, second })
+        match (id_candidate(first), id_candidate(second)) {
+            (Some(first), Some(second)) if first != second && !is_volatile_field(name) => {
+                Some(ResponseDifference { field, first, second })
             }
-            _ => differ(&field, first, second),
+            _ => compare_objects(&field, first, second),
         }
     })
 }
 
 /// A number, or what may name a thing.
-fn scalar(value: &Value) -> Option<String> {
+fn id_candidate(value: &Value) -> Option<String> {
     match value {
-        Value::String(text) if may_name_a_thing(text) => Some(text.clone()),
-        Value::Number(number) => Some(number.to_string()),
+        Value::String(text) if looks_like_id(text) => Some(text.clone()),
+        Value::Number(index) => Some(index.to_string()),
         _ => None,
     }
 }
 
 /// Whether a text looks like the name of one thing among many: `ch_17` or `Zx8r`, but no word, sentence or time.
-fn may_name_a_thing(text: &str) -> bool {
+fn looks_like_id(text: &str) -> bool {
     let is_name =
         !text.contains(char::is_whitespace) && text.contains(|c: char| c.is_ascii_digit());
     let is_time = text.contains(':') && text.starts_with(|c: char| c.is_ascii_digit());
@@ -153,20 +157,20 @@ fn may_name_a_thing(text: &str) -> bool {
 }
 
 /// Whether a field is about something else than what was made: `took_ms`, `requestId`, `paid-at`, `items_left`.
-fn names_no_thing(field: &str) -> bool {
+fn is_volatile_field(field: &str) -> bool {
     let mut words = vec![String::new()];
-    let mut was_small = false;
+    let mut was_lowercase = false;
     for c in field.chars() {
-        if !c.is_alphanumeric() || (was_small && c.is_uppercase()) {
+        if !c.is_alphanumeric() || (was_lowercase && c.is_uppercase()) {
             words.push(String::new());
         }
-        was_small = c.is_lowercase();
+        was_lowercase = c.is_lowercase();
         words
             .last_mut()
             .expect("there is one")
             .extend(c.to_lowercase().filter(|c| c.is_alphanumeric()));
     }
-    words.iter().any(|word| [OF_THE_REQUEST, OF_ALL].concat().contains(&word.as_str()))
+    words.iter().any(|word| [REQUEST_WORDS, SHARED_STATE_WORDS].concat().contains(&word.as_str()))
 }
 
 #[cfg(test)]
@@ -175,12 +179,12 @@ mod tests {
 
     #[track_caller]
     fn check(first: &str, second: &str, field: Option<&str>) {
-        let found = difference(first.as_bytes(), second.as_bytes());
+        let found = compare_bodies(first.as_bytes(), second.as_bytes());
         assert_eq!(found.as_ref().map(|found| found.field.as_str()), field);
     }
 
     #[test]
-    fn two_things_have_two_names() {
+    fn detects_different_ids() {
         check(r#"{"id": 1}"#, r#"{"id": 2}"#, Some("id"));
         check(
             r#"{"charge": {"chargeId": "a1"}}"#,
@@ -192,13 +196,13 @@ mod tests {
     }
 
     #[test]
-    fn what_names_no_thing_may_differ() {
+    fn ignores_volatile_values() {
         check(r#"{"paid": "stable"}"#, r#"{"paid": "next"}"#, None);
         check(r#"{"paid": "by 2 cards"}"#, r#"{"paid": "by 3 cards"}"#, None);
         check(r#"{"on": "2026-12-01T10:00:00Z"}"#, r#"{"on": "2026-12-01T10:00:01Z"}"#, None);
         for field in ["request_id", "requestId", "took-ms", "paidAt", "serverTime", "left"] {
-            let answer = |number| format!(r#"{{"{field}": {number}}}"#);
-            check(&answer(1), &answer(2), None);
+            let response = |index| format!(r#"{{"{field}": {index}}}"#);
+            check(&response(1), &response(2), None);
         }
         check(r#"{"id": 1}"#, r#"{"error": "there already"}"#, None);
         check(r#"[{"id": 1}]"#, r#"[{"id": 2}]"#, None);

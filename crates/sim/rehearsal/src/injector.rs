@@ -1,0 +1,169 @@
+//! What a call meets, given what came before it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use http::Method;
+
+use crate::{CallFault, FaultPlan};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CallerKind {
+    /// Who puts the app under load: no part of the app, so it is not to suffer.
+    Load,
+    /// A service of the app.
+    Service,
+    /// Synod, which delivers an event, and does so again when it gets no answer.
+    Synod,
+}
+
+/// How often something is killed in one rehearsal. Back-offs grow with each time.
+const KILLS_MAX: u32 = 2;
+
+/// A call that is about to be sent.
+#[derive(Clone, Copy, Debug)]
+pub struct PendingCall<'a> {
+    /// What kind of caller it comes from.
+    pub caller: CallerKind,
+    pub from: &'a str,
+    pub to: &'a str,
+    pub method: &'a Method,
+    /// A hash of caller, called, method, path and idempotency key or body: who tries again sends the same.
+    pub identity: u64,
+    pub has_key: bool,
+}
+
+/// The plan at work. A fault that an app could not be blamed for is left out.
+#[derive(Clone, Debug)]
+pub struct FaultInjector {
+    plan: FaultPlan,
+    /// Services that are never killed.
+    spared: BTreeSet<String>,
+    /// By caller and called, how many calls there were.
+    counts: BTreeMap<(String, String), u32>,
+    /// Calls that got no answer. Who tries again has one.
+    dropped: BTreeSet<u64>,
+    /// How often each was killed.
+    kills: BTreeMap<String, u32>,
+}
+
+impl FaultInjector {
+    /// The plan, which has met no call yet.
+    #[must_use]
+    pub fn new(plan: FaultPlan, spared: BTreeSet<String>) -> Self {
+        let (counts, dropped, kills) = Default::default();
+        Self { plan, spared, counts, dropped, kills }
+    }
+
+    /// How many calls there were from one to the other, this one included, and what it meets.
+    pub fn next_fault(&mut self, request: &PendingCall<'_>) -> (u32, Option<CallFault>) {
+        let count = self.counts.entry((request.from.into(), request.to.into())).or_default();
+        *count += 1;
+        let nth = *count;
+        let fault = self.plan.fault(request.from, request.to, nth);
+        (nth, fault.filter(|fault| self.admit_fault(*fault, request)))
+    }
+
+    /// From now on calls are counted and meet nothing.
+    pub(crate) fn disable(&mut self) {
+        self.plan = FaultPlan::new(0, &[]);
+    }
+
+    fn admit_fault(&mut self, fault: CallFault, request: &PendingCall<'_>) -> bool {
+        let is_load = request.caller == CallerKind::Load;
+        match fault {
+            CallFault::Delay => true,
+            CallFault::KillDaemon | CallFault::KillDataPlane | CallFault::KillMember => {
+                self.admit_kill(fault.name())
+            }
+            CallFault::SendTwice if request.method.is_safe() => false,
+            // Who buys twice wants two, unless it is said that both are one.
+            CallFault::SendTwice => request.has_key || request.method.is_idempotent(),
+            CallFault::Cut | CallFault::LoseResponse => {
+                !is_load && self.dropped.insert(request.identity)
+            }
+            // It has its answer all the same.
+            CallFault::KillCalled if is_load => self.admit_kill(request.to),
+            CallFault::KillCaller if request.caller != CallerKind::Service => false,
+            _ if self.dropped.contains(&request.identity) => false,
+            CallFault::KillCalled | CallFault::KillCaller => {
+                let is_callee = fault == CallFault::KillCalled;
+                let is_allowed = self.admit_kill(if is_callee { request.to } else { request.from });
+                is_allowed && self.dropped.insert(request.identity)
+            }
+        }
+    }
+
+    fn admit_kill(&mut self, name: &str) -> bool {
+        let kills = self.kills.entry(name.to_owned()).or_default();
+        let is_allowed = *kills < KILLS_MAX && !self.spared.contains(name);
+        *kills += u32::from(is_allowed);
+        is_allowed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn new_injector(fault: CallFault) -> FaultInjector {
+        FaultInjector::new(FaultPlan::new(1, &[fault]), BTreeSet::from(["stock".to_owned()]))
+    }
+
+    const LOAD: &str = "load";
+
+    fn request<'a>(
+        from: &'a str,
+        to: &'a str,
+        method: &'a Method,
+        identity: u64,
+    ) -> PendingCall<'a> {
+        let caller = if from == LOAD { CallerKind::Load } else { CallerKind::Service };
+        PendingCall { caller, from, to, method, identity, has_key: false }
+    }
+
+    /// How many of a hundred calls, each another one, meet the fault.
+    fn count_faults(fault: CallFault, from: &str, to: &str, method: &Method) -> usize {
+        let mut injector = new_injector(fault);
+        let calls =
+            (0..100).map(|identity| injector.next_fault(&request(from, to, method, identity)).1);
+        calls.flatten().count()
+    }
+
+    #[test]
+    fn retry_gets_response() {
+        let mut injector = new_injector(CallFault::LoseResponse);
+        let retry = request("order", "payment", &Method::POST, 7);
+        let lost = (0..100).filter(|_| injector.next_fault(&retry).1.is_some()).count();
+        assert_eq!(lost, 1);
+        assert!(count_faults(CallFault::LoseResponse, "order", "payment", &Method::POST) > 1);
+    }
+
+    #[test]
+    fn never_cuts_load_or_repeats_unkeyed_post() {
+        assert_eq!(count_faults(CallFault::Cut, LOAD, "order", &Method::GET), 0);
+        assert_eq!(count_faults(CallFault::SendTwice, LOAD, "order", &Method::POST), 0);
+        assert!(count_faults(CallFault::SendTwice, LOAD, "order", &Method::PUT) > 0);
+        assert_eq!(count_faults(CallFault::SendTwice, "order", "payment", &Method::POST), 0);
+        assert_eq!(count_faults(CallFault::SendTwice, "order", "payment", &Method::GET), 0);
+        let mut injector = new_injector(CallFault::SendTwice);
+        let keyed = |identity| PendingCall {
+            has_key: true,
+            ..request(LOAD, "order", &Method::POST, identity)
+        };
+        assert!((0..100).any(|identity| injector.next_fault(&keyed(identity)).1.is_some()));
+    }
+
+    #[test]
+    fn limits_kills_and_skips_spared_services() {
+        assert_eq!(
+            count_faults(CallFault::KillCalled, "order", "payment", &Method::POST),
+            KILLS_MAX as usize
+        );
+        assert_eq!(count_faults(CallFault::KillCalled, "order", "stock", &Method::POST), 0);
+        assert_eq!(count_faults(CallFault::KillCaller, "stock", "order", &Method::POST), 0);
+        assert_eq!(
+            count_faults(CallFault::KillDaemon, "stock", "order", &Method::POST),
+            KILLS_MAX as usize
+        );
+    }
+}
