@@ -11,7 +11,7 @@ use synod_lab::{FailureReport, RunCounters, Swarm, run_script, trace_with_violat
 use synod_operation::FailureKind;
 use synod_record::Script;
 use synod_scenario::flight;
-use synod_scenario::source::{Replayable, Source};
+use synod_scenario::source::{ReplayInput, ReplaySource};
 use synod_term::{Exit, Output};
 use synod_world::Recording;
 
@@ -22,8 +22,8 @@ use crate::swarm_args::{SwarmArgs, options_of};
 #[derive(Debug, Args)]
 pub(crate) struct ReplayArgs {
     /// A seed, a script file, or a member's flight recording
-    #[arg(value_name = "SEED|FILE", value_parser = |text: &str| Ok::<_, String>(Source::parse(text)))]
-    source: Source,
+    #[arg(value_name = "SEED|FILE", value_parser = |text: &str| Ok::<_, String>(ReplaySource::parse(text)))]
+    source: ReplaySource,
 
     #[command(flatten)]
     swarm: SwarmArgs,
@@ -101,14 +101,14 @@ struct ViolationView {
 
 pub(crate) fn run(session: &Session, args: &ReplayArgs) -> Result<Exit> {
     let terminal = session.terminal;
-    if matches!(args.source, Source::File(_)) && args.swarm.is_given() {
+    if matches!(args.source, ReplaySource::File(_)) && args.swarm.is_given() {
         let message = "a script says all that happens; --profile and the like are for seeds";
         return Err(synod_operation::Failure::new(FailureKind::Usage, message).into());
     }
     let swarm = args.swarm.swarm()?;
     let mut script = match args.source.read(&swarm)? {
-        Replayable::Flight(recording) => return fly(session, args, &recording),
-        Replayable::Script(script) => script,
+        ReplayInput::Flight(recording) => return fly(session, args, &recording),
+        ReplayInput::Script(script) => script,
     };
     let (mut trial, mut run) = run_script(&script, Recording::Trace);
     if let (Some(violation), true) = (&trial.violation, args.shrink) {
@@ -124,8 +124,8 @@ pub(crate) fn run(session: &Session, args: &ReplayArgs) -> Result<Exit> {
     let caption = match &trial.violation {
         Some(violation) => failure::caption(&FailureReport {
             seed: match args.source {
-                Source::Seed(seed) => Some((swarm.profile, seed)),
-                Source::File(_) => None,
+                ReplaySource::Seed(seed) => Some((swarm.profile, seed)),
+                ReplaySource::File(_) => None,
             },
             commit: None,
             mutant: None,
@@ -193,7 +193,7 @@ fn fly(
         return Err(synod_operation::Failure::new(FailureKind::Usage, message).into());
     }
     let terminal = session.terminal;
-    let flown = flight::fly(recording);
+    let flown = flight::replay_recording(recording);
     let diagram = Diagram::new(&flown.trace, selection(args));
     let caption = Caption {
         title: flown.verdict.clone(),
@@ -214,7 +214,7 @@ fn fly(
 fn path_of(args: &ReplayArgs) -> Option<PathBuf> {
     match (&args.save, &args.source) {
         (Some(saved), _) => Some(saved.clone()),
-        (None, Source::File(path)) if !args.shrink => Some(path.clone()),
+        (None, ReplaySource::File(path)) if !args.shrink => Some(path.clone()),
         (None, _) => None,
     }
 }
@@ -223,18 +223,20 @@ fn replay_command(args: &ReplayArgs, swarm: &Swarm) -> String {
     let shrink = if args.shrink { " --shrink" } else { "" };
     match (path_of(args), &args.source) {
         (Some(path), _) => format!("synod lab replay {}", path.display()),
-        (None, Source::Seed(seed)) => {
+        (None, ReplaySource::Seed(seed)) => {
             format!("synod lab replay {seed} {}{shrink}", options_of(swarm))
         }
-        (None, Source::File(path)) => format!("synod lab replay {}{shrink}", path.display()),
+        (None, ReplaySource::File(path)) => format!("synod lab replay {}{shrink}", path.display()),
     }
 }
 
 /// What is said of a run in which nothing was broken.
 fn peace(args: &ReplayArgs, swarm: &Swarm, script: &Script, figures: &RunCounters) -> Caption {
     let title = match &args.source {
-        Source::Seed(seed) => format!("seed {seed}, profile {}: nothing is broken", swarm.profile),
-        Source::File(path) => format!("{}: nothing is broken", path.display()),
+        ReplaySource::Seed(seed) => {
+            format!("seed {seed}, profile {}: nothing is broken", swarm.profile)
+        }
+        ReplaySource::File(path) => format!("{}: nothing is broken", path.display()),
     };
     let size = format!(
         "{} members, {} clients, {} calls, {} faults; {} messages, {} steps in {} ms",

@@ -8,9 +8,9 @@ use clap::Args;
 use synod_cli_session::Session;
 use synod_operation::{Failure, FailureKind};
 use synod_record::Script;
-use synod_scenario::meter::Meter;
+use synod_scenario::meter::ScenarioMeter;
 use synod_scenario::plan::Scenario;
-use synod_scenario::report::{self, Percentiles, Report, Unavailability};
+use synod_scenario::report::{self, Percentiles, ScenarioReport, Unavailability};
 use synod_scenario::script;
 use synod_term::{Cell, Exit, Output, Table, Terminal, Tone};
 use synod_world::Recording;
@@ -39,15 +39,15 @@ pub(crate) fn run(session: &Session, args: &ScenarioArgs) -> Result<Exit> {
     let terminal = session.terminal;
     let mut scenario = read(args, &terminal)?;
     scenario.seed = args.seed.unwrap_or(scenario.seed);
-    let script = script::script(&scenario, |script, at_us| leader(&scenario, script, at_us));
+    let script = script::compile(&scenario, |script, at_us| leader(&scenario, script, at_us));
     if let Some(path) = &args.save {
         crate::failure::write(path, &synod_lab::format_script(&script))?;
     }
-    let mut meter = Meter::new(&script, scenario.warm_up_us());
+    let mut meter = ScenarioMeter::new(&script, scenario.warm_up_us());
     let run = synod_world::run(&script, &mut meter, Recording::Off);
     let verdict = meter.oracles.finish(&run.end);
     let violation = run.violation.or(verdict.violation).map(|violation| violation.to_string());
-    let report = Report::new(&scenario, &script, &meter, violation);
+    let report = ScenarioReport::new(&scenario, &script, &meter, violation);
     if report.waited * 2 > report.calls.iter().map(|row| row.calls).sum() {
         terminal.say(
             "most calls had to wait for an earlier one of their client, so latencies are mostly \
@@ -63,7 +63,7 @@ pub(crate) fn run(session: &Session, args: &ScenarioArgs) -> Result<Exit> {
 
 /// Who leads at a time of the scenario in a run of the script.
 fn leader(scenario: &Scenario, script: &Script, at_us: u64) -> Option<u32> {
-    let mut meter = Meter::new(script, scenario.warm_up_us());
+    let mut meter = ScenarioMeter::new(script, scenario.warm_up_us());
     synod_world::run(script, &mut meter, Recording::Off);
     meter.leader_at(at_us).and_then(|member| u32::try_from(member).ok())
 }
@@ -89,7 +89,7 @@ fn read(args: &ScenarioArgs, terminal: &Terminal) -> Result<Scenario> {
     })
 }
 
-fn print(terminal: &Terminal, scenario: &Scenario, report: &Report) -> Result<()> {
+fn print(terminal: &Terminal, scenario: &Scenario, report: &ScenarioReport) -> Result<()> {
     let data = terminal.for_data();
     let width = if terminal.shows_data() { terminal.width() } else { 200 };
     let mut lines = vec![format!(

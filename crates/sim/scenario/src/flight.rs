@@ -23,7 +23,7 @@ const MEMBER: NodeId = 1;
 /// What came of a recording.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub struct Flown {
+pub struct FlightReplay {
     /// In one line.
     pub verdict: String,
     /// Whether it was replayed to its end, the way the member went.
@@ -34,25 +34,30 @@ pub struct Flown {
 }
 
 /// Replays a recording, or tells what is in it.
-pub fn fly(recording: &FlightRecording) -> Flown {
+pub fn replay_recording(recording: &FlightRecording) -> FlightReplay {
     let (fresh, _) = recording.opened_with();
     let id = fresh.identity.member;
     let steps = recording.steps().len();
-    let mut story = Story::new(id);
+    let mut builder = FlightTraceBuilder::new(id);
     if !recording.is_replayable() {
-        recording.steps().iter().for_each(|step| story.step(step, None));
+        recording.steps().iter().for_each(|step| builder.record_step(step, None));
         let verdict = format!("n{id}: what came in during the last {steps} steps");
-        let why = format!(
+        let reason = format!(
             "not replayed: {} earlier steps are missing, or the disk was too large to be recorded \
              with them",
             recording.dropped()
         );
-        return Flown { verdict, is_good: true, notes: vec![why], trace: story.finish() };
+        return FlightReplay {
+            verdict,
+            is_good: true,
+            notes: vec![reason],
+            trace: builder.finish(),
+        };
     }
     let mut done = 0;
     let replayed = catch_unwind(AssertUnwindSafe(|| {
         recording.replay(|replica, step, outputs| {
-            story.step(step, Some((replica.status(), outputs)));
+            builder.record_step(step, Some((replica.status(), outputs)));
             done += 1;
         })
     }));
@@ -70,14 +75,14 @@ pub fn fly(recording: &FlightRecording) -> Flown {
     let verdict = match problem {
         None => format!("n{id}: all {steps} steps went the same way again"),
         Some(problem) => {
-            story.tell(MEMBER, None, TraceEventKind::Violation { label: problem.clone() });
+            builder.push_event(MEMBER, None, TraceEventKind::Violation { label: problem.clone() });
             format!("n{id}: {problem}")
         }
     };
-    Flown { verdict, is_good, notes: Vec::new(), trace: story.finish() }
+    FlightReplay { verdict, is_good, notes: Vec::new(), trace: builder.finish() }
 }
 
-struct Story {
+struct FlightTraceBuilder {
     trace: Trace,
     now: Time,
     id: MemberId,
@@ -86,7 +91,7 @@ struct Story {
     status: Option<RaftStatus>,
 }
 
-impl Story {
+impl FlightTraceBuilder {
     fn new(id: MemberId) -> Self {
         Self {
             trace: Trace::default(),
@@ -98,9 +103,14 @@ impl Story {
         }
     }
 
-    fn tell(&mut self, node: NodeId, cause: Option<EventId>, what: TraceEventKind) -> EventId {
+    fn push_event(
+        &mut self,
+        node: NodeId,
+        cause: Option<EventId>,
+        kind: TraceEventKind,
+    ) -> EventId {
         let id = EventId(u32::try_from(self.trace.events.len()).expect("recordings are bounded"));
-        self.trace.events.push(TraceEvent { at: self.now, node, cause, kind: what });
+        self.trace.events.push(TraceEvent { at: self.now, node, cause, kind });
         id
     }
 
@@ -113,7 +123,7 @@ impl Story {
         let number = self.sent.entry((from, to)).or_default();
         let message = MessageKey { from, to, number: *number };
         *number += 1;
-        self.tell(from, cause, TraceEventKind::Sent { to, message, label })
+        self.push_event(from, cause, TraceEventKind::Sent { to, message, label })
     }
 
     /// Something that arrived. When it was sent is not known here.
@@ -121,58 +131,58 @@ impl Story {
         let sent = self.send(from, MEMBER, None, label.to_owned());
         let number = self.sent[&(from, MEMBER)] - 1;
         let message = MessageKey { from, to: MEMBER, number };
-        self.tell(
+        self.push_event(
             MEMBER,
             Some(sent),
             TraceEventKind::Delivered { message, label: label.to_owned() },
         )
     }
 
-    fn step(&mut self, step: &RecordedStep, result: Option<(RaftStatus, &[ReplicaOutput])>) {
+    fn record_step(&mut self, step: &RecordedStep, result: Option<(RaftStatus, &[ReplicaOutput])>) {
         let mut cause = None;
         for (now, input) in &step.inputs {
             self.now = *now;
-            cause = Some(self.take(input));
+            cause = Some(self.record_input(input));
         }
         self.now = step.flushed_at;
         let Some((status, outputs)) = result else { return };
-        for label in changes(self.status.as_ref(), &status) {
-            self.tell(MEMBER, cause, TraceEventKind::State { label });
+        for label in status_changes(self.status.as_ref(), &status) {
+            self.push_event(MEMBER, cause, TraceEventKind::State { label });
         }
         self.status = Some(status);
         for output in outputs {
-            self.put_out(output, cause);
+            self.record_output(output, cause);
         }
     }
 
-    fn take(&mut self, input: &ReplicaInput) -> EventId {
-        let asked = match input {
+    fn record_input(&mut self, input: &ReplicaInput) -> EventId {
+        let request = match input {
             ReplicaInput::DiskDone { lane, ticket } => {
-                let label = format!("{} {ticket} durable", name(*lane));
-                return self.tell(MEMBER, None, TraceEventKind::Disk { label });
+                let label = format!("{} {ticket} durable", lane_name(*lane));
+                return self.push_event(MEMBER, None, TraceEventKind::Disk { label });
             }
             ReplicaInput::DiskFailed { reason } => {
                 let label = format!("disk failed: {reason}");
-                return self.tell(MEMBER, None, TraceEventKind::Fault { label });
+                return self.push_event(MEMBER, None, TraceEventKind::Fault { label });
             }
             ReplicaInput::LogFull => {
                 let label = "no room for the log".to_owned();
-                return self.tell(MEMBER, None, TraceEventKind::Fault { label });
+                return self.push_event(MEMBER, None, TraceEventKind::Fault { label });
             }
             ReplicaInput::SnapshotFailed { ticket, failure } => {
                 let label = format!("snapshot {ticket} failed: {}", failure.reason);
-                return self.tell(MEMBER, None, TraceEventKind::Fault { label });
+                return self.push_event(MEMBER, None, TraceEventKind::Fault { label });
             }
             ReplicaInput::DiskRead { ticket, .. } => {
                 let label = format!("read {ticket} done");
-                return self.tell(MEMBER, None, TraceEventKind::Disk { label });
+                return self.push_event(MEMBER, None, TraceEventKind::Disk { label });
             }
             ReplicaInput::Receive { from, message } => {
                 let from = self.peer(*from);
                 return self.receive(from, &message_label(message));
             }
             ReplicaInput::Timeout => {
-                return self.tell(
+                return self.push_event(
                     MEMBER,
                     None,
                     TraceEventKind::Timer { label: "timeout".to_owned() },
@@ -192,18 +202,18 @@ impl Story {
             ReplicaInput::WatchCredit { .. } => "more of a watch",
             ReplicaInput::WatchOpen { .. } => "watch",
         };
-        self.receive(CLIENTS, asked)
+        self.receive(CLIENTS, request)
     }
 
-    fn put_out(&mut self, output: &ReplicaOutput, cause: Option<EventId>) {
+    fn record_output(&mut self, output: &ReplicaOutput, cause: Option<EventId>) {
         let label = match output {
             ReplicaOutput::Disk(job) => {
-                let label = format!("{} {} begins", name(job.lane), job.ticket);
-                self.tell(MEMBER, cause, TraceEventKind::Disk { label });
+                let label = format!("{} {} begins", lane_name(job.lane), job.ticket);
+                self.push_event(MEMBER, cause, TraceEventKind::Disk { label });
                 return;
             }
             ReplicaOutput::DiskRead { ticket, .. } => {
-                self.tell(
+                self.push_event(
                     MEMBER,
                     cause,
                     TraceEventKind::Disk { label: format!("read {ticket} begins") },
@@ -214,7 +224,7 @@ impl Story {
                 format!("keyspace {keyspace} has records up to {last}")
             }
             ReplicaOutput::Halt { reason } => {
-                self.tell(
+                self.push_event(
                     MEMBER,
                     cause,
                     TraceEventKind::Fault { label: format!("halt: {reason}") },
@@ -246,7 +256,7 @@ impl Story {
     }
 }
 
-fn name(lane: DiskLane) -> &'static str {
+fn lane_name(lane: DiskLane) -> &'static str {
     match lane {
         DiskLane::Log => "log",
         DiskLane::Snapshot => "snapshot",
@@ -254,7 +264,7 @@ fn name(lane: DiskLane) -> &'static str {
 }
 
 /// What a step changed.
-fn changes(before: Option<&RaftStatus>, now: &RaftStatus) -> Vec<String> {
+fn status_changes(before: Option<&RaftStatus>, now: &RaftStatus) -> Vec<String> {
     let mut changes = Vec::new();
     if before.is_none_or(|before| (before.term, before.vote) != (now.term, now.vote)) {
         let vote = now.vote.map(|vote| format!(" vote n{vote}")).unwrap_or_default();
@@ -287,9 +297,9 @@ mod tests {
 
     use super::*;
 
-    struct Empty;
+    struct EmptyImage;
 
-    impl DirectoryImage for Empty {
+    impl DirectoryImage for EmptyImage {
         fn files(&self) -> Vec<synod_wal::FileName> {
             Vec::new()
         }
@@ -305,14 +315,14 @@ mod tests {
     }
 
     /// A lone member that starts, works off its disk jobs and meets some timeouts.
-    fn recorded(bytes_max: usize) -> FlightRecording {
+    fn record_single_member(bytes_max: usize) -> FlightRecording {
         let (options, seed) = (ReplicaOptions::default(), 7);
         let member = MemberId::new(1);
         let identity = StoreIdentity { cluster: ClusterId::new(5), member };
         let fresh = BootstrapConfig { identity, membership: Membership::new([member]) };
         let mut now = Time::ZERO;
-        let mut recorder = FlightRecorder::new(bytes_max, now, &options, &fresh, seed, &Empty);
-        let opened = Replica::open(now, options, fresh, seed, &Empty);
+        let mut recorder = FlightRecorder::new(bytes_max, now, &options, &fresh, seed, &EmptyImage);
+        let opened = Replica::open(now, options, fresh, seed, &EmptyImage);
         let (mut replica, mut outputs) = opened.expect("an empty directory opens");
         recorder.record_open(now, &replica, &outputs);
         for _ in 0..30 {
@@ -338,18 +348,18 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_recording_goes_the_same_way_again() {
-        let flown = fly(&recorded(1 << 20));
-        assert!(flown.is_good, "{}", flown.verdict);
+    fn complete_recording_replays_identically() {
+        let replay = replay_recording(&record_single_member(1 << 20));
+        assert!(replay.is_good, "{}", replay.verdict);
         let leads = |event: &TraceEvent| matches!(&event.kind, TraceEventKind::State { label } if label.starts_with("leader t"));
-        assert!(flown.trace.events.iter().any(leads), "a lone voter comes to lead");
+        assert!(replay.trace.events.iter().any(leads), "a lone voter comes to lead");
     }
 
     #[test]
-    fn a_recording_without_its_beginning_still_shows_what_came_in() {
-        let flown = fly(&recorded(400));
-        assert!(flown.is_good, "{}", flown.verdict);
-        assert!(flown.notes[0].starts_with("not replayed"), "{:?}", flown.notes);
-        assert!(!flown.trace.events.is_empty(), "the last inputs are there");
+    fn truncated_recording_shows_inputs() {
+        let replay = replay_recording(&record_single_member(400));
+        assert!(replay.is_good, "{}", replay.verdict);
+        assert!(replay.notes[0].starts_with("not replayed"), "{:?}", replay.notes);
+        assert!(!replay.trace.events.is_empty(), "the last inputs are there");
     }
 }

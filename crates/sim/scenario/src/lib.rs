@@ -3,7 +3,7 @@
 pub mod flight;
 pub mod meter;
 pub mod plan;
+mod reader;
 pub mod report;
 pub mod script;
-mod sheet;
 pub mod source;

@@ -7,30 +7,30 @@ use synod_record::{CallOutcome, Observation, Observer, OpId, Script, StoreCall, 
 
 /// Notes what users notice; the oracles watch too. Times are the scenario's: what happens in the
 /// warm-up happens at zero.
-pub struct Meter {
+pub struct ScenarioMeter {
     warm_up_us: u64,
     pub oracles: Oracles,
     /// By the call's number.
-    pub calls: Vec<Option<Measured>>,
+    pub calls: Vec<Option<MeasuredCall>>,
     /// Who came to lead, in order.
-    pub leaders: Vec<Leadership>,
+    pub leaders: Vec<LeaderChange>,
     /// Revisions of writes that a client knows of, and since when.
     pub(crate) acknowledged: Vec<(u64, u64)>,
-    newest: u64,
+    newest_revision: u64,
 }
 
 /// What became of a call. Times are in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Measured {
+pub struct MeasuredCall {
     pub kind: CallKind,
     pub(crate) invoked_us: u64,
     /// The newest acknowledged revision when it was made.
-    pub(crate) floor: u64,
-    pub end: Option<Ended>,
+    pub(crate) acked_revision: u64,
+    pub end: Option<CallCompletion>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ended {
+pub struct CallCompletion {
     pub at_us: u64,
     /// The revision it was answered at, if it was done.
     pub(crate) revision: Option<u64>,
@@ -54,7 +54,7 @@ impl CallKind {
         }
     }
 
-    const fn of(call: &StoreCall) -> Option<Self> {
+    const fn from_call(call: &StoreCall) -> Option<Self> {
         match call {
             StoreCall::Put { .. } => Some(Self::Put),
             StoreCall::Get { linearizable: true, .. } => Some(Self::Get),
@@ -66,13 +66,13 @@ impl CallKind {
 
 /// A member began to lead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Leadership {
+pub struct LeaderChange {
     pub at_us: u64,
     pub member: u64,
     pub term: u64,
 }
 
-impl Meter {
+impl ScenarioMeter {
     pub fn new(script: &Script, warm_up_us: u64) -> Self {
         Self {
             warm_up_us,
@@ -80,7 +80,7 @@ impl Meter {
             calls: vec![None; script.calls.len()],
             leaders: Vec::new(),
             acknowledged: Vec::new(),
-            newest: 0,
+            newest_revision: 0,
         }
     }
 
@@ -90,16 +90,21 @@ impl Meter {
         before.max_by_key(|leader| leader.term).map(|leader| leader.member)
     }
 
-    fn invoked(&mut self, at_us: u64, OpId(op): OpId, call: &StoreCall) {
-        let place = usize::try_from(op).ok().and_then(|op| self.calls.get_mut(op));
-        if let (Some(place), Some(kind)) = (place, CallKind::of(call)) {
-            *place = Some(Measured { kind, invoked_us: at_us, floor: self.newest, end: None });
+    fn on_invoked(&mut self, at_us: u64, OpId(op): OpId, call: &StoreCall) {
+        let slot = usize::try_from(op).ok().and_then(|op| self.calls.get_mut(op));
+        if let (Some(slot), Some(kind)) = (slot, CallKind::from_call(call)) {
+            *slot = Some(MeasuredCall {
+                kind,
+                invoked_us: at_us,
+                acked_revision: self.newest_revision,
+                end: None,
+            });
         }
     }
 
-    fn returned(&mut self, at_us: u64, OpId(op): OpId, outcome: &CallOutcome) {
-        let place = usize::try_from(op).ok().and_then(|op| self.calls.get_mut(op));
-        let Some(Some(call)) = place else { return };
+    fn on_returned(&mut self, at_us: u64, OpId(op): OpId, outcome: &CallOutcome) {
+        let slot = usize::try_from(op).ok().and_then(|op| self.calls.get_mut(op));
+        let Some(Some(call)) = slot else { return };
         let revision = match outcome {
             CallOutcome::Seen { revision, .. } | CallOutcome::Written { revision, .. } => {
                 Some(revision.get())
@@ -110,32 +115,32 @@ impl Meter {
             | CallOutcome::Records { .. }
             | CallOutcome::Unknown => None,
         };
-        call.end = Some(Ended { at_us, revision });
+        call.end = Some(CallCompletion { at_us, revision });
         if let (CallKind::Put, Some(revision)) = (call.kind, revision) {
             self.acknowledged.push((revision, at_us));
-            self.newest = self.newest.max(revision);
+            self.newest_revision = self.newest_revision.max(revision);
         }
     }
 }
 
-impl Observer for Meter {
+impl Observer for ScenarioMeter {
     fn observe(&mut self, at: Time, observation: &Observation<'_>) -> Result<(), Violation> {
         let at_us = (at.as_nanos() / 1_000).saturating_sub(self.warm_up_us);
         match observation {
-            Observation::Invoked { op, call, .. } => self.invoked(at_us, *op, call),
-            Observation::Returned { op, outcome, .. } => self.returned(at_us, *op, outcome),
+            Observation::Invoked { op, call, .. } => self.on_invoked(at_us, *op, call),
+            Observation::Returned { op, outcome, .. } => self.on_returned(at_us, *op, outcome),
             Observation::Stepped { member, replica, .. } => {
                 let status = replica.status();
-                let now = Leadership { at_us, member: member.get(), term: status.term.get() };
+                let change = LeaderChange { at_us, member: member.get(), term: status.term.get() };
                 let is_known = self
                     .leaders
                     .last()
-                    .is_some_and(|last| (last.member, last.term) == (now.member, now.term));
+                    .is_some_and(|last| (last.member, last.term) == (change.member, change.term));
                 if status.role == RaftRole::Leader
                     && !is_known
-                    && self.leaders.iter().all(|leader| leader.term != now.term)
+                    && self.leaders.iter().all(|leader| leader.term != change.term)
                 {
-                    self.leaders.push(now);
+                    self.leaders.push(change);
                 }
             }
             _ => {}

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use synod_toml::TomlProblem;
 
-use crate::sheet::{Keys, Placed, Sheet};
+use crate::reader::{LocatedValue, ScenarioReader, ScenarioTable};
 
 const MEMBERS_MAX: usize = 15;
 const CLIENTS_MAX: usize = 200;
@@ -30,7 +30,7 @@ pub struct Scenario {
     pub(crate) heartbeat_us: u64,
     pub workload: Workload,
     /// By time.
-    pub(crate) troubles: Vec<Trouble>,
+    pub(crate) faults: Vec<ScenarioFault>,
 }
 
 /// Members and clients at one place.
@@ -56,23 +56,23 @@ pub struct Workload {
 
 /// Something that goes wrong.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Trouble {
+pub struct ScenarioFault {
     pub at_us: u64,
     pub(crate) for_us: u64,
-    pub kind: TroubleKind,
+    pub kind: ScenarioFaultKind,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TroubleKind {
-    Crash(Vec<Target>),
+pub enum ScenarioFaultKind {
+    Crash(Vec<FaultTarget>),
     /// Members of different groups do not reach each other; whoever is in none is in one more.
-    Partition(Vec<Vec<Target>>),
-    Pause(Vec<Target>),
+    Partition(Vec<Vec<FaultTarget>>),
+    Pause(Vec<FaultTarget>),
 }
 
 /// Whom it hits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Target {
+pub enum FaultTarget {
     /// Whoever leads then.
     Leader,
     Member(u32),
@@ -86,9 +86,10 @@ impl Scenario {
     /// # Errors
     /// All that is wrong with it.
     pub fn parse(file: &str, text: &str) -> Result<Self, Vec<TomlProblem>> {
-        let sheet = Sheet::new(file, text);
-        let scenario = sheet.document().map(|document| read(sheet.keys(&document)));
-        let problems = sheet.problems();
+        let reader = ScenarioReader::new(file, text);
+        let scenario =
+            reader.document().map(|document| read_scenario(reader.root_table(&document)));
+        let problems = reader.take_problems();
         match scenario {
             Some(scenario) if problems.is_empty() => Ok(scenario),
             _ => Err(problems),
@@ -120,7 +121,7 @@ impl Scenario {
     }
 }
 
-fn read(keys: Keys<'_>) -> Scenario {
+fn read_scenario(keys: ScenarioTable<'_>) -> Scenario {
     let name = keys.string("scenario").map_or_else(|| "scenario".to_owned(), |name| name.value);
     let seed = keys.number("seed", 0..u64::MAX).unwrap_or(1);
     let duration_us = keys.micros("duration").unwrap_or(30 * SECOND);
@@ -129,14 +130,14 @@ fn read(keys: Keys<'_>) -> Scenario {
         keys.report("duration", "must be at least 1s", None);
     }
     let (zones, zone_delay_us) = read_zones(&keys);
-    let network = Section::of(&keys, "network");
+    let network = OptionalTable::new(&keys, "network");
     let (delay_us, jitter_us) = (network.micros("delay", 200), network.micros("jitter", 50));
     let loss_ppm = network.number("loss-ppm", 0..1_000_000, 0);
     network.finish();
-    let disk = Section::of(&keys, "disk");
+    let disk = OptionalTable::new(&keys, "disk");
     let sync_us = disk.micros("sync", 500);
     disk.finish();
-    let cluster = Section::of(&keys, "cluster");
+    let cluster = OptionalTable::new(&keys, "cluster");
     let election_timeout_us = cluster.micros("election-timeout", SECOND);
     let heartbeat_us = cluster.micros("heartbeat", SECOND / 10);
     if heartbeat_us == 0 || heartbeat_us * 2 > election_timeout_us {
@@ -146,12 +147,12 @@ fn read(keys: Keys<'_>) -> Scenario {
     }
     cluster.finish();
     let workload = read_workload(&keys, duration_us, unavailable_after_us);
-    let mut troubles: Vec<Trouble> = keys
+    let mut faults: Vec<ScenarioFault> = keys
         .tables("fault")
         .into_iter()
-        .filter_map(|fault| read_trouble(fault, &zones, duration_us))
+        .filter_map(|fault| read_fault(fault, &zones, duration_us))
         .collect();
-    troubles.sort_by_key(|trouble| trouble.at_us);
+    faults.sort_by_key(|fault| fault.at_us);
     let scenario = Scenario {
         name,
         seed,
@@ -166,17 +167,17 @@ fn read(keys: Keys<'_>) -> Scenario {
         election_timeout_us,
         heartbeat_us,
         workload,
-        troubles,
+        faults,
     };
     keys.finish();
     scenario
 }
 
 /// A table that may be missing.
-struct Section<'s>(Option<Keys<'s>>);
+struct OptionalTable<'s>(Option<ScenarioTable<'s>>);
 
-impl<'s> Section<'s> {
-    fn of(keys: &Keys<'s>, name: &'static str) -> Self {
+impl<'s> OptionalTable<'s> {
+    fn new(keys: &ScenarioTable<'s>, name: &'static str) -> Self {
         Self(keys.table(name))
     }
 
@@ -201,7 +202,7 @@ impl<'s> Section<'s> {
     }
 }
 
-fn read_zones(keys: &Keys<'_>) -> (Vec<Zone>, Vec<Vec<u64>>) {
+fn read_zones(keys: &ScenarioTable<'_>) -> (Vec<Zone>, Vec<Vec<u64>>) {
     let mut zones = Vec::new();
     let mut delays = Vec::new();
     for (name, zone) in keys.named_tables("zone") {
@@ -217,7 +218,8 @@ fn read_zones(keys: &Keys<'_>) -> (Vec<Zone>, Vec<Vec<u64>>) {
         let count = |count: u64| u32::try_from(count).unwrap_or_default();
         zones.push(Zone { name: name.value, members: count(members), clients: count(clients) });
     }
-    let total = |of: fn(&Zone) -> u32| zones.iter().map(|zone| of(zone) as usize).sum::<usize>();
+    let total =
+        |field: fn(&Zone) -> u32| zones.iter().map(|zone| field(zone) as usize).sum::<usize>();
     let (members, clients) = (total(|zone| zone.members), total(|zone| zone.clients));
     if !(1..=MEMBERS_MAX).contains(&members) {
         let message = format!("the zones must have 1 to {MEMBERS_MAX} members, found {members}");
@@ -228,17 +230,17 @@ fn read_zones(keys: &Keys<'_>) -> (Vec<Zone>, Vec<Vec<u64>>) {
         keys.report("zone", message, Some("write clients = 4 in a zone, for example"));
     }
     let mut delay_us = vec![vec![0; zones.len()]; zones.len()];
-    let mut said: BTreeSet<(usize, usize)> = BTreeSet::new();
+    let mut explicit: BTreeSet<(usize, usize)> = BTreeSet::new();
     for (from, delays) in delays.iter().enumerate() {
         for (name, micros) in delays {
             let Some(to) = zones.iter().position(|zone| zone.name == name.value) else {
-                keys.wrong_name(name, "zone", zones.iter().map(|zone| zone.name.as_str()));
+                keys.report_unknown_name(name, "zone", zones.iter().map(|zone| zone.name.as_str()));
                 continue;
             };
-            said.insert((from, to));
+            explicit.insert((from, to));
             delay_us[from][to] = *micros;
             // Said once, it holds both ways.
-            if !said.contains(&(to, from)) {
+            if !explicit.contains(&(to, from)) {
                 delay_us[to][from] = *micros;
             }
         }
@@ -246,8 +248,12 @@ fn read_zones(keys: &Keys<'_>) -> (Vec<Zone>, Vec<Vec<u64>>) {
     (zones, delay_us)
 }
 
-fn read_workload(keys: &Keys<'_>, duration_us: u64, unavailable_after_us: u64) -> Workload {
-    let section = Section::of(keys, "workload");
+fn read_workload(
+    keys: &ScenarioTable<'_>,
+    duration_us: u64,
+    unavailable_after_us: u64,
+) -> Workload {
+    let section = OptionalTable::new(keys, "workload");
     let workload = Workload {
         rate: section.number("rate", 1..100_001, 100),
         keys: u32::try_from(section.number("keys", 1..10_001, 16)).unwrap_or(16),
@@ -279,7 +285,7 @@ fn read_workload(keys: &Keys<'_>, duration_us: u64, unavailable_after_us: u64) -
     workload
 }
 
-fn read_trouble(fault: Keys<'_>, zones: &[Zone], duration_us: u64) -> Option<Trouble> {
+fn read_fault(fault: ScenarioTable<'_>, zones: &[Zone], duration_us: u64) -> Option<ScenarioFault> {
     let at_us = fault.micros("at");
     let for_us = fault.micros("for");
     for key in ["at", "for"] {
@@ -290,20 +296,21 @@ fn read_trouble(fault: Keys<'_>, zones: &[Zone], duration_us: u64) -> Option<Tro
     if at_us.is_some_and(|at| at >= duration_us) {
         fault.report("at", "comes after the scenario's end", None);
     }
-    let target = |name: &Placed<String>| target(&fault, name, zones);
-    let targets = |key| -> Vec<Target> { fault.names(key).iter().filter_map(target).collect() };
+    let target = |name: &LocatedValue<String>| parse_target(&fault, name, zones);
+    let targets =
+        |key| -> Vec<FaultTarget> { fault.names(key).iter().filter_map(target).collect() };
     let kinds: Vec<&'static str> = ["crash", "isolate", "partition", "pause"]
         .into_iter()
         .filter(|kind| fault.has(kind))
         .collect();
     let kind = match kinds[..] {
-        ["crash"] => Some(TroubleKind::Crash(targets("crash"))),
-        ["isolate"] => Some(TroubleKind::Partition(vec![targets("isolate")])),
-        ["pause"] => Some(TroubleKind::Pause(targets("pause"))),
+        ["crash"] => Some(ScenarioFaultKind::Crash(targets("crash"))),
+        ["isolate"] => Some(ScenarioFaultKind::Partition(vec![targets("isolate")])),
+        ["pause"] => Some(ScenarioFaultKind::Pause(targets("pause"))),
         ["partition"] => {
             let groups = fault.groups("partition");
             let groups = groups.iter().map(|group| group.iter().filter_map(target).collect());
-            Some(TroubleKind::Partition(groups.collect()))
+            Some(ScenarioFaultKind::Partition(groups.collect()))
         }
         _ => {
             let message = "must say exactly one of crash, isolate, partition and pause";
@@ -312,39 +319,43 @@ fn read_trouble(fault: Keys<'_>, zones: &[Zone], duration_us: u64) -> Option<Tro
             None
         }
     };
-    let trouble = Trouble { at_us: at_us?, for_us: for_us?, kind: kind? };
+    let parsed = ScenarioFault { at_us: at_us?, for_us: for_us?, kind: kind? };
     fault.finish();
-    Some(trouble)
+    Some(parsed)
 }
 
 fn is_member_name(name: &str) -> bool {
     name.strip_prefix('n').is_some_and(|number| number.parse::<u32>().is_ok())
 }
 
-fn target(fault: &Keys<'_>, name: &Placed<String>, zones: &[Zone]) -> Option<Target> {
+fn parse_target(
+    fault: &ScenarioTable<'_>,
+    name: &LocatedValue<String>,
+    zones: &[Zone],
+) -> Option<FaultTarget> {
     if name.value == "leader" {
-        return Some(Target::Leader);
+        return Some(FaultTarget::Leader);
     }
     let members: u32 = zones.iter().map(|zone| zone.members).sum();
     let number = name.value.strip_prefix('n').and_then(|number| number.parse().ok());
     if let Some(number) = number.filter(|number| (1..=members).contains(number)) {
-        return Some(Target::Member(number));
+        return Some(FaultTarget::Member(number));
     }
     let zone = zones.iter().position(|zone| zone.name == name.value);
     if zone.is_none() {
         let members: Vec<String> = (1..=members).map(|number| format!("n{number}")).collect();
         let names = zones.iter().map(|zone| zone.name.as_str());
         let names = names.chain(members.iter().map(String::as_str)).chain(["leader"]);
-        fault.wrong_name(name, "zone or member", names);
+        fault.report_unknown_name(name, "zone or member", names);
     }
-    zone.map(Target::Zone)
+    zone.map(FaultTarget::Zone)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const GOOD: &str = "[zone.eu]\nmembers = 2\nclients = 1\ndelay = { us = \"40ms\" }\n\
+    const VALID_ZONES: &str = "[zone.eu]\nmembers = 2\nclients = 1\ndelay = { us = \"40ms\" }\n\
                         [zone.us]\nmembers = 1\nclients = 1\n";
 
     fn problems(text: &str) -> Vec<String> {
@@ -353,8 +364,8 @@ mod tests {
     }
 
     #[test]
-    fn members_and_clients_are_numbered_zone_by_zone() {
-        let scenario = Scenario::parse("s.toml", GOOD).expect("it is good");
+    fn numbers_nodes_by_zone() {
+        let scenario = Scenario::parse("s.toml", VALID_ZONES).expect("it is good");
         assert_eq!(scenario.members_of(0).collect::<Vec<_>>(), [1, 2]);
         assert_eq!(scenario.members_of(1).collect::<Vec<_>>(), [3]);
         assert_eq!(scenario.clients_of(1), 1..2);
@@ -362,9 +373,14 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named_with_place_and_nearest_name() {
+    fn errors_have_position_and_suggestion() {
         let text = format!(
-            "{GOOD}[workload]\nrte = 5\n[[fault]]\nat = \"1s\"\nfor = \"1 s\"\ncrash = \"ue\"\n"
+            "{VALID_ZONES}[workload]\n\
+             rte = 5\n\
+             [[fault]]\n\
+             at = \"1s\"\n\
+             for = \"1 s\"\n\
+             crash = \"ue\"\n"
         );
         assert_eq!(
             problems(&text),
@@ -378,12 +394,13 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_measured_is_refused() {
-        let slow = format!("unavailable-after = \"20ms\"\n{GOOD}");
+    fn rejects_invalid_scenarios() {
+        let slow = format!("unavailable-after = \"20ms\"\n{VALID_ZONES}");
         assert!(problems(&slow)[0].contains("s.toml:1:21: unavailable-after: is too short"));
         assert!(problems("[zone.eu]\nmembers = 3\n")[0].contains("1 to 200 clients, found 0"));
         assert!(problems("[zone.eu\n")[0].starts_with("s.toml:1:"), "no TOML");
-        let late = format!("duration = \"5s\"\n{GOOD}[[fault]]\nat = \"9s\"\nfor = \"1s\"\n");
+        let late =
+            format!("duration = \"5s\"\n{VALID_ZONES}[[fault]]\nat = \"9s\"\nfor = \"1s\"\n");
         let late = problems(&late);
         assert!(
             late.iter().any(|problem| problem.contains("after the scenario's end")),

@@ -3,13 +3,13 @@
 use serde::Serialize;
 use synod_record::Script;
 
-use crate::meter::{CallKind, Measured, Meter};
+use crate::meter::{CallKind, MeasuredCall, ScenarioMeter};
 use crate::plan::Scenario;
 
 /// What a scenario costs its users. Times are in microseconds of the simulated world.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub struct Report {
+pub struct ScenarioReport {
     pub scenario: String,
     pub seed: u64,
     pub members: u32,
@@ -87,11 +87,11 @@ pub struct Staleness {
     pub age_us: Option<Percentiles>,
 }
 
-impl Report {
+impl ScenarioReport {
     pub fn new(
         scenario: &Scenario,
         script: &Script,
-        meter: &Meter,
+        meter: &ScenarioMeter,
         violation: Option<String>,
     ) -> Self {
         let unavailable = |kind| unavailability(scenario, meter, kind);
@@ -102,7 +102,7 @@ impl Report {
             clients: scenario.clients(),
             duration_us: scenario.duration_us,
             calls: call_rows(scenario, script, meter),
-            waited: waited(scenario, script, meter),
+            waited: count_queued_calls(scenario, script, meter),
             writes_unavailable: unavailable(CallKind::Put),
             reads_unavailable: unavailable(CallKind::Get),
             leaders: leader_rows(scenario, meter),
@@ -112,12 +112,12 @@ impl Report {
     }
 }
 
-fn call_rows(scenario: &Scenario, script: &Script, meter: &Meter) -> Vec<CallRow> {
+fn call_rows(scenario: &Scenario, script: &Script, meter: &ScenarioMeter) -> Vec<CallRow> {
     let mut rows = Vec::new();
-    for (zone, at) in scenario.zones.iter().zip(0..) {
-        let clients = scenario.clients_of(at);
+    for (zone, index) in scenario.zones.iter().zip(0..) {
+        let clients = scenario.clients_of(index);
         for kind in CallKind::ALL {
-            let own: Vec<(u64, &Measured)> = script
+            let zone_calls: Vec<(u64, &MeasuredCall)> = script
                 .calls
                 .iter()
                 .zip(&meter.calls)
@@ -127,10 +127,10 @@ fn call_rows(scenario: &Scenario, script: &Script, meter: &Meter) -> Vec<CallRow
                 })
                 .filter(|(_, measured)| measured.kind == kind)
                 .collect();
-            if own.is_empty() {
+            if zone_calls.is_empty() {
                 continue;
             }
-            let latencies: Vec<u64> = own
+            let latencies: Vec<u64> = zone_calls
                 .iter()
                 .filter_map(|(due_us, measured)| {
                     let end = measured.end.filter(|end| end.revision.is_some())?;
@@ -141,7 +141,7 @@ fn call_rows(scenario: &Scenario, script: &Script, meter: &Meter) -> Vec<CallRow
             rows.push(CallRow {
                 zone: zone.name.clone(),
                 call: kind.name(),
-                calls: own.len(),
+                calls: zone_calls.len(),
                 succeeded: latencies.len(),
                 latency_us: percentiles(latencies),
             });
@@ -151,7 +151,7 @@ fn call_rows(scenario: &Scenario, script: &Script, meter: &Meter) -> Vec<CallRow
 }
 
 /// A client that waits for an answer makes its next call only then.
-fn waited(scenario: &Scenario, script: &Script, meter: &Meter) -> usize {
+fn count_queued_calls(scenario: &Scenario, script: &Script, meter: &ScenarioMeter) -> usize {
     let calls = script.calls.iter().zip(&meter.calls);
     let late = calls.filter(|(call, measured)| {
         measured.is_some_and(|measured| measured.invoked_us > call.at_us - scenario.warm_up_us())
@@ -167,7 +167,7 @@ fn percentiles(mut values: Vec<u64>) -> Option<Percentiles> {
     Some(Percentiles { p50: rank(50), p90: rank(90), p99: rank(99), max })
 }
 
-fn unavailability(scenario: &Scenario, meter: &Meter, kind: CallKind) -> Unavailability {
+fn unavailability(scenario: &Scenario, meter: &ScenarioMeter, kind: CallKind) -> Unavailability {
     let calls = || meter.calls.iter().flatten().filter(|call| call.kind == kind);
     if calls().next().is_none() {
         return Unavailability::default();
@@ -177,9 +177,9 @@ fn unavailability(scenario: &Scenario, meter: &Meter, kind: CallKind) -> Unavail
         ends.map(|end| end.at_us).filter(|at| *at < scenario.duration_us).collect();
     successes.sort_unstable();
     let times: Vec<u64> = [0].into_iter().chain(successes).chain([scenario.duration_us]).collect();
-    let outages = times.windows(2).filter(|two| two[1] - two[0] > scenario.unavailable_after_us);
+    let outages = times.windows(2).filter(|pair| pair[1] - pair[0] > scenario.unavailable_after_us);
     let outages: Vec<Outage> =
-        outages.map(|two| Outage { from_us: two[0], until_us: two[1] }).collect();
+        outages.map(|pair| Outage { from_us: pair[0], until_us: pair[1] }).collect();
     let lengths = || outages.iter().map(|outage| outage.until_us - outage.from_us);
     Unavailability {
         longest_us: lengths().max().unwrap_or_default(),
@@ -188,16 +188,16 @@ fn unavailability(scenario: &Scenario, meter: &Meter, kind: CallKind) -> Unavail
     }
 }
 
-fn leader_rows(scenario: &Scenario, meter: &Meter) -> Vec<LeaderRow> {
+fn leader_rows(scenario: &Scenario, meter: &ScenarioMeter) -> Vec<LeaderRow> {
     let zone_of = |member: u64| {
         let zones = 0..scenario.zones.len();
         let mut zones =
-            zones.filter(|zone| scenario.members_of(*zone).any(|own| u64::from(own) == member));
+            zones.filter(|zone| scenario.members_of(*zone).any(|id| u64::from(id) == member));
         zones.next().map_or_else(String::new, |zone| scenario.zones[zone].name.clone())
     };
     let leaders = meter.leaders.iter().filter(|leader| leader.at_us < scenario.duration_us);
-    let row = |leader: &crate::meter::Leadership| {
-        let faults = scenario.troubles.iter().map(|trouble| trouble.at_us);
+    let row = |leader: &crate::meter::LeaderChange| {
+        let faults = scenario.faults.iter().map(|fault| fault.at_us);
         let fault = faults.filter(|at| *at <= leader.at_us).max();
         LeaderRow {
             at_us: leader.at_us,
@@ -210,7 +210,7 @@ fn leader_rows(scenario: &Scenario, meter: &Meter) -> Vec<LeaderRow> {
     leaders.map(row).collect()
 }
 
-fn staleness(meter: &Meter) -> Staleness {
+fn staleness(meter: &ScenarioMeter) -> Staleness {
     // By revision, each with the time from which on a revision as new as that was known.
     let mut known = meter.acknowledged.clone();
     known.sort_unstable();
@@ -225,9 +225,10 @@ fn staleness(meter: &Meter) -> Staleness {
         let seen = call.end.and_then(|end| end.revision);
         let (CallKind::GetSerializable, Some(seen)) = (call.kind, seen) else { continue };
         staleness.reads += 1;
-        if seen < call.floor {
+        if seen < call.acked_revision {
             staleness.stale += 1;
-            staleness.age_revisions_max = staleness.age_revisions_max.max(call.floor - seen);
+            staleness.age_revisions_max =
+                staleness.age_revisions_max.max(call.acked_revision - seen);
             let missed = known.partition_point(|(revision, _)| *revision <= seen);
             let since = known.get(missed).map_or(call.invoked_us, |(_, since)| *since);
             ages.push(call.invoked_us.saturating_sub(since));
@@ -239,11 +240,11 @@ fn staleness(meter: &Meter) -> Staleness {
 
 #[cfg(test)]
 mod tests {
-    use super::super::meter::Ended;
+    use super::super::meter::CallCompletion;
     use super::*;
 
     #[test]
-    fn percentiles_are_values_that_occurred() {
+    fn percentiles_use_nearest_rank() {
         assert_eq!(percentiles(Vec::new()), None);
         let all = Percentiles { p50: 50, p90: 90, p99: 99, max: 100 };
         assert_eq!(percentiles((1..=100).rev().collect()), Some(all));
@@ -257,20 +258,20 @@ mod tests {
         Scenario::parse("s.toml", text).expect("it is good")
     }
 
-    fn meter(calls: &[(CallKind, u64, u64, Option<u64>, u64)]) -> Meter {
-        let script = super::super::script::script(&scenario(), |_, _| None);
-        let mut meter = Meter::new(&script, scenario().warm_up_us());
-        for (place, (kind, invoked_us, at_us, revision, floor)) in
+    fn meter(calls: &[(CallKind, u64, u64, Option<u64>, u64)]) -> ScenarioMeter {
+        let script = super::super::script::compile(&scenario(), |_, _| None);
+        let mut meter = ScenarioMeter::new(&script, scenario().warm_up_us());
+        for (slot, (kind, invoked_us, at_us, revision, acked_revision)) in
             meter.calls.iter_mut().zip(calls.iter().copied())
         {
-            let end = Some(Ended { at_us, revision });
-            *place = Some(Measured { kind, invoked_us, floor, end });
+            let end = Some(CallCompletion { at_us, revision });
+            *slot = Some(MeasuredCall { kind, invoked_us, acked_revision, end });
         }
         meter
     }
 
     #[test]
-    fn an_outage_lies_between_two_successes() {
+    fn outage_spans_gap_between_successes() {
         let second = |at: u64| at * 1_000_000;
         let put = |at: u64, revision| (CallKind::Put, second(at), second(at), revision, 0);
         let mut calls: Vec<_> = (0..5).map(|at| put(at, Some(at))).collect();
@@ -281,13 +282,15 @@ mod tests {
         assert_eq!(found.outages, [Outage { from_us: second(4), until_us: second(7) }]);
         let none = unavailability(&scenario(), &meter(&[put(5, None)]), CallKind::Put);
         assert_eq!(none.total_us, second(10), "not one success is an outage all along");
-        let unasked = unavailability(&scenario(), &meter(&calls), CallKind::Get);
-        assert_eq!(unasked.total_us, 0, "what nobody asks for cannot be out of order");
+        let without_calls = unavailability(&scenario(), &meter(&calls), CallKind::Get);
+        assert_eq!(without_calls.total_us, 0, "what nobody asks for cannot be out of order");
     }
 
     #[test]
-    fn a_read_is_as_old_as_the_first_write_it_missed() {
-        let read = |at, seen, floor| (CallKind::GetSerializable, at, at + 5, Some(seen), floor);
+    fn stale_read_age_starts_at_first_missed_write() {
+        let read = |at, seen, acked_revision| {
+            (CallKind::GetSerializable, at, at + 5, Some(seen), acked_revision)
+        };
         let mut meter = meter(&[read(1_000, 7, 7), read(1_000, 4, 7), read(1_000, 6, 7)]);
         meter.acknowledged = vec![(4, 100), (7, 300), (6, 500), (5, 600)];
         let found = staleness(&meter);

@@ -16,39 +16,42 @@ use synod_record::{
     NetworkParams, RunMode, Script, StoreCall, Timed, Tuning,
 };
 
-use crate::plan::{Scenario, Target, Trouble, TroubleKind};
+use crate::plan::{FaultTarget, Scenario, ScenarioFault, ScenarioFaultKind};
 
 /// How long a member lets requests wait for a leader, as real ones do.
 const WAIT_MAX_US: u64 = 7_000_000;
 
 /// Clients have these numbers in the network.
-const CLIENTS: u32 = 1_000;
+const FIRST_CLIENT_ID: u32 = 1_000;
 
 /// The script of a scenario. `leader` runs a script and says who leads at a time of the
 /// scenario.
-pub fn script(scenario: &Scenario, mut leader: impl FnMut(&Script, u64) -> Option<u32>) -> Script {
-    let mut script = peaceful(scenario);
-    for trouble in &scenario.troubles {
-        let at_us = scenario.warm_up_us() + trouble.at_us;
-        let leads = match trouble.names_leader() {
-            true => leader(&up_to(&script, at_us), trouble.at_us),
+pub fn compile(
+    scenario: &Scenario,
+    mut leader_at: impl FnMut(&Script, u64) -> Option<u32>,
+) -> Script {
+    let mut script = script_without_faults(scenario);
+    for fault in &scenario.faults {
+        let at_us = scenario.warm_up_us() + fault.at_us;
+        let leader_id = match fault.targets_leader() {
+            true => leader_at(&truncated(&script, at_us), fault.at_us),
             false => None,
         };
-        let faults = faults(scenario, trouble, leads);
+        let faults = faults(scenario, fault, leader_id);
         script.faults.extend(faults.into_iter().map(|what| Timed { at_us, item: what }));
     }
     script
 }
 
 /// The script without what comes after a time.
-fn up_to(script: &Script, at_us: u64) -> Script {
+fn truncated(script: &Script, at_us: u64) -> Script {
     let mut script = script.clone();
     script.duration_us = at_us.saturating_add(1);
     script.calls.retain(|call| call.at_us <= at_us);
     script
 }
 
-fn peaceful(scenario: &Scenario) -> Script {
+fn script_without_faults(scenario: &Scenario) -> Script {
     let zones = || scenario.zones.iter().zip(0_u32..);
     let repeat = |count: u32, zone: u32| std::iter::repeat_n(zone, count as usize);
     Script {
@@ -87,8 +90,8 @@ fn peaceful(scenario: &Scenario) -> Script {
             replay_ppm: 0,
             corrupt_ppm: 0,
             chunk_damage_ppm: 0,
-            zones: zones().flat_map(|(zone, at)| repeat(zone.members, at)).collect(),
-            client_zones: zones().flat_map(|(zone, at)| repeat(zone.clients, at)).collect(),
+            zones: zones().flat_map(|(zone, index)| repeat(zone.members, index)).collect(),
+            client_zones: zones().flat_map(|(zone, index)| repeat(zone.clients, index)).collect(),
             zone_delay_us: scenario.zone_delay_us.clone(),
         },
         disk: DiskParams {
@@ -109,24 +112,24 @@ fn calls(scenario: &Scenario) -> Vec<Timed<ClientCall>> {
     let workload = &scenario.workload;
     let shares = workload.puts + workload.gets + workload.local_gets;
     let gap_us = u64::from(scenario.clients()) * 1_000_000 / workload.rate;
-    let mut random = Xoshiro256::new(scenario.seed);
+    let mut rng = Xoshiro256::new(scenario.seed);
     let mut serial = 0;
     let mut calls = Vec::new();
     for client in 0..scenario.clients() {
-        let mut random = random.fork(client.into());
-        let mut at_us = random.below(gap_us.max(1));
+        let mut rng = rng.fork(client.into());
+        let mut at_us = rng.below(gap_us.max(1));
         while at_us < scenario.duration_us {
-            let key = u32::try_from(random.below(workload.keys.into())).expect("keys are few");
-            let drawn = random.below(shares.max(1));
+            let key = u32::try_from(rng.below(workload.keys.into())).expect("keys are few");
+            let drawn = rng.below(shares.max(1));
             let call = if drawn < workload.puts {
                 serial += 1;
                 StoreCall::Put { key, serial }
             } else {
                 StoreCall::Get { key, linearizable: drawn < workload.puts + workload.gets }
             };
-            let what = ClientCall { client, call, retries: false };
-            calls.push(Timed { at_us: scenario.warm_up_us() + at_us, item: what });
-            at_us += exponential(&mut random, gap_us).max(1);
+            let client_call = ClientCall { client, call, retries: false };
+            calls.push(Timed { at_us: scenario.warm_up_us() + at_us, item: client_call });
+            at_us += exponential(&mut rng, gap_us).max(1);
         }
     }
     calls.sort_by_key(|call| call.at_us);
@@ -134,47 +137,49 @@ fn calls(scenario: &Scenario) -> Vec<Timed<ClientCall>> {
 }
 
 /// How long until the next of events that come at random, `mean` apart.
-fn exponential(random: &mut Xoshiro256, mean: u64) -> u64 {
+fn exponential(rng: &mut Xoshiro256, mean: u64) -> u64 {
     const RESOLUTION: u64 = 1 << 32;
-    let uniform = (random.below(RESOLUTION) + 1) as f64 / RESOLUTION as f64;
+    let uniform = (rng.below(RESOLUTION) + 1) as f64 / RESOLUTION as f64;
     // Cut at twelve means, which one in 160,000 reaches.
     (-uniform.ln() * mean as f64).min(mean as f64 * 12.0) as u64
 }
 
-impl Trouble {
-    fn names_leader(&self) -> bool {
+impl ScenarioFault {
+    fn targets_leader(&self) -> bool {
         match &self.kind {
-            TroubleKind::Crash(targets) | TroubleKind::Pause(targets) => {
-                targets.contains(&Target::Leader)
+            ScenarioFaultKind::Crash(targets) | ScenarioFaultKind::Pause(targets) => {
+                targets.contains(&FaultTarget::Leader)
             }
-            TroubleKind::Partition(groups) => groups.iter().flatten().any(|t| *t == Target::Leader),
+            ScenarioFaultKind::Partition(groups) => {
+                groups.iter().flatten().any(|t| *t == FaultTarget::Leader)
+            }
         }
     }
 }
 
-fn faults(scenario: &Scenario, trouble: &Trouble, leader: Option<u32>) -> Vec<Fault> {
-    let for_us = trouble.for_us;
-    match &trouble.kind {
-        TroubleKind::Crash(targets) => {
+fn faults(scenario: &Scenario, fault: &ScenarioFault, leader: Option<u32>) -> Vec<Fault> {
+    let for_us = fault.for_us;
+    match &fault.kind {
+        ScenarioFaultKind::Crash(targets) => {
             let crash =
                 |member| Fault::Crash { member, keep: CrashRetention::Nothing, down_us: for_us };
             members(scenario, targets, leader).into_iter().map(crash).collect()
         }
-        TroubleKind::Pause(targets) => {
+        ScenarioFaultKind::Pause(targets) => {
             let pause = |member| Fault::Pause { member, for_us };
             members(scenario, targets, leader).into_iter().map(pause).collect()
         }
-        TroubleKind::Partition(groups) => partition(scenario, groups, leader, for_us),
+        ScenarioFaultKind::Partition(groups) => partition(scenario, groups, leader, for_us),
     }
 }
 
-fn members(scenario: &Scenario, targets: &[Target], leader: Option<u32>) -> BTreeSet<u32> {
+fn members(scenario: &Scenario, targets: &[FaultTarget], leader: Option<u32>) -> BTreeSet<u32> {
     let mut members = BTreeSet::new();
     for target in targets {
         match target {
-            Target::Leader => members.extend(leader),
-            Target::Member(member) => _ = members.insert(*member),
-            Target::Zone(zone) => members.extend(scenario.members_of(*zone)),
+            FaultTarget::Leader => members.extend(leader),
+            FaultTarget::Member(member) => _ = members.insert(*member),
+            FaultTarget::Zone(zone) => members.extend(scenario.members_of(*zone)),
         }
     }
     members
@@ -183,19 +188,20 @@ fn members(scenario: &Scenario, targets: &[Target], leader: Option<u32>) -> BTre
 /// Members are parted by one fault; clients, link by link, from members of other groups.
 fn partition(
     scenario: &Scenario,
-    groups: &[Vec<Target>],
+    groups: &[Vec<FaultTarget>],
     leader: Option<u32>,
     for_us: u64,
 ) -> Vec<Fault> {
-    let parted: Vec<BTreeSet<u32>> =
+    let member_groups: Vec<BTreeSet<u32>> =
         groups.iter().map(|group| members(scenario, group, leader)).collect();
-    let group_of_member = |member: u32| parted.iter().position(|group| group.contains(&member));
+    let group_of_member =
+        |member: u32| member_groups.iter().position(|group| group.contains(&member));
     let group_of_zone =
-        |zone: usize| groups.iter().position(|group| group.contains(&Target::Zone(zone)));
-    let groups = parted.iter().map(|group| group.iter().copied().collect()).collect();
+        |zone: usize| groups.iter().position(|group| group.contains(&FaultTarget::Zone(zone)));
+    let groups = member_groups.iter().map(|group| group.iter().copied().collect()).collect();
     let mut faults = vec![Fault::Partition { groups, for_us }];
     for zone in 0..scenario.zones.len() {
-        for client in scenario.clients_of(zone).map(|client| CLIENTS + client) {
+        for client in scenario.clients_of(zone).map(|client| FIRST_CLIENT_ID + client) {
             let others = (1..=scenario.members())
                 .filter(|member| group_of_member(*member) != group_of_zone(zone));
             for member in others {
@@ -218,8 +224,9 @@ mod tests {
     }
 
     #[test]
-    fn calls_come_at_the_rate_that_is_asked_for() {
-        let script = script(&scenario("[workload]\nrate = 500\nput = 30\nget = 70\n"), |_, _| None);
+    fn calls_match_configured_rate() {
+        let script =
+            compile(&scenario("[workload]\nrate = 500\nput = 30\nget = 70\n"), |_, _| None);
         let calls = script.calls.len();
         assert!((4_700..5_300).contains(&calls), "{calls} in 10 s");
         assert!(script.calls.is_sorted_by_key(|call| call.at_us));
@@ -230,16 +237,17 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_is_whoever_leads_when_the_fault_comes() {
+    fn resolves_leader_at_fault_time() {
         let text = "[[fault]]\nat = \"2s\"\nfor = \"1s\"\ncrash = \"leader\"\n\
                     [[fault]]\nat = \"5s\"\nfor = \"1s\"\npause = [\"leader\", \"n1\"]\n";
-        let mut asked = Vec::new();
-        let script = script(&scenario(text), |script, at_us| {
+        let mut probes = Vec::new();
+        let script = compile(&scenario(text), |script, at_us| {
             let end_us = at_us + 4_000_000;
-            asked.push((script.faults.len(), script.calls.iter().all(|call| call.at_us <= end_us)));
+            probes
+                .push((script.faults.len(), script.calls.iter().all(|call| call.at_us <= end_us)));
             Some(if at_us < 3_000_000 { 2 } else { 3 })
         });
-        assert_eq!(asked, [(0, true), (1, true)], "each look holds the faults before it");
+        assert_eq!(probes, [(0, true), (1, true)], "each look holds the faults before it");
         let faults: Vec<&Fault> = script.faults.iter().map(|fault| &fault.item).collect();
         assert!(matches!(faults[0], Fault::Crash { member: 2, .. }), "{faults:?}");
         assert!(matches!(faults[1], Fault::Pause { member: 1, .. }), "{faults:?}");
@@ -247,9 +255,9 @@ mod tests {
     }
 
     #[test]
-    fn a_zone_is_cut_off_with_its_clients() {
+    fn isolates_zone_with_its_clients() {
         let text = "[[fault]]\nat = \"2s\"\nfor = \"1s\"\nisolate = \"eu\"\n";
-        let script = script(&scenario(text), |_, _| None);
+        let script = compile(&scenario(text), |_, _| None);
         let mut cut = BTreeSet::new();
         for fault in &script.faults {
             match &fault.item {

@@ -11,29 +11,29 @@ use synod_replica::FlightRecording;
 
 /// What is replayed, as it is named on the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Source {
+pub enum ReplaySource {
     File(PathBuf),
     Seed(u64),
 }
 
-impl Source {
+impl ReplaySource {
     /// Digits are a seed; anything else names a file.
     pub fn parse(text: &str) -> Self {
         text.parse().map_or_else(|_| Self::File(PathBuf::from(text)), Self::Seed)
     }
 
     /// What is to be run.
-    pub fn read(&self, swarm: &Swarm) -> Result<Replayable> {
+    pub fn read(&self, swarm: &Swarm) -> Result<ReplayInput> {
         match self {
             Self::File(path) => read(path),
-            Self::Seed(seed) => Ok(Replayable::Script(swarm.script(*seed))),
+            Self::Seed(seed) => Ok(ReplayInput::Script(swarm.script(*seed))),
         }
     }
 }
 
 /// What can be run again.
 #[derive(Debug)]
-pub enum Replayable {
+pub enum ReplayInput {
     /// What a real member was told.
     Flight(FlightRecording),
     /// A world of its own.
@@ -41,7 +41,7 @@ pub enum Replayable {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Content {
+enum ReplayFormat {
     /// A member's flight recording.
     Flight,
     /// A script, which is JSON.
@@ -49,8 +49,8 @@ enum Content {
     Unknown,
 }
 
-impl Content {
-    fn of(bytes: &[u8]) -> Self {
+impl ReplayFormat {
+    fn detect(bytes: &[u8]) -> Self {
         if FlightRecording::has_magic(bytes) {
             return Self::Flight;
         }
@@ -61,35 +61,35 @@ impl Content {
     }
 }
 
-fn read(path: &Path) -> Result<Replayable> {
-    let shown = path.display();
+fn read(path: &Path) -> Result<ReplayInput> {
+    let display_path = path.display();
     let bytes = fs::read(path).map_err(|error| {
         let kind = match error.kind() {
             std::io::ErrorKind::NotFound => FailureKind::NotFound,
             std::io::ErrorKind::PermissionDenied => FailureKind::Denied,
             _ => FailureKind::Failed,
         };
-        let remedy = if kind == FailureKind::NotFound { "; name a seed or a script" } else { "" };
-        Failure::new(kind, format!("cannot read {shown}: {error}{remedy}"))
+        let hint = if kind == FailureKind::NotFound { "; name a seed or a script" } else { "" };
+        Failure::new(kind, format!("cannot read {display_path}: {error}{hint}"))
     })?;
-    match Content::of(&bytes) {
-        Content::Flight => match FlightRecording::read(&bytes) {
-            Ok(recording) => Ok(Replayable::Flight(recording)),
+    match ReplayFormat::detect(&bytes) {
+        ReplayFormat::Flight => match FlightRecording::read(&bytes) {
+            Ok(recording) => Ok(ReplayInput::Flight(recording)),
             Err(error) => {
                 let message = format!(
-                    "{shown} is a flight recording that cannot be read ({error}); replay it with \
+                    "{display_path} is a flight recording that cannot be read ({error}); replay it with \
                      the release that the member ran, from an undamaged copy"
                 );
                 Err(Failure::new(FailureKind::Usage, message).into())
             }
         },
-        Content::Script => match read_script(path) {
-            Ok(script) => Ok(Replayable::Script(script)),
+        ReplayFormat::Script => match read_script(path) {
+            Ok(script) => Ok(ReplayInput::Script(script)),
             Err(error) => Err(Failure::new(FailureKind::Usage, error.to_string()).into()),
         },
-        Content::Unknown => {
+        ReplayFormat::Unknown => {
             let message = format!(
-                "{shown} is no script and no flight recording; name a seed, a file that `synod lab \
+                "{display_path} is no script and no flight recording; name a seed, a file that `synod lab \
                  run` has saved, or the flight.recording of a member"
             );
             Err(Failure::new(FailureKind::Usage, message).into())
@@ -102,9 +102,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn digits_are_a_seed_and_all_else_a_file() {
-        assert_eq!(Source::parse("1742"), Source::Seed(1742));
-        assert_eq!(Source::parse("1742.json"), Source::File("1742.json".into()));
-        assert_eq!(Source::parse("-1"), Source::File("-1".into()));
+    fn parses_seed_or_path() {
+        assert_eq!(ReplaySource::parse("1742"), ReplaySource::Seed(1742));
+        assert_eq!(ReplaySource::parse("1742.json"), ReplaySource::File("1742.json".into()));
+        assert_eq!(ReplaySource::parse("-1"), ReplaySource::File("-1".into()));
     }
 }

@@ -11,30 +11,30 @@ use synod_text::{did_you_mean, parse_duration};
 use synod_toml::{NodeValue, SourceFile, TomlEntry, TomlNode, TomlProblem};
 
 /// The text of a file and what is wrong with it.
-pub(crate) struct Sheet<'t> {
+pub(crate) struct ScenarioReader<'t> {
     source: SourceFile<'t>,
     problems: RefCell<Vec<TomlProblem>>,
 }
 
 /// A table of which keys are asked for; those that nobody asked for are mistakes.
-pub(crate) struct Keys<'s> {
-    sheet: &'s Sheet<'s>,
+pub(crate) struct ScenarioTable<'s> {
+    reader: &'s ScenarioReader<'s>,
     table: &'s TomlNode,
     path: String,
     /// Where the table itself is written.
     pub(crate) span: Range<usize>,
-    asked: RefCell<BTreeSet<&'static str>>,
+    known_keys: RefCell<BTreeSet<&'static str>>,
 }
 
 /// A value and where it stands.
 #[derive(Clone, Debug)]
-pub(crate) struct Placed<T> {
+pub(crate) struct LocatedValue<T> {
     pub(crate) value: T,
     pub(crate) path: String,
     pub(crate) span: Range<usize>,
 }
 
-impl<'t> Sheet<'t> {
+impl<'t> ScenarioReader<'t> {
     pub(crate) fn new(file: &'t str, text: &'t str) -> Self {
         Self { source: SourceFile::new(file, text), problems: RefCell::default() }
     }
@@ -63,19 +63,25 @@ impl<'t> Sheet<'t> {
     }
 
     /// What was wrong, in the order of the text.
-    pub(crate) fn problems(&self) -> Vec<TomlProblem> {
+    pub(crate) fn take_problems(&self) -> Vec<TomlProblem> {
         let mut problems = self.problems.take();
         problems.sort_by_key(|problem| (problem.span.start, problem.message.clone()));
         problems
     }
 
     /// The keys of the document itself.
-    pub(crate) fn keys<'s>(&'s self, table: &'s TomlNode) -> Keys<'s> {
-        Keys { sheet: self, table, path: String::new(), span: 0..0, asked: RefCell::default() }
+    pub(crate) fn root_table<'s>(&'s self, table: &'s TomlNode) -> ScenarioTable<'s> {
+        ScenarioTable {
+            reader: self,
+            table,
+            path: String::new(),
+            span: 0..0,
+            known_keys: RefCell::default(),
+        }
     }
 }
 
-impl<'s> Keys<'s> {
+impl<'s> ScenarioTable<'s> {
     fn path_of(&self, key: &str) -> String {
         if self.path.is_empty() { key.to_owned() } else { format!("{}.{key}", self.path) }
     }
@@ -91,7 +97,7 @@ impl<'s> Keys<'s> {
 
     /// The item of a key. Lives as long as the document, not only as this.
     fn item(&self, key: &'static str) -> Option<&'s TomlNode> {
-        self.asked.borrow_mut().insert(key);
+        self.known_keys.borrow_mut().insert(key);
         self.table.get(key)
     }
 
@@ -99,7 +105,7 @@ impl<'s> Keys<'s> {
         self.item(key).is_some()
     }
 
-    fn wrong(&self, key: &str, item: &TomlNode, expected: &str) {
+    fn report_wrong_type(&self, key: &str, item: &TomlNode, expected: &str) {
         let span = self.span_of(item, key);
         let found = match item.value {
             NodeValue::Array(_) | NodeValue::Integer(_) | NodeValue::Table(_) => item.kind(),
@@ -109,7 +115,7 @@ impl<'s> Keys<'s> {
             NodeValue::String(_) => "string",
         };
         let message = format!("must be {expected}, found {found}");
-        self.sheet.report(&span, &self.path_of(key), message, None);
+        self.reader.report(&span, &self.path_of(key), message, None);
     }
 
     /// Reports something about a key, or about the table when the key is not there.
@@ -118,44 +124,44 @@ impl<'s> Keys<'s> {
             Some(item) => self.span_of(item, key),
             None => self.span.clone(),
         };
-        self.sheet.report(&span, &self.path_of(key), message, help);
+        self.reader.report(&span, &self.path_of(key), message, help);
     }
 
     /// Reports a name that names nothing.
-    pub(crate) fn wrong_name<'n>(
+    pub(crate) fn report_unknown_name<'n>(
         &self,
-        name: &Placed<String>,
-        what: &str,
+        name: &LocatedValue<String>,
+        noun: &str,
         names: impl Iterator<Item = &'n str> + Clone,
     ) {
-        let near = did_you_mean(&name.value, names.clone());
-        let message = format!("there is no {what} {:?}{near}", name.value);
+        let suggestion = did_you_mean(&name.value, names.clone());
+        let message = format!("there is no {noun} {:?}{suggestion}", name.value);
         let help = format!("there are: {}", names.collect::<Vec<_>>().join(", "));
-        self.sheet.report(&name.span, &name.path, message, Some(&help));
+        self.reader.report(&name.span, &name.path, message, Some(&help));
     }
 
-    pub(crate) fn string(&self, key: &'static str) -> Option<Placed<String>> {
+    pub(crate) fn string(&self, key: &'static str) -> Option<LocatedValue<String>> {
         let item = self.item(key)?;
         let Some(text) = item.as_str() else {
-            self.wrong(key, item, "a string");
+            self.report_wrong_type(key, item, "a string");
             return None;
         };
         let span = self.span_of(item, key);
-        Some(Placed { value: text.to_owned(), path: self.path_of(key), span })
+        Some(LocatedValue { value: text.to_owned(), path: self.path_of(key), span })
     }
 
     /// A whole number in a range.
     pub(crate) fn number(&self, key: &'static str, range: Range<u64>) -> Option<u64> {
         let item = self.item(key)?;
         let NodeValue::Integer(number) = item.value else {
-            self.wrong(key, item, "an integer");
+            self.report_wrong_type(key, item, "an integer");
             return None;
         };
         match u64::try_from(number).ok().filter(|number| range.contains(number)) {
             Some(number) => Some(number),
             None => {
-                let (least, most) = (range.start, range.end - 1);
-                let message = format!("must be between {least} and {most}, found {number}");
+                let (min, max) = (range.start, range.end - 1);
+                let message = format!("must be between {min} and {max}, found {number}");
                 self.report(key, message, None);
                 None
             }
@@ -165,88 +171,97 @@ impl<'s> Keys<'s> {
     /// A duration of at most an hour, in microseconds.
     pub(crate) fn micros(&self, key: &'static str) -> Option<u64> {
         let text = self.string(key)?;
-        self.sheet.micros(&text)
+        self.reader.micros(&text)
     }
 
     /// Names, one or a list of them.
-    pub(crate) fn names(&self, key: &'static str) -> Vec<Placed<String>> {
+    pub(crate) fn names(&self, key: &'static str) -> Vec<LocatedValue<String>> {
         let Some(item) = self.item(key) else { return Vec::new() };
         if !item.is_inline {
-            self.wrong(key, item, "a name or a list of names");
+            self.report_wrong_type(key, item, "a name or a list of names");
             return Vec::new();
         }
         self.names_in(item, &self.path_of(key), key)
     }
 
     /// A list of groups of names.
-    pub(crate) fn groups(&self, key: &'static str) -> Vec<Vec<Placed<String>>> {
+    pub(crate) fn groups(&self, key: &'static str) -> Vec<Vec<LocatedValue<String>>> {
         let Some(item) = self.item(key) else { return Vec::new() };
         let Some(groups) = item.as_array().filter(|_| item.is_inline) else {
-            self.wrong(key, item, "a list of groups, such as [[\"n1\"], [\"n2\", \"n3\"]]");
+            self.report_wrong_type(
+                key,
+                item,
+                "a list of groups, such as [[\"n1\"], [\"n2\", \"n3\"]]",
+            );
             return Vec::new();
         };
         let path = self.path_of(key);
         let groups = groups.iter().zip(0_usize..);
-        groups.map(|(group, at)| self.names_in(group, &format!("{path}[{at}]"), key)).collect()
+        groups
+            .map(|(group, index)| self.names_in(group, &format!("{path}[{index}]"), key))
+            .collect()
     }
 
-    fn names_in(&self, value: &TomlNode, path: &str, key: &str) -> Vec<Placed<String>> {
+    fn names_in(&self, value: &TomlNode, path: &str, key: &str) -> Vec<LocatedValue<String>> {
         let span = self.span_of(value, key);
         match &value.value {
             NodeValue::String(name) => {
-                let name = Placed { value: name.clone(), path: path.to_owned(), span };
+                let name = LocatedValue { value: name.clone(), path: path.to_owned(), span };
                 vec![name]
             }
             NodeValue::Array(names) => names
                 .iter()
                 .zip(0_usize..)
-                .filter_map(|(name, at)| {
-                    let path = format!("{path}[{at}]");
+                .filter_map(|(name, index)| {
+                    let path = format!("{path}[{index}]");
                     let span = name.span.clone();
                     match name.as_str() {
-                        Some(name) => Some(Placed { value: name.to_owned(), path, span }),
+                        Some(name) => Some(LocatedValue { value: name.to_owned(), path, span }),
                         None => {
-                            self.sheet.report(&span, &path, "must be a name in quotes", None);
+                            self.reader.report(&span, &path, "must be a name in quotes", None);
                             None
                         }
                     }
                 })
                 .collect(),
             _ => {
-                self.sheet.report(&span, path, "must be a name or a list of names", None);
+                self.reader.report(&span, path, "must be a name or a list of names", None);
                 Vec::new()
             }
         }
     }
 
-    pub(crate) fn table(&self, key: &'static str) -> Option<Keys<'s>> {
+    pub(crate) fn table(&self, key: &'static str) -> Option<ScenarioTable<'s>> {
         let item = self.item(key)?;
         if !item.is_table() {
-            self.wrong(key, item, "a table");
+            self.report_wrong_type(key, item, "a table");
             return None;
         }
-        Some(self.below(item, self.path_of(key), self.span_of(item, key)))
+        Some(self.child(item, self.path_of(key), self.span_of(item, key)))
     }
 
     /// Every table of an array of tables.
-    pub(crate) fn tables(&self, key: &'static str) -> Vec<Keys<'s>> {
+    pub(crate) fn tables(&self, key: &'static str) -> Vec<ScenarioTable<'s>> {
         let Some(item) = self.item(key) else { return Vec::new() };
         let Some(tables) = item.as_array().filter(|_| !item.is_inline) else {
-            self.wrong(key, item, "tables, each under [[fault]]");
+            self.report_wrong_type(key, item, "tables, each under [[fault]]");
             return Vec::new();
         };
         let path = self.path_of(key);
         let tables = tables.iter().zip(0_usize..);
         tables
-            .map(|(table, at)| self.below(table, format!("{path}[{at}]"), table.span.clone()))
+            .map(|(table, index)| self.child(table, format!("{path}[{index}]"), table.span.clone()))
             .collect()
     }
 
     /// Tables under any names, in order.
-    pub(crate) fn named_tables(&self, key: &'static str) -> Vec<(Placed<String>, Keys<'s>)> {
+    pub(crate) fn named_tables(
+        &self,
+        key: &'static str,
+    ) -> Vec<(LocatedValue<String>, ScenarioTable<'s>)> {
         let Some(item) = self.item(key) else { return Vec::new() };
         let NodeValue::Table(entries) = &item.value else {
-            self.wrong(key, item, "tables, each under a name");
+            self.report_wrong_type(key, item, "tables, each under a name");
             return Vec::new();
         };
         let mut tables = Vec::new();
@@ -254,20 +269,20 @@ impl<'s> Keys<'s> {
             let path = format!("{}.{name}", self.path_of(key));
             let span = key_span.clone();
             if !item.is_table() {
-                self.sheet.report(&span, &path, "must be a table", None);
+                self.reader.report(&span, &path, "must be a table", None);
                 continue;
             }
-            let keys = self.below(item, path.clone(), span.clone());
-            tables.push((Placed { value: name.to_owned(), path, span }, keys));
+            let keys = self.child(item, path.clone(), span.clone());
+            tables.push((LocatedValue { value: name.to_owned(), path, span }, keys));
         }
         tables
     }
 
     /// Durations under any names.
-    pub(crate) fn named_micros(&self, key: &'static str) -> Vec<(Placed<String>, u64)> {
+    pub(crate) fn named_micros(&self, key: &'static str) -> Vec<(LocatedValue<String>, u64)> {
         let Some(item) = self.item(key) else { return Vec::new() };
         let NodeValue::Table(entries) = &item.value else {
-            self.wrong(key, item, "a table of durations");
+            self.report_wrong_type(key, item, "a table of durations");
             return Vec::new();
         };
         let mut durations = Vec::new();
@@ -275,38 +290,39 @@ impl<'s> Keys<'s> {
             let path = format!("{}.{name}", self.path_of(key));
             let span = self.span_of(item, key);
             let Some(text) = item.as_str() else {
-                self.sheet.report(&span, &path, "must be a duration, such as \"40ms\"", None);
+                self.reader.report(&span, &path, "must be a duration, such as \"40ms\"", None);
                 continue;
             };
-            let text = Placed { value: text.to_owned(), path: path.clone(), span: span.clone() };
-            if let Some(micros) = self.sheet.micros(&text) {
-                durations.push((Placed { value: name.to_owned(), path, span }, micros));
+            let text =
+                LocatedValue { value: text.to_owned(), path: path.clone(), span: span.clone() };
+            if let Some(micros) = self.reader.micros(&text) {
+                durations.push((LocatedValue { value: name.to_owned(), path, span }, micros));
             }
         }
         durations
     }
 
-    fn below(&self, table: &'s TomlNode, path: String, span: Range<usize>) -> Keys<'s> {
-        Keys { sheet: self.sheet, table, path, span, asked: RefCell::default() }
+    fn child(&self, table: &'s TomlNode, path: String, span: Range<usize>) -> ScenarioTable<'s> {
+        ScenarioTable { reader: self.reader, table, path, span, known_keys: RefCell::default() }
     }
 
     /// Reports keys that nobody asked for.
     pub(crate) fn finish(self) {
-        let asked = self.asked.borrow();
+        let known_keys = self.known_keys.borrow();
         let keys = self.table.entries().iter().map(|entry| entry.key.as_str());
-        for key in keys.filter(|key| !asked.contains(key)) {
-            let near = did_you_mean(key, asked.iter().copied());
-            let known: Vec<&str> = asked.iter().copied().collect();
+        for key in keys.filter(|key| !known_keys.contains(key)) {
+            let suggestion = did_you_mean(key, known_keys.iter().copied());
+            let known: Vec<&str> = known_keys.iter().copied().collect();
             let help = format!("the keys here are: {}", known.join(", "));
             let path = self.path_of(key);
-            let message = format!("unknown key{near}");
-            self.sheet.report(&self.key_span(key), &path, message, Some(&help));
+            let message = format!("unknown key{suggestion}");
+            self.reader.report(&self.key_span(key), &path, message, Some(&help));
         }
     }
 }
 
-impl Sheet<'_> {
-    fn micros(&self, text: &Placed<String>) -> Option<u64> {
+impl ScenarioReader<'_> {
+    fn micros(&self, text: &LocatedValue<String>) -> Option<u64> {
         let us = text.value.strip_suffix("us").and_then(|number| number.parse().ok());
         let us = us.map(Duration::from_micros).or_else(|| parse_duration(&text.value));
         let us = us.filter(|duration| *duration <= Duration::from_secs(3_600));
