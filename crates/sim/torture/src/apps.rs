@@ -4,16 +4,16 @@
 //! one [program] that writes down what happens to it. A [round] takes the steps, and five [rules] judge its
 //! [history]. Rounds mostly wait, so several run at once, each in a process and on a machine of its own.
 
-mod choice;
-mod desk;
+mod driver;
+mod generator;
 mod history;
+mod intents;
 mod processes;
 pub(crate) mod program;
 mod project;
 mod round;
 mod rules;
 mod step;
-mod wishes;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -25,36 +25,42 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 
-use self::rules::Finding;
-use self::step::Step;
-use crate::machine;
-use crate::options::Options;
+use self::rules::RuleViolation;
+use self::step::AppStep;
+use crate::options::TortureArgs;
+use crate::sandbox;
 
-const LANES_PER_CORE: usize = 3;
+const WORKERS_PER_CORE: usize = 3;
 
 /// How many rounds may be spent on shortening one failure.
-const TRIES_MAX: usize = 24;
+const SHRINK_ATTEMPTS_MAX: usize = 24;
 
 /// Begins the lines with which a round tells what it found.
-const FOUND: &str = "FOUND: ";
+const VIOLATION_PREFIX: &str = "FOUND: ";
 
-pub(crate) fn run(options: &Options, seed: u64) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(options: &TortureArgs, seed: u64) -> anyhow::Result<ExitCode> {
     let synod =
         options.synod.canonicalize().with_context(|| options.synod.display().to_string())?;
     fs::create_dir_all(&options.dir).with_context(|| options.dir.display().to_string())?;
     let dir = options.dir.canonicalize()?;
-    let has_found = match &options.steps {
+    let has_violations = match &options.steps {
         Some(file) => replay(&synod, &dir, file)?,
         None => {
-            let until = Instant::now() + Duration::from_secs_f64(options.minutes() * 60.0);
-            Search { synod, dir, until, next: AtomicU64::new(seed), known: Mutex::default() }
-                .run()?
+            let deadline = Instant::now() + Duration::from_secs_f64(options.minutes() * 60.0);
+            SeedSearch {
+                synod,
+                dir,
+                deadline,
+                next_seed: AtomicU64::new(seed),
+                seen: Mutex::default(),
+            }
+            .run()?
         }
     };
-    if !has_found {
+    if !has_violations {
         println!("nothing was found");
     }
-    Ok(ExitCode::from(u8::from(has_found)))
+    Ok(ExitCode::from(u8::from(has_violations)))
 }
 
 /// Takes the steps of a file. Says whether that found something.
@@ -62,107 +68,118 @@ fn replay(synod: &Path, dir: &Path, file: &Path) -> anyhow::Result<bool> {
     let read = || step::parse(&fs::read_to_string(file)?);
     let steps = read().with_context(|| file.display().to_string())?;
     ensure!(
-        machine::enter()?,
+        sandbox::enter()?,
         "--apps needs namespaces for processes and the network: run it as root"
     );
-    let folder = dir.join(file.file_stem().context("the file has a name")?);
-    let folder =
-        (0..).map(|count| folder.with_extension(count.to_string())).find(|free| !free.exists());
-    let folder = folder.expect("the numbers have no end");
-    machine::end_on_interrupt()?;
-    let found = round::run(synod, &folder, &steps)?;
-    for finding in &found {
-        println!("{FOUND}{finding}");
+    let round_dir = dir.join(file.file_stem().context("the file has a name")?);
+    let round_dir =
+        (0..).map(|count| round_dir.with_extension(count.to_string())).find(|free| !free.exists());
+    let round_dir = round_dir.expect("the numbers have no end");
+    sandbox::exit_on_interrupt()?;
+    let violations = round::run(synod, &round_dir, &steps)?;
+    for violation in &violations {
+        println!("{VIOLATION_PREFIX}{violation}");
     }
-    match found.is_empty() {
-        true => fs::remove_dir_all(folder)?,
-        false => println!("timeline.txt, the commands' output and the data: {}", folder.display()),
+    match violations.is_empty() {
+        true => fs::remove_dir_all(round_dir)?,
+        false => {
+            println!("timeline.txt, the commands' output and the data: {}", round_dir.display())
+        }
     }
-    Ok(!found.is_empty())
+    Ok(!violations.is_empty())
 }
 
 /// Rounds of consecutive seeds, until the time is up.
-struct Search {
+struct SeedSearch {
     synod: PathBuf,
     dir: PathBuf,
-    until: Instant,
-    next: AtomicU64,
-    known: Mutex<BTreeSet<Finding>>,
+    deadline: Instant,
+    next_seed: AtomicU64,
+    seen: Mutex<BTreeSet<RuleViolation>>,
 }
 
-impl Search {
+impl SeedSearch {
     fn run(&self) -> anyhow::Result<bool> {
-        let first = self.next.load(Ordering::Relaxed);
-        let count = LANES_PER_CORE * std::thread::available_parallelism()?.get();
+        let first = self.next_seed.load(Ordering::Relaxed);
+        let count = WORKERS_PER_CORE * std::thread::available_parallelism()?.get();
         println!("seeds from {first}, {count} at a time");
-        let (failures, to_shorten) = mpsc::channel();
+        let (failures, to_shrink) = mpsc::channel();
         std::thread::scope(|scope| {
-            let lane = |failures| scope.spawn(move || self.lane(&failures));
-            let lanes: Vec<_> = std::iter::repeat_n(failures, count).map(lane).collect();
+            let spawn_worker = |failures| scope.spawn(move || self.run_worker(&failures));
+            let workers: Vec<_> = std::iter::repeat_n(failures, count).map(spawn_worker).collect();
             // Beside the search, which goes on.
-            for (number, (seed, finding)) in to_shorten.into_iter().enumerate() {
-                self.report(
-                    &self.folder(seed),
+            for (number, (seed, violation)) in to_shrink.into_iter().enumerate() {
+                self.shrink_and_report(
+                    &self.seed_dir(seed),
                     &format!("short-{number}"),
-                    &finding,
-                    &choice::steps(seed),
+                    &violation,
+                    &generator::steps(seed),
                 )?;
             }
-            lanes.into_iter().try_for_each(|lane| lane.join().expect("a lane does not panic"))
+            workers
+                .into_iter()
+                .try_for_each(|spawn_worker| spawn_worker.join().expect("a lane does not panic"))
         })?;
-        let known = self.known.lock().expect("a lane does not panic");
-        let rounds = self.next.load(Ordering::Relaxed) - first;
+        let known = self.seen.lock().expect("a lane does not panic");
+        let rounds = self.next_seed.load(Ordering::Relaxed) - first;
         println!("{rounds} rounds, {} different findings", known.len());
         Ok(!known.is_empty())
     }
 
-    fn folder(&self, seed: u64) -> PathBuf {
+    fn seed_dir(&self, seed: u64) -> PathBuf {
         self.dir.join(format!("apps-{seed}"))
     }
 
     /// Sends each finding once, which bounds the channel.
-    fn lane(&self, failures: &mpsc::Sender<(u64, Finding)>) -> anyhow::Result<()> {
-        while Instant::now() < self.until {
-            let seed = self.next.fetch_add(1, Ordering::Relaxed);
-            let dir = self.folder(seed);
-            let steps = choice::steps(seed);
-            let mut found = self.round(&dir, "all", &steps)?;
-            found.retain(|finding| {
-                self.known.lock().expect("a lane does not panic").insert(finding.clone())
+    fn run_worker(&self, failures: &mpsc::Sender<(u64, RuleViolation)>) -> anyhow::Result<()> {
+        while Instant::now() < self.deadline {
+            let seed = self.next_seed.fetch_add(1, Ordering::Relaxed);
+            let dir = self.seed_dir(seed);
+            let steps = generator::steps(seed);
+            let mut violations = self.run_round(&dir, "all", &steps)?;
+            violations.retain(|violation| {
+                self.seen.lock().expect("a lane does not panic").insert(violation.clone())
             });
-            if found.is_empty() {
+            if violations.is_empty() {
                 fs::remove_dir_all(&dir)?;
             }
-            for finding in found {
-                println!("seed {seed}: {finding}");
-                failures.send((seed, finding))?;
+            for violation in violations {
+                println!("seed {seed}: {violation}");
+                failures.send((seed, violation))?;
             }
         }
         Ok(())
     }
 
-    fn report(
+    fn shrink_and_report(
         &self,
         dir: &Path,
         name: &str,
-        finding: &Finding,
-        steps: &[Step],
+        violation: &RuleViolation,
+        steps: &[AppStep],
     ) -> anyhow::Result<()> {
-        let fails = |steps: &[Step]| Ok(self.round(dir, name, steps)?.contains(finding));
-        let short = step::print(&shorten(steps, fails)?);
+        let fails = |steps: &[AppStep]| Ok(self.run_round(dir, name, steps)?.contains(violation));
+        let shrunk = step::to_text(&shrink(steps, fails)?);
         let file = dir.join(name).with_extension("steps");
-        fs::write(&file, format!("# {finding}\n{short}"))?;
+        fs::write(&file, format!("# {violation}\n{shrunk}"))?;
         println!(
-            "\n{FOUND}{finding}\n{short}again: cargo xtask torture --apps --steps {}\n",
+            "\n\
+             {VIOLATION_PREFIX}{violation}\n\
+             {shrunk}again: cargo xtask torture --apps --steps {}\n",
             file.display()
         );
         Ok(())
     }
 
-    fn round(&self, dir: &Path, name: &str, steps: &[Step]) -> anyhow::Result<Vec<Finding>> {
+    fn run_round(
+        &self,
+        dir: &Path,
+        name: &str,
+        steps: &[AppStep],
+    ) -> anyhow::Result<Vec<RuleViolation>> {
         let file = dir.join(name).with_extension("steps");
         fs::create_dir_all(dir)?;
-        fs::write(&file, step::print(steps))?;
+        fs::write(&file, step::to_text(steps))?;
         let mut command = Command::new(std::env::current_exe()?);
         command
             .arg("--apps")
@@ -172,27 +189,30 @@ impl Search {
             .arg(&self.synod)
             .arg("--dir")
             .arg(dir);
-        let ran = command.stdin(Stdio::null()).stderr(Stdio::inherit()).output()?;
-        let said = String::from_utf8_lossy(&ran.stdout);
-        let found: Vec<_> =
-            said.lines().filter_map(|line| line.strip_prefix(FOUND)).map(String::from).collect();
+        let output = command.stdin(Stdio::null()).stderr(Stdio::inherit()).output()?;
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        let violations: Vec<_> = stdout
+            .lines()
+            .filter_map(|line| line.strip_prefix(VIOLATION_PREFIX))
+            .map(String::from)
+            .collect();
         ensure!(
-            ran.status.success() || !found.is_empty(),
+            output.status.success() || !violations.is_empty(),
             "the round of {} broke off",
             file.display()
         );
-        Ok(found)
+        Ok(violations)
     }
 }
 
 /// Leaves out runs of steps, and then shorter ones, for as long as the rest still fails.
-fn shorten(
-    steps: &[Step],
-    mut fails: impl FnMut(&[Step]) -> anyhow::Result<bool>,
-) -> anyhow::Result<Vec<Step>> {
+fn shrink(
+    steps: &[AppStep],
+    mut fails: impl FnMut(&[AppStep]) -> anyhow::Result<bool>,
+) -> anyhow::Result<Vec<AppStep>> {
     let mut steps = steps.to_vec();
     let (mut width, mut end) = (steps.len().div_ceil(3), steps.len());
-    for _ in 0..TRIES_MAX {
+    for _ in 0..SHRINK_ATTEMPTS_MAX {
         if end == 0 && width <= 1 {
             break;
         } else if end == 0 {
@@ -213,10 +233,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shortening_leaves_the_steps_that_the_failure_needs() {
-        let steps: Vec<Step> = (0..18).map(Step::Wait).collect();
-        let needed = [Step::Wait(4), Step::Wait(13)];
-        let fails = |rest: &[Step]| Ok(needed.iter().all(|step| rest.contains(step)));
-        assert_eq!(shorten(&steps, fails).unwrap(), needed);
+    fn shrink_keeps_required_steps() {
+        let steps: Vec<AppStep> = (0..18).map(AppStep::Wait).collect();
+        let needed = [AppStep::Wait(4), AppStep::Wait(13)];
+        let fails = |rest: &[AppStep]| Ok(needed.iter().all(|step| rest.contains(step)));
+        assert_eq!(shrink(&steps, fails).unwrap(), needed);
     }
 }

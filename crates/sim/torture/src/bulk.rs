@@ -8,7 +8,7 @@ use synod_store::{Op, Put, Store, Txn};
 const VALUE_BYTES: usize = 512 << 10;
 /// Somewhat more than a segment has, and than makes a snapshot due.
 const WRITES: usize = 140;
-const TIME_MAX: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Writes into a keyspace of its own, and gives up where the cluster can't.
 pub(crate) async fn write(members: &[(String, String)]) {
@@ -29,5 +29,5 @@ pub(crate) async fn write(members: &[(String, String)]) {
         Ok::<_, synod_store::Error>(())
     };
     // Failing is what the fault is about; what matters is seen elsewhere.
-    let _ = tokio::time::timeout(TIME_MAX, write).await;
+    let _ = tokio::time::timeout(TIMEOUT, write).await;
 }

@@ -2,26 +2,26 @@
 //!
 //! The store gives every change a revision, and every answer names one. So each answer can be judged
 //! by itself, however long the history is, and the order of revisions must respect the order of calls
-//! that did not overlap ([`answers`], [`order`]). [`register`] trusts no revision: it looks for an
+//! that did not overlap ([`responses`], [`order`]). [`register`] trusts no revision: it looks for an
 //! order of the calls that explains the answers.
 
-pub(crate) mod answers;
 pub(crate) mod leases;
 pub(crate) mod locks;
 pub(crate) mod order;
 pub(crate) mod register;
+pub(crate) mod responses;
 pub(crate) mod watches;
 
-use crate::history::History;
-use crate::truth::Truth;
+use crate::committed_log::CommittedLog;
+use crate::history::ClientHistory;
 
 /// What is wrong, as sentences. `prefix` is what the round's keys begin with.
-pub(crate) fn all(prefix: &str, history: &History, truth: &Truth) -> Vec<String> {
-    let mut found = answers::check(prefix, &history.ops, truth);
-    found.extend(order::check(&history.ops, truth));
-    found.extend(register::check(&history.ops));
-    found.extend(watches::check(&history.watched, truth));
-    found.extend(leases::check(history, truth));
-    found.extend(locks::check(&history.held, truth));
-    found
+pub(crate) fn all(prefix: &str, history: &ClientHistory, log: &CommittedLog) -> Vec<String> {
+    let mut violations = responses::check(prefix, &history.ops, log);
+    violations.extend(order::check(&history.ops, log));
+    violations.extend(register::check(&history.ops));
+    violations.extend(watches::check(&history.watches, log));
+    violations.extend(leases::check(history, log));
+    violations.extend(locks::check(&history.locks, log));
+    violations
 }

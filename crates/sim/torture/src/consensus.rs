@@ -3,7 +3,7 @@
 use clap::ValueEnum;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Consensus {
+pub(crate) enum ConsensusProtocol {
     Pbft,
     #[default]
     Raft,

@@ -17,13 +17,13 @@ use std::time::Duration;
 use clap::ValueEnum;
 use synod_base::Xoshiro256;
 
-use crate::cluster::Cluster;
-use crate::consensus::Consensus;
-use crate::disk::Disk;
-use crate::history::Clock;
+use crate::cluster::ProcessCluster;
+use crate::consensus::ConsensusProtocol;
+use crate::disk::SmallDisk;
+use crate::history::RunClock;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
-pub(crate) enum Fault {
+pub(crate) enum ClusterFault {
     /// Wall clocks jump, by seconds or days.
     Clock,
     /// Two members join at once, and are removed again.
@@ -48,9 +48,9 @@ pub(crate) enum Fault {
     Strangers,
 }
 
-impl Fault {
+impl ClusterFault {
     /// The faults that are tried under PBFT.
-    pub(crate) const OF_PBFT: [Self; 5] =
+    pub(crate) const SUPPORTED_BY_PBFT: [Self; 5] =
         [Self::Delay, Self::Kill, Self::Partition, Self::Pause, Self::Rolling];
 
     pub(crate) fn name(self) -> String {
@@ -58,18 +58,20 @@ impl Fault {
     }
 
     /// Why this fault can't be had here.
-    pub(crate) fn obstacle(self, cluster: &Cluster) -> Option<&'static str> {
-        let ground = &cluster.ground;
+    pub(crate) fn unsupported_reason(self, cluster: &ProcessCluster) -> Option<&'static str> {
+        let env = &cluster.env;
         match self {
-            _ if ground.consensus == Consensus::Pbft && !Self::OF_PBFT.contains(&self) => {
+            _ if env.consensus == ConsensusProtocol::Pbft
+                && !Self::SUPPORTED_BY_PBFT.contains(&self) =>
+            {
                 Some("they are tried only under Raft")
             }
-            Self::Clock if ground.clocks.is_none() => Some("install libfaketime"),
-            Self::Delay | Self::Partition if !ground.network.can_be_cut() => {
+            Self::Clock if env.clocks.is_none() => Some("install libfaketime"),
+            Self::Delay | Self::Partition if !env.network.can_be_cut() => {
                 Some("it takes root, or user namespaces, and iproute2")
             }
-            Self::DiskFull if ground.disk.is_none() => Some("it takes root, or user namespaces"),
-            Self::FailedSync if !ground.disk.as_ref().is_some_and(Disk::can_fail) => {
+            Self::DiskFull if env.disk.is_none() => Some("it takes root, or user namespaces"),
+            Self::FailedSync if !env.disk.as_ref().is_some_and(SmallDisk::can_fail) => {
                 Some("it takes root and loop devices")
             }
             _ => None,
@@ -77,61 +79,62 @@ impl Fault {
     }
 
     /// Strikes, holds on for a while, and lets go.
-    pub(crate) async fn strike(self, scene: &mut Scene<'_>) -> anyhow::Result<()> {
+    pub(crate) async fn inject(self, ctx: &mut FaultContext<'_>) -> anyhow::Result<()> {
         match self {
-            Self::Clock => clock::strike(scene).await,
-            Self::Crowd => crowd::strike(scene).await,
-            Self::Delay => delay::strike(scene).await,
-            Self::DiskFull => disk_full::strike(scene).await,
-            Self::FailedSync => failed_sync::strike(scene).await,
-            Self::Kill => kill::strike(scene).await,
-            Self::Membership => membership::strike(scene).await,
-            Self::Partition => partition::strike(scene).await,
-            Self::Pause => pause::strike(scene).await,
-            Self::Rolling => rolling::strike(scene).await,
-            Self::Strangers => strangers::strike(scene).await,
+            Self::Clock => clock::inject(ctx).await,
+            Self::Crowd => crowd::inject(ctx).await,
+            Self::Delay => delay::inject(ctx).await,
+            Self::DiskFull => disk_full::inject(ctx).await,
+            Self::FailedSync => failed_sync::inject(ctx).await,
+            Self::Kill => kill::inject(ctx).await,
+            Self::Membership => membership::inject(ctx).await,
+            Self::Partition => partition::inject(ctx).await,
+            Self::Pause => pause::inject(ctx).await,
+            Self::Rolling => rolling::inject(ctx).await,
+            Self::Strangers => strangers::inject(ctx).await,
         }
     }
 }
 
 /// What a fault works with.
-pub(crate) struct Scene<'a> {
-    pub(crate) cluster: &'a mut Cluster,
-    pub(crate) dice: &'a mut Xoshiro256,
-    pub(crate) clock: Clock,
-    pub(crate) fault: Fault,
+pub(crate) struct FaultContext<'a> {
+    pub(crate) cluster: &'a mut ProcessCluster,
+    pub(crate) rng: &'a mut Xoshiro256,
+    pub(crate) clock: RunClock,
+    pub(crate) fault: ClusterFault,
 }
 
-impl Scene<'_> {
+impl FaultContext<'_> {
     /// Prints the fault's line.
-    fn tell(&self, what: &str) {
+    fn log(&self, message: &str) {
         let at = self.clock.now() as f64 / 1e6;
-        println!("{at:7.1} s  {:<12}{what}", self.fault.name());
+        println!("{at:7.1} s  {:<12}{message}", self.fault.name());
     }
 
     /// Lets a while pass.
-    async fn hold(&mut self, ms: std::ops::Range<u64>) {
-        tokio::time::sleep(self.some(ms)).await;
+    async fn sleep_random(&mut self, ms: std::ops::Range<u64>) {
+        tokio::time::sleep(self.random_duration(ms)).await;
     }
 
-    fn some(&mut self, ms: std::ops::Range<u64>) -> Duration {
-        Duration::from_millis(ms.start + self.dice.below(ms.end - ms.start))
+    fn random_duration(&mut self, ms: std::ops::Range<u64>) -> Duration {
+        Duration::from_millis(ms.start + self.rng.below(ms.end - ms.start))
     }
 
-    fn place(&mut self) -> usize {
-        usize::try_from(self.dice.below(self.cluster.ground.places as u64)).expect("places are few")
+    fn random_member(&mut self) -> usize {
+        usize::try_from(self.rng.below(self.cluster.env.member_count as u64))
+            .expect("places are few")
     }
 
     /// One member; every other time the one that leads.
-    async fn victim(&mut self) -> usize {
-        let place = self.place();
-        match self.dice.below(2) {
-            0 => self.cluster.leader().await.unwrap_or(place),
-            _ => place,
+    async fn pick_victim(&mut self) -> usize {
+        let index = self.random_member();
+        match self.rng.below(2) {
+            0 => self.cluster.leader().await.unwrap_or(index),
+            _ => index,
         }
     }
 
-    fn name(&self, place: usize) -> String {
-        self.cluster.name(place).to_owned()
+    fn name(&self, index: usize) -> String {
+        self.cluster.name(index).to_owned()
     }
 }

@@ -11,12 +11,12 @@ pub(crate) type Micros = u64;
 pub(crate) type Serial = u64;
 
 /// Stands for values that members write by themselves, such as those of the etcd API's locks.
-pub(crate) const FOREIGN: Serial = Serial::MAX;
+pub(crate) const INTERNAL_SERIAL: Serial = Serial::MAX;
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Clock(Instant);
+pub(crate) struct RunClock(Instant);
 
-impl Clock {
+impl RunClock {
     pub(crate) fn start() -> Self {
         Self(Instant::now())
     }
@@ -28,7 +28,7 @@ impl Clock {
 
 /// A version of a key, as reads and watches show it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Version {
+pub(crate) struct KeyVersion {
     pub(crate) key: String,
     /// `None` says that the key was deleted.
     pub(crate) serial: Option<Serial>,
@@ -38,7 +38,7 @@ pub(crate) struct Version {
 }
 
 #[derive(Clone, Debug, Serialize)]
-pub(crate) enum Call {
+pub(crate) enum KvCall {
     Delete {
         key: String,
     },
@@ -73,23 +73,29 @@ pub(crate) enum Call {
 }
 
 #[derive(Clone, Debug, Serialize)]
-pub(crate) enum Outcome {
+pub(crate) enum KvOutcome {
     /// Certainly not done.
     Refused(String),
     /// What was read, at this revision.
-    Seen { revision: u64, found: Vec<Version> },
+    #[serde(rename = "Seen")]
+    Read { revision: u64, found: Vec<KeyVersion> },
     /// Nobody knows whether it was done, or will be.
     Unknown(String),
     /// Whether the condition held or something was there to delete, and the revision if it is told.
-    Written { revision: Option<u64>, is_done: bool, found: Vec<Version> },
+    Written {
+        revision: Option<u64>,
+        #[serde(rename = "is_done")]
+        is_applied: bool,
+        found: Vec<KeyVersion>,
+    },
 }
 
-impl Outcome {
+impl KvOutcome {
     /// The newest revision that the client knows by it.
     pub(crate) fn revision(&self) -> Option<u64> {
         match self {
             Self::Refused(_) | Self::Unknown(_) => None,
-            Self::Seen { revision, .. } => Some(*revision),
+            Self::Read { revision, .. } => Some(*revision),
             Self::Written { revision, .. } => *revision,
         }
     }
@@ -97,35 +103,36 @@ impl Outcome {
 
 /// A call and its answer.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Op {
+pub(crate) struct OpRecord {
     pub(crate) client: String,
     pub(crate) sent: Micros,
-    pub(crate) answered: Micros,
-    pub(crate) call: Call,
-    pub(crate) outcome: Outcome,
+    #[serde(rename = "answered")]
+    pub(crate) completed: Micros,
+    pub(crate) call: KvCall,
+    pub(crate) outcome: KvOutcome,
 }
 
-impl Op {
+impl OpRecord {
     /// What it writes, if it does.
     pub(crate) fn serial(&self) -> Option<Serial> {
         match self.call {
-            Call::Guarded { serial, .. } | Call::Put { serial, .. } | Call::Swap { serial, .. } => {
-                Some(serial)
-            }
-            Call::Delete { .. } | Call::Get { .. } | Call::GetAll { .. } => None,
+            KvCall::Guarded { serial, .. }
+            | KvCall::Put { serial, .. }
+            | KvCall::Swap { serial, .. } => Some(serial),
+            KvCall::Delete { .. } | KvCall::Get { .. } | KvCall::GetAll { .. } => None,
         }
     }
 }
 
 /// What a watcher was sent, over all the streams that it took.
 #[derive(Clone, Debug, Default, Serialize)]
-pub(crate) struct Watched {
+pub(crate) struct WatchRecord {
     pub(crate) client: String,
     /// Keys from the first on, and before the second.
     pub(crate) range: (String, String),
     /// The first revision that it must see.
     pub(crate) from: u64,
-    pub(crate) events: Vec<Version>,
+    pub(crate) events: Vec<KeyVersion>,
     /// When each batch came, and the revision that it ended with.
     pub(crate) arrivals: Vec<(Micros, u64)>,
     /// Revisions up to which everything was said to be delivered, and how many events had come then.
@@ -136,7 +143,7 @@ pub(crate) struct Watched {
 
 /// A lease, from its grant until its client lost interest.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Leased {
+pub(crate) struct LeaseRecord {
     pub(crate) client: String,
     /// The one key that is attached to it.
     pub(crate) key: String,
@@ -149,7 +156,7 @@ pub(crate) struct Leased {
 
 /// A lock, as long as its holder may think that it has it.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Held {
+pub(crate) struct LockRecord {
     pub(crate) client: String,
     pub(crate) lock: String,
     /// The revision that made the lock's key: later holders have higher ones.
@@ -162,9 +169,12 @@ pub(crate) struct Held {
 
 /// Everything that the clients of a round know.
 #[derive(Debug, Default, Serialize)]
-pub(crate) struct History {
-    pub(crate) ops: Vec<Op>,
-    pub(crate) watched: Vec<Watched>,
-    pub(crate) leased: Vec<Leased>,
-    pub(crate) held: Vec<Held>,
+pub(crate) struct ClientHistory {
+    pub(crate) ops: Vec<OpRecord>,
+    #[serde(rename = "watched")]
+    pub(crate) watches: Vec<WatchRecord>,
+    #[serde(rename = "leased")]
+    pub(crate) leases: Vec<LeaseRecord>,
+    #[serde(rename = "held")]
+    pub(crate) locks: Vec<LockRecord>,
 }

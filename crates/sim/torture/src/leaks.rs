@@ -19,25 +19,25 @@ use synod_etcd_proto::etcdserverpb::{
 use synod_store::LeaseId;
 
 use crate::client::etcd::{connect, revision};
-use crate::client::load::{Load, Round};
-use crate::client::{Client, etcd, watcher};
-use crate::cluster::{Cluster, Ground};
-use crate::history::{Clock, Micros};
+use crate::client::load::{LoadGenerator, RoundContext};
+use crate::client::{LoadClient, etcd, watcher};
+use crate::cluster::{ClusterEnv, ProcessCluster};
+use crate::history::{Micros, RunClock};
 use crate::members;
-use crate::network::PLACES;
+use crate::network::RAFT_MEMBERS;
 
 /// Between two measurements.
 const ROUND: Duration = Duration::from_secs(30);
 /// What a member may take to notice that its clients have gone.
-const REST: Duration = Duration::from_secs(2);
+const SETTLE_DELAY: Duration = Duration::from_secs(2);
 /// Between two guests, who each bring a connection, a watcher and a lease.
-const GUEST_EVERY: Duration = Duration::from_millis(50);
+const CHURN_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What the last rounds may hold more than the ones before: the allocator's leftovers, not a leak's
 /// steady growth.
-const MEMORY_MORE_MIB: f64 = 8.0;
-const MEMORY_MORE_SHARE: f64 = 0.10;
-const FILES_MORE: usize = 3;
+const MEMORY_SLACK_MIB: f64 = 8.0;
+const MEMORY_SLACK_RATIO: f64 = 0.10;
+const FILES_SLACK: usize = 3;
 
 /// Written in each round, in values of this size: more than a member keeps of its log for others that lag,
 /// so that it always keeps as much when it is measured.
@@ -46,33 +46,33 @@ const VALUE_BYTES: usize = 1 << 20;
 
 /// What a process holds.
 #[derive(Clone, Copy, Debug)]
-struct Sample {
+struct ResourceSample {
     memory_mib: f64,
     files: usize,
     threads: usize,
 }
 
 /// Runs for so long and returns which members have grown.
-pub(crate) async fn run(minutes: f64, seed: u64, ground: Ground) -> anyhow::Result<Vec<String>> {
-    let mut dice = Xoshiro256::new(seed);
-    let mut cluster = Cluster::start(ground).await.context("the cluster does not come up")?;
-    let (clock, serials) = (Clock::start(), Arc::new(AtomicU64::new(1)));
-    let mut samples: Vec<[Sample; PLACES]> = Vec::new();
-    println!("{:>7}  {}", "minutes", "    MiB  files  threads".repeat(PLACES));
+pub(crate) async fn run(minutes: f64, seed: u64, env: ClusterEnv) -> anyhow::Result<Vec<String>> {
+    let mut rng = Xoshiro256::new(seed);
+    let mut cluster = ProcessCluster::start(env).await.context("the cluster does not come up")?;
+    let (clock, serials) = (RunClock::start(), Arc::new(AtomicU64::new(1)));
+    let mut samples: Vec<[ResourceSample; RAFT_MEMBERS]> = Vec::new();
+    println!("{:>7}  {}", "minutes", "    MiB  files  threads".repeat(RAFT_MEMBERS));
     while clock.now() < (minutes * 60e6) as Micros {
-        let round = Round::new(clock, samples.len() + 1, &serials);
+        let round = RoundContext::new(clock, samples.len() + 1, &serials);
         let first = members::newest_revision(&cluster).await? + 1;
         let addresses = cluster.addresses();
-        let load = Load::start(&addresses, None, first, &mut dice, round);
+        let load = LoadGenerator::start(&addresses, None, first, &mut rng, round);
         // They never end by themselves.
-        let _ = tokio::time::timeout(ROUND, guests(&addresses)).await;
+        let _ = tokio::time::timeout(ROUND, churn_clients(&addresses)).await;
         let _ = load.finish().await?;
         clear(&addresses[0].0).await?;
         for (etcd, _) in &addresses {
-            cut_log(etcd).await?;
+            truncate_log(etcd).await?;
         }
-        tokio::time::sleep(REST).await;
-        cluster.wait_until_well().await?;
+        tokio::time::sleep(SETTLE_DELAY).await;
+        cluster.wait_until_healthy().await?;
         let now = sample(&cluster)?;
         let cells = now.iter().map(|sample| {
             format!("{:7.1}{:7}{:9}", sample.memory_mib, sample.files, sample.threads)
@@ -81,18 +81,18 @@ pub(crate) async fn run(minutes: f64, seed: u64, ground: Ground) -> anyhow::Resu
         samples.push(now);
     }
     ensure!(samples.len() >= 6, "two minutes at least are needed to tell a leak from a warm-up");
-    Ok((0..PLACES).filter_map(|place| growth(&cluster, place, &samples)).collect())
+    Ok((0..RAFT_MEMBERS).filter_map(|index| check_growth(&cluster, index, &samples)).collect())
 }
 
 /// Guests who stay for a moment, and leave without a word.
-async fn guests(members: &[(String, String)]) {
+async fn churn_clients(members: &[(String, String)]) {
     let mut number = 0;
     loop {
         let addresses: Vec<String> = members.iter().map(|(etcd, _)| etcd.clone()).collect();
-        let mut client = Client::Etcd(etcd::Client::new(&addresses, number));
+        let mut client = LoadClient::Etcd(etcd::EtcdLoadClient::new(&addresses, number));
         let lease: Option<LeaseId> = client.grant(Duration::from_secs(2)).await;
-        let watch = watcher::open_anywhere(&addresses[number % addresses.len()]).await;
-        tokio::time::sleep(GUEST_EVERY).await;
+        let watch = watcher::watch_all(&addresses[number % addresses.len()]).await;
+        tokio::time::sleep(CHURN_INTERVAL).await;
         drop((client, lease, watch));
         number += 1;
     }
@@ -113,24 +113,24 @@ async fn clear(member: &str) -> anyhow::Result<()> {
 }
 
 /// Has the member make a snapshot, since it holds its log in memory from one to the next.
-async fn cut_log(member: &str) -> anyhow::Result<()> {
+async fn truncate_log(member: &str) -> anyhow::Result<()> {
     let mut maintenance = MaintenanceClient::new(connect(member));
     let mut parts = maintenance.snapshot(SnapshotRequest {}).await?.into_inner();
     while parts.message().await?.is_some() {}
     Ok(())
 }
 
-fn sample(cluster: &Cluster) -> anyhow::Result<[Sample; PLACES]> {
-    let mut samples = [Sample { memory_mib: 0.0, files: 0, threads: 0 }; PLACES];
-    for (place, sample) in samples.iter_mut().enumerate() {
-        let pid = cluster.pid(place).context("all members run")?;
+fn sample(cluster: &ProcessCluster) -> anyhow::Result<[ResourceSample; RAFT_MEMBERS]> {
+    let mut samples = [ResourceSample { memory_mib: 0.0, files: 0, threads: 0 }; RAFT_MEMBERS];
+    for (index, sample) in samples.iter_mut().enumerate() {
+        let pid = cluster.pid(index).context("all members run")?;
         let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
         let number = |name: &str| {
             let line = status.lines().find_map(|line| line.strip_prefix(name));
             let digits = line.and_then(|line| line.split_whitespace().next());
             digits.and_then(|digits| digits.parse::<usize>().ok()).context("the kernel tells all")
         };
-        *sample = Sample {
+        *sample = ResourceSample {
             memory_mib: number("RssAnon:")? as f64 / 1024.0,
             files: fs::read_dir(format!("/proc/{pid}/fd"))?.count(),
             threads: number("Threads:")?,
@@ -140,20 +140,27 @@ fn sample(cluster: &Cluster) -> anyhow::Result<[Sample; PLACES]> {
 }
 
 /// Compares the last third with the middle one, by what each held at least and at most.
-fn growth(cluster: &Cluster, place: usize, samples: &[[Sample; PLACES]]) -> Option<String> {
+fn check_growth(
+    cluster: &ProcessCluster,
+    index: usize,
+    samples: &[[ResourceSample; RAFT_MEMBERS]],
+) -> Option<String> {
     let third = samples.len() / 3;
-    let of = |samples: &[[Sample; PLACES]]| -> Vec<Sample> {
-        samples.iter().map(|round| round[place]).collect()
+    let member_samples = |samples: &[[ResourceSample; RAFT_MEMBERS]]| -> Vec<ResourceSample> {
+        samples.iter().map(|round| round[index]).collect()
     };
-    let (before, after) = (of(&samples[third..2 * third]), of(&samples[2 * third..]));
-    let memory = |samples: &[Sample]| median(samples.iter().map(|sample| sample.memory_mib));
-    let files = |samples: &[Sample]| median(samples.iter().map(|sample| sample.files as f64));
-    let allowed = memory(&before) * (1.0 + MEMORY_MORE_SHARE) + MEMORY_MORE_MIB;
-    let has_grown = memory(&after) > allowed || files(&after) > files(&before) + FILES_MORE as f64;
+    let (before, after) =
+        (member_samples(&samples[third..2 * third]), member_samples(&samples[2 * third..]));
+    let memory =
+        |samples: &[ResourceSample]| median(samples.iter().map(|sample| sample.memory_mib));
+    let files =
+        |samples: &[ResourceSample]| median(samples.iter().map(|sample| sample.files as f64));
+    let allowed = memory(&before) * (1.0 + MEMORY_SLACK_RATIO) + MEMORY_SLACK_MIB;
+    let has_grown = memory(&after) > allowed || files(&after) > files(&before) + FILES_SLACK as f64;
     has_grown.then(|| {
         format!(
             "{} grows: {:.1} MiB and {} files, after {:.1} MiB and {} files",
-            cluster.name(place),
+            cluster.name(index),
             memory(&after),
             files(&after),
             memory(&before),

@@ -15,20 +15,20 @@ mod bulk;
 mod check;
 mod client;
 mod cluster;
+mod committed_log;
 mod consensus;
 mod disk;
 mod fault;
 mod history;
 mod leaks;
-mod machine;
 mod members;
 mod nemesis;
 mod network;
 mod options;
-mod parties;
+mod pbft_setup;
 mod report;
+mod sandbox;
 mod torture;
-mod truth;
 mod wall_clock;
 
 use std::fs;
@@ -39,22 +39,23 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::Context;
 use clap::Parser;
 
-use crate::cluster::Ground;
-use crate::consensus::Consensus;
-use crate::disk::Disk;
-use crate::machine::INTERRUPTED;
-use crate::network::{Network, PLACES};
-use crate::options::Options;
-use crate::parties::PARTIES;
-use crate::report::Report;
+use crate::cluster::ClusterEnv;
+use crate::consensus::ConsensusProtocol;
+use crate::disk::SmallDisk;
+use crate::network::{MemberNetwork, RAFT_MEMBERS};
+use crate::options::TortureArgs;
+use crate::pbft_setup::PBFT_MEMBERS;
+use crate::report::TortureReport;
+use crate::sandbox::INTERRUPTED;
 use crate::wall_clock::WallClocks;
 
 fn main() -> ExitCode {
-    let ended = match std::env::args_os().nth(1).is_some_and(|word| word == apps::program::PLAY) {
-        true => apps::program::play(&std::env::args().skip(2).collect::<Vec<_>>()),
-        false => prepare_and_run(&Options::parse()),
-    };
-    match ended {
+    let result =
+        match std::env::args_os().nth(1).is_some_and(|word| word == apps::program::SUBCOMMAND) {
+            true => apps::program::run(&std::env::args().skip(2).collect::<Vec<_>>()),
+            false => prepare_and_run(&TortureArgs::parse()),
+        };
+    match result {
         Ok(code) => code,
         Err(error) => {
             eprintln!("error: {error:#}");
@@ -63,87 +64,92 @@ fn main() -> ExitCode {
     }
 }
 
-fn prepare_and_run(options: &Options) -> anyhow::Result<ExitCode> {
+fn prepare_and_run(options: &TortureArgs) -> anyhow::Result<ExitCode> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is set")?;
     let seed = options.seed.unwrap_or(now.as_secs());
     if options.apps {
         return apps::run(options, seed);
     }
-    let is_own = machine::enter()?;
-    let folder = options.dir.join(format!("{seed}-{}", now.as_secs()));
-    fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
-    let folder = folder.canonicalize()?;
-    let begins_with = options.from.as_ref().unwrap_or(&options.synod);
-    let ground = ground(begins_with, options.consensus, &folder, is_own, seed)?;
+    let is_sandboxed = sandbox::enter()?;
+    let dir = options.dir.join(format!("{seed}-{}", now.as_secs()));
+    fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
+    let dir = dir.canonicalize()?;
+    let initial_binary = options.from.as_ref().unwrap_or(&options.synod);
+    let env = create_env(initial_binary, options.consensus, &dir, is_sandboxed, seed)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     // One thread bounds what the clients cost the machine.
     let clients = tokio::task::LocalSet::new();
-    let ended = clients.block_on(&runtime, async {
+    let result = clients.block_on(&runtime, async {
         tokio::select! {
             biased;
             _ = tokio::signal::ctrl_c() => None,
-            ended = run(options, seed, ground) => Some(ended),
+            result = run(options, seed, env) => Some(result),
         }
     });
-    let Some(ended) = ended else {
-        remove(&folder)?;
+    let Some(result) = result else {
+        remove_run_dir(&dir)?;
         return Ok(ExitCode::from(INTERRUPTED));
     };
-    let found = ended.unwrap_or_else(|error| vec![format!("{error:#}")]);
-    if found.is_empty() {
-        remove(&folder)?;
+    let violations = result.unwrap_or_else(|error| vec![format!("{error:#}")]);
+    if violations.is_empty() {
+        remove_run_dir(&dir)?;
         println!("nothing was found");
         return Ok(ExitCode::SUCCESS);
     }
-    println!("\nFOUND: {}", found[0]);
-    keep_small_disk(&folder)?;
-    fs::write(folder.join("found.txt"), found.join("\n\n"))?;
-    println!("\n{} in all. Data, logs, history and found.txt: {}", found.len(), folder.display());
-    println!("again: cargo xtask torture --seed {seed} {}", options.repeated());
+    println!("\nFOUND: {}", violations[0]);
+    save_small_disk(&dir)?;
+    fs::write(dir.join("found.txt"), violations.join("\n\n"))?;
+    println!("\n{} in all. Data, logs, history and found.txt: {}", violations.len(), dir.display());
+    println!("again: cargo xtask torture --seed {seed} {}", options.rerun_args());
     Ok(ExitCode::FAILURE)
 }
 
-async fn run(options: &Options, seed: u64, ground: Ground) -> anyhow::Result<Vec<String>> {
+async fn run(options: &TortureArgs, seed: u64, env: ClusterEnv) -> anyhow::Result<Vec<String>> {
     if options.leaks {
-        return leaks::run(options.minutes(), seed, ground).await;
+        return leaks::run(options.minutes(), seed, env).await;
     }
-    println!("seed {seed}, data in {}", ground.folder.display());
-    let mut report = Report::default();
-    let ended = torture::run(options, seed, ground, &mut report).await;
+    println!("seed {seed}, data in {}", env.dir.display());
+    let mut report = TortureReport::default();
+    let result = torture::run(options, seed, env, &mut report).await;
     println!("\n{report}");
-    ended
+    result
 }
 
-fn ground(
+fn create_env(
     synod: &Path,
-    consensus: Consensus,
-    folder: &Path,
-    is_own: bool,
+    consensus: ConsensusProtocol,
+    dir: &Path,
+    is_sandboxed: bool,
     seed: u64,
-) -> anyhow::Result<Ground> {
-    let places = if consensus == Consensus::Pbft { PARTIES } else { PLACES };
-    let network = match is_own {
-        true => Network::lay(places)?,
-        false => Network::Shared { net: [1 + (seed % 254) as u8, std::process::id() as u8] },
+) -> anyhow::Result<ClusterEnv> {
+    let member_count =
+        if consensus == ConsensusProtocol::Pbft { PBFT_MEMBERS } else { RAFT_MEMBERS };
+    let network = match is_sandboxed {
+        true => MemberNetwork::create(member_count)?,
+        false => {
+            MemberNetwork::Loopback { net: [1 + (seed % 254) as u8, std::process::id() as u8] }
+        }
     };
-    let disk = (is_own && consensus == Consensus::Raft).then(|| Disk::mount(folder)).transpose()?;
+    let disk = (is_sandboxed && consensus == ConsensusProtocol::Raft)
+        .then(|| SmallDisk::mount(dir))
+        .transpose()?;
     let synod: PathBuf = synod.canonicalize().with_context(|| synod.display().to_string())?;
-    let clocks = WallClocks::find(folder);
-    Ok(Ground { synod, consensus, places, folder: folder.to_owned(), network, clocks, disk })
+    let clocks = WallClocks::find(dir);
+    Ok(ClusterEnv { synod, consensus, member_count, dir: dir.to_owned(), network, clocks, disk })
 }
 
 /// What lies on the small disk would go with the machine.
-fn keep_small_disk(folder: &Path) -> anyhow::Result<()> {
-    let small = folder.join("small");
+fn save_small_disk(dir: &Path) -> anyhow::Result<()> {
+    let small = dir.join("small");
     if small.exists() {
-        machine::run("cp", [Path::new("-a"), &small, &folder.join("small-kept")])?;
+        sandbox::run("cp", [Path::new("-a"), &small, &dir.join("small-kept")])?;
     }
     Ok(())
 }
 
 /// The small disk can't be removed while it is mounted, and goes with the machine: only what it lies on
 /// is left, and that is an empty folder.
-fn remove(folder: &Path) -> anyhow::Result<()> {
-    disk::unmount(folder)?;
-    fs::remove_dir_all(folder).with_context(|| folder.display().to_string())
+fn remove_run_dir(dir: &Path) -> anyhow::Result<()> {
+    disk::unmount(dir)?;
+    fs::remove_dir_all(dir).with_context(|| dir.display().to_string())
 }

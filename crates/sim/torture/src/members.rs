@@ -5,59 +5,62 @@ use synod_etcd_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 
 use crate::client::etcd::{connect, revision};
 use crate::client::watcher::read_history;
-use crate::cluster::Cluster;
-use crate::truth::Truth;
+use crate::cluster::ProcessCluster;
+use crate::committed_log::CommittedLog;
 
 /// How often the digests are asked for until all are of one moment.
-const TRIES: usize = 100;
+const DIGEST_ATTEMPTS: usize = 100;
 
 /// What all members agree on from the revision `first` to `last`, and where they do not.
 pub(crate) async fn compare(
-    cluster: &mut Cluster,
+    cluster: &mut ProcessCluster,
     first: u64,
     last: u64,
-) -> anyhow::Result<(Truth, Vec<String>)> {
-    let mut found = Vec::new();
-    let mut truths = Vec::new();
+) -> anyhow::Result<(CommittedLog, Vec<String>)> {
+    let mut violations = Vec::new();
+    let mut histories = Vec::new();
     let mut hashes = Vec::new();
-    for (place, (address, _)) in cluster.addresses().iter().enumerate() {
+    for (index, (address, _)) in cluster.addresses().iter().enumerate() {
         let events = read_history(address, first, last).await;
-        let name = cluster.name(place).to_owned();
+        let name = cluster.name(index).to_owned();
         let events = events.map_err(|error| anyhow::anyhow!("{name} gives no history: {error}"))?;
-        truths.push((name.clone(), events));
-        let ask = HashKvRequest { revision: last.cast_signed() };
-        let hash = MaintenanceClient::new(connect(address)).hash_kv(ask).await?.into_inner();
+        histories.push((name.clone(), events));
+        let request = HashKvRequest { revision: last.cast_signed() };
+        let hash = MaintenanceClient::new(connect(address)).hash_kv(request).await?.into_inner();
         hashes.push((name, hash.hash, hash.compact_revision));
     }
-    let (name, events) = truths.swap_remove(0);
-    for (other, others) in truths {
-        if events != others {
-            let place = events.iter().zip(&others).take_while(|(one, two)| one == two).count();
-            found.push(format!(
-                "the histories of {name} and {other} part at event {place}: {:?} and {:?}",
-                events.get(place),
-                others.get(place)
+    let (name, events) = histories.swap_remove(0);
+    for (other, other_events) in histories {
+        if events != other_events {
+            let index =
+                events.iter().zip(&other_events).take_while(|(one, two)| one == two).count();
+            violations.push(format!(
+                "the histories of {name} and {other} part at event {index}: {:?} and {:?}",
+                events.get(index),
+                other_events.get(index)
             ));
         }
     }
     if hashes.windows(2).any(|pair| pair[0].1 != pair[1].1) {
-        found.push(format!("the members' hashes at revision {last} differ: {hashes:?}"));
+        violations.push(format!("the members' hashes at revision {last} differ: {hashes:?}"));
     }
-    match cluster.parties() {
+    match cluster.pbft() {
         // No member lies here, and one that restarts must remember its votes.
-        Some(parties) => {
-            let evidence = parties.survey().await.evidence;
-            found.extend(evidence.iter().map(|it| format!("a member has voted twice: {it:?}")));
+        Some(pbft) => {
+            let evidence = pbft.poll_members().await.evidence;
+            violations
+                .extend(evidence.iter().map(|it| format!("a member has voted twice: {it:?}")));
         }
-        None => found.extend(differing_digests(cluster).await?),
+        None => violations.extend(differing_digests(cluster).await?),
     }
-    let truth = Truth::new(events).map_err(|wrong| anyhow::anyhow!("{name}'s history: {wrong}"))?;
-    Ok((truth, found))
+    let log =
+        CommittedLog::new(events).map_err(|error| anyhow::anyhow!("{name}'s history: {error}"))?;
+    Ok((log, violations))
 }
 
 /// Compares the digests of everything that members hold, where they have applied the same.
-async fn differing_digests(cluster: &mut Cluster) -> anyhow::Result<Option<String>> {
-    for _ in 0..TRIES {
+async fn differing_digests(cluster: &mut ProcessCluster) -> anyhow::Result<Option<String>> {
+    for _ in 0..DIGEST_ATTEMPTS {
         let all = cluster.wait_for_raft().await?;
         if all.windows(2).all(|pair| pair[0].applied == pair[1].applied) {
             let is_same = all.windows(2).all(|pair| pair[0].digest == pair[1].digest);
@@ -70,9 +73,9 @@ async fn differing_digests(cluster: &mut Cluster) -> anyhow::Result<Option<Strin
 }
 
 /// Revision of the newest change.
-pub(crate) async fn newest_revision(cluster: &Cluster) -> anyhow::Result<u64> {
+pub(crate) async fn newest_revision(cluster: &ProcessCluster) -> anyhow::Result<u64> {
     let (address, _) = &cluster.addresses()[0];
-    let ask = HashKvRequest { revision: 0 };
-    let answer = MaintenanceClient::new(connect(address)).hash_kv(ask).await?.into_inner();
-    Ok(revision(answer.header.as_ref()))
+    let request = HashKvRequest { revision: 0 };
+    let response = MaintenanceClient::new(connect(address)).hash_kv(request).await?.into_inner();
+    Ok(revision(response.header.as_ref()))
 }

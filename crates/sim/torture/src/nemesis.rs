@@ -7,74 +7,74 @@ use std::time::Duration;
 use anyhow::bail;
 use synod_base::Xoshiro256;
 
-use crate::cluster::Cluster;
-use crate::fault::{Fault, Scene};
-use crate::history::{Clock, Micros};
+use crate::cluster::ProcessCluster;
+use crate::fault::{ClusterFault, FaultContext};
+use crate::history::{Micros, RunClock};
 
 /// Faults, and how often each kind has struck.
 pub(crate) struct Nemesis {
-    faults: Vec<Fault>,
+    faults: Vec<ClusterFault>,
     /// What is still to come before everything comes again.
-    deck: Vec<Fault>,
-    dice: Xoshiro256,
+    remaining: Vec<ClusterFault>,
+    rng: Xoshiro256,
     /// What the members are to run, unless they do.
     upgrade: Option<PathBuf>,
-    pub(crate) done: BTreeMap<Fault, u32>,
+    pub(crate) counts: BTreeMap<ClusterFault, u32>,
 }
 
 impl Nemesis {
     /// Leaves out what can't be had here, and says so.
     pub(crate) fn new(
-        wanted: &[Fault],
-        cluster: &Cluster,
+        wanted: &[ClusterFault],
+        cluster: &ProcessCluster,
         upgrade: Option<PathBuf>,
-        dice: Xoshiro256,
+        rng: Xoshiro256,
     ) -> Self {
         let mut faults = wanted.to_vec();
-        faults.retain(|fault| match fault.obstacle(cluster) {
+        faults.retain(|fault| match fault.unsupported_reason(cluster) {
             None => true,
-            Some(remedy) => {
-                eprintln!("SKIPPED: no {} faults: {remedy}", fault.name());
+            Some(reason) => {
+                eprintln!("SKIPPED: no {} faults: {reason}", fault.name());
                 false
             }
         });
-        Self { faults, deck: Vec::new(), dice, upgrade, done: BTreeMap::new() }
+        Self { faults, remaining: Vec::new(), rng, upgrade, counts: BTreeMap::new() }
     }
 
     /// Strikes until the time has come, with pauses in which the cluster may recover, or not quite.
-    pub(crate) async fn rage(
+    pub(crate) async fn run(
         &mut self,
-        cluster: &mut Cluster,
-        clock: Clock,
+        cluster: &mut ProcessCluster,
+        clock: RunClock,
         until: Micros,
     ) -> anyhow::Result<()> {
         if let Some(synod) = self.upgrade.take() {
             println!("{:7.1} s  upgrade    one member after the other", clock.now() as f64 / 1e6);
-            cluster.ground.synod = synod;
-            cluster.restart_in_turn().await?;
+            cluster.env.synod = synod;
+            cluster.rolling_restart().await?;
         }
         while clock.now() < until {
-            let Some(fault) = self.draw() else {
+            let Some(fault) = self.next_fault() else {
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             };
-            let mut scene = Scene { cluster, dice: &mut self.dice, clock, fault };
-            fault.strike(&mut scene).await?;
-            *self.done.entry(fault).or_default() += 1;
-            let pause = Duration::from_millis(self.dice.below(4_000));
-            tokio::time::sleep(pause).await;
-            if let [(_, told), ..] = &cluster.ended()?[..] {
-                bail!("{told}");
+            let mut ctx = FaultContext { cluster, rng: &mut self.rng, clock, fault };
+            fault.inject(&mut ctx).await?;
+            *self.counts.entry(fault).or_default() += 1;
+            let gap = Duration::from_millis(self.rng.below(4_000));
+            tokio::time::sleep(gap).await;
+            if let [(_, output), ..] = &cluster.reap_exited()?[..] {
+                bail!("{output}");
             }
         }
         Ok(())
     }
 
-    fn draw(&mut self) -> Option<Fault> {
-        if self.deck.is_empty() {
-            self.deck.clone_from(&self.faults);
+    fn next_fault(&mut self) -> Option<ClusterFault> {
+        if self.remaining.is_empty() {
+            self.remaining.clone_from(&self.faults);
         }
-        let place = self.dice.below(self.deck.len().max(1) as u64);
-        (!self.deck.is_empty()).then(|| self.deck.swap_remove(place as usize))
+        let index = self.rng.below(self.remaining.len().max(1) as u64);
+        (!self.remaining.is_empty()).then(|| self.remaining.swap_remove(index as usize))
     }
 }

@@ -4,14 +4,14 @@ use std::path::PathBuf;
 
 use clap::{Parser, ValueEnum};
 
-use crate::consensus::Consensus;
-use crate::fault::Fault;
+use crate::consensus::ConsensusProtocol;
+use crate::fault::ClusterFault;
 
 /// Members as real processes, under real faults and load; the histories of the clients are
 /// checked. Exits with 1 when something was found.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "cargo xtask torture")]
-pub(crate) struct Options {
+pub(crate) struct TortureArgs {
     /// Tortures apps and their commands instead of members
     #[arg(long, conflicts_with_all = ["consensus", "faults", "leaks", "from"])]
     pub(crate) apps: bool,
@@ -22,7 +22,7 @@ pub(crate) struct Options {
 
     /// Three members run Raft, and four run PBFT
     #[arg(long, value_enum, default_value_t, conflicts_with_all = ["leaks", "from"])]
-    pub(crate) consensus: Consensus,
+    pub(crate) consensus: ConsensusProtocol,
 
     /// How long it goes on [default: 5, or 10 with --leaks]
     #[arg(long, value_name = "MINUTES")]
@@ -34,7 +34,7 @@ pub(crate) struct Options {
 
     /// Only these faults
     #[arg(long, value_delimiter = ',', value_enum, value_name = "FAULT,..")]
-    pub(crate) faults: Vec<Fault>,
+    pub(crate) faults: Vec<ClusterFault>,
 
     /// Looks for leaks instead: no faults, steady load, and clients that come and go
     #[arg(long, conflicts_with = "faults")]
@@ -54,11 +54,11 @@ pub(crate) struct Options {
     pub(crate) dir: PathBuf,
 }
 
-impl Options {
-    pub(crate) fn faults(&self) -> &[Fault] {
+impl TortureArgs {
+    pub(crate) fn faults(&self) -> &[ClusterFault] {
         match (&self.faults[..], self.consensus) {
-            ([], Consensus::Pbft) => &Fault::OF_PBFT,
-            ([], Consensus::Raft) => Fault::value_variants(),
+            ([], ConsensusProtocol::Pbft) => &ClusterFault::SUPPORTED_BY_PBFT,
+            ([], ConsensusProtocol::Raft) => ClusterFault::value_variants(),
             (some, _) => some,
         }
     }
@@ -68,14 +68,14 @@ impl Options {
     }
 
     /// The arguments that decide what a run does, but for the seed.
-    pub(crate) fn repeated(&self) -> String {
+    pub(crate) fn rerun_args(&self) -> String {
         let faults: Vec<String> = self.faults.iter().map(|fault| fault.name()).collect();
         let faults = match self.leaks {
             true => " --leaks".to_owned(),
             false if faults.is_empty() => String::new(),
             false => format!(" --faults {}", faults.join(",")),
         };
-        let pbft = if self.consensus == Consensus::Pbft { " --consensus pbft" } else { "" };
+        let pbft = if self.consensus == ConsensusProtocol::Pbft { " --consensus pbft" } else { "" };
         format!("--minutes {}{faults}{pbft}", self.minutes())
     }
 }

@@ -9,15 +9,15 @@ use anyhow::Context;
 use serde::Serialize;
 use synod_base::Xoshiro256;
 
-use crate::client::load::{Load, Round};
-use crate::client::native::Signers;
-use crate::cluster::{Cluster, Ground};
-use crate::consensus::Consensus;
-use crate::history::{Clock, History, Micros, Version};
+use crate::client::load::{LoadGenerator, RoundContext};
+use crate::client::native::PbftClients;
+use crate::cluster::{ClusterEnv, ProcessCluster};
+use crate::committed_log::CommittedLog;
+use crate::consensus::ConsensusProtocol;
+use crate::history::{ClientHistory, KeyVersion, Micros, RunClock};
 use crate::nemesis::Nemesis;
-use crate::options::Options;
-use crate::report::Report;
-use crate::truth::Truth;
+use crate::options::TortureArgs;
+use crate::report::TortureReport;
 use crate::{check, members};
 
 /// Faults of a round go on for about so long: histories stay short enough to keep and to search.
@@ -25,95 +25,96 @@ const ROUND: Micros = 60_000_000;
 
 /// Tortures a new cluster and returns what was found. What was done stands in the report even then.
 pub(crate) async fn run(
-    options: &Options,
+    options: &TortureArgs,
     seed: u64,
-    ground: Ground,
-    report: &mut Report,
+    env: ClusterEnv,
+    report: &mut TortureReport,
 ) -> anyhow::Result<Vec<String>> {
-    let mut dice = Xoshiro256::new(seed);
-    let mut cluster = Cluster::start(ground).await.context("the cluster does not come up")?;
+    let mut rng = Xoshiro256::new(seed);
+    let mut cluster = ProcessCluster::start(env).await.context("the cluster does not come up")?;
     let upgrade = options.from.is_some().then(|| options.synod.canonicalize()).transpose()?;
-    let mut nemesis = Nemesis::new(options.faults(), &cluster, upgrade, dice.fork(0));
-    let (clock, serials) = (Clock::start(), Arc::new(AtomicU64::new(1)));
+    let mut nemesis = Nemesis::new(options.faults(), &cluster, upgrade, rng.fork(0));
+    let (clock, serials) = (RunClock::start(), Arc::new(AtomicU64::new(1)));
     let end = (options.minutes() * 60e6) as Micros;
     let mut number = 0;
     while clock.now() < end {
         number += 1;
         let until = if end - clock.now() < ROUND * 3 / 2 { end } else { clock.now() + ROUND };
-        let round = Round::new(clock, number, &serials);
-        let found = self::round(&mut cluster, &mut nemesis, &mut dice, round, until, report).await;
-        report.faults.clone_from(&nemesis.done);
-        let mut found = found?;
-        found.extend(cluster.panics()?);
-        if !found.is_empty() {
-            return Ok(found);
+        let round = RoundContext::new(clock, number, &serials);
+        let violations =
+            self::run_round(&mut cluster, &mut nemesis, &mut rng, round, until, report).await;
+        report.faults.clone_from(&nemesis.counts);
+        let mut violations = violations?;
+        violations.extend(cluster.panics()?);
+        if !violations.is_empty() {
+            return Ok(violations);
         }
     }
-    inspect(&mut cluster).await
+    stop_and_inspect(&mut cluster).await
 }
 
-async fn round(
-    cluster: &mut Cluster,
+async fn run_round(
+    cluster: &mut ProcessCluster,
     nemesis: &mut Nemesis,
-    dice: &mut Xoshiro256,
-    round: Round,
+    rng: &mut Xoshiro256,
+    round: RoundContext,
     until: Micros,
-    report: &mut Report,
+    report: &mut TortureReport,
 ) -> anyhow::Result<Vec<String>> {
     let first = members::newest_revision(cluster).await? + 1;
-    let (clock, begun) = (round.clock, round.clock.now());
-    let signers = cluster.parties().map(Signers::new);
-    let load = Load::start(&cluster.addresses(), signers.clone(), first, dice, round.clone());
-    nemesis.rage(cluster, clock, until).await?;
+    let (clock, started) = (round.clock, round.clock.now());
+    let pbft = cluster.pbft().map(PbftClients::new);
+    let load = LoadGenerator::start(&cluster.addresses(), pbft.clone(), first, rng, round.clone());
+    nemesis.run(cluster, clock, until).await?;
     cluster.heal()?;
-    cluster.wait_until_well().await?;
+    cluster.wait_until_healthy().await?;
     let ended = clock.now();
     let (history, last) = load.finish().await?;
-    report.add(&history, (begun, ended));
-    let (truth, mut found) = members::compare(cluster, first, last).await?;
-    found.extend(signers.iter().flat_map(Signers::accusations));
-    found.extend(check::all(&round.keys(), &history, &truth));
+    report.add(&history, (started, ended));
+    let (log, mut violations) = members::compare(cluster, first, last).await?;
+    violations.extend(pbft.iter().flat_map(PbftClients::accusations));
+    violations.extend(check::all(&round.key_prefix(), &history, &log));
     println!(
         "{:7.1} s  round {}: {} calls, revisions {first} to {last}: {}",
         clock.now() as f64 / 1e6,
         round.number,
         history.ops.len(),
-        if found.is_empty() { "all in order" } else { "NOT IN ORDER" }
+        if violations.is_empty() { "all in order" } else { "NOT IN ORDER" }
     );
-    if !found.is_empty() {
-        save(&cluster.ground.folder, &history, &truth)?;
+    if !violations.is_empty() {
+        save(&cluster.env.dir, &history, &log)?;
     }
-    Ok(found)
+    Ok(violations)
 }
 
 /// Ends the members, and under Raft has each directory read as a start would read it.
-async fn inspect(cluster: &mut Cluster) -> anyhow::Result<Vec<String>> {
-    let mut found = Vec::new();
-    for place in 0..cluster.ground.places {
-        cluster.stop(place).await?;
-        if cluster.ground.consensus == Consensus::Pbft {
+async fn stop_and_inspect(cluster: &mut ProcessCluster) -> anyhow::Result<Vec<String>> {
+    let mut violations = Vec::new();
+    for index in 0..cluster.env.member_count {
+        cluster.stop(index).await?;
+        if cluster.env.consensus == ConsensusProtocol::Pbft {
             continue;
         }
-        let folder = cluster.data_dir(place).display().to_string();
-        let told = cluster.synod(&["doctor", &folder, "--output", "json"]).await?;
-        let findings: Vec<serde_json::Value> = serde_json::from_str(&told)?;
+        let dir = cluster.data_dir(index).display().to_string();
+        let output = cluster.synod(&["doctor", &dir, "--output", "json"]).await?;
+        let findings: Vec<serde_json::Value> = serde_json::from_str(&output)?;
         // A slow disk is no fault of ours.
         let is_bad =
             |finding: &&serde_json::Value| finding["state"] != "good" && finding["check"] != "disk";
         let bad = findings.iter().filter(is_bad);
-        found.extend(bad.map(|finding| format!("{}: {finding}", cluster.name(place))));
+        violations.extend(bad.map(|finding| format!("{}: {finding}", cluster.name(index))));
     }
-    Ok(found)
+    Ok(violations)
 }
 
 /// The file that shows what was found: one line for each thing that a client knows, and the truth.
-fn save(folder: &Path, history: &History, truth: &Truth) -> anyhow::Result<()> {
+fn save(dir: &Path, history: &ClientHistory, log: &CommittedLog) -> anyhow::Result<()> {
     #[derive(Serialize)]
-    struct Saved<'a> {
-        history: &'a History,
-        truth: &'a [Version],
+    struct HistoryFile<'a> {
+        history: &'a ClientHistory,
+        truth: &'a [KeyVersion],
     }
-    let file = fs::File::create(folder.join("history.json"))?;
-    let saved = Saved { history, truth: truth.events() };
+    let file = fs::File::create(dir.join("history.json"))?;
+    let saved = HistoryFile { history, truth: log.events() };
     serde_json::to_writer(std::io::BufWriter::new(file), &saved).context("the history is not saved")
 }

@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::Context;
 
 /// Where Debian, Fedora and Arch put the library.
-const FOLDERS: [&str; 5] = [
+const LIBRARY_DIRS: [&str; 5] = [
     "/usr/lib/x86_64-linux-gnu/faketime",
     "/usr/lib/aarch64-linux-gnu/faketime",
     "/usr/lib64/faketime",
@@ -19,37 +19,37 @@ const FOLDERS: [&str; 5] = [
 #[derive(Clone, Debug)]
 pub(crate) struct WallClocks {
     library: PathBuf,
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 impl WallClocks {
     /// The clocks, if the library is installed.
-    pub(crate) fn find(folder: &Path) -> Option<Self> {
-        let files = FOLDERS.iter().map(|folder| Path::new(folder).join("libfaketime.so.1"));
+    pub(crate) fn find(dir: &Path) -> Option<Self> {
+        let files = LIBRARY_DIRS.iter().map(|dir| Path::new(dir).join("libfaketime.so.1"));
         let library = files.into_iter().find(|file| file.is_file())?;
-        Some(Self { library, folder: folder.to_owned() })
+        Some(Self { library, dir: dir.to_owned() })
     }
 
     /// Gives a member's process its clock. Durations stay true: they come from another one.
-    pub(crate) fn wind(&self, place: usize, command: &mut Command) -> anyhow::Result<()> {
-        if !self.file(place).exists() {
-            self.jump(place, 0)?;
+    pub(crate) fn configure(&self, index: usize, command: &mut Command) -> anyhow::Result<()> {
+        if !self.file(index).exists() {
+            self.set_offset(index, 0)?;
         }
         command
             .env("LD_PRELOAD", &self.library)
-            .env("FAKETIME_TIMESTAMP_FILE", self.file(place))
+            .env("FAKETIME_TIMESTAMP_FILE", self.file(index))
             .env("FAKETIME_CACHE_DURATION", "1")
             .env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
         Ok(())
     }
 
     /// Puts a clock so many seconds off.
-    pub(crate) fn jump(&self, place: usize, seconds: i64) -> anyhow::Result<()> {
-        let file = self.file(place);
+    pub(crate) fn set_offset(&self, index: usize, seconds: i64) -> anyhow::Result<()> {
+        let file = self.file(index);
         fs::write(&file, format!("{seconds:+}\n")).with_context(|| file.display().to_string())
     }
 
-    fn file(&self, place: usize) -> PathBuf {
-        self.folder.join(format!("clock-{}", place + 1))
+    fn file(&self, index: usize) -> PathBuf {
+        self.dir.join(format!("clock-{}", index + 1))
     }
 }

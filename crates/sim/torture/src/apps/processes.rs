@@ -5,12 +5,12 @@ use std::fs;
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, kill_process_group, wait};
 
 pub(super) fn daemons() -> Vec<u32> {
-    all().into_iter().filter(|&pid| has_words(pid, &["daemon", "run"])).collect()
+    all_pids().into_iter().filter(|&pid| has_args(pid, &["daemon", "run"])).collect()
 }
 
-pub(super) fn shim_above(pid: u32) -> Option<u32> {
+pub(super) fn parent_shim(pid: u32) -> Option<u32> {
     let parent = |&pid: &u32| status(pid).map(|(_, parent)| parent);
-    std::iter::successors(Some(pid), parent).find(|&pid| has_words(pid, &["shim"]))
+    std::iter::successors(Some(pid), parent).find(|&pid| has_args(pid, &["shim"]))
 }
 
 pub(super) fn is_running(pid: u32) -> bool {
@@ -30,12 +30,12 @@ pub(super) fn signal_group(pid: u32, signal: Signal) {
 pub(super) fn kill_all() {
     loop {
         let others: Vec<u32> =
-            all().into_iter().filter(|&pid| pid != 1 && is_running(pid)).collect();
+            all_pids().into_iter().filter(|&pid| pid != 1 && is_running(pid)).collect();
         if others.is_empty() {
             return;
         }
-        for how in [Signal::STOP, Signal::KILL] {
-            others.iter().for_each(|&pid| signal(pid, how));
+        for sig in [Signal::STOP, Signal::KILL] {
+            others.iter().for_each(|&pid| signal(pid, sig));
         }
     }
 }
@@ -46,12 +46,12 @@ pub(super) fn reap() -> Vec<(u32, Option<i32>)> {
     ended.map(|(pid, status)| (pid.as_raw_pid() as u32, status.exit_status())).collect()
 }
 
-fn all() -> Vec<u32> {
+fn all_pids() -> Vec<u32> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
 }
 
-fn has_words(pid: u32, words: &[&str]) -> bool {
+fn has_args(pid: u32, words: &[&str]) -> bool {
     let line = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     line.split('\0').collect::<Vec<_>>().windows(words.len()).any(|window| window == words)
 }

@@ -11,78 +11,85 @@ use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::history::{Ms, now};
-use super::project::{BUILT, SOURCE, Version};
-use super::step::{Part, Project};
+use super::history::{Millis, now};
+use super::project::{BUILT, ComponentVersion, SOURCE};
+use super::step::{AppComponent, ProjectId};
 
 /// The first argument, by which this program knows that it is to play a part.
-pub(crate) const PLAY: &str = "play";
+pub(crate) const SUBCOMMAND: &str = "play";
 
 /// The variable that names the journal. In `run`, a file that changes would replace the service.
-pub(super) const JOURNAL: &str = "TORTURE_JOURNAL";
+pub(super) const JOURNAL_ENV: &str = "TORTURE_JOURNAL";
 
 /// The variable with the number of the command that a build or a check belongs to.
-pub(super) const COMMAND: &str = "TORTURE_COMMAND";
+pub(super) const COMMAND_ENV: &str = "TORTURE_COMMAND";
 
-pub(super) const BUILD_MS: Ms = 2000;
-const TASK_MS: Ms = 1200;
-const CHECK_MS: Ms = 2000;
+pub(super) const BUILD_MS: Millis = 2000;
+const TASK_MS: Millis = 1200;
+const CHECK_MS: Millis = 2000;
 /// From TERM to the exit.
-const ENDING_MS: Ms = 700;
+const SHUTDOWN_MS: Millis = 700;
 
 /// What a check exits with, and no command of Synod.
 pub(super) const CHECK_CODE: u8 = 42;
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Entry {
-    pub(super) at: Ms,
+pub(super) struct JournalEntry {
+    pub(super) at: Millis,
     pub(super) pid: u32,
-    pub(super) event: Event,
+    pub(super) event: JournalEvent,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Event {
+pub(super) enum JournalEvent {
     Ended(u8),
     /// A service listens from now on, unless its version is broken.
-    Started(Start),
+    Started(ProcessStart),
     Term,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Start {
-    pub(super) project: Project,
-    pub(super) part: Part,
-    pub(super) version: Version,
+pub(super) struct ProcessStart {
+    pub(super) project: ProjectId,
+    #[serde(rename = "part")]
+    pub(super) component: AppComponent,
+    pub(super) version: ComponentVersion,
     pub(super) command: Option<usize>,
     /// Whether another process had its directory or its port.
     pub(super) is_second_owner: bool,
 }
 
 /// The arguments are project, part, and a version or the file that holds one.
-pub(crate) fn play(arguments: &[String]) -> anyhow::Result<ExitCode> {
-    let [project, part, version] = arguments else { anyhow::bail!("{PLAY} PROJECT PART VERSION") };
+pub(crate) fn run(arguments: &[String]) -> anyhow::Result<ExitCode> {
+    let [project, component, version] = arguments else {
+        anyhow::bail!("{SUBCOMMAND} PROJECT PART VERSION")
+    };
     let project = serde_json::from_value(project.as_str().into())?;
-    let part = serde_json::from_value(part.as_str().into())?;
-    let version: Version =
+    let component = serde_json::from_value(component.as_str().into())?;
+    let version: ComponentVersion =
         fs::read_to_string(version).unwrap_or_else(|_| version.clone()).parse()?;
-    if part == Part::Build
+    if component == AppComponent::Build
         && fs::read_to_string(BUILT).is_ok_and(|built| built == version.to_string())
     {
         return Ok(ExitCode::SUCCESS);
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let code = runtime.block_on(live(project, part, version))?;
-    note(Event::Ended(code))?;
+    let code = runtime.block_on(run_component(project, component, version))?;
+    append_to_journal(JournalEvent::Ended(code))?;
     Ok(ExitCode::from(code))
 }
 
-async fn live(project: Project, part: Part, version: Version) -> anyhow::Result<u8> {
+async fn run_component(
+    project: ProjectId,
+    component: AppComponent,
+    version: ComponentVersion,
+) -> anyhow::Result<u8> {
     let (mut term, mut fail) =
         (signal(SignalKind::terminate())?, signal(SignalKind::user_defined1())?);
-    let is_broken = version.is_broken && part != Part::Build;
-    let data = (part == Part::Db).then(open_data).transpose()?;
+    let is_broken = version.is_broken && component != AppComponent::Build;
+    let data = (component == AppComponent::Db).then(open_data).transpose()?;
     let mut is_second_owner = data.as_ref().is_some_and(|data| data.try_lock().is_err());
-    if Part::SERVICES.contains(&part) && !is_broken {
+    if AppComponent::SERVICES.contains(&component) && !is_broken {
         match TcpListener::bind(format!("127.0.0.1:{}", std::env::var("PORT")?)).await {
             Ok(listener) => {
                 drop(tokio::spawn(async move { while listener.accept().await.is_ok() {} }));
@@ -90,42 +97,48 @@ async fn live(project: Project, part: Part, version: Version) -> anyhow::Result<
             Err(_) => is_second_owner = true,
         }
     }
-    let command = std::env::var(COMMAND).ok().and_then(|number| number.parse().ok());
-    note(Event::Started(Start { project, part, version, command, is_second_owner }))?;
+    let command = std::env::var(COMMAND_ENV).ok().and_then(|number| number.parse().ok());
+    append_to_journal(JournalEvent::Started(ProcessStart {
+        project,
+        component,
+        version,
+        command,
+        is_second_owner,
+    }))?;
     if is_broken || is_second_owner {
         return Ok(1);
     }
     tokio::select! {
-        _ = term.recv() => note(Event::Term)?,
+        _ = term.recv() => append_to_journal(JournalEvent::Term)?,
         _ = fail.recv() => return Ok(1),
-        code = work(part, version) => return code,
+        code = work(component, version) => return code,
     }
-    let mut ending = std::pin::pin!(last(ENDING_MS));
+    let mut shutdown = std::pin::pin!(simulate_work(SHUTDOWN_MS));
     loop {
         tokio::select! {
-            _ = term.recv() => note(Event::Term)?,
-            () = &mut ending => return Ok(143),
+            _ = term.recv() => append_to_journal(JournalEvent::Term)?,
+            () = &mut shutdown => return Ok(143),
         }
     }
 }
 
-async fn work(part: Part, version: Version) -> anyhow::Result<u8> {
-    match part {
-        Part::Api | Part::Db | Part::Web => std::future::pending().await,
-        Part::Build => {
-            last(BUILD_MS).await;
-            let draft = format!(".{SOURCE}.{}", std::process::id());
-            fs::write(&draft, version.to_string())?;
-            fs::rename(draft, BUILT)?;
+async fn work(component: AppComponent, version: ComponentVersion) -> anyhow::Result<u8> {
+    match component {
+        AppComponent::Api | AppComponent::Db | AppComponent::Web => std::future::pending().await,
+        AppComponent::Build => {
+            simulate_work(BUILD_MS).await;
+            let temp_file = format!(".{SOURCE}.{}", std::process::id());
+            fs::write(&temp_file, version.to_string())?;
+            fs::rename(temp_file, BUILT)?;
         }
-        Part::Check => last(CHECK_MS).await,
-        Part::Migrate => last(TASK_MS).await,
+        AppComponent::Check => simulate_work(CHECK_MS).await,
+        AppComponent::Migrate => simulate_work(TASK_MS).await,
     }
-    Ok(if part == Part::Check { CHECK_CODE } else { 0 })
+    Ok(if component == AppComponent::Check { CHECK_CODE } else { 0 })
 }
 
 /// Stands for the time that real work takes.
-async fn last(ms: Ms) {
+async fn simulate_work(ms: Millis) {
     tokio::time::sleep(Duration::from_millis(ms)).await;
 }
 
@@ -135,8 +148,10 @@ fn open_data() -> anyhow::Result<File> {
     Ok(File::create(data.join("owner.db"))?)
 }
 
-fn note(event: Event) -> anyhow::Result<()> {
-    let line = serde_json::to_string(&Entry { at: now(), pid: std::process::id(), event })? + "\n";
-    let journal = std::env::var_os(JOURNAL).with_context(|| format!("{JOURNAL} is not set"))?;
+fn append_to_journal(event: JournalEvent) -> anyhow::Result<()> {
+    let line =
+        serde_json::to_string(&JournalEntry { at: now(), pid: std::process::id(), event })? + "\n";
+    let journal =
+        std::env::var_os(JOURNAL_ENV).with_context(|| format!("{JOURNAL_ENV} is not set"))?;
     Ok(File::options().append(true).open(journal)?.write_all(line.as_bytes())?)
 }

@@ -7,8 +7,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::program::PLAY;
-use super::step::{Part, Project};
+use super::program::SUBCOMMAND;
+use super::step::{AppComponent, ProjectId};
 
 /// The test program's name on the `PATH`.
 pub(super) const PROGRAM: &str = "torture-program";
@@ -17,7 +17,7 @@ pub(super) const BUILT: &str = "api.built";
 
 /// Each save of a part counts one up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Version {
+pub(super) struct ComponentVersion {
     pub(super) number: u32,
     pub(super) is_broken: bool,
 }
@@ -25,14 +25,21 @@ pub(super) struct Version {
 /// Writes what differs, each file at once, as an editor does. The first release does not know `data`.
 pub(super) fn save(
     dir: &Path,
-    project: Project,
-    version: impl Fn(Part) -> Version,
-    knows_data: bool,
+    project: ProjectId,
+    version: impl Fn(AppComponent) -> ComponentVersion,
+    supports_data_key: bool,
 ) -> anyhow::Result<()> {
-    let play = |part: Part| format!("{PROGRAM} {PLAY} {project:?} {part:?}");
-    let [api, build, db, migrate, web] =
-        [Part::Api, Part::Build, Part::Db, Part::Migrate, Part::Web].map(play);
-    let data = if knows_data { "data = \"data\"" } else { "" };
+    let command_for =
+        |component: AppComponent| format!("{PROGRAM} {SUBCOMMAND} {project:?} {component:?}");
+    let [api, build, db, migrate, web] = [
+        AppComponent::Api,
+        AppComponent::Build,
+        AppComponent::Db,
+        AppComponent::Migrate,
+        AppComponent::Web,
+    ]
+    .map(command_for);
+    let data = if supports_data_key { "data = \"data\"" } else { "" };
     let backoff = "restart.backoff = \"200ms..800ms\"";
     let manifest = format!(
         r#"app = "{project}"
@@ -60,15 +67,15 @@ ports.http = {}
 needs = ["migrate"]
 {backoff}
 "#,
-        version(Part::Db),
-        version(Part::Migrate),
-        version(Part::Web),
+        version(AppComponent::Db),
+        version(AppComponent::Migrate),
+        version(AppComponent::Web),
         4000 + project as u16,
     );
     fs::create_dir_all(dir)?;
     let files = [
         (".gitignore", format!("{BUILT}\ndata\n")),
-        (SOURCE, version(Part::Api).to_string()),
+        (SOURCE, version(AppComponent::Api).to_string()),
         ("app.toml", manifest),
     ];
     for (name, text) in files {
@@ -80,13 +87,13 @@ needs = ["migrate"]
     Ok(())
 }
 
-impl fmt::Display for Version {
+impl fmt::Display for ComponentVersion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "v{}{}", self.number, if self.is_broken { "-broken" } else { "" })
     }
 }
 
-impl FromStr for Version {
+impl FromStr for ComponentVersion {
     type Err = std::num::ParseIntError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {

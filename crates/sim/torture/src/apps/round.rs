@@ -3,59 +3,74 @@
 use std::fs;
 use std::path::Path;
 
-use super::desk::Desk;
-use super::history::{Ms, now};
-use super::rules::{self, Finding, ending};
-use super::step::{Interrupt, Part, Project, Step, TERMINALS, Verb};
+use super::driver::StepDriver;
+use super::history::{Millis, now};
+use super::rules::{self, RuleViolation, convergence};
+use super::step::{AppComponent, AppStep, CliCommand, InterruptKind, ProjectId, TERMINALS};
 
 /// How long the apps may take to get where they should be, once no command runs.
-const REACHED_MS: Ms = 25_000;
+const CONVERGE_TIMEOUT_MS: Millis = 25_000;
 
-pub(super) fn run(synod: &Path, folder: &Path, steps: &[Step]) -> anyhow::Result<Vec<Finding>> {
-    let mut desk = Desk::new(synod, folder)?;
-    let mut found = play(&mut desk, steps)?;
+pub(super) fn run(
+    synod: &Path,
+    dir: &Path,
+    steps: &[AppStep],
+) -> anyhow::Result<Vec<RuleViolation>> {
+    let mut driver = StepDriver::new(synod, dir)?;
+    let mut violations = execute_and_check(&mut driver, steps)?;
     // Whatever has happened, a mended app comes up, and goes down.
-    let mut mends = Vec::new();
-    for (project, part) in
-        Project::ALL.into_iter().flat_map(|of| Part::OF_APP.map(|part| (of, part)))
+    let mut fixes = Vec::new();
+    for (project, component) in ProjectId::ALL
+        .into_iter()
+        .flat_map(|project| AppComponent::DEPLOYED.map(|component| (project, component)))
     {
-        let is_broken = desk.history.version(project, part, now()).is_broken;
-        mends.extend(is_broken.then_some(Step::Edit(project, part)));
+        let is_broken = driver.history.version(project, component, now()).is_broken;
+        fixes.extend(is_broken.then_some(AppStep::Edit(project, component)));
     }
-    for (before, verb) in [(mends, Verb::UpDetached), (vec![], Verb::Down)] {
-        if found.is_empty() {
-            let both = [Step::Type(1, Project::Alpha, verb), Step::Type(2, Project::Beta, verb)];
-            found = play(&mut desk, &[&before[..], &both].concat())?;
+    for (before, kind) in [(fixes, CliCommand::UpDetached), (vec![], CliCommand::Down)] {
+        if violations.is_empty() {
+            let both =
+                [AppStep::Run(1, ProjectId::Alpha, kind), AppStep::Run(2, ProjectId::Beta, kind)];
+            violations = execute_and_check(&mut driver, &[&before[..], &both].concat())?;
         }
     }
-    fs::write(folder.join("timeline.txt"), desk.history.timeline())?;
-    if !found.is_empty() {
+    fs::write(dir.join("timeline.txt"), driver.history.timeline())?;
+    if !violations.is_empty() {
         // The machine's end kills the processes, but would leave their cgroups.
-        desk.take(Step::Reboot)?;
-        desk.take(Step::Type(1, Project::Alpha, Verb::Down))?;
-        desk.take(Step::Type(1, Project::Beta, Verb::Down))?;
-        desk.take(Step::Settle)?;
+        driver.execute(AppStep::Reboot)?;
+        driver.execute(AppStep::Run(1, ProjectId::Alpha, CliCommand::Down))?;
+        driver.execute(AppStep::Run(1, ProjectId::Beta, CliCommand::Down))?;
+        driver.execute(AppStep::Settle)?;
     }
     // A daemon that is still ending would write into the folder while that is removed.
-    desk.take(Step::Reboot)?;
-    found.sort();
-    found.dedup();
-    Ok(found)
+    driver.execute(AppStep::Reboot)?;
+    violations.sort();
+    violations.dedup();
+    Ok(violations)
 }
 
 /// Takes the steps, closes the terminals, and judges.
-fn play(desk: &mut Desk, steps: &[Step]) -> anyhow::Result<Vec<Finding>> {
-    steps.iter().try_for_each(|&step| desk.take(step))?;
-    desk.take(Step::Settle)?;
+fn execute_and_check(
+    driver: &mut StepDriver,
+    steps: &[AppStep],
+) -> anyhow::Result<Vec<RuleViolation>> {
+    steps.iter().try_for_each(|&step| driver.execute(step))?;
+    driver.execute(AppStep::Settle)?;
     for terminal in TERMINALS {
-        desk.take(Step::Interrupt(terminal, Interrupt::HangUp))?;
+        driver.execute(AppStep::Interrupt(terminal, InterruptKind::HangUp))?;
     }
-    if steps.contains(&Step::Reboot) {
-        desk.take(Step::Wait(1000))?;
-        desk.take(Step::Type(1, Project::Alpha, Verb::DaemonStart))?;
+    if steps.contains(&AppStep::Reboot) {
+        driver.execute(AppStep::Wait(1000))?;
+        driver.execute(AppStep::Run(1, ProjectId::Alpha, CliCommand::DaemonStart))?;
     }
-    desk.take(Step::Settle)?;
-    desk.wait(REACHED_MS, |desk| ending::is_quiet(&desk.history, now()))?;
-    desk.wait(REACHED_MS, |desk| ending::unreached(&desk.history, now()).is_empty())?;
-    Ok([rules::broken(&desk.history, now()), ending::unreached(&desk.history, now())].concat())
+    driver.execute(AppStep::Settle)?;
+    driver.wait(CONVERGE_TIMEOUT_MS, |driver| convergence::is_quiescent(&driver.history, now()))?;
+    driver.wait(CONVERGE_TIMEOUT_MS, |driver| {
+        convergence::check(&driver.history, now()).is_empty()
+    })?;
+    Ok([
+        rules::check_invariants(&driver.history, now()),
+        convergence::check(&driver.history, now()),
+    ]
+    .concat())
 }

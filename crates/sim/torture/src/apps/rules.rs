@@ -1,36 +1,38 @@
 //! The five rules. Each reads the history alone, and none asks Synod what it thinks.
 
 mod commands;
-pub(super) mod ending;
+pub(super) mod convergence;
 mod signals;
 #[cfg(test)]
 mod tests;
 
-use super::history::History;
-use super::step::Project;
-use super::wishes::Wishes;
+use super::history::AppHistory;
+use super::intents::ProjectIntents;
+use super::step::ProjectId;
 
-pub(super) use commands::IN_TIME_MS;
+pub(super) use commands::COMMAND_TIMEOUT_MS;
 
 /// What went wrong, in words that are the same whenever that goes wrong.
-pub(super) type Finding = String;
+pub(super) type RuleViolation = String;
 
-/// The rules that hold at every moment. The fifth is in [`ending`].
-pub(super) fn broken(history: &History, now: u64) -> Vec<Finding> {
-    let mut found = second_owners(history);
-    for project in Project::ALL {
-        let wishes = Wishes::of(history, project);
-        found.extend(signals::unmeant(&wishes));
-        found.extend(signals::gaps(&wishes));
-        found.extend(commands::wrong(&wishes, now));
+/// The rules that hold at every moment. The fifth is in [`convergence`].
+pub(super) fn check_invariants(history: &AppHistory, now: u64) -> Vec<RuleViolation> {
+    let mut violations = check_single_owner(history);
+    for project in ProjectId::ALL {
+        let intents = ProjectIntents::new(history, project);
+        violations.extend(signals::check_signals(&intents));
+        violations.extend(signals::check_availability(&intents));
+        violations.extend(commands::check(&intents, now));
     }
-    found.extend(ending::unasked_starts(history));
-    found
+    violations.extend(convergence::check_starts_after_reboot(history));
+    violations
 }
 
-fn second_owners(history: &History) -> Vec<Finding> {
-    let seconds = history.lives.iter().filter(|life| life.start.is_second_owner);
-    seconds
-        .map(|life| format!("{} starts while another has its data or port", life.start.part))
+fn check_single_owner(history: &AppHistory) -> Vec<RuleViolation> {
+    let conflicting = history.processes.iter().filter(|process| process.start.is_second_owner);
+    conflicting
+        .map(|process| {
+            format!("{} starts while another has its data or port", process.start.component)
+        })
         .collect()
 }

@@ -11,38 +11,38 @@ use serde::{Deserialize, Serialize};
 pub(super) const TERMINALS: [usize; 3] = [1, 2, 3];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum AppStep {
     /// Waits some seconds at most, until a program of the part runs.
-    Await(Project, Part),
+    Await(ProjectId, AppComponent),
     /// Saves a version of the part that fails at its start.
-    Break(Project, Part),
+    Break(ProjectId, AppComponent),
     /// Saves a version of the part that works.
-    Edit(Project, Part),
+    Edit(ProjectId, AppComponent),
     /// The part's running program exits with 1.
-    Fail(Project, Part),
-    Interrupt(usize, Interrupt),
-    Kill(Victim),
+    Fail(ProjectId, AppComponent),
+    Interrupt(usize, InterruptKind),
+    Kill(VictimProcess),
     /// Stops the victim for some seconds, while the next steps are taken.
-    Pause(Victim),
+    Pause(VictimProcess),
     /// Kills every process.
     Reboot,
     /// Waits until the commands have ended, or stay in the foreground with a ready app.
     Settle,
     /// Types a command in a terminal, once the command before it has ended. A foreground `up` gets Ctrl-C first.
-    Type(usize, Project, Verb),
+    Run(usize, ProjectId, CliCommand),
     /// Milliseconds.
     Wait(u64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Project {
+pub(super) enum ProjectId {
     Alpha,
     Beta,
 }
 
 /// What the test program plays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Part {
+pub(super) enum AppComponent {
     /// A service that is built, and replaced without a gap.
     Api,
     Build,
@@ -57,20 +57,20 @@ pub(super) enum Part {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verb {
+pub(super) enum CliCommand {
     DaemonRestart,
     DaemonStart,
     Down,
     Plan,
-    Restart(Part),
-    Stop(Part),
+    Restart(AppComponent),
+    Stop(AppComponent),
     Test,
     Up,
     UpDetached,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Interrupt {
+pub(super) enum InterruptKind {
     CtrlC,
     /// The terminal is closed.
     HangUp,
@@ -78,44 +78,53 @@ pub(super) enum Interrupt {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Victim {
+pub(super) enum VictimProcess {
     Daemon,
-    Shim(Project, Part),
+    Shim(ProjectId, AppComponent),
 }
 
-impl Project {
+impl ProjectId {
     pub(super) const ALL: [Self; 2] = [Self::Alpha, Self::Beta];
 }
 
-impl Part {
+impl AppComponent {
     pub(super) const ALL: [Self; 6] =
         [Self::Api, Self::Build, Self::Check, Self::Db, Self::Migrate, Self::Web];
     pub(super) const SERVICES: [Self; 3] = [Self::Api, Self::Db, Self::Web];
-    pub(super) const OF_APP: [Self; 4] = [Self::Api, Self::Db, Self::Migrate, Self::Web];
+    pub(super) const DEPLOYED: [Self; 4] = [Self::Api, Self::Db, Self::Migrate, Self::Web];
 }
 
-impl Step {
+impl AppStep {
     /// Every step but the waits.
     fn all() -> Vec<Self> {
         let mut all = vec![Self::Reboot, Self::Settle];
-        let mut victims = vec![Victim::Daemon];
-        let mut verbs = vec![Verb::DaemonRestart, Verb::DaemonStart, Verb::Down, Verb::Plan];
-        verbs.extend([Verb::Test, Verb::Up, Verb::UpDetached]);
-        verbs.extend(
-            Part::SERVICES.iter().flat_map(|&part| [Verb::Restart(part), Verb::Stop(part)]),
+        let mut victims = vec![VictimProcess::Daemon];
+        let mut kinds = vec![
+            CliCommand::DaemonRestart,
+            CliCommand::DaemonStart,
+            CliCommand::Down,
+            CliCommand::Plan,
+        ];
+        kinds.extend([CliCommand::Test, CliCommand::Up, CliCommand::UpDetached]);
+        kinds.extend(
+            AppComponent::SERVICES.iter().flat_map(|&component| {
+                [CliCommand::Restart(component), CliCommand::Stop(component)]
+            }),
         );
-        for project in Project::ALL {
-            for part in Part::OF_APP {
-                all.extend([Self::Break, Self::Edit, Self::Fail].map(|step| step(project, part)));
-                victims.push(Victim::Shim(project, part));
+        for project in ProjectId::ALL {
+            for component in AppComponent::DEPLOYED {
+                all.extend(
+                    [Self::Break, Self::Edit, Self::Fail].map(|step| step(project, component)),
+                );
+                victims.push(VictimProcess::Shim(project, component));
             }
-            all.extend(Part::ALL.map(|part| Self::Await(project, part)));
+            all.extend(AppComponent::ALL.map(|component| Self::Await(project, component)));
             for terminal in TERMINALS {
-                all.extend(verbs.iter().map(|&verb| Self::Type(terminal, project, verb)));
+                all.extend(kinds.iter().map(|&kind| Self::Run(terminal, project, kind)));
             }
         }
-        for how in [Interrupt::CtrlC, Interrupt::HangUp, Interrupt::Term] {
-            all.extend(TERMINALS.map(|terminal| Self::Interrupt(terminal, how)));
+        for interrupt in [InterruptKind::CtrlC, InterruptKind::HangUp, InterruptKind::Term] {
+            all.extend(TERMINALS.map(|terminal| Self::Interrupt(terminal, interrupt)));
         }
         all.extend(victims.iter().flat_map(|&victim| [Self::Kill(victim), Self::Pause(victim)]));
         all
@@ -123,19 +132,19 @@ impl Step {
 }
 
 /// Reads a step from each line that is neither empty nor a comment.
-pub(super) fn parse(text: &str) -> anyhow::Result<Vec<Step>> {
+pub(super) fn parse(text: &str) -> anyhow::Result<Vec<AppStep>> {
     let lines = (1..).zip(text.lines().map(str::trim));
     lines
         .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
-        .map(|(number, line)| line.parse::<Step>().with_context(|| format!("line {number}")))
+        .map(|(number, line)| line.parse::<AppStep>().with_context(|| format!("line {number}")))
         .collect()
 }
 
-pub(super) fn print(steps: &[Step]) -> String {
+pub(super) fn to_text(steps: &[AppStep]) -> String {
     steps.iter().map(|step| format!("{step}\n")).collect()
 }
 
-impl FromStr for Step {
+impl FromStr for AppStep {
     type Err = anyhow::Error;
 
     fn from_str(line: &str) -> anyhow::Result<Self> {
@@ -147,47 +156,47 @@ impl FromStr for Step {
     }
 }
 
-impl fmt::Display for Step {
+impl fmt::Display for AppStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Await(project, part) => write!(f, "await {project}/{part}"),
-            Self::Break(project, part) => write!(f, "break {project}/{part}"),
-            Self::Edit(project, part) => write!(f, "edit {project}/{part}"),
-            Self::Fail(project, part) => write!(f, "fail {project}/{part}"),
-            Self::Interrupt(terminal, Interrupt::CtrlC) => write!(f, "{terminal}: ctrl-c"),
-            Self::Interrupt(terminal, Interrupt::HangUp) => write!(f, "{terminal}: hang up"),
-            Self::Interrupt(terminal, Interrupt::Term) => write!(f, "{terminal}: term"),
+            Self::Await(project, component) => write!(f, "await {project}/{component}"),
+            Self::Break(project, component) => write!(f, "break {project}/{component}"),
+            Self::Edit(project, component) => write!(f, "edit {project}/{component}"),
+            Self::Fail(project, component) => write!(f, "fail {project}/{component}"),
+            Self::Interrupt(terminal, InterruptKind::CtrlC) => write!(f, "{terminal}: ctrl-c"),
+            Self::Interrupt(terminal, InterruptKind::HangUp) => write!(f, "{terminal}: hang up"),
+            Self::Interrupt(terminal, InterruptKind::Term) => write!(f, "{terminal}: term"),
             Self::Kill(victim) => write!(f, "kill {victim}"),
             Self::Pause(victim) => write!(f, "pause {victim}"),
             Self::Reboot => f.write_str("reboot"),
             Self::Settle => f.write_str("settle"),
-            Self::Type(terminal, project, verb) => write!(f, "{terminal}: {project}$ {verb}"),
+            Self::Run(terminal, project, kind) => write!(f, "{terminal}: {project}$ {kind}"),
             Self::Wait(ms) => write!(f, "wait {ms} ms"),
         }
     }
 }
 
-impl fmt::Display for Project {
+impl fmt::Display for ProjectId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&format!("{self:?}").to_lowercase())
     }
 }
 
-impl fmt::Display for Part {
+impl fmt::Display for AppComponent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&format!("{self:?}").to_lowercase())
     }
 }
 
-impl fmt::Display for Verb {
+impl fmt::Display for CliCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::DaemonRestart => f.write_str("daemon restart"),
             Self::DaemonStart => f.write_str("daemon start"),
             Self::Down => f.write_str("down"),
             Self::Plan => f.write_str("up --plan"),
-            Self::Restart(part) => write!(f, "restart {part}"),
-            Self::Stop(part) => write!(f, "stop {part}"),
+            Self::Restart(component) => write!(f, "restart {component}"),
+            Self::Stop(component) => write!(f, "stop {component}"),
             Self::Test => f.write_str("test"),
             Self::Up => f.write_str("up"),
             Self::UpDetached => f.write_str("up -d"),
@@ -195,11 +204,11 @@ impl fmt::Display for Verb {
     }
 }
 
-impl fmt::Display for Victim {
+impl fmt::Display for VictimProcess {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Daemon => f.write_str("daemon"),
-            Self::Shim(project, part) => write!(f, "shim {project}/{part}"),
+            Self::Shim(project, component) => write!(f, "shim {project}/{component}"),
         }
     }
 }
@@ -207,17 +216,17 @@ impl fmt::Display for Victim {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::apps::choice::steps;
+    use crate::apps::generator::steps;
 
     #[test]
-    fn the_steps_of_any_seed_are_read_as_they_were_printed() {
+    fn steps_round_trip() {
         for seed in 0..50 {
-            assert_eq!(parse(&print(&steps(seed))).unwrap(), steps(seed));
+            assert_eq!(parse(&to_text(&steps(seed))).unwrap(), steps(seed));
         }
     }
 
     #[test]
-    fn an_unknown_step_is_named_with_its_line() {
+    fn reports_line_of_invalid_step() {
         let error = parse("# a comment\nsettle\n4: alpha$ up\n").unwrap_err();
         assert!(format!("{error:#}").starts_with("line 3: `4: alpha$ up` is no step"), "{error:#}");
     }

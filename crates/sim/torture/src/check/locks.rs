@@ -2,40 +2,40 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::Held;
-use crate::truth::Truth;
+use crate::committed_log::CommittedLog;
+use crate::history::LockRecord;
 
-pub(crate) fn check(held: &[Held], truth: &Truth) -> Vec<String> {
-    let mut locks: BTreeMap<&str, Vec<&Held>> = BTreeMap::new();
+pub(crate) fn check(held: &[LockRecord], log: &CommittedLog) -> Vec<String> {
+    let mut locks: BTreeMap<&str, Vec<&LockRecord>> = BTreeMap::new();
     held.iter().for_each(|held| locks.entry(&held.lock).or_default().push(held));
     locks
         .into_values()
-        .flat_map(|held| [held_by_two(held.clone()), fenced(&held, truth)])
+        .flat_map(|held| [check_exclusion(held.clone()), check_fencing(&held, log)])
         .flatten()
         .collect()
 }
 
-fn held_by_two(mut held: Vec<&Held>) -> Option<String> {
+fn check_exclusion(mut held: Vec<&LockRecord>) -> Option<String> {
     // Some hear of it only when their lease may have ended.
     held.retain(|held| held.from < held.until);
     held.sort_unstable_by_key(|held| held.from);
     let pair = held
         .windows(2)
         .find(|pair| pair[0].until > pair[1].from || pair[0].token >= pair[1].token)?;
-    let tell = |held: &Held| {
+    let describe = |held: &LockRecord| {
         format!("{} from {} to {} µs with token {}", held.client, held.from, held.until, held.token)
     };
-    Some(format!("{} was held by {} and by {}", pair[0].lock, tell(pair[0]), tell(pair[1])))
+    Some(format!("{} was held by {} and by {}", pair[0].lock, describe(pair[0]), describe(pair[1])))
 }
 
 /// In the order of revisions, nobody writes after someone with a higher token did.
-fn fenced(held: &[&Held], truth: &Truth) -> Option<String> {
+fn check_fencing(held: &[&LockRecord], log: &CommittedLog) -> Option<String> {
     let writes =
         held.iter().flat_map(|held| held.guarded.iter().map(move |serial| (*serial, held)));
-    let mut done: Vec<_> =
-        writes.filter_map(|(serial, held)| Some((truth.revision_of(serial)?, held))).collect();
-    done.sort_unstable_by_key(|(revision, _)| *revision);
-    let pair = done.windows(2).find(|pair| pair[0].1.token > pair[1].1.token)?;
+    let mut applied: Vec<_> =
+        writes.filter_map(|(serial, held)| Some((log.revision_of(serial)?, held))).collect();
+    applied.sort_unstable_by_key(|(revision, _)| *revision);
+    let pair = applied.windows(2).find(|pair| pair[0].1.token > pair[1].1.token)?;
     Some(format!(
         "{}: {} wrote at revision {} with token {}, after {} did with {}",
         pair[1].1.lock,
@@ -50,19 +50,27 @@ fn fenced(held: &[&Held], truth: &Truth) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::truth::tests::event;
+    use crate::committed_log::tests::event;
 
-    fn held(token: u64, from: u64, until: u64, guarded: u64) -> Held {
+    fn lock_record(token: u64, from: u64, until: u64, guarded: u64) -> LockRecord {
         let (client, lock) = (format!("c{token}"), "l".into());
-        Held { client, lock, token, from, until, guarded: vec![guarded] }
+        LockRecord { client, lock, token, from, until, guarded: vec![guarded] }
     }
 
     #[test]
-    fn a_lock_with_two_holders_is_found() {
-        let truth = Truth::new(vec![event("g", 1, 11), event("g", 2, 12)]).unwrap();
-        let complaints = |held: [Held; 2]| check(&held, &truth).len();
-        assert_eq!(complaints([held(5, 0, 10, 1), held(6, 10, 20, 2)]), 0);
-        assert_eq!(complaints([held(5, 0, 11, 1), held(6, 10, 20, 2)]), 1, "both hold it");
-        assert_eq!(complaints([held(5, 0, 10, 2), held(6, 10, 20, 1)]), 1, "the first wrote last");
+    fn detects_overlap_and_stale_token() {
+        let log = CommittedLog::new(vec![event("g", 1, 11), event("g", 2, 12)]).unwrap();
+        let violation_count = |held: [LockRecord; 2]| check(&held, &log).len();
+        assert_eq!(violation_count([lock_record(5, 0, 10, 1), lock_record(6, 10, 20, 2)]), 0);
+        assert_eq!(
+            violation_count([lock_record(5, 0, 11, 1), lock_record(6, 10, 20, 2)]),
+            1,
+            "both hold it"
+        );
+        assert_eq!(
+            violation_count([lock_record(5, 0, 10, 2), lock_record(6, 10, 20, 1)]),
+            1,
+            "the first wrote last"
+        );
     }
 }

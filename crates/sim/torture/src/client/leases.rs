@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use synod_base::Xoshiro256;
 
-use crate::client::Client;
-use crate::client::load::Round;
-use crate::history::{Leased, Micros};
+use crate::client::LoadClient;
+use crate::client::load::RoundContext;
+use crate::history::{LeaseRecord, Micros};
 
 /// Short, so that many end within a round. Members grant two seconds at least.
 const TTL_MIN_S: u64 = 2;
@@ -14,16 +14,16 @@ const TTL_MIN_S: u64 = 2;
 /// Holds one lease after the other until the round is over.
 pub(crate) async fn run(
     name: String,
-    mut client: Client,
-    mut dice: Xoshiro256,
-    round: Round,
-) -> Vec<Leased> {
+    mut client: LoadClient,
+    mut rng: Xoshiro256,
+    round: RoundContext,
+) -> Vec<LeaseRecord> {
     let mut all = Vec::new();
     while !round.is_over() {
         // A key of its own even if the last attempt came to nothing: it may have been written.
-        let key = format!("{}{name}/{}", round.lease_keys(), round.serial());
-        match hold(&name, &mut client, &mut dice, &round, key).await {
-            Some(leased) => all.push(leased),
+        let key = format!("{}{name}/{}", round.lease_prefix(), round.serial());
+        match hold(&name, &mut client, &mut rng, &round, key).await {
+            Some(record) => all.push(record),
             None => tokio::time::sleep(Duration::from_millis(100)).await,
         }
     }
@@ -32,29 +32,29 @@ pub(crate) async fn run(
 
 async fn hold(
     name: &str,
-    client: &mut Client,
-    dice: &mut Xoshiro256,
-    round: &Round,
+    client: &mut LoadClient,
+    rng: &mut Xoshiro256,
+    round: &RoundContext,
     key: String,
-) -> Option<Leased> {
-    let ttl = TTL_MIN_S + dice.below(3);
+) -> Option<LeaseRecord> {
+    let ttl = TTL_MIN_S + rng.below(3);
     let granted = round.clock.now();
     let lease = client.grant(Duration::from_secs(ttl)).await?;
     client.attach(&key, round.serial(), lease).await?;
     let ttl: Micros = ttl * 1_000_000;
-    let mut leased =
-        Leased { client: name.into(), key, ttl, renewed: vec![granted], revoked: None };
-    for _ in 0..dice.below(6) {
+    let mut record =
+        LeaseRecord { client: name.into(), key, ttl, renewed: vec![granted], revoked: None };
+    for _ in 0..rng.below(6) {
         // At times too late.
-        tokio::time::sleep(Duration::from_micros(ttl / 4 + dice.below(ttl))).await;
+        tokio::time::sleep(Duration::from_micros(ttl / 4 + rng.below(ttl))).await;
         let sent = round.clock.now();
         if client.renew(lease).await {
-            leased.renewed.push(sent);
+            record.renewed.push(sent);
         }
     }
-    if dice.below(3) == 0 {
-        leased.revoked = Some(round.clock.now());
+    if rng.below(3) == 0 {
+        record.revoked = Some(round.clock.now());
         client.revoke(lease).await;
     }
-    Some(leased)
+    Some(record)
 }

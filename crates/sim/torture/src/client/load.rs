@@ -8,53 +8,56 @@ use anyhow::{Context, bail};
 use synod_base::Xoshiro256;
 use tokio::task::JoinSet;
 
-use crate::client::native::Signers;
-use crate::client::watcher::{self, Manners};
-use crate::client::{Client, etcd, leases, locks, native, worker};
-use crate::history::{Call, Clock, Held, History, Leased, Op, Outcome, Serial, Watched};
+use crate::client::native::PbftClients;
+use crate::client::watcher::{self, WatcherBehavior};
+use crate::client::{LoadClient, etcd, leases, locks, native, worker};
+use crate::history::{
+    ClientHistory, KvCall, KvOutcome, LeaseRecord, LockRecord, OpRecord, RunClock, Serial,
+    WatchRecord,
+};
 
 /// Workers of each kind: the clients' whole load stays below half a core.
 const WORKERS: usize = 5;
 /// What the watchers may take for what is left when everybody else has gone.
-const CATCH_UP_MAX: Duration = Duration::from_secs(30);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What all clients of a round share. Clones are the same round.
 #[derive(Clone, Debug)]
-pub(crate) struct Round {
-    pub(crate) clock: Clock,
+pub(crate) struct RoundContext {
+    pub(crate) clock: RunClock,
     /// Keys of a round begin with its number, so that calls of the last one can't disturb it.
     pub(crate) number: usize,
-    serials: Arc<AtomicU64>,
+    next_serial: Arc<AtomicU64>,
     is_over: Arc<AtomicBool>,
     /// The last revision that watchers must see; zero until it is known.
-    last: Arc<AtomicU64>,
+    last_revision: Arc<AtomicU64>,
     /// Whether watchers are to go home with what they have.
-    is_given_up: Arc<AtomicBool>,
+    is_timed_out: Arc<AtomicBool>,
 }
 
-impl Round {
-    pub(crate) fn new(clock: Clock, number: usize, serials: &Arc<AtomicU64>) -> Self {
-        let serials = Arc::clone(serials);
-        let (is_over, last, is_given_up) = Default::default();
-        Self { clock, number, serials, is_over, last, is_given_up }
+impl RoundContext {
+    pub(crate) fn new(clock: RunClock, number: usize, next_serial: &Arc<AtomicU64>) -> Self {
+        let next_serial = Arc::clone(next_serial);
+        let (is_over, last_revision, is_timed_out) = Default::default();
+        Self { clock, number, next_serial, is_over, last_revision, is_timed_out }
     }
 
     /// What the keys of workers begin with.
-    pub(crate) fn keys(&self) -> String {
+    pub(crate) fn key_prefix(&self) -> String {
         format!("r{}/k/", self.number)
     }
 
-    pub(crate) fn lease_keys(&self) -> String {
+    pub(crate) fn lease_prefix(&self) -> String {
         format!("r{}/lease/", self.number)
     }
 
-    pub(crate) fn lock_keys(&self) -> String {
+    pub(crate) fn lock_prefix(&self) -> String {
         format!("r{}/lock/", self.number)
     }
 
     /// A number that no other write has.
     pub(crate) fn serial(&self) -> Serial {
-        self.serials.fetch_add(1, Ordering::Relaxed)
+        self.next_serial.fetch_add(1, Ordering::Relaxed)
     }
 
     pub(crate) fn is_over(&self) -> bool {
@@ -62,132 +65,138 @@ impl Round {
     }
 
     /// Whether a watcher has come to the round's end, or never will.
-    pub(crate) fn has_all(&self, watched: &Watched) -> bool {
-        let last = self.last.load(Ordering::Relaxed);
-        let is_last = last > 0 && watched.arrivals.last().is_some_and(|(_, came)| *came >= last);
-        is_last || self.is_given_up.load(Ordering::Relaxed)
+    pub(crate) fn is_watch_done(&self, record: &WatchRecord) -> bool {
+        let last = self.last_revision.load(Ordering::Relaxed);
+        let is_last =
+            last > 0 && record.arrivals.last().is_some_and(|(_, revision)| *revision >= last);
+        is_last || self.is_timed_out.load(Ordering::Relaxed)
     }
 }
 
 /// What a client brings home.
-enum Brought {
-    Held(Vec<Held>, Vec<Op>),
-    Leased(Vec<Leased>),
-    Ops(Vec<Op>),
-    Watched(Watched),
+enum ClientOutput {
+    Locks(Vec<LockRecord>, Vec<OpRecord>),
+    Leases(Vec<LeaseRecord>),
+    Ops(Vec<OpRecord>),
+    Watch(WatchRecord),
 }
 
 /// Clients that are at work.
-pub(crate) struct Load {
-    round: Round,
+pub(crate) struct LoadGenerator {
+    round: RoundContext,
     members: Vec<(String, String)>,
     /// `None` under Raft.
-    signers: Option<Signers>,
-    active: JoinSet<Brought>,
-    watchers: JoinSet<Brought>,
+    pbft: Option<PbftClients>,
+    workers: JoinSet<ClientOutput>,
+    watchers: JoinSet<ClientOutput>,
 }
 
-impl Load {
+impl LoadGenerator {
     /// Starts the clients. `members` are the addresses for both protocols, `first` is the first revision
     /// of the round.
     pub(crate) fn start(
         members: &[(String, String)],
-        signers: Option<Signers>,
+        pbft: Option<PbftClients>,
         first: u64,
-        dice: &mut Xoshiro256,
-        round: Round,
+        rng: &mut Xoshiro256,
+        round: RoundContext,
     ) -> Self {
         let mut load = Self {
             round,
             members: members.to_vec(),
-            signers,
-            active: JoinSet::new(),
+            pbft,
+            workers: JoinSet::new(),
             watchers: JoinSet::new(),
         };
         for number in 0..WORKERS {
-            load.start_worker(format!("etcd-{number}"), Some(number), dice);
-            load.start_worker(format!("native-{number}"), None, dice);
+            load.start_worker(format!("etcd-{number}"), Some(number), rng);
+            load.start_worker(format!("native-{number}"), None, rng);
         }
-        load.start_holders(dice);
-        load.start_watchers(first, dice);
+        load.start_lease_and_lock_clients(rng);
+        load.start_watchers(first, rng);
         load
     }
 
     /// The addresses of one protocol, from member `at` on.
-    fn addresses(&self, is_etcd: bool, at: usize) -> Vec<String> {
+    fn addresses(&self, is_etcd: bool, member: usize) -> Vec<String> {
         let pick = |(etcd, native): &(String, String)| if is_etcd { etcd } else { native }.clone();
-        let (before, from) = self.members.split_at(at % self.members.len());
+        let (before, from) = self.members.split_at(member % self.members.len());
         from.iter().chain(before).map(pick).collect()
     }
 
     /// A client of the etcd API at the member `at`, or a native one.
-    fn client(&self, at: Option<usize>) -> impl Future<Output = Client> + use<> {
-        let addresses = self.addresses(at.is_some(), at.unwrap_or(self.active.len()));
-        let signers = self.signers.clone();
+    fn client(&self, member: Option<usize>) -> impl Future<Output = LoadClient> + use<> {
+        let addresses = self.addresses(member.is_some(), member.unwrap_or(self.workers.len()));
+        let pbft = self.pbft.clone();
         async move {
-            match at {
-                Some(_) => Client::Etcd(etcd::Client::new(&addresses, 0)),
-                None => Client::Native(native::Client::connect(&addresses, signers.as_ref()).await),
+            match member {
+                Some(_) => LoadClient::Etcd(etcd::EtcdLoadClient::new(&addresses, 0)),
+                None => LoadClient::Native(
+                    native::NativeLoadClient::connect(&addresses, pbft.as_ref()).await,
+                ),
             }
         }
     }
 
-    fn start_worker(&mut self, name: String, at: Option<usize>, dice: &mut Xoshiro256) {
-        let (client, dice, round) = (self.client(at), dice.fork(1), self.round.clone());
-        let run = async move { Brought::Ops(worker::run(name, client.await, dice, round).await) };
-        self.active.spawn_local(run);
+    fn start_worker(&mut self, name: String, member: Option<usize>, rng: &mut Xoshiro256) {
+        let (client, rng, round) = (self.client(member), rng.fork(1), self.round.clone());
+        let run =
+            async move { ClientOutput::Ops(worker::run(name, client.await, rng, round).await) };
+        self.workers.spawn_local(run);
     }
 
-    fn start_holders(&mut self, dice: &mut Xoshiro256) {
+    fn start_lease_and_lock_clients(&mut self, rng: &mut Xoshiro256) {
         for number in 0..3 {
-            let at = (number > 0).then_some(number);
-            let (client, own, round) = (self.client(at), dice.fork(2), self.round.clone());
+            let member = (number > 0).then_some(number);
+            let (client, client_rng, round) =
+                (self.client(member), rng.fork(2), self.round.clone());
             let name = format!("lease-{number}");
-            self.active.spawn_local(async move {
-                Brought::Leased(leases::run(name, client.await, own, round).await)
+            self.workers.spawn_local(async move {
+                ClientOutput::Leases(leases::run(name, client.await, client_rng, round).await)
             });
         }
         for number in 0..5 {
-            let (lock, at) = if number < 3 { ("etcd", Some(number)) } else { ("native", None) };
-            let (client, own, round) = (self.client(at), dice.fork(3), self.round.clone());
+            let (lock, member) = if number < 3 { ("etcd", Some(number)) } else { ("native", None) };
+            let (client, client_rng, round) =
+                (self.client(member), rng.fork(3), self.round.clone());
             let name = format!("lock-{number}");
-            self.active.spawn_local(async move {
-                let (held, ops) = locks::run(name, lock, client.await, own, round).await;
-                Brought::Held(held, ops)
+            self.workers.spawn_local(async move {
+                let (held, ops) = locks::run(name, lock, client.await, client_rng, round).await;
+                ClientOutput::Locks(held, ops)
             });
         }
     }
 
-    fn start_watchers(&mut self, first: u64, dice: &mut Xoshiro256) {
-        let everything = ("\0".to_owned(), "~".to_owned());
-        let some = (self.round.keys(), format!("{}020", self.round.keys()));
-        let watched = |client: String, range: &(String, String), from| Watched {
+    fn start_watchers(&mut self, first: u64, rng: &mut Xoshiro256) {
+        let all_keys = ("\0".to_owned(), "~".to_owned());
+        let some_keys = (self.round.key_prefix(), format!("{}020", self.round.key_prefix()));
+        let record = |client: String, range: &(String, String), from| WatchRecord {
             client,
             range: range.clone(),
             from,
-            ..Watched::default()
+            ..WatchRecord::default()
         };
         for number in 0..6 {
-            let manners = Manners {
-                pause: Duration::from_millis(if number == 3 { 150 } else { 0 }),
-                is_restless: number >= 4,
+            let behavior = WatcherBehavior {
+                batch_delay: Duration::from_millis(if number == 3 { 150 } else { 0 }),
+                switches_members: number >= 4,
             };
             let (range, from) = match number {
-                1 => (&some, first),
-                2 => (&everything, 0),
-                _ => (&everything, first),
+                1 => (&some_keys, first),
+                2 => (&all_keys, 0),
+                _ => (&all_keys, first),
             };
-            let watched = watched(format!("watcher-{number}"), range, from);
-            let (members, own, round) =
-                (self.addresses(true, number), dice.fork(4), self.round.clone());
-            let run = watcher::run_etcd(watched, members, 0, manners, own, round);
-            self.watchers.spawn_local(async move { Brought::Watched(run.await) });
+            let record = record(format!("watcher-{number}"), range, from);
+            let (members, client_rng, round) =
+                (self.addresses(true, number), rng.fork(4), self.round.clone());
+            let run = watcher::run_etcd(record, members, 0, behavior, client_rng, round);
+            self.watchers.spawn_local(async move { ClientOutput::Watch(run.await) });
         }
-        for (number, range) in [&everything, &some].into_iter().enumerate() {
-            let watched = watched(format!("native-watcher-{number}"), range, first);
+        for (number, range) in [&all_keys, &some_keys].into_iter().enumerate() {
+            let record = record(format!("native-watcher-{number}"), range, first);
             let (members, round) = (self.addresses(false, number), self.round.clone());
-            let run = watcher::run_native(watched, members, self.signers.clone(), round);
-            self.watchers.spawn_local(async move { Brought::Watched(run.await) });
+            let run = watcher::run_native(record, members, self.pbft.clone(), round);
+            self.watchers.spawn_local(async move { ClientOutput::Watch(run.await) });
         }
     }
 
@@ -196,47 +205,47 @@ impl Load {
     ///
     /// # Errors
     /// When nothing can be written.
-    pub(crate) async fn finish(mut self) -> anyhow::Result<(History, u64)> {
-        let mut history = History::default();
+    pub(crate) async fn finish(mut self) -> anyhow::Result<(ClientHistory, u64)> {
+        let mut history = ClientHistory::default();
         self.round.is_over.store(true, Ordering::Relaxed);
-        while let Some(brought) = self.active.join_next().await {
-            history.take(brought.context("a client of ours broke")?);
+        while let Some(output) = self.workers.join_next().await {
+            history.merge(output.context("a client of ours broke")?);
         }
         let last = self.write_last(&mut history).await?;
-        self.round.last.store(last, Ordering::Relaxed);
+        self.round.last_revision.store(last, Ordering::Relaxed);
         let watchers = async {
-            while let Some(brought) = self.watchers.join_next().await {
-                history.take(brought.context("a watcher of ours broke")?);
+            while let Some(output) = self.watchers.join_next().await {
+                history.merge(output.context("a watcher of ours broke")?);
             }
             Ok::<_, anyhow::Error>(())
         };
-        let (is_given_up, round) = (tokio::time::sleep(CATCH_UP_MAX), self.round.clone());
-        let give_up = async {
-            is_given_up.await;
+        let (timeout, round) = (tokio::time::sleep(CATCH_UP_TIMEOUT), self.round.clone());
+        let stop_watchers = async {
+            timeout.await;
             // What they miss is found when their events are checked.
-            round.is_given_up.store(true, Ordering::Relaxed);
+            round.is_timed_out.store(true, Ordering::Relaxed);
             std::future::pending::<()>().await;
         };
         tokio::select! {
-            ended = watchers => ended?,
-            () = give_up => (),
+            result = watchers => result?,
+            () = stop_watchers => (),
         }
         Ok((history, last))
     }
 
-    async fn write_last(&self, history: &mut History) -> anyhow::Result<u64> {
+    async fn write_last(&self, history: &mut ClientHistory) -> anyhow::Result<u64> {
         let mut client = self.client(Some(0)).await;
         for _ in 0..20 {
-            let keys = vec![format!("{}000", self.round.keys())];
-            let call = Call::Put { keys, serial: self.round.serial(), len: 0 };
+            let keys = vec![format!("{}000", self.round.key_prefix())];
+            let call = KvCall::Put { keys, serial: self.round.serial(), len: 0 };
             let sent = self.round.clock.now();
             let outcome = client.call(&call).await;
-            let answered = self.round.clock.now();
+            let completed = self.round.clock.now();
             let written = match &outcome {
-                Outcome::Written { revision, .. } => *revision,
+                KvOutcome::Written { revision, .. } => *revision,
                 _ => None,
             };
-            history.ops.push(Op { client: "last".into(), sent, answered, call, outcome });
+            history.ops.push(OpRecord { client: "last".into(), sent, completed, call, outcome });
             if let Some(revision) = written {
                 return Ok(revision);
             }
@@ -246,16 +255,16 @@ impl Load {
     }
 }
 
-impl History {
-    fn take(&mut self, brought: Brought) {
-        match brought {
-            Brought::Held(held, ops) => {
-                self.held.extend(held);
+impl ClientHistory {
+    fn merge(&mut self, output: ClientOutput) {
+        match output {
+            ClientOutput::Locks(held, ops) => {
+                self.locks.extend(held);
                 self.ops.extend(ops);
             }
-            Brought::Leased(leased) => self.leased.extend(leased),
-            Brought::Ops(ops) => self.ops.extend(ops),
-            Brought::Watched(watched) => self.watched.push(watched),
+            ClientOutput::Leases(record) => self.leases.extend(record),
+            ClientOutput::Ops(ops) => self.ops.extend(ops),
+            ClientOutput::Watch(record) => self.watches.push(record),
         }
     }
 }

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use synod_base::Xoshiro256;
 
-use crate::client::Client;
-use crate::client::load::Round;
-use crate::history::{Call, Held, Micros, Op, Outcome};
+use crate::client::LoadClient;
+use crate::client::load::RoundContext;
+use crate::history::{KvCall, KvOutcome, LockRecord, Micros, OpRecord};
 
 const TTL: Duration = Duration::from_secs(4);
 
@@ -18,15 +18,15 @@ const TTL: Duration = Duration::from_secs(4);
 pub(crate) async fn run(
     client_name: String,
     name: &'static str,
-    mut client: Client,
-    mut dice: Xoshiro256,
-    round: Round,
-) -> (Vec<Held>, Vec<Op>) {
+    mut client: LoadClient,
+    mut rng: Xoshiro256,
+    round: RoundContext,
+) -> (Vec<LockRecord>, Vec<OpRecord>) {
     let (mut all, mut ops) = (Vec::new(), Vec::new());
     while !round.is_over() {
-        let held = hold(&client_name, name, &mut client, &mut dice, &round, &mut ops).await;
+        let held = hold(&client_name, name, &mut client, &mut rng, &round, &mut ops).await;
         all.extend(held);
-        tokio::time::sleep(Duration::from_millis(50 + dice.below(150))).await;
+        tokio::time::sleep(Duration::from_millis(50 + rng.below(150))).await;
     }
     (all, ops)
 }
@@ -34,12 +34,12 @@ pub(crate) async fn run(
 async fn hold(
     client_name: &str,
     name: &str,
-    client: &mut Client,
-    dice: &mut Xoshiro256,
-    round: &Round,
-    ops: &mut Vec<Op>,
-) -> Option<Held> {
-    let lock = format!("{}{name}", round.lock_keys());
+    client: &mut LoadClient,
+    rng: &mut Xoshiro256,
+    round: &RoundContext,
+    ops: &mut Vec<OpRecord>,
+) -> Option<LockRecord> {
+    let lock = format!("{}{name}", round.lock_prefix());
     let granted = round.clock.now();
     let lease = client.grant(TTL).await?;
     let Some((key, token)) = client.lock(&lock, round.serial(), lease).await else {
@@ -49,27 +49,27 @@ async fn hold(
     let from = round.clock.now();
     let until = granted + TTL.as_micros() as Micros;
     let mut guarded = Vec::new();
-    for _ in 0..1 + dice.below(3) {
-        let is_late = dice.below(20) == 0;
-        let pause = if is_late { TTL } else { Duration::from_millis(dice.below(100)) };
-        tokio::time::sleep(pause).await;
+    for _ in 0..1 + rng.below(3) {
+        let is_late = rng.below(20) == 0;
+        let delay = if is_late { TTL } else { Duration::from_millis(rng.below(100)) };
+        tokio::time::sleep(delay).await;
         let serial = round.serial();
-        let call = Call::Guarded {
+        let call = KvCall::Guarded {
             lock: key.clone(),
             token,
-            key: format!("{}guarded-by-{name}", round.keys()),
+            key: format!("{}guarded-by-{name}", round.key_prefix()),
             serial,
         };
         let sent = round.clock.now();
         let outcome = client.call(&call).await;
-        let answered = round.clock.now();
-        if !matches!(outcome, Outcome::Refused(_)) {
+        let completed = round.clock.now();
+        if !matches!(outcome, KvOutcome::Refused(_)) {
             guarded.push(serial);
         }
-        ops.push(Op { client: client_name.into(), sent, answered, call, outcome });
+        ops.push(OpRecord { client: client_name.into(), sent, completed, call, outcome });
     }
     let until = until.min(round.clock.now());
     client.unlock(&key, token).await;
     client.revoke(lease).await;
-    Some(Held { client: client_name.into(), lock, token, from, until, guarded })
+    Some(LockRecord { client: client_name.into(), lock, token, from, until, guarded })
 }

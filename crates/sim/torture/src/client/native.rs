@@ -15,33 +15,35 @@ use synod_store::{
     TxnResponse,
 };
 
-use crate::client::{serial, value};
-use crate::history::{Call, Outcome, Version};
-use crate::parties::Parties;
+use crate::client::{decode_serial, encode_value};
+use crate::history::{KeyVersion, KvCall, KvOutcome};
+use crate::pbft_setup::PbftSetup;
 
 /// How long a call waits while no member can be reached.
-const PATIENCE: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The keyspace that the etcd API shows, so that both kinds of clients meet.
 const KEYSPACE: &str = "etcd";
 
 /// A connection, and the keyspace it works on.
-pub(crate) struct Client {
+pub(crate) struct NativeLoadClient {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) keyspace: KeyspaceId,
 }
 
 /// The verifying clients of a round. Clones are the same.
 #[derive(Clone)]
-pub(crate) struct Signers {
+pub(crate) struct PbftClients {
     options: synod_pbft_client::PbftClientOptions,
     clients: Rc<RefCell<Vec<PbftClient>>>,
 }
 
-impl Signers {
-    pub(crate) fn new(parties: &Parties) -> Self {
-        let options =
-            synod_pbft_client::PbftClientOptions { timeout: PATIENCE, ..parties.client() };
+impl PbftClients {
+    pub(crate) fn new(setup: &PbftSetup) -> Self {
+        let options = synod_pbft_client::PbftClientOptions {
+            timeout: CONNECT_TIMEOUT,
+            ..setup.client_options()
+        };
         Self { options, clients: Rc::default() }
     }
 
@@ -59,13 +61,13 @@ impl Signers {
     }
 }
 
-impl Client {
+impl NativeLoadClient {
     /// Connects, as often as it takes.
-    pub(crate) async fn connect(members: &[String], signers: Option<&Signers>) -> Self {
+    pub(crate) async fn connect(members: &[String], pbft: Option<&PbftClients>) -> Self {
         loop {
-            let options = RemoteOptions { timeout: PATIENCE, ..RemoteOptions::new(members) };
-            let store = match signers {
-                Some(signers) => signers.connect().await,
+            let options = RemoteOptions { timeout: CONNECT_TIMEOUT, ..RemoteOptions::new(members) };
+            let store = match pbft {
+                Some(pbft) => pbft.connect().await,
                 None => {
                     RemoteStore::connect(options).await.map(|it| Arc::new(it) as Arc<dyn Store>)
                 }
@@ -80,47 +82,47 @@ impl Client {
         }
     }
 
-    pub(crate) async fn call(&self, call: &Call) -> Outcome {
-        self.ask(call).await.unwrap_or_else(|error| outcome(&error))
+    pub(crate) async fn call(&self, call: &KvCall) -> KvOutcome {
+        self.try_call(call).await.unwrap_or_else(|error| error_outcome(&error))
     }
 
-    async fn ask(&self, call: &Call) -> Result<Outcome, Error> {
+    async fn try_call(&self, call: &KvCall) -> Result<KvOutcome, Error> {
         let keyspace = self.keyspace;
         match call {
-            Call::Get { key, may_be_stale } => {
+            KvCall::Get { key, may_be_stale } => {
                 let consistency = match may_be_stale {
                     true => Consistency::Serializable,
                     false => Consistency::Linearizable,
                 };
-                Ok(seen(&self.store.range(self.get(key), consistency).await?))
+                Ok(read_outcome(&self.store.range(self.get(key), consistency).await?))
             }
-            Call::GetAll { prefix } => {
+            KvCall::GetAll { prefix } => {
                 let all = RangeRequest::new(keyspace, KeyRange::prefix(prefix.as_str()));
-                Ok(seen(&self.store.range(all, Consistency::Linearizable).await?))
+                Ok(read_outcome(&self.store.range(all, Consistency::Linearizable).await?))
             }
-            Call::Delete { key } => {
+            KvCall::Delete { key } => {
                 let delete = DeleteRange::new(keyspace, KeyRange::key(key.as_str()));
-                let done = self.store.txn(Txn::new(vec![Op::Delete(delete)])).await?;
-                let is_done = !done.changed.is_empty();
-                Ok(written(&done, is_done))
+                let response = self.store.txn(Txn::new(vec![Op::Delete(delete)])).await?;
+                let is_applied = !response.changed.is_empty();
+                Ok(write_outcome(&response, is_applied))
             }
-            Call::Put { keys, serial, len } => {
-                let puts = keys.iter().map(|key| self.put(key, &value(*serial, *len)));
-                Ok(written(&self.store.txn(Txn::new(puts.collect())).await?, true))
+            KvCall::Put { keys, serial, len } => {
+                let puts = keys.iter().map(|key| self.put(key, &encode_value(*serial, *len)));
+                Ok(write_outcome(&self.store.txn(Txn::new(puts.collect())).await?, true))
             }
-            Call::Swap { key, expected, serial } => {
+            KvCall::Swap { key, expected, serial } => {
                 let check = KeyCheck::ModRevision(CompareOp::Equal, Revision::new(*expected));
-                let mut txn = Txn::new(vec![self.put(key, &value(*serial, 0))]);
+                let mut txn = Txn::new(vec![self.put(key, &encode_value(*serial, 0))]);
                 txn = txn.when(self.compare(key, check));
                 txn.otherwise = vec![Op::Range(self.get(key))];
-                let done = self.store.txn(txn).await?;
-                Ok(written(&done, done.succeeded))
+                let response = self.store.txn(txn).await?;
+                Ok(write_outcome(&response, response.succeeded))
             }
-            Call::Guarded { lock, token, key, serial } => {
+            KvCall::Guarded { lock, token, key, serial } => {
                 let check = KeyCheck::CreateRevision(CompareOp::Equal, Revision::new(*token));
-                let txn = Txn::new(vec![self.put(key, &value(*serial, 0))]);
-                let done = self.store.txn(txn.when(self.compare(lock, check))).await?;
-                Ok(written(&done, done.succeeded))
+                let txn = Txn::new(vec![self.put(key, &encode_value(*serial, 0))]);
+                let response = self.store.txn(txn.when(self.compare(lock, check))).await?;
+                Ok(write_outcome(&response, response.succeeded))
             }
         }
     }
@@ -138,30 +140,30 @@ impl Client {
     }
 }
 
-fn seen(answer: &RangeResponse) -> Outcome {
-    let found = answer.kvs.iter().map(|kv| version(kv)).collect();
-    Outcome::Seen { revision: answer.revision.get(), found }
+fn read_outcome(response: &RangeResponse) -> KvOutcome {
+    let found = response.kvs.iter().map(|kv| key_version(kv)).collect();
+    KvOutcome::Read { revision: response.revision.get(), found }
 }
 
-fn written(done: &TxnResponse, is_done: bool) -> Outcome {
-    let mut revision = done.changed.first().map(|(_, revision)| revision.get());
+fn write_outcome(response: &TxnResponse, is_applied: bool) -> KvOutcome {
+    let mut revision = response.changed.first().map(|(_, revision)| revision.get());
     let mut found = Vec::new();
-    if let Some(OpResponse::Range(range)) = done.responses.first() {
+    if let Some(OpResponse::Range(range)) = response.responses.first() {
         revision = Some(range.revision.get());
-        found = range.kvs.iter().map(|kv| version(kv)).collect();
+        found = range.kvs.iter().map(|kv| key_version(kv)).collect();
     }
-    Outcome::Written { revision, is_done, found }
+    KvOutcome::Written { revision, is_applied, found }
 }
 
 /// The new version that an event brings.
-pub(crate) fn of_event(event: &Arc<Event>) -> Version {
-    version(&event.kv)
+pub(crate) fn event_version(event: &Arc<Event>) -> KeyVersion {
+    key_version(&event.kv)
 }
 
-fn version(kv: &KeyValue) -> Version {
-    Version {
+fn key_version(kv: &KeyValue) -> KeyVersion {
+    KeyVersion {
         key: String::from_utf8_lossy(&kv.key).into_owned(),
-        serial: (!kv.is_tombstone()).then(|| serial(&kv.value)),
+        serial: (!kv.is_tombstone()).then(|| decode_serial(&kv.value)),
         created: kv.create_revision.get(),
         modified: kv.mod_revision.get(),
         version: kv.version,
@@ -169,9 +171,9 @@ fn version(kv: &KeyValue) -> Version {
 }
 
 /// Only one error leaves open what happened; the port promises that nothing did otherwise.
-fn outcome(error: &Error) -> Outcome {
+fn error_outcome(error: &Error) -> KvOutcome {
     match error {
-        Error::Unknown { .. } => Outcome::Unknown(error.to_string()),
-        _ => Outcome::Refused(error.to_string()),
+        Error::Unknown { .. } => KvOutcome::Unknown(error.to_string()),
+        _ => KvOutcome::Refused(error.to_string()),
     }
 }

@@ -12,29 +12,29 @@ use tokio::sync::oneshot;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
-const PROGRESS_EVERY: Duration = Duration::from_millis(700);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(700);
 
 /// A watcher's stream. Dropping it leaves.
-pub(crate) struct WatchStream {
+pub(crate) struct EtcdWatchStream {
     responses: Streaming<WatchResponse>,
     /// Ends the requests with the stream: as long as one side of it is in use, it is not closed.
-    _leaving: oneshot::Sender<()>,
+    _close_tx: oneshot::Sender<()>,
 }
 
-impl WatchStream {
+impl EtcdWatchStream {
     /// Asks a member for a watcher.
     pub(crate) async fn open(create: WatchCreateRequest, member: Channel) -> Result<Self, Status> {
         let request = |union| WatchRequest { request_union: Some(union) };
         let create = request(RequestUnion::CreateRequest(create));
-        let ask = move |()| async move {
-            tokio::time::sleep(PROGRESS_EVERY).await;
-            let ask = RequestUnion::ProgressRequest(WatchProgressRequest {});
-            Some((WatchRequest { request_union: Some(ask) }, ()))
+        let progress = move |()| async move {
+            tokio::time::sleep(PROGRESS_INTERVAL).await;
+            let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});
+            Some((WatchRequest { request_union: Some(progress) }, ()))
         };
-        let (leaving, left) = oneshot::channel::<()>();
-        let requests = stream::iter([create]).chain(stream::unfold((), ask).boxed());
-        let answer = WatchClient::new(member).watch(requests.take_until(left)).await?;
-        Ok(Self { responses: answer.into_inner(), _leaving: leaving })
+        let (close_tx, close_rx) = oneshot::channel::<()>();
+        let requests = stream::iter([create]).chain(stream::unfold((), progress).boxed());
+        let response = WatchClient::new(member).watch(requests.take_until(close_rx)).await?;
+        Ok(Self { responses: response.into_inner(), _close_tx: close_tx })
     }
 
     /// The next response; `None` when there will be no more.

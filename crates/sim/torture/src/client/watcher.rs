@@ -9,76 +9,84 @@ use synod_etcd_proto::mvccpb::Event;
 use synod_store::{KeyRange, Revision};
 
 use crate::client::etcd::{self, connect, revision};
-use crate::client::load::Round;
-use crate::client::native::{self, Signers};
-use crate::client::watch_stream::WatchStream;
-use crate::history::{Version, Watched};
+use crate::client::load::RoundContext;
+use crate::client::native::{self, PbftClients};
+use crate::client::watch_stream::EtcdWatchStream;
+use crate::history::{KeyVersion, WatchRecord};
 
 /// A stream that says nothing for so long is given up. Something is written all the time.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How a watcher behaves.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Manners {
+pub(crate) struct WatcherBehavior {
     /// The pause after each batch, while there is load.
-    pub(crate) pause: Duration,
+    pub(crate) batch_delay: Duration,
     /// Whether it now and then leaves, to come back elsewhere.
-    pub(crate) is_restless: bool,
+    pub(crate) switches_members: bool,
 }
 
 /// Watches over the etcd API until the round's last revision has come.
 pub(crate) async fn run_etcd(
-    mut watched: Watched,
+    mut record: WatchRecord,
     members: Vec<String>,
-    mut at: usize,
-    manners: Manners,
-    mut dice: Xoshiro256,
-    round: Round,
-) -> Watched {
-    while !round.has_all(&watched) {
-        at += 1;
+    mut index: usize,
+    behavior: WatcherBehavior,
+    mut rng: Xoshiro256,
+    round: RoundContext,
+) -> WatchRecord {
+    while !round.is_watch_done(&record) {
+        index += 1;
         let Ok(Ok(mut stream)) = tokio::time::timeout(
-            SILENCE_MAX,
-            WatchStream::open(create(&watched), connect(&members[at % members.len()])),
+            IDLE_TIMEOUT,
+            EtcdWatchStream::open(
+                create_request(&record),
+                connect(&members[index % members.len()]),
+            ),
         )
         .await
         else {
             tokio::time::sleep(Duration::from_millis(50)).await;
             continue;
         };
-        let stay = match manners.is_restless {
-            true => Duration::from_millis(200 + dice.below(5_000)),
+        let lifetime = match behavior.switches_members {
+            true => Duration::from_millis(200 + rng.below(5_000)),
             false => Duration::MAX,
         };
         // What came is kept; what was on its way comes again, elsewhere.
-        let _ =
-            tokio::time::timeout(stay, follow(&mut stream, &mut watched, manners, &round)).await;
-        watched.resumed += 1;
+        let _ = tokio::time::timeout(lifetime, follow(&mut stream, &mut record, behavior, &round))
+            .await;
+        record.resumed += 1;
     }
-    watched
+    record
 }
 
 /// Asks for what is missing.
-fn create(watched: &Watched) -> WatchCreateRequest {
+fn create_request(record: &WatchRecord) -> WatchCreateRequest {
     WatchCreateRequest {
-        key: watched.range.0.clone().into(),
-        range_end: watched.range.1.clone().into(),
-        start_revision: next(watched).cast_signed(),
+        key: record.range.0.clone().into(),
+        range_end: record.range.1.clone().into(),
+        start_revision: next_revision(record).cast_signed(),
         ..WatchCreateRequest::default()
     }
 }
 
 /// The first revision that is missing.
-fn next(watched: &Watched) -> u64 {
-    let came = watched.arrivals.last().map_or(0, |(_, revision)| revision + 1);
-    let told = watched.bookmarks.last().map_or(0, |(revision, _)| revision + 1);
-    watched.from.max(came).max(told)
+fn next_revision(record: &WatchRecord) -> u64 {
+    let after_events = record.arrivals.last().map_or(0, |(_, revision)| revision + 1);
+    let after_bookmarks = record.bookmarks.last().map_or(0, |(revision, _)| revision + 1);
+    record.from.max(after_events).max(after_bookmarks)
 }
 
 /// Takes what comes until the stream ends, falls silent or has brought everything.
-async fn follow(stream: &mut WatchStream, watched: &mut Watched, manners: Manners, round: &Round) {
-    while !round.has_all(watched) {
-        let Ok(Ok(Some(response))) = tokio::time::timeout(SILENCE_MAX, stream.message()).await
+async fn follow(
+    stream: &mut EtcdWatchStream,
+    record: &mut WatchRecord,
+    behavior: WatcherBehavior,
+    round: &RoundContext,
+) {
+    while !round.is_watch_done(record) {
+        let Ok(Ok(Some(response))) = tokio::time::timeout(IDLE_TIMEOUT, stream.message()).await
         else {
             return;
         };
@@ -88,67 +96,76 @@ async fn follow(stream: &mut WatchStream, watched: &mut Watched, manners: Manner
         if response.events.is_empty() {
             let reached = revision(response.header.as_ref());
             match response.created {
-                true if watched.from == 0 => watched.from = reached + 1,
+                true if record.from == 0 => record.from = reached + 1,
                 true => (),
-                false => watched.bookmarks.push((reached, watched.events.len())),
+                false => record.bookmarks.push((reached, record.events.len())),
             }
             continue;
         }
         let events = response.events.into_iter().map(|event| decode(&event));
-        take(watched, events, round);
+        record_batch(record, events, round);
         if !round.is_over() {
-            tokio::time::sleep(manners.pause).await;
+            tokio::time::sleep(behavior.batch_delay).await;
         }
     }
 }
 
-fn decode(event: &[u8]) -> Version {
+fn decode(event: &[u8]) -> KeyVersion {
     let event = Event::decode(event).expect("the member sends events");
-    etcd::version(&event.kv.unwrap_or_default())
+    etcd::key_version(&event.kv.unwrap_or_default())
 }
 
-fn take(watched: &mut Watched, events: impl Iterator<Item = Version>, round: &Round) {
-    watched.events.extend(events);
-    let last = watched.events.last().map_or(0, |event| event.modified);
-    watched.arrivals.push((round.clock.now(), last));
+fn record_batch(
+    record: &mut WatchRecord,
+    events: impl Iterator<Item = KeyVersion>,
+    round: &RoundContext,
+) {
+    record.events.extend(events);
+    let last = record.events.last().map_or(0, |event| event.modified);
+    record.arrivals.push((round.clock.now(), last));
 }
 
 /// Watches over the native protocol, whose client resumes by itself.
 pub(crate) async fn run_native(
-    mut watched: Watched,
+    mut record: WatchRecord,
     members: Vec<String>,
-    signers: Option<Signers>,
-    round: Round,
-) -> Watched {
-    while !round.has_all(&watched) {
-        let client = native::Client::connect(&members, signers.as_ref()).await;
-        let (from, before) = watched.range.clone();
+    pbft: Option<PbftClients>,
+    round: RoundContext,
+) -> WatchRecord {
+    while !round.is_watch_done(&record) {
+        let client = native::NativeLoadClient::connect(&members, pbft.as_ref()).await;
+        let (from, before) = record.range.clone();
         let request = synod_store::WatchRequest {
             keyspace: client.keyspace,
             range: KeyRange::Span(from.as_str().into(), before.as_str().into()),
-            from: Some(Revision::new(next(&watched))),
+            from: Some(Revision::new(next_revision(&record))),
         };
         let Ok(mut watch) = client.store.watch(request).await else { continue };
-        while !round.has_all(&watched) {
-            let Ok(batch) = tokio::time::timeout(SILENCE_MAX, watch.next()).await else { continue };
+        while !round.is_watch_done(&record) {
+            let Ok(batch) = tokio::time::timeout(IDLE_TIMEOUT, watch.next()).await else {
+                continue;
+            };
             let Ok(batch) = batch else { break };
             if !batch.events.is_empty() {
-                take(&mut watched, batch.events.iter().map(native::of_event), &round);
+                record_batch(&mut record, batch.events.iter().map(native::event_version), &round);
             }
         }
-        watched.resumed += 1;
+        record.resumed += 1;
     }
-    watched
+    record
 }
 
 /// A watcher of everything that comes.
-pub(crate) async fn open_anywhere(member: &str) -> Option<WatchStream> {
+pub(crate) async fn watch_all(member: &str) -> Option<EtcdWatchStream> {
     let range = ("\0".to_owned(), "\0".to_owned());
-    let watched = Watched { range, ..Watched::default() };
-    tokio::time::timeout(SILENCE_MAX, WatchStream::open(create(&watched), connect(member)))
-        .await
-        .ok()?
-        .ok()
+    let record = WatchRecord { range, ..WatchRecord::default() };
+    tokio::time::timeout(
+        IDLE_TIMEOUT,
+        EtcdWatchStream::open(create_request(&record), connect(member)),
+    )
+    .await
+    .ok()?
+    .ok()
 }
 
 /// Every event from a revision on to another, as one member has them. It asks for one revision more, so
@@ -157,15 +174,15 @@ pub(crate) async fn read_history(
     member: &str,
     from: u64,
     last: u64,
-) -> Result<Vec<Version>, String> {
+) -> Result<Vec<KeyVersion>, String> {
     let range = ("\0".to_owned(), "\0".to_owned());
-    let watched = Watched { range, from: from - 1, ..Watched::default() };
-    let mut stream = WatchStream::open(create(&watched), connect(member))
+    let record = WatchRecord { range, from: from - 1, ..WatchRecord::default() };
+    let mut stream = EtcdWatchStream::open(create_request(&record), connect(member))
         .await
         .map_err(|status| status.to_string())?;
-    let mut events: Vec<Version> = Vec::new();
+    let mut events: Vec<KeyVersion> = Vec::new();
     while events.last().is_none_or(|event| event.modified < last) {
-        let response = tokio::time::timeout(SILENCE_MAX, stream.message()).await;
+        let response = tokio::time::timeout(IDLE_TIMEOUT, stream.message()).await;
         match response {
             Ok(Ok(Some(response))) if !response.canceled => {
                 let is_bookmark = response.events.is_empty() && !response.created;

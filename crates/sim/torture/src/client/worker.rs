@@ -5,79 +5,85 @@ use std::time::Duration;
 
 use synod_base::Xoshiro256;
 
-use crate::client::Client;
-use crate::client::load::Round;
-use crate::history::{Call, Op, Outcome};
+use crate::client::LoadClient;
+use crate::client::load::RoundContext;
+use crate::history::{KvCall, KvOutcome, OpRecord};
 
 /// Few enough for clients to meet, and enough for histories that can be searched.
 const KEYS: u64 = 40;
 /// The pause between two calls, on average. It bounds what the load costs the machine.
-const PAUSE_MS: u64 = 80;
+const MEAN_DELAY_MS: u64 = 80;
 
 /// Asks one thing after the other until the round is over.
 pub(crate) async fn run(
     name: String,
-    mut client: Client,
-    mut dice: Xoshiro256,
-    round: Round,
-) -> Vec<Op> {
+    mut client: LoadClient,
+    mut rng: Xoshiro256,
+    round: RoundContext,
+) -> Vec<OpRecord> {
     let mut ops = Vec::new();
-    let mut known: BTreeMap<String, u64> = BTreeMap::new();
+    let mut mod_revisions: BTreeMap<String, u64> = BTreeMap::new();
     while !round.is_over() {
-        let call = choose(&mut dice, &round, &known);
+        let call = random_call(&mut rng, &round, &mod_revisions);
         let sent = round.clock.now();
         let outcome = client.call(&call).await;
-        let answered = round.clock.now();
-        learn(&mut known, &call, &outcome);
-        ops.push(Op { client: name.clone(), sent, answered, call, outcome });
-        tokio::time::sleep(Duration::from_millis(1 + dice.below(2 * PAUSE_MS))).await;
+        let completed = round.clock.now();
+        record_revision(&mut mod_revisions, &call, &outcome);
+        ops.push(OpRecord { client: name.clone(), sent, completed, call, outcome });
+        tokio::time::sleep(Duration::from_millis(1 + rng.below(2 * MEAN_DELAY_MS))).await;
     }
     ops
 }
 
-fn choose(dice: &mut Xoshiro256, round: &Round, known: &BTreeMap<String, u64>) -> Call {
-    let mut key = || format!("{}{:03}", round.keys(), dice.below(KEYS));
+fn random_call(
+    rng: &mut Xoshiro256,
+    round: &RoundContext,
+    mod_revisions: &BTreeMap<String, u64>,
+) -> KvCall {
+    let mut key = || format!("{}{:03}", round.key_prefix(), rng.below(KEYS));
     let (key, other) = (key(), key());
-    match dice.below(100) {
-        0..30 => Call::Get { key, may_be_stale: false },
-        30..35 => Call::Get { key, may_be_stale: true },
-        35..38 => Call::GetAll { prefix: round.keys() },
-        38..48 => Call::Delete { key },
+    match rng.below(100) {
+        0..30 => KvCall::Get { key, may_be_stale: false },
+        30..35 => KvCall::Get { key, may_be_stale: true },
+        35..38 => KvCall::GetAll { prefix: round.key_prefix() },
+        38..48 => KvCall::Delete { key },
         48..68 => {
-            let expected = known.get(&key).copied().unwrap_or(0);
-            Call::Swap { key, expected, serial: round.serial() }
+            let expected = mod_revisions.get(&key).copied().unwrap_or(0);
+            KvCall::Swap { key, expected, serial: round.serial() }
         }
         68..80 if key != other => {
-            Call::Put { keys: vec![key, other], serial: round.serial(), len: 0 }
+            KvCall::Put { keys: vec![key, other], serial: round.serial(), len: 0 }
         }
         // Some are long, so that messages and batches of all sizes travel.
         _ => {
-            let len = if dice.below(20) == 0 { 16 << 10 } else { 100 };
-            Call::Put { keys: vec![key], serial: round.serial(), len }
+            let len = if rng.below(20) == 0 { 16 << 10 } else { 100 };
+            KvCall::Put { keys: vec![key], serial: round.serial(), len }
         }
     }
 }
 
 /// Remembers when the key was last modified, for the next swap.
-fn learn(known: &mut BTreeMap<String, u64>, call: &Call, outcome: &Outcome) {
+fn record_revision(mod_revisions: &mut BTreeMap<String, u64>, call: &KvCall, outcome: &KvOutcome) {
     let modified = match (call, outcome) {
-        (Call::Put { keys, .. }, Outcome::Written { revision, .. }) => {
+        (KvCall::Put { keys, .. }, KvOutcome::Written { revision, .. }) => {
             for key in keys {
-                known.insert(key.clone(), revision.unwrap_or_default());
+                mod_revisions.insert(key.clone(), revision.unwrap_or_default());
             }
             return;
         }
-        (Call::Swap { .. }, Outcome::Written { revision, is_done: true, .. }) => *revision,
-        (Call::Get { .. }, Outcome::Seen { found, .. })
-        | (Call::Swap { .. }, Outcome::Written { found, .. }) => {
+        (KvCall::Swap { .. }, KvOutcome::Written { revision, is_applied: true, .. }) => *revision,
+        (KvCall::Get { .. }, KvOutcome::Read { found, .. })
+        | (KvCall::Swap { .. }, KvOutcome::Written { found, .. }) => {
             Some(found.first().map_or(0, |found| found.modified))
         }
-        (Call::Delete { .. }, Outcome::Written { .. }) => Some(0),
+        (KvCall::Delete { .. }, KvOutcome::Written { .. }) => Some(0),
         _ => None,
     };
-    if let (Call::Delete { key } | Call::Get { key, .. } | Call::Swap { key, .. }, Some(modified)) =
-        (call, modified)
+    if let (
+        KvCall::Delete { key } | KvCall::Get { key, .. } | KvCall::Swap { key, .. },
+        Some(modified),
+    ) = (call, modified)
     {
-        known.insert(key.clone(), modified);
+        mod_revisions.insert(key.clone(), modified);
     }
 }

@@ -4,43 +4,45 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 
-use super::Scene;
-use crate::network::PLACES;
+use super::FaultContext;
+use crate::network::RAFT_MEMBERS;
 
-const JOIN_MAX: Duration = Duration::from_secs(60);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(super) async fn strike(scene: &mut Scene<'_>) -> anyhow::Result<()> {
-    scene.cluster.wait_until_well().await?;
-    let place = scene.place();
-    let endpoint = format!("http://{}", scene.cluster.addresses()[place].0);
-    let join = scene.cluster.peer_url(place);
+pub(super) async fn inject(ctx: &mut FaultContext<'_>) -> anyhow::Result<()> {
+    ctx.cluster.wait_until_healthy().await?;
+    let index = ctx.random_member();
+    let endpoint = format!("http://{}", ctx.cluster.addresses()[index].0);
+    let join = ctx.cluster.peer_url(index);
     let names = ["crowd-1", "crowd-2"];
-    scene.tell(&format!("{} join at once", names.join(" and ")));
-    let folder = scene.cluster.ground.folder.clone();
-    let mut guests = Vec::new();
+    ctx.log(&format!("{} join at once", names.join(" and ")));
+    let dir = ctx.cluster.env.dir.clone();
+    let mut extras = Vec::new();
     for (number, name) in names.iter().enumerate() {
-        let at = (place + 1 + number) % PLACES;
-        guests.push(scene.cluster.visit(at, name, &folder.join(name), &["--join", &join])?);
+        let member = (index + 1 + number) % RAFT_MEMBERS;
+        extras.push(ctx.cluster.spawn_extra(member, name, &dir.join(name), &["--join", &join])?);
     }
     let list = ["member", "--endpoint", &endpoint, "list", "--output", "json"];
-    let give_up = Instant::now() + JOIN_MAX;
+    let deadline = Instant::now() + JOIN_TIMEOUT;
     loop {
-        let listed: serde_json::Value = serde_json::from_str(&scene.cluster.synod(&list).await?)?;
-        let votes = |name: &&str| {
+        let listed: serde_json::Value = serde_json::from_str(&ctx.cluster.synod(&list).await?)?;
+        let is_voter = |name: &&str| {
             let members = listed["members"].as_array().into_iter().flatten();
-            members.into_iter().any(|at| at["name"] == **name && at["is_learner"] == false)
+            members
+                .into_iter()
+                .any(|member| member["name"] == **name && member["is_learner"] == false)
         };
-        if names.iter().all(votes) {
+        if names.iter().all(is_voter) {
             break;
         }
-        ensure!(Instant::now() < give_up, "two that joined at once have no votes: {listed}");
+        ensure!(Instant::now() < deadline, "two that joined at once have no votes: {listed}");
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
-    for (name, guest) in names.iter().zip(guests) {
-        scene.cluster.synod(&["member", "--endpoint", &endpoint, "remove", name]).await?;
-        let told = guest.ended().await?;
-        ensure!(told.contains("was removed from the cluster"), "{name} ended so: {told}");
-        std::fs::remove_dir_all(folder.join(name))?;
+    for (name, extra) in names.iter().zip(extras) {
+        ctx.cluster.synod(&["member", "--endpoint", &endpoint, "remove", name]).await?;
+        let output = extra.wait_for_exit().await?;
+        ensure!(output.contains("was removed from the cluster"), "{name} ended so: {output}");
+        std::fs::remove_dir_all(dir.join(name))?;
     }
-    scene.cluster.wait_until_well().await.map(drop)
+    ctx.cluster.wait_until_healthy().await.map(drop)
 }

@@ -1,12 +1,12 @@
 //! Slow wires.
 
-use super::Scene;
+use super::FaultContext;
 
-pub(super) async fn strike(scene: &mut Scene<'_>) -> anyhow::Result<()> {
-    let (victim, ms) = (scene.victim().await, 10 + scene.dice.below(190));
-    scene.tell(&format!("what {} sends is up to {ms} ms late", scene.name(victim)));
-    let network = scene.cluster.ground.network.clone();
+pub(super) async fn inject(ctx: &mut FaultContext<'_>) -> anyhow::Result<()> {
+    let (victim, ms) = (ctx.pick_victim().await, 10 + ctx.rng.below(190));
+    ctx.log(&format!("what {} sends is up to {ms} ms late", ctx.name(victim)));
+    let network = ctx.cluster.env.network.clone();
     network.delay(victim, ms)?;
-    scene.hold(2_000..8_000).await;
-    network.mend()
+    ctx.sleep_random(2_000..8_000).await;
+    network.heal()
 }

@@ -2,28 +2,28 @@
 //! could not write and takes it for written. The member starts again and reads that; then the machine
 //! restarts, and what no disk has is gone.
 
-use super::Scene;
+use super::FaultContext;
 use crate::bulk;
-use crate::network::PLACES;
+use crate::network::RAFT_MEMBERS;
 
-pub(super) async fn strike(scene: &mut Scene<'_>) -> anyhow::Result<()> {
-    let disk = scene.cluster.ground.disk.clone().expect("it is no obstacle");
-    let victim = PLACES - 1;
-    scene.tell(&format!("what {} writes does not reach its disk", scene.name(victim)));
-    disk.starve()?;
-    bulk::write(&scene.cluster.addresses()).await;
-    scene.hold(500..3_000).await;
+pub(super) async fn inject(ctx: &mut FaultContext<'_>) -> anyhow::Result<()> {
+    let disk = ctx.cluster.env.disk.clone().expect("it is no obstacle");
+    let victim = RAFT_MEMBERS - 1;
+    ctx.log(&format!("what {} writes does not reach its disk", ctx.name(victim)));
+    disk.fill_pool()?;
+    bulk::write(&ctx.cluster.addresses()).await;
+    ctx.sleep_random(500..3_000).await;
     disk.free()?;
-    for (place, told) in scene.cluster.ended()? {
-        scene.tell(&format!("{told}; its disk is well again and it is started"));
-        scene.cluster.restart(place)?;
+    for (index, output) in ctx.cluster.reap_exited()? {
+        ctx.log(&format!("{output}; its disk is well again and it is started"));
+        ctx.cluster.restart(index)?;
     }
-    scene.hold(1_000..6_000).await;
-    scene.tell(&format!("the machine of {} restarts", scene.name(victim)));
-    match scene.dice.below(2) {
-        0 => scene.cluster.kill(victim)?,
-        _ => scene.cluster.stop(victim).await?,
+    ctx.sleep_random(1_000..6_000).await;
+    ctx.log(&format!("the machine of {} restarts", ctx.name(victim)));
+    match ctx.rng.below(2) {
+        0 => ctx.cluster.kill(victim)?,
+        _ => ctx.cluster.stop(victim).await?,
     }
-    disk.restart()?;
-    scene.cluster.restart(victim)
+    disk.remount()?;
+    ctx.cluster.restart(victim)
 }

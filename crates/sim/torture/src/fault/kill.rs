@@ -1,15 +1,15 @@
 //! SIGKILL. What the kernel has taken is kept, as when a process crashes.
 
-use super::Scene;
+use super::FaultContext;
 
-pub(super) async fn strike(scene: &mut Scene<'_>) -> anyhow::Result<()> {
-    let victims = match scene.dice.below(3) {
-        0 => (0..scene.cluster.ground.places).collect(),
-        _ => vec![scene.victim().await],
+pub(super) async fn inject(ctx: &mut FaultContext<'_>) -> anyhow::Result<()> {
+    let victims = match ctx.rng.below(3) {
+        0 => (0..ctx.cluster.env.member_count).collect(),
+        _ => vec![ctx.pick_victim().await],
     };
-    let names: Vec<String> = victims.iter().map(|place| scene.name(*place)).collect();
-    scene.tell(&names.join(", "));
-    victims.iter().try_for_each(|place| scene.cluster.kill(*place))?;
-    scene.hold(0..3_000).await;
-    victims.iter().try_for_each(|place| scene.cluster.restart(*place))
+    let names: Vec<String> = victims.iter().map(|index| ctx.name(*index)).collect();
+    ctx.log(&names.join(", "));
+    victims.iter().try_for_each(|index| ctx.cluster.kill(*index))?;
+    ctx.sleep_random(0..3_000).await;
+    victims.iter().try_for_each(|index| ctx.cluster.restart(*index))
 }

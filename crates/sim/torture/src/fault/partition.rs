@@ -1,14 +1,14 @@
 //! Wires that let nothing through.
 
-use super::Scene;
+use super::FaultContext;
 
-pub(super) async fn strike(scene: &mut Scene<'_>) -> anyhow::Result<()> {
-    let victim = scene.victim().await;
-    let name = scene.name(victim);
+pub(super) async fn inject(ctx: &mut FaultContext<'_>) -> anyhow::Result<()> {
+    let victim = ctx.pick_victim().await;
+    let name = ctx.name(victim);
     let others: Vec<usize> =
-        (0..scene.cluster.ground.places).filter(|place| *place != victim).collect();
-    let network = scene.cluster.ground.network.clone();
-    let what = match scene.dice.below(5) {
+        (0..ctx.cluster.env.member_count).filter(|index| *index != victim).collect();
+    let network = ctx.cluster.env.network.clone();
+    let message = match ctx.rng.below(5) {
         0 => {
             network.unplug(victim)?;
             format!("{name} is unplugged")
@@ -24,7 +24,7 @@ pub(super) async fn strike(scene: &mut Scene<'_>) -> anyhow::Result<()> {
         3 => {
             network.cut(victim, others[0])?;
             network.cut(others[0], victim)?;
-            format!("{name} and {} are apart", scene.name(others[0]))
+            format!("{name} and {} are apart", ctx.name(others[0]))
         }
         _ => {
             for other in others {
@@ -34,7 +34,7 @@ pub(super) async fn strike(scene: &mut Scene<'_>) -> anyhow::Result<()> {
             format!("{name} and the others are apart; clients reach all")
         }
     };
-    scene.tell(&what);
-    scene.hold(1_000..8_000).await;
-    network.mend()
+    ctx.log(&message);
+    ctx.sleep_random(1_000..8_000).await;
+    network.heal()
 }

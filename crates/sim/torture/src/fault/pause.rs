@@ -2,13 +2,13 @@
 
 use rustix::process::Signal;
 
-use super::Scene;
+use super::FaultContext;
 
-pub(super) async fn strike(scene: &mut Scene<'_>) -> anyhow::Result<()> {
-    let victim = scene.victim().await;
-    let time = scene.some(300..6_000);
-    scene.tell(&format!("{} for {time:?}", scene.name(victim)));
-    scene.cluster.signal(victim, Signal::STOP)?;
+pub(super) async fn inject(ctx: &mut FaultContext<'_>) -> anyhow::Result<()> {
+    let victim = ctx.pick_victim().await;
+    let time = ctx.random_duration(300..6_000);
+    ctx.log(&format!("{} for {time:?}", ctx.name(victim)));
+    ctx.cluster.signal(victim, Signal::STOP)?;
     tokio::time::sleep(time).await;
-    scene.cluster.signal(victim, Signal::CONT)
+    ctx.cluster.signal(victim, Signal::CONT)
 }

@@ -1,9 +1,9 @@
 //! A restart of the whole cluster as an upgrade does it.
 
-use super::Scene;
+use super::FaultContext;
 
-pub(super) async fn strike(scene: &mut Scene<'_>) -> anyhow::Result<()> {
-    scene.cluster.wait_until_well().await?;
-    scene.tell("all members, one after the other");
-    scene.cluster.restart_in_turn().await
+pub(super) async fn inject(ctx: &mut FaultContext<'_>) -> anyhow::Result<()> {
+    ctx.cluster.wait_until_healthy().await?;
+    ctx.log("all members, one after the other");
+    ctx.cluster.rolling_restart().await
 }

@@ -1,55 +1,67 @@
 //! Rules two and three: no signal that no verb meant, TERM once, and the last ready instance goes only when it must.
 
-use super::Finding;
-use crate::apps::history::{Life, Ms, OPEN};
-use crate::apps::step::{Part, Step, Verb, Victim};
-use crate::apps::wishes::{Goal, LATE_MS, Wish, Wishes};
+use super::RuleViolation;
+use crate::apps::history::{Millis, NEVER, ProcessRecord};
+use crate::apps::intents::{CommandIntent, EFFECT_DELAY_MS, IntentGoal, ProjectIntents};
+use crate::apps::step::{AppComponent, AppStep, CliCommand, VictimProcess};
 
-pub(super) fn unmeant(wishes: &Wishes<'_>) -> Vec<Finding> {
-    let mut found = Vec::new();
-    for life in lives(wishes).filter(|life| !had_accident(wishes, life)) {
-        let part = life.start.part;
-        if life.terms.len() > 1 {
-            found.push(format!("{part} gets TERM more than once"));
+pub(super) fn check_signals(intents: &ProjectIntents<'_>) -> Vec<RuleViolation> {
+    let mut violations = Vec::new();
+    for process in project_processes(intents).filter(|process| !was_hit_by_fault(intents, process))
+    {
+        let component = process.start.component;
+        if process.sigterms.len() > 1 {
+            violations.push(format!("{component} gets TERM more than once"));
         }
-        if life.terms.first().is_some_and(|&at| !is_end_meant(wishes, life, at)) {
-            found.push(format!("{part} gets a TERM that no command meant"));
+        if process.sigterms.first().is_some_and(|&at| !is_term_intended(intents, process, at)) {
+            violations.push(format!("{component} gets a TERM that no command meant"));
         }
-        if life.ended != OPEN && life.code.is_none() && !is_kill_meant(wishes, life) {
-            found.push(format!("{part} is killed, which no command meant"));
+        if process.ended != NEVER && process.code.is_none() && !is_kill_intended(intents, process) {
+            violations.push(format!("{component} is killed, which no command meant"));
         }
     }
-    found
+    violations
 }
 
 /// Instances that were known to be ready, and were ended for a successor that could not take over.
-pub(super) fn gaps(wishes: &Wishes<'_>) -> Vec<Finding> {
-    let is_gap = |life: &&Life| {
-        let Some(&at) = life.terms.first() else { return false };
-        let saw_it = |wish: &Wish| {
-            wish.goal.is_up() && wish.is_certain && (life.begun..at).contains(&wish.until)
+pub(super) fn check_availability(intents: &ProjectIntents<'_>) -> Vec<RuleViolation> {
+    let is_gap = |process: &&ProcessRecord| {
+        let Some(&at) = process.sigterms.first() else { return false };
+        let saw_ready = |intent: &CommandIntent| {
+            intent.goal.is_up()
+                && intent.is_certain
+                && (process.started..at).contains(&intent.until)
         };
-        let reasons = reasons(wishes, life, at);
-        wishes.all.iter().any(saw_it)
-            && !had_accident(wishes, life)
+        let reasons = stop_reasons(intents, process, at);
+        intents.all.iter().any(saw_ready)
+            && !was_hit_by_fault(intents, process)
             && !reasons.is_empty()
-            && !reasons.iter().any(|wish| must_go(wishes, life, at, wish))
+            && !reasons.iter().any(|intent| must_stop(intents, process, at, intent))
     };
-    let gaps = lives(wishes).filter(is_gap);
-    gaps.map(|life| format!("the last ready {} goes before its successor can run", life.start.part))
-        .collect()
+    let gaps = project_processes(intents).filter(is_gap);
+    gaps.map(|process| {
+        format!("the last ready {} goes before its successor can run", process.start.component)
+    })
+    .collect()
 }
 
-fn must_go(wishes: &Wishes<'_>, life: &Life, at: Ms, wish: &Wish) -> bool {
-    let (history, project) = (wishes.history, wishes.project);
-    match (life.start.part, wish.goal) {
-        (_, Goal::Down | Goal::Stop(_)) => true,
-        (Part::Api, _) => history.lives_of(project, Part::Api).any(|other| {
-            other.pid != life.pid && !other.start.version.is_broken && other.ran(wish.from, at)
+fn must_stop(
+    intents: &ProjectIntents<'_>,
+    process: &ProcessRecord,
+    at: Millis,
+    intent: &CommandIntent,
+) -> bool {
+    let (history, project) = (intents.history, intents.project);
+    match (process.start.component, intent.goal) {
+        (_, IntentGoal::Down | IntentGoal::Stop(_)) => true,
+        (AppComponent::Api, _) => history.processes_of(project, AppComponent::Api).any(|other| {
+            other.pid != process.pid
+                && !other.start.version.is_broken
+                && other.ran_during(intent.from, at)
         }),
-        (Part::Web, Goal::Up | Goal::UpForTest) => {
-            let wanted = history.version(project, Part::Migrate, wish.from).number;
-            let mut tasks = history.lives_of(project, Part::Migrate);
+        (AppComponent::Web, IntentGoal::Up | IntentGoal::UpForTest) => {
+            let wanted = history.version(project, AppComponent::Migrate, intent.from).number;
+            let mut tasks = history.processes_of(project, AppComponent::Migrate);
             tasks.any(|task| {
                 task.code == Some(0) && task.ended <= at && task.start.version.number >= wanted
             })
@@ -58,60 +70,70 @@ fn must_go(wishes: &Wishes<'_>, life: &Life, at: Ms, wish: &Wish) -> bool {
     }
 }
 
-fn lives<'a>(wishes: &'a Wishes<'_>) -> impl Iterator<Item = &'a Life> {
-    wishes.history.lives.iter().filter(|life| life.start.project == wishes.project)
+fn project_processes<'a>(
+    intents: &'a ProjectIntents<'_>,
+) -> impl Iterator<Item = &'a ProcessRecord> {
+    intents.history.processes.iter().filter(|process| process.start.project == intents.project)
 }
 
 /// Whether it lost its shim or its machine.
-fn had_accident(wishes: &Wishes<'_>, life: &Life) -> bool {
-    let shim = Step::Kill(Victim::Shim(wishes.project, life.start.part));
-    wishes.history.has(life.begun, life.ended, |step| step == shim || step == Step::Reboot)
+fn was_hit_by_fault(intents: &ProjectIntents<'_>, process: &ProcessRecord) -> bool {
+    let shim = AppStep::Kill(VictimProcess::Shim(intents.project, process.start.component));
+    intents
+        .history
+        .has_step(process.started, process.ended, |step| step == shim || step == AppStep::Reboot)
 }
 
-fn is_end_meant(wishes: &Wishes<'_>, life: &Life, at: Ms) -> bool {
-    match life.start.part {
-        Part::Build | Part::Check => interrupts_of_owner(wishes, life) > 0,
-        _ => !reasons(wishes, life, at).is_empty(),
+fn is_term_intended(intents: &ProjectIntents<'_>, process: &ProcessRecord, at: Millis) -> bool {
+    match process.start.component {
+        AppComponent::Build | AppComponent::Check => parent_interrupt_count(intents, process) > 0,
+        _ => !stop_reasons(intents, process, at).is_empty(),
     }
 }
 
 /// The wishes that may have ended an instance at that time.
-fn reasons(wishes: &Wishes<'_>, life: &Life, at: Ms) -> Vec<Wish> {
-    let part = life.start.part;
+fn stop_reasons(
+    intents: &ProjectIntents<'_>,
+    process: &ProcessRecord,
+    at: Millis,
+) -> Vec<CommandIntent> {
+    let component = process.start.component;
     // The instance was decided on before its program started.
-    let decided = life.begun.saturating_sub(LATE_MS);
-    let oldest = wishes.oldest(part, decided, life.begun);
-    let is_reason = |wish: &&Wish| match wish.goal {
-        Goal::Down => true,
-        Goal::Restart(meant) | Goal::Stop(meant) => meant == part,
+    let decided = process.started.saturating_sub(EFFECT_DELAY_MS);
+    let oldest = intents.oldest_version(component, decided, process.started);
+    let is_reason = |intent: &&CommandIntent| match intent.goal {
+        IntentGoal::Down => true,
+        IntentGoal::Restart(target) | IntentGoal::Stop(target) => target == component,
         // A task that is under way finishes first.
         _ => {
-            part != Part::Migrate
-                && wishes.history.version(wishes.project, part, wish.until).number > oldest
+            component != AppComponent::Migrate
+                && intents.history.version(intents.project, component, intent.until).number > oldest
         }
     };
-    let in_time = wishes.all.iter().filter(|wish| wish.from <= at && wish.until >= decided);
-    in_time.filter(is_reason).copied().collect()
+    let overlapping =
+        intents.all.iter().filter(|intent| intent.from <= at && intent.until >= decided);
+    overlapping.filter(is_reason).copied().collect()
 }
 
 /// The program ends well within its grace, so only an impatient person may have it killed.
-fn is_kill_meant(wishes: &Wishes<'_>, life: &Life) -> bool {
-    match life.start.part {
-        Part::Build => return interrupts_of_owner(wishes, life) > 0,
-        Part::Check => return interrupts_of_owner(wishes, life) > 1,
+fn is_kill_intended(intents: &ProjectIntents<'_>, process: &ProcessRecord) -> bool {
+    match process.start.component {
+        AppComponent::Build => return parent_interrupt_count(intents, process) > 0,
+        AppComponent::Check => return parent_interrupt_count(intents, process) > 1,
         _ => {}
     }
-    wishes.history.commands.iter().any(|command| {
-        let needed = match command.verb {
-            Verb::Down | Verb::Up => 2,
-            Verb::Test => 1,
+    intents.history.commands.iter().any(|command| {
+        let needed = match command.kind {
+            CliCommand::Down | CliCommand::Up => 2,
+            CliCommand::Test => 1,
             _ => return false,
         };
-        let at = command.asked_to_end().nth(needed - 1);
-        command.project == wishes.project && at.is_some_and(|at| life.ran(at - 1, command.ended))
+        let at = command.stop_requests().nth(needed - 1);
+        command.project == intents.project
+            && at.is_some_and(|at| process.ran_during(at - 1, command.ended))
     })
 }
 
-fn interrupts_of_owner(wishes: &Wishes<'_>, life: &Life) -> usize {
-    life.start.command.map_or(0, |number| wishes.history.commands[number].interrupts.len())
+fn parent_interrupt_count(intents: &ProjectIntents<'_>, process: &ProcessRecord) -> usize {
+    process.start.command.map_or(0, |index| intents.history.commands[index].interrupts.len())
 }

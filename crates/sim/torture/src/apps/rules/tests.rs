@@ -1,93 +1,122 @@
 //! Each rule accepts a small history, and objects when one thing in it is changed.
 
-use super::{IN_TIME_MS, broken, ending};
-use crate::apps::history::{Command, History, Life, Ms, OPEN};
-use crate::apps::program::Start;
-use crate::apps::project::Version;
-use crate::apps::step::Part::{self, Api, Db, Migrate, Web};
-use crate::apps::step::Project::{self, Alpha, Beta};
-use crate::apps::step::{Step, Verb};
+use super::{COMMAND_TIMEOUT_MS, check_invariants, convergence};
+use crate::apps::history::{AppHistory, CommandRecord, Millis, NEVER, ProcessRecord};
+use crate::apps::program::ProcessStart;
+use crate::apps::project::ComponentVersion;
+use crate::apps::step::AppComponent::{self, Api, Db, Migrate, Web};
+use crate::apps::step::ProjectId::{self, Alpha, Beta};
+use crate::apps::step::{AppStep, CliCommand};
 
-const LATER: Ms = 20_000;
-const END: Ms = 100_000;
+const LATER: Millis = 20_000;
+const END: Millis = 100_000;
 
 /// Alpha has come up.
-fn running() -> History {
-    let mut history = History::default();
-    command(&mut history, Alpha, Verb::UpDetached, 1000, 0);
-    for part in Part::OF_APP {
-        start(&mut history, part, 0, 1100);
+fn running() -> AppHistory {
+    let mut history = AppHistory::default();
+    push_command(&mut history, Alpha, CliCommand::UpDetached, 1000, 0);
+    for component in AppComponent::DEPLOYED {
+        push_process(&mut history, component, 0, 1100);
     }
-    let task = first(&mut history, Migrate);
+    let task = first_process(&mut history, Migrate);
     (task.ended, task.code) = (1200, Some(0));
     history
 }
 
 /// Each command lasts a second.
-fn command(history: &mut History, project: Project, verb: Verb, begun: Ms, code: i32) {
-    let (ready, interrupts, said) = Default::default();
-    let (ended, code) = (begun + 1000, Some(code));
-    history.commands.push(Command { project, verb, begun, ready, interrupts, ended, code, said });
+fn push_command(
+    history: &mut AppHistory,
+    project: ProjectId,
+    kind: CliCommand,
+    started: Millis,
+    code: i32,
+) {
+    let (ready, interrupts, output) = Default::default();
+    let (ended, code) = (started + 1000, Some(code));
+    history.commands.push(CommandRecord {
+        project,
+        kind,
+        started,
+        ready,
+        interrupts,
+        ended,
+        code,
+        output,
+    });
 }
 
-fn start(history: &mut History, part: Part, number: u32, begun: Ms) {
-    let version = Version { number, is_broken: false };
-    let start = Start { project: Alpha, part, version, command: None, is_second_owner: false };
-    let pid = history.lives.len() as u32;
-    history.lives.push(Life { pid, start, begun, terms: vec![], ended: OPEN, code: None });
+fn push_process(history: &mut AppHistory, component: AppComponent, number: u32, started: Millis) {
+    let version = ComponentVersion { number, is_broken: false };
+    let start =
+        ProcessStart { project: Alpha, component, version, command: None, is_second_owner: false };
+    let pid = history.processes.len() as u32;
+    history.processes.push(ProcessRecord {
+        pid,
+        start,
+        started,
+        sigterms: vec![],
+        ended: NEVER,
+        code: None,
+    });
 }
 
-fn first(history: &mut History, part: Part) -> &mut Life {
-    history.lives.iter_mut().find(|life| life.start.part == part).unwrap()
+fn first_process(history: &mut AppHistory, component: AppComponent) -> &mut ProcessRecord {
+    history.processes.iter_mut().find(|process| process.start.component == component).unwrap()
 }
 
-fn term(history: &mut History, part: Part, at: Ms) {
-    let life = first(history, part);
-    (life.ended, life.code) = (at + 100, Some(143));
-    life.terms.push(at);
+fn term(history: &mut AppHistory, component: AppComponent, at: Millis) {
+    let process = first_process(history, component);
+    (process.ended, process.code) = (at + 100, Some(143));
+    process.sigterms.push(at);
 }
 
 #[track_caller]
-fn check(history: &History, expected: &[&str]) {
-    assert_eq!([broken(history, END), ending::unreached(history, END)].concat(), expected);
+fn check(history: &AppHistory, expected: &[&str]) {
+    assert_eq!(
+        [check_invariants(history, END), convergence::check(history, END)].concat(),
+        expected
+    );
 }
 
 #[test]
 fn data_has_one_owner() {
     let mut history = running();
     check(&history, &[]);
-    first(&mut history, Db).start.is_second_owner = true;
+    first_process(&mut history, Db).start.is_second_owner = true;
     check(&history, &["db starts while another has its data or port"]);
 }
 
 #[test]
-fn a_signal_needs_a_command_of_its_project_and_comes_once() {
+fn rejects_unintended_and_repeated_signals() {
     let mut history = running();
-    command(&mut history, Alpha, Verb::Stop(Db), LATER, 0);
+    push_command(&mut history, Alpha, CliCommand::Stop(Db), LATER, 0);
     term(&mut history, Db, LATER + 100);
     check(&history, &[]);
-    first(&mut history, Db).terms.push(LATER + 150);
+    first_process(&mut history, Db).sigterms.push(LATER + 150);
     check(&history, &["db gets TERM more than once"]);
 
     let mut history = running();
-    command(&mut history, Beta, Verb::Down, LATER, 3);
+    push_command(&mut history, Beta, CliCommand::Down, LATER, 3);
     term(&mut history, Db, LATER + 100);
-    first(&mut history, Api).ended = LATER;
-    let unmeant = ["api is killed, which no command meant", "db gets a TERM that no command meant"];
-    assert_eq!(broken(&history, END), unmeant);
+    first_process(&mut history, Api).ended = LATER;
+    let expected =
+        ["api is killed, which no command meant", "db gets a TERM that no command meant"];
+    assert_eq!(check_invariants(&history, END), expected);
 }
 
 #[test]
-fn the_old_instance_goes_only_after_the_task_that_its_successor_needs() {
-    let deployed = |task_ends: Ms| {
+fn old_instance_must_wait_for_migration() {
+    let deployed = |task_ends: Millis| {
         let mut history = running();
-        history.steps.extend([Web, Migrate].map(|part| (LATER - 1, Step::Edit(Alpha, part))));
-        command(&mut history, Alpha, Verb::UpDetached, LATER, 0);
-        start(&mut history, Migrate, 1, LATER + 100);
-        let task = history.lives.last_mut().unwrap();
+        history
+            .steps
+            .extend([Web, Migrate].map(|component| (LATER - 1, AppStep::Edit(Alpha, component))));
+        push_command(&mut history, Alpha, CliCommand::UpDetached, LATER, 0);
+        push_process(&mut history, Migrate, 1, LATER + 100);
+        let task = history.processes.last_mut().unwrap();
         (task.ended, task.code) = (task_ends, Some(0));
         term(&mut history, Web, LATER + 400);
-        start(&mut history, Web, 1, LATER + 800);
+        push_process(&mut history, Web, 1, LATER + 800);
         history
     };
     check(&deployed(LATER + 300), &[]);
@@ -95,10 +124,10 @@ fn the_old_instance_goes_only_after_the_task_that_its_successor_needs() {
 }
 
 #[test]
-fn a_command_ends_in_time_with_a_code_that_is_true() {
-    let stopped = |code: i32, ended: Ms| {
+fn checks_exit_time_and_code() {
+    let stopped = |code: i32, ended: Millis| {
         let mut history = running();
-        command(&mut history, Alpha, Verb::Stop(Db), LATER, code);
+        push_command(&mut history, Alpha, CliCommand::Stop(Db), LATER, code);
         history.commands[1].ended = ended;
         term(&mut history, Db, LATER + 100);
         history
@@ -106,17 +135,17 @@ fn a_command_ends_in_time_with_a_code_that_is_true() {
     check(&stopped(0, LATER + 300), &[]);
     check(&stopped(0, LATER + 150), &["`stop db` succeeds before it is true"]);
     check(&stopped(1, LATER + 300), &["`stop db` ends with the wrong code: exit 1"]);
-    check(&stopped(0, LATER + IN_TIME_MS + 1), &["`stop db` does not end"]);
+    check(&stopped(0, LATER + COMMAND_TIMEOUT_MS + 1), &["`stop db` does not end"]);
 }
 
 #[test]
-fn the_last_command_holds_and_those_that_overlap_may_hold_in_either_order() {
-    let stopped_and_up = |up_begins: Ms| {
+fn overlapping_commands_apply_in_either_order() {
+    let stopped_and_up = |up_start: Millis| {
         let mut history = running();
-        command(&mut history, Alpha, Verb::Stop(Db), LATER, 0);
+        push_command(&mut history, Alpha, CliCommand::Stop(Db), LATER, 0);
         term(&mut history, Db, LATER + 100);
-        command(&mut history, Alpha, Verb::UpDetached, up_begins, 0);
-        ending::unreached(&history, END)
+        push_command(&mut history, Alpha, CliCommand::UpDetached, up_start, 0);
+        convergence::check(&history, END)
     };
     assert!(stopped_and_up(LATER + 500).is_empty());
     assert_eq!(stopped_and_up(LATER + 1500), ["in the end db does not run"]);

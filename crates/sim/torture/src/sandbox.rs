@@ -11,7 +11,7 @@ use anyhow::{Context, bail, ensure};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Tells the program that it runs within.
-const MARK: &str = "SYNOD_TORTURE_MACHINE";
+const SANDBOX_ENV: &str = "SYNOD_TORTURE_MACHINE";
 
 pub(crate) const INTERRUPTED: u8 = 130;
 
@@ -21,22 +21,23 @@ const NAMESPACES: [&str; 6] =
 /// Starts this program anew on a machine of its own, and returns only if that can't be had. Then the
 /// run takes place on the real one, without the faults that need root.
 pub(crate) fn enter() -> anyhow::Result<bool> {
-    if std::env::var_os(MARK).is_some() {
+    if std::env::var_os(SANDBOX_ENV).is_some() {
         prepare()?;
         return Ok(true);
     }
     let program = std::env::current_exe().context("this program has a path")?;
-    for more in [&[][..], &["--map-root-user"]] {
+    for extra_args in [&[][..], &["--map-root-user"]] {
         let unshare = || {
             let mut command = Command::new("unshare");
-            command.args(NAMESPACES).args(more);
+            command.args(NAMESPACES).args(extra_args);
             command
         };
         let probe =
             unshare().arg("ip").arg("link").stdout(Stdio::null()).stderr(Stdio::null()).status();
         if probe.is_ok_and(|status| status.success()) {
             let arguments = std::env::args_os().skip(1);
-            let error = unshare().arg("--").arg(program).args(arguments).env(MARK, "1").exec();
+            let error =
+                unshare().arg("--").arg(program).args(arguments).env(SANDBOX_ENV, "1").exec();
             bail!("this program can't be started anew: {error}");
         }
     }
@@ -44,7 +45,7 @@ pub(crate) fn enter() -> anyhow::Result<bool> {
 }
 
 /// The first process of a machine gets only the signals that it handles. Ctrl-C is to end it, and with it all others.
-pub(crate) fn end_on_interrupt() -> anyhow::Result<()> {
+pub(crate) fn exit_on_interrupt() -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let mut interrupts = runtime.block_on(async { signal(SignalKind::interrupt()) })?;
     std::thread::spawn(move || {
@@ -66,9 +67,9 @@ pub(crate) fn run(
     arguments: impl IntoIterator<Item = impl AsRef<OsStr>>,
 ) -> anyhow::Result<()> {
     let mut command = Command::new(tool);
-    let ran = command.args(arguments).stdin(Stdio::null()).output();
-    let ran = ran.with_context(|| format!("{tool} can't be run"))?;
-    let said = String::from_utf8_lossy(&ran.stderr);
-    ensure!(ran.status.success(), "{command:?} failed: {}", said.trim());
+    let output = command.args(arguments).stdin(Stdio::null()).output();
+    let output = output.with_context(|| format!("{tool} can't be run"))?;
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{command:?} failed: {}", stderr.trim());
     Ok(())
 }

@@ -12,62 +12,62 @@ use synod_etcd_proto::v3lockpb::lock_client::LockClient;
 use synod_etcd_proto::v3lockpb::{LockRequest, UnlockRequest};
 use synod_store::{CompareOp, DeleteRange, KeyCheck, KeyRange, LeaseId, Op, Put, Revision, Txn};
 
-use crate::client::{Client, etcd, value};
-use crate::history::{Call, Outcome, Serial};
+use crate::client::{LoadClient, encode_value, etcd};
+use crate::history::{KvCall, KvOutcome, Serial};
 
 /// How long a holder waits: a lease that is renewed later is of no use.
-const PATIENCE: Duration = Duration::from_secs(2);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl Client {
+impl LoadClient {
     pub(crate) async fn grant(&mut self, ttl: Duration) -> Option<LeaseId> {
-        let ask = async {
+        let request = async {
             match self {
                 Self::Etcd(client) => {
                     let ttl = ttl.as_secs().cast_signed();
                     let grant = LeaseGrantRequest { ttl, id: 0 };
-                    let answer =
+                    let response =
                         LeaseClient::new(client.channel()).lease_grant(grant).await.ok()?;
-                    Some(LeaseId::new(answer.into_inner().id.cast_unsigned()))
+                    Some(LeaseId::new(response.into_inner().id.cast_unsigned()))
                 }
                 Self::Native(client) => Some(client.store.lease_grant(None, ttl).await.ok()?.id),
             }
         };
-        let lease = tokio::time::timeout(PATIENCE, ask).await.ok().flatten();
+        let lease = tokio::time::timeout(CALL_TIMEOUT, request).await.ok().flatten();
         if let (Self::Etcd(client), None) = (self, lease) {
-            client.turn_to_next();
+            client.switch_member();
         }
         lease
     }
 
     /// Whether the lease has its full time again.
     pub(crate) async fn renew(&mut self, lease: LeaseId) -> bool {
-        let ask = async {
+        let request = async {
             match self {
                 Self::Etcd(client) => {
                     let renew = LeaseKeepAliveRequest { id: lease.get().cast_signed() };
                     let mut client = LeaseClient::new(client.channel());
-                    let answers = client.lease_keep_alive(stream::iter([renew])).await.ok()?;
-                    answers
+                    let responses = client.lease_keep_alive(stream::iter([renew])).await.ok()?;
+                    responses
                         .into_inner()
                         .message()
                         .await
                         .ok()?
-                        .filter(|answer| answer.ttl > 0)
+                        .filter(|response| response.ttl > 0)
                         .map(drop)
                 }
                 Self::Native(client) => client.store.lease_keep_alive(lease).await.ok().map(drop),
             }
         };
-        let is_renewed = tokio::time::timeout(PATIENCE, ask).await.ok().flatten().is_some();
+        let is_renewed = tokio::time::timeout(CALL_TIMEOUT, request).await.ok().flatten().is_some();
         if let (Self::Etcd(client), false) = (self, is_renewed) {
-            client.turn_to_next();
+            client.switch_member();
         }
         is_renewed
     }
 
     /// Ends a lease, or tries to.
     pub(crate) async fn revoke(&mut self, lease: LeaseId) {
-        let ask = async {
+        let request = async {
             match self {
                 Self::Etcd(client) => {
                     let revoke = LeaseRevokeRequest { id: lease.get().cast_signed() };
@@ -78,30 +78,30 @@ impl Client {
                 }
             }
         };
-        let _ = tokio::time::timeout(PATIENCE, ask).await;
+        let _ = tokio::time::timeout(CALL_TIMEOUT, request).await;
     }
 
     /// Writes a key that goes with the lease.
     pub(crate) async fn attach(&mut self, key: &str, serial: Serial, lease: LeaseId) -> Option<()> {
-        let ask = async {
+        let request = async {
             match self {
                 Self::Etcd(client) => {
                     let put = PutRequest {
                         key: key.to_owned().into(),
-                        value: value(serial, 0).into(),
+                        value: encode_value(serial, 0).into(),
                         lease: lease.get().cast_signed(),
                         ..PutRequest::default()
                     };
                     KvClient::new(client.channel()).put(put).await.ok().map(drop)
                 }
                 Self::Native(client) => {
-                    let put = Put::new(client.keyspace, key, value(serial, 0).as_str());
+                    let put = Put::new(client.keyspace, key, encode_value(serial, 0).as_str());
                     let txn = Txn::new(vec![Op::Put(put.with_lease(lease))]);
                     client.store.txn(txn).await.ok().map(drop)
                 }
             }
         };
-        tokio::time::timeout(PATIENCE, ask).await.ok()?
+        tokio::time::timeout(CALL_TIMEOUT, request).await.ok()?
     }
 
     /// Takes a lock under a lease: the key that stands for it, and the revision that made the key.
@@ -111,24 +111,25 @@ impl Client {
         serial: Serial,
         lease: LeaseId,
     ) -> Option<(String, u64)> {
-        let ask = async {
+        let request = async {
             match self {
-                Self::Etcd(client) => lock_as_etcd_does(client, name, lease).await,
+                Self::Etcd(client) => etcd_lock(client, name, lease).await,
                 Self::Native(client) => {
-                    let put = Put::new(client.keyspace, name, value(serial, 0).as_str());
+                    let put = Put::new(client.keyspace, name, encode_value(serial, 0).as_str());
                     let txn = Txn::new(vec![Op::Put(put.with_lease(lease))]);
                     let txn = txn.when(client.compare(name, KeyCheck::Absent));
-                    let done = client.store.txn(txn).await.ok().filter(|done| done.succeeded)?;
-                    Some((name.to_owned(), done.changed.first()?.1.get()))
+                    let response =
+                        client.store.txn(txn).await.ok().filter(|response| response.succeeded)?;
+                    Some((name.to_owned(), response.changed.first()?.1.get()))
                 }
             }
         };
-        tokio::time::timeout(PATIENCE, ask).await.ok()?
+        tokio::time::timeout(CALL_TIMEOUT, request).await.ok()?
     }
 
     /// Gives a lock up, or tries to.
     pub(crate) async fn unlock(&mut self, key: &str, token: u64) {
-        let ask = async {
+        let request = async {
             match self {
                 Self::Etcd(client) => {
                     let unlock = UnlockRequest { key: key.to_owned().into() };
@@ -142,21 +143,21 @@ impl Client {
                 }
             }
         };
-        let _ = tokio::time::timeout(PATIENCE, ask).await;
+        let _ = tokio::time::timeout(CALL_TIMEOUT, request).await;
     }
 }
 
 /// The server waits in the queue. Its answer names the key, and a read the revision that made it.
-async fn lock_as_etcd_does(
-    client: &mut etcd::Client,
+async fn etcd_lock(
+    client: &mut etcd::EtcdLoadClient,
     name: &str,
     lease: LeaseId,
 ) -> Option<(String, u64)> {
     let lock = LockRequest { name: name.to_owned().into(), lease: lease.get().cast_signed() };
-    let answer = LockClient::new(client.channel()).lock(lock).await.ok()?.into_inner();
-    let key = String::from_utf8_lossy(&answer.key).into_owned();
-    match client.call(&Call::Get { key: key.clone(), may_be_stale: false }).await {
-        Outcome::Seen { found, .. } => Some((key, found.first()?.created)),
+    let response = LockClient::new(client.channel()).lock(lock).await.ok()?.into_inner();
+    let key = String::from_utf8_lossy(&response.key).into_owned();
+    match client.call(&KvCall::Get { key: key.clone(), may_be_stale: false }).await {
+        KvOutcome::Read { found, .. } => Some((key, found.first()?.created)),
         _ => None,
     }
 }

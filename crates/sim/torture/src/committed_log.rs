@@ -2,29 +2,31 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::{FOREIGN, Serial, Version};
+use crate::history::{INTERNAL_SERIAL, KeyVersion, Serial};
 
 /// All events of some revisions. Keys that were there before are not known.
 #[derive(Clone, Debug)]
-pub(crate) struct Truth {
-    events: Vec<Version>,
+pub(crate) struct CommittedLog {
+    events: Vec<KeyVersion>,
     by_key: BTreeMap<String, Vec<usize>>,
     by_serial: BTreeMap<Serial, u64>,
 }
 
-impl Truth {
+impl CommittedLog {
     /// The truth from its events, or what is wrong with them by themselves.
-    pub(crate) fn new(events: Vec<Version>) -> Result<Self, String> {
+    pub(crate) fn new(events: Vec<KeyVersion>) -> Result<Self, String> {
         let mut by_key: BTreeMap<String, Vec<usize>> = BTreeMap::new();
         let mut by_serial = BTreeMap::new();
         let mut newest = 0;
-        for (place, event) in events.iter().enumerate() {
+        for (index, event) in events.iter().enumerate() {
             if event.modified < newest {
                 return Err(format!("revision {} comes after {newest}", event.modified));
             }
             newest = event.modified;
-            by_key.entry(event.key.clone()).or_default().push(place);
-            let Some(serial) = event.serial.filter(|serial| *serial != FOREIGN) else { continue };
+            by_key.entry(event.key.clone()).or_default().push(index);
+            let Some(serial) = event.serial.filter(|serial| *serial != INTERNAL_SERIAL) else {
+                continue;
+            };
             let first = *by_serial.entry(serial).or_insert(event.modified);
             if first != event.modified {
                 return Err(format!("write {serial} was done twice, at {first} and {newest}"));
@@ -33,30 +35,30 @@ impl Truth {
         Ok(Self { events, by_key, by_serial })
     }
 
-    pub(crate) fn events(&self) -> &[Version] {
+    pub(crate) fn events(&self) -> &[KeyVersion] {
         &self.events
     }
 
     /// The events of one revision.
-    pub(crate) fn of(&self, revision: u64) -> &[Version] {
+    pub(crate) fn events_at(&self, revision: u64) -> &[KeyVersion] {
         let from = self.events.partition_point(|event| event.modified < revision);
         let len = self.events[from..].partition_point(|event| event.modified == revision);
         &self.events[from..from + len]
     }
 
     /// A key as it was at a revision, unless it was absent.
-    pub(crate) fn at(&self, key: &str, revision: u64) -> Option<&Version> {
-        let places = self.by_key.get(key)?;
-        let later = places.partition_point(|place| self.events[*place].modified <= revision);
-        let last = &self.events[*places.get(later.checked_sub(1)?)?];
+    pub(crate) fn get_at(&self, key: &str, revision: u64) -> Option<&KeyVersion> {
+        let indexes = self.by_key.get(key)?;
+        let later = indexes.partition_point(|index| self.events[*index].modified <= revision);
+        let last = &self.events[*indexes.get(later.checked_sub(1)?)?];
         last.serial.is_some().then_some(last)
     }
 
     /// All keys that begin so, as they were at a revision.
-    pub(crate) fn all_at(&self, prefix: &str, revision: u64) -> Vec<&Version> {
+    pub(crate) fn prefix_at(&self, prefix: &str, revision: u64) -> Vec<&KeyVersion> {
         let from = self.by_key.range(prefix.to_owned()..);
         let keys = from.map(|(key, _)| key).take_while(|key| key.starts_with(prefix));
-        keys.filter_map(|key| self.at(key, revision)).collect()
+        keys.filter_map(|key| self.get_at(key, revision)).collect()
     }
 
     /// Where a write stands.
@@ -70,24 +72,24 @@ pub(crate) mod tests {
     use super::*;
 
     /// An event; without a serial it deletes.
-    pub(crate) fn event(key: &str, serial: impl Into<Option<u64>>, revision: u64) -> Version {
+    pub(crate) fn event(key: &str, serial: impl Into<Option<u64>>, revision: u64) -> KeyVersion {
         let serial = serial.into();
         let (created, version) = if serial.is_some() { (revision, 1) } else { (0, 0) };
-        Version { key: key.into(), serial, created, modified: revision, version }
+        KeyVersion { key: key.into(), serial, created, modified: revision, version }
     }
 
     #[test]
-    fn a_key_is_what_its_last_event_made_it() {
+    fn reads_keys_at_revision() {
         let events = vec![event("a", 1, 5), event("b", 1, 5), event("a", None, 7)];
-        let truth = Truth::new(events).unwrap();
-        let serial = |key, revision| truth.at(key, revision).and_then(|found| found.serial);
+        let log = CommittedLog::new(events).unwrap();
+        let serial = |key, revision| log.get_at(key, revision).and_then(|version| version.serial);
         assert_eq!([serial("a", 4), serial("a", 6), serial("a", 7)], [None, Some(1), None]);
-        assert_eq!(truth.all_at("", 6).len(), 2);
-        assert_eq!((truth.of(5).len(), truth.of(6).len()), (2, 0));
+        assert_eq!(log.prefix_at("", 6).len(), 2);
+        assert_eq!((log.events_at(5).len(), log.events_at(6).len()), (2, 0));
     }
 
     #[test]
-    fn a_write_that_was_done_twice_is_found() {
-        assert!(Truth::new(vec![event("a", 1, 5), event("a", 1, 6)]).is_err());
+    fn rejects_duplicate_write() {
+        assert!(CommittedLog::new(vec![event("a", 1, 5), event("a", 1, 6)]).is_err());
     }
 }

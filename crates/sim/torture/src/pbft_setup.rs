@@ -8,35 +8,35 @@ use synod_pbft::{AccessLevel, EpochChain, Roster, RosterClient, RosterMember, Si
 use synod_pbft_client::{PbftClientOptions, PbftClusterStatus, status, write_roster};
 
 /// The fewest of which one may fail.
-pub(crate) const PARTIES: usize = 4;
+pub(crate) const PBFT_MEMBERS: usize = 4;
 
 /// How long a member may take to say how it stands.
-const PATIENCE: Duration = Duration::from_millis(800);
+const STATUS_TIMEOUT: Duration = Duration::from_millis(800);
 
-pub(crate) struct Parties {
-    folder: PathBuf,
+pub(crate) struct PbftSetup {
+    dir: PathBuf,
     epochs: EpochChain,
-    client: SigningKey,
+    client_key: SigningKey,
 }
 
 /// A member's name and addresses.
-pub(crate) struct Founder {
+pub(crate) struct InitialMember {
     pub(crate) name: String,
     pub(crate) peer: String,
     pub(crate) native: String,
 }
 
-impl Parties {
+impl PbftSetup {
     /// Writes keys and roster into `folder`. The members may write too, for their etcd fronts.
-    pub(crate) fn found(folder: &Path, founders: Vec<Founder>) -> anyhow::Result<Self> {
+    pub(crate) fn create(dir: &Path, initial_members: Vec<InitialMember>) -> anyhow::Result<Self> {
         let writer =
             |name: &str, key| RosterClient { name: name.into(), key, access: AccessLevel::Write };
         let client = SigningKey::generate()?;
         let (mut members, mut clients) =
             (vec![], vec![writer("load", Signer::public_key(&client))]);
-        for Founder { name, peer, native } in founders {
+        for InitialMember { name, peer, native } in initial_members {
             let secret = SigningKey::generate()?;
-            secret.write_new(&key_file(folder, &name))?;
+            secret.write_new(&key_file(dir, &name))?;
             let (id, key) = (RosterMember::id_of(&name), Signer::public_key(&secret));
             clients.push(writer(&name, key));
             let operator = String::new();
@@ -50,39 +50,40 @@ impl Parties {
             });
         }
         let epochs = EpochChain::new(Roster::new("torture".into(), members, clients)?);
-        std::fs::write(roster_file(folder), write_roster(&epochs))?;
-        Ok(Self { folder: folder.to_owned(), epochs, client })
+        std::fs::write(roster_file(dir), write_roster(&epochs))?;
+        Ok(Self { dir: dir.to_owned(), epochs, client_key: client })
     }
 
     /// Tells `synod server` which party it is.
-    pub(crate) fn introduce(&self, name: &str, command: &mut std::process::Command) {
-        command.args(["--consensus", "pbft", "--roster"]).arg(roster_file(&self.folder));
-        command.arg("--signing-key").arg(key_file(&self.folder, name));
+    pub(crate) fn add_server_args(&self, name: &str, command: &mut std::process::Command) {
+        command.args(["--consensus", "pbft", "--roster"]).arg(roster_file(&self.dir));
+        command.arg("--signing-key").arg(key_file(&self.dir, name));
     }
 
-    pub(crate) fn client(&self) -> PbftClientOptions {
-        PbftClientOptions::new(self.epochs.clone(), self.client.clone())
+    pub(crate) fn client_options(&self) -> PbftClientOptions {
+        PbftClientOptions::new(self.epochs.clone(), self.client_key.clone())
     }
 
     /// The members stand in the order of their places, since that is the order of their names.
-    pub(crate) async fn survey(&self) -> PbftClusterStatus {
-        cluster_status(self.epochs.clone(), PATIENCE).await
+    pub(crate) async fn poll_members(&self) -> PbftClusterStatus {
+        cluster_status(self.epochs.clone(), STATUS_TIMEOUT).await
     }
 
     /// The place of the member that most take for the primary.
     pub(crate) async fn primary(&self) -> Option<usize> {
-        let members = self.survey().await.members;
+        let members = self.poll_members().await.members;
         let overviews: Vec<_> = members.iter().flat_map(|(_, overview)| overview).collect();
-        let votes =
-            |at: &usize| overviews.iter().filter(|it| it.primary == members[*at].0.id).count();
-        (0..members.len()).filter(|at| votes(at) > 0).max_by_key(votes)
+        let votes = |index: &usize| {
+            overviews.iter().filter(|it| it.primary == members[*index].0.id).count()
+        };
+        (0..members.len()).filter(|index| votes(index) > 0).max_by_key(votes)
     }
 }
 
-fn roster_file(folder: &Path) -> PathBuf {
-    folder.join("roster.toml")
+fn roster_file(dir: &Path) -> PathBuf {
+    dir.join("roster.toml")
 }
 
-fn key_file(folder: &Path, name: &str) -> PathBuf {
-    folder.join(format!("{name}.key"))
+fn key_file(dir: &Path, name: &str) -> PathBuf {
+    dir.join(format!("{name}.key"))
 }

@@ -1,0 +1,301 @@
+//! Two projects and three terminals: takes steps on the real program, and writes the history.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::Read;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{self, Stdio};
+use std::time::Duration;
+
+use rustix::process::Signal;
+
+use super::history::{AppHistory, CommandRecord, Millis, NEVER, ProcessRecord, now};
+use super::processes;
+use super::program::{COMMAND_ENV, JOURNAL_ENV, JournalEntry, JournalEvent, SUBCOMMAND};
+use super::project::{self, PROGRAM};
+use super::rules::COMMAND_TIMEOUT_MS;
+use super::step::{AppComponent, AppStep, CliCommand, InterruptKind, ProjectId, VictimProcess};
+
+const DAEMON_PAUSE_MS: Millis = 3000;
+/// Long enough for a new daemon to start and to lose its patience.
+const SHIM_PAUSE_MS: Millis = 9000;
+const POLL_INTERVAL: Duration = Duration::from_millis(15);
+
+/// How long to wait for a start, or for a foreground `up` to say "ready". With a broken app neither may come.
+const READY_TIMEOUT_MS: Millis = 8000;
+
+pub(super) struct StepDriver {
+    pub(super) history: AppHistory,
+    synod: PathBuf,
+    dir: PathBuf,
+    supports_data_key: bool,
+    journal: File,
+    /// The start of a line that is still being written.
+    partial_line: String,
+    /// The command that each busy terminal runs: its number and its process.
+    terminals: BTreeMap<usize, (usize, u32)>,
+    /// When each paused process goes on.
+    paused: BTreeMap<u32, Millis>,
+}
+
+impl StepDriver {
+    pub(super) fn new(synod: &Path, dir: &Path) -> anyhow::Result<Self> {
+        fs::create_dir_all(dir.join("bin"))?;
+        std::os::unix::fs::symlink(std::env::current_exe()?, dir.join("bin").join(PROGRAM))?;
+        let journal = File::create_new(dir.join("journal"))?;
+        let (synod, dir) = (synod.to_owned(), dir.to_owned());
+        let (history, unread, terminals, paused) = Default::default();
+        let mut driver = Self {
+            history,
+            synod,
+            dir,
+            supports_data_key: true,
+            journal,
+            partial_line: unread,
+            terminals,
+            paused,
+        };
+        driver.save(ProjectId::Alpha)?;
+        driver.supports_data_key =
+            driver.synod(ProjectId::Alpha).arg("check").output()?.status.success();
+        ProjectId::ALL.into_iter().try_for_each(|project| driver.save(project))?;
+        Ok(driver)
+    }
+
+    pub(super) fn execute(&mut self, step: AppStep) -> anyhow::Result<()> {
+        self.poll()?;
+        match step {
+            AppStep::Await(project, component) => {
+                self.wait(READY_TIMEOUT_MS, |driver| {
+                    !driver.running_pids(project, component).is_empty()
+                })?;
+            }
+            AppStep::Break(project, _) | AppStep::Edit(project, _) => {
+                // What began in this millisecond began before the edit.
+                let at = now();
+                self.wait(NEVER, |_| now() > at)?;
+                self.history.steps.push((now(), step));
+                self.save(project)?;
+            }
+            AppStep::Fail(project, component) => {
+                self.inject_signal(step, &self.running_pids(project, component), Signal::USR1)
+            }
+            AppStep::Interrupt(terminal, interrupt) => self.interrupt(terminal, interrupt),
+            AppStep::Kill(victim) => {
+                self.inject_signal(step, &self.victim_pids(victim), Signal::KILL)
+            }
+            // One pause at a time, so that no effect comes later than the rules allow.
+            AppStep::Pause(victim) => {
+                self.wait(SHIM_PAUSE_MS, |driver| driver.paused.is_empty())?;
+                let pids = self.victim_pids(victim);
+                self.inject_signal(step, &pids, Signal::STOP);
+                let pause =
+                    if victim == VictimProcess::Daemon { DAEMON_PAUSE_MS } else { SHIM_PAUSE_MS };
+                self.paused.extend(pids.into_iter().map(|pid| (pid, now() + pause)));
+            }
+            AppStep::Reboot => {
+                processes::kill_all();
+                self.history.steps.push((now(), step));
+            }
+            AppStep::Settle => self.settle()?,
+            AppStep::Run(terminal, project, kind) => self.start(terminal, project, kind)?,
+            AppStep::Wait(ms) => drop(self.wait(ms, |_| false)?),
+        }
+        Ok(())
+    }
+
+    /// Looks until it holds, or for so long. Says whether it held.
+    pub(super) fn wait(
+        &mut self,
+        ms: Millis,
+        condition: impl Fn(&Self) -> bool,
+    ) -> anyhow::Result<bool> {
+        let deadline = now() + ms;
+        loop {
+            self.poll()?;
+            if condition(self) || now() >= deadline {
+                return Ok(condition(self));
+            }
+            // Processes that are not our children announce nothing, so they are polled.
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    pub(super) fn synod(&self, project: ProjectId) -> process::Command {
+        let path = std::env::var("PATH").unwrap_or_default();
+        let mut command = process::Command::new(&self.synod);
+        command
+            .current_dir(self.dir.join(project.to_string()))
+            .env("PATH", format!("{}:{path}", self.dir.join("bin").display()))
+            .env("SYNOD_DATA_DIR", self.dir.join("data"))
+            .env(JOURNAL_ENV, self.dir.join("journal"))
+            .env_remove("PWD")
+            .stdin(Stdio::null());
+        command
+    }
+
+    fn settle(&mut self) -> anyhow::Result<()> {
+        let has_settled = |command: &CommandRecord| {
+            let has_waited = command.ready.is_some() || now() > command.started + READY_TIMEOUT_MS;
+            command.ended != NEVER || (command.is_attached() && has_waited)
+        };
+        let is_settled = |driver: &Self| {
+            driver.paused.is_empty() && driver.history.commands.iter().all(has_settled)
+        };
+        self.wait(COMMAND_TIMEOUT_MS + 1, is_settled).map(drop)
+    }
+
+    fn start(
+        &mut self,
+        terminal: usize,
+        project: ProjectId,
+        kind: CliCommand,
+    ) -> anyhow::Result<()> {
+        if self
+            .terminals
+            .get(&terminal)
+            .is_some_and(|&(index, _)| self.history.commands[index].is_attached())
+        {
+            self.interrupt(terminal, InterruptKind::CtrlC);
+        }
+        if !self.wait(COMMAND_TIMEOUT_MS + 1, |driver| !driver.terminals.contains_key(&terminal))? {
+            return Ok(());
+        }
+        let (index, started) = (self.history.commands.len(), now());
+        let output = File::create(self.output_path(index))?;
+        let mut command = self.synod(project);
+        command.args(self.arguments(project, kind).split(' ')).env(COMMAND_ENV, index.to_string());
+        let pid = command.process_group(0).stdout(output.try_clone()?).stderr(output).spawn()?.id();
+        self.terminals.insert(terminal, (index, pid));
+        let (ready, interrupts, code, output) = Default::default();
+        self.history.commands.push(CommandRecord {
+            project,
+            kind,
+            started,
+            ready,
+            interrupts,
+            ended: NEVER,
+            code,
+            output,
+        });
+        Ok(())
+    }
+
+    /// A failing task is waited for as long as `--wait` says.
+    fn arguments(&self, project: ProjectId, kind: CliCommand) -> String {
+        let is_broken = |component| self.history.version(project, component, now()).is_broken;
+        let wait = if AppComponent::DEPLOYED.into_iter().any(is_broken) { "4s" } else { "25s" };
+        match kind {
+            CliCommand::Restart(component) => format!("restart {project}/{component}"),
+            CliCommand::Stop(component) => format!("stop {project}/{component}"),
+            CliCommand::Test => {
+                format!("test --wait {wait} -- {PROGRAM} {SUBCOMMAND} {project:?} Check v0")
+            }
+            CliCommand::UpDetached => format!("up -d --wait {wait}"),
+            kind => kind.to_string(),
+        }
+    }
+
+    fn interrupt(&mut self, terminal: usize, interrupt: InterruptKind) {
+        let Some(&(index, pid)) = self.terminals.get(&terminal) else { return };
+        self.history.commands[index].interrupts.push((now(), interrupt));
+        match interrupt {
+            InterruptKind::CtrlC => processes::signal_group(pid, Signal::INT),
+            InterruptKind::HangUp => processes::signal_group(pid, Signal::HUP),
+            InterruptKind::Term => processes::signal(pid, Signal::TERM),
+        }
+    }
+
+    fn inject_signal(&mut self, step: AppStep, pids: &[u32], signal: Signal) {
+        self.history.steps.extend((!pids.is_empty()).then(|| (now(), step)));
+        pids.iter().for_each(|&pid| processes::signal(pid, signal));
+    }
+
+    fn victim_pids(&self, victim: VictimProcess) -> Vec<u32> {
+        match victim {
+            VictimProcess::Daemon => processes::daemons(),
+            VictimProcess::Shim(project, component) => self
+                .running_pids(project, component)
+                .into_iter()
+                .filter_map(processes::parent_shim)
+                .collect(),
+        }
+    }
+
+    fn running_pids(&self, project: ProjectId, component: AppComponent) -> Vec<u32> {
+        self.history
+            .processes_of(project, component)
+            .filter(|record| record.ended == NEVER)
+            .map(|record| record.pid)
+            .collect()
+    }
+
+    fn save(&self, project: ProjectId) -> anyhow::Result<()> {
+        let version = |component| self.history.version(project, component, NEVER);
+        project::save(&self.dir.join(project.to_string()), project, version, self.supports_data_key)
+    }
+
+    fn output_path(&self, index: usize) -> PathBuf {
+        self.dir.join(format!("command-{index}.txt"))
+    }
+
+    /// Commands first, then processes, then the journal: what a later one shows has happened by then.
+    fn poll(&mut self) -> anyhow::Result<()> {
+        let ended = processes::reap();
+        let open = self.history.processes.iter().filter(|record| record.ended == NEVER);
+        let mut gone: Vec<u32> = open.map(|record| record.pid).collect();
+        gone.retain(|&pid| !processes::is_running(pid));
+        self.read_journal()?;
+        let at = now();
+        for record in self.history.processes.iter_mut().filter(|record| gone.contains(&record.pid))
+        {
+            record.ended = record.ended.min(at);
+        }
+        for (terminal, (index, pid)) in self.terminals.clone() {
+            let output = String::from_utf8_lossy(&fs::read(self.output_path(index))?).into_owned();
+            let command = &mut self.history.commands[index];
+            command.ready = command.ready.or(output.contains("Ctrl-C stops it").then_some(at));
+            command.output = output;
+            if let Some(&(_, code)) = ended.iter().find(|(ended, _)| *ended == pid) {
+                (command.ended, command.code) = (at, code);
+                self.terminals.remove(&terminal);
+            }
+        }
+        for (&pid, _) in self.paused.iter().filter(|(_, deadline)| **deadline <= at) {
+            processes::signal(pid, Signal::CONT);
+        }
+        self.paused.retain(|_, deadline| *deadline > at);
+        Ok(())
+    }
+
+    fn read_journal(&mut self) -> anyhow::Result<()> {
+        self.journal.read_to_string(&mut self.partial_line)?;
+        let complete_len = self.partial_line.rfind('\n').map_or(0, |end| end + 1);
+        let text: String = self.partial_line.drain(..complete_len).collect();
+        for line in text.lines() {
+            let JournalEntry { at, pid, event } = serde_json::from_str(line)?;
+            let records = &mut self.history.processes;
+            match (event, records.iter_mut().rfind(|record| record.pid == pid)) {
+                (JournalEvent::Started(start), _) => {
+                    records.push(ProcessRecord {
+                        pid,
+                        start,
+                        started: at,
+                        sigterms: vec![],
+                        ended: NEVER,
+                        code: None,
+                    });
+                }
+                (JournalEvent::Term, Some(record)) => record.sigterms.push(at),
+                (JournalEvent::Ended(code), Some(record)) => {
+                    (record.ended, record.code) = (at, Some(code))
+                }
+                (event, None) => {
+                    anyhow::bail!("the journal has {event:?} of {pid}, which never started")
+                }
+            }
+        }
+        Ok(())
+    }
+}

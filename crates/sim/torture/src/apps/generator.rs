@@ -1,0 +1,149 @@
+//! The steps of a seed.
+//!
+//! Each seed leaves out about half of the moves, so that the others meet each other more often (swarm testing).
+
+use synod_base::Xoshiro256;
+
+use super::step::{
+    AppComponent, AppStep, CliCommand, InterruptKind, ProjectId, TERMINALS, VictimProcess,
+};
+
+const ACTIONS_PER_ROUND: usize = 9;
+
+/// Between two moves. The program's start, end, task and build each last as long as one of them.
+const GAPS_MS: [u64; 6] = [0, 30, 150, 400, 900, 2500];
+
+/// A few steps that people take together.
+#[derive(Clone, Copy)]
+enum ActionKind {
+    Daemon,
+    Deploy,
+    Down,
+    Fail,
+    Interrupt,
+    Kill,
+    Pause,
+    Reboot,
+    Restart,
+    Stop,
+    Test,
+}
+
+/// With their weights. Every seed has `Deploy` besides.
+const OPTIONAL: [(ActionKind, usize); 10] = [
+    (ActionKind::Daemon, 2),
+    (ActionKind::Down, 3),
+    (ActionKind::Fail, 1),
+    (ActionKind::Interrupt, 4),
+    (ActionKind::Kill, 2),
+    (ActionKind::Pause, 2),
+    (ActionKind::Reboot, 1),
+    (ActionKind::Restart, 2),
+    (ActionKind::Stop, 1),
+    (ActionKind::Test, 2),
+];
+
+pub(super) fn steps(seed: u64) -> Vec<AppStep> {
+    let mut generator =
+        StepGenerator { rng: Xoshiro256::new(seed), steps: Vec::new(), terminal: 1 };
+    let mut actions = vec![ActionKind::Deploy; 4];
+    for (optional, weight) in OPTIONAL {
+        if generator.one_in(2) {
+            actions.extend(std::iter::repeat_n(optional, weight));
+        }
+    }
+    if generator.one_in(2) {
+        generator
+            .steps
+            .extend([AppStep::Run(1, ProjectId::Alpha, CliCommand::UpDetached), AppStep::Settle]);
+    }
+    for _ in 0..ACTIONS_PER_ROUND {
+        let action = generator.pick(&actions);
+        generator.push_action(action);
+        let gap = if generator.one_in(6) {
+            AppStep::Settle
+        } else {
+            AppStep::Wait(generator.pick(&GAPS_MS))
+        };
+        generator.steps.extend((gap != AppStep::Wait(0)).then_some(gap));
+    }
+    generator.steps
+}
+
+struct StepGenerator {
+    rng: Xoshiro256,
+    steps: Vec<AppStep>,
+    /// Where the last command was typed.
+    terminal: usize,
+}
+
+impl StepGenerator {
+    fn push_action(&mut self, action: ActionKind) {
+        let project = if self.one_in(5) { ProjectId::Beta } else { ProjectId::Alpha };
+        let (component, service) =
+            (self.pick(&AppComponent::DEPLOYED), self.pick(&AppComponent::SERVICES));
+        let victim = self.pick(&[VictimProcess::Daemon, VictimProcess::Shim(project, component)]);
+        match action {
+            ActionKind::Daemon => self.command(project, &[CliCommand::DaemonRestart]),
+            ActionKind::Deploy => self.deploy(project),
+            ActionKind::Down => self.command(project, &[CliCommand::Down]),
+            ActionKind::Fail => self.steps.push(AppStep::Fail(project, component)),
+            ActionKind::Interrupt => self.interrupt(),
+            ActionKind::Kill => self.steps.push(AppStep::Kill(victim)),
+            ActionKind::Pause => self.steps.push(AppStep::Pause(victim)),
+            ActionKind::Reboot => {
+                self.steps.push(AppStep::Reboot);
+                self.command(project, &[CliCommand::Plan, CliCommand::DaemonStart]);
+            }
+            ActionKind::Restart => self.command(project, &[CliCommand::Restart(service)]),
+            ActionKind::Stop => self.command(project, &[CliCommand::Stop(service)]),
+            ActionKind::Test => {
+                self.command(project, &[CliCommand::Test]);
+                self.maybe_push(AppStep::Await(project, AppComponent::Check));
+            }
+        }
+    }
+
+    fn deploy(&mut self, project: ProjectId) {
+        let first = self.steps.len();
+        for component in AppComponent::DEPLOYED {
+            if self.one_in(3) {
+                let save = if self.one_in(5) { AppStep::Break } else { AppStep::Edit };
+                self.steps.push(save(project, component));
+            }
+        }
+        self.command(project, &[CliCommand::Up, CliCommand::UpDetached, CliCommand::UpDetached]);
+        if self.steps[first..].contains(&AppStep::Edit(project, AppComponent::Migrate)) {
+            self.maybe_push(AppStep::Await(project, AppComponent::Migrate));
+        }
+    }
+
+    fn maybe_push(&mut self, step: AppStep) {
+        if self.one_in(2) {
+            self.steps.push(step);
+        }
+    }
+
+    fn command(&mut self, project: ProjectId, kinds: &[CliCommand]) {
+        let others: Vec<usize> =
+            TERMINALS.into_iter().filter(|&other| other != self.terminal).collect();
+        self.terminal = self.pick(&others);
+        let kind = self.pick(kinds);
+        self.steps.push(AppStep::Run(self.terminal, project, kind));
+    }
+
+    fn interrupt(&mut self) {
+        use InterruptKind::{CtrlC, HangUp, Term};
+        let terminal = if self.one_in(4) { self.pick(&TERMINALS) } else { self.terminal };
+        let interrupt = self.pick(&[CtrlC, CtrlC, HangUp, Term]);
+        self.steps.push(AppStep::Interrupt(terminal, interrupt));
+    }
+
+    fn pick<T: Copy>(&mut self, items: &[T]) -> T {
+        items[self.rng.below(items.len() as u64) as usize]
+    }
+
+    fn one_in(&mut self, count: u64) -> bool {
+        self.rng.below(count) == 0
+    }
+}

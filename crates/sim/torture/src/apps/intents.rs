@@ -1,0 +1,211 @@
+//! What the commands have asked for, and which of it may still hold.
+//!
+//! A command takes effect at some moment while it runs, and one that failed or was cut off may have had no effect.
+//! So commands that overlap may take effect in either order, and the rules accept each.
+
+use super::history::{AppHistory, CommandRecord, Millis};
+use super::program::BUILD_MS;
+use super::step::{AppComponent, AppStep, CliCommand, ProjectId, VictimProcess};
+
+/// How much later than a command or an instance its effect may show: a paused daemon acts when it goes on.
+pub(super) const EFFECT_DELAY_MS: Millis = 5000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum IntentGoal {
+    Down,
+    Restart(AppComponent),
+    Stop(AppComponent),
+    Up,
+    /// Up for as long as a test runs.
+    UpForTest,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct CommandIntent {
+    pub(super) command: usize,
+    pub(super) goal: IntentGoal,
+    pub(super) from: Millis,
+    pub(super) until: Millis,
+    pub(super) is_certain: bool,
+}
+
+/// The wishes for one project.
+pub(super) struct ProjectIntents<'a> {
+    pub(super) history: &'a AppHistory,
+    pub(super) project: ProjectId,
+    pub(super) all: Vec<CommandIntent>,
+}
+
+/// What the wishes allow of an app or a service.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct AllowedStates {
+    pub(super) present: bool,
+    pub(super) absent: bool,
+}
+
+impl IntentGoal {
+    pub(super) fn is_up(self) -> bool {
+        matches!(self, Self::Up | Self::UpForTest)
+    }
+}
+
+impl<'a> ProjectIntents<'a> {
+    pub(super) fn new(history: &'a AppHistory, project: ProjectId) -> Self {
+        let commands = history.commands.iter().enumerate();
+        let project_commands = commands.filter(|(_, command)| command.project == project);
+        let all = project_commands
+            .flat_map(|(index, command)| command_intents(history, index, command))
+            .collect();
+        Self { history, project, all }
+    }
+
+    /// Whether the app, or one of its services, may be there at that time.
+    pub(super) fn allowed(&self, service: Option<AppComponent>, at: Millis) -> AllowedStates {
+        let is_relevant = |goal| match goal {
+            IntentGoal::Restart(component) | IntentGoal::Stop(component) => {
+                service == Some(component)
+            }
+            IntentGoal::Down | IntentGoal::Up | IntentGoal::UpForTest => true,
+        };
+        let last = self.effective(is_relevant, at, at);
+        let ends =
+            |intent: &CommandIntent| matches!(intent.goal, IntentGoal::Down | IntentGoal::Stop(_));
+        let is_over = |intent: &CommandIntent| {
+            intent.goal == IntentGoal::UpForTest && self.has_cleaned_up(intent, at)
+        };
+        AllowedStates {
+            present: last.iter().any(|intent| !ends(intent) && !is_over(intent)),
+            absent: last.iter().any(|intent| ends(intent) || is_over(intent))
+                || !self
+                    .all
+                    .iter()
+                    .any(|intent| intent.goal.is_up() && intent.is_certain && intent.until <= at),
+        }
+    }
+
+    /// The oldest version of a part that Synod may have wanted at some moment of that time.
+    pub(super) fn oldest_version(
+        &self,
+        component: AppComponent,
+        from: Millis,
+        until: Millis,
+    ) -> u32 {
+        let ups = self.effective(IntentGoal::is_up, from, until);
+        let versions =
+            ups.iter().map(|up| self.history.version(self.project, component, up.from).number);
+        versions.min().unwrap_or(0)
+    }
+
+    /// Whether Synod may have wanted a broken version of any part in that time.
+    pub(super) fn may_be_broken(&self, from: Millis, until: Millis) -> bool {
+        AppComponent::DEPLOYED.into_iter().any(|component| {
+            let oldest = self.oldest_version(component, from, until);
+            let versions = self.history.versions(self.project, component, until);
+            versions.iter().any(|version| version.is_broken && version.number >= oldest)
+        })
+    }
+
+    /// The wishes made before `until` that no other has certainly replaced before `from`.
+    fn effective(
+        &self,
+        is_relevant: impl Fn(IntentGoal) -> bool,
+        from: Millis,
+        until: Millis,
+    ) -> Vec<CommandIntent> {
+        let all = || self.all.iter().filter(|intent| is_relevant(intent.goal));
+        let certain = all().filter(|intent| intent.is_certain && intent.until <= from);
+        let newest = certain.map(|intent| intent.from).max().unwrap_or(0);
+        all().filter(|intent| intent.from <= until && intent.until > newest).copied().collect()
+    }
+
+    /// A test takes its app down however it ends, unless it loses the daemon or the machine.
+    fn has_cleaned_up(&self, up: &CommandIntent, at: Millis) -> bool {
+        let is_over =
+            self.all.iter().all(|intent| intent.command != up.command || intent.until <= at);
+        is_over && !loses_daemon(self.history, &self.history.commands[up.command])
+    }
+}
+
+/// Whether the daemon was killed or replaced under a command.
+pub(super) fn loses_daemon(history: &AppHistory, command: &CommandRecord) -> bool {
+    let is_restart = |other: &&CommandRecord| {
+        other.kind == CliCommand::DaemonRestart && !std::ptr::eq(*other, command)
+    };
+    let mut restarts = history.commands.iter().filter(is_restart);
+    let is_kill = |step| matches!(step, AppStep::Kill(VictimProcess::Daemon) | AppStep::Reboot);
+    history.has_step(command.started, command.ended, is_kill)
+        || restarts
+            .any(|restart| restart.started <= command.ended && restart.ended >= command.started)
+}
+
+fn command_intents(
+    history: &AppHistory,
+    index: usize,
+    command: &CommandRecord,
+) -> Vec<CommandIntent> {
+    let was_interrupted = !command.interrupts.is_empty() || matches!(command.code, None | Some(5));
+    let until = command.ended + if was_interrupted { EFFECT_DELAY_MS } else { 0 };
+    let has_succeeded = command.code == Some(0);
+    let intent = |goal| CommandIntent {
+        command: index,
+        goal,
+        from: command.started,
+        until,
+        is_certain: has_succeeded,
+    };
+    match command.kind {
+        CliCommand::DaemonRestart | CliCommand::DaemonStart | CliCommand::Plan => vec![],
+        CliCommand::Down | CliCommand::Restart(_) | CliCommand::Stop(_)
+            if command.code == Some(3) =>
+        {
+            vec![]
+        }
+        CliCommand::Down => vec![intent(IntentGoal::Down)],
+        CliCommand::Restart(component) => vec![intent(IntentGoal::Restart(component))],
+        CliCommand::Stop(component) => vec![intent(IntentGoal::Stop(component))],
+        _ if interrupted_during_build(history, index, command) => vec![],
+        CliCommand::Test if command.output.contains("a test would end it") => vec![],
+        CliCommand::Test => {
+            let ready = history.child(index, AppComponent::Check).map(|check| check.started);
+            let up = CommandIntent {
+                until: ready.unwrap_or(until),
+                is_certain: ready.is_some(),
+                ..intent(IntentGoal::UpForTest)
+            };
+            let is_certain = ready.is_some() && !loses_daemon(history, command);
+            vec![
+                up,
+                CommandIntent {
+                    from: ready.unwrap_or(command.started),
+                    is_certain,
+                    ..intent(IntentGoal::Down)
+                },
+            ]
+        }
+        CliCommand::Up => {
+            let is_certain = command.ready.is_some();
+            let up = CommandIntent {
+                until: command.ready.unwrap_or(until),
+                is_certain,
+                ..intent(IntentGoal::Up)
+            };
+            let is_certain = command.output.contains("is down") && command.code == Some(130);
+            let down = command.stop_requests().next().map(|from| CommandIntent {
+                from,
+                is_certain,
+                ..intent(IntentGoal::Down)
+            });
+            std::iter::once(up).chain(down).collect()
+        }
+        CliCommand::UpDetached => vec![intent(IntentGoal::Up)],
+    }
+}
+
+/// Whether the command was interrupted while it built, or waited for another's build. It then changes nothing.
+fn interrupted_during_build(history: &AppHistory, index: usize, command: &CommandRecord) -> bool {
+    let Some(at) = command.stop_requests().next() else { return false };
+    history.processes_of(command.project, AppComponent::Build).any(|build| {
+        let blocks_command = build.start.command == Some(index) || build.started <= command.started;
+        blocks_command && build.ran_during(at, at) && at + BUILD_MS / 3 < build.started + BUILD_MS
+    })
+}
