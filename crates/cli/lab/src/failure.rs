@@ -10,7 +10,7 @@ use synod_lab::{
 };
 use synod_record::{Script, ScriptedMessageFault, Trace, Violation};
 use synod_term::Terminal;
-use synod_world::Recording;
+use synod_world::RecordingMode;
 
 struct Code;
 
@@ -20,7 +20,7 @@ impl ScriptRunner for Code {
     }
 
     fn message_faults(&mut self, script: &Script) -> Vec<ScriptedMessageFault> {
-        run_script(script, Recording::Trace).1.fates
+        run_script(script, RecordingMode::Trace).1.message_faults
     }
 }
 

@@ -13,7 +13,7 @@ use synod_record::Script;
 use synod_scenario::flight;
 use synod_scenario::source::{ReplayInput, ReplaySource};
 use synod_term::{Exit, Output};
-use synod_world::Recording;
+use synod_world::RecordingMode;
 
 use crate::failure;
 use crate::swarm_args::{SwarmArgs, options_of};
@@ -110,11 +110,11 @@ pub(crate) fn run(session: &Session, args: &ReplayArgs) -> Result<Exit> {
         ReplayInput::Flight(recording) => return fly(session, args, &recording),
         ReplayInput::Script(script) => script,
     };
-    let (mut trial, mut run) = run_script(&script, Recording::Trace);
+    let (mut trial, mut run) = run_script(&script, RecordingMode::Trace);
     if let (Some(violation), true) = (&trial.violation, args.shrink) {
         terminal.say("making the script small");
         (script, _) = failure::make_small(&script, violation);
-        (trial, run) = run_script(&script, Recording::Trace);
+        (trial, run) = run_script(&script, RecordingMode::Trace);
     }
     if let Some(path) = &args.save {
         failure::write(path, &synod_lab::format_script(&script))?;

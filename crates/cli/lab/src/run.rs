@@ -17,7 +17,7 @@ use synod_lab::{
 };
 use synod_record::{Script, Violation};
 use synod_term::{Cell, Exit, Output, Table, Tone};
-use synod_world::Recording;
+use synod_world::RecordingMode;
 
 use crate::failure;
 use crate::progress::{Progress, per_second};
@@ -222,7 +222,7 @@ fn tell(
         terminal.say(&format!("making seed {seed} small"));
         (script, violation) = failure::make_small(&script, &violation);
     }
-    let (_, run) = run_script(&script, Recording::Trace);
+    let (_, run) = run_script(&script, RecordingMode::Trace);
     let trace = trace_with_violation(run.trace, Some(&violation));
     let mut found = FailureReport {
         seed: Some((swarm.profile, seed)),

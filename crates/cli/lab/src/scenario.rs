@@ -13,7 +13,7 @@ use synod_scenario::plan::Scenario;
 use synod_scenario::report::{self, Percentiles, ScenarioReport, Unavailability};
 use synod_scenario::script;
 use synod_term::{Cell, Exit, Output, Table, Terminal, Tone};
-use synod_world::Recording;
+use synod_world::RecordingMode;
 
 /// Measure what a described failure costs: unavailability, stale reads, failover, latency.
 #[derive(Debug, Args)]
@@ -44,7 +44,7 @@ pub(crate) fn run(session: &Session, args: &ScenarioArgs) -> Result<Exit> {
         crate::failure::write(path, &synod_lab::format_script(&script))?;
     }
     let mut meter = ScenarioMeter::new(&script, scenario.warm_up_us());
-    let run = synod_world::run(&script, &mut meter, Recording::Off);
+    let run = synod_world::run(&script, &mut meter, RecordingMode::Off);
     let verdict = meter.oracles.finish(&run.end);
     let violation = run.violation.or(verdict.violation).map(|violation| violation.to_string());
     let report = ScenarioReport::new(&scenario, &script, &meter, violation);
@@ -64,7 +64,7 @@ pub(crate) fn run(session: &Session, args: &ScenarioArgs) -> Result<Exit> {
 /// Who leads at a time of the scenario in a run of the script.
 fn leader(scenario: &Scenario, script: &Script, at_us: u64) -> Option<u32> {
     let mut meter = ScenarioMeter::new(script, scenario.warm_up_us());
-    synod_world::run(script, &mut meter, Recording::Off);
+    synod_world::run(script, &mut meter, RecordingMode::Off);
     meter.leader_at(at_us).and_then(|member| u32::try_from(member).ok())
 }
 

@@ -3,7 +3,7 @@
 use serde::Serialize;
 use synod_oracle::{OracleVerdict, Oracles};
 use synod_record::{ConsensusProtocol, Script, Violation};
-use synod_world::{Recording, Run, run};
+use synod_world::{RecordingMode, RunResult, run};
 
 /// What came of running a script once.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,12 +48,12 @@ impl RunCounters {
 /// Runs a script once, with all oracles watching.
 #[must_use]
 pub fn check_script(script: &Script) -> CheckedRun {
-    run_script(script, Recording::Off).0
+    run_script(script, RecordingMode::Off).0
 }
 
 /// Runs a script once, with all oracles watching, and keeps its story if told to.
 #[must_use]
-pub fn run_script(script: &Script, recording: Recording) -> (CheckedRun, Run) {
+pub fn run_script(script: &Script, recording: RecordingMode) -> (CheckedRun, RunResult) {
     let mut oracles = Oracles::new(script);
     let run = run(script, &mut oracles, recording);
     // The world of PBFT has its own oracles, and leaves no store to scan.

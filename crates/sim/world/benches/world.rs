@@ -15,21 +15,21 @@ use synod_record::{
     ConsensusProtocol, CrashRetention, Fault, Observation, Observer, Script, StoreCall, Timed,
     Violation,
 };
-use synod_world::{Recording, Stats, run};
+use synod_world::{RecordingMode, RunStats, run};
 
 const RUNS: u32 = 40;
 const CALLS: u64 = 2000;
 
-struct Nobody;
+struct NoopObserver;
 
-impl Observer for Nobody {
+impl Observer for NoopObserver {
     fn observe(&mut self, _: Time, _: &Observation<'_>) -> Result<(), Violation> {
         Ok(())
     }
 }
 
 fn script(seed: u64, clients: u32, watchers: u32, duration_us: u64) -> Script {
-    let mut script = scripts::calm(ConsensusProtocol::Raft, 5, clients, seed);
+    let mut script = scripts::base_script(ConsensusProtocol::Raft, 5, clients, seed);
     script.duration_us = duration_us;
     script.network.loss_ppm = 10_000;
     script.network.duplicate_ppm = 10_000;
@@ -39,20 +39,20 @@ fn script(seed: u64, clients: u32, watchers: u32, duration_us: u64) -> Script {
             timed.item.client %= watchers;
         }
     }
-    for at in 0..6 {
-        let member = 1 + u32::try_from((seed + at) % 5).expect("few");
-        let keep = if at % 2 == 0 { CrashRetention::Subset } else { CrashRetention::All };
-        let what = Fault::Crash { member, keep, down_us: duration_us / 30 };
-        script.faults.push(Timed { at_us: duration_us * (at + 1) / 7, item: what });
+    for index in 0..6 {
+        let member = 1 + u32::try_from((seed + index) % 5).expect("few");
+        let keep = if index % 2 == 0 { CrashRetention::Subset } else { CrashRetention::All };
+        let fault = Fault::Crash { member, keep, down_us: duration_us / 30 };
+        script.faults.push(Timed { at_us: duration_us * (index + 1) / 7, item: fault });
     }
     script
 }
 
 fn bench(name: &str, scripts: &[Script]) {
-    let mut total = Stats::default();
+    let mut total = RunStats::default();
     let start = Instant::now();
     for script in scripts {
-        let run = run(script, &mut Nobody, Recording::Off);
+        let run = run(script, &mut NoopObserver, RecordingMode::Off);
         assert_eq!(run.violation, None);
         total.calls += run.stats.calls;
         total.steps += run.stats.steps;
@@ -60,19 +60,19 @@ fn bench(name: &str, scripts: &[Script]) {
         total.messages += run.stats.messages;
         total.syncs += run.stats.syncs;
     }
-    let took = start.elapsed();
-    let each = |count: u64| count / u64::from(RUNS);
+    let elapsed = start.elapsed();
+    let per_run = |count: u64| count / u64::from(RUNS);
     println!(
         "{name}: {:.1} runs/s, {:.2?} each, {:.0} steps/s; a run: {} calls, {} steps, {} inputs, \
          {} messages, {} syncs",
-        f64::from(RUNS) / took.as_secs_f64(),
-        took / RUNS,
-        total.steps as f64 / took.as_secs_f64(),
-        each(total.calls),
-        each(total.steps),
-        each(total.inputs),
-        each(total.messages),
-        each(total.syncs),
+        f64::from(RUNS) / elapsed.as_secs_f64(),
+        elapsed / RUNS,
+        total.steps as f64 / elapsed.as_secs_f64(),
+        per_run(total.calls),
+        per_run(total.steps),
+        per_run(total.inputs),
+        per_run(total.messages),
+        per_run(total.syncs),
     );
 }
 

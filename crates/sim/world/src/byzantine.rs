@@ -12,22 +12,22 @@
 //! | the adversary | `liars`, `twins`, `faulty_client` |
 //! | what must hold | `oracles` |
 
+mod adversary;
 mod clients;
 mod cluster;
+mod context;
+mod convergence;
 mod disk;
 mod driver;
 mod faults;
 mod faulty_client;
 mod host;
-mod judge;
 mod keys;
 mod labels;
-mod liars;
 mod operator;
 mod oracles;
 mod registers;
 mod settings;
-mod stage;
 mod twins;
 
 pub(crate) use cluster::run;

@@ -9,12 +9,12 @@ const MILLION: u128 = 1_000_000;
 
 /// One member's clocks.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Clock {
+pub(crate) struct SimClock {
     rate_ppm: i32,
     offset_ns: i64,
 }
 
-impl Clock {
+impl SimClock {
     /// Clocks with this rate and offset. A rate at which time would stand still is taken for a tenth
     /// of the true one.
     pub(crate) fn new(rate_ppm: i32, offset_us: i64) -> Self {
@@ -24,12 +24,12 @@ impl Clock {
 
     /// What the timers' clock shows.
     pub(crate) fn local(self, true_time: Time) -> Time {
-        Time::from_nanos(scale(true_time.as_nanos(), self.million(), MILLION))
+        Time::from_nanos(scale(true_time.as_nanos(), self.speed_ppm(), MILLION))
     }
 
     /// The first true time at which the timers' clock shows at least `local`.
-    pub(crate) fn when(self, local: Time) -> Time {
-        let mut nanos = scale(local.as_nanos(), MILLION, self.million());
+    pub(crate) fn to_true_time(self, local: Time) -> Time {
+        let mut nanos = scale(local.as_nanos(), MILLION, self.speed_ppm());
         while self.local(Time::from_nanos(nanos)) < local {
             nanos += 1;
         }
@@ -47,16 +47,16 @@ impl Clock {
         self.offset_ns = self.offset_ns.saturating_add(by_us.saturating_mul(1000));
     }
 
-    fn million(self) -> u128 {
+    fn speed_ppm(self) -> u128 {
         MILLION.saturating_add_signed(i128::from(self.rate_ppm))
     }
 }
 
-fn scale(nanos: u64, times: u128, by: u128) -> u64 {
-    if times == by {
+fn scale(nanos: u64, numerator: u128, denominator: u128) -> u64 {
+    if numerator == denominator {
         return nanos;
     }
-    u64::try_from(u128::from(nanos) * times / by).unwrap_or(u64::MAX)
+    u64::try_from(u128::from(nanos) * numerator / denominator).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
@@ -64,11 +64,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_timer_is_due_when_the_drifting_clock_says_so_and_no_earlier() {
+    fn to_true_time_inverts_drift() {
         for rate in [-300_000, -7, 0, 13, 250_000] {
-            let clock = Clock::new(rate, 0);
+            let clock = SimClock::new(rate, 0);
             for local in [1, 999, 1_000_000_007, 33_333_333_333] {
-                let due = clock.when(Time::from_nanos(local));
+                let due = clock.to_true_time(Time::from_nanos(local));
                 assert!(clock.local(due) >= Time::from_nanos(local));
                 let before = Time::from_nanos(due.as_nanos().saturating_sub(2));
                 assert!(clock.local(before) < Time::from_nanos(local), "{rate} {local}");
@@ -77,8 +77,8 @@ mod tests {
     }
 
     #[test]
-    fn a_jump_moves_the_wall_clock_and_not_the_timers() {
-        let mut clock = Clock::new(0, 5);
+    fn jump_moves_only_wall_clock() {
+        let mut clock = SimClock::new(0, 5);
         let now = Time::from_nanos(1000);
         let (local, wall) = (clock.local(now), clock.wall(now));
         clock.jump(-7);

@@ -7,25 +7,27 @@ use synod_record::{EventId, Observation, TraceEventKind};
 use synod_replica::{DiskJob, DiskLane};
 use synod_wal::DiskOp;
 
-use crate::drive::{Advance, At};
-use crate::guest::hub::Happening;
-use crate::guest::{Guest, Packet, Take};
+use crate::drive::{DriveContext, LaneProgress};
+use crate::node::context::SimEvent;
+use crate::node::{NodeInput, Packet, SimNode};
 use crate::world::World;
 
-impl<G: Guest> World<'_, G> {
+impl<G: SimNode> World<'_, G> {
     pub(crate) fn submit(&mut self, number: u32, job: DiskJob, cause: Option<EventId>) {
         let id = MemberId::new(u64::from(number));
-        self.hub.tape.fold(job.ticket.get() << 8 ^ u64::from(number) << 1 ^ job.ops.len() as u64);
+        self.ctx
+            .recorder
+            .mix(job.ticket.get() << 8 ^ u64::from(number) << 1 ^ job.ops.len() as u64);
         for op in &job.ops {
             if let DiskOp::Write { offset, bytes, .. } = op {
-                self.hub.tape.fold(*offset ^ checksum(*offset, bytes));
+                self.ctx.recorder.mix(*offset ^ checksum(*offset, bytes));
             }
         }
         let (lane, ticket) = (job.lane, job.ticket);
-        let issued = self.hub.tell(number, cause, || TraceEventKind::Disk {
+        let issued = self.ctx.trace(number, cause, || TraceEventKind::Disk {
             label: format!("{} #{ticket} begins", lane_name(lane)),
         });
-        self.hub.observe(&Observation::DiskIssued { member: id, job: &job });
+        self.ctx.observe(&Observation::DiskIssued { member: id, job: &job });
         if self.member(number).drive.submit(job, issued) {
             self.advance_disk(number, lane);
         }
@@ -33,48 +35,50 @@ impl<G: Guest> World<'_, G> {
 
     pub(crate) fn advance_disk(&mut self, number: u32, lane: DiskLane) {
         loop {
-            let (now, keyed) = (self.hub.now, self.hub.keyed);
-            let at = At { now, keyed, dials: &self.hub.disk, member: number };
-            self.at_work = Some(number);
+            let (now, rngs) = (self.ctx.now, self.ctx.rngs);
+            let at = DriveContext { now, rngs, params: &self.ctx.disk, member: number };
+            self.active_member = Some(number);
             let member = &mut self.members[number as usize - 1];
             let advance = member.drive.advance(at, lane);
-            let (id, epoch) = (member.id(), member.epoch);
-            self.at_work = None;
+            let (id, generation) = (member.id(), member.generation);
+            self.active_member = None;
             match advance {
-                Advance::Done { ticket, issued } => {
-                    self.hub.observe(&Observation::DiskDone { member: id, lane, ticket });
-                    let cause = self.hub.tell(number, issued, || TraceEventKind::Disk {
+                LaneProgress::Done { ticket, issued } => {
+                    self.ctx.observe(&Observation::DiskDone { member: id, lane, ticket });
+                    let cause = self.ctx.trace(number, issued, || TraceEventKind::Disk {
                         label: format!("{} #{ticket} durable", lane_name(lane)),
                     });
-                    self.deliver(number, Take::DiskDone { lane, ticket }, cause);
+                    self.deliver(number, NodeInput::DiskDone { lane, ticket }, cause);
                 }
-                Advance::Failed { ticket, failure } => {
+                LaneProgress::Failed { ticket, failure } => {
                     let label = failure.reason.clone();
-                    let cause = self.hub.tell(number, None, || TraceEventKind::Fault { label });
-                    let take = match lane {
-                        DiskLane::Log => Take::DiskFailed { reason: failure.reason },
+                    let cause = self.ctx.trace(number, None, || TraceEventKind::Fault { label });
+                    let input = match lane {
+                        DiskLane::Log => NodeInput::DiskFailed { reason: failure.reason },
                         DiskLane::Snapshot => {
-                            self.hub.observe(&Observation::DiskFailed { member: id, lane, ticket });
-                            Take::SnapshotFailed { ticket, failure }
+                            self.ctx.observe(&Observation::DiskFailed { member: id, lane, ticket });
+                            NodeInput::SnapshotFailed { ticket, failure }
                         }
                     };
-                    self.deliver(number, take, cause);
+                    self.deliver(number, input, cause);
                 }
-                Advance::Idle => return,
-                Advance::Wait(at) => {
-                    return self.hub.at(at, Happening::Disk { member: number, epoch, lane });
+                LaneProgress::Idle => return,
+                LaneProgress::Wait(at) => {
+                    return self
+                        .ctx
+                        .schedule_at(at, SimEvent::Disk { member: number, generation, lane });
                 }
             }
         }
     }
 
-    pub(crate) fn on_disk_read(&mut self, number: u32, epoch: u32) {
+    pub(crate) fn on_disk_read(&mut self, number: u32, generation: u32) {
         let member = self.member(number);
-        if member.epoch != epoch {
+        if member.generation != generation {
             return;
         }
-        if let Some((ticket, bytes)) = member.drive.finish_reading() {
-            self.deliver(number, Take::DiskRead { ticket, bytes }, None);
+        if let Some((ticket, bytes)) = member.drive.finish_read() {
+            self.deliver(number, NodeInput::DiskRead { ticket, bytes }, None);
         }
     }
 
@@ -108,12 +112,12 @@ impl<G: Guest> World<'_, G> {
         if to_number == 0 || to_number as usize > self.members_max {
             return;
         }
-        G::on_released(&mut self.hub.scene(number), to, &message);
+        G::on_released(&mut self.ctx.observer_for(number), to, &message);
         let (deceived, until) = &self.members[number as usize - 1].deceived;
-        if deceived.contains(&to_number) && self.hub.now < *until {
+        if deceived.contains(&to_number) && self.ctx.now < *until {
             G::falsify(&mut message);
         }
-        self.hub.send(number, to_number, Packet::Message(message), cause);
+        self.ctx.send(number, to_number, Packet::Message(message), cause);
     }
 }
 

@@ -12,49 +12,49 @@ use synod_record::{CrashRetention, DiskParams, EventId};
 use synod_replica::{DiskJob, DiskLane};
 use synod_wal::{DiskOp, FileName, ModelDisk, SyncFailureMode};
 
-use crate::keyed::{About, Keyed, exponential};
+use crate::keyed_rng::{KeyedRngs, RngDomain, exponential};
 
 /// How much longer a slow sync takes.
-const SLOW: u64 = 100;
+const SLOW_SYNC_FACTOR: u64 = 100;
 
 /// How long it takes until a reading is answered.
-pub(crate) const READ_US: u64 = 50;
+pub(crate) const READ_LATENCY_US: u64 = 50;
 
 /// A disk and what is to be done on it.
 #[derive(Debug, Default)]
-pub(crate) struct Drive {
+pub(crate) struct SimDrive {
     pub(crate) model: ModelDisk,
-    log: Queue,
-    snapshot: Queue,
-    readings: VecDeque<Reading>,
+    log: LaneQueue,
+    snapshot: LaneQueue,
+    pending_reads: VecDeque<PendingDiskRead>,
     /// Syncs begun, over all restarts: names them.
     syncs: u64,
     /// Syncs do not return before.
-    stuck: Time,
+    stuck_until: Time,
     /// The next sync fails, what the kernel does then, and how long the member is to be down.
-    failing: Option<(SyncFailureMode, u64)>,
+    next_sync_failure: Option<(SyncFailureMode, u64)>,
     /// There is no room before.
-    full: Time,
+    full_until: Time,
     /// So many operations that need room find some nevertheless.
     spared: u32,
     /// How it failed last in this life of the member.
-    failure: Option<Failure>,
+    failure: Option<DriveFailure>,
     /// Snapshots, and files of records, that lack what could not be written, and from where on: the writer does not go
     /// on with them behind that.
     unfinished: BTreeMap<FileName, u64>,
 }
 
 #[derive(Debug, Default)]
-struct Queue {
+struct LaneQueue {
     jobs: VecDeque<(DiskJob, Option<EventId>)>,
     /// The next operation of the first job.
     op: usize,
     /// It is a sync that was begun.
-    syncs: bool,
+    is_syncing: bool,
 }
 
 #[derive(Debug)]
-struct Reading {
+struct PendingDiskRead {
     ticket: Ticket,
     file: FileName,
     offset: u64,
@@ -62,18 +62,18 @@ struct Reading {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Failure {
+pub(crate) enum DriveFailure {
     /// There was no room.
     Full,
     /// A page was to be written in part, and the rest of it can't be read.
-    Page,
+    UnreadablePage,
     /// A sync failed; the member is to be down for this long.
     Sync { down_us: u64 },
 }
 
 /// How far a lane got.
 #[derive(Debug)]
-pub(crate) enum Advance {
+pub(crate) enum LaneProgress {
     /// A job is done.
     Done { ticket: Ticket, issued: Option<EventId> },
     /// An operation of this job failed.
@@ -86,14 +86,14 @@ pub(crate) enum Advance {
 
 /// Where and when a disk works.
 #[derive(Clone, Copy)]
-pub(crate) struct At<'a> {
+pub(crate) struct DriveContext<'a> {
     pub(crate) now: Time,
-    pub(crate) keyed: Keyed,
-    pub(crate) dials: &'a DiskParams,
+    pub(crate) rngs: KeyedRngs,
+    pub(crate) params: &'a DiskParams,
     pub(crate) member: u32,
 }
 
-impl Drive {
+impl SimDrive {
     /// Takes a job. Returns whether the lane was idle and is to be advanced.
     pub(crate) fn submit(&mut self, job: DiskJob, issued: Option<EventId>) -> bool {
         let queue = self.lane(job.lane);
@@ -102,15 +102,15 @@ impl Drive {
     }
 
     /// Goes on with a lane as far as it gets without waiting, up to the end of a job.
-    pub(crate) fn advance(&mut self, at: At<'_>, lane: DiskLane) -> Advance {
+    pub(crate) fn advance(&mut self, ctx: DriveContext<'_>, lane: DiskLane) -> LaneProgress {
         let mut queue = std::mem::take(self.lane(lane));
-        let advance = self.work(at, &mut queue);
-        if matches!(advance, Advance::Failed { .. }) {
+        let advance = self.run_job(ctx, &mut queue);
+        if matches!(advance, LaneProgress::Failed { .. }) {
             // The rest of the job is not done. Nor is what waits behind it in the log: a member that
             // halts asks for nothing more; one that does not is served as if nothing had happened.
             let mut jobs = std::mem::take(&mut queue.jobs);
             jobs.pop_front();
-            queue = Queue::default();
+            queue = LaneQueue::default();
             if lane == DiskLane::Snapshot {
                 queue.jobs = jobs;
             }
@@ -119,40 +119,40 @@ impl Drive {
         advance
     }
 
-    fn work(&mut self, at: At<'_>, queue: &mut Queue) -> Advance {
-        let Some((job, _)) = queue.jobs.front() else { return Advance::Idle };
+    fn run_job(&mut self, ctx: DriveContext<'_>, queue: &mut LaneQueue) -> LaneProgress {
+        let Some((job, _)) = queue.jobs.front() else { return LaneProgress::Idle };
         while let Some(op) = job.ops.get(queue.op) {
             let is_sync = matches!(op, DiskOp::Sync { .. } | DiskOp::SyncDirectory);
             if let DiskOp::Sync { file: file @ FileName::Records { .. } } = op
                 && self.unfinished.contains_key(file)
             {
                 let reason = "there was no room for an earlier write";
-                return self.fail(job.ticket, op, Failure::Full, reason);
+                return self.fail(job.ticket, op, DriveFailure::Full, reason);
             }
-            if is_sync && !queue.syncs {
-                queue.syncs = true;
-                return Advance::Wait(at.now + Duration::from_micros(self.sync_us(at)));
+            if is_sync && !queue.is_syncing {
+                queue.is_syncing = true;
+                return LaneProgress::Wait(ctx.now + Duration::from_micros(self.sync_us(ctx)));
             }
-            if is_sync && at.now < self.stuck {
-                return Advance::Wait(self.stuck);
+            if is_sync && ctx.now < self.stuck_until {
+                return LaneProgress::Wait(self.stuck_until);
             }
-            if is_sync && let Some((unwritten, down_us)) = self.failing.take() {
+            if is_sync && let Some((unwritten, down_us)) = self.next_sync_failure.take() {
                 if let DiskOp::Sync { file } = op {
-                    let mut dice =
-                        at.keyed.dice(About::Unwritten, u64::from(at.member), self.syncs);
-                    let reached = if unwritten == SyncFailureMode::Kept { 500_000 } else { 0 };
-                    self.model.fail_sync(*file, unwritten, |_| dice.chance(reached));
+                    let mut rng =
+                        ctx.rngs.rng(RngDomain::Unwritten, u64::from(ctx.member), self.syncs);
+                    let written_ppm = if unwritten == SyncFailureMode::Kept { 500_000 } else { 0 };
+                    self.model.fail_sync(*file, unwritten, |_| rng.chance(written_ppm));
                 }
                 let ticket = job.ticket;
-                return self.fail(ticket, op, Failure::Sync { down_us }, "a sync failed");
+                return self.fail(ticket, op, DriveFailure::Sync { down_us }, "a sync failed");
             }
             if self.model.would_fail(op) {
-                return self.fail(job.ticket, op, Failure::Page, "a write failed");
+                return self.fail(job.ticket, op, DriveFailure::UnreadablePage, "a write failed");
             }
-            if let Some(growth) = growth(op)
-                && self.is_full(at, op, growth)
+            if let Some(growth) = required_len(op)
+                && self.is_full(ctx, op, growth)
             {
-                return self.fail(job.ticket, op, Failure::Full, "no space left on the disk");
+                return self.fail(job.ticket, op, DriveFailure::Full, "no space left on the disk");
             }
             match op {
                 DiskOp::Create { file, .. } | DiskOp::Remove { file } => {
@@ -163,25 +163,32 @@ impl Drive {
                 {
                     self.unfinished.remove(file);
                 }
-                _ if file_of(op).is_some_and(|file| self.unfinished.contains_key(&file)) => {
-                    let is_record = matches!(file_of(op), Some(FileName::Records { .. }));
-                    let how = if is_record { Failure::Full } else { Failure::Page };
-                    return self.fail(job.ticket, op, how, "an earlier write failed");
+                _ if target_file(op).is_some_and(|file| self.unfinished.contains_key(&file)) => {
+                    let is_record = matches!(target_file(op), Some(FileName::Records { .. }));
+                    let failure =
+                        if is_record { DriveFailure::Full } else { DriveFailure::UnreadablePage };
+                    return self.fail(job.ticket, op, failure, "an earlier write failed");
                 }
                 _ => {}
             }
             self.model.execute(op);
-            queue.syncs = false;
+            queue.is_syncing = false;
             queue.op += 1;
         }
         let (job, issued) = queue.jobs.pop_front().expect("it was looked at");
         queue.op = 0;
-        Advance::Done { ticket: job.ticket, issued }
+        LaneProgress::Done { ticket: job.ticket, issued }
     }
 
-    fn fail(&mut self, ticket: Ticket, op: &DiskOp, how: Failure, reason: &str) -> Advance {
-        let file = file_of(op);
-        let is_found_out = matches!(
+    fn fail(
+        &mut self,
+        ticket: Ticket,
+        op: &DiskOp,
+        failure: DriveFailure,
+        reason: &str,
+    ) -> LaneProgress {
+        let file = target_file(op);
+        let is_failure_sticky = matches!(
             file,
             Some(
                 FileName::Records { .. }
@@ -189,26 +196,33 @@ impl Drive {
                     | FileName::SnapshotIncoming(_)
             )
         );
-        if let Some(file) = file.filter(|_| is_found_out) {
+        if let Some(file) = file.filter(|_| is_failure_sticky) {
             let from = if let DiskOp::Write { offset, .. } = op { *offset } else { 0 };
             self.unfinished.entry(file).or_insert(from);
         }
-        self.failure = Some(how);
-        let (is_full, reason) = (how == Failure::Full, reason.into());
-        Advance::Failed { ticket, failure: synod_replica::DiskJobFailure { file, is_full, reason } }
+        self.failure = Some(failure);
+        let (is_full, reason) = (failure == DriveFailure::Full, reason.into());
+        LaneProgress::Failed {
+            ticket,
+            failure: synod_replica::DiskJobFailure { file, is_full, reason },
+        }
     }
 
-    fn sync_us(&mut self, at: At<'_>) -> u64 {
-        let mut dice = at.keyed.dice(About::Sync, u64::from(at.member), self.syncs);
+    fn sync_us(&mut self, ctx: DriveContext<'_>) -> u64 {
+        let mut rng = ctx.rngs.rng(RngDomain::Sync, u64::from(ctx.member), self.syncs);
         self.syncs += 1;
-        let us = at.dials.sync_min_us.max(1) + exponential(&mut dice, at.dials.sync_mean_us);
-        if at.dials.slow_ppm > 0 && dice.chance(at.dials.slow_ppm) { us * SLOW } else { us }
+        let us = ctx.params.sync_min_us.max(1) + exponential(&mut rng, ctx.params.sync_mean_us);
+        if ctx.params.slow_ppm > 0 && rng.chance(ctx.params.slow_ppm) {
+            us * SLOW_SYNC_FACTOR
+        } else {
+            us
+        }
     }
 
     /// Whether the operation needs room that is not there.
-    fn is_full(&mut self, at: At<'_>, op: &DiskOp, end: u64) -> bool {
-        let capacity = at.dials.capacity_bytes;
-        if at.now >= self.full && capacity == 0 {
+    fn is_full(&mut self, ctx: DriveContext<'_>, op: &DiskOp, end: u64) -> bool {
+        let capacity = ctx.params.capacity_bytes;
+        if ctx.now >= self.full_until && capacity == 0 {
             return false;
         }
         let (DiskOp::Create { file, .. } | DiskOp::Write { file, .. }) = op else { return false };
@@ -216,7 +230,7 @@ impl Drive {
         let before = if matches!(op, DiskOp::Create { .. }) { 0 } else { len_of(*file) };
         let growth = end.saturating_sub(before);
         let used = || self.model.files().into_iter().map(len_of).sum::<u64>();
-        let is_full = growth > 0 && (at.now < self.full || used() + growth > capacity);
+        let is_full = growth > 0 && (ctx.now < self.full_until || used() + growth > capacity);
         let is_spared = is_full && self.spared > 0;
         self.spared -= u32::from(is_spared);
         is_full && !is_spared
@@ -224,21 +238,21 @@ impl Drive {
 
     /// Notes that a part of a file is to be read.
     pub(crate) fn read(&mut self, ticket: Ticket, file: FileName, offset: u64, len: usize) {
-        self.readings.push_back(Reading { ticket, file, offset, len });
+        self.pending_reads.push_back(PendingDiskRead { ticket, file, offset, len });
     }
 
     /// What was asked for longest.
-    pub(crate) fn finish_reading(&mut self) -> Option<(Ticket, Option<Bytes>)> {
-        let Reading { ticket, file, offset, len } = self.readings.pop_front()?;
+    pub(crate) fn finish_read(&mut self) -> Option<(Ticket, Option<Bytes>)> {
+        let PendingDiskRead { ticket, file, offset, len } = self.pending_reads.pop_front()?;
         Some((ticket, self.model.read(file, offset, len).map(Bytes::from)))
     }
 
     /// The member is gone: what was to be done is forgotten, and of what was not synced only what
     /// `keep` says is left.
-    pub(crate) fn crash(&mut self, keep: CrashRetention, dice: &mut Xoshiro256) {
-        self.log = Queue::default();
-        self.snapshot = Queue::default();
-        self.readings.clear();
+    pub(crate) fn crash(&mut self, keep: CrashRetention, rng: &mut Xoshiro256) {
+        self.log = LaneQueue::default();
+        self.snapshot = LaneQueue::default();
+        self.pending_reads.clear();
         self.failure = None;
         self.unfinished.clear();
         match keep {
@@ -247,35 +261,34 @@ impl Drive {
             CrashRetention::All => {
                 // Whatever it has taken for written since, the kernel may have forgotten.
                 if self.model.has_unwritten() {
-                    let share =
-                        [0, 500_000, 1_000_000][usize::try_from(dice.below(3)).unwrap_or(0)];
-                    self.model.evict(|| dice.chance(share));
+                    let share = [0, 500_000, 1_000_000][usize::try_from(rng.below(3)).unwrap_or(0)];
+                    self.model.evict(|| rng.chance(share));
                 }
             }
             CrashRetention::Nothing => self.model.crash(|| false),
             CrashRetention::Prefix => {
                 let loss = [500_000, 200_000, 50_000]
-                    [usize::from(dice.chance(333_333)) + usize::from(dice.chance(500_000))];
+                    [usize::from(rng.chance(333_333)) + usize::from(rng.chance(500_000))];
                 let mut is_over = false;
                 self.model.crash(|| {
-                    is_over |= dice.chance(loss);
+                    is_over |= rng.chance(loss);
                     !is_over
                 });
             }
             CrashRetention::Subset => {
                 let survival = [100_000, 500_000, 900_000]
-                    [usize::from(dice.chance(333_333)) + usize::from(dice.chance(500_000))];
-                self.model.crash(|| dice.chance(survival));
+                    [usize::from(rng.chance(333_333)) + usize::from(rng.chance(500_000))];
+                self.model.crash(|| rng.chance(survival));
             }
         }
     }
 
     /// Everything written becomes durable, as when the machine is shut down.
-    pub(crate) fn settle(&mut self) {
+    pub(crate) fn sync_all(&mut self) {
         self.model.crash(|| true);
     }
 
-    pub(crate) fn failure(&self) -> Option<Failure> {
+    pub(crate) fn failure(&self) -> Option<DriveFailure> {
         self.failure
     }
 
@@ -290,35 +303,35 @@ impl Drive {
 
     /// Until when the disk has no room.
     pub(crate) fn full_until(&self) -> Time {
-        self.full
+        self.full_until
     }
 
-    pub(crate) fn stick(&mut self, until: Time) {
-        self.stuck = self.stuck.max(until);
+    pub(crate) fn stall_until(&mut self, until: Time) {
+        self.stuck_until = self.stuck_until.max(until);
     }
 
     /// There is no room before, but for so many operations.
     pub(crate) fn fill(&mut self, until: Time, spared: u32) {
-        self.full = self.full.max(until);
+        self.full_until = self.full_until.max(until);
         self.spared = spared;
     }
 
     pub(crate) fn fail_next_sync(&mut self, unwritten: SyncFailureMode, down_us: u64) {
-        self.failing = Some((unwritten, down_us));
+        self.next_sync_failure = Some((unwritten, down_us));
     }
 
     /// Ends everything that ails the disk, as far as it lies ahead.
     pub(crate) fn heal(&mut self) {
-        self.stuck = Time::ZERO;
-        self.full = Time::ZERO;
-        self.failing = None;
+        self.stuck_until = Time::ZERO;
+        self.full_until = Time::ZERO;
+        self.next_sync_failure = None;
     }
 
     pub(crate) fn syncs(&self) -> u64 {
         self.syncs
     }
 
-    fn lane(&mut self, lane: DiskLane) -> &mut Queue {
+    fn lane(&mut self, lane: DiskLane) -> &mut LaneQueue {
         match lane {
             DiskLane::Log => &mut self.log,
             DiskLane::Snapshot => &mut self.snapshot,
@@ -326,7 +339,7 @@ impl Drive {
     }
 }
 
-fn file_of(op: &DiskOp) -> Option<FileName> {
+fn target_file(op: &DiskOp) -> Option<FileName> {
     match op {
         DiskOp::Create { file, .. }
         | DiskOp::Remove { file }
@@ -338,7 +351,7 @@ fn file_of(op: &DiskOp) -> Option<FileName> {
 }
 
 /// Up to which byte the operation needs its file to reach.
-fn growth(op: &DiskOp) -> Option<u64> {
+fn required_len(op: &DiskOp) -> Option<u64> {
     match op {
         DiskOp::Create { len, .. } => Some(*len),
         DiskOp::Write { offset, bytes, .. } => Some(offset + bytes.len() as u64),

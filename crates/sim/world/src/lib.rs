@@ -15,35 +15,39 @@
 //!
 //! PBFT has a world of its own in `byzantine`, with the same time, network and scripts.
 
-mod atlas;
 mod byzantine;
 mod clock;
 mod disks;
 mod drive;
-mod guest;
-mod keyed;
+mod keyed_rng;
 mod member;
 mod network;
+mod node;
 mod panics;
 mod paxos;
 mod queue;
+mod recorder;
 mod run;
 mod slab;
+mod storage_faults;
 mod store;
 mod successors;
-mod tape;
 mod world;
 
-pub use run::{Recording, Run, Stats};
+pub use run::{RecordingMode, RunResult, RunStats};
 pub use store::message_label;
 
 use synod_record::{ConsensusProtocol, Observer, Script};
 
 /// Runs a script from beginning to end, or to the first violation.
-pub fn run(script: &Script, observer: &mut dyn Observer, recording: Recording) -> Run {
+pub fn run(script: &Script, observer: &mut dyn Observer, recording: RecordingMode) -> RunResult {
     match script.protocol {
-        ConsensusProtocol::Paxos => world::World::<paxos::Node>::run(script, observer, recording),
+        ConsensusProtocol::Paxos => {
+            world::World::<paxos::PaxosSimNode>::run(script, observer, recording)
+        }
         ConsensusProtocol::Pbft => byzantine::run(script, recording),
-        ConsensusProtocol::Raft => world::World::<store::Store>::run(script, observer, recording),
+        ConsensusProtocol::Raft => {
+            world::World::<store::StoreNode>::run(script, observer, recording)
+        }
     }
 }

@@ -11,40 +11,40 @@ use synod_record::{
     LinkState, MessageFault, MessageKey, NetworkParams, NodeId, ScriptedMessageFault,
 };
 
-use crate::keyed::{About, Keyed, exponential};
+use crate::keyed_rng::{KeyedRngs, RngDomain, exponential};
 
 /// Clients' numbers begin here.
-pub(crate) const CLIENTS: NodeId = 1000;
+pub(crate) const FIRST_CLIENT: NodeId = 1000;
 
 /// Why a message does not arrive whose bytes have changed on the way.
-pub(crate) const GARBLED: &str = "garbled, as its checksum tells";
+pub(crate) const CHECKSUM_MISMATCH: &str = "garbled, as its checksum tells";
 
 /// How much later a replayed message may come. As often as not it comes much sooner, when what it
 /// was about is still going on.
-const REPLAY_US: u64 = 3_000_000;
+const REPLAY_DELAY_MAX_US: u64 = 3_000_000;
 
 /// All links.
 #[derive(Debug)]
-pub(crate) struct Network {
-    keyed: Keyed,
-    dials: NetworkParams,
-    fates: BTreeMap<MessageKey, MessageFault>,
+pub(crate) struct SimNetwork {
+    rngs: KeyedRngs,
+    params: NetworkParams,
+    message_faults: BTreeMap<MessageKey, MessageFault>,
     /// Row by row: the links from one node to all others.
-    links: Vec<Link>,
+    links: Vec<SimLink>,
     members: usize,
     width: usize,
     partitions: Vec<Partition>,
     /// Links that are cut for good: in liveness mode, those that lead out of the core.
-    severed: bool,
+    has_severed_links: bool,
 }
 
 /// One direction of a link.
 #[derive(Clone, Copy, Debug, Default)]
-struct Link {
+struct SimLink {
     sent: u64,
-    cut: Time,
-    clogged: Time,
-    slow: Time,
+    cut_until: Time,
+    clogged_until: Time,
+    slow_until: Time,
     slow_by_us: u64,
     is_severed: bool,
 }
@@ -58,13 +58,13 @@ struct Partition {
 
 /// What is to become of a message that was sent.
 #[derive(Clone, Debug)]
-pub(crate) struct Sending {
+pub(crate) struct DeliveryPlan {
     /// How manieth on its link, from zero.
     pub(crate) number: u64,
     /// Each of its arrivals.
     pub(crate) arrivals: Arrivals,
     /// Why it does not arrive, when it does not.
-    pub(crate) why: &'static str,
+    pub(crate) drop_reason: &'static str,
 }
 
 /// When a message arrives, in microseconds after it was sent.
@@ -91,115 +91,126 @@ impl Arrivals {
     }
 }
 
-impl Network {
+impl SimNetwork {
     /// A network of at most so many members, numbered from 1, and clients, numbered from
-    /// [`CLIENTS`].
+    /// [`FIRST_CLIENT`].
     pub(crate) fn new(
-        keyed: Keyed,
-        dials: NetworkParams,
-        fates: &[ScriptedMessageFault],
+        rngs: KeyedRngs,
+        params: NetworkParams,
+        message_faults: &[ScriptedMessageFault],
         members: usize,
         clients: usize,
     ) -> Self {
         let width = members + clients;
         Self {
-            keyed,
-            dials,
-            fates: fates.iter().map(|fate| (fate.message, fate.fault.clone())).collect(),
-            links: vec![Link::default(); width * width],
+            rngs,
+            params,
+            message_faults: message_faults
+                .iter()
+                .map(|fault| (fault.message, fault.fault.clone()))
+                .collect(),
+            links: vec![SimLink::default(); width * width],
             members,
             width,
             partitions: Vec::new(),
-            severed: false,
+            has_severed_links: false,
         }
     }
 
     /// Sends a message. One of a `is_stream` is neither repeated nor replayed, as TCP sees to.
-    pub(crate) fn send(&mut self, now: Time, from: NodeId, to: NodeId, is_stream: bool) -> Sending {
-        let place = self.place(from, to);
-        let link = &mut self.links[place];
+    pub(crate) fn send(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        to: NodeId,
+        is_stream: bool,
+    ) -> DeliveryPlan {
+        let index = self.link_index(from, to);
+        let link = &mut self.links[index];
         let number = link.sent;
         link.sent += 1;
         let link = *link;
-        let lost = |why| Sending { number, arrivals: Arrivals::default(), why };
-        if !self.fates.is_empty()
+        let lost =
+            |reason| DeliveryPlan { number, arrivals: Arrivals::default(), drop_reason: reason };
+        if !self.message_faults.is_empty()
             && let Some(MessageFault::Arrives { after_us }) =
-                self.fates.get(&MessageKey { from, to, number })
+                self.message_faults.get(&MessageKey { from, to, number })
         {
-            let mut sending = lost("lost as the script has it");
+            let mut delivery = lost("lost as the script has it");
             let times = if is_stream { 1 } else { after_us.len() };
-            after_us.iter().take(times).for_each(|after| sending.arrivals.push(*after));
-            return sending;
+            after_us.iter().take(times).for_each(|after| delivery.arrivals.push(*after));
+            return delivery;
         }
-        if self.severed && link.is_severed || now < link.cut {
+        if self.has_severed_links && link.is_severed || now < link.cut_until {
             return lost("the link is cut");
         }
         if self.is_partitioned(now, from, to) {
             return lost("on the other side of a partition");
         }
-        let mut dice = self.keyed.dice(About::Fate, u64::from(from) << 32 | u64::from(to), number);
-        let dials = &self.dials;
-        if dials.loss_ppm > 0 && dice.chance(dials.loss_ppm) {
+        let mut rng =
+            self.rngs.rng(RngDomain::Delivery, u64::from(from) << 32 | u64::from(to), number);
+        let params = &self.params;
+        if params.loss_ppm > 0 && rng.chance(params.loss_ppm) {
             return lost("lost");
         }
-        if dials.corrupt_ppm > 0 && dice.chance(dials.corrupt_ppm) {
-            return lost(GARBLED);
+        if params.corrupt_ppm > 0 && rng.chance(params.corrupt_ppm) {
+            return lost(CHECKSUM_MISMATCH);
         }
-        let mut sending = Sending { number, arrivals: Arrivals::default(), why: "" };
-        let delay = self.delay_us(&mut dice, now, link, from, to);
-        sending.arrivals.push(delay);
+        let mut delivery = DeliveryPlan { number, arrivals: Arrivals::default(), drop_reason: "" };
+        let delay = self.delay_us(&mut rng, now, link, from, to);
+        delivery.arrivals.push(delay);
         if is_stream {
-            return sending;
+            return delivery;
         }
-        if dials.duplicate_ppm > 0 && dice.chance(dials.duplicate_ppm) {
-            let delay = self.delay_us(&mut dice, now, link, from, to);
-            sending.arrivals.push(delay);
+        if params.duplicate_ppm > 0 && rng.chance(params.duplicate_ppm) {
+            let delay = self.delay_us(&mut rng, now, link, from, to);
+            delivery.arrivals.push(delay);
         }
-        if dials.replay_ppm > 0 && dice.chance(dials.replay_ppm) {
-            let later_max = REPLAY_US >> dice.below(12);
-            sending.arrivals.push(delay + 1 + dice.below(later_max));
+        if params.replay_ppm > 0 && rng.chance(params.replay_ppm) {
+            let later_max = REPLAY_DELAY_MAX_US >> rng.below(12);
+            delivery.arrivals.push(delay + 1 + rng.below(later_max));
         }
-        sending
+        delivery
     }
 
     /// The dice that damage this message, if it is to be damaged in case it is a chunk of a snapshot.
     pub(crate) fn damage(&self, message: MessageKey) -> Option<Xoshiro256> {
-        let ppm = self.dials.chunk_damage_ppm;
+        let ppm = self.params.chunk_damage_ppm;
         if ppm == 0 {
             return None;
         }
         let link = u64::from(message.from) << 32 | u64::from(message.to);
-        let mut dice = self.keyed.dice(About::Damage, link, message.number);
-        dice.chance(ppm).then_some(dice)
+        let mut rng = self.rngs.rng(RngDomain::Damage, link, message.number);
+        rng.chance(ppm).then_some(rng)
     }
 
     pub(crate) fn zone(&self, node: NodeId) -> usize {
-        let zone = match node.checked_sub(CLIENTS) {
-            Some(client) => self.dials.client_zones.get(client as usize),
-            None => self.dials.zones.get((node as usize).wrapping_sub(1)),
+        let zone = match node.checked_sub(FIRST_CLIENT) {
+            Some(client) => self.params.client_zones.get(client as usize),
+            None => self.params.zones.get((node as usize).wrapping_sub(1)),
         };
         zone.copied().unwrap_or(0) as usize
     }
 
     fn delay_us(
         &self,
-        dice: &mut Xoshiro256,
+        rng: &mut Xoshiro256,
         now: Time,
-        link: Link,
+        link: SimLink,
         from: NodeId,
         to: NodeId,
     ) -> u64 {
-        let dials = &self.dials;
-        let mut delay = dials.delay_min_us.max(1) + exponential(dice, dials.delay_mean_us);
-        if !dials.zone_delay_us.is_empty() {
-            let row = dials.zone_delay_us.get(self.zone(from));
+        let params = &self.params;
+        let mut delay = params.delay_min_us.max(1) + exponential(rng, params.delay_mean_us);
+        if !params.zone_delay_us.is_empty() {
+            let row = params.zone_delay_us.get(self.zone(from));
             delay += row.and_then(|row| row.get(self.zone(to))).copied().unwrap_or(0);
         }
-        if now < link.slow {
+        if now < link.slow_until {
             delay += link.slow_by_us;
         }
-        if now < link.clogged {
-            delay += u64::try_from(link.clogged.since(now).as_micros()).unwrap_or(u64::MAX);
+        if now < link.clogged_until {
+            delay += u64::try_from(link.clogged_until.since(now).as_micros()).unwrap_or(u64::MAX);
         }
         delay
     }
@@ -209,13 +220,13 @@ impl Network {
         if !self.is_node(from) || !self.is_node(to) || from == to {
             return;
         }
-        let place = self.place(from, to);
-        let link = &mut self.links[place];
+        let index = self.link_index(from, to);
+        let link = &mut self.links[index];
         match state {
-            LinkState::Clogged => link.clogged = link.clogged.max(until),
-            LinkState::Cut => link.cut = link.cut.max(until),
+            LinkState::Clogged => link.clogged_until = link.clogged_until.max(until),
+            LinkState::Cut => link.cut_until = link.cut_until.max(until),
             LinkState::Slow { by_us } => {
-                link.slow = link.slow.max(until);
+                link.slow_until = link.slow_until.max(until);
                 link.slow_by_us = by_us;
             }
         }
@@ -226,8 +237,8 @@ impl Network {
         let mut group_of = vec![0; self.members + 1];
         for (number, group) in (1..).zip(groups) {
             for member in group {
-                if let Some(place) = group_of.get_mut(*member as usize) {
-                    *place = number;
+                if let Some(slot) = group_of.get_mut(*member as usize) {
+                    *slot = number;
                 }
             }
         }
@@ -236,13 +247,15 @@ impl Network {
 
     /// Whether anything sent now would get from one to the other.
     pub(crate) fn reaches(&self, now: Time, from: NodeId, to: NodeId) -> bool {
-        let link = self.links[self.place(from, to)];
-        let is_cut = self.severed && link.is_severed || now < link.cut || now < link.clogged;
+        let link = self.links[self.link_index(from, to)];
+        let is_cut = self.has_severed_links && link.is_severed
+            || now < link.cut_until
+            || now < link.clogged_until;
         !is_cut && !self.is_partitioned(now, from, to)
     }
 
     fn is_partitioned(&self, now: Time, from: NodeId, to: NodeId) -> bool {
-        if from >= CLIENTS || to >= CLIENTS {
+        if from >= FIRST_CLIENT || to >= FIRST_CLIENT {
             return false;
         }
         self.partitions.iter().any(|partition| {
@@ -253,41 +266,41 @@ impl Network {
 
     /// Ends everything that ails the network.
     pub(crate) fn heal(&mut self) {
-        let dials = &mut self.dials;
-        dials.loss_ppm = 0;
-        dials.duplicate_ppm = 0;
-        dials.replay_ppm = 0;
-        dials.corrupt_ppm = 0;
-        dials.chunk_damage_ppm = 0;
+        let params = &mut self.params;
+        params.loss_ppm = 0;
+        params.duplicate_ppm = 0;
+        params.replay_ppm = 0;
+        params.corrupt_ppm = 0;
+        params.chunk_damage_ppm = 0;
         self.partitions.clear();
         for link in &mut self.links {
-            *link = Link { sent: link.sent, ..Link::default() };
+            *link = SimLink { sent: link.sent, ..SimLink::default() };
         }
     }
 
     /// Cuts one direction of a link for good.
     pub(crate) fn sever(&mut self, from: NodeId, to: NodeId) {
-        self.severed = true;
-        let place = self.place(from, to);
-        self.links[place].is_severed = true;
+        self.has_severed_links = true;
+        let index = self.link_index(from, to);
+        self.links[index].is_severed = true;
     }
 
     fn is_node(&self, node: NodeId) -> bool {
         let node = node as usize;
-        let clients = CLIENTS as usize;
+        let clients = FIRST_CLIENT as usize;
         (1..=self.members).contains(&node)
             || (clients..clients + self.width - self.members).contains(&node)
     }
 
-    fn place(&self, from: NodeId, to: NodeId) -> usize {
-        let place = |node: NodeId| {
-            if node >= CLIENTS {
-                self.members + (node - CLIENTS) as usize
+    fn link_index(&self, from: NodeId, to: NodeId) -> usize {
+        let index = |node: NodeId| {
+            if node >= FIRST_CLIENT {
+                self.members + (node - FIRST_CLIENT) as usize
             } else {
                 node as usize - 1
             }
         };
-        place(from) * self.width + place(to)
+        index(from) * self.width + index(to)
     }
 }
 

@@ -11,42 +11,42 @@ thread_local! {
 }
 
 /// A panic that was caught.
-pub(crate) struct Caught {
+pub(crate) struct CaughtPanic {
     /// What it said, and where.
     pub(crate) message: String,
     payload: Box<dyn Any + Send>,
 }
 
 /// Runs `f` and catches its panic, which is not printed.
-pub(crate) fn caught(f: impl FnOnce()) -> Result<(), Caught> {
+pub(crate) fn catch(f: impl FnOnce()) -> Result<(), CaughtPanic> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
-        let usual = panic::take_hook();
+        let previous_hook = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
             if CATCHES.get() {
                 let payload = info.payload();
                 let text = payload.downcast_ref::<String>().map(String::as_str);
                 let text = text.or_else(|| payload.downcast_ref::<&str>().copied());
                 let text = text.unwrap_or("for no reason given");
-                let place = info.location().map_or(String::new(), |place| {
-                    let file = place.file().rsplit('/').take(3).collect::<Vec<_>>();
+                let location = info.location().map_or(String::new(), |location| {
+                    let file = location.file().rsplit('/').take(3).collect::<Vec<_>>();
                     let file = file.into_iter().rev().collect::<Vec<_>>().join("/");
-                    format!(" ({file}:{})", place.line())
+                    format!(" ({file}:{})", location.line())
                 });
-                MESSAGE.set(format!("{text}{place}"));
+                MESSAGE.set(format!("{text}{location}"));
             } else {
-                usual(info);
+                previous_hook(info);
             }
         }));
     });
     let before = CATCHES.replace(true);
     let result = panic::catch_unwind(AssertUnwindSafe(f));
     CATCHES.set(before);
-    result.map_err(|payload| Caught { message: MESSAGE.take(), payload })
+    result.map_err(|payload| CaughtPanic { message: MESSAGE.take(), payload })
 }
 
 /// Lets a panic go on that is none of a member's.
-pub(crate) fn resume(caught: Caught) -> ! {
+pub(crate) fn resume(caught: CaughtPanic) -> ! {
     eprintln!("the simulator itself panicked: {}", caught.message);
     panic::resume_unwind(caught.payload)
 }

@@ -15,21 +15,23 @@ use synod_record::{
 use synod_replica::{DiskJob, DiskLane};
 use synod_wal::{DiskOp, FileName, ModelDisk};
 
-use crate::drive::Drive;
-use crate::guest::hub::{Happening, Hub, Scene};
-use crate::guest::{Clients, Effect, Guest, OpenRefused, Packet, Setup, Standing, Take};
-use crate::keyed::About;
-use crate::network::CLIENTS;
+use crate::drive::SimDrive;
+use crate::keyed_rng::RngDomain;
+use crate::network::FIRST_CLIENT;
+use crate::node::context::{MemberObserver, SimContext, SimEvent};
+use crate::node::{
+    NodeEffect, NodeInput, NodeOpenError, NodeSetup, Packet, SimClients, SimNode, SimNodeStatus,
+};
 
 /// A member that agrees on one value.
 #[derive(Debug)]
-pub(crate) struct Node {
+pub(crate) struct PaxosSimNode {
     core: synod_paxos::PaxosNode,
     outputs: Vec<PaxosOutput>,
     /// Who waits for the value.
-    askers: Vec<NodeId>,
+    waiting_clients: Vec<NodeId>,
     /// Who is to be told it.
-    tells: Vec<NodeId>,
+    clients_to_notify: Vec<NodeId>,
     failure: Option<String>,
     /// A crash has left a file being made. Its name must be gone for good before it is used again,
     /// or a crash could put what it held in the memory's place.
@@ -38,26 +40,28 @@ pub(crate) struct Node {
 
 /// Have this value chosen.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Propose(u64);
+pub(crate) struct ProposeRequest(u64);
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Chosen(u64);
+pub(crate) struct ChosenResponse(u64);
 
-impl Guest for Node {
+impl SimNode for PaxosSimNode {
     type Message = PaxosMessage;
-    type Ask = Propose;
-    type Tell = Chosen;
-    type Clients = Proposers;
+    type Request = ProposeRequest;
+    type Response = ChosenResponse;
+    type Clients = PaxosClients;
 
     fn open(
-        setup: &Setup<'_>,
-        _: &mut Scene<'_>,
+        setup: &NodeSetup<'_>,
+        _: &mut MemberObserver<'_>,
         _: Time,
         disk: &ModelDisk,
-    ) -> Result<Self, OpenRefused> {
-        let remembered = match disk.content(FileName::Format) {
-            Some(bytes) => decode_all::<AcceptorState>(&bytes)
-                .map_err(|error| OpenRefused { reason: error.to_string(), is_forgetful: false })?,
+    ) -> Result<Self, NodeOpenError> {
+        let acceptor = match disk.content(FileName::Format) {
+            Some(bytes) => decode_all::<AcceptorState>(&bytes).map_err(|error| NodeOpenError {
+                reason: error.to_string(),
+                has_lost_vote: false,
+            })?,
             None => AcceptorState::default(),
         };
         let options = PaxosOptions {
@@ -65,49 +69,51 @@ impl Guest for Node {
             members: (1..=u64::from(setup.members)).map(MemberId::new).collect(),
             retry_timeout: Duration::from_micros(setup.script.tuning.election_timeout_us),
         };
-        let seed = setup.keyed.number(About::Open, setup.member.get(), setup.openings);
-        let core = synod_paxos::PaxosNode::open(options, seed, remembered);
+        let seed = setup.rngs.number(RngDomain::Open, setup.member.get(), setup.start_count);
+        let core = synod_paxos::PaxosNode::open(options, seed, acceptor);
         let has_leftover = disk.files().contains(&FileName::FormatDraft);
         Ok(Self {
             core,
             outputs: Vec::new(),
-            askers: Vec::new(),
-            tells: Vec::new(),
+            waiting_clients: Vec::new(),
+            clients_to_notify: Vec::new(),
             failure: None,
             has_leftover,
         })
     }
 
-    fn take(&mut self, _: &mut Scene<'_>, now: Time, _: Time, input: Take<Self>) {
+    fn handle(&mut self, _: &mut MemberObserver<'_>, now: Time, _: Time, input: NodeInput<Self>) {
         let input = match input {
-            Take::Ask { client, .. } if self.core.chosen().is_some() => {
-                return self.tells.push(client);
+            NodeInput::Request { client, .. } if self.core.chosen().is_some() => {
+                return self.clients_to_notify.push(client);
             }
-            Take::Ask { client, ask: Propose(serial) } => {
-                self.askers.push(client);
+            NodeInput::Request { client, request: ProposeRequest(serial) } => {
+                self.waiting_clients.push(client);
                 PaxosInput::Propose { value: Bytes::from(&serial.to_le_bytes()) }
             }
-            Take::DiskDone { ticket, .. } => PaxosInput::Durable { ticket },
-            Take::Receive { from, message } => PaxosInput::Receive { from, message: *message },
-            Take::Timeout => PaxosInput::Timeout,
-            Take::DiskFailed { reason } => {
+            NodeInput::DiskDone { ticket, .. } => PaxosInput::Durable { ticket },
+            NodeInput::Receive { from, message } => PaxosInput::Receive { from, message: *message },
+            NodeInput::Timeout => PaxosInput::Timeout,
+            NodeInput::DiskFailed { reason } => {
                 self.failure = Some(reason);
                 return;
             }
-            Take::DiskRead { .. } | Take::Operate { .. } | Take::SnapshotFailed { .. } => return,
+            NodeInput::DiskRead { .. }
+            | NodeInput::Operate { .. }
+            | NodeInput::SnapshotFailed { .. } => return,
         };
         self.outputs.extend(self.core.step(now, input));
     }
 
-    fn flush(&mut self, _: &mut Scene<'_>, _: Time, effects: &mut Vec<Effect<Self>>) {
+    fn flush(&mut self, _: &mut MemberObserver<'_>, _: Time, effects: &mut Vec<NodeEffect<Self>>) {
         if let Some(reason) = self.failure.take() {
-            return effects.push(Effect::Halt { reason });
+            return effects.push(NodeEffect::Halt { reason });
         }
         for output in self.outputs.drain(..) {
             effects.push(match output {
                 PaxosOutput::Chosen { value } => {
-                    self.tells.append(&mut self.askers);
-                    Effect::Decided { value: serial(&value) }
+                    self.clients_to_notify.append(&mut self.waiting_clients);
+                    NodeEffect::Decided { value: serial(&value) }
                 }
                 PaxosOutput::Persist { ticket, acceptor } => {
                     let mut ops = Vec::new();
@@ -115,17 +121,21 @@ impl Guest for Node {
                         ops.push(DiskOp::Remove { file: FileName::FormatDraft });
                         ops.push(DiskOp::SyncDirectory);
                     }
-                    ops.append(&mut keep(&acceptor));
-                    Effect::Disk(DiskJob { lane: DiskLane::Log, ticket, ops })
+                    ops.append(&mut persist_ops(&acceptor));
+                    NodeEffect::Disk(DiskJob { lane: DiskLane::Log, ticket, ops })
                 }
                 PaxosOutput::Send { to, message, after } => {
-                    Effect::Send { to, message: Box::new(message), after }
+                    NodeEffect::Send { to, message: Box::new(message), after }
                 }
             });
         }
         if let Some(chosen) = self.core.chosen() {
-            let tell = Chosen(serial(chosen));
-            effects.extend(self.tells.drain(..).map(|client| Effect::Tell { client, tell }));
+            let response = ChosenResponse(serial(chosen));
+            effects.extend(
+                self.clients_to_notify
+                    .drain(..)
+                    .map(|client| NodeEffect::Respond { client, response }),
+            );
         }
     }
 
@@ -133,11 +143,11 @@ impl Guest for Node {
         self.core.next_timeout()
     }
 
-    fn standing(&self) -> Standing {
+    fn status(&self) -> SimNodeStatus {
         let is_done = self.core.chosen().is_some();
         let commit = LogIndex::new(u64::from(is_done));
         let role = if is_done { "chosen" } else { "open" };
-        Standing { role, commit, applied: commit, last: commit, ..Standing::default() }
+        SimNodeStatus { role, commit, applied: commit, last: commit, ..SimNodeStatus::default() }
     }
 
     fn membership(&self) -> Option<&Membership> {
@@ -148,39 +158,44 @@ impl Guest for Node {
         Revision::ZERO
     }
 
-    fn end(&self, _: &Drive) -> Option<MemberEndState> {
+    fn end_state(&self, _: &SimDrive) -> Option<MemberEndState> {
         None
     }
 
-    fn on_released(_: &mut Scene<'_>, _: MemberId, _: &PaxosMessage) {}
+    fn on_released(_: &mut MemberObserver<'_>, _: MemberId, _: &PaxosMessage) {}
 
-    fn is_repeatable(_: &Packet<Self>) -> bool {
+    fn may_duplicate(_: &Packet<Self>) -> bool {
         true
     }
 
     fn fingerprint(packet: &Packet<Self>) -> u64 {
-        let of = |ballot: &synod_paxos::Ballot| ballot.round << 8 ^ ballot.member.get();
+        let ballot_bits = |ballot: &synod_paxos::Ballot| ballot.round << 8 ^ ballot.member.get();
         match packet {
-            Packet::Ask(Propose(serial)) => 1 << 56 ^ serial,
-            Packet::Tell(Chosen(serial)) => 2 << 56 ^ serial,
+            Packet::Request(ProposeRequest(serial)) => 1 << 56 ^ serial,
+            Packet::Response(ChosenResponse(serial)) => 2 << 56 ^ serial,
             Packet::Message(message) => match &**message {
-                PaxosMessage::Accept(ballot, value) => 3 << 56 ^ of(ballot) ^ serial(value) << 20,
-                PaxosMessage::Accepted(ballot) => 4 << 56 ^ of(ballot),
-                PaxosMessage::Chosen(value) => 5 << 56 ^ serial(value),
-                PaxosMessage::Prepare(ballot) => 6 << 56 ^ of(ballot),
-                PaxosMessage::Promise(ballot, None) => 7 << 56 ^ of(ballot),
-                PaxosMessage::Promise(ballot, Some((accepted, value))) => {
-                    8 << 56 ^ of(ballot) ^ of(accepted) << 20 ^ serial(value) << 40
+                PaxosMessage::Accept(ballot, value) => {
+                    3 << 56 ^ ballot_bits(ballot) ^ serial(value) << 20
                 }
-                PaxosMessage::Refuse(ballot) => 9 << 56 ^ of(ballot),
+                PaxosMessage::Accepted(ballot) => 4 << 56 ^ ballot_bits(ballot),
+                PaxosMessage::Chosen(value) => 5 << 56 ^ serial(value),
+                PaxosMessage::Prepare(ballot) => 6 << 56 ^ ballot_bits(ballot),
+                PaxosMessage::Promise(ballot, None) => 7 << 56 ^ ballot_bits(ballot),
+                PaxosMessage::Promise(ballot, Some((accepted, value))) => {
+                    8 << 56
+                        ^ ballot_bits(ballot)
+                        ^ ballot_bits(accepted) << 20
+                        ^ serial(value) << 40
+                }
+                PaxosMessage::Refuse(ballot) => 9 << 56 ^ ballot_bits(ballot),
             },
         }
     }
 
     fn label(packet: &Packet<Self>) -> String {
         match packet {
-            Packet::Ask(Propose(serial)) => format!("propose #{serial}"),
-            Packet::Tell(Chosen(serial)) => format!("chosen #{serial}"),
+            Packet::Request(ProposeRequest(serial)) => format!("propose #{serial}"),
+            Packet::Response(ChosenResponse(serial)) => format!("chosen #{serial}"),
             Packet::Message(message) => match &**message {
                 PaxosMessage::Accept(ballot, value) => {
                     format!("accept b{ballot} #{}?", serial(value))
@@ -199,7 +214,7 @@ impl Guest for Node {
 }
 
 /// The acceptor's memory goes into a file that is replaced whole.
-fn keep(acceptor: &AcceptorState) -> Vec<DiskOp> {
+fn persist_ops(acceptor: &AcceptorState) -> Vec<DiskOp> {
     let (from, to) = (FileName::FormatDraft, FileName::Format);
     vec![
         DiskOp::Create { file: from, len: 0 },
@@ -216,108 +231,123 @@ fn serial(value: &[u8]) -> u64 {
 
 /// The clients.
 #[derive(Debug)]
-pub(crate) struct Proposers {
-    clients: Vec<Proposer>,
-    asked: Vec<u64>,
+pub(crate) struct PaxosClients {
+    clients: Vec<PaxosClient>,
+    proposed: Vec<u64>,
     timeout_us: u64,
     members: u64,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Proposer {
+struct PaxosClient {
     call: Option<(OpId, u64, bool)>,
     /// Attempts so far, over all calls: names a timer.
     attempts: u64,
 }
 
-impl Proposers {
-    fn attempt(&mut self, hub: &mut Hub<'_, Node>, client: NodeId) {
-        let proposer = &mut self.clients[(client - CLIENTS) as usize];
+impl PaxosClients {
+    fn attempt(&mut self, ctx: &mut SimContext<'_, PaxosSimNode>, client: NodeId) {
+        let proposer = &mut self.clients[(client - FIRST_CLIENT) as usize];
         let Some((_, serial, _)) = proposer.call else { return };
         proposer.attempts += 1;
         let timer = proposer.attempts;
-        let mut dice = hub.keyed.dice(About::Client, u64::from(client), timer);
-        let to = u32::try_from(1 + dice.below(self.members)).expect("a few members");
-        hub.after_us(self.timeout_us, Happening::ClientTimer { client, timer });
-        hub.send(client, to, Packet::Ask(Propose(serial)), None);
+        let mut rng = ctx.rngs.rng(RngDomain::Client, u64::from(client), timer);
+        let to = u32::try_from(1 + rng.below(self.members)).expect("a few members");
+        ctx.schedule_after_us(self.timeout_us, SimEvent::ClientTimer { client, timer });
+        ctx.send(client, to, Packet::Request(ProposeRequest(serial)), None);
     }
 
-    fn end(&mut self, hub: &mut Hub<'_, Node>, client: NodeId, outcome: &CallOutcome) {
-        let proposer = &mut self.clients[(client - CLIENTS) as usize];
+    fn finish_call(
+        &mut self,
+        ctx: &mut SimContext<'_, PaxosSimNode>,
+        client: NodeId,
+        outcome: &CallOutcome,
+    ) {
+        let proposer = &mut self.clients[(client - FIRST_CLIENT) as usize];
         let Some((op, ..)) = proposer.call.take() else { return };
-        hub.stats.calls += 1;
-        hub.stats.unknown += u64::from(*outcome == CallOutcome::Unknown);
-        hub.tell(client, None, || TraceEventKind::Returned { label: format!("{outcome:?}") });
-        hub.observe(&Observation::Returned { client: client - CLIENTS, op, outcome });
+        ctx.stats.calls += 1;
+        ctx.stats.unknown += u64::from(*outcome == CallOutcome::Unknown);
+        ctx.trace(client, None, || TraceEventKind::Returned { label: format!("{outcome:?}") });
+        ctx.observe(&Observation::Returned { client: client - FIRST_CLIENT, op, outcome });
     }
 }
 
-impl Clients<Node> for Proposers {
+impl SimClients<PaxosSimNode> for PaxosClients {
     fn new(script: &Script) -> Self {
         Self {
-            clients: vec![Proposer::default(); script.clients as usize],
-            asked: Vec::new(),
+            clients: vec![PaxosClient::default(); script.clients as usize],
+            proposed: Vec::new(),
             timeout_us: script.tuning.client_timeout_us.max(1),
             members: u64::from(script.members),
         }
     }
 
-    fn on_call(&mut self, hub: &mut Hub<'_, Node>, op: OpId, call: &StoreCall, retries: bool) {
-        let client = hub.script.calls[usize::try_from(op.0).expect("a place")].item.client;
-        hub.tell(CLIENTS + client, None, || TraceEventKind::Invoked { label: format!("{call:?}") });
-        hub.observe(&Observation::Invoked { client, op, call });
+    fn on_call(
+        &mut self,
+        ctx: &mut SimContext<'_, PaxosSimNode>,
+        op: OpId,
+        call: &StoreCall,
+        retries: bool,
+    ) {
+        let client = ctx.script.calls[usize::try_from(op.0).expect("a place")].item.client;
+        ctx.trace(FIRST_CLIENT + client, None, || TraceEventKind::Invoked {
+            label: format!("{call:?}"),
+        });
+        ctx.observe(&Observation::Invoked { client, op, call });
         let StoreCall::Put { serial, .. } = *call else {
             let outcome = CallOutcome::Failed("single-decree Paxos only chooses a value");
             self.clients[client as usize].call = Some((op, 0, false));
-            return self.end(hub, CLIENTS + client, &outcome);
+            return self.finish_call(ctx, FIRST_CLIENT + client, &outcome);
         };
-        self.asked.push(serial);
+        self.proposed.push(serial);
         self.clients[client as usize].call = Some((op, serial, retries));
-        self.attempt(hub, CLIENTS + client);
+        self.attempt(ctx, FIRST_CLIENT + client);
     }
 
-    fn on_tell(
+    fn on_response(
         &mut self,
-        hub: &mut Hub<'_, Node>,
+        ctx: &mut SimContext<'_, PaxosSimNode>,
         client: NodeId,
         _: NodeId,
-        Chosen(chosen): Chosen,
+        ChosenResponse(chosen): ChosenResponse,
     ) {
-        let Some((_, serial, _)) = self.clients[(client - CLIENTS) as usize].call else { return };
+        let Some((_, serial, _)) = self.clients[(client - FIRST_CLIENT) as usize].call else {
+            return;
+        };
         let revision = Revision::new(1);
         let (mod_revision, create_revision) = (revision, revision);
         let read = KeyRead { key: 0, serial: chosen, mod_revision, create_revision };
         let succeeded = chosen == serial;
         let outcome = CallOutcome::Written { revision, succeeded, found: Some(read) };
-        self.end(hub, client, &outcome);
+        self.finish_call(ctx, client, &outcome);
     }
 
-    fn on_timer(&mut self, hub: &mut Hub<'_, Node>, client: NodeId, timer: u64) {
-        let proposer = &self.clients[(client - CLIENTS) as usize];
+    fn on_timer(&mut self, ctx: &mut SimContext<'_, PaxosSimNode>, client: NodeId, timer: u64) {
+        let proposer = &self.clients[(client - FIRST_CLIENT) as usize];
         let Some((_, _, retries)) = proposer.call else { return };
         if proposer.attempts != timer {
             return;
         }
         if retries {
-            self.attempt(hub, client);
+            self.attempt(ctx, client);
         } else {
-            self.end(hub, client, &CallOutcome::Unknown);
+            self.finish_call(ctx, client, &CallOutcome::Unknown);
         }
     }
 
     fn is_idle(&self, client: NodeId) -> bool {
-        self.clients[(client - CLIENTS) as usize].call.is_none()
+        self.clients[(client - FIRST_CLIENT) as usize].call.is_none()
     }
 
-    fn is_at_rest(&self, _: Revision) -> bool {
+    fn is_quiescent(&self, _: Revision) -> bool {
         self.clients.iter().all(|client| client.call.is_none())
     }
 
-    fn was_asked(&self, value: u64) -> bool {
-        self.asked.contains(&value)
+    fn was_proposed(&self, value: u64) -> bool {
+        self.proposed.contains(&value)
     }
 
-    fn waiting(&self) -> String {
+    fn describe_pending(&self) -> String {
         let waiting = self.clients.iter().filter(|client| client.call.is_some()).count();
         format!("; {waiting} calls wait")
     }

@@ -14,42 +14,42 @@ const BUCKETS: usize = 64;
 
 /// Happenings by time; those of one instant in the order in which they were put in.
 #[derive(Debug)]
-pub(crate) struct Queue<T> {
+pub(crate) struct EventQueue<T> {
     /// The time of what came out last.
     now: u64,
     /// What happens at this very time.
-    present: VecDeque<T>,
+    due: VecDeque<T>,
     /// What differs from it first in bit `n`, at place `n`.
-    later: Vec<Vec<(u64, T)>>,
+    buckets: Vec<Vec<(u64, T)>>,
     /// A bit for each bucket that holds something.
-    held: u64,
+    occupied: u64,
     len: usize,
 }
 
-impl<T> Queue<T> {
+impl<T> EventQueue<T> {
     pub(crate) fn new() -> Self {
         Self {
             now: 0,
-            present: VecDeque::with_capacity(64),
-            later: (0..BUCKETS).map(|_| Vec::new()).collect(),
-            held: 0,
+            due: VecDeque::with_capacity(64),
+            buckets: (0..BUCKETS).map(|_| Vec::new()).collect(),
+            occupied: 0,
             len: 0,
         }
     }
 
     /// Puts something in. What is late already happens now.
-    pub(crate) fn push(&mut self, at: Time, what: T) {
+    pub(crate) fn push(&mut self, at: Time, item: T) {
         self.len += 1;
-        self.put(at.as_nanos().max(self.now), what);
+        self.insert(at.as_nanos().max(self.now), item);
     }
 
     pub(crate) fn pop(&mut self) -> Option<(Time, T)> {
-        if self.present.is_empty() {
-            self.go_on();
+        if self.due.is_empty() {
+            self.advance();
         }
-        let what = self.present.pop_front()?;
+        let item = self.due.pop_front()?;
         self.len -= 1;
-        Some((Time::from_nanos(self.now), what))
+        Some((Time::from_nanos(self.now), item))
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -57,29 +57,29 @@ impl<T> Queue<T> {
     }
 
     /// Goes on to the next time at which something happens.
-    fn go_on(&mut self) {
-        if self.held == 0 {
+    fn advance(&mut self) {
+        if self.occupied == 0 {
             return;
         }
-        let bit = self.held.trailing_zeros() as usize;
-        self.held &= !(1 << bit);
-        let mut things = std::mem::take(&mut self.later[bit]);
-        self.now = things.iter().map(|(at, _)| *at).min().expect("it holds something");
-        for (at, what) in things.drain(..) {
-            self.put(at, what);
+        let bit = self.occupied.trailing_zeros() as usize;
+        self.occupied &= !(1 << bit);
+        let mut items = std::mem::take(&mut self.buckets[bit]);
+        self.now = items.iter().map(|(at, _)| *at).min().expect("it holds something");
+        for (at, item) in items.drain(..) {
+            self.insert(at, item);
         }
         // Its room is used again: nothing came back to it, for all now agree with the present there.
-        self.later[bit] = things;
+        self.buckets[bit] = items;
     }
 
-    fn put(&mut self, at: u64, what: T) {
+    fn insert(&mut self, at: u64, item: T) {
         let differs = at ^ self.now;
         if differs == 0 {
-            return self.present.push_back(what);
+            return self.due.push_back(item);
         }
         let bit = 63 - differs.leading_zeros() as usize;
-        self.held |= 1 << bit;
-        self.later[bit].push((at, what));
+        self.occupied |= 1 << bit;
+        self.buckets[bit].push((at, item));
     }
 }
 
@@ -90,31 +90,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn time_orders_and_then_the_order_of_putting_in() {
-        let mut queue = Queue::new();
-        for (at, what) in [(5, 'c'), (1, 'a'), (5, 'd'), (2, 'b')] {
-            queue.push(Time::from_nanos(at), what);
+    fn orders_by_time_then_insertion() {
+        let mut queue = EventQueue::new();
+        for (at, item) in [(5, 'c'), (1, 'a'), (5, 'd'), (2, 'b')] {
+            queue.push(Time::from_nanos(at), item);
         }
-        let order: String = std::iter::from_fn(|| queue.pop()).map(|(_, what)| what).collect();
+        let order: String = std::iter::from_fn(|| queue.pop()).map(|(_, item)| item).collect();
         assert_eq!(order, "abcd");
     }
 
     #[test]
-    fn it_orders_as_sorting_does_while_things_come_and_go() {
+    fn matches_sorted_model() {
         for seed in 0..50 {
-            let mut dice = Xoshiro256::new(seed);
-            let (mut queue, mut model, mut now) = (Queue::new(), Vec::new(), 0);
+            let mut rng = Xoshiro256::new(seed);
+            let (mut queue, mut model, mut now) = (EventQueue::new(), Vec::new(), 0);
             for number in 0..2000_u64 {
-                if dice.chance(600_000) {
-                    let spread = 1 << dice.below(40);
-                    let at = now + dice.below(spread);
+                if rng.chance(600_000) {
+                    let spread = 1 << rng.below(40);
+                    let at = now + rng.below(spread);
                     queue.push(Time::from_nanos(at), number);
                     model.push((at, number));
                 } else {
                     model.sort_unstable();
                     let expected = (!model.is_empty()).then(|| model.remove(0));
                     now = expected.map_or(now, |(at, _)| at);
-                    assert_eq!(queue.pop().map(|(at, what)| (at.as_nanos(), what)), expected);
+                    assert_eq!(queue.pop().map(|(at, item)| (at.as_nanos(), item)), expected);
                     assert_eq!(queue.len(), model.len());
                 }
             }

@@ -5,7 +5,7 @@ use synod_record::{EndState, ScriptedMessageFault, Trace, Violation};
 
 /// Whether the story of a run is kept.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Recording {
+pub enum RecordingMode {
     /// Only the hash: fast.
     #[default]
     Off,
@@ -15,7 +15,7 @@ pub enum Recording {
 
 /// What came out of a run.
 #[derive(Debug)]
-pub struct Run {
+pub struct RunResult {
     /// What must not have happened, if it did: the run ends with it.
     pub violation: Option<Violation>,
     /// A hash of everything that happened, in order. The same script gives the same hash.
@@ -24,22 +24,22 @@ pub struct Run {
     pub trace: Option<Trace>,
     /// Every message's actual fate, when it was recorded. With these as the script's fates and all
     /// dials off, the run is the same.
-    pub fates: Vec<ScriptedMessageFault>,
+    pub message_faults: Vec<ScriptedMessageFault>,
     /// How much happened.
-    pub stats: Stats,
+    pub stats: RunStats,
     /// What was reached.
     pub end: EndState,
 }
 
 /// How much happened in a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Stats {
+pub struct RunStats {
     /// Steps of members: flushes, each with one or more inputs.
     pub steps: u64,
     /// Inputs that members took.
     pub inputs: u64,
     /// Everything that was scheduled and happened.
-    pub happenings: u64,
+    pub events: u64,
     /// Messages sent, of members and clients.
     pub messages: u64,
     /// Disk syncs begun.

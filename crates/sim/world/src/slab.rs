@@ -3,29 +3,29 @@
 /// Things by number; numbers are used again.
 #[derive(Debug)]
 pub(crate) struct Slab<T> {
-    places: Vec<Option<T>>,
+    slots: Vec<Option<T>>,
     free: Vec<u32>,
 }
 
 impl<T> Slab<T> {
     pub(crate) fn new() -> Self {
-        Self { places: Vec::with_capacity(256), free: Vec::with_capacity(256) }
+        Self { slots: Vec::with_capacity(256), free: Vec::with_capacity(256) }
     }
 
-    pub(crate) fn put(&mut self, thing: T) -> u32 {
-        if let Some(place) = self.free.pop() {
-            self.places[place as usize] = Some(thing);
-            return place;
+    pub(crate) fn insert(&mut self, item: T) -> u32 {
+        if let Some(index) = self.free.pop() {
+            self.slots[index as usize] = Some(item);
+            return index;
         }
-        self.places.push(Some(thing));
-        u32::try_from(self.places.len() - 1).expect("fewer than 2^32 things are on their way")
+        self.slots.push(Some(item));
+        u32::try_from(self.slots.len() - 1).expect("fewer than 2^32 things are on their way")
     }
 
     /// Takes the thing with this number.
-    pub(crate) fn take(&mut self, place: u32) -> T {
-        let thing = self.places[place as usize].take().expect("each thing is taken once");
-        self.free.push(place);
-        thing
+    pub(crate) fn remove(&mut self, index: u32) -> T {
+        let item = self.slots[index as usize].take().expect("each thing is taken once");
+        self.free.push(index);
+        item
     }
 }
 
@@ -34,11 +34,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_used_again() {
+    fn reuses_slots() {
         let mut slab = Slab::new();
-        let (a, b) = (slab.put('a'), slab.put('b'));
-        assert_eq!(slab.take(a), 'a');
-        assert_eq!(slab.put('c'), a);
-        assert_eq!((slab.take(b), slab.take(a)), ('b', 'c'));
+        let (a, b) = (slab.insert('a'), slab.insert('b'));
+        assert_eq!(slab.remove(a), 'a');
+        assert_eq!(slab.insert('c'), a);
+        assert_eq!((slab.remove(b), slab.remove(a)), ('b', 'c'));
     }
 }

@@ -20,45 +20,47 @@ use synod_replica::{
 };
 use synod_wal::{FileName, ModelDisk, RecoverError};
 
-use crate::atlas::{CLUSTER, below};
-use crate::drive::Drive;
-use crate::guest::hub::Scene;
-use crate::guest::{Action, Effect, Guest, OpenRefused, Packet, Setup, Standing, Take};
-use crate::keyed::About;
+use crate::drive::SimDrive;
+use crate::keyed_rng::RngDomain;
+use crate::node::context::MemberObserver;
+use crate::node::{
+    AdminAction, NodeEffect, NodeInput, NodeOpenError, NodeSetup, Packet, SimNode, SimNodeStatus,
+};
+use crate::storage_faults::{CLUSTER, random_index};
 
 mod calls;
 mod client;
 mod clients;
 mod damage;
 mod labels;
-mod restored;
-mod watching;
+mod restore;
+mod watch;
 mod wire;
 
-use calls::{KEYSPACE, range_of, read_of};
+use calls::{KEYSPACE, decode_read, key_range};
 pub use labels::message_label;
-use wire::{Ask, Asking, Tell, Telling};
+use wire::{SimRequest, SimRequestBody, SimResponse, SimResponseBody};
 
 /// A member with its front.
 #[derive(Debug)]
-pub(crate) struct Store {
+pub(crate) struct StoreNode {
     replica: Replica,
     /// What opening wants done.
-    opening: ReplicaOutputs,
+    startup_outputs: ReplicaOutputs,
     /// Who asked what was named so.
-    asked: BTreeMap<u64, Asker>,
-    streams: BTreeMap<WatchId, Stream>,
+    pending: BTreeMap<u64, Requester>,
+    streams: BTreeMap<WatchId, ServedWatch>,
     /// The last name given.
-    names: u64,
-    tells: Vec<(NodeId, Tell)>,
-    upgrade: Upgrade,
+    last_token: u64,
+    responses: Vec<(NodeId, SimResponse)>,
+    upgrade: FeatureUpgrade,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Asker {
+enum Requester {
     Client {
         client: NodeId,
-        number: u64,
+        request_id: u64,
     },
     Operator {
         token: u64,
@@ -69,17 +71,17 @@ enum Asker {
 
 /// A watch of a client: batches are numbered, as bytes of a connection would be.
 #[derive(Clone, Copy, Debug)]
-struct Stream {
+struct ServedWatch {
     client: NodeId,
-    number: u64,
+    request_id: u64,
     sent: u64,
     granted: u64,
     credit: u64,
 }
 
-struct Directory<D>(D);
+struct ModelDirectory<D>(D);
 
-impl<D: Borrow<ModelDisk>> DirectoryImage for Directory<D> {
+impl<D: Borrow<ModelDisk>> DirectoryImage for ModelDirectory<D> {
     fn files(&self) -> Vec<FileName> {
         self.0.borrow().files()
     }
@@ -96,29 +98,29 @@ impl<D: Borrow<ModelDisk>> DirectoryImage for Directory<D> {
     }
 }
 
-impl Guest for Store {
+impl SimNode for StoreNode {
     type Message = RaftMessage;
-    type Ask = Ask;
-    type Tell = Tell;
+    type Request = SimRequest;
+    type Response = SimResponse;
     type Clients = clients::StoreClients;
 
     fn open(
-        setup: &Setup<'_>,
-        scene: &mut Scene<'_>,
+        setup: &NodeSetup<'_>,
+        observer: &mut MemberObserver<'_>,
         now: Time,
         disk: &ModelDisk,
-    ) -> Result<Self, OpenRefused> {
+    ) -> Result<Self, NodeOpenError> {
         let founders = if setup.is_founder { u64::from(setup.members) } else { 0 };
         let fresh = BootstrapConfig {
             identity: StoreIdentity { cluster: CLUSTER, member: setup.member },
             membership: synod_raft::Membership::new((1..=founders).map(MemberId::new)),
         };
-        let seed = setup.keyed.number(About::Open, setup.member.get(), setup.openings);
-        let (replica, opening) =
-            Replica::open(now, options(setup.script), fresh, seed, &Directory(disk)).map_err(
-                |error| OpenRefused {
+        let seed = setup.rngs.number(RngDomain::Open, setup.member.get(), setup.start_count);
+        let (replica, startup_outputs) =
+            Replica::open(now, options(setup.script), fresh, seed, &ModelDirectory(disk)).map_err(
+                |error| NodeOpenError {
                     reason: error.to_string(),
-                    is_forgetful: matches!(
+                    has_lost_vote: matches!(
                         error,
                         MachineOpenError::Log(RecoverError::HardStateLost { .. })
                     ),
@@ -127,68 +129,84 @@ impl Guest for Store {
         let owner = replica.identity().member;
         if owner != setup.member {
             let reason = format!("the disk belongs to n{}", owner.get());
-            return Err(OpenRefused { reason, is_forgetful: false });
+            return Err(NodeOpenError { reason, has_lost_vote: false });
         }
-        scene.observe(&Observation::Started { member: setup.member, replica: &replica });
+        observer.observe(&Observation::Started { member: setup.member, replica: &replica });
         Ok(Self {
             replica,
-            opening,
-            asked: BTreeMap::new(),
+            startup_outputs,
+            pending: BTreeMap::new(),
             streams: BTreeMap::new(),
-            names: 0,
-            tells: Vec::new(),
-            upgrade: Upgrade::new(setup.script),
+            last_token: 0,
+            responses: Vec::new(),
+            upgrade: FeatureUpgrade::new(setup.script),
         })
     }
 
-    fn take(&mut self, scene: &mut Scene<'_>, now: Time, wall: Time, input: Take<Self>) {
+    fn handle(
+        &mut self,
+        observer: &mut MemberObserver<'_>,
+        now: Time,
+        wall: Time,
+        input: NodeInput<Self>,
+    ) {
         let input = match input {
-            Take::Ask { client, ask } => match self.on_ask(client, ask, wall) {
-                Some(input) => input,
-                None => return,
-            },
-            Take::DiskDone { lane, ticket } => ReplicaInput::DiskDone { lane, ticket },
-            Take::DiskFailed { reason } => ReplicaInput::DiskFailed { reason },
-            Take::DiskRead { ticket, bytes } => ReplicaInput::DiskRead { ticket, bytes },
-            Take::Operate { token, action } => {
-                let token = self.name(Asker::Operator { token });
-                match action {
-                    Action::Change(change) => ReplicaInput::ChangeMembership { token, change },
-                    Action::Snapshot => ReplicaInput::Snapshot { token },
-                    Action::Transfer(to) => ReplicaInput::TransferLeadership { token, to },
+            NodeInput::Request { client, request } => {
+                match self.on_request(client, request, wall) {
+                    Some(input) => input,
+                    None => return,
                 }
             }
-            Take::Receive { from, message } => ReplicaInput::Receive { from, message: *message },
-            Take::SnapshotFailed { ticket, failure } => {
+            NodeInput::DiskDone { lane, ticket } => ReplicaInput::DiskDone { lane, ticket },
+            NodeInput::DiskFailed { reason } => ReplicaInput::DiskFailed { reason },
+            NodeInput::DiskRead { ticket, bytes } => ReplicaInput::DiskRead { ticket, bytes },
+            NodeInput::Operate { token, action } => {
+                let token = self.issue_token(Requester::Operator { token });
+                match action {
+                    AdminAction::Change(change) => ReplicaInput::ChangeMembership { token, change },
+                    AdminAction::Snapshot => ReplicaInput::Snapshot { token },
+                    AdminAction::Transfer(to) => ReplicaInput::TransferLeadership { token, to },
+                }
+            }
+            NodeInput::Receive { from, message } => {
+                ReplicaInput::Receive { from, message: *message }
+            }
+            NodeInput::SnapshotFailed { ticket, failure } => {
                 ReplicaInput::SnapshotFailed { ticket, failure }
             }
-            Take::Timeout => ReplicaInput::Timeout,
+            NodeInput::Timeout => ReplicaInput::Timeout,
         };
-        self.take_input(scene, now, input);
-        self.raise(scene, now, wall);
+        self.handle_input(observer, now, input);
+        self.raise_feature_level(observer, now, wall);
     }
 
-    fn flush(&mut self, scene: &mut Scene<'_>, now: Time, effects: &mut Vec<Effect<Self>>) {
+    fn flush(
+        &mut self,
+        observer: &mut MemberObserver<'_>,
+        now: Time,
+        effects: &mut Vec<NodeEffect<Self>>,
+    ) {
         let mut outputs = self.replica.flush(now);
-        if !self.opening.is_empty() {
-            outputs.splice(0..0, self.opening.drain(..));
+        if !self.startup_outputs.is_empty() {
+            outputs.splice(0..0, self.startup_outputs.drain(..));
         }
-        let (member, replica) = (scene.member, &self.replica);
-        scene.observe(&Observation::Stepped { member, replica, outputs: &outputs });
+        let (member, replica) = (observer.member, &self.replica);
+        observer.observe(&Observation::Stepped { member, replica, outputs: &outputs });
         for output in outputs {
             self.on_output(output, effects);
         }
-        let tells = self.tells.drain(..);
-        effects.extend(tells.map(|(client, tell)| Effect::Tell { client, tell }));
+        let responses = self.responses.drain(..);
+        effects
+            .extend(responses.map(|(client, response)| NodeEffect::Respond { client, response }));
     }
 
     fn next_timeout(&self) -> Option<Time> {
         self.replica.next_timeout()
     }
 
-    fn standing(&self) -> Standing {
+    fn status(&self) -> SimNodeStatus {
         let status = self.replica.status();
-        Standing {
+        SimNodeStatus {
             role: match status.role {
                 RaftRole::Candidate => "candidate",
                 RaftRole::Follower => "follower",
@@ -224,7 +242,7 @@ impl Guest for Store {
         Some(message)
     }
 
-    fn end(&self, drive: &Drive) -> Option<MemberEndState> {
+    fn end_state(&self, drive: &SimDrive) -> Option<MemberEndState> {
         let request = RangeRequest::new(KEYSPACE, KeyRange::all());
         let keyspaces = self.replica.keyspaces();
         let found = keyspaces.range(&request).ok()?;
@@ -234,23 +252,26 @@ impl Guest for Store {
             applied: self.replica.applied_position(),
             digest: keyspaces.digest(),
             revision: found.revision,
-            reads: found.kvs.iter().filter_map(|kv| read_of(kv)).collect(),
+            reads: found.kvs.iter().filter_map(|kv| decode_read(kv)).collect(),
             records: files
-                .map(|(name, len)| end_file(&drive.model, name, len, is_written))
+                .map(|(name, len)| file_end_state(&drive.model, name, len, is_written))
                 .collect(),
         })
     }
 
-    fn restored(drive: &Drive, script: &Script) -> Option<Result<Vec<FileEndState>, String>> {
-        restored::restored(&drive.model, script)
+    fn restored_record_files(
+        drive: &SimDrive,
+        script: &Script,
+    ) -> Option<Result<Vec<FileEndState>, String>> {
+        restore::restored_record_files(&drive.model, script)
     }
 
     fn force(disk: ModelDisk, script: &Script) -> Option<Result<Successor, String>> {
-        restored::force(disk, script)
+        restore::force(disk, script)
     }
 
     fn restore(disk: &ModelDisk, script: &Script) -> Option<Result<Successor, String>> {
-        restored::restore(disk, script)
+        restore::restore(disk, script)
     }
 
     fn recall_committed(&mut self, committed: LogPosition) {
@@ -262,25 +283,25 @@ impl Guest for Store {
         stats.map_or(synod_base::Revision::ZERO, |stats| stats.revision)
     }
 
-    fn on_released(scene: &mut Scene<'_>, to: MemberId, message: &RaftMessage) {
-        let from = scene.member;
-        scene.observe(&Observation::Released { from, to, message });
+    fn on_released(observer: &mut MemberObserver<'_>, to: MemberId, message: &RaftMessage) {
+        let from = observer.member;
+        observer.observe(&Observation::Released { from, to, message });
     }
 
-    fn read_garbled(message: &RaftMessage, dice: &mut Xoshiro256) {
+    fn decode_corrupted(message: &RaftMessage, rng: &mut Xoshiro256) {
         let mut bytes = encode_to_vec(message);
         let sum = checksum(0, &bytes);
-        let start = below(dice, bytes.len());
-        let len = 1 + below(dice, 16.min(bytes.len() - start));
-        let mask = u8::try_from(1 + dice.below(255)).expect("it is a byte");
+        let start = random_index(rng, bytes.len());
+        let len = 1 + random_index(rng, 16.min(bytes.len() - start));
+        let mask = u8::try_from(1 + rng.below(255)).expect("it is a byte");
         bytes[start..start + len].iter_mut().for_each(|byte| *byte ^= mask);
         assert_ne!(checksum(0, &bytes), sum, "the checksum tells");
         // What it says then is nobody's concern.
         drop(decode_all::<RaftMessage>(&bytes));
     }
 
-    fn damage_chunk(message: &mut RaftMessage, dice: &mut Xoshiro256) -> bool {
-        damage::damage_chunk(message, dice)
+    fn damage_chunk(message: &mut RaftMessage, rng: &mut Xoshiro256) -> bool {
+        damage::damage_chunk(message, rng)
     }
 
     /// The entries keep their positions and lose their commands.
@@ -294,13 +315,13 @@ impl Guest for Store {
         }
     }
 
-    fn is_repeatable(packet: &Packet<Self>) -> bool {
+    fn may_duplicate(packet: &Packet<Self>) -> bool {
         match packet {
             Packet::Message(_) => true,
             // Clients count on TCP: who asked once, and is told that its session had ended, knows that
             // nothing was done.
-            Packet::Ask(_) => false,
-            Packet::Tell(tell) => !matches!(tell.what, Telling::Answer(_)),
+            Packet::Request(_) => false,
+            Packet::Response(response) => !matches!(response.body, SimResponseBody::Result(_)),
         }
     }
 
@@ -313,52 +334,63 @@ impl Guest for Store {
     }
 }
 
-impl Store {
-    fn name(&mut self, asker: Asker) -> RequestToken {
-        self.names += 1;
-        self.asked.insert(self.names, asker);
-        RequestToken::new(self.names)
+impl StoreNode {
+    fn issue_token(&mut self, requester: Requester) -> RequestToken {
+        self.last_token += 1;
+        self.pending.insert(self.last_token, requester);
+        RequestToken::new(self.last_token)
     }
 
-    fn on_ask(&mut self, client: NodeId, ask: Ask, wall: Time) -> Option<ReplicaInput> {
-        let number = ask.number;
-        let asker = Asker::Client { client, number };
-        Some(match ask.what {
-            Asking::Credit { consumed, is_ping } => {
-                return self.on_credit((client, number), consumed, is_ping);
+    fn on_request(
+        &mut self,
+        client: NodeId,
+        client_request: SimRequest,
+        wall: Time,
+    ) -> Option<ReplicaInput> {
+        let request_id = client_request.request_id;
+        let requester = Requester::Client { client, request_id };
+        Some(match client_request.body {
+            SimRequestBody::Credit { consumed, is_ping } => {
+                return self.on_credit((client, request_id), consumed, is_ping);
             }
-            Asking::KeepAlive { lease } => {
-                ReplicaInput::LeaseKeepAlive { token: self.name(asker), lease }
+            SimRequestBody::KeepAlive { lease } => {
+                ReplicaInput::LeaseKeepAlive { token: self.issue_token(requester), lease }
             }
-            Asking::Propose { session, sequence, command } => {
+            SimRequestBody::Propose { session, sequence, command } => {
                 let origin = RequestOrigin { client: session, sequence, signature: None };
                 let command = (*command).clone();
                 let request = CommandRequest { origin, time: wall, command };
-                ReplicaInput::Propose { token: self.name(asker), request }
+                ReplicaInput::Propose { token: self.issue_token(requester), request }
             }
-            Asking::Read { request, is_linearizable } => {
+            SimRequestBody::Read { request, is_linearizable } => {
                 let consistency = consistency(is_linearizable);
-                ReplicaInput::Read { token: self.name(asker), request: *request, consistency }
+                ReplicaInput::Read {
+                    token: self.issue_token(requester),
+                    request: *request,
+                    consistency,
+                }
             }
-            Asking::ReadRecords { pick, bytes_max, is_linearizable } => ReplicaInput::ReadRecords {
-                token: self.name(asker),
-                keyspace: KEYSPACE,
-                pick,
-                bytes_max,
-                consistency: consistency(is_linearizable),
-            },
-            Asking::Watch { from, credit, span } => {
-                let token = self.name(asker);
-                let watch = WatchId::new(self.names);
-                let stream = Stream {
+            SimRequestBody::ReadRecords { pick, bytes_max, is_linearizable } => {
+                ReplicaInput::ReadRecords {
+                    token: self.issue_token(requester),
+                    keyspace: KEYSPACE,
+                    pick,
+                    bytes_max,
+                    consistency: consistency(is_linearizable),
+                }
+            }
+            SimRequestBody::Watch { from, credit, span } => {
+                let token = self.issue_token(requester);
+                let watch = WatchId::new(self.last_token);
+                let stream = ServedWatch {
                     client,
-                    number,
+                    request_id,
                     sent: 0,
                     granted: u64::from(credit),
                     credit: u64::from(credit),
                 };
                 self.streams.insert(watch, stream);
-                let range = span.map_or_else(KeyRange::all, range_of);
+                let range = span.map_or_else(KeyRange::all, key_range);
                 let from = (from > synod_base::Revision::ZERO).then_some(from);
                 ReplicaInput::WatchOpen { token, watch, keyspace: KEYSPACE, range, from, credit }
             }
@@ -368,19 +400,22 @@ impl Store {
     /// The client has consumed so many batches of a stream, and may want to know whether it lives.
     fn on_credit(
         &mut self,
-        (client, number): (NodeId, u64),
+        (client, request_id): (NodeId, u64),
         consumed: u64,
         is_ping: bool,
     ) -> Option<ReplicaInput> {
         let mut streams = self.streams.iter_mut();
-        let found = streams.find(|(_, stream)| (stream.client, stream.number) == (client, number));
+        let found =
+            streams.find(|(_, stream)| (stream.client, stream.request_id) == (client, request_id));
         let Some((watch, stream)) = found else {
-            self.tells.push((client, Tell { number, what: Telling::Gone }));
+            self.responses
+                .push((client, SimResponse { request_id, body: SimResponseBody::WatchNotFound }));
             return None;
         };
         let sent = stream.sent;
         if is_ping {
-            self.tells.push((client, Tell { number, what: Telling::Alive { sent } }));
+            self.responses
+                .push((client, SimResponse { request_id, body: SimResponseBody::Alive { sent } }));
         }
         let total = stream.credit + consumed;
         let batches = u32::try_from(total.saturating_sub(stream.granted)).unwrap_or(u32::MAX);
@@ -388,32 +423,38 @@ impl Store {
         (batches > 0).then_some(ReplicaInput::WatchCredit { watch: *watch, batches })
     }
 
-    fn on_output(&mut self, output: ReplicaOutput, effects: &mut Vec<Effect<Self>>) {
+    fn on_output(&mut self, output: ReplicaOutput, effects: &mut Vec<NodeEffect<Self>>) {
         match output {
-            ReplicaOutput::Disk(job) => effects.push(Effect::Disk(job)),
+            ReplicaOutput::Disk(job) => effects.push(NodeEffect::Disk(job)),
             ReplicaOutput::DiskRead { ticket, file, offset, len } => {
-                effects.push(Effect::DiskRead { ticket, file, offset, len });
+                effects.push(NodeEffect::DiskRead { ticket, file, offset, len });
             }
             // Readers of the simulation ask again.
             ReplicaOutput::RecordsAppended { .. } => {}
-            ReplicaOutput::Halt { reason } => effects.push(Effect::Halt { reason }),
+            ReplicaOutput::Halt { reason } => effects.push(NodeEffect::Halt { reason }),
             ReplicaOutput::Reply { token, result } => self.on_reply(token, result, effects),
             ReplicaOutput::Send { to, message, after } => {
                 let message = Box::new(message);
-                effects.push(Effect::Send { to, message, after });
+                effects.push(NodeEffect::Send { to, message, after });
             }
             ReplicaOutput::Warn(_) => {}
             ReplicaOutput::WatchBatch { watch, events, revision } => {
                 if let Some(stream) = self.streams.get_mut(&watch) {
-                    let what = Telling::Batch { nth: stream.sent, events: events.into(), revision };
+                    let body = SimResponseBody::Batch {
+                        nth: stream.sent,
+                        events: events.into(),
+                        revision,
+                    };
                     stream.sent += 1;
-                    self.tells.push((stream.client, Tell { number: stream.number, what }));
+                    self.responses
+                        .push((stream.client, SimResponse { request_id: stream.request_id, body }));
                 }
             }
             ReplicaOutput::WatchEnded { watch, error } => {
                 if let Some(stream) = self.streams.remove(&watch) {
-                    let what = Telling::Ended { nth: stream.sent, error };
-                    self.tells.push((stream.client, Tell { number: stream.number, what }));
+                    let body = SimResponseBody::Ended { nth: stream.sent, error };
+                    self.responses
+                        .push((stream.client, SimResponse { request_id: stream.request_id, body }));
                 }
             }
         }
@@ -423,57 +464,57 @@ impl Store {
         &mut self,
         token: RequestToken,
         result: Result<MachineResponse, synod_replica::Error>,
-        effects: &mut Vec<Effect<Self>>,
+        effects: &mut Vec<NodeEffect<Self>>,
     ) {
-        match self.asked.remove(&token.get()) {
-            Some(Asker::Client { client, number }) => {
+        match self.pending.remove(&token.get()) {
+            Some(Requester::Client { client, request_id }) => {
                 if result.is_err() {
                     self.streams.remove(&WatchId::new(token.get()));
                 }
-                let what = Telling::Answer(Box::new(result));
-                self.tells.push((client, Tell { number, what }));
+                let body = SimResponseBody::Result(Box::new(result));
+                self.responses.push((client, SimResponse { request_id, body }));
             }
-            Some(Asker::Operator { token }) => {
-                effects.push(Effect::Operated { token, is_done: result.is_ok() });
+            Some(Requester::Operator { token }) => {
+                effects.push(NodeEffect::Operated { token, is_done: result.is_ok() });
             }
-            Some(Asker::Upgrade) => self.upgrade.is_asked = false,
+            Some(Requester::Upgrade) => self.upgrade.is_proposed = false,
             None => {}
         }
     }
 
     /// The leader raises the feature level, as members do when all voters understand more.
-    fn raise(&mut self, scene: &mut Scene<'_>, now: Time, wall: Time) {
+    fn raise_feature_level(&mut self, observer: &mut MemberObserver<'_>, now: Time, wall: Time) {
         let level = self.upgrade.level(now);
-        let is_due = !self.upgrade.is_asked && self.replica.keyspaces().feature_level() < level;
+        let is_due = !self.upgrade.is_proposed && self.replica.keyspaces().feature_level() < level;
         if is_due && self.replica.status().is_confirmed_leader {
-            self.upgrade.is_asked = true;
-            let token = self.name(Asker::Upgrade);
+            self.upgrade.is_proposed = true;
+            let token = self.issue_token(Requester::Upgrade);
             let command = Command::RaiseFeatures { level };
             let request = CommandRequest { origin: RequestOrigin::default(), time: wall, command };
-            self.take_input(scene, now, ReplicaInput::Propose { token, request });
+            self.handle_input(observer, now, ReplicaInput::Propose { token, request });
         }
     }
 
-    fn take_input(&mut self, scene: &mut Scene<'_>, now: Time, input: ReplicaInput) {
-        let (member, replica) = (scene.member, &self.replica);
-        scene.observe(&Observation::InputReceived { member, replica, input: &input });
+    fn handle_input(&mut self, observer: &mut MemberObserver<'_>, now: Time, input: ReplicaInput) {
+        let (member, replica) = (observer.member, &self.replica);
+        observer.observe(&Observation::InputReceived { member, replica, input: &input });
         self.replica.handle(now, input);
     }
 }
 
 /// How the feature level rises.
 #[derive(Clone, Copy, Debug)]
-struct Upgrade {
+struct FeatureUpgrade {
     level: u32,
     /// Members of the last release are there until then.
     at: Time,
-    is_asked: bool,
+    is_proposed: bool,
 }
 
-impl Upgrade {
+impl FeatureUpgrade {
     fn new(script: &Script) -> Self {
         let at = Time::ZERO + Duration::from_micros(script.tuning.upgraded_us);
-        Self { level: script.tuning.feature_level, at, is_asked: false }
+        Self { level: script.tuning.feature_level, at, is_proposed: false }
     }
 
     fn level(&self, now: Time) -> u32 {
@@ -481,9 +522,9 @@ impl Upgrade {
     }
 }
 
-fn end_file(disk: &ModelDisk, name: FileName, len: u64, is_written: bool) -> FileEndState {
-    let there = usize::try_from(len).ok().and_then(|len| disk.read(name, 0, len));
-    FileEndState { name, len, bytes: there.unwrap_or_default(), is_written }
+fn file_end_state(disk: &ModelDisk, name: FileName, len: u64, is_written: bool) -> FileEndState {
+    let contents = usize::try_from(len).ok().and_then(|len| disk.read(name, 0, len));
+    FileEndState { name, len, bytes: contents.unwrap_or_default(), is_written }
 }
 
 fn consistency(is_linearizable: bool) -> ReadConsistency {

@@ -5,46 +5,48 @@
 
 use synod_record::{CrashRetention, Observation, Successor, TraceEventKind};
 
-use crate::drive::Drive;
-use crate::guest::Guest;
-use crate::keyed::About;
+use crate::drive::SimDrive;
+use crate::keyed_rng::RngDomain;
+use crate::node::SimNode;
 use crate::world::World;
 
-impl<G: Guest> World<'_, G> {
+impl<G: SimNode> World<'_, G> {
     pub(crate) fn force(&mut self, number: u32, keep: CrashRetention) -> bool {
-        let mut dice = self.hub.keyed.dice(About::Crash, u64::from(number) << 33, 0);
-        let mut drive = Drive::default();
+        let mut rng = self.ctx.rngs.rng(RngDomain::Crash, u64::from(number) << 33, 0);
+        let mut drive = SimDrive::default();
         drive.model = self.member(number).drive.model.clone();
-        drive.crash(keep, &mut dice);
-        let script = self.hub.script;
-        self.succeed(number, || G::force(drive.model, script))
+        drive.crash(keep, &mut rng);
+        let script = self.ctx.script;
+        self.start_successor(number, || G::force(drive.model, script))
     }
 
     pub(crate) fn restore(&mut self, number: u32) -> bool {
-        let (disk, script) = (self.member(number).drive.model.clone(), self.hub.script);
-        self.succeed(number, || G::restore(&disk, script))
+        let (disk, script) = (self.member(number).drive.model.clone(), self.ctx.script);
+        self.start_successor(number, || G::restore(&disk, script))
     }
 
     /// The oracles know what a member holds only while it is up and nothing of it was damaged.
-    fn succeed(
+    fn start_successor(
         &mut self,
         number: u32,
-        begin: impl FnOnce() -> Option<Result<Successor, String>>,
+        start: impl FnOnce() -> Option<Result<Successor, String>>,
     ) -> bool {
         let member = self.member(number);
-        let is_sound = member.damaged.is_none() && !member.may_refuse && member.rotten.is_none();
-        let Some(guest) = member.guest.as_ref().filter(|_| is_sound && !member.was_alone) else {
+        let is_intact =
+            member.damaged.is_none() && !member.may_refuse && member.corrupt_snapshot.is_none();
+        let Some(node) = member.node.as_ref().filter(|_| is_intact && !member.was_sole_voter)
+        else {
             return false;
         };
-        let (member, revision) = (member.id(), guest.revision());
-        self.at_work = Some(number);
-        let successor = begin();
-        self.at_work = None;
+        let (member, revision) = (member.id(), node.revision());
+        self.active_member = Some(number);
+        let successor = start();
+        self.active_member = None;
         let Some(successor) = &successor else { return false };
-        self.hub.tell(number, None, || TraceEventKind::Fault {
+        self.ctx.trace(number, None, || TraceEventKind::Fault {
             label: "a new cluster has begun".into(),
         });
-        self.hub.observe(&Observation::SuccessorStarted { member, revision, successor });
+        self.ctx.observe(&Observation::SuccessorStarted { member, revision, successor });
         true
     }
 }

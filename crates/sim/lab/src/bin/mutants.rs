@@ -21,7 +21,7 @@ use synod_lab::{
 };
 use synod_overlay::switch;
 use synod_record::{Script, ScriptedMessageFault, TraceEventKind};
-use synod_world::Recording;
+use synod_world::RecordingMode;
 
 #[derive(Parser)]
 #[command(about = "Puts known bugs back and looks for seeds that find them")]
@@ -340,7 +340,7 @@ fn draw(bug: &'static KnownBug, html: Option<&Path>) -> anyhow::Result<ExitCode>
     let ShrunkFailure { script, violation, .. } = *shrunk;
     switch::select(Some(runner.mutant));
     let trace =
-        trace_with_violation(run_script(&script, Recording::Trace).1.trace, Some(&violation));
+        trace_with_violation(run_script(&script, RecordingMode::Trace).1.trace, Some(&violation));
     let failure =
         FailureReport { seed: None, commit: None, mutant: Some(id), script, path: None, violation };
     let caption = Caption {
@@ -379,7 +379,7 @@ fn replay_script(
 }
 
 fn print_trace(script: &Script) {
-    let trace = run_script(script, Recording::Trace).1.trace.unwrap_or_default();
+    let trace = run_script(script, RecordingMode::Trace).1.trace.unwrap_or_default();
     for event in trace.events {
         let (TraceEventKind::Fault { label }
         | TraceEventKind::Invoked { label }
@@ -418,7 +418,7 @@ impl MutantRunner for SwitchRunner {
     }
 
     fn message_faults(&self, script: &Script) -> Vec<ScriptedMessageFault> {
-        run_script(script, Recording::Trace).1.fates
+        run_script(script, RecordingMode::Trace).1.message_faults
     }
 }
 

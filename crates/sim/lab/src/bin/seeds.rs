@@ -14,7 +14,7 @@ use synod_lab::{
     check_script, read_script, run_script, shrink, write_script,
 };
 use synod_record::{Script, ScriptedMessageFault, Violation};
-use synod_world::Recording;
+use synod_world::RecordingMode;
 
 #[derive(Parser)]
 #[command(about = "Runs seeds and says what they break")]
@@ -206,7 +206,7 @@ impl ScriptRunner for CleanRunner {
     }
 
     fn message_faults(&mut self, script: &Script) -> Vec<ScriptedMessageFault> {
-        run_script(script, Recording::Trace).1.fates
+        run_script(script, RecordingMode::Trace).1.message_faults
     }
 }
 

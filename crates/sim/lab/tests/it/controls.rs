@@ -6,14 +6,14 @@ use std::path::Path;
 use synod_diagram::{Caption, Diagram, EventSelection, TextOptions};
 use synod_lab::{check_script, read_script, run_script, trace_with_violation};
 use synod_record::Fault;
-use synod_world::Recording;
+use synod_world::RecordingMode;
 
 /// The script breaks this oracle, but not without its last lie. `--nocapture` shows the diagram.
 fn assert_violates(name: &str, oracle: &str) {
     let crate_dir = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut script =
         read_script(&crate_dir.join("testdata/controls").join(name)).expect("it is a script");
-    let (result, run) = run_script(&script, Recording::Trace);
+    let (result, run) = run_script(&script, RecordingMode::Trace);
     let violation = result.violation.expect("the control fails");
     assert_eq!(violation.oracle, oracle, "{violation}");
 

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use synod_lab::{Profile, SeedSweep, Swarm, check_script, run_script, shrink};
 use synod_record::{Script, TraceEventKind, Violation};
-use synod_world::Recording;
+use synod_world::RecordingMode;
 
 #[test]
 fn seeds_pass_deterministically() {
@@ -28,7 +28,7 @@ fn byzantine_seeds_exercise_every_defence() {
     let swarm = Swarm::new(Profile::Byzantine);
     let mut unseen = vec!["convicts", "epoch", "installs", "view"];
     for seed in 1..=48 {
-        let (result, run) = run_script(&swarm.script(seed), Recording::Trace);
+        let (result, run) = run_script(&swarm.script(seed), RecordingMode::Trace);
         assert_eq!(result.violation, None, "seed {seed}");
         for event in run.trace.expect("it was asked for").events {
             let TraceEventKind::State { label } = event.kind else { continue };
@@ -43,7 +43,7 @@ fn rejects_only_stale_copies_and_clones() {
     let swarm = Swarm { operations: Some(100), ..Swarm::new(Profile::Copies) };
     let mut unseen = vec!["a new cluster has begun", "clone is refused", "ends: Replaced"];
     for seed in 1..=24 {
-        let (result, run) = run_script(&swarm.script(seed), Recording::Trace);
+        let (result, run) = run_script(&swarm.script(seed), RecordingMode::Trace);
         assert_eq!(result.violation, None, "seed {seed}");
         for event in run.trace.expect("it was asked for").events {
             let TraceEventKind::Fault { label } = event.kind else { continue };
@@ -58,7 +58,7 @@ fn streams_are_written_and_read_back() {
     let swarm = Swarm { operations: Some(100), ..Swarm::new(Profile::Streams) };
     let (mut stored, mut read) = (0, 0);
     for seed in 1..=5 {
-        let trace = run_script(&swarm.script(seed), Recording::Trace).1.trace;
+        let trace = run_script(&swarm.script(seed), RecordingMode::Trace).1.trace;
         for event in trace.expect("it was asked for").events {
             let TraceEventKind::Returned { label } = event.kind else { continue };
             stored += u32::from(label.starts_with("stored at"));
@@ -71,7 +71,7 @@ fn streams_are_written_and_read_back() {
 #[test]
 fn tracing_does_not_change_run() {
     let script = Swarm { operations: Some(40), ..Swarm::new(Profile::Safety) }.script(3);
-    let (result, run) = run_script(&script, Recording::Trace);
+    let (result, run) = run_script(&script, RecordingMode::Trace);
     assert_eq!(result, check_script(&script));
     assert!(run.trace.is_some_and(|trace| !trace.events.is_empty()));
 }

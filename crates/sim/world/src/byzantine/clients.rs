@@ -7,47 +7,47 @@ use synod_base::Time;
 use synod_pbft::{EpochChain, ReplyCollector, SignedReply, SignedRequest};
 use synod_record::{NodeId, Script, StoreCall, TraceEventKind};
 
-use super::keys::{Checker, Key};
-use super::oracles::Oracles;
-use super::registers::{Command, operation};
-use super::stage::{Happening, Packet, Stage};
+use super::context::{PbftPacket, PbftSimContext, PbftSimEvent};
+use super::keys::{FakeKey, FakeVerifier};
+use super::oracles::PbftOracles;
+use super::registers::{RegisterCommand, operation};
 use super::{labels, settings};
-use crate::keyed::About;
-use crate::network::CLIENTS;
+use crate::keyed_rng::RngDomain;
+use crate::network::FIRST_CLIENT;
 
-pub(super) struct Clients(Vec<Client>);
+pub(super) struct HonestClients(Vec<HonestClient>);
 
-struct Client {
+struct HonestClient {
     node: NodeId,
     epochs: EpochChain,
-    queue: VecDeque<Command>,
+    queue: VecDeque<RegisterCommand>,
     /// The call under way, or the last one: replies that come late may still show a liar.
-    call: Option<Asked>,
+    call: Option<SignedCall>,
     /// Attempts over all calls. The number names a timer.
     attempts: u64,
 }
 
-struct Asked {
-    command: Command,
+struct SignedCall {
+    command: RegisterCommand,
     request: SignedRequest,
     replies: ReplyCollector,
-    is_answered: bool,
+    is_complete: bool,
 }
 
-impl Clients {
-    pub(super) fn new(script: &Script, founders: &EpochChain) -> Self {
-        let client = |node| Client {
+impl HonestClients {
+    pub(super) fn new(script: &Script, initial_epochs: &EpochChain) -> Self {
+        let client = |node| HonestClient {
             node,
-            epochs: founders.clone(),
+            epochs: initial_epochs.clone(),
             queue: VecDeque::new(),
             call: None,
             attempts: 0,
         };
-        Self((CLIENTS..CLIENTS + script.clients).map(client).collect())
+        Self((FIRST_CLIENT..FIRST_CLIENT + script.clients).map(client).collect())
     }
 
-    pub(super) fn on_call(&mut self, stage: &mut Stage<'_>, op: usize) {
-        let call = &stage.script.calls[op].item;
+    pub(super) fn on_call(&mut self, ctx: &mut PbftSimContext<'_>, op: usize) {
+        let call = &ctx.script.calls[op].item;
         let command = match call.call {
             StoreCall::Get { key, .. } => (key, None),
             StoreCall::Put { key, serial } => (key, Some(serial)),
@@ -55,42 +55,42 @@ impl Clients {
         };
         if let Some(client) = self.0.get_mut(call.client as usize) {
             client.queue.push_back(command);
-            client.go_on(stage);
+            client.start_next_call(ctx);
         }
     }
 
     /// The faults have ended. Each client drops its backlog and makes one last call.
-    pub(super) fn on_healed(&mut self, stage: &mut Stage<'_>) {
+    pub(super) fn on_healed(&mut self, ctx: &mut PbftSimContext<'_>) {
         for client in &mut self.0 {
             client.queue = VecDeque::from([(0, None)]);
-            client.go_on(stage);
+            client.start_next_call(ctx);
         }
     }
 
-    pub(super) fn on_timer(&mut self, stage: &mut Stage<'_>, node: NodeId, attempt: u64) {
-        let client = &mut self.0[(node - CLIENTS) as usize];
-        let waiting = client.call.as_ref().filter(|call| !call.is_answered);
+    pub(super) fn on_timer(&mut self, ctx: &mut PbftSimContext<'_>, node: NodeId, attempt: u64) {
+        let client = &mut self.0[(node - FIRST_CLIENT) as usize];
+        let waiting = client.call.as_ref().filter(|call| !call.is_complete);
         let Some(call) = waiting.filter(|_| attempt == client.attempts) else { return };
-        if stage.wall().since(call.request.timestamp()) > stage.options.request_lifetime / 2 {
+        if ctx.wall().since(call.request.timestamp()) > ctx.options.request_lifetime / 2 {
             // No member holds the request any more, and its outcome stays unknown.
-            stage.stats.unknown += 1;
-            client.sign(stage, call.command);
+            ctx.stats.unknown += 1;
+            client.sign(ctx, call.command);
         }
-        client.ask(stage, false);
+        client.send_request(ctx, false);
     }
 
     pub(super) fn on_packet(
         &mut self,
-        stage: &mut Stage<'_>,
-        oracles: &Oracles,
+        ctx: &mut PbftSimContext<'_>,
+        oracles: &PbftOracles,
         node: NodeId,
-        packet: Packet,
+        packet: PbftPacket,
     ) {
-        let Some(client) = self.0.get_mut((node - CLIENTS) as usize) else { return };
+        let Some(client) = self.0.get_mut((node - FIRST_CLIENT) as usize) else { return };
         match packet {
-            Packet::Handover(handover) => drop(client.epochs.extend(&Checker, &handover)),
-            Packet::Reply(reply) => client.on_reply(stage, oracles, &reply),
-            Packet::Message(_) | Packet::Request { .. } => {}
+            PbftPacket::Handover(handover) => drop(client.epochs.extend(&FakeVerifier, &handover)),
+            PbftPacket::Reply(reply) => client.on_reply(ctx, oracles, &reply),
+            PbftPacket::Message(_) | PbftPacket::Request { .. } => {}
         }
     }
 
@@ -100,59 +100,66 @@ impl Clients {
     }
 }
 
-impl Client {
+impl HonestClient {
     fn is_waiting(&self) -> bool {
-        self.call.as_ref().is_some_and(|call| !call.is_answered)
+        self.call.as_ref().is_some_and(|call| !call.is_complete)
     }
 
-    fn go_on(&mut self, stage: &mut Stage<'_>) {
+    fn start_next_call(&mut self, ctx: &mut PbftSimContext<'_>) {
         if !self.is_waiting()
             && let Some(command) = self.queue.pop_front()
         {
-            self.sign(stage, command);
-            self.ask(stage, true);
+            self.sign(ctx, command);
+            self.send_request(ctx, true);
         }
     }
 
-    fn sign(&mut self, stage: &mut Stage<'_>, command: Command) {
+    fn sign(&mut self, ctx: &mut PbftSimContext<'_>, command: RegisterCommand) {
         let last = self.call.as_ref().map_or(Time::ZERO, |call| call.request.timestamp());
-        let timestamp = stage.wall().max(last + Duration::from_nanos(1));
-        let (key, cluster) = (Key::new(self.node, 0), self.epochs.first().cluster);
+        let timestamp = ctx.wall().max(last + Duration::from_nanos(1));
+        let (key, cluster) = (FakeKey::new(self.node, 0), self.epochs.first().cluster);
         let request = SignedRequest::sign(&key, cluster, 1, timestamp, operation(command));
-        stage.cause =
-            stage.tell(self.node, || TraceEventKind::Invoked { label: labels::request(&request) });
+        ctx.cause =
+            ctx.trace(self.node, || TraceEventKind::Invoked { label: labels::request(&request) });
         let replies = ReplyCollector::new(request.digest());
-        self.call = Some(Asked { command, request, replies, is_answered: false });
+        self.call = Some(SignedCall { command, request, replies, is_complete: false });
     }
 
     /// Asks all members. A first attempt sometimes goes through the front of one member instead.
-    fn ask(&mut self, stage: &mut Stage<'_>, is_first: bool) {
-        let Some(Asked { request, .. }) = &self.call else { return };
+    fn send_request(&mut self, ctx: &mut PbftSimContext<'_>, is_first: bool) {
+        let Some(SignedCall { request, .. }) = &self.call else { return };
         self.attempts += 1;
         let committee = self.epochs.current();
-        let mut dice = stage.keyed.dice(About::Client, u64::from(self.node), self.attempts);
-        let front = dice.below(committee.roster.members().len() as u64) as usize;
-        let is_alone = is_first && dice.chance(150_000);
-        for (place, to) in settings::numbers(&committee.roster).enumerate() {
-            if !is_alone || place == front {
+        let mut rng = ctx.rngs.rng(RngDomain::Client, u64::from(self.node), self.attempts);
+        let front = rng.below(committee.roster.members().len() as u64) as usize;
+        let is_unicast = is_first && rng.chance(150_000);
+        for (index, to) in settings::numbers(&committee.roster).enumerate() {
+            if !is_unicast || index == front {
                 let (request, epoch) = (request.clone(), committee.epoch);
-                stage.send(self.node, to, Packet::Request { request, epoch, is_alone });
+                ctx.send(self.node, to, PbftPacket::Request { request, epoch, is_unicast });
             }
         }
-        let wait = Duration::from_micros(stage.script.tuning.client_timeout_us);
-        let timer = Happening::ClientTimer { client: self.node, attempt: self.attempts };
-        stage.after(wait.max(stage.options.tick), timer);
+        let wait = Duration::from_micros(ctx.script.tuning.client_timeout_us);
+        let timer = PbftSimEvent::ClientTimer { client: self.node, attempt: self.attempts };
+        ctx.schedule_after(wait.max(ctx.options.tick), timer);
     }
 
-    fn on_reply(&mut self, stage: &mut Stage<'_>, oracles: &Oracles, reply: &SignedReply) {
+    fn on_reply(
+        &mut self,
+        ctx: &mut PbftSimContext<'_>,
+        oracles: &PbftOracles,
+        reply: &SignedReply,
+    ) {
         let Some(call) = &mut self.call else { return };
-        let Some(agreed) = call.replies.add(&Checker, self.epochs.current(), reply) else { return };
-        if !std::mem::replace(&mut call.is_answered, true) {
-            stage.stats.calls += 1;
+        let Some(agreed) = call.replies.add(&FakeVerifier, self.epochs.current(), reply) else {
+            return;
+        };
+        if !std::mem::replace(&mut call.is_complete, true) {
+            ctx.stats.calls += 1;
             let label = || format!("#{} {}", agreed.sequence, labels::result(&agreed.result));
-            stage.cause = stage.tell(self.node, || TraceEventKind::Returned { label: label() });
+            ctx.cause = ctx.trace(self.node, || TraceEventKind::Returned { label: label() });
         }
-        stage.check(oracles.on_accepted(self.node, &call.request, &agreed));
-        self.go_on(stage);
+        ctx.check(oracles.on_accepted(self.node, &call.request, &agreed));
+        self.start_next_call(ctx);
     }
 }

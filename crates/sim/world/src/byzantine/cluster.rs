@@ -3,76 +3,76 @@
 use synod_pbft::EpochChain;
 use synod_record::{EndState, Fault, NodeId, OperatorAction as Order, Script, TraceEventKind};
 
-use super::clients::Clients;
-use super::driver::Driver;
+use super::adversary::Adversary;
+use super::clients::HonestClients;
+use super::context::{HostJob, InFlightPbftPacket, PbftSimContext, PbftSimEvent};
+use super::convergence::PbftConvergence;
+use super::driver::HostDriver;
 use super::faulty_client::FaultyClient;
-use super::host::Host;
-use super::judge::Judge;
-use super::liars::Liars;
-use super::operator::Operator;
-use super::oracles::{Oracles, broken};
-use super::stage::{Happening, InFlight, Job, Stage};
-use super::twins::Side;
+use super::host::PbftHost;
+use super::operator::RosterOperator;
+use super::oracles::{PbftOracles, violation};
+use super::twins::TwinSide;
 use super::{labels, settings};
-use crate::network::CLIENTS;
+use crate::network::FIRST_CLIENT;
 use crate::panics;
-use crate::run::{Recording, Run};
-use crate::world::us;
+use crate::run::{RecordingMode, RunResult};
+use crate::world::time_from_us;
 
 /// More than this on its way at once is a storm of messages.
 const QUEUED_MAX: usize = 200_000;
 
-pub(super) struct Cluster<'r> {
-    pub(super) stage: Stage<'r>,
-    pub(super) founders: EpochChain,
-    pub(super) hosts: Vec<Host>,
-    pub(super) clients: Clients,
+pub(super) struct PbftCluster<'r> {
+    pub(super) ctx: PbftSimContext<'r>,
+    pub(super) initial_epochs: EpochChain,
+    pub(super) hosts: Vec<PbftHost>,
+    pub(super) clients: HonestClients,
     pub(super) faulty_client: FaultyClient,
-    pub(super) liars: Liars,
-    pub(super) operator: Operator,
-    pub(super) oracles: Oracles,
-    pub(super) judge: Judge,
+    pub(super) adversary: Adversary,
+    pub(super) operator: RosterOperator,
+    pub(super) oracles: PbftOracles,
+    pub(super) convergence: PbftConvergence,
     /// The member that is at work, to be blamed for a panic.
-    at_work: Option<NodeId>,
+    active_member: Option<NodeId>,
 }
 
-pub(crate) fn run(script: &Script, recording: Recording) -> Run {
-    let mut cluster = Cluster::new(script, recording == Recording::Trace);
-    if let Err(panic) = panics::caught(|| cluster.play()) {
-        let Some(member) = cluster.at_work else { panics::resume(panic) };
-        cluster.stage.check(broken("panic", member, &format!("panicked: {}", panic.message)));
+pub(crate) fn run(script: &Script, recording: RecordingMode) -> RunResult {
+    let mut cluster = PbftCluster::new(script, recording == RecordingMode::Trace);
+    if let Err(panic) = panics::catch(|| cluster.run_events()) {
+        let Some(member) = cluster.active_member else { panics::resume(panic) };
+        cluster.ctx.check(violation("panic", member, &format!("panicked: {}", panic.message)));
     }
     cluster.finish()
 }
 
-impl<'r> Cluster<'r> {
-    fn new(script: &'r Script, tells: bool) -> Self {
-        let founders = EpochChain::new(settings::founders(script));
-        let count = founders.first().roster.members().len();
+impl<'r> PbftCluster<'r> {
+    fn new(script: &'r Script, is_tracing: bool) -> Self {
+        let initial_epochs = EpochChain::new(settings::initial_roster(script));
+        let count = initial_epochs.first().roster.members().len();
         let adds = script.faults.iter().filter(|it| it.item == Fault::Operator(Order::Add));
         let members_max = count + adds.count();
-        let mut stage = Stage::new(script, members_max, tells);
-        if let Some(story) = stage.tape.story() {
-            story.trace.nodes = columns(script, members_max);
+        let mut ctx = PbftSimContext::new(script, members_max, is_tracing);
+        if let Some(recorded) = ctx.recorder.recorded_mut() {
+            recorded.trace.nodes = columns(script, members_max);
         }
         for (fault, timed) in script.faults.iter().enumerate() {
-            stage.at(us(timed.at_us), Happening::Fault { fault });
+            ctx.schedule_at(time_from_us(timed.at_us), PbftSimEvent::Fault { fault });
         }
         for (op, call) in script.calls.iter().enumerate() {
-            stage.at(us(call.at_us), Happening::Call { op });
+            ctx.schedule_at(time_from_us(call.at_us), PbftSimEvent::Call { op });
         }
-        stage.at(us(script.duration_us), Happening::Judge);
+        ctx.schedule_at(time_from_us(script.duration_us), PbftSimEvent::CheckConvergence);
         let mut cluster = Self {
             hosts: Vec::new(),
-            clients: Clients::new(script, &founders),
+            clients: HonestClients::new(script, &initial_epochs),
             faulty_client: FaultyClient::default(),
-            liars: Liars::new(&stage),
-            operator: Operator::default(),
-            oracles: Oracles::new(script, stage.options, &founders),
-            judge: Judge::default(),
-            at_work: None,
-            stage,
-            founders,
+            adversary: Adversary::new(&ctx),
+            operator: RosterOperator::default(),
+            oracles: PbftOracles::new(script, ctx.options, &initial_epochs),
+            convergence: PbftConvergence::default(),
+            active_member: None,
+            ctx,
+            initial_epochs,
         };
         for number in (1..).take(count) {
             cluster.add_host(number);
@@ -81,97 +81,107 @@ impl<'r> Cluster<'r> {
     }
 
     /// A machine with an empty disk, which starts at once.
-    pub(super) fn add_host(&mut self, number: NodeId) -> &mut Host {
-        let (place, is_honest) = (self.hosts.len(), !self.liars.includes(number));
-        let host = Host::new(&self.stage, place, number, is_honest);
-        let now = self.stage.now;
-        host.schedule(&mut self.stage, now, Job::Open);
+    pub(super) fn add_host(&mut self, number: NodeId) -> &mut PbftHost {
+        let (index, is_honest) = (self.hosts.len(), !self.adversary.controls(number));
+        let host = PbftHost::new(&self.ctx, index, number, is_honest);
+        let now = self.ctx.now;
+        host.schedule(&mut self.ctx, now, HostJob::Open);
         self.hosts.push(host);
-        &mut self.hosts[place]
+        &mut self.hosts[index]
     }
 
     /// Where `hosts` has a copy of a member.
-    pub(super) fn place(&self, number: NodeId, copy: Side) -> Option<usize> {
-        let is_it = |host: &Host| (host.number, host.copy) == (number, copy) && !host.is_retired;
-        self.hosts.iter().position(is_it)
+    pub(super) fn host_index(&self, number: NodeId, copy: TwinSide) -> Option<usize> {
+        let is_match =
+            |host: &PbftHost| (host.number, host.copy) == (number, copy) && !host.is_retired;
+        self.hosts.iter().position(is_match)
     }
 
-    fn play(&mut self) {
-        while self.stage.violation.is_none()
-            && !self.judge.is_over()
-            && let Some(happening) = self.stage.next()
+    fn run_events(&mut self) {
+        while self.ctx.violation.is_none()
+            && !self.convergence.is_over()
+            && let Some(event) = self.ctx.next()
         {
-            self.at_work = None;
-            self.on_happening(happening);
-            if self.stage.queued() > QUEUED_MAX {
-                self.stage.check(broken("memory", 1, "and the others drown in messages"));
+            self.active_member = None;
+            self.on_event(event);
+            if self.ctx.queued() > QUEUED_MAX {
+                self.ctx.check(violation("memory", 1, "and the others drown in messages"));
             }
         }
     }
 
-    fn on_happening(&mut self, happening: Happening) {
-        match happening {
-            Happening::Arrive(arrived) => self.on_arrival(*arrived),
-            Happening::Call { op } => self.clients.on_call(&mut self.stage, op),
-            Happening::ClientTimer { client, attempt } => {
-                self.clients.on_timer(&mut self.stage, client, attempt);
+    fn on_event(&mut self, event: PbftSimEvent) {
+        match event {
+            PbftSimEvent::Arrive(arrived) => self.on_arrival(*arrived),
+            PbftSimEvent::Call { op } => self.clients.on_call(&mut self.ctx, op),
+            PbftSimEvent::ClientTimer { client, attempt } => {
+                self.clients.on_timer(&mut self.ctx, client, attempt);
             }
-            Happening::Fault { fault } => self.on_fault(fault),
-            Happening::FaultEnds { fault } => self.on_fault_end(fault),
-            Happening::FaultyClient => {
-                self.faulty_client.act(&mut self.stage, self.oracles.committee());
+            PbftSimEvent::Fault { fault } => self.on_fault(fault),
+            PbftSimEvent::FaultEnds { fault } => self.on_fault_end(fault),
+            PbftSimEvent::FaultyClient => {
+                self.faulty_client.on_tick(&mut self.ctx, self.oracles.committee());
             }
-            Happening::Host { host, life, job, cause } => {
-                self.stage.cause = cause;
-                if self.hosts[host].life == life {
+            PbftSimEvent::Host { host, generation, job, cause } => {
+                self.ctx.cause = cause;
+                if self.hosts[host].generation == generation {
                     self.driver(host).on_job(job);
                 }
             }
-            Happening::Judge => self.on_judge(),
-            Happening::Operator => self.on_operator(),
+            PbftSimEvent::CheckConvergence => self.check_convergence(),
+            PbftSimEvent::Operator => self.on_operator(),
         }
     }
 
-    fn on_arrival(&mut self, InFlight { key, side, packet, sent }: InFlight) {
-        self.stage.tape.fold(self.stage.now.as_nanos() ^ u64::from(key.to));
-        self.stage.cause = sent;
-        let up = self.place(key.to, side).filter(|place| self.hosts[*place].process.is_some());
-        if key.to < CLIENTS && up.is_none() {
-            let why = "the member is down";
+    fn on_arrival(&mut self, InFlightPbftPacket { key, side, packet, sent }: InFlightPbftPacket) {
+        self.ctx.recorder.mix(self.ctx.now.as_nanos() ^ u64::from(key.to));
+        self.ctx.cause = sent;
+        let up = self.host_index(key.to, side).filter(|index| self.hosts[*index].process.is_some());
+        if key.to < FIRST_CLIENT && up.is_none() {
+            let reason = "the member is down";
             let dropped = || TraceEventKind::Dropped {
                 message: key,
-                label: labels::of(&packet),
-                reason: why,
+                label: labels::for_packet(&packet),
+                reason,
             };
-            self.stage.tell(key.to, dropped);
+            self.ctx.trace(key.to, dropped);
             return;
         }
-        let delivered = || TraceEventKind::Delivered { message: key, label: labels::of(&packet) };
-        self.stage.cause = self.stage.tell(key.to, delivered);
+        let delivered =
+            || TraceEventKind::Delivered { message: key, label: labels::for_packet(&packet) };
+        self.ctx.cause = self.ctx.trace(key.to, delivered);
         match up {
-            Some(place) => self.driver(place).on_packet(key.from, packet),
-            None => self.clients.on_packet(&mut self.stage, &self.oracles, key.to, packet),
+            Some(index) => self.driver(index).on_packet(key.from, packet),
+            None => self.clients.on_packet(&mut self.ctx, &self.oracles, key.to, packet),
         }
     }
 
-    fn driver(&mut self, place: usize) -> Driver<'_, 'r> {
-        self.at_work = Some(self.hosts[place].number);
-        Driver {
-            host: &mut self.hosts[place],
-            stage: &mut self.stage,
-            liars: &mut self.liars,
+    fn driver(&mut self, index: usize) -> HostDriver<'_, 'r> {
+        self.active_member = Some(self.hosts[index].number);
+        HostDriver {
+            host: &mut self.hosts[index],
+            ctx: &mut self.ctx,
+            adversary: &mut self.adversary,
             oracles: &mut self.oracles,
-            founders: &self.founders,
+            initial_epochs: &self.initial_epochs,
         }
     }
 
-    fn finish(self) -> Run {
-        let Stage { mut stats, now, tape, violation, .. } = self.stage;
+    fn finish(self) -> RunResult {
+        let PbftSimContext { mut stats, now, recorder: tape, violation, .. } = self.ctx;
         stats.simulated = now;
         let trace_hash = tape.hash();
-        let (trace, fates) = tape.into_story().map(|story| (story.trace, story.fates)).unzip();
-        let end = EndState { converged: self.judge.is_over(), ..EndState::default() };
-        Run { violation, trace_hash, trace, fates: fates.unwrap_or_default(), stats, end }
+        let (trace, message_faults) =
+            tape.into_recorded().map(|recorded| (recorded.trace, recorded.message_faults)).unzip();
+        let end = EndState { converged: self.convergence.is_over(), ..EndState::default() };
+        RunResult {
+            violation,
+            trace_hash,
+            trace,
+            message_faults: message_faults.unwrap_or_default(),
+            stats,
+            end,
+        }
     }
 }
 
@@ -180,5 +190,5 @@ fn columns(script: &Script, members: usize) -> Vec<(NodeId, String)> {
     let members = (1..).take(members).map(|number| (number, format!("n{number}")));
     let has_faulty = script.faults.iter().any(|it| matches!(it.item, Fault::FaultyClient { .. }));
     let clients = 0..script.clients + u32::from(has_faulty);
-    members.chain(clients.map(|client| (CLIENTS + client, format!("c{client}")))).collect()
+    members.chain(clients.map(|client| (FIRST_CLIENT + client, format!("c{client}")))).collect()
 }

@@ -4,19 +4,19 @@ use synod_base::{Bytes, Ticket, Time, Xoshiro256, decode_all, encode_to_vec};
 use synod_pbft::{JournalRecord, Sequence};
 use synod_record::CrashRetention;
 
-use super::registers::Image;
+use super::registers::SnapshotImage;
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Disk {
+pub(super) struct JournalDisk {
     journal: Vec<(Ticket, JournalRecord)>,
     durable: Ticket,
     /// The two newest durable snapshots, oldest first.
-    images: Vec<Image>,
+    images: Vec<SnapshotImage>,
     /// No sync ends before.
-    pub(super) stuck: Time,
+    pub(super) stuck_until: Time,
 }
 
-impl Disk {
+impl JournalDisk {
     /// Answers whether the ticket follows the last one.
     pub(super) fn append(&mut self, ticket: Ticket, record: JournalRecord) -> bool {
         let is_next = ticket == self.last().next();
@@ -39,19 +39,19 @@ impl Disk {
         &self.journal[fresh]
     }
 
-    pub(super) fn forget(&mut self, before: Ticket) {
+    pub(super) fn discard_before(&mut self, before: Ticket) {
         self.journal.retain(|(ticket, _)| *ticket >= before);
     }
 
     /// What survives stays in the page cache as far as the member knows, so a second crash may take it.
-    pub(super) fn crash(&mut self, keep: CrashRetention, dice: &mut Xoshiro256) {
+    pub(super) fn crash(&mut self, keep: CrashRetention, rng: &mut Xoshiro256) {
         let durable = self.count_until(self.durable);
-        let others = self.journal.len() - durable;
+        let unsynced = self.journal.len() - durable;
         let kept = match keep {
-            CrashRetention::All => others,
+            CrashRetention::All => unsynced,
             CrashRetention::Nothing => 0,
             CrashRetention::Prefix | CrashRetention::Subset => {
-                dice.below(others as u64 + 1) as usize
+                rng.below(unsynced as u64 + 1) as usize
             }
         };
         self.journal.truncate(durable + kept);
@@ -63,18 +63,18 @@ impl Disk {
         self.journal.iter().map(|(ticket, record)| (*ticket, read(record))).collect()
     }
 
-    pub(super) fn keep(&mut self, image: Image) {
+    pub(super) fn save_image(&mut self, image: SnapshotImage) {
         self.images.retain(|known| known.snapshot.sequence != image.snapshot.sequence);
         self.images.push(image);
         self.images.sort_by_key(|image| image.snapshot.sequence);
         self.images.drain(..self.images.len().saturating_sub(2));
     }
 
-    pub(super) fn images(&self) -> &[Image] {
+    pub(super) fn images(&self) -> &[SnapshotImage] {
         &self.images
     }
 
-    pub(super) fn image(&self, sequence: Sequence) -> Option<&Image> {
+    pub(super) fn image(&self, sequence: Sequence) -> Option<&SnapshotImage> {
         self.images.iter().find(|image| image.snapshot.sequence == sequence)
     }
 

@@ -4,113 +4,121 @@ use std::time::Duration;
 
 use synod_record::{CrashRetention, Fault, Lie, NodeId, TraceEventKind};
 
-use super::cluster::Cluster;
-use super::stage::{Happening, Job};
-use super::twins::Side;
-use crate::keyed::About;
-use crate::world::faults::{lasting, told};
+use super::cluster::PbftCluster;
+use super::context::{HostJob, PbftSimEvent};
+use super::twins::TwinSide;
+use crate::keyed_rng::RngDomain;
+use crate::world::faults::{fault_duration_us, trace_label};
 
-impl Cluster<'_> {
-    pub(super) fn on_fault(&mut self, fault: usize) {
-        let script = self.stage.script;
-        let what = &script.faults[fault].item;
-        if self.judge.is_healed() {
+impl PbftCluster<'_> {
+    pub(super) fn on_fault(&mut self, fault_index: usize) {
+        let script = self.ctx.script;
+        let fault = &script.faults[fault_index].item;
+        if self.convergence.is_healed() {
             return;
         }
-        if let Some(for_us) = lasting(what) {
-            self.stage.after(Duration::from_micros(for_us), Happening::FaultEnds { fault });
+        if let Some(for_us) = fault_duration_us(fault) {
+            self.ctx.schedule_after(
+                Duration::from_micros(for_us),
+                PbftSimEvent::FaultEnds { fault: fault_index },
+            );
         }
-        self.tell_fault(what, "");
-        if self.carry_out(fault, what).is_none() {
-            self.stage.stats.skipped += 1;
+        self.trace_fault(fault, "");
+        if self.inject(fault_index, fault).is_none() {
+            self.ctx.stats.skipped += 1;
         }
     }
 
-    pub(super) fn on_fault_end(&mut self, fault: usize) {
-        let script = self.stage.script;
-        let what = &script.faults[fault].item;
-        self.tell_fault(what, " ends");
-        self.liars.end(fault);
-        if let Fault::Lie { member, lie: Lie::Twins { .. }, .. } = what
-            && let Some(place) = self.place(*member, Side::Second)
+    pub(super) fn on_fault_end(&mut self, fault_index: usize) {
+        let script = self.ctx.script;
+        let fault = &script.faults[fault_index].item;
+        self.trace_fault(fault, " ends");
+        self.adversary.stop_lie(fault_index);
+        if let Fault::Lie { member, lie: Lie::Twins { .. }, .. } = fault
+            && let Some(index) = self.host_index(*member, TwinSide::Second)
         {
-            self.stage.twins.remove(*member);
-            self.retire(place);
+            self.ctx.twins.remove(*member);
+            self.retire(index);
         }
     }
 
     /// `None` if the fault concerns nobody.
-    fn carry_out(&mut self, fault: usize, what: &Fault) -> Option<()> {
-        let now = self.stage.now;
+    fn inject(&mut self, fault_index: usize, fault: &Fault) -> Option<()> {
+        let now = self.ctx.now;
         let until = |for_us: &u64| now + Duration::from_micros(*for_us);
-        match what {
+        match fault {
             Fault::ClockJump { member, by_us } => {
-                let place = self.place(*member, Side::First)?;
-                let mut clock = self.hosts[place].clock;
+                let index = self.host_index(*member, TwinSide::First)?;
+                let mut clock = self.hosts[index].clock;
                 clock.jump(*by_us);
-                self.hosts[place].set_clock(&mut self.stage, clock);
+                self.hosts[index].set_clock(&mut self.ctx, clock);
             }
             Fault::Crash { member, keep, down_us } => {
-                let place = self.place(*member, Side::First)?;
-                self.hosts[place].process.as_ref()?;
-                self.crash(place, *keep);
-                self.hosts[place].schedule(&mut self.stage, until(down_us), Job::Open);
+                let index = self.host_index(*member, TwinSide::First)?;
+                self.hosts[index].process.as_ref()?;
+                self.crash(index, *keep);
+                self.hosts[index].schedule(&mut self.ctx, until(down_us), HostJob::Open);
             }
             Fault::DiskStuck { member, for_us } => {
-                let place = self.place(*member, Side::First)?;
-                self.hosts[place].disk.stuck = until(for_us);
+                let index = self.host_index(*member, TwinSide::First)?;
+                self.hosts[index].disk.stuck_until = until(for_us);
             }
-            Fault::FaultyClient { trick } => self.faulty_client.begin(&mut self.stage, *trick),
+            Fault::FaultyClient { trick: attack } => {
+                self.faulty_client.start_attack(&mut self.ctx, *attack)
+            }
             Fault::Lie { member, lie: Lie::Twins { period_us, is_blank }, .. } => {
                 self.add_twin(*member, *period_us, *is_blank)?;
             }
-            Fault::Lie { member, lie, .. } => self.liars.begin(fault, *member, lie.clone()),
-            Fault::Link { from, to, state, for_us } => {
-                self.stage.network.set_link(*from, *to, *state, until(for_us));
+            Fault::Lie { member, lie, .. } => {
+                self.adversary.start_lie(fault_index, *member, lie.clone())
             }
-            Fault::Operator(order) => self.operator.on_order(&mut self.stage, order.clone()),
+            Fault::Link { from, to, state, for_us } => {
+                self.ctx.network.set_link(*from, *to, *state, until(for_us));
+            }
+            Fault::Operator(action) => self.operator.enqueue(&mut self.ctx, action.clone()),
             Fault::Partition { groups, for_us } => {
-                self.stage.network.partition(groups, until(for_us));
+                self.ctx.network.partition(groups, until(for_us));
             }
             Fault::Pause { member, for_us } => {
-                let place = self.place(*member, Side::First)?;
-                self.hosts[place].paused = until(for_us);
+                let index = self.host_index(*member, TwinSide::First)?;
+                self.hosts[index].paused_until = until(for_us);
             }
             _ => return None,
         }
         Some(())
     }
 
-    pub(super) fn crash(&mut self, place: usize, keep: CrashRetention) {
-        let host = &mut self.hosts[place];
-        let (number, life) = (u64::from(host.number), u64::from(host.life));
-        host.disk.crash(keep, &mut self.stage.keyed.dice(About::Crash, number, life));
+    pub(super) fn crash(&mut self, index: usize, keep: CrashRetention) {
+        let host = &mut self.hosts[index];
+        let (number, generation) = (u64::from(host.number), u64::from(host.generation));
+        host.disk.crash(keep, &mut self.ctx.rngs.rng(RngDomain::Crash, number, generation));
         host.process = None;
-        host.life += 1;
-        self.stage.stats.crashes += 1;
+        host.generation += 1;
+        self.ctx.stats.crashes += 1;
     }
 
-    pub(super) fn retire(&mut self, place: usize) {
-        self.crash(place, CrashRetention::All);
-        self.hosts[place].is_retired = true;
+    pub(super) fn retire(&mut self, index: usize) {
+        self.crash(index, CrashRetention::All);
+        self.hosts[index].is_retired = true;
     }
 
     fn add_twin(&mut self, member: NodeId, period_us: u64, is_blank: bool) -> Option<()> {
-        let first = self.place(member, Side::First).filter(|_| !self.stage.twins.has(member))?;
+        let first =
+            self.host_index(member, TwinSide::First).filter(|_| !self.ctx.twins.has(member))?;
         let (key, disk) = (self.hosts[first].key, self.hosts[first].disk.clone());
         let twin = self.add_host(member);
-        (twin.copy, twin.key) = (Side::Second, key);
+        (twin.copy, twin.key) = (TwinSide::Second, key);
         if !is_blank {
             twin.disk = disk;
         }
-        self.stage.twins.add(member, period_us);
+        self.ctx.twins.add(member, period_us);
         Some(())
     }
 
-    fn tell_fault(&mut self, what: &Fault, ends: &str) {
-        if self.stage.tape.tells() {
-            let (node, label) = told(what, ends);
-            self.stage.tell(node, || TraceEventKind::Fault { label });
+    fn trace_fault(&mut self, fault: &Fault, suffix: &str) {
+        if self.ctx.recorder.is_tracing() {
+            let (node, label) = trace_label(fault, suffix);
+            self.ctx.trace(node, || TraceEventKind::Fault { label });
         }
     }
 }

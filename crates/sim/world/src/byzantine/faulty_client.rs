@@ -4,42 +4,47 @@ use synod_base::Time;
 use synod_pbft::{Committee, SignedRequest, Signer};
 use synod_record::ClientAttack;
 
-use super::keys::{Impostor, Key};
+use super::context::{PbftPacket, PbftSimContext, PbftSimEvent};
+use super::keys::{FakeKey, Impostor};
 use super::registers::operation;
 use super::settings;
-use super::stage::{Happening, Packet, Stage};
-use crate::keyed::About;
-use crate::network::CLIENTS;
+use crate::keyed_rng::RngDomain;
+use crate::network::FIRST_CLIENT;
 
 #[derive(Default)]
 pub(super) struct FaultyClient {
-    tricks: Vec<ClientAttack>,
+    attacks: Vec<ClientAttack>,
     rounds: u64,
 }
 
 impl FaultyClient {
-    pub(super) fn begin(&mut self, stage: &mut Stage<'_>, trick: ClientAttack) {
-        if self.tricks.is_empty() {
-            stage.at(stage.now, Happening::FaultyClient);
+    pub(super) fn start_attack(&mut self, ctx: &mut PbftSimContext<'_>, attack: ClientAttack) {
+        if self.attacks.is_empty() {
+            ctx.schedule_at(ctx.now, PbftSimEvent::FaultyClient);
         }
-        if !self.tricks.contains(&trick) {
-            self.tricks.push(trick);
+        if !self.attacks.contains(&attack) {
+            self.attacks.push(attack);
         }
     }
 
-    pub(super) fn act(&mut self, stage: &mut Stage<'_>, committee: &Committee) {
+    pub(super) fn on_tick(&mut self, ctx: &mut PbftSimContext<'_>, committee: &Committee) {
         self.rounds += 1;
-        for trick in &self.tricks {
-            self.play(stage, committee, *trick);
+        for attack in &self.attacks {
+            self.run_attack(ctx, committee, *attack);
         }
-        stage.after(stage.options.timeout * 2 / 3, Happening::FaultyClient);
+        ctx.schedule_after(ctx.options.timeout * 2 / 3, PbftSimEvent::FaultyClient);
     }
 
-    fn play(&self, stage: &mut Stage<'_>, committee: &Committee, trick: ClientAttack) {
-        let node = CLIENTS + stage.script.clients;
-        let (key, wall) = (Key::new(node, 0), stage.wall());
-        let forger = Impostor { own: Key::new(node, 1), victim: key.public_key() };
-        let mut dice = stage.keyed.dice(About::Client, u64::from(node), self.rounds);
+    fn run_attack(
+        &self,
+        ctx: &mut PbftSimContext<'_>,
+        committee: &Committee,
+        attack: ClientAttack,
+    ) {
+        let node = FIRST_CLIENT + ctx.script.clients;
+        let (key, wall) = (FakeKey::new(node, 0), ctx.wall());
+        let forger = Impostor { own: FakeKey::new(node, 1), victim: key.public_key() };
+        let mut rng = ctx.rngs.rng(RngDomain::Client, u64::from(node), self.rounds);
         let sign = |signer: &dyn Signer, session, timestamp, value| {
             SignedRequest::sign(
                 signer,
@@ -49,21 +54,21 @@ impl FaultyClient {
                 operation((0, Some(value))),
             )
         };
-        let lifetime = u64::try_from(stage.options.request_lifetime.as_nanos()).unwrap_or(0);
-        let some_time = (wall.as_nanos() + dice.below(lifetime + 1)).saturating_sub(lifetime / 2);
-        let some_time = Time::from_nanos(some_time);
-        let chosen = dice.below(committee.roster.members().len() as u64) as usize;
-        for (place, to) in settings::numbers(&committee.roster).enumerate() {
-            let request = match trick {
+        let lifetime = u64::try_from(ctx.options.request_lifetime.as_nanos()).unwrap_or(0);
+        let random_time = (wall.as_nanos() + rng.below(lifetime + 1)).saturating_sub(lifetime / 2);
+        let random_time = Time::from_nanos(random_time);
+        let chosen = rng.below(committee.roster.members().len() as u64) as usize;
+        for (index, to) in settings::numbers(&committee.roster).enumerate() {
+            let request = match attack {
                 ClientAttack::Chatter => sign(&key, 1, wall, 0),
-                ClientAttack::Equivocate => sign(&key, 2, wall, u64::from(place < chosen)),
+                ClientAttack::Equivocate => sign(&key, 2, wall, u64::from(index < chosen)),
                 ClientAttack::Forge => sign(&forger, 3, wall, 0),
-                ClientAttack::Sessions => sign(&key, 10 + self.rounds, some_time, 0),
-                ClientAttack::Whisper if place == chosen => sign(&key, 4, wall, 0),
+                ClientAttack::Sessions => sign(&key, 10 + self.rounds, random_time, 0),
+                ClientAttack::Whisper if index == chosen => sign(&key, 4, wall, 0),
                 ClientAttack::Whisper => continue,
             };
             let epoch = committee.epoch;
-            stage.send(node, to, Packet::Request { request, epoch, is_alone: false });
+            ctx.send(node, to, PbftPacket::Request { request, epoch, is_unicast: false });
         }
     }
 }

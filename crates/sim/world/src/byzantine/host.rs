@@ -6,62 +6,67 @@ use synod_base::Time;
 use synod_pbft::{Pbft, PbftInput};
 use synod_record::{EventId, NodeId};
 
-use super::disk::Disk;
-use super::keys::Key;
-use super::registers::{Image, Registers};
-use super::stage::{Happening, Job, Stage};
-use super::twins::Side;
-use crate::clock::Clock;
-use crate::keyed::{About, exponential};
+use super::context::{HostJob, PbftSimContext, PbftSimEvent};
+use super::disk::JournalDisk;
+use super::keys::FakeKey;
+use super::registers::{Registers, SnapshotImage};
+use super::twins::TwinSide;
+use crate::clock::SimClock;
+use crate::keyed_rng::{RngDomain, exponential};
 
-pub(super) struct Host {
+pub(super) struct PbftHost {
     /// Where the cluster has it.
-    pub(super) place: usize,
+    pub(super) index: usize,
     pub(super) number: NodeId,
-    pub(super) copy: Side,
+    pub(super) copy: TwinSide,
     pub(super) is_honest: bool,
-    pub(super) key: Key,
-    pub(super) clock: Clock,
-    pub(super) disk: Disk,
+    pub(super) key: FakeKey,
+    pub(super) clock: SimClock,
+    pub(super) disk: JournalDisk,
     /// Counts the stops, so that what concerns an earlier life is recognised.
-    pub(super) life: u32,
-    pub(super) process: Option<Box<Process>>,
+    pub(super) generation: u32,
+    pub(super) process: Option<Box<PbftProcess>>,
     /// It never starts again.
     pub(super) is_retired: bool,
     /// It takes no step before.
-    pub(super) paused: Time,
+    pub(super) paused_until: Time,
     /// Counts the jobs of disk and state machine. Each has its own dice.
     jobs: u64,
 }
 
 /// What a crash takes.
-pub(super) struct Process {
+pub(super) struct PbftProcess {
     pub(super) pbft: Pbft,
     pub(super) registers: Registers,
     pub(super) inbox: Vec<(PbftInput, Option<EventId>)>,
-    pub(super) is_due: bool,
+    pub(super) is_step_scheduled: bool,
     pub(super) is_syncing: bool,
     pub(super) is_executing: bool,
     pub(super) has_timer: bool,
     /// The bytes so far of the snapshot that is being received.
     pub(super) receiving: Vec<u8>,
-    pub(super) received: Option<Image>,
+    pub(super) received: Option<SnapshotImage>,
 }
 
-impl Host {
-    pub(super) fn new(stage: &Stage<'_>, place: usize, number: NodeId, is_honest: bool) -> Self {
+impl PbftHost {
+    pub(super) fn new(
+        ctx: &PbftSimContext<'_>,
+        index: usize,
+        number: NodeId,
+        is_honest: bool,
+    ) -> Self {
         Self {
-            place,
+            index,
             number,
-            copy: Side::First,
+            copy: TwinSide::First,
             is_honest,
-            key: Key::new(number, 0),
-            clock: clock(stage, number),
-            disk: Disk::default(),
-            life: 0,
+            key: FakeKey::new(number, 0),
+            clock: clock(ctx, number),
+            disk: JournalDisk::default(),
+            generation: 0,
             process: None,
             is_retired: false,
-            paused: Time::ZERO,
+            paused_until: Time::ZERO,
             jobs: 0,
         }
     }
@@ -70,59 +75,62 @@ impl Host {
         self.process.as_ref().map(|process| &process.pbft)
     }
 
-    pub(super) fn schedule(&self, stage: &mut Stage<'_>, at: Time, job: Job) {
-        let cause = stage.cause.filter(|_| !matches!(job, Job::Timer));
-        stage.at(at, Happening::Host { host: self.place, life: self.life, job, cause });
+    pub(super) fn schedule(&self, ctx: &mut PbftSimContext<'_>, at: Time, job: HostJob) {
+        let cause = ctx.cause.filter(|_| !matches!(job, HostJob::Timer));
+        ctx.schedule_at(
+            at,
+            PbftSimEvent::Host { host: self.index, generation: self.generation, job, cause },
+        );
     }
 
     /// Puts an input before the process. Inputs gather for a moment, and share a flush.
-    pub(super) fn deliver(&mut self, stage: &mut Stage<'_>, input: PbftInput) {
+    pub(super) fn deliver(&mut self, ctx: &mut PbftSimContext<'_>, input: PbftInput) {
         let Some(process) = &mut self.process else { return };
-        process.inbox.push((input, stage.cause));
-        if !std::mem::replace(&mut process.is_due, true) {
-            let pace = stage.options.timeout / (100 << (stage.script.seed % 7));
-            self.schedule(stage, self.paused.max(stage.now + pace), Job::Step);
+        process.inbox.push((input, ctx.cause));
+        if !std::mem::replace(&mut process.is_step_scheduled, true) {
+            let batch_delay = ctx.options.timeout / (100 << (ctx.script.seed % 7));
+            self.schedule(ctx, self.paused_until.max(ctx.now + batch_delay), HostJob::Step);
         }
     }
 
-    pub(super) fn set_clock(&mut self, stage: &mut Stage<'_>, clock: Clock) {
+    pub(super) fn set_clock(&mut self, ctx: &mut PbftSimContext<'_>, clock: SimClock) {
         self.clock = clock;
         // The step fills in the time, which has moved on by then.
-        self.deliver(stage, PbftInput::Clock { wall: Time::ZERO });
+        self.deliver(ctx, PbftInput::Clock { wall: Time::ZERO });
     }
 
     /// When a job of the disk ends that begins now.
-    pub(super) fn disk_done(&mut self, stage: &Stage<'_>) -> Time {
-        let least = Duration::from_micros(stage.script.disk.sync_min_us);
-        self.disk.stuck.max(self.work_done(stage) + least)
+    pub(super) fn disk_done_at(&mut self, ctx: &PbftSimContext<'_>) -> Time {
+        let min_latency = Duration::from_micros(ctx.script.disk.sync_min_us);
+        self.disk.stuck_until.max(self.work_done_at(ctx) + min_latency)
     }
 
     /// When a job of the state machine ends that begins now.
-    pub(super) fn work_done(&mut self, stage: &Stage<'_>) -> Time {
+    pub(super) fn work_done_at(&mut self, ctx: &PbftSimContext<'_>) -> Time {
         self.jobs += 1;
-        let dials = &stage.script.disk;
-        let mut dice = stage.keyed.dice(About::Work, u64::from(self.number), self.jobs);
-        let is_healed = stage.now > crate::world::us(stage.script.duration_us);
-        let times = if !is_healed && dice.chance(dials.slow_ppm) { 100 } else { 1 };
-        let us = exponential(&mut dice, dials.sync_mean_us).saturating_mul(times);
-        stage.now + Duration::from_micros(us)
+        let params = &ctx.script.disk;
+        let mut rng = ctx.rngs.rng(RngDomain::Work, u64::from(self.number), self.jobs);
+        let is_healed = ctx.now > crate::world::time_from_us(ctx.script.duration_us);
+        let slowdown = if !is_healed && rng.chance(params.slow_ppm) { 100 } else { 1 };
+        let us = exponential(&mut rng, params.sync_mean_us).saturating_mul(slowdown);
+        ctx.now + Duration::from_micros(us)
     }
 }
 
 /// A member's clock as the script sets it.
-pub(super) fn clock(stage: &Stage<'_>, number: NodeId) -> Clock {
-    let (dials, place) = (&stage.script.clock, number as usize - 1);
-    let rate = dials.rate_ppm.get(place).copied().unwrap_or(0);
-    Clock::new(rate, dials.offset_us.get(place).copied().unwrap_or(0))
+pub(super) fn clock(ctx: &PbftSimContext<'_>, number: NodeId) -> SimClock {
+    let (params, index) = (&ctx.script.clock, number as usize - 1);
+    let rate = params.rate_ppm.get(index).copied().unwrap_or(0);
+    SimClock::new(rate, params.offset_us.get(index).copied().unwrap_or(0))
 }
 
-impl Process {
+impl PbftProcess {
     pub(super) fn new(pbft: Pbft, registers: Registers) -> Self {
         Self {
             pbft,
             registers,
             inbox: Vec::new(),
-            is_due: false,
+            is_step_scheduled: false,
             is_syncing: false,
             is_executing: false,
             has_timer: false,

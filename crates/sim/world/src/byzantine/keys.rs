@@ -1,26 +1,26 @@
 //! Signatures that cost nothing.
 //!
 //! A signature is the signed hash followed by the signer's key. Nobody forges one, because the liars
-//! get a [`Key`] only for themselves.
+//! get a [`FakeKey`] only for themselves.
 
 use synod_pbft::{Hash, PublicKey, Signature, SignatureClaim, Signer, Verifier};
 use synod_record::NodeId;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Key(PublicKey);
+pub(super) struct FakeKey(PublicKey);
 
 /// Checks signatures, and has no key.
 #[derive(Debug)]
-pub(super) struct Checker;
+pub(super) struct FakeVerifier;
 
 /// Signs with its own key and names another.
 #[derive(Debug)]
 pub(super) struct Impostor {
-    pub(super) own: Key,
+    pub(super) own: FakeKey,
     pub(super) victim: PublicKey,
 }
 
-impl Key {
+impl FakeKey {
     /// The key that a member or client has after so many changes of its key.
     pub(super) fn new(owner: NodeId, generation: u32) -> Self {
         let mut bytes = [0; 32];
@@ -30,28 +30,28 @@ impl Key {
     }
 
     /// The secret that belongs to a public key.
-    pub(super) fn behind(public: PublicKey) -> Self {
+    pub(super) fn from_public(public: PublicKey) -> Self {
         Self(public)
     }
 }
 
 pub(super) fn owner(key: PublicKey) -> NodeId {
-    NodeId::from_le_bytes(std::array::from_fn(|at| key.0[at]))
+    NodeId::from_le_bytes(std::array::from_fn(|index| key.0[index]))
 }
 
-impl Verifier for Checker {
+impl Verifier for FakeVerifier {
     fn verify(&self, claim: &SignatureClaim) -> bool {
         claim.signature.0[..32] == claim.hash.0 && claim.signature.0[32..] == claim.key.0
     }
 }
 
-impl Verifier for Key {
+impl Verifier for FakeKey {
     fn verify(&self, claim: &SignatureClaim) -> bool {
-        Checker.verify(claim)
+        FakeVerifier.verify(claim)
     }
 }
 
-impl Signer for Key {
+impl Signer for FakeKey {
     fn public_key(&self) -> PublicKey {
         self.0
     }
@@ -66,7 +66,7 @@ impl Signer for Key {
 
 impl Verifier for Impostor {
     fn verify(&self, claim: &SignatureClaim) -> bool {
-        Checker.verify(claim)
+        FakeVerifier.verify(claim)
     }
 }
 

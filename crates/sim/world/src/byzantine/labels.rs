@@ -4,22 +4,24 @@
 use synod_base::decode_all;
 use synod_pbft::{Epoch, Hash, PbftEvent, PbftMessage, PbftOperation, PbftVote, SignedRequest};
 
-use super::registers::Command;
-use super::stage::Packet;
+use super::context::PbftPacket;
+use super::registers::RegisterCommand;
 
-pub(super) fn of(packet: &Packet) -> String {
+pub(super) fn for_packet(packet: &PbftPacket) -> String {
     match packet {
-        Packet::Handover(handover) => format!("end of e{}", handover.certificate.vote.epoch),
-        Packet::Message(sent) => message(sent),
-        Packet::Reply(reply) => format!("#{} {}", reply.root.vote.sequence, result(&reply.result)),
-        Packet::Request { request: asked, .. } => request(asked),
+        PbftPacket::Handover(handover) => format!("end of e{}", handover.certificate.vote.epoch),
+        PbftPacket::Message(sent) => message(sent),
+        PbftPacket::Reply(reply) => {
+            format!("#{} {}", reply.root.vote.sequence, result(&reply.result))
+        }
+        PbftPacket::Request { request: client_request, .. } => request(client_request),
     }
 }
 
 fn message(message: &PbftMessage) -> String {
     match message {
         PbftMessage::Batch { sequence, batch } => {
-            format!("body #{sequence} {}", short(batch.digest()))
+            format!("body #{sequence} {}", short_digest(batch.digest()))
         }
         PbftMessage::Checkpoint(signed) => format!("checkpoint #{}", signed.vote.sequence),
         PbftMessage::Chunk { sequence, offset, .. } => format!("chunk #{sequence}+{offset}"),
@@ -34,11 +36,11 @@ fn message(message: &PbftMessage) -> String {
         PbftMessage::Offer(offer) => format!("offer #{}", offer.snapshot.sequence),
         PbftMessage::Prepare { signed, .. } => format!("prepare {}", vote(&signed.vote)),
         PbftMessage::PrePrepare { signed, .. } => format!("propose {}", vote(&signed.vote)),
-        PbftMessage::Request(asked) => request(asked),
+        PbftMessage::Request(client_request) => request(client_request),
         PbftMessage::Stable(stable) => format!("stable #{}", stable.vote.sequence),
         PbftMessage::Status(status) => {
-            let wish = if status.suspects { " suspects" } else { "" };
-            format!("at v{} #{}{wish}", status.view, status.executed)
+            let suffix = if status.suspects { " suspects" } else { "" };
+            format!("at v{} #{}{suffix}", status.view, status.executed)
         }
         PbftMessage::ViewChange(change) => {
             format!("to v{} +{}", change.view(), change.prepared.len())
@@ -51,17 +53,17 @@ fn message(message: &PbftMessage) -> String {
 
 pub(super) fn vote(vote: &PbftVote) -> String {
     let epoch = if vote.epoch == Epoch::ZERO { String::new() } else { format!("e{} ", vote.epoch) };
-    format!("{epoch}v{} #{} {}", vote.view, vote.sequence, short(vote.digest))
+    format!("{epoch}v{} #{} {}", vote.view, vote.sequence, short_digest(vote.digest))
 }
 
-pub(super) fn short(digest: Hash) -> String {
+pub(super) fn short_digest(digest: Hash) -> String {
     format!("{:02x}{:02x}", digest.0[0], digest.0[1])
 }
 
 pub(super) fn request(request: &SignedRequest) -> String {
     match request.operation() {
         PbftOperation::Commands(commands) => {
-            match commands.first().and_then(|bytes| decode_all::<Command>(bytes).ok()) {
+            match commands.first().and_then(|bytes| decode_all::<RegisterCommand>(bytes).ok()) {
                 Some((key, Some(value))) => format!("put k{key}={value}"),
                 Some((key, None)) => format!("get k{key}"),
                 None => "nothing".into(),
@@ -88,20 +90,20 @@ pub(super) fn event(event: PbftEvent) -> String {
 }
 
 /// Something of the packet, for the hash of the run.
-pub(super) fn fingerprint(packet: &Packet) -> u64 {
+pub(super) fn fingerprint(packet: &PbftPacket) -> u64 {
     let head = |digest: Hash| u64::from_le_bytes(std::array::from_fn(|at| digest.0[at]));
     match packet {
-        Packet::Message(
+        PbftPacket::Message(
             PbftMessage::Checkpoint(signed)
             | PbftMessage::Commit(signed)
             | PbftMessage::Prepare { signed, .. }
             | PbftMessage::PrePrepare { signed, .. },
         ) => head(signed.vote.digest),
-        Packet::Message(PbftMessage::Status(status)) => {
+        PbftPacket::Message(PbftMessage::Status(status)) => {
             status.view.get() << 20 ^ status.executed.get()
         }
-        Packet::Reply(reply) => head(reply.root.vote.digest),
-        Packet::Request { request, .. } => head(request.digest()),
-        Packet::Handover(_) | Packet::Message(_) => 0,
+        PbftPacket::Reply(reply) => head(reply.root.vote.digest),
+        PbftPacket::Request { request, .. } => head(request.digest()),
+        PbftPacket::Handover(_) | PbftPacket::Message(_) => 0,
     }
 }

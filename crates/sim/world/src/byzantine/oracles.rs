@@ -23,40 +23,42 @@ use synod_pbft::{
 };
 use synod_record::{NodeId, Script, Violation};
 
-use super::keys::Checker;
+use super::keys::FakeVerifier;
 use super::settings;
-use crate::network::CLIENTS;
-use history::History;
+use crate::network::FIRST_CLIENT;
+use history::ExecutionHistory;
 use lemmas::Lemmas;
-use votes::Voter;
+use votes::VoteChecker;
 
-type Verdict = Result<(), Violation>;
+type OracleResult = Result<(), Violation>;
 
-pub(super) struct Oracles {
+pub(super) struct PbftOracles {
     options: PbftOptions,
     liars: BTreeSet<NodeId>,
     /// Every epoch that an honest member has begun.
     epochs: EpochChain,
-    history: History,
+    history: ExecutionHistory,
     /// `None` with more than f liars. The run then goes on to the harm itself.
     lemmas: Option<Lemmas>,
-    voters: BTreeMap<NodeId, Voter>,
+    voters: BTreeMap<NodeId, VoteChecker>,
 }
 
 /// `what` follows the name of the member or client.
-pub(super) fn broken(oracle: &'static str, node: NodeId, what: &str) -> Verdict {
-    let name = node.checked_sub(CLIENTS).map_or(format!("n{node}"), |client| format!("c{client}"));
-    Err(Violation { oracle, message: format!("{name} {what}"), nodes: vec![node] })
+pub(super) fn violation(oracle: &'static str, node: NodeId, message: &str) -> OracleResult {
+    let name =
+        node.checked_sub(FIRST_CLIENT).map_or(format!("n{node}"), |client| format!("c{client}"));
+    Err(Violation { oracle, message: format!("{name} {message}"), nodes: vec![node] })
 }
 
-impl Oracles {
-    pub(super) fn new(script: &Script, options: PbftOptions, founders: &EpochChain) -> Self {
+impl PbftOracles {
+    pub(super) fn new(script: &Script, options: PbftOptions, initial_epochs: &EpochChain) -> Self {
         let liars = script.liars();
         Self {
             options,
-            epochs: founders.clone(),
-            history: History::new(founders.first().cluster, options.clock_skew_max),
-            lemmas: (liars.len() <= founders.first().roster.max_faulty()).then(Lemmas::default),
+            epochs: initial_epochs.clone(),
+            history: ExecutionHistory::new(initial_epochs.first().cluster, options.clock_skew_max),
+            lemmas: (liars.len() <= initial_epochs.first().roster.max_faulty())
+                .then(Lemmas::default),
             voters: BTreeMap::new(),
             liars,
         }
@@ -74,11 +76,11 @@ impl Oracles {
 
     /// The epoch in which an honest member would start.
     pub(super) fn durable_epoch(&self, member: NodeId) -> Epoch {
-        self.voters.get(&member).map_or(Epoch::ZERO, Voter::durable_epoch)
+        self.voters.get(&member).map_or(Epoch::ZERO, VoteChecker::durable_epoch)
     }
 
-    pub(super) fn on_started(&mut self, member: NodeId, status: &PbftStatus) -> Verdict {
-        self.history.goes_on_after(member, status.executed);
+    pub(super) fn on_started(&mut self, member: NodeId, status: &PbftStatus) -> OracleResult {
+        self.history.set_last_executed(member, status.executed);
         self.voter(member).on_started(status)
     }
 
@@ -87,24 +89,24 @@ impl Oracles {
         member: NodeId,
         status: &PbftStatus,
         wall: Time,
-    ) -> Verdict {
+    ) -> OracleResult {
         self.history.on_clock(wall);
         self.voter(member).on_stepped(status)
     }
 
-    pub(super) fn on_noted(&mut self, member: NodeId, record: &JournalRecord) -> Verdict {
+    pub(super) fn on_appended(&mut self, member: NodeId, record: &JournalRecord) -> OracleResult {
         if let JournalRecord::Handover(handover) = record {
-            self.epochs.extend(&Checker, handover);
+            self.epochs.extend(&FakeVerifier, handover);
         }
         let Some(lemmas) = &mut self.lemmas else { return Ok(()) };
-        lemmas.on_noted(member, record, &self.epochs, &self.liars)
+        lemmas.on_appended(member, record, &self.epochs, &self.liars)
     }
 
     pub(super) fn on_durable(&mut self, member: NodeId, record: &JournalRecord) {
         self.voter(member).on_durable(record);
     }
 
-    pub(super) fn on_sent(&mut self, member: NodeId, message: &PbftMessage) -> Verdict {
+    pub(super) fn on_sent(&mut self, member: NodeId, message: &PbftMessage) -> OracleResult {
         let (Some(vote), Some(lemmas)) = (self.voter(member).on_sent(message)?, &mut self.lemmas)
         else {
             return Ok(());
@@ -117,28 +119,36 @@ impl Oracles {
         member: NodeId,
         execution: &BatchExecution,
         results: &[(Hash, Bytes)],
-    ) -> Verdict {
+    ) -> OracleResult {
         self.history.on_executed(member, execution, results)
     }
 
-    pub(super) fn on_cut(&mut self, member: NodeId, snapshot: &PbftSnapshot) -> Verdict {
-        self.history.on_cut(member, snapshot)
+    pub(super) fn on_snapshot_taken(
+        &mut self,
+        member: NodeId,
+        snapshot: &PbftSnapshot,
+    ) -> OracleResult {
+        self.history.on_snapshot_taken(member, snapshot)
     }
 
-    pub(super) fn on_kept(&mut self, member: NodeId, snapshot: &PbftSnapshot) -> Verdict {
-        self.voter(member).on_kept(snapshot.sequence);
+    pub(super) fn on_snapshot_saved(
+        &mut self,
+        member: NodeId,
+        snapshot: &PbftSnapshot,
+    ) -> OracleResult {
+        self.voter(member).on_snapshot_saved(snapshot.sequence);
         self.history.check_state(member, snapshot)
     }
 
-    pub(super) fn on_installed(&mut self, member: NodeId, snapshot: &PbftSnapshot) -> Verdict {
-        self.history.goes_on_after(member, snapshot.sequence);
+    pub(super) fn on_installed(&mut self, member: NodeId, snapshot: &PbftSnapshot) -> OracleResult {
+        self.history.set_last_executed(member, snapshot.sequence);
         self.history.check_state(member, snapshot)
     }
 
-    pub(super) fn on_event(&self, member: NodeId, event: PbftEvent) -> Verdict {
+    pub(super) fn on_event(&self, member: NodeId, event: PbftEvent) -> OracleResult {
         match event {
             PbftEvent::Diverged { sequence } => {
-                broken("agreement", member, &format!("differs from a quorum at #{sequence}"))
+                violation("agreement", member, &format!("differs from a quorum at #{sequence}"))
             }
             PbftEvent::Equivocated { member: accused }
             | PbftEvent::SnapshotMismatch { from: accused } => self.check_accused(member, accused),
@@ -151,20 +161,20 @@ impl Oracles {
         client: NodeId,
         request: &SignedRequest,
         agreed: &AgreedResult,
-    ) -> Verdict {
+    ) -> OracleResult {
         self.history.on_accepted(client, request, agreed)?;
         agreed.dissenters.iter().try_for_each(|accused| self.check_accused(client, *accused))
     }
 
-    fn check_accused(&self, by: NodeId, accused: MemberId) -> Verdict {
+    fn check_accused(&self, by: NodeId, accused: MemberId) -> OracleResult {
         let accused = settings::number(accused);
         if self.liars.contains(&accused) {
             return Ok(());
         }
-        broken("framed", by, &format!("takes n{accused} for a liar, which is honest"))
+        violation("framed", by, &format!("takes n{accused} for a liar, which is honest"))
     }
 
-    fn voter(&mut self, member: NodeId) -> &mut Voter {
-        self.voters.entry(member).or_insert_with(|| Voter::new(member, self.options.window))
+    fn voter(&mut self, member: NodeId) -> &mut VoteChecker {
+        self.voters.entry(member).or_insert_with(|| VoteChecker::new(member, self.options.window))
     }
 }

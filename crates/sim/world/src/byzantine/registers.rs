@@ -8,33 +8,33 @@ use synod_pbft::{
     Sequence, SignedRequest,
 };
 
-const COUNT: usize = 4;
+const REGISTER_COUNT: usize = 4;
 
 /// A register, and what is written to it, if anything. The result is what it held before.
-pub(super) type Command = (u32, Option<u64>);
+pub(super) type RegisterCommand = (u32, Option<u64>);
 
 /// The digest of a request, where it was executed, and its result.
-type Answer = (Hash, (Sequence, Bytes));
+type CachedReply = (Hash, (Sequence, Bytes));
 
 /// What a snapshot holds.
-type State = (Ledger, (Vec<(PublicKey, Answer)>, Vec<u64>));
+type SnapshotContents = (Ledger, (Vec<(PublicKey, CachedReply)>, Vec<u64>));
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Registers {
-    answers: BTreeMap<PublicKey, Answer>,
-    values: [u64; COUNT],
+    last_replies: BTreeMap<PublicKey, CachedReply>,
+    values: [u64; REGISTER_COUNT],
     /// The bytes executed since the last snapshot. So all members cut theirs at the same checkpoints.
-    uncut: u64,
+    bytes_since_snapshot: u64,
 }
 
 /// A snapshot and its file.
 #[derive(Clone, Debug)]
-pub(super) struct Image {
+pub(super) struct SnapshotImage {
     pub(super) snapshot: PbftSnapshot,
     pub(super) file: Bytes,
 }
 
-pub(super) fn operation(command: Command) -> PbftOperation {
+pub(super) fn operation(command: RegisterCommand) -> PbftOperation {
     PbftOperation::Commands(vec![encode_to_vec(&command).into()])
 }
 
@@ -42,13 +42,13 @@ impl Registers {
     /// The digests of the requests, each with its result.
     pub(super) fn execute(&mut self, execution: &BatchExecution) -> Vec<(Hash, Bytes)> {
         // Empty batches take room too.
-        self.uncut += 32;
+        self.bytes_since_snapshot += 32;
         let mut results = Vec::new();
         for (request, verdict) in &execution.requests {
             let result = self.apply(request, *verdict);
-            let answer = (request.digest(), (execution.sequence, result.clone()));
-            self.answers.insert(request.client(), answer);
-            self.uncut += request.size() as u64;
+            let reply = (request.digest(), (execution.sequence, result.clone()));
+            self.last_replies.insert(request.client(), reply);
+            self.bytes_since_snapshot += request.size() as u64;
             results.push((request.digest(), result));
         }
         results
@@ -61,8 +61,10 @@ impl Registers {
             return Bytes::default();
         };
         let mut result = Vec::new();
-        for (key, value) in commands.iter().filter_map(|bytes| decode_all::<Command>(bytes).ok()) {
-            let register = &mut self.values[key as usize % COUNT];
+        for (key, value) in
+            commands.iter().filter_map(|bytes| decode_all::<RegisterCommand>(bytes).ok())
+        {
+            let register = &mut self.values[key as usize % REGISTER_COUNT];
             result.extend(register.to_le_bytes());
             *register = value.unwrap_or(*register);
         }
@@ -70,27 +72,32 @@ impl Registers {
     }
 
     /// Where this request was executed and with what result, if it is its client's last.
-    pub(super) fn answer(&self, request: &SignedRequest) -> Option<&(Sequence, Bytes)> {
-        let (digest, answer) = self.answers.get(&request.client())?;
-        (*digest == request.digest()).then_some(answer)
+    pub(super) fn cached_reply(&self, request: &SignedRequest) -> Option<&(Sequence, Bytes)> {
+        let (digest, reply) = self.last_replies.get(&request.client())?;
+        (*digest == request.digest()).then_some(reply)
     }
 
     /// Cuts a snapshot at a checkpoint, if one is due or the epoch ends. The file begins with `padding` bytes, since
     /// members may frame the same state differently.
-    pub(super) fn cut(&mut self, ledger: &Ledger, after_bytes: u64, padding: u8) -> Option<Image> {
-        if self.uncut < after_bytes && !ledger.ends_epoch() {
+    pub(super) fn take_snapshot(
+        &mut self,
+        ledger: &Ledger,
+        after_bytes: u64,
+        padding: u8,
+    ) -> Option<SnapshotImage> {
+        if self.bytes_since_snapshot < after_bytes && !ledger.ends_epoch() {
             return None;
         }
-        self.uncut = 0;
-        let answers = self.answers.clone().into_iter().collect();
-        let state: State = (ledger.clone(), (answers, self.values.to_vec()));
+        self.bytes_since_snapshot = 0;
+        let last_replies = self.last_replies.clone().into_iter().collect();
+        let state: SnapshotContents = (ledger.clone(), (last_replies, self.values.to_vec()));
         let mut file = vec![padding; 1 + usize::from(padding)];
         file.extend(encode_to_vec(&state));
-        Image::new(ledger.sequence(), file)
+        SnapshotImage::new(ledger.sequence(), file)
     }
 }
 
-impl Image {
+impl SnapshotImage {
     /// `None` if the file is shorter than its padding.
     pub(super) fn new(sequence: Sequence, file: Vec<u8>) -> Option<Self> {
         let state = unpadded(&file)?;
@@ -102,9 +109,10 @@ impl Image {
     }
 
     pub(super) fn read(&self) -> Option<(Ledger, Registers)> {
-        let (ledger, (answers, values)) = decode_all::<State>(unpadded(&self.file)?).ok()?;
-        let (answers, values) = (answers.into_iter().collect(), values.try_into().ok()?);
-        Some((ledger, Registers { answers, values, uncut: 0 }))
+        let (ledger, (last_replies, values)) =
+            decode_all::<SnapshotContents>(unpadded(&self.file)?).ok()?;
+        let (last_replies, values) = (last_replies.into_iter().collect(), values.try_into().ok()?);
+        Some((ledger, Registers { last_replies, values, bytes_since_snapshot: 0 }))
     }
 }
 

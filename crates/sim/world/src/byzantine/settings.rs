@@ -6,8 +6,8 @@ use synod_base::MemberId;
 use synod_pbft::{AccessLevel, PbftOptions, Roster, RosterClient, RosterMember, Signer};
 use synod_record::{NodeId, Script};
 
-use super::keys::Key;
-use crate::network::CLIENTS;
+use super::keys::FakeKey;
+use crate::network::FIRST_CLIENT;
 
 pub(super) fn options(script: &Script) -> PbftOptions {
     let tuning = &script.tuning;
@@ -17,7 +17,7 @@ pub(super) fn options(script: &Script) -> PbftOptions {
         window: 12 + script.seed % 5,
         in_flight_max: tuning.in_flight_max.max(1) as usize,
         // An endorsement holds a whole roster.
-        batch_bytes_max: (tuning.append_bytes_max as usize).max(2_048 + 64 * clients(script)),
+        batch_bytes_max: (tuning.append_bytes_max as usize).max(2_048 + 64 * client_count(script)),
         pending_bytes_max: 1 << 20,
         sessions_max: if tuning.sessions_max == 0 { 64 } else { tuning.sessions_max as usize },
         request_lifetime: 64 * timeout,
@@ -30,25 +30,25 @@ pub(super) fn options(script: &Script) -> PbftOptions {
 }
 
 /// The script's clients, and the faulty one.
-pub(super) fn clients(script: &Script) -> usize {
+pub(super) fn client_count(script: &Script) -> usize {
     script.clients as usize + 1
 }
 
 /// The first roster. A script with too few or too many members gets the nearest number that PBFT takes.
-pub(super) fn founders(script: &Script) -> Roster {
+pub(super) fn initial_roster(script: &Script) -> Roster {
     let count = (script.members as usize).clamp(Roster::MEMBERS_MIN, Roster::MEMBERS_MAX);
-    let members = (1..).take(count).map(|number| member(number, Key::new(number, 0)));
+    let members = (1..).take(count).map(|number| member(number, FakeKey::new(number, 0)));
     let client = |node: NodeId| RosterClient {
-        name: format!("c{}", node - CLIENTS),
-        key: Key::new(node, 0).public_key(),
+        name: format!("c{}", node - FIRST_CLIENT),
+        key: FakeKey::new(node, 0).public_key(),
         access: AccessLevel::Write,
     };
-    let clients = (CLIENTS..).take(clients(script).min(Roster::CLIENTS_MAX)).map(client);
+    let clients = (FIRST_CLIENT..).take(client_count(script).min(Roster::CLIENTS_MAX)).map(client);
     Roster::new("lab".into(), members.collect(), clients.collect()).expect("all are distinct")
 }
 
 /// The names sort like the numbers, so n1 is the first primary.
-pub(super) fn member(number: NodeId, key: Key) -> RosterMember {
+pub(super) fn member(number: NodeId, key: FakeKey) -> RosterMember {
     RosterMember {
         id: id(number),
         name: format!("n{number:02}"),

@@ -7,23 +7,23 @@
 use synod_base::Time;
 use synod_record::NodeId;
 
-use crate::keyed::{About, Keyed};
+use crate::keyed_rng::{KeyedRngs, RngDomain};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Side {
+pub(super) enum TwinSide {
     First,
     Second,
 }
 
 pub(super) struct Twins {
-    keyed: Keyed,
+    rngs: KeyedRngs,
     members: Vec<NodeId>,
     period_us: u64,
 }
 
 impl Twins {
-    pub(super) fn new(keyed: Keyed) -> Self {
-        Self { keyed, members: Vec::new(), period_us: 1 }
+    pub(super) fn new(rngs: KeyedRngs) -> Self {
+        Self { rngs, members: Vec::new(), period_us: 1 }
     }
 
     pub(super) fn has(&self, member: NodeId) -> bool {
@@ -43,20 +43,20 @@ impl Twins {
     pub(super) fn route(
         &self,
         now: Time,
-        (from, copy): (NodeId, Side),
+        (from, copy): (NodeId, TwinSide),
         to: NodeId,
-    ) -> Option<Side> {
+    ) -> Option<TwinSide> {
         match (self.has(from), self.has(to)) {
-            (false, false) => Some(Side::First),
+            (false, false) => Some(TwinSide::First),
             (false, true) => Some(self.side(now, from)),
-            (true, false) => (self.side(now, to) == copy).then_some(Side::First),
+            (true, false) => (self.side(now, to) == copy).then_some(TwinSide::First),
             (true, true) => Some(copy),
         }
     }
 
-    fn side(&self, now: Time, node: NodeId) -> Side {
+    fn side(&self, now: Time, node: NodeId) -> TwinSide {
         let period = now.as_nanos() / 1_000 / self.period_us;
-        let is_first = self.keyed.number(About::Side, u64::from(node), period) & 1 == 0;
-        if is_first { Side::First } else { Side::Second }
+        let is_first = self.rngs.number(RngDomain::Side, u64::from(node), period) & 1 == 0;
+        if is_first { TwinSide::First } else { TwinSide::Second }
     }
 }

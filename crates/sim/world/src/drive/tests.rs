@@ -5,13 +5,13 @@ use super::*;
 const FILE: FileName = FileName::Snapshot(LogIndex::new(1));
 const DRAFT: FileName = FileName::SnapshotDraft(LogIndex::new(1));
 
-fn dials() -> DiskParams {
+fn params() -> DiskParams {
     DiskParams { sync_min_us: 100, sync_mean_us: 0, slow_ppm: 0, capacity_bytes: 0 }
 }
 
-fn at(us: u64, dials: &DiskParams) -> At<'_> {
+fn ctx_at(us: u64, params: &DiskParams) -> DriveContext<'_> {
     let now = Time::ZERO + Duration::from_micros(us);
-    At { now, keyed: Keyed::new(1), dials, member: 1 }
+    DriveContext { now, rngs: KeyedRngs::new(1), params, member: 1 }
 }
 
 fn write(offset: u64, byte: u8, len: usize) -> DiskOp {
@@ -27,46 +27,49 @@ fn create() -> Vec<DiskOp> {
 }
 
 /// A drive with an empty, durable file.
-fn drive(dials: &DiskParams) -> Drive {
-    let mut drive = Drive::default();
+fn drive(params: &DiskParams) -> SimDrive {
+    let mut drive = SimDrive::default();
     assert!(drive.submit(job(1, create()), None));
-    assert!(matches!(drive.advance(at(0, dials), DiskLane::Log), Advance::Wait(_)));
-    assert!(matches!(drive.advance(at(100, dials), DiskLane::Log), Advance::Done { .. }));
+    assert!(matches!(drive.advance(ctx_at(0, params), DiskLane::Log), LaneProgress::Wait(_)));
+    assert!(matches!(drive.advance(ctx_at(100, params), DiskLane::Log), LaneProgress::Done { .. }));
     drive
 }
 
 #[test]
 fn jobs_run_in_order_and_syncs_take_time() {
-    let dials = dials();
-    let mut drive = drive(&dials);
+    let params = params();
+    let mut drive = drive(&params);
     assert!(drive.submit(job(2, vec![write(0, 1, 8), DiskOp::Sync { file: FILE }]), None));
     assert!(!drive.submit(job(3, vec![write(0, 2, 8)]), None));
-    let Advance::Wait(until) = drive.advance(at(1000, &dials), DiskLane::Log) else {
+    let LaneProgress::Wait(until) = drive.advance(ctx_at(1000, &params), DiskLane::Log) else {
         panic!("it waits")
     };
-    assert_eq!(until, at(1100, &dials).now);
-    let done = drive.advance(at(1100, &dials), DiskLane::Log);
-    assert!(matches!(done, Advance::Done { ticket, .. } if ticket == Ticket::new(2)));
+    assert_eq!(until, ctx_at(1100, &params).now);
+    let done = drive.advance(ctx_at(1100, &params), DiskLane::Log);
+    assert!(matches!(done, LaneProgress::Done { ticket, .. } if ticket == Ticket::new(2)));
     assert_eq!(drive.model.content(FILE).expect("it is there"), [1; 8]);
-    let done = drive.advance(at(1100, &dials), DiskLane::Log);
-    assert!(matches!(done, Advance::Done { ticket, .. } if ticket == Ticket::new(3)));
-    assert!(matches!(drive.advance(at(1100, &dials), DiskLane::Log), Advance::Idle));
+    let done = drive.advance(ctx_at(1100, &params), DiskLane::Log);
+    assert!(matches!(done, LaneProgress::Done { ticket, .. } if ticket == Ticket::new(3)));
+    assert!(matches!(drive.advance(ctx_at(1100, &params), DiskLane::Log), LaneProgress::Idle));
     assert_eq!(drive.model.content(FILE).expect("it is there"), [2; 8]);
 }
 
 #[test]
-fn a_crash_keeps_what_it_is_told_to() {
-    let dials = dials();
-    let sectors = |drive: &Drive| -> Vec<bool> {
+fn crash_follows_retention() {
+    let params = params();
+    let sectors = |drive: &SimDrive| -> Vec<bool> {
         let content = drive.model.content(FILE).expect("it is there");
         let mut sectors: Vec<bool> = content.chunks(512).map(|sector| sector[0] == 7).collect();
         sectors.resize(64, false);
         sectors
     };
     let crashed = |keep, seed| {
-        let mut drive = drive(&dials);
+        let mut drive = drive(&params);
         drive.submit(job(2, vec![write(0, 7, 64 * 512), DiskOp::Sync { file: FILE }]), None);
-        assert!(matches!(drive.advance(at(200, &dials), DiskLane::Log), Advance::Wait(_)));
+        assert!(matches!(
+            drive.advance(ctx_at(200, &params), DiskLane::Log),
+            LaneProgress::Wait(_)
+        ));
         drive.crash(keep, &mut Xoshiro256::new(seed));
         sectors(&drive)
     };
@@ -82,11 +85,11 @@ fn a_crash_keeps_what_it_is_told_to() {
 }
 
 #[test]
-fn a_process_that_dies_leaves_its_writes_to_a_later_loss_of_power() {
-    let dials = dials();
-    let mut drive = drive(&dials);
+fn process_crash_leaves_writes_unsynced() {
+    let params = params();
+    let mut drive = drive(&params);
     drive.submit(job(2, vec![write(0, 1, 8), DiskOp::Sync { file: FILE }]), None);
-    drive.advance(at(200, &dials), DiskLane::Log);
+    drive.advance(ctx_at(200, &params), DiskLane::Log);
     drive.crash(CrashRetention::All, &mut Xoshiro256::new(1));
     assert_eq!(drive.model.content(FILE).expect("it is there"), [1; 8]);
     drive.crash(CrashRetention::Nothing, &mut Xoshiro256::new(1));
@@ -94,103 +97,127 @@ fn a_process_that_dies_leaves_its_writes_to_a_later_loss_of_power() {
 }
 
 #[test]
-fn a_failed_sync_drops_the_pages_and_the_next_one_lies() {
-    let dials = dials();
-    let mut drive = drive(&dials);
+fn sync_retry_succeeds_without_dropped_pages() {
+    let params = params();
+    let mut drive = drive(&params);
     drive.fail_next_sync(SyncFailureMode::Dropped, 77);
     drive.submit(job(2, vec![write(0, 1, 8), DiskOp::Sync { file: FILE }]), None);
-    drive.advance(at(200, &dials), DiskLane::Log);
-    assert!(matches!(drive.advance(at(300, &dials), DiskLane::Log), Advance::Failed { .. }));
-    assert_eq!(drive.failure(), Some(Failure::Sync { down_us: 77 }));
+    drive.advance(ctx_at(200, &params), DiskLane::Log);
+    assert!(matches!(
+        drive.advance(ctx_at(300, &params), DiskLane::Log),
+        LaneProgress::Failed { .. }
+    ));
+    assert_eq!(drive.failure(), Some(DriveFailure::Sync { down_us: 77 }));
     assert!(drive.model.content(FILE).expect("it is there").is_empty());
     assert!(drive.submit(job(2, vec![DiskOp::Sync { file: FILE }]), None));
-    assert!(matches!(drive.advance(at(300, &dials), DiskLane::Log), Advance::Wait(_)));
-    assert!(matches!(drive.advance(at(400, &dials), DiskLane::Log), Advance::Done { .. }));
+    assert!(matches!(drive.advance(ctx_at(300, &params), DiskLane::Log), LaneProgress::Wait(_)));
+    assert!(matches!(
+        drive.advance(ctx_at(400, &params), DiskLane::Log),
+        LaneProgress::Done { .. }
+    ));
     assert!(drive.model.content(FILE).expect("it is there").is_empty());
     drive.crash(CrashRetention::All, &mut Xoshiro256::new(1));
     assert_eq!(drive.failure(), None);
 }
 
 #[test]
-fn a_stuck_disk_goes_on_when_it_is_free() {
-    let dials = dials();
-    let mut drive = drive(&dials);
-    drive.stick(at(9000, &dials).now);
+fn stuck_disk_resumes() {
+    let params = params();
+    let mut drive = drive(&params);
+    drive.stall_until(ctx_at(9000, &params).now);
     drive.submit(job(2, vec![write(0, 1, 8), DiskOp::Sync { file: FILE }]), None);
-    drive.advance(at(200, &dials), DiskLane::Log);
-    let Advance::Wait(until) = drive.advance(at(300, &dials), DiskLane::Log) else {
+    drive.advance(ctx_at(200, &params), DiskLane::Log);
+    let LaneProgress::Wait(until) = drive.advance(ctx_at(300, &params), DiskLane::Log) else {
         panic!("it waits")
     };
-    assert_eq!(until, at(9000, &dials).now);
-    assert!(matches!(drive.advance(at(9000, &dials), DiskLane::Log), Advance::Done { .. }));
+    assert_eq!(until, ctx_at(9000, &params).now);
+    assert!(matches!(
+        drive.advance(ctx_at(9000, &params), DiskLane::Log),
+        LaneProgress::Done { .. }
+    ));
 }
 
 #[test]
-fn a_full_disk_takes_what_lies_within_its_files_and_nothing_more() {
-    let dials = DiskParams { capacity_bytes: 1000, ..dials() };
-    let mut drive = drive(&dials);
+fn full_disk_allows_only_overwrites() {
+    let params = DiskParams { capacity_bytes: 1000, ..params() };
+    let mut drive = drive(&params);
     drive.submit(job(2, vec![write(0, 1, 900), write(100, 2, 800)]), None);
-    assert!(matches!(drive.advance(at(200, &dials), DiskLane::Log), Advance::Done { .. }));
+    assert!(matches!(
+        drive.advance(ctx_at(200, &params), DiskLane::Log),
+        LaneProgress::Done { .. }
+    ));
     drive.submit(job(3, vec![DiskOp::Create { file: DRAFT, len: 200 }]), None);
-    assert!(matches!(drive.advance(at(200, &dials), DiskLane::Log), Advance::Failed { .. }));
-    assert_eq!(drive.failure(), Some(Failure::Full));
+    assert!(matches!(
+        drive.advance(ctx_at(200, &params), DiskLane::Log),
+        LaneProgress::Failed { .. }
+    ));
+    assert_eq!(drive.failure(), Some(DriveFailure::Full));
     drive.crash(CrashRetention::All, &mut Xoshiro256::new(1));
-    drive.fill(at(400, &dials).now, 0);
+    drive.fill(ctx_at(400, &params).now, 0);
     drive.submit(job(4, vec![write(0, 3, 900)]), None);
-    assert!(matches!(drive.advance(at(300, &dials), DiskLane::Log), Advance::Done { .. }));
+    assert!(matches!(
+        drive.advance(ctx_at(300, &params), DiskLane::Log),
+        LaneProgress::Done { .. }
+    ));
     drive.submit(job(5, vec![write(0, 3, 901)]), None);
-    assert!(matches!(drive.advance(at(300, &dials), DiskLane::Log), Advance::Failed { .. }));
+    assert!(matches!(
+        drive.advance(ctx_at(300, &params), DiskLane::Log),
+        LaneProgress::Failed { .. }
+    ));
 }
 
 #[test]
-fn a_disk_can_get_full_at_any_operation() {
-    let dials = dials();
+fn disk_fills_after_spared_operations() {
+    let params = params();
     for spared in 0..3 {
-        let mut drive = drive(&dials);
-        drive.fill(at(9000, &dials).now, spared);
+        let mut drive = drive(&params);
+        drive.fill(ctx_at(9000, &params).now, spared);
         let grows = |end| write(0, 1, end);
         drive.submit(job(2, vec![grows(10), grows(5), grows(20), grows(30), grows(40)]), None);
-        assert!(matches!(drive.advance(at(200, &dials), DiskLane::Log), Advance::Failed { .. }));
+        assert!(matches!(
+            drive.advance(ctx_at(200, &params), DiskLane::Log),
+            LaneProgress::Failed { .. }
+        ));
         let written = [0, 10, 20][spared as usize];
         assert_eq!(drive.model.len(FILE), Some(written));
     }
 }
 
 #[test]
-fn bytes_of_a_failed_sync_can_stay_until_the_kernel_forgets_them() {
-    let dials = dials();
-    let (mut kept, mut reached) = (0, 0);
+fn failed_sync_pages_stay_until_evicted() {
+    let params = params();
+    let (mut cached, mut durable) = (0, 0);
     for seed in 0..20 {
-        let mut drive = drive(&dials);
+        let mut drive = drive(&params);
         drive.fail_next_sync(SyncFailureMode::Kept, 77);
         drive.submit(job(2, vec![write(0, 1, 4096), DiskOp::Sync { file: FILE }]), None);
-        let at = |us| At { keyed: Keyed::new(seed), ..at(us, &dials) };
+        let at = |us| DriveContext { rngs: KeyedRngs::new(seed), ..ctx_at(us, &params) };
         drive.advance(at(200), DiskLane::Log);
-        assert!(matches!(drive.advance(at(300), DiskLane::Log), Advance::Failed { .. }));
-        let sectors = |drive: &Drive| {
+        assert!(matches!(drive.advance(at(300), DiskLane::Log), LaneProgress::Failed { .. }));
+        let sectors = |drive: &SimDrive| {
             let content = drive.model.content(FILE).expect("it is there");
             content.chunks(512).filter(|sector| sector[0] == 1).count()
         };
         assert_eq!(sectors(&drive), 8);
         drive.crash(CrashRetention::All, &mut Xoshiro256::new(seed));
-        kept += sectors(&drive);
+        cached += sectors(&drive);
         drive.crash(CrashRetention::All, &mut Xoshiro256::new(seed));
         drive.crash(CrashRetention::Nothing, &mut Xoshiro256::new(seed));
-        reached += sectors(&drive);
+        durable += sectors(&drive);
     }
-    assert!(reached > 40 && kept > reached + 20, "{reached} of {kept}");
+    assert!(durable > 40 && cached > durable + 20, "{durable} of {cached}");
 }
 
 #[test]
-fn readings_end_where_the_file_does() {
-    let dials = dials();
-    let mut drive = drive(&dials);
+fn reads_stop_at_end_of_file() {
+    let params = params();
+    let mut drive = drive(&params);
     drive.submit(job(2, vec![write(0, 5, 10)]), None);
-    drive.advance(at(200, &dials), DiskLane::Log);
+    drive.advance(ctx_at(200, &params), DiskLane::Log);
     drive.read(Ticket::new(1), FILE, 8, 100);
     drive.read(Ticket::new(2), FILE, 80, 100);
     drive.read(Ticket::new(3), DRAFT, 0, 1);
-    let lens: Vec<Option<usize>> = std::iter::from_fn(|| drive.finish_reading())
+    let lens: Vec<Option<usize>> = std::iter::from_fn(|| drive.finish_read())
         .map(|(_, bytes)| bytes.map(|bytes| bytes.len()))
         .collect();
     assert_eq!(lens, [Some(2), Some(0), None]);

@@ -23,7 +23,7 @@ pub(crate) const KEYSPACE: KeyspaceId = KeyspaceId::new(1);
 
 /// A call as it is asked of a member.
 #[derive(Clone, Debug)]
-pub(crate) enum Plan {
+pub(crate) enum RequestPlan {
     KeepAlive(LeaseId),
     Propose(Rc<Command>),
     Read(RangeRequest, bool),
@@ -32,7 +32,7 @@ pub(crate) enum Plan {
 }
 
 /// What a client knows that decides how it calls.
-pub(crate) struct Knows<'a> {
+pub(crate) struct PlanContext<'a> {
     pub(crate) client: ClientId,
     pub(crate) knowledge: &'a synod_record::ClientKnowledge,
     /// The store's id of the call's lease.
@@ -42,12 +42,15 @@ pub(crate) struct Knows<'a> {
 }
 
 /// How a call is asked; why it can't be.
-pub(crate) fn plan(call: &StoreCall, knows: &Knows<'_>) -> Result<Plan, &'static str> {
+pub(crate) fn plan(
+    call: &StoreCall,
+    context: &PlanContext<'_>,
+) -> Result<RequestPlan, &'static str> {
     let no_lease = "the client has no such lease";
-    let known = knows.knowledge.streams().cursors_for(call);
+    let known = context.knowledge.streams().cursors_for(call);
     Ok(match *call {
         StoreCall::Append { stream, serial, count, expect, is_once } => {
-            let record = |nth| build_record(stream, (serial, nth), knows.client, is_once);
+            let record = |nth| build_record(stream, (serial, nth), context.client, is_once);
             txn(Txn::new(vec![Op::Append(Append {
                 keyspace: KEYSPACE,
                 stream: key_name(stream).as_str().into(),
@@ -56,18 +59,18 @@ pub(crate) fn plan(call: &StoreCall, knows: &Knows<'_>) -> Result<Plan, &'static
             })]))
         }
         StoreCall::Attach { key, id, serial } => {
-            let put = put(LOCK_KEYS + key, serial, knows.client);
+            let put = put(LOCK_KEYS + key, serial, context.client);
             txn(Txn::new(vec![Op::Put(put.with_lease(LeaseId::new(id.into())))]))
         }
         StoreCall::CompareAndPut { key, serial } => {
-            let check = match knows.knowledge.last_seen(key) {
+            let check = match context.knowledge.last_seen(key) {
                 Some(found) => KeyCheck::ModRevision(CompareOp::Equal, found.mod_revision),
                 None => KeyCheck::CreateRevision(CompareOp::Equal, Revision::ZERO),
             };
-            conditional(key, check, Op::Put(put(key, serial, knows.client)))
+            conditional(key, check, Op::Put(put(key, serial, context.client)))
         }
         StoreCall::Compact { keep } => {
-            let newest = knows.knowledge.newest().get();
+            let newest = context.knowledge.newest().get();
             let revision = Revision::new(newest.saturating_sub(keep));
             if revision == Revision::ZERO {
                 return Err("the client knows of nothing to compact");
@@ -76,19 +79,20 @@ pub(crate) fn plan(call: &StoreCall, knows: &Knows<'_>) -> Result<Plan, &'static
         }
         StoreCall::Delete { key } => txn(Txn::new(vec![delete(key), count(key)])),
         StoreCall::DeleteSpan { span } => {
-            let delete = Op::Delete(DeleteRange::new(KEYSPACE, range_of(span)));
+            let delete = Op::Delete(DeleteRange::new(KEYSPACE, key_range(span)));
             txn(Txn::new(vec![delete, count(span.start)]))
         }
-        StoreCall::Get { key, linearizable } => {
-            Plan::Read(RangeRequest::new(KEYSPACE, KeyRange::key(&*key_name(key))), linearizable)
-        }
+        StoreCall::Get { key, linearizable } => RequestPlan::Read(
+            RangeRequest::new(KEYSPACE, KeyRange::key(&*key_name(key))),
+            linearizable,
+        ),
         StoreCall::GetAll { linearizable } => {
-            Plan::Read(RangeRequest::new(KEYSPACE, KeyRange::all()), linearizable)
+            RequestPlan::Read(RangeRequest::new(KEYSPACE, KeyRange::all()), linearizable)
         }
         StoreCall::GetSpan { span, offset, limit, linearizable } => {
-            let revision = offset.map(|offset| revision_at(knows.knowledge.newest(), offset));
-            let whole = RangeRequest::new(KEYSPACE, range_of(span));
-            Plan::Read(RangeRequest { revision, limit, ..whole }, linearizable)
+            let revision = offset.map(|offset| revision_at(context.knowledge.newest(), offset));
+            let whole = RangeRequest::new(KEYSPACE, key_range(span));
+            RequestPlan::Read(RangeRequest { revision, limit, ..whole }, linearizable)
         }
         StoreCall::LeaseBreak { id, key, holder, serial } => {
             break_lease(LeaseId::new(id.into()), LOCK_KEYS + key, &encode_value(serial, holder))
@@ -101,26 +105,26 @@ pub(crate) fn plan(call: &StoreCall, knows: &Knows<'_>) -> Result<Plan, &'static
             let ttl = Duration::from_millis(ttl_ms);
             propose(Command::LeaseGrant { id: LeaseId::new(0), ttl })
         }
-        StoreCall::LeaseKeepAlive { .. } => Plan::KeepAlive(knows.lease.ok_or(no_lease)?),
+        StoreCall::LeaseKeepAlive { .. } => RequestPlan::KeepAlive(context.lease.ok_or(no_lease)?),
         StoreCall::LeaseRevoke { .. } => {
-            propose(Command::LeaseRevoke { id: knows.lease.ok_or(no_lease)? })
+            propose(Command::LeaseRevoke { id: context.lease.ok_or(no_lease)? })
         }
         StoreCall::Lock { key, serial, .. } => {
             let key = LOCK_KEYS + key;
-            let put = put(key, serial, knows.client).with_lease(knows.lease.ok_or(no_lease)?);
+            let put = put(key, serial, context.client).with_lease(context.lease.ok_or(no_lease)?);
             conditional(key, KeyCheck::Absent, Op::Put(put))
         }
         StoreCall::Put { key, serial } => {
-            txn(Txn::new(vec![Op::Put(put(key, serial, knows.client))]))
+            txn(Txn::new(vec![Op::Put(put(key, serial, context.client))]))
         }
         StoreCall::PutBoth { first, second, serial } => txn(Txn::new(vec![
-            Op::Put(put(first, serial, knows.client)),
-            Op::Put(put(second, serial, knows.client)),
+            Op::Put(put(first, serial, context.client)),
+            Op::Put(put(second, serial, context.client)),
         ])),
         StoreCall::PutIfSpan { span, key, serial } => {
-            let check = KeyCheck::ModRevision(CompareOp::Less, knows.knowledge.newest().next());
-            let compares = vec![Compare { keyspace: KEYSPACE, range: range_of(span), check }];
-            let then = vec![Op::Put(put(key, serial, knows.client))];
+            let check = KeyCheck::ModRevision(CompareOp::Less, context.knowledge.newest().next());
+            let compares = vec![Compare { keyspace: KEYSPACE, range: key_range(span), check }];
+            let then = vec![Op::Put(put(key, serial, context.client))];
             txn(Txn { compares, then, otherwise: vec![count(key)] })
         }
         StoreCall::ReadBack { stream, bytes_max, linearizable } => {
@@ -142,21 +146,21 @@ pub(crate) fn plan(call: &StoreCall, knows: &Knows<'_>) -> Result<Plan, &'static
             )
         }
         StoreCall::Unlock { key } => {
-            let token = knows.lock.ok_or("the client does not hold the lock")?;
+            let token = context.lock.ok_or("the client does not hold the lock")?;
             let key = LOCK_KEYS + key;
             let held = KeyCheck::CreateRevision(CompareOp::Equal, token);
             conditional(key, held, delete(key))
         }
-        StoreCall::Watch { .. } => Plan::Watch,
+        StoreCall::Watch { .. } => RequestPlan::Watch,
     })
 }
 
-pub(crate) fn range_of(span: KeySpan) -> KeyRange {
+pub(crate) fn key_range(span: KeySpan) -> KeyRange {
     KeyRange::Span(key_name(span.start).as_str().into(), key_name(span.end).as_str().into())
 }
 
 /// Revokes the lease if the key is its only one and has this value.
-fn break_lease(id: LeaseId, key: Key, value: &[u8]) -> Plan {
+fn break_lease(id: LeaseId, key: Key, value: &[u8]) -> RequestPlan {
     let name = key_name(key);
     let check = KeyCheck::Value(CompareOp::Equal, value.into());
     let compares = vec![Compare { keyspace: KEYSPACE, range: KeyRange::key(&*name), check }];
@@ -179,20 +183,20 @@ fn expected(
     }
 }
 
-fn read_records(pick: RecordSelector, bytes_max: u32, is_linearizable: bool) -> Plan {
-    Plan::ReadRecords { pick, bytes_max: bytes_max as usize, is_linearizable }
+fn read_records(pick: RecordSelector, bytes_max: u32, is_linearizable: bool) -> RequestPlan {
+    RequestPlan::ReadRecords { pick, bytes_max: bytes_max as usize, is_linearizable }
 }
 
-fn propose(command: Command) -> Plan {
-    Plan::Propose(Rc::new(command))
+fn propose(command: Command) -> RequestPlan {
+    RequestPlan::Propose(Rc::new(command))
 }
 
-fn txn(txn: Txn) -> Plan {
+fn txn(txn: Txn) -> RequestPlan {
     propose(Command::Txn(txn))
 }
 
 /// Does it if the check holds of the key, and reads the key otherwise.
-fn conditional(key: Key, check: KeyCheck, then: Op) -> Plan {
+fn conditional(key: Key, check: KeyCheck, then: Op) -> RequestPlan {
     let range = KeyRange::key(&*key_name(key));
     let found = Op::Range(RangeRequest::new(KEYSPACE, range.clone()));
     let compare = Compare { keyspace: KEYSPACE, range, check };
@@ -214,10 +218,10 @@ fn count(key: Key) -> Op {
 }
 
 /// What an answer says of a call.
-pub(crate) fn outcome(call: &StoreCall, answer: MachineResponse) -> CallOutcome {
+pub(crate) fn outcome(call: &StoreCall, response: MachineResponse) -> CallOutcome {
     use synod_keyspace::CommandOutcome as Done;
 
-    match answer {
+    match response {
         MachineResponse::Applied(ApplyEffects { outcome, .. }) => match outcome {
             Done::Compacted => CallOutcome::Written {
                 // The caller puts in what it asked for.
@@ -234,7 +238,7 @@ pub(crate) fn outcome(call: &StoreCall, answer: MachineResponse) -> CallOutcome 
                 Some(OpResponse::Append { revision, positions }) => {
                     CallOutcome::Appended { revision: *revision, positions: positions.clone() }
                 }
-                _ => written(call, &response),
+                _ => write_outcome(call, &response),
             },
             _ => CallOutcome::Failed("an answer to something else"),
         },
@@ -242,7 +246,7 @@ pub(crate) fn outcome(call: &StoreCall, answer: MachineResponse) -> CallOutcome 
             CallOutcome::Lease { id: status.lease.get(), ttl_ms: millis(status.remaining) }
         }
         MachineResponse::Range(RangeResponse { kvs, revision, .. }) => {
-            let reads = kvs.iter().filter_map(|kv| read_of(kv)).collect();
+            let reads = kvs.iter().filter_map(|kv| decode_read(kv)).collect();
             CallOutcome::Seen { revision, reads }
         }
         MachineResponse::Records { records, next, .. } => {
@@ -257,7 +261,7 @@ pub(crate) fn outcome(call: &StoreCall, answer: MachineResponse) -> CallOutcome 
     }
 }
 
-fn written(call: &StoreCall, response: &TxnResponse) -> CallOutcome {
+fn write_outcome(call: &StoreCall, response: &TxnResponse) -> CallOutcome {
     let mut revision = Revision::ZERO;
     let mut found = None;
     let mut deleted = None;
@@ -266,7 +270,7 @@ fn written(call: &StoreCall, response: &TxnResponse) -> CallOutcome {
             OpResponse::Delete { deleted: keys, .. } => deleted = Some(*keys > 0),
             OpResponse::Range(range) => {
                 revision = revision.max(range.revision);
-                found = range.kvs.first().and_then(|kv| read_of(kv));
+                found = range.kvs.first().and_then(|kv| decode_read(kv));
             }
             OpResponse::Append { .. } | OpResponse::Put { .. } | OpResponse::Txn(_) => {}
         }
@@ -281,7 +285,7 @@ fn written(call: &StoreCall, response: &TxnResponse) -> CallOutcome {
 }
 
 /// What a version of a key says to clients; `None` for a key that none of them wrote.
-pub(crate) fn read_of(kv: &KeyValue) -> Option<KeyRead> {
+pub(crate) fn decode_read(kv: &KeyValue) -> Option<KeyRead> {
     Some(KeyRead {
         key: parse_key(&kv.key)?,
         serial: decode_serial(&kv.value)?,
@@ -291,7 +295,7 @@ pub(crate) fn read_of(kv: &KeyValue) -> Option<KeyRead> {
 }
 
 /// Why the store refused, without the numbers.
-pub(crate) fn refusal(error: &Error) -> &'static str {
+pub(crate) fn failure_reason(error: &Error) -> &'static str {
     match error {
         Error::Compacted { .. } => "the revision is compacted",
         Error::DuplicateKey => "one key is written twice",

@@ -8,147 +8,162 @@ use synod_keyspace::Command;
 use synod_record::{CallOutcome, NodeId, Observation, OpId, Script, StoreCall, TraceEventKind};
 use synod_replica::{Error, MachineResponse};
 
-use super::Store;
-use super::calls::{Knows, Plan, outcome, plan, refusal};
-use super::client::{Client, Phase, UnderWay};
-use super::wire::{Ask, Asking, Tell, Telling};
-use crate::guest::hub::{Happening, Hub};
-use crate::guest::{Clients, Packet};
-use crate::keyed::About;
-use crate::network::CLIENTS;
+use super::StoreNode;
+use super::calls::{PlanContext, RequestPlan, failure_reason, outcome, plan};
+use super::client::{CallPhase, InFlightCall, SimClient};
+use super::wire::{SimRequest, SimRequestBody, SimResponse, SimResponseBody};
+use crate::keyed_rng::RngDomain;
+use crate::network::FIRST_CLIENT;
+use crate::node::context::{SimContext, SimEvent};
+use crate::node::{Packet, SimClients};
 
 /// Timers of watches, as opposed to those of calls.
 pub(crate) const WATCH_TIMER: u64 = 1 << 62;
 
 /// Patience that is not doubled any more.
-const PATIENCE_US_MAX: u64 = 4_000_000;
+const TIMEOUT_MAX_US: u64 = 4_000_000;
 
 /// After an answer that names the leader, and after one that does not.
-const REDIRECT_US: u64 = 500;
-const LEADERLESS_US: u64 = 15_000;
+const REDIRECT_DELAY_US: u64 = 500;
+const NO_LEADER_DELAY_US: u64 = 15_000;
 
 #[derive(Debug)]
 pub(crate) struct StoreClients {
-    pub(crate) clients: Vec<Client>,
+    pub(crate) clients: Vec<SimClient>,
     pub(crate) timeout_us: u64,
 }
 
-type StoreHub<'r> = Hub<'r, Store>;
+type StoreSimContext<'r> = SimContext<'r, StoreNode>;
 
-impl Clients<Store> for StoreClients {
+impl SimClients<StoreNode> for StoreClients {
     fn new(script: &Script) -> Self {
-        let clients = (0..script.clients).map(|_| Client::default()).collect();
+        let clients = (0..script.clients).map(|_| SimClient::default()).collect();
         Self { clients, timeout_us: script.tuning.client_timeout_us.max(1000) }
     }
 
-    fn on_call(&mut self, hub: &mut StoreHub<'_>, op: OpId, call: &StoreCall, retries: bool) {
-        let place = usize::try_from(op.0).expect("a place in the script");
-        let client = CLIENTS + hub.script.calls[place].item.client;
-        hub.tell(client, None, || TraceEventKind::Invoked { label: super::labels::call(call) });
-        hub.observe(&Observation::Invoked { client: client - CLIENTS, op, call });
-        let me = self.client(client);
-        let knows = Knows {
-            client: client - CLIENTS,
-            knowledge: &me.knowledge,
+    fn on_call(
+        &mut self,
+        ctx: &mut StoreSimContext<'_>,
+        op: OpId,
+        call: &StoreCall,
+        retries: bool,
+    ) {
+        let index = usize::try_from(op.0).expect("a place in the script");
+        let client = FIRST_CLIENT + ctx.script.calls[index].item.client;
+        ctx.trace(client, None, || TraceEventKind::Invoked { label: super::labels::call(call) });
+        ctx.observe(&Observation::Invoked { client: client - FIRST_CLIENT, op, call });
+        let state = self.client(client);
+        let plan_context = PlanContext {
+            client: client - FIRST_CLIENT,
+            knowledge: &state.knowledge,
             lease: match call {
                 StoreCall::LeaseKeepAlive { lease }
                 | StoreCall::LeaseRevoke { lease }
-                | StoreCall::Lock { lease, .. } => me.leases.get(lease).copied(),
+                | StoreCall::Lock { lease, .. } => state.leases.get(lease).copied(),
                 _ => None,
             },
             lock: match call {
-                StoreCall::Unlock { key } => me.locks.get(key).copied(),
+                StoreCall::Unlock { key } => state.locks.get(key).copied(),
                 _ => None,
             },
         };
-        let planned = plan(call, &knows);
-        let until = hub.now + Duration::from_micros(self.timeout_us);
-        let me = self.client(client);
-        me.under_way = Some(UnderWay {
+        let planned = plan(call, &plan_context);
+        let deadline = ctx.now + Duration::from_micros(self.timeout_us);
+        let state = self.client(client);
+        state.in_flight = Some(InFlightCall {
             op,
             call: call.clone(),
             // A watch is always resumed; that is what it is.
             retries: retries || matches!(call, StoreCall::Watch { .. }),
-            plan: planned.clone().unwrap_or(Plan::Watch),
-            number: 0,
+            plan: planned.clone().unwrap_or(RequestPlan::Watch),
+            request_id: 0,
             sequence: 0,
-            phase: Phase::Turn,
-            tries: 0,
-            unanswered: 0,
-            until,
+            phase: CallPhase::Backoff,
+            attempts: 0,
+            unresolved_attempts: 0,
+            deadline,
         });
         match (planned, call) {
-            (Err(why), _) => self.end(hub, client, &CallOutcome::Failed(why)),
-            (Ok(Plan::Watch), StoreCall::Watch { credit, span }) => {
-                self.begin_watch(hub, client, *credit, *span);
+            (Err(reason), _) => self.finish_call(ctx, client, &CallOutcome::Failed(reason)),
+            (Ok(RequestPlan::Watch), StoreCall::Watch { credit, span }) => {
+                self.start_watch(ctx, client, *credit, *span);
             }
-            (Ok(_), _) => self.attempt(hub, client),
+            (Ok(_), _) => self.attempt(ctx, client),
         }
     }
 
-    fn on_tell(&mut self, hub: &mut StoreHub<'_>, client: NodeId, from: NodeId, tell: Tell) {
-        let me = self.client(client);
-        let is_watch = me.watching.as_ref().is_some_and(|watch| watch.number == tell.number);
+    fn on_response(
+        &mut self,
+        ctx: &mut StoreSimContext<'_>,
+        client: NodeId,
+        from: NodeId,
+        response: SimResponse,
+    ) {
+        let state = self.client(client);
+        let is_watch =
+            state.watch.as_ref().is_some_and(|watch| watch.request_id == response.request_id);
         if is_watch {
-            return self.on_watch_tell(hub, client, from, tell.what);
+            return self.on_watch_response(ctx, client, from, response.body);
         }
-        let Telling::Answer(result) = tell.what else { return };
-        let awaited = |call: &UnderWay| tell.number == call.number && call.phase != Phase::Turn;
-        let is_awaited = me.under_way.as_ref().is_some_and(awaited);
+        let SimResponseBody::Result(result) = response.body else { return };
+        let awaited = |call: &InFlightCall| {
+            response.request_id == call.request_id && call.phase != CallPhase::Backoff
+        };
+        let is_awaited = state.in_flight.as_ref().is_some_and(awaited);
         if is_awaited {
-            self.on_answer(hub, client, from, *result);
+            self.on_result(ctx, client, from, *result);
         }
     }
 
-    fn on_timer(&mut self, hub: &mut StoreHub<'_>, client: NodeId, timer: u64) {
+    fn on_timer(&mut self, ctx: &mut StoreSimContext<'_>, client: NodeId, timer: u64) {
         if timer >= WATCH_TIMER {
-            return self.on_watch_timer(hub, client, timer);
+            return self.on_watch_timer(ctx, client, timer);
         }
-        let me = self.client(client);
-        let Some(call) = &mut me.under_way else { return };
-        if timer != call.number {
+        let state = self.client(client);
+        let Some(call) = &mut state.in_flight else { return };
+        if timer != call.request_id {
             return;
         }
-        if call.phase != Phase::Turn {
+        if call.phase != CallPhase::Backoff {
             // Nothing was heard: perhaps another member knows more.
-            me.leader = 0;
+            state.leader = 0;
         }
-        if call.retries || call.phase == Phase::Turn && hub.now < call.until {
-            return self.attempt(hub, client);
+        if call.retries || call.phase == CallPhase::Backoff && ctx.now < call.deadline {
+            return self.attempt(ctx, client);
         }
-        let outcome = if call.unanswered == 0 {
+        let outcome = if call.unresolved_attempts == 0 {
             CallOutcome::Failed("no member served it in time")
         } else {
             CallOutcome::Unknown
         };
-        self.end(hub, client, &outcome);
+        self.finish_call(ctx, client, &outcome);
     }
 
     fn is_idle(&self, client: NodeId) -> bool {
-        self.clients[(client - CLIENTS) as usize].under_way.is_none()
+        self.clients[(client - FIRST_CLIENT) as usize].in_flight.is_none()
     }
 
-    fn is_at_rest(&self, newest: Revision) -> bool {
+    fn is_quiescent(&self, newest: Revision) -> bool {
         // Nothing happened at the first revision, with which a store begins. A watcher of a span
         // hears nothing of revisions that change only other keys.
-        let is_caught_up = |watch: &super::watching::Watching| {
+        let is_caught_up = |watch: &super::watch::SimWatch| {
             watch.from > newest || newest.get() <= 1 || watch.span.is_some()
         };
         self.clients.iter().all(|client| {
-            client.under_way.is_none() && client.watching.as_ref().is_none_or(is_caught_up)
+            client.in_flight.is_none() && client.watch.as_ref().is_none_or(is_caught_up)
         })
     }
 
-    fn was_asked(&self, _: u64) -> bool {
+    fn was_proposed(&self, _: u64) -> bool {
         true
     }
 
-    fn waiting(&self) -> String {
+    fn describe_pending(&self) -> String {
         let mut waiting = String::new();
-        for (client, at) in self.clients.iter().enumerate() {
-            if let Some(call) = &at.under_way {
+        for (client, state) in self.clients.iter().enumerate() {
+            if let Some(call) = &state.in_flight {
                 waiting += &format!("; c{client} waits for {}", super::labels::call(&call.call));
-            } else if let Some(watch) = &at.watching {
+            } else if let Some(watch) = &state.watch {
                 waiting += &format!("; c{client} watches from {}", watch.from);
             }
         }
@@ -157,202 +172,218 @@ impl Clients<Store> for StoreClients {
 }
 
 impl StoreClients {
-    pub(crate) fn client(&mut self, client: NodeId) -> &mut Client {
-        &mut self.clients[(client - CLIENTS) as usize]
+    pub(crate) fn client(&mut self, client: NodeId) -> &mut SimClient {
+        &mut self.clients[(client - FIRST_CLIENT) as usize]
     }
 
     /// Asks for the call under way, or for the session that it needs.
-    fn attempt(&mut self, hub: &mut StoreHub<'_>, client: NodeId) {
+    fn attempt(&mut self, ctx: &mut StoreSimContext<'_>, client: NodeId) {
         let timeout_us = self.timeout_us;
         // Some stay with the leader once they know it; others write wherever they come to.
-        let is_loyal = hub.keyed.dice(About::Client, u64::from(client) << 8 | 2, 0).below(2) == 0;
-        let me = self.client(client);
-        me.number += 1;
-        let number = me.number;
-        let call = me.under_way.as_mut().expect("a call is under way");
-        let patience_us = if call.retries {
-            patience(timeout_us / 4 + 1, call.tries)
+        let prefers_leader =
+            ctx.rngs.rng(RngDomain::Client, u64::from(client) << 8 | 2, 0).below(2) == 0;
+        let state = self.client(client);
+        state.last_request_id += 1;
+        let request_id = state.last_request_id;
+        let call = state.in_flight.as_mut().expect("a call is under way");
+        let wait_us = if call.retries {
+            attempt_timeout_us(timeout_us / 4 + 1, call.attempts)
         } else {
-            u64::try_from(call.until.since(hub.now).as_micros()).unwrap_or(timeout_us).max(1)
+            u64::try_from(call.deadline.since(ctx.now).as_micros()).unwrap_or(timeout_us).max(1)
         };
-        call.tries += 1;
-        call.phase = Phase::Answer;
-        call.number = number;
-        let (to_leader, what) = match &call.plan {
-            Plan::KeepAlive(lease) => (true, Asking::KeepAlive { lease: *lease }),
-            Plan::Propose(_) if call.needs_session() && me.session.is_none() => {
-                call.phase = Phase::Session;
+        call.attempts += 1;
+        call.phase = CallPhase::AwaitingResponse;
+        call.request_id = request_id;
+        let (to_leader, body) = match &call.plan {
+            RequestPlan::KeepAlive(lease) => (true, SimRequestBody::KeepAlive { lease: *lease }),
+            RequestPlan::Propose(_) if call.needs_session() && state.session.is_none() => {
+                call.phase = CallPhase::OpeningSession;
                 let (session, command) = (ClientId::new(0), Rc::new(Command::SessionOpen));
-                (is_loyal, Asking::Propose { session, sequence: 0, command })
+                (prefers_leader, SimRequestBody::Propose { session, sequence: 0, command })
             }
-            Plan::Propose(command) => {
-                let session = match me.session {
+            RequestPlan::Propose(command) => {
+                let session = match state.session {
                     Some(session) if call.needs_session() => session,
                     _ => ClientId::new(0),
                 };
                 if call.needs_session() && call.sequence == 0 {
-                    me.sequence += 1;
-                    call.sequence = me.sequence;
+                    state.sequence += 1;
+                    call.sequence = state.sequence;
                 }
                 let (sequence, command) = (call.sequence, Rc::clone(command));
-                (is_loyal, Asking::Propose { session, sequence, command })
+                (prefers_leader, SimRequestBody::Propose { session, sequence, command })
             }
-            Plan::Read(request, is_linearizable) => {
+            RequestPlan::Read(request, is_linearizable) => {
                 let request = Box::new(request.clone());
-                (false, Asking::Read { request, is_linearizable: *is_linearizable })
+                (false, SimRequestBody::Read { request, is_linearizable: *is_linearizable })
             }
-            Plan::ReadRecords { pick, bytes_max, is_linearizable } => {
+            RequestPlan::ReadRecords { pick, bytes_max, is_linearizable } => {
                 let (pick, bytes_max) = (pick.clone(), *bytes_max);
-                (false, Asking::ReadRecords { pick, bytes_max, is_linearizable: *is_linearizable })
+                (
+                    false,
+                    SimRequestBody::ReadRecords {
+                        pick,
+                        bytes_max,
+                        is_linearizable: *is_linearizable,
+                    },
+                )
             }
-            Plan::Watch => unreachable!("watches are asked for otherwise"),
+            RequestPlan::Watch => unreachable!("watches are asked for otherwise"),
         };
-        if call.phase == Phase::Answer {
-            call.unanswered += 1;
+        if call.phase == CallPhase::AwaitingResponse {
+            call.unresolved_attempts += 1;
         }
-        let leader = me.leader;
-        let to = if to_leader && leader != 0 { leader } else { any_member(hub, client, number) };
+        let leader = state.leader;
+        let to =
+            if to_leader && leader != 0 { leader } else { any_member(ctx, client, request_id) };
         if to_leader {
             self.client(client).leader = to;
         }
-        hub.after_us(patience_us, Happening::ClientTimer { client, timer: number });
-        hub.send(client, to, Packet::Ask(Ask { number, what }), None);
+        ctx.schedule_after_us(wait_us, SimEvent::ClientTimer { client, timer: request_id });
+        ctx.send(client, to, Packet::Request(SimRequest { request_id, body }), None);
     }
 
-    fn on_answer(
+    fn on_result(
         &mut self,
-        hub: &mut StoreHub<'_>,
+        ctx: &mut StoreSimContext<'_>,
         client: NodeId,
         from: NodeId,
         result: Result<MachineResponse, Error>,
     ) {
-        let me = self.client(client);
-        let call = me.under_way.as_mut().expect("an answer is awaited");
-        if call.phase == Phase::Session {
+        let state = self.client(client);
+        let call = state.in_flight.as_mut().expect("an answer is awaited");
+        if call.phase == CallPhase::OpeningSession {
             if let Ok(MachineResponse::Applied(applied)) = &result
                 && let synod_keyspace::CommandOutcome::SessionOpened(session) = applied.outcome
             {
-                me.session = Some(session);
-                me.sequence = 0;
-                return self.attempt(hub, client);
+                state.session = Some(session);
+                state.sequence = 0;
+                return self.attempt(ctx, client);
             }
-            return self.again_after(hub, client, from, result.err().as_ref());
+            return self.schedule_retry(ctx, client, from, result.err().as_ref());
         }
         let error = match result {
-            Ok(answer) => {
-                let mut outcome = outcome(&call.call, answer);
-                if let (Plan::Propose(command), CallOutcome::Written { revision, .. }) =
+            Ok(response) => {
+                let mut outcome = outcome(&call.call, response);
+                if let (RequestPlan::Propose(command), CallOutcome::Written { revision, .. }) =
                     (&call.plan, &mut outcome)
                     && let Command::Compact { revision: compacted, .. } = **command
                 {
                     *revision = compacted;
                 }
-                return self.end(hub, client, &outcome);
+                return self.finish_call(ctx, client, &outcome);
             }
             Err(error) => error,
         };
         match error {
             Error::Rejected(synod_keyspace::Error::SessionExpired { .. }) => {
-                me.session = None;
+                state.session = None;
                 call.sequence = 0;
-                if call.unanswered > 1 {
-                    return self.end(hub, client, &CallOutcome::Unknown);
+                if call.unresolved_attempts > 1 {
+                    return self.finish_call(ctx, client, &CallOutcome::Unknown);
                 }
-                call.unanswered = 0;
-                self.attempt(hub, client);
+                call.unresolved_attempts = 0;
+                self.attempt(ctx, client);
             }
             Error::Rejected(synod_keyspace::Error::ResponseEvicted { .. }) => {
-                self.end(hub, client, &CallOutcome::Unknown);
+                self.finish_call(ctx, client, &CallOutcome::Unknown);
             }
             // Members of the last release are still there, or this one has not heard that they are gone.
             Error::Rejected(synod_keyspace::Error::FeatureLevel { .. }) => {
-                call.unanswered -= 1;
-                self.again_after(hub, client, from, None);
+                call.unresolved_attempts -= 1;
+                self.schedule_retry(ctx, client, from, None);
             }
             Error::Rejected(error) => {
-                self.end(hub, client, &CallOutcome::Failed(refusal(&error)));
+                self.finish_call(ctx, client, &CallOutcome::Failed(failure_reason(&error)));
             }
             Error::TooLarge { .. } => {
-                self.end(hub, client, &CallOutcome::Failed("the request is too large"));
+                self.finish_call(ctx, client, &CallOutcome::Failed("the request is too large"));
             }
-            Error::Unknown { .. } if !call.retries => self.end(hub, client, &CallOutcome::Unknown),
-            Error::Unknown { .. } => self.again_after(hub, client, from, None),
+            Error::Unknown { .. } if !call.retries => {
+                self.finish_call(ctx, client, &CallOutcome::Unknown)
+            }
+            Error::Unknown { .. } => self.schedule_retry(ctx, client, from, None),
             // Nothing was done by this attempt.
             error => {
-                call.unanswered -= 1;
-                self.again_after(hub, client, from, Some(&error));
+                call.unresolved_attempts -= 1;
+                self.schedule_retry(ctx, client, from, Some(&error));
             }
         }
     }
 
     /// Tries again a little later, where the answer points to.
-    fn again_after(
+    fn schedule_retry(
         &mut self,
-        hub: &mut StoreHub<'_>,
+        ctx: &mut StoreSimContext<'_>,
         client: NodeId,
         from: NodeId,
         error: Option<&Error>,
     ) {
-        let me = self.client(client);
-        let call = me.under_way.as_mut().expect("a call is under way");
-        call.phase = Phase::Turn;
-        me.number += 1;
-        let timer = me.number;
-        call.number = timer;
+        let state = self.client(client);
+        let call = state.in_flight.as_mut().expect("a call is under way");
+        call.phase = CallPhase::Backoff;
+        state.last_request_id += 1;
+        let timer = state.last_request_id;
+        call.request_id = timer;
         let us = match error {
             Some(Error::NotLeader { leader: Some(leader) }) if leader.get() != u64::from(from) => {
-                me.leader = u32::try_from(leader.get()).unwrap_or(0);
-                REDIRECT_US
+                state.leader = u32::try_from(leader.get()).unwrap_or(0);
+                REDIRECT_DELAY_US
             }
-            Some(Error::Busy) => LEADERLESS_US,
+            Some(Error::Busy) => NO_LEADER_DELAY_US,
             _ => {
-                me.leader = 0;
-                LEADERLESS_US
+                state.leader = 0;
+                NO_LEADER_DELAY_US
             }
         };
-        let mut dice = hub.keyed.dice(About::Client, u64::from(client), timer);
-        let us = us + dice.below(us);
-        hub.after_us(us, Happening::ClientTimer { client, timer });
+        let mut rng = ctx.rngs.rng(RngDomain::Client, u64::from(client), timer);
+        let us = us + rng.below(us);
+        ctx.schedule_after_us(us, SimEvent::ClientTimer { client, timer });
     }
 
-    pub(crate) fn end(&mut self, hub: &mut StoreHub<'_>, client: NodeId, outcome: &CallOutcome) {
-        let me = self.client(client);
-        let Some(call) = me.under_way.take() else { return };
-        me.learn(&call.call, outcome);
-        hub.stats.calls += 1;
+    pub(crate) fn finish_call(
+        &mut self,
+        ctx: &mut StoreSimContext<'_>,
+        client: NodeId,
+        outcome: &CallOutcome,
+    ) {
+        let state = self.client(client);
+        let Some(call) = state.in_flight.take() else { return };
+        state.record_outcome(&call.call, outcome);
+        ctx.stats.calls += 1;
         match outcome {
-            CallOutcome::Unknown => hub.stats.unknown += 1,
-            CallOutcome::Failed(_) => hub.stats.failed += 1,
+            CallOutcome::Unknown => ctx.stats.unknown += 1,
+            CallOutcome::Failed(_) => ctx.stats.failed += 1,
             _ => {}
         }
-        hub.tape.fold(u64::from(client) << 32 ^ call.op.0);
-        hub.tell(client, None, || TraceEventKind::Returned {
+        ctx.recorder.mix(u64::from(client) << 32 ^ call.op.0);
+        ctx.trace(client, None, || TraceEventKind::Returned {
             label: super::labels::outcome(outcome),
         });
-        let (client, op) = (client - CLIENTS, call.op);
-        hub.observe(&Observation::Returned { client, op, outcome });
+        let (client, op) = (client - FIRST_CLIENT, call.op);
+        ctx.observe(&Observation::Returned { client, op, outcome });
     }
 }
 
 /// How long an answer is waited for when so many tries were in vain. It is doubled each time, or
 /// answers that are slower could never be heard.
-pub(crate) fn patience(first_us: u64, tries: u32) -> u64 {
-    (first_us << tries.min(12)).min(PATIENCE_US_MAX.max(first_us))
+pub(crate) fn attempt_timeout_us(first_us: u64, attempts: u32) -> u64 {
+    (first_us << attempts.min(12)).min(TIMEOUT_MAX_US.max(first_us))
 }
 
 /// Some member that is not gone for good.
-pub(crate) fn any_member(hub: &StoreHub<'_>, client: NodeId, number: u64) -> u32 {
-    let mut dice = hub.keyed.dice(About::Client, u64::from(client) << 8 | 1, number);
+pub(crate) fn any_member(ctx: &StoreSimContext<'_>, client: NodeId, request_id: u64) -> u32 {
+    let mut rng = ctx.rngs.rng(RngDomain::Client, u64::from(client) << 8 | 1, request_id);
     let mut pick = |members: &[u32]| {
-        let place = dice.below(members.len().max(1) as u64);
-        members.get(usize::try_from(place).expect("a few members")).copied()
+        let index = rng.below(members.len().max(1) as u64);
+        members.get(usize::try_from(index).expect("a few members")).copied()
     };
-    if hub.script.tuning.clients_stay_near {
-        let is_near = |member: &u32| hub.network.zone(*member) == hub.network.zone(client);
-        let near: Vec<u32> = hub.addresses.iter().copied().filter(is_near).collect();
+    if ctx.script.tuning.clients_stay_near {
+        let is_near = |member: &u32| ctx.network.zone(*member) == ctx.network.zone(client);
+        let near: Vec<u32> = ctx.addresses.iter().copied().filter(is_near).collect();
         if let Some(member) = pick(&near) {
             return member;
         }
     }
-    pick(&hub.addresses).unwrap_or(1)
+    pick(&ctx.addresses).unwrap_or(1)
 }

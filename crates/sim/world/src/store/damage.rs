@@ -3,22 +3,22 @@
 use synod_base::{Bytes, MemberId, Xoshiro256, checksum};
 use synod_raft::{Membership, MessageBody, RaftMessage};
 
-use crate::atlas::below;
+use crate::storage_faults::random_index;
 
 /// Damages the message, if it is a chunk of a snapshot. Returns whether it did.
-pub(super) fn damage_chunk(message: &mut RaftMessage, dice: &mut Xoshiro256) -> bool {
+pub(super) fn damage_chunk(message: &mut RaftMessage, rng: &mut Xoshiro256) -> bool {
     let MessageBody::SnapshotChunk { snapshot, offset, digest, bytes } = &mut message.body else {
         return false;
     };
     if bytes.is_empty() {
         return false;
     }
-    match dice.below(4) {
+    match rng.below(4) {
         // After the sender has computed the chunk's checksum: the protocol core can see it.
-        0 => *bytes = with_flipped_bit(bytes, dice),
+        0 => *bytes = with_flipped_bit(bytes, rng),
         // Before that: only the checksums of the frames tell.
         1 | 2 => {
-            *bytes = with_flipped_bit(bytes, dice);
+            *bytes = with_flipped_bit(bytes, rng);
             *digest = checksum(*offset, bytes);
         }
         // The bytes are intact, but the announcement does not describe them.
@@ -27,10 +27,10 @@ pub(super) fn damage_chunk(message: &mut RaftMessage, dice: &mut Xoshiro256) -> 
     true
 }
 
-fn with_flipped_bit(bytes: &Bytes, dice: &mut Xoshiro256) -> Bytes {
+fn with_flipped_bit(bytes: &Bytes, rng: &mut Xoshiro256) -> Bytes {
     let mut bytes = bytes.to_vec();
-    let place = below(dice, bytes.len());
-    bytes[place] ^= 1 << dice.below(8);
+    let index = random_index(rng, bytes.len());
+    bytes[index] ^= 1 << rng.below(8);
     bytes.into()
 }
 

@@ -8,12 +8,12 @@ use synod_record::{
     key_name,
 };
 
-use super::Store;
-use super::wire::{Asking, Telling};
-use crate::guest::Packet;
+use super::StoreNode;
+use super::wire::{SimRequestBody, SimResponseBody};
+use crate::node::Packet;
 
 /// The packet as a number. Equal packets give equal numbers.
-pub(crate) fn fingerprint(packet: &Packet<Store>) -> u64 {
+pub(crate) fn fingerprint(packet: &Packet<StoreNode>) -> u64 {
     let mix = |tag: u64, parts: [u64; 3]| {
         parts.iter().fold(tag.wrapping_mul(0x9e37_79b9_7f4a_7c15), |mixed, part| {
             (mixed.rotate_left(23) ^ part).wrapping_mul(0xd6e8_feb8_6659_fd93)
@@ -21,32 +21,34 @@ pub(crate) fn fingerprint(packet: &Packet<Store>) -> u64 {
     };
     let position = |position: LogPosition| position.term.get() << 40 ^ position.index.get();
     match packet {
-        Packet::Ask(ask) => match &ask.what {
-            Asking::Credit { consumed, is_ping } => {
-                mix(1, [ask.number, *consumed, u64::from(*is_ping)])
+        Packet::Request(request) => match &request.body {
+            SimRequestBody::Credit { consumed, is_ping } => {
+                mix(1, [request.request_id, *consumed, u64::from(*is_ping)])
             }
-            Asking::KeepAlive { lease } => mix(2, [ask.number, lease.get(), 0]),
-            Asking::Propose { session, sequence, .. } => {
-                mix(3, [ask.number, session.get(), *sequence])
+            SimRequestBody::KeepAlive { lease } => mix(2, [request.request_id, lease.get(), 0]),
+            SimRequestBody::Propose { session, sequence, .. } => {
+                mix(3, [request.request_id, session.get(), *sequence])
             }
-            Asking::Read { is_linearizable, .. } => {
-                mix(4, [ask.number, u64::from(*is_linearizable), 0])
+            SimRequestBody::Read { is_linearizable, .. } => {
+                mix(4, [request.request_id, u64::from(*is_linearizable), 0])
             }
-            Asking::ReadRecords { bytes_max, is_linearizable, .. } => {
-                mix(26, [ask.number, u64::from(*is_linearizable), *bytes_max as u64])
+            SimRequestBody::ReadRecords { bytes_max, is_linearizable, .. } => {
+                mix(26, [request.request_id, u64::from(*is_linearizable), *bytes_max as u64])
             }
-            Asking::Watch { from, credit, .. } => {
-                mix(5, [ask.number, from.get(), u64::from(*credit)])
+            SimRequestBody::Watch { from, credit, .. } => {
+                mix(5, [request.request_id, from.get(), u64::from(*credit)])
             }
         },
-        Packet::Tell(tell) => match &tell.what {
-            Telling::Alive { sent } => mix(6, [tell.number, *sent, 0]),
-            Telling::Answer(result) => mix(7, [tell.number, u64::from(result.is_ok()), 0]),
-            Telling::Batch { nth, events, revision } => {
-                mix(8, [tell.number ^ nth << 32, events.len() as u64, revision.get()])
+        Packet::Response(response) => match &response.body {
+            SimResponseBody::Alive { sent } => mix(6, [response.request_id, *sent, 0]),
+            SimResponseBody::Result(result) => {
+                mix(7, [response.request_id, u64::from(result.is_ok()), 0])
             }
-            Telling::Ended { nth, .. } => mix(9, [tell.number, *nth, 0]),
-            Telling::Gone => mix(10, [tell.number, 0, 0]),
+            SimResponseBody::Batch { nth, events, revision } => {
+                mix(8, [response.request_id ^ nth << 32, events.len() as u64, revision.get()])
+            }
+            SimResponseBody::Ended { nth, .. } => mix(9, [response.request_id, *nth, 0]),
+            SimResponseBody::WatchNotFound => mix(10, [response.request_id, 0, 0]),
         },
         Packet::Message(message) => {
             let term = message.term.get();
@@ -103,16 +105,16 @@ pub(crate) fn fingerprint(packet: &Packet<Store>) -> u64 {
 }
 
 /// The packet in a few words.
-pub(crate) fn label(packet: &Packet<Store>) -> String {
+pub(crate) fn label(packet: &Packet<StoreNode>) -> String {
     match packet {
-        Packet::Ask(ask) => match &ask.what {
-            Asking::Credit { consumed, .. } => format!("watched {consumed}"),
-            Asking::KeepAlive { .. } => "keep-alive".into(),
-            Asking::Propose { command, sequence, .. } => match sequence {
+        Packet::Request(client_request) => match &client_request.body {
+            SimRequestBody::Credit { consumed, .. } => format!("watched {consumed}"),
+            SimRequestBody::KeepAlive { .. } => "keep-alive".into(),
+            SimRequestBody::Propose { command, sequence, .. } => match sequence {
                 0 => command_label(command),
                 sequence => format!("{} (request {sequence})", command_label(command)),
             },
-            Asking::Read { request, is_linearizable } => {
+            SimRequestBody::Read { request, is_linearizable } => {
                 let kind = if *is_linearizable { "read" } else { "stale read" };
                 match &request.range {
                     synod_keyspace::KeyRange::Key(key) => {
@@ -122,7 +124,7 @@ pub(crate) fn label(packet: &Packet<Store>) -> String {
                     synod_keyspace::KeyRange::From(_) => format!("{kind} all"),
                 }
             }
-            Asking::ReadRecords { pick, .. } => match pick {
+            SimRequestBody::ReadRecords { pick, .. } => match pick {
                 RecordSelector::After(after) => format!("records after {after}"),
                 RecordSelector::BackwardFrom(from) => format!("records back from {from}"),
                 RecordSelector::Stream { stream, after } => {
@@ -132,19 +134,19 @@ pub(crate) fn label(packet: &Packet<Store>) -> String {
                     format!("last of {}", String::from_utf8_lossy(stream))
                 }
             },
-            Asking::Watch { from, .. } => format!("watch from {from}"),
+            SimRequestBody::Watch { from, .. } => format!("watch from {from}"),
         },
-        Packet::Tell(tell) => match &tell.what {
-            Telling::Alive { .. } => "watch lives".into(),
-            Telling::Answer(result) => match &**result {
+        Packet::Response(response) => match &response.body {
+            SimResponseBody::Alive { .. } => "watch lives".into(),
+            SimResponseBody::Result(result) => match &**result {
                 Ok(_) => "answer".into(),
                 Err(error) => error.to_string(),
             },
-            Telling::Batch { events, revision, .. } => {
+            SimResponseBody::Batch { events, revision, .. } => {
                 format!("{} events up to {revision}", events.len())
             }
-            Telling::Ended { error, .. } => format!("watch ends: {error}"),
-            Telling::Gone => "no such watch".into(),
+            SimResponseBody::Ended { error, .. } => format!("watch ends: {error}"),
+            SimResponseBody::WatchNotFound => "no such watch".into(),
         },
         Packet::Message(message) => message_label(message),
     }
@@ -189,8 +191,8 @@ pub fn message_label(message: &RaftMessage) -> String {
             format!("records from {first} on [{offset}, ...]?")
         }
         MessageBody::RequestVote { last, is_transfer } => {
-            let why = if *is_transfer { " (handed over)" } else { "" };
-            format!("vote t{term}? last {last}{why}")
+            let reason = if *is_transfer { " (handed over)" } else { "" };
+            format!("vote t{term}? last {last}{reason}")
         }
         MessageBody::SnapshotChunk { snapshot, offset, bytes, .. } => {
             format!("snapshot {} [{offset}, +{}] t{term}", snapshot.position, bytes.len())
@@ -249,7 +251,7 @@ fn txn_label(txn: &Txn) -> String {
 
 /// A call in a few words.
 pub(crate) fn call(call: &StoreCall) -> String {
-    let how = |linearizable: bool| if linearizable { "get" } else { "stale get" };
+    let read_verb = |linearizable: bool| if linearizable { "get" } else { "stale get" };
     match call {
         StoreCall::Append { stream, serial, count, expect, is_once } => {
             let once = if *is_once { " once" } else { "" };
@@ -271,13 +273,13 @@ pub(crate) fn call(call: &StoreCall) -> String {
         StoreCall::Delete { key } => format!("delete {}", key_name(*key)),
         StoreCall::DeleteSpan { span } => format!("delete {span}"),
         StoreCall::Get { key, linearizable } => {
-            format!("{} {}", how(*linearizable), key_name(*key))
+            format!("{} {}", read_verb(*linearizable), key_name(*key))
         }
-        StoreCall::GetAll { linearizable } => format!("{} all", how(*linearizable)),
+        StoreCall::GetAll { linearizable } => format!("{} all", read_verb(*linearizable)),
         StoreCall::GetSpan { span, offset, limit, linearizable } => {
             let at = offset.map_or(String::new(), |offset| format!(" at {offset:+}"));
             let limit = limit.map_or(String::new(), |limit| format!(", first {limit}"));
-            format!("{} {span}{at}{limit}", how(*linearizable))
+            format!("{} {span}{at}{limit}", read_verb(*linearizable))
         }
         StoreCall::LeaseBreak { id, serial, .. } => {
             format!("revoke lease {id} if it holds #{serial}")
@@ -315,7 +317,7 @@ pub(crate) fn outcome(outcome: &CallOutcome) -> String {
             let positions = positions.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
             format!("stored at {positions}, revision {revision}")
         }
-        CallOutcome::Failed(why) => format!("failed: {why}"),
+        CallOutcome::Failed(reason) => format!("failed: {reason}"),
         CallOutcome::Lease { id, ttl_ms } => format!("lease {id:x} {ttl_ms} ms"),
         CallOutcome::Records { records, next } => {
             let record =

@@ -10,13 +10,13 @@ use synod_replica::{Error, MachineResponse};
 
 /// Something that a client asks. The number is the client's own, one for each time that it asks.
 #[derive(Clone, Debug)]
-pub(crate) struct Ask {
-    pub(crate) number: u64,
-    pub(crate) what: Asking,
+pub(crate) struct SimRequest {
+    pub(crate) request_id: u64,
+    pub(crate) body: SimRequestBody,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum Asking {
+pub(crate) enum SimRequestBody {
     /// So many batches of the watch with this number are consumed. A ping also asks whether it is
     /// alive.
     Credit {
@@ -49,18 +49,18 @@ pub(crate) enum Asking {
 
 /// Something that a member tells a client: about what it asked under this number.
 #[derive(Clone, Debug)]
-pub(crate) struct Tell {
-    pub(crate) number: u64,
-    pub(crate) what: Telling,
+pub(crate) struct SimResponse {
+    pub(crate) request_id: u64,
+    pub(crate) body: SimResponseBody,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum Telling {
+pub(crate) enum SimResponseBody {
     /// The watch is alive, and so many batches were sent.
     Alive {
         sent: u64,
     },
-    Answer(Box<Result<MachineResponse, Error>>),
+    Result(Box<Result<MachineResponse, Error>>),
     /// A batch of a watch: the how manieth.
     Batch {
         nth: u64,
@@ -73,5 +73,5 @@ pub(crate) enum Telling {
         error: Error,
     },
     /// There is no such watch here.
-    Gone,
+    WatchNotFound,
 }

@@ -20,310 +20,339 @@ use synod_raft::{Membership, Raft};
 use synod_record::{CrashRetention, Fault, Observation, Script, TraceEventKind};
 use synod_wal::ModelDisk;
 
-use crate::guest::{Effect, Guest, Take};
+use crate::node::{NodeEffect, NodeInput, SimNode};
 use crate::world::World;
 
 /// As in production, notes are written down and passed on at most this often.
-const PAUSE: Duration = Duration::from_millis(400);
+const PUBLISH_INTERVAL: Duration = Duration::from_millis(400);
 
 /// The run of a clone. An original's is its epoch.
-const CLONE: u64 = u64::MAX;
+const CLONE_RUN_ID: u64 = u64::MAX;
 
 /// Each member's notes; none in scripts without such faults.
 #[derive(Debug, Default)]
-pub(crate) struct Notebooks(Vec<Notebook>);
+pub(crate) struct SimProgressStores(Vec<SimProgressStore>);
 
 #[derive(Debug, Default)]
-struct Notebook {
+struct SimProgressStore {
     /// Of the member's latest life.
-    memory: Option<RollbackDetector>,
+    tracker: Option<RollbackDetector>,
     runs: BTreeMap<u32, CloneDetector>,
-    written: Vec<(MemberId, MemberProgress)>,
-    published: Time,
+    saved: Vec<(MemberId, MemberProgress)>,
+    published_at: Time,
     /// Its files have other inodes than the directory has noted.
     is_copy: bool,
-    kept: Option<Kept>,
-    witness: Option<Witness>,
+    directory_copy: Option<DirectoryCopy>,
+    witness: Option<RollbackWitness>,
     /// While a clone runs: who has admitted it beside the original, with the lives of both.
     clone: Option<BTreeSet<(u32, (u32, u32))>>,
 }
 
 /// A copy of a directory.
 #[derive(Debug)]
-struct Kept {
+struct DirectoryCopy {
     disk: ModelDisk,
     known: Option<KnownIncarnations>,
-    written: Vec<(MemberId, MemberProgress)>,
+    saved: Vec<(MemberId, MemberProgress)>,
     membership: Membership,
-    reach: MemberProgress,
+    progress: MemberProgress,
 }
 
 /// The leader at the time when a member was put back.
 #[derive(Clone, Copy, Debug)]
-struct Witness {
+struct RollbackWitness {
     number: u32,
     /// The life in which it knows; `None` once it has written its notes down.
-    epoch: Option<u32>,
+    generation: Option<u32>,
     acknowledged: LogPosition,
 }
 
-impl Notebooks {
+impl SimProgressStores {
     pub(crate) fn new(script: &Script, members_max: usize) -> Self {
-        let is_needed = script.faults.iter().any(|timed| needs_notes(&timed.item));
-        Self((0..if is_needed { members_max } else { 0 }).map(|_| Notebook::default()).collect())
+        let is_needed = script.faults.iter().any(|timed| needs_peer_progress(&timed.item));
+        Self(
+            (0..if is_needed { members_max } else { 0 })
+                .map(|_| SimProgressStore::default())
+                .collect(),
+        )
     }
 
-    fn of(&mut self, number: u32) -> &mut Notebook {
+    fn get_mut(&mut self, number: u32) -> &mut SimProgressStore {
         &mut self.0[number as usize - 1]
     }
 
-    fn memory(&mut self, number: u32) -> Option<&mut RollbackDetector> {
-        self.0.get_mut(number as usize - 1)?.memory.as_mut()
+    fn tracker(&mut self, number: u32) -> Option<&mut RollbackDetector> {
+        self.0.get_mut(number as usize - 1)?.tracker.as_mut()
     }
 
     /// Whether a member may take this input.
-    pub(crate) fn admits<G: Guest>(&mut self, number: u32, take: &Take<G>) -> bool {
-        let (Some(memory), Take::Receive { from, message }) = (self.memory(number), take) else {
+    pub(crate) fn admits<G: SimNode>(&mut self, number: u32, input: &NodeInput<G>) -> bool {
+        let (Some(tracker), NodeInput::Receive { from, message }) = (self.tracker(number), input)
+        else {
             return true;
         };
-        G::raft_message(message).is_none_or(|message| memory.admit(*from, message))
+        G::raft_message(message).is_none_or(|message| tracker.admit(*from, message))
     }
 
     /// A member has made a step: it takes notes, and drops the messages that it may not send.
-    pub(crate) fn on_step<G: Guest>(
+    pub(crate) fn on_step<G: SimNode>(
         &mut self,
         number: u32,
-        guest: &G,
+        node: &G,
         durable: Ticket,
-        effects: &mut Vec<Effect<G>>,
+        effects: &mut Vec<NodeEffect<G>>,
     ) {
-        let (Some(memory), Some(raft)) = (self.memory(number), guest.raft()) else { return };
-        memory.observe(raft, durable > Ticket::ZERO);
+        let (Some(tracker), Some(raft)) = (self.tracker(number), node.raft()) else { return };
+        tracker.observe(raft, durable > Ticket::ZERO);
         effects.retain(|effect| match effect {
-            Effect::Send { message, .. } => {
-                G::raft_message(message).is_none_or(|message| memory.allows(message))
+            NodeEffect::Send { message, .. } => {
+                G::raft_message(message).is_none_or(|message| tracker.allows(message))
             }
             _ => true,
         });
     }
 
     /// The directory of a member is gone, and with it what the member knew of others.
-    pub(crate) fn forget(&mut self, number: u32) {
-        for notebook in &mut self.0 {
-            notebook.witness.take_if(|witness| witness.number == number);
+    pub(crate) fn clear(&mut self, number: u32) {
+        for store in &mut self.0 {
+            store.witness.take_if(|witness| witness.number == number);
         }
-        if let Some(notebook) = self.0.get_mut(number as usize - 1) {
-            notebook.written.clear();
+        if let Some(store) = self.0.get_mut(number as usize - 1) {
+            store.saved.clear();
         }
     }
 }
 
-pub(crate) fn needs_notes(fault: &Fault) -> bool {
+pub(crate) fn needs_peer_progress(fault: &Fault) -> bool {
     matches!(fault, Fault::Cloned { .. } | Fault::Copied { .. } | Fault::PutBack { .. })
 }
 
-impl<G: Guest> World<'_, G> {
+impl<G: SimNode> World<'_, G> {
     fn raft_of(&self, number: u32) -> Option<&Raft> {
-        self.members[number as usize - 1].guest.as_ref()?.raft()
+        self.members[number as usize - 1].node.as_ref()?.raft()
     }
 
     /// A member was opened.
-    pub(crate) fn open_notebook(&mut self, number: u32) {
-        let place = number as usize - 1;
-        let guest = self.members[place].guest.as_mut().expect("it was opened");
-        let Some(notebook) = self.notebooks.0.get_mut(place) else { return };
-        notebook.written.iter().for_each(|(_, note)| guest.recall_committed(note.position));
-        let Some(raft) = guest.raft() else { return };
-        let mut memory = RollbackDetector::new(raft, &notebook.written);
-        if notebook.is_copy {
+    pub(crate) fn load_peer_progress(&mut self, number: u32) {
+        let index = number as usize - 1;
+        let node = self.members[index].node.as_mut().expect("it was opened");
+        let Some(store) = self.peer_progress.0.get_mut(index) else { return };
+        store.saved.iter().for_each(|(_, note)| node.recall_committed(note.position));
+        let Some(raft) = node.raft() else { return };
+        let mut tracker = RollbackDetector::new(raft, &store.saved);
+        if store.is_copy {
             let membership = raft.membership();
-            memory.start_probation([membership.voters(), membership.outgoing()].concat(), None);
+            tracker.start_probation([membership.voters(), membership.outgoing()].concat(), None);
         }
-        notebook.memory = Some(memory);
-        notebook.runs.clear();
+        store.tracker = Some(tracker);
+        store.runs.clear();
     }
 
     /// What a member that is up does now and then.
-    pub(crate) fn keep_notes(&mut self, number: u32) {
-        let Some(memory) = self.notebooks.memory(number) else { return };
-        if let Some(entry) = memory.take_lost_entry() {
-            let what = format!("n{number} says that the cluster has lost entry {entry}");
-            return self.hub.fail("expelled", vec![number], what);
+    pub(crate) fn tick_peer_progress(&mut self, number: u32) {
+        let Some(tracker) = self.peer_progress.tracker(number) else { return };
+        if let Some(entry) = tracker.take_lost_entry() {
+            let message = format!("n{number} says that the cluster has lost entry {entry}");
+            return self.ctx.fail("expelled", vec![number], message);
         }
-        let is_lost = |id: &MemberId| self.members.iter().any(|at| at.id() == *id && at.is_lost);
-        if memory.pending_voters().iter().any(is_lost) {
+        let is_lost =
+            |id: &MemberId| self.members.iter().any(|entry| entry.id() == *id && entry.is_lost);
+        if tracker.pending_voters().iter().any(is_lost) {
             // That voter never comes. The operator vouches only for a member that has caught up before.
-            if self.meetings.is_forgetful(number) {
-                return self.end(number, ExclusionReason::Replaced);
+            if self.handshakes.has_lost_data(number) {
+                return self.expel(number, ExclusionReason::Replaced);
             }
-            memory.start_probation([], None);
+            tracker.start_probation([], None);
         }
         if self.member(number).damaged.is_none() {
-            self.meetings.set_forgetful(number, false);
+            self.handshakes.set_lost_data(number, false);
         }
-        self.let_clone_call(number);
-        if self.hub.now.since(self.notebooks.of(number).published) >= PAUSE {
+        self.dial_from_clone(number);
+        if self.ctx.now.since(self.peer_progress.get_mut(number).published_at) >= PUBLISH_INTERVAL {
             self.publish(number);
         }
     }
 
     /// A member writes its notes down, and passes them on to those who have called it.
     fn publish(&mut self, number: u32) {
-        let (epoch, notebook) = (self.epoch_of(number), self.notebooks.of(number));
-        let memory = notebook.memory.as_ref().expect("it has entered");
-        let report = memory.report();
-        notebook.written = memory.watermarks().collect();
-        notebook.is_copy &= memory.is_on_probation();
-        notebook.published = self.hub.now;
-        for witness in self.notebooks.0.iter_mut().filter_map(|at| at.witness.as_mut()) {
-            witness.epoch.take_if(|known| (witness.number, *known) == (number, epoch));
+        let (generation, store) = (self.generation_of(number), self.peer_progress.get_mut(number));
+        let tracker = store.tracker.as_ref().expect("it has entered");
+        let report = tracker.report();
+        store.saved = tracker.watermarks().collect();
+        store.is_copy &= tracker.is_on_probation();
+        store.published_at = self.ctx.now;
+        for witness in self.peer_progress.0.iter_mut().filter_map(|entry| entry.witness.as_mut()) {
+            witness.generation.take_if(|known| (witness.number, *known) == (number, generation));
         }
         for caller in (1..).take(self.members.len()) {
-            if self.is_connected(caller, number) && self.can_call(caller, number) {
-                self.hear(caller, number, &report, true);
+            if self.is_connected(caller, number) && self.can_dial(caller, number) {
+                self.apply_report(caller, number, &report, true);
             }
         }
     }
 
     /// Returns whether the member lives on.
-    fn hear(&mut self, number: u32, from: u32, report: &ProgressReport, has_called: bool) -> bool {
-        let memory = self.notebooks.memory(number).expect("it has entered");
-        if memory.on_report(MemberId::new(from.into()), report).is_err() {
-            self.end(number, ExclusionReason::Replaced);
+    fn apply_report(
+        &mut self,
+        number: u32,
+        from: u32,
+        report: &ProgressReport,
+        is_dialer: bool,
+    ) -> bool {
+        let tracker = self.peer_progress.tracker(number).expect("it has entered");
+        if tracker.on_report(MemberId::new(from.into()), report).is_err() {
+            self.expel(number, ExclusionReason::Replaced);
             return false;
         }
-        if has_called {
-            memory.merge(&report.watermarks);
+        if is_dialer {
+            tracker.merge(&report.watermarks);
         }
         true
     }
 
     /// The reports with which a connection begins. Returns whether it comes about.
     pub(crate) fn exchange_reports(&mut self, from: u32, to: u32) -> bool {
-        let mut report = |number| self.notebooks.memory(number).map(|memory| memory.report());
-        let (Some(callers), Some(callees)) = (report(from), report(to)) else { return true };
-        if self.sight(from, to, self.epoch_of(from).into()) == CloneCheck::RejectedClone {
-            let what = format!("n{to} refuses n{from} in the place of its clone");
-            self.hub.fail("expelled", vec![from, to], what);
+        let mut report =
+            |number| self.peer_progress.tracker(number).map(|tracker| tracker.report());
+        let (Some(caller_report), Some(callee_report)) = (report(from), report(to)) else {
+            return true;
+        };
+        if self.observe_dial(from, to, self.generation_of(from).into()) == CloneCheck::RejectedClone
+        {
+            let message = format!("n{to} refuses n{from} in the place of its clone");
+            self.ctx.fail("expelled", vec![from, to], message);
         }
-        let is_made = self.hear(from, to, &callees, true) && self.hear(to, from, &callers, false);
-        if is_made {
+        let is_established = self.apply_report(from, to, &callee_report, true)
+            && self.apply_report(to, from, &caller_report, false);
+        if is_established {
             self.check_witness(from, to);
             self.check_witness(to, from);
         }
-        is_made
+        is_established
     }
 
     fn check_witness(&mut self, number: u32, other: u32) {
-        let Some(witness) = self.notebooks.of(number).witness else { return };
+        let Some(witness) = self.peer_progress.get_mut(number).witness else { return };
         let Some(status) = self.raft_of(number).map(Raft::status) else { return };
-        let knows = witness.epoch.is_none_or(|epoch| epoch == self.epoch_of(other));
-        let had = witness.acknowledged;
-        if witness.number == other && knows && status.last.max(status.lost_up_to) < had {
-            let what = format!("n{other} talks to n{number}, which has lost entry {had}");
-            self.hub.fail("unseen", vec![number, other], what);
+        let knows =
+            witness.generation.is_none_or(|generation| generation == self.generation_of(other));
+        let acknowledged = witness.acknowledged;
+        if witness.number == other && knows && status.last.max(status.lost_up_to) < acknowledged {
+            let message =
+                format!("n{other} talks to n{number}, which has lost entry {acknowledged}");
+            self.ctx.fail("unseen", vec![number, other], message);
         }
     }
 
     /// `run` calls `to` as the member `from`.
-    fn sight(&mut self, from: u32, to: u32, run: u64) -> CloneCheck {
-        let resident = self.is_connected(to, from).then(|| self.epoch_of(from).into());
-        let runs = self.notebooks.of(to).runs.entry(from).or_default();
+    fn observe_dial(&mut self, from: u32, to: u32, run: u64) -> CloneCheck {
+        let resident = self.is_connected(to, from).then(|| self.generation_of(from).into());
+        let runs = self.peer_progress.get_mut(to).runs.entry(from).or_default();
         runs.on_connect(runs.generation(), run, resident)
     }
 
     /// A clone at another address gets no messages. It only takes its original's connections.
-    fn let_clone_call(&mut self, number: u32) {
+    fn dial_from_clone(&mut self, number: u32) {
         for other in (1..).take(self.members.len()) {
-            let is_beside = self.is_connected(number, other) && self.is_connected(other, number);
-            if self.notebooks.of(number).clone.is_none() || !is_beside {
+            let is_original_connected =
+                self.is_connected(number, other) && self.is_connected(other, number);
+            if self.peer_progress.get_mut(number).clone.is_none() || !is_original_connected {
                 continue;
             }
-            if self.sight(number, other, CLONE) == CloneCheck::RejectedClone {
-                self.notebooks.of(number).clone = None;
-                self.hub.tell(number, None, || TraceEventKind::Fault {
+            if self.observe_dial(number, other, CLONE_RUN_ID) == CloneCheck::RejectedClone {
+                self.peer_progress.get_mut(number).clone = None;
+                self.ctx.trace(number, None, || TraceEventKind::Fault {
                     label: "clone is refused".into(),
                 });
                 return;
             }
-            self.meetings.disconnect(number, other);
-            let lives = (self.epoch_of(number), self.epoch_of(other));
-            let admitted = self.notebooks.of(number).clone.as_mut().expect("it was looked at");
-            if !admitted.insert((other, lives)) {
-                let what = format!("n{other} admits n{number} and its clone in turns");
-                return self.hub.fail("unseen", vec![number, other], what);
+            self.handshakes.disconnect(number, other);
+            let generations = (self.generation_of(number), self.generation_of(other));
+            let admitted =
+                self.peer_progress.get_mut(number).clone.as_mut().expect("it was looked at");
+            if !admitted.insert((other, generations)) {
+                let message = format!("n{other} admits n{number} and its clone in turns");
+                return self.ctx.fail("unseen", vec![number, other], message);
             }
         }
     }
 
     pub(crate) fn clone_member(&mut self, number: u32) -> bool {
-        self.notebooks.of(number).clone.get_or_insert_default();
+        self.peer_progress.get_mut(number).clone.get_or_insert_default();
         true
     }
 
     /// Somebody copies the directory of a sound member, as it is at this moment.
     pub(crate) fn copy_directory(&mut self, number: u32) -> bool {
         let member = &self.members[number as usize - 1];
-        let is_sound = member.damaged.is_none() && !member.has_rotten_snapshot();
+        let is_intact = member.damaged.is_none() && !member.has_corrupt_snapshot();
         let Some(membership) = self.raft_of(number).map(|raft| raft.membership().clone()) else {
             return false;
         };
-        if !is_sound || member.was_alone || member.may_refuse || member.drive.model.has_unwritten()
+        if !is_intact
+            || member.was_sole_voter
+            || member.may_refuse
+            || member.drive.model.has_unwritten()
         {
             return false;
         }
         let (id, mut disk) = (member.id(), member.drive.model.clone());
         disk.crash(|| true);
-        let (known, notebook) = (self.meetings.known(number).clone(), self.notebooks.of(number));
-        let reach = notebook.memory.as_ref().expect("it has entered").report().progress;
-        let written = notebook.written.clone();
-        notebook.kept = Some(Kept { disk, known, written, membership, reach });
-        self.hub.observe(&Observation::Copied { member: id });
+        let (known, store) =
+            (self.handshakes.known(number).clone(), self.peer_progress.get_mut(number));
+        let copy_progress = store.tracker.as_ref().expect("it has entered").report().progress;
+        let saved = store.saved.clone();
+        store.directory_copy =
+            Some(DirectoryCopy { disk, known, saved, membership, progress: copy_progress });
+        self.ctx.observe(&Observation::Copied { member: id });
         true
     }
 
     /// A member is started from its copy. An image that not all others would refuse can lose writes unseen, so it
     /// becomes a plain copy.
-    pub(crate) fn put_back(&mut self, number: u32, is_image: bool, down_us: u64) -> bool {
+    pub(crate) fn roll_back(&mut self, number: u32, is_image: bool, down_us: u64) -> bool {
         let id = self.member(number).id();
-        let (Some(kept), Some(leader)) =
-            (self.notebooks.of(number).kept.take(), self.sure_leader())
+        let (Some(copy), Some(leader)) =
+            (self.peer_progress.get_mut(number).directory_copy.take(), self.confirmed_leader())
         else {
             return false;
         };
         let Some(raft) = self.raft_of(leader) else { return false };
-        let is_swapped = self.members[number as usize - 1].swapped.is_some();
-        if is_swapped || *raft.membership() != kept.membership {
+        let is_swapped = self.members[number as usize - 1].swapped_with.is_some();
+        if is_swapped || *raft.membership() != copy.membership {
             return false;
         }
         let newest = raft.status().last.index;
         let matched = raft.progress().find(|(member, _)| *member == id);
         let acknowledged = matched.and_then(|(_, progress)| raft.position_of(progress.matched));
-        let epoch = Some(self.epoch_of(leader));
-        let is_copy = !is_image || !self.is_remembered_by_all(number, kept.reach);
+        let generation = Some(self.generation_of(leader));
+        let is_copy = !is_image || !self.all_peers_detect_rollback(number, copy.progress);
         self.crash(number, CrashRetention::Nothing, false);
-        self.notebooks.forget(number);
-        let notebook = self.notebooks.of(number);
-        (notebook.written, notebook.is_copy) = (kept.written, is_copy);
-        notebook.witness =
-            acknowledged.map(|acknowledged| Witness { number: leader, epoch, acknowledged });
-        *self.meetings.known(number) = kept.known;
-        self.meetings.set_forgetful(number, true);
+        self.peer_progress.clear(number);
+        let store = self.peer_progress.get_mut(number);
+        (store.saved, store.is_copy) = (copy.saved, is_copy);
+        store.witness = acknowledged.map(|acknowledged| RollbackWitness {
+            number: leader,
+            generation,
+            acknowledged,
+        });
+        *self.handshakes.known(number) = copy.known;
+        self.handshakes.set_lost_data(number, true);
         let member = self.member(number);
-        (member.drive.model, member.damaged) = (kept.disk, Some(newest));
-        self.hub.observe(&Observation::RolledBack { member: id });
+        (member.drive.model, member.damaged) = (copy.disk, Some(newest));
+        self.ctx.observe(&Observation::RolledBack { member: id });
         self.open_after(number, down_us);
         true
     }
 
-    fn is_remembered_by_all(&self, number: u32, reach: MemberProgress) -> bool {
+    fn all_peers_detect_rollback(&self, number: u32, copy_progress: MemberProgress) -> bool {
         let id = MemberId::new(number.into());
-        let mut others = self.members.iter().zip(&self.notebooks.0);
-        others.all(|(member, notebook)| {
-            let is_more = |(noted, had): &(MemberId, MemberProgress)| {
-                *noted == id && had.position > reach.position
+        let mut others = self.members.iter().zip(&self.peer_progress.0);
+        others.all(|(member, store)| {
+            let is_ahead = |(peer, progress): &(MemberId, MemberProgress)| {
+                *peer == id && progress.position > copy_progress.position
             };
-            member.number == number || member.is_lost || notebook.written.iter().any(is_more)
+            member.number == number || member.is_lost || store.saved.iter().any(is_ahead)
         })
     }
 }

@@ -9,14 +9,14 @@ use synod_record::{
 
 use synod_wal::{FileName, SyncFailureMode};
 
-use crate::guest::Guest;
-use crate::guest::hub::Happening;
-use crate::member::Member;
-use crate::world::operator::Task;
-use crate::world::{World, us};
+use crate::member::SimMember;
+use crate::node::SimNode;
+use crate::node::context::SimEvent;
+use crate::world::operator::OperatorTask;
+use crate::world::{World, time_from_us};
 
 /// A fault that can't be borne just now is tried again after this, and so often.
-const POSTPONED_US: u64 = 50_000;
+const RETRY_DELAY_US: u64 = 50_000;
 
 /// Members there can be at most in a run of this script.
 pub(crate) fn members_max(script: &Script) -> usize {
@@ -38,39 +38,39 @@ pub(crate) fn members_max(script: &Script) -> usize {
     members.max(1)
 }
 
-impl<G: Guest> World<'_, G> {
+impl<G: SimNode> World<'_, G> {
     pub(crate) fn on_fault(&mut self, fault: u32) {
-        let script = self.hub.script;
+        let script = self.ctx.script;
         let timed = &script.faults[fault as usize];
-        if self.judge.is_healed() {
+        if self.convergence.is_healed() {
             return;
         }
-        self.hub.tape.fold(u64::from(fault) << 16 ^ 0xfa);
-        if let Some(for_us) = lasting(&timed.item)
-            && self.hub.tape.tells()
+        self.ctx.recorder.mix(u64::from(fault) << 16 ^ 0xfa);
+        if let Some(for_us) = fault_duration_us(&timed.item)
+            && self.ctx.recorder.is_tracing()
         {
-            self.hub.after_us(for_us, Happening::FaultEnds { fault });
+            self.ctx.schedule_after_us(for_us, SimEvent::FaultEnds { fault });
         }
-        self.tell_fault(&timed.item, "");
-        if !self.carry_out_fault(fault, timed.at_us, &timed.item) {
-            self.hub.stats.skipped += 1;
+        self.trace_fault(&timed.item, "");
+        if !self.inject_fault(fault, timed.at_us, &timed.item) {
+            self.ctx.stats.skipped += 1;
         }
     }
 
     /// Returns whether the fault came about, or is yet to.
-    fn carry_out_fault(&mut self, fault: u32, at_us: u64, what: &Fault) -> bool {
-        let now = self.hub.now;
+    fn inject_fault(&mut self, fault_index: u32, at_us: u64, fault: &Fault) -> bool {
+        let now = self.ctx.now;
         let until = |for_us: u64| now + Duration::from_micros(for_us);
-        if let Some(member) = concerned(what)
-            && self.members.get((member as usize).wrapping_sub(1)).is_none_or(|at| at.is_lost)
-            && !matches!(what, Fault::Comeback { .. })
+        if let Some(member) = target_member(fault)
+            && self.members.get((member as usize).wrapping_sub(1)).is_none_or(|state| state.is_lost)
+            && !matches!(fault, Fault::Comeback { .. })
         {
             return false;
         }
-        match what {
+        match fault {
             Fault::ClockJump { member, by_us } => self.member(*member).clock.jump(*by_us),
             Fault::Cloned { member } => return self.clone_member(*member),
-            Fault::Comeback { member } => return self.come_back(*member),
+            Fault::Comeback { member } => return self.restart_removed(*member),
             Fault::Copied { member } => return self.copy_directory(*member),
             Fault::Crash { member, keep, down_us } => {
                 return self.crash_for(*member, *keep, *down_us, false);
@@ -78,7 +78,9 @@ impl<G: Guest> World<'_, G> {
             Fault::DiskFull { member, for_us, spared } => {
                 self.member(*member).drive.fill(until(*for_us), *spared);
             }
-            Fault::DiskStuck { member, for_us } => self.member(*member).drive.stick(until(*for_us)),
+            Fault::DiskStuck { member, for_us } => {
+                self.member(*member).drive.stall_until(until(*for_us))
+            }
             Fault::DiskSwap { first, second } => return self.swap_disks(*first, *second),
             Fault::DiskSyncError { member, down_us, is_kept } => {
                 let unwritten =
@@ -92,62 +94,64 @@ impl<G: Guest> World<'_, G> {
             }
             Fault::FaultyClient { .. } | Fault::Lie { .. } => return false,
             Fault::Link { from, to, state, for_us } => {
-                self.hub.network.set_link(*from, *to, *state, until(*for_us));
+                self.ctx.network.set_link(*from, *to, *state, until(*for_us));
             }
             Fault::Operator(operator) => self.on_operator_fault(operator),
             Fault::Partition { groups, for_us } => {
-                self.hub.network.partition(groups, until(*for_us));
+                self.ctx.network.partition(groups, until(*for_us));
             }
             Fault::Pause { member, for_us } => {
                 let member = self.member(*member);
-                member.paused = member.paused.max(until(*for_us));
+                member.paused_until = member.paused_until.max(until(*for_us));
             }
             Fault::PutBack { member, is_image, down_us } => {
-                return self.postpone_or(fault, at_us, *member, |world| {
-                    world.put_back(*member, *is_image, *down_us)
+                return self.inject_or_postpone(fault_index, at_us, *member, |world| {
+                    world.roll_back(*member, *is_image, *down_us)
                 });
             }
             Fault::Reborn { member, down_us } => {
-                return self
-                    .postpone_or(fault, at_us, *member, |world| world.reborn(*member, *down_us));
+                return self.inject_or_postpone(fault_index, at_us, *member, |world| {
+                    world.restart_empty(*member, *down_us)
+                });
             }
             Fault::Restored { member } => return self.restore(*member),
-            Fault::Rot { member, place, down_us, is_unreadable } => {
-                return self.postpone_or(fault, at_us, *member, |world| {
+            Fault::Rot { member, place: site_seed, down_us, is_unreadable } => {
+                return self.inject_or_postpone(fault_index, at_us, *member, |world| {
                     if *is_unreadable {
-                        return world.spoil(*member, *place, *down_us);
+                        return world.make_page_unreadable(*member, *site_seed, *down_us);
                     }
-                    world.rot(*member, *place, *down_us)
+                    world.corrupt_bytes(*member, *site_seed, *down_us)
                 });
             }
-            Fault::SegmentLost { member, place, down_us } => {
-                return self.postpone_or(fault, at_us, *member, |world| {
-                    world.lose_segment(*member, *place, *down_us)
+            Fault::SegmentLost { member, place: site_seed, down_us } => {
+                return self.inject_or_postpone(fault_index, at_us, *member, |world| {
+                    world.lose_segment(*member, *site_seed, *down_us)
                 });
             }
-            Fault::SectorSwap { member, place, is_lost, down_us } => {
-                return self.postpone_or(fault, at_us, *member, |world| {
-                    world.swap_sector(*member, *place, *is_lost, *down_us)
+            Fault::SectorSwap { member, place: site_seed, is_lost, down_us } => {
+                return self.inject_or_postpone(fault_index, at_us, *member, |world| {
+                    world.swap_sector(*member, *site_seed, *is_lost, *down_us)
                 });
             }
-            Fault::SnapshotRot { member, place } => {
-                return self.postpone_or(fault, at_us, *member, |world| {
-                    world.rot_snapshot(*member, *place)
+            Fault::SnapshotRot { member, place: site_seed } => {
+                return self.inject_or_postpone(fault_index, at_us, *member, |world| {
+                    world.corrupt_snapshot(*member, *site_seed)
                 });
             }
             Fault::TimerStarvation { member, late_us, for_us } => {
-                self.member(*member).late = (*late_us, until(*for_us));
+                self.member(*member).timer_delay = (*late_us, until(*for_us));
             }
             Fault::Wipe { member } => {
-                return self.postpone_or(fault, at_us, *member, |world| world.wipe(*member));
+                return self
+                    .inject_or_postpone(fault_index, at_us, *member, |world| world.wipe(*member));
             }
         }
         true
     }
 
-    pub(crate) fn on_fault_end(&mut self, fault: u32) {
-        let what = &self.hub.script.faults[fault as usize].item;
-        self.tell_fault(what, " ends");
+    pub(crate) fn on_fault_end(&mut self, fault_index: u32) {
+        let fault = &self.ctx.script.faults[fault_index as usize].item;
+        self.trace_fault(fault, " ends");
     }
 
     /// A crash, and a start after a while.
@@ -168,7 +172,7 @@ impl<G: Guest> World<'_, G> {
 
     /// Loses bytes for good only while the cluster can bear it: otherwise a little later, and then
     /// not at all.
-    fn postpone_or(
+    fn inject_or_postpone(
         &mut self,
         fault: u32,
         at_us: u64,
@@ -176,11 +180,11 @@ impl<G: Guest> World<'_, G> {
         f: impl FnOnce(&mut Self) -> bool,
     ) -> bool {
         let is_wipe = matches!(
-            self.hub.script.faults[fault as usize].item,
+            self.ctx.script.faults[fault as usize].item,
             Fault::PutBack { .. } | Fault::Reborn { .. } | Fault::Wipe { .. }
         );
         let is_snapshot =
-            matches!(self.hub.script.faults[fault as usize].item, Fault::SnapshotRot { .. });
+            matches!(self.ctx.script.faults[fault as usize].item, Fault::SnapshotRot { .. });
         let is_entries = !is_wipe && !is_snapshot;
         if self.can_lose(member) || is_entries && self.can_lose_entries(member) {
             return f(self);
@@ -189,9 +193,9 @@ impl<G: Guest> World<'_, G> {
         if self.members.len() == 1 && !is_wipe && self.members[0].damaged.is_none() {
             return f(self);
         }
-        let tried = self.hub.now.since(us(at_us));
-        if tried < Duration::from_micros(20 * POSTPONED_US) {
-            self.hub.after_us(POSTPONED_US, Happening::Fault { fault });
+        let waited = self.ctx.now.since(time_from_us(at_us));
+        if waited < Duration::from_micros(20 * RETRY_DELAY_US) {
+            self.ctx.schedule_after_us(RETRY_DELAY_US, SimEvent::Fault { fault });
             return true;
         }
         false
@@ -201,47 +205,50 @@ impl<G: Guest> World<'_, G> {
     /// minority of the voters is damaged or lost, and everyone agrees who the voters are.
     pub(crate) fn can_lose(&self, member: u32) -> bool {
         let Some((_, voters)) = self.agreed_voters() else { return false };
-        let is_bad = |at: &&Member<G>| {
-            at.is_lost || at.damaged.is_some() || at.swapped.is_some() || at.has_rotten_snapshot()
+        let is_bad = |state: &&SimMember<G>| {
+            state.is_lost
+                || state.damaged.is_some()
+                || state.swapped_with.is_some()
+                || state.has_corrupt_snapshot()
         };
         let bad = voters.iter().copied().filter(is_bad).count();
-        self.is_sound(member, &voters) && bad < (voters.len() - 1) / 2
+        self.is_intact_voter(member, &voters) && bad < (voters.len() - 1) / 2
     }
 
     /// Whether entries may rot on this member although a minority is damaged already: nobody is
     /// lost or may turn out to be, and the leader's disk has all that anyone may have acknowledged.
     fn can_lose_entries(&self, member: u32) -> bool {
         let Some((leader, voters)) = self.agreed_voters() else { return false };
-        let comes_back = |at: &Member<G>| {
-            let is_whole = !at.may_refuse && !at.has_rotten_snapshot();
-            !at.is_lost && at.swapped.is_none() && is_whole && !at.was_alone
+        let can_restart = |state: &SimMember<G>| {
+            let is_intact = !state.may_refuse && !state.has_corrupt_snapshot();
+            !state.is_lost && state.swapped_with.is_none() && is_intact && !state.was_sole_voter
         };
         leader.number != member
             && leader.damaged.is_none()
-            && leader.standing().is_durable
-            && self.is_sound(member, &voters)
-            && voters.iter().copied().all(comes_back)
+            && leader.status().is_durable
+            && self.is_intact_voter(member, &voters)
+            && voters.iter().copied().all(can_restart)
     }
 
-    fn is_sound(&self, member: u32, voters: &[&Member<G>]) -> bool {
-        let at = &self.members[member as usize - 1];
-        let is_whole = at.damaged.is_none() && !at.has_rotten_snapshot();
-        voters.iter().any(|voter| voter.number == member) && !at.is_lost && is_whole
+    fn is_intact_voter(&self, member: u32, voters: &[&SimMember<G>]) -> bool {
+        let state = &self.members[member as usize - 1];
+        let is_intact = state.damaged.is_none() && !state.has_corrupt_snapshot();
+        voters.iter().any(|voter| voter.number == member) && !state.is_lost && is_intact
     }
 
     /// How many voters there are, if everyone agrees; zero otherwise.
-    pub(crate) fn voters_agreed(&self) -> usize {
+    pub(crate) fn agreed_voter_count(&self) -> usize {
         self.agreed_voters().map_or(0, |(_, voters)| voters.len())
     }
 
     /// The leader, and the voters if everyone agrees who they are and that is to stay so.
-    fn agreed_voters(&self) -> Option<(&Member<G>, Vec<&Member<G>>)> {
-        let leader = &self.members[self.sure_leader()? as usize - 1];
+    fn agreed_voters(&self) -> Option<(&SimMember<G>, Vec<&SimMember<G>>)> {
+        let leader = &self.members[self.confirmed_leader()? as usize - 1];
         let membership = leader.membership()?;
         let find = |id: &MemberId| self.members.iter().find(|member| member.id() == *id);
-        let agrees = |found: &Member<G>| found.is_lost || found.membership() == Some(membership);
+        let agrees = |found: &SimMember<G>| found.is_lost || found.membership() == Some(membership);
         let is_agreed = membership.members().all(|id| find(&id).is_some_and(agrees));
-        if !is_agreed || membership.is_joint() || self.operators.changes_membership() {
+        if !is_agreed || membership.is_joint() || self.operator.changes_membership() {
             return None;
         }
         Some((leader, membership.voters().iter().filter_map(find).collect()))
@@ -250,50 +257,50 @@ impl<G: Guest> World<'_, G> {
     /// The disk is gone for good. An operator sees to a new member in its place.
     fn wipe(&mut self, member: u32) -> bool {
         self.crash(member, CrashRetention::Nothing, true);
-        self.lose(member);
-        self.hub.stats.wipes += 1;
+        self.mark_lost(member);
+        self.ctx.stats.wipes += 1;
         self.replace_lost(member);
         true
     }
 
     /// The member never comes back.
-    pub(crate) fn lose(&mut self, number: u32) {
+    pub(crate) fn mark_lost(&mut self, number: u32) {
         let member = self.member(number);
         if member.is_lost {
             return;
         }
         member.stop();
         member.is_lost = true;
-        self.hub.addresses.retain(|address| *address != number);
+        self.ctx.addresses.retain(|address| *address != number);
         let member = self.member(number);
         let id = member.id();
-        self.hub.tape.fold(u64::from(number) << 24 ^ 0x1057);
-        self.hub.observe(&Observation::Lost { member: id });
+        self.ctx.recorder.mix(u64::from(number) << 24 ^ 0x1057);
+        self.ctx.observe(&Observation::Lost { member: id });
     }
 
     pub(crate) fn replace_lost(&mut self, member: u32) {
-        self.operate(Task::remove(member));
-        self.operate(Task::add());
+        self.enqueue_task(OperatorTask::remove(member));
+        self.enqueue_task(OperatorTask::add());
     }
 
     /// Swaps the disks of two members that are down.
     fn swap_disks(&mut self, first: u32, second: u32) -> bool {
-        let place = |number: u32| (number as usize).wrapping_sub(1);
+        let index_of = |number: u32| (number as usize).wrapping_sub(1);
         let is_down = |number: u32| {
-            self.members.get(place(number)).is_some_and(|member| {
+            self.members.get(index_of(number)).is_some_and(|member| {
                 // An empty disk is nobody's.
                 !member.is_up()
                     && member.drive.model.files().contains(&FileName::Format)
                     && !member.is_lost
-                    && member.swapped.is_none()
+                    && member.swapped_with.is_none()
             })
         };
         if first == second || !is_down(first) || !is_down(second) {
             return false;
         }
         self.exchange(first, second);
-        self.member(first).swapped = Some(second);
-        self.member(second).swapped = Some(first);
+        self.member(first).swapped_with = Some(second);
+        self.member(second).swapped_with = Some(first);
         true
     }
 
@@ -304,60 +311,60 @@ impl<G: Guest> World<'_, G> {
     }
 
     /// A member did not start from what its disk holds.
-    pub(crate) fn on_refusal(&mut self, number: u32, refused: &crate::guest::OpenRefused) {
-        let label = format!("does not start: {}", refused.reason);
-        self.hub.tell(number, None, || TraceEventKind::Fault { label });
+    pub(crate) fn on_open_error(&mut self, number: u32, error: &crate::node::NodeOpenError) {
+        let label = format!("does not start: {}", error.reason);
+        self.ctx.trace(number, None, || TraceEventKind::Fault { label });
         let is_alone = self.members.len() == 1;
         let member = self.member(number);
-        if let Some(other) = member.swapped {
+        if let Some(other) = member.swapped_with {
             // Somebody looks after it and puts the disks back.
             self.exchange(number, other);
             for number in [number, other] {
-                self.member(number).swapped = None;
-                self.open_after(number, POSTPONED_US);
+                self.member(number).swapped_with = None;
+                self.open_after(number, RETRY_DELAY_US);
             }
-        } else if refused.is_forgetful && member.damaged.is_some()
+        } else if error.has_lost_vote && member.damaged.is_some()
             || member.may_refuse
-            || member.was_alone && member.damaged.is_some()
+            || member.was_sole_voter && member.damaged.is_some()
         {
             // It may not guess whom it voted for, nor go on without its snapshot.
-            self.lose(number);
-            self.hub.stats.refused += 1;
+            self.mark_lost(number);
+            self.ctx.stats.refused += 1;
             if !is_alone {
                 self.replace_lost(number);
             }
         } else {
-            let what = format!(
+            let message = format!(
                 "n{number} does not start, though nothing was damaged that it needs: {}",
-                refused.reason
+                error.reason
             );
-            self.hub.fail("open", vec![number], what);
+            self.ctx.fail("open", vec![number], message);
         }
     }
 
-    fn tell_fault(&mut self, what: &Fault, ends: &str) {
-        if !self.hub.tape.tells() {
+    fn trace_fault(&mut self, fault: &Fault, suffix: &str) {
+        if !self.ctx.recorder.is_tracing() {
             return;
         }
-        let (node, label) = told(what, ends);
-        self.hub.tell(node, None, || TraceEventKind::Fault { label });
+        let (node, label) = trace_label(fault, suffix);
+        self.ctx.trace(node, None, || TraceEventKind::Fault { label });
     }
 }
 
 /// Where the story has a fault, and its words there. `ends` is empty for the fault's beginning.
-pub(crate) fn told(what: &Fault, ends: &str) -> (u32, String) {
-    let (node, label) = label(what);
+pub(crate) fn trace_label(fault: &Fault, suffix: &str) -> (u32, String) {
+    let (node, label) = label(fault);
     // That a member is up again is told when it is.
     let word = label.split_whitespace().next().unwrap_or_default().to_owned();
-    match (ends, what) {
+    match (suffix, fault) {
         ("", _) => (node, label),
-        (_, Fault::Lie { .. } | Fault::Link { .. }) => (node, format!("{label}{ends}")),
-        _ => (node, format!("{word}{ends}")),
+        (_, Fault::Lie { .. } | Fault::Link { .. }) => (node, format!("{label}{suffix}")),
+        _ => (node, format!("{word}{suffix}")),
     }
 }
 
 /// The member that must exist for the fault.
-fn concerned(fault: &Fault) -> Option<u32> {
+fn target_member(fault: &Fault) -> Option<u32> {
     match fault {
         Fault::ClockJump { member, .. }
         | Fault::Cloned { member }
@@ -389,7 +396,7 @@ fn concerned(fault: &Fault) -> Option<u32> {
 }
 
 /// How long a fault lasts whose end nothing else tells of.
-pub(crate) fn lasting(fault: &Fault) -> Option<u64> {
+pub(crate) fn fault_duration_us(fault: &Fault) -> Option<u64> {
     match fault {
         Fault::DiskFull { for_us, .. }
         | Fault::DiskStuck { for_us, .. }
@@ -455,8 +462,8 @@ fn label(fault: &Fault) -> (u32, String) {
         }
         Fault::Rot { member, .. } => (*member, "crash, and rot".into()),
         Fault::SectorSwap { member, is_lost, .. } => {
-            let what = if *is_lost { "a write is lost" } else { "a write went astray" };
-            (*member, format!("crash, and {what}"))
+            let effect = if *is_lost { "a write is lost" } else { "a write went astray" };
+            (*member, format!("crash, and {effect}"))
         }
         Fault::SegmentLost { member, .. } => (*member, "crash, and a log file is lost".into()),
         Fault::SnapshotRot { member, .. } => (*member, "its newest snapshot rots".into()),

@@ -8,71 +8,71 @@ use synod_base::{MemberId, Time};
 use synod_raft::{Membership, MembershipChange};
 use synod_record::OperatorAction;
 
-use crate::guest::hub::Happening;
-use crate::guest::{Action, Guest, Take};
+use crate::node::context::SimEvent;
+use crate::node::{AdminAction, NodeInput, SimNode};
 use crate::world::World;
 
 /// How often the operator looks.
-const LOOK_US: u64 = 20_000;
+const POLL_INTERVAL_US: u64 = 20_000;
 
 /// How long an answer is waited for before asking again.
-const PATIENCE: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// After this many looks a task is given up.
-const LOOKS_MAX: u32 = 1500;
+const POLLS_MAX: u32 = 1500;
 
 /// How long a removed member goes on, unaware.
-const UNAWARE_US: u64 = 2_000_000;
+const RETIRE_DELAY_US: u64 = 2_000_000;
 
 /// A restart by the operator.
 const RESTART_US: u64 = 5_000;
 
 /// The operator's list.
 #[derive(Debug, Default)]
-pub(crate) struct Operators {
-    waiting: VecDeque<Task>,
-    current: Option<Task>,
+pub(crate) struct SimOperator {
+    waiting: VecDeque<OperatorTask>,
+    current: Option<OperatorTask>,
     /// Names what was asked last.
     token: u64,
     /// It was asked and not answered yet.
-    asked: Option<Time>,
+    requested_at: Option<Time>,
     /// How it was answered.
-    answer: Option<bool>,
-    is_looking: bool,
+    response: Option<bool>,
+    is_polling: bool,
 }
 
 /// Something that the operator wants.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Task {
-    goal: Goal,
-    looks: u32,
+pub(crate) struct OperatorTask {
+    goal: OperatorGoal,
+    polls: u32,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Goal {
+enum OperatorGoal {
     /// Start a new member; then it is added.
     Start,
-    Learn(u32),
+    AddLearner(u32),
     Promote(u32),
     Remove(u32),
     Replace(Vec<u32>),
     Transfer(Option<u32>),
 }
 
-impl Task {
+impl OperatorTask {
     pub(crate) fn add() -> Self {
-        Self { goal: Goal::Start, looks: 0 }
+        Self { goal: OperatorGoal::Start, polls: 0 }
     }
 
     pub(crate) fn remove(member: u32) -> Self {
-        Self { goal: Goal::Remove(member), looks: 0 }
+        Self { goal: OperatorGoal::Remove(member), polls: 0 }
     }
 }
 
-impl Operators {
+impl SimOperator {
     /// Whether a change of the membership is wanted or under way.
     pub(crate) fn changes_membership(&self) -> bool {
-        let changes = |task: &Task| !matches!(task.goal, Goal::Transfer(_));
+        let changes = |task: &OperatorTask| !matches!(task.goal, OperatorGoal::Transfer(_));
         self.current.iter().chain(&self.waiting).any(changes)
     }
 
@@ -86,22 +86,25 @@ impl Operators {
         self.current = None;
     }
 
-    pub(crate) fn on_answer(&mut self, token: u64, is_done: bool) {
-        if token == self.token && self.asked.is_some() {
-            self.answer = Some(is_done);
+    pub(crate) fn on_response(&mut self, token: u64, is_done: bool) {
+        if token == self.token && self.requested_at.is_some() {
+            self.response = Some(is_done);
         }
     }
 }
 
-impl<G: Guest> World<'_, G> {
+impl<G: SimNode> World<'_, G> {
     pub(crate) fn on_operator_fault(&mut self, operator: &OperatorAction) {
         match operator {
-            OperatorAction::Add => self.operate(Task::add()),
+            OperatorAction::Add => self.enqueue_task(OperatorTask::add()),
             // Members of Raft have no keys here.
             OperatorAction::Rekey { .. } => {}
-            OperatorAction::Remove { member } => self.operate(Task::remove(*member)),
+            OperatorAction::Remove { member } => self.enqueue_task(OperatorTask::remove(*member)),
             OperatorAction::Replace { voters } => {
-                self.operate(Task { goal: Goal::Replace(voters.clone()), looks: 0 });
+                self.enqueue_task(OperatorTask {
+                    goal: OperatorGoal::Replace(voters.clone()),
+                    polls: 0,
+                });
             }
             OperatorAction::Restart { member } => {
                 if self.members.get((*member as usize).wrapping_sub(1)).is_some() {
@@ -109,75 +112,78 @@ impl<G: Guest> World<'_, G> {
                 }
             }
             OperatorAction::Snapshot { member } => {
-                let at = self.members.get((*member as usize).wrapping_sub(1));
-                if at.is_some_and(crate::member::Member::is_up) {
-                    let action = Action::Snapshot;
-                    self.deliver(*member, Take::Operate { token: 0, action }, None);
+                let target = self.members.get((*member as usize).wrapping_sub(1));
+                if target.is_some_and(crate::member::SimMember::is_up) {
+                    let action = AdminAction::Snapshot;
+                    self.deliver(*member, NodeInput::Operate { token: 0, action }, None);
                 }
             }
             OperatorAction::Transfer { to } => {
-                self.operate(Task { goal: Goal::Transfer(*to), looks: 0 });
+                self.enqueue_task(OperatorTask { goal: OperatorGoal::Transfer(*to), polls: 0 });
             }
         }
     }
 
-    pub(crate) fn operate(&mut self, task: Task) {
-        self.operators.waiting.push_back(task);
-        if !self.operators.is_looking {
-            self.operators.is_looking = true;
-            self.hub.after_us(0, Happening::Operator);
+    pub(crate) fn enqueue_task(&mut self, task: OperatorTask) {
+        self.operator.waiting.push_back(task);
+        if !self.operator.is_polling {
+            self.operator.is_polling = true;
+            self.ctx.schedule_after_us(0, SimEvent::Operator);
         }
     }
 
     pub(crate) fn on_operator(&mut self) {
-        if !self.meetings.is_forged(self.hub.now) {
-            self.look();
+        if !self.handshakes.is_forged(self.ctx.now) {
+            self.poll_task();
         }
-        self.operators.is_looking = !self.operators.is_idle();
-        if self.operators.is_looking {
-            self.hub.after_us(LOOK_US, Happening::Operator);
+        self.operator.is_polling = !self.operator.is_idle();
+        if self.operator.is_polling {
+            self.ctx.schedule_after_us(POLL_INTERVAL_US, SimEvent::Operator);
         }
     }
 
-    fn look(&mut self) {
-        if self.operators.current.is_none() {
-            self.operators.current = self.operators.waiting.pop_front();
-            self.operators.asked = None;
-            self.operators.answer = None;
+    fn poll_task(&mut self) {
+        if self.operator.current.is_none() {
+            self.operator.current = self.operator.waiting.pop_front();
+            self.operator.requested_at = None;
+            self.operator.response = None;
         }
-        let Some(mut task) = self.operators.current.take() else { return };
-        task.looks += 1;
-        if task.looks > LOOKS_MAX {
+        let Some(mut task) = self.operator.current.take() else { return };
+        task.polls += 1;
+        if task.polls > POLLS_MAX {
             return;
         }
-        if task.goal == Goal::Start {
+        if task.goal == OperatorGoal::Start {
             if self.members.len() >= self.members_max {
                 return;
             }
-            task.goal = Goal::Learn(self.add_member(false));
+            task.goal = OperatorGoal::AddLearner(self.add_member(false));
         }
-        if let Goal::Replace(voters) = &mut task.goal {
+        if let OperatorGoal::Replace(voters) = &mut task.goal {
             self.start_missing(voters);
         }
-        let answered = self.operators.answer.take();
-        if let Some(is_done) = answered {
-            self.operators.asked = None;
-            if is_done && !self.go_on(&mut task) {
+        let response = self.operator.response.take();
+        if let Some(is_done) = response {
+            self.operator.requested_at = None;
+            if is_done && !self.advance_task(&mut task) {
                 return;
             }
         }
-        let asked = self.operators.asked;
-        if asked.is_none_or(|asked| self.hub.now.since(asked) > PATIENCE) && !self.ask(&mut task) {
+        let requested_at = self.operator.requested_at;
+        if requested_at
+            .is_none_or(|requested_at| self.ctx.now.since(requested_at) > REQUEST_TIMEOUT)
+            && !self.send_task_request(&mut task)
+        {
             return;
         }
-        self.operators.current = Some(task);
+        self.operator.current = Some(task);
     }
 
     /// A step is done: what is next? Returns whether there is something.
-    fn go_on(&mut self, task: &mut Task) -> bool {
+    fn advance_task(&mut self, task: &mut OperatorTask) -> bool {
         match task.goal {
-            Goal::Learn(member) => {
-                task.goal = Goal::Promote(member);
+            OperatorGoal::AddLearner(member) => {
+                task.goal = OperatorGoal::Promote(member);
                 true
             }
             _ => {
@@ -188,67 +194,73 @@ impl<G: Guest> World<'_, G> {
     }
 
     /// Asks the leader. Returns whether the task still makes sense.
-    fn ask(&mut self, task: &mut Task) -> bool {
+    fn send_task_request(&mut self, task: &mut OperatorTask) -> bool {
         let Some(leader) = self.leader() else { return true };
         let Some(membership) = self.members[leader as usize - 1].membership() else { return false };
         let membership = membership.clone();
         if self.is_reached(&membership, &task.goal) {
-            return self.go_on(task);
+            return self.advance_task(task);
         }
         let id = |member: &u32| MemberId::new(u64::from(*member));
         let action = match &task.goal {
-            Goal::Start => unreachable!("it was started"),
-            Goal::Learn(member) => Action::Change(MembershipChange::AddLearner(id(member))),
-            Goal::Promote(member) => Action::Change(MembershipChange::Promote(id(member))),
-            Goal::Remove(member) => {
-                let newest = self.members[leader as usize - 1].standing().last;
-                self.meetings.note_removal(id(member), newest);
-                Action::Change(MembershipChange::Remove(id(member)))
+            OperatorGoal::Start => unreachable!("it was started"),
+            OperatorGoal::AddLearner(member) => {
+                AdminAction::Change(MembershipChange::AddLearner(id(member)))
             }
-            Goal::Replace(voters) => Action::Change(MembershipChange::Replace {
+            OperatorGoal::Promote(member) => {
+                AdminAction::Change(MembershipChange::Promote(id(member)))
+            }
+            OperatorGoal::Remove(member) => {
+                let newest = self.members[leader as usize - 1].status().last;
+                self.handshakes.record_removal(id(member), newest);
+                AdminAction::Change(MembershipChange::Remove(id(member)))
+            }
+            OperatorGoal::Replace(voters) => AdminAction::Change(MembershipChange::Replace {
                 voters: voters.iter().map(id).collect(),
             }),
-            Goal::Transfer(to) => {
-                task.looks = LOOKS_MAX;
-                Action::Transfer(to.as_ref().map(id))
+            OperatorGoal::Transfer(to) => {
+                task.polls = POLLS_MAX;
+                AdminAction::Transfer(to.as_ref().map(id))
             }
         };
         if !self.leaves_a_quorum(&membership, &task.goal) {
             return false;
         }
-        self.operators.token += 1;
-        self.operators.asked = Some(self.hub.now);
-        let token = self.operators.token;
-        self.deliver(leader, Take::Operate { token, action }, None);
+        self.operator.token += 1;
+        self.operator.requested_at = Some(self.ctx.now);
+        let token = self.operator.token;
+        self.deliver(leader, NodeInput::Operate { token, action }, None);
         true
     }
 
-    fn is_reached(&self, membership: &Membership, goal: &Goal) -> bool {
+    fn is_reached(&self, membership: &Membership, goal: &OperatorGoal) -> bool {
         let id = |member: u32| MemberId::new(u64::from(member));
         if membership.is_joint() {
             return false;
         }
         match goal {
-            Goal::Learn(member) => membership.members().any(|found| found == id(*member)),
-            Goal::Promote(member) => membership.voters().contains(&id(*member)),
-            Goal::Remove(member) => !membership.members().any(|found| found == id(*member)),
-            Goal::Replace(voters) => {
+            OperatorGoal::AddLearner(member) => {
+                membership.members().any(|found| found == id(*member))
+            }
+            OperatorGoal::Promote(member) => membership.voters().contains(&id(*member)),
+            OperatorGoal::Remove(member) => !membership.members().any(|found| found == id(*member)),
+            OperatorGoal::Replace(voters) => {
                 let mut wanted: Vec<MemberId> = voters.iter().map(|member| id(*member)).collect();
                 wanted.sort_unstable();
                 wanted.dedup();
                 wanted.is_empty() || membership.voters() == wanted
             }
-            Goal::Start | Goal::Transfer(_) => false,
+            OperatorGoal::Start | OperatorGoal::Transfer(_) => false,
         }
     }
 
     /// No operator takes the last majority away: of the voters to be, more than half must live.
-    fn leaves_a_quorum(&self, membership: &Membership, goal: &Goal) -> bool {
+    fn leaves_a_quorum(&self, membership: &Membership, goal: &OperatorGoal) -> bool {
         let mut voters: Vec<u32> =
             membership.voters().iter().filter_map(|id| u32::try_from(id.get()).ok()).collect();
         match goal {
-            Goal::Remove(member) => voters.retain(|voter| voter != member),
-            Goal::Replace(wanted) => voters.clone_from(wanted),
+            OperatorGoal::Remove(member) => voters.retain(|voter| voter != member),
+            OperatorGoal::Replace(wanted) => voters.clone_from(wanted),
             _ => return true,
         }
         let living = voters.iter().filter(|voter| {
@@ -287,35 +299,39 @@ impl<G: Guest> World<'_, G> {
         });
         let removed: Vec<u32> = removed.map(|member| member.number).collect();
         for member in removed {
-            self.hub.after_us(UNAWARE_US, Happening::Retire { member });
+            self.ctx.schedule_after_us(RETIRE_DELAY_US, SimEvent::Retire { member });
         }
     }
 
     /// Switches off at once whoever does not belong to the cluster.
-    pub(crate) fn retire_strangers(&mut self) {
-        let Some(leader) = self.sure_leader() else { return };
+    pub(crate) fn retire_non_members(&mut self) {
+        let Some(leader) = self.confirmed_leader() else { return };
         let Some(membership) = self.members[leader as usize - 1].membership() else { return };
         let membership = membership.clone();
-        let strangers = self
+        let non_members = self
             .members
             .iter()
             .filter(|member| !member.is_lost && membership.members().all(|id| id != member.id()));
-        for number in strangers.map(|member| member.number).collect::<Vec<_>>() {
-            self.lose(number);
+        for number in non_members.map(|member| member.number).collect::<Vec<_>>() {
+            self.mark_lost(number);
         }
     }
 
     /// Switches a member off for good, if it still does not belong to the cluster.
     pub(crate) fn retire(&mut self, number: u32) {
         let id = MemberId::new(u64::from(number));
-        let Some(leader) = self.sure_leader() else {
+        let Some(leader) = self.confirmed_leader() else {
             // Somebody will know who belongs.
-            return self.hub.after_us(UNAWARE_US, Happening::Retire { member: number });
+            return self
+                .ctx
+                .schedule_after_us(RETIRE_DELAY_US, SimEvent::Retire { member: number });
         };
         let membership = self.members[leader as usize - 1].membership();
-        let is_wanted = self.operators.changes_membership();
-        if !is_wanted && membership.is_some_and(|all| all.members().all(|member| member != id)) {
-            self.lose(number);
+        let is_change_pending = self.operator.changes_membership();
+        if !is_change_pending
+            && membership.is_some_and(|all| all.members().all(|member| member != id))
+        {
+            self.mark_lost(number);
         }
     }
 }

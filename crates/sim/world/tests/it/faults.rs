@@ -5,22 +5,22 @@ use synod_record::{
     ConsensusProtocol, CrashRetention, Fault, LinkState, OperatorAction, RunMode, Script, Timed,
 };
 
-use crate::scripts::{calm, with_calls, with_fault};
-use crate::store::played;
+use crate::scripts::{base_script, with_calls, with_fault};
+use crate::store::run_checked;
 
-fn keep(dice: &mut Xoshiro256) -> CrashRetention {
+fn random_retention(rng: &mut Xoshiro256) -> CrashRetention {
     [CrashRetention::All, CrashRetention::Nothing, CrashRetention::Prefix, CrashRetention::Subset]
-        [usize::try_from(dice.below(4)).expect("few")]
+        [usize::try_from(rng.below(4)).expect("few")]
 }
 
 /// A fault of some kind.
-fn fault(dice: &mut Xoshiro256, members: u32) -> Fault {
-    let mut any = || 1 + u32::try_from(dice.below(u64::from(members))).expect("few");
+fn random_fault(rng: &mut Xoshiro256, members: u32) -> Fault {
+    let mut any = || 1 + u32::try_from(rng.below(u64::from(members))).expect("few");
     let (member, other) = (any(), any());
-    let for_us = 20_000 + dice.below(300_000);
-    match dice.below(21) {
+    let for_us = 20_000 + rng.below(300_000);
+    match rng.below(21) {
         0 => Fault::ClockJump { member, by_us: 5_000_000 - 1_000_000 * for_us.cast_signed() % 10 },
-        1..5 => Fault::Crash { member, keep: keep(dice), down_us: for_us },
+        1..5 => Fault::Crash { member, keep: random_retention(rng), down_us: for_us },
         5 => Fault::DiskStuck { member, for_us },
         6 => Fault::DiskSyncError { member, down_us: for_us, is_kept: false },
         7 => Fault::DiskFull { member, for_us, spared: 0 },
@@ -35,7 +35,7 @@ fn fault(dice: &mut Xoshiro256, members: u32) -> Fault {
         16 => Fault::SectorSwap {
             member,
             place: for_us,
-            is_lost: dice.chance(500_000),
+            is_lost: rng.chance(500_000),
             down_us: for_us,
         },
         17 => Fault::TimerStarvation { member, late_us: 50_000, for_us },
@@ -45,8 +45,8 @@ fn fault(dice: &mut Xoshiro256, members: u32) -> Fault {
     }
 }
 
-fn rough(seed: u64, members: u32) -> Script {
-    let mut script = calm(ConsensusProtocol::Raft, members, 4, seed);
+fn faulty_script(seed: u64, members: u32) -> Script {
+    let mut script = base_script(ConsensusProtocol::Raft, members, 4, seed);
     script.duration_us = 4_000_000;
     if seed.is_multiple_of(3) {
         script.network.loss_ppm = 50_000;
@@ -54,52 +54,52 @@ fn rough(seed: u64, members: u32) -> Script {
         script.network.replay_ppm = 20_000;
     }
     let mut script = with_calls(script, 150);
-    let mut dice = Xoshiro256::new(seed ^ 0xfa);
-    for at in 0..12 {
-        let what = fault(&mut dice, members);
-        script.faults.push(Timed { at_us: 500_000 + at * 280_000, item: what });
+    let mut rng = Xoshiro256::new(seed ^ 0xfa);
+    for index in 0..12 {
+        let fault = random_fault(&mut rng, members);
+        script.faults.push(Timed { at_us: 500_000 + index * 280_000, item: fault });
     }
     script
 }
 
 #[test]
-fn a_cluster_survives_faults_of_all_kinds_and_converges() {
+fn converges_after_mixed_faults() {
     let (mut crashed, mut damaged) = (0, 0);
     for seed in 0..60 {
-        let (run, witness) = played(&rough(seed, 3 + 2 * u32::from(seed % 2 == 0)));
+        let (run, observer) = run_checked(&faulty_script(seed, 3 + 2 * u32::from(seed % 2 == 0)));
         assert!(run.end.converged, "seed {seed}");
-        assert_eq!(witness.returned, 150);
+        assert_eq!(observer.returned, 150);
         let first = &run.end.members[0];
-        assert!(run.end.members.iter().all(|at| at.digest == first.digest));
-        crashed += witness.crashed;
+        assert!(run.end.members.iter().all(|member| member.digest == first.digest));
+        crashed += observer.crashed;
         damaged += run.stats.damages;
     }
     assert!(crashed > 100 && damaged > 10, "{crashed} {damaged}");
 }
 
 #[test]
-fn a_core_makes_progress_after_faults() {
+fn core_quorum_progresses_after_faults() {
     for seed in 0..40 {
-        let mut script = rough(seed, 5);
+        let mut script = faulty_script(seed, 5);
         script.mode = RunMode::Liveness;
-        let (run, witness) = played(&script);
+        let (run, observer) = run_checked(&script);
         assert!(run.end.converged);
-        assert_eq!(witness.returned, witness.invoked);
+        assert_eq!(observer.returned, observer.invoked);
     }
 }
 
 #[test]
-fn the_same_faults_give_the_same_run() {
+fn faults_are_deterministic() {
     for seed in 0..10 {
-        let script = rough(seed, 3);
-        assert_eq!(played(&script).0.trace_hash, played(&script).0.trace_hash);
+        let script = faulty_script(seed, 3);
+        assert_eq!(run_checked(&script).0.trace_hash, run_checked(&script).0.trace_hash);
     }
 }
 
 #[test]
-fn operators_change_who_belongs() {
+fn operator_changes_membership() {
     for seed in 0..10 {
-        let mut script = calm(ConsensusProtocol::Raft, 3, 4, seed);
+        let mut script = base_script(ConsensusProtocol::Raft, 3, 4, seed);
         script.duration_us = 5_000_000;
         let script = with_calls(script, 200);
         let script = with_fault(script, 600_000, Fault::Operator(OperatorAction::Add));
@@ -109,10 +109,10 @@ fn operators_change_who_belongs() {
         let voters = vec![3, 4, 6, 7];
         let script =
             with_fault(script, 4_000_000, Fault::Operator(OperatorAction::Replace { voters }));
-        let (run, witness) = played(&script);
+        let (run, observer) = run_checked(&script);
         assert!(run.end.converged);
         assert_eq!(run.stats.skipped, 0);
-        assert!(witness.lost >= 2, "{}", witness.lost);
+        assert!(observer.lost >= 2, "{}", observer.lost);
         let voters: Vec<u64> = run.end.voters.iter().map(|voter| voter.get()).collect();
         assert_eq!(voters, [3, 4, 6, 7], "seed {seed}");
         assert_eq!(run.end.members.len(), voters.len());
@@ -120,12 +120,12 @@ fn operators_change_who_belongs() {
 }
 
 #[test]
-fn a_sole_voter_with_damage_does_not_start() {
+fn damaged_sole_voter_refuses_to_start() {
     let mut refused = 0;
     for seed in 0..20 {
-        let script = with_calls(calm(ConsensusProtocol::Raft, 1, 2, seed), 60);
+        let script = with_calls(base_script(ConsensusProtocol::Raft, 1, 2, seed), 60);
         let rot = Fault::Rot { member: 1, place: seed, down_us: 10_000, is_unreadable: false };
-        let (run, _) = played(&with_fault(script, 900_000, rot));
+        let (run, _) = run_checked(&with_fault(script, 900_000, rot));
         assert_eq!(run.stats.damages, 1);
         refused += u32::from(!run.end.converged);
     }
@@ -133,17 +133,17 @@ fn a_sole_voter_with_damage_does_not_start() {
 }
 
 #[test]
-fn entries_rot_on_a_majority_while_the_leader_has_them() {
+fn leader_repairs_corrupt_majority() {
     let mut majorities = 0;
     for seed in 0..20 {
-        let mut script = with_calls(calm(ConsensusProtocol::Raft, 3, 2, seed), 100);
+        let mut script = with_calls(base_script(ConsensusProtocol::Raft, 3, 2, seed), 100);
         script.duration_us = 4_000_000;
         for member in 1..=3 {
             // Down for so long that none is repaired before the next is hit.
             let rot = Fault::Rot { member, place: seed, down_us: 2_000_000, is_unreadable: false };
             script = with_fault(script, 1_000_000 + u64::from(member) * 1000, rot);
         }
-        let (run, _) = played(&script);
+        let (run, _) = run_checked(&script);
         assert!(run.end.converged, "seed {seed}");
         majorities += u32::from(run.stats.damages > 1);
     }
@@ -151,16 +151,16 @@ fn entries_rot_on_a_majority_while_the_leader_has_them() {
 }
 
 #[test]
-fn swapped_disks_are_noticed() {
-    let mut script = with_calls(calm(ConsensusProtocol::Raft, 3, 2, 1), 60);
+fn detects_swapped_disks() {
+    let mut script = with_calls(base_script(ConsensusProtocol::Raft, 3, 2, 1), 60);
     script.duration_us = 2_000_000;
     for member in [1, 2] {
         let crash = Fault::Crash { member, keep: CrashRetention::All, down_us: 50_000 };
         script = with_fault(script, 800_000, crash);
     }
     let script = with_fault(script, 810_000, Fault::DiskSwap { first: 1, second: 2 });
-    let (run, witness) = played(&script);
+    let (run, observer) = run_checked(&script);
     assert!(run.end.converged);
     assert_eq!(run.stats.skipped, 0);
-    assert_eq!(witness.returned, 60);
+    assert_eq!(observer.returned, 60);
 }

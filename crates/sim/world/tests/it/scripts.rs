@@ -7,7 +7,12 @@ use synod_record::{
 };
 
 /// A calm cluster with nothing to do.
-pub(crate) fn calm(protocol: ConsensusProtocol, members: u32, clients: u32, seed: u64) -> Script {
+pub(crate) fn base_script(
+    protocol: ConsensusProtocol,
+    members: u32,
+    clients: u32,
+    seed: u64,
+) -> Script {
     Script {
         version: 1,
         seed,
@@ -59,23 +64,23 @@ pub(crate) fn calm(protocol: ConsensusProtocol, members: u32, clients: u32, seed
 
 /// Adds calls of all kinds, spread over the time after the first election.
 pub(crate) fn with_calls(mut script: Script, calls: u64) -> Script {
-    let mut dice = Xoshiro256::new(script.seed ^ 0xca11);
+    let mut rng = Xoshiro256::new(script.seed ^ 0xca11);
     let first = 400_000;
     for serial in 1..=calls {
         let at_us = first + serial * (script.duration_us - first) / (calls + 1);
-        let client = u32::try_from(dice.below(u64::from(script.clients))).expect("few");
-        let call = call(&mut dice, serial);
-        let retries = dice.chance(700_000);
+        let client = u32::try_from(rng.below(u64::from(script.clients))).expect("few");
+        let call = random_call(&mut rng, serial);
+        let retries = rng.chance(700_000);
         script.calls.push(Timed { at_us, item: ClientCall { client, call, retries } });
     }
     script
 }
 
-fn call(dice: &mut Xoshiro256, serial: u64) -> StoreCall {
-    let mut key = || u32::try_from(dice.below(5)).expect("few");
+fn random_call(rng: &mut Xoshiro256, serial: u64) -> StoreCall {
+    let mut key = || u32::try_from(rng.below(5)).expect("few");
     let (key, second) = (key(), 5 + key());
-    let linearizable = dice.chance(700_000);
-    match dice.below(100) {
+    let linearizable = rng.chance(700_000);
+    match rng.below(100) {
         0..30 => StoreCall::Put { key, serial },
         30..45 => StoreCall::Get { key, linearizable },
         45..60 => StoreCall::CompareAndPut { key, serial },
@@ -94,7 +99,7 @@ fn call(dice: &mut Xoshiro256, serial: u64) -> StoreCall {
 
 /// Adds a fault.
 #[allow(dead_code, reason = "the bench has its own")]
-pub(crate) fn with_fault(mut script: Script, at_us: u64, what: Fault) -> Script {
-    script.faults.push(Timed { at_us, item: what });
+pub(crate) fn with_fault(mut script: Script, at_us: u64, fault: Fault) -> Script {
+    script.faults.push(Timed { at_us, item: fault });
     script
 }

@@ -1,13 +1,13 @@
 //! The story of a run.
 
 use synod_record::{ConsensusProtocol, CrashRetention, Fault, Script, TraceEventKind};
-use synod_world::{Recording, run};
+use synod_world::{RecordingMode, run};
 
-use crate::scripts::{calm, with_calls, with_fault};
-use crate::witness::Witness;
+use crate::counting_observer::CountingObserver;
+use crate::scripts::{base_script, with_calls, with_fault};
 
 fn script() -> Script {
-    let mut script = calm(ConsensusProtocol::Raft, 3, 2, 4);
+    let mut script = base_script(ConsensusProtocol::Raft, 3, 2, 4);
     script.network.loss_ppm = 30_000;
     script.network.duplicate_ppm = 30_000;
     let crash = Fault::Crash { member: 2, keep: CrashRetention::Subset, down_us: 100_000 };
@@ -15,21 +15,21 @@ fn script() -> Script {
 }
 
 #[test]
-fn every_delivery_has_its_sending_before_it() {
-    let run = run(&script(), &mut Witness::default(), Recording::Trace);
+fn sends_precede_deliveries() {
+    let run = run(&script(), &mut CountingObserver::default(), RecordingMode::Trace);
     assert_eq!(run.violation, None);
     let events = run.trace.expect("it was recorded").events;
     let (mut delivered, mut dropped, mut caused) = (0, 0, 0);
-    for (place, event) in events.iter().enumerate() {
+    for (index, event) in events.iter().enumerate() {
         let cause = event.cause.map(|cause| {
-            assert!((cause.0 as usize) < place, "causes come first");
+            assert!((cause.0 as usize) < index, "causes come first");
             &events[cause.0 as usize]
         });
         match &event.kind {
             TraceEventKind::Delivered { message, .. } => {
                 let sent = cause.expect("it was sent");
                 assert!(
-                    matches!(&sent.kind, TraceEventKind::Sent { message: named, .. } if named == message)
+                    matches!(&sent.kind, TraceEventKind::Sent { message: sent_key, .. } if sent_key == message)
                 );
                 delivered += 1;
             }
@@ -56,14 +56,14 @@ fn every_delivery_has_its_sending_before_it() {
 }
 
 #[test]
-fn written_fates_stand_for_the_dials() {
+fn recorded_deliveries_reproduce_run() {
     let script = script();
-    let recorded = run(&script, &mut Witness::default(), Recording::Trace);
-    let mut written = script;
-    written.message_faults = recorded.fates;
-    written.network.loss_ppm = 0;
-    written.network.duplicate_ppm = 0;
-    written.network.delay_mean_us = 0;
-    let replayed = run(&written, &mut Witness::default(), Recording::Off);
+    let recorded = run(&script, &mut CountingObserver::default(), RecordingMode::Trace);
+    let mut explicit = script;
+    explicit.message_faults = recorded.message_faults;
+    explicit.network.loss_ppm = 0;
+    explicit.network.duplicate_ppm = 0;
+    explicit.network.delay_mean_us = 0;
+    let replayed = run(&explicit, &mut CountingObserver::default(), RecordingMode::Off);
     assert_eq!(replayed.trace_hash, recorded.trace_hash);
 }

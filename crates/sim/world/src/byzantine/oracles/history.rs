@@ -13,30 +13,30 @@ use synod_pbft::{
 };
 use synod_record::{NodeId, Violation};
 
-use super::{Verdict, broken};
-use crate::byzantine::keys::Checker;
+use super::{OracleResult, violation};
+use crate::byzantine::keys::FakeVerifier;
 use crate::byzantine::labels;
 
-pub(super) struct History {
+pub(super) struct ExecutionHistory {
     cluster: Hash,
-    batches: Vec<Executed>,
+    batches: Vec<ExecutedBatch>,
     results: BTreeMap<Hash, (Sequence, Bytes)>,
     timestamps: BTreeSet<(PublicKey, u64, Time)>,
     states: BTreeMap<Sequence, Hash>,
     /// The last batch in each member's state.
-    reached: BTreeMap<NodeId, Sequence>,
+    last_executed: BTreeMap<NodeId, Sequence>,
     /// The latest time that an honest clock has shown.
     wall: Time,
     skew_max: Duration,
 }
 
-struct Executed {
+struct ExecutedBatch {
     by: NodeId,
     digest: Hash,
     results: Vec<(Hash, Bytes)>,
 }
 
-impl History {
+impl ExecutionHistory {
     pub(super) fn new(cluster: Hash, skew_max: Duration) -> Self {
         Self {
             cluster,
@@ -44,7 +44,7 @@ impl History {
             results: BTreeMap::new(),
             timestamps: BTreeSet::new(),
             states: BTreeMap::new(),
-            reached: BTreeMap::new(),
+            last_executed: BTreeMap::new(),
             wall: Time::ZERO,
             skew_max,
         }
@@ -58,8 +58,8 @@ impl History {
         self.wall = self.wall.max(wall);
     }
 
-    pub(super) fn goes_on_after(&mut self, member: NodeId, sequence: Sequence) {
-        self.reached.insert(member, sequence);
+    pub(super) fn set_last_executed(&mut self, member: NodeId, sequence: Sequence) {
+        self.last_executed.insert(member, sequence);
     }
 
     pub(super) fn on_executed(
@@ -67,28 +67,29 @@ impl History {
         member: NodeId,
         execution: &BatchExecution,
         results: &[(Hash, Bytes)],
-    ) -> Verdict {
+    ) -> OracleResult {
         let sequence = execution.sequence;
-        let before = self.reached.insert(member, sequence).unwrap_or_default();
+        let before = self.last_executed.insert(member, sequence).unwrap_or_default();
         if sequence != before.next() {
-            return broken("execution", member, &format!("executes #{sequence} after #{before}"));
+            return violation(
+                "execution",
+                member,
+                &format!("executes #{sequence} after #{before}"),
+            );
         }
         let Some(known) = self.batches.get(before.get() as usize) else {
             return self.extend(member, execution, results);
         };
         if known.digest != execution.digest {
-            let (own, other) = (labels::short(execution.digest), labels::short(known.digest));
-            let what =
+            let (own, other) =
+                (labels::short_digest(execution.digest), labels::short_digest(known.digest));
+            let message =
                 format!("n{member} executes {own} at #{sequence}, and n{} {other}", known.by);
-            return Err(Violation {
-                oracle: "agreement",
-                message: what,
-                nodes: vec![member, known.by],
-            });
+            return Err(Violation { oracle: "agreement", message, nodes: vec![member, known.by] });
         }
         if known.results != results {
-            let what = format!("has other results at #{sequence} than n{}", known.by);
-            return broken("true-state", member, &what);
+            let message = format!("has other results at #{sequence} than n{}", known.by);
+            return violation("true-state", member, &message);
         }
         Ok(())
     }
@@ -98,36 +99,50 @@ impl History {
         by: NodeId,
         execution: &BatchExecution,
         results: &[(Hash, Bytes)],
-    ) -> Verdict {
+    ) -> OracleResult {
         let sequence = execution.sequence;
         if execution.time > self.wall + self.skew_max {
-            return broken("agreed-time", by, &format!("executes #{sequence} in the future"));
+            return violation("agreed-time", by, &format!("executes #{sequence} in the future"));
         }
         for (request, _) in &execution.requests {
-            let what = |how| format!("executes `{}` at #{sequence}{how}", labels::request(request));
-            if !Checker.verify(&request.claim(self.cluster)) {
-                return broken("validity", by, &what(", which its client has not signed"));
+            let message =
+                |suffix| format!("executes `{}` at #{sequence}{suffix}", labels::request(request));
+            if !FakeVerifier.verify(&request.claim(self.cluster)) {
+                return violation("validity", by, &message(", which its client has not signed"));
             }
             if !self.timestamps.insert((request.client(), request.session(), request.timestamp())) {
-                return broken("at-most-once", by, &what(" with a timestamp that has counted"));
+                return violation(
+                    "at-most-once",
+                    by,
+                    &message(" with a timestamp that has counted"),
+                );
             }
         }
-        let placed = |(request, result): &(Hash, Bytes)| (*request, (sequence, result.clone()));
-        self.results.extend(results.iter().map(placed));
-        self.batches.push(Executed { by, digest: execution.digest, results: results.to_vec() });
+        let with_sequence =
+            |(request, result): &(Hash, Bytes)| (*request, (sequence, result.clone()));
+        self.results.extend(results.iter().map(with_sequence));
+        self.batches.push(ExecutedBatch {
+            by,
+            digest: execution.digest,
+            results: results.to_vec(),
+        });
         Ok(())
     }
 
-    pub(super) fn on_cut(&mut self, member: NodeId, snapshot: &PbftSnapshot) -> Verdict {
+    pub(super) fn on_snapshot_taken(
+        &mut self,
+        member: NodeId,
+        snapshot: &PbftSnapshot,
+    ) -> OracleResult {
         self.states.entry(snapshot.sequence).or_insert(snapshot.digest);
         self.check_state(member, snapshot)
     }
 
-    pub(super) fn check_state(&self, member: NodeId, snapshot: &PbftSnapshot) -> Verdict {
+    pub(super) fn check_state(&self, member: NodeId, snapshot: &PbftSnapshot) -> OracleResult {
         if self.states.get(&snapshot.sequence) == Some(&snapshot.digest) {
             return Ok(());
         }
-        broken("true-state", member, &format!("has a false state for #{}", snapshot.sequence))
+        violation("true-state", member, &format!("has a false state for #{}", snapshot.sequence))
     }
 
     pub(super) fn on_accepted(
@@ -135,8 +150,8 @@ impl History {
         client: NodeId,
         request: &SignedRequest,
         agreed: &AgreedResult,
-    ) -> Verdict {
-        let truth = match self.results.get(&request.digest()) {
+    ) -> OracleResult {
+        let actual = match self.results.get(&request.digest()) {
             Some((at, result)) if (*at, result) == (agreed.sequence, &agreed.result) => {
                 return Ok(());
             }
@@ -144,7 +159,7 @@ impl History {
             None => "which was not executed".into(),
         };
         let (result, request) = (labels::result(&agreed.result), labels::request(request));
-        let what = format!("believes #{} {result} of `{request}`, {truth}", agreed.sequence);
-        broken("true-result", client, &what)
+        let message = format!("believes #{} {result} of `{request}`, {actual}", agreed.sequence);
+        violation("true-result", client, &message)
     }
 }

@@ -6,16 +6,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use synod_pbft::{Epoch, EpochChain, Hash, JournalRecord, PbftVote, Sequence, View, VotePhase};
 use synod_record::NodeId;
 
-use super::{Verdict, broken};
+use super::{OracleResult, violation};
 use crate::byzantine::{labels, settings};
 
 #[derive(Default)]
 pub(super) struct Lemmas {
-    slots: BTreeMap<(Epoch, Sequence), Slot>,
+    slots: BTreeMap<(Epoch, Sequence), SequenceVotes>,
 }
 
 #[derive(Default)]
-struct Slot {
+struct SequenceVotes {
     /// What honest members have prepared in each view.
     prepared: BTreeMap<View, Hash>,
     /// Their prepare votes.
@@ -23,27 +23,27 @@ struct Slot {
     /// The decision of the earliest view.
     decided: Option<PbftVote>,
     /// The honest members that have signed a checkpoint here, or were about to.
-    reached: BTreeSet<NodeId>,
+    checkpoint_voters: BTreeSet<NodeId>,
 }
 
 impl Lemmas {
-    pub(super) fn on_vote(&mut self, member: NodeId, vote: PbftVote) -> Verdict {
+    pub(super) fn on_vote(&mut self, member: NodeId, vote: PbftVote) -> OracleResult {
         let slot = self.slot(&vote);
         match vote.phase {
-            VotePhase::Checkpoint => _ = slot.reached.insert(member),
+            VotePhase::Checkpoint => _ = slot.checkpoint_voters.insert(member),
             VotePhase::Prepare => slot.accepted.push((member, vote)),
             _ => return Ok(()),
         }
         slot.check_decided_stays()
     }
 
-    pub(super) fn on_noted(
+    pub(super) fn on_appended(
         &mut self,
         member: NodeId,
         record: &JournalRecord,
         epochs: &EpochChain,
         liars: &BTreeSet<NodeId>,
-    ) -> Verdict {
+    ) -> OracleResult {
         match record {
             JournalRecord::Decided { certificate, .. } => {
                 let (vote, slot) = (certificate.vote, self.slot(&certificate.vote));
@@ -56,42 +56,46 @@ impl Lemmas {
             JournalRecord::Stable(stable) => {
                 let roster = &epochs.get(stable.vote.epoch).unwrap_or(epochs.current()).roster;
                 let liars = settings::numbers(roster).filter(|it| liars.contains(it)).count();
-                let honest = self.slot(&stable.vote).reached.len();
+                let honest = self.slot(&stable.vote).checkpoint_voters.len();
                 if honest + liars >= roster.quorum() {
                     return Ok(());
                 }
                 let sequence = stable.vote.sequence;
-                let what = format!("takes #{sequence} for stable, with {honest} honest votes");
-                broken("stable-checkpoint", member, &what)
+                let message = format!("takes #{sequence} for stable, with {honest} honest votes");
+                violation("stable-checkpoint", member, &message)
             }
             _ => Ok(()),
         }
     }
 
-    fn slot(&mut self, vote: &PbftVote) -> &mut Slot {
+    fn slot(&mut self, vote: &PbftVote) -> &mut SequenceVotes {
         self.slots.entry((vote.epoch, vote.sequence)).or_default()
     }
 }
 
-impl Slot {
+impl SequenceVotes {
     /// At most one batch is prepared at a number in a view.
-    fn on_prepared(&mut self, member: NodeId, vote: PbftVote) -> Verdict {
+    fn on_prepared(&mut self, member: NodeId, vote: PbftVote) -> OracleResult {
         let first = *self.prepared.entry(vote.view).or_insert(vote.digest);
         if first == vote.digest {
             return Ok(());
         }
-        let (own, other) = (labels::vote(&vote), labels::short(first));
-        broken("prepared-once", member, &format!("has prepared {own}, and another member {other}"))
+        let (own, other) = (labels::vote(&vote), labels::short_digest(first));
+        violation(
+            "prepared-once",
+            member,
+            &format!("has prepared {own}, and another member {other}"),
+        )
     }
 
     /// No later view gets an honest vote for another batch than the one decided.
-    fn check_decided_stays(&self) -> Verdict {
+    fn check_decided_stays(&self) -> OracleResult {
         let Some(decided) = self.decided else { return Ok(()) };
         let differs = |vote: &PbftVote| vote.view > decided.view && vote.digest != decided.digest;
         let Some((member, vote)) = self.accepted.iter().find(|(_, vote)| differs(vote)) else {
             return Ok(());
         };
         let (own, decided) = (labels::vote(vote), labels::vote(&decided));
-        broken("decided-stays", *member, &format!("accepts {own}, though {decided} is decided"))
+        violation("decided-stays", *member, &format!("accepts {own}, though {decided} is decided"))
     }
 }

@@ -7,16 +7,16 @@ use std::fmt::{self, Write};
 use synod_pbft::{Pbft, PbftOptions};
 use synod_record::NodeId;
 
-use super::{Verdict, broken};
+use super::{OracleResult, violation};
 
 #[derive(Default)]
-struct Census {
+struct StructCounter {
     tallies: usize,
     votes: usize,
     requests: usize,
 }
 
-impl Write for Census {
+impl Write for StructCounter {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         match text {
             "Held" => self.requests += 1,
@@ -28,21 +28,25 @@ impl Write for Census {
     }
 }
 
-pub(in crate::byzantine) fn check(member: NodeId, pbft: &Pbft, options: &PbftOptions) -> Verdict {
-    let mut census = Census::default();
-    write!(census, "{pbft:?}").expect("counting does not fail");
+pub(in crate::byzantine) fn check(
+    member: NodeId,
+    pbft: &Pbft,
+    options: &PbftOptions,
+) -> OracleResult {
+    let mut counter = StructCounter::default();
+    write!(counter, "{pbft:?}").expect("counting does not fail");
     let (roster, window) = (&pbft.epochs().current().roster, options.window as usize);
     let (members, keys) = (roster.members().len(), roster.members().len() + roster.clients().len());
     // Each number in the window has three phases. One more tally's worth is for proposals, view
     // changes, evidence, and votes that wait for the disk.
     let bounds = [
-        ("tallies", census.tallies, 3 * window),
-        ("votes", census.votes, 4 * window * members),
-        ("requests", census.requests, keys * options.sessions_max),
+        ("tallies", counter.tallies, 3 * window),
+        ("votes", counter.votes, 4 * window * members),
+        ("requests", counter.requests, keys * options.sessions_max),
     ];
-    match bounds.into_iter().find(|(_, count, most)| count > most) {
-        Some((what, count, most)) => {
-            broken("memory", member, &format!("holds {count} {what}, more than {most}"))
+    match bounds.into_iter().find(|(_, count, limit)| count > limit) {
+        Some((name, count, limit)) => {
+            violation("memory", member, &format!("holds {count} {name}, more than {limit}"))
         }
         None => Ok(()),
     }

@@ -9,33 +9,33 @@ use synod_pbft::{
 };
 use synod_record::{NodeId, Violation};
 
-use super::{Verdict, broken};
+use super::{OracleResult, violation};
 use crate::byzantine::{labels, settings};
 
 /// A member has one vote for each place.
-type Place = (Epoch, u8, Sequence, View);
+type VoteSlot = (Epoch, u8, Sequence, View);
 
-pub(super) struct Voter {
+pub(super) struct VoteChecker {
     number: NodeId,
     id: MemberId,
     window: u64,
     /// The votes that its durable records would bring back.
-    durable: BTreeSet<(Place, Hash)>,
+    durable: BTreeSet<(VoteSlot, Hash)>,
     durable_epoch: Epoch,
     /// The batches whose decisions are durable, and its newest durable snapshot.
     decided: BTreeSet<Sequence>,
     snapshot: Sequence,
-    sent: BTreeMap<Place, Hash>,
+    sent: BTreeMap<VoteSlot, Hash>,
     /// The newest view in which it has sent a vote.
     voted_in: (Epoch, View),
     status: PbftStatus,
 }
 
-fn place(vote: &PbftVote) -> Place {
+fn vote_slot(vote: &PbftVote) -> VoteSlot {
     (vote.epoch, vote.phase as u8, vote.sequence, vote.view)
 }
 
-impl Voter {
+impl VoteChecker {
     pub(super) fn new(number: NodeId, window: u64) -> Self {
         Self {
             number,
@@ -56,22 +56,22 @@ impl Voter {
     }
 
     /// A start may forget a view only if no vote of that view has left.
-    pub(super) fn on_started(&mut self, status: &PbftStatus) -> Verdict {
+    pub(super) fn on_started(&mut self, status: &PbftStatus) -> OracleResult {
         (self.status.epoch, self.status.view) = self.voted_in;
         self.on_stepped(status)
     }
 
-    pub(super) fn on_stepped(&mut self, status: &PbftStatus) -> Verdict {
+    pub(super) fn on_stepped(&mut self, status: &PbftStatus) -> OracleResult {
         let before = std::mem::replace(&mut self.status, *status);
-        self.check_rises((before.epoch, before.view), (status.epoch, status.view))
+        self.check_monotonic((before.epoch, before.view), (status.epoch, status.view))
     }
 
-    pub(super) fn on_kept(&mut self, snapshot: Sequence) {
+    pub(super) fn on_snapshot_saved(&mut self, snapshot: Sequence) {
         self.snapshot = self.snapshot.max(snapshot);
     }
 
     pub(super) fn on_durable(&mut self, record: &JournalRecord) {
-        let mut add = |vote: PbftVote| self.durable.insert((place(&vote), vote.digest));
+        let mut add = |vote: PbftVote| self.durable.insert((vote_slot(&vote), vote.digest));
         match record {
             JournalRecord::Accepted { proposal, .. } => _ = add(proposal.vote),
             JournalRecord::Decided { certificate, .. } => {
@@ -110,10 +110,10 @@ impl Voter {
         self.check_durable(&vote)?;
         if vote.phase != VotePhase::Checkpoint {
             let before = std::mem::replace(&mut self.voted_in, (vote.epoch, vote.view));
-            self.check_rises(before, self.voted_in)?;
+            self.check_monotonic(before, self.voted_in)?;
         }
         match message {
-            PbftMessage::ViewChange(change) => self.check_shows_all(change)?,
+            PbftMessage::ViewChange(change) => self.check_view_change(change)?,
             _ if vote.epoch == self.status.epoch => self.check_window(&vote)?,
             _ => {}
         }
@@ -122,63 +122,69 @@ impl Voter {
 
     /// Answers whether the vote is new.
     fn record(&mut self, vote: &PbftVote) -> Result<bool, Violation> {
-        match self.sent.insert(place(vote), vote.digest) {
+        match self.sent.insert(vote_slot(vote), vote.digest) {
             Some(before) if before != vote.digest => {
-                let what = format!("signs {} after {}", named(vote), labels::short(before));
-                broken("contradiction", self.number, &what).map(|()| false)
+                let message =
+                    format!("signs {} after {}", vote_label(vote), labels::short_digest(before));
+                violation("contradiction", self.number, &message).map(|()| false)
             }
             before => Ok(before.is_none()),
         }
     }
 
-    fn check_durable(&self, vote: &PbftVote) -> Verdict {
+    fn check_durable(&self, vote: &PbftVote) -> OracleResult {
         let is_durable = match vote.phase {
             VotePhase::Checkpoint => {
                 let mut beyond = self.snapshot.next().get()..=vote.sequence.get();
                 beyond.all(|sequence| self.decided.contains(&Sequence::new(sequence)))
             }
-            _ => self.durable.contains(&(place(vote), vote.digest)),
+            _ => self.durable.contains(&(vote_slot(vote), vote.digest)),
         };
         if is_durable {
             return Ok(());
         }
-        broken("durability", self.number, &format!("sends {} before its disk has it", named(vote)))
+        violation(
+            "durability",
+            self.number,
+            &format!("sends {} before its disk has it", vote_label(vote)),
+        )
     }
 
-    fn check_rises(&self, before: (Epoch, View), now: (Epoch, View)) -> Verdict {
+    fn check_monotonic(&self, before: (Epoch, View), now: (Epoch, View)) -> OracleResult {
         if now >= before {
             return Ok(());
         }
-        let what = format!("is back in e{} v{} after e{} v{}", now.0, now.1, before.0, before.1);
-        broken("monotone", self.number, &what)
+        let message = format!("is back in e{} v{} after e{} v{}", now.0, now.1, before.0, before.1);
+        violation("monotone", self.number, &message)
     }
 
     /// It may execute beyond its window, but not order there (§4.3).
-    fn check_window(&self, vote: &PbftVote) -> Verdict {
+    fn check_window(&self, vote: &PbftVote) -> OracleResult {
         let high = self.status.stable.plus(self.window);
         if vote.phase == VotePhase::Checkpoint || vote.sequence <= high {
             return Ok(());
         }
-        broken("watermarks", self.number, &format!("sends {} above #{high}", named(vote)))
+        violation("watermarks", self.number, &format!("sends {} above #{high}", vote_label(vote)))
     }
 
     /// A view change has a certificate for each commit vote above its checkpoint (§4.4).
-    fn check_shows_all(&self, change: &ViewChange) -> Verdict {
+    fn check_view_change(&self, change: &ViewChange) -> OracleResult {
         let (epoch, commit) = (change.signed.vote.epoch, VotePhase::Commit as u8);
         let low = change.stable.as_ref().map_or(Sequence::ZERO, |stable| stable.vote.sequence);
         let commits = self.sent.range((epoch, commit, low.next(), View::ZERO)..).map(|it| *it.0);
         for (_, _, sequence, view) in commits.take_while(|it| (it.0, it.1) == (epoch, commit)) {
-            let shows =
+            let covers =
                 |it: &QuorumCertificate| it.vote.sequence == sequence && it.vote.view >= view;
-            if !change.prepared.iter().any(shows) {
-                let what = format!("leaves its view and hides its commit of v{view} #{sequence}");
-                return broken("view-change", self.number, &what);
+            if !change.prepared.iter().any(covers) {
+                let message =
+                    format!("leaves its view and hides its commit of v{view} #{sequence}");
+                return violation("view-change", self.number, &message);
             }
         }
         Ok(())
     }
 }
 
-fn named(vote: &PbftVote) -> String {
+fn vote_label(vote: &PbftVote) -> String {
     format!("{:?} {}", vote.phase, labels::vote(vote))
 }

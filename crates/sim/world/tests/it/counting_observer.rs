@@ -7,7 +7,7 @@ use synod_record::{CallOutcome, ClientId, Observation, Observer, Violation};
 
 /// What was seen.
 #[derive(Debug, Default)]
-pub(crate) struct Witness {
+pub(crate) struct CountingObserver {
     pub(crate) invoked: u64,
     pub(crate) returned: u64,
     pub(crate) done: u64,
@@ -22,7 +22,7 @@ pub(crate) struct Witness {
     issued: BTreeMap<(u64, u8), Ticket>,
 }
 
-impl Observer for Witness {
+impl Observer for CountingObserver {
     fn observe(&mut self, _: Time, observation: &Observation<'_>) -> Result<(), Violation> {
         match observation {
             Observation::Crashed { member, is_damaged } => {

@@ -5,24 +5,24 @@ use synod_record::{EventId, NodeId, ScriptedMessageFault, Trace, TraceEvent, Tra
 
 /// The hash of everything that happened so far, and perhaps the story.
 #[derive(Debug)]
-pub(crate) struct Tape {
+pub(crate) struct RunRecorder {
     hash: u64,
-    story: Option<Story>,
+    recorded: Option<RecordedRun>,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Story {
+pub(crate) struct RecordedRun {
     pub(crate) trace: Trace,
-    pub(crate) fates: Vec<ScriptedMessageFault>,
+    pub(crate) message_faults: Vec<ScriptedMessageFault>,
 }
 
-impl Tape {
-    pub(crate) fn new(tells: bool) -> Self {
-        Self { hash: 0x5eed_0f5e_ed0f_5eed, story: tells.then(Story::default) }
+impl RunRecorder {
+    pub(crate) fn new(is_tracing: bool) -> Self {
+        Self { hash: 0x5eed_0f5e_ed0f_5eed, recorded: is_tracing.then(RecordedRun::default) }
     }
 
     /// Mixes a number into the hash.
-    pub(crate) fn fold(&mut self, number: u64) {
+    pub(crate) fn mix(&mut self, number: u64) {
         self.hash = (self.hash ^ number).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29);
     }
 
@@ -31,29 +31,29 @@ impl Tape {
     }
 
     /// Whether the story is told.
-    pub(crate) fn tells(&self) -> bool {
-        self.story.is_some()
+    pub(crate) fn is_tracing(&self) -> bool {
+        self.recorded.is_some()
     }
 
-    pub(crate) fn story(&mut self) -> Option<&mut Story> {
-        self.story.as_mut()
+    pub(crate) fn recorded_mut(&mut self) -> Option<&mut RecordedRun> {
+        self.recorded.as_mut()
     }
 
-    pub(crate) fn into_story(self) -> Option<Story> {
-        self.story
+    pub(crate) fn into_recorded(self) -> Option<RecordedRun> {
+        self.recorded
     }
 
     /// Adds to the story, if it is told.
-    pub(crate) fn tell(
+    pub(crate) fn trace(
         &mut self,
         at: Time,
         node: NodeId,
         cause: Option<EventId>,
-        what: impl FnOnce() -> TraceEventKind,
+        kind: impl FnOnce() -> TraceEventKind,
     ) -> Option<EventId> {
-        let events = &mut self.story.as_mut()?.trace.events;
+        let events = &mut self.recorded.as_mut()?.trace.events;
         let id = EventId(u32::try_from(events.len()).expect("stories are short"));
-        events.push(TraceEvent { at, node, cause, kind: what() });
+        events.push(TraceEvent { at, node, cause, kind: kind() });
         Some(id)
     }
 }

@@ -9,16 +9,16 @@ use synod_pbft::{
 };
 use synod_record::NodeId;
 
-use crate::byzantine::keys::Key;
+use crate::byzantine::keys::FakeKey;
 use crate::byzantine::settings;
 
 /// A vote as a key. The number stands for its phase.
-type Place = (Epoch, Sequence, View, u8, Hash);
+type VoteKey = (Epoch, Sequence, View, u8, Hash);
 
-pub(super) struct Cabal {
+pub(super) struct Coalition {
     members: BTreeSet<NodeId>,
     /// The signatures of each vote, in the order of places and views.
-    votes: BTreeMap<Place, (PbftVote, BTreeMap<MemberId, Signature>)>,
+    votes: BTreeMap<VoteKey, (PbftVote, BTreeMap<MemberId, Signature>)>,
     batches: BTreeMap<Hash, RequestBatch>,
     /// The first request that was proposed.
     pub(super) oldest_request: Option<SignedRequest>,
@@ -27,10 +27,10 @@ pub(super) struct Cabal {
     /// Messages to replay: all that are rare, and a sample of the others.
     pub(super) rare: Vec<PbftMessage>,
     pub(super) common: Vec<PbftMessage>,
-    heard: u64,
+    message_count: u64,
 }
 
-impl Cabal {
+impl Coalition {
     pub(super) fn new(members: BTreeSet<NodeId>) -> Self {
         Self {
             members,
@@ -40,7 +40,7 @@ impl Cabal {
             forks: BTreeMap::new(),
             rare: Vec::new(),
             common: Vec::new(),
-            heard: 0,
+            message_count: 0,
         }
     }
 
@@ -49,13 +49,13 @@ impl Cabal {
     }
 
     /// Takes note of a message that the production code has made.
-    pub(super) fn learn(&mut self, message: &PbftMessage) {
+    pub(super) fn record(&mut self, message: &PbftMessage) {
         match message {
             PbftMessage::Checkpoint(signed)
             | PbftMessage::Commit(signed)
-            | PbftMessage::Prepare { signed, .. } => self.count(signed),
+            | PbftMessage::Prepare { signed, .. } => self.record_vote(signed),
             PbftMessage::PrePrepare { signed, batch } => {
-                self.count(signed);
+                self.record_vote(signed);
                 self.batches.entry(batch.digest()).or_insert_with(|| batch.clone());
                 self.oldest_request =
                     self.oldest_request.take().or(batch.requests().first().cloned());
@@ -70,15 +70,15 @@ impl Cabal {
             }
             _ => {}
         }
-        self.heard += 1;
-        if self.heard.is_multiple_of(13) {
+        self.message_count += 1;
+        if self.message_count.is_multiple_of(13) {
             self.common.push(message.clone());
         }
     }
 
-    fn count(&mut self, SignedVote { vote, voter: by, signature }: &SignedVote) {
-        let place = (vote.epoch, vote.sequence, vote.view, vote.phase as u8, vote.digest);
-        self.votes.entry(place).or_insert((*vote, BTreeMap::new())).1.insert(*by, *signature);
+    fn record_vote(&mut self, SignedVote { vote, voter: by, signature }: &SignedVote) {
+        let key = (vote.epoch, vote.sequence, vote.view, vote.phase as u8, vote.digest);
+        self.votes.entry(key).or_insert((*vote, BTreeMap::new())).1.insert(*by, *signature);
     }
 
     pub(super) fn batch(&self, digest: Hash) -> Option<&RequestBatch> {
@@ -90,7 +90,11 @@ impl Cabal {
         let hash = vote.hash(committee.cluster);
         let liars = committee.roster.members().iter().filter(|member| self.includes(member.id));
         liars
-            .map(|it| SignedVote { vote, voter: it.id, signature: Key::behind(it.key).sign(&hash) })
+            .map(|it| SignedVote {
+                vote,
+                voter: it.id,
+                signature: FakeKey::from_public(it.key).sign(&hash),
+            })
             .collect()
     }
 
@@ -105,12 +109,12 @@ impl Cabal {
         let first = (committee.epoch, after.next(), View::ZERO, 0, Hash::ZERO);
         let votes = self.votes.range(first..).map(|(_, known)| known);
         let votes = votes.take_while(|(vote, _)| vote.epoch == committee.epoch);
-        votes.filter(move |(vote, _)| vote.phase == phase).filter_map(|(vote, heard)| {
-            let mut all = heard.clone();
+        votes.filter(move |(vote, _)| vote.phase == phase).filter_map(|(vote, received)| {
+            let mut all = received.clone();
             all.extend(self.sign_all(committee, *vote).iter().map(|it| (it.voter, it.signature)));
             let signatures: Vec<_> = all.into_iter().collect();
-            let is_enough = signatures.len() >= committee.roster.quorum();
-            is_enough.then_some(QuorumCertificate { vote: *vote, signatures })
+            let is_quorum = signatures.len() >= committee.roster.quorum();
+            is_quorum.then_some(QuorumCertificate { vote: *vote, signatures })
         })
     }
 }

@@ -13,34 +13,34 @@ use synod_replica::{
 };
 use synod_wal::{FileName, ModelDisk};
 
-use super::calls::{KEYSPACE, read_of};
-use super::{Directory, end_file, options};
+use super::calls::{KEYSPACE, decode_read};
+use super::{ModelDirectory, file_end_state, options};
 
 /// As in production.
 const REVISIONS_SKIPPED: u64 = 1 << 40;
 
 /// The files of records of a member that begins with the newest snapshot on a disk, as a backup has it. Nothing
 /// when there is no snapshot.
-pub(super) fn restored(
+pub(super) fn restored_record_files(
     disk: &ModelDisk,
     script: &Script,
 ) -> Option<Result<Vec<FileEndState>, String>> {
-    let begun = newest_backup(disk)?.and_then(|backup| begin(backup, script));
-    Some(begun.map(|(replica, disk)| {
-        replica.record_files().map(|(name, len)| end_file(&disk, name, len, true)).collect()
+    let started = newest_backup(disk)?.and_then(|backup| bootstrap(backup, script));
+    Some(started.map(|(replica, disk)| {
+        replica.record_files().map(|(name, len)| file_end_state(&disk, name, len, true)).collect()
     }))
 }
 
 /// The cluster that is restored from the newest snapshot on a disk. Nothing when there is none.
 pub(super) fn restore(disk: &ModelDisk, script: &Script) -> Option<Result<Successor, String>> {
-    Some(newest_backup(disk)?.and_then(|backup| succeed(backup, None, script)))
+    Some(newest_backup(disk)?.and_then(|backup| start_successor(backup, None, script)))
 }
 
 /// The cluster that is forced from a disk. Nothing when it has no entry yet.
 pub(super) fn force(disk: ModelDisk, script: &Script) -> Option<Result<Successor, String>> {
-    match salvage(&options(script), Directory(disk)) {
+    match salvage(&options(script), ModelDirectory(disk)) {
         Ok(SalvagedBackup { backup, report }) => {
-            Some(succeed(backup, Some(report.uncertain), script))
+            Some(start_successor(backup, Some(report.uncertain), script))
         }
         Err(SalvageError::Empty) => None,
         Err(error) => Some(Err(error.to_string())),
@@ -50,20 +50,21 @@ pub(super) fn force(disk: ModelDisk, script: &Script) -> Option<Result<Successor
 fn newest_backup(disk: &ModelDisk) -> Option<Result<Backup, String>> {
     let is_snapshot = |file: &FileName| matches!(file, FileName::Snapshot(_));
     let newest = disk.files().into_iter().filter(is_snapshot).max()?;
-    Some(read(backup(disk, newest)))
+    Some(parse_backup(backup_bytes(disk, newest)))
 }
 
 /// The snapshot with the files of records that it names behind it.
-fn backup(disk: &ModelDisk, snapshot: FileName) -> Vec<u8> {
+fn backup_bytes(disk: &ModelDisk, snapshot: FileName) -> Vec<u8> {
     let read = |file, offset, len| disk.read(file, offset, len).ok_or("the disk can't read it");
-    let named = snapshot_records(|offset, len| read(snapshot, offset, len)).unwrap_or_default();
-    let parts = [(snapshot, u64::MAX)].into_iter().chain(named);
+    let record_files =
+        snapshot_records(|offset, len| read(snapshot, offset, len)).unwrap_or_default();
+    let parts = [(snapshot, u64::MAX)].into_iter().chain(record_files);
     let bytes = parts
         .filter_map(|(file, len)| read(file, 0, usize::try_from(len).unwrap_or(usize::MAX)).ok());
     bytes.flatten().collect()
 }
 
-fn read(bytes: Vec<u8>) -> Result<Backup, String> {
+fn parse_backup(bytes: Vec<u8>) -> Result<Backup, String> {
     let read = move |offset: u64, len: usize| {
         let from = usize::try_from(offset).map_or(bytes.len(), |from| from.min(bytes.len()));
         Ok::<_, String>(bytes[from..from.saturating_add(len).min(bytes.len())].to_vec())
@@ -71,7 +72,7 @@ fn read(bytes: Vec<u8>) -> Result<Backup, String> {
     Backup::read(read).map_err(|error| error.to_string())
 }
 
-fn succeed(
+fn start_successor(
     mut backup: Backup,
     uncertain: Option<u64>,
     script: &Script,
@@ -80,17 +81,18 @@ fn succeed(
     let revisions: BTreeMap<String, Revision> =
         backup.keyspaces().map(|(name, stats)| (name.to_owned(), stats.revision)).collect();
     backup.skip_revisions(REVISIONS_SKIPPED);
-    let (replica, _) = begin(backup, script)?;
+    let (replica, _) = bootstrap(backup, script)?;
     let keyspaces = replica.keyspaces();
     let name = keyspaces.names().find(|(id, _)| *id == KEYSPACE);
     let inherited = name.map_or(Revision::ZERO, |(_, name)| revisions[name]);
     let found = keyspaces.range(&RangeRequest::new(KEYSPACE, KeyRange::all())).ok();
     let revision = found.as_ref().map_or(Revision::ZERO, |found| found.revision);
-    let reads = found.iter().flat_map(|found| &found.kvs).filter_map(|kv| read_of(kv)).collect();
+    let reads =
+        found.iter().flat_map(|found| &found.kvs).filter_map(|kv| decode_read(kv)).collect();
     Ok(Successor { last, uncertain, inherited, revision, reads })
 }
 
-fn begin(backup: Backup, script: &Script) -> Result<(Replica, ModelDisk), String> {
+fn bootstrap(backup: Backup, script: &Script) -> Result<(Replica, ModelDisk), String> {
     let member = MemberId::new(1);
     let identity = StoreIdentity { cluster: ClusterId::new(script.seed | 1 << 63), member };
     let fresh = BootstrapConfig { identity, membership: Membership::new([member]) };
@@ -99,7 +101,7 @@ fn begin(backup: Backup, script: &Script) -> Result<(Replica, ModelDisk), String
         ops.map_err(|error| error.to_string())?.iter().for_each(|op| disk.execute(op));
     }
     let now = Time::ZERO + Duration::from_secs(1);
-    let opened = Replica::open(now, options, fresh, script.seed, &Directory(&disk));
+    let opened = Replica::open(now, options, fresh, script.seed, &ModelDirectory(&disk));
     let (replica, _) = opened.map_err(|error| error.to_string())?;
     Ok((replica, disk))
 }

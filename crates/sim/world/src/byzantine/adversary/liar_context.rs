@@ -7,30 +7,30 @@ use synod_pbft::{
 };
 use synod_record::NodeId;
 
-use super::cabal::Cabal;
-use crate::byzantine::host::Host;
+use super::coalition::Coalition;
+use crate::byzantine::context::{PbftPacket, PbftSimContext};
+use crate::byzantine::host::PbftHost;
 use crate::byzantine::settings;
-use crate::byzantine::stage::{Packet, Stage};
-use crate::keyed::About;
+use crate::keyed_rng::RngDomain;
 
-pub(super) struct Plot<'a, 'r> {
-    pub(super) stage: &'a mut Stage<'r>,
-    pub(super) host: &'a Host,
+pub(super) struct LiarContext<'a, 'r> {
+    pub(super) ctx: &'a mut PbftSimContext<'r>,
+    pub(super) host: &'a PbftHost,
     pub(super) pbft: &'a Pbft,
     pub(super) committee: &'a Committee,
-    pub(super) cabal: &'a mut Cabal,
-    pub(super) dice: &'a mut Xoshiro256,
+    pub(super) coalition: &'a mut Coalition,
+    pub(super) rng: &'a mut Xoshiro256,
     /// How long the liar holds back what it sends from now on.
-    pub(super) held_us: u64,
+    pub(super) delay_us: u64,
 }
 
-impl Plot<'_, '_> {
+impl LiarContext<'_, '_> {
     pub(super) fn id(&self) -> MemberId {
         settings::id(self.host.number)
     }
 
     pub(super) fn wall(&self) -> Time {
-        self.stage.wall()
+        self.ctx.wall()
     }
 
     pub(super) fn sign(&self, vote: PbftVote) -> SignedVote {
@@ -51,7 +51,7 @@ impl Plot<'_, '_> {
 
     /// A certificate that only the liars have signed, once each or over and over up to a quorum.
     pub(super) fn own_certificate(&self, vote: PbftVote, is_padded: bool) -> QuorumCertificate {
-        let own = self.cabal.sign_all(self.committee, vote);
+        let own = self.coalition.sign_all(self.committee, vote);
         let count = if is_padded { self.committee.roster.quorum() } else { own.len() };
         let mut signatures: Vec<_> =
             own.iter().cycle().take(count).map(|it| (it.voter, it.signature)).collect();
@@ -65,22 +65,22 @@ impl Plot<'_, '_> {
     }
 
     /// A number that most members have not decided yet.
-    pub(super) fn next_number(&mut self) -> Sequence {
-        self.pbft.status().executed.plus(1 + self.dice.below(2))
+    pub(super) fn undecided_sequence(&mut self) -> Sequence {
+        self.pbft.status().executed.plus(1 + self.rng.below(2))
     }
 
     /// One of so many choices. All liars make the same one about a subject, towards everybody.
-    pub(super) fn choice(&self, subject: u64, among: u64) -> u64 {
-        self.stage.keyed.number(About::Lie, among, subject) % among
+    pub(super) fn shared_choice(&self, subject: u64, count: u64) -> u64 {
+        self.ctx.rngs.number(RngDomain::Lie, count, subject) % count
     }
 
     pub(super) fn pick<T: Clone>(&mut self, from: &[T]) -> Option<T> {
-        from.get(self.dice.below(from.len().max(1) as u64) as usize).cloned()
+        from.get(self.rng.below(from.len().max(1) as u64) as usize).cloned()
     }
 
     pub(super) fn honest(&self) -> Vec<NodeId> {
         let members = settings::numbers(&self.committee.roster);
-        members.filter(|member| !self.cabal.includes(settings::id(*member))).collect()
+        members.filter(|member| !self.coalition.includes(settings::id(*member))).collect()
     }
 
     pub(super) fn victim(&mut self) -> Option<NodeId> {
@@ -88,15 +88,15 @@ impl Plot<'_, '_> {
     }
 
     pub(super) fn send(&mut self, to: NodeId, message: PbftMessage) {
-        self.send_packet(to, Packet::Message(message));
+        self.send_packet(to, PbftPacket::Message(message));
     }
 
-    pub(super) fn send_packet(&mut self, to: NodeId, packet: Packet) {
-        self.stage.send_as((self.host.number, self.host.copy), to, packet, self.held_us);
+    pub(super) fn send_packet(&mut self, to: NodeId, packet: PbftPacket) {
+        self.ctx.send_as((self.host.number, self.host.copy), to, packet, self.delay_us);
     }
 }
 
 /// The digest of no batch.
-pub(super) fn junk(digest: Hash) -> Hash {
+pub(super) fn bogus_digest(digest: Hash) -> Hash {
     Hash::of("junk", &digest)
 }

@@ -10,14 +10,14 @@ use synod_base::Xoshiro256;
 /// What a choice is about: the first part of its name.
 #[derive(Clone, Copy, Debug)]
 #[repr(u64)]
-pub(crate) enum About {
-    Atlas = 1,
+pub(crate) enum RngDomain {
+    StorageFault = 1,
     Client,
     Core,
     Crash,
-    Fate,
+    Delivery,
     Open,
-    Pace,
+    StepTime,
     Sync,
     Unwritten,
     // The numbers decide what seeds mean, so the order is not alphabetical.
@@ -29,29 +29,29 @@ pub(crate) enum About {
 
 /// The dice of a run.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Keyed {
+pub(crate) struct KeyedRngs {
     seed: u64,
 }
 
-impl Keyed {
+impl KeyedRngs {
     pub(crate) const fn new(seed: u64) -> Self {
         Self { seed }
     }
 
     /// The dice of the thing with this name.
-    pub(crate) const fn dice(self, about: About, one: u64, two: u64) -> Xoshiro256 {
-        Xoshiro256::new(self.number(about, one, two))
+    pub(crate) const fn rng(self, domain: RngDomain, first: u64, second: u64) -> Xoshiro256 {
+        Xoshiro256::new(self.number(domain, first, second))
     }
 
     /// A number for the thing with this name.
-    pub(crate) const fn number(self, about: About, one: u64, two: u64) -> u64 {
-        let mut mixed = self.seed ^ (about as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        mixed = stir(mixed ^ one.wrapping_mul(0xd6e8_feb8_6659_fd93));
-        stir(mixed ^ two.wrapping_mul(0xa076_1d64_78bd_642f))
+    pub(crate) const fn number(self, domain: RngDomain, first: u64, second: u64) -> u64 {
+        let mut mixed = self.seed ^ (domain as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        mixed = mix(mixed ^ first.wrapping_mul(0xd6e8_feb8_6659_fd93));
+        mix(mixed ^ second.wrapping_mul(0xa076_1d64_78bd_642f))
     }
 }
 
-const fn stir(mut x: u64) -> u64 {
+const fn mix(mut x: u64) -> u64 {
     x = (x ^ (x >> 32)).wrapping_mul(0xd6e8_feb8_6659_fd93);
     x = (x ^ (x >> 32)).wrapping_mul(0xd6e8_feb8_6659_fd93);
     x ^ (x >> 32)
@@ -59,11 +59,11 @@ const fn stir(mut x: u64) -> u64 {
 
 /// A number with an exponential distribution of this mean. Integers only: floating logarithms may
 /// differ from one machine to the next.
-pub(crate) fn exponential(dice: &mut Xoshiro256, mean: u64) -> u64 {
+pub(crate) fn exponential(rng: &mut Xoshiro256, mean: u64) -> u64 {
     if mean == 0 {
         return 0;
     }
-    let uniform = dice.next_u64() | 1;
+    let uniform = rng.next_u64() | 1;
     let zeros = uniform.leading_zeros();
     let mantissa = if zeros == 63 { 0 } else { (uniform << (zeros + 1)) >> 48 };
     // -log2 of uniform / 2^64, and then -ln, in 16-bit fixed point. The logarithm of the mantissa
@@ -78,30 +78,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn things_with_different_names_have_different_dice() {
-        let keyed = Keyed::new(7);
+    fn distinct_keys_give_distinct_numbers() {
+        let rngs = KeyedRngs::new(7);
         let mut seen = Vec::new();
-        for about in [About::Fate, About::Sync] {
-            for one in 0..30 {
-                for two in 0..30 {
-                    seen.push(keyed.number(about, one, two));
+        for domain in [RngDomain::Delivery, RngDomain::Sync] {
+            for first in 0..30 {
+                for second in 0..30 {
+                    seen.push(rngs.number(domain, first, second));
                 }
             }
         }
         seen.sort_unstable();
         seen.dedup();
         assert_eq!(seen.len(), 2 * 30 * 30);
-        assert_ne!(keyed.number(About::Fate, 1, 2), Keyed::new(8).number(About::Fate, 1, 2));
+        assert_ne!(
+            rngs.number(RngDomain::Delivery, 1, 2),
+            KeyedRngs::new(8).number(RngDomain::Delivery, 1, 2)
+        );
     }
 
     #[test]
-    fn exponential_has_its_mean_and_a_long_tail() {
-        let mut dice = Xoshiro256::new(3);
-        let drawn: Vec<u64> = (0..20_000).map(|_| exponential(&mut dice, 1000)).collect();
+    fn exponential_has_mean_and_long_tail() {
+        let mut rng = Xoshiro256::new(3);
+        let drawn: Vec<u64> = (0..20_000).map(|_| exponential(&mut rng, 1000)).collect();
         let mean = drawn.iter().sum::<u64>() / 20_000;
         assert!((900..1100).contains(&mean), "{mean}");
         assert!(drawn.iter().any(|drawn| *drawn > 6000));
         assert!(drawn.iter().filter(|drawn| **drawn < 100).count() > 1000);
-        assert_eq!(exponential(&mut dice, 0), 0);
+        assert_eq!(exponential(&mut rng, 0), 0);
     }
 }

@@ -9,18 +9,18 @@ use synod_record::{
 };
 use synod_replica::DiskLane;
 
-use crate::guest::{Guest, Packet};
-use crate::keyed::Keyed;
-use crate::network::{GARBLED, Network};
+use crate::keyed_rng::KeyedRngs;
+use crate::network::{CHECKSUM_MISMATCH, SimNetwork};
+use crate::node::{Packet, SimNode};
 use crate::panics;
-use crate::queue::Queue;
-use crate::run::Stats;
+use crate::queue::EventQueue;
+use crate::recorder::RunRecorder;
+use crate::run::RunStats;
 use crate::slab::Slab;
-use crate::tape::Tape;
 
 /// Something that is going to happen.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Happening {
+pub(crate) enum SimEvent {
     Arrive {
         packet: u32,
     },
@@ -35,13 +35,13 @@ pub(crate) enum Happening {
     /// A disk goes on with a lane.
     Disk {
         member: u32,
-        epoch: u32,
+        generation: u32,
         lane: DiskLane,
     },
     /// A disk has read what was asked for longest.
     DiskRead {
         member: u32,
-        epoch: u32,
+        generation: u32,
     },
     /// A fault of the script begins.
     Fault {
@@ -52,27 +52,27 @@ pub(crate) enum Happening {
         fault: u32,
     },
     /// The end is looked for.
-    Judge,
+    CheckConvergence,
     /// A member starts, unless it was stopped again.
     Open {
         member: u32,
-        epoch: u32,
+        generation: u32,
     },
     /// The operator looks how things stand.
     Operator,
     /// A member calls those that it has no connection to.
-    Knock {
+    Dial {
         member: u32,
-        epoch: u32,
+        generation: u32,
     },
     /// Somebody sees that a member's directory was edited.
-    Mend {
+    RepairDirectory {
         member: u32,
     },
     /// A member takes what has gathered.
     Process {
         member: u32,
-        epoch: u32,
+        generation: u32,
     },
     /// A member that was removed is switched off.
     Retire {
@@ -80,12 +80,12 @@ pub(crate) enum Happening {
     },
     Timer {
         member: u32,
-        epoch: u32,
+        generation: u32,
     },
 }
 
 /// A packet on its way.
-pub(crate) struct InFlight<G: Guest> {
+pub(crate) struct InFlightPacket<G: SimNode> {
     pub(crate) from: NodeId,
     pub(crate) to: NodeId,
     pub(crate) number: u64,
@@ -93,32 +93,32 @@ pub(crate) struct InFlight<G: Guest> {
     pub(crate) sent: Option<EventId>,
 }
 
-pub(crate) struct Hub<'r, G: Guest> {
+pub(crate) struct SimContext<'r, G: SimNode> {
     pub(crate) script: &'r Script,
-    pub(crate) keyed: Keyed,
+    pub(crate) rngs: KeyedRngs,
     pub(crate) now: Time,
-    pub(crate) network: Network,
+    pub(crate) network: SimNetwork,
     /// As in the script, until they are healed.
     pub(crate) disk: DiskParams,
     /// Members that clients may turn to.
     pub(crate) addresses: Vec<u32>,
-    pub(crate) packets: Slab<InFlight<G>>,
-    pub(crate) tape: Tape,
-    pub(crate) stats: Stats,
+    pub(crate) packets: Slab<InFlightPacket<G>>,
+    pub(crate) recorder: RunRecorder,
+    pub(crate) stats: RunStats,
     pub(crate) violation: Option<Violation>,
-    queue: Queue<Happening>,
+    queue: EventQueue<SimEvent>,
     observer: &'r mut dyn Observer,
 }
 
 /// The observer, seen from one member.
-pub(crate) struct Scene<'a> {
+pub(crate) struct MemberObserver<'a> {
     pub(crate) at: Time,
     pub(crate) member: MemberId,
     observer: &'a mut dyn Observer,
     violation: &'a mut Option<Violation>,
 }
 
-impl Scene<'_> {
+impl MemberObserver<'_> {
     pub(crate) fn observe(&mut self, observation: &Observation<'_>) {
         if self.violation.is_none()
             && let Err(violation) = self.observer.observe(self.at, observation)
@@ -128,21 +128,21 @@ impl Scene<'_> {
     }
 }
 
-impl<'r, G: Guest> Hub<'r, G> {
+impl<'r, G: SimNode> SimContext<'r, G> {
     pub(crate) fn new(
         script: &'r Script,
         members: usize,
-        tells: bool,
+        is_tracing: bool,
         observer: &'r mut dyn Observer,
     ) -> Self {
-        let keyed = Keyed::new(script.seed);
+        let rngs = KeyedRngs::new(script.seed);
         let clients = script.clients as usize;
         Self {
             script,
-            keyed,
+            rngs,
             now: Time::ZERO,
-            network: Network::new(
-                keyed,
+            network: SimNetwork::new(
+                rngs,
                 script.network.clone(),
                 &script.message_faults,
                 members,
@@ -151,16 +151,16 @@ impl<'r, G: Guest> Hub<'r, G> {
             disk: script.disk.clone(),
             addresses: Vec::new(),
             packets: Slab::new(),
-            tape: Tape::new(tells),
-            stats: Stats::default(),
+            recorder: RunRecorder::new(is_tracing),
+            stats: RunStats::default(),
             violation: None,
-            queue: Queue::new(),
+            queue: EventQueue::new(),
             observer,
         }
     }
 
-    pub(crate) fn scene(&mut self, member: u32) -> Scene<'_> {
-        Scene {
+    pub(crate) fn observer_for(&mut self, member: u32) -> MemberObserver<'_> {
+        MemberObserver {
             at: self.now,
             member: MemberId::new(u64::from(member)),
             observer: &mut *self.observer,
@@ -169,41 +169,41 @@ impl<'r, G: Guest> Hub<'r, G> {
     }
 
     pub(crate) fn observe(&mut self, observation: &Observation<'_>) {
-        self.scene(0).observe(observation);
+        self.observer_for(0).observe(observation);
     }
 
-    pub(crate) fn fail(&mut self, oracle: &'static str, nodes: Vec<NodeId>, what: String) {
-        self.violation.get_or_insert(Violation { oracle, message: what, nodes });
+    pub(crate) fn fail(&mut self, oracle: &'static str, nodes: Vec<NodeId>, message: String) {
+        self.violation.get_or_insert(Violation { oracle, message, nodes });
     }
 
-    pub(crate) fn at(&mut self, at: Time, happening: Happening) {
-        self.queue.push(at, happening);
+    pub(crate) fn schedule_at(&mut self, at: Time, event: SimEvent) {
+        self.queue.push(at, event);
     }
 
-    pub(crate) fn after_us(&mut self, us: u64, happening: Happening) {
-        self.queue.push(self.now + Duration::from_micros(us), happening);
+    pub(crate) fn schedule_after_us(&mut self, us: u64, event: SimEvent) {
+        self.queue.push(self.now + Duration::from_micros(us), event);
     }
 
     /// Goes on to what happens next.
-    pub(crate) fn next(&mut self) -> Option<Happening> {
-        let (at, happening) = self.queue.pop()?;
+    pub(crate) fn next(&mut self) -> Option<SimEvent> {
+        let (at, event) = self.queue.pop()?;
         debug_assert!(at >= self.now, "time goes forward");
         self.now = at;
-        self.stats.happenings += 1;
-        Some(happening)
+        self.stats.events += 1;
+        Some(event)
     }
 
     pub(crate) fn queued(&self) -> usize {
         self.queue.len()
     }
 
-    pub(crate) fn tell(
+    pub(crate) fn trace(
         &mut self,
         node: NodeId,
         cause: Option<EventId>,
-        what: impl FnOnce() -> TraceEventKind,
+        kind: impl FnOnce() -> TraceEventKind,
     ) -> Option<EventId> {
-        self.tape.tell(self.now, node, cause, what)
+        self.recorder.trace(self.now, node, cause, kind)
     }
 
     /// Gives a packet to the network.
@@ -214,54 +214,50 @@ impl<'r, G: Guest> Hub<'r, G> {
         mut packet: Packet<G>,
         cause: Option<EventId>,
     ) {
-        let sending = self.network.send(self.now, from, to, !G::is_repeatable(&packet));
+        let delivery = self.network.send(self.now, from, to, !G::may_duplicate(&packet));
         self.stats.messages += 1;
-        self.tape.fold(u64::from(from) << 48 | u64::from(to) << 32 | sending.number);
-        self.tape.fold(G::fingerprint(&packet));
-        let message = MessageKey { from, to, number: sending.number };
-        if sending.why == GARBLED {
-            self.read_garbled(to, &packet, sending.number);
+        self.recorder.mix(u64::from(from) << 48 | u64::from(to) << 32 | delivery.number);
+        self.recorder.mix(G::fingerprint(&packet));
+        let message = MessageKey { from, to, number: delivery.number };
+        if delivery.drop_reason == CHECKSUM_MISMATCH {
+            self.decode_corrupted(to, &packet, delivery.number);
         }
         let is_damaged = self.damage(message, &mut packet);
         let mut sent = None;
-        if self.tape.tells() {
+        if self.recorder.is_tracing() {
             let label = G::label(&packet) + if is_damaged { ", damaged" } else { "" };
             let copy = label.clone();
-            sent = self.tell(from, cause, || TraceEventKind::Sent { to, message, label });
-            let after_us: Vec<u64> = sending.arrivals.iter().collect();
+            sent = self.trace(from, cause, || TraceEventKind::Sent { to, message, label });
+            let after_us: Vec<u64> = delivery.arrivals.iter().collect();
             if after_us.is_empty() {
-                let why = sending.why;
-                self.tell(to, sent, || TraceEventKind::Dropped {
-                    message,
-                    label: copy,
-                    reason: why,
-                });
+                let reason = delivery.drop_reason;
+                self.trace(to, sent, || TraceEventKind::Dropped { message, label: copy, reason });
             }
-            let fate = ScriptedMessageFault { message, fault: MessageFault::Arrives { after_us } };
-            self.tape.story().expect("it is told").fates.push(fate);
+            let fault = ScriptedMessageFault { message, fault: MessageFault::Arrives { after_us } };
+            self.recorder.recorded_mut().expect("it is told").message_faults.push(fault);
         }
-        let mut arrivals = sending.arrivals.iter().peekable();
+        let mut arrivals = delivery.arrivals.iter().peekable();
         let mut packet = Some(packet);
         while let Some(after) = arrivals.next() {
             let packet = if arrivals.peek().is_some() { packet.clone() } else { packet.take() };
             let packet = packet.expect("it is taken with the last arrival");
-            let in_flight = InFlight { from, to, number: sending.number, packet, sent };
-            let packet = self.packets.put(in_flight);
-            self.after_us(after, Happening::Arrive { packet });
+            let in_flight = InFlightPacket { from, to, number: delivery.number, packet, sent };
+            let packet = self.packets.insert(in_flight);
+            self.schedule_after_us(after, SimEvent::Arrive { packet });
         }
     }
 
     /// Damages the packet if that is its fate. Returns whether it did.
     fn damage(&self, key: MessageKey, packet: &mut Packet<G>) -> bool {
         let Packet::Message(message) = packet else { return false };
-        self.network.damage(key).is_some_and(|mut dice| G::damage_chunk(message, &mut dice))
+        self.network.damage(key).is_some_and(|mut rng| G::damage_chunk(message, &mut rng))
     }
 
-    fn read_garbled(&mut self, to: NodeId, packet: &Packet<G>, number: u64) {
+    fn decode_corrupted(&mut self, to: NodeId, packet: &Packet<G>, number: u64) {
         let Packet::Message(message) = packet else { return };
         self.stats.garbled += 1;
-        let mut dice = Xoshiro256::new(G::fingerprint(packet) ^ number);
-        if let Err(caught) = panics::caught(|| G::read_garbled(message, &mut dice)) {
+        let mut rng = Xoshiro256::new(G::fingerprint(packet) ^ number);
+        if let Err(caught) = panics::catch(|| G::decode_corrupted(message, &mut rng)) {
             self.fail("panic", vec![to], format!("on a garbled message: {}", caught.message));
         }
     }

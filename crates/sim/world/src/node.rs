@@ -1,6 +1,6 @@
 //! What runs in the world: a protocol's members, and the clients that know how to speak to them.
 
-pub(crate) mod hub;
+pub(crate) mod context;
 
 use synod_base::{
     Bytes, LogIndex, LogPosition, MemberId, Revision, Term, Ticket, Time, Xoshiro256,
@@ -10,38 +10,49 @@ use synod_record::{FileEndState, MemberEndState, NodeId, OpId, Script, StoreCall
 use synod_replica::{DiskJob, DiskJobFailure, DiskLane};
 use synod_wal::{FileName, ModelDisk};
 
-use crate::drive::Drive;
-use crate::guest::hub::{Hub, Scene};
-use crate::keyed::Keyed;
+use crate::drive::SimDrive;
+use crate::keyed_rng::KeyedRngs;
+use crate::node::context::{MemberObserver, SimContext};
 
 /// A protocol. The value is one running member.
-pub(crate) trait Guest: Sized {
+pub(crate) trait SimNode: Sized {
     /// What members tell each other.
     type Message: Clone;
     /// What clients ask members.
-    type Ask: Clone;
+    type Request: Clone;
     /// What members tell clients.
-    type Tell: Clone;
-    type Clients: Clients<Self>;
+    type Response: Clone;
+    type Clients: SimClients<Self>;
 
     /// Opens a member from its disk. What it wants done comes with the first flush.
     fn open(
-        setup: &Setup<'_>,
-        scene: &mut Scene<'_>,
+        setup: &NodeSetup<'_>,
+        observer: &mut MemberObserver<'_>,
         now: Time,
         disk: &ModelDisk,
-    ) -> Result<Self, OpenRefused>;
+    ) -> Result<Self, NodeOpenError>;
 
     /// Takes an input. `now` is the member's own time for timers, `wall` that on the wall.
-    fn take(&mut self, scene: &mut Scene<'_>, now: Time, wall: Time, input: Take<Self>);
+    fn handle(
+        &mut self,
+        observer: &mut MemberObserver<'_>,
+        now: Time,
+        wall: Time,
+        input: NodeInput<Self>,
+    );
 
     /// Puts out what all inputs since the last flush have led to.
-    fn flush(&mut self, scene: &mut Scene<'_>, now: Time, effects: &mut Vec<Effect<Self>>);
+    fn flush(
+        &mut self,
+        observer: &mut MemberObserver<'_>,
+        now: Time,
+        effects: &mut Vec<NodeEffect<Self>>,
+    );
 
-    /// When [`Take::Timeout`] is due, in the member's own time.
+    /// When [`NodeInput::Timeout`] is due, in the member's own time.
     fn next_timeout(&self) -> Option<Time>;
 
-    fn standing(&self) -> Standing;
+    fn status(&self) -> SimNodeStatus;
 
     /// Who belongs to the cluster, as this member has it; `None` where that never changes.
     fn membership(&self) -> Option<&Membership>;
@@ -65,10 +76,13 @@ pub(crate) trait Guest: Sized {
     fn revision(&self) -> Revision;
 
     /// What it and its disk have come to, for the final scan; `None` where there is none.
-    fn end(&self, drive: &Drive) -> Option<MemberEndState>;
+    fn end_state(&self, drive: &SimDrive) -> Option<MemberEndState>;
 
     /// The files of records of another cluster that begins with what this disk has, or why it can't.
-    fn restored(_drive: &Drive, _script: &Script) -> Option<Result<Vec<FileEndState>, String>> {
+    fn restored_record_files(
+        _drive: &SimDrive,
+        _script: &Script,
+    ) -> Option<Result<Vec<FileEndState>, String>> {
         None
     }
 
@@ -86,14 +100,14 @@ pub(crate) trait Guest: Sized {
     fn recall_committed(&mut self, _committed: LogPosition) {}
 
     /// Tells the observer of a message that leaves.
-    fn on_released(scene: &mut Scene<'_>, to: MemberId, message: &Self::Message);
+    fn on_released(observer: &mut MemberObserver<'_>, to: MemberId, message: &Self::Message);
 
     /// Reads a message whose bytes have changed on the way. The checksum around it refuses it, but
     /// whatever comes, reading it must not panic.
-    fn read_garbled(_message: &Self::Message, _dice: &mut Xoshiro256) {}
+    fn decode_corrupted(_message: &Self::Message, _rng: &mut Xoshiro256) {}
 
     /// Damages the message, if it is a chunk of a snapshot. Returns whether it did.
-    fn damage_chunk(_message: &mut Self::Message, _dice: &mut Xoshiro256) -> bool {
+    fn damage_chunk(_message: &mut Self::Message, _rng: &mut Xoshiro256) -> bool {
         false
     }
 
@@ -101,7 +115,7 @@ pub(crate) trait Guest: Sized {
     fn falsify(_message: &mut Self::Message) {}
 
     /// Whether the network may repeat the packet. Where it may not, packets go as over TCP.
-    fn is_repeatable(packet: &Packet<Self>) -> bool;
+    fn may_duplicate(packet: &Packet<Self>) -> bool;
 
     /// A few numbers of the packet mixed into one, for the hash of the run.
     fn fingerprint(packet: &Packet<Self>) -> u64;
@@ -110,44 +124,50 @@ pub(crate) trait Guest: Sized {
     fn label(packet: &Packet<Self>) -> String;
 
     /// What changed between two moments, in a few words each.
-    fn news(before: &Standing, after: &Standing) -> Vec<String> {
-        after.news_since(before)
+    fn change_labels(before: &SimNodeStatus, after: &SimNodeStatus) -> Vec<String> {
+        after.changes_since(before)
     }
 }
 
 /// All clients of a run.
-pub(crate) trait Clients<G: Guest> {
+pub(crate) trait SimClients<G: SimNode> {
     fn new(script: &Script) -> Self;
 
     /// The client makes its call; it has no other under way.
-    fn on_call(&mut self, hub: &mut Hub<'_, G>, op: OpId, call: &StoreCall, retries: bool);
+    fn on_call(&mut self, ctx: &mut SimContext<'_, G>, op: OpId, call: &StoreCall, retries: bool);
 
     /// A packet for the client. Whether its call ended is in [`is_idle`](Self::is_idle).
-    fn on_tell(&mut self, hub: &mut Hub<'_, G>, client: NodeId, from: NodeId, tell: G::Tell);
+    fn on_response(
+        &mut self,
+        ctx: &mut SimContext<'_, G>,
+        client: NodeId,
+        from: NodeId,
+        response: G::Response,
+    );
 
     /// A timer that the client set.
-    fn on_timer(&mut self, hub: &mut Hub<'_, G>, client: NodeId, timer: u64);
+    fn on_timer(&mut self, ctx: &mut SimContext<'_, G>, client: NodeId, timer: u64);
 
     /// Whether the client has no call under way.
     fn is_idle(&self, client: NodeId) -> bool;
 
     /// Whether nothing is to come for any client, given the newest revision of the store.
-    fn is_at_rest(&self, newest: Revision) -> bool;
+    fn is_quiescent(&self, newest: Revision) -> bool;
 
     /// Whether a client asked for this to be decided.
-    fn was_asked(&self, value: u64) -> bool;
+    fn was_proposed(&self, value: u64) -> bool;
 
     /// What is still waited for, for people.
-    fn waiting(&self) -> String;
+    fn describe_pending(&self) -> String;
 }
 
 /// What a member is opened with.
-pub(crate) struct Setup<'a> {
+pub(crate) struct NodeSetup<'a> {
     pub(crate) script: &'a Script,
-    pub(crate) keyed: Keyed,
+    pub(crate) rngs: KeyedRngs,
     pub(crate) member: MemberId,
     /// How often the member was opened before.
-    pub(crate) openings: u64,
+    pub(crate) start_count: u64,
     /// Whether it was there from the beginning.
     pub(crate) is_founder: bool,
     /// Where clients find members.
@@ -156,20 +176,20 @@ pub(crate) struct Setup<'a> {
 
 /// A member did not start from what its disk holds.
 #[derive(Debug)]
-pub(crate) struct OpenRefused {
+pub(crate) struct NodeOpenError {
     pub(crate) reason: String,
     /// It can no longer tell its term and vote.
-    pub(crate) is_forgetful: bool,
+    pub(crate) has_lost_vote: bool,
 }
 
 /// Something that happens to a member.
 #[derive(Debug)]
-pub(crate) enum Take<G: Guest> {
-    Ask { client: NodeId, ask: G::Ask },
+pub(crate) enum NodeInput<G: SimNode> {
+    Request { client: NodeId, request: G::Request },
     DiskDone { lane: DiskLane, ticket: Ticket },
     DiskFailed { reason: String },
     DiskRead { ticket: Ticket, bytes: Option<Bytes> },
-    Operate { token: u64, action: Action },
+    Operate { token: u64, action: AdminAction },
     Receive { from: MemberId, message: Box<G::Message> },
     SnapshotFailed { ticket: Ticket, failure: DiskJobFailure },
     Timeout,
@@ -177,7 +197,7 @@ pub(crate) enum Take<G: Guest> {
 
 /// Something that a member wants done.
 #[derive(Debug)]
-pub(crate) enum Effect<G: Guest> {
+pub(crate) enum NodeEffect<G: SimNode> {
     /// The group has agreed on this, once and for all.
     Decided {
         value: u64,
@@ -201,41 +221,41 @@ pub(crate) enum Effect<G: Guest> {
         message: Box<G::Message>,
         after: Option<Ticket>,
     },
-    Tell {
+    Respond {
         client: NodeId,
-        tell: G::Tell,
+        response: G::Response,
     },
 }
 
 /// Something on its way through the network.
 #[derive(Debug)]
-pub(crate) enum Packet<G: Guest> {
-    Ask(G::Ask),
+pub(crate) enum Packet<G: SimNode> {
+    Request(G::Request),
     /// Boxed, for it changes hands often.
     Message(Box<G::Message>),
-    Tell(G::Tell),
+    Response(G::Response),
 }
 
-impl<G: Guest> Clone for Packet<G> {
+impl<G: SimNode> Clone for Packet<G> {
     fn clone(&self) -> Self {
         match self {
-            Self::Ask(ask) => Self::Ask(ask.clone()),
+            Self::Request(request) => Self::Request(request.clone()),
             Self::Message(message) => Self::Message(message.clone()),
-            Self::Tell(tell) => Self::Tell(tell.clone()),
+            Self::Response(response) => Self::Response(response.clone()),
         }
     }
 }
 
 /// What an operator asks of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Action {
+pub(crate) enum AdminAction {
     Change(MembershipChange),
     Snapshot,
     Transfer(Option<MemberId>),
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Standing {
+pub(crate) struct SimNodeStatus {
     pub(crate) role: &'static str,
     pub(crate) is_leader: bool,
     /// A quorum has confirmed lately that it leads.
@@ -251,22 +271,22 @@ pub(crate) struct Standing {
     pub(crate) is_damaged: bool,
 }
 
-impl Standing {
-    fn news_since(&self, before: &Self) -> Vec<String> {
-        let mut news = Vec::new();
+impl SimNodeStatus {
+    fn changes_since(&self, before: &Self) -> Vec<String> {
+        let mut changes = Vec::new();
         if (self.term, self.vote) != (before.term, before.vote) {
             let vote = self.vote.map_or(String::new(), |vote| format!(" vote n{}", vote.get()));
-            news.push(format!("term {}{vote}", self.term));
+            changes.push(format!("term {}{vote}", self.term));
         }
         if self.role != before.role {
-            news.push(format!("{} t{}", self.role, self.term));
+            changes.push(format!("{} t{}", self.role, self.term));
         }
         if self.commit != before.commit {
-            news.push(format!("commit {}", self.commit));
+            changes.push(format!("commit {}", self.commit));
         }
         if self.is_damaged != before.is_damaged {
-            news.push((if self.is_damaged { "lost entries" } else { "lost nothing" }).into());
+            changes.push((if self.is_damaged { "lost entries" } else { "lost nothing" }).into());
         }
-        news
+        changes
     }
 }

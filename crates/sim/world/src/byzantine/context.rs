@@ -1,0 +1,214 @@
+//! What everything in a run shares: time, the network, the tape, and the first violation.
+
+use std::time::Duration;
+
+use synod_base::{Ticket, Time};
+use synod_pbft::{
+    Epoch, Handover, PbftInput, PbftMessage, PbftOptions, SignedReply, SignedRequest,
+};
+use synod_record::{
+    EventId, MessageFault, MessageKey, NodeId, Script, ScriptedMessageFault, TraceEventKind,
+    Violation,
+};
+
+use super::registers::SnapshotImage;
+use super::twins::{TwinSide, Twins};
+use super::{labels, settings};
+use crate::clock::SimClock;
+use crate::keyed_rng::KeyedRngs;
+use crate::network::SimNetwork;
+use crate::queue::EventQueue;
+use crate::recorder::RunRecorder;
+use crate::run::RunStats;
+
+pub(super) struct PbftSimContext<'r> {
+    pub(super) script: &'r Script,
+    pub(super) options: PbftOptions,
+    pub(super) rngs: KeyedRngs,
+    pub(super) now: Time,
+    pub(super) network: SimNetwork,
+    pub(super) twins: Twins,
+    pub(super) recorder: RunRecorder,
+    /// The event that has brought about what happens now.
+    pub(super) cause: Option<EventId>,
+    pub(super) stats: RunStats,
+    pub(super) violation: Option<Violation>,
+    queue: EventQueue<PbftSimEvent>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum PbftPacket {
+    /// For a client whose roster is out of date.
+    Handover(Handover),
+    Message(PbftMessage),
+    Reply(SignedReply),
+    /// `epoch` is the newest that the client knows. A request that `is_alone` goes to no other member.
+    Request {
+        request: SignedRequest,
+        epoch: Epoch,
+        is_unicast: bool,
+    },
+}
+
+pub(super) enum PbftSimEvent {
+    Arrive(Box<InFlightPbftPacket>),
+    Call {
+        op: usize,
+    },
+    ClientTimer {
+        client: NodeId,
+        attempt: u64,
+    },
+    Fault {
+        fault: usize,
+    },
+    FaultEnds {
+        fault: usize,
+    },
+    FaultyClient,
+    /// Something for one life of a host.
+    Host {
+        host: usize,
+        generation: u32,
+        job: HostJob,
+        cause: Option<EventId>,
+    },
+    CheckConvergence,
+    Operator,
+}
+
+pub(super) enum HostJob {
+    /// A snapshot of the own state has become durable.
+    SnapshotTaken(Box<SnapshotImage>),
+    /// A batch is executed; its replies leave.
+    Executed(Vec<(NodeId, SignedReply)>),
+    Input(Box<PbftInput>),
+    /// A received snapshot has become durable.
+    SnapshotSaved(Box<SnapshotImage>),
+    Open,
+    Step,
+    Synced(Ticket),
+    Timer,
+}
+
+pub(super) struct InFlightPbftPacket {
+    pub(super) key: MessageKey,
+    /// Which copy gets it, if the receiver has a twin.
+    pub(super) side: TwinSide,
+    pub(super) packet: PbftPacket,
+    pub(super) sent: Option<EventId>,
+}
+
+impl<'r> PbftSimContext<'r> {
+    pub(super) fn new(script: &'r Script, members_max: usize, is_tracing: bool) -> Self {
+        let (rngs, clients) = (KeyedRngs::new(script.seed), settings::client_count(script));
+        let params = script.network.clone();
+        Self {
+            script,
+            options: settings::options(script),
+            rngs,
+            now: Time::ZERO,
+            network: SimNetwork::new(rngs, params, &script.message_faults, members_max, clients),
+            twins: Twins::new(rngs),
+            recorder: RunRecorder::new(is_tracing),
+            cause: None,
+            stats: RunStats::default(),
+            violation: None,
+            queue: EventQueue::new(),
+        }
+    }
+
+    /// What a true wall clock says.
+    pub(super) fn wall(&self) -> Time {
+        SimClock::default().wall(self.now)
+    }
+
+    pub(super) fn schedule_at(&mut self, at: Time, event: PbftSimEvent) {
+        self.queue.push(at, event);
+    }
+
+    pub(super) fn schedule_after(&mut self, wait: Duration, event: PbftSimEvent) {
+        self.queue.push(self.now + wait, event);
+    }
+
+    pub(super) fn next(&mut self) -> Option<PbftSimEvent> {
+        let (at, event) = self.queue.pop()?;
+        (self.now, self.cause) = (at, None);
+        self.stats.events += 1;
+        Some(event)
+    }
+
+    pub(super) fn queued(&self) -> usize {
+        self.queue.len()
+    }
+
+    pub(super) fn check(&mut self, verdict: Result<(), Violation>) {
+        if let (Err(violation), None) = (verdict, &self.violation) {
+            let node = violation.nodes.first().copied().unwrap_or(0);
+            self.trace(node, || TraceEventKind::Violation { label: violation.message.clone() });
+            self.violation = Some(violation);
+        }
+    }
+
+    /// The story ends with the violation, though the step goes on.
+    pub(super) fn trace(
+        &mut self,
+        node: NodeId,
+        kind: impl FnOnce() -> TraceEventKind,
+    ) -> Option<EventId> {
+        self.violation.is_none().then(|| self.recorder.trace(self.now, node, self.cause, kind))?
+    }
+
+    /// Sends what a client or an honest member says.
+    pub(super) fn send(&mut self, from: NodeId, to: NodeId, packet: PbftPacket) {
+        self.send_as((from, TwinSide::First), to, packet, 0);
+    }
+
+    /// Sends from one copy of a member, which holds the packet back for a while.
+    pub(super) fn send_as(
+        &mut self,
+        (from, copy): (NodeId, TwinSide),
+        to: NodeId,
+        packet: PbftPacket,
+        delay_us: u64,
+    ) {
+        let Some(side) = self.twins.route(self.now, (from, copy), to) else { return };
+        let delivery = self.network.send(self.now, from, to, false);
+        self.stats.messages += 1;
+        self.recorder
+            .mix(u64::from(from) << 48 ^ u64::from(to) << 32 ^ labels::fingerprint(&packet));
+        let key = MessageKey { from, to, number: delivery.number };
+        let sent = self.trace(from, || TraceEventKind::Sent {
+            to,
+            message: key,
+            label: labels::for_packet(&packet),
+        });
+        if let Some(recorded) = self.recorder.recorded_mut() {
+            let after_us: Vec<u64> = delivery.arrivals.iter().collect();
+            let is_lost = after_us.is_empty();
+            recorded.message_faults.push(ScriptedMessageFault {
+                message: key,
+                fault: MessageFault::Arrives { after_us },
+            });
+            if is_lost && sent.is_some() {
+                let (label, reason) = (labels::for_packet(&packet), delivery.drop_reason);
+                self.recorder.trace(self.now, to, sent, || TraceEventKind::Dropped {
+                    message: key,
+                    label,
+                    reason,
+                });
+            }
+        }
+        let mut arrive = |after_us: u64, packet| {
+            let wait = Duration::from_micros(after_us.saturating_add(delay_us));
+            self.schedule_after(
+                wait,
+                PbftSimEvent::Arrive(Box::new(InFlightPbftPacket { key, side, packet, sent })),
+            );
+        };
+        delivery.arrivals.iter().skip(1).for_each(|after_us| arrive(after_us, packet.clone()));
+        if let Some(after_us) = delivery.arrivals.iter().next() {
+            arrive(after_us, packet);
+        }
+    }
+}

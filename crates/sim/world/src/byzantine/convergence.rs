@@ -1,0 +1,117 @@
+//! The end of a run. Accidents stop, and the liars stay.
+//!
+//! Every honest client must then get its answer in bounded time, each one and not only some. After
+//! that, every honest member must catch up with what was executed by then.
+
+use synod_base::Time;
+use synod_pbft::Sequence;
+use synod_record::{TraceEventKind, Violation};
+
+use super::cluster::PbftCluster;
+use super::context::{HostJob, PbftSimEvent};
+use super::host::{self, PbftHost};
+use super::oracles::memory;
+use super::settings;
+use crate::network::FIRST_CLIENT;
+
+/// The bound, in longest timeouts. Each of two calls may meet f faulty primaries in a row, and so may
+/// each change of the roster.
+const DEADLINE_TIMEOUTS: u32 = 16;
+
+#[derive(Default)]
+pub(super) struct PbftConvergence {
+    healed_at: Option<Time>,
+    /// The last batch executed when the last client had its answer.
+    goal: Option<Sequence>,
+    is_over: bool,
+}
+
+impl PbftConvergence {
+    pub(super) fn is_healed(&self) -> bool {
+        self.healed_at.is_some()
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.is_over
+    }
+}
+
+impl PbftCluster<'_> {
+    pub(super) fn check_convergence(&mut self) {
+        let (now, options) = (self.ctx.now, self.ctx.options);
+        if self.convergence.healed_at.is_none() {
+            self.heal();
+        }
+        let healed = *self.convergence.healed_at.get_or_insert(now);
+        if self.clients.waiting().next().is_none() && self.operator.is_idle() {
+            let goal = *self.convergence.goal.get_or_insert(self.oracles.executed());
+            let has_caught_up =
+                |host: &PbftHost| host.pbft().is_some_and(|it| it.status().executed >= goal);
+            if self.honest().all(has_caught_up) {
+                self.convergence.is_over = true;
+                return self.check_memory();
+            }
+        }
+        if now.since(healed) > DEADLINE_TIMEOUTS * options.timeout_max {
+            self.ctx.check(Err(self.liveness_violation()));
+        }
+        self.ctx.schedule_after(options.timeout / 4, PbftSimEvent::CheckConvergence);
+    }
+
+    fn heal(&mut self) {
+        let ctx = &mut self.ctx;
+        ctx.trace(0, || TraceEventKind::Fault {
+            label: "judgement: faults end, liars stay".into(),
+        });
+        ctx.network.heal();
+        for host in &mut self.hosts {
+            if host.is_honest {
+                host.set_clock(ctx, host::clock(ctx, host.number));
+            }
+            host.schedule(ctx, ctx.now, HostJob::Open);
+        }
+        self.clients.on_healed(ctx);
+    }
+
+    /// The honest members of the newest roster.
+    fn honest(&self) -> impl Iterator<Item = &PbftHost> {
+        let roster = &self.oracles.committee().roster;
+        let is_listed = |host: &PbftHost| roster.member(settings::id(host.number)).is_some();
+        self.hosts.iter().filter(move |host| host.is_honest && is_listed(host))
+    }
+
+    /// Weighing takes long, so it is done where a flood has been, and in a few other runs.
+    fn check_memory(&mut self) {
+        if self.adversary.has_flooded() || self.ctx.script.seed.is_multiple_of(8) {
+            let members = self.honest().filter_map(|host| Some((host.number, host.pbft()?)));
+            let options = &self.ctx.options;
+            let verdict = { members }.try_for_each(|(it, pbft)| memory::check(it, pbft, options));
+            self.ctx.check(verdict);
+        }
+    }
+
+    fn liveness_violation(&self) -> Violation {
+        let describe = |host: &PbftHost| {
+            let status = host.pbft().map(synod_pbft::Pbft::status).unwrap_or_default();
+            let view_state = if status.is_active { "in" } else { "awaits" };
+            let (number, epoch, view) = (host.number, status.epoch, status.view);
+            format!(
+                "n{number} {view_state} e{epoch} v{view} at #{} of #{}",
+                status.executed, status.stable
+            )
+        };
+        let mut parts: Vec<String> = self.honest().map(describe).collect();
+        parts.extend(
+            self.clients.waiting().map(|client| format!("c{} waits", client - FIRST_CLIENT)),
+        );
+        if !self.operator.is_idle() {
+            parts.push("the roster does not change".into());
+        }
+        let message = format!("no rest after healing: {}", parts.join(", "));
+        Violation {
+            oracle: "liveness",
+            message,
+            nodes: self.honest().map(|it| it.number).collect(),
+        }
+    }
+}

@@ -1,0 +1,314 @@
+//! A client's watch: an ordered stream, resumed from where it was whenever it breaks.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use synod_base::Revision;
+use synod_keyspace::Event;
+use synod_record::{CallOutcome, KeySpan, NodeId, Observation, StoreCall};
+use synod_replica::{Error, MachineResponse};
+
+use super::StoreNode;
+use super::clients::{StoreClients, WATCH_TIMER, any_member, attempt_timeout_us};
+use super::wire::{SimRequest, SimRequestBody, SimResponseBody};
+use crate::network::FIRST_CLIENT;
+use crate::node::Packet;
+use crate::node::context::{SimContext, SimEvent};
+
+/// A watch as its client sees it.
+#[derive(Debug)]
+pub(crate) struct SimWatch {
+    /// The number under which it was asked for; another each time it is resumed.
+    pub(crate) request_id: u64,
+    /// Which member serves it.
+    pub(crate) member: u32,
+    pub(crate) credit: u32,
+    /// `None` for all keys.
+    pub(crate) span: Option<KeySpan>,
+    /// The first revision that is still to come; zero for a watch from now on that does not run yet.
+    pub(crate) from: Revision,
+    pub(crate) is_open: bool,
+    /// The next batch of the stream.
+    next: u64,
+    /// Parts of the stream that came too early.
+    reorder_buffer: BTreeMap<u64, WatchStreamItem>,
+    /// The member was asked whether the stream lives, and did not answer yet.
+    pub(crate) is_ping_pending: bool,
+    /// What had arrived when the member was asked last.
+    pub(crate) consumed_at_ping: u64,
+    /// Resumed so often since something arrived.
+    pub(crate) attempts: u32,
+    /// Names the newest timer.
+    pub(crate) timer: u64,
+}
+
+/// A part of the stream.
+#[derive(Debug)]
+pub(crate) enum WatchStreamItem {
+    Batch(Rc<[Arc<Event>]>, Revision),
+    End(Error),
+}
+
+impl SimWatch {
+    pub(crate) fn new(credit: u32, from: Revision) -> Self {
+        Self {
+            request_id: 0,
+            member: 0,
+            credit: credit.max(1),
+            span: None,
+            from,
+            is_open: false,
+            next: 0,
+            reorder_buffer: BTreeMap::new(),
+            is_ping_pending: false,
+            consumed_at_ping: 0,
+            attempts: 0,
+            timer: 0,
+        }
+    }
+
+    /// The stream begins anew under another number.
+    pub(crate) fn restart(&mut self, request_id: u64, member: u32) {
+        self.request_id = request_id;
+        self.member = member;
+        self.is_open = false;
+        self.next = 0;
+        self.reorder_buffer.clear();
+        self.is_ping_pending = false;
+        self.consumed_at_ping = 0;
+        self.attempts += 1;
+    }
+
+    /// A part arrives, perhaps too early or again.
+    pub(crate) fn on_item(&mut self, nth: u64, item: WatchStreamItem) {
+        if nth >= self.next {
+            self.reorder_buffer.entry(nth).or_insert(item);
+        }
+    }
+
+    /// The next part, if it is there.
+    pub(crate) fn next(&mut self) -> Option<WatchStreamItem> {
+        let item = self.reorder_buffer.remove(&self.next)?;
+        self.next += 1;
+        Some(item)
+    }
+
+    /// Parts that were taken in order.
+    pub(crate) fn consumed(&self) -> u64 {
+        self.next
+    }
+}
+
+impl StoreClients {
+    /// A watch call: from what the client knows on.
+    pub(crate) fn start_watch(
+        &mut self,
+        ctx: &mut SimContext<'_, StoreNode>,
+        client: NodeId,
+        credit: u32,
+        span: Option<KeySpan>,
+    ) {
+        let timeout_us = self.timeout_us;
+        let state = self.client(client);
+        let timer = state.watch.as_ref().map_or(WATCH_TIMER, |watch| watch.timer) + 1;
+        let newest = state.knowledge.newest();
+        let from = if newest == Revision::ZERO { newest } else { newest.next() };
+        let mut watch = SimWatch::new(credit, from);
+        watch.span = span;
+        watch.timer = timer;
+        state.watch = Some(watch);
+        ctx.schedule_after_us(timeout_us, SimEvent::ClientTimer { client, timer });
+        self.resume(ctx, client);
+    }
+
+    /// Asks some member for the rest of the stream.
+    fn resume(&mut self, ctx: &mut SimContext<'_, StoreNode>, client: NodeId) {
+        let state = self.client(client);
+        state.last_request_id += 1;
+        let request_id = state.last_request_id;
+        let member = any_member(ctx, client, request_id);
+        let watch = self.client(client).watch.as_mut().expect("the client watches");
+        watch.restart(request_id, member);
+        let (from, credit, span) = (watch.from, watch.credit, watch.span);
+        let client_id = client - FIRST_CLIENT;
+        ctx.observe(&if from == Revision::ZERO {
+            Observation::WatchNow { client: client_id }
+        } else {
+            Observation::WatchFrom { client: client_id, from }
+        });
+        let request = SimRequest { request_id, body: SimRequestBody::Watch { from, credit, span } };
+        ctx.send(client, member, Packet::Request(request), None);
+    }
+
+    pub(crate) fn on_watch_response(
+        &mut self,
+        ctx: &mut SimContext<'_, StoreNode>,
+        client: NodeId,
+        from: NodeId,
+        body: SimResponseBody,
+    ) {
+        let watch = self.client(client).watch.as_mut().expect("the client watches");
+        if watch.member != from {
+            return;
+        }
+        match body {
+            SimResponseBody::Alive { sent } => {
+                watch.is_ping_pending = false;
+                watch.attempts = 0;
+                // Something was sent and did not come, since the last time at least.
+                let (consumed_before, consumed) = (watch.consumed_at_ping, watch.consumed());
+                watch.consumed_at_ping = consumed;
+                if watch.is_open && sent > consumed && consumed_before == consumed {
+                    self.resume(ctx, client);
+                }
+            }
+            SimResponseBody::Result(result) => match *result {
+                Ok(MachineResponse::WatchOpened { start }) => {
+                    watch.is_open = true;
+                    if watch.from == Revision::ZERO {
+                        watch.from = start;
+                        let client = client - FIRST_CLIENT;
+                        ctx.observe(&Observation::WatchOpened { client, start });
+                    }
+                    self.finish_watch_call(ctx, client, start);
+                    self.consume_items(ctx, client);
+                }
+                Ok(_) => {}
+                Err(error) => self.on_watch_error(ctx, client, &error),
+            },
+            SimResponseBody::Batch { nth, events, revision } => {
+                watch.on_item(nth, WatchStreamItem::Batch(events, revision));
+                self.consume_items(ctx, client);
+            }
+            SimResponseBody::Ended { nth, error } => {
+                watch.on_item(nth, WatchStreamItem::End(error));
+                self.consume_items(ctx, client);
+            }
+            SimResponseBody::WatchNotFound => {
+                if watch.is_open {
+                    self.resume(ctx, client);
+                }
+            }
+        }
+    }
+
+    fn consume_items(&mut self, ctx: &mut SimContext<'_, StoreNode>, client: NodeId) {
+        loop {
+            let watch = self.client(client).watch.as_mut().expect("the client watches");
+            if !watch.is_open {
+                return;
+            }
+            match watch.next() {
+                None => return,
+                Some(WatchStreamItem::End(error)) => {
+                    return self.on_watch_error(ctx, client, &error);
+                }
+                Some(WatchStreamItem::Batch(events, revision)) => {
+                    watch.from = watch.from.max(revision.next());
+                    let (request_id, member) = (watch.request_id, watch.member);
+                    let consumed = watch.consumed();
+                    // Credit is given back by halves; what is lost of it comes with the next ping.
+                    let is_due = consumed.is_multiple_of(u64::from(watch.credit.div_ceil(2)));
+                    let client_id = client - FIRST_CLIENT;
+                    ctx.observe(&Observation::WatchBatch {
+                        client: client_id,
+                        events: &events,
+                        revision,
+                    });
+                    if is_due {
+                        let body = SimRequestBody::Credit { consumed, is_ping: false };
+                        ctx.send(
+                            client,
+                            member,
+                            Packet::Request(SimRequest { request_id, body }),
+                            None,
+                        );
+                    }
+                }
+            }
+        }
+    }
+
+    fn on_watch_error(
+        &mut self,
+        ctx: &mut SimContext<'_, StoreNode>,
+        client: NodeId,
+        error: &Error,
+    ) {
+        let watch = self.client(client).watch.as_mut().expect("the client watches");
+        if let Error::Rejected(synod_keyspace::Error::Compacted { compacted, .. }) = error {
+            let compacted = *compacted;
+            watch.from = watch.from.max(compacted);
+            let client = client - FIRST_CLIENT;
+            ctx.observe(&Observation::WatchCompacted { client, compacted });
+            return self.resume(ctx, client + FIRST_CLIENT);
+        }
+        // The next look resumes it: at once could be a busy loop.
+        watch.is_open = false;
+        watch.is_ping_pending = true;
+    }
+
+    pub(crate) fn on_watch_timer(
+        &mut self,
+        ctx: &mut SimContext<'_, StoreNode>,
+        client: NodeId,
+        timer: u64,
+    ) {
+        let timeout_us = self.timeout_us;
+        let Some(watch) = &mut self.client(client).watch else { return };
+        if watch.timer != timer {
+            return;
+        }
+        let wait_us = attempt_timeout_us(timeout_us / 2 + 1, watch.attempts);
+        ctx.schedule_after_us(wait_us, SimEvent::ClientTimer { client, timer });
+        if !watch.is_open || watch.is_ping_pending {
+            return self.resume(ctx, client);
+        }
+        watch.is_ping_pending = true;
+        let (request_id, member, consumed) = (watch.request_id, watch.member, watch.consumed());
+        let request =
+            SimRequest { request_id, body: SimRequestBody::Credit { consumed, is_ping: true } };
+        ctx.send(client, member, Packet::Request(request), None);
+    }
+
+    fn finish_watch_call(
+        &mut self,
+        ctx: &mut SimContext<'_, StoreNode>,
+        client: NodeId,
+        start: Revision,
+    ) {
+        let call = self.client(client).in_flight.as_ref().map(|call| &call.call);
+        if matches!(call, Some(StoreCall::Watch { .. })) {
+            let outcome = CallOutcome::Written { revision: start, succeeded: true, found: None };
+            self.finish_call(ctx, client, &outcome);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn batch(revision: u64) -> WatchStreamItem {
+        WatchStreamItem::Batch(Rc::new([]), Revision::new(revision))
+    }
+
+    #[test]
+    fn reorders_and_deduplicates_items() {
+        let mut watch = SimWatch::new(2, Revision::new(1));
+        let mut out = Vec::new();
+        for nth in [1, 0, 0, 3, 1, 2] {
+            watch.on_item(nth, batch(10 + nth));
+            while let Some(WatchStreamItem::Batch(_, revision)) = watch.next() {
+                out.push(revision.get());
+            }
+        }
+        assert_eq!(out, [10, 11, 12, 13]);
+        watch.on_item(5, batch(15));
+        watch.restart(7, 2);
+        assert!(watch.next().is_none());
+        watch.on_item(0, batch(14));
+        assert!(watch.next().is_some());
+    }
+}

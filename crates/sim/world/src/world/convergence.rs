@@ -1,0 +1,308 @@
+//! The end of a run: faults stop, and the cluster has to show that it is well.
+//!
+//! In safety mode everything heals, and all members must come to the same state. In liveness mode
+//! only a core quorum heals; what fails outside of it goes on for ever and must not matter. The
+//! second finds what healing hides: a cluster that would never recover by itself.
+
+use std::time::Duration;
+
+use synod_base::{MemberId, Time};
+use synod_record::{RunMode, TraceEventKind};
+
+use crate::keyed_rng::RngDomain;
+use crate::network::FIRST_CLIENT;
+use crate::node::context::SimEvent;
+use crate::node::{SimClients, SimNode};
+use crate::world::World;
+
+/// How often the end is looked for.
+const POLL_INTERVAL_US: u64 = 10_000;
+
+/// Calls that a client still makes of a core, beside the one under way.
+const BACKLOG_MAX: usize = 3;
+
+#[derive(Debug, Default)]
+pub(crate) struct ConvergenceCheck {
+    healed_at: Option<Time>,
+    /// In liveness mode, who must make progress.
+    core: Vec<u32>,
+    has_converged: bool,
+    is_over: bool,
+    /// The newest term of the core, and when it came up.
+    term: (u64, Time),
+}
+
+impl ConvergenceCheck {
+    /// Whether faults have ended.
+    pub(crate) fn is_healed(&self) -> bool {
+        self.healed_at.is_some()
+    }
+
+    pub(crate) fn is_over(&self) -> bool {
+        self.is_over
+    }
+
+    pub(crate) fn has_converged(&self) -> bool {
+        self.has_converged
+    }
+
+    pub(crate) fn is_core(&self, number: u32) -> bool {
+        self.core.contains(&number)
+    }
+}
+
+impl<G: SimNode> World<'_, G> {
+    pub(crate) fn check_convergence(&mut self) {
+        let Some(healed_at) = self.convergence.healed_at else {
+            self.convergence.healed_at = Some(self.ctx.now);
+            self.convergence.term = (0, self.ctx.now);
+            self.heal();
+            return self.ctx.schedule_after_us(POLL_INTERVAL_US, SimEvent::CheckConvergence);
+        };
+        // Who was removed goes on for a while only; nobody asks it for anything any more.
+        if self.operator.is_idle() {
+            self.retire_non_members();
+        }
+        if self.is_unrecoverable() {
+            self.convergence.is_over = true;
+            return;
+        }
+        if self.is_converged() {
+            self.convergence.has_converged = true;
+            self.convergence.is_over = true;
+            return;
+        }
+        let tuning = &self.ctx.script.tuning;
+        let bound_us =
+            60_000_000 + 100 * tuning.election_timeout_us + 20 * tuning.client_timeout_us;
+        if self.ctx.now.since(healed_at) > Duration::from_micros(bound_us) {
+            let message = self.describe_stall();
+            return self.ctx.fail("liveness", self.convergence.core.clone(), message);
+        }
+        self.ctx.schedule_after_us(POLL_INTERVAL_US, SimEvent::CheckConvergence);
+    }
+
+    /// Ends the faults, all of them or those of the core.
+    fn heal(&mut self) {
+        self.ctx.trace(0, None, || TraceEventKind::Fault { label: "judgement: faults end".into() });
+        self.ctx.network.heal();
+        self.ctx.disk.capacity_bytes = 0;
+        self.ctx.disk.slow_ppm = 0;
+        let is_liveness = self.ctx.script.mode == RunMode::Liveness;
+        self.convergence.core =
+            if is_liveness { self.choose_core() } else { self.remaining_members() };
+        if is_liveness {
+            self.operator.stop();
+            // A backlog says nothing about the core, and takes long where calls to others time out.
+            for queue in &mut self.call_queues {
+                queue.truncate(BACKLOG_MAX);
+            }
+        }
+        for number in self.remaining_members() {
+            if self.convergence.is_core(number) {
+                self.repair_directory(number);
+                self.heal_member(number);
+            }
+        }
+        if is_liveness {
+            self.fail_non_core();
+        }
+    }
+
+    fn remaining_members(&self) -> Vec<u32> {
+        let living = self.members.iter().filter(|member| !member.is_lost);
+        living.map(|member| member.number).collect()
+    }
+
+    /// Ends what ails a member and starts it if it is down.
+    fn heal_member(&mut self, number: u32) {
+        let now = self.ctx.now;
+        if let Some(other) = self.member(number).swapped_with {
+            self.member(number).swapped_with = None;
+            self.member(other).swapped_with = None;
+            let one = std::mem::take(&mut self.member(number).drive);
+            self.member(number).drive = std::mem::replace(&mut self.member(other).drive, one);
+        }
+        let member = self.member(number);
+        member.drive.heal();
+        member.timer_delay = (0, Time::ZERO);
+        member.paused_until = now;
+        if member.is_up() {
+            if member.is_step_scheduled {
+                let generation = member.generation;
+                self.ctx.schedule_at(now, SimEvent::Process { member: number, generation });
+            }
+        } else {
+            self.open_after(number, 0);
+        }
+        for lane in [synod_replica::DiskLane::Log, synod_replica::DiskLane::Snapshot] {
+            let generation = self.member(number).generation;
+            self.ctx.schedule_at(now, SimEvent::Disk { member: number, generation, lane });
+        }
+    }
+
+    /// A majority of the voters, in every view of who they are, none of them damaged.
+    fn choose_core(&mut self) -> Vec<u32> {
+        // What removed members still believe does not count, where it is known that they are.
+        let known =
+            self.confirmed_leader().and_then(|at| self.members[at as usize - 1].membership());
+        let counts = |id: MemberId| known.is_none_or(|all| all.members().any(|at| at == id));
+        let views: Vec<Vec<MemberId>> = self
+            .members
+            .iter()
+            .filter(|member| !member.is_lost && counts(member.id()))
+            .filter_map(|member| member.membership())
+            .flat_map(|all| [all.voters().to_vec(), all.outgoing().to_vec()])
+            .filter(|voters| !voters.is_empty())
+            .collect();
+        if views.is_empty() {
+            let majority = self.ctx.script.members as usize / 2 + 1;
+            return self.shuffled().into_iter().take(majority).collect();
+        }
+        let order = self.shuffled();
+        let is_intact = |number: &u32| self.members[*number as usize - 1].damaged.is_none();
+        let (sound, damaged): (Vec<u32>, Vec<u32>) = order.into_iter().partition(is_intact);
+        let mut core: Vec<u32> = Vec::new();
+        for number in sound.into_iter().chain(damaged) {
+            let id = MemberId::new(u64::from(number));
+            let has_majority = |voters: &Vec<MemberId>, also: Option<MemberId>| {
+                let count = voters.iter().filter(|voter| {
+                    let number = u32::try_from(voter.get()).unwrap_or(0);
+                    core.contains(&number) || also == Some(**voter)
+                });
+                count.count() * 2 > voters.len()
+            };
+            if views.iter().any(|voters| voters.contains(&id) && !has_majority(voters, None)) {
+                core.push(number);
+            }
+        }
+        core.sort_unstable();
+        core
+    }
+
+    fn shuffled(&self) -> Vec<u32> {
+        let mut rng = self.ctx.rngs.rng(RngDomain::Core, 0, 0);
+        let mut numbers = self.remaining_members();
+        for index in (1..numbers.len()).rev() {
+            let other = usize::try_from(rng.below(index as u64 + 1)).expect("a few members");
+            numbers.swap(index, other);
+        }
+        numbers
+    }
+
+    /// What is outside the core fails for good, in one way or the other.
+    fn fail_non_core(&mut self) {
+        let mut rng = self.ctx.rngs.rng(RngDomain::Core, 1, 0);
+        let core = self.convergence.core.clone();
+        for number in self.remaining_members() {
+            if core.contains(&number) {
+                continue;
+            }
+            let (can_receive, can_send) = match rng.below(4) {
+                0 => {
+                    self.crash(number, synod_record::CrashRetention::All, false);
+                    // Whatever would have started it is of another life.
+                    self.member(number).generation += 1;
+                    self.ctx.trace(number, None, || TraceEventKind::Fault {
+                        label: "crash for good".into(),
+                    });
+                    continue;
+                }
+                1 => (false, true),
+                2 => (true, false),
+                _ => (false, false),
+            };
+            let label = match (can_receive, can_send) {
+                (true, false) => "heard no more",
+                (false, true) => "deaf for good",
+                _ => "cut off for good",
+            };
+            self.ctx.trace(number, None, || TraceEventKind::Fault { label: label.into() });
+            // A client that is still heard there would wait for a watch that stands still.
+            for client in (0..self.ctx.script.clients).map(|client| FIRST_CLIENT + client) {
+                self.ctx.network.sever(client, number);
+                self.ctx.network.sever(number, client);
+            }
+            for inner in &core {
+                if !can_receive {
+                    self.ctx.network.sever(*inner, number);
+                }
+                if !can_send {
+                    self.ctx.network.sever(number, *inner);
+                }
+            }
+        }
+    }
+
+    /// A sole voter whose disk is gone: that it says so is all that can be asked.
+    fn is_unrecoverable(&self) -> bool {
+        let mut living = self.members.iter().filter(|member| !member.is_lost);
+        living.all(|member| member.membership().is_none_or(|all| all.members().next().is_none()))
+            && self.members.iter().any(|member| member.is_lost)
+    }
+
+    fn is_converged(&mut self) -> bool {
+        let has_queued_calls = self.call_queues.iter().any(|queue| !queue.is_empty());
+        let Some(leader) = self.leader() else { return is_leaderless_converged::<G>(self) };
+        let at = &self.members[leader as usize - 1];
+        let status = at.status();
+        let term = status.term.get();
+        if term != self.convergence.term.0 {
+            self.convergence.term = (term, self.ctx.now);
+        }
+        let revision = at.node.as_ref().map_or(synod_base::Revision::ZERO, |node| node.revision());
+        if has_queued_calls || !self.clients.is_quiescent(revision) || !self.operator.is_idle() {
+            return false;
+        }
+        if self.ctx.script.mode == RunMode::Liveness {
+            let stable_us = 5 * self.ctx.script.tuning.election_timeout_us;
+            if self.ctx.now.since(self.convergence.term.1) < Duration::from_micros(stable_us) {
+                return false;
+            }
+        }
+        let at = &self.members[leader as usize - 1];
+        let membership = at.membership().cloned().unwrap_or_default();
+        !membership.is_joint()
+            && status.applied == status.last
+            && self.members.iter().all(|member| {
+                let id = member.id();
+                let must_converge = membership.members().any(|at| at == id)
+                    && (self.ctx.script.mode == RunMode::Safety
+                        || self.convergence.is_core(member.number));
+                let found = member.status();
+                !must_converge
+                    || member.is_up() && found.applied == status.applied && !found.is_damaged
+            })
+    }
+
+    fn describe_stall(&self) -> String {
+        let members: Vec<String> = self
+            .members
+            .iter()
+            .filter(|member| !member.is_lost)
+            .map(|member| {
+                let status = member.status();
+                let up = if member.is_up() { status.role } else { "down" };
+                format!(
+                    "n{} {up} t{} applied {} of {}",
+                    member.number, status.term, status.applied, status.last
+                )
+            })
+            .collect();
+        let waiting = self.clients.describe_pending();
+        let operator = if self.operator.is_idle() { "" } else { "; the operator is not done" };
+        format!("no rest after healing: {}{waiting}{operator}", members.join(", "))
+    }
+}
+
+/// Guests without leaders have only calls to wait for.
+fn is_leaderless_converged<G: SimNode>(world: &World<'_, G>) -> bool {
+    let is_leaderless = world
+        .members
+        .iter()
+        .all(|member| member.node.as_ref().is_none_or(|node| node.membership().is_none()));
+    is_leaderless
+        && world.members.iter().any(crate::member::SimMember::is_up)
+        && world.call_queues.iter().all(std::collections::VecDeque::is_empty)
+        && world.clients.is_quiescent(synod_base::Revision::ZERO)
+}
