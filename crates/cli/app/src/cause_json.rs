@@ -21,12 +21,12 @@ struct ReasonJson<'a> {
     command: Option<&'a str>,
 }
 
-pub(crate) fn told(cause: &Cause) -> CauseJson<'_> {
-    let Cause { app, service, rule, problem: wrong, reasons: why, remedy } = cause;
-    let why = why.iter().map(|Reason { text, at_ms, command }| ReasonJson {
+pub(crate) fn cause_to_json(cause: &Cause) -> CauseJson<'_> {
+    let Cause { app, service, rule, problem: wrong, reasons, remedy } = cause;
+    let reasons = reasons.iter().map(|Reason { text, at_ms, command }| ReasonJson {
         text,
         at_ms: *at_ms,
         command: command.as_deref(),
     });
-    CauseJson { app, service, rule, wrong, why: why.collect(), remedy }
+    CauseJson { app, service, rule, wrong, why: reasons.collect(), remedy }
 }

@@ -32,35 +32,35 @@ pub fn run(session: &Session, args: &CheckArgs) -> Result<Exit> {
         session.terminal.data(&synod_manifest::expand(&app))?;
         return Ok(Exit::Done);
     }
-    let count = |count: usize, what| match count {
-        1 => format!(", 1 {what}"),
-        count => format!(", {count} {what}s"),
+    let count = |count: usize, noun| match count {
+        1 => format!(", 1 {noun}"),
+        count => format!(", {count} {noun}s"),
     };
     let mut parts = count(app.services.len(), "service") + &count(app.routes.len(), "route");
-    for (number, what) in [
+    for (number, noun) in [
         (app.subscriptions.len(), "subscription"),
         (app.schedules.len(), "schedule"),
         (app.sagas.len(), "saga"),
     ] {
         if number > 0 {
-            parts += &count(number, what);
+            parts += &count(number, noun);
         }
     }
     session.terminal.say(&format!("{} is good: app {}{parts}", file.display(), app.name));
-    hint(session, &app);
+    print_hints(session, &app);
     Ok(Exit::Done)
 }
 
 /// Says what is no mistake and may still be better otherwise.
-pub(crate) fn hint(session: &Session, app: &App) {
+pub(crate) fn print_hints(session: &Session, app: &App) {
     let is_root = synod_sys::user::id() == 0;
-    for hint in synod_hints::hints(app, is_root, &configuration) {
+    for hint in synod_hints::hints(app, is_root, &read_config_file) {
         session.terminal.say(&format!("hint: {hint}"));
     }
 }
 
 /// The text of a program's configuration file, which is never long.
-fn configuration(path: &Path) -> Option<String> {
+fn read_config_file(path: &Path) -> Option<String> {
     let is_file = fs::metadata(path).is_ok_and(|file| file.is_file() && file.len() <= 1 << 20);
     is_file.then(|| fs::read_to_string(path).ok())?
 }

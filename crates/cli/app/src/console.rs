@@ -58,44 +58,43 @@ async fn execute(session: &Session, args: &ConsoleArgs) -> Result<Exit> {
         return Err(Failure::new(FailureKind::Unreachable, message).into());
     }
     if args.revoke {
-        client.revoke_console().await.map_err(explained)?;
+        client.revoke_console().await.map_err(explain_missing_console)?;
         terminal.say("no link works any more, and all browsers are signed out");
         return Ok(Exit::Done);
     }
     let role = if args.viewer { ConsoleRole::Viewer } else { ConsoleRole::Operator };
-    let holder = ConsoleUser { name: args.name.clone().unwrap_or_else(user), role };
-    let invitation = client.create_console_link(&holder).await.map_err(explained)?;
-    print(terminal, args, &invitation)?;
+    let console_user = ConsoleUser { name: args.name.clone().unwrap_or_else(user_name), role };
+    let link = client.create_console_link(&console_user).await.map_err(explain_missing_console)?;
+    print_link(terminal, args, &link)?;
     Ok(Exit::Done)
 }
 
-fn print(terminal: &Terminal, args: &ConsoleArgs, invitation: &ConsoleLink) -> Result<()> {
+fn print_link(terminal: &Terminal, args: &ConsoleArgs, link: &ConsoleLink) -> Result<()> {
     match args.output {
-        Output::Json => terminal.data(&serde_json::to_string_pretty(invitation)?)?,
+        Output::Json => terminal.data(&serde_json::to_string_pretty(link)?)?,
         Output::Table => {
-            terminal.data(&invitation.url)?;
-            let reads = if args.viewer { " and only reads" } else { "" };
-            terminal
-                .say(&format!("it works once, within {} minutes{reads}", invitation.seconds / 60));
-            tell_tunnel(terminal, invitation.port);
+            terminal.data(&link.url)?;
+            let access = if args.viewer { " and only reads" } else { "" };
+            terminal.say(&format!("it works once, within {} minutes{access}", link.seconds / 60));
+            print_tunnel_hint(terminal, link.port);
         }
     }
     Ok(())
 }
 
 /// Says a link to an app, if the daemon has a console.
-pub(crate) async fn mention(client: &AdminClient, app: &str, terminal: &Terminal) {
+pub(crate) async fn print_app_link(client: &AdminClient, app: &str, terminal: &Terminal) {
     if terminal.is_quiet() {
         return;
     }
-    let holder = ConsoleUser { name: user(), role: ConsoleRole::Operator };
-    if let Ok(ConsoleLink { url, port, .. }) = client.create_console_link(&holder).await {
+    let console_user = ConsoleUser { name: user_name(), role: ConsoleRole::Operator };
+    if let Ok(ConsoleLink { url, port, .. }) = client.create_console_link(&console_user).await {
         terminal.say(&format!("console: {url}&app={app}"));
-        tell_tunnel(terminal, port);
+        print_tunnel_hint(terminal, port);
     }
 }
 
-fn explained(error: anyhow::Error) -> anyhow::Error {
+fn explain_missing_console(error: anyhow::Error) -> anyhow::Error {
     if kind_of(&error) != FailureKind::NotFound {
         return error;
     }
@@ -104,28 +103,28 @@ fn explained(error: anyhow::Error) -> anyhow::Error {
     Failure::new(FailureKind::Failed, message).into()
 }
 
-fn user() -> String {
-    let named = ["USER", "LOGNAME"]
+fn user_name() -> String {
+    let from_env = ["USER", "LOGNAME"]
         .iter()
         .find_map(|name| env::var(name).ok().filter(|name| !name.is_empty()));
-    named.unwrap_or_else(|| format!("user {}", synod_sys::user::id()))
+    from_env.unwrap_or_else(|| format!("user {}", synod_sys::user::id()))
 }
 
-fn tell_tunnel(terminal: &Terminal, port: u16) {
+fn print_tunnel_hint(terminal: &Terminal, port: u16) {
     let user = env::var("USER").ok();
     if let Some(line) =
-        env::var("SSH_CONNECTION").ok().and_then(|ssh| tunnel(&ssh, user.as_deref(), port))
+        env::var("SSH_CONNECTION").ok().and_then(|ssh| tunnel_command(&ssh, user.as_deref(), port))
     {
         terminal.say(&format!("where the browser is, run first: {}", printable(&line, false)));
     }
 }
 
 /// The command that brings the port to the other end of a connection, which `$SSH_CONNECTION` describes.
-fn tunnel(connection: &str, user: Option<&str>, port: u16) -> Option<String> {
+fn tunnel_command(connection: &str, user: Option<&str>, port: u16) -> Option<String> {
     let [_, _, host, ssh_port] = connection.split(' ').collect::<Vec<_>>()[..] else { return None };
-    let other_port = if ssh_port == "22" { String::new() } else { format!(" -p {ssh_port}") };
+    let port_flag = if ssh_port == "22" { String::new() } else { format!(" -p {ssh_port}") };
     let user = user.map(|user| format!("{user}@")).unwrap_or_default();
-    Some(format!("ssh -N -L {port}:127.0.0.1:{port}{other_port} {user}{host}"))
+    Some(format!("ssh -N -L {port}:127.0.0.1:{port}{port_flag} {user}{host}"))
 }
 
 #[cfg(test)]
@@ -133,8 +132,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tunnel_leads_to_where_this_connection_came_in() {
-        let line = |connection| tunnel(connection, Some("me"), 18001);
+    fn builds_tunnel_from_ssh_connection() {
+        let line = |connection| tunnel_command(connection, Some("me"), 18001);
         assert_eq!(
             line("192.0.2.1 5000 192.0.2.2 22").unwrap(),
             "ssh -N -L 18001:127.0.0.1:18001 me@192.0.2.2"

@@ -27,11 +27,11 @@ use run_args::RunArgs;
 #[derive(Debug, Args)]
 pub struct DaemonArgs {
     #[command(subcommand)]
-    verb: DaemonVerb,
+    verb: DaemonCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum DaemonVerb {
+enum DaemonCommand {
     /// Run the daemon in the foreground, for example under systemd
     Run(RunArgs),
     /// Start the daemon in the background, unless it is already running
@@ -54,22 +54,22 @@ enum DaemonVerb {
 
 pub fn run(session: &Session, args: &DaemonArgs) -> Result<Exit> {
     match &args.verb {
-        DaemonVerb::Run(args) => {
+        DaemonCommand::Run(args) => {
             synod_daemon::run(&session.data_dir, &args.clone().into()).map(|()| Exit::Done)
         }
-        DaemonVerb::Start => block_on(start(session)),
-        DaemonVerb::Status { output } => block_on(status(session, *output)),
-        DaemonVerb::Stop => block_on(stop(session)),
-        DaemonVerb::Restart => block_on(restart(session)),
+        DaemonCommand::Start => block_on(start(session)),
+        DaemonCommand::Status { output } => block_on(status(session, *output)),
+        DaemonCommand::Stop => block_on(stop(session)),
+        DaemonCommand::Restart => block_on(restart(session)),
     }
 }
 
 async fn start(session: &Session) -> Result<Exit> {
     launch::ensure(&session.data_dir, &session.terminal).await?;
-    Ok(say_running(session))
+    Ok(report_running(session))
 }
 
-fn say_running(session: &Session) -> Exit {
+fn report_running(session: &Session) -> Exit {
     session.terminal.say(&format!("the daemon runs on {}", session.data_dir.path().display()));
     Exit::Done
 }
@@ -79,20 +79,20 @@ pub(crate) async fn restart(session: &Session) -> Result<Exit> {
     // One that was killed is followed by another.
     let Session { data_dir, terminal } = session;
     let health = match launch::is_running(&client, data_dir, terminal, DAEMON_TIMEOUT).await? {
-        true => unless_gone(client.show_health_json().await)?,
+        true => ignore_gone(client.show_health_json().await)?,
         false => None,
     };
-    refuse_unit(data_dir)?;
+    reject_systemd_unit(data_dir)?;
     settings::check(&session.data_dir, health.as_ref()).context("the daemon stays as it is")?;
     data_dir.create()?;
     let _restarting = LockFile::acquire_blocking(&data_dir.restart_lock())?;
     stop(session).await?;
     launch::ensure_now(data_dir, terminal).await?;
-    Ok(say_running(session))
+    Ok(report_running(session))
 }
 
 /// The next daemon would run outside of the unit.
-fn refuse_unit(data_dir: &DataDir) -> Result<()> {
+fn reject_systemd_unit(data_dir: &DataDir) -> Result<()> {
     let Some(LockHolder::Process(pid)) = LockFile::holder(&data_dir.lock())? else { return Ok(()) };
     let Some(restart) = systemd::restart_command(pid) else { return Ok(()) };
     let message = format!(
@@ -109,18 +109,18 @@ async fn status(session: &Session, output: Output) -> Result<Exit> {
     if let Some(cause) = disk::full(data_dir) {
         terminal.say(&format!("warning: {}", summary(&cause)));
     }
-    let is_there = launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await;
-    if is_there.is_err() && output == Output::Json {
+    let is_running = launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await;
+    if is_running.is_err() && output == Output::Json {
         let status = json!({ "running": true, "answers": false, "data_dir": dir.to_string() });
         terminal.data(&status.to_string())?;
     }
-    if !is_there? {
-        let left = if offline::is_any_running(data_dir.path())? {
+    if !is_running? {
+        let hint = if offline::is_any_running(data_dir.path())? {
             "; instances run on, and `synod daemon start` takes them up"
         } else {
             ""
         };
-        let message = format!("no daemon runs on {dir}{left}");
+        let message = format!("no daemon runs on {dir}{hint}");
         if output == Output::Json {
             let status = json!({ "running": false, "data_dir": dir.to_string() });
             session.terminal.data(&status.to_string())?;
@@ -156,16 +156,16 @@ async fn stop(session: &Session) -> Result<Exit> {
         }
     }
     let daemon = LockFile::holder(&session.data_dir.lock())?;
-    unless_gone(client.shutdown().await)?;
+    ignore_gone(client.shutdown().await)?;
     launch::wait_until_gone(&session.data_dir, daemon).await?;
     session.terminal.say("the daemon has ended; instances keep running");
     Ok(Exit::Done)
 }
 
 /// The daemon may end by itself at this moment, with its last app.
-fn unless_gone<T>(answer: Result<T>) -> Result<Option<T>> {
-    match answer {
+fn ignore_gone<T>(response: Result<T>) -> Result<Option<T>> {
+    match response {
         Err(error) if is_gone(&error) => Ok(None),
-        answer => answer.map(Some),
+        response => response.map(Some),
     }
 }

@@ -19,18 +19,18 @@ use synod_operation::{
 use synod_sys::lock::LockFile;
 use synod_term::Exit;
 
-use crate::follow::Follow;
-use crate::heir;
-use crate::patience::Patience;
+use crate::app_watcher::AppWatcher;
+use crate::deadline::CommandDeadline;
 use crate::wait::WaitArgs;
+use crate::watchdog;
 
 /// What the first interrupt does while an app stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FirstInterrupt {
     /// It kills: the user was told so, or the app is one of a test.
-    Kills,
+    Kill,
     /// It says that the next one kills. Whoever only wants to leave must not cost a database its data.
-    Warns,
+    Warn,
 }
 
 /// Stop an app, or all apps.
@@ -62,15 +62,16 @@ pub fn run(session: &Session, args: &DownArgs) -> Result<Exit> {
 }
 
 async fn execute(session: &Session, args: &DownArgs) -> Result<Exit> {
-    if args.when_abandoned && !heir::is_left()? {
+    if args.when_abandoned && !watchdog::wait_until_abandoned()? {
         return Ok(Exit::Done);
     }
     let dir = session.data_dir.path();
     if !StoreChoice::may_have_state(&session.data_dir)? {
         if !offline::apps(dir)?.is_empty() {
-            return without_daemon(session, args, "there is no store in the data directory").await;
+            return stop_without_daemon(session, args, "there is no store in the data directory")
+                .await;
         }
-        return nothing_runs(args, "no app runs");
+        return nothing_to_stop(args, "no app runs");
     }
     let mut interrupts = Interrupts::new()?;
     // Instances may run without a daemon: the one that starts here adopts them first.
@@ -87,20 +88,21 @@ async fn execute(session: &Session, args: &DownArgs) -> Result<Exit> {
                 let message = format!(
                     "no app runs: {holder} holds {dir} and runs none, as `synod server` does"
                 );
-                return nothing_runs(args, &message);
+                return nothing_to_stop(args, &message);
             }
-            return without_daemon(session, args, &format!("{error:#}")).await;
+            return stop_without_daemon(session, args, &format!("{error:#}")).await;
         }
     };
-    let outcome = stop_named(session, &client, args, &mut interrupts).await;
+    let outcome = stop_selected(session, &client, args, &mut interrupts).await;
     // Whoever takes down the last app ends the daemon with it, also under another command that does so.
-    let is_lost = outcome.as_ref().is_err_and(|error| kind_of(error) == FailureKind::Unreachable);
-    if is_lost && offline::apps(dir)?.is_empty() {
+    let is_unreachable =
+        outcome.as_ref().is_err_and(|error| kind_of(error) == FailureKind::Unreachable);
+    if is_unreachable && offline::apps(dir)?.is_empty() {
         return Ok(Exit::Done);
     }
-    let has_left =
+    let is_aborted =
         |error| matches!(kind_of(error), FailureKind::Interrupted | FailureKind::Unreachable);
-    if outcome.as_ref().is_err_and(has_left) {
+    if outcome.as_ref().is_err_and(is_aborted) {
         // Nor would it be known now whether the daemon is idle.
         return outcome.map(|()| Exit::Done);
     }
@@ -110,17 +112,17 @@ async fn execute(session: &Session, args: &DownArgs) -> Result<Exit> {
 }
 
 /// Only who wants all apps down has what they want.
-fn nothing_runs(args: &DownArgs, message: &str) -> Result<Exit> {
+fn nothing_to_stop(args: &DownArgs, message: &str) -> Result<Exit> {
     if args.all { Ok(Exit::Done) } else { Err(Failure::new(FailureKind::NotFound, message).into()) }
 }
 
-async fn stop_named(
+async fn stop_selected(
     session: &Session,
     client: &AdminClient,
     args: &DownArgs,
     interrupts: &mut Interrupts,
 ) -> Result<()> {
-    let patience = args.wait.patience();
+    let deadline = args.wait.deadline();
     let apps = if args.all {
         let apps = session.steadily(async || client.list_apps().await);
         let apps = interrupts.defer_during(&session.terminal, apps);
@@ -130,52 +132,58 @@ async fn stop_named(
         let app = session.steadily(async || named::app(client, args.app.as_deref()).await);
         vec![interrupts.defer_during(&session.terminal, app).await?]
     };
-    let warned = async {
+    let warn = async {
         join_all(apps.iter().map(|app| pending::warn_before_stop(client, app, &session.terminal)))
             .await;
         Ok(())
     };
-    interrupts.defer_during(&session.terminal, warned).await?;
-    if args.all || patience.is_none() {
+    interrupts.defer_during(&session.terminal, warn).await?;
+    if args.all || deadline.is_none() {
         // They end side by side.
-        let begun = async {
+        let requests = async {
             for app in &apps {
-                gone_is_good(args, session.steadily(async || take_down(client, app).await).await)?;
+                ignore_already_stopped(
+                    args,
+                    session.steadily(async || request_stop(client, app).await).await,
+                )?;
             }
             Ok(())
         };
-        interrupts.defer_during(&session.terminal, begun).await?;
+        interrupts.defer_during(&session.terminal, requests).await?;
     }
     for app in &apps {
-        if patience.is_none() {
+        if deadline.is_none() {
             session.terminal.say(&format!("{app} is going down"));
             continue;
         }
-        let first = FirstInterrupt::Warns;
+        let first_interrupt = FirstInterrupt::Warn;
         let stopped = if args.all {
             // Taking it down again would overrule an `up` that came meanwhile.
-            let open = session.steadily(async || Follow::open(client, app, session.terminal).await);
+            let open =
+                session.steadily(async || AppWatcher::open(client, app, session.terminal).await);
             match interrupts.defer_during(&session.terminal, open).await {
-                Ok(follow) => await_end(session, app, interrupts, first, patience, follow).await,
+                Ok(watcher) => {
+                    wait_or_kill(session, app, interrupts, first_interrupt, deadline, watcher).await
+                }
                 Err(error) => Err(error),
             }
         } else {
-            stop_app(session, client, app, interrupts, first, patience, None).await
+            stop_app(session, client, app, interrupts, first_interrupt, deadline, None).await
         };
-        gone_is_good(args, stopped)?;
+        ignore_already_stopped(args, stopped)?;
     }
     Ok(())
 }
 
 /// Who wants all apps down has that also where another command was faster.
-fn gone_is_good(args: &DownArgs, stopped: Result<()>) -> Result<()> {
+fn ignore_already_stopped(args: &DownArgs, stopped: Result<()>) -> Result<()> {
     match stopped {
         Err(error) if args.all && kind_of(&error) == FailureKind::NotFound => Ok(()),
         stopped => stopped,
     }
 }
 
-async fn take_down(client: &AdminClient, app: &str) -> Result<()> {
+async fn request_stop(client: &AdminClient, app: &str) -> Result<()> {
     client.app(app).delete().await
 }
 
@@ -186,60 +194,62 @@ pub(crate) async fn stop_app(
     client: &AdminClient,
     app: &str,
     interrupts: &mut Interrupts,
-    first: FirstInterrupt,
-    patience: Option<Patience>,
-    follow: Option<Follow>,
+    first_interrupt: FirstInterrupt,
+    deadline: Option<CommandDeadline>,
+    watcher: Option<AppWatcher>,
 ) -> Result<()> {
-    let begin = async {
-        let follow = match follow {
-            Some(mut follow) => {
-                session.steadily(async || follow.renew().await).await.map(|()| follow)?
+    let request = async {
+        let watcher = match watcher {
+            Some(mut watcher) => {
+                session.steadily(async || watcher.reopen().await).await.map(|()| watcher)?
             }
             None => {
-                session.steadily(async || Follow::open(client, app, session.terminal).await).await?
+                session
+                    .steadily(async || AppWatcher::open(client, app, session.terminal).await)
+                    .await?
             }
         };
-        session.steadily(async || take_down(client, app).await).await?;
-        Ok(follow)
+        session.steadily(async || request_stop(client, app).await).await?;
+        Ok(watcher)
     };
-    let begun = async {
-        match patience {
-            Some(patience) => patience.bound(begin).await,
-            None => begin.await,
+    let bounded_request = async {
+        match deadline {
+            Some(deadline) => deadline.run(request).await,
+            None => request.await,
         }
     };
-    let follow = interrupts.defer_during(&session.terminal, begun).await?;
-    await_end(session, app, interrupts, first, patience, follow).await
+    let watcher = interrupts.defer_during(&session.terminal, bounded_request).await?;
+    wait_or_kill(session, app, interrupts, first_interrupt, deadline, watcher).await
 }
 
 /// Waits until nothing is left of an app that was taken down, or until an interrupt kills it.
-async fn await_end(
+async fn wait_or_kill(
     session: &Session,
     app: &str,
     interrupts: &mut Interrupts,
-    first: FirstInterrupt,
-    patience: Option<Patience>,
-    mut follow: Follow,
+    first_interrupt: FirstInterrupt,
+    deadline: Option<CommandDeadline>,
+    mut watcher: AppWatcher,
 ) -> Result<()> {
-    let mut kills = first == FirstInterrupt::Kills;
+    let mut should_kill = first_interrupt == FirstInterrupt::Kill;
     loop {
         tokio::select! {
             biased;
             () = interrupts.next() => {}
-            gone = until_gone(session, &mut follow, patience) => {
+            gone = wait_until_gone(session, &mut watcher, deadline) => {
                 gone?;
                 break;
             }
         }
-        if !std::mem::replace(&mut kills, true) {
-            follow.say("what runs is still ending; Ctrl-C again kills it");
+        if !std::mem::replace(&mut should_kill, true) {
+            watcher.info("what runs is still ending; Ctrl-C again kills it");
             continue;
         }
-        follow.say("killing");
+        watcher.info("killing");
         let gone = async {
-            follow.expect_leaving().await?;
+            watcher.ensure_not_restarted().await?;
             kill(session, app).await?;
-            until_gone(session, &mut follow, patience).await
+            wait_until_gone(session, &mut watcher, deadline).await
         };
         tokio::select! {
             biased;
@@ -256,17 +266,17 @@ async fn await_end(
 }
 
 /// Also with the next daemon, if this one ends.
-async fn until_gone(
+async fn wait_until_gone(
     session: &Session,
-    follow: &mut Follow,
-    patience: Option<Patience>,
+    watcher: &mut AppWatcher,
+    deadline: Option<CommandDeadline>,
 ) -> Result<()> {
-    let mut has_followed = false;
+    let mut is_retry = false;
     let gone = session.steadily(async || {
-        if std::mem::replace(&mut has_followed, true) {
-            follow.renew().await?;
+        if std::mem::replace(&mut is_retry, true) {
+            watcher.reopen().await?;
         }
-        follow.until_gone(patience).await
+        watcher.wait_until_gone(deadline).await
     });
     match gone.await {
         Err(error) if kind_of(&error) == FailureKind::NotFound => Ok(()),
@@ -275,8 +285,8 @@ async fn until_gone(
 }
 
 /// Stops instances through their shims, where no daemon can start.
-async fn without_daemon(session: &Session, args: &DownArgs, why: &str) -> Result<Exit> {
-    session.terminal.error(&format!("warning: {why}"));
+async fn stop_without_daemon(session: &Session, args: &DownArgs, reason: &str) -> Result<Exit> {
+    session.terminal.error(&format!("warning: {reason}"));
     session.terminal.error("stopping the instances without the daemon");
     let dir = session.data_dir.path();
     if let StoreChoice::Members(size) = StoreChoice::load(&session.data_dir)? {
@@ -284,7 +294,7 @@ async fn without_daemon(session: &Session, args: &DownArgs, why: &str) -> Result
         LocalCluster::new(&session.data_dir, size)?.stop().await?;
     }
     let mut stopped = 0;
-    let apps = apps_left(args, offline::apps(dir)?)?;
+    let apps = select_apps(args, offline::apps(dir)?)?;
     restart_file::remove(&session.data_dir)?;
     // First of all: a daemon may start at any moment.
     for app in &apps {
@@ -306,25 +316,26 @@ async fn without_daemon(session: &Session, args: &DownArgs, why: &str) -> Result
 }
 
 /// Which of the apps that have instances are meant.
-fn apps_left(args: &DownArgs, there: Vec<String>) -> Result<Vec<String>> {
+fn select_apps(args: &DownArgs, running: Vec<String>) -> Result<Vec<String>> {
     if args.all {
-        return Ok(there);
+        return Ok(running);
     }
-    let named = match &args.app {
-        Some(word) => Some(manifest_file::app_name(word).unwrap_or_else(|| word.clone())),
+    let requested = match &args.app {
+        Some(arg) => Some(manifest_file::app_name(arg).unwrap_or_else(|| arg.clone())),
         // Where the manifest does not tell, all that are there are named.
         None => Own::find().map(|own| own.app.unwrap_or_else(|| own.file.display().to_string())),
     };
-    match (named, there.as_slice()) {
+    match (requested, running.as_slice()) {
         (_, []) => Err(Failure::new(FailureKind::NotFound, "no app has instances here").into()),
-        (Some(app), _) if there.contains(&app) => Ok(vec![app]),
-        (None, [_]) => Ok(there),
+        (Some(app), _) if running.contains(&app) => Ok(vec![app]),
+        (None, [_]) => Ok(running),
         (Some(app), _) => {
-            let message = format!("no instance of {app} is there; there are: {}", there.join(", "));
+            let message =
+                format!("no instance of {app} is there; there are: {}", running.join(", "));
             Err(Failure::new(FailureKind::NotFound, message).into())
         }
         (None, _) => {
-            let message = format!("name one of: {}; or --all", there.join(", "));
+            let message = format!("name one of: {}; or --all", running.join(", "));
             Err(Failure::new(FailureKind::Usage, message).into())
         }
     }

@@ -50,7 +50,7 @@ pub struct EnvArgs {
 
 pub fn run(session: &Session, args: &ExecArgs) -> Result<Exit> {
     let program = &args.command[0];
-    let mut command = beside(session, &args.service, program)?;
+    let mut command = service_command(session, &args.service, program)?;
     command.args(&args.command[1..]);
     // The instance has no terminal, or that of somebody who is gone.
     for name in ["COLORTERM", "TERM"] {
@@ -60,7 +60,7 @@ pub fn run(session: &Session, args: &ExecArgs) -> Result<Exit> {
     }
     // The terminal, the signals and the exit code are those of the command from here on.
     let error = command.exec();
-    let (exit, why) = match error.kind() {
+    let (exit, reason) = match error.kind() {
         ErrorKind::NotFound => (127, "there is no such program in the service's PATH".to_owned()),
         // The search goes on behind a directory of PATH that is closed to the user, and tells only of that.
         ErrorKind::PermissionDenied if !program.contains('/') => {
@@ -68,12 +68,12 @@ pub fn run(session: &Session, args: &ExecArgs) -> Result<Exit> {
         }
         _ => (126, error.to_string()),
     };
-    session.terminal.fatal(&format!("cannot run {program}: {why}"));
+    session.terminal.fatal(&format!("cannot run {program}: {reason}"));
     Ok(Exit::Command(exit))
 }
 
 pub fn run_env(session: &Session, args: &EnvArgs) -> Result<Exit> {
-    let command = beside(session, &args.service, "env")?;
+    let command = service_command(session, &args.service, "env")?;
     let text = |text: &std::ffi::OsStr| text.to_string_lossy().into_owned();
     let variables = command.get_envs().filter_map(|(name, value)| Some((text(name), text(value?))));
     let variables: BTreeMap<String, String> = variables.collect();
@@ -88,10 +88,10 @@ pub fn run_env(session: &Session, args: &EnvArgs) -> Result<Exit> {
 }
 
 /// A command that runs as an instance of the service does, or did.
-fn beside(session: &Session, word: &str, program: &str) -> Result<Command> {
+fn service_command(session: &Session, arg: &str, program: &str) -> Result<Command> {
     let mut found = None;
     block_on(async {
-        found = Some(find(session, word).await?);
+        found = Some(find_instance(session, arg).await?);
         Ok(Exit::Done)
     })?;
     let (Named { app, service }, instance) = found.expect("it was found");
@@ -102,19 +102,19 @@ fn beside(session: &Session, word: &str, program: &str) -> Result<Command> {
         return Ok(command);
     }
     synod_agent::last_instance_command(dir, &app, &service, program).map_err(|error| {
-        let why = match error.kind() {
+        let reason = match error.kind() {
             ErrorKind::NotFound => {
                 "it was not started yet; `synod ps` shows what it waits for".to_owned()
             }
             _ => error.to_string(),
         };
-        Failure::new(FailureKind::NotFound, format!("{app}/{service} has no environment: {why}"))
+        Failure::new(FailureKind::NotFound, format!("{app}/{service} has no environment: {reason}"))
             .into()
     })
 }
 
 /// The service, and the instance of it that is most likely at work.
-async fn find(session: &Session, word: &str) -> Result<(Named, Option<String>)> {
+async fn find_instance(session: &Session, arg: &str) -> Result<(Named, Option<String>)> {
     let client = AdminClient::new(&session.data_dir.socket());
     let Session { data_dir, terminal } = session;
     // What instances run with is on disk. A daemon would start what else is to run, which nobody asked for.
@@ -122,50 +122,50 @@ async fn find(session: &Session, word: &str) -> Result<(Named, Option<String>)> 
         launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await,
         Ok(true)
     ) {
-        return without_daemon(&offline::running(data_dir.path())?, word, Own::find());
+        return find_instance_offline(&offline::running(data_dir.path())?, arg, Own::find());
     }
     let apps = client.list_apps().await?;
-    let named = named::known_service(&apps, word)?;
-    let app = client.app(&named.app).show().await?;
-    let listed = app.services.iter().filter(|service| service.name == named.service);
-    let reports = listed.flat_map(|service| &service.instances);
+    let target = named::known_service(&apps, arg)?;
+    let app = client.app(&target.app).show().await?;
+    let services = app.services.iter().filter(|service| service.name == target.service);
+    let reports = services.flat_map(|service| &service.instances);
     let started = reports.filter_map(|report| {
         let status = report.status.as_ref().filter(|status| status.started_ms.is_some())?;
         Some((status.ready, status.started_ms, &report.instance.id))
     });
     let instance = started.max().map(|(_, _, id)| id.clone());
-    Ok((named, instance))
+    Ok((target, instance))
 }
 
 /// The same among the instances that run on without a daemon, or with one that does not answer. A service that is named in full may have run before.
-fn without_daemon(
+fn find_instance_offline(
     running: &[RunningInstance],
-    word: &str,
-    own: Option<Own>,
+    arg: &str,
+    manifest: Option<Own>,
 ) -> Result<(Named, Option<String>)> {
-    let (app, service) = match word.split_once('/') {
+    let (app, service) = match arg.split_once('/') {
         Some((app, service)) => (Some(app.to_owned()), service),
-        None => (own.and_then(|own| own.app), word),
+        None => (manifest.and_then(|manifest| manifest.app), arg),
     };
-    let is_meant = |one: &&RunningInstance| {
-        one.service == service && app.as_ref().is_none_or(|app| *app == one.app)
+    let is_selected = |instance: &&RunningInstance| {
+        instance.service == service && app.as_ref().is_none_or(|app| *app == instance.app)
     };
-    let meant: Vec<&RunningInstance> = running.iter().filter(is_meant).collect();
-    let apps: BTreeSet<&str> = meant.iter().map(|one| one.app.as_str()).collect();
+    let selected: Vec<&RunningInstance> = running.iter().filter(is_selected).collect();
+    let apps: BTreeSet<&str> = selected.iter().map(|instance| instance.app.as_str()).collect();
     if apps.len() > 1 {
         let names: Vec<String> = apps.iter().map(|app| format!("{app}/{service}")).collect();
         let message = format!("several apps have {service}; name one of: {}", names.join(", "));
         return Err(Failure::new(FailureKind::Usage, message).into());
     }
-    let newest = meant.iter().max_by_key(|one| one.started_ms);
-    let Some(app) = newest.map(|one| one.app.clone()).or(app) else {
+    let newest = selected.iter().max_by_key(|instance| instance.started_ms);
+    let Some(app) = newest.map(|instance| instance.app.clone()).or(app) else {
         let message = format!(
             "no daemon runs, nor does an instance of {service}; write APP/{service}, or start what is to run \
              with `synod daemon start`"
         );
         return Err(Failure::new(FailureKind::NotFound, message).into());
     };
-    Ok((Named { app, service: service.to_owned() }, newest.map(|one| one.id.clone())))
+    Ok((Named { app, service: service.to_owned() }, newest.map(|instance| instance.id.clone())))
 }
 
 /// Whether a shell takes this as the name of a variable.
@@ -179,11 +179,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shells_read_each_value_as_it_is() {
+    fn quoted_values_round_trip() {
         for value in ["", "a b", "it's $HOME `x` \"y\" \\", "two\nlines"] {
             let script = format!("export X={}; printf %s \"$X\"", quote(value));
-            let ran = Command::new("sh").args(["-c", &script]).output().expect("sh runs");
-            assert_eq!(String::from_utf8_lossy(&ran.stdout), value);
+            let output = Command::new("sh").args(["-c", &script]).output().expect("sh runs");
+            assert_eq!(String::from_utf8_lossy(&output.stdout), value);
         }
         assert!(is_shell_name("_A1") && !is_shell_name("1A") && !is_shell_name("BASH_FUNC_x%%"));
     }

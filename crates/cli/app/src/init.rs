@@ -15,7 +15,7 @@ use synod_manifest::ManifestOptions;
 use synod_operation::{Failure, FailureKind};
 use synod_term::{Exit, Terminal, Tone};
 
-use directory::Directory;
+use directory::ProjectDir;
 
 const EXAMPLE: [(&str, &str); 3] = [
     ("api/main.py", include_str!("../../../../examples/hello/api/main.py")),
@@ -55,34 +55,34 @@ pub struct InitArgs {
 pub fn run(session: &Session, args: &InitArgs) -> Result<Exit> {
     let terminal = &session.terminal;
     if args.example {
-        write(args, &EXAMPLE)?;
+        write_files(args, &EXAMPLE)?;
         terminal.say("wrote app.toml, api/main.py and web/main.py");
-        terminal.say(&format!("next: {}", up(&args.dir)));
+        terminal.say(&format!("next: {}", up_command(&args.dir)));
         return Ok(Exit::Done);
     }
     let import = import(args)?;
     if args.print {
         terminal.data(import.manifest.trim_end())?;
     } else {
-        write(args, &[(NAME, &import.manifest)])?;
+        write_files(args, &[(NAME, &import.manifest)])?;
         terminal.say(&format!("wrote {NAME} from {}", import.source));
     }
-    report(terminal, &import);
+    print_report(terminal, &import);
     if import.services.is_empty() {
         let message = "no service can run yet; the manifest has them as comments, to be completed";
         return Err(Failure::new(FailureKind::Failed, message).into());
     }
-    check(terminal, &args.dir, &import.manifest)?;
+    validate(terminal, &args.dir, &import.manifest)?;
     if !args.print {
-        suggest_ignoring(terminal, &args.dir, &import);
-        terminal.say(&format!("next: read {NAME}, then {}", up(&args.dir)));
+        suggest_gitignore(terminal, &args.dir, &import);
+        terminal.say(&format!("next: read {NAME}, then {}", up_command(&args.dir)));
     }
     Ok(Exit::Done)
 }
 
 fn import(args: &InitArgs) -> Result<ImportedManifest> {
-    let directory = Directory::open(&args.dir)?;
-    let from = args.from.as_deref().map(|file| directory.relative(file)).transpose()?;
+    let directory = ProjectDir::open(&args.dir)?;
+    let from = args.from.as_deref().map(|file| directory.relative_path(file)).transpose()?;
     let imported = synod_import::import(&directory, &directory.name(), from.as_deref());
     imported.map_err(|error| {
         let (kind, remedy) = match error {
@@ -100,8 +100,8 @@ fn import(args: &InitArgs) -> Result<ImportedManifest> {
 }
 
 /// Writes all files or, where one is in the way, none.
-fn write(args: &InitArgs, files: &[(&str, &str)]) -> Result<()> {
-    let exists = |path: &Path| {
+fn write_files(args: &InitArgs, files: &[(&str, &str)]) -> Result<()> {
+    let exists_error = |path: &Path| {
         let message = format!("{} exists, and was kept; --force overwrites it", path.display());
         anyhow::Error::from(Failure::new(FailureKind::Conflict, message))
     };
@@ -109,24 +109,26 @@ fn write(args: &InitArgs, files: &[(&str, &str)]) -> Result<()> {
         |name| if args.dir == Path::new(".") { PathBuf::from(name) } else { args.dir.join(name) };
     let mut paths = files.iter().rev().map(|(name, _)| path_of(*name));
     if let Some(path) = paths.find(|path| !args.force && path.symlink_metadata().is_ok()) {
-        return Err(exists(&path));
+        return Err(exists_error(&path));
     }
     for (name, text) in files {
         let path = path_of(*name);
         let create = || if args.force { File::create(&path) } else { File::create_new(&path) };
-        let made = path.parent().map_or(Ok(()), fs::create_dir_all);
-        match made.and_then(|()| create()?.write_all(text.as_bytes())) {
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => return Err(exists(&path)),
+        let created = path.parent().map_or(Ok(()), fs::create_dir_all);
+        match created.and_then(|()| create()?.write_all(text.as_bytes())) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+                return Err(exists_error(&path));
+            }
             written => written.with_context(|| format!("cannot write {}", path.display()))?,
         }
     }
     Ok(())
 }
 
-fn report(terminal: &Terminal, import: &ImportedManifest) {
-    for (what, names) in [("services", &import.services), ("commented out", &import.disabled)] {
+fn print_report(terminal: &Terminal, import: &ImportedManifest) {
+    for (label, names) in [("services", &import.services), ("commented out", &import.disabled)] {
         if !names.is_empty() {
-            terminal.say(&format!("{what}: {}", names.join(", ")));
+            terminal.say(&format!("{label}: {}", names.join(", ")));
         }
     }
     if import.issues.is_empty() {
@@ -141,18 +143,18 @@ fn report(terminal: &Terminal, import: &ImportedManifest) {
     terminal.say("");
 }
 
-fn suggest_ignoring(terminal: &Terminal, dir: &Path, import: &ImportedManifest) {
+fn suggest_gitignore(terminal: &Terminal, dir: &Path, import: &ImportedManifest) {
     let ignored = fs::read_to_string(dir.join(".gitignore")).unwrap_or_default();
     let secrets = dir.join(".env").is_file().then_some(".env");
-    let wanted = import.generated.iter().map(String::as_str).chain(secrets);
-    let missing: Vec<&str> = wanted.filter(|name| !ignored.contains(name)).collect();
+    let candidates = import.generated.iter().map(String::as_str).chain(secrets);
+    let missing: Vec<&str> = candidates.filter(|name| !ignored.contains(name)).collect();
     if !missing.is_empty() {
         terminal.say(&format!("add to .gitignore: {}", missing.join(" ")));
     }
 }
 
 /// A source may say what no manifest can, such as a signal that Synod does not send.
-fn check(terminal: &Terminal, dir: &Path, manifest: &str) -> Result<()> {
+fn validate(terminal: &Terminal, dir: &Path, manifest: &str) -> Result<()> {
     let path = std::path::absolute(dir.join(NAME))?;
     let Err(problems) = synod_manifest::parse(manifest, &path, &ManifestOptions::default()) else {
         return Ok(());
@@ -164,7 +166,7 @@ fn check(terminal: &Terminal, dir: &Path, manifest: &str) -> Result<()> {
         .into())
 }
 
-fn up(dir: &Path) -> String {
+fn up_command(dir: &Path) -> String {
     match dir == Path::new(".") {
         true => "synod up".to_owned(),
         false => format!("synod up {}", dir.display()),

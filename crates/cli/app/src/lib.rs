@@ -1,18 +1,18 @@
 //! The commands that start, stop, test and inspect apps.
 
+mod app_watcher;
+mod caller_env;
 mod cause_json;
 pub mod check;
+mod child_command;
 pub mod console;
 pub mod daemon;
+mod deadline;
 pub mod down;
 pub mod exec;
-mod follow;
-mod guest;
-mod heir;
 pub mod init;
 mod lost_data;
 mod needs;
-mod patience;
 pub mod proxy;
 pub mod ps;
 pub mod rehearse;
@@ -20,9 +20,9 @@ pub mod relay;
 pub mod restart;
 pub mod sandbox;
 pub mod services;
-mod surroundings;
 pub mod test;
 pub mod up;
 mod view;
 mod wait;
+mod watchdog;
 pub mod why;

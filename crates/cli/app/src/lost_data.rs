@@ -15,11 +15,11 @@ use synod_operation::{FailureKind, kind_of};
 use synod_placement::ServiceState;
 use synod_spec::{App, Kind};
 
-use crate::needs::needed;
+use crate::needs::transitive_needs;
 
 /// The services whose data is gone. Looked for before an app is applied, which may start what makes a new
 /// directory.
-pub(crate) fn lost(app: &App) -> BTreeSet<String> {
+pub(crate) fn services_with_lost_data(app: &App) -> BTreeSet<String> {
     let services = app.services.values();
     let lost =
         services.filter(|service| service.directories().any(|dir| is_lost(service.kind, &dir)));
@@ -37,45 +37,45 @@ fn is_lost(kind: Kind, dir: &Path) -> bool {
 /// Has the tasks run again that were done for data that is gone, and names whose data that was. It comes before
 /// anything else is asked for: what needs them then waits for them, and does not begin with an empty directory.
 /// `may` is asked first, unless there are none.
-pub(crate) async fn redo(
+pub(crate) async fn rerun_tasks(
     client: &AdminClient,
     app: &App,
-    may: impl AsyncFnOnce() -> Result<()>,
+    precondition: impl AsyncFnOnce() -> Result<()>,
 ) -> Result<BTreeMap<String, String>> {
-    let lost = lost(app);
-    let mut redone = BTreeMap::new();
+    let lost = services_with_lost_data(app);
+    let mut reruns = BTreeMap::new();
     if lost.is_empty() {
-        return Ok(redone);
+        return Ok(reruns);
     }
     let status = match client.app(&app.name).show().await {
         Ok(status) => status,
         Err(error) if kind_of(&error) == FailureKind::Unreachable => return Err(error),
         // It does not run yet, or a daemon of an earlier release tells it otherwise.
-        Err(_) => return Ok(redone),
+        Err(_) => return Ok(reruns),
     };
     for task in app.services.keys() {
-        if let Some(owner) = undone(&status, task, &lost) {
-            redone.insert(task.clone(), owner.to_owned());
+        if let Some(owner) = lost_data_owner(&status, task, &lost) {
+            reruns.insert(task.clone(), owner.to_owned());
         }
     }
-    if !redone.is_empty() {
-        may().await?;
+    if !reruns.is_empty() {
+        precondition().await?;
     }
-    for task in redone.keys() {
+    for task in reruns.keys() {
         client.app(&app.name).restart_service(task, None).await?;
     }
-    Ok(redone)
+    Ok(reruns)
 }
 
 /// Whose data the task was done for, if that is lost.
-pub(crate) fn undone<'a>(
+pub(crate) fn lost_data_owner<'a>(
     status: &AppStatus,
     task: &str,
     lost: &'a BTreeSet<String>,
 ) -> Option<&'a str> {
     let service = status.services.iter().find(|service| service.name == task)?;
     let is_done = service.kind == Kind::Task && service.summary.state == ServiceState::Done;
-    let needed = needed(status, task);
+    let needed = transitive_needs(status, task);
     // What a rebuild has made is elsewhere, and what the manifest names is deleted then.
     let is_rebuilt = |name: &str| {
         let mut services = status.services.iter();

@@ -18,8 +18,8 @@ use synod_placement::{JobSummary, ServiceState};
 use synod_spec::Kind;
 use synod_term::{Exit, Output};
 
-use crate::cause_json::{CauseJson, told};
-use crate::view::{PsView, instance_table, links};
+use crate::cause_json::{CauseJson, cause_to_json};
+use crate::view::{PsView, format_links, instance_table};
 
 /// List instances and their states.
 ///
@@ -38,7 +38,7 @@ pub struct PsArgs {
 
 /// The output of `--output json`.
 #[derive(Serialize)]
-struct Report<'a> {
+struct PsJson<'a> {
     #[serde(flatten)]
     view: &'a PsView,
     findings: Vec<CauseJson<'a>>,
@@ -55,38 +55,39 @@ async fn execute(session: &Session, args: &PsArgs) -> Result<Exit> {
     if let Some(cause) = &full_disk {
         terminal.say(&format!("warning: {}", summary(cause)));
     }
-    let is_there = launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await;
-    let view = if matches!(is_there, Ok(true)) {
-        let mut view = of_daemon(&client, &args.only).await?;
+    let is_running = launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await;
+    let view = if matches!(is_running, Ok(true)) {
+        let mut view = view_from_daemon(&client, &args.only).await?;
         add_addresses(&client, &mut view).await;
         view
     } else {
-        of_directory(session, &args.only)?
+        view_from_disk(session, &args.only)?
     };
     if args.output == Output::Json {
-        let mut found: Vec<_> = full_disk.into_iter().collect();
+        let mut findings: Vec<_> = full_disk.into_iter().collect();
         for app in &view.apps {
-            found.extend(causes(&client, &app.app, None).await);
+            findings.extend(causes(&client, &app.app, None).await);
         }
-        let report = Report { view: &view, findings: found.iter().map(told).collect() };
+        let report = PsJson { view: &view, findings: findings.iter().map(cause_to_json).collect() };
         terminal.data(&serde_json::to_string_pretty(&report)?)?;
-        return is_there.map(|_| Exit::Done);
+        return is_running.map(|_| Exit::Done);
     }
     if view.services.is_empty() && view.instances.is_empty() {
-        is_there?;
+        is_running?;
         terminal.say("nothing runs; `synod up FILE` starts an app");
         return Ok(Exit::Done);
     }
-    let painted = terminal.for_data();
+    let stdout = terminal.for_data();
     let mut lines = Vec::new();
     if !view.instances.is_empty() {
-        lines = instance_table(&view.instances, &painted, painted.data_width());
+        lines = instance_table(&view.instances, &stdout, stdout.data_width());
     }
     for service in view.services.iter().filter(|service| service.state == ServiceState::Stopped) {
         lines.push(format!("{}/{} is stopped; `synod up` starts it", service.app, service.service));
     }
-    let fails = |one: &&JobSummary| one.kind == Kind::Service && one.state == ServiceState::Failed;
-    for JobSummary { app, service, .. } in view.services.iter().filter(fails) {
+    let is_failed =
+        |job: &&JobSummary| job.kind == Kind::Service && job.state == ServiceState::Failed;
+    for JobSummary { app, service, .. } in view.services.iter().filter(is_failed) {
         lines.push(format!(
             "{app}/{service} fails, and nothing of it runs: `synod why {app}/{service}` says why; once that is \
              mended, or the last change taken back, `synod up` starts it at once"
@@ -94,7 +95,7 @@ async fn execute(session: &Session, args: &PsArgs) -> Result<Exit> {
     }
     for app in view.apps.iter().filter(|app| !app.urls.is_empty()) {
         lines.extend([String::new(), app.app.clone()]);
-        lines.extend(links(app, &painted));
+        lines.extend(format_links(app, &stdout));
     }
     terminal.data(&lines.join("\n"))?;
     for rejected in &view.rejected {
@@ -104,7 +105,7 @@ async fn execute(session: &Session, args: &PsArgs) -> Result<Exit> {
         stalled(&client, &app.app).await.iter().for_each(|line| terminal.say(line));
     }
     // One that does not answer is an error: what waits or has ended is known to the daemon alone.
-    if !is_there? {
+    if !is_running? {
         let mut apps: Vec<&str> = view.instances.iter().map(|row| row.app.as_str()).collect();
         apps.dedup();
         terminal.say(&format!(
@@ -126,10 +127,10 @@ async fn add_addresses(client: &AdminClient, view: &mut PsView) {
         }
         let addresses = client.addresses(&app.app).await;
         // An app that has just gone has none.
-        let told = client.app(&app.app).show_environment().await.unwrap_or_default();
+        let environment = client.app(&app.app).show_environment().await.unwrap_or_default();
         for row in rows {
             if row.url.is_none() {
-                row.url = told.get(&format!("{}_URL", variable_name(&row.service))).cloned();
+                row.url = environment.get(&format!("{}_URL", variable_name(&row.service))).cloned();
             }
             row.addresses = addresses.get(&row.service).cloned().unwrap_or_default();
         }
@@ -137,45 +138,47 @@ async fn add_addresses(client: &AdminClient, view: &mut PsView) {
 }
 
 /// An app, or one of its services.
-pub(crate) type Meant = (String, Option<String>);
+pub(crate) type AppOrService = (String, Option<String>);
 
-async fn of_daemon(client: &AdminClient, only: &[String]) -> Result<PsView> {
+async fn view_from_daemon(client: &AdminClient, only: &[String]) -> Result<PsView> {
     let health = client.show_health().await?;
     if only.is_empty() {
         return Ok(PsView::new(health, &client.apps(None).await?));
     }
-    let mut meant: Vec<Meant> = Vec::new();
-    for word in only {
-        meant.push(find(client, word).await?);
+    let mut selected: Vec<AppOrService> = Vec::new();
+    for arg in only {
+        selected.push(resolve_target(client, arg).await?);
     }
-    let names: BTreeSet<&str> = meant.iter().map(|(app, _)| app.as_str()).collect();
+    let names: BTreeSet<&str> = selected.iter().map(|(app, _)| app.as_str()).collect();
     let mut apps = Vec::new();
     for name in names {
         apps.extend(client.apps(Some(name)).await?);
     }
     let mut view = PsView::new(health, &apps);
-    view.only(|app, service| {
-        meant.iter().any(|(its, one)| its == app && one.as_ref().is_none_or(|one| one == service))
+    view.retain(|app, service| {
+        selected.iter().any(|(selected_app, filter)| {
+            selected_app == app && filter.as_ref().is_none_or(|filter| filter == service)
+        })
     });
     Ok(view)
 }
 
 /// What the word means.
-pub(crate) async fn find(client: &AdminClient, word: &str) -> Result<Meant> {
-    match named::app(client, Some(word)).await {
+pub(crate) async fn resolve_target(client: &AdminClient, arg: &str) -> Result<AppOrService> {
+    match named::app(client, Some(arg)).await {
         Ok(app) => Ok((app, None)),
         // A manifest that is named is no service, though its app may not run.
         Err(error)
-            if kind_of(&error) == FailureKind::NotFound && Own::at(Path::new(word)).is_none() =>
+            if kind_of(&error) == FailureKind::NotFound && Own::at(Path::new(arg)).is_none() =>
         {
             let apps = client.list_apps().await?;
-            let (_, name) = word.split_once('/').unwrap_or(("", word));
+            let (_, name) = arg.split_once('/').unwrap_or(("", arg));
             let is_known =
                 apps.iter().any(|app| app.services.iter().any(|service| service.service == name));
             if !is_known {
-                return Err(unknown(word, apps.iter().map(|app| app.app.as_str())));
+                return Err(not_found_error(arg, apps.iter().map(|app| app.app.as_str())));
             }
-            let found = named::service(client, word).await?;
+            let found = named::service(client, arg).await?;
             named::expect_service(client, &found).await?;
             Ok((found.app, Some(found.service)))
         }
@@ -184,33 +187,33 @@ pub(crate) async fn find(client: &AdminClient, word: &str) -> Result<Meant> {
 }
 
 /// What the instances' own files say, since they run on without a daemon.
-fn of_directory(session: &Session, only: &[String]) -> Result<PsView> {
+fn view_from_disk(session: &Session, only: &[String]) -> Result<PsView> {
     let mut running = offline::running(session.data_dir.path())?;
     if only.is_empty() {
-        return Ok(PsView::without_daemon(&running));
+        return Ok(PsView::offline(&running));
     }
-    let apps: BTreeSet<String> = running.iter().map(|one| one.app.clone()).collect();
-    let is_meant = |word: &str, one: &RunningInstance| {
-        let app = manifest_file::app_name(word).unwrap_or_else(|| word.to_owned());
+    let apps: BTreeSet<String> = running.iter().map(|instance| instance.app.clone()).collect();
+    let is_selected = |arg: &str, instance: &RunningInstance| {
+        let app = manifest_file::app_name(arg).unwrap_or_else(|| arg.to_owned());
         if apps.contains(&app) {
-            return one.app == app;
+            return instance.app == app;
         }
-        one.service == word || format!("{}/{}", one.app, one.service) == word
+        instance.service == arg || format!("{}/{}", instance.app, instance.service) == arg
     };
-    for word in only {
-        if !running.iter().any(|one| is_meant(word, one)) {
-            return Err(unknown(word, apps.iter().map(String::as_str)));
+    for arg in only {
+        if !running.iter().any(|instance| is_selected(arg, instance)) {
+            return Err(not_found_error(arg, apps.iter().map(String::as_str)));
         }
     }
-    running.retain(|one| only.iter().any(|word| is_meant(word, one)));
-    Ok(PsView::without_daemon(&running))
+    running.retain(|instance| only.iter().any(|arg| is_selected(arg, instance)));
+    Ok(PsView::offline(&running))
 }
 
-fn unknown<'a>(word: &str, apps: impl Iterator<Item = &'a str>) -> anyhow::Error {
+fn not_found_error<'a>(arg: &str, apps: impl Iterator<Item = &'a str>) -> anyhow::Error {
     let apps: Vec<&str> = apps.collect();
     let hint = match apps.as_slice() {
         [] => "no app runs".to_owned(),
         apps => format!("there are the apps {}", apps.join(", ")),
     };
-    Failure::new(FailureKind::NotFound, format!("there is no app or service {word}; {hint}")).into()
+    Failure::new(FailureKind::NotFound, format!("there is no app or service {arg}; {hint}")).into()
 }

@@ -3,10 +3,10 @@
 mod command_line;
 mod live_data;
 mod load;
-mod performance;
 mod retries;
+mod runner;
+mod scratch_dir;
 mod search;
-mod stage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -28,15 +28,15 @@ use synod_spec::App;
 use synod_sys::namespace::NetworkMode;
 use synod_term::{Exit, Output};
 
-use crate::sandbox::Mode;
-use crate::surroundings;
-use load::Load;
-use performance::Performance;
-use search::Search;
-use stage::Stage;
+use crate::caller_env;
+use crate::sandbox::RehearsalSandboxMode;
+use load::LoadSource;
+use runner::SeedRunner;
+use scratch_dir::ScratchDir;
+use search::SeedSearch;
 
 /// The profile that is laid over the manifest when no other one is named.
-const PROFILE: &str = "rehearse";
+const DEFAULT_PROFILE: &str = "rehearse";
 
 /// Inject faults into a copy of an app, and report what breaks.
 ///
@@ -56,7 +56,7 @@ pub struct RehearseArgs {
 
     /// How to isolate the copy, where the kernel permits namespaces
     #[arg(long, value_enum, default_value_t, value_name = "MODE")]
-    sandbox: Mode,
+    sandbox: RehearsalSandboxMode,
 
     /// Stop the running app's services while their data is copied, then start them again
     #[arg(long)]
@@ -105,29 +105,29 @@ pub struct RehearseArgs {
 }
 
 /// An app that is built and copied, and no longer needs the real app.
-struct Prepared {
-    stage: Stage,
+struct PreparedApp {
+    scratch: ScratchDir,
     app: App,
-    load: Load,
-    surroundings: SuppliedEnvironment,
+    load: LoadSource,
+    caller_env: SuppliedEnvironment,
     spared: BTreeSet<String>,
     copy: DataCopy,
     /// The network of the sandbox, if there is a sandbox.
     network: Option<NetworkMode>,
     hidden: BTreeSet<PathBuf>,
     /// The directories that the running app uses.
-    live: Vec<PathBuf>,
+    live_dirs: Vec<PathBuf>,
 }
 
 pub fn run(session: &Session, args: &RehearseArgs) -> Result<Exit> {
-    let faults = faults(args)?;
+    let faults = select_faults(args)?;
     let (prepared, mut interrupts) = block_on(prepare(session, args))?;
-    let Prepared { stage, app, load, surroundings, spared, copy, network, hidden, live } =
+    let PreparedApp { scratch, app, load, caller_env, spared, copy, network, hidden, live_dirs } =
         &prepared;
     // Between the two runtimes the process has one thread, which a user namespace requires.
     let sandbox = network.map(|network| Sandbox::enter(network, hidden)).transpose()?;
     let mut allowed = args.allow.clone();
-    let mut unwatched = vec![session.data_dir.path().to_owned(), stage.path().to_owned()];
+    let mut unwatched = vec![session.data_dir.path().to_owned(), scratch.path().to_owned()];
     if sandbox.is_some() {
         // These paths lead to the copy.
         for (real, _) in copy.copies().filter(|(real, _)| real.is_dir()) {
@@ -135,7 +135,7 @@ pub fn run(session: &Session, args: &RehearseArgs) -> Result<Exit> {
             unwatched.push(real.to_owned());
         }
     } else {
-        for directory in live {
+        for directory in live_dirs {
             session.terminal.say(&format!(
                 "warning: the running app uses {}, so the rehearsal cannot watch it for changes",
                 directory.display()
@@ -143,12 +143,12 @@ pub fn run(session: &Session, args: &RehearseArgs) -> Result<Exit> {
             unwatched.push(directory.clone());
         }
     }
-    let performance = Performance {
-        stage,
+    let runner = SeedRunner {
+        scratch,
         copy,
         sandbox: sandbox.as_ref(),
         app,
-        surroundings,
+        caller_env,
         allowed: &allowed,
         files: &UserFiles::new(app, &unwatched, &allowed),
         load,
@@ -156,7 +156,7 @@ pub fn run(session: &Session, args: &RehearseArgs) -> Result<Exit> {
         wait: args.wait,
         store: args.members.map_or(StoreChoice::Embedded, StoreChoice::Members),
     };
-    let search = Search { session, args, faults: &faults, performance: &performance };
+    let search = SeedSearch { session, args, faults: &faults, runner: &runner };
     let outcome = block_on(search.run(&mut interrupts));
     // An app that the sandbox breaks fails to start, or fails without faults. Both are errors.
     if outcome.is_err() && sandbox.is_some() {
@@ -169,25 +169,26 @@ pub fn run(session: &Session, args: &RehearseArgs) -> Result<Exit> {
 }
 
 /// Refuses an app that cannot be isolated; otherwise builds it and copies its data.
-async fn prepare(session: &Session, args: &RehearseArgs) -> Result<(Prepared, Interrupts)> {
+async fn prepare(session: &Session, args: &RehearseArgs) -> Result<(PreparedApp, Interrupts)> {
     // Before there is anything that an interrupt could leave behind.
     let mut interrupts = Interrupts::new()?;
-    let stage = Stage::new(session)?;
+    let scratch = ScratchDir::new(session)?;
     let mut manifest = args.manifest.clone();
     if manifest.profile.is_none()
-        && manifest_file::profiles(&manifest)?.iter().any(|name| name == PROFILE)
+        && manifest_file::profiles(&manifest)?.iter().any(|name| name == DEFAULT_PROFILE)
     {
-        manifest.profile = Some(PROFILE.to_owned());
+        manifest.profile = Some(DEFAULT_PROFILE.to_owned());
     }
     // What the manifest puts into the daemon's directory belongs to that daemon: here it begins with nothing.
-    let mut app = manifest_file::read(&manifest, stage.session())?;
-    let load = Load::choose(&mut app, &args.load)?;
-    let surroundings = surroundings::of_manifest(&app, &session.terminal)?;
-    let needs_network = refuse_outside(session, args, &app, &surroundings.env_files, stage.path())?;
-    let spared = spared(args, &app)?;
+    let mut app = manifest_file::read(&manifest, scratch.session())?;
+    let load = LoadSource::choose(&mut app, &args.load)?;
+    let caller_env = caller_env::collect_isolated(&app, &session.terminal)?;
+    let needs_network =
+        check_external_addresses(session, args, &app, &caller_env.env_files, scratch.path())?;
+    let spared = spared_targets(args, &app)?;
     let network = args.sandbox.choose(needs_network, &session.terminal)?;
     let real = RealApp::find(&app, &session.data_dir).await?;
-    let mut copy = DataCopy::new(stage.path(), &app, stage.session().data_dir.path());
+    let mut copy = DataCopy::new(scratch.path(), &app, scratch.session().data_dir.path());
     let (hidden, copied) =
         (sandbox::hidden_directories(&real, &app, &copy, &args.allow)?, copy.directories());
     let mut exposed = &copied | &real.data;
@@ -195,28 +196,30 @@ async fn prepare(session: &Session, args: &RehearseArgs) -> Result<(Prepared, In
         // A mount needs an existing directory.
         exposed.retain(|dir| !(hidden.contains(dir) || copied.contains(dir) && dir.is_dir()));
     }
-    synod_isolation::check_references(&app, &surroundings, &exposed, &args.allow)?;
+    synod_isolation::check_references(&app, &caller_env, &exposed, &args.allow)?;
     real.check_builds(&app, &args.allow)?;
     if network != Some(NetworkMode::Private) {
         real.check_ports(&app, &args.allow)?;
     }
     let (terminal, changed) = (&session.terminal, BuildPolicy::IfChanged);
     // As `synod up` would: its builds are up to date then, too.
-    let turn = builds::AppLock::acquire(&app, &session.data_dir, terminal, &mut interrupts).await?;
+    let build_lock =
+        builds::AppLock::acquire(&app, &session.data_dir, terminal, &mut interrupts).await?;
     drop(
-        builds::build_all(&app, &turn, &session.data_dir, changed, terminal, &mut interrupts)
+        builds::build_all(&app, &build_lock, &session.data_dir, changed, terminal, &mut interrupts)
             .await?,
     );
-    drop(turn);
-    let live = live_data::save(session, args, &app.name, &mut copy).await?;
+    drop(build_lock);
+    let live_dirs = live_data::save(session, args, &app.name, &mut copy).await?;
     copy.redirect(&mut app);
-    synod_isolation::set_daemon(&mut app, &stage.session().data_dir);
-    let prepared = Prepared { stage, app, load, surroundings, spared, copy, network, hidden, live };
+    synod_isolation::set_daemon(&mut app, &scratch.session().data_dir);
+    let prepared =
+        PreparedApp { scratch, app, load, caller_env, spared, copy, network, hidden, live_dirs };
     Ok((prepared, interrupts))
 }
 
 /// The faults that are wanted and possible.
-fn faults(args: &RehearseArgs) -> Result<Vec<CallFault>> {
+fn select_faults(args: &RehearseArgs) -> Result<Vec<CallFault>> {
     let is_possible = |fault: &CallFault| *fault != CallFault::KillMember || args.members.is_some();
     if args.faults.is_empty() {
         return Ok(CallFault::ALL.into_iter().filter(is_possible).collect());
@@ -229,42 +232,42 @@ fn faults(args: &RehearseArgs) -> Result<Vec<CallFault>> {
 }
 
 /// Lists the addresses outside the app that were not allowed. Returns whether there are allowed ones.
-fn refuse_outside(
+fn check_external_addresses(
     session: &Session,
     args: &RehearseArgs,
     app: &App,
-    files: &BTreeMap<String, BTreeMap<String, String>>,
-    stage: &Path,
+    env_files: &BTreeMap<String, BTreeMap<String, String>>,
+    scratch: &Path,
 ) -> Result<bool> {
-    let mut found = external_addresses(app, files);
+    let mut external = external_addresses(app, env_files);
     // A socket below `${daemon.dir}` belongs to the copy.
-    found.retain(|found| !found.address.contains(&*stage.to_string_lossy()));
-    let has_addresses = !found.is_empty();
-    found.retain(|found| !args.allow.contains(&found.name));
-    for found in &found {
+    external.retain(|external| !external.address.contains(&*scratch.to_string_lossy()));
+    let has_addresses = !external.is_empty();
+    external.retain(|external| !args.allow.contains(&external.name));
+    for external in &external {
         session
             .terminal
-            .error(&format!("{} leads out of the app, to {}", found.name, found.address));
+            .error(&format!("{} leads out of the app, to {}", external.name, external.address));
     }
-    let names: BTreeSet<&str> = found.iter().map(|found| found.name.as_str()).collect();
+    let names: BTreeSet<&str> = external.iter().map(|external| external.name.as_str()).collect();
     if names.is_empty() {
         return Ok(has_addresses);
     }
     let allow: Vec<String> = names.iter().map(|name| format!("--allow {name}")).collect();
     let message = format!(
         "nothing was started: a rehearsal does everything twice, also to what is out there. Give other values in \
-         [profile.{PROFILE}], or let the app use these with {}",
+         [profile.{DEFAULT_PROFILE}], or let the app use these with {}",
         allow.join(" ")
     );
     Err(Failure::new(FailureKind::Denied, message).into())
 }
 
 /// The services that are not to be killed, and the routes to them.
-fn spared(args: &RehearseArgs, app: &App) -> Result<BTreeSet<String>> {
+fn spared_targets(args: &RehearseArgs, app: &App) -> Result<BTreeSet<String>> {
     let mut spared: BTreeSet<String> = args.spare.iter().cloned().collect();
     let services: Vec<&str> = app.services.keys().map(String::as_str).collect();
     let routes = || app.routes.keys().map(String::as_str);
-    let are_known = |flag: &str, names: &[String], known: &[&str]| {
+    let ensure_known = |flag: &str, names: &[String], known: &[&str]| {
         let Some(name) = names.iter().find(|name| !known.contains(&name.as_str())) else {
             return Ok(());
         };
@@ -272,11 +275,11 @@ fn spared(args: &RehearseArgs, app: &App) -> Result<BTreeSet<String>> {
             format!("{flag} {name}: there is no such service; there are {}", known.join(", "));
         Err(Failure::new(FailureKind::Usage, message))
     };
-    are_known("--spare", &args.spare, &services)?;
-    let called: Vec<&str> = services.iter().copied().chain(routes()).collect();
-    are_known("--only", args.only.as_slice(), &called)?;
-    let leads_to_one = |target: &synod_spec::RouteTarget| args.spare.contains(&target.service);
-    let routes = app.routes.values().filter(|route| route.to.iter().any(leads_to_one));
+    ensure_known("--spare", &args.spare, &services)?;
+    let targets: Vec<&str> = services.iter().copied().chain(routes()).collect();
+    ensure_known("--only", args.only.as_slice(), &targets)?;
+    let is_spared = |target: &synod_spec::RouteTarget| args.spare.contains(&target.service);
+    let routes = app.routes.values().filter(|route| route.to.iter().any(is_spared));
     spared.extend(routes.map(|route| route.name.clone()));
     Ok(spared)
 }

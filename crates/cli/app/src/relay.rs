@@ -12,11 +12,11 @@ use synod_term::Exit;
 #[derive(Debug, Args)]
 pub struct RelayArgs {
     /// Forward connections to this port of the instance to this address
-    #[arg(value_name = "PORT=ADDRESS", value_parser = parse_way)]
+    #[arg(value_name = "PORT=ADDRESS", value_parser = parse_forward)]
     ways: Vec<(String, SocketAddr)>,
 }
 
-fn parse_way(text: &str) -> Result<(String, SocketAddr), String> {
+fn parse_forward(text: &str) -> Result<(String, SocketAddr), String> {
     let (port, address) = text.split_once('=').ok_or("write PORT=ADDRESS")?;
     Ok((port.to_owned(), address.parse().map_err(|error| format!("{address}: {error}"))?))
 }

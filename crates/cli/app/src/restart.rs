@@ -13,11 +13,11 @@ use synod_placement::{JobSummary, ServiceState};
 use synod_spec::{App, Kind};
 use synod_term::Exit;
 
-use crate::follow::{Follow, Goal, Reached};
-use crate::needs::dependents_first;
-use crate::patience::Patience;
+use crate::app_watcher::{AppWatcher, ServiceGoal, WaitOutcome};
+use crate::deadline::CommandDeadline;
+use crate::needs::sort_dependents_first;
 use crate::wait::WaitArgs;
-use crate::{heir, lost_data};
+use crate::{lost_data, watchdog};
 
 /// Replace the instances of services.
 ///
@@ -27,7 +27,7 @@ use crate::{heir, lost_data};
 #[derive(Debug, Args)]
 pub struct RestartArgs {
     #[command(flatten)]
-    which: Which,
+    which: ServiceSelection,
 
     /// Wait until standard input closes, then restart, unless the input has cancelled the restart
     #[arg(long, hide = true)]
@@ -38,11 +38,11 @@ pub struct RestartArgs {
 #[derive(Debug, Args)]
 pub struct StopArgs {
     #[command(flatten)]
-    which: Which,
+    which: ServiceSelection,
 }
 
 #[derive(Debug, Args)]
-struct Which {
+struct ServiceSelection {
     /// The services, each as SERVICE or APP/SERVICE, or APP for all services of an app
     /// [default: the app of the nearest app.toml, in this directory or above]
     #[arg(value_name = "SERVICE")]
@@ -57,10 +57,10 @@ pub fn run(session: &Session, args: &RestartArgs) -> Result<Exit> {
 }
 
 async fn execute(session: &Session, args: &RestartArgs) -> Result<Exit> {
-    if args.when_abandoned && !heir::is_left()? {
+    if args.when_abandoned && !watchdog::wait_until_abandoned()? {
         return Ok(Exit::Done);
     }
-    each(session, &args.which, Goal::Replaced).await
+    transition_selected(session, &args.which, ServiceGoal::Replaced).await
 }
 
 pub fn run_stop(session: &Session, args: &StopArgs) -> Result<Exit> {
@@ -68,103 +68,109 @@ pub fn run_stop(session: &Session, args: &StopArgs) -> Result<Exit> {
 }
 
 async fn execute_stop(session: &Session, args: &StopArgs) -> Result<Exit> {
-    each(session, &args.which, Goal::Stopped).await
+    transition_selected(session, &args.which, ServiceGoal::Stopped).await
 }
 
-async fn each(session: &Session, which: &Which, goal: Goal) -> Result<Exit> {
-    reach(session, &which.services, goal, which.wait.patience()).await
+async fn transition_selected(
+    session: &Session,
+    selection: &ServiceSelection,
+    goal: ServiceGoal,
+) -> Result<Exit> {
+    transition(session, &selection.services, goal, selection.wait.deadline()).await
 }
 
 /// Brings services, each named as on the command line, to a goal, and waits for it if there is a `patience`.
-pub(crate) async fn reach(
+pub(crate) async fn transition(
     session: &Session,
-    words: &[String],
-    goal: Goal,
-    patience: Option<Patience>,
+    names: &[String],
+    goal: ServiceGoal,
+    deadline: Option<CommandDeadline>,
 ) -> Result<Exit> {
     let client = launch::find(&session.data_dir, &session.terminal).await?;
     let apps = session.steadily(async || client.list_apps().await).await?;
-    let own = Own::find();
-    let find =
-        |implied: fn(&JobSummary) -> bool| named::services(&apps, words, own.as_ref(), implied);
+    let manifest = Own::find();
+    let select =
+        |filter: fn(&JobSummary) -> bool| named::services(&apps, names, manifest.as_ref(), filter);
     // All are known before anything is done to the first. A task that is done need not be done again because of
     // the others, nor does a service start that was stopped, unless all were.
     let mut targets = match goal {
-        Goal::Replaced => {
-            let running = find(|service| service.kind == Kind::Service && !is_stopped(service))?;
+        ServiceGoal::Replaced => {
+            let running = select(|service| service.kind == Kind::Service && !is_stopped(service))?;
             if running.is_empty() {
-                find(|service| service.kind == Kind::Service)?
+                select(|service| service.kind == Kind::Service)?
             } else {
                 running
             }
         }
-        Goal::Stopped => find(|service| service.state != ServiceState::Done)?,
+        ServiceGoal::Stopped => select(|service| service.state != ServiceState::Done)?,
     };
     if targets.is_empty() {
         let message = "the app has only tasks; name those that are to run again";
         return Err(Failure::new(FailureKind::Usage, message).into());
     }
-    let (doing, done) = match goal {
-        Goal::Replaced => ("restarting", "has been replaced"),
-        Goal::Stopped => ("stopping", "has stopped"),
+    let (progress_text, done_text) = match goal {
+        ServiceGoal::Replaced => ("restarting", "has been replaced"),
+        ServiceGoal::Stopped => ("stopping", "has stopped"),
     };
     for (app, services) in &mut targets {
-        if goal == Goal::Stopped && services.len() > 1 {
-            dependents_first(&client.app(app).show().await?, services);
+        if goal == ServiceGoal::Stopped && services.len() > 1 {
+            sort_dependents_first(&client.app(app).show().await?, services);
         }
-        let applied = match apps.iter().find(|known| known.app == *app) {
-            Some(known) if goal == Goal::Replaced => {
-                applied(&client, &known.app, &known.path).await
+        let applied = match apps.iter().find(|overview| overview.app == *app) {
+            Some(overview) if goal == ServiceGoal::Replaced => {
+                applied(&client, &overview.app, &overview.path).await
             }
             _ => None,
         };
         if let Some(app) = &applied {
-            for (task, owner) in lost_data::redo(&client, app, async || Ok(())).await? {
+            for (task, owner) in lost_data::rerun_tasks(&client, app, async || Ok(())).await? {
                 let name = &app.name;
-                let said = format!("{name}/{task} runs again: the data of {owner} is gone");
-                session.terminal.say(&said);
+                let message = format!("{name}/{task} runs again: the data of {owner} is gone");
+                session.terminal.say(&message);
             }
         }
-        let files = applied.and_then(|app| files(session, &app));
+        let files = applied.and_then(|app| current_files(session, &app));
         for service in services {
             match goal {
-                Goal::Replaced => client.app(app).restart_service(service, files.as_ref()).await?,
-                Goal::Stopped => client.app(app).stop_service(service).await?,
+                ServiceGoal::Replaced => {
+                    client.app(app).restart_service(service, files.as_ref()).await?
+                }
+                ServiceGoal::Stopped => client.app(app).stop_service(service).await?,
             }
-            session.terminal.say(&format!("{doing} {app}/{service}"));
+            session.terminal.say(&format!("{progress_text} {app}/{service}"));
         }
     }
-    let Some(patience) = patience else { return Ok(Exit::Done) };
+    let Some(deadline) = deadline else { return Ok(Exit::Done) };
     let mut interrupts = Interrupts::new()?;
     for (app, services) in &targets {
-        let reached = session.steadily(async || {
-            let mut follow = Follow::open(&client, app, session.terminal).await?;
-            follow.until_done(goal, services, &mut interrupts, patience).await
+        let outcome = session.steadily(async || {
+            let mut watcher = AppWatcher::open(&client, app, session.terminal).await?;
+            watcher.wait_for_goal(goal, services, &mut interrupts, deadline).await
         });
-        let reached = match reached.await {
+        let outcome = match outcome.await {
             Err(error) if kind_of(&error) == FailureKind::NotFound => {
                 session.terminal.say(&format!("{app} was taken down"));
                 launch::shutdown_if_idle(&client, &session.data_dir).await?;
-                Reached::Gone
+                WaitOutcome::Gone
             }
-            reached => reached?,
+            outcome => outcome?,
         };
-        match reached {
-            Reached::Settled => {}
-            Reached::Interrupted => return Ok(Exit::Interrupted),
+        match outcome {
+            WaitOutcome::Settled => {}
+            WaitOutcome::Interrupted => return Ok(Exit::Interrupted),
             // What is gone has stopped.
-            Reached::Gone if goal == Goal::Stopped => continue,
-            Reached::Gone => return Ok(Exit::Conflict),
+            WaitOutcome::Gone if goal == ServiceGoal::Stopped => continue,
+            WaitOutcome::Gone => return Ok(Exit::Conflict),
         }
         for service in services {
-            session.terminal.say(&format!("{app}/{service} {done}"));
+            session.terminal.say(&format!("{app}/{service} {done_text}"));
         }
     }
     Ok(Exit::Done)
 }
 
 /// Returns the files that services run from now, so that the next `up` does not replace them again.
-fn files(session: &Session, app: &App) -> Option<RestartBody> {
+fn current_files(session: &Session, app: &App) -> Option<RestartBody> {
     let builds = builds::digests(app).ok()?;
     Some(RestartBody { builds, sources: sources::find(app, &session.data_dir).sources })
 }

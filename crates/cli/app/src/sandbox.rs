@@ -9,7 +9,7 @@ use synod_sys::namespace::{Namespaces, NetworkMode};
 use synod_term::{Exit, Terminal};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Mode {
+pub(crate) enum RehearsalSandboxMode {
     /// Hide the real data, and use a private network unless --allow names an external address
     #[default]
     Auto,
@@ -19,7 +19,7 @@ pub(crate) enum Mode {
     Off,
 }
 
-impl Mode {
+impl RehearsalSandboxMode {
     /// Returns the network of the sandbox, or `None` if there will be no sandbox.
     pub(crate) fn choose(
         self,

@@ -15,7 +15,7 @@ use synod_operation::{Failure, FailureKind};
 use synod_registry::Registration;
 use synod_term::{Exit, Output, Table};
 
-use crate::view::urls;
+use crate::view::format_urls;
 
 /// List services and their addresses.
 ///
@@ -53,7 +53,7 @@ async fn execute(session: &Session, args: &ServicesArgs) -> Result<Exit> {
         return Ok(Exit::Done);
     }
     let app = match &args.app {
-        Some(word) => Some(named::app(&client, Some(word)).await?),
+        Some(arg) => Some(named::app(&client, Some(arg)).await?),
         None => None,
     };
     let mut value = client.list_services_json(&ServiceParams { app, ..Default::default() }).await?;
@@ -64,20 +64,20 @@ async fn execute(session: &Session, args: &ServicesArgs) -> Result<Exit> {
             addresses.insert(row.app.clone(), client.addresses(&row.app).await);
         }
     }
-    let reached = |row: &Registration| addresses[&row.app].get(&row.service);
+    let addresses_of = |row: &Registration| addresses[&row.app].get(&row.service);
     if args.output == Output::Json {
         let rows = value["services"].as_array_mut().into_iter().flatten();
         for (row, listed) in rows.zip(&listing.services) {
-            row["reached_at"] = json!(reached(listed).cloned().unwrap_or_default());
+            row["reached_at"] = json!(addresses_of(listed).cloned().unwrap_or_default());
         }
         session.terminal.data(&serde_json::to_string_pretty(&value)?)?;
         return Ok(Exit::Done);
     }
-    let mut told = BTreeMap::new();
+    let mut environments = BTreeMap::new();
     for row in &listing.services {
-        if !told.contains_key(&row.app) {
+        if !environments.contains_key(&row.app) {
             // An app that has just gone has none.
-            told.insert(
+            environments.insert(
                 &row.app,
                 client.app(&row.app).show_environment().await.unwrap_or_default(),
             );
@@ -85,8 +85,9 @@ async fn execute(session: &Session, args: &ServicesArgs) -> Result<Exit> {
     }
     let mut table = Table::new(["SERVICE", "INSTANCE", "HEALTH", "ADDRESS", "NODE", "REACHED AT"]);
     for row in &listing.services {
-        let first = told[&row.app].get(&format!("{}_URL", variable_name(&row.service)));
-        let url = reached(row).map(urls).or(first.cloned());
+        let default_url =
+            environments[&row.app].get(&format!("{}_URL", variable_name(&row.service)));
+        let url = addresses_of(row).map(format_urls).or(default_url.cloned());
         let addresses: Vec<String> =
             row.ports.values().map(|port| format!("{}:{}", row.address, port.number)).collect();
         table.row([

@@ -1,8 +1,8 @@
 //! `synod test`.
 
 mod data;
-mod kept_copy;
 mod mounts;
+mod persistent_copy;
 mod sagas;
 
 use std::process::ExitStatus;
@@ -24,13 +24,13 @@ use synod_spec::{App, SagaSpec};
 use synod_term::Exit;
 use tokio::process::Command;
 
+use crate::app_watcher::{AppWatcher, WaitOutcome};
+use crate::child_command;
+use crate::deadline::CommandDeadline;
 use crate::down::{FirstInterrupt, stop_app};
-use crate::follow::{Follow, Reached};
-use crate::guest;
-use crate::heir::Heir;
-use crate::patience::Patience;
-use mounts::Mounts;
-use sagas::Sample;
+use crate::watchdog::Watchdog;
+use mounts::SandboxMounts;
+use sagas::SagaArg;
 
 /// Instances end so long after a daemon that is gone, so that a test cut off leaves nothing.
 const ORPHAN_AFTER: Duration = Duration::from_secs(15);
@@ -56,7 +56,7 @@ pub struct TestArgs {
 
     /// How to keep a test that has a copy away from the real `data`, where the kernel permits namespaces
     #[arg(long, value_enum, default_value_t, value_name = "MODE")]
-    sandbox: mounts::Mode,
+    sandbox: mounts::TestSandboxMode,
 
     /// Allow what could reach the real app: a path in the variable NAME or in SERVICE.run, the link
     /// NAME in `data`, another build than the running app's (SERVICE.build), or one of its fixed
@@ -67,7 +67,7 @@ pub struct TestArgs {
     /// Instead of running a command, check that this saga's steps are safe to repeat; JSON is the
     /// saga's input; may be repeated
     #[arg(long = "saga", value_name = "NAME[=JSON]")]
-    sagas: Vec<Sample>,
+    sagas: Vec<SagaArg>,
 
     /// The command to run. Its environment has NAME_URL for every service, and SYNOD_URL and
     /// SYNOD_TOKEN for events
@@ -81,10 +81,10 @@ pub struct TestArgs {
 }
 
 /// A test that has passed its checks and has its data.
-struct Prepared {
+struct PreparedTest {
     app: App,
     sagas: Vec<(SagaSpec, Box<RawValue>)>,
-    turn: AppLock,
+    build_lock: AppLock,
     interrupts: Interrupts,
 }
 
@@ -102,51 +102,54 @@ pub fn run(session: &Session, args: &TestArgs) -> Result<Exit> {
 }
 
 /// Returns `None` if it is interrupted.
-async fn prepare(session: &Session, args: &TestArgs) -> Result<Option<(Prepared, Option<Mounts>)>> {
+async fn prepare(
+    session: &Session,
+    args: &TestArgs,
+) -> Result<Option<(PreparedTest, Option<SandboxMounts>)>> {
     let mut app = manifest_file::read(&args.manifest, session)?;
     let name = app.name.clone();
-    let sagas = sagas::find(&app, &args.sagas)?;
+    let sagas = sagas::resolve(&app, &args.sagas)?;
     let mut interrupts = Interrupts::new()?;
     // From here on no `up` can start the app before the test does.
-    let turn =
+    let build_lock =
         AppLock::acquire(&app, &session.data_dir, &session.terminal, &mut interrupts).await?;
     tokio::select! {
         biased;
         () = interrupts.next() => return Ok(None),
-        refused = refuse_running(session, &name, args.wait) => refused?,
+        checked = ensure_not_running(session, &name, args.wait) => checked?,
     }
     // The daemon of a test that was killed may still be there.
     if test_sandbox::is_foreign(&session.data_dir) {
-        end_idle_daemon(session).await?;
+        stop_idle_daemon(session).await?;
     }
     let real = RealApp::find(&app, &session.data_dir).await?;
     real.check_builds(&app, &args.allow)?;
     real.check_ports(&app, &args.allow)?;
     let mounts = data::prepare(session, args, &real, &mut app)?;
     synod_isolation::set_daemon(&mut app, &session.data_dir);
-    Ok(Some((Prepared { app, sagas, turn, interrupts }, mounts)))
+    Ok(Some((PreparedTest { app, sagas, build_lock, interrupts }, mounts)))
 }
 
-async fn end_idle_daemon(session: &Session) -> Result<()> {
+async fn stop_idle_daemon(session: &Session) -> Result<()> {
     launch::shutdown_if_idle(&AdminClient::new(&session.data_dir.socket()), &session.data_dir).await
 }
 
 async fn start_and_stop(
     session: &Session,
     args: &TestArgs,
-    prepared: Prepared,
+    prepared: PreparedTest,
     is_sandboxed: bool,
 ) -> Result<Exit> {
-    let Prepared { app, sagas, turn, mut interrupts } = prepared;
+    let PreparedTest { app, sagas, build_lock, mut interrupts } = prepared;
     let name = app.name.clone();
-    let orphans = Some(ORPHAN_AFTER);
-    let heir = Heir::appoint(session, &name)?;
+    let orphan_after = Some(ORPHAN_AFTER);
+    let watchdog = Watchdog::for_app(session, &name)?;
     let client = match crate::up::start(
         session,
         app,
-        turn,
+        build_lock,
         BuildPolicy::IfChanged,
-        orphans,
+        orphan_after,
         &mut interrupts,
     )
     .await
@@ -155,9 +158,9 @@ async fn start_and_stop(
         Err(error) => {
             if is_sandboxed && kind_of(&error) != FailureKind::Interrupted {
                 // The first error is the one to report.
-                let _ = end_idle_daemon(session).await;
+                let _ = stop_idle_daemon(session).await;
             }
-            heir.dismiss();
+            watchdog.disarm();
             return Err(error);
         }
     };
@@ -170,14 +173,16 @@ async fn start_and_stop(
              test's data; give each test its own --data-dir",
         );
     }
-    let outcome = ready_and_run(session, &client, args, sagas, &name, &heir, &mut interrupts).await;
+    let outcome =
+        run_when_ready(session, &client, args, sagas, &name, &watchdog, &mut interrupts).await;
     // Whatever came of it, nothing stays running.
-    let first = FirstInterrupt::Kills;
-    let stopped = stop_app(session, &client, &name, &mut interrupts, first, None, None).await;
-    let ended = launch::shutdown_if_idle(&client, &session.data_dir).await;
-    heir.dismiss();
-    let exit = exit_as(&outcome?);
-    match stopped.and(ended) {
+    let first_interrupt = FirstInterrupt::Kill;
+    let stopped =
+        stop_app(session, &client, &name, &mut interrupts, first_interrupt, None, None).await;
+    let daemon_stopped = launch::shutdown_if_idle(&client, &session.data_dir).await;
+    watchdog.disarm();
+    let exit = exit_code(&outcome?);
+    match stopped.and(daemon_stopped) {
         // Someone else has taken it down already.
         Err(error)
             if matches!(kind_of(&error), FailureKind::NotFound | FailureKind::Unreachable) =>
@@ -190,7 +195,7 @@ async fn start_and_stop(
 }
 
 /// A test ends its app; one that someone works with is not its own.
-async fn refuse_running(session: &Session, app: &str, patience: Duration) -> Result<()> {
+async fn ensure_not_running(session: &Session, app: &str, timeout: Duration) -> Result<()> {
     // Also where no daemon runs: the one that was killed has left its apps, and the next takes them up.
     let client = match launch::find(&session.data_dir, &session.terminal).await {
         Err(error) if kind_of(&error) == FailureKind::NotFound => return Ok(()),
@@ -200,10 +205,13 @@ async fn refuse_running(session: &Session, app: &str, patience: Duration) -> Res
     match apps.iter().find(|running| running.app == app) {
         None => return Ok(()),
         // Most likely of a test that was cut off just now.
-        Some(ending) if ending.state == AppState::Remove => {
-            let patience = Some(Patience::new(patience));
+        Some(stopping) if stopping.state == AppState::Remove => {
+            let timeout = Some(CommandDeadline::new(timeout));
             let gone = session.steadily(async || {
-                Follow::open(&client, app, session.terminal).await?.until_gone(patience).await
+                AppWatcher::open(&client, app, session.terminal)
+                    .await?
+                    .wait_until_gone(timeout)
+                    .await
             });
             return match gone.await {
                 Err(error) if kind_of(&error) == FailureKind::NotFound => Ok(()),
@@ -220,38 +228,38 @@ async fn refuse_running(session: &Session, app: &str, patience: Duration) -> Res
 }
 
 /// How the command of a test ended.
-enum Ended {
+enum TestOutcome {
     Exited(ExitStatus),
     Gone,
     Interrupted,
     /// Sagas were tried, and whether all of their steps are safe to repeat.
-    Tried(bool),
+    SagasChecked(bool),
 }
 
-async fn ready_and_run(
+async fn run_when_ready(
     session: &Session,
     client: &AdminClient,
     args: &TestArgs,
     sagas: Vec<(SagaSpec, Box<RawValue>)>,
     app: &str,
-    heir: &Heir,
+    watchdog: &Watchdog,
     interrupts: &mut Interrupts,
-) -> Result<Ended> {
-    let Some(mut follow) = crate::up::open(session, client, app).await? else {
-        return Ok(Ended::Gone);
+) -> Result<TestOutcome> {
+    let Some(mut watcher) = crate::up::watch_app(session, client, app).await? else {
+        return Ok(TestOutcome::Gone);
     };
-    let left = "it is taken down again, and the command was not run";
-    match follow.until_settled(interrupts, args.wait, left).await? {
-        Reached::Settled => {}
-        Reached::Gone => return Ok(Ended::Gone),
-        Reached::Interrupted => return Ok(Ended::Interrupted),
+    let hint = "it is taken down again, and the command was not run";
+    match watcher.wait_until_settled(interrupts, args.wait, hint).await? {
+        WaitOutcome::Settled => {}
+        WaitOutcome::Gone => return Ok(TestOutcome::Gone),
+        WaitOutcome::Interrupted => return Ok(TestOutcome::Interrupted),
     }
     if !sagas.is_empty() {
         return tokio::select! {
             biased;
-            () = interrupts.next() => Ok(Ended::Interrupted),
-            are_safe = sagas::are_safe(client, &session.terminal, app, sagas) => {
-                Ok(Ended::Tried(are_safe?))
+            () = interrupts.next() => Ok(TestOutcome::Interrupted),
+            passed = sagas::check_all(client, &session.terminal, app, sagas) => {
+                Ok(TestOutcome::SagasChecked(passed?))
             }
         };
     }
@@ -263,20 +271,20 @@ async fn ready_and_run(
         .args(&args.command[1..])
         .envs(environment)
         .env("SYNOD_DATA_DIR", session.data_dir.path());
-    let status = guest::run(command, heir, interrupts, &session.terminal).await?;
-    Ok(status.map_or(Ended::Interrupted, Ended::Exited))
+    let status = child_command::run(command, watchdog, interrupts, &session.terminal).await?;
+    Ok(status.map_or(TestOutcome::Interrupted, TestOutcome::Exited))
 }
 
 /// As a shell would: the command's code, or 128 and the signal that ended it.
-fn exit_as(ended: &Ended) -> Exit {
+fn exit_code(outcome: &TestOutcome) -> Exit {
     use std::os::unix::process::ExitStatusExt;
-    match ended {
-        Ended::Exited(status) => {
+    match outcome {
+        TestOutcome::Exited(status) => {
             let code = status.code().or_else(|| status.signal().map(|signal| 128 + signal));
             Exit::Command(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1))
         }
-        Ended::Tried(true) => Exit::Done,
-        Ended::Gone | Ended::Tried(false) => Exit::Failed,
-        Ended::Interrupted => Exit::Interrupted,
+        TestOutcome::SagasChecked(true) => Exit::Done,
+        TestOutcome::Gone | TestOutcome::SagasChecked(false) => Exit::Failed,
+        TestOutcome::Interrupted => Exit::Interrupted,
     }
 }

@@ -1,9 +1,9 @@
 //! `synod up`.
 
-mod ask;
 mod crashed;
 mod plan;
-mod saves;
+mod reload;
+mod submit;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,13 +24,13 @@ use synod_operation::{FailureKind, Interrupts, kind_of};
 use synod_spec::App;
 use synod_term::Exit;
 
-use crate::check::hint;
+use crate::app_watcher::{AppWatcher, WaitOutcome};
+use crate::caller_env;
+use crate::check::print_hints;
 use crate::down::{FirstInterrupt, stop_app};
-use crate::follow::{Follow, Reached};
 use crate::lost_data;
-use crate::surroundings;
-use ask::ask;
-use saves::Saves;
+use reload::AppReloader;
+use submit::submit;
 
 /// Start an app, or update a running app to match its manifest.
 ///
@@ -103,7 +103,7 @@ pub fn run(session: &Session, args: &UpArgs) -> Result<Exit> {
 
 async fn execute(session: &Session, args: &UpArgs) -> Result<Exit> {
     let app = manifest_file::read(&args.manifest, session)?;
-    hint(session, &app);
+    print_hints(session, &app);
     let members = args.members.map(StoreChoice::Members);
     if let Some(store) = members.as_ref().or(args.store.as_ref())
         && store.choose(&session.data_dir).await? == ChoiceEffect::ForNextDaemon
@@ -114,62 +114,72 @@ async fn execute(session: &Session, args: &UpArgs) -> Result<Exit> {
     if args.plan {
         return plan::run(session, app, args.force).await;
     }
-    let when = if args.build { BuildPolicy::Always } else { BuildPolicy::IfChanged };
+    let policy = if args.build { BuildPolicy::Always } else { BuildPolicy::IfChanged };
     let mut interrupts = Interrupts::new()?;
-    let turn =
+    let build_lock =
         AppLock::acquire(&app, &session.data_dir, &session.terminal, &mut interrupts).await?;
     // Commands that wait get their turns in no order, and the last must not apply the oldest manifest.
-    let app = if turn.has_waited { manifest_file::read(&args.manifest, session)? } else { app };
+    let app =
+        if build_lock.has_waited { manifest_file::read(&args.manifest, session)? } else { app };
     let name = app.name.clone();
-    let mut begun = Timestamp::now();
+    let mut logs_since = Timestamp::now();
     // What is saved while it builds is not applied yet.
-    let before = saves::Before::new(session, args, &app);
-    let started =
-        start_or_change(session, app.clone(), turn, when, None, args.force, &mut interrupts)
-            .await?;
-    let Started { client, sources, .. } = started;
-    crate::console::mention(&client, &name, &session.terminal).await;
-    let Some(mut follow) = open(session, &client, &name).await? else {
+    let baseline = reload::FileBaseline::new(session, args, &app);
+    let started = start_or_update(
+        session,
+        app.clone(),
+        build_lock,
+        policy,
+        None,
+        args.force,
+        &mut interrupts,
+    )
+    .await?;
+    let AppliedApp { client, sources, .. } = started;
+    crate::console::print_app_link(&client, &name, &session.terminal).await;
+    let Some(mut watcher) = watch_app(session, &client, &name).await? else {
         return Ok(if args.detach { Exit::Failed } else { Exit::Done });
     };
     if args.logs {
-        follow.show_logs(begun).await?;
+        watcher.follow_logs(logs_since).await?;
     }
     if args.detach {
-        let left = "`synod why` says what to do; what runs goes on running; once what fails is mended, or the change \
+        let hint = "`synod why` says what to do; what runs goes on running; once what fails is mended, or the change \
                     taken back, `synod up` tries again at once; `synod down` stops all";
-        return match follow.until_settled(&mut interrupts, args.wait, left).await? {
-            Reached::Settled => Ok(Exit::Done),
-            Reached::Interrupted => {
-                session.terminal.say(left);
+        return match watcher.wait_until_settled(&mut interrupts, args.wait, hint).await? {
+            WaitOutcome::Settled => Ok(Exit::Done),
+            WaitOutcome::Interrupted => {
+                session.terminal.say(hint);
                 Ok(Exit::Interrupted)
             }
-            Reached::Gone => Ok(Exit::Failed),
+            WaitOutcome::Gone => Ok(Exit::Failed),
         };
     }
-    let mut saves = Saves::new(session, args, app, sources, before);
+    let mut reloader = AppReloader::new(session, args, app, sources, baseline);
     loop {
         tokio::select! {
             biased;
-            reached = follow.until_interrupted(&mut interrupts) => match reached? {
-                Reached::Gone => return Ok(Exit::Done),
-                Reached::Interrupted | Reached::Settled => break,
+            outcome = watcher.wait_until_interrupted(&mut interrupts) => match outcome? {
+                WaitOutcome::Gone => return Ok(Exit::Done),
+                WaitOutcome::Interrupted | WaitOutcome::Settled => break,
             },
-            () = saves.changed() => begun = Timestamp::now(),
+            () = reloader.changed() => logs_since = Timestamp::now(),
         }
-        if !saves.apply(&mut interrupts).await? {
+        if !reloader.apply(&mut interrupts).await? {
             break;
         }
-        let Some(next) = open(session, &client, &name).await? else { return Ok(Exit::Done) };
-        follow = next;
+        let Some(next) = watch_app(session, &client, &name).await? else { return Ok(Exit::Done) };
+        watcher = next;
         if args.logs {
-            follow.show_logs(begun).await?;
+            watcher.follow_logs(logs_since).await?;
         }
     }
     pending::warn_before_stop(&client, &name, &session.terminal).await;
     session.terminal.say("stopping; Ctrl-C again kills");
-    let first = FirstInterrupt::Kills;
-    match stop_app(session, &client, &name, &mut interrupts, first, None, Some(follow)).await {
+    let first_interrupt = FirstInterrupt::Kill;
+    match stop_app(session, &client, &name, &mut interrupts, first_interrupt, None, Some(watcher))
+        .await
+    {
         // Another command was faster.
         Err(error) if kind_of(&error) == FailureKind::NotFound => {}
         stopped => stopped?,
@@ -179,18 +189,18 @@ async fn execute(session: &Session, args: &UpArgs) -> Result<Exit> {
 }
 
 /// Follows the app that was just applied, unless another command has taken it down meanwhile.
-pub(crate) async fn open(
+pub(crate) async fn watch_app(
     session: &Session,
     client: &AdminClient,
     app: &str,
-) -> Result<Option<Follow>> {
-    match session.steadily(async || Follow::open(client, app, session.terminal).await).await {
+) -> Result<Option<AppWatcher>> {
+    match session.steadily(async || AppWatcher::open(client, app, session.terminal).await).await {
         Err(error) if kind_of(&error) == FailureKind::NotFound => {
             session.terminal.say(&format!("{app} was taken down"));
             launch::shutdown_if_idle(client, &session.data_dir).await?;
             Ok(None)
         }
-        follow => Ok(Some(follow?.checking_processes(&session.data_dir))),
+        watcher => Ok(Some(watcher?.with_process_check(&session.data_dir))),
     }
 }
 
@@ -198,105 +208,111 @@ pub(crate) async fn open(
 pub(crate) async fn start(
     session: &Session,
     app: App,
-    turn: AppLock,
-    when: BuildPolicy,
+    build_lock: AppLock,
+    policy: BuildPolicy,
     orphan_after: Option<Duration>,
     interrupts: &mut Interrupts,
 ) -> Result<AdminClient> {
-    Ok(start_or_change(session, app, turn, when, orphan_after, false, interrupts).await?.client)
+    Ok(start_or_update(session, app, build_lock, policy, orphan_after, false, interrupts)
+        .await?
+        .client)
 }
 
-async fn start_or_change(
+async fn start_or_update(
     session: &Session,
     app: App,
-    turn: AppLock,
-    when: BuildPolicy,
+    build_lock: AppLock,
+    policy: BuildPolicy,
     orphan_after: Option<Duration>,
     force: bool,
     interrupts: &mut Interrupts,
-) -> Result<Started> {
-    let seen = app.clone();
+) -> Result<AppliedApp> {
+    let selected = app.clone();
     let orphan_after_ms =
         orphan_after.map(|after| u64::try_from(after.as_millis()).unwrap_or(u64::MAX));
     let (builds, sources) = Default::default();
-    let wanted = ApplyParams { app, builds, sources, orphan_after_ms, force, on_save: false };
-    apply(session, wanted, &seen, turn, when, interrupts).await
+    let desired = ApplyParams { app, builds, sources, orphan_after_ms, force, on_save: false };
+    apply(session, desired, &selected, build_lock, policy, interrupts).await
 }
 
 /// An app that was applied.
-struct Started {
+struct AppliedApp {
     client: AdminClient,
     /// The files that its services run from, as they were then.
     sources: BTreeMap<String, Sources>,
     /// Whether that changed nothing.
-    was_there: bool,
+    is_unchanged: bool,
 }
 
 /// Builds what `seen` has of the app, looks at its files, and applies the app. What is known of the other
 /// services stays.
 async fn apply(
     session: &Session,
-    wanted: ApplyParams,
-    seen: &App,
-    turn: AppLock,
-    when: BuildPolicy,
+    desired: ApplyParams,
+    selected: &App,
+    build_lock: AppLock,
+    policy: BuildPolicy,
     interrupts: &mut Interrupts,
-) -> Result<Started> {
-    let surroundings = Some(surroundings::gather(&wanted.app, &session.terminal)?);
+) -> Result<AppliedApp> {
+    let caller_env = Some(caller_env::collect(&desired.app, &session.terminal)?);
     let Session { data_dir, terminal } = session;
-    let mut call = ApplyRequest { apply: wanted, caller_env: surroundings };
-    if seen.services.values().any(|service| service.build.is_some()) {
-        refuse_early(session, &mut call, interrupts).await?;
+    let mut request = ApplyRequest { apply: desired, caller_env };
+    if selected.services.values().any(|service| service.build.is_some()) {
+        check_conflicts(session, &mut request, interrupts).await?;
     }
-    let built = builds::build_all(seen, &turn, data_dir, when, terminal, interrupts).await?;
-    let found = sources::find(seen, data_dir);
+    let built =
+        builds::build_all(selected, &build_lock, data_dir, policy, terminal, interrupts).await?;
+    let found = sources::find(selected, data_dir);
     found.warnings.iter().for_each(|warning| terminal.say(&format!("warning: {warning}")));
     let client = launch::ensure(data_dir, terminal).await?;
-    (call.apply.builds, call.apply.sources) = (built.programs.clone(), found.sources.clone());
-    let redone = session.steadily(async || redo(session, &client, seen, &mut call).await).await?;
-    pending_down::cancel(data_dir, &seen.name)?;
+    (request.apply.builds, request.apply.sources) = (built.programs.clone(), found.sources.clone());
+    let reruns = session
+        .steadily(async || rerun_lost_tasks(session, &client, selected, &mut request).await)
+        .await?;
+    pending_down::cancel(data_dir, &selected.name)?;
     // Only a test's instances stop with their daemon.
-    if call.apply.orphan_after_ms.is_none() {
-        synod_datadir::test_only::clear(data_dir, &seen.name)?;
+    if request.apply.orphan_after_ms.is_none() {
+        synod_datadir::test_only::clear(data_dir, &selected.name)?;
     }
-    let applied =
-        session.steadily(async || ask(session, &client, AdminClient::apply_app, &mut call).await);
+    let applied = session
+        .steadily(async || submit(session, &client, AdminClient::apply_app, &mut request).await);
     let mut plan = interrupts.defer_during(terminal, applied).await?;
-    crashed::name_redone(&redone, &mut plan);
-    crashed::replace(&client, seen, &found.sources, &mut plan).await?;
-    let named = surroundings::named(&call.apply.app);
-    plan.ignored_variables.retain(|name| !named.contains(name));
+    crashed::record_reruns(&reruns, &mut plan);
+    crashed::restart_stale(&client, selected, &found.sources, &mut plan).await?;
+    let referenced = caller_env::referenced_variables(&request.apply.app);
+    plan.ignored_variables.retain(|name| !referenced.contains(name));
     terminal.say(&plan.to_string());
     // A new name is a change, and the daemon reads every instance for the list of apps.
     if !plan.is_empty() {
-        let warn = async || warn_of_renamed(session, &client, &call.apply.app).await;
+        let warn = async || warn_if_renamed(session, &client, &request.apply.app).await;
         session.steadily(warn).await?;
     }
-    Ok(Started { client, sources: found.sources, was_there: plan.is_empty() })
+    Ok(AppliedApp { client, sources: found.sources, is_unchanged: plan.is_empty() })
 }
 
 /// Has tasks run again whose data is gone. Whoever may not apply the app has none of them run.
-async fn redo(
+async fn rerun_lost_tasks(
     session: &Session,
     client: &AdminClient,
-    seen: &App,
-    call: &mut ApplyRequest,
+    selected: &App,
+    request: &mut ApplyRequest,
 ) -> Result<BTreeMap<String, String>> {
-    let may = async || ask(session, client, AdminClient::plan_app, call).await.map(drop);
-    lost_data::redo(client, seen, may).await
+    let precondition =
+        async || submit(session, client, AdminClient::plan_app, request).await.map(drop);
+    lost_data::rerun_tasks(client, selected, precondition).await
 }
 
 /// Whoever has to hear that another manifest has the app's name hears it before a long build.
-async fn refuse_early(
+async fn check_conflicts(
     session: &Session,
-    call: &mut ApplyRequest,
+    request: &mut ApplyRequest,
     interrupts: &mut Interrupts,
 ) -> Result<()> {
     let client = AdminClient::new(&session.data_dir.socket());
     if !client.is_up().await {
         return Ok(());
     }
-    let planned = ask(session, &client, AdminClient::plan_app, call);
+    let planned = submit(session, &client, AdminClient::plan_app, request);
     match interrupts.defer_during(&session.terminal, planned).await {
         Err(error)
             if matches!(kind_of(&error), FailureKind::Conflict | FailureKind::Interrupted) =>
@@ -309,7 +325,7 @@ async fn refuse_early(
 }
 
 /// The app of this file may have had another name before; that one runs on.
-async fn warn_of_renamed(session: &Session, client: &AdminClient, app: &App) -> Result<()> {
+async fn warn_if_renamed(session: &Session, client: &AdminClient, app: &App) -> Result<()> {
     let apps = client.list_apps().await?;
     for other in apps.iter().filter(|other| other.path == app.path && other.app != app.name) {
         let name = &other.app;

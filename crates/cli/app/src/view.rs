@@ -1,10 +1,10 @@
 //! What the command line shows of apps: rows for people and for programs, from the same values.
 
 mod instances;
+mod layout;
 mod live;
 mod rows;
-mod screen;
 
-pub(crate) use instances::{instance_table, links, urls, watched_table};
-pub(crate) use live::Live;
-pub(crate) use rows::{AppRow, InstanceRow, PsView, Tally};
+pub(crate) use instances::{format_links, format_urls, instance_table, live_table};
+pub(crate) use live::LiveDisplay;
+pub(crate) use rows::{AppRow, InstanceRow, PendingServices, PsView};

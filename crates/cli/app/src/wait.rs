@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::patience::Patience;
+use crate::deadline::CommandDeadline;
 
 #[derive(Debug, Args)]
 pub(crate) struct WaitArgs {
@@ -20,7 +20,7 @@ pub(crate) struct WaitArgs {
 
 impl WaitArgs {
     /// From now on; `None` for who does not wait at all.
-    pub(crate) fn patience(&self) -> Option<Patience> {
-        (!self.no_wait).then(|| Patience::new(self.wait))
+    pub(crate) fn deadline(&self) -> Option<CommandDeadline> {
+        (!self.no_wait).then(|| CommandDeadline::new(self.wait))
     }
 }

@@ -12,7 +12,7 @@ use synod_diagnosis::{Cause, Reason};
 use synod_logs::{LogReader, trace_id};
 use synod_term::{Exit, Output, Terminal, Tone, moment_ms};
 
-use crate::cause_json::told;
+use crate::cause_json::cause_to_json;
 use crate::ps;
 
 /// Diagnose a problem and suggest a fix.
@@ -41,26 +41,26 @@ async fn execute(session: &Session, args: &WhyArgs) -> Result<Exit> {
     let Session { data_dir, terminal } = session;
     let client = AdminClient::new(&data_dir.socket());
     let reader = LogReader::new(data_dir.path());
-    let what = args.what.as_deref();
-    if let Some(trace) = what.and_then(trace_id) {
-        let found = why::diagnose_trace(&client, &reader, &trace).await?;
-        return show(terminal, args.output, &found, &trace);
+    let subject = args.what.as_deref();
+    if let Some(trace) = subject.and_then(trace_id) {
+        let causes = why::diagnose_trace(&client, &reader, &trace).await?;
+        return print_causes(terminal, args.output, &causes, &trace);
     }
-    let is_there = launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await;
-    if !matches!(is_there, Ok(true)) {
-        let mut found = why::diagnose_offline(data_dir, what).await?;
-        found.extend(stalled::disk::full(data_dir));
-        if is_there.is_ok() && offline::apps(data_dir.path())?.is_empty() {
+    let is_running = launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await;
+    if !matches!(is_running, Ok(true)) {
+        let mut causes = why::diagnose_offline(data_dir, subject).await?;
+        causes.extend(stalled::disk::full(data_dir));
+        if is_running.is_ok() && offline::apps(data_dir.path())?.is_empty() {
             terminal.say("nothing runs; `synod up FILE` starts an app");
-            return show(terminal, args.output, &found, "everything that runs");
+            return print_causes(terminal, args.output, &causes, "everything that runs");
         }
-        found.insert(0, why::no_daemon(is_there.err()));
-        return show(terminal, args.output, &found, "the daemon");
+        causes.insert(0, why::no_daemon(is_running.err()));
+        return print_causes(terminal, args.output, &causes, "the daemon");
     }
-    let found = match what {
+    let causes = match subject {
         Some(url) if url.contains("://") => why::diagnose_url(&client, &reader, url).await?,
-        Some(word) => {
-            let (app, service) = ps::find(&client, word).await?;
+        Some(arg) => {
+            let (app, service) = ps::resolve_target(&client, arg).await?;
             why::diagnose_app(&client, &reader, &app, service.as_deref()).await?
         }
         None => {
@@ -71,35 +71,42 @@ async fn execute(session: &Session, args: &WhyArgs) -> Result<Exit> {
             why::diagnose_all(&client, &reader, &apps).await?
         }
     };
-    let found: Vec<_> = stalled::disk::full(data_dir).into_iter().chain(found).collect();
-    show(terminal, args.output, &found, what.unwrap_or("everything that runs"))
+    let causes: Vec<_> = stalled::disk::full(data_dir).into_iter().chain(causes).collect();
+    print_causes(terminal, args.output, &causes, subject.unwrap_or("everything that runs"))
 }
 
-fn show(terminal: &Terminal, output: Output, causes: &[Cause], what: &str) -> Result<Exit> {
+fn print_causes(
+    terminal: &Terminal,
+    output: Output,
+    causes: &[Cause],
+    subject: &str,
+) -> Result<Exit> {
     if output == Output::Json {
-        terminal
-            .data(&serde_json::to_string_pretty(&causes.iter().map(told).collect::<Vec<_>>())?)?;
+        terminal.data(&serde_json::to_string_pretty(
+            &causes.iter().map(cause_to_json).collect::<Vec<_>>(),
+        )?)?;
         return Ok(Exit::Done);
     }
     if causes.is_empty() {
-        terminal.data(&format!("{} is well", printable(what, false)))?;
+        terminal.data(&format!("{} is well", printable(subject, false)))?;
     }
     let terminal = terminal.for_data();
-    let shown: Vec<_> = causes.iter().map(|cause| lines(cause, &terminal).join("\n")).collect();
-    if !shown.is_empty() {
-        terminal.data(&shown.join("\n\n"))?;
+    let blocks: Vec<_> =
+        causes.iter().map(|cause| format_cause(cause, &terminal).join("\n")).collect();
+    if !blocks.is_empty() {
+        terminal.data(&blocks.join("\n\n"))?;
     }
     Ok(Exit::Done)
 }
 
 /// What is wrong, then why, each with the command that shows more, then what to do.
-fn lines(cause: &Cause, terminal: &Terminal) -> Vec<String> {
+fn format_cause(cause: &Cause, terminal: &Terminal) -> Vec<String> {
     let mut lines = vec![terminal.paint(Tone::Strong, &printable(&cause.problem, false))];
     for Reason { text, at_ms, command } in &cause.reasons {
-        let at = at_ms.map(|at_ms| format!("{} ", moment_ms(at_ms))).unwrap_or_default();
+        let time = at_ms.map(|at_ms| format!("{} ", moment_ms(at_ms))).unwrap_or_default();
         let command = command.as_ref().map(|command| format!("  $ {command}")).unwrap_or_default();
         let command = terminal.paint(Tone::Faint, &printable(&command, false));
-        lines.push(format!("  {at}{}{command}", printable(text, false)));
+        lines.push(format!("  {time}{}{command}", printable(text, false)));
     }
     lines.push(format!("  → {}", printable(&cause.remedy, false)));
     lines

@@ -14,7 +14,7 @@ use synod_serve::ConnectionMetrics;
 use synod_task::Tasks;
 use synod_term::Exit;
 
-use super::{ConsoleArgs, print, user};
+use super::{ConsoleArgs, print_link, user_name};
 
 /// Serves the page until Ctrl-C. Its link and session end with the command.
 pub(super) async fn run(session: &Session, args: &ConsoleArgs, roster: &Path) -> Result<Exit> {
@@ -24,12 +24,12 @@ pub(super) async fn run(session: &Session, args: &ConsoleArgs, roster: &Path) ->
         .permissions(Permissions::from_mode(0o700))
         .tempdir()
         .context("the console needs a temporary directory; name another with TMPDIR")?;
-    let unwritten = || format!("cannot write to {}", directory.path().display());
-    let console = QuorumConsole::open(epochs, directory.path()).with_context(unwritten)?;
+    let write_error = || format!("cannot write to {}", directory.path().display());
+    let console = QuorumConsole::open(epochs, directory.path()).with_context(write_error)?;
     let (entry, port) = listen_anywhere(console.front(&tasks))?;
     entry.start(&ConnectionMetrics::default(), &tasks);
-    let invitation = console.invite(args.name.clone().unwrap_or_else(user), port);
-    print(&session.terminal, args, &invitation.with_context(unwritten)?)?;
+    let link = console.invite(args.name.clone().unwrap_or_else(user_name), port);
+    print_link(&session.terminal, args, &link.with_context(write_error)?)?;
     session.terminal.say("this command serves the page; Ctrl-C ends it");
     interrupts.next().await;
     tasks.cancel();

@@ -11,11 +11,11 @@ use synod_operation::{Failure, FailureKind};
 /// No file that describes a project is larger.
 const FILE_LEN_MAX: u64 = 1 << 20;
 /// Where Debian and Ubuntu put each version of PostgreSQL's server, outside of `PATH`.
-const POSTGRESQL: &str = "/usr/lib/postgresql";
+const POSTGRESQL_DIR: &str = "/usr/lib/postgresql";
 
-pub(super) struct Directory(PathBuf);
+pub(super) struct ProjectDir(PathBuf);
 
-impl Directory {
+impl ProjectDir {
     pub(super) fn open(path: &Path) -> Result<Self> {
         let found = fs::canonicalize(path).ok().filter(|path| path.is_dir());
         let missing = || {
@@ -29,11 +29,11 @@ impl Directory {
     }
 
     /// The path in the project of a file that is named from the working directory, or from the project's.
-    pub(super) fn relative(&self, file: &Path) -> Result<String> {
-        let shown = file.display();
+    pub(super) fn relative_path(&self, file: &Path) -> Result<String> {
+        let display_path = file.display();
         let found = [file.to_owned(), self.0.join(file)].into_iter().find(|path| path.exists());
         let found = found.ok_or_else(|| {
-            Failure::new(FailureKind::NotFound, format!("there is no file {shown}"))
+            Failure::new(FailureKind::NotFound, format!("there is no file {display_path}"))
         })?;
         // The file may be a link; its paths count from where it is named.
         let found = std::path::absolute(found)?;
@@ -43,7 +43,7 @@ impl Directory {
     }
 }
 
-impl Project for Directory {
+impl Project for ProjectDir {
     fn text(&self, path: &str) -> Option<String> {
         let path = self.0.join(path);
         // A pipe would never end.
@@ -66,19 +66,19 @@ impl Project for Directory {
     }
 
     fn program(&self, name: &str) -> Option<String> {
-        let is_program = |path: &PathBuf| {
+        let is_executable = |path: &PathBuf| {
             fs::metadata(path)
                 .is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
         };
         let path = env::var_os("PATH").unwrap_or_default();
         // pyenv has a shim for each of its versions, which fails unless that version is selected.
         let is_shim = |dir: &PathBuf| name.starts_with("python3.") && dir.ends_with("shims");
-        if env::split_paths(&path).any(|dir| !is_shim(&dir) && is_program(&dir.join(name))) {
+        if env::split_paths(&path).any(|dir| !is_shim(&dir) && is_executable(&dir.join(name))) {
             return Some(name.to_owned());
         }
-        let mut elsewhere = newest_postgresql().into_iter().chain([PathBuf::from("/usr/sbin")]);
-        elsewhere
-            .find_map(|dir| Some(dir.join(name)).filter(is_program)?.to_str().map(str::to_owned))
+        let mut fallback_dirs = newest_postgresql().into_iter().chain([PathBuf::from("/usr/sbin")]);
+        fallback_dirs
+            .find_map(|dir| Some(dir.join(name)).filter(is_executable)?.to_str().map(str::to_owned))
     }
 
     fn is_root(&self) -> bool {
@@ -87,7 +87,7 @@ impl Project for Directory {
 }
 
 fn newest_postgresql() -> Option<PathBuf> {
-    let versions = fs::read_dir(POSTGRESQL).ok()?.flatten();
+    let versions = fs::read_dir(POSTGRESQL_DIR).ok()?.flatten();
     let servers = versions.filter(|version| version.path().join("bin/postgres").exists());
     let newest = servers.max_by_key(|version| version.file_name().to_str()?.parse::<u32>().ok())?;
     Some(newest.path().join("bin"))

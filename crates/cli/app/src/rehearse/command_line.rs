@@ -1,28 +1,32 @@
 //! The command that repeats one seed.
 
 /// The options that say what is tried.
-const OF_SEEDS: [&str; 3] = ["--minutes", "--only", "--seed"];
+const SEARCH_FLAGS: [&str; 3] = ["--minutes", "--only", "--seed"];
 
 /// This command line with one seed in the place of those it had, for a shell.
-pub(super) fn repeat(args: impl Iterator<Item = String>, seed: u64, only: Option<&str>) -> String {
+pub(super) fn for_seed(
+    args: impl Iterator<Item = String>,
+    seed: u64,
+    only: Option<&str>,
+) -> String {
     let mut args = args.skip(1);
     let mut words = vec!["synod".to_owned()];
-    let mut load = None;
-    while let Some(word) = args.next() {
-        if word == "--" {
-            load = Some(word);
+    let mut separator = None;
+    while let Some(arg) = args.next() {
+        if arg == "--" {
+            separator = Some(arg);
             break;
         }
-        if OF_SEEDS.contains(&word.as_str()) {
+        if SEARCH_FLAGS.contains(&arg.as_str()) {
             args.next();
-        } else if !OF_SEEDS.iter().any(|option| word.starts_with(&format!("{option}="))) {
-            words.push(synod_shell::quote_if_needed(&word));
+        } else if !SEARCH_FLAGS.iter().any(|option| arg.starts_with(&format!("{option}="))) {
+            words.push(synod_shell::quote_if_needed(&arg));
         }
     }
     words.extend(["--seed".to_owned(), seed.to_string()]);
     words.extend(only.into_iter().flat_map(|service| ["--only".to_owned(), service.to_owned()]));
-    words.extend(load);
-    words.extend(args.map(|word| synod_shell::quote_if_needed(&word)));
+    words.extend(separator);
+    words.extend(args.map(|arg| synod_shell::quote_if_needed(&arg)));
     words.join(" ")
 }
 
@@ -31,12 +35,12 @@ mod tests {
     use super::*;
 
     #[track_caller]
-    fn check(line: &[&str], only: Option<&str>, repeated: &str) {
-        assert_eq!(repeat(line.iter().map(|word| (*word).to_owned()), 7, only), repeated);
+    fn check(line: &[&str], only: Option<&str>, expected: &str) {
+        assert_eq!(for_seed(line.iter().map(|arg| (*arg).to_owned()), 7, only), expected);
     }
 
     #[test]
-    fn a_command_is_repeated_with_one_seed() {
+    fn replaces_search_flags_with_seed() {
         check(
             &[
                 "/bin/synod",

@@ -12,10 +12,10 @@ use synod_placement::ServiceState;
 use synod_term::Exit;
 
 use super::RehearseArgs;
-use crate::follow::Goal;
-use crate::heir::Heir;
-use crate::patience::Patience;
-use crate::restart::reach;
+use crate::app_watcher::ServiceGoal;
+use crate::deadline::CommandDeadline;
+use crate::restart::transition;
+use crate::watchdog::Watchdog;
 
 /// Saves the data; with `--stop`, stops its services meanwhile. Returns the directories that they use.
 pub(super) async fn save(
@@ -24,11 +24,11 @@ pub(super) async fn save(
     app: &str,
     copy: &mut DataCopy,
 ) -> Result<Vec<PathBuf>> {
-    let live = copy.save(&args.allow)?;
-    if live.is_empty() {
-        return Ok(live);
+    let live_dirs = copy.save(&args.allow)?;
+    if live_dirs.is_empty() {
+        return Ok(live_dirs);
     }
-    let owners = copy.services(&live);
+    let owners = copy.services(&live_dirs);
     if !args.stop {
         let message = format!(
             "{}: cannot copy data that is in use; nothing was started. Pass --stop to stop the \
@@ -37,13 +37,13 @@ pub(super) async fn save(
         );
         return Err(Failure::new(FailureKind::Conflict, message).into());
     }
-    let services = running(session, app, &owners).await?;
+    let services = running_services(session, app, &owners).await?;
     let busy = if services.is_empty() {
-        live.clone()
+        live_dirs.clone()
     } else {
         save_stopped(session, args, &services, copy).await?
     };
-    let Some(directory) = busy.first() else { return Ok(live) };
+    let Some(directory) = busy.first() else { return Ok(live_dirs) };
     let message = format!(
         "cannot copy {}: a process outside this daemon's app uses it; nothing was started. Stop \
          that process, or name its daemon with --data-dir",
@@ -53,11 +53,16 @@ pub(super) async fn save(
 }
 
 /// Returns the `owners` that run, as `APP/SERVICE`. Finished tasks and stopped services stay as they are.
-async fn running(session: &Session, app: &str, owners: &BTreeSet<String>) -> Result<Vec<String>> {
+async fn running_services(
+    session: &Session,
+    app: &str,
+    owners: &BTreeSet<String>,
+) -> Result<Vec<String>> {
     use ServiceState::{Done, Stopped, Stopping};
     let client = launch::find(&session.data_dir, &session.terminal).await?;
     let apps = session.steadily(async || client.list_apps().await).await?;
-    let jobs = apps.iter().filter(|one| one.app == app).flat_map(|one| &one.services);
+    let jobs =
+        apps.iter().filter(|overview| overview.app == app).flat_map(|overview| &overview.services);
     Ok(jobs
         .filter(|job| owners.contains(&job.service))
         .filter(|job| !matches!(job.state, Done | Stopped | Stopping))
@@ -72,15 +77,15 @@ async fn save_stopped(
     services: &[String],
     copy: &mut DataCopy,
 ) -> Result<Vec<PathBuf>> {
-    let timeout = || Some(Patience::new(args.wait));
-    let watchdog = Heir::spawn(session, "restart", services)?;
-    let saved = match reach(session, services, Goal::Stopped, timeout()).await {
+    let timeout = || Some(CommandDeadline::new(args.wait));
+    let watchdog = Watchdog::spawn(session, "restart", services)?;
+    let saved = match transition(session, services, ServiceGoal::Stopped, timeout()).await {
         Ok(Exit::Interrupted) => {
             Err(Failure::new(FailureKind::Interrupted, "interrupted; nothing was rehearsed").into())
         }
         stopped => stopped.and_then(|_| copy.save(&args.allow)),
     };
-    let restarted = reach(session, services, Goal::Replaced, timeout()).await;
-    watchdog.dismiss();
+    let restarted = transition(session, services, ServiceGoal::Replaced, timeout()).await;
+    watchdog.disarm();
     restarted.and(saved)
 }

@@ -15,19 +15,19 @@ use synod_rehearsal::app::{LOAD, relay};
 use synod_spec::{App, Kind};
 use tokio::process::Command;
 
-use super::performance::Scene;
-use crate::guest;
+use super::runner::SeedRun;
+use crate::child_command;
 
 /// So many last lines are shown.
 const OUTPUT_LINES: usize = 20;
 
 #[derive(Clone, Debug)]
-pub(super) enum Load {
+pub(super) enum LoadSource {
     Command(Vec<String>),
     Task,
 }
 
-impl Load {
+impl LoadSource {
     /// The command if there is one. Then the task has nothing to do and leaves the app.
     pub(super) fn choose(app: &mut App, command: &[String]) -> Result<Self> {
         let kind = app.services.get(LOAD).map(|service| service.kind);
@@ -51,36 +51,40 @@ impl Load {
     }
 }
 
-pub(super) enum Ended {
+pub(super) enum LoadOutcome {
     Interrupted,
-    Well,
-    Wrong(RehearsalFinding),
+    Passed,
+    Failed(RehearsalFinding),
 }
 
-impl Scene<'_> {
+impl SeedRun<'_> {
     /// Has the load use the app until it has enough.
-    pub(super) async fn use_app(&self, interrupts: &mut Interrupts) -> Result<Ended> {
-        match self.performance.load {
-            Load::Command(words) => self.run_command(words, interrupts).await,
-            Load::Task => {
+    pub(super) async fn run_load(&self, interrupts: &mut Interrupts) -> Result<LoadOutcome> {
+        match self.runner.load {
+            LoadSource::Command(argv) => self.run_command(argv, interrupts).await,
+            LoadSource::Task => {
                 self.apply(true).await?;
-                let ended = tokio::select! {
+                let failure = tokio::select! {
                     biased;
-                    () = interrupts.next() => return Ok(Ended::Interrupted),
-                    ended = self.task_ended() => ended,
+                    () = interrupts.next() => return Ok(LoadOutcome::Interrupted),
+                    failure = self.wait_for_task() => failure,
                 };
-                let output = self.printed().await?;
+                let output = self.task_output().await?;
                 self.apply(false).await?;
-                let wrong =
-                    ended.map(|reason| Ended::Wrong(RehearsalFinding::Load { reason, output }));
-                Ok(wrong.unwrap_or(Ended::Well))
+                let outcome = failure
+                    .map(|reason| LoadOutcome::Failed(RehearsalFinding::Load { reason, output }));
+                Ok(outcome.unwrap_or(LoadOutcome::Passed))
             }
         }
     }
 
-    async fn run_command(&self, words: &[String], interrupts: &mut Interrupts) -> Result<Ended> {
-        let (stage, app) = (self.performance.stage, self.performance.app);
-        let session = stage.session();
+    async fn run_command(
+        &self,
+        argv: &[String],
+        interrupts: &mut Interrupts,
+    ) -> Result<LoadOutcome> {
+        let (scratch, app) = (self.runner.scratch, self.runner.app);
+        let session = scratch.session();
         let mut environment = app_server::app_environment(&session.data_dir, &app.name)?;
         environment.extend(self.client.app(&app.name).show_environment().await?);
         environment.extend(self.detours.environment(app, LOAD));
@@ -89,11 +93,11 @@ impl Scene<'_> {
             .create(true)
             .truncate(true)
             .mode(0o600)
-            .open(stage.load_log());
+            .open(scratch.load_log());
         let log = log.context("cannot create the load's log file")?;
-        let mut command = Command::new(&words[0]);
+        let mut command = Command::new(&argv[0]);
         command
-            .args(&words[1..])
+            .args(&argv[1..])
             .envs(environment)
             // So that it can ask about the app with `synod` itself.
             .env("SYNOD_DATA_DIR", session.data_dir.path())
@@ -102,26 +106,28 @@ impl Scene<'_> {
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log);
-        let Some(status) = guest::run(command, &self.heir, interrupts, &session.terminal).await?
+        let Some(status) =
+            child_command::run(command, &self.watchdog, interrupts, &session.terminal).await?
         else {
-            return Ok(Ended::Interrupted);
+            return Ok(LoadOutcome::Interrupted);
         };
         if status.success() {
-            return Ok(Ended::Well);
+            return Ok(LoadOutcome::Passed);
         }
-        let text = String::from_utf8_lossy(&fs::read(stage.load_log())?).into_owned();
+        let text = String::from_utf8_lossy(&fs::read(scratch.load_log())?).into_owned();
         let lines: Vec<&str> = text.lines().collect();
-        let last = &lines[lines.len().saturating_sub(OUTPUT_LINES)..];
-        let output = last.iter().map(|line| (*line).to_owned()).collect();
-        Ok(Ended::Wrong(RehearsalFinding::Load { reason: reason(status), output }))
+        let tail = &lines[lines.len().saturating_sub(OUTPUT_LINES)..];
+        let output = tail.iter().map(|line| (*line).to_owned()).collect();
+        Ok(LoadOutcome::Failed(RehearsalFinding::Load { reason: describe_exit(status), output }))
     }
 
     /// Waits for the task's end. How it failed, if it did.
-    async fn task_ended(&self) -> Option<String> {
+    async fn wait_for_task(&self) -> Option<String> {
         loop {
-            if let Ok(mut lines) = self.client.app(&self.performance.app.name).watch().await {
+            if let Ok(mut lines) = self.client.app(&self.runner.app.name).watch().await {
                 while let Ok(Some(status)) = lines.next::<AppStatus>().await {
-                    let Some(load) = status.services.iter().find(|one| one.name == LOAD) else {
+                    let Some(load) = status.services.iter().find(|service| service.name == LOAD)
+                    else {
                         continue;
                     };
                     match &load.summary.state {
@@ -142,24 +148,24 @@ impl Scene<'_> {
     }
 
     /// The last lines of the task.
-    async fn printed(&self) -> Result<Vec<String>> {
-        let (dir, app) = (self.performance.stage.session().data_dir.path(), self.performance.app);
+    async fn task_output(&self) -> Result<Vec<String>> {
+        let (dir, app) = (self.runner.scratch.session().data_dir.path(), self.runner.app);
         let query = LogQuery {
             services: vec![LOAD.to_owned()],
             tail: Some(OUTPUT_LINES),
             ..LogQuery::new(&app.name)
         };
         let mut lines = LogReader::new(dir).query(query)?;
-        let mut printed = Vec::new();
+        let mut output = Vec::new();
         while let Some(line) = lines.next().await? {
-            printed.push(line.text);
+            output.push(line.text);
         }
-        Ok(printed)
+        Ok(output)
     }
 }
 
 /// How a command ended that did not end well.
-fn reason(status: ExitStatus) -> String {
+fn describe_exit(status: ExitStatus) -> String {
     use std::os::unix::process::ExitStatusExt;
     match (status.code(), status.signal()) {
         (Some(code), _) => format!("exited with code {code}"),

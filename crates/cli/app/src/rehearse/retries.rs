@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_repeated_failures_are_removed() {
+    fn folds_only_repeated_failures() {
         let span = |id: u32, error: &str| json!({ "span_id": id, "is_error": !error.is_empty(), "status_message": error });
         let errors = ["", "no ready instance", "no ready instance", "timeout", ""];
         let spans: Vec<Value> = (0..).zip(errors).map(|(id, error)| span(id, error)).collect();

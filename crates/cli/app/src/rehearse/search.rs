@@ -12,7 +12,7 @@ use synod_rehearsal::app::drain::allow_name;
 use synod_rehearsal::{CallFault, FaultPlan, RehearsalFinding, RehearsalReport};
 use synod_term::{Exit, Output, Tone};
 
-use super::performance::{Performance, Played};
+use super::runner::{SeedResult, SeedRunner};
 use super::{RehearseArgs, command_line, retries};
 
 const NO_CALLS: &str = "nothing was rehearsed: no call was seen. The load has to use the app, by the NAME_URL of a \
@@ -20,16 +20,16 @@ const NO_CALLS: &str = "nothing was rehearsed: no call was seen. The load has to
 const NO_FAULTS: &str = "nothing was rehearsed: no call was disturbed. Have the load make more calls, or try more seeds \
     with --minutes, and without --faults, --only or --spare";
 
-pub(super) struct Search<'a> {
+pub(super) struct SeedSearch<'a> {
     pub(super) session: &'a Session,
     pub(super) args: &'a RehearseArgs,
     pub(super) faults: &'a [CallFault],
-    pub(super) performance: &'a Performance<'a>,
+    pub(super) runner: &'a SeedRunner<'a>,
 }
 
 /// What `--output json` prints.
 #[derive(Debug, Serialize)]
-struct Report<'a> {
+struct SearchReport<'a> {
     /// How many seeds were rehearsed.
     seeds: u64,
     /// How many calls met something.
@@ -43,31 +43,32 @@ struct Report<'a> {
     trace: Option<Value>,
 }
 
-impl Search<'_> {
+impl SeedSearch<'_> {
     pub(super) async fn run(&self, interrupts: &mut Interrupts) -> Result<Exit> {
         let Self { session, args, .. } = self;
-        let began = Instant::now();
-        let goes_on = |done: u64| match args.minutes {
-            Some(minutes) => began.elapsed() < Duration::from_secs(60 * u64::from(minutes)),
+        let started = Instant::now();
+        let should_continue = |done: u64| match args.minutes {
+            Some(minutes) => started.elapsed() < Duration::from_secs(60 * u64::from(minutes)),
             // So many seeds in a row have every fault among them.
             None => done < args.seed.map_or(self.faults.len() as u64, |_| 1),
         };
         let (mut seeds, mut faults) = (0, 0);
-        while seeds == 0 || goes_on(seeds) {
+        while seeds == 0 || should_continue(seeds) {
             let seed = args.seed.unwrap_or(1).saturating_add(seeds);
             let plan = self.plan(seed, args.only.as_deref());
-            let Some(played) = self.performance.of(seed, plan, interrupts).await? else {
+            let Some(result) = self.runner.run_seed(seed, plan, interrupts).await? else {
                 return Ok(Exit::Interrupted);
             };
-            let Played { mut case, mut trace, open } = played;
+            let SeedResult { mut case, mut trace, unfinished } = result;
             seeds += 1;
             faults += case.fault_count();
-            let (calls, met) = (case.calls.len(), case.fault_count());
-            let how = if case.findings.is_empty() { "well" } else { "something is wrong" };
-            let said = format!("seed {seed}: {calls} calls, {met} of them disturbed: {how}");
-            session.terminal.say(&said);
-            if let Some(open) = open {
-                session.terminal.say(&format!("  not judged: {open}"));
+            let (calls, faulted) = (case.calls.len(), case.fault_count());
+            let verdict = if case.findings.is_empty() { "well" } else { "something is wrong" };
+            let message =
+                format!("seed {seed}: {calls} calls, {faulted} of them disturbed: {verdict}");
+            session.terminal.say(&message);
+            if let Some(unfinished) = unfinished {
+                session.terminal.say(&format!("  not judged: {unfinished}"));
             }
             if case.findings.is_empty() {
                 // No other seed would have more.
@@ -77,26 +78,27 @@ impl Search<'_> {
                 continue;
             }
             let mut only = args.only.clone();
-            if !names_service(&case) {
-                let stays = self.refuse_broken(&case, interrupts).await?;
-                if stays
+            if !identifies_service(&case) {
+                let completed = self.check_baseline(&case, interrupts).await?;
+                if completed
                     && only.is_none()
                     && let Some((service, narrowed)) = self.narrow(&case, interrupts).await?
                 {
                     only = Some(service);
-                    Played { case, trace, .. } = narrowed;
+                    SeedResult { case, trace, .. } = narrowed;
                 }
             }
             case.only.clone_from(&only);
-            let repeat = command_line::repeat(std::env::args(), seed, only.as_deref());
-            let report = Report { seeds, faults, case: Some(&case), repeat: Some(repeat), trace };
-            self.show(&report)?;
+            let repeat = command_line::for_seed(std::env::args(), seed, only.as_deref());
+            let report =
+                SearchReport { seeds, faults, case: Some(&case), repeat: Some(repeat), trace };
+            self.print_report(&report)?;
             return Ok(Exit::Failed);
         }
         if faults == 0 {
             return Err(Failure::new(FailureKind::Usage, NO_FAULTS).into());
         }
-        self.show(&Report { seeds, faults, case: None, repeat: None, trace: None })?;
+        self.print_report(&SearchReport { seeds, faults, case: None, repeat: None, trace: None })?;
         Ok(Exit::Done)
     }
 
@@ -109,22 +111,22 @@ impl Search<'_> {
     }
 
     /// Refuses an app or a load that is not well when nothing is done to it. False when the user has enough.
-    async fn refuse_broken(
+    async fn check_baseline(
         &self,
         case: &RehearsalReport,
         interrupts: &mut Interrupts,
     ) -> Result<bool> {
         self.session.terminal.say("trying the same without any fault");
-        let calm =
-            self.performance.of(case.seed, FaultPlan::new(case.seed, &[]), interrupts).await?;
-        let Some(Played { case: calm, .. }) = calm else { return Ok(false) };
-        if calm.findings.is_empty() {
+        let baseline =
+            self.runner.run_seed(case.seed, FaultPlan::new(case.seed, &[]), interrupts).await?;
+        let Some(SeedResult { case: baseline, .. }) = baseline else { return Ok(false) };
+        if baseline.findings.is_empty() {
             return Ok(true);
         }
-        self.session.terminal.error(&calm.to_string());
+        self.session.terminal.error(&baseline.to_string());
         let mut message =
             "this happens without any fault, too, so a rehearsal tells nothing; try it with `synod test`".to_owned();
-        if let Some(name) = calm.findings.iter().find_map(allow_name) {
+        if let Some(name) = baseline.findings.iter().find_map(allow_name) {
             message += &format!(". If it is meant to be so, write --allow {name}");
         }
         Err(Failure::new(FailureKind::Usage, message).into())
@@ -135,13 +137,13 @@ impl Search<'_> {
         &self,
         case: &RehearsalReport,
         interrupts: &mut Interrupts,
-    ) -> Result<Option<(String, Played)>> {
+    ) -> Result<Option<(String, SeedResult)>> {
         for service in case.faulted_services() {
             self.session
                 .terminal
                 .say(&format!("trying it with nothing but calls to {service} disturbed"));
             let plan = self.plan(case.seed, Some(service));
-            let Some(narrowed) = self.performance.of(case.seed, plan, interrupts).await? else {
+            let Some(narrowed) = self.runner.run_seed(case.seed, plan, interrupts).await? else {
                 return Ok(None);
             };
             if !narrowed.case.findings.is_empty() {
@@ -151,14 +153,14 @@ impl Search<'_> {
         Ok(None)
     }
 
-    fn show(&self, report: &Report<'_>) -> Result<()> {
+    fn print_report(&self, report: &SearchReport<'_>) -> Result<()> {
         let terminal = self.session.terminal;
         if self.args.output == Output::Json {
             terminal.data(&serde_json::to_string_pretty(report)?)?;
             return Ok(());
         }
         let terminal = terminal.for_data();
-        let Report { seeds, faults, .. } = report;
+        let SearchReport { seeds, faults, .. } = report;
         let (Some(case), Some(repeat)) = (report.case, &report.repeat) else {
             let text = format!(
                 "{seeds} seeds, {faults} calls disturbed: the load found nothing wrong, no saga is stuck, no event \
@@ -189,9 +191,9 @@ impl Search<'_> {
 }
 
 /// Whether it says which service is to be mended.
-fn names_service(case: &RehearsalReport) -> bool {
-    let is_named = |finding: &RehearsalFinding| {
+fn identifies_service(case: &RehearsalReport) -> bool {
+    let has_service = |finding: &RehearsalFinding| {
         matches!(finding, RehearsalFinding::AppliedTwice { .. } | RehearsalFinding::Exited { .. })
     };
-    case.findings.iter().any(is_named)
+    case.findings.iter().any(has_service)
 }

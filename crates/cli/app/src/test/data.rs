@@ -7,9 +7,9 @@ use synod_isolation::{DataCopy, RealApp, check_references, resolve, sandbox};
 use synod_operation::{Failure, FailureKind};
 use synod_spec::App;
 
-use super::mounts::{self, Mounts};
-use super::{TestArgs, kept_copy};
-use crate::surroundings;
+use super::mounts::{self, SandboxMounts};
+use super::{TestArgs, persistent_copy};
+use crate::caller_env;
 
 const CANNOT_ISOLATE: &str = "cannot test on a copy of the data (--in-place uses the real data)";
 
@@ -20,13 +20,14 @@ pub(super) fn prepare(
     args: &TestArgs,
     real: &RealApp,
     app: &mut App,
-) -> Result<Option<Mounts>> {
+) -> Result<Option<SandboxMounts>> {
     let Session { data_dir, terminal } = session;
-    let own = resolve(data_dir.path());
-    let is_default = DataDir::resolve(None).is_ok_and(|default| resolve(default.path()) == own);
+    let daemon_dir = resolve(data_dir.path());
+    let is_default =
+        DataDir::resolve(None).is_ok_and(|default| resolve(default.path()) == daemon_dir);
     let is_isolated = !is_default && test_only::mark(data_dir, &app.name)? && !args.in_place;
-    let kept = kept_copy::path(data_dir, &app.name);
-    let mut copy = DataCopy::new(&kept, app, data_dir.path());
+    let copy_path = persistent_copy::path(data_dir, &app.name);
+    let mut copy = DataCopy::new(&copy_path, app, data_dir.path());
     let mut directories = copy.directories();
     if !is_isolated {
         if !directories.is_empty() {
@@ -50,25 +51,26 @@ pub(super) fn prepare(
         return Ok(None);
     }
     let needs_copy = !directories.is_empty();
-    directories.extend(real.data.iter().filter(|dir| !dir.starts_with(&own)).cloned());
+    directories.extend(real.data.iter().filter(|dir| !dir.starts_with(&daemon_dir)).cloned());
     if !needs_copy && !directories.iter().any(|dir| dir.exists()) {
         return Ok(None);
     }
     let mut hidden = sandbox::hidden_directories(real, app, &copy, &args.allow)?;
-    hidden.retain(|dir| !own.starts_with(dir) && !dir.starts_with(&own));
-    let obstacle = mounts::obstacle(args.sandbox, data_dir, app, &copy)?;
-    if obstacle.is_none() {
+    hidden.retain(|dir| !daemon_dir.starts_with(dir) && !dir.starts_with(&daemon_dir));
+    let no_sandbox = mounts::unavailable_reason(args.sandbox, data_dir, app, &copy)?;
+    if no_sandbox.is_none() {
         directories = &(&directories - &hidden) - &copy.directories();
     }
-    let caller = surroundings::gather(app, &terminal.hushed())?;
+    let caller = caller_env::collect(app, &terminal.hushed())?;
     check_references(app, &caller, &directories, &args.allow).context(CANNOT_ISOLATE)?;
     if needs_copy {
-        kept_copy::open(&kept, &mut copy, &args.allow, terminal).context(CANNOT_ISOLATE)?;
+        persistent_copy::open(&copy_path, &mut copy, &args.allow, terminal)
+            .context(CANNOT_ISOLATE)?;
         copy.redirect(app);
     }
-    if let Some(reason) = obstacle {
+    if let Some(reason) = no_sandbox {
         mounts::warn_unprotected(&reason, terminal);
         return Ok(None);
     }
-    Ok(Some(Mounts { copy, hidden }))
+    Ok(Some(SandboxMounts { copy, hidden }))
 }

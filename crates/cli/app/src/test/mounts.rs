@@ -16,7 +16,7 @@ use synod_sys::namespace::NetworkMode;
 use synod_term::Terminal;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(super) enum Mode {
+pub(super) enum TestSandboxMode {
     /// Mount the test's copy over the real data
     #[default]
     Files,
@@ -24,12 +24,12 @@ pub(super) enum Mode {
     Off,
 }
 
-pub(super) struct Mounts {
+pub(super) struct SandboxMounts {
     pub(super) copy: DataCopy,
     pub(super) hidden: BTreeSet<PathBuf>,
 }
 
-impl Mounts {
+impl SandboxMounts {
     /// Moves this process, which must have one thread, into the sandbox.
     pub(super) fn enter(mut self, data_dir: &DataDir) -> Result<()> {
         for dir in self.copy.directories() {
@@ -46,13 +46,13 @@ impl Mounts {
 }
 
 /// Returns why the test cannot have a sandbox, if it cannot.
-pub(super) fn obstacle(
-    mode: Mode,
+pub(super) fn unavailable_reason(
+    mode: TestSandboxMode,
     data_dir: &DataDir,
     app: &App,
     copy: &DataCopy,
 ) -> Result<Option<String>> {
-    if mode == Mode::Off {
+    if mode == TestSandboxMode::Off {
         return Ok(Some("--sandbox off".to_owned()));
     }
     if LockFile::holder(&data_dir.lock())?.is_some() {
@@ -63,8 +63,8 @@ pub(super) fn obstacle(
     if let Some(path) = needed.find(|path| directories.iter().any(|dir| path.starts_with(dir))) {
         return Ok(Some(format!("the test needs {}, which is inside `data`", path.display())));
     }
-    let refusal = sandbox::unavailable_reason(NetworkMode::Shared)?;
-    Ok(refusal.map(|reason| format!("cannot create namespaces: {reason}")))
+    let probe_error = sandbox::unavailable_reason(NetworkMode::Shared)?;
+    Ok(probe_error.map(|reason| format!("cannot create namespaces: {reason}")))
 }
 
 pub(super) fn warn_unprotected(reason: &str, terminal: &Terminal) {

@@ -18,12 +18,12 @@ use synod_text::did_you_mean;
 
 /// A saga, and what its services are given.
 #[derive(Clone, Debug)]
-pub(super) struct Sample {
+pub(super) struct SagaArg {
     name: String,
     input: Box<RawValue>,
 }
 
-impl std::str::FromStr for Sample {
+impl std::str::FromStr for SagaArg {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -36,30 +36,31 @@ impl std::str::FromStr for Sample {
 }
 
 /// The sagas that are meant.
-pub(super) fn find(app: &App, samples: &[Sample]) -> Result<Vec<(SagaSpec, Box<RawValue>)>> {
-    let find = |Sample { name, input }: &Sample| match app.sagas.get(name) {
+pub(super) fn resolve(app: &App, args: &[SagaArg]) -> Result<Vec<(SagaSpec, Box<RawValue>)>> {
+    let find = |SagaArg { name, input }: &SagaArg| match app.sagas.get(name) {
         Some(saga) => Ok((saga.clone(), input.clone())),
         None => {
-            let near = did_you_mean(name, app.sagas.keys().map(String::as_str));
-            let message = format!("{} has no saga {name:?}{near}", app.name);
+            let suggestion = did_you_mean(name, app.sagas.keys().map(String::as_str));
+            let message = format!("{} has no saga {name:?}{suggestion}", app.name);
             Err(Failure::new(FailureKind::NotFound, message).into())
         }
     };
-    samples.iter().map(find).collect()
+    args.iter().map(find).collect()
 }
 
 /// Tries them out, and prints which steps do harm. Whether none does.
-pub(super) async fn are_safe(
+pub(super) async fn check_all(
     client: &AdminClient,
     terminal: &Terminal,
     app: &str,
     sagas: Vec<(SagaSpec, Box<RawValue>)>,
 ) -> Result<bool> {
-    let known = addresses(&client.addresses(app).await);
-    let address =
-        move |_: &str, to: &Listener| known.get(&(to.service.clone(), to.port.clone())).copied();
+    let service_addresses = socket_addresses(&client.addresses(app).await);
+    let address = move |_: &str, to: &Listener| {
+        service_addresses.get(&(to.service.clone(), to.port.clone())).copied()
+    };
     let post = http_transport(ServiceClient::new(Arc::new(address)));
-    let mut are_safe = true;
+    let mut all_safe = true;
     terminal.say("the services do this for real, with the data that they have");
     for (saga, input) in sagas {
         let name = saga.name.clone();
@@ -80,21 +81,21 @@ pub(super) async fn are_safe(
             .filter(|step| matches!(step.action, SagaAction::Call(_)) && step.undo.is_some())
             .map(|step| step.name.clone())
             .collect();
-        let IdempotencyReport { violations: harms, steps_without_id: unseen, failed } =
-            check_idempotency(app, saga, input, Arc::clone(&post), differ).await;
-        for (step, how) in &harms {
-            terminal.data(&format!("{name}: {step} {how}"))?;
+        let IdempotencyReport { violations, steps_without_id: unverified, failed } =
+            check_idempotency(app, saga, input, Arc::clone(&post), id_difference).await;
+        for (step, problem) in &violations {
+            terminal.data(&format!("{name}: {step} {problem}"))?;
         }
         if let Some((step, reason)) = &failed {
             terminal.data(&format!("{name}: {step} can't be tried: {reason}"))?;
             terminal.say(&format!("give it what all steps take: --saga {name}='{{…}}'"));
         }
-        if harms.is_empty() && failed.is_none() {
+        if violations.is_empty() && failed.is_none() {
             let text = "asked twice, too late and after its undo, each service answered as if once";
             terminal.data(&format!("{name}: {text}"))?;
         }
-        if !unseen.is_empty() {
-            let steps = unseen.join(" and ");
+        if !unverified.is_empty() {
+            let steps = unverified.join(" and ");
             terminal.data(&format!(
                 "{name}: the answers of {steps} name nothing, so only their status was compared, and \
                  work that is done twice is not seen; answer with the id of what was made"
@@ -107,12 +108,12 @@ pub(super) async fn are_safe(
                  the service's data that a repeated undo changes nothing"
             ))?;
         }
-        are_safe &= harms.is_empty() && failed.is_none();
+        all_safe &= violations.is_empty() && failed.is_none();
     }
-    Ok(are_safe)
+    Ok(all_safe)
 }
 
-fn addresses(urls: &ServiceUrls) -> BTreeMap<(String, String), SocketAddr> {
+fn socket_addresses(urls: &ServiceUrls) -> BTreeMap<(String, String), SocketAddr> {
     let ports = urls.iter().flat_map(|(service, ports)| {
         ports.iter().filter_map(move |(port, url)| {
             let (_, address) = url.split_once("://")?;
@@ -122,7 +123,7 @@ fn addresses(urls: &ServiceUrls) -> BTreeMap<(String, String), SocketAddr> {
     ports.collect()
 }
 
-fn differ(first: &[u8], second: &[u8]) -> Option<IdMismatch> {
+fn id_difference(first: &[u8], second: &[u8]) -> Option<IdMismatch> {
     let found = compare_bodies(first, second)?;
     Some(IdMismatch { field: found.field, first: found.first, second: found.second })
 }

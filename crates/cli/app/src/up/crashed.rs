@@ -15,20 +15,21 @@ use synod_client::AdminClient;
 use synod_jobs::{ApplyPlan, PlanChange, PlanTarget, Sources};
 use synod_spec::{App, Service};
 
-use crate::lost_data::undone;
+use crate::lost_data::lost_data_owner;
 
 /// Adds these services to a plan that leaves them as they are.
-pub(super) async fn add(
+pub(super) async fn plan_restarts(
     client: &AdminClient,
     app: &App,
     sources: &BTreeMap<String, Sources>,
     lost: &BTreeSet<String>,
     plan: &mut ApplyPlan,
 ) -> Result<Vec<String>> {
-    let stays = |change: &PlanChange| *change == PlanChange::Unchanged;
+    let is_unchanged = |change: &PlanChange| *change == PlanChange::Unchanged;
     let rows = plan.rows.iter_mut();
-    let mut rows =
-        rows.filter(|row| row.target == PlanTarget::Service && stays(&row.change)).peekable();
+    let mut rows = rows
+        .filter(|row| row.target == PlanTarget::Service && is_unchanged(&row.change))
+        .peekable();
     let mut added = Vec::new();
     let status = match rows.peek() {
         Some(_) if !lost.is_empty() => Some(client.app(&app.name).show().await?),
@@ -40,56 +41,56 @@ pub(super) async fn add(
         let file = service.zip(started_ms).and_then(|((service, sources), started_ms)| {
             written_since(*started_ms, service, sources)
         });
-        let owner = status.as_ref().and_then(|status| undone(status, &row.name, lost));
-        let why = match (file, owner) {
+        let owner = status.as_ref().and_then(|status| lost_data_owner(status, &row.name, lost));
+        let reason = match (file, owner) {
             (Some(file), _) => format!("{file} was written after a crash had started it anew"),
-            (None, Some(owner)) => why_redone(owner),
+            (None, Some(owner)) => rerun_reason(owner),
             (None, None) => continue,
         };
-        row.change = PlanChange::Restart { reason: why };
+        row.change = PlanChange::Restart { reason };
         added.push(row.name.clone());
     }
     Ok(added)
 }
 
 /// The same of those that crashed, and replaces them.
-pub(super) async fn replace(
+pub(super) async fn restart_stale(
     client: &AdminClient,
     app: &App,
     sources: &BTreeMap<String, Sources>,
     plan: &mut ApplyPlan,
 ) -> Result<()> {
-    for service in add(client, app, sources, &BTreeSet::new(), plan).await? {
+    for service in plan_restarts(client, app, sources, &BTreeSet::new(), plan).await? {
         client.app(&app.name).restart_service(&service, None).await?;
     }
     Ok(())
 }
 
 /// Names tasks that run again because data is gone, and whose that was, in a plan that leaves them as they are.
-pub(super) fn name_redone(redone: &BTreeMap<String, String>, plan: &mut ApplyPlan) {
+pub(super) fn record_reruns(reruns: &BTreeMap<String, String>, plan: &mut ApplyPlan) {
     for row in &mut plan.rows {
         if row.target == PlanTarget::Service
             && row.change == PlanChange::Unchanged
-            && let Some(owner) = redone.get(&row.name)
+            && let Some(owner) = reruns.get(&row.name)
         {
-            row.change = PlanChange::Restart { reason: why_redone(owner) };
+            row.change = PlanChange::Restart { reason: rerun_reason(owner) };
         }
     }
 }
 
-fn why_redone(owner: &str) -> String {
+fn rerun_reason(owner: &str) -> String {
     format!("the data of {owner} is gone")
 }
 
 /// A file that the service runs from and that was written since. What its build makes is known by its bytes.
 fn written_since(since_ms: u64, service: &Service, sources: &Sources) -> Option<String> {
-    let named = sources.files.keys().chain(sources.trees.values().flat_map(BTreeMap::keys));
-    let is_later = |name: &&String| {
+    let paths = sources.files.keys().chain(sources.trees.values().flat_map(BTreeMap::keys));
+    let is_newer = |name: &&String| {
         fs::metadata(service.dir.join(name)).is_ok_and(|meta| {
             let is_built = service.build.is_some() && meta.permissions().mode() & 0o111 != 0;
             let changed_ms = meta.ctime() * 1000 + meta.ctime_nsec() / 1_000_000;
             !is_built && u64::try_from(changed_ms).is_ok_and(|changed_ms| changed_ms > since_ms)
         })
     };
-    named.into_iter().find(is_later).cloned()
+    paths.into_iter().find(is_newer).cloned()
 }

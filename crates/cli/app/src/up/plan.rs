@@ -22,16 +22,16 @@ use synod_sys::lock::LockFile;
 use synod_task::Tasks;
 use synod_term::Exit;
 
-use super::ask::{ask, has_moved};
 use super::crashed;
+use super::submit::{has_moved, submit};
+use crate::caller_env;
 use crate::lost_data;
-use crate::surroundings;
 
 pub(super) async fn run(session: &Session, app: App, force: bool) -> Result<Exit> {
     let Session { data_dir, terminal } = session;
     let stale = builds::stale(&app, data_dir);
-    let surroundings = Some(surroundings::gather(&app, terminal)?);
-    let named = surroundings::named(&app);
+    let caller_env = Some(caller_env::collect(&app, terminal)?);
+    let referenced = caller_env::referenced_variables(&app);
     // Without a store there never was a daemon.
     let mut plan = if StoreChoice::may_have_state(data_dir)? {
         // What is yet to be built may come out as it was.
@@ -40,11 +40,11 @@ pub(super) async fn run(session: &Session, app: App, force: bool) -> Result<Exit
         let sources = sources::find(&app, data_dir).sources;
         let on_save = false;
         let apply = ApplyParams { app, builds, sources, orphan_after_ms: None, force, on_save };
-        plan(session, ApplyRequest { apply, caller_env: surroundings }).await?
+        fetch_plan(session, ApplyRequest { apply, caller_env }).await?
     } else {
-        all_new(&app)
+        initial_plan(&app)
     };
-    plan.ignored_variables.retain(|name| !named.contains(name));
+    plan.ignored_variables.retain(|name| !referenced.contains(name));
     let mut text = plan.to_string();
     for (service, command) in stale {
         text.push_str(&format!(
@@ -56,36 +56,37 @@ pub(super) async fn run(session: &Session, app: App, force: bool) -> Result<Exit
 }
 
 /// Asks the daemon, or its store where none runs: a daemon would start every app that it keeps.
-async fn plan(session: &Session, mut call: ApplyRequest) -> Result<ApplyPlan> {
+async fn fetch_plan(session: &Session, mut request: ApplyRequest) -> Result<ApplyPlan> {
     let client = AdminClient::new(&session.data_dir.socket());
     if !client.is_up().await
         && let Ok(_lock) = LockFile::acquire(&session.data_dir.lock())
     {
-        return of_store(session, call).await;
+        return plan_from_store(session, request).await;
     }
     // One that starts at this moment is waited for.
     let client = launch::ensure(&session.data_dir, &session.terminal).await?;
     let mut plan = session
-        .steadily(async || ask(session, &client, AdminClient::plan_app, &mut call).await)
+        .steadily(async || submit(session, &client, AdminClient::plan_app, &mut request).await)
         .await?;
-    let lost = lost_data::lost(&call.apply.app);
-    crashed::add(&client, &call.apply.app, &call.apply.sources, &lost, &mut plan).await?;
+    let lost = lost_data::services_with_lost_data(&request.apply.app);
+    crashed::plan_restarts(&client, &request.apply.app, &request.apply.sources, &lost, &mut plan)
+        .await?;
     Ok(plan)
 }
 
-async fn of_store(session: &Session, call: ApplyRequest) -> Result<ApplyPlan> {
-    let ApplyRequest { apply, caller_env: surroundings } = call;
+async fn plan_from_store(session: &Session, request: ApplyRequest) -> Result<ApplyPlan> {
+    let ApplyRequest { apply, caller_env } = request;
     let tasks = Tasks::new();
-    let kept = StoreHandle::open(&session.data_dir, &DaemonOptions::default(), &tasks).await?;
-    let mut jobs = Jobs::new(kept.store.clone());
-    if let Some(environment) = surroundings {
-        let known = EnvironmentStore::new(session.data_dir.path());
-        jobs = jobs.with_caller(Arc::new(known.caller(&kept.node, environment)?));
+    let handle = StoreHandle::open(&session.data_dir, &DaemonOptions::default(), &tasks).await?;
+    let mut jobs = Jobs::new(handle.store.clone());
+    if let Some(environment) = caller_env {
+        let environments = EnvironmentStore::new(session.data_dir.path());
+        jobs = jobs.with_caller(Arc::new(environments.caller(&handle.node, environment)?));
     }
     // Nobody asks it for the time here.
-    let keyspaces = AppKeyspaces::new(kept.store.clone());
-    let subscriptions = Subscriptions::new(kept.store.clone(), keyspaces, Arc::new(|| 0));
-    let sagas = Sagas::new(kept.store.clone(), Arc::new(|| 0));
+    let keyspaces = AppKeyspaces::new(handle.store.clone());
+    let subscriptions = Subscriptions::new(handle.store.clone(), keyspaces, Arc::new(|| 0));
+    let sagas = Sagas::new(handle.store.clone(), Arc::new(|| 0));
     let notes = change_notes(&jobs, &subscriptions, &sagas, &apply.app).await;
     let plan = match jobs.plan(&apply).await {
         Err(ApplyError::PathConflict { existing, .. })
@@ -96,7 +97,7 @@ async fn of_store(session: &Session, call: ApplyRequest) -> Result<ApplyPlan> {
         plan => plan,
     };
     tasks.cancel();
-    kept.close().await;
+    handle.close().await;
     plan.map(|plan| ApplyPlan { notes, ..plan }).map_err(|error| {
         let kind = match error {
             ApplyError::PathConflict { .. } | ApplyError::DataOnOtherNode { .. } => {
@@ -109,7 +110,7 @@ async fn of_store(session: &Session, call: ApplyRequest) -> Result<ApplyPlan> {
 }
 
 /// What `up` does where there is no daemon yet.
-fn all_new(app: &App) -> ApplyPlan {
+fn initial_plan(app: &App) -> ApplyPlan {
     let row =
         |target, name: &String| PlanRow { target, name: name.clone(), change: PlanChange::Create };
     let services = app.services.keys().map(|name| row(PlanTarget::Service, name));

@@ -8,10 +8,10 @@ use synod_term::{Cell, Table, Terminal, Tone, columns};
 use super::{AppRow, InstanceRow};
 
 /// Columns in which a reason can be understood.
-const REASON_MIN: usize = 30;
+const REASON_WIDTH_MIN: usize = 30;
 
 /// Until then a start is nothing to explain.
-const SLOW_MS: u64 = 3_000;
+const SLOW_START_MS: u64 = 3_000;
 
 /// Instances as a table; every state is a word, colour only repeats it.
 pub(crate) fn instance_table(
@@ -20,28 +20,28 @@ pub(crate) fn instance_table(
     width: usize,
 ) -> Vec<String> {
     let name = |row: &InstanceRow| format!("{}/{}", row.app, row.id);
-    table(rows, name, |_| true).lines(terminal, width)
+    build_table(rows, name, |_| true).lines(terminal, width)
 }
 
 /// The instances of one app that is watched. Where links or reasons have no room, other columns give way, and do
 /// so before there is anything to show: a table that changes its columns is hard to read.
-pub(crate) fn watched_table<'a>(
+pub(crate) fn live_table<'a>(
     rows: impl IntoIterator<Item = &'a InstanceRow>,
     terminal: &Terminal,
     width: usize,
 ) -> Vec<String> {
     let rows: Vec<&InstanceRow> = rows.into_iter().collect();
     let links = rows.iter().filter_map(|row| row.url.as_deref()).map(columns);
-    let wanted = links.max().unwrap_or(0).max(REASON_MIN);
+    let min_width = links.max().unwrap_or(0).max(REASON_WIDTH_MIN);
     let has_restarts = rows.iter().any(|row| row.restarts > 0);
-    let mut table = table(rows, |row| row.id.clone(), is_stuck);
+    let mut table = build_table(rows, |row| row.id.clone(), is_stuck);
     // It is drawn when something changes, and would show an old age in between.
     table.hide("AGE");
     if !has_restarts {
         table.hide("RESTARTS");
     }
     for column in ["PID", "PORTS"] {
-        if table.room(width) < wanted {
+        if table.room(width) < min_width {
             table.hide(column);
         }
     }
@@ -50,32 +50,32 @@ pub(crate) fn watched_table<'a>(
 
 /// Whether somebody may have to do something about it, and so needs the whole reason.
 fn is_stuck(row: &InstanceRow) -> bool {
-    let is_slow = row.age_ms.is_some_and(|age| age >= SLOW_MS);
+    let is_slow = row.age_ms.is_some_and(|age| age >= SLOW_START_MS);
     row.failures > 0 || row.state == "unready" || row.state == "starting" && is_slow
 }
 
 /// `is_whole` tells of which instances the reason is never cut.
-fn table<'a>(
+fn build_table<'a>(
     rows: impl IntoIterator<Item = &'a InstanceRow>,
     name: impl Fn(&InstanceRow) -> String,
-    is_whole: fn(&InstanceRow) -> bool,
+    keeps_full_reason: fn(&InstanceRow) -> bool,
 ) -> Table<7> {
-    let head = ["INSTANCE", "STATE", "AGE", "RESTARTS", "PID", "PORTS", "WHERE OR WHY"];
-    let mut table = Table::new(head);
+    let header = ["INSTANCE", "STATE", "AGE", "RESTARTS", "PID", "PORTS", "WHERE OR WHY"];
+    let mut table = Table::new(header);
     for row in rows {
         let note = match (&row.reason, &row.url) {
-            (Some(why), _) if is_whole(row) => Cell::whole(why),
-            (Some(why), _) => why.into(),
-            (None, Some(url)) if row.ready => Cell::whole(reached(url, &row.addresses)),
+            (Some(reason), _) if keeps_full_reason(row) => Cell::whole(reason),
+            (Some(reason), _) => reason.into(),
+            (None, Some(url)) if row.ready => Cell::whole(format_service_url(url, &row.addresses)),
             _ => "".into(),
         };
         table.row([
             name(row).into(),
-            Cell::toned(row.state, tone(row.state)),
-            row.age_ms.map(age).unwrap_or_default().into(),
+            Cell::toned(row.state, state_tone(row.state)),
+            row.age_ms.map(format_age).unwrap_or_default().into(),
             row.restarts.to_string().into(),
             row.pid.map(|pid| pid.to_string()).unwrap_or_default().into(),
-            ports(row).into(),
+            format_ports(row).into(),
             note,
         ]);
     }
@@ -83,34 +83,34 @@ fn table<'a>(
 }
 
 /// Where a service is reached, with each of its ports where there are several.
-fn reached(url: &str, addresses: &BTreeMap<String, String>) -> String {
+fn format_service_url(url: &str, addresses: &BTreeMap<String, String>) -> String {
     match addresses.len() {
         0 | 1 => url.to_owned(),
-        _ if addresses.values().any(|address| address == url) => urls(addresses),
-        _ => format!("{url} {}", urls(addresses)),
+        _ if addresses.values().any(|address| address == url) => format_urls(addresses),
+        _ => format!("{url} {}", format_urls(addresses)),
     }
 }
 
 /// Where ports are reached, with their names where there are several.
-pub(crate) fn urls(addresses: &BTreeMap<String, String>) -> String {
-    let is_one = addresses.len() == 1;
-    let one = |(name, url): (&String, &String)| {
-        if is_one { url.clone() } else { format!("{name}={url}") }
+pub(crate) fn format_urls(addresses: &BTreeMap<String, String>) -> String {
+    let is_single = addresses.len() == 1;
+    let entry = |(name, url): (&String, &String)| {
+        if is_single { url.clone() } else { format!("{name}={url}") }
     };
-    addresses.iter().map(one).collect::<Vec<_>>().join(" ")
+    addresses.iter().map(entry).collect::<Vec<_>>().join(" ")
 }
 
 /// The ports, with their names where there are several.
-fn ports(row: &InstanceRow) -> String {
-    let is_one = row.ports.len() == 1;
+fn format_ports(row: &InstanceRow) -> String {
+    let is_single = row.ports.len() == 1;
     let port = |(name, number): (&String, &u16)| {
-        if is_one { number.to_string() } else { format!("{name}:{number}") }
+        if is_single { number.to_string() } else { format!("{name}:{number}") }
     };
     row.ports.iter().map(port).collect::<Vec<_>>().join(" ")
 }
 
 /// A duration in its greatest unit, which is enough to tell today's start from last week's.
-fn age(age_ms: u64) -> String {
+fn format_age(age_ms: u64) -> String {
     let seconds = Duration::from_millis(age_ms).as_secs();
     match seconds {
         0..120 => format!("{seconds}s"),
@@ -120,7 +120,7 @@ fn age(age_ms: u64) -> String {
     }
 }
 
-fn tone(state: &str) -> Tone {
+fn state_tone(state: &str) -> Tone {
     match state {
         "done" | "ready" => Tone::Good,
         "exited" | "failed" => Tone::Bad,
@@ -129,7 +129,7 @@ fn tone(state: &str) -> Tone {
 }
 
 /// Where to look at an app, a line each.
-pub(crate) fn links(app: &AppRow, terminal: &Terminal) -> Vec<String> {
+pub(crate) fn format_links(app: &AppRow, terminal: &Terminal) -> Vec<String> {
     let width = app.urls.keys().map(String::len).max().unwrap_or(0);
     let line = |(name, url): (&String, &String)| {
         format!("  {} {url}", terminal.paint(Tone::Faint, &format!("{name:width$}")))
@@ -143,27 +143,27 @@ mod tests {
     use synod_term::ColorChoice;
 
     #[test]
-    fn ages_are_short() {
-        let ages = [999, 119_000, 120_000, 7_199_000, 7_200_000, 172_800_000].map(age);
+    fn formats_age_in_one_unit() {
+        let ages = [999, 119_000, 120_000, 7_199_000, 7_200_000, 172_800_000].map(format_age);
         assert_eq!(ages, ["0s", "119s", "2m", "119m", "2h", "2d"]);
     }
 
     #[test]
-    fn the_reason_of_a_failure_is_never_cut_on_the_screen() {
+    fn never_truncates_failure_reason() {
         let plain = Terminal::new(ColorChoice::Never, false);
         let mut row = InstanceRow::example("web-0-1", "waiting");
-        let why = "restarts after 8s: could not be started: program web was not found in PATH";
-        row.reason = Some(why.into());
-        assert!(watched_table([&row], &plain, 80)[1].ends_with('…'));
+        let reason = "restarts after 8s: could not be started: program web was not found in PATH";
+        row.reason = Some(reason.into());
+        assert!(live_table([&row], &plain, 80)[1].ends_with('…'));
         row.failures = 1;
-        assert_eq!(watched_table([&row], &plain, 80)[2].trim(), why);
+        assert_eq!(live_table([&row], &plain, 80)[2].trim(), reason);
         row.failures = 0;
         row.state = "starting";
-        assert_eq!(watched_table([&row], &plain, 80)[2].trim(), why);
+        assert_eq!(live_table([&row], &plain, 80)[2].trim(), reason);
     }
 
     #[test]
-    fn several_ports_have_names_and_links_keep_their_room() {
+    fn names_multiple_ports_and_keeps_links_whole() {
         let mut row = InstanceRow::example("web-0-1", "ready");
         let plain = Terminal::new(ColorChoice::Never, false);
         let table = instance_table(std::slice::from_ref(&row), &plain, usize::MAX);
@@ -176,16 +176,16 @@ mod tests {
         let address = |name: &str, port| (name.to_owned(), format!("http://127.0.0.1:{port}"));
         let addresses = [address("http", 20_001), address("metrics", 20_002)].into();
         let both = "http=http://127.0.0.1:20001 metrics=http://127.0.0.1:20002";
-        assert_eq!(reached("http://127.0.0.1:20001", &addresses), both);
+        assert_eq!(format_service_url("http://127.0.0.1:20001", &addresses), both);
         assert_eq!(
-            reached("http://web.localhost", &addresses),
+            format_service_url("http://web.localhost", &addresses),
             format!("http://web.localhost {both}")
         );
 
         let row = InstanceRow::example("web-0-1", "ready");
         let url = row.url.as_deref().expect("it has one");
         for (width, lines) in [(80, 2), (47, 2), (40, 3)] {
-            let table = watched_table([&row], &plain, width);
+            let table = live_table([&row], &plain, width);
             assert!(table.len() == lines && table[lines - 1].ends_with(url), "{table:#?}");
         }
     }

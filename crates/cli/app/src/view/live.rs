@@ -6,14 +6,14 @@ use synod_correlate::printable;
 use synod_jobs::{AppState, AppStatus};
 use synod_term::{Canvas, Size, Terminal};
 
-use super::screen::screen;
-use super::{AppRow, InstanceRow, links, watched_table};
+use super::layout::fit_to_window;
+use super::{AppRow, InstanceRow, format_links, live_table};
 
 /// So many instances that do the same at once have a line each.
 const LINES_MAX: usize = 20;
 
 /// What is on the screen.
-pub(crate) struct Live {
+pub(crate) struct LiveDisplay {
     terminal: Terminal,
     gateway_port: u16,
     /// Whether the table is redrawn in place.
@@ -22,13 +22,14 @@ pub(crate) struct Live {
     /// What the table shows.
     last: Option<AppStatus>,
     /// The state last said of each instance, where nothing can be redrawn.
-    said: BTreeMap<String, &'static str>,
+    printed_states: BTreeMap<String, &'static str>,
 }
 
-impl Live {
+impl LiveDisplay {
     pub(crate) fn new(terminal: Terminal, gateway_port: u16) -> Self {
-        let (redraws, canvas, said) = (terminal.is_live(), Canvas::default(), BTreeMap::new());
-        Self { terminal, gateway_port, redraws, canvas, last: None, said }
+        let (redraws, canvas, printed_states) =
+            (terminal.is_live(), Canvas::default(), BTreeMap::new());
+        Self { terminal, gateway_port, redraws, canvas, last: None, printed_states }
     }
 
     /// Another daemon may have another gateway.
@@ -37,7 +38,7 @@ impl Live {
     }
 
     /// From now on says a line per change, so that other lines can follow.
-    pub(crate) fn scroll(&mut self) {
+    pub(crate) fn disable_redraw(&mut self) {
         self.erase();
         self.redraws = false;
     }
@@ -48,7 +49,7 @@ impl Live {
     }
 
     /// Shows how the app stands now.
-    pub(crate) fn show(&mut self, status: &AppStatus) {
+    pub(crate) fn update(&mut self, status: &AppStatus) {
         if self.redraws {
             self.erase();
             self.draw(status);
@@ -62,7 +63,7 @@ impl Live {
     /// Draws the table anew for a window that has another size.
     pub(crate) fn resize(&mut self) {
         if let Some(status) = self.last.take() {
-            self.show(&status);
+            self.update(&status);
         }
     }
 
@@ -73,10 +74,10 @@ impl Live {
         let app = AppRow::new(status, self.gateway_port);
         // Where it is no screen, the lines are as long as they need to be.
         let width = if self.terminal.is_live() { self.terminal.width() } else { usize::MAX };
-        let mut lines = watched_table(&rows, &self.terminal, width);
+        let mut lines = live_table(&rows, &self.terminal, width);
         if !app.urls.is_empty() {
             lines.push(String::new());
-            lines.extend(links(&app, &self.terminal));
+            lines.extend(format_links(&app, &self.terminal));
         }
         self.terminal.say(&lines.join("\n"));
     }
@@ -88,11 +89,11 @@ impl Live {
     }
 
     /// Says something above the table.
-    pub(crate) fn say(&mut self, text: &str) {
+    pub(crate) fn info(&mut self, text: &str) {
         self.erase();
         self.terminal.say(text);
         if let Some(status) = self.last.take() {
-            self.show(&status);
+            self.update(&status);
         }
     }
 
@@ -103,13 +104,13 @@ impl Live {
         }
         let app = AppRow::new(status, self.gateway_port);
         let is_settled = status.is_settled() && status.state == AppState::Run;
-        let links = if is_settled { links(&app, &self.terminal) } else { Vec::new() };
-        let lines = screen(&rows, &links, &self.terminal, Size::of(&self.terminal));
+        let links = if is_settled { format_links(&app, &self.terminal) } else { Vec::new() };
+        let lines = fit_to_window(&rows, &links, &self.terminal, Size::of(&self.terminal));
         self.canvas.draw(&self.terminal, &lines);
     }
 
     fn rows(&self, status: &AppStatus) -> Vec<InstanceRow> {
-        let mut rows = InstanceRow::of_app(status, self.gateway_port);
+        let mut rows = InstanceRow::from_app(status, self.gateway_port);
         rows.retain(|row| !row.is_gone);
         rows
     }
@@ -121,28 +122,29 @@ impl Live {
     /// What rows have to tell that was not told before, a line each.
     fn changes(&mut self, rows: &[InstanceRow]) -> Vec<String> {
         // Only what an instance does is news, not each new reason for it.
-        let said = &mut self.said;
-        let mut news: Vec<&InstanceRow> = rows.iter().filter(|row| !is_unplaced(row)).collect();
-        news.retain(|row| said.insert(row.id.clone(), row.state) != Some(row.state));
-        said.retain(|id, _| rows.iter().any(|row| row.id == *id));
-        let is_plain = |row: &InstanceRow| row.failures == 0 && row.state != "failed";
-        let mut alike = BTreeMap::<&str, usize>::new();
-        for row in news.iter().filter(|row| is_plain(row)) {
-            *alike.entry(row.state).or_default() += 1;
+        let printed_states = &mut self.printed_states;
+        let mut changed: Vec<&InstanceRow> = rows.iter().filter(|row| !is_unplaced(row)).collect();
+        changed.retain(|row| printed_states.insert(row.id.clone(), row.state) != Some(row.state));
+        printed_states.retain(|id, _| rows.iter().any(|row| row.id == *id));
+        let is_healthy = |row: &InstanceRow| row.failures == 0 && row.state != "failed";
+        let mut counts = BTreeMap::<&str, usize>::new();
+        for row in changed.iter().filter(|row| is_healthy(row)) {
+            *counts.entry(row.state).or_default() += 1;
         }
-        alike.retain(|_, count| *count > LINES_MAX);
+        counts.retain(|_, count| *count > LINES_MAX);
         let app = rows.first().map_or("", |row| &row.app);
-        let counted =
-            alike.iter().map(|(state, count)| format!("{app}: {count} instances {state}"));
-        let single = news.iter().filter(|row| !is_plain(row) || !alike.contains_key(row.state));
-        counted.chain(single.map(|row| line(row))).collect()
+        let summaries =
+            counts.iter().map(|(state, count)| format!("{app}: {count} instances {state}"));
+        let single =
+            changed.iter().filter(|row| !is_healthy(row) || !counts.contains_key(row.state));
+        summaries.chain(single.map(|row| format_change(row))).collect()
     }
 }
 
-fn line(row: &InstanceRow) -> String {
+fn format_change(row: &InstanceRow) -> String {
     // A start is over soon. What holds up one that is not, whoever waits for it explains.
     let reason = row.reason.as_ref().filter(|_| row.state != "starting");
-    let reason = reason.map(|why| format!(": {}", printable(why, false)));
+    let reason = reason.map(|reason| format!(": {}", printable(reason, false)));
     format!("{}/{} {}{}", row.app, row.id, row.state, reason.unwrap_or_default())
 }
 
@@ -157,8 +159,8 @@ mod tests {
     use synod_term::ColorChoice;
 
     #[test]
-    fn instances_that_do_the_same_at_once_are_counted() {
-        let mut live = Live::new(Terminal::new(ColorChoice::Never, false), 0);
+    fn summarizes_bulk_state_changes() {
+        let mut live = LiveDisplay::new(Terminal::new(ColorChoice::Never, false), 0);
         let row = |number| InstanceRow::example(&format!("web-{number}-1"), "waiting");
         let rows: Vec<_> = (0..=LINES_MAX).map(row).collect();
         assert_eq!(live.changes(&rows), ["shop: 21 instances waiting"]);

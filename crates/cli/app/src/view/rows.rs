@@ -70,22 +70,22 @@ pub(crate) struct InstanceRow {
 
 /// How far an app is.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Tally {
+pub(crate) struct PendingServices {
     /// Services that are not, with the reason. Those that merely wait for others come last.
-    pub(crate) open: Vec<(String, String)>,
+    pub(crate) services: Vec<(String, String)>,
 }
 
 impl PsView {
     /// What runs on this machine where no daemon tells more.
-    pub(crate) fn without_daemon(running: &[RunningInstance]) -> Self {
-        let instances = running.iter().map(InstanceRow::without_daemon).collect();
+    pub(crate) fn offline(running: &[RunningInstance]) -> Self {
+        let instances = running.iter().map(InstanceRow::offline).collect();
         Self { instances, ..Self::default() }
     }
 
     /// Leaves the services that are meant, by app and name.
-    pub(crate) fn only(&mut self, is_meant: impl Fn(&str, &str) -> bool) {
-        self.services.retain(|one| is_meant(&one.app, &one.service));
-        self.instances.retain(|row| is_meant(&row.app, &row.service));
+    pub(crate) fn retain(&mut self, is_selected: impl Fn(&str, &str) -> bool) {
+        self.services.retain(|job| is_selected(&job.app, &job.service));
+        self.instances.retain(|row| is_selected(&row.app, &row.service));
     }
 
     pub(crate) fn new(health: DaemonHealth, apps: &[AppStatus]) -> Self {
@@ -98,15 +98,18 @@ impl PsView {
             rejected: health.rejected,
             gateway_port: Some(gateway_port),
             apps: apps.iter().map(|app| AppRow::new(app, gateway_port)).collect(),
-            instances: apps.iter().flat_map(|app| InstanceRow::of_app(app, gateway_port)).collect(),
+            instances: apps
+                .iter()
+                .flat_map(|app| InstanceRow::from_app(app, gateway_port))
+                .collect(),
         }
     }
 }
 
 impl AppRow {
     pub(crate) fn new(status: &AppStatus, gateway_port: u16) -> Self {
-        let shown = status.routes.values().filter(|route| !route.host.starts_with("*."));
-        let urls = shown
+        let routes = status.routes.values().filter(|route| !route.host.starts_with("*."));
+        let urls = routes
             .map(|route| {
                 (route.name.clone(), format!("http://{}:{gateway_port}{}", route.host, route.path))
             })
@@ -117,7 +120,7 @@ impl AppRow {
 
 impl InstanceRow {
     /// The instances of an app, in the order of services and slots.
-    pub(crate) fn of_app(status: &AppStatus, gateway_port: u16) -> Vec<Self> {
+    pub(crate) fn from_app(status: &AppStatus, gateway_port: u16) -> Vec<Self> {
         let rows = status.services.iter().flat_map(|service| {
             let app = &status.app;
             service
@@ -128,7 +131,7 @@ impl InstanceRow {
         rows.collect()
     }
 
-    fn without_daemon(running: &RunningInstance) -> Self {
+    fn offline(running: &RunningInstance) -> Self {
         Self {
             app: running.app.clone(),
             service: running.service.clone(),
@@ -155,7 +158,8 @@ impl InstanceRow {
     fn new(app: &str, service: &ServiceStatus, report: &InstanceReport, gateway_port: u16) -> Self {
         let InstanceReport { instance, status } = report;
         let (state, reason) = report.state_and_reason(service.kind);
-        let offered = service.ports.iter().any(|port| port.protocol != synod_spec::Protocol::Tcp);
+        let has_http_port =
+            service.ports.iter().any(|port| port.protocol != synod_spec::Protocol::Tcp);
         let name = &service.name;
         let started_ms = status.as_ref().and_then(|status| status.started_ms);
         Self {
@@ -175,7 +179,7 @@ impl InstanceRow {
             failures: instance.failures,
             restarts: instance.restarts,
             version: instance.version.clone(),
-            url: offered.then(|| format!("http://{name}.{app}.localhost:{gateway_port}")),
+            url: has_http_port.then(|| format!("http://{name}.{app}.localhost:{gateway_port}")),
             addresses: BTreeMap::new(),
             is_gone: state == "exited" && instance.desired == Desired::Stop,
         }
@@ -188,9 +192,9 @@ fn age_ms(since_ms: u64) -> u64 {
     now_ms.saturating_sub(since_ms)
 }
 
-impl Tally {
-    pub(crate) fn of(status: &AppStatus) -> Self {
-        let mut tally = Self::default();
+impl PendingServices {
+    pub(crate) fn from_status(status: &AppStatus) -> Self {
+        let mut pending = Self::default();
         let mut services: Vec<_> = status.services.iter().collect();
         services.sort_by_key(|service| service.summary.state == ServiceState::Pending);
         for service in services {
@@ -199,17 +203,17 @@ impl Tally {
                 continue;
             }
             let mut reason = service.summary.reason.clone().unwrap_or_else(|| state.to_string());
-            reason.push_str(&meanwhile(service));
-            tally.open.push((service.name.clone(), reason));
+            reason.push_str(&availability_note(service));
+            pending.services.push((service.name.clone(), reason));
         }
-        tally
+        pending
     }
 }
 
 /// What there is of a service while its new instances fail.
-fn meanwhile(service: &ServiceStatus) -> String {
-    let fails = service.instances.iter().any(|report| report.instance.failures > 0);
-    if !fails || service.kind == Kind::Task {
+fn availability_note(service: &ServiceStatus) -> String {
+    let is_failing = service.instances.iter().any(|report| report.instance.failures > 0);
+    if !is_failing || service.kind == Kind::Task {
         return String::new();
     }
     let is_ready =

@@ -14,15 +14,15 @@ use synod_term::Terminal;
 use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::heir::Heir;
+use crate::watchdog::Watchdog;
 
 /// How long it may take to end when it is cut off.
-const ENDING_MAX: Duration = Duration::from_secs(10);
+const GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// Runs it to its end. `None` when the user cut it off; it was told so and has ended.
 pub(crate) async fn run(
     mut command: Command,
-    heir: &Heir,
+    watchdog: &Watchdog,
     interrupts: &mut Interrupts,
     terminal: &Terminal,
 ) -> Result<Option<ExitStatus>> {
@@ -34,7 +34,7 @@ pub(crate) async fn run(
         command.process_group(0);
     }
     let mut term = signal(SignalKind::terminate()).context("signals cannot be listened for")?;
-    heir.leave(command.as_std_mut())?;
+    watchdog.register(command.as_std_mut())?;
     let mut child = command.spawn().with_context(|| format!("cannot run {program}"))?;
     let pid = child.id().expect("it has not been waited for");
     tokio::select! {
@@ -47,13 +47,13 @@ pub(crate) async fn run(
     terminal.say(&format!("ending {program}; Ctrl-C again kills it"));
     if has_group {
         signal_group(pid, Signal::TERM)?;
-        heir.spare();
+        watchdog.mark_signaled();
     } else if term.recv().now_or_never().is_some() {
         // Unlike Ctrl-C this was for the command line alone.
         Process::find(pid).map(|process| process.signal(Signal::TERM)).transpose()?;
-        heir.spare();
+        watchdog.mark_signaled();
     }
-    let ended = async {
+    let exited = async {
         let _ = child.wait().await;
         if has_group {
             wait_until_empty(pid).await;
@@ -62,8 +62,8 @@ pub(crate) async fn run(
     tokio::select! {
         biased;
         () = interrupts.next() => {}
-        () = ended => {}
-        () = tokio::time::sleep(ENDING_MAX) => {}
+        () = exited => {}
+        () = tokio::time::sleep(GRACE_PERIOD) => {}
     }
     if has_group {
         // Also what the command started and has not ended.

@@ -30,157 +30,158 @@ use synod_spec::App;
 use synod_task::Tasks;
 use tokio::time::{Instant, sleep};
 
-use super::load::{Ended, Load};
-use super::stage::Stage;
+use super::load::{LoadOutcome, LoadSource};
+use super::scratch_dir::ScratchDir;
+use crate::app_watcher::{AppWatcher, WaitOutcome};
 use crate::down::{FirstInterrupt, stop_app};
-use crate::follow::{Follow, Reached};
-use crate::heir::Heir;
+use crate::watchdog::Watchdog;
 
 /// Instances end so long after a daemon that is gone for good.
 const ORPHAN_AFTER_MS: u64 = 15_000;
 /// How long the next daemon may take that follows a killed one.
-const NEXT_DAEMON_MAX: Duration = Duration::from_secs(10);
+const DAEMON_RESTART_TIMEOUT: Duration = Duration::from_secs(10);
 /// As often a daemon may be killed while the app is applied.
-const APPLY_AGAIN: u32 = 3;
+const APPLY_RETRIES: u32 = 3;
 /// How long an app may take to be itself again when nothing is done to it any more.
-const RECOVERY_MAX: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long faults go on after the load, for sagas and deliveries that it has left under way.
-const STORM_AFTER_LOAD_MAX: Duration = Duration::from_secs(5);
+const FAULTS_AFTER_LOAD_MAX: Duration = Duration::from_secs(5);
 /// How long what is left of connections may take to end.
-const CONNECTIONS_END_MAX: Duration = Duration::from_secs(1);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// From one look for a daemon, or for services' ports, to the next: nobody tells of those while no daemon runs.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The gateway tells of requests once a second.
-const TRACE_WITHIN: Duration = Duration::from_secs(3);
-const LOOK_FOR_TRACE: Duration = Duration::from_millis(100);
+const TRACE_TIMEOUT: Duration = Duration::from_secs(3);
+const TRACE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What all seeds have in common.
-pub(super) struct Performance<'a> {
-    pub(super) stage: &'a Stage,
+pub(super) struct SeedRunner<'a> {
+    pub(super) scratch: &'a ScratchDir,
     pub(super) copy: &'a DataCopy,
     pub(super) sandbox: Option<&'a Sandbox>,
     pub(super) app: &'a App,
-    pub(super) surroundings: &'a SuppliedEnvironment,
+    pub(super) caller_env: &'a SuppliedEnvironment,
     /// What outside the app it may use.
     pub(super) allowed: &'a [String],
     pub(super) files: &'a UserFiles,
-    pub(super) load: &'a Load,
+    pub(super) load: &'a LoadSource,
     pub(super) spared: &'a BTreeSet<String>,
     pub(super) wait: Duration,
     pub(super) store: StoreChoice,
 }
 
 /// The app of one seed.
-pub(super) struct Scene<'a> {
-    pub(super) performance: &'a Performance<'a>,
+pub(super) struct SeedRun<'a> {
+    pub(super) runner: &'a SeedRunner<'a>,
     pub(super) client: AdminClient,
     pub(super) detours: ProxyRoutes,
-    pub(super) heir: Heir,
-    intermediary: FaultProxy,
+    pub(super) watchdog: Watchdog,
+    proxy: FaultProxy,
     exits: ExitMonitor,
     /// The user's files before the app started.
     stamps: FileStamps,
 }
 
 /// The calls, what is wrong, and what is still under way.
-type Seen = (Vec<Disturbed>, Vec<RehearsalFinding>, Option<String>);
+type RunObservations = (Vec<Disturbed>, Vec<RehearsalFinding>, Option<String>);
 
 /// What a seed brought to light.
-pub(super) struct Played {
+pub(super) struct SeedResult {
     pub(super) case: RehearsalReport,
     /// The trace of the call that tells most, as the API has it, if something is wrong.
     pub(super) trace: Option<Value>,
     /// The sagas and deliveries that had not ended and were not judged, in words.
-    pub(super) open: Option<String>,
+    pub(super) unfinished: Option<String>,
 }
 
-impl Performance<'_> {
+impl SeedRunner<'_> {
     /// What the plan of a seed brings to light; `None` when the user ends it.
-    pub(super) async fn of(
+    pub(super) async fn run_seed(
         &self,
         seed: u64,
         plan: FaultPlan,
         interrupts: &mut Interrupts,
-    ) -> Result<Option<Played>> {
-        self.stage.set()?;
+    ) -> Result<Option<SeedResult>> {
+        self.scratch.reset()?;
         match self.sandbox {
             Some(sandbox) => sandbox.reset(self.copy)?,
             None => self.copy.reset()?,
         }
         let stamps = self.files.scan();
-        let (session, tasks) = (self.stage.session(), Tasks::new());
+        let (session, tasks) = (self.scratch.session(), Tasks::new());
         self.store.choose(&session.data_dir).await?;
-        let (intermediary, kills) = FaultProxy::new(&tasks);
-        let detours = ProxyRoutes::open(self.app, &intermediary).await?;
-        let heir = Heir::appoint(session, &self.app.name)?;
+        let (proxy, kills) = FaultProxy::new(&tasks);
+        let detours = ProxyRoutes::open(self.app, &proxy).await?;
+        let watchdog = Watchdog::for_app(session, &self.app.name)?;
         if let Err(error) = launch::start_isolated(&session.data_dir).await {
-            heir.dismiss();
+            watchdog.disarm();
             return Err(error);
         }
         let client = AdminClient::new(&session.data_dir.socket());
         let exits = ExitMonitor::default();
-        let scene = Scene { performance: self, client, intermediary, detours, exits, heir, stamps };
-        let victims = ProcessKiller::new(self.app, &scene.client, &session.data_dir);
-        let seen = tokio::select! {
+        let run = SeedRun { runner: self, client, proxy, detours, exits, watchdog, stamps };
+        let victims = ProcessKiller::new(self.app, &run.client, &session.data_dir);
+        let observed = tokio::select! {
             biased;
             never = victims.serve(kills) => match never {},
-            never = scene.exits.follow(&scene.client, &self.app.name) => match never {},
-            seen = scene.play(plan, &victims, interrupts) => seen,
+            never = run.exits.follow(&run.client, &self.app.name) => match never {},
+            observed = run.execute(plan, &victims, interrupts) => observed,
         };
-        let judge =
-            |(calls, findings, open): Seen| (RehearsalReport::new(seed, calls, findings), open);
-        let case = seen.map(|seen| seen.map(judge));
-        let judged = case.as_ref().ok().and_then(Option::as_ref);
-        let telling = judged.and_then(|(case, _)| telling_trace(case));
+        let to_case = |(calls, findings, unfinished): RunObservations| {
+            (RehearsalReport::new(seed, calls, findings), unfinished)
+        };
+        let case = observed.map(|observed| observed.map(to_case));
+        let completed = case.as_ref().ok().and_then(Option::as_ref);
+        let trace_id = completed.and_then(|(case, _)| relevant_trace_id(case));
         // Whatever came of it, nothing stays running.
-        let ended = scene.end(telling, interrupts).await;
-        scene.heir.dismiss();
+        let stopped = run.shutdown(trace_id, interrupts).await;
+        run.watchdog.disarm();
         // Callers that still wait belong to processes that are gone.
-        let _ = tasks.shutdown(CONNECTIONS_END_MAX).await;
+        let _ = tasks.shutdown(DRAIN_TIMEOUT).await;
         let case = case?;
-        let trace = ended?;
-        let Some((case, open)) = case else { return Ok(None) };
+        let trace = stopped?;
+        let Some((case, unfinished)) = case else { return Ok(None) };
         // Some write when they end.
-        self.files.ensure_unchanged(&scene.stamps)?;
-        Ok(Some(Played { case, trace, open }))
+        self.files.ensure_unchanged(&run.stamps)?;
+        Ok(Some(SeedResult { case, trace, unfinished }))
     }
 }
 
-impl Scene<'_> {
-    async fn play(
+impl SeedRun<'_> {
+    async fn execute(
         &self,
         plan: FaultPlan,
         victims: &ProcessKiller<'_>,
         interrupts: &mut Interrupts,
-    ) -> Result<Option<Seen>> {
+    ) -> Result<Option<RunObservations>> {
         if !self.start(interrupts).await? {
             return Ok(None);
         }
-        self.refuse_own_files().await?;
+        self.check_file_isolation().await?;
         self.exits.reset();
-        self.intermediary.start(FaultInjector::new(plan, self.performance.spared.clone()));
-        let mut findings = match self.use_app(interrupts).await? {
-            Ended::Interrupted => return Ok(None),
-            Ended::Well => Vec::new(),
-            Ended::Wrong(finding) => vec![finding],
+        self.proxy.start(FaultInjector::new(plan, self.runner.spared.clone()));
+        let mut findings = match self.run_load(interrupts).await? {
+            LoadOutcome::Interrupted => return Ok(None),
+            LoadOutcome::Passed => Vec::new(),
+            LoadOutcome::Failed(finding) => vec![finding],
         };
         // What can't be asked in the storm is asked again after it.
-        if let Ok(None) = self.wait_for_pending_work(STORM_AFTER_LOAD_MAX, interrupts).await {
+        if let Ok(None) = self.wait_for_pending_work(FAULTS_AFTER_LOAD_MAX, interrupts).await {
             return Ok(None);
         }
-        self.intermediary.disable_faults();
+        self.proxy.disable_faults();
         victims.disable();
         // Some open their files when they are used.
         self.wait_for_daemon().await?;
-        self.refuse_own_files().await?;
-        let mut open = None;
-        match self.settle(RECOVERY_MAX, interrupts).await {
+        self.check_file_isolation().await?;
+        let mut unfinished = None;
+        match self.wait_until_ready(RECOVERY_TIMEOUT, interrupts).await {
             Ok(true) => {
-                let left = self.wait_for_pending_work(self.performance.wait, interrupts).await?;
-                let Some(left) = left else { return Ok(None) };
-                open = left.describe_unfinished();
-                findings.extend(left.findings);
+                let pending = self.wait_for_pending_work(self.runner.wait, interrupts).await?;
+                let Some(pending) = pending else { return Ok(None) };
+                unfinished = pending.describe_unfinished();
+                findings.extend(pending.findings);
             }
             Ok(false) => return Ok(None),
             Err(error) => {
@@ -188,33 +189,33 @@ impl Scene<'_> {
             }
         }
         findings.extend(self.exits.findings(&victims.killed()));
-        Ok(Some((self.intermediary.finish(), findings, open)))
+        Ok(Some((self.proxy.finish(), findings, unfinished)))
     }
 
     /// Starts the app and waits until it is ready; false when the user ends it.
     async fn start(&self, interrupts: &mut Interrupts) -> Result<bool> {
         self.apply(false).await?;
-        let settled = self.settle(self.performance.wait, interrupts);
+        let settled = self.wait_until_ready(self.runner.wait, interrupts);
         tokio::pin!(settled);
         tokio::select! {
             settled = &mut settled => settled,
             // Services may need each other to become ready.
-            led = self.lead() => {
-                led?;
+            configured = self.configure_upstreams() => {
+                configured?;
                 settled.await
             }
         }
     }
 
-    async fn refuse_own_files(&self) -> Result<()> {
-        let Performance { stage, app, allowed, files, .. } = self.performance;
-        ensure_no_outside_writes(&self.client, &app.name, stage.path(), allowed).await?;
+    async fn check_file_isolation(&self) -> Result<()> {
+        let SeedRunner { scratch, app, allowed, files, .. } = self.runner;
+        ensure_no_outside_writes(&self.client, &app.name, scratch.path(), allowed).await?;
         files.ensure_unchanged(&self.stamps)
     }
 
     /// Has the app run, with the task that uses it or without.
     pub(super) async fn apply(&self, with_load: bool) -> Result<()> {
-        let mut app = self.detours.rewrite_app(self.performance.app)?;
+        let mut app = self.detours.rewrite_app(self.runner.app)?;
         match app.services.get_mut(LOAD) {
             // Once it fails it has said that something is wrong.
             Some(load) if with_load => load.restart.tries = Some(1),
@@ -228,12 +229,12 @@ impl Scene<'_> {
             force: false,
             on_save: false,
         };
-        let call = ApplyRequest { apply, caller_env: Some(self.performance.surroundings.clone()) };
-        let mut again = APPLY_AGAIN;
+        let request = ApplyRequest { apply, caller_env: Some(self.runner.caller_env.clone()) };
+        let mut retries_left = APPLY_RETRIES;
         loop {
-            match self.client.apply_app(&call).await.map(drop) {
-                Err(error) if again > 0 && kind_of(&error) == FailureKind::Unreachable => {
-                    again -= 1;
+            match self.client.apply_app(&request).await.map(drop) {
+                Err(error) if retries_left > 0 && kind_of(&error) == FailureKind::Unreachable => {
+                    retries_left -= 1;
                     self.wait_for_daemon().await?;
                 }
                 applied => return applied,
@@ -242,24 +243,28 @@ impl Scene<'_> {
     }
 
     /// Tells the intermediary where services are, as soon as they are somewhere.
-    async fn lead(&self) -> Result<()> {
+    async fn configure_upstreams(&self) -> Result<()> {
         loop {
-            if let Some(upstreams) = upstreams(self.performance.app, &self.client).await? {
-                self.intermediary.set_upstreams(upstreams);
+            if let Some(upstreams) = upstreams(self.runner.app, &self.client).await? {
+                self.proxy.set_upstreams(upstreams);
                 return Ok(());
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn settle(&self, patience: Duration, interrupts: &mut Interrupts) -> Result<bool> {
+    async fn wait_until_ready(
+        &self,
+        timeout: Duration,
+        interrupts: &mut Interrupts,
+    ) -> Result<bool> {
         self.wait_for_daemon().await?;
-        let session = self.performance.stage.session();
-        let app = &self.performance.app.name;
-        let mut follow = Follow::open(&self.client, app, session.terminal).await?;
-        let left = "the rehearsal ends it, and nothing stays running";
-        let reached = follow.until_settled(interrupts, patience, left).await?;
-        Ok(reached == Reached::Settled)
+        let session = self.runner.scratch.session();
+        let app = &self.runner.app.name;
+        let mut watcher = AppWatcher::open(&self.client, app, session.terminal).await?;
+        let hint = "the rehearsal ends it, and nothing stays running";
+        let outcome = watcher.wait_until_settled(interrupts, timeout, hint).await?;
+        Ok(outcome == WaitOutcome::Settled)
     }
 
     /// Waits for the app's sagas and deliveries to finish. Returns `None` if interrupted.
@@ -268,37 +273,41 @@ impl Scene<'_> {
         timeout: Duration,
         interrupts: &mut Interrupts,
     ) -> Result<Option<DrainStatus>> {
-        let Performance { app, allowed, .. } = self.performance;
+        let SeedRunner { app, allowed, .. } = self.runner;
         let wait_for_daemon = async || self.wait_for_daemon().await;
         DrainMonitor::wait(app, allowed, &self.client, wait_for_daemon, timeout, interrupts).await
     }
 
     pub(super) async fn wait_for_daemon(&self) -> Result<()> {
-        let give_up = Instant::now() + NEXT_DAEMON_MAX;
+        let deadline = Instant::now() + DAEMON_RESTART_TIMEOUT;
         while !self.client.is_up().await {
-            if Instant::now() > give_up {
-                return launch::start_isolated(&self.performance.stage.session().data_dir).await;
+            if Instant::now() > deadline {
+                return launch::start_isolated(&self.runner.scratch.session().data_dir).await;
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
     /// Ends the app and what is behind it, and brings the trace that is wanted, if it is there.
-    async fn end(&self, trace: Option<&str>, interrupts: &mut Interrupts) -> Result<Option<Value>> {
-        let (session, app) = (self.performance.stage.session(), &self.performance.app.name);
+    async fn shutdown(
+        &self,
+        trace: Option<&str>,
+        interrupts: &mut Interrupts,
+    ) -> Result<Option<Value>> {
+        let (session, app) = (self.runner.scratch.session(), &self.runner.app.name);
         self.wait_for_daemon().await?;
-        let first = FirstInterrupt::Kills;
-        match stop_app(session, &self.client, app, interrupts, first, None, None).await {
+        let first_interrupt = FirstInterrupt::Kill;
+        match stop_app(session, &self.client, app, interrupts, first_interrupt, None, None).await {
             // It was never applied.
             Err(error) if kind_of(&error) == FailureKind::NotFound => {}
             // It is down, and the daemon still writes among its records, which go with the stage.
-            Err(error) if is_not_empty(&error) => {}
+            Err(error) if is_directory_not_empty(&error) => {}
             stopped => stopped?,
         }
         // Services that tell of traces have told all when they end.
         let trace = match trace {
-            Some(trace) => self.trace(trace).await,
+            Some(trace) => self.fetch_trace(trace).await,
             None => None,
         };
         launch::shutdown_if_idle(&self.client, &session.data_dir).await?;
@@ -306,24 +315,24 @@ impl Scene<'_> {
     }
 
     /// A trace as soon as the gateway has told of it.
-    async fn trace(&self, id: &str) -> Option<Value> {
-        let give_up = Instant::now() + TRACE_WITHIN;
+    async fn fetch_trace(&self, id: &str) -> Option<Value> {
+        let deadline = Instant::now() + TRACE_TIMEOUT;
         loop {
             match self.client.show_trace_json(id).await {
                 Ok(trace) => return Some(trace),
-                Err(_) if Instant::now() > give_up => return None,
-                Err(_) => sleep(LOOK_FOR_TRACE).await,
+                Err(_) if Instant::now() > deadline => return None,
+                Err(_) => sleep(TRACE_POLL_INTERVAL).await,
             }
         }
     }
 }
 
-fn is_not_empty(error: &anyhow::Error) -> bool {
+fn is_directory_not_empty(error: &anyhow::Error) -> bool {
     error.downcast_ref::<io::Error>().is_some_and(|io| io.kind() == ErrorKind::DirectoryNotEmpty)
 }
 
 /// The trace that shows what is wrong, if something is.
-fn telling_trace(case: &RehearsalReport) -> Option<&str> {
+fn relevant_trace_id(case: &RehearsalReport) -> Option<&str> {
     let call = case.most_relevant_call().filter(|_| !case.findings.is_empty())?;
     case.calls[call].trace.as_deref()
 }

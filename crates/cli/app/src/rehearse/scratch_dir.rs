@@ -11,12 +11,12 @@ use synod_isolation::temporary_directory;
 use tempfile::TempDir;
 
 /// A directory that goes when the rehearsal ends.
-pub(super) struct Stage {
+pub(super) struct ScratchDir {
     dir: TempDir,
     session: Session,
 }
 
-impl Stage {
+impl ScratchDir {
     pub(super) fn new(session: &Session) -> Result<Self> {
         let dir = temporary_directory("synod-rehearsal-")?;
         let data_dir = DataDir::resolve(Some(dir.path().join("state")))?;
@@ -40,7 +40,7 @@ impl Stage {
     }
 
     /// Removes the state of the previous seed's daemon.
-    pub(super) fn set(&self) -> Result<()> {
+    pub(super) fn reset(&self) -> Result<()> {
         let state = self.session.data_dir.path();
         match fs::remove_dir_all(state) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),

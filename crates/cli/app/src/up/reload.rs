@@ -1,7 +1,7 @@
 //! Restarts on save: an `up` that stays notices what changed, and does what a new `up` would do.
 
-mod circles;
-mod pace;
+mod build_loop;
+mod throttle;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -21,87 +21,87 @@ use synod_spec::App;
 use synod_term::Tone;
 
 use super::{UpArgs, apply};
-use circles::Circles;
-use pace::Pace;
+use build_loop::BuildLoopDetector;
+use throttle::ReloadThrottle;
 
 /// How often a daemon that does not answer is asked again: nothing tells when it does.
-const DAEMON_LOOK: Duration = Duration::from_secs(1);
+const DAEMON_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The manifest and the files that it reads variables from, by path.
-type Texts = BTreeMap<PathBuf, Option<Vec<u8>>>;
+type ConfigContents = BTreeMap<PathBuf, Option<Vec<u8>>>;
 
 /// What there was before an `up` began to build.
-pub(super) struct Before {
-    texts: Texts,
+pub(super) struct FileBaseline {
+    config: ConfigContents,
     files: Option<FileStamps>,
 }
 
-impl Before {
+impl FileBaseline {
     pub(super) fn new(session: &Session, args: &UpArgs, app: &App) -> Self {
         let files = args.watch.then(|| builds::scan(app, &session.data_dir).files);
-        Self { texts: texts(args, app), files }
+        Self { config: read_config(args, app), files }
     }
 }
 
 /// What an `up` that stays has applied, and what tells it of more.
-pub(super) struct Saves<'a> {
+pub(super) struct AppReloader<'a> {
     session: &'a Session,
     args: &'a UpArgs,
     watcher: Option<FileWatcher>,
     app: App,
     sources: BTreeMap<String, Sources>,
-    texts: Texts,
+    config: ConfigContents,
     /// Whether the manifest can be used. While it can't, as on a branch without one, nothing else matters.
-    is_usable: bool,
-    pace: Pace,
+    is_manifest_valid: bool,
+    throttle: ReloadThrottle,
     /// How long the last change took to come.
-    came_after: Duration,
+    change_interval: Duration,
     /// What builds found when they had nothing to do.
     built_from: Option<FileStamps>,
     /// The files for which something is to be built.
-    reasons: Vec<PathBuf>,
-    circles: Circles,
+    changed_files: Vec<PathBuf>,
+    build_loop: BuildLoopDetector,
 }
 
 /// What a look at the files came to.
-enum Look {
+enum FileScan {
     Changed,
     /// Something is to be built, but not before its reasons have been left alone for so long.
-    Rests(Duration),
-    Same,
+    Debounce(Duration),
+    Unchanged,
 }
 
-impl<'a> Saves<'a> {
+impl<'a> AppReloader<'a> {
     /// Without `--watch` only services that have a `watch` of their own are looked after.
     pub(super) fn new(
         session: &'a Session,
         args: &'a UpArgs,
         app: App,
         sources: BTreeMap<String, Sources>,
-        before: Before,
+        baseline: FileBaseline,
     ) -> Self {
-        let mut saves = Self {
+        let mut reloader = Self {
             session,
             args,
             watcher: None,
             app,
             sources,
-            texts: before.texts,
-            is_usable: true,
-            pace: Pace::default(),
-            came_after: Duration::ZERO,
-            built_from: before.files,
-            reasons: Vec::new(),
-            circles: Circles::default(),
+            config: baseline.config,
+            is_manifest_valid: true,
+            throttle: ReloadThrottle::default(),
+            change_interval: Duration::ZERO,
+            built_from: baseline.files,
+            changed_files: Vec::new(),
+            build_loop: BuildLoopDetector::default(),
         };
-        let seen = saves.seen(&saves.app);
-        if args.watch || !seen.services.is_empty() {
-            saves.watcher = FileWatcher::new()
+        let watched = reloader.watched_subset(&reloader.app);
+        if args.watch || !watched.services.is_empty() {
+            reloader.watcher = FileWatcher::new()
                 .inspect_err(|error| session.terminal.say(&format!("warning: {error:#}")))
                 .ok();
         }
-        saves.sources.retain(|name, _| seen.services.contains_key(name));
-        saves
+        reloader.sources.retain(|name, _| watched.services.contains_key(name));
+        reloader
     }
 
     /// Waits until something changed that the app depends on. The first time it looks at once, since something
@@ -109,27 +109,27 @@ impl<'a> Saves<'a> {
     ///
     /// Cancel safety: nothing is lost.
     pub(super) async fn changed(&mut self) {
-        tokio::time::sleep(self.pace.pause()).await;
-        let begun = Instant::now();
-        let mut came_after = None;
+        tokio::time::sleep(self.throttle.delay()).await;
+        let started = Instant::now();
+        let mut interval = None;
         let mut is_settled = false;
         while self.watcher.is_some() {
-            let look = self.look();
+            let scan = self.scan();
             let Some(watcher) = &mut self.watcher else { break };
-            if !matches!(look, Look::Same) {
-                self.came_after = *came_after.get_or_insert_with(|| begun.elapsed());
+            if !matches!(scan, FileScan::Unchanged) {
+                self.change_interval = *interval.get_or_insert_with(|| started.elapsed());
             }
-            match look {
-                Look::Changed => {
+            match scan {
+                FileScan::Changed => {
                     if !is_settled {
                         watcher.settled().await;
                     }
                     return;
                 }
-                Look::Rests(rest) if watcher.is_quiet_for(rest).await => return,
-                Look::Rests(_) => watcher.settled().await,
-                Look::Same => {
-                    came_after = None;
+                FileScan::Debounce(period) if watcher.is_quiet_for(period).await => return,
+                FileScan::Debounce(_) => watcher.settled().await,
+                FileScan::Unchanged => {
+                    interval = None;
                     watcher.changed().await;
                 }
             }
@@ -138,58 +138,61 @@ impl<'a> Saves<'a> {
         pending::<()>().await;
     }
 
-    fn look(&mut self) -> Look {
-        let seen = self.seen(&self.app);
-        let mut before = None;
+    fn scan(&mut self) -> FileScan {
+        let watched = self.watched_subset(&self.app);
+        let mut previous = None;
         loop {
-            let found = sources::find(&seen, &self.session.data_dir);
-            let builds = builds::scan(&seen, &self.session.data_dir);
-            let texts = texts(self.args, &self.app);
+            let found = sources::find(&watched, &self.session.data_dir);
+            let builds = builds::scan(&watched, &self.session.data_dir);
+            let contents = read_config(self.args, &self.app);
             let mut dirs = builds.dirs;
             dirs.extend(found.dirs);
-            dirs.extend(texts.keys().filter_map(|path| path.parent()).map(Path::to_owned));
-            if before.as_ref() == Some(&dirs) {
-                let is_edited = found.sources != self.sources || texts != self.texts;
-                if !self.is_usable && texts == self.texts {
-                    return Look::Same;
+            dirs.extend(contents.keys().filter_map(|path| path.parent()).map(Path::to_owned));
+            if previous.as_ref() == Some(&dirs) {
+                let is_edited = found.sources != self.sources || contents != self.config;
+                if !self.is_manifest_valid && contents == self.config {
+                    return FileScan::Unchanged;
                 }
-                return self.judge(builds.is_stale, builds.files, is_edited);
+                return self.classify(builds.is_stale, builds.files, is_edited);
             }
             // What is saved between a look and its watch would be missed: so there is another look.
-            if let Some(why) = self.watcher.as_mut().and_then(|one| one.watch(dirs.clone())) {
-                let message = format!("warning: files are looked at every 2 seconds only: {why}");
+            if let Some(reason) =
+                self.watcher.as_mut().and_then(|watcher| watcher.watch(dirs.clone()))
+            {
+                let message =
+                    format!("warning: files are looked at every 2 seconds only: {reason}");
                 self.session.terminal.say(&message);
             }
-            before = Some(dirs);
+            previous = Some(dirs);
         }
     }
 
-    fn judge(&mut self, is_stale: bool, files: FileStamps, is_edited: bool) -> Look {
-        self.reasons.clear();
+    fn classify(&mut self, is_stale: bool, files: FileStamps, is_edited: bool) -> FileScan {
+        self.changed_files.clear();
         if !is_stale {
             self.built_from = Some(files);
-            return if is_edited { Look::Changed } else { Look::Same };
+            return if is_edited { FileScan::Changed } else { FileScan::Unchanged };
         }
-        if let Some(before) = &self.built_from {
-            self.reasons = builds::changed(before, &files);
+        if let Some(previous) = &self.built_from {
+            self.changed_files = builds::changed(previous, &files);
         }
-        match self.circles.rest(&self.reasons) {
-            Some(rest) if !is_edited => Look::Rests(rest),
-            _ => Look::Changed,
+        match self.build_loop.quiet_period(&self.changed_files) {
+            Some(period) if !is_edited => FileScan::Debounce(period),
+            _ => FileScan::Changed,
         }
     }
 
     /// Says what is built for, and whether that goes in circles.
-    fn tell_reasons(&mut self) {
-        let Some(first) = self.reasons.first() else { return };
+    fn report_changes(&mut self) {
+        let Some(first) = self.changed_files.first() else { return };
         let terminal = self.session.terminal;
-        let top = self.app.path.parent().unwrap_or(&self.app.path);
-        let name = first.strip_prefix(top).unwrap_or(first).display();
-        match self.reasons.len() - 1 {
+        let root = self.app.path.parent().unwrap_or(&self.app.path);
+        let name = first.strip_prefix(root).unwrap_or(first).display();
+        match self.changed_files.len() - 1 {
             0 => terminal.say(&format!("{name} changed")),
             others => terminal.say(&format!("{name} and {others} more changed")),
         }
-        if self.circles.on_build(&self.reasons, self.came_after) {
+        if self.build_loop.on_build(&self.changed_files, self.change_interval) {
             terminal.say(&format!(
                 "warning: {name} changes again and again, as if a service wrote it. Name it in `.gitignore`, \
                  or let the service write into its `data` directory; until then it is built for less and less \
@@ -202,21 +205,28 @@ impl<'a> Saves<'a> {
     /// watching: not after Ctrl-C.
     pub(super) async fn apply(&mut self, interrupts: &mut Interrupts) -> Result<bool> {
         let Session { data_dir, terminal } = self.session;
-        let before = std::mem::replace(&mut self.texts, texts(self.args, &self.app));
-        let read = self.read();
-        self.is_usable = read.is_ok();
-        let applied = match read {
+        let previous = std::mem::replace(&mut self.config, read_config(self.args, &self.app));
+        let manifest = self.read_manifest();
+        self.is_manifest_valid = manifest.is_ok();
+        let applied = match manifest {
             Ok(app) => {
-                self.tell_reasons();
+                self.report_changes();
                 self.app = app.clone();
-                let seen = self.seen(&app);
+                let watched = self.watched_subset(&app);
                 let (builds, sources) = Default::default();
                 let (orphan_after_ms, force, on_save) = (None, false, true);
-                let wanted = ApplyParams { app, builds, sources, orphan_after_ms, force, on_save };
-                match builds::AppLock::acquire(&seen, data_dir, terminal, interrupts).await {
-                    Ok(turn) => {
-                        apply(self.session, wanted, &seen, turn, BuildPolicy::IfChanged, interrupts)
-                            .await
+                let desired = ApplyParams { app, builds, sources, orphan_after_ms, force, on_save };
+                match builds::AppLock::acquire(&watched, data_dir, terminal, interrupts).await {
+                    Ok(build_lock) => {
+                        apply(
+                            self.session,
+                            desired,
+                            &watched,
+                            build_lock,
+                            BuildPolicy::IfChanged,
+                            interrupts,
+                        )
+                        .await
                     }
                     Err(error) => Err(error),
                 }
@@ -226,7 +236,7 @@ impl<'a> Saves<'a> {
         match applied {
             Ok(started) => {
                 self.sources = started.sources;
-                if self.pace.on_applied(self.came_after, started.was_there) {
+                if self.throttle.on_applied(self.change_interval, started.is_unchanged) {
                     terminal.say(
                         "warning: each restart is followed by the next, as if a service wrote the files that \
                          it is restarted for. Let it write into its `data` directory, or name in `watch` \
@@ -236,39 +246,39 @@ impl<'a> Saves<'a> {
             }
             Err(error) if kind_of(&error) == FailureKind::Interrupted => return Ok(false),
             Err(error) => {
-                let head = terminal.paint(Tone::Bad, "error:");
+                let label = terminal.paint(Tone::Bad, "error:");
                 // Another command has taken it down.
-                let is_gone = self.is_usable
+                let is_gone = self.is_manifest_valid
                     && matches!(kind_of(&error), FailureKind::Conflict | FailureKind::NotFound);
-                let left = if is_gone { "" } else { "\nwhat runs goes on as it was" };
-                terminal.error(&format!("{head} {error:#}{left}"));
+                let hint = if is_gone { "" } else { "\nwhat runs goes on as it was" };
+                terminal.error(&format!("{label} {error:#}{hint}"));
                 if kind_of(&error) == FailureKind::Unreachable {
                     // What was saved is still to be applied.
-                    self.texts = before;
-                    return Ok(self.daemon_answers(interrupts).await);
+                    self.config = previous;
+                    return Ok(self.wait_for_daemon(interrupts).await);
                 }
-                self.sources = sources::find(&self.seen(&self.app), data_dir).sources;
+                self.sources = sources::find(&self.watched_subset(&self.app), data_dir).sources;
             }
         }
         Ok(true)
     }
 
     /// Waits until the daemon answers again. Returns whether to go on watching: not after Ctrl-C.
-    async fn daemon_answers(&self, interrupts: &mut Interrupts) -> bool {
+    async fn wait_for_daemon(&self, interrupts: &mut Interrupts) -> bool {
         let client = AdminClient::new(&self.session.data_dir.socket());
-        let answers = async {
+        let is_up = async {
             while !client.is_up().await {
-                tokio::time::sleep(DAEMON_LOOK).await;
+                tokio::time::sleep(DAEMON_POLL_INTERVAL).await;
             }
         };
         tokio::select! {
             biased;
             () = interrupts.next() => false,
-            () = answers => true,
+            () = is_up => true,
         }
     }
 
-    fn read(&self) -> Result<App> {
+    fn read_manifest(&self) -> Result<App> {
         let path = &self.app.path;
         if !path.exists() {
             bail!("{} is gone; it is applied again when it is back", path.display());
@@ -281,19 +291,19 @@ impl<'a> Saves<'a> {
     }
 
     /// The part of the app that is looked after.
-    fn seen(&self, app: &App) -> App {
-        let mut seen = app.clone();
+    fn watched_subset(&self, app: &App) -> App {
+        let mut watched = app.clone();
         if !self.args.watch {
-            seen.services.retain(|_, service| !service.watch.is_empty());
+            watched.services.retain(|_, service| !service.watch.is_empty());
         }
-        seen
+        watched
     }
 }
 
 /// The manifest and the files that it reads variables from, as they are now.
-fn texts(args: &UpArgs, app: &App) -> Texts {
+fn read_config(args: &UpArgs, app: &App) -> ConfigContents {
     if !args.watch {
-        return Texts::new();
+        return ConfigContents::new();
     }
     let env_files = app.services.values().flat_map(|service| &service.env_files);
     let dotenv = app.path.with_file_name(".env");

@@ -37,7 +37,7 @@ pub(super) fn open(
 
 /// Returns the directory of the copy, and creates it if there is none.
 fn locate(path: &Path, copy: &DataCopy) -> Result<PathBuf> {
-    let refuse = |reason: &str| {
+    let conflict = |reason: &str| {
         let path = path.display();
         let message = format!(
             "the data of earlier tests, {path}, {reason}; nothing was started. Use a new --data-dir"
@@ -48,10 +48,14 @@ fn locate(path: &Path, copy: &DataCopy) -> Result<PathBuf> {
         // Once it has been deleted, any user can take its name.
         let is_own = fs::symlink_metadata(&target)
             .is_ok_and(|found| found.is_dir() && found.uid() == synod_sys::user::id());
-        return if is_own { Ok(target) } else { refuse("has been deleted, but not their events") };
+        return if is_own {
+            Ok(target)
+        } else {
+            conflict("has been deleted, but not their events")
+        };
     }
     if path.exists() && copy.has_other_users() {
-        return refuse("is not accessible to services that run as other users");
+        return conflict("is not accessible to services that run as other users");
     }
     let cannot_create = || format!("cannot create {}", path.display());
     let create = |dir| DirBuilder::new().recursive(true).mode(0o700).create(dir);

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use synod_term::{Size, Terminal};
 
-use super::{InstanceRow, watched_table};
+use super::{InstanceRow, live_table};
 
 /// The table of an app and its links. What has no room is counted at the end, and what is ready gives way
 /// to what is not.
-pub(crate) fn screen(
+pub(crate) fn fit_to_window(
     rows: &[InstanceRow],
     links: &[String],
     terminal: &Terminal,
@@ -16,32 +16,32 @@ pub(crate) fn screen(
 ) -> Vec<String> {
     let mut order: Vec<usize> = (0..rows.len()).collect();
     order.sort_by_key(|&index| rows[index].ready);
-    let mut shown = rows.len().min(size.rows);
-    let mut shown_links = links.len();
+    let mut row_count = rows.len().min(size.rows);
+    let mut link_count = links.len();
     loop {
-        let mut chosen = order[..shown].to_vec();
+        let mut chosen = order[..row_count].to_vec();
         chosen.sort_unstable();
         let chosen = chosen.into_iter().map(|index| &rows[index]);
-        let mut lines = watched_table(chosen, terminal, size.columns);
-        lines.extend(left_out(order[shown..].iter().map(|&index| &rows[index])));
-        if shown_links > 0 {
+        let mut lines = live_table(chosen, terminal, size.columns);
+        lines.extend(omitted_summary(order[row_count..].iter().map(|&index| &rows[index])));
+        if link_count > 0 {
             lines.push(String::new());
-            lines.extend_from_slice(&links[..shown_links]);
+            lines.extend_from_slice(&links[..link_count]);
         }
-        if shown_links < links.len() {
-            let more = links.len() - shown_links;
+        if link_count < links.len() {
+            let more = links.len() - link_count;
             lines.push(format!("… and {more} more links; `synod ps` shows all"));
         }
-        if size.fits(&lines) || (shown, shown_links) == (0, 0) {
+        if size.fits(&lines) || (row_count, link_count) == (0, 0) {
             return lines;
         }
         // Of instances a few stay as long as there are links to leave out.
-        if shown > 3 || shown_links == 0 { shown -= 1 } else { shown_links -= 1 }
+        if row_count > 3 || link_count == 0 { row_count -= 1 } else { link_count -= 1 }
     }
 }
 
 /// A line for the instances that are not shown, by state.
-fn left_out<'a>(rows: impl Iterator<Item = &'a InstanceRow>) -> Option<String> {
+fn omitted_summary<'a>(rows: impl Iterator<Item = &'a InstanceRow>) -> Option<String> {
     let mut states = BTreeMap::<&str, usize>::new();
     rows.for_each(|row| *states.entry(row.state).or_default() += 1);
     let count: usize = states.values().sum();
@@ -55,36 +55,36 @@ mod tests {
     use super::*;
     use synod_term::ColorChoice;
 
-    fn check(size: Size, links: usize) -> Vec<String> {
+    fn render(size: Size, links: usize) -> Vec<String> {
         let mut rows: Vec<InstanceRow> =
             (0..40).map(|slot| InstanceRow::example(&format!("web-{slot}-1"), "ready")).collect();
         rows[30] = InstanceRow::example("web-30-1", "starting");
         let links: Vec<String> =
             (0..links).map(|n| format!("  site{n} http://s{n}.localhost")).collect();
-        let lines = screen(&rows, &links, &Terminal::new(ColorChoice::Never, false), size);
+        let lines = fit_to_window(&rows, &links, &Terminal::new(ColorChoice::Never, false), size);
         assert!(size.fits(&lines), "{lines:#?}");
         lines
     }
 
     #[test]
-    fn what_does_not_fit_is_counted_and_what_is_not_ready_stays() {
-        let lines = check(Size { columns: 80, rows: 10 }, 1);
+    fn omits_ready_instances_first() {
+        let lines = render(Size { columns: 80, rows: 10 }, 1);
         assert_eq!(lines.len(), 9);
         assert!(lines[5].starts_with("web-30-1  starting"), "{lines:#?}");
         assert_eq!(lines[6], "… and 35 more: 35 ready; `synod ps` shows all");
         assert!(lines[8].ends_with("http://s0.localhost"));
-        assert_eq!(check(Size { columns: 80, rows: 60 }, 3).len(), 45);
+        assert_eq!(render(Size { columns: 80, rows: 60 }, 3).len(), 45);
     }
 
     #[test]
-    fn many_links_leave_room_for_instances() {
-        let lines = check(Size { columns: 80, rows: 12 }, 20);
+    fn drops_links_before_last_instances() {
+        let lines = render(Size { columns: 80, rows: 12 }, 20);
         assert!(lines.iter().any(|line| line.starts_with("web-30-1")), "{lines:#?}");
         assert!(lines.last().is_some_and(|line| line.contains("more links")), "{lines:#?}");
     }
 
     #[test]
-    fn a_window_breaks_long_lines() {
+    fn counts_wrapped_rows() {
         let size = Size { columns: 10, rows: 5 };
         assert_eq!(size.rows_of([0, 10, 11, 25]), 1 + 1 + 2 + 3);
     }

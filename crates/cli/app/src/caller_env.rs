@@ -13,22 +13,22 @@ use synod_spec::{App, Service};
 use synod_term::Terminal;
 
 /// What programs need to run at all. It tells none of them whom to talk to.
-const OF_THE_MACHINE: [&str; 10] =
+const SYSTEM_VARIABLES: [&str; 10] =
     ["HOME", "LANG", "LC_ALL", "LC_CTYPE", "LOGNAME", "PATH", "SHELL", "TMPDIR", "TZ", "USER"];
 
 /// The environment of this process, with what the files say that the manifest means. Every variable that is
 /// missing has been shown when this fails.
-pub(crate) fn gather(app: &App, terminal: &Terminal) -> Result<SuppliedEnvironment> {
-    let mut caller = of_process();
-    let names = named(app);
+pub(crate) fn collect(app: &App, terminal: &Terminal) -> Result<SuppliedEnvironment> {
+    let mut caller = from_process();
+    let names = referenced_variables(app);
     let has_files = app.services.values().any(|service| !service.env_files.is_empty());
     if !names.is_empty() || has_files {
-        caller.dotenv = dotenv(app, &caller.environment)?;
+        caller.dotenv = read_dotenv(app, &caller.environment)?;
     }
-    add_files(app, &mut caller, terminal)?;
+    add_env_files(app, &mut caller, terminal)?;
     // What nothing refers to need not be kept anywhere.
     caller.dotenv.retain(|name, _| names.contains(name));
-    refuse_unset(app, &caller, terminal, |name| {
+    reject_unset(app, &caller, terminal, |name| {
         format!(
             "call `{name}=... synod up`, write {name}=... into .env beside the manifest, or give a default with \
              ${{env.{name}:-...}}"
@@ -39,11 +39,11 @@ pub(crate) fn gather(app: &App, terminal: &Terminal) -> Result<SuppliedEnvironme
 
 /// The same with what the manifest and the files of its `env_file` say, and nothing else of this process or of
 /// `.env`.
-pub(crate) fn of_manifest(app: &App, terminal: &Terminal) -> Result<SuppliedEnvironment> {
-    let mut caller = of_process();
-    caller.environment.retain(|name, _| OF_THE_MACHINE.contains(&name.as_str()));
-    add_files(app, &mut caller, terminal)?;
-    refuse_unset(app, &caller, terminal, |name| {
+pub(crate) fn collect_isolated(app: &App, terminal: &Terminal) -> Result<SuppliedEnvironment> {
+    let mut caller = from_process();
+    caller.environment.retain(|name, _| SYSTEM_VARIABLES.contains(&name.as_str()));
+    add_env_files(app, &mut caller, terminal)?;
+    reject_unset(app, &caller, terminal, |name| {
         format!(
             "a rehearsal takes nothing from the shell or .env: write another value for what uses {name} into \
              [profile.rehearse], or give a default with ${{env.{name}:-...}}"
@@ -52,20 +52,20 @@ pub(crate) fn of_manifest(app: &App, terminal: &Terminal) -> Result<SuppliedEnvi
     Ok(caller)
 }
 
-fn of_process() -> SuppliedEnvironment {
-    let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
+fn from_process() -> SuppliedEnvironment {
+    let to_utf8 = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
         Some((name.into_string().ok()?, value.into_string().ok()?))
     };
-    let environment = std::env::vars_os().filter_map(text).collect();
+    let environment = std::env::vars_os().filter_map(to_utf8).collect();
     let open_files = Some(synod_sys::limit::initial_open_files());
     let umask = synod_sys::limit::umask();
     SuppliedEnvironment { environment, open_files, umask, ..SuppliedEnvironment::default() }
 }
 
 /// Adds what the files of each service's `env_file` say.
-fn add_files(app: &App, caller: &mut SuppliedEnvironment, terminal: &Terminal) -> Result<()> {
+fn add_env_files(app: &App, caller: &mut SuppliedEnvironment, terminal: &Terminal) -> Result<()> {
     for service in app.services.values().filter(|service| !service.env_files.is_empty()) {
-        let added = env_files(service, caller)?;
+        let added = read_env_files(service, caller)?;
         if service.ports.is_empty() && added.contains_key("PORT") {
             let name = &service.name;
             terminal.say(&format!(
@@ -79,54 +79,57 @@ fn add_files(app: &App, caller: &mut SuppliedEnvironment, terminal: &Terminal) -
 }
 
 /// The variables that services of the app refer to. Who names one for one service has decided about the others.
-pub(crate) fn named(app: &App) -> BTreeSet<String> {
-    app.services.values().flat_map(references).map(|one| one.name.to_owned()).collect()
+pub(crate) fn referenced_variables(app: &App) -> BTreeSet<String> {
+    app.services.values().flat_map(references).map(|reference| reference.name.to_owned()).collect()
 }
 
 type Variables = BTreeMap<String, String>;
 
 /// What `.env` beside the manifest says, if it is there. Elsewhere the name is one for virtual environments.
-fn dotenv(app: &App, environment: &Variables) -> Result<Variables> {
+fn read_dotenv(app: &App, environment: &Variables) -> Result<Variables> {
     let path = app.path.with_file_name(".env");
     if !path.is_file() {
         return Ok(Variables::new());
     }
-    let text = fs::read(&path).map_err(|error| unreadable(".env", &path, &error))?;
-    parse(&path, text, &|own, name| environment.get(name).or_else(|| own.get(name)).cloned())
+    let text = fs::read(&path).map_err(|error| read_error(".env", &path, &error))?;
+    parse(&path, text, &|current, name| {
+        environment.get(name).or_else(|| current.get(name)).cloned()
+    })
 }
 
 /// What the files of a service's `env_file` say, one after the other.
-fn env_files(service: &Service, caller: &SuppliedEnvironment) -> Result<Variables> {
-    let mut all = Variables::new();
+fn read_env_files(service: &Service, caller: &SuppliedEnvironment) -> Result<Variables> {
+    let mut merged = Variables::new();
     for path in &service.env_files {
         let key = format!("service.{}.env_file", service.name);
-        let text = fs::read(path).map_err(|error| unreadable(&key, path, &error))?;
-        let around = |name: &str| {
-            let earlier = all.get(name).or_else(|| caller.environment.get(name));
+        let text = fs::read(path).map_err(|error| read_error(&key, path, &error))?;
+        let lookup_outer = |name: &str| {
+            let earlier = merged.get(name).or_else(|| caller.environment.get(name));
             earlier.or_else(|| caller.dotenv.get(name)).cloned()
         };
-        let added =
-            parse(path, text, &|own, name| own.get(name).cloned().or_else(|| around(name)))?;
-        all.extend(added);
+        let added = parse(path, text, &|current, name| {
+            current.get(name).cloned().or_else(|| lookup_outer(name))
+        })?;
+        merged.extend(added);
     }
-    Ok(all)
+    Ok(merged)
 }
 
 fn parse(
     path: &Path,
     text: Vec<u8>,
-    value_of: &dyn Fn(&Variables, &str) -> Option<String>,
+    lookup: &dyn Fn(&Variables, &str) -> Option<String>,
 ) -> Result<Variables> {
-    let wrong = |what: String| {
-        let message = format!("{}: {what}; nothing was changed [SYN-0001]", path.display());
+    let invalid = |reason: String| {
+        let message = format!("{}: {reason}; nothing was changed [SYN-0001]", path.display());
         Failure::new(FailureKind::Usage, message)
     };
     let text = String::from_utf8(text)
-        .map_err(|_| wrong("it is not UTF-8 text; save it as UTF-8".to_owned()))?;
-    Ok(parse_env_file(&text, value_of).map_err(|error| wrong(error.to_string()))?)
+        .map_err(|_| invalid("it is not UTF-8 text; save it as UTF-8".to_owned()))?;
+    Ok(parse_env_file(&text, lookup).map_err(|error| invalid(error.to_string()))?)
 }
 
-fn unreadable(key: &str, path: &Path, error: &io::Error) -> Failure {
+fn read_error(key: &str, path: &Path, error: &io::Error) -> Failure {
     let kind = match error.kind() {
         io::ErrorKind::NotFound => FailureKind::NotFound,
         io::ErrorKind::PermissionDenied => FailureKind::Denied,
@@ -137,7 +140,7 @@ fn unreadable(key: &str, path: &Path, error: &io::Error) -> Failure {
 }
 
 /// Refuses references to what is set nowhere; every one has been shown then.
-fn refuse_unset(
+fn reject_unset(
     app: &App,
     caller: &SuppliedEnvironment,
     terminal: &Terminal,
@@ -145,8 +148,8 @@ fn refuse_unset(
 ) -> Result<()> {
     let mut unset = BTreeSet::new();
     for service in app.services.values() {
-        let missing = references(service).filter(|one| caller.value(*one).is_none());
-        unset.extend(missing.map(|one| (service.name.as_str(), one.name)));
+        let missing = references(service).filter(|reference| caller.value(*reference).is_none());
+        unset.extend(missing.map(|reference| (service.name.as_str(), reference.name)));
     }
     for (service, name) in &unset {
         terminal.error(&format!("service.{service}: ${{env.{name}}} is not set"));

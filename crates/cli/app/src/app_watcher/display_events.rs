@@ -9,28 +9,28 @@ use synod_logs::{LogLine, LogQuery};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// The window, and what services print if that is wanted.
-pub(super) struct Beside {
+pub(super) struct DisplayEvents {
     resized: Signal,
     logs: Option<JsonLineStream>,
     /// The time of the line that came last, in microseconds since 1970.
     last_us: u64,
     /// The same when this stream of lines began: what is older was shown.
-    shown_us: u64,
+    resume_us: u64,
 }
 
 /// News from beside.
-pub(super) enum News {
+pub(super) enum DisplayEvent {
     /// A service printed something.
-    Printed(Box<LogLine>),
+    Log(Box<LogLine>),
     /// The window has another size.
     Resized,
 }
 
-impl Beside {
+impl DisplayEvents {
     pub(super) fn new() -> Result<Self> {
         let resized =
             signal(SignalKind::window_change()).context("signals cannot be listened for")?;
-        Ok(Self { resized, logs: None, last_us: 0, shown_us: 0 })
+        Ok(Self { resized, logs: None, last_us: 0, resume_us: 0 })
     }
 
     pub(super) fn has_logs(&self) -> bool {
@@ -38,40 +38,40 @@ impl Beside {
     }
 
     /// Shows what services of `app` print from this time on, without what was shown before.
-    pub(super) async fn show_logs(
+    pub(super) async fn follow_logs(
         &mut self,
         client: &AdminClient,
         app: &str,
         since: Timestamp,
     ) -> Result<()> {
-        self.shown_us = self.last_us;
+        self.resume_us = self.last_us;
         let since_ms = u64::try_from(since.as_millisecond()).unwrap_or_default();
-        let since_ms = Some(since_ms.max(self.shown_us / 1_000));
+        let since_ms = Some(since_ms.max(self.resume_us / 1_000));
         let query = LogQuery { since_ms, follow: true, ..LogQuery::new(app) };
         self.logs = Some(client.read_logs(&query).await?);
         Ok(())
     }
 
     /// Cancel safety: nothing is lost when the future is dropped.
-    pub(super) async fn next(&mut self) -> Result<News> {
-        let Self { resized, logs, last_us, shown_us } = self;
+    pub(super) async fn next(&mut self) -> Result<DisplayEvent> {
+        let Self { resized, logs, last_us, resume_us } = self;
         tokio::select! {
             biased;
-            _ = resized.recv() => Ok(News::Resized),
-            line = printed(logs, *shown_us) => {
+            _ = resized.recv() => Ok(DisplayEvent::Resized),
+            line = next_line(logs, *resume_us) => {
                 let line = line?;
                 *last_us = line.at_us;
-                Ok(News::Printed(Box::new(line)))
+                Ok(DisplayEvent::Log(Box::new(line)))
             }
         }
     }
 }
 
 /// The next line that is not older than what was shown.
-async fn printed(logs: &mut Option<JsonLineStream>, shown_us: u64) -> Result<LogLine> {
+async fn next_line(logs: &mut Option<JsonLineStream>, resume_us: u64) -> Result<LogLine> {
     while let Some(lines) = logs {
         match lines.next::<LogLine>().await? {
-            Some(line) if line.at_us > shown_us => return Ok(line),
+            Some(line) if line.at_us > resume_us => return Ok(line),
             Some(_) => {}
             None => *logs = None,
         }

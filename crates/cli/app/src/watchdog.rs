@@ -13,26 +13,26 @@ use synod_cli_session::Session;
 use synod_sys::process::{Process, signal_group};
 use synod_sys::signal::Signal;
 
-const DONE: &str = "done";
-const TOLD: &str = "told";
+const DISARM: &str = "done";
+const SIGNALED: &str = "told";
 
 /// The process that waits, as the command line has it.
-pub(crate) struct Heir {
+pub(crate) struct Watchdog {
     child: Child,
 }
 
-impl Heir {
+impl Watchdog {
     /// Starts the process that will take the app down.
-    pub(crate) fn appoint(session: &Session, app: &str) -> Result<Self> {
+    pub(crate) fn for_app(session: &Session, app: &str) -> Result<Self> {
         Self::spawn(session, "down", &[app.to_owned()])
     }
 
     /// Starts a process that runs `synod VERB TARGETS` if this one exits without dismissing it.
-    pub(crate) fn spawn(session: &Session, verb: &str, targets: &[String]) -> Result<Self> {
+    pub(crate) fn spawn(session: &Session, subcommand: &str, targets: &[String]) -> Result<Self> {
         let program = std::env::current_exe().context("the path of this program is not known")?;
         let mut command = Command::new(program);
         command
-            .args([verb, "--when-abandoned", "--data-dir"])
+            .args([subcommand, "--when-abandoned", "--data-dir"])
             .arg(session.data_dir.path())
             .args(targets)
             .current_dir("/")
@@ -46,7 +46,7 @@ impl Heir {
     }
 
     /// Leaves it what `command` will start: that is to end, too.
-    pub(crate) fn leave(&self, command: &mut Command) -> Result<()> {
+    pub(crate) fn register(&self, command: &mut Command) -> Result<()> {
         if let Some(stdin) = &self.child.stdin {
             let stdin = stdin.as_fd().try_clone_to_owned().context("no descriptor is left")?;
             synod_sys::spawn::report_pid(command, stdin);
@@ -55,31 +55,32 @@ impl Heir {
     }
 
     /// Tells it that the process has got its TERM. A second one would cut its clean-up short.
-    pub(crate) fn spare(&self) {
+    pub(crate) fn mark_signaled(&self) {
         // If somebody killed it, the test goes on without.
-        let _ = self.child.stdin.as_ref().map(|mut stdin| writeln!(stdin, "{TOLD}"));
+        let _ = self.child.stdin.as_ref().map(|mut stdin| writeln!(stdin, "{SIGNALED}"));
     }
 
     /// Tells it that everything has ended.
-    pub(crate) fn dismiss(mut self) {
+    pub(crate) fn disarm(mut self) {
         // If somebody killed it, the test went on without.
-        let _ = self.child.stdin.take().map(|mut stdin| writeln!(stdin, "{DONE}"));
+        let _ = self.child.stdin.take().map(|mut stdin| writeln!(stdin, "{DISARM}"));
         // It has nothing to do but to end.
         let _ = self.child.wait();
     }
 }
 
 /// Waits for the end of the command line. Whether it left the app behind.
-pub(crate) fn is_left() -> Result<bool> {
-    let mut left: Option<Process> = None;
+pub(crate) fn wait_until_abandoned() -> Result<bool> {
+    let mut registered: Option<Process> = None;
     for line in std::io::stdin().lock().lines() {
         let line = line.context("the command line cannot be listened to")?;
-        if line == DONE {
+        if line == DISARM {
             return Ok(false);
         }
-        left = if line == TOLD { None } else { line.parse().ok().and_then(Process::find) };
+        registered =
+            if line == SIGNALED { None } else { line.parse().ok().and_then(Process::find) };
     }
-    if let Some(process) = left.filter(Process::is_running) {
+    if let Some(process) = registered.filter(Process::is_running) {
         // It leads a group, unless it shares that of a terminal.
         if !signal_group(process.pid, Signal::TERM)? {
             process.signal(Signal::TERM)?;
