@@ -9,11 +9,11 @@ use synod_correlate::printable;
 
 /// On one line, with escapes for what is no printable text. A backslash is doubled, so that no two
 /// values look the same.
-pub(crate) fn line(bytes: &[u8]) -> String {
-    bytes.split(|byte| *byte == b'\\').map(escaped).collect::<Vec<_>>().join(r"\\")
+pub(crate) fn escape_line(bytes: &[u8]) -> String {
+    bytes.split(|byte| *byte == b'\\').map(escape).collect::<Vec<_>>().join(r"\\")
 }
 
-fn escaped(bytes: &[u8]) -> String {
+fn escape(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         // `printable` would take colours out without a trace, and leave tabs in.
@@ -26,8 +26,8 @@ fn escaped(bytes: &[u8]) -> String {
 }
 
 /// For people to read: line breaks and backslashes stay.
-pub(crate) fn lines(bytes: &[u8]) -> String {
-    bytes.split(|byte| *byte == b'\n').map(escaped).collect::<Vec<_>>().join("\n")
+pub(crate) fn escape_multiline(bytes: &[u8]) -> String {
+    bytes.split(|byte| *byte == b'\n').map(escape).collect::<Vec<_>>().join("\n")
 }
 
 /// Sets the field `name` of a JSON object, or `name_base64` if the bytes are no UTF-8.
@@ -45,20 +45,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_byte_steers_a_terminal() {
+    fn escapes_control_bytes() {
         let hostile = b"\x1b[8mhidden\x1b]0;title\x07\r\xc2\x9b\xff\ta\nb";
-        let shown = r"\u{1b}[8mhidden\u{1b}]0;title\u{7}\r\u{9b}\xff\ta";
-        assert_eq!(line(hostile), format!("{shown}\\nb"));
-        assert_eq!(lines(hostile), format!("{shown}\nb"));
+        let expected = r"\u{1b}[8mhidden\u{1b}]0;title\u{7}\r\u{9b}\xff\ta";
+        assert_eq!(escape_line(hostile), format!("{expected}\\nb"));
+        assert_eq!(escape_multiline(hostile), format!("{expected}\nb"));
     }
 
     #[test]
-    fn a_backslash_is_told_from_an_escape() {
-        assert_eq!(line(b"x\\ny\n"), r"x\\ny\n");
+    fn doubles_backslashes() {
+        assert_eq!(escape_line(b"x\\ny\n"), r"x\\ny\n");
     }
 
     #[test]
-    fn json_has_base64_only_for_what_is_no_text() {
+    fn uses_base64_only_for_invalid_utf8() {
         let mut object = json!({});
         set_field(&mut object, "key", "é".as_bytes());
         set_field(&mut object, "value", b"\xff");

@@ -44,19 +44,20 @@ pub fn run(session: &Session, args: &DoctorArgs) -> Result<Exit> {
 }
 
 async fn execute(session: &Session, args: &DoctorArgs) -> Result<Exit> {
-    let usual =
-        env::var_os("SYNOD_ROSTER").filter(|path| !path.is_empty() && !args.asked.is_named());
-    let findings = match (&args.directory, args.roster.clone().or(usual.map(PathBuf::from))) {
-        (Some(directory), _) => disk::check(directory)?,
-        (None, Some(roster)) => pbft::check(&roster).await?,
-        (None, None) if !args.asked.is_named() && session.data_dir.pbft().is_dir() => {
-            return Err(cluster::pbft_error().into());
-        }
-        (None, None) => {
-            let client_at = |url: &str| args.asked.client_at(url, session);
-            cluster::check(&args.asked.client(session)?, &client_at).await?
-        }
-    };
+    let default_roster =
+        env::var_os("SYNOD_ROSTER").filter(|path| !path.is_empty() && !args.asked.is_explicit());
+    let findings =
+        match (&args.directory, args.roster.clone().or(default_roster.map(PathBuf::from))) {
+            (Some(directory), _) => disk::check(directory)?,
+            (None, Some(roster)) => pbft::check(&roster).await?,
+            (None, None) if !args.asked.is_explicit() && session.data_dir.pbft().is_dir() => {
+                return Err(cluster::pbft_error().into());
+            }
+            (None, None) => {
+                let client_at = |url: &str| args.asked.client_at(url, session);
+                cluster::check(&args.asked.client(session)?, &client_at).await?
+            }
+        };
     if args.output == Output::Json {
         session.terminal.data(&serde_json::to_string_pretty(&findings)?)?;
     } else {

@@ -59,33 +59,33 @@ impl fmt::Debug for EndpointArgs {
 }
 
 impl EndpointArgs {
-    pub(crate) fn is_named(&self) -> bool {
+    pub(crate) fn is_explicit(&self) -> bool {
         self.endpoint.is_some()
     }
 
     /// A way to ask one of the named members. Without any, that is whoever runs on the data directory, or else a
     /// member that the directory has learned of.
     pub(crate) fn client(&self, session: &Session) -> Result<AdminClient> {
-        let mut named = self.named().map(|url| self.named_client(url, session));
-        let Some(first) = named.next() else {
+        let mut explicit = self.explicit_urls().map(|url| self.explicit_client(url, session));
+        let Some(first) = explicit.next() else {
             return Ok(AdminClient::for_cluster(&session.data_dir.socket())
-                .with_fallbacks(self.learned(session)?));
+                .with_fallbacks(self.learned_members(session)?));
         };
-        let others = named.map(|client| Ok(MemberCandidate { client: client?, cluster: None }));
+        let others = explicit.map(|client| Ok(MemberCandidate { client: client?, cluster: None }));
         Ok(first?.with_fallbacks(others.collect::<Result<_>>()?))
     }
 
-    fn named(&self) -> impl Iterator<Item = &str> {
+    fn explicit_urls(&self) -> impl Iterator<Item = &str> {
         self.endpoint.iter().flat_map(|list| list.split(',')).map(str::trim)
     }
 
-    fn named_client(&self, url: &str, session: &Session) -> Result<AdminClient> {
+    fn explicit_client(&self, url: &str, session: &Session) -> Result<AdminClient> {
         if self.cacert.is_some() && !is_tls(url) {
             let message = format!("{url} asks for no TLS, and --cacert does; write https://");
             return Err(Failure::new(FailureKind::Usage, message).into());
         }
-        let is_distant = host_and_port(url).is_some_and(|address| !is_loopback(&address));
-        if let Some(user) = self.user(&session.data_dir)?.filter(|_| is_distant && !is_tls(url)) {
+        let is_remote = host_and_port(url).is_some_and(|address| !is_loopback(&address));
+        if let Some(user) = self.user(&session.data_dir)?.filter(|_| is_remote && !is_tls(url)) {
             let message = format!(
                 "the password of {} would go to {url} in clear, and was not sent; write https://, and \
                  name the authority of the cluster's certificates with --cacert",
@@ -97,7 +97,7 @@ impl EndpointArgs {
     }
 
     /// The members of the cluster that keeps the data directory's apps.
-    fn learned(&self, session: &Session) -> Result<Vec<MemberCandidate>> {
+    fn learned_members(&self, session: &Session) -> Result<Vec<MemberCandidate>> {
         let data_dir = &session.data_dir;
         let Ok(StoreChoice::External(store)) = StoreChoice::load(data_dir) else {
             return Ok(Vec::new());
@@ -122,12 +122,12 @@ impl EndpointArgs {
     /// A way to ask the member whose clients connect to `url`. A member that was not named gets the password only
     /// once its certificate is checked.
     pub(crate) fn client_at(&self, url: &str, session: &Session) -> Result<AdminClient> {
-        let client = self.nameless_client_at(url, session)?;
+        let client = self.anonymous_client_at(url, session)?;
         let address = host_and_port(url);
-        let is_named_here = address.as_deref().is_some_and(is_loopback)
-            && self.named().any(|named| host_and_port(named) == address);
+        let is_explicit_loopback = address.as_deref().is_some_and(is_loopback)
+            && self.explicit_urls().any(|explicit| host_and_port(explicit) == address);
         Ok(match self.user(&session.data_dir)? {
-            Some(user) if is_tls(url) || is_named_here => client.as_user(user),
+            Some(user) if is_tls(url) || is_explicit_loopback => client.as_user(user),
             _ => client,
         })
     }
@@ -136,15 +136,17 @@ impl EndpointArgs {
     fn user(&self, data_dir: &DataDir) -> Result<Option<EtcdCredentials>> {
         let Some(name) = self.user.clone() else {
             return match StoreChoice::load(data_dir) {
-                Ok(StoreChoice::External(store)) if !self.is_named() && self.cacert.is_none() => {
+                Ok(StoreChoice::External(store))
+                    if !self.is_explicit() && self.cacert.is_none() =>
+                {
                     store.access().user(store.members())
                 }
                 _ => Ok(None),
             };
         };
-        let in_variable = env::var("SYNOD_PASSWORD").ok().filter(|password| !password.is_empty());
+        let from_env = env::var("SYNOD_PASSWORD").ok().filter(|password| !password.is_empty());
         let password = self.password.get().cloned();
-        let password = match (password, &self.password_file, in_variable) {
+        let password = match (password, &self.password_file, from_env) {
             (Some(password), ..) | (None, None, Some(password)) => password,
             (None, Some(file), _) => access::read_password(file)?,
             (None, None, None) => {
@@ -156,7 +158,7 @@ impl EndpointArgs {
         Ok(Some(EtcdCredentials { name, password: self.password.get_or_init(|| password).clone() }))
     }
 
-    fn nameless_client_at(&self, url: &str, session: &Session) -> Result<AdminClient> {
+    fn anonymous_client_at(&self, url: &str, session: &Session) -> Result<AdminClient> {
         if !is_tls(url) {
             return AdminClient::from_url(url, None);
         }
@@ -174,8 +176,8 @@ impl EndpointArgs {
     fn tls(&self, data_dir: &DataDir) -> Result<Option<Arc<ClientConfig>>> {
         const PROTOCOLS: &[&str] = &["http/1.1"];
         let cert = self.cert.clone().zip(self.key.clone());
-        let named = ClusterAccess { cacert: self.cacert.clone(), cert, user: None };
-        if let Some(tls) = named.tls(PROTOCOLS)? {
+        let explicit = ClusterAccess { cacert: self.cacert.clone(), cert, user: None };
+        if let Some(tls) = explicit.tls(PROTOCOLS)? {
             return Ok(Some(tls));
         }
         match StoreChoice::load(data_dir)? {

@@ -20,28 +20,28 @@ pub fn run_as_etcd() -> ExitCode {
         let _ = std::io::stdout().write_all(flags::help().as_bytes());
         return ExitCode::SUCCESS;
     }
-    let ended = as_etcd(args);
-    let exit = ended.unwrap_or_else(|error| {
+    let result = serve(args);
+    let exit = result.unwrap_or_else(|error| {
         eprintln!("error: {error:#}");
         synod_operation::kind_of(&error).into()
     });
     ExitCode::from(exit.code())
 }
 
-fn as_etcd(args: Vec<String>) -> anyhow::Result<Exit> {
-    let text = |word: std::ffi::OsString| word.into_string().ok();
+fn serve(args: Vec<String>) -> anyhow::Result<Exit> {
+    let to_utf8 = |value: std::ffi::OsString| value.into_string().ok();
     let environment =
-        std::env::vars_os().filter_map(|(name, value)| Some((text(name)?, text(value)?)));
-    let given = flags::Given::read(args, environment)?;
-    synod_process::log_to_stderr(given.get("log-level"));
-    for note in &given.notes {
+        std::env::vars_os().filter_map(|(name, value)| Some((to_utf8(name)?, to_utf8(value)?)));
+    let flags = flags::EtcdFlags::parse(args, environment)?;
+    synod_process::log_to_stderr(flags.get("log-level"));
+    for note in &flags.ignored {
         tracing::info!("without effect: {note}");
     }
-    crate::server::serve(&config::config(&given)?, None)
+    crate::server::serve(&config::from_flags(&flags)?, None)
 }
 
 /// Whether the program was started under the name `etcd`.
-pub fn is_called_etcd() -> bool {
+pub fn is_invoked_as_etcd() -> bool {
     let name = std::env::args_os().next().map(std::path::PathBuf::from);
     name.is_some_and(|name| name.file_name().is_some_and(|name| name == "etcd"))
 }

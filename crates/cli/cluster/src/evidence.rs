@@ -13,7 +13,7 @@ use synod_pbft_client::PbftClusterStatus;
 use synod_pbft_client::evidence::{self, phase_name};
 use synod_term::{Exit, Output, Table};
 
-use crate::trust::{RosterFileArgs, read_proof, witnessed};
+use crate::trust::{RosterFileArgs, read_proof, require_witnesses};
 
 /// Get the proof that a member of a PBFT store has lied, or check one offline.
 ///
@@ -29,11 +29,11 @@ pub struct EvidenceArgs {
     output: Output,
 
     #[command(subcommand)]
-    verb: EvidenceVerb,
+    verb: EvidenceCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum EvidenceVerb {
+enum EvidenceCommand {
     /// List the evidence that the members hold
     List,
     /// Print the newest evidence against a member, as JSON
@@ -54,9 +54,13 @@ pub fn run(session: &Session, args: &EvidenceArgs) -> Result<Exit> {
 
 async fn execute(session: &Session, args: &EvidenceArgs) -> Result<Exit> {
     match &args.verb {
-        EvidenceVerb::List => list(session, &witnessed(args.roster.survey().await?)?, args.output)?,
-        EvidenceVerb::Get { member } => get(session, args.roster.survey().await?, member)?,
-        EvidenceVerb::Verify { file } => verify(session, args, file)?,
+        EvidenceCommand::List => {
+            list(session, &require_witnesses(args.roster.query_members().await?)?, args.output)?
+        }
+        EvidenceCommand::Get { member } => {
+            get(session, args.roster.query_members().await?, member)?
+        }
+        EvidenceCommand::Verify { file } => verify(session, args, file)?,
     }
     Ok(Exit::Done)
 }
@@ -64,7 +68,7 @@ async fn execute(session: &Session, args: &EvidenceArgs) -> Result<Exit> {
 fn list(session: &Session, survey: &PbftClusterStatus, output: Output) -> Result<()> {
     let terminal = session.terminal;
     match output {
-        Output::Json => terminal.data(&serde_json::to_string_pretty(&listing(survey))?)?,
+        Output::Json => terminal.data(&serde_json::to_string_pretty(&list_json(survey))?)?,
         Output::Table if survey.evidence.is_empty() => {
             terminal.say(&format!(
                 "the {} members that answer hold no evidence",
@@ -85,7 +89,7 @@ fn get(session: &Session, survey: PbftClusterStatus, name: &str) -> Result<()> {
     {
         return Ok(session.terminal.data(&evidence::to_json(newest, &survey.epochs))?);
     }
-    let epochs = witnessed(survey)?.epochs;
+    let epochs = require_witnesses(survey)?.epochs;
     let committees = (0..).map_while(|epoch| epochs.get(Epoch::new(epoch)));
     let mut members = committees.flat_map(|committee| committee.roster.members());
     let message = match members.any(|member| member.name == name) {
@@ -97,11 +101,11 @@ fn get(session: &Session, survey: PbftClusterStatus, name: &str) -> Result<()> {
 
 fn verify(session: &Session, args: &EvidenceArgs, file: &Path) -> Result<()> {
     let (epochs, text) = (args.roster.read()?, read_proof(file)?);
-    let unproven = |error| {
+    let invalid = |error| {
         Failure::new(FailureKind::Failed, format!("{} proves nothing: {error}", file.display()))
     };
     let evidence::Equivocation { member, key, epoch, view, sequence, phase, digests } =
-        evidence::verify(&text, &epochs).map_err(unproven)?;
+        evidence::verify(&text, &epochs).map_err(invalid)?;
     let phase = phase_name(phase);
     let text = match args.output {
         Output::Json => serde_json::to_string_pretty(&json!({
@@ -137,8 +141,8 @@ pub(crate) fn table(survey: &PbftClusterStatus) -> Table<6> {
     table
 }
 
-pub(crate) fn listing(survey: &PbftClusterStatus) -> Value {
-    let one = |(member, Evidence { first, second }): (&RosterMember, &Evidence)| {
+pub(crate) fn list_json(survey: &PbftClusterStatus) -> Value {
+    let entry = |(member, Evidence { first, second }): (&RosterMember, &Evidence)| {
         json!({
             "member": member.name,
             "key": member.key.to_string(),
@@ -149,14 +153,16 @@ pub(crate) fn listing(survey: &PbftClusterStatus) -> Value {
             "digests": [first.vote.digest.to_string(), second.vote.digest.to_string()],
         })
     };
-    convictions(survey).into_iter().map(one).collect()
+    convictions(survey).into_iter().map(entry).collect()
 }
 
 /// Oldest first.
 fn convictions(survey: &PbftClusterStatus) -> Vec<(&RosterMember, &Evidence)> {
     let all = survey.evidence.iter();
     let mut all: Vec<_> =
-        all.filter_map(|it| Some((it.culprit(&Ed25519, &survey.epochs)?, it))).collect();
-    all.sort_by_key(|(_, it)| (it.first.vote.epoch, it.first.vote.sequence, it.first.voter));
+        all.filter_map(|proof| Some((proof.culprit(&Ed25519, &survey.epochs)?, proof))).collect();
+    all.sort_by_key(|(_, proof)| {
+        (proof.first.vote.epoch, proof.first.vote.sequence, proof.first.voter)
+    });
     all
 }

@@ -43,16 +43,16 @@ pub fn run(session: &Session, args: &KeygenArgs) -> Result<Exit> {
         Output::Table => terminal.data(&public)?,
     }
     if !args.show && args.output == Output::Table {
-        terminal.say(&advice(args, &public));
+        terminal.say(&roster_hint(args, &public));
     }
     Ok(Exit::Done)
 }
 
-fn advice(args: &KeygenArgs, public: &str) -> String {
-    let is_bare =
-        |name: &&str| name.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it));
+fn roster_hint(args: &KeygenArgs, public: &str) -> String {
+    let is_bare_key =
+        |name: &&str| name.chars().all(|ch| ch.is_ascii_alphanumeric() || "-_".contains(ch));
     let name =
-        args.file.file_stem().and_then(|stem| stem.to_str()).filter(is_bare).unwrap_or("NAME");
+        args.file.file_stem().and_then(|stem| stem.to_str()).filter(is_bare_key).unwrap_or("NAME");
     format!(
         "wrote the secret key to {}; keep it to yourself. In a roster, list its owner as a member:\n\n\
          [member.{name}]\nkey = \"{public}\"\npeer = \"HOST:2380\"\nclient = \"HOST:7979\"\n\

@@ -1,6 +1,6 @@
 //! `synod kv …`: the keys of a PBFT store, with answers that f + 1 members have signed.
 
-mod keys;
+mod client;
 mod watch;
 
 use std::ffi::{OsStr, OsString};
@@ -17,9 +17,9 @@ use synod_store::{Bytes, KeyRange, KeyValue, Revision};
 use synod_term::{Exit, Output, Terminal};
 
 use crate::bytes;
+use crate::signers::ResponseSigners;
 use crate::trust::{RosterFileArgs, SigningArgs};
-use crate::vouchers::Vouchers;
-pub(crate) use keys::Keys;
+pub(crate) use client::VerifiedKvClient;
 
 /// Read and write the keys of a PBFT store, and verify every answer.
 ///
@@ -38,13 +38,13 @@ pub struct KvArgs {
     output: Output,
 
     #[command(subcommand)]
-    verb: KvVerb,
+    verb: KvCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum KvVerb {
+enum KvCommand {
     /// Print a key's value, or with --prefix each key and its value on a line
-    Get(Chosen),
+    Get(KeySelection),
     /// Set a key
     Put {
         /// The key
@@ -57,11 +57,11 @@ enum KvVerb {
         ttl: Option<Duration>,
     },
     /// Delete a key, or with --prefix all keys that begin with it
-    Delete(Chosen),
+    Delete(KeySelection),
     /// Print the changes of a key as they happen
     Watch {
         #[command(flatten)]
-        chosen: Chosen,
+        chosen: KeySelection,
         /// Begin with this revision [default: the next one]
         #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..))]
         from: Option<u64>,
@@ -69,7 +69,7 @@ enum KvVerb {
 }
 
 #[derive(Debug, Args)]
-struct Chosen {
+struct KeySelection {
     /// The key, or with --prefix the beginning of the keys
     key: OsString,
 
@@ -80,7 +80,7 @@ struct Chosen {
 
 /// Where the results go.
 #[derive(Clone, Copy)]
-struct Printer {
+struct KvPrinter {
     terminal: Terminal,
     output: Output,
 }
@@ -91,52 +91,61 @@ pub fn run(session: &Session, args: &KvArgs) -> Result<Exit> {
 
 async fn execute(session: &Session, args: &KvArgs) -> Result<Exit> {
     let (epochs, printer) =
-        (args.roster.read()?, Printer { terminal: session.terminal, output: args.output });
-    let open = async || Keys::open(args.signing.connect(epochs.clone()).await?).await;
+        (args.roster.read()?, KvPrinter { terminal: session.terminal, output: args.output });
+    let open = async || VerifiedKvClient::open(args.signing.connect(epochs.clone()).await?).await;
     match &args.verb {
-        KvVerb::Get(chosen) => get(printer, chosen, chosen.range()?, &open().await?).await?,
-        KvVerb::Put { key, value, ttl } => {
+        KvCommand::Get(selection) => {
+            get(printer, selection, selection.range()?, &open().await?).await?
+        }
+        KvCommand::Put { key, value, ttl } => {
             let (key, value) =
                 (checked_key(key)?, read_value(value.as_deref(), &session.terminal)?);
-            let (revision, vouchers) = open().await?.put(key, value, *ttl).await?;
+            let (revision, signers) = open().await?.put(key, value, *ttl).await?;
             let text = format!("written at revision {revision}");
-            printer.done(json!({ "revision": revision.get() }), &text, &vouchers)?;
+            printer.report_write(json!({ "revision": revision.get() }), &text, &signers)?;
         }
-        KvVerb::Delete(chosen) => {
-            let range = chosen.range()?;
-            let (deleted, vouchers) = open().await?.delete(range).await?;
+        KvCommand::Delete(selection) => {
+            let range = selection.range()?;
+            let (deleted, signers) = open().await?.delete(range).await?;
             let text = format!("deleted {deleted} {}", if deleted == 1 { "key" } else { "keys" });
-            printer.done(json!({ "deleted": deleted }), &text, &vouchers)?;
+            printer.report_write(json!({ "deleted": deleted }), &text, &signers)?;
         }
-        KvVerb::Watch { chosen, from } => {
-            watch::run(printer, chosen.range()?, from.map(Revision::new), &open().await?).await?;
+        KvCommand::Watch { chosen: selection, from } => {
+            watch::run(printer, selection.range()?, from.map(Revision::new), &open().await?)
+                .await?;
         }
     }
     Ok(Exit::Done)
 }
 
-async fn get(printer: Printer, chosen: &Chosen, range: KeyRange, keys: &Keys) -> Result<()> {
-    let (found, vouchers) = keys.read(range).await?;
+async fn get(
+    printer: KvPrinter,
+    selection: &KeySelection,
+    range: KeyRange,
+    keys: &VerifiedKvClient,
+) -> Result<()> {
+    let (response, signers) = keys.read(range).await?;
     let terminal = printer.terminal;
-    match (printer.output, found.kvs.first()) {
+    match (printer.output, response.kvs.first()) {
         (Output::Json, _) => {
-            let kvs: Vec<Value> = found.kvs.iter().map(|kv| kv_json(kv)).collect();
-            let object = vouchers.beside(json!({ "keys": kvs, "revision": found.revision.get() }));
+            let kvs: Vec<Value> = response.kvs.iter().map(|kv| kv_json(kv)).collect();
+            let object =
+                signers.add_to_json(json!({ "keys": kvs, "revision": response.revision.get() }));
             terminal.data(&serde_json::to_string_pretty(&object)?)?;
         }
-        (Output::Table, _) if chosen.prefix => {
-            found.kvs.iter().try_for_each(|kv| terminal.data(&kv_line(kv)))?;
+        (Output::Table, _) if selection.prefix => {
+            response.kvs.iter().try_for_each(|kv| terminal.data(&kv_line(kv)))?;
         }
         (Output::Table, Some(kv)) => {
             // The value may end without a line break, so nothing follows it.
-            vouchers.tell(&terminal);
+            signers.print(&terminal);
             return Ok(print_value(&terminal, &kv.value)?);
         }
         (Output::Table, None) => {}
     }
-    vouchers.tell(&terminal);
-    if found.kvs.is_empty() && !chosen.prefix {
-        let key = bytes::line(chosen.key.as_bytes());
+    signers.print(&terminal);
+    if response.kvs.is_empty() && !selection.prefix {
+        let key = bytes::escape_line(selection.key.as_bytes());
         let message = format!("there is no key {key}; --prefix lists the keys that begin so");
         return Err(Failure::new(FailureKind::NotFound, message).into());
     }
@@ -146,14 +155,14 @@ async fn get(printer: Printer, chosen: &Chosen, range: KeyRange, keys: &Keys) ->
 /// A file or a pipe gets the bytes as they are.
 fn print_value(terminal: &Terminal, value: &[u8]) -> io::Result<()> {
     if terminal.shows_data() {
-        return terminal.data(&bytes::lines(value));
+        return terminal.data(&bytes::escape_multiline(value));
     }
     let mut stdout = io::stdout();
     stdout.write_all(value).and_then(|()| stdout.flush())
 }
 
 fn kv_line(kv: &KeyValue) -> String {
-    format!("{}\t{}", bytes::line(&kv.key), bytes::line(&kv.value))
+    format!("{}\t{}", bytes::escape_line(&kv.key), bytes::escape_line(&kv.value))
 }
 
 fn kv_json(kv: &KeyValue) -> Value {
@@ -168,8 +177,8 @@ fn kv_json(kv: &KeyValue) -> Value {
     object
 }
 
-fn read_value(given: Option<&OsStr>, terminal: &Terminal) -> Result<Bytes> {
-    if let Some(value) = given {
+fn read_value(arg: Option<&OsStr>, terminal: &Terminal) -> Result<Bytes> {
+    if let Some(value) = arg {
         return Ok(value.as_bytes().into());
     }
     if io::stdin().is_terminal() {
@@ -200,7 +209,7 @@ fn parse_ttl(text: &str) -> Result<Duration, String> {
     if ttl < Duration::from_secs(1) { Err("a key lives for at least 1s".into()) } else { Ok(ttl) }
 }
 
-impl Chosen {
+impl KeySelection {
     fn range(&self) -> Result<KeyRange, Failure> {
         if self.prefix {
             return Ok(KeyRange::prefix(self.key.as_bytes()));
@@ -209,14 +218,14 @@ impl Chosen {
     }
 }
 
-impl Printer {
+impl KvPrinter {
     /// Reports a write.
-    fn done(self, object: Value, text: &str, vouchers: &Vouchers) -> io::Result<()> {
+    fn report_write(self, object: Value, text: &str, signers: &ResponseSigners) -> io::Result<()> {
         match self.output {
-            Output::Json => self.terminal.data(&vouchers.beside(object).to_string())?,
+            Output::Json => self.terminal.data(&signers.add_to_json(object).to_string())?,
             Output::Table => self.terminal.say(text),
         }
-        vouchers.tell(&self.terminal);
+        signers.print(&self.terminal);
         Ok(())
     }
 }

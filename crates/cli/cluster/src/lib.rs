@@ -12,6 +12,6 @@ pub mod migrate;
 pub mod receipt;
 pub mod roster;
 pub mod server;
+mod signers;
 pub mod snapshot;
 mod trust;
-mod vouchers;

@@ -31,14 +31,14 @@ pub struct MemberArgs {
     output: Output,
 
     #[command(subcommand)]
-    verb: MemberVerb,
+    verb: MemberCommand,
 }
 
 /// How long a quorum may take to say who belongs to it: one that was just lost finds itself anew.
-const QUORUM_MAX: Duration = Duration::from_secs(3);
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Subcommand)]
-enum MemberVerb {
+enum MemberCommand {
     /// List the members
     List {
         /// Show the view of the contacted member alone, which needs no quorum
@@ -103,17 +103,17 @@ pub fn run(session: &Session, args: &MemberArgs) -> Result<Exit> {
 }
 
 async fn execute(session: &Session, args: &MemberArgs) -> Result<Exit> {
-    if let MemberVerb::Readdress { moves } = &args.verb {
+    if let MemberCommand::Readdress { moves } = &args.verb {
         return readdress::run(session, moves, args.output);
     }
     let client = args.asked.client(session)?;
     let status = client.show_status().await?;
     if status.is_pbft() {
-        point_to_roster(session, &args.verb)?;
+        check_pbft_command(session, &args.verb)?;
     }
-    match run_verb(session, args, &client, &status).await {
+    match dispatch(session, args, &client, &status).await {
         Err(error) if kind_of(&error) == FailureKind::Unreachable => {
-            match tokio::time::timeout(QUORUM_MAX, diagnose_quorum(&client)).await {
+            match tokio::time::timeout(QUORUM_TIMEOUT, diagnose_quorum(&client)).await {
                 Ok(Some(cause)) => {
                     Err(Failure::new(FailureKind::Unreachable, format!("{error:#}\n{cause}"))
                         .into())
@@ -149,115 +149,115 @@ fn voters_blocking_quorum<'a>(
     (!missing.is_empty() && missing.len() * 2 >= voters().count()).then_some(missing)
 }
 
-async fn run_verb(
+async fn dispatch(
     session: &Session,
     args: &MemberArgs,
     client: &AdminClient,
     status: &MemberStatus,
 ) -> Result<Exit> {
-    let done = match &args.verb {
-        MemberVerb::List { local } => {
+    let report = match &args.verb {
+        MemberCommand::List { local } => {
             return list(session, client, status, args.output, *local).await;
         }
-        MemberVerb::Add { peer_urls, learner } => {
+        MemberCommand::Add { peer_urls, learner } => {
             let member = MemberAddition { peer_urls: peer_urls.clone(), learner: *learner };
             let added = client.add_member(&member).await?;
             let id = &added.id;
             let next = "start it with `synod server --join`";
-            Done { value: json!(added), text: format!("member {id} is added; {next}") }
+            MemberChangeReport { json: json!(added), text: format!("member {id} is added; {next}") }
         }
-        MemberVerb::Invite => {
-            let made = client.create_invitation().await?;
+        MemberCommand::Invite => {
+            let invitation = client.create_invitation().await?;
             if args.output == Output::Table {
                 // The token is data: it is to be handed on.
-                session.terminal.data(&made.token)?;
+                session.terminal.data(&invitation.token)?;
             }
-            let text = format!("good for {} s and one member", made.seconds);
-            Done { value: json!(made), text }
+            let text = format!("good for {} s and one member", invitation.seconds);
+            MemberChangeReport { json: json!(invitation), text }
         }
-        MemberVerb::Readdress { .. } => unreachable!("it asks no member"),
-        MemberVerb::ShareAuthority { member } => {
-            let id = find(client, member).await?;
+        MemberCommand::Readdress { .. } => unreachable!("it asks no member"),
+        MemberCommand::ShareAuthority { member } => {
+            let id = resolve_member_id(client, member).await?;
             client.share_authority(&id).await?;
             let text =
                 format!("member {id} holds the authority now, and can invite and admit members");
-            Done { value: json!({ "id": id, "done": "shared" }), text }
+            MemberChangeReport { json: json!({ "id": id, "done": "shared" }), text }
         }
-        MemberVerb::Remove { member } => {
-            let id = find(client, member).await?;
+        MemberCommand::Remove { member } => {
+            let id = resolve_member_id(client, member).await?;
             client.remove_member(&id).await?;
-            Done::of(&id, "removed")
+            MemberChangeReport::new(&id, "removed")
         }
-        MemberVerb::Promote { member } => {
-            let id = find(client, member).await?;
+        MemberCommand::Promote { member } => {
+            let id = resolve_member_id(client, member).await?;
             client.promote_member(&id).await?;
-            Done::of(&id, "promoted")
+            MemberChangeReport::new(&id, "promoted")
         }
-        MemberVerb::Update { member, peer_urls } => {
-            let id = find(client, member).await?;
+        MemberCommand::Update { member, peer_urls } => {
+            let id = resolve_member_id(client, member).await?;
             client.update_member(&id, &MemberUpdate { peer_urls: peer_urls.clone() }).await?;
-            let mut done = Done::of(&id, "updated");
-            done.text +=
+            let mut report = MemberChangeReport::new(&id, "updated");
+            report.text +=
                 "; it counts as down until it runs there, so start it before you update another";
-            done
+            report
         }
-        MemberVerb::Transfer { member } => {
+        MemberCommand::Transfer { member } => {
             let to = match member {
-                Some(member) => Some(find(client, member).await?),
+                Some(member) => Some(resolve_member_id(client, member).await?),
                 None => None,
             };
             let leader = client.transfer_leadership(to).await?;
             let text = format!("member {} leads", leader.leader);
-            Done { value: json!(leader), text }
+            MemberChangeReport { json: json!(leader), text }
         }
     };
     match args.output {
-        Output::Json => session.terminal.data(&done.value.to_string())?,
-        Output::Table => session.terminal.say(&done.text),
+        Output::Json => session.terminal.data(&report.json.to_string())?,
+        Output::Table => session.terminal.say(&report.text),
     }
     Ok(Exit::Done)
 }
 
 /// One member of a PBFT store can only give its own list.
-fn point_to_roster(session: &Session, verb: &MemberVerb) -> Result<(), Failure> {
-    let instead = match verb {
-        MemberVerb::List { .. } => {
+fn check_pbft_command(session: &Session, command: &MemberCommand) -> Result<(), Failure> {
+    let hint = match command {
+        MemberCommand::List { .. } => {
             session
                 .terminal
                 .say("unverified: this member runs PBFT; `synod roster show` asks all members");
             return Ok(());
         }
-        MemberVerb::Add { .. }
-        | MemberVerb::Invite
-        | MemberVerb::Promote { .. }
-        | MemberVerb::ShareAuthority { .. } => {
+        MemberCommand::Add { .. }
+        | MemberCommand::Invite
+        | MemberCommand::Promote { .. }
+        | MemberCommand::ShareAuthority { .. } => {
             "A quorum of operators adds a member with `synod roster add-member`"
         }
-        MemberVerb::Remove { .. } => {
+        MemberCommand::Remove { .. } => {
             "A quorum of operators removes a member with `synod roster remove-member`"
         }
-        MemberVerb::Readdress { .. } | MemberVerb::Update { .. } => {
+        MemberCommand::Readdress { .. } | MemberCommand::Update { .. } => {
             "A quorum of operators moves a member with `synod roster set-address`"
         }
-        MemberVerb::Transfer { .. } => {
+        MemberCommand::Transfer { .. } => {
             "Its members take turns as the primary, which `synod roster show` names"
         }
     };
     Err(Failure::new(
         FailureKind::Failed,
-        format!("this store runs PBFT, and nothing was changed. {instead}"),
+        format!("this store runs PBFT, and nothing was changed. {hint}"),
     ))
 }
 
 /// What a change is answered with.
-struct Done {
-    value: Value,
+struct MemberChangeReport {
+    json: Value,
     text: String,
 }
 
-impl Done {
-    fn of(id: &str, what: &str) -> Self {
-        Self { value: json!({ "id": id, "done": what }), text: format!("member {id} is {what}") }
+impl MemberChangeReport {
+    fn new(id: &str, action: &str) -> Self {
+        Self { json: json!({ "id": id, "done": action }), text: format!("member {id} is {action}") }
     }
 }
 
@@ -272,26 +272,26 @@ async fn list(
     let MemberList { mut members } = client.list_members_locally().await?;
     let mut exit = Exit::Done;
     if !local {
-        match agreed(client, &members, status).await? {
-            Some(agreed) => members = agreed,
+        match quorum_members(client, &members, status).await? {
+            Some(confirmed) => members = confirmed,
             None => exit = Exit::Failed,
         }
     }
     if exit == Exit::Failed {
-        session.terminal.error(&no_quorum(&members, status));
+        session.terminal.error(&no_quorum_message(&members, status));
     }
     match output {
         Output::Json => {
             let value = json!({ "members": members, "leader": status.leader });
             session.terminal.data(&serde_json::to_string_pretty(&value)?)?;
         }
-        Output::Table => print(session, &members, status)?,
+        Output::Table => print_table(session, &members, status)?,
     }
     Ok(exit)
 }
 
 /// The members that a quorum agrees on, if there is one. It is not waited for in vain.
-async fn agreed(
+async fn quorum_members(
     client: &AdminClient,
     members: &[ClusterMember],
     status: &MemberStatus,
@@ -299,7 +299,7 @@ async fn agreed(
     if voters_blocking_quorum(members, status).is_some() {
         return Ok(None);
     }
-    match tokio::time::timeout(QUORUM_MAX, client.list_members()).await {
+    match tokio::time::timeout(QUORUM_TIMEOUT, client.list_members()).await {
         Ok(Ok(listing)) => Ok(Some(listing.members)),
         Ok(Err(error)) if kind_of(&error) != FailureKind::Unreachable => Err(error),
         Ok(Err(_)) | Err(_) => Ok(None),
@@ -310,7 +310,7 @@ fn is_missing(member: &ClusterMember, status: &MemberStatus) -> bool {
     status.missing.iter().flatten().any(|id| *id == member.id)
 }
 
-fn no_quorum(members: &[ClusterMember], status: &MemberStatus) -> String {
+fn no_quorum_message(members: &[ClusterMember], status: &MemberStatus) -> String {
     let missing = members.iter().filter(|member| is_missing(member, status));
     let missing: Vec<&str> = missing.map(ClusterMember::display_name).collect();
     let mut text = "no quorum answers; this is what the member that was asked knows".to_owned();
@@ -320,7 +320,7 @@ fn no_quorum(members: &[ClusterMember], status: &MemberStatus) -> String {
     text
 }
 
-fn print(session: &Session, members: &[ClusterMember], status: &MemberStatus) -> Result<()> {
+fn print_table(session: &Session, members: &[ClusterMember], status: &MemberStatus) -> Result<()> {
     let mut table = Table::new(["MEMBER", "NAME", "ROLE", "PEERS", "CLIENTS"]);
     for member in members {
         let is_leader = status.leader.as_ref() == Some(&member.id);
@@ -331,7 +331,7 @@ fn print(session: &Session, members: &[ClusterMember], status: &MemberStatus) ->
         };
         table.row([
             member.id.as_str().into(),
-            name(member, status).into(),
+            display_name(member, status).into(),
             role.into(),
             member.peer_urls.join(" ").into(),
             member.client_urls.join(" ").into(),
@@ -341,7 +341,7 @@ fn print(session: &Session, members: &[ClusterMember], status: &MemberStatus) ->
     Ok(session.terminal.data(&lines.join("\n"))?)
 }
 
-fn name<'a>(member: &'a ClusterMember, status: &MemberStatus) -> &'a str {
+fn display_name<'a>(member: &'a ClusterMember, status: &MemberStatus) -> &'a str {
     match &*member.name {
         // Names are written down by a quorum.
         "" if status.leader.is_none() => "(not known yet)",
@@ -351,20 +351,21 @@ fn name<'a>(member: &'a ClusterMember, status: &MemberStatus) -> &'a str {
 }
 
 /// The id of the member that is called so.
-async fn find(client: &AdminClient, word: &str) -> Result<String> {
+async fn resolve_member_id(client: &AdminClient, name_or_id: &str) -> Result<String> {
     let listing = client.list_members().await?;
-    let id = word.trim_start_matches("0x");
+    let id = name_or_id.trim_start_matches("0x");
     let id = format!("{id:0>16}").to_ascii_lowercase();
-    let is_meant = |member: &&ClusterMember| member.name == word || member.id == id;
-    let found: Vec<&ClusterMember> = listing.members.iter().filter(is_meant).collect();
+    let matches = |member: &&ClusterMember| member.name == name_or_id || member.id == id;
+    let found: Vec<&ClusterMember> = listing.members.iter().filter(matches).collect();
     match found[..] {
         [member] => Ok(member.id.clone()),
         [] => {
-            let message = format!("there is no member {word}; `synod member list` shows them");
+            let message =
+                format!("there is no member {name_or_id}; `synod member list` shows them");
             Err(Failure::new(FailureKind::NotFound, message).into())
         }
         _ => {
-            let message = format!("several members are called {word}; use an id");
+            let message = format!("several members are called {name_or_id}; use an id");
             Err(Failure::new(FailureKind::Conflict, message).into())
         }
     }

@@ -19,12 +19,12 @@ use synod_store::{Bytes, Error as StoreError, Revision, Store};
 use synod_term::{Exit, Output};
 
 use crate::bytes;
-use crate::kv::{Keys, checked_key};
-use crate::trust::{RosterFileArgs, SigningArgs, read_proof, store_failure, witnessed};
-use crate::vouchers::tell_liars;
+use crate::kv::{VerifiedKvClient, checked_key};
+use crate::signers::warn_about_liars;
+use crate::trust::{RosterFileArgs, SigningArgs, read_proof, require_witnesses, store_failure};
 
 /// How long the first member of a Raft store may take to accept a connection.
-const CONNECT_MAX: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Get a signed proof of a key's value, or check one offline.
 ///
@@ -40,13 +40,13 @@ pub struct ReceiptArgs {
     output: Output,
 
     #[command(subcommand)]
-    verb: ReceiptVerb,
+    verb: ReceiptCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum ReceiptVerb {
+enum ReceiptCommand {
     /// Print a receipt for a key's value, or for its absence; under Raft this needs no key
-    Get(GetArgs),
+    Get(ReceiptGetArgs),
     /// Check a receipt against the roster, without a key and without contacting any member
     Verify {
         /// The output of `synod receipt get`, or - for stdin
@@ -55,7 +55,7 @@ enum ReceiptVerb {
 }
 
 #[derive(Debug, Args)]
-struct GetArgs {
+struct ReceiptGetArgs {
     /// The key, as `synod kv` and the etcd API name it
     #[arg(value_name = "KEY")]
     wanted: OsString,
@@ -85,19 +85,19 @@ async fn execute(session: &Session, args: &ReceiptArgs) -> Result<Exit> {
         .map_err(|error| Failure::from_error(FailureKind::Usage, error))?;
     let terminal = session.terminal;
     match &args.verb {
-        ReceiptVerb::Get(asked) => {
-            let receipt = get(session, asked, &roster).await?;
+        ReceiptCommand::Get(get_args) => {
+            let receipt = get(session, get_args, &roster).await?;
             let verified = receipt.verify(&roster)?;
             terminal.data(&receipt.to_json())?;
             let absent = if verified.value.is_none() { "; the key does not exist" } else { "" };
             let (signers, position) = (verified.signers.join(", "), verified.position);
             terminal.say(&format!("signed by {signers} at position {position}{absent}"));
         }
-        ReceiptVerb::Verify { file } => {
+        ReceiptCommand::Verify { file } => {
             let verified = verify(file, &roster)?;
             terminal.data(&match args.output {
-                Output::Json => serde_json::to_string_pretty(&json(&verified))?,
-                Output::Table => text(&verified),
+                Output::Json => serde_json::to_string_pretty(&to_json(&verified))?,
+                Output::Table => to_text(&verified),
             })?;
             terminal.say("the receipt holds");
         }
@@ -106,25 +106,26 @@ async fn execute(session: &Session, args: &ReceiptArgs) -> Result<Exit> {
 }
 
 /// A roster does not say which protocol its store runs. It is PBFT if f + 1 members answer so.
-async fn get(session: &Session, args: &GetArgs, roster: &RosterFile) -> Result<Receipt> {
+async fn get(session: &Session, args: &ReceiptGetArgs, roster: &RosterFile) -> Result<Receipt> {
     let key = checked_key(&args.wanted)?;
-    let surveyed = match roster.epochs() {
-        Ok(epochs) => witnessed(poll_members(epochs).await),
+    let pbft_status = match roster.epochs() {
+        Ok(epochs) => require_witnesses(poll_members(epochs).await),
         Err(error) => Err(Failure::from_error(FailureKind::Usage, error)),
     };
-    let epochs = match surveyed {
+    let epochs = match pbft_status {
         Ok(survey) => survey.epochs,
         Err(not_pbft) => return get_under_raft(args, roster, key, not_pbft).await,
     };
-    let Keys { quorum, keyspace } = Keys::open(args.signing.connect(epochs).await?).await?;
+    let VerifiedKvClient { quorum, keyspace } =
+        VerifiedKvClient::open(args.signing.connect(epochs).await?).await?;
     let receipt = receipt::get(&quorum, keyspace, key).await.map_err(|error| store_failure(&error));
-    tell_liars(&session.terminal, &quorum.faulty_members());
+    warn_about_liars(&session.terminal, &quorum.faulty_members());
     Ok(receipt?)
 }
 
 /// `not_pbft` is the error if the store runs PBFT after all.
 async fn get_under_raft(
-    args: &GetArgs,
+    args: &ReceiptGetArgs,
     roster: &RosterFile,
     key: Bytes,
     not_pbft: Failure,
@@ -136,21 +137,21 @@ async fn get_under_raft(
     };
     let security = access.tls(&[])?.map_or(RemoteSecurity::Plain, RemoteSecurity::Tls);
     let addresses: Vec<String> =
-        roster.members().iter().map(|it| it.client_address.clone()).collect();
+        roster.members().iter().map(|member| member.client_address.clone()).collect();
     let mut options = synod_remote::RemoteOptions::new(&addresses);
-    (options.security, options.timeout) = (security.clone(), CONNECT_MAX);
-    let unsigned =
+    (options.security, options.timeout) = (security.clone(), CONNECT_TIMEOUT);
+    let unavailable =
         |error| Failure::new(FailureKind::Unreachable, format!("there is no receipt: {error}"));
     let store = match RemoteStore::connect(options).await {
         Err(StoreError::Unsupported { .. }) => return Err(not_pbft.into()),
-        connected => connected.map_err(unsigned)?,
+        connected => connected.map_err(unavailable)?,
     };
     let synod_etcd::EtcdFrontOptions { keyspace, quota_bytes, .. } =
         synod_etcd::EtcdFrontOptions::default();
-    let keyspace = store.create_keyspace(&keyspace, quota_bytes).await.map_err(unsigned)?;
+    let keyspace = store.create_keyspace(&keyspace, quota_bytes).await.map_err(unavailable)?;
     Ok(receipt::get_under_raft(roster, &security, keyspace, key, args.signing.wait)
         .await
-        .map_err(unsigned)?)
+        .map_err(unavailable)?)
 }
 
 fn verify(file: &Path, roster: &RosterFile) -> Result<VerifiedReceipt, Failure> {
@@ -164,7 +165,7 @@ fn verify(file: &Path, roster: &RosterFile) -> Result<VerifiedReceipt, Failure> 
     })
 }
 
-fn text(verified: &VerifiedReceipt) -> String {
+fn to_text(verified: &VerifiedReceipt) -> String {
     let VerifiedReceipt {
         consensus,
         cluster,
@@ -177,22 +178,22 @@ fn text(verified: &VerifiedReceipt) -> String {
         epoch,
         signers,
     } = verified;
-    let held = match (value, modified) {
+    let value_lines = match (value, modified) {
         (Some(value), Some(modified)) => {
-            format!("value      {}\nwritten    at revision {modified}", bytes::line(value))
+            format!("value      {}\nwritten    at revision {modified}", bytes::escape_line(value))
         }
         _ => "absent     the key did not exist".to_owned(),
     };
     let epoch = epoch.map(|epoch| format!(", epoch {epoch}")).unwrap_or_default();
     format!(
-        "key        {}\n{held}\nread       at revision {revision} of keyspace {keyspace}\n\
+        "key        {}\n{value_lines}\nread       at revision {revision} of keyspace {keyspace}\n\
          position   {position}\ncluster    {cluster} ({consensus}{epoch})\nsigned by  {}",
-        bytes::line(key),
+        bytes::escape_line(key),
         signers.join(", ")
     )
 }
 
-fn json(verified: &VerifiedReceipt) -> Value {
+fn to_json(verified: &VerifiedReceipt) -> Value {
     let mut object = json!({
         "consensus": verified.consensus,
         "cluster": verified.cluster,

@@ -17,8 +17,8 @@ use synod_pbft::EpochChain;
 use synod_sys::file::{Durability, replace};
 use synod_term::{Exit, Output};
 
-use crate::trust::{RosterFileArgs, SigningArgs, witnessed};
-use change::Change;
+use crate::trust::{RosterFileArgs, SigningArgs, require_witnesses};
+use change::RosterChangeCommand;
 
 /// Show and change the members and clients of a PBFT store.
 ///
@@ -42,11 +42,11 @@ pub struct RosterArgs {
     output: Output,
 
     #[command(subcommand)]
-    verb: RosterVerb,
+    verb: RosterCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum RosterVerb {
+enum RosterCommand {
     /// Show members, clients, changes under way and evidence; needs no key
     Show,
     /// Write the roster with the proof of every change, for a new member or client; needs no key
@@ -55,7 +55,7 @@ enum RosterVerb {
         file: Option<PathBuf>,
     },
     #[command(flatten)]
-    Change(Change),
+    Change(RosterChangeCommand),
 }
 
 pub fn run(session: &Session, args: &RosterArgs) -> Result<Exit> {
@@ -64,14 +64,14 @@ pub fn run(session: &Session, args: &RosterArgs) -> Result<Exit> {
 
 async fn execute(session: &Session, args: &RosterArgs) -> Result<Exit> {
     match &args.verb {
-        RosterVerb::Show => show::run(session, &args.roster.survey().await?, args.output),
-        RosterVerb::Export { file } => export(session, args, file.as_deref()).await,
-        RosterVerb::Change(change) => endorse::run(session, args, change).await,
+        RosterCommand::Show => show::run(session, &args.roster.query_members().await?, args.output),
+        RosterCommand::Export { file } => export(session, args, file.as_deref()).await,
+        RosterCommand::Change(change) => endorse::run(session, args, change).await,
     }
 }
 
 async fn export(session: &Session, args: &RosterArgs, file: Option<&Path>) -> Result<Exit> {
-    let epochs = witnessed(args.roster.survey().await?)?.epochs;
+    let epochs = require_witnesses(args.roster.query_members().await?)?.epochs;
     let (text, epoch) = (synod_pbft_client::write_roster(&epochs), epochs.current().epoch);
     if let Some(file) = file {
         check_replaceable(file, &epochs)?;
@@ -93,13 +93,13 @@ async fn export(session: &Session, args: &RosterArgs, file: Option<&Path>) -> Re
 
 /// A slip of the hand must not cost a secret key, or the roster of another cluster.
 fn check_replaceable(file: &Path, epochs: &EpochChain) -> Result<()> {
-    let found = match fs::metadata(file) {
+    let metadata = match fs::metadata(file) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        found => found.with_context(|| format!("cannot write {}", file.display()))?,
+        metadata => metadata.with_context(|| format!("cannot write {}", file.display()))?,
     };
-    let is_ours = |old: EpochChain| old.first().cluster == epochs.first().cluster;
-    if found.is_file()
-        && (found.len() == 0 || synod_pbft_client::read_roster(file).is_ok_and(is_ours))
+    let is_same_cluster = |old: EpochChain| old.first().cluster == epochs.first().cluster;
+    if metadata.is_file()
+        && (metadata.len() == 0 || synod_pbft_client::read_roster(file).is_ok_and(is_same_cluster))
     {
         return Ok(());
     }

@@ -164,7 +164,7 @@ pub struct ServerArgs {
 
     /// How the members agree
     #[arg(long, value_enum, default_value_t, value_name = "PROTOCOL")]
-    consensus: Consensus,
+    consensus: ConsensusArg,
 
     /// The members and clients of a PBFT cluster, with their public keys
     #[arg(long, value_name = "FILE", required_if_eq("consensus", "pbft"), conflicts_with_all = [
@@ -179,7 +179,7 @@ pub struct ServerArgs {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-enum Consensus {
+enum ConsensusArg {
     /// Members may crash; a majority must be up
     #[default]
     Raft,
@@ -190,19 +190,17 @@ enum Consensus {
 impl ServerArgs {
     /// Who the member is under PBFT; `None` under Raft.
     fn party(&self) -> Result<Option<PbftServerConfig>, Failure> {
-        let given = ListenOverrides {
+        let overrides = ListenOverrides {
             peer: self.listen_peer.as_deref(),
             native: self.listen_native.as_deref(),
         };
         match (self.consensus, &self.roster, &self.signing_key) {
-            (Consensus::Pbft, ..) if self.force_new_cluster => Err(force::pbft_unsupported()),
-            (Consensus::Pbft, Some(roster), Some(key)) => {
-                PbftServerConfig::read(roster, key, given).map(Some)
+            (ConsensusArg::Pbft, ..) if self.force_new_cluster => Err(force::pbft_unsupported()),
+            (ConsensusArg::Pbft, Some(roster), Some(key)) => PbftServerConfig::read(roster, key, overrides).map(Some),
+            (ConsensusArg::Raft, Some(_), _) => {
+                Err(usage_error("--roster is for PBFT; add --consensus pbft, or leave it out".into()))
             }
-            (Consensus::Raft, Some(_), _) => Err(usage_error(
-                "--roster is for PBFT; add --consensus pbft, or leave it out".into(),
-            )),
-            (Consensus::Raft, None, Some(_)) if self.listen_native.is_none() => Err(usage_error(
+            (ConsensusArg::Raft, None, Some(_)) if self.listen_native.is_none() => Err(usage_error(
                 "receipts are asked for at the native port; add --listen-native to --signing-key"
                     .into(),
             )),
@@ -212,9 +210,9 @@ impl ServerArgs {
 
     /// The configuration that the arguments ask for. A party has its own native and peer ports.
     fn config(&self, data_dir: PathBuf, party: Option<&PbftServerConfig>) -> Result<MemberConfig> {
-        let before = || identity::saved_name(&DataDir::resolve(Some(data_dir.clone()))?);
+        let stored_name = || identity::saved_name(&DataDir::resolve(Some(data_dir.clone()))?);
         let name = party.map(|party| &party.name).or(self.name.as_ref());
-        let name = name.cloned().map_or_else(before, |name| Ok(Some(name)))?;
+        let name = name.cloned().map_or_else(stored_name, |name| Ok(Some(name)))?;
         let name = name.unwrap_or_else(|| "default".to_owned());
         let client_tls = self.client_tls();
         let is_raft = party.is_none();
@@ -226,16 +224,17 @@ impl ServerArgs {
         listen_native.iter_mut().for_each(|listen| listen.is_tls |= client_tls.is_some());
         let listen_peer = self.listen_peer.as_deref().filter(|_| is_raft);
         let listen_peer = ListenAddress::parse_all(listen_peer.unwrap_or("127.0.0.1:2380"))?;
-        let or_listened = |given: &[String], listens: &[ListenAddress]| match given {
+        let or_listen_urls = |explicit: &[String], listens: &[ListenAddress]| match explicit {
             [] => listens.iter().map(ListenAddress::url).collect(),
-            given => given.to_vec(),
+            explicit => explicit.to_vec(),
         };
-        let advertise_peer: Vec<String> = or_listened(&self.advertise_peer, &listen_peer);
+        let advertise_peer: Vec<String> = or_listen_urls(&self.advertise_peer, &listen_peer);
         let start = match (&self.join[..], &self.initial_cluster) {
             ([], members) => {
                 let pair = |url: &String| format!("{name}={url}");
-                let alone = || advertise_peer.iter().map(pair).collect::<Vec<_>>().join(",");
-                let members = members.clone().unwrap_or_else(alone);
+                let single_member =
+                    || advertise_peer.iter().map(pair).collect::<Vec<_>>().join(",");
+                let members = members.clone().unwrap_or_else(single_member);
                 let cluster = InitialCluster::parse(&self.initial_cluster_token, &members);
                 let cluster = cluster.map_err(|error| usage_error(error.to_string()))?;
                 cluster.bootstrap_config(&name).map_err(|error| usage_error(error.to_string()))?;
@@ -250,7 +249,7 @@ impl ServerArgs {
         let config = MemberConfig {
             name,
             data_dir,
-            advertise_client: or_listened(&self.advertise_client, &listen_client),
+            advertise_client: or_listen_urls(&self.advertise_client, &listen_client),
             advertise_peer,
             listen_client,
             listen_peer,

@@ -31,11 +31,11 @@ pub struct SnapshotArgs {
     asked: EndpointArgs,
 
     #[command(subcommand)]
-    verb: SnapshotVerb,
+    verb: SnapshotCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum SnapshotVerb {
+enum SnapshotCommand {
     /// Save the whole store to a file
     ///
     /// A member without a quorum saves what it alone holds, including its whole log, and the command
@@ -98,21 +98,21 @@ pub fn run(session: &Session, args: &SnapshotArgs) -> Result<Exit> {
 
 async fn execute(session: &Session, args: &SnapshotArgs) -> Result<Exit> {
     match &args.verb {
-        SnapshotVerb::Save { file } => {
+        SnapshotCommand::Save { file } => {
             let client = args.asked.client(session)?;
             save::run(session, &client, file).await
         }
-        SnapshotVerb::Status { file, output } => status(session, file, *output),
-        SnapshotVerb::Restore(args) => restore(session, args),
+        SnapshotCommand::Status { file, output } => status(session, file, *output),
+        SnapshotCommand::Restore(args) => restore(session, args),
     }
 }
 
-fn read(file: &Path) -> Result<Backup> {
+fn open_backup(file: &Path) -> Result<Backup> {
     synod_member::read_backup(file).with_context(|| format!("{} is no backup", file.display()))
 }
 
 fn status(session: &Session, file: &Path, output: Output) -> Result<Exit> {
-    let backup = read(file)?;
+    let backup = open_backup(file)?;
     if output == Output::Json {
         let keyspaces = backup.keyspaces().map(|(name, stats)| {
             json!({ "name": name, "revision": stats.revision.get(), "keys": stats.keys })
@@ -148,32 +148,32 @@ fn status(session: &Session, file: &Path, output: Output) -> Result<Exit> {
 
 fn restore(session: &Session, args: &RestoreArgs) -> Result<Exit> {
     let authority = args.authority.as_deref().map(read_authority).transpose()?;
-    let mut backup = read(&args.file)?;
-    let unfit = |error: InitialClusterError| {
+    let mut backup = open_backup(&args.file)?;
+    let invalid_cluster = |error: InitialClusterError| {
         Failure::new(
             FailureKind::Usage,
             format!("{error}; --initial-cluster NAME=URL,... names them"),
         )
     };
     let listed = InitialCluster::parse(&args.initial_cluster_token, &args.initial_cluster);
-    let members = listed.map_err(unfit)?.members().count();
+    let members = listed.map_err(invalid_cluster)?.members().count();
     let warnings = prepare(&mut backup, args.skip_revisions, members)?;
     // The new cluster must not be taken for the old one, though it may have the same members; all
     // of them begin with the same, or do not find each other.
     let token = format!("{} after {}", args.initial_cluster_token, backup.digest());
-    let cluster = InitialCluster::parse(&token, &args.initial_cluster).map_err(unfit)?;
-    let beginning = cluster.bootstrap_config(&args.name).map_err(unfit)?;
-    let identity = beginning.identity();
+    let cluster = InitialCluster::parse(&token, &args.initial_cluster).map_err(invalid_cluster)?;
+    let bootstrap = cluster.bootstrap_config(&args.name).map_err(invalid_cluster)?;
+    let identity = bootstrap.identity();
     session.data_dir.create()?;
     let store = session.data_dir.store();
-    refuse_leftovers(&session.data_dir, authority.is_some())?;
+    reject_leftovers(&session.data_dir, authority.is_some())?;
     // The certificate comes first: a store without it would start, and not ask who its peers are.
     if let Some(authority) = &authority {
-        let own = cluster.members().filter(|(name, _)| *name == args.name);
-        let urls: Vec<String> = own.flat_map(|(_, urls)| urls).collect();
+        let this_member = cluster.members().filter(|(name, _)| *name == args.name);
+        let urls: Vec<String> = this_member.flat_map(|(_, urls)| urls).collect();
         issue_certificate(&session.data_dir, authority, identity, &urls)?;
     }
-    synod_member::restore(&store, backup, beginning).map_err(|error| match error {
+    synod_member::restore(&store, backup, bootstrap).map_err(|error| match error {
         RestoreError::NotEmpty => {
             let message = format!("{}: {error}", store.display());
             anyhow::Error::from(Failure::new(FailureKind::Conflict, message))
@@ -197,16 +197,16 @@ fn restore(session: &Session, args: &RestoreArgs) -> Result<Exit> {
 /// Turns the backup into the first state of a cluster with `members` members. Returns warnings.
 fn prepare(backup: &mut Backup, skip: Option<u64>, members: usize) -> Result<Vec<String>> {
     let mut warnings = mark_sagas(backup)?;
-    let by_clock = revisions_to_skip(SystemTime::now());
+    let clock_skip = revisions_to_skip(SystemTime::now());
     let skip = match skip {
         Some(skip) => skip,
-        None if members == 1 => by_clock,
+        None if members == 1 => clock_skip,
         // Each member is restored at another time, and all must get the same state.
         None => {
             warnings.push(format!(
                 "if another cluster was restored or forced from the same store, this one may reuse \
                  its revisions and event positions; in that case restore all members again with \
-                 one higher count, such as `--skip-revisions {by_clock}`"
+                 one higher count, such as `--skip-revisions {clock_skip}`"
             ));
             REVISIONS_SKIPPED
         }
@@ -229,7 +229,7 @@ fn read_authority(file: &Path) -> Result<ClusterCa, Failure> {
 }
 
 /// Refuses a directory whose member would lose its certificate, or whose certificates the new member can't use.
-fn refuse_leftovers(data_dir: &DataDir, has_authority: bool) -> Result<(), Failure> {
+fn reject_leftovers(data_dir: &DataDir, has_authority: bool) -> Result<(), Failure> {
     let store = data_dir.store();
     let mut files = std::fs::read_dir(&store).into_iter().flatten().flatten();
     if files.any(|file| file.file_name() != "lock") {

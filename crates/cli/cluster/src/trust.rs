@@ -45,7 +45,7 @@ impl RosterFileArgs {
         read_roster(self.path()?)
     }
 
-    pub(crate) async fn survey(&self) -> Result<PbftClusterStatus, Failure> {
+    pub(crate) async fn query_members(&self) -> Result<PbftClusterStatus, Failure> {
         Ok(poll_members(self.read()?).await)
     }
 }
@@ -79,19 +79,21 @@ pub(crate) fn read_proof(path: &Path) -> Result<String, Failure> {
 }
 
 /// Refuses a survey in which every answer may be a liar's.
-pub(crate) fn witnessed(survey: PbftClusterStatus) -> Result<PbftClusterStatus, Failure> {
-    let (answers, needed) = (survey.response_count(), survey.epochs.current().roster.weak_quorum());
-    if answers >= needed {
+pub(crate) fn require_witnesses(survey: PbftClusterStatus) -> Result<PbftClusterStatus, Failure> {
+    let (responses, needed) =
+        (survey.response_count(), survey.epochs.current().roster.weak_quorum());
+    if responses >= needed {
         return Ok(survey);
     }
-    let silent = survey.members.iter();
-    let silent =
-        silent.filter_map(|(one, said)| Some(format!("{}: {}", one.name, said.as_ref().err()?)));
+    let errors = survey.members.iter();
+    let errors = errors.filter_map(|(member, response)| {
+        Some(format!("{}: {}", member.name, response.as_ref().err()?))
+    });
     let message = format!(
-        "{answers} of {} members answer, and it takes {needed} to be believed ({}); nothing was \
+        "{responses} of {} members answer, and it takes {needed} to be believed ({}); nothing was \
          changed. Check that the members run, and that the roster has their addresses",
         survey.members.len(),
-        silent.collect::<Vec<_>>().join("; ")
+        errors.collect::<Vec<_>>().join("; ")
     );
     Err(Failure::new(FailureKind::Unreachable, message))
 }
@@ -112,10 +114,14 @@ pub(crate) fn store_failure(error: &StoreError) -> Failure {
         StoreError::Denied { reason } if reason == OTHER_FOUNDERS => {
             (FailureKind::Usage, UNCHANGED)
         }
-        StoreError::Denied { reason } | StoreError::Unreachable { reason } if is_clock(reason) => (
-            FailureKind::Failed,
-            "nothing was changed. `synod doctor --roster FILE` compares the clocks",
-        ),
+        StoreError::Denied { reason } | StoreError::Unreachable { reason }
+            if is_clock_error(reason) =>
+        {
+            (
+                FailureKind::Failed,
+                "nothing was changed. `synod doctor --roster FILE` compares the clocks",
+            )
+        }
         StoreError::Denied { .. } => (
             FailureKind::Denied,
             "nothing was changed. `synod roster show` lists the keys and what each may do",
@@ -135,14 +141,16 @@ pub(crate) fn store_failure(error: &StoreError) -> Failure {
             "a write may still take effect. `synod doctor --roster FILE` looks for the reason",
         ),
     };
-    Failure::new(kind, format!("{}; {advice}", described(error)))
+    Failure::new(kind, format!("{}; {advice}", describe_error(error)))
 }
 
 /// The store's own words fit a client that needs only one member, and has no roster.
-pub(crate) fn described(error: &StoreError) -> String {
+pub(crate) fn describe_error(error: &StoreError) -> String {
     match error {
         StoreError::Denied { reason } if reason == OTHER_FOUNDERS => reason.clone(),
-        StoreError::Denied { reason } | StoreError::Unreachable { reason } if is_clock(reason) => {
+        StoreError::Denied { reason } | StoreError::Unreachable { reason }
+            if is_clock_error(reason) =>
+        {
             reason.clone()
         }
         StoreError::Unreachable { reason } => {
@@ -152,7 +160,7 @@ pub(crate) fn described(error: &StoreError) -> String {
     }
 }
 
-fn is_clock(reason: &str) -> bool {
+fn is_clock_error(reason: &str) -> bool {
     reason == PbftRequestError::ClockSkew.to_string()
 }
 
@@ -161,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lost_quorum_a_wrong_clock_and_a_wrong_roster_have_their_own_words() {
+    fn describes_quorum_clock_and_roster_errors() {
         let unreachable = |reason: String| StoreError::Unreachable { reason };
         for (error, kind, start) in [
             (

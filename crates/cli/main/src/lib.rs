@@ -140,7 +140,7 @@ enum Verb {
 
 /// Runs the command that the process was started with.
 pub fn main() -> ExitCode {
-    if etcd::is_called_etcd() {
+    if etcd::is_invoked_as_etcd() {
         return etcd::run_as_etcd();
     }
     let cli = Cli::parse();

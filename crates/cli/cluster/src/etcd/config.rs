@@ -11,7 +11,7 @@ use synod_server::config::{
     MemberConfig, PeerTlsFiles, RaftTiming, usage_error,
 };
 
-use super::flags::Given;
+use super::flags::EtcdFlags;
 
 /// The version that clients and tools are told.
 const VERSION: &str = "3.6.14";
@@ -22,34 +22,34 @@ pub(crate) fn version() -> String {
 }
 
 /// The configuration that the flags ask for.
-pub(crate) fn config(given: &Given) -> Result<MemberConfig, Failure> {
-    let name = given.get("name").unwrap_or("default").to_owned();
-    let data_dir = match given.get("data-dir") {
+pub(crate) fn from_flags(flags: &EtcdFlags) -> Result<MemberConfig, Failure> {
+    let name = flags.get("name").unwrap_or("default").to_owned();
+    let data_dir = match flags.get("data-dir") {
         Some(dir) => dir.into(),
         None => format!("{name}.etcd").into(),
     };
     let listen =
-        |flag: &str, default: &str| ListenAddress::parse_all(given.get(flag).unwrap_or(default));
+        |flag: &str, default: &str| ListenAddress::parse_all(flags.get(flag).unwrap_or(default));
     let listen_client = listen("listen-client-urls", "http://localhost:2379")?;
     let mut listen_peer = listen("listen-peer-urls", "http://localhost:2380")?;
-    let listen_metrics = given
+    let listen_metrics = flags
         .get("listen-metrics-urls")
         .map(ListenAddress::parse_all)
         .transpose()?
         .unwrap_or_default();
-    let advertised = |flag: &str, listens: &[ListenAddress]| match given.get(flag) {
+    let advertised = |flag: &str, listens: &[ListenAddress]| match flags.get(flag) {
         Some(urls) => urls.split(',').map(|url| url.trim().to_owned()).collect(),
         None => listens.iter().map(ListenAddress::url).collect::<Vec<String>>(),
     };
     let advertise_peer = advertised("initial-advertise-peer-urls", &listen_peer);
     let advertise_client = advertised("advertise-client-urls", &listen_client);
-    let start = start(given, &name, &advertise_peer)?;
-    let peer_tls = peer_tls(given, &start, &mut listen_peer)?;
+    let start = start_mode(flags, &name, &advertise_peer)?;
+    let peer_tls = peer_tls(flags, &start, &mut listen_peer)?;
     let millis = |flag: &str, default: Duration| {
-        let given = given.number::<u64>(flag)?;
-        Ok::<Duration, Failure>(given.map_or(default, Duration::from_millis))
+        let flags = flags.number::<u64>(flag)?;
+        Ok::<Duration, Failure>(flags.map_or(default, Duration::from_millis))
     };
-    let usual = RaftTiming::default();
+    let defaults = RaftTiming::default();
     MemberConfig {
         start,
         listen_client,
@@ -58,17 +58,17 @@ pub(crate) fn config(given: &Given) -> Result<MemberConfig, Failure> {
         listen_native: Vec::new(),
         advertise_client,
         advertise_peer,
-        client_tls: tls(given, "", given.is_set("client-cert-auth")?)?,
+        client_tls: tls(flags, "", flags.is_set("client-cert-auth")?)?,
         peer_tls,
         creates_authority: false,
-        is_moved: given.is_set("moved")?,
-        forces_new_cluster: given.is_set("force-new-cluster")?,
+        is_moved: flags.is_set("moved")?,
+        forces_new_cluster: flags.is_set("force-new-cluster")?,
         insecure_listen: InsecureListenPolicy::Warn,
         timing: RaftTiming {
-            heartbeat: millis("heartbeat-interval", usual.heartbeat)?,
-            election: millis("election-timeout", usual.election)?,
+            heartbeat: millis("heartbeat-interval", defaults.heartbeat)?,
+            election: millis("election-timeout", defaults.election)?,
         },
-        limits: limits(given)?,
+        limits: limits(flags)?,
         feature_level: FEATURE_LEVEL,
         signing_key: None,
         name,
@@ -77,15 +77,19 @@ pub(crate) fn config(given: &Given) -> Result<MemberConfig, Failure> {
     .check()
 }
 
-fn start(given: &Given, name: &str, advertise_peer: &[String]) -> Result<BootstrapMode, Failure> {
-    let token = given.get("initial-cluster-token").unwrap_or("etcd-cluster");
-    let alone = || {
+fn start_mode(
+    flags: &EtcdFlags,
+    name: &str,
+    advertise_peer: &[String],
+) -> Result<BootstrapMode, Failure> {
+    let token = flags.get("initial-cluster-token").unwrap_or("etcd-cluster");
+    let single_member = || {
         let pairs: Vec<String> = advertise_peer.iter().map(|url| format!("{name}={url}")).collect();
         pairs.join(",")
     };
-    let members = given.get("initial-cluster").map_or_else(alone, str::to_owned);
+    let members = flags.get("initial-cluster").map_or_else(single_member, str::to_owned);
     let cluster = InitialCluster::parse(token, &members).map_err(|e| usage_error(e.to_string()))?;
-    match given.get("initial-cluster-state") {
+    match flags.get("initial-cluster-state") {
         None | Some("new") => {
             cluster.bootstrap_config(name).map_err(|error| usage_error(error.to_string()))?;
             Ok(BootstrapMode::New(cluster))
@@ -103,16 +107,17 @@ fn start(given: &Given, name: &str, advertise_peer: &[String]) -> Result<Bootstr
 
 /// What members show each other. It is the CA that tells them from strangers.
 fn peer_tls(
-    given: &Given,
+    flags: &EtcdFlags,
     start: &BootstrapMode,
     listen: &mut Vec<ListenAddress>,
 ) -> Result<Option<PeerTlsFiles>, Failure> {
-    let is_alone = matches!(start, BootstrapMode::New(cluster) if cluster.members().count() == 1);
-    match tls(given, "peer-", given.is_set("peer-client-cert-auth")?)? {
+    let is_single_member =
+        matches!(start, BootstrapMode::New(cluster) if cluster.members().count() == 1);
+    match tls(flags, "peer-", flags.is_set("peer-client-cert-auth")?)? {
         Some(ClientTlsFiles { certificate, key, client_ca: Some(ca) }) => {
             Ok(Some(PeerTlsFiles { certificate, key, ca }))
         }
-        Some(_) if is_alone => {
+        Some(_) if is_single_member => {
             // It has nobody to talk to, and must not be open to anybody else.
             listen.clear();
             Ok(None)
@@ -126,10 +131,14 @@ fn peer_tls(
     }
 }
 
-fn tls(given: &Given, prefix: &str, asks_who: bool) -> Result<Option<ClientTlsFiles>, Failure> {
-    let file = |name: &str| given.get(&format!("{prefix}{name}"));
+fn tls(
+    flags: &EtcdFlags,
+    prefix: &str,
+    requires_client_cert: bool,
+) -> Result<Option<ClientTlsFiles>, Failure> {
+    let file = |name: &str| flags.get(&format!("{prefix}{name}"));
     let client_ca = file("trusted-ca-file").map(Into::into);
-    if asks_who && client_ca.is_none() {
+    if requires_client_cert && client_ca.is_none() {
         return Err(usage_error(format!(
             "--{prefix}client-cert-auth needs --{prefix}trusted-ca-file"
         )));
@@ -146,52 +155,54 @@ fn tls(given: &Given, prefix: &str, asks_who: bool) -> Result<Option<ClientTlsFi
     }
 }
 
-fn limits(given: &Given) -> Result<EtcdLimits, Failure> {
-    let quota = given.number::<i64>("quota-backend-bytes")?;
-    let time = |flag: &str| given.get(flag).map(|text| duration(flag, text)).transpose();
+fn limits(flags: &EtcdFlags) -> Result<EtcdLimits, Failure> {
+    let quota = flags.number::<i64>("quota-backend-bytes")?;
+    let time = |flag: &str| flags.get(flag).map(|text| parse_duration(flag, text)).transpose();
     Ok(EtcdLimits {
         // Zero stands for the default, and less for no limit.
         quota_bytes: quota.map(|quota| match quota {
             0 => synod_etcd::EtcdFrontOptions::default().quota_bytes,
             quota => quota.max(0).unsigned_abs(),
         }),
-        history: history(given)?,
-        request_bytes_max: given.number("max-request-bytes")?,
-        txn_ops_max: txn_ops_max(given)?,
+        history: history(flags)?,
+        request_bytes_max: flags.number("max-request-bytes")?,
+        txn_ops_max: txn_ops_max(flags)?,
         progress_interval: time("watch-progress-notify-interval")?,
         ping: (time("grpc-keepalive-interval")?, time("grpc-keepalive-timeout")?),
-        token_ttl: given
+        token_ttl: flags
             .number("auth-token-ttl")?
             .filter(|seconds| *seconds != 0)
             .map(Duration::from_secs),
     })
 }
 
-fn txn_ops_max(given: &Given) -> Result<Option<usize>, Failure> {
+fn txn_ops_max(flags: &EtcdFlags) -> Result<Option<usize>, Failure> {
     // The front adds a few of its own.
     let max = synod_keyspace::OPS_MAX - 16;
     let flag = "max-txn-ops";
-    match given.number(flag)? {
-        Some(wanted) if wanted > max => Err(usage_error(format!("--{flag} is at most {max}"))),
-        wanted => Ok(wanted),
+    match flags.number(flag)? {
+        Some(requested) if requested > max => {
+            Err(usage_error(format!("--{flag} is at most {max}")))
+        }
+        requested => Ok(requested),
     }
 }
 
 /// What automatic compaction is to leave.
-fn history(given: &Given) -> Result<Option<HistoryBudget>, Failure> {
+fn history(flags: &EtcdFlags) -> Result<Option<HistoryBudget>, Failure> {
     let flag = "auto-compaction-retention";
-    let retention = match given.get(flag) {
+    let retention = match flags.get(flag) {
         None => return Ok(None),
         // What was asked for before is not any more.
         Some("0" | "0s" | "0m" | "0h") => return Ok(Some(HistoryBudget::default())),
         Some(retention) => retention,
     };
-    match given.get("auto-compaction-mode").unwrap_or("periodic") {
+    match flags.get("auto-compaction-mode").unwrap_or("periodic") {
         "periodic" => match retention.parse::<u64>() {
             Ok(hours) => Ok(Some(by_age(Duration::from_secs(hours.saturating_mul(3600))))),
-            Err(_) => duration(flag, retention).map(|kept| Some(by_age(kept))),
+            Err(_) => parse_duration(flag, retention).map(|age| Some(by_age(age))),
         },
-        "revision" => Ok(given.number(flag)?.map(by_revisions)),
+        "revision" => Ok(flags.number(flag)?.map(by_revisions)),
         other => Err(usage_error(format!(
             "--auto-compaction-mode is periodic or revision, not {other:?}"
         ))),
@@ -199,7 +210,7 @@ fn history(given: &Given) -> Result<Option<HistoryBudget>, Failure> {
 }
 
 /// A duration as Go writes it: `5s`, `1h30m`, `300ms`.
-fn duration(flag: &str, text: &str) -> Result<Duration, Failure> {
+fn parse_duration(flag: &str, text: &str) -> Result<Duration, Failure> {
     humantime::parse_duration(text)
         .map_err(|_| usage_error(format!("--{flag}: {text:?} is no duration; write 5s or 1h30m")))
 }
@@ -208,14 +219,14 @@ fn duration(flag: &str, text: &str) -> Result<Duration, Failure> {
 mod tests {
     use super::*;
 
-    fn read(args: &str) -> Result<MemberConfig, Failure> {
+    fn parse(args: &str) -> Result<MemberConfig, Failure> {
         let args = args.split_whitespace().map(str::to_owned);
-        config(&Given::read(args, [])?)
+        from_flags(&EtcdFlags::parse(args, [])?)
     }
 
     #[test]
-    fn without_flags_it_is_a_cluster_of_one_on_loopback() {
-        let config = read("").unwrap();
+    fn defaults_to_single_member_on_loopback() {
+        let config = parse("").unwrap();
         assert_eq!(
             (config.name.as_str(), config.data_dir.to_str()),
             ("default", Some("default.etcd"))
@@ -228,8 +239,8 @@ mod tests {
     }
 
     #[test]
-    fn a_member_of_an_existing_cluster_asks_the_others() {
-        let config = read(
+    fn joins_existing_cluster_through_peers() {
+        let config = parse(
             "--name n2 --initial-cluster n1=http://127.0.0.1:1,n2=http://127.0.0.1:2 \
              --initial-cluster-state existing",
         );
@@ -239,8 +250,8 @@ mod tests {
     }
 
     #[test]
-    fn sizes_times_and_compaction_are_honoured() {
-        let config = read(
+    fn applies_limits_timing_and_compaction() {
+        let config = parse(
             "--heartbeat-interval=50 --election-timeout=500 --quota-backend-bytes=-1 \
              --auto-compaction-mode=revision --auto-compaction-retention=1000 --auth-token-ttl=3",
         )
@@ -250,7 +261,7 @@ mod tests {
         assert_eq!(config.limits.token_ttl, Some(Duration::from_secs(3)));
         assert_eq!(config.limits.history.map(|history| history.revisions_min), Some(1000));
         let periodic = |text: &str| {
-            let config = read(&format!("--auto-compaction-retention={text}"))?;
+            let config = parse(&format!("--auto-compaction-retention={text}"))?;
             Ok::<_, Failure>(config.limits.history.expect("it is bounded").age)
         };
         assert_eq!(periodic("5m").unwrap(), Duration::from_secs(300));
@@ -260,32 +271,32 @@ mod tests {
     }
 
     #[test]
-    fn zero_switches_pings_off_and_gives_the_usual_quota() {
-        let limits = read("--grpc-keepalive-timeout=0s --quota-backend-bytes=0").unwrap().limits;
+    fn zero_disables_pings_and_selects_default_quota() {
+        let limits = parse("--grpc-keepalive-timeout=0s --quota-backend-bytes=0").unwrap().limits;
         assert_eq!(limits.ping, (None, Some(Duration::ZERO)));
         let options = synod_server::front_options(limits);
-        let usual = synod_etcd::EtcdFrontOptions::default();
-        assert_eq!((options.ping_interval, options.quota_bytes), (None, usual.quota_bytes));
+        let defaults = synod_etcd::EtcdFrontOptions::default();
+        assert_eq!((options.ping_interval, options.quota_bytes), (None, defaults.quota_bytes));
         let options = synod_server::front_options(EtcdLimits::default());
-        assert_eq!(options.ping_interval, usual.ping_interval);
+        assert_eq!(options.ping_interval, defaults.ping_interval);
     }
 
     #[test]
-    fn a_trusted_ca_keeps_out_whoever_has_no_certificate_of_it() {
+    fn trusted_ca_requires_client_certificates() {
         let files = "--listen-client-urls=https://127.0.0.1:1 --cert-file=/c --key-file=/k";
-        let client_ca = |more: &str| {
-            let tls = read(&format!("{files} {more}")).unwrap().client_tls;
+        let client_ca = |extra: &str| {
+            let tls = parse(&format!("{files} {extra}")).unwrap().client_tls;
             tls.expect("there are certificates").client_ca
         };
         for switch in ["", "--client-cert-auth=false", "--client-cert-auth=true"] {
-            let asked = client_ca(&format!("--trusted-ca-file=/ca {switch}"));
-            assert_eq!(asked, Some("/ca".into()), "{switch}");
+            let ca = client_ca(&format!("--trusted-ca-file=/ca {switch}"));
+            assert_eq!(ca, Some("/ca".into()), "{switch}");
         }
         assert_eq!(client_ca(""), None);
     }
 
     #[test]
-    fn mistakes_are_told_before_anything_starts() {
+    fn rejects_invalid_flags() {
         for (args, part) in [
             ("--name=n3 --initial-cluster=n1=http://127.0.0.1:1", "n3"),
             ("--heartbeat-interval=500 --election-timeout=600", "5 times"),
@@ -303,7 +314,7 @@ mod tests {
                 "--peer-trusted-ca-file",
             ),
         ] {
-            let error = read(args).expect_err(args).to_string();
+            let error = parse(args).expect_err(args).to_string();
             assert!(error.contains(part), "{args}: {error}");
         }
     }

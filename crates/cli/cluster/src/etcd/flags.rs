@@ -6,142 +6,142 @@
 
 use std::collections::BTreeMap;
 
-use Fate::{Honoured, Noted, Refused};
+use FlagSupport::{Ignored, Rejected, Supported};
 use synod_operation::{Failure, FailureKind};
 
 /// What becomes of a flag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum FlagSupport {
     /// It does what it says.
-    Honoured,
+    Supported,
     /// It has no meaning here, which does no harm. The text says why.
-    Noted(&'static str),
+    Ignored(&'static str),
     /// Leaving it out would do harm, unless it has this harmless value. The text says what to do.
-    Refused(&'static str, &'static str),
+    Rejected(&'static str, &'static str),
 }
 
 const DISK: &str = "the store has its own way with the disk";
 const LOGS: &str = "logs go to stderr; SYNOD_LOG says how much";
 const CONNECTIONS: &str = "connections are looked after as is usual here";
-const ALWAYS: &str = "it is always so here";
-const NEVER_V2: &str = "there is no v2 API";
+const ALWAYS_ON: &str = "it is always so here";
+const NO_V2: &str = "there is no v2 API";
 const DISCOVERY: &str = "members are named with --initial-cluster";
 const CRL: &str = "revoked certificates can't be told here; issue a new CA instead";
-const NAMES: &str = "who may connect is decided by the CA alone";
+const CA_ONLY: &str = "who may connect is decided by the CA alone";
 
 /// Flags, whether they are switches, and what becomes of them.
-const FLAGS: &[(&str, bool, Fate)] = &[
-    ("advertise-client-urls", false, Honoured),
-    ("auth-token", false, Noted("tokens are made as is usual here")),
-    ("auth-token-ttl", false, Honoured),
-    ("auto-compaction-mode", false, Honoured),
-    ("auto-compaction-retention", false, Honoured),
-    ("auto-tls", true, Refused("false", "make certificates and name them with --cert-file")),
-    ("backend-batch-interval", false, Noted(DISK)),
-    ("backend-batch-limit", false, Noted(DISK)),
-    ("backend-bbolt-freelist-type", false, Noted(DISK)),
-    ("bcrypt-cost", false, Noted("passwords are kept as is usual here")),
-    ("cert-file", false, Honoured),
-    ("cipher-suites", false, Noted("only suites without known weakness are offered")),
-    ("client-cert-allowed-cn", false, Refused("", NAMES)),
-    ("client-cert-allowed-hostname", false, Refused("", NAMES)),
-    ("client-cert-auth", true, Honoured),
-    ("client-cert-file", false, Noted("the member does not call itself")),
-    ("client-crl-file", false, Refused("", CRL)),
-    ("client-key-file", false, Noted("the member does not call itself")),
-    ("config-file", false, Refused("", "give its settings as flags")),
-    ("cors", false, Noted("pages of other origins are kept out")),
-    ("data-dir", false, Honoured),
-    ("debug", true, Noted(LOGS)),
-    ("discovery", false, Refused("", DISCOVERY)),
-    ("discovery-endpoints", false, Refused("", DISCOVERY)),
-    ("discovery-fallback", false, Noted(DISCOVERY)),
-    ("discovery-proxy", false, Noted(DISCOVERY)),
-    ("discovery-srv", false, Refused("", DISCOVERY)),
-    ("discovery-srv-name", false, Refused("", DISCOVERY)),
-    ("discovery-token", false, Refused("", DISCOVERY)),
-    ("election-timeout", false, Honoured),
-    ("enable-grpc-gateway", true, Noted("the JSON API is there if the etcd front has it")),
-    ("enable-log-rotation", true, Noted(LOGS)),
-    ("enable-pprof", true, Noted("profiles are taken from outside")),
-    ("enable-v2", true, Refused("false", NEVER_V2)),
-    ("feature-gates", false, Noted("states are compared and watches report progress anyway")),
-    ("force-new-cluster", true, Honoured),
-    ("grpc-keepalive-interval", false, Honoured),
-    ("grpc-keepalive-min-time", false, Noted(CONNECTIONS)),
-    ("grpc-keepalive-timeout", false, Honoured),
-    ("heartbeat-interval", false, Honoured),
-    ("host-whitelist", false, Noted("requests must name this machine")),
-    ("initial-advertise-peer-urls", false, Honoured),
-    ("initial-cluster", false, Honoured),
-    ("initial-cluster-state", false, Honoured),
-    ("initial-cluster-token", false, Honoured),
-    ("initial-election-tick-advance", true, Noted("the first election comes soon anyway")),
-    ("key-file", false, Honoured),
-    ("listen-client-http-urls", false, Refused("", "--listen-client-urls serves both")),
-    ("listen-client-urls", false, Honoured),
-    ("listen-metrics-urls", false, Honoured),
-    ("listen-peer-urls", false, Honoured),
-    ("log-format", false, Noted(LOGS)),
-    ("log-level", false, Honoured),
-    ("log-outputs", false, Noted(LOGS)),
-    ("log-package-levels", false, Noted(LOGS)),
-    ("log-rotation-config-json", false, Noted(LOGS)),
-    ("logger", false, Noted(LOGS)),
-    ("max-concurrent-streams", false, Noted(CONNECTIONS)),
-    ("max-learners", false, Refused("1", "a cluster has one learner at a time")),
-    ("max-request-bytes", false, Honoured),
-    ("max-snapshots", false, Noted("two snapshots are kept")),
-    ("max-txn-ops", false, Honoured),
-    ("max-wals", false, Noted("the log is kept back to the older snapshot")),
-    ("memory-mlock", true, Noted("memory is left to the system")),
-    ("metrics", false, Noted("there is one set of metrics")),
-    ("moved", true, Honoured),
-    ("name", false, Honoured),
-    ("peer-auto-tls", true, Refused("false", "make certificates with `synod server --init`")),
-    ("peer-cert-allowed-cn", false, Refused("", NAMES)),
-    ("peer-cert-allowed-hostname", false, Refused("", NAMES)),
-    ("peer-cert-file", false, Honoured),
-    ("peer-client-cert-auth", true, Honoured),
-    ("peer-client-cert-file", false, Noted("one certificate serves both ways")),
-    ("peer-client-key-file", false, Noted("one certificate serves both ways")),
-    ("peer-crl-file", false, Refused("", CRL)),
-    ("peer-key-file", false, Honoured),
-    ("peer-skip-client-san-verification", true, Noted("the CA alone decides")),
-    ("peer-trusted-ca-file", false, Honoured),
-    ("pre-vote", true, Noted(ALWAYS)),
-    ("proxy", false, Refused("off", "this is a member; proxies are other programs")),
-    ("quota-backend-bytes", false, Honoured),
-    ("self-signed-cert-validity", false, Noted("no certificate is signed here")),
-    ("snapshot-catchup-entries", false, Noted(DISK)),
-    ("snapshot-count", false, Noted("a snapshot is cut when the log has grown by 64 MiB")),
-    ("socket-reuse-address", true, Noted(ALWAYS)),
-    ("socket-reuse-port", true, Refused("false", "a port belongs to one member")),
-    ("strict-reconfig-check", true, Refused("true", "the check can't be turned off")),
-    ("tls-max-version", false, Noted("the newest version that both sides know is spoken")),
-    ("tls-min-version", false, Refused("TLS1.2", "TLS 1.2 and 1.3 are both offered")),
-    ("trusted-ca-file", false, Honoured),
-    ("unsafe-no-fsync", true, Noted("every write is synced")),
-    ("v2-deprecation", false, Noted(NEVER_V2)),
-    ("wal-dir", false, Noted("the log lies in the data directory")),
-    ("warning-apply-duration", false, Noted(LOGS)),
-    ("warning-unary-request-duration", false, Noted(LOGS)),
-    ("watch-progress-notify-interval", false, Honoured),
+const FLAGS: &[(&str, bool, FlagSupport)] = &[
+    ("advertise-client-urls", false, Supported),
+    ("auth-token", false, Ignored("tokens are made as is usual here")),
+    ("auth-token-ttl", false, Supported),
+    ("auto-compaction-mode", false, Supported),
+    ("auto-compaction-retention", false, Supported),
+    ("auto-tls", true, Rejected("false", "make certificates and name them with --cert-file")),
+    ("backend-batch-interval", false, Ignored(DISK)),
+    ("backend-batch-limit", false, Ignored(DISK)),
+    ("backend-bbolt-freelist-type", false, Ignored(DISK)),
+    ("bcrypt-cost", false, Ignored("passwords are kept as is usual here")),
+    ("cert-file", false, Supported),
+    ("cipher-suites", false, Ignored("only suites without known weakness are offered")),
+    ("client-cert-allowed-cn", false, Rejected("", CA_ONLY)),
+    ("client-cert-allowed-hostname", false, Rejected("", CA_ONLY)),
+    ("client-cert-auth", true, Supported),
+    ("client-cert-file", false, Ignored("the member does not call itself")),
+    ("client-crl-file", false, Rejected("", CRL)),
+    ("client-key-file", false, Ignored("the member does not call itself")),
+    ("config-file", false, Rejected("", "give its settings as flags")),
+    ("cors", false, Ignored("pages of other origins are kept out")),
+    ("data-dir", false, Supported),
+    ("debug", true, Ignored(LOGS)),
+    ("discovery", false, Rejected("", DISCOVERY)),
+    ("discovery-endpoints", false, Rejected("", DISCOVERY)),
+    ("discovery-fallback", false, Ignored(DISCOVERY)),
+    ("discovery-proxy", false, Ignored(DISCOVERY)),
+    ("discovery-srv", false, Rejected("", DISCOVERY)),
+    ("discovery-srv-name", false, Rejected("", DISCOVERY)),
+    ("discovery-token", false, Rejected("", DISCOVERY)),
+    ("election-timeout", false, Supported),
+    ("enable-grpc-gateway", true, Ignored("the JSON API is there if the etcd front has it")),
+    ("enable-log-rotation", true, Ignored(LOGS)),
+    ("enable-pprof", true, Ignored("profiles are taken from outside")),
+    ("enable-v2", true, Rejected("false", NO_V2)),
+    ("feature-gates", false, Ignored("states are compared and watches report progress anyway")),
+    ("force-new-cluster", true, Supported),
+    ("grpc-keepalive-interval", false, Supported),
+    ("grpc-keepalive-min-time", false, Ignored(CONNECTIONS)),
+    ("grpc-keepalive-timeout", false, Supported),
+    ("heartbeat-interval", false, Supported),
+    ("host-whitelist", false, Ignored("requests must name this machine")),
+    ("initial-advertise-peer-urls", false, Supported),
+    ("initial-cluster", false, Supported),
+    ("initial-cluster-state", false, Supported),
+    ("initial-cluster-token", false, Supported),
+    ("initial-election-tick-advance", true, Ignored("the first election comes soon anyway")),
+    ("key-file", false, Supported),
+    ("listen-client-http-urls", false, Rejected("", "--listen-client-urls serves both")),
+    ("listen-client-urls", false, Supported),
+    ("listen-metrics-urls", false, Supported),
+    ("listen-peer-urls", false, Supported),
+    ("log-format", false, Ignored(LOGS)),
+    ("log-level", false, Supported),
+    ("log-outputs", false, Ignored(LOGS)),
+    ("log-package-levels", false, Ignored(LOGS)),
+    ("log-rotation-config-json", false, Ignored(LOGS)),
+    ("logger", false, Ignored(LOGS)),
+    ("max-concurrent-streams", false, Ignored(CONNECTIONS)),
+    ("max-learners", false, Rejected("1", "a cluster has one learner at a time")),
+    ("max-request-bytes", false, Supported),
+    ("max-snapshots", false, Ignored("two snapshots are kept")),
+    ("max-txn-ops", false, Supported),
+    ("max-wals", false, Ignored("the log is kept back to the older snapshot")),
+    ("memory-mlock", true, Ignored("memory is left to the system")),
+    ("metrics", false, Ignored("there is one set of metrics")),
+    ("moved", true, Supported),
+    ("name", false, Supported),
+    ("peer-auto-tls", true, Rejected("false", "make certificates with `synod server --init`")),
+    ("peer-cert-allowed-cn", false, Rejected("", CA_ONLY)),
+    ("peer-cert-allowed-hostname", false, Rejected("", CA_ONLY)),
+    ("peer-cert-file", false, Supported),
+    ("peer-client-cert-auth", true, Supported),
+    ("peer-client-cert-file", false, Ignored("one certificate serves both ways")),
+    ("peer-client-key-file", false, Ignored("one certificate serves both ways")),
+    ("peer-crl-file", false, Rejected("", CRL)),
+    ("peer-key-file", false, Supported),
+    ("peer-skip-client-san-verification", true, Ignored("the CA alone decides")),
+    ("peer-trusted-ca-file", false, Supported),
+    ("pre-vote", true, Ignored(ALWAYS_ON)),
+    ("proxy", false, Rejected("off", "this is a member; proxies are other programs")),
+    ("quota-backend-bytes", false, Supported),
+    ("self-signed-cert-validity", false, Ignored("no certificate is signed here")),
+    ("snapshot-catchup-entries", false, Ignored(DISK)),
+    ("snapshot-count", false, Ignored("a snapshot is cut when the log has grown by 64 MiB")),
+    ("socket-reuse-address", true, Ignored(ALWAYS_ON)),
+    ("socket-reuse-port", true, Rejected("false", "a port belongs to one member")),
+    ("strict-reconfig-check", true, Rejected("true", "the check can't be turned off")),
+    ("tls-max-version", false, Ignored("the newest version that both sides know is spoken")),
+    ("tls-min-version", false, Rejected("TLS1.2", "TLS 1.2 and 1.3 are both offered")),
+    ("trusted-ca-file", false, Supported),
+    ("unsafe-no-fsync", true, Ignored("every write is synced")),
+    ("v2-deprecation", false, Ignored(NO_V2)),
+    ("wal-dir", false, Ignored("the log lies in the data directory")),
+    ("warning-apply-duration", false, Ignored(LOGS)),
+    ("warning-unary-request-duration", false, Ignored(LOGS)),
+    ("watch-progress-notify-interval", false, Supported),
 ];
 
 /// Flags that were experiments once, under their present names.
-const EXPERIMENTAL: &str = "experimental-";
+const EXPERIMENTAL_PREFIX: &str = "experimental-";
 
 /// What `--help` prints: every flag and what becomes of it.
 pub(crate) fn help() -> String {
-    let (mut honoured, mut noted, mut refused) = (String::new(), String::new(), String::new());
-    for (name, _, fate) in FLAGS {
-        match fate {
-            Honoured => honoured += &format!("  --{name}\n"),
-            Noted(why) => noted += &format!("  --{name:33}  {why}\n"),
-            Refused("", remedy) => refused += &format!("  --{name:33}  {remedy}\n"),
-            Refused(harmless, remedy) => {
-                refused += &format!("  --{name:33}  only {harmless}: {remedy}\n");
+    let (mut supported, mut ignored, mut rejected) = (String::new(), String::new(), String::new());
+    for (name, _, support) in FLAGS {
+        match support {
+            Supported => supported += &format!("  --{name}\n"),
+            Ignored(reason) => ignored += &format!("  --{name:33}  {reason}\n"),
+            Rejected("", remedy) => rejected += &format!("  --{name:33}  {remedy}\n"),
+            Rejected(allowed, remedy) => {
+                rejected += &format!("  --{name:33}  only {allowed}: {remedy}\n");
             }
         }
     }
@@ -150,48 +150,49 @@ pub(crate) fn help() -> String {
          Usage: etcd [--FLAG=VALUE]...\n\n\
          Each flag may also come from the environment, as ETCD_ and its name in capitals, and be called\n\
          --experimental-, as it once was. `synod server --help` shows Synod's own flags.\n\n\
-         These do what they do in etcd:\n{honoured}\n\
-         These have no effect here:\n{noted}\n\
-         These are refused, but for the value that is named, since passing them over would do harm:\n{refused}\n\
+         These do what they do in etcd:\n{supported}\n\
+         These have no effect here:\n{ignored}\n\
+         These are refused, but for the value that is named, since passing them over would do harm:\n{rejected}\n\
          --version prints the version, and --help this.\n"
     )
 }
 
 /// What was given, checked flag by flag.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Given {
+pub(crate) struct EtcdFlags {
     values: BTreeMap<&'static str, String>,
     /// What was given and has no meaning here.
-    pub(crate) notes: Vec<String>,
+    pub(crate) ignored: Vec<String>,
 }
 
-impl Given {
+impl EtcdFlags {
     /// Reads the arguments after the program's name, and the environment.
-    pub(crate) fn read(
+    pub(crate) fn parse(
         args: impl IntoIterator<Item = String>,
         environment: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, Failure> {
-        let mut given = Self::default();
-        let mut notes = BTreeMap::new();
+        let mut flags = Self::default();
+        let mut ignored = BTreeMap::new();
         for (variable, value) in environment {
             let Some(name) = variable.strip_prefix("ETCD_") else { continue };
             let name = name.to_ascii_lowercase().replace('_', "-");
-            match find(&name) {
-                Some(flag) => given.take(&variable, flag, value, &mut notes)?,
+            match find_flag(&name) {
+                Some(flag) => flags.insert(&variable, flag, value, &mut ignored)?,
                 // Others set variables for their own ends, such as ETCD_VERSION in images.
-                None => drop(notes.insert(variable, "it is not known here".to_owned())),
+                None => drop(ignored.insert(variable, "it is not known here".to_owned())),
             }
         }
         let mut args = args.into_iter();
         while let Some(arg) = args.next() {
-            let Some(word) = arg.strip_prefix("--").or_else(|| arg.strip_prefix('-')) else {
+            let Some(flag_text) = arg.strip_prefix("--").or_else(|| arg.strip_prefix('-')) else {
                 return Err(usage(format!("{arg:?} is not a flag")));
             };
-            let (name, value) = match word.split_once('=') {
+            let (name, value) = match flag_text.split_once('=') {
                 Some((name, value)) => (name, Some(value.to_owned())),
-                None => (word, None),
+                None => (flag_text, None),
             };
-            let flag = find(name).ok_or_else(|| usage(format!("there is no flag --{name}")))?;
+            let flag =
+                find_flag(name).ok_or_else(|| usage(format!("there is no flag --{name}")))?;
             let value = match (value, flag.1) {
                 (Some(value), _) => value,
                 (None, true) => "true".to_owned(),
@@ -199,15 +200,19 @@ impl Given {
                     args.next().ok_or_else(|| usage(format!("--{name} needs a value")))?
                 }
             };
-            given.take(&format!("--{name}"), flag, value, &mut notes)?;
+            flags.insert(&format!("--{name}"), flag, value, &mut ignored)?;
         }
-        given.notes = notes.into_iter().map(|(what, why)| format!("{what}: {why}")).collect();
-        Ok(given)
+        flags.ignored =
+            ignored.into_iter().map(|(origin, reason)| format!("{origin}: {reason}")).collect();
+        Ok(flags)
     }
 
     /// The value of a flag that is honoured; an empty one counts as none.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
-        debug_assert!(find(name).is_some_and(|flag| flag.2 == Honoured), "{name} is honoured");
+        debug_assert!(
+            find_flag(name).is_some_and(|flag| flag.2 == Supported),
+            "{name} is honoured"
+        );
         self.values.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 
@@ -228,37 +233,39 @@ impl Given {
         }
     }
 
-    fn take(
+    fn insert(
         &mut self,
-        told_as: &str,
-        (name, _, fate): &'static (&'static str, bool, Fate),
+        origin: &str,
+        (name, _, support): &'static (&'static str, bool, FlagSupport),
         value: String,
-        notes: &mut BTreeMap<String, String>,
+        ignored: &mut BTreeMap<String, String>,
     ) -> Result<(), Failure> {
-        match fate {
-            Honoured => drop(self.values.insert(name, value)),
-            Noted(why) => drop(notes.insert(told_as.to_owned(), (*why).to_owned())),
-            Refused(harmless, _) if value == *harmless || value.is_empty() => {}
-            Refused(_, remedy) => {
-                return Err(usage(format!("{told_as}={value} can't be honoured: {remedy}")));
+        match support {
+            Supported => drop(self.values.insert(name, value)),
+            Ignored(reason) => drop(ignored.insert(origin.to_owned(), (*reason).to_owned())),
+            Rejected(allowed, _) if value == *allowed || value.is_empty() => {}
+            Rejected(_, remedy) => {
+                return Err(usage(format!("{origin}={value} can't be honoured: {remedy}")));
             }
         }
         Ok(())
     }
 }
 
-fn find(name: &str) -> Option<&'static (&'static str, bool, Fate)> {
+fn find_flag(name: &str) -> Option<&'static (&'static str, bool, FlagSupport)> {
     let known = |name: &str| {
-        FLAGS.binary_search_by(|(known, _, _)| (*known).cmp(name)).ok().map(|at| &FLAGS[at])
+        FLAGS.binary_search_by(|(known, _, _)| (*known).cmp(name)).ok().map(|index| &FLAGS[index])
     };
-    static EXPERIMENT: (&str, bool, Fate) = ("experimental", false, Noted("an experiment of etcd"));
-    static SWITCH: (&str, bool, Fate) = ("experimental", true, Noted("an experiment of etcd"));
+    static EXPERIMENTAL_FLAG: (&str, bool, FlagSupport) =
+        ("experimental", false, Ignored("an experiment of etcd"));
+    static EXPERIMENTAL_SWITCH: (&str, bool, FlagSupport) =
+        ("experimental", true, Ignored("an experiment of etcd"));
     known(name).or_else(|| {
-        let rest = name.strip_prefix(EXPERIMENTAL)?;
+        let rest = name.strip_prefix(EXPERIMENTAL_PREFIX)?;
         let is_switch = ["enable", "initial-corrupt", "compact-hash-check-enabled", "memory"];
         known(rest).or_else(|| {
             let is_switch = is_switch.iter().any(|start| rest.starts_with(start));
-            Some(if is_switch { &SWITCH } else { &EXPERIMENT })
+            Some(if is_switch { &EXPERIMENTAL_SWITCH } else { &EXPERIMENTAL_FLAG })
         })
     })
 }
@@ -271,32 +278,33 @@ fn usage(message: impl std::fmt::Display) -> Failure {
 mod tests {
     use super::*;
 
-    fn read(args: &[&str], environment: &[(&str, &str)]) -> Result<Given, Failure> {
+    fn parse(args: &[&str], environment: &[(&str, &str)]) -> Result<EtcdFlags, Failure> {
         let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
-        Given::read(args.iter().map(|arg| (*arg).to_owned()), environment.iter().map(owned))
+        EtcdFlags::parse(args.iter().map(|arg| (*arg).to_owned()), environment.iter().map(owned))
     }
 
     #[test]
-    fn help_says_what_becomes_of_each_flag() {
+    fn help_lists_each_flag_once() {
         let help = help();
         for (name, _, _) in FLAGS {
-            let is_told = |line: &str| line.split_whitespace().next() == Some(&format!("--{name}"));
-            assert_eq!(help.lines().filter(|line| is_told(line)).count(), 1, "{name}");
+            let lists_flag =
+                |line: &str| line.split_whitespace().next() == Some(&format!("--{name}"));
+            assert_eq!(help.lines().filter(|line| lists_flag(line)).count(), 1, "{name}");
         }
-        let refused = "  --enable-v2                          only false: there is no v2 API";
-        assert!(help.lines().any(|line| line == refused), "{help}");
+        let rejected = "  --enable-v2                          only false: there is no v2 API";
+        assert!(help.lines().any(|line| line == rejected), "{help}");
     }
 
     #[test]
-    fn the_table_is_sorted_and_no_switch_takes_two_words() {
+    fn table_is_sorted_and_switches_take_no_value() {
         assert!(FLAGS.windows(2).all(|pair| pair[0].0 < pair[1].0));
-        let given = read(&["--pre-vote", "--name", "n1", "-data-dir=/d"], &[]).unwrap();
-        assert_eq!((given.get("name"), given.get("data-dir")), (Some("n1"), Some("/d")));
+        let flags = parse(&["--pre-vote", "--name", "n1", "-data-dir=/d"], &[]).unwrap();
+        assert_eq!((flags.get("name"), flags.get("data-dir")), (Some("n1"), Some("/d")));
     }
 
     /// What kubeadm writes into its manifest, with the names of 3.5 and of 3.6.
     #[test]
-    fn kubeadm_is_understood() {
+    fn accepts_kubeadm_flags() {
         let args = [
             "--advertise-client-urls=https://10.0.0.1:2379",
             "--cert-file=/etc/kubernetes/pki/etcd/server.crt",
@@ -320,24 +328,24 @@ mod tests {
             "--trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt",
             "--watch-progress-notify-interval=5s",
         ];
-        let given = read(&args, &[]).unwrap();
-        assert!(given.is_set("client-cert-auth").unwrap());
-        assert_eq!(given.get("watch-progress-notify-interval"), Some("5s"));
-        assert_eq!(given.notes.len(), 3, "{:?}", given.notes);
+        let flags = parse(&args, &[]).unwrap();
+        assert!(flags.is_set("client-cert-auth").unwrap());
+        assert_eq!(flags.get("watch-progress-notify-interval"), Some("5s"));
+        assert_eq!(flags.ignored.len(), 3, "{:?}", flags.ignored);
     }
 
     #[test]
-    fn flags_win_over_the_environment_and_strange_variables_are_noted() {
+    fn flags_override_environment() {
         let environment = [("ETCD_NAME", "env"), ("ETCD_DATA_DIR", "/e"), ("ETCD_VERSION", "3")];
-        let given = read(&["--name=flag"], &environment).unwrap();
-        assert_eq!((given.get("name"), given.get("data-dir")), (Some("flag"), Some("/e")));
-        assert_eq!(given.notes, ["ETCD_VERSION: it is not known here"]);
+        let flags = parse(&["--name=flag"], &environment).unwrap();
+        assert_eq!((flags.get("name"), flags.get("data-dir")), (Some("flag"), Some("/e")));
+        assert_eq!(flags.ignored, ["ETCD_VERSION: it is not known here"]);
     }
 
     /// E16, etcd GHSA-3wh4-j44w-pg92: lists of revoked certificates were passed over where HTTP had a
     /// port of its own.
     #[test]
-    fn what_would_do_harm_is_refused_with_a_remedy() {
+    fn rejects_unsafe_and_malformed_flags() {
         for (arg, part) in [
             ("--client-crl-file=/x", "revoked"),
             ("--enable-v2=true", "v2"),
@@ -345,11 +353,11 @@ mod tests {
             ("word", "not a flag"),
             ("--name", "needs a value"),
         ] {
-            let error = read(&[arg], &[]).expect_err(arg).to_string();
+            let error = parse(&[arg], &[]).expect_err(arg).to_string();
             assert!(error.contains(part), "{arg}: {error}");
         }
-        assert!(read(&["--enable-v2=false"], &[]).is_ok());
-        let given = read(&["--heartbeat-interval=ten"], &[]).unwrap();
-        assert!(given.number::<u64>("heartbeat-interval").is_err());
+        assert!(parse(&["--enable-v2=false"], &[]).is_ok());
+        let flags = parse(&["--heartbeat-interval=ten"], &[]).unwrap();
+        assert!(flags.number::<u64>("heartbeat-interval").is_err());
     }
 }

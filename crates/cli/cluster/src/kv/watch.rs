@@ -8,79 +8,79 @@ use synod_operation::{Failure, FailureKind};
 use synod_store::{Error as StoreError, Event, EventKind, KeyRange, Revision};
 use synod_term::Output;
 
-use super::keys::{Changes, Keys};
-use super::{Printer, kv_json, kv_line};
+use super::client::{ChangePage, VerifiedKvClient};
+use super::{KvPrinter, kv_json, kv_line};
 use crate::bytes;
-use crate::trust::{described, store_failure};
-use crate::vouchers::Vouchers;
+use crate::signers::ResponseSigners;
+use crate::trust::{describe_error, store_failure};
 
 /// Other keys may change all the time, and each question costs the cluster a batch.
-const IDLE_PAUSE: Duration = Duration::from_millis(100);
+const IDLE_DELAY: Duration = Duration::from_millis(100);
 
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Prints changes until nobody reads them.
 pub(super) async fn run(
-    printer: Printer,
+    printer: KvPrinter,
     range: KeyRange,
     from: Option<Revision>,
-    keys: &Keys,
+    keys: &VerifiedKvClient,
 ) -> Result<()> {
     tokio::select! {
         biased;
-        ended = follow(printer, range, from, keys) => ended,
+        result = follow(printer, range, from, keys) => result,
         () = printer.terminal.data_is_unread() => Ok(()),
     }
 }
 
 async fn follow(
-    printer: Printer,
+    printer: KvPrinter,
     range: KeyRange,
     mut from: Option<Revision>,
-    keys: &Keys,
+    keys: &VerifiedKvClient,
 ) -> Result<()> {
     let mut is_announced = false;
     // Events of the revision `from` that earlier pages have held.
     let mut printed = 0;
     loop {
-        let (Changes { events, revision, is_all }, vouchers) =
+        let (ChangePage { events, revision, is_caught_up }, signers) =
             match keys.changes(&range, from, printed).await {
-                Ok(answer) => answer,
-                Err(error) if from.is_some() && is_passing(&error) => {
-                    let error = described(&error);
+                Ok(response) => response,
+                Err(error) if from.is_some() && is_transient(&error) => {
+                    let error = describe_error(&error);
                     printer.terminal.say(&format!("{error}; the watch goes on and misses nothing"));
                     is_announced = false;
-                    tokio::time::sleep(RETRY_PAUSE).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                     continue;
                 }
-                Err(error) => return Err(ended(&error).into()),
+                Err(error) => return Err(watch_error(&error).into()),
             };
         let next = Revision::new(revision.get().saturating_add(1)).max(from.unwrap_or_default());
         if !std::mem::replace(&mut is_announced, true) {
             printer.terminal.say(&format!("watching from revision {}", from.unwrap_or(next)));
         }
         events.iter().try_for_each(|event| {
-            printer.terminal.data(&shown(printer.output, event, &vouchers))
+            printer.terminal.data(&format_event(printer.output, event, &signers))
         })?;
         match events.is_empty() {
-            true => tokio::time::sleep(IDLE_PAUSE).await,
-            false => vouchers.tell(&printer.terminal),
+            true => tokio::time::sleep(IDLE_DELAY).await,
+            false => signers.print(&printer.terminal),
         }
         let unfinished = events.iter().filter(|event| event.kv.mod_revision > revision).count();
         printed = if from == Some(next) { printed } else { 0 };
         printed = printed.saturating_add(u32::try_from(unfinished).unwrap_or(u32::MAX));
         from = Some(next);
-        if is_all {
+        if is_caught_up {
             keys.quorum.wait_for_revision(keys.keyspace, next).await;
         }
     }
 }
 
-fn is_passing(error: &StoreError) -> bool {
+fn is_transient(error: &StoreError) -> bool {
     matches!(error, StoreError::Busy | StoreError::Unknown { .. } | StoreError::Unreachable { .. })
 }
 
-fn ended(error: &StoreError) -> Failure {
+fn watch_error(error: &StoreError) -> Failure {
     match error {
         StoreError::Rejected(Refusal::Compacted { .. }) => {
             let advice = "read the keys with `synod kv get`, and watch from their revision";
@@ -90,15 +90,15 @@ fn ended(error: &StoreError) -> Failure {
     }
 }
 
-fn shown(output: Output, event: &Event, vouchers: &Vouchers) -> String {
+fn format_event(output: Output, event: &Event, signers: &ResponseSigners) -> String {
     let (kv, revision) = (&event.kv, event.kv.mod_revision);
     match (output, event.kind()) {
         (Output::Table, EventKind::Put) => format!("{revision}\tput\t{}", kv_line(kv)),
         (Output::Table, EventKind::Delete) => {
-            format!("{revision}\tdelete\t{}", bytes::line(&kv.key))
+            format!("{revision}\tdelete\t{}", bytes::escape_line(&kv.key))
         }
         (Output::Json, kind) => {
-            let mut object = vouchers.beside(kv_json(kv));
+            let mut object = signers.add_to_json(kv_json(kv));
             object["type"] = if kind == EventKind::Put { "put" } else { "delete" }.into();
             object.to_string()
         }

@@ -18,7 +18,7 @@ pub(super) fn run(session: &Session, moves: &[String], output: Output) -> Result
         );
         return Err(Failure::new(FailureKind::NotFound, message).into());
     }
-    let members = synod_member::readdress(&store, &moves).map_err(explained)?;
+    let members = synod_member::readdress(&store, &moves).map_err(readdress_failure)?;
     if output == Output::Json {
         let member = |MemberAddress { id, name, peer_urls }: &MemberAddress| json!({ "id": id.to_string(), "name": name, "peer_urls": peer_urls });
         let members: Vec<Value> = members.iter().map(member).collect();
@@ -36,7 +36,7 @@ pub(super) fn run(session: &Session, moves: &[String], output: Output) -> Result
     Ok(Exit::Done)
 }
 
-fn explained(error: ReaddressError) -> Failure {
+fn readdress_failure(error: ReaddressError) -> Failure {
     let (kind, remedy) = match &error {
         ReaddressError::Ambiguous(_) | ReaddressError::DuplicateUrl(_) => {
             (FailureKind::Conflict, "")

@@ -7,9 +7,9 @@ use synod_operation::{Failure, FailureKind};
 use synod_pbft::{AccessLevel, Epoch, EpochChain, PublicKey, Roster, RosterClient, RosterMember};
 
 #[derive(Clone, Debug, Subcommand)]
-pub(super) enum Change {
+pub(super) enum RosterChangeCommand {
     /// Endorse a new member
-    AddMember(NewMember),
+    AddMember(NewMemberArgs),
     /// Endorse the removal of a member; at least four must stay
     RemoveMember {
         /// The member's name
@@ -20,7 +20,7 @@ pub(super) enum Change {
         /// The name of the member that leaves
         old: String,
         #[command(flatten)]
-        new: NewMember,
+        new: NewMemberArgs,
     },
     /// Endorse a new key for a member
     SetKey {
@@ -51,7 +51,7 @@ pub(super) enum Change {
         key: PublicKey,
         /// What it may do
         #[arg(long, value_enum)]
-        access: Allowed,
+        access: AccessArg,
     },
     /// Endorse the removal of a client
     RemoveClient {
@@ -61,7 +61,7 @@ pub(super) enum Change {
 }
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct NewMember {
+pub(super) struct NewMemberArgs {
     /// The new member's name
     #[arg(value_parser = parse_line)]
     name: String,
@@ -84,7 +84,7 @@ pub(super) struct NewMember {
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-pub(super) enum Allowed {
+pub(super) enum AccessArg {
     /// Only read
     Read,
     /// Read and write
@@ -92,25 +92,25 @@ pub(super) enum Allowed {
 }
 
 /// The lists of the next roster, while they are changed.
-struct Draft<'a> {
+struct RosterDraft<'a> {
     epochs: &'a EpochChain,
     members: Vec<RosterMember>,
     clients: Vec<RosterClient>,
 }
 
-impl Change {
+impl RosterChangeCommand {
     /// The current roster with this change. It is the current one if the change is in force.
-    pub(super) fn applied(&self, epochs: &EpochChain) -> Result<Roster, Failure> {
+    pub(super) fn next_roster(&self, epochs: &EpochChain) -> Result<Roster, Failure> {
         let current = &epochs.current().roster;
         let (members, clients) = (current.members().to_vec(), current.clients().to_vec());
-        let mut draft = Draft { epochs, members, clients };
+        let mut draft = RosterDraft { epochs, members, clients };
         match self {
-            Self::AddMember(new) => draft.add_member(new.member())?,
+            Self::AddMember(new) => draft.add_member(new.to_member())?,
             Self::RemoveMember { name } => draft.remove_member(name)?,
-            Self::ReplaceMember { old, new } => draft.replace_member(old, new.member())?,
+            Self::ReplaceMember { old, new } => draft.replace_member(old, new.to_member())?,
             Self::SetKey { name, key } => draft.set_key(name, *key)?,
             Self::SetAddress { name, peer, client } => {
-                let member = draft.member(name)?;
+                let member = draft.member_mut(name)?;
                 member.peer_address = peer.as_ref().unwrap_or(&member.peer_address).clone();
                 member.client_address = client.as_ref().unwrap_or(&member.client_address).clone();
             }
@@ -125,9 +125,9 @@ impl Change {
         }
         draft.check_new_keys()?;
         let next = Roster::new(current.cluster().to_owned(), draft.members, draft.clients)
-            .map_err(|error| refused(FailureKind::Conflict, &error.to_string()))?;
+            .map_err(|error| not_endorsed(FailureKind::Conflict, &error.to_string()))?;
         match synod_pbft_client::duplicate_address(&next) {
-            Some(problem) => Err(refused(FailureKind::Conflict, &problem)),
+            Some(problem) => Err(not_endorsed(FailureKind::Conflict, &problem)),
             None => Ok(next),
         }
     }
@@ -160,7 +160,7 @@ impl Change {
     }
 }
 
-impl Draft<'_> {
+impl RosterDraft<'_> {
     fn add_member(&mut self, new: RosterMember) -> Result<(), Failure> {
         match self.members.iter().find(|member| member.name == new.name) {
             Some(member) if *member == new => {}
@@ -169,7 +169,7 @@ impl Draft<'_> {
                     "{name} is a member already, with another key, address or operator; `synod roster \
                      set-key`, `set-address` or `replace-member` changes it"
                 );
-                return Err(refused(FailureKind::Conflict, &reason));
+                return Err(not_endorsed(FailureKind::Conflict, &reason));
             }
             None => self.members.push(new),
         }
@@ -178,12 +178,13 @@ impl Draft<'_> {
 
     /// A member's key loses the rights that it has as a client's, too.
     fn remove_member(&mut self, name: &str) -> Result<(), Failure> {
-        if !self.ever(|roster| roster.members().iter().any(|member| member.name == name)) {
-            return Err(unknown("member", name));
+        if !self.any_roster(|roster| roster.members().iter().any(|member| member.name == name)) {
+            return Err(not_found("member", name));
         }
-        let gone = self.members.iter().find(|member| member.name == name).map(|member| member.key);
-        self.members.retain(|member| Some(member.key) != gone);
-        self.clients.retain(|client| Some(client.key) != gone);
+        let removed_key =
+            self.members.iter().find(|member| member.name == name).map(|member| member.key);
+        self.members.retain(|member| Some(member.key) != removed_key);
+        self.clients.retain(|client| Some(client.key) != removed_key);
         Ok(())
     }
 
@@ -203,9 +204,9 @@ impl Draft<'_> {
                 "{name} is a client, and no member; to change its key, run `synod roster \
                  remove-client {name}`, and then `add-client` with the new key"
             );
-            return Err(refused(FailureKind::NotFound, &reason));
+            return Err(not_endorsed(FailureKind::NotFound, &reason));
         }
-        let old = std::mem::replace(&mut self.member(name)?.key, key);
+        let old = std::mem::replace(&mut self.member_mut(name)?.key, key);
         self.clients
             .iter_mut()
             .filter(|client| client.key == old)
@@ -221,7 +222,7 @@ impl Draft<'_> {
                     "{name} is a client already, with another key or access; `synod roster \
                      remove-client` makes room"
                 );
-                return Err(refused(FailureKind::Conflict, &reason));
+                return Err(not_endorsed(FailureKind::Conflict, &reason));
             }
             None => self.clients.push(new),
         }
@@ -229,8 +230,8 @@ impl Draft<'_> {
     }
 
     fn remove_client(&mut self, name: &str) -> Result<(), Failure> {
-        if !self.ever(|roster| roster.clients().iter().any(|client| client.name == name)) {
-            return Err(unknown("client", name));
+        if !self.any_roster(|roster| roster.clients().iter().any(|client| client.name == name)) {
+            return Err(not_found("client", name));
         }
         self.clients.retain(|client| client.name != name);
         Ok(())
@@ -243,32 +244,32 @@ impl Draft<'_> {
         for key in keys.filter(|key| current.member_by_key(*key).is_none()) {
             let problem = match current.clients().iter().find(|client| client.key == key) {
                 Some(client) => format!("is that of the client {}", client.name),
-                None if self.ever(|roster| roster.access(key).is_some()) => {
+                None if self.any_roster(|roster| roster.access(key).is_some()) => {
                     "was retired by an earlier change".to_owned()
                 }
                 None => continue,
             };
             let reason =
                 format!("the key {key:?} {problem}; make a new one with `synod keygen FILE`");
-            return Err(refused(FailureKind::Conflict, &reason));
+            return Err(not_endorsed(FailureKind::Conflict, &reason));
         }
         Ok(())
     }
 
-    fn member(&mut self, name: &str) -> Result<&mut RosterMember, Failure> {
+    fn member_mut(&mut self, name: &str) -> Result<&mut RosterMember, Failure> {
         let found = self.members.iter_mut().find(|member| member.name == name);
-        found.ok_or_else(|| unknown("member", name))
+        found.ok_or_else(|| not_found("member", name))
     }
 
     /// Whether any roster so far is like that. It tells a removal in force from a mistyped name.
-    fn ever(&self, holds: impl Fn(&Roster) -> bool) -> bool {
+    fn any_roster(&self, predicate: impl Fn(&Roster) -> bool) -> bool {
         let mut committees = (0..).map_while(|epoch| self.epochs.get(Epoch::new(epoch)));
-        committees.any(|committee| holds(&committee.roster))
+        committees.any(|committee| predicate(&committee.roster))
     }
 }
 
-impl NewMember {
-    fn member(&self) -> RosterMember {
+impl NewMemberArgs {
+    fn to_member(&self) -> RosterMember {
         RosterMember {
             id: RosterMember::id_of(&self.name),
             name: self.name.clone(),
@@ -280,23 +281,23 @@ impl NewMember {
     }
 }
 
-impl From<Allowed> for AccessLevel {
-    fn from(allowed: Allowed) -> Self {
-        match allowed {
-            Allowed::Read => Self::Read,
-            Allowed::Write => Self::Write,
+impl From<AccessArg> for AccessLevel {
+    fn from(access: AccessArg) -> Self {
+        match access {
+            AccessArg::Read => Self::Read,
+            AccessArg::Write => Self::Write,
         }
     }
 }
 
-fn unknown(what: &str, name: &str) -> Failure {
-    refused(
+fn not_found(role: &str, name: &str) -> Failure {
+    not_endorsed(
         FailureKind::NotFound,
-        &format!("there is no {what} {name}; `synod roster show` lists them"),
+        &format!("there is no {role} {name}; `synod roster show` lists them"),
     )
 }
 
-fn refused(kind: FailureKind, reason: &str) -> Failure {
+fn not_endorsed(kind: FailureKind, reason: &str) -> Failure {
     Failure::new(kind, format!("nothing was endorsed: {reason}"))
 }
 
@@ -316,7 +317,7 @@ fn parse_line(text: &str) -> Result<String, &'static str> {
 }
 
 fn parse_address(text: &str) -> Result<String, &'static str> {
-    let is_valid = is_address(text) && text.chars().all(|it| it.is_ascii_graphic());
+    let is_valid = is_address(text) && text.chars().all(|ch| ch.is_ascii_graphic());
     is_valid.then(|| text.to_owned()).ok_or("write HOST:PORT, without a scheme")
 }
 
@@ -324,85 +325,129 @@ fn parse_address(text: &str) -> Result<String, &'static str> {
 mod tests {
     use super::*;
 
-    fn new(number: u8) -> NewMember {
+    fn member_args(number: u8) -> NewMemberArgs {
         let name = format!("n{number}");
         let (peer, client) = (format!("{name}:1"), format!("{name}:2"));
-        NewMember { name, key: PublicKey([number; 32]), peer, client, operator: None }
+        NewMemberArgs { name, key: PublicKey([number; 32]), peer, client, operator: None }
     }
 
     /// So many members, of which n1 may write.
-    fn founders(count: u8) -> EpochChain {
-        let members = (1..=count).map(|number| new(number).member()).collect();
-        let front =
-            RosterClient { name: "front".into(), key: new(1).key, access: AccessLevel::Write };
+    fn initial_epochs(count: u8) -> EpochChain {
+        let members = (1..=count).map(|number| member_args(number).to_member()).collect();
+        let front = RosterClient {
+            name: "front".into(),
+            key: member_args(1).key,
+            access: AccessLevel::Write,
+        };
         EpochChain::new(Roster::new("test".into(), members, vec![front]).unwrap())
     }
 
     #[test]
-    fn a_retired_key_keeps_no_right_to_write() {
-        let (epochs, key) = (founders(5), PublicKey([9; 32]));
+    fn retired_key_loses_access() {
+        let (epochs, key) = (initial_epochs(5), PublicKey([9; 32]));
         for (change, access) in [
-            (Change::SetKey { name: "n1".into(), key }, Some(AccessLevel::Write)),
-            (Change::RemoveMember { name: "n1".into() }, None),
-            (Change::ReplaceMember { old: "n1".into(), new: new(9) }, Some(AccessLevel::Read)),
+            (RosterChangeCommand::SetKey { name: "n1".into(), key }, Some(AccessLevel::Write)),
+            (RosterChangeCommand::RemoveMember { name: "n1".into() }, None),
+            (
+                RosterChangeCommand::ReplaceMember { old: "n1".into(), new: member_args(9) },
+                Some(AccessLevel::Read),
+            ),
         ] {
-            let next = change.applied(&epochs).unwrap();
-            assert_eq!((next.access(new(1).key), next.access(key)), (None, access), "{change:?}");
+            let next = change.next_roster(&epochs).unwrap();
+            assert_eq!(
+                (next.access(member_args(1).key), next.access(key)),
+                (None, access),
+                "{change:?}"
+            );
             assert_eq!(epochs.current().roster.check_successor(&next), Ok(()), "{change:?}");
         }
     }
 
     #[test]
-    fn the_key_of_a_client_becomes_no_members() {
-        let members = (1..=4).map(|number| new(number).member()).collect();
-        let client =
-            RosterClient { name: "billing".into(), key: new(9).key, access: AccessLevel::Read };
+    fn rejects_client_key_for_member() {
+        let members = (1..=4).map(|number| member_args(number).to_member()).collect();
+        let client = RosterClient {
+            name: "billing".into(),
+            key: member_args(9).key,
+            access: AccessLevel::Read,
+        };
         let epochs = EpochChain::new(Roster::new("test".into(), members, vec![client]).unwrap());
         for change in [
-            Change::AddMember(new(9)),
-            Change::ReplaceMember { old: "n1".into(), new: new(9) },
-            Change::SetKey { name: "n1".into(), key: new(9).key },
+            RosterChangeCommand::AddMember(member_args(9)),
+            RosterChangeCommand::ReplaceMember { old: "n1".into(), new: member_args(9) },
+            RosterChangeCommand::SetKey { name: "n1".into(), key: member_args(9).key },
         ] {
-            let failure = change.applied(&epochs).unwrap_err();
+            let failure = change.next_roster(&epochs).unwrap_err();
             assert!(failure.message.contains("the client billing"), "{failure:?}");
         }
     }
 
     #[test]
-    fn a_change_in_force_changes_nothing() {
-        let epochs = founders(4);
+    fn repeated_change_is_noop() {
+        let epochs = initial_epochs(4);
         for change in [
-            Change::AddMember(new(1)),
-            Change::ReplaceMember { old: "n1".into(), new: new(1) },
-            Change::SetKey { name: "n1".into(), key: new(1).key },
-            Change::SetAddress { name: "n1".into(), peer: Some("n1:1".into()), client: None },
-            Change::AddClient { name: "front".into(), key: new(1).key, access: Allowed::Write },
+            RosterChangeCommand::AddMember(member_args(1)),
+            RosterChangeCommand::ReplaceMember { old: "n1".into(), new: member_args(1) },
+            RosterChangeCommand::SetKey { name: "n1".into(), key: member_args(1).key },
+            RosterChangeCommand::SetAddress {
+                name: "n1".into(),
+                peer: Some("n1:1".into()),
+                client: None,
+            },
+            RosterChangeCommand::AddClient {
+                name: "front".into(),
+                key: member_args(1).key,
+                access: AccessArg::Write,
+            },
         ] {
-            assert_eq!(change.applied(&epochs).unwrap(), epochs.current().roster, "{change:?}");
+            assert_eq!(change.next_roster(&epochs).unwrap(), epochs.current().roster, "{change:?}");
         }
     }
 
     #[test]
-    fn impossible_changes_are_refused_with_the_reason() {
-        let key = new(2).key;
+    fn rejects_invalid_changes() {
+        let key = member_args(2).key;
         for (change, kind, part) in [
-            (Change::RemoveMember { name: "n1".into() }, FailureKind::Conflict, "needs 4 to"),
-            (Change::RemoveMember { name: "n7".into() }, FailureKind::NotFound, "no member n7"),
-            (Change::RemoveClient { name: "n1".into() }, FailureKind::NotFound, "no client n1"),
-            (Change::SetKey { name: "n1".into(), key }, FailureKind::Conflict, "the same key"),
-            (Change::AddMember(NewMember { key, ..new(1) }), FailureKind::Conflict, "set-key"),
             (
-                Change::SetKey { name: "front".into(), key },
+                RosterChangeCommand::RemoveMember { name: "n1".into() },
+                FailureKind::Conflict,
+                "needs 4 to",
+            ),
+            (
+                RosterChangeCommand::RemoveMember { name: "n7".into() },
+                FailureKind::NotFound,
+                "no member n7",
+            ),
+            (
+                RosterChangeCommand::RemoveClient { name: "n1".into() },
+                FailureKind::NotFound,
+                "no client n1",
+            ),
+            (
+                RosterChangeCommand::SetKey { name: "n1".into(), key },
+                FailureKind::Conflict,
+                "the same key",
+            ),
+            (
+                RosterChangeCommand::AddMember(NewMemberArgs { key, ..member_args(1) }),
+                FailureKind::Conflict,
+                "set-key",
+            ),
+            (
+                RosterChangeCommand::SetKey { name: "front".into(), key },
                 FailureKind::NotFound,
                 "remove-client front",
             ),
             (
-                Change::AddMember(NewMember { peer: "n2:1".into(), ..new(5) }),
+                RosterChangeCommand::AddMember(NewMemberArgs {
+                    peer: "n2:1".into(),
+                    ..member_args(5)
+                }),
                 FailureKind::Conflict,
                 "is both",
             ),
         ] {
-            let failure = change.applied(&founders(4)).unwrap_err();
+            let failure = change.next_roster(&initial_epochs(4)).unwrap_err();
             assert!(failure.kind == kind && failure.message.contains(part), "{failure:?}");
         }
     }

@@ -10,47 +10,51 @@ use synod_pbft_client::{Endorsement, EndorsementCount, MemberCondition, PbftClus
 use synod_term::{Exit, Output};
 
 use super::RosterArgs;
-use super::change::Change;
-use crate::trust::{store_failure, witnessed};
-use crate::vouchers::Vouchers;
+use super::change::RosterChangeCommand;
+use crate::signers::ResponseSigners;
+use crate::trust::{require_witnesses, store_failure};
 
 /// How a change stands after this command.
-enum Standing {
+enum EndorseOutcome {
     /// This endorsement was counted, and may have been the last one needed.
-    Endorsed(EndorsementCount, Vouchers),
-    InForceAlready,
+    Endorsed(EndorsementCount, ResponseSigners),
+    AlreadyInForce,
 }
 
-pub(super) async fn run(session: &Session, args: &RosterArgs, change: &Change) -> Result<Exit> {
-    let before = witnessed(args.roster.survey().await?)?;
-    let next = change.applied(&before.epochs)?;
+pub(super) async fn run(
+    session: &Session,
+    args: &RosterArgs,
+    change: &RosterChangeCommand,
+) -> Result<Exit> {
+    let before = require_witnesses(args.roster.query_members().await?)?;
+    let next = change.next_roster(&before.epochs)?;
     // The key is looked at later: the change may have retired it.
-    let (standing, notes) = match next == before.epochs.current().roster {
-        true => (Standing::InForceAlready, Vec::new()),
+    let (outcome, notes) = match next == before.epochs.current().roster {
+        true => (EndorseOutcome::AlreadyInForce, Vec::new()),
         false => {
-            let own = own_name(args, &before.epochs)?;
+            let signer = signer_name(args, &before.epochs)?;
             if !args.force {
                 check_quorum(&before, &next)?;
             }
-            let standing = endorse(args, change, before.epochs.clone(), &next).await?;
-            (standing, rivals(&before.endorsements(), own, next.digest()))
+            let outcome = endorse(args, change, before.epochs.clone(), &next).await?;
+            (outcome, competing_change_notes(&before.endorsements(), signer, next.digest()))
         }
     };
     match args.output {
-        Output::Json => session.terminal.data(&standing.json(&next).to_string())?,
-        Output::Table => session.terminal.say(&standing.text(change, &next)),
+        Output::Json => session.terminal.data(&outcome.to_json(&next).to_string())?,
+        Output::Table => session.terminal.say(&outcome.to_text(change, &next)),
     }
-    if let Standing::Endorsed(_, vouchers) = &standing {
+    if let EndorseOutcome::Endorsed(_, signers) = &outcome {
         for note in &notes {
             session.terminal.say(note);
         }
-        vouchers.tell(&session.terminal);
+        signers.print(&session.terminal);
     }
     Ok(Exit::Done)
 }
 
 /// The name of the member whose key signs.
-fn own_name<'a>(args: &RosterArgs, epochs: &'a EpochChain) -> Result<&'a str, Failure> {
+fn signer_name<'a>(args: &RosterArgs, epochs: &'a EpochChain) -> Result<&'a str, Failure> {
     let key = PublicKey(args.signing.key()?.public_key());
     let Some(member) = epochs.current().roster.member_by_key(key) else {
         let message = format!(
@@ -65,24 +69,24 @@ fn own_name<'a>(args: &RosterArgs, epochs: &'a EpochChain) -> Result<&'a str, Fa
 /// A store without a quorum cannot take a change back. Only members that run as `next` lists them count.
 fn check_quorum(survey: &PbftClusterStatus, next: &Roster) -> Result<(), Failure> {
     let current = &survey.epochs.current().roster;
-    let absence = |member: &RosterMember| {
-        let why = match (current.member(member.id), survey.condition(member)) {
+    let unavailable_reason = |member: &RosterMember| {
+        let reason = match (current.member(member.id), survey.condition(member)) {
             (None, _) => "is new",
-            (Some(now), _) if now != member => "must be restarted after the change",
+            (Some(existing), _) if existing != member => "must be restarted after the change",
             (_, MemberCondition::Silent) => "does not answer",
             (_, MemberCondition::NonVoter) => "runs with an old key",
             _ => return None,
         };
-        Some(format!("{} {why}", member.name))
+        Some(format!("{} {reason}", member.name))
     };
-    let missing: Vec<String> = next.members().iter().filter_map(absence).collect();
-    let (all, needed) = (next.members().len(), next.quorum());
-    let left = all - missing.len();
-    if left >= needed {
+    let missing: Vec<String> = next.members().iter().filter_map(unavailable_reason).collect();
+    let (total, needed) = (next.members().len(), next.quorum());
+    let voting = total - missing.len();
+    if voting >= needed {
         return Ok(());
     }
     let message = format!(
-        "nothing was endorsed: after this change {left} of {all} members would vote, and the store \
+        "nothing was endorsed: after this change {voting} of {total} members would vote, and the store \
          stops with fewer than {needed} ({}). First bring back the members that are away, or replace \
          one that is lost with `synod roster replace-member`; --force endorses all the same",
         missing.join("; ")
@@ -96,13 +100,13 @@ fn check_quorum(survey: &PbftClusterStatus, next: &Roster) -> Result<(), Failure
 }
 
 /// What an endorsement of `next` by the member `own` means for the other changes under way.
-fn rivals(under_way: &[Endorsement], own: &str, next: Hash) -> Vec<String> {
+fn competing_change_notes(pending: &[Endorsement], signer: &str, next: Hash) -> Vec<String> {
     let mut notes = Vec::new();
-    for Endorsement { roster, members } in under_way.iter().filter(|it| it.roster != next) {
+    for Endorsement { roster, members } in pending.iter().filter(|entry| entry.roster != next) {
         let others: Vec<&str> =
-            members.iter().map(String::as_str).filter(|it| *it != own).collect();
+            members.iter().map(String::as_str).filter(|entry| *entry != signer).collect();
         if others.len() < members.len() {
-            notes.push(format!("this replaces the endorsement of roster {roster:?} by {own}"));
+            notes.push(format!("this replaces the endorsement of roster {roster:?} by {signer}"));
         }
         if !others.is_empty() {
             notes.push(format!(
@@ -117,56 +121,56 @@ fn rivals(under_way: &[Endorsement], own: &str, next: Hash) -> Vec<String> {
 
 async fn endorse(
     args: &RosterArgs,
-    change: &Change,
+    change: &RosterChangeCommand,
     epochs: EpochChain,
     next: &Roster,
-) -> Result<Standing> {
+) -> Result<EndorseOutcome> {
     let quorum = args.signing.connect(epochs.clone()).await?;
     // The next roster was computed from this one. On top of a later one it would undo a change.
-    let answer = match quorum.epochs() == epochs {
+    let response = match quorum.epochs() == epochs {
         true => quorum.endorse(next.clone()).await.map_err(|error| store_failure(&error)),
         false => Err(Failure::new(
             FailureKind::Conflict,
             "nothing was endorsed: the roster has changed meanwhile; try again",
         )),
     };
-    match answer.map(Vouchers::split) {
-        Ok((endorsed, vouchers)) => Ok(Standing::Endorsed(endorsed, vouchers)),
+    match response.map(ResponseSigners::split) {
+        Ok((endorsed, signers)) => Ok(EndorseOutcome::Endorsed(endorsed, signers)),
         // Other operators may have completed the change meanwhile.
         Err(_) if is_in_force(change, &poll_members(epochs).await.epochs) => {
-            Ok(Standing::InForceAlready)
+            Ok(EndorseOutcome::AlreadyInForce)
         }
         Err(failure) => Err(failure.into()),
     }
 }
 
-fn is_in_force(change: &Change, epochs: &EpochChain) -> bool {
-    change.applied(epochs).is_ok_and(|next| next == epochs.current().roster)
+fn is_in_force(change: &RosterChangeCommand, epochs: &EpochChain) -> bool {
+    change.next_roster(epochs).is_ok_and(|next| next == epochs.current().roster)
 }
 
-impl Standing {
-    fn json(&self, next: &Roster) -> serde_json::Value {
+impl EndorseOutcome {
+    fn to_json(&self, next: &Roster) -> serde_json::Value {
         let roster = next.digest().to_string();
         match self {
-            Self::InForceAlready => json!({ "in_force": true, "roster": roster }),
-            Self::Endorsed(EndorsementCount { count, needed }, vouchers) => vouchers.beside(json!({
+            Self::AlreadyInForce => json!({ "in_force": true, "roster": roster }),
+            Self::Endorsed(EndorsementCount { count, needed }, signers) => signers.add_to_json(json!({
                 "in_force": count >= needed, "roster": roster, "endorsed": count, "needed": needed,
             })),
         }
     }
 
-    fn text(&self, change: &Change, next: &Roster) -> String {
-        let step = |word: &str| {
-            change.next_step().map(|step| format!("\n{word}: {step}")).unwrap_or_default()
+    fn to_text(&self, change: &RosterChangeCommand, next: &Roster) -> String {
+        let step = |label: &str| {
+            change.next_step().map(|step| format!("\n{label}: {step}")).unwrap_or_default()
         };
         let Self::Endorsed(EndorsementCount { count, needed }, _) = self else {
             return format!("the change is in force already{}", step("next"));
         };
-        let counted = format!("roster {:?} has {count} of {needed} endorsements", next.digest());
+        let summary = format!("roster {:?} has {count} of {needed} endorsements", next.digest());
         match needed.saturating_sub(*count) {
-            0 => format!("{counted}; the change is in force{}", step("next")),
+            0 => format!("{summary}; the change is in force{}", step("next")),
             missing => format!(
-                "{counted}; the change is not in force yet\nnext: {missing} more must run this command, \
+                "{summary}; the change is not in force yet\nnext: {missing} more must run this command, \
                  each with its own member's key{}",
                 step("then")
             ),
@@ -179,13 +183,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn other_changes_and_a_replaced_endorsement_are_told() {
+    fn reports_competing_and_replaced_endorsements() {
         let (one, other) = (Hash([1; 32]), Hash([2; 32]));
-        let under_way = [Endorsement { roster: one, members: vec!["n1".into(), "n2".into()] }];
-        assert!(rivals(&under_way, "n1", one).is_empty());
-        let notes = rivals(&under_way, "n1", other);
+        let pending = [Endorsement { roster: one, members: vec!["n1".into(), "n2".into()] }];
+        assert!(competing_change_notes(&pending, "n1", one).is_empty());
+        let notes = competing_change_notes(&pending, "n1", other);
         assert!(notes[0].contains("replaces") && notes[1].contains("by n2;"), "{notes:?}");
-        let notes = rivals(&under_way, "n3", other);
+        let notes = competing_change_notes(&pending, "n3", other);
         assert!(notes.len() == 1 && notes[0].contains("by n1, n2;"), "{notes:?}");
     }
 }

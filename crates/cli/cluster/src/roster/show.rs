@@ -13,23 +13,23 @@ use crate::evidence;
 pub(super) fn run(session: &Session, survey: &PbftClusterStatus, output: Output) -> Result<Exit> {
     let terminal = session.terminal;
     match output {
-        Output::Json => terminal.data(&serde_json::to_string_pretty(&json(survey))?)?,
-        Output::Table => terminal.data(&text(survey, &terminal.for_data()))?,
+        Output::Json => terminal.data(&serde_json::to_string_pretty(&to_json(survey))?)?,
+        Output::Table => terminal.data(&to_text(survey, &terminal.for_data()))?,
     }
-    let (answers, needed) = (survey.response_count(), survey.epochs.current().roster.quorum());
-    if answers < needed {
+    let (responses, needed) = (survey.response_count(), survey.epochs.current().roster.quorum());
+    if responses < needed {
         terminal.error(&format!(
-            "no quorum answers: {answers} of the {needed} members that are needed"
+            "no quorum answers: {responses} of the {needed} members that are needed"
         ));
         return Ok(Exit::Failed);
     }
     Ok(Exit::Done)
 }
 
-fn text(survey: &PbftClusterStatus, terminal: &Terminal) -> String {
+fn to_text(survey: &PbftClusterStatus, terminal: &Terminal) -> String {
     let committee = survey.epochs.current();
     let roster = &committee.roster;
-    let head = format!(
+    let header = format!(
         "cluster {} ({:?}), epoch {}: {} members, f = {}, quorum {}",
         synod_term::printable(roster.cluster(), false),
         committee.cluster,
@@ -38,12 +38,14 @@ fn text(survey: &PbftClusterStatus, terminal: &Terminal) -> String {
         roster.max_faulty(),
         roster.quorum()
     );
-    let mut parts = vec![head, members(survey).lines(terminal, usize::MAX).join("\n")];
+    let mut parts = vec![header, member_table(survey).lines(terminal, usize::MAX).join("\n")];
     if !roster.clients().is_empty() {
-        parts.push(clients(roster.clients()).lines(terminal, usize::MAX).join("\n"));
+        parts.push(client_table(roster.clients()).lines(terminal, usize::MAX).join("\n"));
     }
-    if let under_way @ [_, ..] = &*survey.endorsements() {
-        parts.push(endorsements(under_way, roster.quorum()).lines(terminal, usize::MAX).join("\n"));
+    if let pending @ [_, ..] = &*survey.endorsements() {
+        parts.push(
+            endorsement_table(pending, roster.quorum()).lines(terminal, usize::MAX).join("\n"),
+        );
     }
     if !survey.evidence.is_empty() {
         parts.push(evidence::table(survey).lines(terminal, usize::MAX).join("\n"));
@@ -51,32 +53,33 @@ fn text(survey: &PbftClusterStatus, terminal: &Terminal) -> String {
     parts.join("\n\n")
 }
 
-fn members(survey: &PbftClusterStatus) -> Table<9> {
-    let head =
+fn member_table(survey: &PbftClusterStatus) -> Table<9> {
+    let header =
         ["MEMBER", "STATE", "VIEW", "EXECUTED", "STABLE", "KEY", "OPERATOR", "ADDRESS", "NOTE"];
-    let mut table = Table::new(head);
-    for (member, said) in &survey.members {
-        let status = said.as_ref().ok().map(|overview| overview.status);
-        let figures =
+    let mut table = Table::new(header);
+    for (member, response) in &survey.members {
+        let status = response.as_ref().ok().map(|overview| overview.status);
+        let counters =
             status.map(|status| [status.view.get(), status.executed.get(), status.stable.get()]);
-        let figure =
-            |at: usize| figures.map_or("-".into(), |figures| figures[at].to_string().into());
+        let counter = |index: usize| {
+            counters.map_or("-".into(), |counters| counters[index].to_string().into())
+        };
         table.row([
             member.name.as_str().into(),
-            state(survey.condition(member)),
-            figure(0),
-            figure(1),
-            figure(2),
+            state_cell(survey.condition(member)),
+            counter(0),
+            counter(1),
+            counter(2),
             format!("{:?}", member.key).into(),
             if member.operator.is_empty() { "-" } else { &member.operator }.into(),
             member.client_address.as_str().into(),
-            note(survey, member, said).into(),
+            member_note(survey, member, response).into(),
         ]);
     }
     table
 }
 
-fn state(condition: MemberCondition) -> Cell {
+fn state_cell(condition: MemberCondition) -> Cell {
     let tone = match condition {
         MemberCondition::Backup | MemberCondition::Primary => Tone::Good,
         MemberCondition::Behind | MemberCondition::ChangingView | MemberCondition::NonVoter => {
@@ -87,50 +90,50 @@ fn state(condition: MemberCondition) -> Cell {
     Cell::toned(condition.to_string(), tone)
 }
 
-fn note(
+fn member_note(
     survey: &PbftClusterStatus,
     member: &RosterMember,
-    said: &Result<PbftOverview, String>,
+    response: &Result<PbftOverview, String>,
 ) -> String {
     let lied = survey.has_equivocated(member).then(|| "has lied".to_owned());
-    let unheard = survey.silent_for(member).filter(|time| time.as_secs() > 0);
-    let unheard =
-        unheard.map(|time| format!("its peers have not heard it for {} s", time.as_secs()));
-    [lied, unheard, said.as_ref().err().cloned()]
+    let silence = survey.silent_for(member).filter(|time| time.as_secs() > 0);
+    let silence =
+        silence.map(|time| format!("its peers have not heard it for {} s", time.as_secs()));
+    [lied, silence, response.as_ref().err().cloned()]
         .into_iter()
         .flatten()
         .collect::<Vec<_>>()
         .join("; ")
 }
 
-fn clients(clients: &[RosterClient]) -> Table<3> {
+fn client_table(clients: &[RosterClient]) -> Table<3> {
     let mut table = Table::new(["CLIENT", "ACCESS", "KEY"]);
     for RosterClient { name, key, access } in clients {
-        table.row([name.as_str().into(), word(*access).into(), format!("{key:?}").into()]);
+        table.row([name.as_str().into(), access_name(*access).into(), format!("{key:?}").into()]);
     }
     table
 }
 
-fn endorsements(under_way: &[Endorsement], needed: usize) -> Table<3> {
+fn endorsement_table(pending: &[Endorsement], needed: usize) -> Table<3> {
     let mut table = Table::new(["NEXT ROSTER", "ENDORSEMENTS", "BY"]);
-    for Endorsement { roster, members } in under_way {
+    for Endorsement { roster, members } in pending {
         let count = format!("{} of {needed}", members.len());
         table.row([format!("{roster:?}").into(), count.into(), members.join(", ").into()]);
     }
     table
 }
 
-fn word(access: AccessLevel) -> &'static str {
+fn access_name(access: AccessLevel) -> &'static str {
     match access {
         AccessLevel::Read => "read",
         AccessLevel::Write => "write",
     }
 }
 
-fn json(survey: &PbftClusterStatus) -> Value {
+fn to_json(survey: &PbftClusterStatus) -> Value {
     let committee = survey.epochs.current();
     let roster = &committee.roster;
-    let client = |RosterClient { name, key, access }: &RosterClient| json!({ "name": name, "key": key.to_string(), "access": word(*access) });
+    let client = |RosterClient { name, key, access }: &RosterClient| json!({ "name": name, "key": key.to_string(), "access": access_name(*access) });
     let endorsement =
         |Endorsement { roster, members }| json!({ "roster": roster.to_string(), "by": members });
     json!({
@@ -141,19 +144,19 @@ fn json(survey: &PbftClusterStatus) -> Value {
         "quorum": roster.quorum(),
         "view": survey.view().map(View::get),
         "primary": survey.view().map(|view| &roster.primary(view).name),
-        "members": Value::from_iter(survey.members.iter().map(|(one, said)| member_json(survey, one, said))),
+        "members": Value::from_iter(survey.members.iter().map(|(member, response)| member_json(survey, member, response))),
         "clients": Value::from_iter(roster.clients().iter().map(client)),
         "endorsements": Value::from_iter(survey.endorsements().into_iter().map(endorsement)),
-        "evidence": evidence::listing(survey),
+        "evidence": evidence::list_json(survey),
     })
 }
 
 fn member_json(
     survey: &PbftClusterStatus,
     member: &RosterMember,
-    said: &Result<PbftOverview, String>,
+    response: &Result<PbftOverview, String>,
 ) -> Value {
-    let status = said.as_ref().ok().map(|overview| overview.status);
+    let status = response.as_ref().ok().map(|overview| overview.status);
     json!({
         "name": member.name,
         "id": member.id.to_string(),
@@ -166,6 +169,6 @@ fn member_json(
         "executed": status.map(|status| status.executed.get()),
         "stable": status.map(|status| status.stable.get()),
         "unheard_ms": survey.silent_for(member).and_then(|time| u64::try_from(time.as_millis()).ok()),
-        "error": said.as_ref().err(),
+        "error": response.as_ref().err(),
     })
 }

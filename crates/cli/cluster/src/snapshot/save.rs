@@ -16,19 +16,19 @@ use synod_operation::{Failure, FailureKind, kind_of};
 use synod_term::Exit;
 
 #[derive(Debug)]
-struct Saved {
+struct SavedBackup {
     bytes: u64,
     /// Where the member's log ends, if no quorum has answered the member.
     log_end: Option<String>,
 }
 
 pub(super) async fn run(session: &Session, client: &AdminClient, path: &Path) -> Result<Exit> {
-    let (Saved { bytes, log_end }, place) = if path == Path::new("-") {
+    let (SavedBackup { bytes, log_end }, destination) = if path == Path::new("-") {
         (to_stdout(session, client).await?, "on standard output".to_owned())
     } else {
         (to_file(client, path).await?, format!("in {}", path.display()))
     };
-    session.terminal.say(&format!("{bytes} bytes are {place}"));
+    session.terminal.say(&format!("{bytes} bytes are {destination}"));
     if let Some(log_end) = log_end {
         session.terminal.error(&format!(
             "WARNING: no quorum answered, so this backup is what one member holds: its whole log, up \
@@ -39,24 +39,24 @@ pub(super) async fn run(session: &Session, client: &AdminClient, path: &Path) ->
     Ok(Exit::Done)
 }
 
-async fn to_stdout(session: &Session, client: &AdminClient) -> Result<Saved> {
+async fn to_stdout(session: &Session, client: &AdminClient) -> Result<SavedBackup> {
     if session.terminal.shows_data() {
         let message = "a backup is not for a terminal; redirect standard output, or name a file";
         return Err(Failure::new(FailureKind::Usage, message).into());
     }
-    let answer = ask(client).await?;
+    let response = request_snapshot(client).await?;
     let mut out = BufWriter::new(std::io::stdout());
     // Other commands end in peace when their reader has gone. Here that leaves a part of a backup.
-    let cut = |error| {
+    let write_error = |error| {
         let message = format!("the backup is not whole: cannot write to standard output: {error}");
         anyhow::Error::from(Failure::new(FailureKind::Failed, message))
     };
-    let saved = copy(answer, |bytes| out.write_all(bytes).map_err(cut)).await?;
-    out.flush().map_err(cut)?;
+    let saved = copy_body(response, |bytes| out.write_all(bytes).map_err(write_error)).await?;
+    out.flush().map_err(write_error)?;
     Ok(saved)
 }
 
-async fn to_file(client: &AdminClient, path: &Path) -> Result<Saved> {
+async fn to_file(client: &AdminClient, path: &Path) -> Result<SavedBackup> {
     let directory = match path.parent() {
         Some(parent) if parent != Path::new("") => parent,
         _ => Path::new("."),
@@ -65,36 +65,36 @@ async fn to_file(client: &AdminClient, path: &Path) -> Result<Saved> {
         let message = format!("there is no directory {}; make it first", directory.display());
         return Err(Failure::new(FailureKind::NotFound, message).into());
     }
-    if std::fs::metadata(path).is_ok_and(|there| !there.is_file()) {
+    if std::fs::metadata(path).is_ok_and(|metadata| !metadata.is_file()) {
         let message =
             format!("{} is not a regular file; name one, or - for standard output", path.display());
         return Err(Failure::new(FailureKind::Usage, message).into());
     }
     let name = path.file_name().with_context(|| format!("{} names no file", path.display()))?;
-    let answer = ask(client).await?;
+    let response = request_snapshot(client).await?;
     // Beside it may lie other backups, whatever they are called.
-    let draft = format!(".{}.{}", name.to_string_lossy(), std::process::id());
-    let draft = path.with_file_name(draft);
+    let temp_file = format!(".{}.{}", name.to_string_lossy(), std::process::id());
+    let temp_file = path.with_file_name(temp_file);
     // In a container every command has the same number, also one that was killed here.
-    let _ = std::fs::remove_file(&draft);
-    let named = write(answer, &draft).await.and_then(|saved| {
-        std::fs::rename(&draft, path)
+    let _ = std::fs::remove_file(&temp_file);
+    let renamed = write_file(response, &temp_file).await.and_then(|saved| {
+        std::fs::rename(&temp_file, path)
             .with_context(|| format!("cannot write {}", path.display()))?;
         Ok(saved)
     });
-    let saved = named.inspect_err(|_| {
+    let saved = renamed.inspect_err(|_| {
         // It is of no use, and may not even be there.
-        let _ = std::fs::remove_file(&draft);
+        let _ = std::fs::remove_file(&temp_file);
     })?;
     synod_sys::file::sync_directory(directory).context("the file's name may not be durable")?;
     Ok(saved)
 }
 
 /// A member that has had no quorum since its start does not know its users, and answers only its owner.
-async fn ask(client: &AdminClient) -> Result<Response<Incoming>> {
+async fn request_snapshot(client: &AdminClient) -> Result<Response<Incoming>> {
     let error = match client.download_snapshot().await {
         Err(error) if kind_of(&error) == FailureKind::Unreachable => error,
-        answer => return answer,
+        response => return response,
     };
     if !client.show_status().await.is_ok_and(|status| status.leader.is_none()) {
         return Err(error);
@@ -107,24 +107,25 @@ async fn ask(client: &AdminClient) -> Result<Response<Incoming>> {
 }
 
 /// What is in the store may be secret, so the file is for its owner alone.
-async fn write(answer: Response<Incoming>, path: &Path) -> Result<Saved> {
-    let cannot = || format!("cannot write {}", path.display());
+async fn write_file(response: Response<Incoming>, path: &Path) -> Result<SavedBackup> {
+    let write_error = || format!("cannot write {}", path.display());
     let mut options = File::options();
     options.write(true).create_new(true).mode(0o600);
-    let mut file = options.open(path).with_context(cannot)?;
-    let saved = copy(answer, |bytes| file.write_all(bytes).with_context(cannot)).await?;
-    file.sync_all().with_context(cannot)?;
+    let mut file = options.open(path).with_context(write_error)?;
+    let saved =
+        copy_body(response, |bytes| file.write_all(bytes).with_context(write_error)).await?;
+    file.sync_all().with_context(write_error)?;
     Ok(saved)
 }
 
 /// HTTP reports an answer that ends before its length, or without its last chunk.
-async fn copy(
-    answer: Response<Incoming>,
+async fn copy_body(
+    response: Response<Incoming>,
     mut write: impl FnMut(&[u8]) -> Result<()>,
-) -> Result<Saved> {
-    let log_end = answer.headers().get(WITHOUT_QUORUM);
+) -> Result<SavedBackup> {
+    let log_end = response.headers().get(WITHOUT_QUORUM);
     let log_end = log_end.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
-    let (mut body, mut bytes) = (answer.into_body(), 0);
+    let (mut body, mut bytes) = (response.into_body(), 0);
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| {
             let message = format!(
@@ -138,7 +139,7 @@ async fn copy(
             bytes += data.len() as u64;
         }
     }
-    Ok(Saved { bytes, log_end })
+    Ok(SavedBackup { bytes, log_end })
 }
 
 #[cfg(test)]
@@ -152,7 +153,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_member_may_take_long_to_write_its_snapshot() {
+    async fn waits_for_slow_snapshot() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let member = tokio::spawn(async move {
@@ -174,7 +175,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_backup_that_breaks_off_leaves_the_older_file() {
+    async fn truncated_download_keeps_old_file() {
         for rest in
             ["Content-Length: 5\r\n\r\ndata", "Transfer-Encoding: chunked\r\n\r\n4\r\ndata\r\n"]
         {

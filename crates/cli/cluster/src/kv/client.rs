@@ -11,8 +11,8 @@ use synod_store::{
     RangeRequest, RangeResponse, Revision, Store, Txn, TxnResponse,
 };
 
+use crate::signers::ResponseSigners;
 use crate::trust::store_failure;
-use crate::vouchers::Vouchers;
 
 /// How long the other members get to answer too. A liar is named only if its answer is heard.
 const LINGER: Duration = Duration::from_millis(100);
@@ -21,19 +21,19 @@ const LINGER: Duration = Duration::from_millis(100);
 const PAGE_KEYS: usize = 4096;
 
 /// The keyspace that the etcd API serves.
-pub(crate) struct Keys {
+pub(crate) struct VerifiedKvClient {
     pub(crate) quorum: PbftClient,
     pub(crate) keyspace: KeyspaceId,
 }
 
 /// Everything up to and including `revision`. `is_all` says that no more follow yet.
-pub(super) struct Changes {
+pub(super) struct ChangePage {
     pub(super) events: Vec<Event>,
     pub(super) revision: Revision,
-    pub(super) is_all: bool,
+    pub(super) is_caught_up: bool,
 }
 
-impl Keys {
+impl VerifiedKvClient {
     /// The keyspace exists from the start, so a key that only reads can look it up too.
     pub(crate) async fn open(quorum: PbftClient) -> Result<Self> {
         let synod_etcd::EtcdFrontOptions { keyspace, quota_bytes, .. } =
@@ -47,24 +47,24 @@ impl Keys {
     }
 
     /// All keys of the range, at one revision.
-    pub(super) async fn read(&self, range: KeyRange) -> Result<(RangeResponse, Vouchers)> {
+    pub(super) async fn read(&self, range: KeyRange) -> Result<(RangeResponse, ResponseSigners)> {
         let mut request =
             RangeRequest { limit: Some(PAGE_KEYS), ..RangeRequest::new(self.keyspace, range) };
-        let (mut found, mut vouchers) = self.page(&mut request).await?;
-        request.revision = Some(found.revision);
-        while let Some(last) = found.kvs.last().filter(|_| found.more) {
+        let (mut response, mut signers) = self.read_page(&mut request).await?;
+        request.revision = Some(response.revision);
+        while let Some(last) = response.kvs.last().filter(|_| response.more) {
             let start = Bytes::from([&*last.key, &[0][..]].concat());
             request.range = match request.range {
                 KeyRange::Span(_, end) => KeyRange::Span(start, end),
                 KeyRange::From(_) => KeyRange::From(start),
                 KeyRange::Key(_) => break,
             };
-            let (page, signers) = self.page(&mut request).await?;
-            found.kvs.extend(page.kvs);
-            found.more = page.more;
-            vouchers.extend(signers);
+            let (page, page_signers) = self.read_page(&mut request).await?;
+            response.kvs.extend(page.kvs);
+            response.more = page.more;
+            signers.extend(page_signers);
         }
-        Ok((found, vouchers))
+        Ok((response, signers))
     }
 
     /// Answers the revision of the write. A time to live gives the key a lease of its own.
@@ -73,24 +73,24 @@ impl Keys {
         key: Bytes,
         value: Bytes,
         ttl: Option<Duration>,
-    ) -> Result<(Revision, Vouchers)> {
+    ) -> Result<(Revision, ResponseSigners)> {
         let mut put = Put::new(self.keyspace, key, value);
         if let Some(ttl) = ttl {
             let lease =
                 self.quorum.lease_grant(None, ttl).await.map_err(|error| store_failure(&error))?;
             put = put.with_lease(lease.id);
         }
-        let (response, vouchers) = self.write(Op::Put(put)).await?;
-        Ok((response.changed.first().ok_or_else(astray)?.1, vouchers))
+        let (response, signers) = self.write(Op::Put(put)).await?;
+        Ok((response.changed.first().ok_or_else(unexpected_response)?.1, signers))
     }
 
     /// Answers how many keys there were.
-    pub(super) async fn delete(&self, range: KeyRange) -> Result<(usize, Vouchers)> {
-        let (response, vouchers) =
+    pub(super) async fn delete(&self, range: KeyRange) -> Result<(usize, ResponseSigners)> {
+        let (response, signers) =
             self.write(Op::Delete(DeleteRange::new(self.keyspace, range))).await?;
         match response.responses[..] {
-            [OpResponse::Delete { deleted, .. }] => Ok((deleted, vouchers)),
-            _ => Err(astray()),
+            [OpResponse::Delete { deleted, .. }] => Ok((deleted, signers)),
+            _ => Err(unexpected_response()),
         }
     }
 
@@ -99,64 +99,67 @@ impl Keys {
         range: &KeyRange,
         from: Option<Revision>,
         skip: u32,
-    ) -> Result<(Changes, Vouchers), StoreError> {
+    ) -> Result<(ChangePage, ResponseSigners), StoreError> {
         match self
             .call(PbftCall::Events { keyspace: self.keyspace, range: range.clone(), from, skip })
             .await?
         {
-            (CallResult::Events { events, revision, is_caught_up: is_all }, vouchers) => {
-                Ok((Changes { events, revision, is_all }, vouchers))
+            (CallResult::Events { events, revision, is_caught_up }, signers) => {
+                Ok((ChangePage { events, revision, is_caught_up }, signers))
             }
             (CallResult::Failed(failure), _) => Err(to_store_error(failure)),
-            _ => Err(StoreError::Stopped { reason: astray().to_string() }),
+            _ => Err(StoreError::Stopped { reason: unexpected_response().to_string() }),
         }
     }
 
     /// Lowers the request's limit until the answer fits.
-    async fn page(&self, request: &mut RangeRequest) -> Result<(RangeResponse, Vouchers)> {
+    async fn read_page(
+        &self,
+        request: &mut RangeRequest,
+    ) -> Result<(RangeResponse, ResponseSigners)> {
         loop {
             match self
                 .call(PbftCall::Range(request.clone()))
                 .await
                 .map_err(|error| store_failure(&error))?
             {
-                (CallResult::Range(page), vouchers) => return Ok((page, vouchers)),
+                (CallResult::Range(page), signers) => return Ok((page, signers)),
                 (CallResult::Failed(CallFailure::TooLong), _) if request.limit > Some(1) => {
                     request.limit = request.limit.map(|limit| limit.div_ceil(4));
                 }
-                (other, _) => return Err(unwanted(other)),
+                (other, _) => return Err(response_error(other)),
             }
         }
     }
 
-    async fn write(&self, op: Op) -> Result<(TxnResponse, Vouchers)> {
+    async fn write(&self, op: Op) -> Result<(TxnResponse, ResponseSigners)> {
         let call = PbftCall::Apply {
             origin: RequestOrigin::default(),
             command: Command::Txn(Txn::new(vec![op])),
         };
         match self.call(call).await.map_err(|error| store_failure(&error))? {
-            (CallResult::Applied(CommandOutcome::Txn(response)), vouchers) => {
-                Ok((response, vouchers))
+            (CallResult::Applied(CommandOutcome::Txn(response)), signers) => {
+                Ok((response, signers))
             }
-            (other, _) => Err(unwanted(other)),
+            (other, _) => Err(response_error(other)),
         }
     }
 
-    async fn call(&self, call: PbftCall) -> Result<(CallResult, Vouchers), StoreError> {
-        let (answer, mut vouchers) =
-            Vouchers::split(self.quorum.call_and_collect_all(call, LINGER).await?);
-        vouchers.suspect(self.quorum.faulty_members());
-        Ok((answer, vouchers))
+    async fn call(&self, call: PbftCall) -> Result<(CallResult, ResponseSigners), StoreError> {
+        let (response, mut signers) =
+            ResponseSigners::split(self.quorum.call_and_collect_all(call, LINGER).await?);
+        signers.add_dissenters(self.quorum.faulty_members());
+        Ok((response, signers))
     }
 }
 
-fn unwanted(answer: CallResult) -> anyhow::Error {
-    match answer {
+fn response_error(response: CallResult) -> anyhow::Error {
+    match response {
         CallResult::Failed(failure) => store_failure(&to_store_error(failure)).into(),
-        _ => astray(),
+        _ => unexpected_response(),
     }
 }
 
-fn astray() -> anyhow::Error {
+fn unexpected_response() -> anyhow::Error {
     anyhow!("the members have signed an answer of another kind than was asked for")
 }

@@ -8,18 +8,17 @@ use synod_pbft_client::Attested;
 use synod_term::{Terminal, Tone};
 
 #[derive(Clone, Debug)]
-pub(crate) struct Vouchers {
+pub(crate) struct ResponseSigners {
     position: Sequence,
     names: BTreeSet<String>,
     dissenters: BTreeSet<String>,
 }
 
-impl Vouchers {
+impl ResponseSigners {
     /// Parts an answer from its signers.
-    pub(crate) fn split<T>(vouched: Attested<T>) -> (T, Self) {
-        let Attested { value, sequence, signers: vouchers, dissenters } = vouched;
-        let (names, dissenters) =
-            (vouchers.into_iter().collect(), dissenters.into_iter().collect());
+    pub(crate) fn split<T>(verified: Attested<T>) -> (T, Self) {
+        let Attested { value, sequence, signers, dissenters } = verified;
+        let (names, dissenters) = (signers.into_iter().collect(), dissenters.into_iter().collect());
         (value, Self { position: sequence, names, dissenters })
     }
 
@@ -30,22 +29,22 @@ impl Vouchers {
     }
 
     /// Adds liars that other answers have shown.
-    pub(crate) fn suspect(&mut self, liars: Vec<String>) {
+    pub(crate) fn add_dissenters(&mut self, liars: Vec<String>) {
         self.dissenters.extend(liars);
     }
 
     /// Says who vouched, and who lied.
-    pub(crate) fn tell(&self, terminal: &Terminal) {
+    pub(crate) fn print(&self, terminal: &Terminal) {
         terminal.say(&format!(
             "verified by {} at position {}",
             Vec::from_iter(self.names.clone()).join(", "),
             self.position
         ));
-        tell_liars(terminal, &Vec::from_iter(self.dissenters.clone()));
+        warn_about_liars(terminal, &Vec::from_iter(self.dissenters.clone()));
     }
 
     /// The JSON object with `position`, `vouchers` and `dissenters`.
-    pub(crate) fn beside(&self, mut object: Value) -> Value {
+    pub(crate) fn add_to_json(&self, mut object: Value) -> Value {
         object["position"] = self.position.get().into();
         object["vouchers"] = json!(self.names);
         object["dissenters"] = json!(self.dissenters);
@@ -54,7 +53,7 @@ impl Vouchers {
 }
 
 /// Names the members that have signed another answer than f + 1 others, even under `--quiet`.
-pub(crate) fn tell_liars(terminal: &Terminal, liars: &[String]) {
+pub(crate) fn warn_about_liars(terminal: &Terminal, liars: &[String]) {
     if !liars.is_empty() {
         let warning = format!(
             "WARNING: {} signed a different answer, which no honest member does. The answer of the \
