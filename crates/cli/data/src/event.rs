@@ -1,8 +1,8 @@
 //! `synod event …`: what happened in an app, and what is to happen again.
 
-mod published;
-mod reading;
-mod shown;
+mod display;
+mod filter;
+mod publish;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -12,11 +12,11 @@ use synod_cli_session::{Session, of_apps, pending};
 use synod_operation::{Failure, FailureKind, Interrupts};
 use synod_term::{Exit, Output, is_sure};
 
-use crate::app_client::Asked;
-use crate::subscription::moved;
-use published::{PublishArgs, Published};
-use reading::Filter;
-pub(crate) use shown::Event;
+use crate::subscription::describe_move;
+use crate::target_app::TargetApp;
+pub(crate) use display::EventView;
+use filter::EventFilterArgs;
+use publish::{PublishArgs, PublishOutcome};
 
 /// Publish, list and replay events.
 #[derive(Debug, Args)]
@@ -30,17 +30,17 @@ pub struct EventArgs {
     output: Output,
 
     #[command(subcommand)]
-    verb: EventVerb,
+    verb: EventCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum EventVerb {
+enum EventCommand {
     /// Publish an event
     Publish(PublishArgs),
     /// List events, oldest first
     Ls {
         #[command(flatten)]
-        filter: Filter,
+        filter: EventFilterArgs,
         /// List the events after this position [default: the newest events]
         #[arg(long, value_name = "POSITION")]
         after: Option<u64>,
@@ -62,7 +62,7 @@ enum EventVerb {
     /// Print events as they are published
     Follow {
         #[command(flatten)]
-        filter: Filter,
+        filter: EventFilterArgs,
         /// Start after this position [default: new events only]
         #[arg(long, value_name = "POSITION")]
         after: Option<u64>,
@@ -79,7 +79,7 @@ enum EventVerb {
         subscription: String,
         /// The first event to deliver: start, now, a position, or a time such as
         /// 2026-12-24T18:00:00Z
-        #[arg(long, value_name = "start|now|POSITION|TIME", value_parser = goal)]
+        #[arg(long, value_name = "start|now|POSITION|TIME", value_parser = parse_replay_start)]
         from: SubscriptionMove,
     },
 }
@@ -90,90 +90,93 @@ pub fn run(session: &Session, args: &EventArgs) -> Result<Exit> {
 
 async fn execute(session: &Session, args: &EventArgs) -> Result<Exit> {
     let app = args.app.as_deref();
-    let asked = match args.verb {
-        EventVerb::Replay { .. } => Asked::find(session, app).await?,
-        _ => Asked::find_kept(session, app).await?,
+    let target = match args.verb {
+        EventCommand::Replay { .. } => TargetApp::find(session, app).await?,
+        _ => TargetApp::find_including_stopped(session, app).await?,
     };
     // Following alone has no end; that of the command is one.
     let mut interrupts = Interrupts::new()?;
-    let done = tokio::select! {
+    let result = tokio::select! {
         biased;
         () = interrupts.next() => Ok(Exit::Interrupted),
-        done = obey(session, &asked, args) => done,
+        result = dispatch(session, &target, args) => result,
     };
-    asked.leave(session).await?;
-    done
+    target.close(session).await?;
+    result
 }
 
-async fn obey(session: &Session, asked: &Asked, args: &EventArgs) -> Result<Exit> {
+async fn dispatch(session: &Session, target: &TargetApp, args: &EventArgs) -> Result<Exit> {
     let terminal = &session.terminal;
     match &args.verb {
-        EventVerb::Publish(event) => {
-            let Published { answer, message } = event.publish(asked).await?;
+        EventCommand::Publish(event) => {
+            let PublishOutcome { response, message } = event.publish(target).await?;
             match args.output {
-                Output::Json => terminal.data(&answer.to_string())?,
+                Output::Json => terminal.data(&response.to_string())?,
                 Output::Table => terminal.say(&message),
             }
         }
-        EventVerb::Cancel { id, source } => {
-            cancel(asked, id, source.as_deref()).await?;
+        EventCommand::Cancel { id, source } => {
+            cancel(target, id, source.as_deref()).await?;
             terminal.say(&format!("event {id} does not come"));
         }
-        EventVerb::Clear { yes } => {
-            let app = &asked.app;
+        EventCommand::Clear { yes } => {
+            let app = &target.app;
             // The daemon refuses to clear a running app.
-            if !asked.is_there
-                && let Some(warning) =
-                    pending::warning(app, "clearing deletes", asked.api().show_pending_work().await)
+            if !target.is_running
+                && let Some(warning) = pending::warning(
+                    app,
+                    "clearing deletes",
+                    target.api().show_pending_work().await,
+                )
             {
                 terminal.error(&warning);
             }
             if !yes && !is_sure(&format!("Remove all events and keys of {app} for good?")).await? {
                 return Err(Failure::new(FailureKind::Failed, "nothing was removed").into());
             }
-            asked.api().clear_events().await?;
+            target.api().clear_events().await?;
             terminal.say(&format!(
                 "{app} begins anew, at position 1: empty the databases of services that remember positions, too"
             ));
         }
-        EventVerb::Ls { filter, after, later, limit } => {
-            if !asked.is_there {
-                terminal.say(&format!("{} does not run; this is what it left", asked.app));
+        EventCommand::Ls { filter, after, later, limit } => {
+            if !target.is_running {
+                terminal.say(&format!("{} does not run; this is what it left", target.app));
             }
             let events = match after {
-                _ if *later => filter.later(asked, *limit).await?,
-                Some(after) => filter.after(asked, *after, *limit).await?,
-                None => filter.newest(asked, *limit).await?,
+                _ if *later => filter.list_scheduled(target, *limit).await?,
+                Some(after) => filter.list_after(target, *after, *limit).await?,
+                None => filter.list_newest(target, *limit).await?,
             };
             match args.output {
                 Output::Json => terminal.data(&serde_json::to_string_pretty(&events)?)?,
                 Output::Table if events.is_empty() && *later => terminal.say("none is to come"),
                 Output::Table if events.is_empty() => terminal.say("there is no such event"),
                 Output::Table if *later => {
-                    terminal.data(&shown::table_of_later(&events, terminal))?;
+                    terminal.data(&display::scheduled_table(&events, terminal))?;
                 }
-                Output::Table => terminal.data(&shown::table(&events, terminal))?,
+                Output::Table => terminal.data(&display::table(&events, terminal))?,
             }
         }
-        EventVerb::Follow { filter, after } => {
-            let unread = terminal.data_is_unread();
-            let follow = filter.follow(asked, *after, |event| {
+        EventCommand::Follow { filter, after } => {
+            let stdout_closed = terminal.data_is_unread();
+            let follow = filter.follow(target, *after, |event| {
                 let line = match args.output {
                     Output::Json => serde_json::to_string(event)?,
-                    Output::Table => event.line(&terminal.for_data()),
+                    Output::Table => event.format_line(&terminal.for_data()),
                 };
                 Ok(terminal.data(&line)?)
             });
             tokio::select! {
-                () = unread => {}
+                () = stdout_closed => {}
                 failed = follow => failed?,
             }
         }
-        EventVerb::Replay { subscription, from } => {
-            let result = asked.api().move_subscription(subscription, from).await?;
+        EventCommand::Replay { subscription, from } => {
+            let result = target.api().move_subscription(subscription, from).await?;
             match args.output {
                 Output::Json => terminal.data(&json!(result).to_string())?,
-                Output::Table => terminal.say(&moved(subscription, result)),
+                Output::Table => terminal.say(&describe_move(subscription, result)),
             }
         }
     }
@@ -181,13 +184,13 @@ async fn obey(session: &Session, asked: &Asked, args: &EventArgs) -> Result<Exit
 }
 
 /// Cancels the event of that id which is to come.
-async fn cancel(asked: &Asked, id: &str, source: Option<&str>) -> Result<()> {
+async fn cancel(target: &TargetApp, id: &str, source: Option<&str>) -> Result<()> {
     let source = match source {
         Some(source) => source.to_owned(),
         None => {
-            let later = Filter::default().later(asked, usize::MAX).await?;
+            let scheduled = EventFilterArgs::default().list_scheduled(target, usize::MAX).await?;
             let mut sources: Vec<String> =
-                later.iter().filter(|event| event.id() == id).map(Event::source).collect();
+                scheduled.iter().filter(|event| event.id() == id).map(EventView::source).collect();
             sources.sort_unstable();
             sources.dedup();
             match &mut sources[..] {
@@ -205,11 +208,11 @@ async fn cancel(asked: &Asked, id: &str, source: Option<&str>) -> Result<()> {
             }
         }
     };
-    asked.api().cancel_timer(&CancelTimerParams { source, id: id.to_owned() }).await
+    target.api().cancel_timer(&CancelTimerParams { source, id: id.to_owned() }).await
 }
 
 /// Where a subscription is to go on, as the API takes it.
-fn goal(text: &str) -> Result<SubscriptionMove, Failure> {
+fn parse_replay_start(text: &str) -> Result<SubscriptionMove, Failure> {
     let after = |position| SubscriptionMove { position: Some(position), time: None };
     match text {
         "start" => return Ok(after(PositionRepr::Text("start".into()))),
@@ -231,15 +234,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replay_begins_with_the_event_that_is_named() {
-        let check =
-            |text, expect: serde_json::Value| assert_eq!(json!(goal(text).unwrap()), expect);
+    fn parses_replay_start() {
+        let check = |text, expected: serde_json::Value| {
+            assert_eq!(json!(parse_replay_start(text).unwrap()), expected)
+        };
         check("start", json!({ "position": "start" }));
         check("40", json!({ "position": 39 }));
         check("now", json!({ "position": "end" }));
         check("2026-12-24T18:00:00+01:00", json!({ "time": "2026-12-24T18:00:00+01:00" }));
-        for wrong in ["", "yesterday", "-1", "2026-12-24"] {
-            assert!(goal(wrong).is_err(), "{wrong}");
+        for invalid in ["", "yesterday", "-1", "2026-12-24"] {
+            assert!(parse_replay_start(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -17,14 +17,14 @@ use synod_operation::{Failure, FailureKind, Interrupts, kind_of};
 use synod_telemetry::Log;
 use synod_term::{Exit, Output, Terminal};
 
-use crate::trace::named_lines::NamedLines;
-use crate::trace::records::{self, Records};
-use tail::Tail;
+use crate::trace::line_filter::TraceLineFilter;
+use crate::trace::records::{self, LogRecordPoller};
+use tail::LogTail;
 
-const UNREADABLE: &str = "the logs cannot be read";
+const READ_ERROR: &str = "the logs cannot be read";
 
 /// After so long without a line, the reader has reached the present.
-const CAUGHT_UP: Duration = Duration::from_millis(300);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Show the logs of services.
 ///
@@ -56,7 +56,7 @@ pub struct LogsArgs {
 
     /// Show only lines of this level or above: trace, debug, info, warn or error. Lines without a
     /// level are omitted
-    #[arg(long, value_name = "LEVEL", value_parser = level)]
+    #[arg(long, value_name = "LEVEL", value_parser = parse_level)]
     level: Option<LogLevel>,
 
     /// Show only lines that contain this text; case is ignored, except in OpenTelemetry log records
@@ -65,7 +65,7 @@ pub struct LogsArgs {
 
     /// Show only lines that mention this trace, and the stack traces below them; takes a trace id
     /// or a traceparent
-    #[arg(long, value_name = "ID", value_parser = trace)]
+    #[arg(long, value_name = "ID", value_parser = parse_trace_id)]
     trace: Option<String>,
 
     /// The output format; json prints one object per line, with the time in microseconds since the
@@ -75,10 +75,10 @@ pub struct LogsArgs {
 }
 
 /// An app and those of its services that are meant; without any, all.
-type Which = (String, Vec<String>);
+type LogSelection = (String, Vec<String>);
 
 /// The apps that have printed something, and which of their services have.
-type Kept = BTreeMap<String, BTreeSet<String>>;
+type LoggedServices = BTreeMap<String, BTreeSet<String>>;
 
 pub fn run(session: &Session, args: &LogsArgs) -> Result<Exit> {
     of_apps(session, execute(session, args))
@@ -87,13 +87,13 @@ pub fn run(session: &Session, args: &LogsArgs) -> Result<Exit> {
 async fn execute(session: &Session, args: &LogsArgs) -> Result<Exit> {
     let dir = session.data_dir.path();
     let reader = LogReader::new(dir);
-    let kept = reader.services()?;
+    let stored = reader.services()?;
     let client = AdminClient::new(&session.data_dir.socket());
     let Session { data_dir, terminal } = session;
-    let looked = launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await;
-    let is_there = matches!(looked, Ok(true));
-    let found = match looked {
-        Ok(_) => which(&client, args).await,
+    let probe = launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await;
+    let is_running = matches!(probe, Ok(true));
+    let found = match probe {
+        Ok(_) => select_running(&client, args).await,
         Err(error) => Err(error),
     };
     let (app, services) = match found {
@@ -101,7 +101,7 @@ async fn execute(session: &Session, args: &LogsArgs) -> Result<Exit> {
         Err(error)
             if matches!(kind_of(&error), FailureKind::NotFound | FailureKind::Unreachable) =>
         {
-            let Some((app, services)) = among(&kept, args)? else { return Err(error) };
+            let Some((app, services)) = select_stored(&stored, args)? else { return Err(error) };
             if !offline::is_running(dir, &app)? {
                 let message = format!("{app} does not run; this is what it printed when it did");
                 session.terminal.say(&message);
@@ -110,7 +110,7 @@ async fn execute(session: &Session, args: &LogsArgs) -> Result<Exit> {
         }
         found => found?,
     };
-    let since_ms = args.since.map(ago_ms).transpose()?;
+    let since_ms = args.since.map(unix_ms_ago).transpose()?;
     let (tail, follow) = (args.tail, args.follow);
     let LogsArgs { level, text, trace, .. } = args;
     let filter = LogFilter { level: *level, text: text.clone(), trace: trace.clone() };
@@ -121,94 +121,95 @@ async fn execute(session: &Session, args: &LogsArgs) -> Result<Exit> {
         () = interrupts.next() => Ok(Exit::Interrupted),
         // Else `synod logs -f | grep -m1 ready` would end with the line after that only.
         () = terminal.data_is_unread() => Ok(Exit::Done),
-        shown = show(reader, is_there.then_some(client), query, args.output, terminal) => {
-            shown.map(|()| Exit::Done)
+        result = print_logs(reader, is_running.then_some(client), query, args.output, terminal) => {
+            result.map(|()| Exit::Done)
         }
     }
 }
 
 /// Shows the printed lines, and between them what a daemon has of SDKs.
-async fn show(
+async fn print_logs(
     reader: LogReader,
     client: Option<AdminClient>,
     mut query: LogQuery,
     output: Output,
     terminal: &Terminal,
 ) -> Result<()> {
-    let mut records = client.map(|client| Records::new(client, reader.clone(), query.clone()));
+    let mut records =
+        client.map(|client| LogRecordPoller::new(client, reader.clone(), query.clone()));
     let LogFilter { text, trace, .. } = query.filter.clone();
-    let mut named = trace.as_ref().map(|trace| NamedLines::new(trace, text.as_deref()));
+    let mut trace_filter = trace.as_ref().map(|trace| TraceLineFilter::new(trace, text.as_deref()));
     // Without records, the reader finds the tail by itself.
     let has_records = match &mut records {
-        Some(records) => query.tail.is_none() || records.is_any().await,
+        Some(records) => query.tail.is_none() || records.has_records().await,
         None => false,
     };
-    let tail = match query.tail.filter(|_| has_records || named.is_some()) {
-        Some(len) => Some(Tail::read(&reader, &query, len).await.context(UNREADABLE)?),
+    let tail = match query.tail.filter(|_| has_records || trace_filter.is_some()) {
+        Some(len) => Some(LogTail::read(&reader, &query, len).await.context(READ_ERROR)?),
         None => None,
     };
-    let mut waiting = VecDeque::new();
+    let mut pending = VecDeque::new();
     if let Some(records) = records.as_mut().filter(|_| has_records) {
-        records.begin_at(tail.as_ref().map_or(0, Tail::since_us) / 1000);
-        waiting = records.so_far().await?.into();
-        if records.is_cut && query.tail.is_none() {
+        records.skip_before(tail.as_ref().map_or(0, LogTail::since_us) / 1000);
+        pending = records.backlog().await?.into();
+        if records.is_truncated && query.tail.is_none() {
             terminal
                 .say("of what SDKs logged only the newest is shown; conditions find older records");
         }
     }
-    let tail = tail.filter(|_| named.is_some() || !waiting.is_empty());
-    let mut start = tail.map(|tail| tail.cut(&mut waiting)).unwrap_or_default();
-    if named.is_some() {
+    let tail = tail.filter(|_| trace_filter.is_some() || !pending.is_empty());
+    let mut start = tail.map(|tail| tail.trim(&mut pending)).unwrap_or_default();
+    if trace_filter.is_some() {
         // The reader would leave out what goes on below a line.
         (query.filter.text, query.filter.trace, query.tail) = (None, None, None);
         query.since_ms = query.since_ms.max(Some(start.at_us / 1000));
     }
-    let mut is_any = !waiting.is_empty();
+    let mut has_output = !pending.is_empty();
     let follow = query.follow;
-    let mut lines = reader.query(query).context(UNREADABLE)?;
+    let mut lines = reader.query(query).context(READ_ERROR)?;
     loop {
         // While following, nothing tells where the lines end that were there before.
-        let line = match tokio::time::timeout(CAUGHT_UP, lines.next()).await {
-            Ok(line) => line.context(UNREADABLE)?,
+        let line = match tokio::time::timeout(CATCH_UP_TIMEOUT, lines.next()).await {
+            Ok(line) => line.context(READ_ERROR)?,
             Err(_) if follow => None,
             Err(_) => continue,
         };
         let until_us = line.as_ref().map_or(u64::MAX, |line| line.at_us);
-        let due = waiting.partition_point(|log| log.at_us <= until_us);
-        waiting.drain(..due).try_for_each(|log| print_record(&log, output, terminal))?;
+        let due = pending.partition_point(|log| log.at_us <= until_us);
+        pending.drain(..due).try_for_each(|log| print_record(&log, output, terminal))?;
         let Some(line) = line else { break };
-        if start.picks(&line, named.as_mut()) {
-            is_any = true;
-            print(&line, output, terminal)?;
+        if start.accept(&line, trace_filter.as_mut()) {
+            has_output = true;
+            print_line(&line, output, terminal)?;
         }
-        if follow && waiting.is_empty() {
+        if follow && pending.is_empty() {
             break;
         }
     }
     if !follow {
-        if let Some(trace) = trace.filter(|_| !is_any) {
+        if let Some(trace) = trace.filter(|_| !has_output) {
             terminal
                 .say(&format!("no such line names it; `synod trace show {trace}` has its spans"));
         }
         return Ok(());
     }
-    let printed = async {
-        while let Some(line) = lines.next().await.context(UNREADABLE)? {
-            if start.picks(&line, named.as_mut()) {
-                print(&line, output, terminal)?;
+    let follow_lines = async {
+        while let Some(line) = lines.next().await.context(READ_ERROR)? {
+            if start.accept(&line, trace_filter.as_mut()) {
+                print_line(&line, output, terminal)?;
             }
         }
         Ok(())
     };
     tokio::select! {
         biased;
-        ended = follow_records(records, output, terminal) => ended,
-        ended = printed => ended,
+        result = follow_records(records, output, terminal) => result,
+        result = follow_lines => result,
     }
 }
 
 async fn follow_records(
-    records: Option<Records>,
+    records: Option<LogRecordPoller>,
     output: Output,
     terminal: &Terminal,
 ) -> Result<()> {
@@ -219,18 +220,18 @@ async fn follow_records(
 }
 
 /// What is meant among the apps that run.
-async fn which(client: &AdminClient, args: &LogsArgs) -> Result<Which> {
+async fn select_running(client: &AdminClient, args: &LogsArgs) -> Result<LogSelection> {
     let mut app = match &args.app {
         Some(app) => Some(named::app(client, Some(app)).await?),
         None => None,
     };
     let mut services = Vec::new();
-    for word in &args.services {
+    for arg in &args.services {
         let found = match &app {
-            Some(app) if !word.contains('/') => {
-                named::Named { app: app.clone(), service: word.clone() }
+            Some(app) if !arg.contains('/') => {
+                named::Named { app: app.clone(), service: arg.clone() }
             }
-            _ => named::service(client, word).await?,
+            _ => named::service(client, arg).await?,
         };
         named::expect_service(client, &found).await?;
         if app.as_ref().is_some_and(|app| *app != found.app) {
@@ -248,30 +249,31 @@ async fn which(client: &AdminClient, args: &LogsArgs) -> Result<Which> {
 }
 
 /// What is meant among the apps that have printed something, if any is.
-fn among(kept: &Kept, args: &LogsArgs) -> Result<Option<Which>> {
-    let named = args.app.as_ref();
-    let named = named.map(|word| manifest_file::app_name(word).unwrap_or_else(|| word.clone()));
-    let is_full = args.services.iter().any(|word| word.contains('/'));
-    let app = match (named, Own::find()) {
-        (None, Some(own)) if !is_full => match own.app {
+fn select_stored(stored: &LoggedServices, args: &LogsArgs) -> Result<Option<LogSelection>> {
+    let requested = args.app.as_ref();
+    let requested =
+        requested.map(|arg| manifest_file::app_name(arg).unwrap_or_else(|| arg.clone()));
+    let is_qualified = args.services.iter().any(|arg| arg.contains('/'));
+    let app = match (requested, Own::find()) {
+        (None, Some(manifest)) if !is_qualified => match manifest.app {
             None => return Ok(None),
-            own => own,
+            manifest => manifest,
         },
-        (named, _) => named,
+        (requested, _) => requested,
     };
-    let words = args.services.iter().map(|word| match word.split_once('/') {
+    let targets = args.services.iter().map(|arg| match arg.split_once('/') {
         Some((app, service)) => (Some(app), service),
-        None => (None, word.as_str()),
+        None => (None, arg.as_str()),
     });
-    let words: Vec<(Option<&str>, &str)> = words.collect();
-    let is_meant = |(name, services): &(&String, &BTreeSet<String>)| {
+    let targets: Vec<(Option<&str>, &str)> = targets.collect();
+    let is_selected = |(name, services): &(&String, &BTreeSet<String>)| {
         app.as_ref().is_none_or(|app| app == *name)
-            && words.iter().all(|(app, service)| {
+            && targets.iter().all(|(app, service)| {
                 app.is_none_or(|app| app == *name) && services.contains(*service)
             })
     };
-    let meant: Vec<&String> = kept.iter().filter(is_meant).map(|(name, _)| name).collect();
-    let app = match meant.as_slice() {
+    let selected: Vec<&String> = stored.iter().filter(is_selected).map(|(name, _)| name).collect();
+    let app = match selected.as_slice() {
         [] => return Ok(None),
         [only] => (*only).clone(),
         several => {
@@ -280,24 +282,24 @@ fn among(kept: &Kept, args: &LogsArgs) -> Result<Option<Which>> {
             return Err(Failure::new(FailureKind::Usage, message).into());
         }
     };
-    Ok(Some((app, words.into_iter().map(|(_, service)| service.to_owned()).collect())))
+    Ok(Some((app, targets.into_iter().map(|(_, service)| service.to_owned()).collect())))
 }
 
-fn level(word: &str) -> Result<LogLevel, &'static str> {
-    LogLevel::parse(word).ok_or("write trace, debug, info, warn or error")
+fn parse_level(arg: &str) -> Result<LogLevel, &'static str> {
+    LogLevel::parse(arg).ok_or("write trace, debug, info, warn or error")
 }
 
-fn trace(word: &str) -> Result<String, &'static str> {
-    trace_id(word).ok_or("write the id of a trace, 32 hexadecimal digits")
+fn parse_trace_id(arg: &str) -> Result<String, &'static str> {
+    trace_id(arg).ok_or("write the id of a trace, 32 hexadecimal digits")
 }
 
-fn ago_ms(ago: Duration) -> Result<u64> {
+fn unix_ms_ago(ago: Duration) -> Result<u64> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is before 1970")?;
     let then = now.saturating_sub(ago);
     u64::try_from(then.as_millis()).context("the clock is far ahead")
 }
 
-fn print(line: &LogLine, output: Output, terminal: &Terminal) -> Result<()> {
+fn print_line(line: &LogLine, output: Output, terminal: &Terminal) -> Result<()> {
     let text = match output {
         Output::Json => Some(serde_json::to_string(line)?),
         Output::Table => log_lines::shown(line, &terminal.for_data()),
@@ -308,8 +310,8 @@ fn print(line: &LogLine, output: Output, terminal: &Terminal) -> Result<()> {
 fn print_record(log: &Log, output: Output, terminal: &Terminal) -> Result<()> {
     match output {
         Output::Json => Ok(terminal.data(&records::as_json(log)?)?),
-        Output::Table => {
-            synod_correlate::as_lines(log).iter().try_for_each(|line| print(line, output, terminal))
-        }
+        Output::Table => synod_correlate::as_lines(log)
+            .iter()
+            .try_for_each(|line| print_line(line, output, terminal)),
     }
 }

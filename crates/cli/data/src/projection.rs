@@ -17,7 +17,7 @@ use synod_term::{Exit, Output, Table, is_sure};
 use tokio::time::{Instant, sleep};
 
 /// A request that changes a service's read model.
-type Route<'a> = fn(AppClient<'a>, &str) -> ResponseFuture<'a, ProjectionChange>;
+type ProjectionRoute<'a> = fn(AppClient<'a>, &str) -> ResponseFuture<'a, ProjectionChange>;
 
 /// List read models, and rebuild them while they serve.
 ///
@@ -29,11 +29,11 @@ pub struct ProjectionArgs {
     output: Output,
 
     #[command(subcommand)]
-    verb: ProjectionVerb,
+    verb: ProjectionCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum ProjectionVerb {
+enum ProjectionCommand {
     /// List the read models of an app and their progress
     Ls {
         /// The app [default: the app of the nearest app.toml]
@@ -66,9 +66,9 @@ enum ProjectionVerb {
 }
 
 /// From one look at a rebuild to the next.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// From one line about its progress to the next.
-const SAY: Duration = Duration::from_secs(2);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 pub fn run(session: &Session, args: &ProjectionArgs) -> Result<Exit> {
     of_apps(session, execute(session, args))
@@ -76,33 +76,35 @@ pub fn run(session: &Session, args: &ProjectionArgs) -> Result<Exit> {
 
 async fn execute(session: &Session, args: &ProjectionArgs) -> Result<Exit> {
     let client = launch::find(&session.data_dir, &session.terminal).await?;
-    let (service, route, done): (_, Route<'_>, _) = match &args.verb {
-        ProjectionVerb::Ls { app } => {
+    let (service, route, summary): (_, ProjectionRoute<'_>, _) = match &args.verb {
+        ProjectionCommand::Ls { app } => {
             return list(session, &client, args.output, app.as_deref()).await;
         }
-        ProjectionVerb::Rebuild { service, .. } => {
+        ProjectionCommand::Rebuild { service, .. } => {
             (service, AppClient::rebuild_projection, "is being rebuilt")
         }
-        ProjectionVerb::Abort { service } => {
+        ProjectionCommand::Abort { service } => {
             (service, AppClient::abort_rebuild, "goes on as it is")
         }
-        ProjectionVerb::Prune { service } => {
+        ProjectionCommand::Prune { service } => {
             (service, AppClient::prune_projection, "keeps only what it works on")
         }
     };
-    let named = named::service(&client, service).await?;
-    named::expect_service(&client, &named).await?;
-    if let ProjectionVerb::Rebuild { yes, .. } = args.verb {
-        confirm_missing_events(session, &client, &named, yes).await?;
+    let target = named::service(&client, service).await?;
+    named::expect_service(&client, &target).await?;
+    if let ProjectionCommand::Rebuild { yes, .. } = args.verb {
+        confirm_missing_events(session, &client, &target, yes).await?;
     }
-    let Named { app, service } = &named;
+    let Named { app, service } = &target;
     let change = route(client.app(app), service).await?;
     match args.output {
         Output::Json => session.terminal.data(&json!(change).to_string())?,
-        Output::Table => session.terminal.say(&format!("{app}/{service} {done}")),
+        Output::Table => session.terminal.say(&format!("{app}/{service} {summary}")),
     }
     match args.verb {
-        ProjectionVerb::Rebuild { wait: true, .. } => until_rebuilt(session, &client, &named).await,
+        ProjectionCommand::Rebuild { wait: true, .. } => {
+            wait_for_rebuild(session, &client, &target).await
+        }
         _ => Ok(Exit::Done),
     }
 }
@@ -111,12 +113,12 @@ async fn execute(session: &Session, args: &ProjectionArgs) -> Result<Exit> {
 async fn confirm_missing_events(
     session: &Session,
     client: &AdminClient,
-    named: &Named,
+    target: &Named,
     yes: bool,
 ) -> Result<()> {
-    let Named { app, service } = named;
-    let all = client.app(app).list_projections().await?;
-    let projection = all.iter().find(|one| one.service == *service);
+    let Named { app, service } = target;
+    let projections = client.app(app).list_projections().await?;
+    let projection = projections.iter().find(|model| model.service == *service);
     let Some(ProjectionStatus { removed_before: Some(oldest), directory, .. }) = projection else {
         return Ok(());
     };
@@ -139,26 +141,26 @@ async fn list(
     app: Option<&str>,
 ) -> Result<Exit> {
     let app = named::app(client, app).await?;
-    let all = client.app(&app).list_projections().await?;
+    let projections = client.app(&app).list_projections().await?;
     if output == Output::Json {
-        session.terminal.data(&serde_json::to_string_pretty(&all)?)?;
+        session.terminal.data(&serde_json::to_string_pretty(&projections)?)?;
         return Ok(Exit::Done);
     }
-    if all.is_empty() {
+    if projections.is_empty() {
         let text =
             "has no read model: that is a service with `data` to which a subscription delivers";
         session.terminal.say(&format!("{app} {text}"));
         return Ok(Exit::Done);
     }
     let mut table = Table::new(["SERVICE", "POSITION", "DIRECTORY", "BEFORE", "REBUILD"]);
-    for one in &all {
-        let before = one.previous.as_ref().map(|path| path.display().to_string());
+    for model in &projections {
+        let previous = model.previous.as_ref().map(|path| path.display().to_string());
         table.row([
-            one.service.as_str().into(),
-            one.position.to_string().into(),
-            one.directory.display().to_string().into(),
-            before.unwrap_or_default().into(),
-            state(one).into(),
+            model.service.as_str().into(),
+            model.position.to_string().into(),
+            model.directory.display().to_string().into(),
+            previous.unwrap_or_default().into(),
+            rebuild_status(model).into(),
         ]);
     }
     let lines = table.lines(&session.terminal.for_data(), usize::MAX);
@@ -166,49 +168,49 @@ async fn list(
     Ok(Exit::Done)
 }
 
-fn state(projection: &ProjectionStatus) -> String {
+fn rebuild_status(projection: &ProjectionStatus) -> String {
     match (&projection.rebuild, &projection.given_up) {
-        (Some(rebuild), _) => progress(rebuild),
-        (None, Some(why)) => format!("given up: {why}"),
+        (Some(rebuild), _) => format_progress(rebuild),
+        (None, Some(reason)) => format!("given up: {reason}"),
         (None, None) => String::new(),
     }
 }
 
-fn progress(rebuild: &RebuildStatus) -> String {
+fn format_progress(rebuild: &RebuildStatus) -> String {
     let RebuildStatus { position, end, reason, .. } = rebuild;
     let reason = reason.as_ref().map(|reason| format!("; {reason}")).unwrap_or_default();
     format!("{position} of {end}{reason}")
 }
 
 /// Waits until no rebuild is under way, and says how far it is and how fast.
-async fn until_rebuilt(session: &Session, client: &AdminClient, named: &Named) -> Result<Exit> {
-    let Named { app, service } = named;
+async fn wait_for_rebuild(session: &Session, client: &AdminClient, target: &Named) -> Result<Exit> {
+    let Named { app, service } = target;
     let mut interrupts = Interrupts::new()?;
-    let mut said = (Instant::now(), 0);
+    let mut last_report = (Instant::now(), 0);
     loop {
-        let all = client.app(app).list_projections().await?;
-        let Some(one) = all.into_iter().find(|one| one.service == *service) else {
+        let projections = client.app(app).list_projections().await?;
+        let Some(model) = projections.into_iter().find(|model| model.service == *service) else {
             let message = format!("{app}/{service} is no read model any more");
             return Err(Failure::new(FailureKind::Conflict, message).into());
         };
-        let Some(rebuild) = &one.rebuild else {
-            if let Some(why) = one.given_up {
-                let message = format!("{app}/{service} goes on as it was: {why}");
+        let Some(rebuild) = &model.rebuild else {
+            if let Some(reason) = model.given_up {
+                let message = format!("{app}/{service} goes on as it was: {reason}");
                 return Err(Failure::new(FailureKind::Failed, message).into());
             }
-            let directory = one.directory.display();
+            let directory = model.directory.display();
             session.terminal.say(&format!("{app}/{service} works on {directory} now"));
             return Ok(Exit::Done);
         };
-        let (since, before) = said;
-        if since.elapsed() >= SAY {
-            let each = rebuild.position.saturating_sub(before) * 1000;
-            let rate = u128::from(each) / since.elapsed().as_millis().max(1);
+        let (since, previous) = last_report;
+        if since.elapsed() >= PROGRESS_INTERVAL {
+            let scaled_delta = rebuild.position.saturating_sub(previous) * 1000;
+            let rate = u128::from(scaled_delta) / since.elapsed().as_millis().max(1);
             session.terminal.say(&match rebuild.reason {
-                Some(_) if rate == 0 => progress(rebuild),
-                _ => format!("{}, {rate}/s", progress(rebuild)),
+                Some(_) if rate == 0 => format_progress(rebuild),
+                _ => format!("{}, {rate}/s", format_progress(rebuild)),
             });
-            said = (Instant::now(), rebuild.position);
+            last_report = (Instant::now(), rebuild.position);
         }
         tokio::select! {
             biased;
@@ -216,7 +218,7 @@ async fn until_rebuilt(session: &Session, client: &AdminClient, named: &Named) -
                 session.terminal.say("it goes on; `synod projection ls` shows how far it is");
                 return Ok(Exit::Interrupted);
             }
-            () = sleep(LOOK) => {}
+            () = sleep(POLL_INTERVAL) => {}
         }
     }
 }

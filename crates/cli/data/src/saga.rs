@@ -1,8 +1,8 @@
 //! `synod saga …`: what several services do together, how it stands, and what people decide about it.
 
+mod display;
 mod json;
 mod restored;
-mod shown;
 
 use std::time::{Duration, Instant};
 
@@ -17,13 +17,13 @@ use synod_sagas::SagaView;
 use synod_term::{Exit, Output};
 use tokio::time::sleep;
 
-use crate::app_client::Asked;
-use json::indented;
+use crate::target_app::TargetApp;
+use json::pretty;
 
 /// From one look at a saga that is waited for to the next.
-const WAIT_MAX: Duration = Duration::from_secs(10);
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a daemon is left alone that does not answer.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Start and inspect sagas, and resolve stuck ones.
 #[derive(Debug, Args)]
@@ -37,11 +37,11 @@ pub struct SagaArgs {
     output: Output,
 
     #[command(subcommand)]
-    verb: SagaVerb,
+    verb: SagaCommand,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum State {
+enum SagaStateArg {
     Done,
     GivenUp,
     Running,
@@ -50,12 +50,12 @@ enum State {
 }
 
 #[derive(Debug, Subcommand)]
-enum SagaVerb {
+enum SagaCommand {
     /// List sagas: stuck ones first, then running ones, then the most recently finished
     Ls {
         /// List only sagas in this state
         #[arg(long, value_enum)]
-        state: Option<State>,
+        state: Option<SagaStateArg>,
         /// List only sagas of this name
         #[arg(long, value_name = "NAME")]
         saga: Option<String>,
@@ -76,7 +76,7 @@ enum SagaVerb {
         /// The saga's name in the manifest
         saga: String,
         /// The input that the steps receive, as JSON
-        #[arg(long, value_name = "JSON", default_value = "null", value_parser = json_value)]
+        #[arg(long, value_name = "JSON", default_value = "null", value_parser = parse_json)]
         input: Box<RawValue>,
         /// An idempotency key; repeating the command with the same key starts no second saga
         #[arg(long, value_name = "KEY")]
@@ -88,15 +88,15 @@ enum SagaVerb {
     /// Approve a step that waits for approval
     Approve {
         #[command(flatten)]
-        which: Which,
+        which: SagaStepArgs,
         /// The answer that later steps receive, as JSON
-        #[arg(long, value_name = "JSON", value_parser = json_value)]
+        #[arg(long, value_name = "JSON", value_parser = parse_json)]
         answer: Option<Box<RawValue>>,
     },
     /// Refuse a step that waits for approval; earlier steps are undone
     Refuse {
         #[command(flatten)]
-        which: Which,
+        which: SagaStepArgs,
         /// The reason for the refusal
         #[arg(long, value_name = "TEXT")]
         reason: Option<String>,
@@ -104,12 +104,12 @@ enum SagaVerb {
     /// Retry a failed step or undo immediately, or continue after a restore
     Retry {
         #[command(flatten)]
-        target: Target,
+        target: SagaTargetArgs,
         /// The step's name [default: the only step to which the command applies]
         #[arg(long, value_name = "NAME", conflicts_with = "restored")]
         step: Option<String>,
         /// Replace the input that steps receive from here on, as JSON
-        #[arg(long, value_name = "JSON", value_parser = json_value, conflicts_with = "restored")]
+        #[arg(long, value_name = "JSON", value_parser = parse_json, conflicts_with = "restored")]
         input: Option<Box<RawValue>>,
         /// Take each step's `call` and `undo` from the current manifest
         #[arg(long, conflicts_with = "restored")]
@@ -118,23 +118,23 @@ enum SagaVerb {
     /// Skip a step or its undo, and continue the saga
     Skip {
         #[command(flatten)]
-        which: Which,
+        which: SagaStepArgs,
     },
     /// Undo all completed steps, if the saga can still be undone
     Undo {
         #[command(flatten)]
-        target: Target,
+        target: SagaTargetArgs,
     },
     /// Abandon a saga as it is; no further step is run or undone
     GiveUp {
         #[command(flatten)]
-        target: Target,
+        target: SagaTargetArgs,
     },
 }
 
 /// One saga, or all restored ones.
 #[derive(Debug, Args)]
-struct Target {
+struct SagaTargetArgs {
     /// The saga's id
     #[arg(required_unless_present = "restored")]
     id: Option<String>,
@@ -145,7 +145,7 @@ struct Target {
 
 /// A step of a saga.
 #[derive(Debug, Args)]
-struct Which {
+struct SagaStepArgs {
     /// The saga's id
     id: String,
     /// The step's name [default: the only step to which the command applies]
@@ -153,13 +153,13 @@ struct Which {
     step: Option<String>,
 }
 
-impl Which {
+impl SagaStepArgs {
     fn details(&self) -> SagaDecisionDetails {
         SagaDecisionDetails { step: self.step.clone(), ..Default::default() }
     }
 }
 
-fn json_value(text: &str) -> Result<Box<RawValue>, Failure> {
+fn parse_json(text: &str) -> Result<Box<RawValue>, Failure> {
     serde_json::from_str(text).map_err(|error| {
         let message = format!("that is no JSON, where a text is in quotes: {error}");
         Failure::new(FailureKind::Usage, message)
@@ -172,49 +172,49 @@ pub fn run(session: &Session, args: &SagaArgs) -> Result<Exit> {
 
 async fn execute(session: &Session, args: &SagaArgs) -> Result<Exit> {
     let app = args.app.as_deref();
-    let asked = match args.verb {
-        SagaVerb::Start { .. } => Asked::find(session, app).await?,
-        _ => Asked::find_kept(session, app).await?,
+    let target_app = match args.verb {
+        SagaCommand::Start { .. } => TargetApp::find(session, app).await?,
+        _ => TargetApp::find_including_stopped(session, app).await?,
     };
-    let done = obey(session, &asked, args).await;
-    asked.leave(session).await?;
-    done
+    let result = dispatch(session, &target_app, args).await;
+    target_app.close(session).await?;
+    result
 }
 
-async fn obey(session: &Session, asked: &Asked, args: &SagaArgs) -> Result<Exit> {
-    let (id, verb, details) = match &args.verb {
-        SagaVerb::Ls { state, saga, limit } => {
+async fn dispatch(session: &Session, target_app: &TargetApp, args: &SagaArgs) -> Result<Exit> {
+    let (id, decision, details) = match &args.verb {
+        SagaCommand::Ls { state, saga, limit } => {
             let state = state.and_then(|state| state.to_possible_value());
             let params = SagaListParams {
                 state: state.map(|state| state.get_name().to_owned()),
                 saga: saga.clone(),
                 limit: Some(*limit),
             };
-            return list(session, asked, &params, args.output).await;
+            return list(session, target_app, &params, args.output).await;
         }
-        SagaVerb::Show { id } => {
-            let saga = asked.api().show_saga(id, None).await?;
-            return print(session, asked, &saga, args.output).await;
+        SagaCommand::Show { id } => {
+            let saga = target_app.api().show_saga(id, None).await?;
+            return print_saga(session, target_app, &saga, args.output).await;
         }
-        SagaVerb::Start { saga, input, key, wait } => {
-            let saga = start(asked, saga, key.as_deref(), input, *wait).await?;
+        SagaCommand::Start { saga, input, key, wait } => {
+            let saga = start(target_app, saga, key.as_deref(), input, *wait).await?;
             if let SagaView { id, ended_ms: None, .. } = decode_saga(&saga)? {
                 let message = format!("it goes on; `synod saga show {id}` shows how it stands");
                 session.terminal.say(&message);
             }
-            return print(session, asked, &saga, args.output).await;
+            return print_saga(session, target_app, &saga, args.output).await;
         }
-        SagaVerb::Approve { which, answer } => (
-            Some(&which.id),
+        SagaCommand::Approve { which: step_ref, answer: response } => (
+            Some(&step_ref.id),
             SagaDecision::Approve,
-            SagaDecisionDetails { response: answer.clone(), ..which.details() },
+            SagaDecisionDetails { response: response.clone(), ..step_ref.details() },
         ),
-        SagaVerb::Refuse { which, reason } => (
-            Some(&which.id),
+        SagaCommand::Refuse { which: step_ref, reason } => (
+            Some(&step_ref.id),
             SagaDecision::Refuse,
-            SagaDecisionDetails { reason: reason.clone(), ..which.details() },
+            SagaDecisionDetails { reason: reason.clone(), ..step_ref.details() },
         ),
-        SagaVerb::Retry { target, step, input, renew } => {
+        SagaCommand::Retry { target, step, input, renew } => {
             let (step, input) = (step.clone(), input.clone());
             (
                 target.id.as_ref(),
@@ -222,21 +222,25 @@ async fn obey(session: &Session, asked: &Asked, args: &SagaArgs) -> Result<Exit>
                 SagaDecisionDetails { step, input, renew: *renew, ..Default::default() },
             )
         }
-        SagaVerb::Skip { which } => (Some(&which.id), SagaDecision::Skip, which.details()),
-        SagaVerb::Undo { target } => {
+        SagaCommand::Skip { which: step_ref } => {
+            (Some(&step_ref.id), SagaDecision::Skip, step_ref.details())
+        }
+        SagaCommand::Undo { target } => {
             (target.id.as_ref(), SagaDecision::Undo, SagaDecisionDetails::default())
         }
-        SagaVerb::GiveUp { target } => {
+        SagaCommand::GiveUp { target } => {
             (target.id.as_ref(), SagaDecision::GiveUp, SagaDecisionDetails::default())
         }
     };
-    let Some(id) = id else { return restored::decide(session, asked, verb, args.output).await };
-    let saga = asked.api().decide_saga(id, verb, &details).await?;
-    if !asked.is_there {
-        let message = format!("{} does not run; its sagas go on when it does", asked.app);
+    let Some(id) = id else {
+        return restored::decide(session, target_app, decision, args.output).await;
+    };
+    let saga = target_app.api().decide_saga(id, decision, &details).await?;
+    if !target_app.is_running {
+        let message = format!("{} does not run; its sagas go on when it does", target_app.app);
         session.terminal.say(&message);
     }
-    let what = if matches!(args.verb, SagaVerb::GiveUp { .. }) {
+    let effect = if matches!(args.verb, SagaCommand::GiveUp { .. }) {
         "ends as it is"
     } else if decode_saga(&saga)?.restored {
         "was restored from a backup, and still waits for `retry`, `undo` or `give-up`"
@@ -244,15 +248,15 @@ async fn obey(session: &Session, asked: &Asked, args: &SagaArgs) -> Result<Exit>
         "goes on by that"
     };
     match args.output {
-        Output::Json => session.terminal.data(&indented(&saga))?,
+        Output::Json => session.terminal.data(&pretty(&saga))?,
         Output::Table => {
-            if matches!(args.verb, SagaVerb::Skip { .. })
+            if matches!(args.verb, SagaCommand::Skip { .. })
                 && let Some(step) =
-                    details.step.as_deref().or(shown::last_skipped(&decode_saga(&saga)?))
+                    details.step.as_deref().or(display::last_skipped(&decode_saga(&saga)?))
             {
                 session.terminal.say(&format!("step {step} is skipped"));
             }
-            session.terminal.say(&format!("saga {id} {what}; `synod saga show {id}` shows it"));
+            session.terminal.say(&format!("saga {id} {effect}; `synod saga show {id}` shows it"));
         }
     }
     Ok(Exit::Done)
@@ -260,40 +264,43 @@ async fn obey(session: &Session, asked: &Asked, args: &SagaArgs) -> Result<Exit>
 
 /// Begins a saga, and waits for its end. A daemon that is replaced meanwhile is waited for.
 async fn start(
-    asked: &Asked,
+    target_app: &TargetApp,
     saga: &str,
     key: Option<&str>,
     input: &RawValue,
     wait: Duration,
 ) -> Result<Box<RawValue>> {
-    let until = Instant::now() + wait;
+    let deadline = Instant::now() + wait;
     // With a key the request can be sent again when nobody knows what became of it.
     let key = key.map_or_else(new_key, |key| Ok(key.to_owned()))?;
-    let keyed = asked.keyed(&key);
-    let mut begun: Box<RawValue> = loop {
+    let keyed = target_app.with_idempotency_key(&key);
+    let mut status: Box<RawValue> = loop {
         match keyed.api().start_saga(saga, input).await {
-            Err(error) if kind_of(&error) == FailureKind::Unreachable && Instant::now() < until => {
-                sleep(PAUSE).await;
+            Err(error)
+                if kind_of(&error) == FailureKind::Unreachable && Instant::now() < deadline =>
+            {
+                sleep(RETRY_DELAY).await;
             }
             Err(error) if kind_of(&error) == FailureKind::Unreachable => {
                 let hint =
                     format!("whether it began is not known; with --key {key} it does only once");
                 return Err(error.context(hint));
             }
-            begun => break begun?,
+            status => break status?,
         }
     };
-    let id = decode_saga(&begun)?.id;
-    while decode_saga(&begun)?.ended_ms.is_none() && Instant::now() < until {
-        let left = until.saturating_duration_since(Instant::now()).min(WAIT_MAX);
-        let left = humantime::format_duration(Duration::from_millis(left.as_millis() as u64 + 1));
-        let left = left.to_string().replace(' ', "");
-        match asked.api().show_saga(&id, Some(left)).await {
-            Err(error) if kind_of(&error) == FailureKind::Unreachable => sleep(PAUSE).await,
-            shown => begun = shown?,
+    let id = decode_saga(&status)?.id;
+    while decode_saga(&status)?.ended_ms.is_none() && Instant::now() < deadline {
+        let remaining = deadline.saturating_duration_since(Instant::now()).min(LONG_POLL_TIMEOUT);
+        let remaining =
+            humantime::format_duration(Duration::from_millis(remaining.as_millis() as u64 + 1));
+        let remaining = remaining.to_string().replace(' ', "");
+        match target_app.api().show_saga(&id, Some(remaining)).await {
+            Err(error) if kind_of(&error) == FailureKind::Unreachable => sleep(RETRY_DELAY).await,
+            response => status = response?,
         }
     }
-    Ok(begun)
+    Ok(status)
 }
 
 /// A key that no other command has. Later ones come later.
@@ -304,26 +311,31 @@ fn new_key() -> Result<String> {
 
 async fn list(
     session: &Session,
-    asked: &Asked,
+    target_app: &TargetApp,
     params: &SagaListParams,
     output: Output,
 ) -> Result<Exit> {
-    let sagas = asked.api().list_sagas(params).await?.sagas;
+    let sagas = target_app.api().list_sagas(params).await?.sagas;
     let terminal = &session.terminal;
     if output == Output::Json {
-        terminal.data(&indented(&to_raw_value(&sagas)?))?;
+        terminal.data(&pretty(&to_raw_value(&sagas)?))?;
         return Ok(Exit::Done);
     }
     let sagas = sagas.iter().map(|saga| decode_saga(saga)).collect::<Result<Vec<_>>>()?;
     match sagas.is_empty() {
-        true => terminal.say(&format!("{} has no such sagas", asked.app)),
-        false => terminal.data(&shown::table(sagas, terminal))?,
+        true => terminal.say(&format!("{} has no such sagas", target_app.app)),
+        false => terminal.data(&display::table(sagas, terminal))?,
     }
     Ok(Exit::Done)
 }
 
 /// Prints a saga. Who waits for the end of one learns from the exit code whether it was done.
-async fn print(session: &Session, asked: &Asked, json: &RawValue, output: Output) -> Result<Exit> {
+async fn print_saga(
+    session: &Session,
+    target_app: &TargetApp,
+    json: &RawValue,
+    output: Output,
+) -> Result<Exit> {
     let terminal = &session.terminal;
     let saga = decode_saga(json)?;
     let exit = match &*saga.state {
@@ -332,8 +344,10 @@ async fn print(session: &Session, asked: &Asked, json: &RawValue, output: Output
         _ => Exit::TimedOut,
     };
     match output {
-        Output::Json => terminal.data(&indented(json))?,
-        Output::Table => terminal.data(&shown::details(&saga, session, &asked.app).await?)?,
+        Output::Json => terminal.data(&pretty(json))?,
+        Output::Table => {
+            terminal.data(&display::details(&saga, session, &target_app.app).await?)?
+        }
     }
     if saga.state == "stuck" && output == Output::Table {
         let id = &saga.id;

@@ -11,7 +11,7 @@ use synod_events::{
 use synod_operation::{Failure, FailureKind, kind_of};
 use synod_term::{Exit, Output, Table, moment_ms};
 
-use crate::app_client::Asked;
+use crate::target_app::TargetApp;
 
 /// Inspect subscriptions, skip a failing event, and manage dead letters.
 #[derive(Debug, Args)]
@@ -25,11 +25,11 @@ pub struct SubscriptionArgs {
     output: Output,
 
     #[command(subcommand)]
-    verb: SubscriptionVerb,
+    verb: SubscriptionCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum SubscriptionVerb {
+enum SubscriptionCommand {
     /// List the app's subscriptions, their progress and what blocks them
     Ls,
     /// Show one subscription in detail
@@ -54,30 +54,30 @@ enum SubscriptionVerb {
         /// The subscription's name
         name: String,
         /// Redeliver the dead letter at this position, or all dead letters
-        #[arg(long, value_name = "POSITION|all", value_parser = which)]
-        retry: Option<Which>,
+        #[arg(long, value_name = "POSITION|all", value_parser = parse_selector)]
+        retry: Option<DeadLetterSelector>,
         /// Discard the dead letter at this position, or all dead letters
-        #[arg(long, value_name = "POSITION|all", value_parser = which, conflicts_with = "retry")]
-        skip: Option<Which>,
+        #[arg(long, value_name = "POSITION|all", value_parser = parse_selector, conflicts_with = "retry")]
+        skip: Option<DeadLetterSelector>,
     },
 }
 
 /// Dead letters that are decided about.
 #[derive(Clone, Copy, Debug)]
-enum Which {
+enum DeadLetterSelector {
     All,
-    At(u64),
+    Position(u64),
 }
 
-fn which(text: &str) -> Result<Which, Failure> {
-    let position = || text.parse().map(Which::At);
-    if text == "all" { Ok(Which::All) } else { position() }
+fn parse_selector(text: &str) -> Result<DeadLetterSelector, Failure> {
+    let position = || text.parse().map(DeadLetterSelector::Position);
+    if text == "all" { Ok(DeadLetterSelector::All) } else { position() }
         .map_err(|_| Failure::new(FailureKind::Usage, "write the position of an event, or all"))
 }
 
 /// What a table shows of an event.
 #[derive(Debug, Deserialize)]
-struct Event {
+struct DeadEventSummary {
     r#type: String,
     source: String,
     subject: Option<String>,
@@ -89,97 +89,101 @@ pub fn run(session: &Session, args: &SubscriptionArgs) -> Result<Exit> {
 
 async fn execute(session: &Session, args: &SubscriptionArgs) -> Result<Exit> {
     let app = args.app.as_deref();
-    let asked = match args.verb {
-        SubscriptionVerb::Dead { .. } => Asked::find_kept(session, app).await?,
-        _ => Asked::find(session, app).await?,
+    let target = match args.verb {
+        SubscriptionCommand::Dead { .. } => TargetApp::find_including_stopped(session, app).await?,
+        _ => TargetApp::find(session, app).await?,
     };
-    let done = match &args.verb {
-        SubscriptionVerb::Ls => list(session, &asked, args.output).await,
-        SubscriptionVerb::Show { name } => show(session, &asked, name, args.output).await,
-        SubscriptionVerb::Skip { name, position, rebuild } => {
-            skip(session, &asked, name, *position, *rebuild, args.output).await
+    let result = match &args.verb {
+        SubscriptionCommand::Ls => list(session, &target, args.output).await,
+        SubscriptionCommand::Show { name } => show(session, &target, name, args.output).await,
+        SubscriptionCommand::Skip { name, position, rebuild } => {
+            skip(session, &target, name, *position, *rebuild, args.output).await
         }
-        SubscriptionVerb::Dead { name, retry, skip } => match (retry, skip) {
-            (Some(which), _) => {
-                decide(session, &asked, name, *which, DeadLetterAction::Retry).await
+        SubscriptionCommand::Dead { name, retry, skip } => match (retry, skip) {
+            (Some(selector), _) => {
+                resolve_dead_letters(session, &target, name, *selector, DeadLetterAction::Retry)
+                    .await
             }
-            (_, Some(which)) => decide(session, &asked, name, *which, DeadLetterAction::Skip).await,
-            _ => dead(session, &asked, name, args.output).await,
+            (_, Some(selector)) => {
+                resolve_dead_letters(session, &target, name, *selector, DeadLetterAction::Skip)
+                    .await
+            }
+            _ => list_dead_letters(session, &target, name, args.output).await,
         },
     };
-    asked.leave(session).await?;
-    done.map(|()| Exit::Done)
+    target.close(session).await?;
+    result.map(|()| Exit::Done)
 }
 
-async fn list(session: &Session, asked: &Asked, output: Output) -> Result<()> {
+async fn list(session: &Session, target: &TargetApp, output: Output) -> Result<()> {
     let terminal = &session.terminal;
     if output == Output::Json {
-        let answer = asked.api().list_subscriptions_json().await?;
-        return Ok(terminal.data(&serde_json::to_string_pretty(&answer)?)?);
+        let response = target.api().list_subscriptions_json().await?;
+        return Ok(terminal.data(&serde_json::to_string_pretty(&response)?)?);
     }
-    let all = asked.api().list_subscriptions().await?.subscriptions;
+    let all = target.api().list_subscriptions().await?.subscriptions;
     if all.is_empty() {
-        let message = format!("{} has no subscriptions; its manifest can name some", asked.app);
+        let message = format!("{} has no subscriptions; its manifest can name some", target.app);
         terminal.say(&message);
         return Ok(());
     }
     let mut table = Table::new(["SUBSCRIPTION", "ON", "TO", "POSITION", "LAG", "DEAD", "WHY"]);
     // Below the table, because the last column is cut to the width of the terminal.
     let notes: Vec<String> = all.iter().flat_map(notes).collect();
-    for one in all {
-        let why = why(&one);
+    for status in all {
+        let reason = status_reason(&status);
         table.row([
-            one.name.into(),
-            one.on.join(" ").into(),
-            one.to.unwrap_or_else(|| "pulled".into()).into(),
-            one.position.to_string().into(),
-            one.lag.to_string().into(),
-            one.dead.to_string().into(),
-            why.into(),
+            status.name.into(),
+            status.on.join(" ").into(),
+            status.to.unwrap_or_else(|| "pulled".into()).into(),
+            status.position.to_string().into(),
+            status.lag.to_string().into(),
+            status.dead.to_string().into(),
+            reason.into(),
         ]);
     }
-    let painted = terminal.for_data();
-    terminal.data(&table.lines(&painted, painted.data_width()).join("\n"))?;
+    let stdout = terminal.for_data();
+    terminal.data(&table.lines(&stdout, stdout.data_width()).join("\n"))?;
     notes.iter().for_each(|note| terminal.say(note));
     Ok(())
 }
 
-async fn show(session: &Session, asked: &Asked, name: &str, output: Output) -> Result<()> {
+async fn show(session: &Session, target: &TargetApp, name: &str, output: Output) -> Result<()> {
     let terminal = &session.terminal;
     if output == Output::Json {
-        let answer = asked.api().show_subscription_json(name).await?;
-        return Ok(terminal.data(&serde_json::to_string_pretty(&answer)?)?);
+        let response = target.api().show_subscription_json(name).await?;
+        return Ok(terminal.data(&serde_json::to_string_pretty(&response)?)?);
     }
-    let one = asked.api().show_subscription(name).await?;
+    let status = target.api().show_subscription(name).await?;
     let mut table = Table::new(["SUBSCRIPTION", ""]);
     let mut row = |name: &str, value: String| table.row([name.into(), value.into()]);
-    row("name", one.name.clone());
-    row("on", one.on.join(" "));
-    row("to", one.to.clone().unwrap_or_else(|| "whoever pulls".into()));
-    row("position", format!("{}, {} behind the newest", one.position, one.lag));
-    row("dead letters", one.dead.to_string());
-    if !one.held.is_empty() {
-        let held: Vec<String> = one.held.iter().map(u64::to_string).collect();
+    row("name", status.name.clone());
+    row("on", status.on.join(" "));
+    row("to", status.to.clone().unwrap_or_else(|| "whoever pulls".into()));
+    row("position", format!("{}, {} behind the newest", status.position, status.lag));
+    row("dead letters", status.dead.to_string());
+    if !status.held.is_empty() {
+        let held: Vec<String> = status.held.iter().map(u64::to_string).collect();
         row("held by", held.join(" "));
     }
-    if let Some(waits) = &one.wait_reason {
+    if let Some(waits) = &status.wait_reason {
         row("waits", waits.clone());
     }
-    if let Some(failed) = &one.failure {
-        let synod_events::DeliveryFailure { position, reason, attempt, at_ms } = failed;
-        let when = moment_ms(*at_ms);
-        row("last failure", format!("{when}, event {position}, attempt {attempt}: {reason}"));
+    if let Some(failure) = &status.failure {
+        let synod_events::DeliveryFailure { position, reason, attempt, at_ms } = failure;
+        let time = moment_ms(*at_ms);
+        row("last failure", format!("{time}, event {position}, attempt {attempt}: {reason}"));
     }
-    for at_work in &one.in_flight {
-        row("in work", describe_at_work(at_work));
+    for delivery in &status.in_flight {
+        row("in work", describe_in_flight(delivery));
     }
-    if let Some(removed) = &one.removed {
+    if let Some(removed) = &status.removed {
         row("removed", describe_removed(removed));
     }
-    if let Some(blocked) = &one.blocked {
+    if let Some(blocked) = &status.blocked {
         row("blocked", blocked.to_string());
     }
-    if let Some(remedy) = remedy(&one) {
+    if let Some(remedy) = remedy(&status) {
         row("to unblock", remedy);
     }
     let lines = table.lines(&terminal.for_data(), usize::MAX);
@@ -188,14 +192,14 @@ async fn show(session: &Session, asked: &Asked, name: &str, output: Output) -> R
 
 async fn skip(
     session: &Session,
-    asked: &Asked,
+    target: &TargetApp,
     name: &str,
     position: Option<u64>,
     rebuild: bool,
     output: Output,
 ) -> Result<()> {
     let event = SkipRequest { position: position.map(EventPosition), rebuild };
-    let skipped = asked.api().skip_event(name, &event).await?;
+    let skipped = target.api().skip_event(name, &event).await?;
     if output == Output::Json {
         return Ok(session.terminal.data(&serde_json::to_string_pretty(&skipped)?)?);
     }
@@ -215,16 +219,17 @@ fn remedy(status: &SubscriptionStatus) -> Option<String> {
     status.blocked.as_ref()?.remedy(&status.name)
 }
 
-/// How to unblock the subscription, and a loss of events that [`why`] does not show.
+/// How to unblock the subscription, and a loss of events that [`status_reason`] does not show.
 fn notes(status: &SubscriptionStatus) -> Vec<String> {
     let name = &status.name;
     let remedy = remedy(status).map(|remedy| format!("{name} is blocked: {remedy}"));
-    let lost = status.removed.as_ref().map(describe_removed).filter(|lost| *lost != why(status));
+    let lost =
+        status.removed.as_ref().map(describe_removed).filter(|lost| *lost != status_reason(status));
     remedy.into_iter().chain(lost.map(|lost| format!("{name} missed events: {lost}"))).collect()
 }
 
 /// What a person should know of it, if anything.
-fn why(status: &SubscriptionStatus) -> String {
+fn status_reason(status: &SubscriptionStatus) -> String {
     if let Some(blocked) = &status.blocked {
         return blocked.to_string();
     }
@@ -236,41 +241,46 @@ fn why(status: &SubscriptionStatus) -> String {
         return format!("event {first} holds its key until somebody decides");
     }
     match &status.failure {
-        Some(failed) if status.position < failed.position => {
-            format!("event {}, attempt {}: {}", failed.position, failed.attempt, failed.reason)
+        Some(failure) if status.position < failure.position => {
+            format!("event {}, attempt {}: {}", failure.position, failure.attempt, failure.reason)
         }
         _ => match &status.in_flight[..] {
             [] => status.removed.as_ref().map(describe_removed).unwrap_or_default(),
-            [only] => describe_at_work(only),
+            [only] => describe_in_flight(only),
             [first, others @ ..] => {
-                format!("{}; {} more are, too", describe_at_work(first), others.len())
+                format!("{}; {} more are, too", describe_in_flight(first), others.len())
             }
         },
     }
 }
 
-fn describe_at_work(InFlightEvent { position, by, since_ms, until_ms }: &InFlightEvent) -> String {
+fn describe_in_flight(
+    InFlightEvent { position, by: instances, since_ms, until_ms }: &InFlightEvent,
+) -> String {
     let (since, until) = (moment_ms(*since_ms), moment_ms(*until_ms));
-    let at = if let [by] = &by[..] { format!(" at {by}") } else { String::new() };
+    let location =
+        if let [instances] = &instances[..] { format!(" at {instances}") } else { String::new() };
     format!(
-        "event {position} is in work since {since}{at}, and is tried again at {until} unless it is answered"
+        "event {position} is in work since {since}{location}, and is tried again at {until} \
+         unless it is answered"
     )
 }
 
 fn describe_removed(RemovedEvents { first, last, at_ms }: &RemovedEvents) -> String {
-    let at = moment_ms(*at_ms);
+    let time = moment_ms(*at_ms);
     match first == last {
-        true => format!("{at}: event {first} was removed by [events] before it was delivered"),
+        true => format!("{time}: event {first} was removed by [events] before it was delivered"),
         false => format!(
-            "{at}: events from {first} to {last} were removed by [events] before they were delivered"
+            "{time}: events from {first} to {last} were removed by [events] before they were \
+             delivered"
         ),
     }
 }
 
 /// Where a subscription goes on, and what becomes of events that it had not delivered.
-pub(crate) fn moved(
+pub(crate) fn describe_move(
     name: &str,
-    SeekResult { position, open, dead, skipped: passed }: SeekResult,
+    SeekResult { position, open: retrying, dead, skipped }: SeekResult,
 ) -> String {
     let events = |count| match count {
         1 => "1 event".to_owned(),
@@ -279,8 +289,8 @@ pub(crate) fn moved(
         _ => format!("{count} events"),
     };
     let mut message = format!("{name} goes on after position {position}");
-    if open > 0 {
-        message += &format!(", and goes on trying {} before that", events(open));
+    if retrying > 0 {
+        message += &format!(", and goes on trying {} before that", events(retrying));
     }
     if dead > 0 {
         message += &format!(
@@ -288,17 +298,17 @@ pub(crate) fn moved(
             events(dead)
         );
     }
-    if passed > 0 {
-        message += &format!("; it passes over {} that nobody has taken", events(passed));
+    if skipped > 0 {
+        message += &format!("; it passes over {} that nobody has taken", events(skipped));
     }
     message
 }
 
-async fn letters(asked: &Asked, name: &str) -> Result<Vec<DeadLetter>> {
+async fn fetch_dead_letters(target: &TargetApp, name: &str) -> Result<Vec<DeadLetter>> {
     let mut all: Vec<DeadLetter> = Vec::new();
     loop {
         let after = all.last().map_or(0, |last| last.position);
-        let dead = asked.api().list_dead_letters(name, after).await?.dead;
+        let dead = target.api().list_dead_letters(name, after).await?.dead;
         if dead.is_empty() {
             return Ok(all);
         }
@@ -307,28 +317,34 @@ async fn letters(asked: &Asked, name: &str) -> Result<Vec<DeadLetter>> {
 }
 
 /// A failing event is not a dead letter yet, so this also names the command that applies to it.
-async fn report_no_letters(session: &Session, asked: &Asked, name: &str) {
+async fn report_no_dead_letters(session: &Session, target: &TargetApp, name: &str) {
     session.terminal.say(&format!("{name} has no dead letters"));
     // The subscription has no status while its app is down.
-    let status = asked.api().show_subscription(name).await;
+    let status = target.api().show_subscription(name).await;
     if let Some(remedy) = status.ok().and_then(|status| remedy(&status)) {
         session.terminal.say(&format!("{name} is blocked: {remedy}"));
     }
 }
 
-async fn dead(session: &Session, asked: &Asked, name: &str, output: Output) -> Result<()> {
-    let letters = letters(asked, name).await?;
+async fn list_dead_letters(
+    session: &Session,
+    target: &TargetApp,
+    name: &str,
+    output: Output,
+) -> Result<()> {
+    let letters = fetch_dead_letters(target, name).await?;
     let terminal = &session.terminal;
     if output == Output::Json {
         return Ok(terminal.data(&serde_json::to_string_pretty(&letters)?)?);
     }
     if letters.is_empty() {
-        report_no_letters(session, asked, name).await;
+        report_no_dead_letters(session, target, name).await;
         return Ok(());
     }
     let mut table = Table::new(["POSITION", "SINCE", "ATTEMPTS", "TYPE", "STREAM", "REASON"]);
     for letter in letters {
-        let event: Option<Event> = serde_json::from_str(letter.event.get()).unwrap_or_default();
+        let event: Option<DeadEventSummary> =
+            serde_json::from_str(letter.event.get()).unwrap_or_default();
         let (kind, stream) = event
             .map(|event| (event.r#type, event.subject.unwrap_or(event.source)))
             .unwrap_or_default();
@@ -341,39 +357,43 @@ async fn dead(session: &Session, asked: &Asked, name: &str, output: Output) -> R
             letter.reason.into(),
         ]);
     }
-    let painted = terminal.for_data();
-    Ok(terminal.data(&table.lines(&painted, painted.data_width()).join("\n"))?)
+    let stdout = terminal.for_data();
+    Ok(terminal.data(&table.lines(&stdout, stdout.data_width()).join("\n"))?)
 }
 
-async fn decide(
+async fn resolve_dead_letters(
     session: &Session,
-    asked: &Asked,
+    target: &TargetApp,
     name: &str,
-    which: Which,
+    selector: DeadLetterSelector,
     action: DeadLetterAction,
 ) -> Result<()> {
-    let positions = match which {
-        Which::At(position) => vec![position],
-        Which::All => letters(asked, name).await?.iter().map(|letter| letter.position).collect(),
+    let positions = match selector {
+        DeadLetterSelector::Position(position) => vec![position],
+        DeadLetterSelector::All => {
+            fetch_dead_letters(target, name).await?.iter().map(|letter| letter.position).collect()
+        }
     };
     if positions.is_empty() {
-        report_no_letters(session, asked, name).await;
+        report_no_dead_letters(session, target, name).await;
         return Ok(());
     }
-    let (mut count, mut left) = (0, None);
+    let (mut count, mut last_error) = (0, None);
     for position in positions {
-        match asked.api().decide_dead_letter(name, position, action).await {
+        match target.api().decide_dead_letter(name, position, action).await {
             Ok(()) => count += 1,
             // One that can't be decided about keeps none of the others.
-            Err(error) => left = Some(error),
+            Err(error) => last_error = Some(error),
         }
     }
     if count > 0 {
-        let done =
+        let effect =
             if matches!(action, DeadLetterAction::Retry) { "delivered again" } else { "discarded" };
         let noun = if count == 1 { "event is" } else { "events are" };
-        session.terminal.say(&format!("{count} {noun} {done}"));
+        session.terminal.say(&format!("{count} {noun} {effect}"));
     }
     // Somebody else may have decided about some of many.
-    left.filter(|error| count == 0 || kind_of(error) != FailureKind::NotFound).map_or(Ok(()), Err)
+    last_error
+        .filter(|error| count == 0 || kind_of(error) != FailureKind::NotFound)
+        .map_or(Ok(()), Err)
 }

@@ -15,9 +15,9 @@ use synod_term::{Canvas, Cell, Exit, Output, Table, Terminal, Tone};
 use tokio::time::sleep;
 
 /// From one look to the next. Requests are told once a second, so there are some of those between.
-const EVERY: Duration = Duration::from_secs(2);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a request that was answered may be missing in the counts.
-const TOLD_MS: u64 = 1000;
+const REPORT_LAG_MS: u64 = 1000;
 
 /// Show live request rates, errors, latency, CPU and memory of services.
 ///
@@ -38,7 +38,7 @@ pub struct TopArgs {
 
 /// What a service did between two looks. The names of the fields are an interface.
 #[derive(Debug, PartialEq, Serialize)]
-struct Row {
+struct TopRow {
     app: String,
     service: String,
     instances: usize,
@@ -67,7 +67,7 @@ async fn execute(session: &Session, args: &TopArgs) -> Result<Exit> {
         return Err(Failure::new(FailureKind::NotFound, message).into());
     }
     let params = match &args.app {
-        Some(word) => UsageParams { app: Some(named::app(&client, Some(word)).await?) },
+        Some(arg) => UsageParams { app: Some(named::app(&client, Some(arg)).await?) },
         None => UsageParams { app: None },
     };
     let is_live = args.output == Output::Table && terminal.is_live() && terminal.shows_data();
@@ -77,7 +77,7 @@ async fn execute(session: &Session, args: &TopArgs) -> Result<Exit> {
         tokio::select! {
             biased;
             () = interrupts.next() => return Ok(Exit::Interrupted),
-            () = sleep(EVERY) => {}
+            () = sleep(SAMPLE_INTERVAL) => {}
         }
         let now = client.show_usage(&params).await?;
         let rows = rows(&before, &now);
@@ -97,21 +97,21 @@ async fn execute(session: &Session, args: &TopArgs) -> Result<Exit> {
     }
 }
 
-fn table(rows: &[Row], terminal: &Terminal, width: usize) -> Vec<String> {
+fn table(rows: &[TopRow], terminal: &Terminal, width: usize) -> Vec<String> {
     let mut table = Table::new([
         "SERVICE", "READY", "REQ/S", "ERR/S", "P50", "P99", "CPU", "MEMORY", "FILES", "RESTARTS",
     ]);
     for row in rows {
-        let errors = number(row.errors_per_s);
+        let errors = format_rate(row.errors_per_s);
         let is_unready = row.ready < row.instances;
         let ready = format!("{}/{}", row.ready, row.instances);
         table.row([
             format!("{}/{}", row.app, row.service).into(),
             if is_unready { Cell::toned(ready, Tone::Busy) } else { ready.into() },
-            number(row.requests_per_s).into(),
+            format_rate(row.requests_per_s).into(),
             if row.errors_per_s > 0.0 { Cell::toned(errors, Tone::Bad) } else { errors.into() },
-            row.p50_ms.map_or_else(|| "-".to_owned(), latency).into(),
-            row.p99_ms.map_or_else(|| "-".to_owned(), latency).into(),
+            row.p50_ms.map_or_else(|| "-".to_owned(), format_latency).into(),
+            row.p99_ms.map_or_else(|| "-".to_owned(), format_latency).into(),
             format!("{:.1}%", row.cpu_percent).into(),
             format!("{:.1} MiB", row.memory_bytes as f64 / f64::from(1 << 20)).into(),
             row.open_files.to_string().into(),
@@ -121,37 +121,37 @@ fn table(rows: &[Row], terminal: &Terminal, width: usize) -> Vec<String> {
     table.lines(terminal, width)
 }
 
-fn number(rate: f64) -> String {
+fn format_rate(rate: f64) -> String {
     if rate == 0.0 || rate >= 10.0 { format!("{rate:.0}") } else { format!("{rate:.1}") }
 }
 
-fn latency(ms: f64) -> String {
+fn format_latency(ms: f64) -> String {
     if ms < 10.0 { format!("{ms:.1} ms") } else { format!("{ms:.0} ms") }
 }
 
-fn rows(before: &UsageSnapshot, now: &UsageSnapshot) -> Vec<Row> {
+fn rows(before: &UsageSnapshot, now: &UsageSnapshot) -> Vec<TopRow> {
     let row = |service: &ServiceUsage| {
         let is_same =
-            |one: &&ServiceUsage| one.app == service.app && one.service == service.service;
+            |usage: &&ServiceUsage| usage.app == service.app && usage.service == service.service;
         let earlier = before.services.iter().find(is_same);
-        Row::new(earlier, service, &Span::between(before, now), &now.latency_bounds_us)
+        TopRow::new(earlier, service, &SampleInterval::between(before, now), &now.latency_bounds_us)
     };
     now.services.iter().map(row).collect()
 }
 
 /// How long it was between two looks, in seconds.
-struct Span {
+struct SampleInterval {
     /// For what is counted of requests.
     requests: f64,
     /// For what is read of instances.
     instances: f64,
 }
 
-impl Span {
+impl SampleInterval {
     fn between(before: &UsageSnapshot, now: &UsageSnapshot) -> Self {
         let seconds = |from: u64, to: u64| to.saturating_sub(from).max(1) as f64 / 1e3;
         // What had come long before the first look was in its counts.
-        let counted = before.counted_ms.max(before.at_ms.saturating_sub(TOLD_MS));
+        let counted = before.counted_ms.max(before.at_ms.saturating_sub(REPORT_LAG_MS));
         Self {
             requests: seconds(counted, now.counted_ms),
             instances: seconds(before.at_ms, now.at_ms),
@@ -159,11 +159,11 @@ impl Span {
     }
 }
 
-impl Row {
+impl TopRow {
     fn new(
         before: Option<&ServiceUsage>,
         now: &ServiceUsage,
-        span: &Span,
+        interval: &SampleInterval,
         bounds_us: &[u64],
     ) -> Self {
         // Counts that fell are those of another daemon, which began with none.
@@ -177,40 +177,42 @@ impl Row {
         };
         let requests = now.requests - before.map_or(0, |before| before.requests);
         let errors = now.errors.saturating_sub(before.map_or(0, |before| before.errors));
-        let earlier = |one: &InstanceUsageReport| {
+        let earlier = |usage: &InstanceUsageReport| {
             let instances = before.map_or(&[][..], |before| &before.instances[..]);
-            instances.iter().find(|before| before.instance == one.instance)?.cpu_us
+            instances.iter().find(|before| before.instance == usage.instance)?.cpu_us
         };
         // One that was not there before has no share yet.
-        let cpu_us =
-            now.instances.iter().filter_map(|one| Some(one.cpu_us?.saturating_sub(earlier(one)?)));
+        let cpu_us = now
+            .instances
+            .iter()
+            .filter_map(|usage| Some(usage.cpu_us?.saturating_sub(earlier(usage)?)));
         Self {
             app: now.app.clone(),
             service: now.service.clone(),
             instances: now.instances.len(),
-            ready: now.instances.iter().filter(|one| one.ready).count(),
-            requests_per_s: rounded(requests as f64 / span.requests),
-            errors_per_s: rounded(errors as f64 / span.requests),
-            p50_ms: quantile(0.5, &latencies, bounds_us).map(rounded),
-            p99_ms: quantile(0.99, &latencies, bounds_us).map(rounded),
-            cpu_percent: rounded(cpu_us.sum::<u64>() as f64 / 1e4 / span.instances),
-            memory_bytes: now.instances.iter().filter_map(|one| one.memory_bytes).sum(),
-            open_files: now.instances.iter().filter_map(|one| one.open_files).sum(),
-            restarts: now.instances.iter().map(|one| one.restarts).sum(),
+            ready: now.instances.iter().filter(|usage| usage.ready).count(),
+            requests_per_s: round_to_hundredths(requests as f64 / interval.requests),
+            errors_per_s: round_to_hundredths(errors as f64 / interval.requests),
+            p50_ms: quantile(0.5, &latencies, bounds_us).map(round_to_hundredths),
+            p99_ms: quantile(0.99, &latencies, bounds_us).map(round_to_hundredths),
+            cpu_percent: round_to_hundredths(cpu_us.sum::<u64>() as f64 / 1e4 / interval.instances),
+            memory_bytes: now.instances.iter().filter_map(|usage| usage.memory_bytes).sum(),
+            open_files: now.instances.iter().filter_map(|usage| usage.open_files).sum(),
+            restarts: now.instances.iter().map(|usage| usage.restarts).sum(),
         }
     }
 }
 
 /// More digits would tell nothing.
-fn rounded(value: f64) -> f64 {
+fn round_to_hundredths(value: f64) -> f64 {
     (value * 100.0).round() / 100.0
 }
 
 /// The latency that this share of the answers kept, in milliseconds.
-fn quantile(share: f64, latencies: &[u64], bounds_us: &[u64]) -> Option<f64> {
+fn quantile(fraction: f64, latencies: &[u64], bounds_us: &[u64]) -> Option<f64> {
     let buckets: Vec<_> = latencies.iter().map(|count| *count as f64).collect();
     let bounds_ms: Vec<_> = bounds_us.iter().map(|bound| *bound as f64 / 1e3).collect();
-    synod_telemetry::quantile(share, &buckets, &bounds_ms)
+    synod_telemetry::quantile(fraction, &buckets, &bounds_ms)
 }
 
 #[cfg(test)]
@@ -222,7 +224,7 @@ mod tests {
         UsageSnapshot { at_ms, counted_ms, latency_bounds_us: vec![1000, 2000], services }
     }
 
-    fn web(requests: u64, latencies: [u64; 3], cpu_us: u64) -> ServiceUsage {
+    fn web_usage(requests: u64, latencies: [u64; 3], cpu_us: u64) -> ServiceUsage {
         let instance = InstanceUsageReport {
             instance: "web-0-1".into(),
             ready: true,
@@ -242,32 +244,33 @@ mod tests {
     }
 
     #[test]
-    fn a_row_is_what_happened_between_two_looks() {
-        let before = usage(10_000, 9_500, vec![web(100, [100, 0, 0], 1_000_000)]);
-        let now = usage(12_000, 11_500, vec![web(300, [200, 100, 0], 1_500_000)]);
+    fn computes_rates_between_samples() {
+        let before = usage(10_000, 9_500, vec![web_usage(100, [100, 0, 0], 1_000_000)]);
+        let now = usage(12_000, 11_500, vec![web_usage(300, [200, 100, 0], 1_500_000)]);
         let rows = rows(&before, &now);
         let lines = table(&rows, &Terminal::new(ColorChoice::Never, false), usize::MAX);
-        let want = "shop/web  1/1    100    10     1.0 ms  2.0 ms  25.0%  3.0 MiB  7      2";
-        assert_eq!(lines[1], want);
+        let expected = "shop/web  1/1    100    10     1.0 ms  2.0 ms  25.0%  3.0 MiB  7      2";
+        assert_eq!(lines[1], expected);
     }
 
     #[test]
-    fn the_first_requests_after_a_long_rest_are_those_of_the_last_moment() {
-        let before = usage(100_000, 5_000, vec![web(0, [0; 3], 0)]);
-        let now = usage(102_000, 101_000, vec![web(200, [200, 0, 0], 0)]);
+    fn handles_idle_period_and_counter_reset() {
+        let before = usage(100_000, 5_000, vec![web_usage(0, [0; 3], 0)]);
+        let now = usage(102_000, 101_000, vec![web_usage(200, [200, 0, 0], 0)]);
         assert_eq!(rows(&before, &now)[0].requests_per_s, 100.0);
         // Another daemon has counted anew.
-        let next = usage(104_000, 103_000, vec![web(20, [20, 0, 0], 0)]);
+        let next = usage(104_000, 103_000, vec![web_usage(20, [20, 0, 0], 0)]);
         assert_eq!(rows(&now, &next)[0].requests_per_s, 10.0);
         assert_eq!(rows(&next, &next)[0].p50_ms, None);
     }
 
     #[test]
-    fn quantiles_lie_between_the_bounds() {
-        let of = |share, latencies: [u64; 3]| quantile(share, &latencies, &[1000, 2000]);
-        assert_eq!(of(0.5, [0, 0, 0]), None);
-        assert_eq!(of(0.5, [10, 0, 0]), Some(0.5));
-        assert_eq!(of(0.75, [10, 10, 0]), Some(1.5));
-        assert_eq!(of(0.99, [1, 0, 99]), Some(2.0));
+    fn interpolates_quantiles() {
+        let quantile_at =
+            |fraction, latencies: [u64; 3]| quantile(fraction, &latencies, &[1000, 2000]);
+        assert_eq!(quantile_at(0.5, [0, 0, 0]), None);
+        assert_eq!(quantile_at(0.5, [10, 0, 0]), Some(0.5));
+        assert_eq!(quantile_at(0.75, [10, 10, 0]), Some(1.5));
+        assert_eq!(quantile_at(0.99, [1, 0, 99]), Some(2.0));
     }
 }

@@ -1,9 +1,9 @@
 //! `synod trace …`: requests on their way through the services.
 
-pub(crate) mod named_lines;
+pub(crate) mod line_filter;
 pub(crate) mod records;
+mod scope;
 pub mod waterfall;
-mod whose;
 
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
@@ -20,20 +20,20 @@ use synod_sys::clock::unix_time;
 use synod_telemetry::{TraceId, TracePage, TraceSummary};
 use synod_term::{Cell, Exit, Output, Table, Terminal, Tone, moment_us};
 
-use whose::Whose;
+use scope::TraceScope;
 
 /// From one look for new traces to the next.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A trace is shown when its root is there, which its service may send late, or so long after its end.
-const ROOT_WITHIN: Duration = Duration::from_secs(6);
+const ROOT_SPAN_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// New traces are looked for among those that began so recently.
-const FOLLOWED: Duration = Duration::from_secs(120);
+const FOLLOW_WINDOW: Duration = Duration::from_secs(120);
 
 /// So many are found at each look, and so many that were shown are remembered.
-const FOLLOWED_MAX: usize = 500;
-const SHOWN_MAX: usize = 20_000;
+const TRACES_PER_POLL: usize = 500;
+const SEEN_TRACES_MAX: usize = 20_000;
 
 /// Find slow and failed requests, and show their traces.
 #[derive(Debug, Args)]
@@ -43,13 +43,13 @@ pub struct TraceArgs {
     output: Output,
 
     #[command(subcommand)]
-    verb: TraceVerb,
+    verb: TraceCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum TraceVerb {
+enum TraceCommand {
     /// List the traces in which one span matches all filters, newest first
-    Ls(LsArgs),
+    Ls(TraceListArgs),
     /// Show a trace's spans and their timing, with errors, events and log lines
     Show {
         /// The trace id, as printed by `synod trace ls` and in logs
@@ -59,7 +59,7 @@ enum TraceVerb {
 }
 
 #[derive(Debug, Args)]
-struct LsArgs {
+struct TraceListArgs {
     /// The app [default: the app of the nearest app.toml, or all apps]
     #[arg(long, value_name = "APP")]
     app: Option<String>,
@@ -71,7 +71,7 @@ struct LsArgs {
     operation: Option<String>,
     /// Match spans with this status
     #[arg(long, value_enum)]
-    status: Option<Status>,
+    status: Option<SpanStatusArg>,
     /// Match spans that took at least this long, such as 500ms
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     min: Option<Duration>,
@@ -96,7 +96,7 @@ struct LsArgs {
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Status {
+enum SpanStatusArg {
     Error,
     Ok,
 }
@@ -109,14 +109,16 @@ async fn execute(session: &Session, args: &TraceArgs) -> Result<Exit> {
     let Session { data_dir, terminal } = session;
     let client = launch::find(data_dir, terminal).await?;
     match &args.verb {
-        TraceVerb::Ls(asked) if asked.follow => follow(&client, terminal, asked, args.output).await,
-        TraceVerb::Ls(asked) => list(&client, terminal, asked, args.output).await,
-        TraceVerb::Show { id } => {
+        TraceCommand::Ls(ls_args) if ls_args.follow => {
+            follow(&client, terminal, ls_args, args.output).await
+        }
+        TraceCommand::Ls(ls_args) => list(&client, terminal, ls_args, args.output).await,
+        TraceCommand::Show { id } => {
             let trace = client.show_trace_json(&id.to_string()).await?;
             match args.output {
                 Output::Json => terminal.data(&serde_json::to_string_pretty(&trace)?)?,
                 Output::Table => {
-                    terminal.data(&waterfall::of(trace, terminal)?)?;
+                    terminal.data(&waterfall::render_json(trace, terminal)?)?;
                     terminal.say("`--output json` has all attributes, and stacks in full");
                 }
             }
@@ -128,23 +130,23 @@ async fn execute(session: &Session, args: &TraceArgs) -> Result<Exit> {
 async fn list(
     client: &AdminClient,
     terminal: &Terminal,
-    asked: &LsArgs,
+    ls_args: &TraceListArgs,
     output: Output,
 ) -> Result<Exit> {
-    let since = asked.since.map(ago_us);
-    let whose = asked.whose()?;
-    let answer = client.list_traces_json(&asked.params(&whose, since, asked.limit)).await?;
-    if answer["traces"].as_array().is_some_and(Vec::is_empty) {
-        whose.expect_known(client).await?;
+    let since = ls_args.since.map(unix_us_ago);
+    let scope = ls_args.scope()?;
+    let response = client.list_traces_json(&ls_args.params(&scope, since, ls_args.limit)).await?;
+    if response["traces"].as_array().is_some_and(Vec::is_empty) {
+        scope.ensure_known(client).await?;
     }
     if output == Output::Json {
-        terminal.data(&serde_json::to_string_pretty(&answer)?)?;
+        terminal.data(&serde_json::to_string_pretty(&response)?)?;
         return Ok(Exit::Done);
     }
-    let TelemetryResult { data: page, retained: kept } =
-        TelemetryResult::<TracePage>::deserialize(answer)?;
+    let TelemetryResult { data: page, retained: retention } =
+        TelemetryResult::<TracePage>::deserialize(response)?;
     if page.traces.is_empty() {
-        let message = match kept.oldest_us {
+        let message = match retention.oldest_us {
             Some(oldest_us) => {
                 format!("no trace is like that; the oldest is kept since {}", moment_us(oldest_us))
             }
@@ -152,16 +154,18 @@ async fn list(
         };
         terminal.say(&message);
     } else {
-        let painted = terminal.for_data();
-        let lines = table(&page.traces).lines(&painted, painted.data_width());
+        let stdout = terminal.for_data();
+        let lines = table(&page.traces).lines(&stdout, stdout.data_width());
         terminal.data(&lines.join("\n"))?;
     }
     if let Some(since_us) = page.searched_since_us {
         terminal.say(&format!("time was up: nothing before {} was looked at", moment_us(since_us)));
     }
-    if kept.dropped > 0 {
-        terminal
-            .say(&format!("{} spans, logs or metrics were dropped for want of room", kept.dropped));
+    if retention.dropped > 0 {
+        terminal.say(&format!(
+            "{} spans, logs or metrics were dropped for want of room",
+            retention.dropped
+        ));
     }
     Ok(Exit::Done)
 }
@@ -170,72 +174,77 @@ async fn list(
 async fn follow(
     client: &AdminClient,
     terminal: &Terminal,
-    asked: &LsArgs,
+    ls_args: &TraceListArgs,
     output: Output,
 ) -> Result<Exit> {
     let mut interrupts = Interrupts::new()?;
-    let unread = terminal.data_is_unread();
-    tokio::pin!(unread);
-    let began_us = ago_us(Duration::ZERO);
-    let whose = asked.whose()?;
+    let stdout_closed = terminal.data_is_unread();
+    tokio::pin!(stdout_closed);
+    let started_us = unix_us_ago(Duration::ZERO);
+    let scope = ls_args.scope()?;
     // It may be started later.
-    if let Err(unknown) = whose.expect_known(client).await {
-        terminal.say(&unknown.to_string());
+    if let Err(error) = scope.ensure_known(client).await {
+        terminal.say(&error.to_string());
     }
-    let mut shown = Shown::default();
+    let mut seen = SeenTraces::default();
     loop {
-        let params = asked.params(&whose, Some(began_us.max(ago_us(FOLLOWED))), FOLLOWED_MAX);
+        let params = ls_args.params(
+            &scope,
+            Some(started_us.max(unix_us_ago(FOLLOW_WINDOW))),
+            TRACES_PER_POLL,
+        );
         let mut page = client.list_traces(&params).await?;
         page.traces.reverse();
         for trace in page.traces {
-            let is_late = trace.start_us.saturating_add(trace.duration_us) < ago_us(ROOT_WITHIN);
-            if (trace.has_root || is_late) && shown.is_new(trace.trace_id) {
+            let is_late =
+                trace.start_us.saturating_add(trace.duration_us) < unix_us_ago(ROOT_SPAN_TIMEOUT);
+            if (trace.has_root || is_late) && seen.insert(trace.trace_id) {
                 terminal.data(&match output {
                     Output::Json => serde_json::to_string(&trace)?,
-                    Output::Table => line(&trace, &terminal.for_data()),
+                    Output::Table => format_line(&trace, &terminal.for_data()),
                 })?;
             }
         }
         tokio::select! {
             biased;
             () = interrupts.next() => return Ok(Exit::Interrupted),
-            () = &mut unread => return Ok(Exit::Done),
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = &mut stdout_closed => return Ok(Exit::Done),
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }
 }
 
 /// The traces that were shown last.
 #[derive(Default)]
-struct Shown {
+struct SeenTraces {
     order: VecDeque<TraceId>,
-    known: HashSet<TraceId>,
+    ids: HashSet<TraceId>,
 }
 
-impl Shown {
-    fn is_new(&mut self, trace: TraceId) -> bool {
-        if !self.known.insert(trace) {
+impl SeenTraces {
+    fn insert(&mut self, trace: TraceId) -> bool {
+        if !self.ids.insert(trace) {
             return false;
         }
         self.order.push_back(trace);
-        if self.order.len() > SHOWN_MAX
+        if self.order.len() > SEEN_TRACES_MAX
             && let Some(oldest) = self.order.pop_front()
         {
-            self.known.remove(&oldest);
+            self.ids.remove(&oldest);
         }
         true
     }
 }
 
-impl LsArgs {
-    fn whose(&self) -> Result<Whose> {
-        Whose::new(self.app.as_deref(), self.service.as_deref())
+impl TraceListArgs {
+    fn scope(&self) -> Result<TraceScope> {
+        TraceScope::new(self.app.as_deref(), self.service.as_deref())
     }
 
-    fn params(&self, whose: &Whose, since_us: Option<u64>, limit: usize) -> TraceParams {
+    fn params(&self, scope: &TraceScope, since_us: Option<u64>, limit: usize) -> TraceParams {
         let status = self.status.map(|status| match status {
-            Status::Error => "error".to_owned(),
-            Status::Ok => "ok".to_owned(),
+            SpanStatusArg::Error => "error".to_owned(),
+            SpanStatusArg::Ok => "ok".to_owned(),
         });
         let micros = |duration: Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         TraceParams {
@@ -246,7 +255,7 @@ impl LsArgs {
             attribute: self.attribute.clone(),
             text: self.text.clone(),
             since_us,
-            ..whose.params(limit)
+            ..scope.params(limit)
         }
     }
 }
@@ -262,7 +271,7 @@ fn table(traces: &[TraceSummary]) -> Table<7> {
         table.row([
             Cell::whole(trace.trace_id.to_string()),
             moment_us(trace.start_us).into(),
-            took(trace.duration_us).into(),
+            format_duration_us(trace.duration_us).into(),
             trace.spans.to_string().into(),
             errors,
             (&*trace.service).into(),
@@ -273,7 +282,7 @@ fn table(traces: &[TraceSummary]) -> Table<7> {
 }
 
 /// The same in one line, for those that come one by one.
-fn line(trace: &TraceSummary, terminal: &Terminal) -> String {
+fn format_line(trace: &TraceSummary, terminal: &Terminal) -> String {
     use synod_term::printable;
     let failed = match trace.errors {
         0 => String::new(),
@@ -281,13 +290,13 @@ fn line(trace: &TraceSummary, terminal: &Terminal) -> String {
         errors => terminal.paint(Tone::Bad, &format!(" {errors} errors")),
     };
     let TraceSummary { trace_id, service, operation, .. } = trace;
-    let when = terminal.paint(Tone::Faint, &moment_us(trace.start_us));
-    let what = printable(&format!("{service} {operation}"), false);
-    format!("{when} {trace_id} {:>7} {what}{failed}", took(trace.duration_us))
+    let time = terminal.paint(Tone::Faint, &moment_us(trace.start_us));
+    let label = printable(&format!("{service} {operation}"), false);
+    format!("{time} {trace_id} {:>7} {label}{failed}", format_duration_us(trace.duration_us))
 }
 
 /// A duration with three digits or so.
-fn took(us: u64) -> String {
+fn format_duration_us(us: u64) -> String {
     match us {
         0..1_000 => format!("{us}µs"),
         1_000..10_000 => format!("{:.1}ms", us as f64 / 1e3),
@@ -297,7 +306,7 @@ fn took(us: u64) -> String {
     }
 }
 
-fn ago_us(ago: Duration) -> u64 {
+fn unix_us_ago(ago: Duration) -> u64 {
     let now = unix_time();
     u64::try_from(now.saturating_sub(ago).as_micros()).unwrap_or(u64::MAX)
 }
@@ -307,8 +316,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_have_three_digits_or_so() {
-        let all = [7, 1_234, 56_789, 1_234_567, 123_456_789].map(took);
+    fn formats_durations_compactly() {
+        let all = [7, 1_234, 56_789, 1_234_567, 123_456_789].map(format_duration_us);
         assert_eq!(all, ["7µs", "1.2ms", "56ms", "1.2s", "123s"]);
     }
 }

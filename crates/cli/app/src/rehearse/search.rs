@@ -176,7 +176,7 @@ impl SeedSearch<'_> {
                     0 => String::new(),
                     count => format!("({count} more retries failed in the same way)\n"),
                 };
-                let trace = waterfall::of(trace, &self.session.terminal)?;
+                let trace = waterfall::render_json(trace, &self.session.terminal)?;
                 format!("\nWhat services did for call {}:\n{trace}\n{folded}", call + 1)
             }
             _ => String::new(),

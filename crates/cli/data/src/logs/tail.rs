@@ -7,11 +7,11 @@ use anyhow::Result;
 use synod_logs::{LogLine, LogQuery, LogReader};
 use synod_telemetry::Log;
 
-use super::ago_ms;
-use crate::trace::named_lines::NamedLines;
+use super::unix_ms_ago;
+use crate::trace::line_filter::TraceLineFilter;
 
 /// The printed lines that may be in a tail.
-pub(super) struct Tail {
+pub(super) struct LogTail {
     len: usize,
     /// When they were printed, in order.
     times_us: Vec<u64>,
@@ -21,16 +21,16 @@ pub(super) struct Tail {
 
 /// Where the printed lines of a tail begin.
 #[derive(Default)]
-pub(super) struct Start {
+pub(super) struct TailStart {
     pub(super) at_us: u64,
     /// So many lines of that very time come before it.
-    before: usize,
+    skip: usize,
 }
 
-impl Tail {
+impl LogTail {
     /// Reads the lines that the reader will find again when they are shown.
     pub(super) async fn read(reader: &LogReader, query: &LogQuery, len: usize) -> Result<Self> {
-        let now_us = ago_ms(Duration::ZERO)? * 1000;
+        let now_us = unix_ms_ago(Duration::ZERO)? * 1000;
         // Those of a trace are picked from all lines then, for the sake of their stacks.
         let tail = query.filter.trace.is_none().then_some(len);
         let mut lines = reader.query(LogQuery { tail, follow: false, ..query.clone() })?;
@@ -48,7 +48,7 @@ impl Tail {
     }
 
     /// Drops the records before the tail. A record comes before a line of the same time.
-    pub(super) fn cut(self, records: &mut VecDeque<Log>) -> Start {
+    pub(super) fn trim(self, records: &mut VecDeque<Log>) -> TailStart {
         let mut first = 0;
         for _ in self.len..self.times_us.len() + records.len() {
             let line_us = self.times_us.get(first).copied().unwrap_or(u64::MAX);
@@ -59,8 +59,8 @@ impl Tail {
             }
         }
         let at_us = self.time_us(first);
-        let before = self.times_us[..first].iter().filter(|time_us| **time_us == at_us).count();
-        Start { at_us, before }
+        let skip = self.times_us[..first].iter().filter(|time_us| **time_us == at_us).count();
+        TailStart { at_us, skip }
     }
 
     /// When a line was printed; behind the last one, the present.
@@ -69,14 +69,14 @@ impl Tail {
     }
 }
 
-impl Start {
+impl TailStart {
     /// Whether a line is shown. It is asked of each, in their order.
-    pub(super) fn picks(&mut self, line: &LogLine, named: Option<&mut NamedLines>) -> bool {
-        if line.at_us == self.at_us && self.before > 0 {
-            self.before -= usize::from(named.is_none_or(|named| named.is_named(line)));
+    pub(super) fn accept(&mut self, line: &LogLine, filter: Option<&mut TraceLineFilter>) -> bool {
+        if line.at_us == self.at_us && self.skip > 0 {
+            self.skip -= usize::from(filter.is_none_or(|filter| filter.matches(line)));
             return false;
         }
-        line.at_us >= self.at_us && named.is_none_or(|named| named.picks(line))
+        line.at_us >= self.at_us && filter.is_none_or(|filter| filter.accept(line))
     }
 }
 
@@ -85,8 +85,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_are_looked_for_from_the_first_line_of_a_full_tail() {
-        let since_us = |len| Tail { len, times_us: vec![10, 20, 30], now_us: 99 }.since_us();
+    fn records_start_at_first_line_of_full_tail() {
+        let since_us = |len| LogTail { len, times_us: vec![10, 20, 30], now_us: 99 }.since_us();
         assert_eq!([0, 1, 3, 4].map(since_us), [99, 30, 10, 0]);
     }
 }

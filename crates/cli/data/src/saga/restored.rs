@@ -6,16 +6,16 @@ use synod_cli_session::Session;
 use synod_sagas::RejectedSaga;
 use synod_term::{Exit, Output};
 
-use crate::app_client::Asked;
+use crate::target_app::TargetApp;
 
 pub(super) async fn decide(
     session: &Session,
-    asked: &Asked,
-    verb: SagaDecision,
+    target: &TargetApp,
+    decision: SagaDecision,
     output: Output,
 ) -> Result<Exit> {
-    let report = asked.api().decide_restored_sagas(verb).await?;
-    let (terminal, app) = (&session.terminal, &asked.app);
+    let report = target.api().decide_restored_sagas(decision).await?;
+    let (terminal, app) = (&session.terminal, &target.app);
     match output {
         Output::Json => terminal.data(&serde_json::to_string_pretty(&report)?)?,
         Output::Table => report.decided.iter().try_for_each(|id| terminal.data(id))?,
@@ -26,9 +26,9 @@ pub(super) async fn decide(
     let decided = report.decided.len();
     terminal.say(&match decided + report.rejected.len() {
         0 => format!("no saga of {app} waits for a decision after a restore"),
-        total => format!("applied `{verb}` to {decided} of {total} restored sagas of {app}"),
+        total => format!("applied `{decision}` to {decided} of {total} restored sagas of {app}"),
     });
-    if !asked.is_there {
+    if !target.is_running {
         terminal.say(&format!("{app} is not running; its sagas continue after `synod up`"));
     }
     Ok(if report.rejected.is_empty() { Exit::Done } else { Exit::Conflict })

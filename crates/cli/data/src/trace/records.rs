@@ -11,63 +11,64 @@ use synod_correlate::{DUPLICATE_WINDOW_US, as_line, drop_printed, severity};
 use synod_logs::{LogQuery, LogReader};
 use synod_telemetry::Log;
 
-use super::{LOOK_EVERY, ago_us};
+use super::{POLL_INTERVAL, unix_us_ago};
 
 /// So many are asked for at once, of the app or of each service that is named.
-const PAGE: usize = 5000;
+const PAGE_SIZE: usize = 5000;
 
 /// What was printed is shown without them when the daemon takes longer.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// New records are looked for among those that were logged so recently. SDKs send them within seconds.
-const FOLLOWED: Duration = Duration::from_secs(30);
+const FOLLOW_WINDOW: Duration = Duration::from_secs(30);
 
 /// Finds the records that a query means, each once.
-pub(crate) struct Records {
+pub(crate) struct LogRecordPoller {
     client: AdminClient,
     reader: LogReader,
     query: LogQuery,
     /// What the last look found, by time, instance and text.
     seen: HashSet<(u64, String, String)>,
     /// Whether there are older ones than were found.
-    pub(crate) is_cut: bool,
+    pub(crate) is_truncated: bool,
 }
 
-impl Records {
+impl LogRecordPoller {
     pub(crate) fn new(client: AdminClient, reader: LogReader, query: LogQuery) -> Self {
-        Self { client, reader, query, seen: HashSet::new(), is_cut: false }
+        Self { client, reader, query, seen: HashSet::new(), is_truncated: false }
     }
 
     /// Those that are there now, the oldest first.
-    pub(crate) async fn so_far(&mut self) -> Result<Vec<Log>> {
-        self.look(0).await
+    pub(crate) async fn backlog(&mut self) -> Result<Vec<Log>> {
+        self.poll(0).await
     }
 
     /// Whether there is one at all, printed or not.
-    pub(crate) async fn is_any(&mut self) -> bool {
-        let asked = tokio::time::timeout(ANSWER_MAX, self.ask(0, 1)).await;
-        matches!(asked, Ok(Ok(logs)) if !logs.is_empty())
+    pub(crate) async fn has_records(&mut self) -> bool {
+        let result = tokio::time::timeout(RESPONSE_TIMEOUT, self.fetch(0, 1)).await;
+        matches!(result, Ok(Ok(logs)) if !logs.is_empty())
     }
 
     /// Leaves out those before this millisecond, also when following.
-    pub(crate) fn begin_at(&mut self, since_ms: u64) {
+    pub(crate) fn skip_before(&mut self, since_ms: u64) {
         self.query.since_ms = self.query.since_ms.max(Some(since_ms));
     }
 
     /// Waits for new ones.
     pub(crate) async fn next(&mut self) -> Result<Vec<Log>> {
         loop {
-            tokio::time::sleep(LOOK_EVERY).await;
-            let found = self.look(ago_us(FOLLOWED)).await?;
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let found = self.poll(unix_us_ago(FOLLOW_WINDOW)).await?;
             if !found.is_empty() {
                 return Ok(found);
             }
         }
     }
 
-    async fn look(&mut self, since_us: u64) -> Result<Vec<Log>> {
+    async fn poll(&mut self, since_us: u64) -> Result<Vec<Log>> {
         // What was printed needs no daemon.
-        let Ok(Ok(mut logs)) = tokio::time::timeout(ANSWER_MAX, self.ask(since_us, PAGE)).await
+        let Ok(Ok(mut logs)) =
+            tokio::time::timeout(RESPONSE_TIMEOUT, self.fetch(since_us, PAGE_SIZE)).await
         else {
             return Ok(Vec::new());
         };
@@ -75,10 +76,10 @@ impl Records {
         let seen = std::mem::replace(&mut self.seen, logs.iter().map(key).collect());
         logs.retain(|log| !seen.contains(&key(log)));
         logs.sort_by_key(|log| log.at_us);
-        self.unprinted(logs).await.context("the logs cannot be read")
+        self.without_printed(logs).await.context("the logs cannot be read")
     }
 
-    async fn ask(&mut self, since_us: u64, limit: usize) -> Result<Vec<Log>> {
+    async fn fetch(&mut self, since_us: u64, limit: usize) -> Result<Vec<Log>> {
         let since_us = since_us.max(self.query.since_ms.unwrap_or(0) * 1000);
         let LogQuery { app, services, filter, .. } = &self.query;
         let params = LogRecordParams {
@@ -99,14 +100,14 @@ impl Records {
         for service in services {
             let params = LogRecordParams { service, ..params.clone() };
             let page = self.client.list_log_records(&params).await?;
-            self.is_cut |= page.next_until_us.is_some() || page.searched_since_us.is_some();
+            self.is_truncated |= page.next_until_us.is_some() || page.searched_since_us.is_some();
             logs.extend(page.logs);
         }
         Ok(logs)
     }
 
     /// Leaves out those that the query finds among the printed lines, too.
-    async fn unprinted(&self, mut logs: Vec<Log>) -> std::io::Result<Vec<Log>> {
+    async fn without_printed(&self, mut logs: Vec<Log>) -> std::io::Result<Vec<Log>> {
         let Some(first) = logs.first() else { return Ok(logs) };
         let since_ms = Some(first.at_us.saturating_sub(DUPLICATE_WINDOW_US) / 1000);
         let query = LogQuery { since_ms, tail: None, follow: false, ..self.query.clone() };

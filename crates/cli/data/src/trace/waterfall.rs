@@ -10,19 +10,19 @@ use synod_logs::LogLevel;
 use synod_telemetry::{Span, Trace};
 use synod_term::{Cell, Table, Terminal, Tone, moment_us};
 
-use super::took;
+use super::format_duration_us;
 
 /// Columns of the widest bar.
-const BAR: u64 = 20;
+const BAR_WIDTH: u64 = 20;
 
 /// Deeper spans are not moved further to the right.
 const DEPTH_MAX: usize = 24;
 
 /// A trace for a terminal.
-pub fn of(details: Value, terminal: &Terminal) -> Result<String> {
+pub fn render_json(details: Value, terminal: &Terminal) -> Result<String> {
     let details = TraceDetails::deserialize(details).context("the trace is not understood")?;
-    let painted = terminal.for_data();
-    Ok(render(details, &painted, painted.data_width()).join("\n"))
+    let stdout = terminal.for_data();
+    Ok(render(details, &stdout, stdout.data_width()).join("\n"))
 }
 
 fn render(details: TraceDetails, terminal: &Terminal, width: usize) -> Vec<String> {
@@ -32,62 +32,64 @@ fn render(details: TraceDetails, terminal: &Terminal, width: usize) -> Vec<Strin
     let length_us = end_us.saturating_sub(start_us);
     let errors = spans.iter().filter(|span| span.is_error).count();
     let noun = if spans.len() == 1 { "span" } else { "spans" };
-    let mut head = format!(
+    let mut header = format!(
         "trace {trace_id}: began {}, took {}, {} {noun}, {errors} with errors",
         moment_us(start_us),
-        took(length_us),
+        format_duration_us(length_us),
         spans.len()
     );
     if is_cut {
-        head += "; it has more spans than are shown";
+        header += "; it has more spans than are shown";
     }
-    let mut said_in = messages_by_span(&spans, logs, printed);
+    let mut span_messages = messages_by_span(&spans, logs, printed);
     let mut table = Table::new(["AT", "TOOK", "", "SERVICE", "SPAN"]);
-    for (depth, number) in SpanTree::new(&spans).preorder() {
-        let span = &spans[number];
+    for (depth, index) in SpanTree::new(&spans).preorder() {
+        let span = &spans[index];
         let indent = "  ".repeat(depth.min(DEPTH_MAX));
-        let at = |at_us: u64| took(at_us.saturating_sub(start_us));
+        let offset = |at_us: u64| format_duration_us(at_us.saturating_sub(start_us));
         let tone = if span.is_error { Tone::Bad } else { Tone::Strong };
         table.row([
-            at(span.start_us).into(),
-            took(span.duration_us).into(),
+            offset(span.start_us).into(),
+            format_duration_us(span.duration_us).into(),
             bar(span.start_us - start_us, span.duration_us, length_us).into(),
             (&*span.service).into(),
             Cell::toned(format!("{indent}{}", details::title(span)), tone),
         ]);
-        let below = |text: String| {
+        let detail_row = |text: String| {
             ["".into(), "".into(), "".into(), "".into(), format!("{indent}  {text}").into()]
         };
         // Behind the reason of a failure there is seldom room.
         if let Some(subject) = details::subject(span).filter(|_| span.is_error) {
-            table.row(below(subject));
+            table.row(detail_row(subject));
         }
-        for said in said_in.remove(&number).unwrap_or_default() {
-            let text = format!("{indent}  {}", said.text.trim_end());
-            let cell = match said.level {
+        for message in span_messages.remove(&index).unwrap_or_default() {
+            let text = format!("{indent}  {}", message.text.trim_end());
+            let cell = match message.level {
                 Some(LogLevel::Error) => Cell::toned(&*text, Tone::Bad),
                 Some(_) => Cell::toned(&*text, Tone::Busy),
                 None => Cell::from(&*text),
             };
-            let service = if said.service == span.service { String::new() } else { said.service };
-            table.row([at(said.at_us).into(), "".into(), "".into(), service.into(), cell]);
-            if let Some(frame) = said.frame {
-                table.row(below(format!("  {frame}")));
+            let service =
+                if message.service == span.service { String::new() } else { message.service };
+            table.row([offset(message.at_us).into(), "".into(), "".into(), service.into(), cell]);
+            if let Some(frame) = message.frame {
+                table.row(detail_row(format!("  {frame}")));
             }
         }
     }
-    let mut lines = vec![printable(&head, false), String::new()];
+    let mut lines = vec![printable(&header, false), String::new()];
     lines.extend(table.lines(terminal, width));
     lines
 }
 
 /// When a span was, in the whole trace.
-fn bar(after_us: u64, took_us: u64, length_us: u64) -> String {
+fn bar(offset_us: u64, duration_us: u64, length_us: u64) -> String {
     let column = |us: u64| {
-        (u128::from(us) * u128::from(BAR) / u128::from(length_us.max(1))).min(u128::from(BAR))
+        (u128::from(us) * u128::from(BAR_WIDTH) / u128::from(length_us.max(1)))
+            .min(u128::from(BAR_WIDTH))
     };
-    let start = column(after_us).min(u128::from(BAR) - 1) as usize;
-    let end = (column(after_us.saturating_add(took_us)) as usize).max(start + 1);
+    let start = column(offset_us).min(u128::from(BAR_WIDTH) - 1) as usize;
+    let end = (column(offset_us.saturating_add(duration_us)) as usize).max(start + 1);
     format!("{}{}", " ".repeat(start), "━".repeat(end - start))
 }
 
@@ -119,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_waterfall_shows_who_called_whom_and_what_they_said() {
+    fn renders_span_tree_with_logs() {
         let (a, b, c) = ("000000000000000a", "000000000000000b", "000000000000000c");
         let mut failed = span(c, Some(a), 60_000, 40_000, "GET /stock");
         failed["is_error"] = true.into();
@@ -160,13 +162,13 @@ mod tests {
     }
 
     /// The last column, where spans are of the service `web`.
-    fn texts(spans: &[Value], logs: &Value, printed: &Value) -> Vec<String> {
+    fn span_column(spans: &[Value], logs: &Value, printed: &Value) -> Vec<String> {
         let last = |line: &String| line.rsplit("  ").next().unwrap_or_default().to_owned();
         lines(spans, logs, printed).iter().map(last).collect()
     }
 
     #[test]
-    fn spans_tell_their_statement_url_status_and_frame() {
+    fn shows_statement_url_status_and_frame() {
         let a = "000000000000000a";
         let client = |id, start_us, name, attributes| {
             let mut span = span(id, Some(a), start_us, 1, name);
@@ -180,7 +182,7 @@ mod tests {
             "exception.type": "KeyError", "exception.message": "'id'",
             "exception.stacktrace": "Traceback:\n  File \"/app/a.py\", line 7, in order\nKeyError",
         } }]);
-        let asked = json!({ "url.full": "http://stock/7", "http.response.status_code": 404 });
+        let request = json!({ "url.full": "http://stock/7", "http.response.status_code": 404 });
         let spans = [
             root,
             client(
@@ -189,7 +191,7 @@ mod tests {
                 "SELECT",
                 json!({ "db.statement": "select *\n  from t" }),
             ),
-            client("000000000000000c", 2, "GET", asked),
+            client("000000000000000c", 2, "GET", request),
         ];
         let expected = [
             "GET /order/<id> failed: 500",
@@ -199,11 +201,11 @@ mod tests {
             "select * from t",
             "GET http://stock/7 answered 404",
         ];
-        assert_eq!(texts(&spans, &json!([]), &json!([])), expected);
+        assert_eq!(span_column(&spans, &json!([]), &json!([])), expected);
     }
 
     #[test]
-    fn a_line_that_was_logged_and_printed_is_shown_once_with_its_fields() {
+    fn deduplicates_logged_and_printed_lines() {
         let log = |at_us: u64, text: &str| {
             json!({
                 "at_us": at_us, "app": "shop", "service": "web", "instance": "web-0-1", "severity": 9,
@@ -224,11 +226,11 @@ mod tests {
         ]);
         let spans = [span("000000000000000a", None, 0, 9, "GET /")];
         let expected = ["GET /", "lookup id=7", "paid id=7", "lookup id=8"];
-        assert_eq!(texts(&spans, &logs, &printed), expected);
+        assert_eq!(span_column(&spans, &logs, &printed), expected);
     }
 
     #[test]
-    fn parents_that_are_missing_or_in_a_circle_hide_no_span() {
+    fn shows_spans_with_cyclic_parents() {
         let (a, b, c) = ("000000000000000a", "000000000000000b", "000000000000000c");
         let spans = vec![
             span(a, Some(b), 0, 1, "one"),

@@ -13,86 +13,86 @@ const DATA_MAX: usize = 500;
 /// An event in the structured form of CloudEvents. What it holds stays as it was written, but for line ends and
 /// blanks between values: its numbers may have more digits than ours.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Event(RawEvent);
+pub(crate) struct EventView(RawEvent);
 
-impl From<RawEvent> for Event {
-    fn from(mut members: RawEvent) -> Self {
-        members.values_mut().for_each(|value| *value = dense(value));
-        Self(members)
+impl From<RawEvent> for EventView {
+    fn from(mut attributes: RawEvent) -> Self {
+        attributes.values_mut().for_each(|value| *value = minify(value));
+        Self(attributes)
     }
 }
 
-impl Event {
+impl EventView {
     /// An attribute as text; empty when it is not there.
-    fn text(&self, name: &str) -> String {
+    fn attribute(&self, name: &str) -> String {
         let value = self.0.get(name).map(|value| serde_json::from_str(value.get()));
         value.and_then(Result::ok).unwrap_or_default()
     }
 
     pub(super) fn stream(&self) -> String {
-        let subject = self.text("subject");
-        if subject.is_empty() { self.text("source") } else { subject }
+        let subject = self.attribute("subject");
+        if subject.is_empty() { self.attribute("source") } else { subject }
     }
 
     pub(super) fn kind(&self) -> String {
-        self.text("type")
+        self.attribute("type")
     }
 
     pub(super) fn source(&self) -> String {
-        self.text("source")
+        self.attribute("source")
     }
 
     pub(super) fn id(&self) -> String {
-        self.text("id")
+        self.attribute("id")
     }
 
     fn data(&self) -> String {
         match self.0.get("data") {
             Some(data) => data.get().to_owned(),
             None if self.0.contains_key("data_base64") => {
-                format!("base64 {}", self.text("data_base64"))
+                format!("base64 {}", self.attribute("data_base64"))
             }
             None => String::new(),
         }
     }
 
-    fn when(&self, name: &str) -> String {
-        self.text(name).parse::<Timestamp>().map(moment).unwrap_or_default()
+    fn time_attribute(&self, name: &str) -> String {
+        self.attribute(name).parse::<Timestamp>().map(moment).unwrap_or_default()
     }
 
     /// What it is, in one column: position, time, type, stream.
     pub(crate) fn columns(&self) -> [String; 4] {
-        [self.text("position"), self.when("time"), self.kind(), self.stream()]
+        [self.attribute("position"), self.time_attribute("time"), self.kind(), self.stream()]
     }
 
     /// A line of `follow`. Whatever the event holds, it steers no terminal.
-    pub(super) fn line(&self, terminal: &Terminal) -> String {
-        let [position, when, kind, stream] = self.columns().map(|text| printable(&text, false));
+    pub(super) fn format_line(&self, terminal: &Terminal) -> String {
+        let [position, time, kind, stream] = self.columns().map(|text| printable(&text, false));
         let data = printable(&self.data(), false);
-        let when = terminal.paint(Tone::Faint, &when);
-        format!("{when} {position} {} {stream} {data}", terminal.paint(Tone::Strong, &kind))
+        let time = terminal.paint(Tone::Faint, &time);
+        format!("{time} {position} {} {stream} {data}", terminal.paint(Tone::Strong, &kind))
     }
 }
 
 /// A table of events, cut where the screen ends.
-pub(super) fn table(events: &[Event], terminal: &Terminal) -> String {
+pub(super) fn table(events: &[EventView], terminal: &Terminal) -> String {
     let mut table = Table::new(["POSITION", "TIME", "TYPE", "STREAM", "DATA"]);
     for event in events {
-        let [position, when, kind, stream] = event.columns();
-        let data = shortened(event.data());
-        table.row([position.into(), when.into(), kind.into(), stream.into(), data.into()]);
+        let [position, time, kind, stream] = event.columns();
+        let data = truncate_data(event.data());
+        table.row([position.into(), time.into(), kind.into(), stream.into(), data.into()]);
     }
-    let painted = terminal.for_data();
-    table.lines(&painted, painted.data_width()).join("\n")
+    let stdout = terminal.for_data();
+    table.lines(&stdout, stdout.data_width()).join("\n")
 }
 
 /// A table of events that are to come, with what tells them from others.
-pub(super) fn table_of_later(events: &[Event], terminal: &Terminal) -> String {
+pub(super) fn scheduled_table(events: &[EventView], terminal: &Terminal) -> String {
     let mut table = Table::new(["COMES", "SOURCE", "ID", "TYPE", "STREAM", "DATA"]);
     for event in events {
-        let data = shortened(event.data());
+        let data = truncate_data(event.data());
         table.row([
-            event.when("notbefore").into(),
+            event.time_attribute("notbefore").into(),
             event.source().into(),
             event.id().into(),
             event.kind().into(),
@@ -100,28 +100,28 @@ pub(super) fn table_of_later(events: &[Event], terminal: &Terminal) -> String {
             data.into(),
         ]);
     }
-    let painted = terminal.for_data();
-    table.lines(&painted, painted.data_width()).join("\n")
+    let stdout = terminal.for_data();
+    table.lines(&stdout, stdout.data_width()).join("\n")
 }
 
 /// The same value on one line.
-fn dense(value: &RawValue) -> Box<RawValue> {
-    let mut in_text = false;
+fn minify(value: &RawValue) -> Box<RawValue> {
+    let mut in_string = false;
     let mut is_escaped = false;
     let text: String = value
         .get()
         .chars()
         .filter(|character| {
-            in_text ^= *character == '"' && !is_escaped;
-            is_escaped = in_text && *character == '\\' && !is_escaped;
-            in_text || !character.is_ascii_whitespace()
+            in_string ^= *character == '"' && !is_escaped;
+            is_escaped = in_string && *character == '\\' && !is_escaped;
+            in_string || !character.is_ascii_whitespace()
         })
         .collect();
     RawValue::from_string(text).expect("blanks between values mean nothing")
 }
 
 /// Events may carry megabytes; who wants them all prints JSON.
-fn shortened(mut data: String) -> String {
+fn truncate_data(mut data: String) -> String {
     if let Some((end, _)) = data.char_indices().nth(DATA_MAX) {
         data.truncate(end);
         data.push('…');
@@ -135,21 +135,21 @@ mod tests {
     use synod_term::ColorChoice;
 
     #[test]
-    fn whatever_an_event_holds_steers_no_terminal() {
-        let event = event(&serde_json::json!({
+    fn escapes_control_characters() {
+        let event = parse_event(&serde_json::json!({
             "specversion": "1.0", "id": "1", "source": "/x", "type": "a\u{1b}[2Jb", "position": "12",
             "subject": "\u{1b}]0;t\u{7}", "data": "c\u{9b}2J\nd",
         }).to_string());
         let plain = Terminal::new(ColorChoice::Never, false);
-        for text in [event.line(&plain), table(&[event], &plain)] {
+        for text in [event.format_line(&plain), table(&[event], &plain)] {
             let is_plain = |text: &str| !text.chars().any(char::is_control);
             assert!(text.lines().all(is_plain), "{text:?}");
         }
     }
 
     #[test]
-    fn data_keeps_every_digit_and_fits_on_a_line() {
-        let event = event(
+    fn minifies_data_without_losing_precision() {
+        let event = parse_event(
             r#"{"data": {"wei": 123456789012345678901234,
                          "at": [31.245270191439438, 1e400], "text": "a \" b\\"}}"#,
         );
@@ -159,7 +159,7 @@ mod tests {
         assert_eq!(serde_json::to_string(&event).unwrap(), format!(r#"{{"data":{data}}}"#));
     }
 
-    fn event(text: &str) -> Event {
+    fn parse_event(text: &str) -> EventView {
         serde_json::from_str::<RawEvent>(text).unwrap().into()
     }
 }

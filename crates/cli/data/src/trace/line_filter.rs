@@ -8,7 +8,7 @@ use synod_logs::{LogLine, LogStream};
 const GAP_MAX_US: u64 = 1_000_000;
 
 /// How the lines begin that stand between the stacks of exceptions.
-const BETWEEN: [&str; 4] = [
+const CHAIN_PREFIXES: [&str; 4] = [
     "Caused by",
     "During handling of the above exception",
     "The above exception was the direct cause",
@@ -17,58 +17,58 @@ const BETWEEN: [&str; 4] = [
 const TRACEBACK: &str = "Traceback (most recent call last)";
 
 /// Picks them from all lines, which it is shown in their order.
-pub(crate) struct NamedLines {
+pub(crate) struct TraceLineFilter {
     /// What a line has to have in it, in lower case.
-    words: Vec<String>,
+    needles: Vec<String>,
     /// By instance, and whether it is its standard error: the last line, if it was picked.
-    last: HashMap<(String, bool), Last>,
+    last: HashMap<(String, bool), AcceptedLine>,
 }
 
 #[derive(Clone, Copy)]
-struct Last {
+struct AcceptedLine {
     at_us: u64,
     /// Whether Python has yet to say what was raised, which is not indented and may have any name.
     is_in_traceback: bool,
 }
 
-impl NamedLines {
+impl TraceLineFilter {
     pub(crate) fn new(trace: &str, text: Option<&str>) -> Self {
-        let words = [Some(trace), text].into_iter().flatten().map(str::to_ascii_lowercase);
-        Self { words: words.collect(), last: HashMap::new() }
+        let needles = [Some(trace), text].into_iter().flatten().map(str::to_ascii_lowercase);
+        Self { needles: needles.collect(), last: HashMap::new() }
     }
 
     /// Whether a line names the trace itself.
-    pub(crate) fn is_named(&self, line: &LogLine) -> bool {
-        let printed = line.raw.as_ref().unwrap_or(&line.text).to_ascii_lowercase();
-        self.words.iter().all(|word| printed.contains(word))
+    pub(crate) fn matches(&self, line: &LogLine) -> bool {
+        let raw = line.raw.as_ref().unwrap_or(&line.text).to_ascii_lowercase();
+        self.needles.iter().all(|needle| raw.contains(needle))
     }
 
-    pub(crate) fn picks(&mut self, line: &LogLine) -> bool {
+    pub(crate) fn accept(&mut self, line: &LogLine) -> bool {
         let key = (line.instance.clone(), line.stream == LogStream::Stderr);
         let last = self.last.remove(&key);
-        let last = last.filter(|last| last.goes_on_with(line));
-        if last.is_none() && !self.is_named(line) {
+        let last = last.filter(|last| last.is_continued_by(line));
+        if last.is_none() && !self.matches(line) {
             return false;
         }
         let is_in_traceback = line.text.starts_with(TRACEBACK)
             || is_indented(&line.text) && last.is_some_and(|last| last.is_in_traceback);
-        self.last.insert(key, Last { at_us: line.at_us, is_in_traceback });
+        self.last.insert(key, AcceptedLine { at_us: line.at_us, is_in_traceback });
         true
     }
 }
 
-impl Last {
-    fn goes_on_with(self, line: &LogLine) -> bool {
+impl AcceptedLine {
+    fn is_continued_by(self, line: &LogLine) -> bool {
         let text = &line.text;
         let kind = text.split(':').next().filter(|kind| !kind.contains(' ')).unwrap_or_default();
-        let is_of_stack = self.is_in_traceback
+        let is_stack_line = self.is_in_traceback
             || text.is_empty()
             || is_indented(text)
-            || BETWEEN.iter().any(|start| text.starts_with(start))
+            || CHAIN_PREFIXES.iter().any(|start| text.starts_with(start))
             || kind.ends_with("Error")
             || kind.ends_with("Exception");
-        let is_near = line.at_us.saturating_sub(self.at_us) <= GAP_MAX_US;
-        line.continued || is_of_stack && is_near && line.raw.is_none()
+        let is_recent = line.at_us.saturating_sub(self.at_us) <= GAP_MAX_US;
+        line.continued || is_stack_line && is_recent && line.raw.is_none()
     }
 }
 
@@ -84,19 +84,19 @@ mod tests {
 
     /// Lines that are to be picked begin with `+`, others with `-`. The next letter names the instance.
     fn check(script: &str) {
-        let mut named = NamedLines::new("4bf9", None);
+        let mut filter = TraceLineFilter::new("4bf9", None);
         for (at_us, row) in script.lines().enumerate() {
             let line = json!({
                 "at_us": at_us, "service": "web", "slot": 0, "instance": row[1..2], "stream": "stderr",
                 "text": row[2..],
             });
             let line = serde_json::from_value(line).expect("a line");
-            assert_eq!(named.picks(&line), row.starts_with('+'), "{row}");
+            assert_eq!(filter.accept(&line), row.starts_with('+'), "{row}");
         }
     }
 
     #[test]
-    fn a_stack_belongs_to_the_line_above_it() {
+    fn includes_stack_trace_after_match() {
         check(
             "+aERROR cannot price trace=4BF9
 +aTraceback (most recent call last):

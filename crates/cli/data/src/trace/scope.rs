@@ -10,21 +10,21 @@ use synod_operation::{Failure, FailureKind};
 use synod_text::did_you_mean;
 
 /// Synod's own parts, which belong to no app.
-const OWN_PARTS: [&str; 2] = ["gateway", "store"];
+const SYNOD_COMPONENTS: [&str; 2] = ["gateway", "store"];
 
 /// An app and a service; any, where one is missing.
-pub(super) struct Whose {
+pub(super) struct TraceScope {
     app: Option<String>,
     service: Option<String>,
     /// Whether nobody named the app, which is then that of the manifest here.
-    is_implied: bool,
+    is_default_app: bool,
 }
 
-impl Whose {
+impl TraceScope {
     /// What `--app` and `--service` say.
     pub(super) fn new(app: Option<&str>, service: Option<&str>) -> Result<Self> {
-        let app = app.map(|word| manifest_file::app_name(word).unwrap_or_else(|| word.to_owned()));
-        let (app, service) = match (app, service.and_then(|word| word.split_once('/'))) {
+        let app = app.map(|arg| manifest_file::app_name(arg).unwrap_or_else(|| arg.to_owned()));
+        let (app, service) = match (app, service.and_then(|arg| arg.split_once('/'))) {
             (Some(app), Some((other, service))) if app != other => {
                 let message = format!("{other}/{service} is no service of the app {app}");
                 return Err(Failure::new(FailureKind::Usage, message).into());
@@ -33,7 +33,7 @@ impl Whose {
             (app, None) => (app, service),
         };
         Ok(Self {
-            is_implied: app.is_none(),
+            is_default_app: app.is_none(),
             app: app.or_else(|| Own::find()?.app),
             service: service.map(str::to_owned),
         })
@@ -50,44 +50,45 @@ impl Whose {
     }
 
     /// Refuses a name that nothing runs by and that no trace has: traces outlive their apps.
-    pub(super) async fn expect_known(&self, client: &AdminClient) -> Result<()> {
-        let Err(unknown) = self.expect_running(client).await else { return Ok(()) };
+    pub(super) async fn ensure_known(&self, client: &AdminClient) -> Result<()> {
+        let Err(error) = self.ensure_running(client).await else { return Ok(()) };
         let page = client.list_traces(&self.params(1)).await?;
         if page.traces.is_empty() && page.searched_since_us.is_none() {
-            return Err(unknown);
+            return Err(error);
         }
         Ok(())
     }
 
-    async fn expect_running(&self, client: &AdminClient) -> Result<()> {
-        let is_own_part = self.service.as_deref().is_some_and(|name| OWN_PARTS.contains(&name));
+    async fn ensure_running(&self, client: &AdminClient) -> Result<()> {
+        let is_component =
+            self.service.as_deref().is_some_and(|name| SYNOD_COMPONENTS.contains(&name));
         match (self.app.as_deref(), &self.service) {
             (Some(""), _) | (None, None) => Ok(()),
-            (Some(_), None) if self.is_implied => Ok(()),
+            (Some(_), None) if self.is_default_app => Ok(()),
             (Some(app), None) => named::app(client, Some(app)).await.map(drop),
             (Some(app), Some(service)) => {
                 let app = named::app(client, Some(app)).await?;
                 let found = Named { app, service: service.clone() };
                 match named::expect_service(client, &found).await {
-                    Err(error) if is_own_part => {
+                    Err(error) if is_component => {
                         Err(not_found(format!("{error}; for Synod's own write --app ''")))
                     }
                     checked => checked,
                 }
             }
-            (None, Some(_)) if is_own_part => Ok(()),
-            (None, Some(service)) => expect_in_any(&client.list_apps().await?, service),
+            (None, Some(_)) if is_component => Ok(()),
+            (None, Some(service)) => ensure_in_any_app(&client.list_apps().await?, service),
         }
     }
 }
 
-fn expect_in_any(apps: &[AppOverview], service: &str) -> Result<()> {
-    let all = apps.iter().flat_map(|app| &app.services).map(|one| one.service.as_str());
+fn ensure_in_any_app(apps: &[AppOverview], service: &str) -> Result<()> {
+    let all = apps.iter().flat_map(|app| &app.services).map(|job| job.service.as_str());
     if all.clone().any(|name| name == service) {
         return Ok(());
     }
-    let near = did_you_mean(service, all);
-    let hint = if near.is_empty() { "; `synod ps` lists them" } else { &near };
+    let suggestion = did_you_mean(service, all);
+    let hint = if suggestion.is_empty() { "; `synod ps` lists them" } else { &suggestion };
     Err(not_found(format!("no app has a service {service}{hint}")))
 }
 

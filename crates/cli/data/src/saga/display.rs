@@ -13,11 +13,11 @@ use synod_term::{Cell, Table, Terminal, Tone, moment_ms};
 use super::json::compact;
 
 /// So much is shown of what services printed.
-const LINES_MAX: usize = 30;
+const LOG_LINES_MAX: usize = 30;
 /// What is printed so soon after the end still belongs to it.
-const LINES_AFTER_MS: u64 = 1000;
+const LOG_GRACE_MS: u64 = 1000;
 
-fn toned(state: &str) -> Cell {
+fn state_cell(state: &str) -> Cell {
     match state {
         "stuck" | "refused" | "unknown" => Cell::toned(state, Tone::Bad),
         "done" => Cell::toned(state, Tone::Good),
@@ -27,7 +27,7 @@ fn toned(state: &str) -> Cell {
 }
 
 /// How long something took.
-fn took(from_ms: u64, to_ms: u64) -> String {
+fn format_elapsed(from_ms: u64, to_ms: u64) -> String {
     humantime::format_duration(Duration::from_millis(to_ms.saturating_sub(from_ms))).to_string()
 }
 
@@ -35,26 +35,26 @@ pub(super) fn table(sagas: Vec<SagaView>, terminal: &Terminal) -> String {
     let mut table = Table::new(["SAGA", "STATE", "SINCE", "TOOK", "STEP", "WHY"]);
     for saga in sagas {
         // Of one that has ended, the step that kept it from being done.
-        let is_present = |step: &&StepView| match saga.ended_ms {
+        let is_current = |step: &&StepView| match saga.ended_ms {
             Some(_) => matches!(&*step.state, "refused" | "unknown"),
-            None => !is_over(&step.state),
+            None => !is_finished(&step.state),
         };
-        let present = saga.steps.iter().find(is_present);
-        let took = saga.ended_ms.map(|ended_ms| took(saga.started_ms, ended_ms));
+        let current = saga.steps.iter().find(is_current);
+        let duration = saga.ended_ms.map(|ended_ms| format_elapsed(saga.started_ms, ended_ms));
         table.row([
             Cell::whole(saga.id),
-            toned(&saga.state),
+            state_cell(&saga.state),
             moment_ms(saga.started_ms).into(),
-            took.unwrap_or_default().into(),
-            present.map_or("", |step| &*step.name).into(),
+            duration.unwrap_or_default().into(),
+            current.map_or("", |step| &*step.name).into(),
             saga.why.unwrap_or_default().into(),
         ]);
     }
-    let painted = terminal.for_data();
-    table.lines(&painted, painted.data_width()).join("\n")
+    let stdout = terminal.for_data();
+    table.lines(&stdout, stdout.data_width()).join("\n")
 }
 
-fn is_over(state: &str) -> bool {
+fn is_finished(state: &str) -> bool {
     matches!(state, "done" | "refused" | "skipped" | "undone" | "unknown")
 }
 
@@ -67,65 +67,67 @@ pub(super) fn last_skipped(saga: &SagaView) -> Option<&str> {
 /// All of it, with what services printed that names it.
 pub(super) async fn details(saga: &SagaView, session: &Session, app: &str) -> Result<String> {
     let terminal = &session.terminal;
-    let painted = terminal.for_data();
-    let mut head = Table::new(["", ""]);
-    let mut row = |name: &str, value: Cell| head.row([name.into(), value]);
+    let stdout = terminal.for_data();
+    let mut header = Table::new(["", ""]);
+    let mut row = |name: &str, value: Cell| header.row([name.into(), value]);
     row("saga", Cell::whole(&*saga.id));
-    let why = saga.why.as_ref().map_or_else(String::new, |why| format!(": {why}"));
-    row("state", format!("{}{why}", saga.state).into());
-    let ended = saga.ended_ms.map(|ended_ms| format!(", took {}", took(saga.started_ms, ended_ms)));
-    row("began", (moment_ms(saga.started_ms) + &ended.unwrap_or_default()).into());
+    let reason = saga.why.as_ref().map_or_else(String::new, |reason| format!(": {reason}"));
+    row("state", format!("{}{reason}", saga.state).into());
+    let duration = saga
+        .ended_ms
+        .map(|ended_ms| format!(", took {}", format_elapsed(saga.started_ms, ended_ms)));
+    row("began", (moment_ms(saga.started_ms) + &duration.unwrap_or_default()).into());
     if let Some(deadline_ms) = saga.deadline_ms {
-        let after = took(saga.started_ms, deadline_ms);
+        let after = format_elapsed(saga.started_ms, deadline_ms);
         row("deadline", format!("{}, after {after}", moment_ms(deadline_ms)).into());
     }
     row("input", printable(&compact(&saga.input), false).into());
-    let width = painted.data_width();
-    let mut lines = head.lines(&painted, width).split_off(1);
+    let width = stdout.data_width();
+    let mut lines = header.lines(&stdout, width).split_off(1);
     lines.push(String::new());
-    lines.extend(steps(saga, &painted).lines(&painted, width));
-    let printed = printed(saga, session, app).await?;
-    if !printed.is_empty() {
+    lines.extend(step_table(saga, &stdout).lines(&stdout, width));
+    let logs = related_logs(saga, session, app).await?;
+    if !logs.is_empty() {
         lines.push(String::new());
-        lines.extend(printed);
+        lines.extend(logs);
     }
     Ok(lines.join("\n"))
 }
 
-fn steps(saga: &SagaView, terminal: &Terminal) -> Table<6> {
+fn step_table(saga: &SagaView, terminal: &Terminal) -> Table<6> {
     let mut table = Table::new(["STEP", "STATE", "SINCE", "ASKED", "WHAT", "ANSWER"]);
     for step in &saga.steps {
-        let mut said = step.reason.clone().unwrap_or_default();
+        let mut detail = step.reason.clone().unwrap_or_default();
         if let Some(next_ms) = step.next_ms {
-            said += &format!("; again at {}", moment_ms(next_ms));
+            detail += &format!("; again at {}", moment_ms(next_ms));
         }
-        if said.is_empty() {
-            said = step.response.as_deref().map_or_else(String::new, compact);
+        if detail.is_empty() {
+            detail = step.response.as_deref().map_or_else(String::new, compact);
         }
         table.row([
             Cell::whole(&*step.name),
-            toned(&step.state),
+            state_cell(&step.state),
             step.started_ms.map_or_else(String::new, |_| moment_ms(step.since_ms)).into(),
             step.attempts.to_string().into(),
             (&*step.action).into(),
-            printable(&said, terminal.is_colored()).into(),
+            printable(&detail, terminal.is_colored()).into(),
         ]);
     }
     table
 }
 
 /// Lines of services that name the saga.
-async fn printed(saga: &SagaView, session: &Session, app: &str) -> Result<Vec<String>> {
+async fn related_logs(saga: &SagaView, session: &Session, app: &str) -> Result<Vec<String>> {
     let reader = LogReader::new(session.data_dir.path());
     let query = LogQuery { since_ms: Some(saga.started_ms), ..LogQuery::new(app) };
     let mut lines = reader.query(query).context("the logs cannot be read")?;
-    let end_ms = saga.ended_ms.map_or(u64::MAX, |ended_ms| ended_ms + LINES_AFTER_MS);
+    let end_ms = saga.ended_ms.map_or(u64::MAX, |ended_ms| ended_ms + LOG_GRACE_MS);
     let mut found = Vec::new();
     while let Some(line) = lines.next().await.context("the logs cannot be read")? {
-        if line.at_us / 1000 > end_ms || found.len() >= LINES_MAX {
+        if line.at_us / 1000 > end_ms || found.len() >= LOG_LINES_MAX {
             break;
         }
-        if names(&line, &saga.id) {
+        if mentions_saga(&line, &saga.id) {
             found.extend(shown(&line, &session.terminal.for_data()));
         }
     }
@@ -133,7 +135,7 @@ async fn printed(saga: &SagaView, session: &Session, app: &str) -> Result<Vec<St
 }
 
 /// Whether a line is about a saga.
-fn names(line: &LogLine, id: &str) -> bool {
+fn mentions_saga(line: &LogLine, id: &str) -> bool {
     line.text.contains(id)
         || line.fields.values().any(|value| value.as_str().is_some_and(|text| text.contains(id)))
 }

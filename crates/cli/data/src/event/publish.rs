@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 use synod_operation::{Failure, FailureKind};
 use synod_term::moment;
 
-use crate::app_client::Asked;
+use crate::target_app::TargetApp;
 
 /// An event, as given on the command line.
 #[derive(Debug, Args)]
@@ -52,7 +52,7 @@ pub(super) struct PublishArgs {
 
 /// The event as it is sent.
 #[derive(Serialize)]
-struct Sent<'a> {
+struct OutgoingEvent<'a> {
     specversion: &'static str,
     id: &'a str,
     source: &'a str,
@@ -71,38 +71,39 @@ struct Sent<'a> {
     data: Option<Box<RawValue>>,
 }
 
-pub(super) struct Published {
-    pub(super) answer: Value,
+pub(super) struct PublishOutcome {
+    pub(super) response: Value,
     /// For people.
     pub(super) message: String,
 }
 
 impl PublishArgs {
     /// Publishes it, or has the daemon do so later.
-    pub(super) async fn publish(&self, asked: &Asked) -> Result<Published> {
+    pub(super) async fn publish(&self, target: &TargetApp) -> Result<PublishOutcome> {
         let id = self.id.clone().map_or_else(new_id, Ok)?;
         let after =
             |after: Duration| Timestamp::now().checked_add(after).context("that is too far ahead");
-        let at = self.in_.map(after).transpose()?.or(self.at);
-        let data = self.data.as_deref().map(read).transpose()?;
-        let event = Sent {
+        let due = self.in_.map(after).transpose()?.or(self.at);
+        let data = self.data.as_deref().map(read_payload).transpose()?;
+        let event = OutgoingEvent {
             specversion: "1.0",
             id: &id,
             source: &self.source,
             kind: &self.kind,
-            notbefore: at.map(|at| at.to_string()),
+            notbefore: due.map(|due| due.to_string()),
             subject: self.subject.as_deref(),
             correlation: self.correlation.as_deref(),
             datacontenttype: data.is_some().then_some("application/json"),
             data,
         };
-        let published = asked.api().publish_events(&event).await?;
-        let answer = serde_json::to_value(&published)?;
-        let (app, position) = (&asked.app, &answer["position"]);
-        let message = match at {
-            Some(at) if position.is_null() => {
-                let at = moment(at);
-                let when = if asked.is_there { at } else { format!("{at}, or when {app} runs") };
+        let published = target.api().publish_events(&event).await?;
+        let response = serde_json::to_value(&published)?;
+        let (app, position) = (&target.app, &response["position"]);
+        let message = match due {
+            Some(due) if position.is_null() => {
+                let due = moment(due);
+                let when =
+                    if target.is_running { due } else { format!("{due}, or when {app} runs") };
                 format!("it comes at {when}; `synod event cancel {id}` prevents it")
             }
             _ if published.duplicate => {
@@ -110,7 +111,7 @@ impl PublishArgs {
             }
             _ => format!("it is event {position} of {app}"),
         };
-        Ok(Published { answer, message })
+        Ok(PublishOutcome { response, message })
     }
 }
 
@@ -120,8 +121,8 @@ fn new_id() -> Result<String> {
     Ok(format!("{:x}-{:x}", now.as_nanos(), std::process::id()))
 }
 
-fn read(data: &str) -> Result<Box<RawValue>> {
-    let (place, text) = match data.strip_prefix('@') {
+fn read_payload(data: &str) -> Result<Box<RawValue>> {
+    let (origin, text) = match data.strip_prefix('@') {
         Some(file) => {
             let text = std::fs::read_to_string(file).map_err(|error| {
                 Failure::new(FailureKind::NotFound, format!("{file} can't be read: {error}"))
@@ -137,7 +138,7 @@ fn read(data: &str) -> Result<Box<RawValue>> {
     };
     serde_json::from_str(&text).map_err(|error| {
         let message =
-            format!("{place} is no JSON: {error}; text has quotes of its own: '\"text\"'");
+            format!("{origin} is no JSON: {error}; text has quotes of its own: '\"text\"'");
         Failure::new(FailureKind::Usage, message).into()
     })
 }
@@ -147,15 +148,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn data_is_json_wherever_it_comes_from() {
+    fn reads_json_from_file_or_argument() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("data.json");
         std::fs::write(&file, "{\"a\": 1}\n").unwrap();
-        assert_eq!(read(&format!("@{}", file.display())).unwrap().get(), "{\"a\": 1}");
+        assert_eq!(read_payload(&format!("@{}", file.display())).unwrap().get(), "{\"a\": 1}");
         let long = "[123456789012345678901234, 31.245270191439438, 1e400]";
-        assert_eq!(read(long).unwrap().get(), long, "every digit is kept");
-        let error = read("hello").unwrap_err().to_string();
+        assert_eq!(read_payload(long).unwrap().get(), long, "every digit is kept");
+        let error = read_payload("hello").unwrap_err().to_string();
         assert!(error.starts_with("--data is no JSON"), "{error}");
-        assert!(read("@missing").unwrap_err().to_string().starts_with("missing can't be read"));
+        assert!(
+            read_payload("@missing").unwrap_err().to_string().starts_with("missing can't be read")
+        );
     }
 }
