@@ -12,9 +12,9 @@ use synod_record::{Script, ScriptedMessageFault, Trace, Violation};
 use synod_term::Terminal;
 use synod_world::RecordingMode;
 
-struct Code;
+struct SimRunner;
 
-impl ScriptRunner for Code {
+impl ScriptRunner for SimRunner {
     fn run(&mut self, script: &Script) -> Option<Violation> {
         check_script(script).violation
     }
@@ -25,8 +25,8 @@ impl ScriptRunner for Code {
 }
 
 /// Makes a failing script small.
-pub(crate) fn make_small(script: &Script, violation: &Violation) -> (Script, Violation) {
-    let shrunk = shrink(script, violation, REPLAYS_MAX, &mut Code);
+pub(crate) fn shrink_script(script: &Script, violation: &Violation) -> (Script, Violation) {
+    let shrunk = shrink(script, violation, REPLAYS_MAX, &mut SimRunner);
     (shrunk.script, shrunk.violation)
 }
 

@@ -20,11 +20,11 @@ use synod_term::Exit;
 #[derive(Debug, Args)]
 pub struct LabArgs {
     #[command(subcommand)]
-    verb: LabVerb,
+    verb: LabCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum LabVerb {
+enum LabCommand {
     /// Simulate one cluster per seed, each with its own faults, and check its guarantees
     Run(run::RunArgs),
     /// Replay a seed, a script or a member's flight recording, and draw what happened
@@ -35,8 +35,8 @@ enum LabVerb {
 
 pub fn run(session: &Session, args: &LabArgs) -> Result<Exit> {
     match &args.verb {
-        LabVerb::Run(args) => run::run(session, args),
-        LabVerb::Replay(args) => replay::run(session, args),
-        LabVerb::Scenario(args) => scenario::run(session, args),
+        LabCommand::Run(args) => run::run(session, args),
+        LabCommand::Replay(args) => replay::run(session, args),
+        LabCommand::Scenario(args) => scenario::run(session, args),
     }
 }

@@ -4,45 +4,45 @@ use std::time::{Duration, Instant};
 
 use synod_term::{Terminal, Tone};
 
-const SILENT: Duration = Duration::from_secs(1);
-const REDRAW: Duration = Duration::from_millis(100);
-const BAR: usize = 24;
+const INITIAL_DELAY: Duration = Duration::from_secs(1);
+const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
+const BAR_WIDTH: usize = 24;
 const CLEAR_LINE: &str = "\r\x1b[K";
 
 /// A bar on stderr.
-pub(crate) struct Progress {
+pub(crate) struct SeedProgress {
     terminal: Terminal,
     is_on: bool,
     total: u64,
     started: Instant,
-    drawn: Option<Instant>,
+    last_drawn: Option<Instant>,
 }
 
-impl Progress {
+impl SeedProgress {
     pub(crate) fn new(terminal: Terminal, is_wanted: bool, total: u64) -> Self {
         let is_on = is_wanted && terminal.is_live();
-        Self { terminal, is_on, total, started: Instant::now(), drawn: None }
+        Self { terminal, is_on, total, started: Instant::now(), last_drawn: None }
     }
 
-    pub(crate) fn show(&mut self, done: u64, broken: usize) {
+    pub(crate) fn show(&mut self, done: u64, failed: usize) {
         let now = Instant::now();
         let elapsed = now - self.started;
-        let is_due = self.drawn.is_none_or(|drawn| now - drawn >= REDRAW);
-        if !self.is_on || elapsed < SILENT || !is_due {
+        let is_due = self.last_drawn.is_none_or(|drawn| now - drawn >= REDRAW_INTERVAL);
+        if !self.is_on || elapsed < INITIAL_DELAY || !is_due {
             return;
         }
-        self.drawn = Some(now);
-        let line = line(done, self.total, elapsed);
-        let broken = match broken {
+        self.last_drawn = Some(now);
+        let line = format_line(done, self.total, elapsed);
+        let failed = match failed {
             0 => String::new(),
             count => self.terminal.paint(Tone::Bad, &format!("  {count} broken")),
         };
-        self.terminal.raw(&format!("{CLEAR_LINE}{line}{broken}"));
+        self.terminal.raw(&format!("{CLEAR_LINE}{line}{failed}"));
     }
 
     /// Makes room for a line of text.
     pub(crate) fn clear(&mut self) {
-        if self.drawn.take().is_some() {
+        if self.last_drawn.take().is_some() {
             self.terminal.raw(CLEAR_LINE);
         }
     }
@@ -52,23 +52,23 @@ impl Progress {
     }
 }
 
-impl Drop for Progress {
+impl Drop for SeedProgress {
     fn drop(&mut self) {
         self.clear();
     }
 }
 
-fn line(done: u64, total: u64, elapsed: Duration) -> String {
+fn format_line(done: u64, total: u64, elapsed: Duration) -> String {
     let percent = done.saturating_mul(100).checked_div(total).unwrap_or(100).min(100);
-    let full = usize::try_from(percent).unwrap_or(100) * BAR / 100;
-    let bar = "█".repeat(full) + &"░".repeat(BAR - full);
+    let full = usize::try_from(percent).unwrap_or(100) * BAR_WIDTH / 100;
+    let bar = "█".repeat(full) + &"░".repeat(BAR_WIDTH - full);
     let rate = per_second(done, elapsed);
     let left = total.saturating_sub(done);
-    let rest = match left.checked_div(rate) {
-        Some(seconds) => format!(", {} left", minutes(seconds)),
+    let eta = match left.checked_div(rate) {
+        Some(seconds) => format!(", {} left", format_minutes(seconds)),
         None => String::new(),
     };
-    format!("{bar} {percent:>3} %  {done} of {total} seeds, {rate}/s{rest}")
+    format!("{bar} {percent:>3} %  {done} of {total} seeds, {rate}/s{eta}")
 }
 
 /// How many per second, rounded down.
@@ -77,7 +77,7 @@ pub(crate) fn per_second(count: u64, elapsed: Duration) -> u64 {
     count.saturating_mul(1_000) / millis
 }
 
-fn minutes(seconds: u64) -> String {
+fn format_minutes(seconds: u64) -> String {
     format!("{}:{:02}", seconds / 60, seconds % 60)
 }
 
@@ -86,11 +86,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_tells_how_far_how_fast_and_how_long() {
-        let line = line(500, 2_000, Duration::from_secs(4));
+    fn line_shows_progress_rate_and_eta() {
+        let line = format_line(500, 2_000, Duration::from_secs(4));
         assert_eq!(line, "██████░░░░░░░░░░░░░░░░░░  25 %  500 of 2000 seeds, 125/s, 0:12 left");
         assert!(
-            super::line(0, 10, Duration::from_secs(4)).ends_with("0/s"),
+            super::format_line(0, 10, Duration::from_secs(4)).ends_with("0/s"),
             "nothing is known yet"
         );
     }

@@ -16,7 +16,7 @@ use synod_term::{Exit, Output};
 use synod_world::RecordingMode;
 
 use crate::failure;
-use crate::swarm_args::{SwarmArgs, options_of};
+use crate::swarm_args::{SwarmArgs, format_options};
 
 /// Replay a seed, a script or a member's flight recording, and draw what happened.
 #[derive(Debug, Args)]
@@ -67,14 +67,14 @@ pub(crate) struct ReplayArgs {
 
 /// How a diagram is written into a file.
 #[derive(Clone, Copy, Debug)]
-enum Drawing {
+enum DiagramFormat {
     Html,
     Shiviz,
     Svg,
 }
 
-impl Drawing {
-    fn of(self, diagram: &Diagram<'_>, caption: &Caption) -> String {
+impl DiagramFormat {
+    fn render(self, diagram: &Diagram<'_>, caption: &Caption) -> String {
         match self {
             Self::Html => diagram.html(caption),
             Self::Shiviz => diagram.shiviz(),
@@ -107,21 +107,23 @@ pub(crate) fn run(session: &Session, args: &ReplayArgs) -> Result<Exit> {
     }
     let swarm = args.swarm.swarm()?;
     let mut script = match args.source.read(&swarm)? {
-        ReplayInput::Flight(recording) => return fly(session, args, &recording),
+        ReplayInput::Flight(recording) => {
+            return replay_flight_recording(session, args, &recording);
+        }
         ReplayInput::Script(script) => script,
     };
-    let (mut trial, mut run) = run_script(&script, RecordingMode::Trace);
-    if let (Some(violation), true) = (&trial.violation, args.shrink) {
+    let (mut result, mut run) = run_script(&script, RecordingMode::Trace);
+    if let (Some(violation), true) = (&result.violation, args.shrink) {
         terminal.say("making the script small");
-        (script, _) = failure::make_small(&script, violation);
-        (trial, run) = run_script(&script, RecordingMode::Trace);
+        (script, _) = failure::shrink_script(&script, violation);
+        (result, run) = run_script(&script, RecordingMode::Trace);
     }
     if let Some(path) = &args.save {
         failure::write(path, &synod_lab::format_script(&script))?;
     }
-    let trace = trace_with_violation(run.trace, trial.violation.as_ref());
+    let trace = trace_with_violation(run.trace, result.violation.as_ref());
     let diagram = Diagram::new(&trace, selection(args));
-    let caption = match &trial.violation {
+    let caption = match &result.violation {
         Some(violation) => failure::caption(&FailureReport {
             seed: match args.source {
                 ReplaySource::Seed(seed) => Some((swarm.profile, seed)),
@@ -129,11 +131,11 @@ pub(crate) fn run(session: &Session, args: &ReplayArgs) -> Result<Exit> {
             },
             commit: None,
             mutant: None,
-            path: path_of(args),
+            path: script_path(args),
             script,
             violation: violation.clone(),
         }),
-        None => peace(args, &swarm, &script, &trial.stats),
+        None => passing_caption(args, &swarm, &script, &result.stats),
     };
     let caption = Caption { replay: Some(replay_command(args, &swarm)), ..caption };
     write_files(session, args, &diagram, &caption)?;
@@ -142,10 +144,10 @@ pub(crate) fn run(session: &Session, args: &ReplayArgs) -> Result<Exit> {
             terminal.data(&diagram.text(&caption, failure::text_options(&terminal, args.ascii)))?;
         }
         Output::Json => {
-            let violation = trial.violation.as_ref();
+            let violation = result.violation.as_ref();
             let view = ReplayView {
-                hash: format!("{:016x}", trial.hash),
-                figures: trial.stats,
+                hash: format!("{:016x}", result.hash),
+                figures: result.stats,
                 violation: violation.map(|violation| ViolationView {
                     oracle: violation.oracle,
                     what: violation.message.clone(),
@@ -154,7 +156,7 @@ pub(crate) fn run(session: &Session, args: &ReplayArgs) -> Result<Exit> {
             terminal.data(&serde_json::to_string_pretty(&view)?)?;
         }
     }
-    Ok(if trial.violation.is_none() { Exit::Done } else { Exit::Failed })
+    Ok(if result.violation.is_none() { Exit::Done } else { Exit::Failed })
 }
 
 fn selection(args: &ReplayArgs) -> EventSelection {
@@ -171,11 +173,14 @@ fn write_files(
     diagram: &Diagram<'_>,
     caption: &Caption,
 ) -> Result<()> {
-    let files =
-        [(&args.svg, Drawing::Svg), (&args.html, Drawing::Html), (&args.shiviz, Drawing::Shiviz)];
-    for (path, drawing) in files {
+    let files = [
+        (&args.svg, DiagramFormat::Svg),
+        (&args.html, DiagramFormat::Html),
+        (&args.shiviz, DiagramFormat::Shiviz),
+    ];
+    for (path, format) in files {
         if let Some(path) = path {
-            failure::write(path, &drawing.of(diagram, caption))?;
+            failure::write(path, &format.render(diagram, caption))?;
             session.terminal.say(&format!("wrote {}", path.display()));
         }
     }
@@ -183,7 +188,7 @@ fn write_files(
 }
 
 /// Replays what a real member was told.
-fn fly(
+fn replay_flight_recording(
     session: &Session,
     args: &ReplayArgs,
     recording: &synod_replica::FlightRecording,
@@ -193,11 +198,11 @@ fn fly(
         return Err(synod_operation::Failure::new(FailureKind::Usage, message).into());
     }
     let terminal = session.terminal;
-    let flown = flight::replay_recording(recording);
-    let diagram = Diagram::new(&flown.trace, selection(args));
+    let replay = flight::replay_recording(recording);
+    let diagram = Diagram::new(&replay.trace, selection(args));
     let caption = Caption {
-        title: flown.verdict.clone(),
-        notes: flown.notes.clone(),
+        title: replay.verdict.clone(),
+        notes: replay.notes.clone(),
         replay: Some(replay_command(args, &args.swarm.swarm()?)),
     };
     write_files(session, args, &diagram, &caption)?;
@@ -205,13 +210,13 @@ fn fly(
         Output::Table => {
             terminal.data(&diagram.text(&caption, failure::text_options(&terminal, args.ascii)))?;
         }
-        Output::Json => terminal.data(&serde_json::to_string_pretty(&flown)?)?,
+        Output::Json => terminal.data(&serde_json::to_string_pretty(&replay)?)?,
     }
-    Ok(if flown.is_good { Exit::Done } else { Exit::Failed })
+    Ok(if replay.is_good { Exit::Done } else { Exit::Failed })
 }
 
 /// Where the script that was run lies, if it does.
-fn path_of(args: &ReplayArgs) -> Option<PathBuf> {
+fn script_path(args: &ReplayArgs) -> Option<PathBuf> {
     match (&args.save, &args.source) {
         (Some(saved), _) => Some(saved.clone()),
         (None, ReplaySource::File(path)) if !args.shrink => Some(path.clone()),
@@ -221,17 +226,22 @@ fn path_of(args: &ReplayArgs) -> Option<PathBuf> {
 
 fn replay_command(args: &ReplayArgs, swarm: &Swarm) -> String {
     let shrink = if args.shrink { " --shrink" } else { "" };
-    match (path_of(args), &args.source) {
+    match (script_path(args), &args.source) {
         (Some(path), _) => format!("synod lab replay {}", path.display()),
         (None, ReplaySource::Seed(seed)) => {
-            format!("synod lab replay {seed} {}{shrink}", options_of(swarm))
+            format!("synod lab replay {seed} {}{shrink}", format_options(swarm))
         }
         (None, ReplaySource::File(path)) => format!("synod lab replay {}{shrink}", path.display()),
     }
 }
 
 /// What is said of a run in which nothing was broken.
-fn peace(args: &ReplayArgs, swarm: &Swarm, script: &Script, figures: &RunCounters) -> Caption {
+fn passing_caption(
+    args: &ReplayArgs,
+    swarm: &Swarm,
+    script: &Script,
+    stats: &RunCounters,
+) -> Caption {
     let title = match &args.source {
         ReplaySource::Seed(seed) => {
             format!("seed {seed}, profile {}: nothing is broken", swarm.profile)
@@ -242,11 +252,11 @@ fn peace(args: &ReplayArgs, swarm: &Swarm, script: &Script, figures: &RunCounter
         "{} members, {} clients, {} calls, {} faults; {} messages, {} steps in {} ms",
         script.members,
         script.clients,
-        figures.calls,
+        stats.calls,
         script.faults.len(),
-        figures.messages,
-        figures.steps,
-        figures.simulated_us / 1_000
+        stats.messages,
+        stats.steps,
+        stats.simulated_us / 1_000
     );
     Caption { title, notes: vec![size], replay: None }
 }

@@ -20,8 +20,8 @@ use synod_term::{Cell, Exit, Output, Table, Tone};
 use synod_world::RecordingMode;
 
 use crate::failure;
-use crate::progress::{Progress, per_second};
-use crate::swarm_args::{SwarmArgs, options_of, parse_seeds};
+use crate::progress::{SeedProgress, per_second};
+use crate::swarm_args::{SwarmArgs, format_options, parse_seeds};
 
 /// Simulate one cluster per seed, each with its own faults, and check its guarantees.
 #[derive(Debug, Args)]
@@ -69,7 +69,7 @@ struct RunView {
     #[serde(flatten)]
     summary: SweepSummary,
     /// Faults of the scripts by class, and in how many seeds each class occurred.
-    faults: BTreeMap<&'static str, Tally>,
+    faults: BTreeMap<&'static str, FaultCount>,
     elapsed_ms: u64,
     seeds_per_second: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -77,7 +77,7 @@ struct RunView {
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize)]
-struct Tally {
+struct FaultCount {
     faults: u64,
     seeds: u64,
 }
@@ -107,21 +107,21 @@ pub(crate) fn run(session: &Session, args: &RunArgs) -> Result<Exit> {
         checks_determinism: args.twice,
     };
     let total = (args.seeds.end() - args.seeds.start()).saturating_add(1);
-    let mut progress = Progress::new(terminal, args.output == Output::Table, total);
-    let mut faults: BTreeMap<&'static str, Tally> = BTreeMap::new();
+    let mut progress = SeedProgress::new(terminal, args.output == Output::Table, total);
+    let mut faults: BTreeMap<&'static str, FaultCount> = BTreeMap::new();
     let mut first: Option<SeedReport> = None;
-    let (mut done, mut broken) = (0, 0);
+    let (mut done, mut failed) = (0, 0);
     let summary = sweep.run(check_script, |report| {
         done += 1;
         count_faults(&swarm.script(report.seed), &mut faults);
         if let Some(violation) = &report.result.violation {
-            broken += 1;
+            failed += 1;
             progress.clear();
             let seed = terminal.paint(Tone::Bad, &format!("seed {}", report.seed));
             terminal.say(&format!("{seed}: {violation}"));
             first.get_or_insert_with(|| report.clone());
         }
-        progress.show(done, broken);
+        progress.show(done, failed);
         ControlFlow::Continue(())
     });
     progress.clear();
@@ -139,7 +139,7 @@ pub(crate) fn run(session: &Session, args: &RunArgs) -> Result<Exit> {
     if let Some((report, violation)) = first
         .and_then(|report| report.result.violation.clone().map(|violation| (report, violation)))
     {
-        view.failure = Some(tell(session, args, &swarm, report.seed, &violation)?);
+        view.failure = Some(report_failure(session, args, &swarm, report.seed, &violation)?);
     }
     if args.output == Output::Json {
         terminal.data(&serde_json::to_string_pretty(&view)?)?;
@@ -147,17 +147,17 @@ pub(crate) fn run(session: &Session, args: &RunArgs) -> Result<Exit> {
     Ok(if view.summary.violations.is_empty() { Exit::Done } else { Exit::Failed })
 }
 
-fn count_faults(script: &Script, faults: &mut BTreeMap<&'static str, Tally>) {
-    let mut here: BTreeMap<&'static str, u64> = BTreeMap::new();
+fn count_faults(script: &Script, faults: &mut BTreeMap<&'static str, FaultCount>) {
+    let mut per_class: BTreeMap<&'static str, u64> = BTreeMap::new();
     for fault in &script.faults {
-        *here.entry(FaultClass::from_fault(&fault.item).name()).or_default() += 1;
+        *per_class.entry(FaultClass::from_fault(&fault.item).name()).or_default() += 1;
     }
     // Classes that are rates, not events: they occur, uncounted.
     let used = synod_lab::FaultClasses::from_script(script);
     for class in FaultClass::ALL.into_iter().filter(|class| used.contains(*class)) {
-        let tally = faults.entry(class.name()).or_default();
-        tally.seeds += 1;
-        tally.faults += here.get(class.name()).copied().unwrap_or_default();
+        let count = faults.entry(class.name()).or_default();
+        count.seeds += 1;
+        count.faults += per_class.get(class.name()).copied().unwrap_or_default();
     }
 }
 
@@ -165,7 +165,7 @@ fn print_summary(session: &Session, view: &RunView) -> Result<()> {
     let terminal = session.terminal.for_data();
     let width = if terminal.shows_data() { terminal.width() } else { 200 };
     let RunView { summary, .. } = view;
-    let figures = &summary.figures;
+    let stats = &summary.figures;
     let mut table = Table::new([
         "PROFILE",
         "SEEDS",
@@ -177,28 +177,28 @@ fn print_summary(session: &Session, view: &RunView) -> Result<()> {
         "UNDECIDED",
         "SEEDS/S",
     ]);
-    let broken = summary.violations.len();
-    let tone = if broken == 0 { Tone::Good } else { Tone::Bad };
+    let failed = summary.violations.len();
+    let tone = if failed == 0 { Tone::Good } else { Tone::Bad };
     table.row([
         summary.profile.to_string().into(),
         summary.seeds.to_string().into(),
-        Cell::toned(broken.to_string(), tone),
-        figures.calls.to_string().into(),
-        figures.messages.to_string().into(),
-        figures.steps.to_string().into(),
-        format!("{} s", figures.simulated_us / 1_000_000).into(),
-        format!("{} of {}", figures.unknown, figures.checked).into(),
+        Cell::toned(failed.to_string(), tone),
+        stats.calls.to_string().into(),
+        stats.messages.to_string().into(),
+        stats.steps.to_string().into(),
+        format!("{} s", stats.simulated_us / 1_000_000).into(),
+        format!("{} of {}", stats.unknown, stats.checked).into(),
         view.seeds_per_second.to_string().into(),
     ]);
     let mut lines = table.lines(&terminal, width);
     if !view.faults.is_empty() {
         let mut table = Table::new(["FAULTS", "SEEDS", "EVENTS"]);
-        for (class, tally) in &view.faults {
-            let events = match tally.faults {
+        for (class, count) in &view.faults {
+            let events = match count.faults {
                 0 => "as rates".to_owned(),
                 count => count.to_string(),
             };
-            table.row([(*class).into(), tally.seeds.to_string().into(), events.into()]);
+            table.row([(*class).into(), count.seeds.to_string().into(), events.into()]);
         }
         lines.push(String::new());
         lines.extend(table.lines(&terminal, width));
@@ -208,7 +208,7 @@ fn print_summary(session: &Session, view: &RunView) -> Result<()> {
 }
 
 /// Makes the first failure small, draws it and saves it.
-fn tell(
+fn report_failure(
     session: &Session,
     args: &RunArgs,
     swarm: &Swarm,
@@ -220,11 +220,11 @@ fn tell(
     let mut violation = violation.clone();
     if !args.no_shrink {
         terminal.say(&format!("making seed {seed} small"));
-        (script, violation) = failure::make_small(&script, &violation);
+        (script, violation) = failure::shrink_script(&script, &violation);
     }
     let (_, run) = run_script(&script, RecordingMode::Trace);
     let trace = trace_with_violation(run.trace, Some(&violation));
-    let mut found = FailureReport {
+    let mut report = FailureReport {
         seed: Some((swarm.profile, seed)),
         commit: None,
         mutant: None,
@@ -233,11 +233,11 @@ fn tell(
         violation: violation.clone(),
     };
     let name = format!("{}-{seed}", swarm.profile);
-    let [script, svg, html] = failure::save(&args.dir, &name, &mut found, &trace)?;
+    let [script, svg, html] = failure::save(&args.dir, &name, &mut report, &trace)?;
     if args.output == Output::Table {
         let diagram = Diagram::new(&trace, EventSelection::Ancestors);
         let options = failure::text_options(&terminal, args.ascii);
-        terminal.data(&format!("\n{}", diagram.text(&failure::caption(&found), options)))?;
+        terminal.data(&format!("\n{}", diagram.text(&failure::caption(&report), options)))?;
     }
     terminal.say(&format!("saved {}, {} and {}", script.display(), svg.display(), html.display()));
     Ok(FailureView {
@@ -247,7 +247,7 @@ fn tell(
         script,
         svg,
         html,
-        replay: found.replay_command(),
-        replay_as_drawn: format!("synod lab replay {seed} {}", options_of(swarm)),
+        replay: report.replay_command(),
+        replay_as_drawn: format!("synod lab replay {seed} {}", format_options(swarm)),
     })
 }

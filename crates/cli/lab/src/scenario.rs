@@ -39,7 +39,7 @@ pub(crate) fn run(session: &Session, args: &ScenarioArgs) -> Result<Exit> {
     let terminal = session.terminal;
     let mut scenario = read(args, &terminal)?;
     scenario.seed = args.seed.unwrap_or(scenario.seed);
-    let script = script::compile(&scenario, |script, at_us| leader(&scenario, script, at_us));
+    let script = script::compile(&scenario, |script, at_us| leader_at(&scenario, script, at_us));
     if let Some(path) = &args.save {
         crate::failure::write(path, &synod_lab::format_script(&script))?;
     }
@@ -62,14 +62,14 @@ pub(crate) fn run(session: &Session, args: &ScenarioArgs) -> Result<Exit> {
 }
 
 /// Who leads at a time of the scenario in a run of the script.
-fn leader(scenario: &Scenario, script: &Script, at_us: u64) -> Option<u32> {
+fn leader_at(scenario: &Scenario, script: &Script, at_us: u64) -> Option<u32> {
     let mut meter = ScenarioMeter::new(script, scenario.warm_up_us());
     synod_world::run(script, &mut meter, RecordingMode::Off);
     meter.leader_at(at_us).and_then(|member| u32::try_from(member).ok())
 }
 
 fn read(args: &ScenarioArgs, terminal: &Terminal) -> Result<Scenario> {
-    let shown = args.file.display().to_string();
+    let display_path = args.file.display().to_string();
     let text = fs::read_to_string(&args.file).map_err(|error| {
         let kind = match error.kind() {
             std::io::ErrorKind::NotFound => FailureKind::NotFound,
@@ -77,15 +77,15 @@ fn read(args: &ScenarioArgs, terminal: &Terminal) -> Result<Scenario> {
             std::io::ErrorKind::InvalidData => FailureKind::Usage,
             _ => FailureKind::Failed,
         };
-        Failure::new(kind, format!("cannot read the scenario {shown}: {error}"))
+        Failure::new(kind, format!("cannot read the scenario {display_path}: {error}"))
     })?;
-    Scenario::parse(&shown, &text).map_err(|problems| {
+    Scenario::parse(&display_path, &text).map_err(|problems| {
         for problem in &problems {
-            terminal.error(&synod_toml::render(problem, &text, &shown));
+            terminal.error(&synod_toml::render(problem, &text, &display_path));
         }
         let count = problems.len();
         let noun = if count == 1 { "problem" } else { "problems" };
-        Failure::new(FailureKind::Usage, format!("{shown} has {count} {noun}")).into()
+        Failure::new(FailureKind::Usage, format!("{display_path} has {count} {noun}")).into()
     })
 }
 
@@ -99,12 +99,12 @@ fn print(terminal: &Terminal, scenario: &Scenario, report: &ScenarioReport) -> R
         scenario.zones.len(),
         report.clients,
         scenario.workload.rate,
-        time(report.duration_us),
+        format_micros(report.duration_us),
         report.seed
     )];
     let mut table = Table::new(["ZONE", "CALL", "CALLS", "SUCCEEDED", "P50", "P90", "P99", "MAX"]);
     for row in &report.calls {
-        let [p50, p90, p99, max] = cells(row.latency_us);
+        let [p50, p90, p99, max] = percentile_cells(row.latency_us);
         let share = row.succeeded * 1_000 / row.calls.max(1);
         table.row([
             row.zone.clone().into(),
@@ -117,34 +117,34 @@ fn print(terminal: &Terminal, scenario: &Scenario, report: &ScenarioReport) -> R
             max,
         ]);
     }
-    section(&mut lines, table.lines(&data, width));
+    push_section(&mut lines, table.lines(&data, width));
     let mut table = Table::new(["UNAVAILABLE", "LONGEST", "TOTAL", "WHEN"]);
-    for (name, found) in
+    for (name, unavailability) in
         [("writes", &report.writes_unavailable), ("reads", &report.reads_unavailable)]
     {
         table.row([
             name.into(),
-            time(found.longest_us).into(),
-            time(found.total_us).into(),
-            when(found).into(),
+            format_micros(unavailability.longest_us).into(),
+            format_micros(unavailability.total_us).into(),
+            format_outages(unavailability).into(),
         ]);
     }
-    section(&mut lines, table.lines(&data, width));
+    push_section(&mut lines, table.lines(&data, width));
     let mut table = Table::new(["LEADER", "ZONE", "TERM", "SINCE", "AFTER FAULT"]);
     for row in &report.leaders {
         table.row([
             row.member.clone().into(),
             row.zone.clone().into(),
             row.term.to_string().into(),
-            time(row.at_us).into(),
-            row.after_fault_us.map(time).unwrap_or_default().into(),
+            format_micros(row.at_us).into(),
+            row.after_fault_us.map(format_micros).unwrap_or_default().into(),
         ]);
     }
-    section(&mut lines, table.lines(&data, width));
+    push_section(&mut lines, table.lines(&data, width));
     let stale = &report.stale_reads;
     let mut table =
         Table::new(["SERIALIZABLE READS", "STALE", "REVISIONS BEHIND", "AGE P50", "P99", "MAX"]);
-    let [p50, _, p99, max] = cells(stale.age_us);
+    let [p50, _, p99, max] = percentile_cells(stale.age_us);
     table.row([
         stale.reads.to_string().into(),
         stale.stale.to_string().into(),
@@ -153,7 +153,7 @@ fn print(terminal: &Terminal, scenario: &Scenario, report: &ScenarioReport) -> R
         p99,
         max,
     ]);
-    section(&mut lines, table.lines(&data, width));
+    push_section(&mut lines, table.lines(&data, width));
     lines.push(String::new());
     lines.push(match &report.violation {
         None => data.paint(Tone::Good, "no promise was broken"),
@@ -163,26 +163,29 @@ fn print(terminal: &Terminal, scenario: &Scenario, report: &ScenarioReport) -> R
     Ok(())
 }
 
-fn section(lines: &mut Vec<String>, table: Vec<String>) {
+fn push_section(lines: &mut Vec<String>, table: Vec<String>) {
     lines.push(String::new());
     lines.extend(table);
 }
 
-fn cells(percentiles: Option<Percentiles>) -> [Cell; 4] {
+fn percentile_cells(percentiles: Option<Percentiles>) -> [Cell; 4] {
     match percentiles {
-        Some(Percentiles { p50, p90, p99, max }) => [p50, p90, p99, max].map(|us| time(us).into()),
+        Some(Percentiles { p50, p90, p99, max }) => {
+            [p50, p90, p99, max].map(|us| format_micros(us).into())
+        }
         None => ["", "", "", ""].map(Into::into),
     }
 }
 
-fn when(found: &Unavailability) -> String {
-    let outage =
-        |outage: &report::Outage| format!("{} to {}", time(outage.from_us), time(outage.until_us));
-    found.outages.iter().map(outage).collect::<Vec<_>>().join(", ")
+fn format_outages(unavailability: &Unavailability) -> String {
+    let outage = |outage: &report::Outage| {
+        format!("{} to {}", format_micros(outage.from_us), format_micros(outage.until_us))
+    };
+    unavailability.outages.iter().map(outage).collect::<Vec<_>>().join(", ")
 }
 
 /// Microseconds for people.
-fn time(us: u64) -> String {
+fn format_micros(us: u64) -> String {
     match us {
         0 => "0".to_owned(),
         1..1_000 => format!("{us} µs"),

@@ -17,7 +17,7 @@ const OPERATIONS_MAX: i64 = 1_000_000;
 pub(crate) struct SwarmArgs {
     /// The protocol to simulate [default: the profile's protocol]
     #[arg(long, value_enum, value_name = "NAME")]
-    protocol: Option<Protocol>,
+    protocol: Option<ProtocolArg>,
 
     /// What to test: byzantine, copies, disk, keyspace, liveness, membership, paxos, safety, snapshots,
     /// storage, strangers or streams [default: safety]
@@ -44,7 +44,7 @@ pub(crate) struct SwarmArgs {
 
 /// The protocol to simulate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Protocol {
+enum ProtocolArg {
     /// Single-decree Paxos
     Paxos,
     /// PBFT, with members that lie
@@ -56,19 +56,19 @@ enum Protocol {
 impl SwarmArgs {
     pub(crate) fn swarm(&self) -> Result<Swarm> {
         let profile = match (self.protocol, self.profile) {
-            (Some(Protocol::Raft), Some(profile @ (Profile::Byzantine | Profile::Paxos))) => {
+            (Some(ProtocolArg::Raft), Some(profile @ (Profile::Byzantine | Profile::Paxos))) => {
                 let message = format!("profile {profile} does not run Raft; leave --protocol out");
                 return Err(Failure::new(FailureKind::Usage, message).into());
             }
-            (Some(Protocol::Paxos), Some(Profile::Byzantine)) => {
+            (Some(ProtocolArg::Paxos), Some(Profile::Byzantine)) => {
                 let message = "profile byzantine does not run Paxos; leave --protocol out";
                 return Err(Failure::new(FailureKind::Usage, message).into());
             }
-            (Some(Protocol::Pbft), Some(profile)) if profile != Profile::Byzantine => {
+            (Some(ProtocolArg::Pbft), Some(profile)) if profile != Profile::Byzantine => {
                 let message = format!("profile {profile} does not run PBFT; leave --profile out");
                 return Err(Failure::new(FailureKind::Usage, message).into());
             }
-            (Some(Protocol::Paxos), Some(profile)) if profile != Profile::Paxos => {
+            (Some(ProtocolArg::Paxos), Some(profile)) if profile != Profile::Paxos => {
                 let message = format!(
                     "profile {profile} is one of Raft's; Paxos has the profile paxos, which is \
                      taken when --profile is left out"
@@ -76,8 +76,8 @@ impl SwarmArgs {
                 return Err(Failure::new(FailureKind::Usage, message).into());
             }
             (_, Some(profile)) => profile,
-            (Some(Protocol::Paxos), None) => Profile::Paxos,
-            (Some(Protocol::Pbft), None) => Profile::Byzantine,
+            (Some(ProtocolArg::Paxos), None) => Profile::Paxos,
+            (Some(ProtocolArg::Pbft), None) => Profile::Byzantine,
             (_, None) => Profile::Safety,
         };
         Ok(Swarm {
@@ -102,7 +102,7 @@ impl SwarmArgs {
 }
 
 /// The options that draw the same script from a seed again.
-pub(crate) fn options_of(swarm: &Swarm) -> String {
+pub(crate) fn format_options(swarm: &Swarm) -> String {
     let mut options = format!("--profile {}", swarm.profile);
     let numbers =
         [("members", swarm.members), ("clients", swarm.clients), ("operations", swarm.operations)];
@@ -120,8 +120,8 @@ pub(crate) fn options_of(swarm: &Swarm) -> String {
 /// Reads `7` or `1..2000`, both ends included.
 pub(crate) fn parse_seeds(text: &str) -> Result<RangeInclusive<u64>, String> {
     let number = |text: &str| {
-        let wrong = || format!("{text:?} is no seed; write 7 or 1..2000, both ends included");
-        text.parse::<u64>().map_err(|_| wrong())
+        let invalid = || format!("{text:?} is no seed; write 7 or 1..2000, both ends included");
+        text.parse::<u64>().map_err(|_| invalid())
     };
     let (first, last) = match text.split_once("..") {
         Some((first, last)) => (number(first)?, number(last.trim_start_matches('='))?),
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seeds_are_one_or_a_range_with_both_ends() {
+    fn parses_seed_and_range() {
         assert_eq!(parse_seeds("7"), Ok(7..=7));
         assert_eq!(parse_seeds("1..2000"), Ok(1..=2000));
         assert_eq!(parse_seeds("1..=2000"), Ok(1..=2000));
@@ -156,10 +156,10 @@ mod tests {
     }
 
     #[test]
-    fn options_draw_the_same_script_again() {
+    fn formats_replay_options() {
         let faults = "crash,partition".parse().expect("two classes");
         let swarm = Swarm { members: Some(5), faults, ..Swarm::new(Profile::Disk) };
-        assert_eq!(options_of(&swarm), "--profile disk --members 5 --faults crash,partition");
-        assert_eq!(options_of(&Swarm::new(Profile::Safety)), "--profile safety");
+        assert_eq!(format_options(&swarm), "--profile disk --members 5 --faults crash,partition");
+        assert_eq!(format_options(&Swarm::new(Profile::Safety)), "--profile safety");
     }
 }
