@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_page_opens_with_its_code_and_names_a_remedy() {
+    fn pages_have_code_and_remedy() {
         for (code, page) in PAGES {
             assert!(page.starts_with(&format!("# {code}: ")), "{code}");
             assert!(page.contains("\nRemedy: "), "{code}");
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn codes_are_found_in_any_spelling() {
+    fn finds_code_in_any_spelling() {
         for spelling in ["SYN-0003", "syn-3", "3", "0003"] {
             assert!(find(spelling).is_some_and(|page| page.starts_with("# SYN-0003")));
         }

@@ -1,10 +1,10 @@
 //! Parses the command line and dispatches to a command.
 
-mod described;
 #[cfg(test)]
-mod documented;
+mod docs_tests;
 mod explain;
-mod later;
+mod generate;
+mod lazy_args;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -24,7 +24,7 @@ use synod_datadir::DataDir;
 use synod_operation::kind_of;
 use synod_term::{ColorChoice, Exit, Terminal};
 
-use crate::later::Later;
+use crate::lazy_args::LazyArgs;
 
 /// Runs a team's microservices from one manifest.
 #[derive(Debug, Parser)]
@@ -44,7 +44,7 @@ struct Cli {
     quiet: bool,
 
     #[command(subcommand)]
-    verb: Verb,
+    verb: CliCommand,
 }
 
 const GLOBAL: &str = "Global options";
@@ -52,90 +52,90 @@ const EXIT_CODES: &str = "Exit codes: 0 done, 1 failed, 2 wrong usage or manifes
     4 conflict, 5 unreachable or timeout, 6 denied, 130 interrupted.";
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum CliCommand {
     /// Write a manifest for a new or existing project
-    Init(Later<init::InitArgs>),
+    Init(LazyArgs<init::InitArgs>),
     /// Start an app, or update a running app to match its manifest
     #[command(alias = "start")]
-    Up(Later<up::UpArgs>),
+    Up(LazyArgs<up::UpArgs>),
     /// Stop an app, or all apps
-    Down(Later<down::DownArgs>),
+    Down(LazyArgs<down::DownArgs>),
     /// List instances and their states
     #[command(aliases = ["list", "ls", "status"])]
-    Ps(Later<ps::PsArgs>),
+    Ps(LazyArgs<ps::PsArgs>),
     /// Show the logs of services
-    Logs(Later<logs::LogsArgs>),
+    Logs(LazyArgs<logs::LogsArgs>),
     /// Diagnose a problem and suggest a fix
-    Why(Later<why::WhyArgs>),
+    Why(LazyArgs<why::WhyArgs>),
     /// Print a sign-in link to the web console
-    Console(Later<console::ConsoleArgs>),
+    Console(LazyArgs<console::ConsoleArgs>),
     /// Replace the instances of services
-    Restart(Later<restart::RestartArgs>),
+    Restart(LazyArgs<restart::RestartArgs>),
     /// Stop services; `synod up` starts them again
-    Stop(Later<restart::StopArgs>),
+    Stop(LazyArgs<restart::StopArgs>),
     /// Run a command with a service's environment, directory and user
-    Exec(Later<exec::ExecArgs>),
+    Exec(LazyArgs<exec::ExecArgs>),
     /// Print a service's environment as shell exports
-    Env(Later<exec::EnvArgs>),
+    Env(LazyArgs<exec::EnvArgs>),
     /// Start an app, run a command against it, and stop the app
-    Test(Later<test::TestArgs>),
+    Test(LazyArgs<test::TestArgs>),
     /// Inject faults into a copy of an app, and report what breaks
-    Rehearse(Later<rehearse::RehearseArgs>),
+    Rehearse(LazyArgs<rehearse::RehearseArgs>),
     /// Check a manifest without running anything
-    Check(Later<check::CheckArgs>),
+    Check(LazyArgs<check::CheckArgs>),
     /// List read models, and rebuild them while they serve
-    Projection(Later<projection::ProjectionArgs>),
+    Projection(LazyArgs<projection::ProjectionArgs>),
     /// List services and their addresses
-    Services(Later<services::ServicesArgs>),
+    Services(LazyArgs<services::ServicesArgs>),
     /// Show live request rates, errors, latency, CPU and memory of services
-    Top(Later<top::TopArgs>),
+    Top(LazyArgs<top::TopArgs>),
     /// Publish, list and replay events
-    Event(Later<event::EventArgs>),
+    Event(LazyArgs<event::EventArgs>),
     /// Start and inspect sagas, and resolve stuck ones
-    Saga(Later<saga::SagaArgs>),
+    Saga(LazyArgs<saga::SagaArgs>),
     /// Find slow and failed requests, and show their traces
-    Trace(Later<trace::TraceArgs>),
+    Trace(LazyArgs<trace::TraceArgs>),
     /// Inspect subscriptions, and retry or skip dead letters
-    Subscription(Later<subscription::SubscriptionArgs>),
+    Subscription(LazyArgs<subscription::SubscriptionArgs>),
     /// Test consensus in a deterministic simulator, and replay failures
-    Lab(Later<synod_cli_lab::LabArgs>),
+    Lab(LazyArgs<synod_cli_lab::LabArgs>),
     /// Run one member of a store cluster
-    Server(Later<server::ServerArgs>),
+    Server(LazyArgs<server::ServerArgs>),
     /// List and change the members of a cluster
-    Member(Later<member::MemberArgs>),
+    Member(LazyArgs<member::MemberArgs>),
     /// Make a signing key for a member or a client
-    Keygen(Later<keygen::KeygenArgs>),
+    Keygen(LazyArgs<keygen::KeygenArgs>),
     /// Read and write the keys of a PBFT store, and verify every answer
-    Kv(Later<kv::KvArgs>),
+    Kv(LazyArgs<kv::KvArgs>),
     /// Show and change the members and clients of a PBFT store
-    Roster(Later<roster::RosterArgs>),
+    Roster(LazyArgs<roster::RosterArgs>),
     /// Get a signed proof of a key's value, or check one offline
-    Receipt(Later<receipt::ReceiptArgs>),
+    Receipt(LazyArgs<receipt::ReceiptArgs>),
     /// Get the proof that a member has lied, or check one offline
-    Evidence(Later<evidence::EvidenceArgs>),
+    Evidence(LazyArgs<evidence::EvidenceArgs>),
     /// Back up the store, and restore a cluster from a backup
-    Snapshot(Later<snapshot::SnapshotArgs>),
+    Snapshot(LazyArgs<snapshot::SnapshotArgs>),
     /// Copy the keys and leases of a running etcd to a Synod cluster
-    Migrate(Later<migrate::MigrateArgs>),
+    Migrate(LazyArgs<migrate::MigrateArgs>),
     /// Check the health of a cluster or a data directory
-    Doctor(Later<doctor::DoctorArgs>),
+    Doctor(LazyArgs<doctor::DoctorArgs>),
     /// Start, stop or inspect the daemon
-    Daemon(Later<daemon::DaemonArgs>),
+    Daemon(LazyArgs<daemon::DaemonArgs>),
     /// Run the gateway process of a daemon
     #[command(hide = true)]
-    Proxy(Later<proxy::ProxyArgs>),
+    Proxy(LazyArgs<proxy::ProxyArgs>),
     /// Forward an instance's connections during a rehearsal
     #[command(hide = true)]
-    Relay(Later<relay::RelayArgs>),
+    Relay(LazyArgs<relay::RelayArgs>),
     /// Check that this user can create the namespaces of a rehearsal
     #[command(hide = true)]
-    ProbeSandbox(Later<sandbox::ProbeArgs>),
+    ProbeSandbox(LazyArgs<sandbox::ProbeArgs>),
     /// Explain an error code, such as SYN-0003
-    Explain(Later<explain::ExplainArgs>),
+    Explain(LazyArgs<explain::ExplainArgs>),
     /// Print a completion script for a shell
-    Completions(Later<described::CompletionsArgs>),
+    Completions(LazyArgs<generate::CompletionsArgs>),
     /// Write the manual pages to a directory
-    Man(Later<described::ManArgs>),
+    Man(LazyArgs<generate::ManArgs>),
 }
 
 /// Runs the command that the process was started with.
@@ -166,44 +166,44 @@ fn run(cli: Cli, terminal: Terminal) -> Result<Exit> {
     let data_dir = DataDir::resolve(cli.data_dir)?;
     let session = Session { data_dir, terminal };
     match cli.verb {
-        Verb::Init(args) => init::run(&session, &args),
-        Verb::Completions(args) => described::completions(&args),
-        Verb::Man(args) => described::man(&session, &args),
-        Verb::Check(args) => check::run(&session, &args),
-        Verb::Explain(args) => explain::run(&session, &args),
-        Verb::Exec(args) => exec::run(&session, &args),
-        Verb::Env(args) => exec::run_env(&session, &args),
-        Verb::Lab(args) => synod_cli_lab::run(&session, &args),
-        Verb::Daemon(args) => daemon::run(&session, &args),
-        Verb::Proxy(args) => proxy::run(&session, &args),
-        Verb::Server(args) => server::run(&session, &args),
-        Verb::Member(args) => member::run(&session, &args),
-        Verb::Keygen(args) => keygen::run(&session, &args),
-        Verb::Kv(args) => kv::run(&session, &args),
-        Verb::Roster(args) => roster::run(&session, &args),
-        Verb::Receipt(args) => receipt::run(&session, &args),
-        Verb::Evidence(args) => evidence::run(&session, &args),
-        Verb::Snapshot(args) => snapshot::run(&session, &args),
-        Verb::Migrate(args) => migrate::run(&session, &args),
-        Verb::Doctor(args) => doctor::run(&session, &args),
-        Verb::Up(args) => up::run(&session, &args),
-        Verb::Down(args) => down::run(&session, &args),
-        Verb::Ps(args) => ps::run(&session, &args),
-        Verb::Logs(args) => logs::run(&session, &args),
-        Verb::Why(args) => why::run(&session, &args),
-        Verb::Console(args) => console::run(&session, &args),
-        Verb::Restart(args) => restart::run(&session, &args),
-        Verb::Stop(args) => restart::run_stop(&session, &args),
-        Verb::Projection(args) => projection::run(&session, &args),
-        Verb::Services(args) => services::run(&session, &args),
-        Verb::Top(args) => top::run(&session, &args),
-        Verb::Event(args) => event::run(&session, &args),
-        Verb::Saga(args) => saga::run(&session, &args),
-        Verb::Trace(args) => trace::run(&session, &args),
-        Verb::Subscription(args) => subscription::run(&session, &args),
-        Verb::Rehearse(args) => rehearse::run(&session, &args),
-        Verb::ProbeSandbox(args) => sandbox::probe(&args),
-        Verb::Relay(args) => relay::run(&args),
-        Verb::Test(args) => test::run(&session, &args),
+        CliCommand::Init(args) => init::run(&session, &args),
+        CliCommand::Completions(args) => generate::completions(&args),
+        CliCommand::Man(args) => generate::man(&session, &args),
+        CliCommand::Check(args) => check::run(&session, &args),
+        CliCommand::Explain(args) => explain::run(&session, &args),
+        CliCommand::Exec(args) => exec::run(&session, &args),
+        CliCommand::Env(args) => exec::run_env(&session, &args),
+        CliCommand::Lab(args) => synod_cli_lab::run(&session, &args),
+        CliCommand::Daemon(args) => daemon::run(&session, &args),
+        CliCommand::Proxy(args) => proxy::run(&session, &args),
+        CliCommand::Server(args) => server::run(&session, &args),
+        CliCommand::Member(args) => member::run(&session, &args),
+        CliCommand::Keygen(args) => keygen::run(&session, &args),
+        CliCommand::Kv(args) => kv::run(&session, &args),
+        CliCommand::Roster(args) => roster::run(&session, &args),
+        CliCommand::Receipt(args) => receipt::run(&session, &args),
+        CliCommand::Evidence(args) => evidence::run(&session, &args),
+        CliCommand::Snapshot(args) => snapshot::run(&session, &args),
+        CliCommand::Migrate(args) => migrate::run(&session, &args),
+        CliCommand::Doctor(args) => doctor::run(&session, &args),
+        CliCommand::Up(args) => up::run(&session, &args),
+        CliCommand::Down(args) => down::run(&session, &args),
+        CliCommand::Ps(args) => ps::run(&session, &args),
+        CliCommand::Logs(args) => logs::run(&session, &args),
+        CliCommand::Why(args) => why::run(&session, &args),
+        CliCommand::Console(args) => console::run(&session, &args),
+        CliCommand::Restart(args) => restart::run(&session, &args),
+        CliCommand::Stop(args) => restart::run_stop(&session, &args),
+        CliCommand::Projection(args) => projection::run(&session, &args),
+        CliCommand::Services(args) => services::run(&session, &args),
+        CliCommand::Top(args) => top::run(&session, &args),
+        CliCommand::Event(args) => event::run(&session, &args),
+        CliCommand::Saga(args) => saga::run(&session, &args),
+        CliCommand::Trace(args) => trace::run(&session, &args),
+        CliCommand::Subscription(args) => subscription::run(&session, &args),
+        CliCommand::Rehearse(args) => rehearse::run(&session, &args),
+        CliCommand::ProbeSandbox(args) => sandbox::probe(&args),
+        CliCommand::Relay(args) => relay::run(&args),
+        CliCommand::Test(args) => test::run(&session, &args),
     }
 }

@@ -6,17 +6,17 @@ use synod_manual::DocPage;
 use crate::Cli;
 
 #[test]
-fn every_command_of_the_manual_is_understood() {
+fn parses_documented_commands() {
     let commands = synod_manual::commands_of("synod");
     // `main` tells the shim apart before it reads the command line.
     let commands = commands.iter().filter(|command| command.words[1..] != ["shim"]);
-    let refused: Vec<String> =
+    let errors: Vec<String> =
         commands.filter_map(synod_manual::DocCommand::parse_error::<Cli>).collect();
-    assert!(refused.is_empty(), "{}", refused.join("\n"));
+    assert!(errors.is_empty(), "{}", errors.join("\n"));
 }
 
 #[test]
-fn every_command_has_its_line_in_the_manual() {
+fn documents_every_command() {
     let page = DocPage::read("docs/cli.md");
     let mut cli = Cli::command();
     cli.build();

@@ -36,7 +36,7 @@ pub(crate) struct ManArgs {
 pub(crate) fn completions(args: &CompletionsArgs) -> Result<Exit> {
     // The generator panics where it can't write, as into a pipe that was closed.
     let mut script = Vec::new();
-    clap_complete::generate(args.shell, &mut for_people(), "synod", &mut script);
+    clap_complete::generate(args.shell, &mut public_cli(), "synod", &mut script);
     std::io::stdout().write_all(&script)?;
     Ok(Exit::Done)
 }
@@ -44,14 +44,14 @@ pub(crate) fn completions(args: &CompletionsArgs) -> Result<Exit> {
 pub(crate) fn man(session: &Session, args: &ManArgs) -> Result<Exit> {
     let dir = args.dir.display();
     fs::create_dir_all(&args.dir)
-        .and_then(|()| clap_mangen::generate_to(for_people(), &args.dir))
+        .and_then(|()| clap_mangen::generate_to(public_cli(), &args.dir))
         .with_context(|| format!("cannot write the manual pages to {dir}"))?;
     session.terminal.say(&format!("wrote the manual pages to {dir}"));
     Ok(Exit::Done)
 }
 
 /// The command line without the commands that only Synod itself runs, which shells would offer too.
-fn for_people() -> Command {
+fn public_cli() -> Command {
     let all = Cli::command();
     Command::new("synod")
         .version(env!("CARGO_PKG_VERSION"))
