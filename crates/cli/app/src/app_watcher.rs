@@ -190,7 +190,7 @@ impl AppWatcher {
     fn handle_event(&mut self, event: DisplayEvent) {
         match event {
             DisplayEvent::Log(line) => {
-                if let Some(text) = log_lines::shown(&line, &self.terminal) {
+                if let Some(text) = log_lines::format_line(&line, &self.terminal) {
                     self.display.info(&text);
                 }
             }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::Result;
 use clap::Args;
-use synod_cli_session::Session;
+use synod_cli_session::CliSession;
 use synod_cli_session::manifest_file::{self, ManifestArgs};
 use synod_spec::App;
 use synod_term::Exit;
@@ -23,7 +23,7 @@ pub struct CheckArgs {
     expanded: bool,
 }
 
-pub fn run(session: &Session, args: &CheckArgs) -> Result<Exit> {
+pub fn run(session: &CliSession, args: &CheckArgs) -> Result<Exit> {
     let file = args.manifest.file()?;
     let mut app = manifest_file::read(&args.manifest, session)?;
     if args.expanded {
@@ -52,7 +52,7 @@ pub fn run(session: &Session, args: &CheckArgs) -> Result<Exit> {
 }
 
 /// Says what is no mistake and may still be better otherwise.
-pub(crate) fn print_hints(session: &Session, app: &App) {
+pub(crate) fn print_hints(session: &CliSession, app: &App) {
     let is_root = synod_sys::user::id() == 0;
     for hint in synod_hints::hints(app, is_root, &read_config_file) {
         session.terminal.say(&format!("hint: {hint}"));

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::Args;
 use synod_api::{ConsoleLink, ConsoleRole, ConsoleUser};
-use synod_cli_session::{Session, block_on};
+use synod_cli_session::{CliSession, block_on};
 use synod_client::AdminClient;
 use synod_correlate::printable;
 use synod_daemon::launch::{self, SHORT_DAEMON_TIMEOUT};
@@ -43,15 +43,15 @@ pub struct ConsoleArgs {
     output: Output,
 }
 
-pub fn run(session: &Session, args: &ConsoleArgs) -> Result<Exit> {
+pub fn run(session: &CliSession, args: &ConsoleArgs) -> Result<Exit> {
     block_on(execute(session, args))
 }
 
-async fn execute(session: &Session, args: &ConsoleArgs) -> Result<Exit> {
+async fn execute(session: &CliSession, args: &ConsoleArgs) -> Result<Exit> {
     if let Some(roster) = args.roster.as_deref().filter(|_| !args.revoke) {
         return quorum::run(session, args, roster).await;
     }
-    let Session { data_dir, terminal } = session;
+    let CliSession { data_dir, terminal } = session;
     let client = AdminClient::new(&data_dir.socket());
     if !launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await? {
         let message = "no daemon runs, and the console is a part of it; `synod up` or `synod daemon start` starts one";

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use synod_agent::offline;
-use synod_cli_session::{Session, block_on};
+use synod_cli_session::{CliSession, block_on};
 use synod_client::AdminClient;
 use synod_daemon::launch::{self, DAEMON_TIMEOUT, SHORT_DAEMON_TIMEOUT, restart_file};
 use synod_daemon::settings;
@@ -52,7 +52,7 @@ enum DaemonCommand {
     Restart,
 }
 
-pub fn run(session: &Session, args: &DaemonArgs) -> Result<Exit> {
+pub fn run(session: &CliSession, args: &DaemonArgs) -> Result<Exit> {
     match &args.verb {
         DaemonCommand::Run(args) => {
             synod_daemon::run(&session.data_dir, &args.clone().into()).map(|()| Exit::Done)
@@ -64,20 +64,20 @@ pub fn run(session: &Session, args: &DaemonArgs) -> Result<Exit> {
     }
 }
 
-async fn start(session: &Session) -> Result<Exit> {
+async fn start(session: &CliSession) -> Result<Exit> {
     launch::ensure(&session.data_dir, &session.terminal).await?;
     Ok(report_running(session))
 }
 
-fn report_running(session: &Session) -> Exit {
+fn report_running(session: &CliSession) -> Exit {
     session.terminal.say(&format!("the daemon runs on {}", session.data_dir.path().display()));
     Exit::Done
 }
 
-pub(crate) async fn restart(session: &Session) -> Result<Exit> {
+pub(crate) async fn restart(session: &CliSession) -> Result<Exit> {
     let client = AdminClient::new(&session.data_dir.socket());
     // One that was killed is followed by another.
-    let Session { data_dir, terminal } = session;
+    let CliSession { data_dir, terminal } = session;
     let health = match launch::is_running(&client, data_dir, terminal, DAEMON_TIMEOUT).await? {
         true => ignore_gone(client.show_health_json().await)?,
         false => None,
@@ -102,10 +102,10 @@ fn reject_systemd_unit(data_dir: &DataDir) -> Result<()> {
     Err(Failure::new(FailureKind::Conflict, message).into())
 }
 
-async fn status(session: &Session, output: Output) -> Result<Exit> {
+async fn status(session: &CliSession, output: Output) -> Result<Exit> {
     let client = AdminClient::new(&session.data_dir.socket());
     let dir = session.data_dir.path().display();
-    let Session { data_dir, terminal } = session;
+    let CliSession { data_dir, terminal } = session;
     if let Some(cause) = disk::full(data_dir) {
         terminal.say(&format!("warning: {}", summary(&cause)));
     }
@@ -144,9 +144,9 @@ async fn status(session: &Session, output: Output) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-async fn stop(session: &Session) -> Result<Exit> {
+async fn stop(session: &CliSession) -> Result<Exit> {
     let client = AdminClient::new(&session.data_dir.socket());
-    let Session { data_dir, terminal } = session;
+    let CliSession { data_dir, terminal } = session;
     if !launch::is_running(&client, data_dir, terminal, DAEMON_TIMEOUT).await? {
         // One that was killed may be about to be followed by another.
         restart_file::remove(data_dir)?;

@@ -6,8 +6,8 @@ use anyhow::Result;
 use clap::Args;
 use futures_util::future::join_all;
 use synod_agent::offline;
-use synod_cli_session::manifest_file::{self, Own};
-use synod_cli_session::{Session, named, of_apps, pending};
+use synod_cli_session::manifest_file::{self, LocalManifest};
+use synod_cli_session::{CliSession, pending, resolve, run_app_command};
 use synod_client::AdminClient;
 use synod_daemon::data_plane;
 use synod_daemon::launch::{self, restart_file};
@@ -57,11 +57,11 @@ pub struct DownArgs {
     wait: WaitArgs,
 }
 
-pub fn run(session: &Session, args: &DownArgs) -> Result<Exit> {
-    of_apps(session, execute(session, args))
+pub fn run(session: &CliSession, args: &DownArgs) -> Result<Exit> {
+    run_app_command(session, execute(session, args))
 }
 
-async fn execute(session: &Session, args: &DownArgs) -> Result<Exit> {
+async fn execute(session: &CliSession, args: &DownArgs) -> Result<Exit> {
     if args.when_abandoned && !watchdog::wait_until_abandoned()? {
         return Ok(Exit::Done);
     }
@@ -117,19 +117,19 @@ fn nothing_to_stop(args: &DownArgs, message: &str) -> Result<Exit> {
 }
 
 async fn stop_selected(
-    session: &Session,
+    session: &CliSession,
     client: &AdminClient,
     args: &DownArgs,
     interrupts: &mut Interrupts,
 ) -> Result<()> {
     let deadline = args.wait.deadline();
     let apps = if args.all {
-        let apps = session.steadily(async || client.list_apps().await);
+        let apps = session.with_retry(async || client.list_apps().await);
         let apps = interrupts.defer_during(&session.terminal, apps);
         let apps: Vec<AppOverview> = apps.await?;
         apps.into_iter().map(|app| app.app).collect()
     } else {
-        let app = session.steadily(async || named::app(client, args.app.as_deref()).await);
+        let app = session.with_retry(async || resolve::app(client, args.app.as_deref()).await);
         vec![interrupts.defer_during(&session.terminal, app).await?]
     };
     let warn = async {
@@ -144,7 +144,7 @@ async fn stop_selected(
             for app in &apps {
                 ignore_already_stopped(
                     args,
-                    session.steadily(async || request_stop(client, app).await).await,
+                    session.with_retry(async || request_stop(client, app).await).await,
                 )?;
             }
             Ok(())
@@ -160,7 +160,7 @@ async fn stop_selected(
         let stopped = if args.all {
             // Taking it down again would overrule an `up` that came meanwhile.
             let open =
-                session.steadily(async || AppWatcher::open(client, app, session.terminal).await);
+                session.with_retry(async || AppWatcher::open(client, app, session.terminal).await);
             match interrupts.defer_during(&session.terminal, open).await {
                 Ok(watcher) => {
                     wait_or_kill(session, app, interrupts, first_interrupt, deadline, watcher).await
@@ -190,7 +190,7 @@ async fn request_stop(client: &AdminClient, app: &str) -> Result<()> {
 /// Stops the app and waits until nothing of it is left, or until an interrupt kills it. Without a `patience`
 /// it waits for as long as that takes. Who has followed the app already gives `follow`.
 pub(crate) async fn stop_app(
-    session: &Session,
+    session: &CliSession,
     client: &AdminClient,
     app: &str,
     interrupts: &mut Interrupts,
@@ -201,15 +201,15 @@ pub(crate) async fn stop_app(
     let request = async {
         let watcher = match watcher {
             Some(mut watcher) => {
-                session.steadily(async || watcher.reopen().await).await.map(|()| watcher)?
+                session.with_retry(async || watcher.reopen().await).await.map(|()| watcher)?
             }
             None => {
                 session
-                    .steadily(async || AppWatcher::open(client, app, session.terminal).await)
+                    .with_retry(async || AppWatcher::open(client, app, session.terminal).await)
                     .await?
             }
         };
-        session.steadily(async || request_stop(client, app).await).await?;
+        session.with_retry(async || request_stop(client, app).await).await?;
         Ok(watcher)
     };
     let bounded_request = async {
@@ -224,7 +224,7 @@ pub(crate) async fn stop_app(
 
 /// Waits until nothing is left of an app that was taken down, or until an interrupt kills it.
 async fn wait_or_kill(
-    session: &Session,
+    session: &CliSession,
     app: &str,
     interrupts: &mut Interrupts,
     first_interrupt: FirstInterrupt,
@@ -267,12 +267,12 @@ async fn wait_or_kill(
 
 /// Also with the next daemon, if this one ends.
 async fn wait_until_gone(
-    session: &Session,
+    session: &CliSession,
     watcher: &mut AppWatcher,
     deadline: Option<CommandDeadline>,
 ) -> Result<()> {
     let mut is_retry = false;
-    let gone = session.steadily(async || {
+    let gone = session.with_retry(async || {
         if std::mem::replace(&mut is_retry, true) {
             watcher.reopen().await?;
         }
@@ -285,7 +285,7 @@ async fn wait_until_gone(
 }
 
 /// Stops instances through their shims, where no daemon can start.
-async fn stop_without_daemon(session: &Session, args: &DownArgs, reason: &str) -> Result<Exit> {
+async fn stop_without_daemon(session: &CliSession, args: &DownArgs, reason: &str) -> Result<Exit> {
     session.terminal.error(&format!("warning: {reason}"));
     session.terminal.error("stopping the instances without the daemon");
     let dir = session.data_dir.path();
@@ -323,7 +323,8 @@ fn select_apps(args: &DownArgs, running: Vec<String>) -> Result<Vec<String>> {
     let requested = match &args.app {
         Some(arg) => Some(manifest_file::app_name(arg).unwrap_or_else(|| arg.clone())),
         // Where the manifest does not tell, all that are there are named.
-        None => Own::find().map(|own| own.app.unwrap_or_else(|| own.file.display().to_string())),
+        None => LocalManifest::find()
+            .map(|own| own.app.unwrap_or_else(|| own.file.display().to_string())),
     };
     match (requested, running.as_slice()) {
         (_, []) => Err(Failure::new(FailureKind::NotFound, "no app has instances here").into()),
@@ -342,7 +343,7 @@ fn select_apps(args: &DownArgs, running: Vec<String>) -> Result<Vec<String>> {
 }
 
 /// Ends the app's instances at once.
-async fn kill(session: &Session, app: &str) -> Result<()> {
+async fn kill(session: &CliSession, app: &str) -> Result<()> {
     let (dir, app) = (session.data_dir.path().to_owned(), app.to_owned());
     let kill = move || offline::stop_all(&dir, &app, Some(Duration::ZERO));
     tokio::task::spawn_blocking(kill).await??;

@@ -8,9 +8,9 @@ use std::process::Command;
 use anyhow::Result;
 use clap::Args;
 use synod_agent::offline::{self, RunningInstance};
-use synod_cli_session::manifest_file::Own;
-use synod_cli_session::named::{self, Named};
-use synod_cli_session::{Session, block_on};
+use synod_cli_session::manifest_file::LocalManifest;
+use synod_cli_session::resolve::{self, QualifiedService};
+use synod_cli_session::{CliSession, block_on};
 use synod_client::AdminClient;
 use synod_daemon::launch::{self, SHORT_DAEMON_TIMEOUT};
 use synod_operation::{Failure, FailureKind};
@@ -48,7 +48,7 @@ pub struct EnvArgs {
     output: Output,
 }
 
-pub fn run(session: &Session, args: &ExecArgs) -> Result<Exit> {
+pub fn run(session: &CliSession, args: &ExecArgs) -> Result<Exit> {
     let program = &args.command[0];
     let mut command = service_command(session, &args.service, program)?;
     command.args(&args.command[1..]);
@@ -72,7 +72,7 @@ pub fn run(session: &Session, args: &ExecArgs) -> Result<Exit> {
     Ok(Exit::Command(exit))
 }
 
-pub fn run_env(session: &Session, args: &EnvArgs) -> Result<Exit> {
+pub fn run_env(session: &CliSession, args: &EnvArgs) -> Result<Exit> {
     let command = service_command(session, &args.service, "env")?;
     let text = |text: &std::ffi::OsStr| text.to_string_lossy().into_owned();
     let variables = command.get_envs().filter_map(|(name, value)| Some((text(name), text(value?))));
@@ -88,13 +88,13 @@ pub fn run_env(session: &Session, args: &EnvArgs) -> Result<Exit> {
 }
 
 /// A command that runs as an instance of the service does, or did.
-fn service_command(session: &Session, arg: &str, program: &str) -> Result<Command> {
+fn service_command(session: &CliSession, arg: &str, program: &str) -> Result<Command> {
     let mut found = None;
     block_on(async {
         found = Some(find_instance(session, arg).await?);
         Ok(Exit::Done)
     })?;
-    let (Named { app, service }, instance) = found.expect("it was found");
+    let (QualifiedService { app, service }, instance) = found.expect("it was found");
     let dir = session.data_dir.path();
     if let Some(instance) = instance
         && let Ok(command) = synod_agent::instance_command(dir, &app, &instance, program)
@@ -114,18 +114,25 @@ fn service_command(session: &Session, arg: &str, program: &str) -> Result<Comman
 }
 
 /// The service, and the instance of it that is most likely at work.
-async fn find_instance(session: &Session, arg: &str) -> Result<(Named, Option<String>)> {
+async fn find_instance(
+    session: &CliSession,
+    arg: &str,
+) -> Result<(QualifiedService, Option<String>)> {
     let client = AdminClient::new(&session.data_dir.socket());
-    let Session { data_dir, terminal } = session;
+    let CliSession { data_dir, terminal } = session;
     // What instances run with is on disk. A daemon would start what else is to run, which nobody asked for.
     if !matches!(
         launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await,
         Ok(true)
     ) {
-        return find_instance_offline(&offline::running(data_dir.path())?, arg, Own::find());
+        return find_instance_offline(
+            &offline::running(data_dir.path())?,
+            arg,
+            LocalManifest::find(),
+        );
     }
     let apps = client.list_apps().await?;
-    let target = named::known_service(&apps, arg)?;
+    let target = resolve::existing_service(&apps, arg)?;
     let app = client.app(&target.app).show().await?;
     let services = app.services.iter().filter(|service| service.name == target.service);
     let reports = services.flat_map(|service| &service.instances);
@@ -141,8 +148,8 @@ async fn find_instance(session: &Session, arg: &str) -> Result<(Named, Option<St
 fn find_instance_offline(
     running: &[RunningInstance],
     arg: &str,
-    manifest: Option<Own>,
-) -> Result<(Named, Option<String>)> {
+    manifest: Option<LocalManifest>,
+) -> Result<(QualifiedService, Option<String>)> {
     let (app, service) = match arg.split_once('/') {
         Some((app, service)) => (Some(app.to_owned()), service),
         None => (manifest.and_then(|manifest| manifest.app), arg),
@@ -165,7 +172,10 @@ fn find_instance_offline(
         );
         return Err(Failure::new(FailureKind::NotFound, message).into());
     };
-    Ok((Named { app, service: service.to_owned() }, newest.map(|instance| instance.id.clone())))
+    Ok((
+        QualifiedService { app, service: service.to_owned() },
+        newest.map(|instance| instance.id.clone()),
+    ))
 }
 
 /// Whether a shell takes this as the name of a variable.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use clap::Args;
-use synod_cli_session::Session;
+use synod_cli_session::CliSession;
 use synod_client::manifest::NAME;
 use synod_import::{Error, ImportedManifest};
 use synod_manifest::ManifestOptions;
@@ -52,7 +52,7 @@ pub struct InitArgs {
     force: bool,
 }
 
-pub fn run(session: &Session, args: &InitArgs) -> Result<Exit> {
+pub fn run(session: &CliSession, args: &InitArgs) -> Result<Exit> {
     let terminal = &session.terminal;
     if args.example {
         write_files(args, &EXAMPLE)?;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Args;
-use synod_cli_session::Session;
+use synod_cli_session::CliSession;
 use synod_daemon::gateway_process;
 use synod_term::Exit;
 
@@ -16,7 +16,7 @@ pub struct ProxyArgs {
     control: PathBuf,
 }
 
-pub fn run(session: &Session, args: &ProxyArgs) -> Result<Exit> {
+pub fn run(session: &CliSession, args: &ProxyArgs) -> Result<Exit> {
     gateway_process::run(&session.data_dir, &args.control)?;
     Ok(Exit::Done)
 }

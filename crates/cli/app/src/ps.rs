@@ -8,8 +8,8 @@ use clap::Args;
 use serde::Serialize;
 use synod_agent::offline::{self, RunningInstance};
 use synod_agent::variable_name;
-use synod_cli_session::manifest_file::{self, Own};
-use synod_cli_session::{Session, named, of_apps};
+use synod_cli_session::manifest_file::{self, LocalManifest};
+use synod_cli_session::{CliSession, resolve, run_app_command};
 use synod_client::AdminClient;
 use synod_daemon::launch::{self, SHORT_DAEMON_TIMEOUT};
 use synod_diagnose::stalled::{causes, disk, stalled, summary};
@@ -44,13 +44,13 @@ struct PsJson<'a> {
     findings: Vec<CauseJson<'a>>,
 }
 
-pub fn run(session: &Session, args: &PsArgs) -> Result<Exit> {
-    of_apps(session, execute(session, args))
+pub fn run(session: &CliSession, args: &PsArgs) -> Result<Exit> {
+    run_app_command(session, execute(session, args))
 }
 
-async fn execute(session: &Session, args: &PsArgs) -> Result<Exit> {
+async fn execute(session: &CliSession, args: &PsArgs) -> Result<Exit> {
     let client = AdminClient::new(&session.data_dir.socket());
-    let Session { data_dir, terminal } = session;
+    let CliSession { data_dir, terminal } = session;
     let full_disk = disk::full(data_dir);
     if let Some(cause) = &full_disk {
         terminal.say(&format!("warning: {}", summary(cause)));
@@ -165,11 +165,12 @@ async fn view_from_daemon(client: &AdminClient, only: &[String]) -> Result<PsVie
 
 /// What the word means.
 pub(crate) async fn resolve_target(client: &AdminClient, arg: &str) -> Result<AppOrService> {
-    match named::app(client, Some(arg)).await {
+    match resolve::app(client, Some(arg)).await {
         Ok(app) => Ok((app, None)),
         // A manifest that is named is no service, though its app may not run.
         Err(error)
-            if kind_of(&error) == FailureKind::NotFound && Own::at(Path::new(arg)).is_none() =>
+            if kind_of(&error) == FailureKind::NotFound
+                && LocalManifest::from_path(Path::new(arg)).is_none() =>
         {
             let apps = client.list_apps().await?;
             let (_, name) = arg.split_once('/').unwrap_or(("", arg));
@@ -178,8 +179,8 @@ pub(crate) async fn resolve_target(client: &AdminClient, arg: &str) -> Result<Ap
             if !is_known {
                 return Err(not_found_error(arg, apps.iter().map(|app| app.app.as_str())));
             }
-            let found = named::service(client, arg).await?;
-            named::expect_service(client, &found).await?;
+            let found = resolve::service(client, arg).await?;
+            resolve::ensure_service_exists(client, &found).await?;
             Ok((found.app, Some(found.service)))
         }
         Err(error) => Err(error),
@@ -187,7 +188,7 @@ pub(crate) async fn resolve_target(client: &AdminClient, arg: &str) -> Result<Ap
 }
 
 /// What the instances' own files say, since they run on without a daemon.
-fn view_from_disk(session: &Session, only: &[String]) -> Result<PsView> {
+fn view_from_disk(session: &CliSession, only: &[String]) -> Result<PsView> {
     let mut running = offline::running(session.data_dir.path())?;
     if only.is_empty() {
         return Ok(PsView::offline(&running));

@@ -17,7 +17,7 @@ use clap::Args;
 use synod_agent::SuppliedEnvironment;
 use synod_build::builds::{self, BuildPolicy};
 use synod_cli_session::manifest_file::{self, ManifestArgs};
-use synod_cli_session::{Session, block_on};
+use synod_cli_session::{CliSession, block_on};
 use synod_datadir::StoreChoice;
 use synod_isolation::sandbox::{self, Sandbox};
 use synod_isolation::{DataCopy, RealApp};
@@ -119,7 +119,7 @@ struct PreparedApp {
     live_dirs: Vec<PathBuf>,
 }
 
-pub fn run(session: &Session, args: &RehearseArgs) -> Result<Exit> {
+pub fn run(session: &CliSession, args: &RehearseArgs) -> Result<Exit> {
     let faults = select_faults(args)?;
     let (prepared, mut interrupts) = block_on(prepare(session, args))?;
     let PreparedApp { scratch, app, load, caller_env, spared, copy, network, hidden, live_dirs } =
@@ -169,7 +169,7 @@ pub fn run(session: &Session, args: &RehearseArgs) -> Result<Exit> {
 }
 
 /// Refuses an app that cannot be isolated; otherwise builds it and copies its data.
-async fn prepare(session: &Session, args: &RehearseArgs) -> Result<(PreparedApp, Interrupts)> {
+async fn prepare(session: &CliSession, args: &RehearseArgs) -> Result<(PreparedApp, Interrupts)> {
     // Before there is anything that an interrupt could leave behind.
     let mut interrupts = Interrupts::new()?;
     let scratch = ScratchDir::new(session)?;
@@ -233,7 +233,7 @@ fn select_faults(args: &RehearseArgs) -> Result<Vec<CallFault>> {
 
 /// Lists the addresses outside the app that were not allowed. Returns whether there are allowed ones.
 fn check_external_addresses(
-    session: &Session,
+    session: &CliSession,
     args: &RehearseArgs,
     app: &App,
     env_files: &BTreeMap<String, BTreeMap<String, String>>,

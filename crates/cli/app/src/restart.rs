@@ -4,8 +4,8 @@ use anyhow::Result;
 use clap::Args;
 use synod_api::RestartBody;
 use synod_build::{builds, sources};
-use synod_cli_session::manifest_file::Own;
-use synod_cli_session::{Session, named, of_apps};
+use synod_cli_session::manifest_file::LocalManifest;
+use synod_cli_session::{CliSession, resolve, run_app_command};
 use synod_client::manifest::applied;
 use synod_daemon::launch;
 use synod_operation::{Failure, FailureKind, Interrupts, kind_of};
@@ -52,27 +52,27 @@ struct ServiceSelection {
     wait: WaitArgs,
 }
 
-pub fn run(session: &Session, args: &RestartArgs) -> Result<Exit> {
-    of_apps(session, execute(session, args))
+pub fn run(session: &CliSession, args: &RestartArgs) -> Result<Exit> {
+    run_app_command(session, execute(session, args))
 }
 
-async fn execute(session: &Session, args: &RestartArgs) -> Result<Exit> {
+async fn execute(session: &CliSession, args: &RestartArgs) -> Result<Exit> {
     if args.when_abandoned && !watchdog::wait_until_abandoned()? {
         return Ok(Exit::Done);
     }
     transition_selected(session, &args.which, ServiceGoal::Replaced).await
 }
 
-pub fn run_stop(session: &Session, args: &StopArgs) -> Result<Exit> {
-    of_apps(session, execute_stop(session, args))
+pub fn run_stop(session: &CliSession, args: &StopArgs) -> Result<Exit> {
+    run_app_command(session, execute_stop(session, args))
 }
 
-async fn execute_stop(session: &Session, args: &StopArgs) -> Result<Exit> {
+async fn execute_stop(session: &CliSession, args: &StopArgs) -> Result<Exit> {
     transition_selected(session, &args.which, ServiceGoal::Stopped).await
 }
 
 async fn transition_selected(
-    session: &Session,
+    session: &CliSession,
     selection: &ServiceSelection,
     goal: ServiceGoal,
 ) -> Result<Exit> {
@@ -81,16 +81,17 @@ async fn transition_selected(
 
 /// Brings services, each named as on the command line, to a goal, and waits for it if there is a `patience`.
 pub(crate) async fn transition(
-    session: &Session,
+    session: &CliSession,
     names: &[String],
     goal: ServiceGoal,
     deadline: Option<CommandDeadline>,
 ) -> Result<Exit> {
     let client = launch::find(&session.data_dir, &session.terminal).await?;
-    let apps = session.steadily(async || client.list_apps().await).await?;
-    let manifest = Own::find();
-    let select =
-        |filter: fn(&JobSummary) -> bool| named::services(&apps, names, manifest.as_ref(), filter);
+    let apps = session.with_retry(async || client.list_apps().await).await?;
+    let manifest = LocalManifest::find();
+    let select = |filter: fn(&JobSummary) -> bool| {
+        resolve::services(&apps, names, manifest.as_ref(), filter)
+    };
     // All are known before anything is done to the first. A task that is done need not be done again because of
     // the others, nor does a service start that was stopped, unless all were.
     let mut targets = match goal {
@@ -143,7 +144,7 @@ pub(crate) async fn transition(
     let Some(deadline) = deadline else { return Ok(Exit::Done) };
     let mut interrupts = Interrupts::new()?;
     for (app, services) in &targets {
-        let outcome = session.steadily(async || {
+        let outcome = session.with_retry(async || {
             let mut watcher = AppWatcher::open(&client, app, session.terminal).await?;
             watcher.wait_for_goal(goal, services, &mut interrupts, deadline).await
         });
@@ -170,7 +171,7 @@ pub(crate) async fn transition(
 }
 
 /// Returns the files that services run from now, so that the next `up` does not replace them again.
-fn current_files(session: &Session, app: &App) -> Option<RestartBody> {
+fn current_files(session: &CliSession, app: &App) -> Option<RestartBody> {
     let builds = builds::digests(app).ok()?;
     Some(RestartBody { builds, sources: sources::find(app, &session.data_dir).sources })
 }

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::json;
 use synod_agent::{offline, variable_name};
 use synod_api::{RegistrationList, ServiceParams};
-use synod_cli_session::{Session, named, of_apps};
+use synod_cli_session::{CliSession, resolve, run_app_command};
 use synod_client::AdminClient;
 use synod_daemon::launch::{self, SHORT_DAEMON_TIMEOUT};
 use synod_operation::{Failure, FailureKind};
@@ -31,13 +31,13 @@ pub struct ServicesArgs {
     output: Output,
 }
 
-pub fn run(session: &Session, args: &ServicesArgs) -> Result<Exit> {
-    of_apps(session, execute(session, args))
+pub fn run(session: &CliSession, args: &ServicesArgs) -> Result<Exit> {
+    run_app_command(session, execute(session, args))
 }
 
-async fn execute(session: &Session, args: &ServicesArgs) -> Result<Exit> {
+async fn execute(session: &CliSession, args: &ServicesArgs) -> Result<Exit> {
     let client = AdminClient::new(&session.data_dir.socket());
-    let Session { data_dir, terminal } = session;
+    let CliSession { data_dir, terminal } = session;
     // Without a daemon, who runs on is known to `synod ps` alone.
     if !launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await?
         && !offline::is_any_running(session.data_dir.path())?
@@ -53,7 +53,7 @@ async fn execute(session: &Session, args: &ServicesArgs) -> Result<Exit> {
         return Ok(Exit::Done);
     }
     let app = match &args.app {
-        Some(arg) => Some(named::app(&client, Some(arg)).await?),
+        Some(arg) => Some(resolve::app(&client, Some(arg)).await?),
         None => None,
     };
     let mut value = client.list_services_json(&ServiceParams { app, ..Default::default() }).await?;

@@ -13,7 +13,7 @@ use clap::Args;
 use serde_json::value::RawValue;
 use synod_build::builds::{AppLock, BuildPolicy};
 use synod_cli_session::manifest_file::{self, ManifestArgs};
-use synod_cli_session::{Session, of_apps};
+use synod_cli_session::{CliSession, run_app_command};
 use synod_client::AdminClient;
 use synod_daemon::{app_server, launch};
 use synod_datadir::test_sandbox;
@@ -88,9 +88,9 @@ struct PreparedTest {
     interrupts: Interrupts,
 }
 
-pub fn run(session: &Session, args: &TestArgs) -> Result<Exit> {
+pub fn run(session: &CliSession, args: &TestArgs) -> Result<Exit> {
     let mut prepared = None;
-    of_apps(session, async {
+    run_app_command(session, async {
         prepared = prepare(session, args).await?;
         Ok(Exit::Done)
     })?;
@@ -98,12 +98,12 @@ pub fn run(session: &Session, args: &TestArgs) -> Result<Exit> {
     let is_sandboxed = mounts.is_some();
     // Between the two runtimes the process has one thread, which a user namespace requires.
     mounts.map_or(Ok(()), |mounts| mounts.enter(&session.data_dir))?;
-    of_apps(session, start_and_stop(session, args, prepared, is_sandboxed))
+    run_app_command(session, start_and_stop(session, args, prepared, is_sandboxed))
 }
 
 /// Returns `None` if it is interrupted.
 async fn prepare(
-    session: &Session,
+    session: &CliSession,
     args: &TestArgs,
 ) -> Result<Option<(PreparedTest, Option<SandboxMounts>)>> {
     let mut app = manifest_file::read(&args.manifest, session)?;
@@ -130,12 +130,12 @@ async fn prepare(
     Ok(Some((PreparedTest { app, sagas, build_lock, interrupts }, mounts)))
 }
 
-async fn stop_idle_daemon(session: &Session) -> Result<()> {
+async fn stop_idle_daemon(session: &CliSession) -> Result<()> {
     launch::shutdown_if_idle(&AdminClient::new(&session.data_dir.socket()), &session.data_dir).await
 }
 
 async fn start_and_stop(
-    session: &Session,
+    session: &CliSession,
     args: &TestArgs,
     prepared: PreparedTest,
     is_sandboxed: bool,
@@ -195,19 +195,19 @@ async fn start_and_stop(
 }
 
 /// A test ends its app; one that someone works with is not its own.
-async fn ensure_not_running(session: &Session, app: &str, timeout: Duration) -> Result<()> {
+async fn ensure_not_running(session: &CliSession, app: &str, timeout: Duration) -> Result<()> {
     // Also where no daemon runs: the one that was killed has left its apps, and the next takes them up.
     let client = match launch::find(&session.data_dir, &session.terminal).await {
         Err(error) if kind_of(&error) == FailureKind::NotFound => return Ok(()),
         client => client?,
     };
-    let apps = session.steadily(async || client.list_apps().await).await?;
+    let apps = session.with_retry(async || client.list_apps().await).await?;
     match apps.iter().find(|running| running.app == app) {
         None => return Ok(()),
         // Most likely of a test that was cut off just now.
         Some(stopping) if stopping.state == AppState::Remove => {
             let timeout = Some(CommandDeadline::new(timeout));
-            let gone = session.steadily(async || {
+            let gone = session.with_retry(async || {
                 AppWatcher::open(&client, app, session.terminal)
                     .await?
                     .wait_until_gone(timeout)
@@ -237,7 +237,7 @@ enum TestOutcome {
 }
 
 async fn run_when_ready(
-    session: &Session,
+    session: &CliSession,
     client: &AdminClient,
     args: &TestArgs,
     sagas: Vec<(SagaSpec, Box<RawValue>)>,
@@ -265,7 +265,8 @@ async fn run_when_ready(
     }
     let mut environment = app_server::app_environment(&session.data_dir, app)?;
     // A service may be called `synod`.
-    environment.extend(session.steadily(async || client.app(app).show_environment().await).await?);
+    environment
+        .extend(session.with_retry(async || client.app(app).show_environment().await).await?);
     let mut command = Command::new(&args.command[0]);
     command
         .args(&args.command[1..])

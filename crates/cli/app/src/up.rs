@@ -15,7 +15,7 @@ use synod_api::ApplyRequest;
 use synod_build::builds::{self, AppLock, BuildPolicy};
 use synod_build::sources;
 use synod_cli_session::manifest_file::{self, ManifestArgs};
-use synod_cli_session::{Session, of_apps, pending};
+use synod_cli_session::{CliSession, pending, run_app_command};
 use synod_client::AdminClient;
 use synod_daemon::launch;
 use synod_datadir::{ChoiceEffect, StoreChoice, pending_down};
@@ -97,11 +97,11 @@ pub struct UpArgs {
     wait: Duration,
 }
 
-pub fn run(session: &Session, args: &UpArgs) -> Result<Exit> {
-    of_apps(session, execute(session, args))
+pub fn run(session: &CliSession, args: &UpArgs) -> Result<Exit> {
+    run_app_command(session, execute(session, args))
 }
 
-async fn execute(session: &Session, args: &UpArgs) -> Result<Exit> {
+async fn execute(session: &CliSession, args: &UpArgs) -> Result<Exit> {
     let app = manifest_file::read(&args.manifest, session)?;
     print_hints(session, &app);
     let members = args.members.map(StoreChoice::Members);
@@ -190,11 +190,11 @@ async fn execute(session: &Session, args: &UpArgs) -> Result<Exit> {
 
 /// Follows the app that was just applied, unless another command has taken it down meanwhile.
 pub(crate) async fn watch_app(
-    session: &Session,
+    session: &CliSession,
     client: &AdminClient,
     app: &str,
 ) -> Result<Option<AppWatcher>> {
-    match session.steadily(async || AppWatcher::open(client, app, session.terminal).await).await {
+    match session.with_retry(async || AppWatcher::open(client, app, session.terminal).await).await {
         Err(error) if kind_of(&error) == FailureKind::NotFound => {
             session.terminal.say(&format!("{app} was taken down"));
             launch::shutdown_if_idle(client, &session.data_dir).await?;
@@ -206,7 +206,7 @@ pub(crate) async fn watch_app(
 
 /// Builds and applies the app.
 pub(crate) async fn start(
-    session: &Session,
+    session: &CliSession,
     app: App,
     build_lock: AppLock,
     policy: BuildPolicy,
@@ -219,7 +219,7 @@ pub(crate) async fn start(
 }
 
 async fn start_or_update(
-    session: &Session,
+    session: &CliSession,
     app: App,
     build_lock: AppLock,
     policy: BuildPolicy,
@@ -247,7 +247,7 @@ struct AppliedApp {
 /// Builds what `seen` has of the app, looks at its files, and applies the app. What is known of the other
 /// services stays.
 async fn apply(
-    session: &Session,
+    session: &CliSession,
     desired: ApplyParams,
     selected: &App,
     build_lock: AppLock,
@@ -255,7 +255,7 @@ async fn apply(
     interrupts: &mut Interrupts,
 ) -> Result<AppliedApp> {
     let caller_env = Some(caller_env::collect(&desired.app, &session.terminal)?);
-    let Session { data_dir, terminal } = session;
+    let CliSession { data_dir, terminal } = session;
     let mut request = ApplyRequest { apply: desired, caller_env };
     if selected.services.values().any(|service| service.build.is_some()) {
         check_conflicts(session, &mut request, interrupts).await?;
@@ -267,7 +267,7 @@ async fn apply(
     let client = launch::ensure(data_dir, terminal).await?;
     (request.apply.builds, request.apply.sources) = (built.programs.clone(), found.sources.clone());
     let reruns = session
-        .steadily(async || rerun_lost_tasks(session, &client, selected, &mut request).await)
+        .with_retry(async || rerun_lost_tasks(session, &client, selected, &mut request).await)
         .await?;
     pending_down::cancel(data_dir, &selected.name)?;
     // Only a test's instances stop with their daemon.
@@ -275,7 +275,7 @@ async fn apply(
         synod_datadir::test_only::clear(data_dir, &selected.name)?;
     }
     let applied = session
-        .steadily(async || submit(session, &client, AdminClient::apply_app, &mut request).await);
+        .with_retry(async || submit(session, &client, AdminClient::apply_app, &mut request).await);
     let mut plan = interrupts.defer_during(terminal, applied).await?;
     crashed::record_reruns(&reruns, &mut plan);
     crashed::restart_stale(&client, selected, &found.sources, &mut plan).await?;
@@ -285,14 +285,14 @@ async fn apply(
     // A new name is a change, and the daemon reads every instance for the list of apps.
     if !plan.is_empty() {
         let warn = async || warn_if_renamed(session, &client, &request.apply.app).await;
-        session.steadily(warn).await?;
+        session.with_retry(warn).await?;
     }
     Ok(AppliedApp { client, sources: found.sources, is_unchanged: plan.is_empty() })
 }
 
 /// Has tasks run again whose data is gone. Whoever may not apply the app has none of them run.
 async fn rerun_lost_tasks(
-    session: &Session,
+    session: &CliSession,
     client: &AdminClient,
     selected: &App,
     request: &mut ApplyRequest,
@@ -304,7 +304,7 @@ async fn rerun_lost_tasks(
 
 /// Whoever has to hear that another manifest has the app's name hears it before a long build.
 async fn check_conflicts(
-    session: &Session,
+    session: &CliSession,
     request: &mut ApplyRequest,
     interrupts: &mut Interrupts,
 ) -> Result<()> {
@@ -325,7 +325,7 @@ async fn check_conflicts(
 }
 
 /// The app of this file may have had another name before; that one runs on.
-async fn warn_if_renamed(session: &Session, client: &AdminClient, app: &App) -> Result<()> {
+async fn warn_if_renamed(session: &CliSession, client: &AdminClient, app: &App) -> Result<()> {
     let apps = client.list_apps().await?;
     for other in apps.iter().filter(|other| other.path == app.path && other.app != app.name) {
         let name = &other.app;

@@ -9,7 +9,7 @@ use std::os::fd::AsFd;
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result};
-use synod_cli_session::Session;
+use synod_cli_session::CliSession;
 use synod_sys::process::{Process, signal_group};
 use synod_sys::signal::Signal;
 
@@ -23,12 +23,16 @@ pub(crate) struct Watchdog {
 
 impl Watchdog {
     /// Starts the process that will take the app down.
-    pub(crate) fn for_app(session: &Session, app: &str) -> Result<Self> {
+    pub(crate) fn for_app(session: &CliSession, app: &str) -> Result<Self> {
         Self::spawn(session, "down", &[app.to_owned()])
     }
 
     /// Starts a process that runs `synod VERB TARGETS` if this one exits without dismissing it.
-    pub(crate) fn spawn(session: &Session, subcommand: &str, targets: &[String]) -> Result<Self> {
+    pub(crate) fn spawn(
+        session: &CliSession,
+        subcommand: &str,
+        targets: &[String],
+    ) -> Result<Self> {
         let program = std::env::current_exe().context("the path of this program is not known")?;
         let mut command = Command::new(program);
         command

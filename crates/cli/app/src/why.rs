@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 use synod_agent::offline;
-use synod_cli_session::{Session, of_apps};
+use synod_cli_session::{CliSession, run_app_command};
 use synod_client::AdminClient;
 use synod_correlate::printable;
 use synod_daemon::launch::{self, SHORT_DAEMON_TIMEOUT};
@@ -33,12 +33,12 @@ pub struct WhyArgs {
     output: Output,
 }
 
-pub fn run(session: &Session, args: &WhyArgs) -> Result<Exit> {
-    of_apps(session, execute(session, args))
+pub fn run(session: &CliSession, args: &WhyArgs) -> Result<Exit> {
+    run_app_command(session, execute(session, args))
 }
 
-async fn execute(session: &Session, args: &WhyArgs) -> Result<Exit> {
-    let Session { data_dir, terminal } = session;
+async fn execute(session: &CliSession, args: &WhyArgs) -> Result<Exit> {
+    let CliSession { data_dir, terminal } = session;
     let client = AdminClient::new(&data_dir.socket());
     let reader = LogReader::new(data_dir.path());
     let subject = args.what.as_deref();

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Args;
-use synod_cli_session::{Session, block_on};
+use synod_cli_session::{CliSession, block_on};
 use synod_diagnose::doctor::{CheckState, DoctorFinding, cluster, disk, pbft};
 use synod_term::{Cell, Exit, Output, Table, Tone};
 
@@ -39,11 +39,11 @@ pub struct DoctorArgs {
     output: Output,
 }
 
-pub fn run(session: &Session, args: &DoctorArgs) -> Result<Exit> {
+pub fn run(session: &CliSession, args: &DoctorArgs) -> Result<Exit> {
     block_on(execute(session, args))
 }
 
-async fn execute(session: &Session, args: &DoctorArgs) -> Result<Exit> {
+async fn execute(session: &CliSession, args: &DoctorArgs) -> Result<Exit> {
     let default_roster =
         env::var_os("SYNOD_ROSTER").filter(|path| !path.is_empty() && !args.asked.is_explicit());
     let findings =

@@ -6,7 +6,7 @@ use std::{env, fmt};
 
 use anyhow::Result;
 use clap::Args;
-use synod_cli_session::Session;
+use synod_cli_session::CliSession;
 use synod_client::{AdminClient, MemberCandidate};
 use synod_datadir::access::{self, ClusterAccess, is_tls};
 use synod_datadir::credentials::{credentials_file, member_tls_config};
@@ -65,7 +65,7 @@ impl EndpointArgs {
 
     /// A way to ask one of the named members. Without any, that is whoever runs on the data directory, or else a
     /// member that the directory has learned of.
-    pub(crate) fn client(&self, session: &Session) -> Result<AdminClient> {
+    pub(crate) fn client(&self, session: &CliSession) -> Result<AdminClient> {
         let mut explicit = self.explicit_urls().map(|url| self.explicit_client(url, session));
         let Some(first) = explicit.next() else {
             return Ok(AdminClient::for_cluster(&session.data_dir.socket())
@@ -79,7 +79,7 @@ impl EndpointArgs {
         self.endpoint.iter().flat_map(|list| list.split(',')).map(str::trim)
     }
 
-    fn explicit_client(&self, url: &str, session: &Session) -> Result<AdminClient> {
+    fn explicit_client(&self, url: &str, session: &CliSession) -> Result<AdminClient> {
         if self.cacert.is_some() && !is_tls(url) {
             let message = format!("{url} asks for no TLS, and --cacert does; write https://");
             return Err(Failure::new(FailureKind::Usage, message).into());
@@ -97,7 +97,7 @@ impl EndpointArgs {
     }
 
     /// The members of the cluster that keeps the data directory's apps.
-    fn learned_members(&self, session: &Session) -> Result<Vec<MemberCandidate>> {
+    fn learned_members(&self, session: &CliSession) -> Result<Vec<MemberCandidate>> {
         let data_dir = &session.data_dir;
         let Ok(StoreChoice::External(store)) = StoreChoice::load(data_dir) else {
             return Ok(Vec::new());
@@ -121,7 +121,7 @@ impl EndpointArgs {
 
     /// A way to ask the member whose clients connect to `url`. A member that was not named gets the password only
     /// once its certificate is checked.
-    pub(crate) fn client_at(&self, url: &str, session: &Session) -> Result<AdminClient> {
+    pub(crate) fn client_at(&self, url: &str, session: &CliSession) -> Result<AdminClient> {
         let client = self.anonymous_client_at(url, session)?;
         let address = host_and_port(url);
         let is_explicit_loopback = address.as_deref().is_some_and(is_loopback)
@@ -158,7 +158,7 @@ impl EndpointArgs {
         Ok(Some(EtcdCredentials { name, password: self.password.get_or_init(|| password).clone() }))
     }
 
-    fn anonymous_client_at(&self, url: &str, session: &Session) -> Result<AdminClient> {
+    fn anonymous_client_at(&self, url: &str, session: &CliSession) -> Result<AdminClient> {
         if !is_tls(url) {
             return AdminClient::from_url(url, None);
         }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-use synod_cli_session::{Session, block_on};
+use synod_cli_session::{CliSession, block_on};
 use synod_crypto::Ed25519;
 use synod_operation::{Failure, FailureKind};
 use synod_pbft::{Epoch, Evidence, RosterMember};
@@ -48,11 +48,11 @@ enum EvidenceCommand {
     },
 }
 
-pub fn run(session: &Session, args: &EvidenceArgs) -> Result<Exit> {
+pub fn run(session: &CliSession, args: &EvidenceArgs) -> Result<Exit> {
     block_on(execute(session, args))
 }
 
-async fn execute(session: &Session, args: &EvidenceArgs) -> Result<Exit> {
+async fn execute(session: &CliSession, args: &EvidenceArgs) -> Result<Exit> {
     match &args.verb {
         EvidenceCommand::List => {
             list(session, &require_witnesses(args.roster.query_members().await?)?, args.output)?
@@ -65,7 +65,7 @@ async fn execute(session: &Session, args: &EvidenceArgs) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-fn list(session: &Session, survey: &PbftClusterStatus, output: Output) -> Result<()> {
+fn list(session: &CliSession, survey: &PbftClusterStatus, output: Output) -> Result<()> {
     let terminal = session.terminal;
     match output {
         Output::Json => terminal.data(&serde_json::to_string_pretty(&list_json(survey))?)?,
@@ -83,7 +83,7 @@ fn list(session: &Session, survey: &PbftClusterStatus, output: Output) -> Result
 }
 
 /// Evidence proves itself, so one member that answers is enough to find it.
-fn get(session: &Session, survey: PbftClusterStatus, name: &str) -> Result<()> {
+fn get(session: &CliSession, survey: PbftClusterStatus, name: &str) -> Result<()> {
     if let Some((_, newest)) =
         convictions(&survey).into_iter().rfind(|(member, _)| member.name == name)
     {
@@ -99,7 +99,7 @@ fn get(session: &Session, survey: PbftClusterStatus, name: &str) -> Result<()> {
     Err(Failure::new(FailureKind::NotFound, message).into())
 }
 
-fn verify(session: &Session, args: &EvidenceArgs, file: &Path) -> Result<()> {
+fn verify(session: &CliSession, args: &EvidenceArgs, file: &Path) -> Result<()> {
     let (epochs, text) = (args.roster.read()?, read_proof(file)?);
     let invalid = |error| {
         Failure::new(FailureKind::Failed, format!("{} proves nothing: {error}", file.display()))

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::Args;
 use serde_json::json;
-use synod_cli_session::Session;
+use synod_cli_session::CliSession;
 use synod_crypto::ed25519::{SigningKey, to_hex};
 use synod_term::{Exit, Output};
 
@@ -29,7 +29,7 @@ pub struct KeygenArgs {
     output: Output,
 }
 
-pub fn run(session: &Session, args: &KeygenArgs) -> Result<Exit> {
+pub fn run(session: &CliSession, args: &KeygenArgs) -> Result<Exit> {
     let key = if args.show {
         SigningKey::read(&args.file).map_err(key_failure)?
     } else {

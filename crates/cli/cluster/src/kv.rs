@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-use synod_cli_session::{Session, block_on};
+use synod_cli_session::{CliSession, block_on};
 use synod_operation::{Failure, FailureKind};
 use synod_store::{Bytes, KeyRange, KeyValue, Revision};
 use synod_term::{Exit, Output, Terminal};
@@ -85,11 +85,11 @@ struct KvPrinter {
     output: Output,
 }
 
-pub fn run(session: &Session, args: &KvArgs) -> Result<Exit> {
+pub fn run(session: &CliSession, args: &KvArgs) -> Result<Exit> {
     block_on(execute(session, args))
 }
 
-async fn execute(session: &Session, args: &KvArgs) -> Result<Exit> {
+async fn execute(session: &CliSession, args: &KvArgs) -> Result<Exit> {
     let (epochs, printer) =
         (args.roster.read()?, KvPrinter { terminal: session.terminal, output: args.output });
     let open = async || VerifiedKvClient::open(args.signing.connect(epochs.clone()).await?).await;

@@ -8,7 +8,7 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use synod_api::{ClusterMember, MemberAddition, MemberList, MemberStatus, MemberUpdate};
-use synod_cli_session::{Session, block_on};
+use synod_cli_session::{CliSession, block_on};
 use synod_client::AdminClient;
 use synod_diagnose::doctor::cluster::NO_QUORUM_REMEDY;
 use synod_operation::{Failure, FailureKind, kind_of};
@@ -98,11 +98,11 @@ enum MemberCommand {
     },
 }
 
-pub fn run(session: &Session, args: &MemberArgs) -> Result<Exit> {
+pub fn run(session: &CliSession, args: &MemberArgs) -> Result<Exit> {
     block_on(execute(session, args))
 }
 
-async fn execute(session: &Session, args: &MemberArgs) -> Result<Exit> {
+async fn execute(session: &CliSession, args: &MemberArgs) -> Result<Exit> {
     if let MemberCommand::Readdress { moves } = &args.verb {
         return readdress::run(session, moves, args.output);
     }
@@ -150,7 +150,7 @@ fn voters_blocking_quorum<'a>(
 }
 
 async fn dispatch(
-    session: &Session,
+    session: &CliSession,
     args: &MemberArgs,
     client: &AdminClient,
     status: &MemberStatus,
@@ -219,7 +219,7 @@ async fn dispatch(
 }
 
 /// One member of a PBFT store can only give its own list.
-fn check_pbft_command(session: &Session, command: &MemberCommand) -> Result<(), Failure> {
+fn check_pbft_command(session: &CliSession, command: &MemberCommand) -> Result<(), Failure> {
     let hint = match command {
         MemberCommand::List { .. } => {
             session
@@ -263,7 +263,7 @@ impl MemberChangeReport {
 
 /// Without a quorum this shows what the member that is asked knows, and ends as the doctor would.
 async fn list(
-    session: &Session,
+    session: &CliSession,
     client: &AdminClient,
     status: &MemberStatus,
     output: Output,
@@ -320,7 +320,11 @@ fn no_quorum_message(members: &[ClusterMember], status: &MemberStatus) -> String
     text
 }
 
-fn print_table(session: &Session, members: &[ClusterMember], status: &MemberStatus) -> Result<()> {
+fn print_table(
+    session: &CliSession,
+    members: &[ClusterMember],
+    status: &MemberStatus,
+) -> Result<()> {
     let mut table = Table::new(["MEMBER", "NAME", "ROLE", "PEERS", "CLIENTS"]);
     for member in members {
         let is_leader = status.leader.as_ref() == Some(&member.id);

@@ -4,7 +4,7 @@ mod access;
 
 use anyhow::Result;
 use clap::Args;
-use synod_cli_session::{Session, block_on};
+use synod_cli_session::{CliSession, block_on};
 use synod_migrate::{MigrationOptions, MigrationOutcome};
 use synod_term::Exit;
 
@@ -55,11 +55,11 @@ pub struct MigrateArgs {
     replace: bool,
 }
 
-pub fn run(session: &Session, args: &MigrateArgs) -> Result<Exit> {
+pub fn run(session: &CliSession, args: &MigrateArgs) -> Result<Exit> {
     block_on(execute(session, args))
 }
 
-async fn execute(session: &Session, args: &MigrateArgs) -> Result<Exit> {
+async fn execute(session: &CliSession, args: &MigrateArgs) -> Result<Exit> {
     let options = MigrationOptions {
         source: args.source.clone(),
         source_access: args.source_access.access(),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-use synod_cli_session::{Session, block_on};
+use synod_cli_session::{CliSession, block_on};
 use synod_client::roster::poll_members;
 use synod_datadir::access::ClusterAccess;
 use synod_operation::{Failure, FailureKind};
@@ -76,11 +76,11 @@ struct ReceiptGetArgs {
     key: Option<PathBuf>,
 }
 
-pub fn run(session: &Session, args: &ReceiptArgs) -> Result<Exit> {
+pub fn run(session: &CliSession, args: &ReceiptArgs) -> Result<Exit> {
     block_on(execute(session, args))
 }
 
-async fn execute(session: &Session, args: &ReceiptArgs) -> Result<Exit> {
+async fn execute(session: &CliSession, args: &ReceiptArgs) -> Result<Exit> {
     let roster = RosterFile::read(args.roster.path()?)
         .map_err(|error| Failure::from_error(FailureKind::Usage, error))?;
     let terminal = session.terminal;
@@ -106,7 +106,7 @@ async fn execute(session: &Session, args: &ReceiptArgs) -> Result<Exit> {
 }
 
 /// A roster does not say which protocol its store runs. It is PBFT if f + 1 members answer so.
-async fn get(session: &Session, args: &ReceiptGetArgs, roster: &RosterFile) -> Result<Receipt> {
+async fn get(session: &CliSession, args: &ReceiptGetArgs, roster: &RosterFile) -> Result<Receipt> {
     let key = checked_key(&args.wanted)?;
     let pbft_status = match roster.epochs() {
         Ok(epochs) => require_witnesses(poll_members(epochs).await),

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
 use serde_json::json;
-use synod_cli_session::{Session, block_on};
+use synod_cli_session::{CliSession, block_on};
 use synod_operation::{Failure, FailureKind};
 use synod_pbft::EpochChain;
 use synod_sys::file::{Durability, replace};
@@ -58,11 +58,11 @@ enum RosterCommand {
     Change(RosterChangeCommand),
 }
 
-pub fn run(session: &Session, args: &RosterArgs) -> Result<Exit> {
+pub fn run(session: &CliSession, args: &RosterArgs) -> Result<Exit> {
     block_on(execute(session, args))
 }
 
-async fn execute(session: &Session, args: &RosterArgs) -> Result<Exit> {
+async fn execute(session: &CliSession, args: &RosterArgs) -> Result<Exit> {
     match &args.verb {
         RosterCommand::Show => show::run(session, &args.roster.query_members().await?, args.output),
         RosterCommand::Export { file } => export(session, args, file.as_deref()).await,
@@ -70,7 +70,7 @@ async fn execute(session: &Session, args: &RosterArgs) -> Result<Exit> {
     }
 }
 
-async fn export(session: &Session, args: &RosterArgs, file: Option<&Path>) -> Result<Exit> {
+async fn export(session: &CliSession, args: &RosterArgs, file: Option<&Path>) -> Result<Exit> {
     let epochs = require_witnesses(args.roster.query_members().await?)?.epochs;
     let (text, epoch) = (synod_pbft_client::write_roster(&epochs), epochs.current().epoch);
     if let Some(file) = file {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::{Args, ValueEnum};
-use synod_cli_session::Session;
+use synod_cli_session::CliSession;
 use synod_crypto::JoinToken;
 use synod_datadir::DataDir;
 use synod_keyspace::HistoryBudget;
@@ -305,7 +305,7 @@ impl ServerArgs {
     }
 }
 
-pub fn run(session: &Session, args: &ServerArgs) -> Result<Exit> {
+pub fn run(session: &CliSession, args: &ServerArgs) -> Result<Exit> {
     let party = args.party()?;
     serve(&args.config(session.data_dir.path().to_owned(), party.as_ref())?, party)
 }

@@ -8,7 +8,7 @@ use std::time::SystemTime;
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
 use serde_json::json;
-use synod_cli_session::{Session, block_on};
+use synod_cli_session::{CliSession, block_on};
 use synod_crypto::ClusterCa;
 use synod_datadir::DataDir;
 use synod_datadir::credentials::credentials_file;
@@ -92,11 +92,11 @@ struct RestoreArgs {
     skip_revisions: Option<u64>,
 }
 
-pub fn run(session: &Session, args: &SnapshotArgs) -> Result<Exit> {
+pub fn run(session: &CliSession, args: &SnapshotArgs) -> Result<Exit> {
     block_on(execute(session, args))
 }
 
-async fn execute(session: &Session, args: &SnapshotArgs) -> Result<Exit> {
+async fn execute(session: &CliSession, args: &SnapshotArgs) -> Result<Exit> {
     match &args.verb {
         SnapshotCommand::Save { file } => {
             let client = args.asked.client(session)?;
@@ -111,7 +111,7 @@ fn open_backup(file: &Path) -> Result<Backup> {
     synod_member::read_backup(file).with_context(|| format!("{} is no backup", file.display()))
 }
 
-fn status(session: &Session, file: &Path, output: Output) -> Result<Exit> {
+fn status(session: &CliSession, file: &Path, output: Output) -> Result<Exit> {
     let backup = open_backup(file)?;
     if output == Output::Json {
         let keyspaces = backup.keyspaces().map(|(name, stats)| {
@@ -146,7 +146,7 @@ fn status(session: &Session, file: &Path, output: Output) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-fn restore(session: &Session, args: &RestoreArgs) -> Result<Exit> {
+fn restore(session: &CliSession, args: &RestoreArgs) -> Result<Exit> {
     let authority = args.authority.as_deref().map(read_authority).transpose()?;
     let mut backup = open_backup(&args.file)?;
     let invalid_cluster = |error: InitialClusterError| {

@@ -8,7 +8,7 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use synod_api::{CancelTimerParams, PositionRepr, SubscriptionMove};
-use synod_cli_session::{Session, of_apps, pending};
+use synod_cli_session::{CliSession, pending, run_app_command};
 use synod_operation::{Failure, FailureKind, Interrupts};
 use synod_term::{Exit, Output, is_sure};
 
@@ -84,11 +84,11 @@ enum EventCommand {
     },
 }
 
-pub fn run(session: &Session, args: &EventArgs) -> Result<Exit> {
-    of_apps(session, execute(session, args))
+pub fn run(session: &CliSession, args: &EventArgs) -> Result<Exit> {
+    run_app_command(session, execute(session, args))
 }
 
-async fn execute(session: &Session, args: &EventArgs) -> Result<Exit> {
+async fn execute(session: &CliSession, args: &EventArgs) -> Result<Exit> {
     let app = args.app.as_deref();
     let target = match args.verb {
         EventCommand::Replay { .. } => TargetApp::find(session, app).await?,
@@ -105,7 +105,7 @@ async fn execute(session: &Session, args: &EventArgs) -> Result<Exit> {
     result
 }
 
-async fn dispatch(session: &Session, target: &TargetApp, args: &EventArgs) -> Result<Exit> {
+async fn dispatch(session: &CliSession, target: &TargetApp, args: &EventArgs) -> Result<Exit> {
     let terminal = &session.terminal;
     match &args.verb {
         EventCommand::Publish(event) => {

@@ -8,8 +8,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result};
 use clap::Args;
 use synod_agent::offline;
-use synod_cli_session::manifest_file::{self, Own};
-use synod_cli_session::{Session, log_lines, named, of_apps};
+use synod_cli_session::manifest_file::{self, LocalManifest};
+use synod_cli_session::{CliSession, log_lines, resolve, run_app_command};
 use synod_client::AdminClient;
 use synod_daemon::launch::{self, SHORT_DAEMON_TIMEOUT};
 use synod_logs::{LogFilter, LogLevel, LogLine, LogQuery, LogReader, trace_id};
@@ -80,16 +80,16 @@ type LogSelection = (String, Vec<String>);
 /// The apps that have printed something, and which of their services have.
 type LoggedServices = BTreeMap<String, BTreeSet<String>>;
 
-pub fn run(session: &Session, args: &LogsArgs) -> Result<Exit> {
-    of_apps(session, execute(session, args))
+pub fn run(session: &CliSession, args: &LogsArgs) -> Result<Exit> {
+    run_app_command(session, execute(session, args))
 }
 
-async fn execute(session: &Session, args: &LogsArgs) -> Result<Exit> {
+async fn execute(session: &CliSession, args: &LogsArgs) -> Result<Exit> {
     let dir = session.data_dir.path();
     let reader = LogReader::new(dir);
     let stored = reader.services()?;
     let client = AdminClient::new(&session.data_dir.socket());
-    let Session { data_dir, terminal } = session;
+    let CliSession { data_dir, terminal } = session;
     let probe = launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await;
     let is_running = matches!(probe, Ok(true));
     let found = match probe {
@@ -222,18 +222,18 @@ async fn follow_records(
 /// What is meant among the apps that run.
 async fn select_running(client: &AdminClient, args: &LogsArgs) -> Result<LogSelection> {
     let mut app = match &args.app {
-        Some(app) => Some(named::app(client, Some(app)).await?),
+        Some(app) => Some(resolve::app(client, Some(app)).await?),
         None => None,
     };
     let mut services = Vec::new();
     for arg in &args.services {
         let found = match &app {
             Some(app) if !arg.contains('/') => {
-                named::Named { app: app.clone(), service: arg.clone() }
+                resolve::QualifiedService { app: app.clone(), service: arg.clone() }
             }
-            _ => named::service(client, arg).await?,
+            _ => resolve::service(client, arg).await?,
         };
-        named::expect_service(client, &found).await?;
+        resolve::ensure_service_exists(client, &found).await?;
         if app.as_ref().is_some_and(|app| *app != found.app) {
             return Err(
                 Failure::new(FailureKind::Usage, "logs are shown of one app at a time").into()
@@ -244,7 +244,7 @@ async fn select_running(client: &AdminClient, args: &LogsArgs) -> Result<LogSele
     }
     match app {
         Some(app) => Ok((app, services)),
-        None => Ok((named::app(client, None).await?, services)),
+        None => Ok((resolve::app(client, None).await?, services)),
     }
 }
 
@@ -254,7 +254,7 @@ fn select_stored(stored: &LoggedServices, args: &LogsArgs) -> Result<Option<LogS
     let requested =
         requested.map(|arg| manifest_file::app_name(arg).unwrap_or_else(|| arg.clone()));
     let is_qualified = args.services.iter().any(|arg| arg.contains('/'));
-    let app = match (requested, Own::find()) {
+    let app = match (requested, LocalManifest::find()) {
         (None, Some(manifest)) if !is_qualified => match manifest.app {
             None => return Ok(None),
             manifest => manifest,
@@ -302,7 +302,7 @@ fn unix_ms_ago(ago: Duration) -> Result<u64> {
 fn print_line(line: &LogLine, output: Output, terminal: &Terminal) -> Result<()> {
     let text = match output {
         Output::Json => Some(serde_json::to_string(line)?),
-        Output::Table => log_lines::shown(line, &terminal.for_data()),
+        Output::Table => log_lines::format_line(line, &terminal.for_data()),
     };
     Ok(text.map_or(Ok(()), |text| terminal.data(&text))?)
 }

@@ -7,8 +7,8 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use synod_api::ProjectionChange;
-use synod_cli_session::named::{self, Named};
-use synod_cli_session::{Session, of_apps};
+use synod_cli_session::resolve::{self, QualifiedService};
+use synod_cli_session::{CliSession, run_app_command};
 use synod_client::{AdminClient, AppClient, ResponseFuture};
 use synod_daemon::launch;
 use synod_events::{ProjectionStatus, RebuildStatus};
@@ -70,11 +70,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// From one line about its progress to the next.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
-pub fn run(session: &Session, args: &ProjectionArgs) -> Result<Exit> {
-    of_apps(session, execute(session, args))
+pub fn run(session: &CliSession, args: &ProjectionArgs) -> Result<Exit> {
+    run_app_command(session, execute(session, args))
 }
 
-async fn execute(session: &Session, args: &ProjectionArgs) -> Result<Exit> {
+async fn execute(session: &CliSession, args: &ProjectionArgs) -> Result<Exit> {
     let client = launch::find(&session.data_dir, &session.terminal).await?;
     let (service, route, summary): (_, ProjectionRoute<'_>, _) = match &args.verb {
         ProjectionCommand::Ls { app } => {
@@ -90,12 +90,12 @@ async fn execute(session: &Session, args: &ProjectionArgs) -> Result<Exit> {
             (service, AppClient::prune_projection, "keeps only what it works on")
         }
     };
-    let target = named::service(&client, service).await?;
-    named::expect_service(&client, &target).await?;
+    let target = resolve::service(&client, service).await?;
+    resolve::ensure_service_exists(&client, &target).await?;
     if let ProjectionCommand::Rebuild { yes, .. } = args.verb {
         confirm_missing_events(session, &client, &target, yes).await?;
     }
-    let Named { app, service } = &target;
+    let QualifiedService { app, service } = &target;
     let change = route(client.app(app), service).await?;
     match args.output {
         Output::Json => session.terminal.data(&json!(change).to_string())?,
@@ -111,12 +111,12 @@ async fn execute(session: &Session, args: &ProjectionArgs) -> Result<Exit> {
 
 /// Warns if a rebuild would lack events, and asks for confirmation on a terminal.
 async fn confirm_missing_events(
-    session: &Session,
+    session: &CliSession,
     client: &AdminClient,
-    target: &Named,
+    target: &QualifiedService,
     yes: bool,
 ) -> Result<()> {
-    let Named { app, service } = target;
+    let QualifiedService { app, service } = target;
     let projections = client.app(app).list_projections().await?;
     let projection = projections.iter().find(|model| model.service == *service);
     let Some(ProjectionStatus { removed_before: Some(oldest), directory, .. }) = projection else {
@@ -135,12 +135,12 @@ async fn confirm_missing_events(
 }
 
 async fn list(
-    session: &Session,
+    session: &CliSession,
     client: &AdminClient,
     output: Output,
     app: Option<&str>,
 ) -> Result<Exit> {
-    let app = named::app(client, app).await?;
+    let app = resolve::app(client, app).await?;
     let projections = client.app(&app).list_projections().await?;
     if output == Output::Json {
         session.terminal.data(&serde_json::to_string_pretty(&projections)?)?;
@@ -183,8 +183,12 @@ fn format_progress(rebuild: &RebuildStatus) -> String {
 }
 
 /// Waits until no rebuild is under way, and says how far it is and how fast.
-async fn wait_for_rebuild(session: &Session, client: &AdminClient, target: &Named) -> Result<Exit> {
-    let Named { app, service } = target;
+async fn wait_for_rebuild(
+    session: &CliSession,
+    client: &AdminClient,
+    target: &QualifiedService,
+) -> Result<Exit> {
+    let QualifiedService { app, service } = target;
     let mut interrupts = Interrupts::new()?;
     let mut last_report = (Instant::now(), 0);
     loop {

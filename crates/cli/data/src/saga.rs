@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::value::{RawValue, to_raw_value};
 use synod_api::{SagaDecision, SagaDecisionDetails, SagaListParams};
-use synod_cli_session::{Session, of_apps};
+use synod_cli_session::{CliSession, run_app_command};
 use synod_client::decode_saga;
 use synod_operation::{Failure, FailureKind, kind_of};
 use synod_sagas::SagaView;
@@ -166,11 +166,11 @@ fn parse_json(text: &str) -> Result<Box<RawValue>, Failure> {
     })
 }
 
-pub fn run(session: &Session, args: &SagaArgs) -> Result<Exit> {
-    of_apps(session, execute(session, args))
+pub fn run(session: &CliSession, args: &SagaArgs) -> Result<Exit> {
+    run_app_command(session, execute(session, args))
 }
 
-async fn execute(session: &Session, args: &SagaArgs) -> Result<Exit> {
+async fn execute(session: &CliSession, args: &SagaArgs) -> Result<Exit> {
     let app = args.app.as_deref();
     let target_app = match args.verb {
         SagaCommand::Start { .. } => TargetApp::find(session, app).await?,
@@ -181,7 +181,7 @@ async fn execute(session: &Session, args: &SagaArgs) -> Result<Exit> {
     result
 }
 
-async fn dispatch(session: &Session, target_app: &TargetApp, args: &SagaArgs) -> Result<Exit> {
+async fn dispatch(session: &CliSession, target_app: &TargetApp, args: &SagaArgs) -> Result<Exit> {
     let (id, decision, details) = match &args.verb {
         SagaCommand::Ls { state, saga, limit } => {
             let state = state.and_then(|state| state.to_possible_value());
@@ -310,7 +310,7 @@ fn new_key() -> Result<String> {
 }
 
 async fn list(
-    session: &Session,
+    session: &CliSession,
     target_app: &TargetApp,
     params: &SagaListParams,
     output: Output,
@@ -331,7 +331,7 @@ async fn list(
 
 /// Prints a saga. Who waits for the end of one learns from the exit code whether it was done.
 async fn print_saga(
-    session: &Session,
+    session: &CliSession,
     target_app: &TargetApp,
     json: &RawValue,
     output: Output,

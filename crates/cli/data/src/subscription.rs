@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde::Deserialize;
 use synod_api::{DeadLetterAction, EventPosition, SkipRequest};
-use synod_cli_session::{Session, of_apps};
+use synod_cli_session::{CliSession, run_app_command};
 use synod_events::{
     DeadLetter, InFlightEvent, RemovedEvents, SeekResult, SkippedEvent, SubscriptionStatus,
 };
@@ -83,11 +83,11 @@ struct DeadEventSummary {
     subject: Option<String>,
 }
 
-pub fn run(session: &Session, args: &SubscriptionArgs) -> Result<Exit> {
-    of_apps(session, execute(session, args))
+pub fn run(session: &CliSession, args: &SubscriptionArgs) -> Result<Exit> {
+    run_app_command(session, execute(session, args))
 }
 
-async fn execute(session: &Session, args: &SubscriptionArgs) -> Result<Exit> {
+async fn execute(session: &CliSession, args: &SubscriptionArgs) -> Result<Exit> {
     let app = args.app.as_deref();
     let target = match args.verb {
         SubscriptionCommand::Dead { .. } => TargetApp::find_including_stopped(session, app).await?,
@@ -115,7 +115,7 @@ async fn execute(session: &Session, args: &SubscriptionArgs) -> Result<Exit> {
     result.map(|()| Exit::Done)
 }
 
-async fn list(session: &Session, target: &TargetApp, output: Output) -> Result<()> {
+async fn list(session: &CliSession, target: &TargetApp, output: Output) -> Result<()> {
     let terminal = &session.terminal;
     if output == Output::Json {
         let response = target.api().list_subscriptions_json().await?;
@@ -148,7 +148,7 @@ async fn list(session: &Session, target: &TargetApp, output: Output) -> Result<(
     Ok(())
 }
 
-async fn show(session: &Session, target: &TargetApp, name: &str, output: Output) -> Result<()> {
+async fn show(session: &CliSession, target: &TargetApp, name: &str, output: Output) -> Result<()> {
     let terminal = &session.terminal;
     if output == Output::Json {
         let response = target.api().show_subscription_json(name).await?;
@@ -191,7 +191,7 @@ async fn show(session: &Session, target: &TargetApp, name: &str, output: Output)
 }
 
 async fn skip(
-    session: &Session,
+    session: &CliSession,
     target: &TargetApp,
     name: &str,
     position: Option<u64>,
@@ -317,7 +317,7 @@ async fn fetch_dead_letters(target: &TargetApp, name: &str) -> Result<Vec<DeadLe
 }
 
 /// A failing event is not a dead letter yet, so this also names the command that applies to it.
-async fn report_no_dead_letters(session: &Session, target: &TargetApp, name: &str) {
+async fn report_no_dead_letters(session: &CliSession, target: &TargetApp, name: &str) {
     session.terminal.say(&format!("{name} has no dead letters"));
     // The subscription has no status while its app is down.
     let status = target.api().show_subscription(name).await;
@@ -327,7 +327,7 @@ async fn report_no_dead_letters(session: &Session, target: &TargetApp, name: &st
 }
 
 async fn list_dead_letters(
-    session: &Session,
+    session: &CliSession,
     target: &TargetApp,
     name: &str,
     output: Output,
@@ -362,7 +362,7 @@ async fn list_dead_letters(
 }
 
 async fn resolve_dead_letters(
-    session: &Session,
+    session: &CliSession,
     target: &TargetApp,
     name: &str,
     selector: DeadLetterSelector,

@@ -2,8 +2,8 @@
 
 use anyhow::Result;
 use synod_api::EventParams;
-use synod_cli_session::manifest_file::{self, Own};
-use synod_cli_session::{Session, named};
+use synod_cli_session::manifest_file::{self, LocalManifest};
+use synod_cli_session::{CliSession, resolve};
 use synod_client::{AdminClient, AppClient};
 use synod_daemon::launch;
 use synod_datadir::StoreChoice;
@@ -21,15 +21,15 @@ pub(crate) struct TargetApp {
 
 impl TargetApp {
     /// The app that `word` means, or without one that of the manifest here.
-    pub(crate) async fn find(session: &Session, arg: Option<&str>) -> Result<Self> {
+    pub(crate) async fn find(session: &CliSession, arg: Option<&str>) -> Result<Self> {
         let client = launch::find(&session.data_dir, &session.terminal).await?;
-        let app = named::app(&client, arg).await?;
+        let app = resolve::app(&client, arg).await?;
         Ok(Self { app, is_running: true, client, started_daemon: false })
     }
 
     /// The same, also an app that was taken down: what it has published is still there.
     pub(crate) async fn find_including_stopped(
-        session: &Session,
+        session: &CliSession,
         arg: Option<&str>,
     ) -> Result<Self> {
         let not_found = match Self::find(session, arg).await {
@@ -38,7 +38,7 @@ impl TargetApp {
         };
         let app = match arg {
             Some(arg) => Some(manifest_file::app_name(arg).unwrap_or_else(|| arg.to_owned())),
-            None => Own::find().and_then(|manifest| manifest.app),
+            None => LocalManifest::find().and_then(|manifest| manifest.app),
         };
         let Some(app) =
             app.filter(|_| StoreChoice::may_have_state(&session.data_dir).unwrap_or(false))
@@ -64,7 +64,7 @@ impl TargetApp {
     }
 
     /// Ends the daemon if nobody else wants it.
-    pub(crate) async fn close(&self, session: &Session) -> Result<()> {
+    pub(crate) async fn close(&self, session: &CliSession) -> Result<()> {
         match self.started_daemon {
             true => launch::shutdown_if_idle(&self.client, &session.data_dir).await,
             false => Ok(()),

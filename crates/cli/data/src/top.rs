@@ -7,7 +7,7 @@ use clap::Args;
 use serde::Serialize;
 use serde_json::json;
 use synod_api::{InstanceUsageReport, ServiceUsage, UsageParams, UsageSnapshot};
-use synod_cli_session::{Session, named, of_apps};
+use synod_cli_session::{CliSession, resolve, run_app_command};
 use synod_client::AdminClient;
 use synod_daemon::launch::{self, SHORT_DAEMON_TIMEOUT};
 use synod_operation::{Failure, FailureKind, Interrupts};
@@ -55,19 +55,19 @@ struct TopRow {
     restarts: u32,
 }
 
-pub fn run(session: &Session, args: &TopArgs) -> Result<Exit> {
-    of_apps(session, execute(session, args))
+pub fn run(session: &CliSession, args: &TopArgs) -> Result<Exit> {
+    run_app_command(session, execute(session, args))
 }
 
-async fn execute(session: &Session, args: &TopArgs) -> Result<Exit> {
+async fn execute(session: &CliSession, args: &TopArgs) -> Result<Exit> {
     let client = AdminClient::new(&session.data_dir.socket());
-    let Session { data_dir, terminal } = session;
+    let CliSession { data_dir, terminal } = session;
     if !launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await? {
         let message = "no daemon runs, and without it nothing is counted; `synod up` starts one";
         return Err(Failure::new(FailureKind::NotFound, message).into());
     }
     let params = match &args.app {
-        Some(arg) => UsageParams { app: Some(named::app(&client, Some(arg)).await?) },
+        Some(arg) => UsageParams { app: Some(resolve::app(&client, Some(arg)).await?) },
         None => UsageParams { app: None },
     };
     let is_live = args.output == Output::Table && terminal.is_live() && terminal.shows_data();

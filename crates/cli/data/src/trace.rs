@@ -12,7 +12,7 @@ use anyhow::Result;
 use clap::{Args, Subcommand, ValueEnum};
 use serde::Deserialize;
 use synod_api::{TelemetryResult, TraceParams};
-use synod_cli_session::{Session, of_apps};
+use synod_cli_session::{CliSession, run_app_command};
 use synod_client::AdminClient;
 use synod_daemon::launch;
 use synod_operation::Interrupts;
@@ -101,12 +101,12 @@ enum SpanStatusArg {
     Ok,
 }
 
-pub fn run(session: &Session, args: &TraceArgs) -> Result<Exit> {
-    of_apps(session, execute(session, args))
+pub fn run(session: &CliSession, args: &TraceArgs) -> Result<Exit> {
+    run_app_command(session, execute(session, args))
 }
 
-async fn execute(session: &Session, args: &TraceArgs) -> Result<Exit> {
-    let Session { data_dir, terminal } = session;
+async fn execute(session: &CliSession, args: &TraceArgs) -> Result<Exit> {
+    let CliSession { data_dir, terminal } = session;
     let client = launch::find(data_dir, terminal).await?;
     match &args.verb {
         TraceCommand::Ls(ls_args) if ls_args.follow => {

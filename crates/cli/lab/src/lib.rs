@@ -13,7 +13,7 @@ mod swarm_args;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use synod_cli_session::Session;
+use synod_cli_session::CliSession;
 use synod_term::Exit;
 
 /// Test consensus in a deterministic simulator, and replay failures.
@@ -33,7 +33,7 @@ enum LabCommand {
     Scenario(scenario::ScenarioArgs),
 }
 
-pub fn run(session: &Session, args: &LabArgs) -> Result<Exit> {
+pub fn run(session: &CliSession, args: &LabArgs) -> Result<Exit> {
     match &args.verb {
         LabCommand::Run(args) => run::run(session, args),
         LabCommand::Replay(args) => replay::run(session, args),

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::Args;
 use serde::Serialize;
-use synod_cli_session::Session;
+use synod_cli_session::CliSession;
 use synod_diagram::{Caption, Diagram, EventSelection};
 use synod_lab::{FailureReport, RunCounters, Swarm, run_script, trace_with_violation};
 use synod_operation::FailureKind;
@@ -99,7 +99,7 @@ struct ViolationView {
     what: String,
 }
 
-pub(crate) fn run(session: &Session, args: &ReplayArgs) -> Result<Exit> {
+pub(crate) fn run(session: &CliSession, args: &ReplayArgs) -> Result<Exit> {
     let terminal = session.terminal;
     if matches!(args.source, ReplaySource::File(_)) && args.swarm.is_given() {
         let message = "a script says all that happens; --profile and the like are for seeds";
@@ -168,7 +168,7 @@ fn selection(args: &ReplayArgs) -> EventSelection {
 }
 
 fn write_files(
-    session: &Session,
+    session: &CliSession,
     args: &ReplayArgs,
     diagram: &Diagram<'_>,
     caption: &Caption,
@@ -189,7 +189,7 @@ fn write_files(
 
 /// Replays what a real member was told.
 fn replay_flight_recording(
-    session: &Session,
+    session: &CliSession,
     args: &ReplayArgs,
     recording: &synod_replica::FlightRecording,
 ) -> Result<Exit> {

@@ -9,7 +9,7 @@ use std::thread;
 use anyhow::Result;
 use clap::Args;
 use serde::Serialize;
-use synod_cli_session::Session;
+use synod_cli_session::CliSession;
 use synod_diagram::{Diagram, EventSelection};
 use synod_lab::{
     FailureReport, FaultClass, SeedReport, SeedSweep, Swarm, SweepSummary, check_script,
@@ -95,7 +95,7 @@ struct FailureView {
     replay_as_drawn: String,
 }
 
-pub(crate) fn run(session: &Session, args: &RunArgs) -> Result<Exit> {
+pub(crate) fn run(session: &CliSession, args: &RunArgs) -> Result<Exit> {
     let terminal = session.terminal;
     let swarm = args.swarm.swarm()?;
     let jobs = args.jobs.or_else(|| thread::available_parallelism().ok());
@@ -161,7 +161,7 @@ fn count_faults(script: &Script, faults: &mut BTreeMap<&'static str, FaultCount>
     }
 }
 
-fn print_summary(session: &Session, view: &RunView) -> Result<()> {
+fn print_summary(session: &CliSession, view: &RunView) -> Result<()> {
     let terminal = session.terminal.for_data();
     let width = if terminal.shows_data() { terminal.width() } else { 200 };
     let RunView { summary, .. } = view;
@@ -209,7 +209,7 @@ fn print_summary(session: &Session, view: &RunView) -> Result<()> {
 
 /// Makes the first failure small, draws it and saves it.
 fn report_failure(
-    session: &Session,
+    session: &CliSession,
     args: &RunArgs,
     swarm: &Swarm,
     seed: u64,

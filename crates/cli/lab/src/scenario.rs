@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Args;
-use synod_cli_session::Session;
+use synod_cli_session::CliSession;
 use synod_operation::{Failure, FailureKind};
 use synod_record::Script;
 use synod_scenario::meter::ScenarioMeter;
@@ -35,7 +35,7 @@ pub(crate) struct ScenarioArgs {
     output: Output,
 }
 
-pub(crate) fn run(session: &Session, args: &ScenarioArgs) -> Result<Exit> {
+pub(crate) fn run(session: &CliSession, args: &ScenarioArgs) -> Result<Exit> {
     let terminal = session.terminal;
     let mut scenario = read(args, &terminal)?;
     scenario.seed = args.seed.unwrap_or(scenario.seed);

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use synod_cli_session::Session;
+use synod_cli_session::CliSession;
 use synod_operation::{Failure, FailureKind};
 use synod_term::Exit;
 
@@ -29,7 +29,7 @@ pages![
     "SYN-0017", "SYN-0018", "SYN-0019", "SYN-0020",
 ];
 
-pub(crate) fn run(session: &Session, args: &ExplainArgs) -> Result<Exit> {
+pub(crate) fn run(session: &CliSession, args: &ExplainArgs) -> Result<Exit> {
     let Some(code) = &args.code else {
         for (_, page) in PAGES {
             session.terminal.data(title(page))?;

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use clap::{Args, Command, CommandFactory};
 use clap_complete::Shell;
-use synod_cli_session::Session;
+use synod_cli_session::CliSession;
 use synod_term::Exit;
 
 use crate::Cli;
@@ -41,7 +41,7 @@ pub(crate) fn completions(args: &CompletionsArgs) -> Result<Exit> {
     Ok(Exit::Done)
 }
 
-pub(crate) fn man(session: &Session, args: &ManArgs) -> Result<Exit> {
+pub(crate) fn man(session: &CliSession, args: &ManArgs) -> Result<Exit> {
     let dir = args.dir.display();
     fs::create_dir_all(&args.dir)
         .and_then(|()| clap_mangen::generate_to(public_cli(), &args.dir))

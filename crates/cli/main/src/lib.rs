@@ -19,7 +19,7 @@ use synod_cli_cluster::{
     doctor, etcd, evidence, keygen, kv, member, migrate, receipt, roster, server, snapshot,
 };
 use synod_cli_data::{event, logs, projection, saga, subscription, top, trace};
-use synod_cli_session::Session;
+use synod_cli_session::CliSession;
 use synod_datadir::DataDir;
 use synod_operation::kind_of;
 use synod_term::{ColorChoice, Exit, Terminal};
@@ -164,7 +164,7 @@ fn is_broken_pipe(error: &anyhow::Error) -> bool {
 
 fn run(cli: Cli, terminal: Terminal) -> Result<Exit> {
     let data_dir = DataDir::resolve(cli.data_dir)?;
-    let session = Session { data_dir, terminal };
+    let session = CliSession { data_dir, terminal };
     match cli.verb {
         CliCommand::Init(args) => init::run(&session, &args),
         CliCommand::Completions(args) => generate::completions(&args),

@@ -1,10 +1,10 @@
 //! The context of a command: its data directory, manifest, app and runtime.
 
 pub mod log_lines;
-mod lost_store;
 pub mod manifest_file;
-pub mod named;
 pub mod pending;
+pub mod resolve;
 mod session;
+mod store_outage;
 
-pub use session::{Session, block_on, of_apps};
+pub use session::{CliSession, block_on, run_app_command};

@@ -6,25 +6,25 @@ use synod_term::{Terminal, Tone, moment_us};
 
 /// A line as people read it: when, who, how important, what. `None` for one that only says that the line
 /// before it has ended.
-pub fn shown(line: &LogLine, terminal: &Terminal) -> Option<String> {
+pub fn format_line(line: &LogLine, terminal: &Terminal) -> Option<String> {
     if line.continued && !line.continues && line.text.is_empty() {
         return None;
     }
     let time = moment_us(line.at_us);
-    let who = format!("{}/{}", line.service, line.slot);
-    let mut text = format!("{} {} ", terminal.paint(Tone::Faint, &time), who);
+    let source = format!("{}/{}", line.service, line.slot);
+    let mut text = format!("{} {} ", terminal.paint(Tone::Faint, &time), source);
     let level = match line.level {
         Some(LogLevel::Error) => Some((Tone::Bad, "ERROR")),
         Some(LogLevel::Warn) => Some((Tone::Busy, "WARN")),
         _ => None,
     };
-    if let Some((tone, word)) = level {
-        text.push_str(&format!("{} ", terminal.paint(tone, word)));
+    if let Some((tone, label)) = level {
+        text.push_str(&format!("{} ", terminal.paint(tone, label)));
     }
     if line.continued {
         text.push_str(&terminal.paint(Tone::Faint, "… "));
     }
-    text.push_str(&printable(last_state(&line.text), terminal.is_colored()));
+    text.push_str(&printable(last_segment(&line.text), terminal.is_colored()));
     for (name, value) in &line.fields {
         text.push_str(&terminal.paint(Tone::Faint, &printable(&format!(" {name}={value}"), false)));
     }
@@ -32,8 +32,8 @@ pub fn shown(line: &LogLine, terminal: &Terminal) -> Option<String> {
 }
 
 /// Of a line that rewrites itself by carriage returns, as progress does, what a terminal shows in the end.
-fn last_state(text: &str) -> &str {
-    text.rsplit('\r').find(|state| !state.is_empty()).unwrap_or_default()
+fn last_segment(text: &str) -> &str {
+    text.rsplit('\r').find(|segment| !segment.is_empty()).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -44,7 +44,7 @@ mod tests {
     use synod_term::ColorChoice;
 
     #[test]
-    fn parts_of_a_line_read_as_such() {
+    fn formats_line_fragments() {
         let terminal = Terminal::new(ColorChoice::Never, false);
         let line = |text: &str, continues, continued| LogLine {
             at_us: 0,
@@ -59,9 +59,12 @@ mod tests {
             continued,
             raw: None,
         };
-        let check = |line: LogLine, expect: Option<&str>| {
-            let shown = shown(&line, &terminal);
-            assert_eq!(shown.as_deref().map(|text| text.split_once("web/0 ").unwrap().1), expect);
+        let check = |line: LogLine, expected: Option<&str>| {
+            let formatted = format_line(&line, &terminal);
+            assert_eq!(
+                formatted.as_deref().map(|text| text.split_once("web/0 ").unwrap().1),
+                expected
+            );
         };
         check(line("fetching ", true, false), Some("fetching "));
         check(line("done", false, true), Some("… done"));

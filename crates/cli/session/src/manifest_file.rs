@@ -13,7 +13,7 @@ use synod_operation::{Failure, FailureKind};
 use synod_spec::App;
 use synod_term::Terminal;
 
-use crate::session::Session;
+use crate::session::CliSession;
 
 /// A manifest and how to read it.
 #[derive(Clone, Debug, Args)]
@@ -44,7 +44,7 @@ impl ManifestArgs {
         let found = match &self.file {
             Some(file) if file.is_dir() => Some(file.join(NAME)),
             Some(file) => Some(file.clone()),
-            None => nearest(),
+            None => find_nearest(),
         };
         found.ok_or_else(|| {
             let message = format!(
@@ -64,14 +64,15 @@ pub fn profiles(args: &ManifestArgs) -> Result<Vec<String>> {
 }
 
 /// Reads and checks the manifest. Every problem has been shown when this fails.
-pub fn read(args: &ManifestArgs, session: &Session) -> Result<App> {
-    let Session { data_dir, terminal } = session;
+pub fn read(args: &ManifestArgs, session: &CliSession) -> Result<App> {
+    let CliSession { data_dir, terminal } = session;
     let file = args.file()?;
-    let shown = file.display().to_string();
-    let path = fs::canonicalize(&file).map_err(|error| unreadable(&shown, &error))?;
-    let bytes = fs::read(&path).map_err(|error| unreadable(&shown, &error))?;
-    let text = synod_manifest::decode_text(&bytes)
-        .map_err(|error| Failure::new(FailureKind::Usage, format!("{shown}:{error} [SYN-0001]")))?;
+    let display_path = file.display().to_string();
+    let path = fs::canonicalize(&file).map_err(|error| read_error(&display_path, &error))?;
+    let bytes = fs::read(&path).map_err(|error| read_error(&display_path, &error))?;
+    let text = synod_manifest::decode_text(&bytes).map_err(|error| {
+        Failure::new(FailureKind::Usage, format!("{display_path}:{error} [SYN-0001]"))
+    })?;
     let options = ManifestOptions {
         profile: args.profile.clone(),
         vars: args.vars.iter().cloned().collect(),
@@ -79,78 +80,78 @@ pub fn read(args: &ManifestArgs, session: &Session) -> Result<App> {
     };
     let mut app = synod_manifest::parse(&text, &path, &options).map_err(|problems| {
         for problem in &problems {
-            terminal.error(&synod_toml::render(problem, &text, &shown));
+            terminal.error(&synod_toml::render(problem, &text, &display_path));
         }
         let count = problems.len();
         let noun = if count == 1 { "problem" } else { "problems" };
-        Failure::new(FailureKind::Usage, format!("{shown} has {count} {noun} [SYN-0001]"))
+        Failure::new(FailureKind::Usage, format!("{display_path} has {count} {noun} [SYN-0001]"))
     })?;
     check_dirs(&app, terminal)?;
-    app.path = as_named(&file, path);
+    app.path = logical_path(&file, path);
     Ok(app)
 }
 
 /// The manifest's absolute path as its user names it: `current/app.toml` stays the same app when `current`
 /// leads to the next release. `real` is the path without links.
-fn as_named(file: &Path, real: PathBuf) -> PathBuf {
-    let is_here = |dir: &PathBuf| {
+fn logical_path(file: &Path, canonical: PathBuf) -> PathBuf {
+    let is_cwd = |dir: &PathBuf| {
         dir.is_absolute()
             && fs::canonicalize(dir)
-                .is_ok_and(|dir| fs::canonicalize(".").is_ok_and(|here| dir == here))
+                .is_ok_and(|dir| fs::canonicalize(".").is_ok_and(|cwd| dir == cwd))
     };
     // Only a shell knows by which links its user came here.
-    let here = std::env::var_os("PWD").map(PathBuf::from).filter(is_here);
-    let Some(here) = here.or_else(|| std::env::current_dir().ok()) else { return real };
-    let mut named = PathBuf::new();
-    for component in here.join(file).components() {
+    let cwd = std::env::var_os("PWD").map(PathBuf::from).filter(is_cwd);
+    let Some(cwd) = cwd.or_else(|| std::env::current_dir().ok()) else { return canonical };
+    let mut logical = PathBuf::new();
+    for component in cwd.join(file).components() {
         match component {
-            Component::ParentDir => drop(named.pop()),
-            other => named.push(other),
+            Component::ParentDir => drop(logical.pop()),
+            other => logical.push(other),
         }
     }
     // Behind a link, `..` may lead elsewhere.
-    let is_same =
-        named.to_str().is_some() && fs::canonicalize(&named).is_ok_and(|named| named == real);
-    if is_same { named } else { real }
+    let is_same = logical.to_str().is_some()
+        && fs::canonicalize(&logical).is_ok_and(|logical| logical == canonical);
+    if is_same { logical } else { canonical }
 }
 
 /// The manifest that a command is about, such as that of the directory where it runs.
 #[derive(Clone, Debug)]
-pub struct Own {
+pub struct LocalManifest {
     /// As its user would call it.
     pub file: PathBuf,
     /// The app's name, if the manifest is a good one.
     pub app: Option<String>,
 }
 
-impl Own {
+impl LocalManifest {
     pub fn find() -> Option<Self> {
-        Self::at(&nearest()?)
+        Self::from_path(&find_nearest()?)
     }
 
     /// The manifest that `path` names, or that is in the directory there.
-    pub fn at(path: &Path) -> Option<Self> {
+    pub fn from_path(path: &Path) -> Option<Self> {
         let file = if path.is_dir() { path.join(NAME) } else { path.to_owned() };
         file.is_file().then(|| Self { app: app_name(&file), file })
     }
 
     /// Whether an app that was applied from `path` is of this manifest.
-    pub(crate) fn is_at(&self, path: &Path) -> bool {
+    pub(crate) fn is_same_file(&self, path: &Path) -> bool {
         let (own, other) = (fs::canonicalize(&self.file), fs::canonicalize(path));
         own.is_ok_and(|own| own == path || other.is_ok_and(|other| own == other))
     }
 }
 
 /// The manifest here, or in the nearest directory above, as git and Compose look for theirs.
-fn nearest() -> Option<PathBuf> {
+fn find_nearest() -> Option<PathBuf> {
     let owner = |path: &Path| fs::metadata(path).map(|metadata| metadata.uid()).ok();
-    let here = owner(Path::new("."));
+    let cwd_owner = owner(Path::new("."));
     let depth = std::env::current_dir().map_or(0, |dir| dir.components().count());
-    let above = |steps| std::iter::repeat_n("..", steps).collect::<PathBuf>().join(NAME);
-    (0..depth).map(above).find(|file| {
+    let candidate = |levels| std::iter::repeat_n("..", levels).collect::<PathBuf>().join(NAME);
+    (0..depth).map(candidate).find(|file| {
         // Anybody may have put one into a directory that is shared, as /tmp is.
         let is_trusted = file.as_path() == Path::new(NAME)
-            || owner(file).is_some_and(|owner| owner == 0 || Some(owner) == here);
+            || owner(file).is_some_and(|owner| owner == 0 || Some(owner) == cwd_owner);
         is_trusted && file.is_file()
     })
 }
@@ -177,33 +178,34 @@ fn check_dirs(app: &App, terminal: &Terminal) -> Result<()> {
     Err(Failure::new(FailureKind::Usage, message).into())
 }
 
-fn unreadable(shown: &str, error: &std::io::Error) -> Failure {
+fn read_error(display_path: &str, error: &std::io::Error) -> Failure {
     let kind = match error.kind() {
         ErrorKind::NotFound => {
-            let hint = of_own(shown).unwrap_or_else(|| "name the manifest to use".to_owned());
+            let hint =
+                name_hint(display_path).unwrap_or_else(|| "name the manifest to use".to_owned());
             return Failure::new(
                 FailureKind::NotFound,
-                format!("there is no manifest {shown}; {hint}"),
+                format!("there is no manifest {display_path}; {hint}"),
             );
         }
         ErrorKind::PermissionDenied => FailureKind::Denied,
         _ => FailureKind::Failed,
     };
-    Failure::new(kind, format!("cannot read the manifest {shown}: {error}"))
+    Failure::new(kind, format!("cannot read the manifest {display_path}: {error}"))
 }
 
 /// What to do for who names the app of the manifest here, or one of its services, and not a file.
-fn of_own(word: &str) -> Option<String> {
-    let file = nearest()?;
+fn name_hint(name: &str) -> Option<String> {
+    let file = find_nearest()?;
     let app = read_app(&file)?;
     let file = file.display();
-    if app.name == word {
-        return Some(format!("{word} is the app of {file}, which is meant without a name"));
+    if app.name == name {
+        return Some(format!("{name} is the app of {file}, which is meant without a name"));
     }
-    let is_service = app.services.contains_key(word);
+    let is_service = app.services.contains_key(name);
     is_service.then(|| {
         format!(
-            "{word} is a service of {file}: without a name, `synod up` starts what does not run"
+            "{name} is a service of {file}: without a name, `synod up` starts what does not run"
         )
     })
 }

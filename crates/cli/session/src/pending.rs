@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Prints the work that waits while `app` is down.
 pub async fn warn_before_stop(client: &AdminClient, app: &str, terminal: &Terminal) {
     let request = client.app(app).show_pending_work();
-    let response = timeout(TIMEOUT, request).await.unwrap_or_else(|late| Err(late.into()));
+    let response = timeout(TIMEOUT, request).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
     // The app or the daemon is gone already, or the daemon is of a release without the route.
     if response
         .as_ref()

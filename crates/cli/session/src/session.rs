@@ -6,25 +6,28 @@ use anyhow::{Context, Result};
 use synod_datadir::DataDir;
 use synod_term::{Exit, Terminal};
 
-use crate::lost_store;
+use crate::store_outage;
 
 /// What every command works with.
 #[derive(Clone, Debug)]
-pub struct Session {
+pub struct CliSession {
     pub data_dir: DataDir,
     pub terminal: Terminal,
 }
 
-impl Session {
+impl CliSession {
     /// See [`synod_daemon::launch::retry_across_restarts`].
-    pub async fn steadily<T>(&self, ask: impl AsyncFnMut() -> Result<T>) -> Result<T> {
-        synod_daemon::launch::retry_across_restarts(&self.data_dir, &self.terminal, ask).await
+    pub async fn with_retry<T>(&self, request: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+        synod_daemon::launch::retry_across_restarts(&self.data_dir, &self.terminal, request).await
     }
 }
 
 /// Runs a command that asks the daemon about apps.
-pub fn of_apps(session: &Session, command: impl Future<Output = Result<Exit>>) -> Result<Exit> {
-    block_on(lost_store::explained(&session.data_dir, Box::pin(command)))
+pub fn run_app_command(
+    session: &CliSession,
+    command: impl Future<Output = Result<Exit>>,
+) -> Result<Exit> {
+    block_on(store_outage::with_hint(&session.data_dir, Box::pin(command)))
 }
 
 /// Runs a command's future on a runtime of its own.

@@ -105,7 +105,8 @@ impl AppWatcher {
         let tail: Vec<_> = lines.iter().map(|line| line.text.clone()).collect();
         let is_new = self.printed_tails.get(service) != Some(&tail);
         self.printed_tails.insert(service.to_owned(), tail);
-        let formatted = lines.iter().filter_map(|line| log_lines::shown(line, &self.terminal));
+        let formatted =
+            lines.iter().filter_map(|line| log_lines::format_line(line, &self.terminal));
         let text: Vec<_> = formatted.map(|line| format!("  {line}")).collect();
         if is_new && !text.is_empty() {
             let heading = format!("the last lines of {}/{service}:", self.app);

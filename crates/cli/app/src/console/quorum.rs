@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use synod_cli_session::Session;
+use synod_cli_session::CliSession;
 use synod_client::roster::read_roster;
 use synod_console::QuorumConsole;
 use synod_daemon::console::listen_anywhere;
@@ -17,7 +17,7 @@ use synod_term::Exit;
 use super::{ConsoleArgs, print_link, user_name};
 
 /// Serves the page until Ctrl-C. Its link and session end with the command.
-pub(super) async fn run(session: &Session, args: &ConsoleArgs, roster: &Path) -> Result<Exit> {
+pub(super) async fn run(session: &CliSession, args: &ConsoleArgs, roster: &Path) -> Result<Exit> {
     let (epochs, mut interrupts, tasks) = (read_roster(roster)?, Interrupts::new()?, Tasks::new());
     let directory = tempfile::Builder::new()
         .prefix("synod-console-")

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use anyhow::Result;
-use synod_cli_session::Session;
+use synod_cli_session::CliSession;
 use synod_daemon::launch;
 use synod_isolation::DataCopy;
 use synod_operation::{Failure, FailureKind};
@@ -19,7 +19,7 @@ use crate::watchdog::Watchdog;
 
 /// Saves the data; with `--stop`, stops its services meanwhile. Returns the directories that they use.
 pub(super) async fn save(
-    session: &Session,
+    session: &CliSession,
     args: &RehearseArgs,
     app: &str,
     copy: &mut DataCopy,
@@ -54,13 +54,13 @@ pub(super) async fn save(
 
 /// Returns the `owners` that run, as `APP/SERVICE`. Finished tasks and stopped services stay as they are.
 async fn running_services(
-    session: &Session,
+    session: &CliSession,
     app: &str,
     owners: &BTreeSet<String>,
 ) -> Result<Vec<String>> {
     use ServiceState::{Done, Stopped, Stopping};
     let client = launch::find(&session.data_dir, &session.terminal).await?;
-    let apps = session.steadily(async || client.list_apps().await).await?;
+    let apps = session.with_retry(async || client.list_apps().await).await?;
     let jobs =
         apps.iter().filter(|overview| overview.app == app).flat_map(|overview| &overview.services);
     Ok(jobs
@@ -72,7 +72,7 @@ async fn running_services(
 
 /// Stops the services, saves the data and restarts them, also if this process is killed.
 async fn save_stopped(
-    session: &Session,
+    session: &CliSession,
     args: &RehearseArgs,
     services: &[String],
     copy: &mut DataCopy,

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use synod_cli_session::Session;
+use synod_cli_session::CliSession;
 use synod_datadir::DataDir;
 use synod_isolation::temporary_directory;
 use tempfile::TempDir;
@@ -13,19 +13,19 @@ use tempfile::TempDir;
 /// A directory that goes when the rehearsal ends.
 pub(super) struct ScratchDir {
     dir: TempDir,
-    session: Session,
+    session: CliSession,
 }
 
 impl ScratchDir {
-    pub(super) fn new(session: &Session) -> Result<Self> {
+    pub(super) fn new(session: &CliSession) -> Result<Self> {
         let dir = temporary_directory("synod-rehearsal-")?;
         let data_dir = DataDir::resolve(Some(dir.path().join("state")))?;
-        let session = Session { data_dir, terminal: session.terminal.hushed() };
+        let session = CliSession { data_dir, terminal: session.terminal.hushed() };
         Ok(Self { dir, session })
     }
 
     /// What commands work with that are about the rehearsal's own daemon.
-    pub(super) fn session(&self) -> &Session {
+    pub(super) fn session(&self) -> &CliSession {
         &self.session
     }
 

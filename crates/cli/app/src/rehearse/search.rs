@@ -6,7 +6,7 @@ use anyhow::Result;
 use serde::Serialize;
 use serde_json::Value;
 use synod_cli_data::trace::waterfall;
-use synod_cli_session::Session;
+use synod_cli_session::CliSession;
 use synod_operation::{Failure, FailureKind, Interrupts};
 use synod_rehearsal::app::drain::allow_name;
 use synod_rehearsal::{CallFault, FaultPlan, RehearsalFinding, RehearsalReport};
@@ -21,7 +21,7 @@ const NO_FAULTS: &str = "nothing was rehearsed: no call was disturbed. Have the 
     with --minutes, and without --faults, --only or --spare";
 
 pub(super) struct SeedSearch<'a> {
-    pub(super) session: &'a Session,
+    pub(super) session: &'a CliSession,
     pub(super) args: &'a RehearseArgs,
     pub(super) faults: &'a [CallFault],
     pub(super) runner: &'a SeedRunner<'a>,

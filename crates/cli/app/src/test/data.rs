@@ -1,7 +1,7 @@
 //! Chooses the `data` on which a test runs.
 
 use anyhow::{Context, Result};
-use synod_cli_session::Session;
+use synod_cli_session::CliSession;
 use synod_datadir::{DataDir, test_only, test_sandbox};
 use synod_isolation::{DataCopy, RealApp, check_references, resolve, sandbox};
 use synod_operation::{Failure, FailureKind};
@@ -16,12 +16,12 @@ const CANNOT_ISOLATE: &str = "cannot test on a copy of the data (--in-place uses
 /// Gives the app a copy of its `data` if the data directory is one for tests. Returns the mounts of
 /// the sandbox, if the test gets one.
 pub(super) fn prepare(
-    session: &Session,
+    session: &CliSession,
     args: &TestArgs,
     real: &RealApp,
     app: &mut App,
 ) -> Result<Option<SandboxMounts>> {
-    let Session { data_dir, terminal } = session;
+    let CliSession { data_dir, terminal } = session;
     let daemon_dir = resolve(data_dir.path());
     let is_default =
         DataDir::resolve(None).is_ok_and(|default| resolve(default.path()) == daemon_dir);

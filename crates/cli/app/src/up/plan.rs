@@ -7,7 +7,7 @@ use anyhow::Result;
 use synod_agent::EnvironmentStore;
 use synod_api::ApplyRequest;
 use synod_build::{builds, sources};
-use synod_cli_session::Session;
+use synod_cli_session::CliSession;
 use synod_client::AdminClient;
 use synod_daemon::store_handle::StoreHandle;
 use synod_daemon::{DaemonOptions, launch};
@@ -27,8 +27,8 @@ use super::submit::{has_moved, submit};
 use crate::caller_env;
 use crate::lost_data;
 
-pub(super) async fn run(session: &Session, app: App, force: bool) -> Result<Exit> {
-    let Session { data_dir, terminal } = session;
+pub(super) async fn run(session: &CliSession, app: App, force: bool) -> Result<Exit> {
+    let CliSession { data_dir, terminal } = session;
     let stale = builds::stale(&app, data_dir);
     let caller_env = Some(caller_env::collect(&app, terminal)?);
     let referenced = caller_env::referenced_variables(&app);
@@ -56,7 +56,7 @@ pub(super) async fn run(session: &Session, app: App, force: bool) -> Result<Exit
 }
 
 /// Asks the daemon, or its store where none runs: a daemon would start every app that it keeps.
-async fn fetch_plan(session: &Session, mut request: ApplyRequest) -> Result<ApplyPlan> {
+async fn fetch_plan(session: &CliSession, mut request: ApplyRequest) -> Result<ApplyPlan> {
     let client = AdminClient::new(&session.data_dir.socket());
     if !client.is_up().await
         && let Ok(_lock) = LockFile::acquire(&session.data_dir.lock())
@@ -66,7 +66,7 @@ async fn fetch_plan(session: &Session, mut request: ApplyRequest) -> Result<Appl
     // One that starts at this moment is waited for.
     let client = launch::ensure(&session.data_dir, &session.terminal).await?;
     let mut plan = session
-        .steadily(async || submit(session, &client, AdminClient::plan_app, &mut request).await)
+        .with_retry(async || submit(session, &client, AdminClient::plan_app, &mut request).await)
         .await?;
     let lost = lost_data::services_with_lost_data(&request.apply.app);
     crashed::plan_restarts(&client, &request.apply.app, &request.apply.sources, &lost, &mut plan)
@@ -74,7 +74,7 @@ async fn fetch_plan(session: &Session, mut request: ApplyRequest) -> Result<Appl
     Ok(plan)
 }
 
-async fn plan_from_store(session: &Session, request: ApplyRequest) -> Result<ApplyPlan> {
+async fn plan_from_store(session: &CliSession, request: ApplyRequest) -> Result<ApplyPlan> {
     let ApplyRequest { apply, caller_env } = request;
     let tasks = Tasks::new();
     let handle = StoreHandle::open(&session.data_dir, &DaemonOptions::default(), &tasks).await?;

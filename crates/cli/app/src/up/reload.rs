@@ -13,7 +13,7 @@ use anyhow::{Result, bail};
 use synod_build::builds::{self, BuildPolicy, FileStamps};
 use synod_build::sources;
 use synod_build::watcher::FileWatcher;
-use synod_cli_session::{Session, manifest_file};
+use synod_cli_session::{CliSession, manifest_file};
 use synod_client::AdminClient;
 use synod_jobs::{ApplyParams, Sources};
 use synod_operation::{FailureKind, Interrupts, kind_of};
@@ -37,7 +37,7 @@ pub(super) struct FileBaseline {
 }
 
 impl FileBaseline {
-    pub(super) fn new(session: &Session, args: &UpArgs, app: &App) -> Self {
+    pub(super) fn new(session: &CliSession, args: &UpArgs, app: &App) -> Self {
         let files = args.watch.then(|| builds::scan(app, &session.data_dir).files);
         Self { config: read_config(args, app), files }
     }
@@ -45,7 +45,7 @@ impl FileBaseline {
 
 /// What an `up` that stays has applied, and what tells it of more.
 pub(super) struct AppReloader<'a> {
-    session: &'a Session,
+    session: &'a CliSession,
     args: &'a UpArgs,
     watcher: Option<FileWatcher>,
     app: App,
@@ -74,7 +74,7 @@ enum FileScan {
 impl<'a> AppReloader<'a> {
     /// Without `--watch` only services that have a `watch` of their own are looked after.
     pub(super) fn new(
-        session: &'a Session,
+        session: &'a CliSession,
         args: &'a UpArgs,
         app: App,
         sources: BTreeMap<String, Sources>,
@@ -204,7 +204,7 @@ impl<'a> AppReloader<'a> {
     /// Brings the app to what is there now. Where that can't be, what runs goes on. Returns whether to go on
     /// watching: not after Ctrl-C.
     pub(super) async fn apply(&mut self, interrupts: &mut Interrupts) -> Result<bool> {
-        let Session { data_dir, terminal } = self.session;
+        let CliSession { data_dir, terminal } = self.session;
         let previous = std::mem::replace(&mut self.config, read_config(self.args, &self.app));
         let manifest = self.read_manifest();
         self.is_manifest_valid = manifest.is_ok();

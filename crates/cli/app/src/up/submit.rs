@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::Result;
 use synod_api::ApplyRequest;
-use synod_cli_session::Session;
+use synod_cli_session::CliSession;
 use synod_client::{AdminClient, ResponseFuture};
 use synod_datadir::StoreChoice;
 use synod_jobs::ApplyPlan;
@@ -17,7 +17,7 @@ type PlanRoute = for<'a> fn(&'a AdminClient, &ApplyRequest) -> ResponseFuture<'a
 
 /// What the daemon answers, also where the manifest has moved since the last time.
 pub(super) async fn submit(
-    session: &Session,
+    session: &CliSession,
     client: &AdminClient,
     route: PlanRoute,
     request: &mut ApplyRequest,
@@ -42,7 +42,7 @@ pub(super) async fn submit(
 }
 
 async fn send_with_fallbacks(
-    session: &Session,
+    session: &CliSession,
     client: &AdminClient,
     route: PlanRoute,
     request: &mut ApplyRequest,
@@ -79,7 +79,7 @@ async fn send_with_fallbacks(
 
 /// Whether the app that runs from the manifest at `known` runs from what is the same one under another path, or
 /// was, until it was moved.
-pub(super) fn has_moved(session: &Session, existing: &Path, app: &App) -> Result<bool> {
+pub(super) fn has_moved(session: &CliSession, existing: &Path, app: &App) -> Result<bool> {
     Ok(match fs::canonicalize(existing) {
         Ok(path) => fs::canonicalize(&app.path).is_ok_and(|current| current == path),
         // With a store elsewhere it may be a file of another machine.

@@ -2,12 +2,12 @@
 
 use anyhow::Result;
 use serde_json::{Value, json};
-use synod_cli_session::Session;
+use synod_cli_session::CliSession;
 use synod_member::{InitialCluster, MemberAddress, ReaddressError};
 use synod_operation::{Failure, FailureKind};
 use synod_term::{Exit, Output, Table};
 
-pub(super) fn run(session: &Session, moves: &[String], output: Output) -> Result<Exit> {
+pub(super) fn run(session: &CliSession, moves: &[String], output: Output) -> Result<Exit> {
     let moves = InitialCluster::parse("", &moves.join(","));
     let moves = moves.map_err(|error| Failure::new(FailureKind::Usage, error.to_string()))?;
     let store = session.data_dir.store();

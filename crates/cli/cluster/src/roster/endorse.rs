@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use serde_json::json;
-use synod_cli_session::Session;
+use synod_cli_session::CliSession;
 use synod_client::roster::poll_members;
 use synod_operation::{Failure, FailureKind};
 use synod_pbft::{EpochChain, Hash, PublicKey, Roster, RosterMember};
@@ -22,7 +22,7 @@ enum EndorseOutcome {
 }
 
 pub(super) async fn run(
-    session: &Session,
+    session: &CliSession,
     args: &RosterArgs,
     change: &RosterChangeCommand,
 ) -> Result<Exit> {

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use serde_json::{Value, json};
-use synod_cli_session::Session;
+use synod_cli_session::CliSession;
 use synod_pbft::{AccessLevel, PbftOverview, RosterClient, RosterMember, View};
 use synod_pbft_client::{Endorsement, MemberCondition, PbftClusterStatus};
 use synod_term::{Cell, Exit, Output, Table, Terminal, Tone};
@@ -10,7 +10,11 @@ use synod_term::{Cell, Exit, Output, Table, Terminal, Tone};
 use crate::evidence;
 
 /// Ends as the doctor would when too few members answer.
-pub(super) fn run(session: &Session, survey: &PbftClusterStatus, output: Output) -> Result<Exit> {
+pub(super) fn run(
+    session: &CliSession,
+    survey: &PbftClusterStatus,
+    output: Output,
+) -> Result<Exit> {
     let terminal = session.terminal;
     match output {
         Output::Json => terminal.data(&serde_json::to_string_pretty(&to_json(survey))?)?,

@@ -10,7 +10,7 @@ use http::Response;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use synod_api::WITHOUT_QUORUM;
-use synod_cli_session::Session;
+use synod_cli_session::CliSession;
 use synod_client::AdminClient;
 use synod_operation::{Failure, FailureKind, kind_of};
 use synod_term::Exit;
@@ -22,7 +22,7 @@ struct SavedBackup {
     log_end: Option<String>,
 }
 
-pub(super) async fn run(session: &Session, client: &AdminClient, path: &Path) -> Result<Exit> {
+pub(super) async fn run(session: &CliSession, client: &AdminClient, path: &Path) -> Result<Exit> {
     let (SavedBackup { bytes, log_end }, destination) = if path == Path::new("-") {
         (to_stdout(session, client).await?, "on standard output".to_owned())
     } else {
@@ -39,7 +39,7 @@ pub(super) async fn run(session: &Session, client: &AdminClient, path: &Path) ->
     Ok(Exit::Done)
 }
 
-async fn to_stdout(session: &Session, client: &AdminClient) -> Result<SavedBackup> {
+async fn to_stdout(session: &CliSession, client: &AdminClient) -> Result<SavedBackup> {
     if session.terminal.shows_data() {
         let message = "a backup is not for a terminal; redirect standard output, or name a file";
         return Err(Failure::new(FailureKind::Usage, message).into());

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use synod_cli_session::Session;
-use synod_cli_session::log_lines::shown;
+use synod_cli_session::CliSession;
+use synod_cli_session::log_lines::format_line;
 use synod_correlate::printable;
 use synod_logs::{LogLine, LogQuery, LogReader};
 use synod_sagas::{SagaView, StepView};
@@ -65,7 +65,7 @@ pub(super) fn last_skipped(saga: &SagaView) -> Option<&str> {
 }
 
 /// All of it, with what services printed that names it.
-pub(super) async fn details(saga: &SagaView, session: &Session, app: &str) -> Result<String> {
+pub(super) async fn details(saga: &SagaView, session: &CliSession, app: &str) -> Result<String> {
     let terminal = &session.terminal;
     let stdout = terminal.for_data();
     let mut header = Table::new(["", ""]);
@@ -117,7 +117,7 @@ fn step_table(saga: &SagaView, terminal: &Terminal) -> Table<6> {
 }
 
 /// Lines of services that name the saga.
-async fn related_logs(saga: &SagaView, session: &Session, app: &str) -> Result<Vec<String>> {
+async fn related_logs(saga: &SagaView, session: &CliSession, app: &str) -> Result<Vec<String>> {
     let reader = LogReader::new(session.data_dir.path());
     let query = LogQuery { since_ms: Some(saga.started_ms), ..LogQuery::new(app) };
     let mut lines = reader.query(query).context("the logs cannot be read")?;
@@ -128,7 +128,7 @@ async fn related_logs(saga: &SagaView, session: &Session, app: &str) -> Result<V
             break;
         }
         if mentions_saga(&line, &saga.id) {
-            found.extend(shown(&line, &session.terminal.for_data()));
+            found.extend(format_line(&line, &session.terminal.for_data()));
         }
     }
     Ok(found)

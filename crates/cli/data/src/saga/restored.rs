@@ -2,14 +2,14 @@
 
 use anyhow::Result;
 use synod_api::SagaDecision;
-use synod_cli_session::Session;
+use synod_cli_session::CliSession;
 use synod_sagas::RejectedSaga;
 use synod_term::{Exit, Output};
 
 use crate::target_app::TargetApp;
 
 pub(super) async fn decide(
-    session: &Session,
+    session: &CliSession,
     target: &TargetApp,
     decision: SagaDecision,
     output: Output,

@@ -2,8 +2,8 @@
 
 use anyhow::Result;
 use synod_api::TraceParams;
-use synod_cli_session::manifest_file::{self, Own};
-use synod_cli_session::named::{self, Named};
+use synod_cli_session::manifest_file::{self, LocalManifest};
+use synod_cli_session::resolve::{self, QualifiedService};
 use synod_client::AdminClient;
 use synod_jobs::AppOverview;
 use synod_operation::{Failure, FailureKind};
@@ -34,7 +34,7 @@ impl TraceScope {
         };
         Ok(Self {
             is_default_app: app.is_none(),
-            app: app.or_else(|| Own::find()?.app),
+            app: app.or_else(|| LocalManifest::find()?.app),
             service: service.map(str::to_owned),
         })
     }
@@ -65,11 +65,11 @@ impl TraceScope {
         match (self.app.as_deref(), &self.service) {
             (Some(""), _) | (None, None) => Ok(()),
             (Some(_), None) if self.is_default_app => Ok(()),
-            (Some(app), None) => named::app(client, Some(app)).await.map(drop),
+            (Some(app), None) => resolve::app(client, Some(app)).await.map(drop),
             (Some(app), Some(service)) => {
-                let app = named::app(client, Some(app)).await?;
-                let found = Named { app, service: service.clone() };
-                match named::expect_service(client, &found).await {
+                let app = resolve::app(client, Some(app)).await?;
+                let found = QualifiedService { app, service: service.clone() };
+                match resolve::ensure_service_exists(client, &found).await {
                     Err(error) if is_component => {
                         Err(not_found(format!("{error}; for Synod's own write --app ''")))
                     }

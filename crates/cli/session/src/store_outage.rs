@@ -11,7 +11,7 @@ use synod_term::Exit;
 
 /// Runs a command that asks the daemon about apps. If that fails for want of the store, the error says
 /// how to end what runs.
-pub(crate) async fn explained(
+pub(crate) async fn with_hint(
     data_dir: &DataDir,
     command: Pin<Box<dyn Future<Output = Result<Exit>> + '_>>,
 ) -> Result<Exit> {
@@ -19,8 +19,8 @@ pub(crate) async fn explained(
         Err(error) if kind_of(&error) == FailureKind::Unreachable => error,
         outcome => return outcome,
     };
-    let is_elsewhere = StoreChoice::load(data_dir)? != StoreChoice::Embedded;
-    if !is_elsewhere || !AdminClient::new(&data_dir.socket()).is_up().await {
+    let is_external = StoreChoice::load(data_dir)? != StoreChoice::Embedded;
+    if !is_external || !AdminClient::new(&data_dir.socket()).is_up().await {
         return Err(error);
     }
     let message = format!(
