@@ -152,7 +152,7 @@ impl AppWatcher {
         }
         self.display.clear();
         let (app, wait) = (self.app.clone(), humantime::format_duration(RECONNECT_TIMEOUT));
-        self.terminal.say(&format!(
+        self.terminal.info(&format!(
             "the daemon has ended, and {app} runs on; waiting {wait} for the next one, which `synod up` starts"
         ));
         let reopened = async {
@@ -179,7 +179,7 @@ impl AppWatcher {
         };
         match reopened {
             Ok(()) => {
-                self.terminal.say(&format!("the next daemon runs, and has taken up {app}"));
+                self.terminal.info(&format!("the next daemon runs, and has taken up {app}"));
                 Ok(None)
             }
             Err(error) if kind_of(&error) == FailureKind::NotFound => Ok(Some(self.report_gone())),
@@ -240,7 +240,7 @@ impl AppWatcher {
                 () = &mut slow_timer, if !is_explained => {
                     is_explained = true;
                     let pending = last_status.as_ref().map(|status| format_pending(status, |_| true));
-                    self.terminal.say(&format!("still starting:{}", pending.unwrap_or_default()));
+                    self.terminal.info(&format!("still starting:{}", pending.unwrap_or_default()));
                 }
                 status = self.statuses.next::<AppStatus>() => {
                     let Some(status) = status? else { return Ok(self.report_gone()) };
@@ -405,7 +405,7 @@ impl AppWatcher {
                 () = &mut slow_timer, if !is_explained => {
                     is_explained = true;
                     let pending = last_status.as_ref().map(|status| format_pending(status, is_selected));
-                    self.terminal.say(&format!("still waiting:{}", pending.unwrap_or_default()));
+                    self.terminal.info(&format!("still waiting:{}", pending.unwrap_or_default()));
                 }
                 status = self.statuses.next::<AppStatus>() => {
                     let Some(status) = status? else { return Ok(self.report_gone()) };
@@ -455,7 +455,7 @@ impl AppWatcher {
 
     fn report_gone(&mut self) -> WaitOutcome {
         self.display.clear();
-        self.terminal.say(&format!("{} was taken down", self.app));
+        self.terminal.info(&format!("{} was taken down", self.app));
         WaitOutcome::Gone
     }
 

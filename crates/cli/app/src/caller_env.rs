@@ -68,7 +68,7 @@ fn add_env_files(app: &App, caller: &mut SuppliedEnvironment, terminal: &Termina
         let added = read_env_files(service, caller)?;
         if service.ports.is_empty() && added.contains_key("PORT") {
             let name = &service.name;
-            terminal.say(&format!(
+            terminal.info(&format!(
                 "service.{name}.env_file: PORT is left out, since ports are Synod's to give; write \
                  ports.http = \"auto\" to have one in $PORT, or env.PORT = \"...\" to set it yourself"
             ));

@@ -29,8 +29,8 @@ pub fn run(session: &CliSession, args: &CheckArgs) -> Result<Exit> {
     if args.expanded {
         // Its directories are named without links, too.
         app.path = fs::canonicalize(&app.path)?;
-        session.terminal.data(&synod_manifest::expand(&app))?;
-        return Ok(Exit::Done);
+        session.terminal.print(&synod_manifest::expand(&app))?;
+        return Ok(Exit::Success);
     }
     let count = |count: usize, noun| match count {
         1 => format!(", 1 {noun}"),
@@ -46,16 +46,16 @@ pub fn run(session: &CliSession, args: &CheckArgs) -> Result<Exit> {
             parts += &count(number, noun);
         }
     }
-    session.terminal.say(&format!("{} is good: app {}{parts}", file.display(), app.name));
+    session.terminal.info(&format!("{} is good: app {}{parts}", file.display(), app.name));
     print_hints(session, &app);
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 /// Says what is no mistake and may still be better otherwise.
 pub(crate) fn print_hints(session: &CliSession, app: &App) {
     let is_root = synod_sys::user::id() == 0;
     for hint in synod_hints::hints(app, is_root, &read_config_file) {
-        session.terminal.say(&format!("hint: {hint}"));
+        session.terminal.info(&format!("hint: {hint}"));
     }
 }
 

@@ -44,7 +44,7 @@ pub(crate) async fn run(
             return Ok(Some(status.context("the command was lost")?));
         }
     }
-    terminal.say(&format!("ending {program}; Ctrl-C again kills it"));
+    terminal.info(&format!("ending {program}; Ctrl-C again kills it"));
     if has_group {
         signal_group(pid, Signal::TERM)?;
         watchdog.mark_signaled();

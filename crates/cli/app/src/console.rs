@@ -13,7 +13,7 @@ use synod_client::AdminClient;
 use synod_correlate::printable;
 use synod_daemon::launch::{self, SHORT_DAEMON_TIMEOUT};
 use synod_operation::{Failure, FailureKind, kind_of};
-use synod_term::{Exit, Output, Terminal};
+use synod_term::{Exit, OutputFormat, Terminal};
 
 /// Print a sign-in link to the web console.
 ///
@@ -40,7 +40,7 @@ pub struct ConsoleArgs {
 
     /// The output format
     #[arg(long, value_enum, default_value_t)]
-    output: Output,
+    output: OutputFormat,
 }
 
 pub fn run(session: &CliSession, args: &ConsoleArgs) -> Result<Exit> {
@@ -59,23 +59,23 @@ async fn execute(session: &CliSession, args: &ConsoleArgs) -> Result<Exit> {
     }
     if args.revoke {
         client.revoke_console().await.map_err(explain_missing_console)?;
-        terminal.say("no link works any more, and all browsers are signed out");
-        return Ok(Exit::Done);
+        terminal.info("no link works any more, and all browsers are signed out");
+        return Ok(Exit::Success);
     }
     let role = if args.viewer { ConsoleRole::Viewer } else { ConsoleRole::Operator };
     let console_user = ConsoleUser { name: args.name.clone().unwrap_or_else(user_name), role };
     let link = client.create_console_link(&console_user).await.map_err(explain_missing_console)?;
     print_link(terminal, args, &link)?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 fn print_link(terminal: &Terminal, args: &ConsoleArgs, link: &ConsoleLink) -> Result<()> {
     match args.output {
-        Output::Json => terminal.data(&serde_json::to_string_pretty(link)?)?,
-        Output::Table => {
-            terminal.data(&link.url)?;
+        OutputFormat::Json => terminal.print(&serde_json::to_string_pretty(link)?)?,
+        OutputFormat::Table => {
+            terminal.print(&link.url)?;
             let access = if args.viewer { " and only reads" } else { "" };
-            terminal.say(&format!("it works once, within {} minutes{access}", link.seconds / 60));
+            terminal.info(&format!("it works once, within {} minutes{access}", link.seconds / 60));
             print_tunnel_hint(terminal, link.port);
         }
     }
@@ -89,7 +89,7 @@ pub(crate) async fn print_app_link(client: &AdminClient, app: &str, terminal: &T
     }
     let console_user = ConsoleUser { name: user_name(), role: ConsoleRole::Operator };
     if let Ok(ConsoleLink { url, port, .. }) = client.create_console_link(&console_user).await {
-        terminal.say(&format!("console: {url}&app={app}"));
+        terminal.info(&format!("console: {url}&app={app}"));
         print_tunnel_hint(terminal, port);
     }
 }
@@ -115,7 +115,7 @@ fn print_tunnel_hint(terminal: &Terminal, port: u16) {
     if let Some(line) =
         env::var("SSH_CONNECTION").ok().and_then(|ssh| tunnel_command(&ssh, user.as_deref(), port))
     {
-        terminal.say(&format!("where the browser is, run first: {}", printable(&line, false)));
+        terminal.info(&format!("where the browser is, run first: {}", printable(&line, false)));
     }
 }
 

@@ -15,7 +15,7 @@ use synod_diagnose::stalled::{disk, summary};
 use synod_operation::{Failure, FailureKind, is_gone};
 use synod_process::systemd;
 use synod_sys::lock::{LockFile, LockHolder};
-use synod_term::{Exit, Output};
+use synod_term::{Exit, OutputFormat};
 
 use run_args::RunArgs;
 
@@ -41,7 +41,7 @@ enum DaemonCommand {
     Status {
         /// The output format
         #[arg(long, value_enum, default_value_t)]
-        output: Output,
+        output: OutputFormat,
     },
     /// Stop the daemon; instances keep running, and the next daemon adopts them
     Stop,
@@ -55,7 +55,7 @@ enum DaemonCommand {
 pub fn run(session: &CliSession, args: &DaemonArgs) -> Result<Exit> {
     match &args.verb {
         DaemonCommand::Run(args) => {
-            synod_daemon::run(&session.data_dir, &args.clone().into()).map(|()| Exit::Done)
+            synod_daemon::run(&session.data_dir, &args.clone().into()).map(|()| Exit::Success)
         }
         DaemonCommand::Start => block_on(start(session)),
         DaemonCommand::Status { output } => block_on(status(session, *output)),
@@ -70,8 +70,8 @@ async fn start(session: &CliSession) -> Result<Exit> {
 }
 
 fn report_running(session: &CliSession) -> Exit {
-    session.terminal.say(&format!("the daemon runs on {}", session.data_dir.path().display()));
-    Exit::Done
+    session.terminal.info(&format!("the daemon runs on {}", session.data_dir.path().display()));
+    Exit::Success
 }
 
 pub(crate) async fn restart(session: &CliSession) -> Result<Exit> {
@@ -102,17 +102,17 @@ fn reject_systemd_unit(data_dir: &DataDir) -> Result<()> {
     Err(Failure::new(FailureKind::Conflict, message).into())
 }
 
-async fn status(session: &CliSession, output: Output) -> Result<Exit> {
+async fn status(session: &CliSession, output: OutputFormat) -> Result<Exit> {
     let client = AdminClient::new(&session.data_dir.socket());
     let dir = session.data_dir.path().display();
     let CliSession { data_dir, terminal } = session;
     if let Some(cause) = disk::full(data_dir) {
-        terminal.say(&format!("warning: {}", summary(&cause)));
+        terminal.info(&format!("warning: {}", summary(&cause)));
     }
     let is_running = launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await;
-    if is_running.is_err() && output == Output::Json {
+    if is_running.is_err() && output == OutputFormat::Json {
         let status = json!({ "running": true, "answers": false, "data_dir": dir.to_string() });
-        terminal.data(&status.to_string())?;
+        terminal.print(&status.to_string())?;
     }
     if !is_running? {
         let hint = if offline::is_any_running(data_dir.path())? {
@@ -121,27 +121,27 @@ async fn status(session: &CliSession, output: Output) -> Result<Exit> {
             ""
         };
         let message = format!("no daemon runs on {dir}{hint}");
-        if output == Output::Json {
+        if output == OutputFormat::Json {
             let status = json!({ "running": false, "data_dir": dir.to_string() });
-            session.terminal.data(&status.to_string())?;
+            session.terminal.print(&status.to_string())?;
             return Ok(Exit::NotFound);
         }
         return Err(Failure::new(FailureKind::NotFound, message).into());
     }
     let health: Value = client.show_health_json().await?;
-    if output == Output::Json {
+    if output == OutputFormat::Json {
         let status = json!({ "running": true, "data_dir": dir.to_string(), "health": health });
-        session.terminal.data(&status.to_string())?;
-        return Ok(Exit::Done);
+        session.terminal.print(&status.to_string())?;
+        return Ok(Exit::Success);
     }
-    session.terminal.data(&format!("directory  {dir}"))?;
+    session.terminal.print(&format!("directory  {dir}"))?;
     for name in ["version", "pid", "node", "gateway_port"] {
         let value = &health[name];
         let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         let name = name.trim_end_matches("_port");
-        session.terminal.data(&format!("{name:10} {value}"))?;
+        session.terminal.print(&format!("{name:10} {value}"))?;
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 async fn stop(session: &CliSession) -> Result<Exit> {
@@ -151,15 +151,15 @@ async fn stop(session: &CliSession) -> Result<Exit> {
         // One that was killed may be about to be followed by another.
         restart_file::remove(data_dir)?;
         if !launch::is_running(&client, data_dir, terminal, DAEMON_TIMEOUT).await? {
-            terminal.say("no daemon runs");
-            return Ok(Exit::Done);
+            terminal.info("no daemon runs");
+            return Ok(Exit::Success);
         }
     }
     let daemon = LockFile::holder(&session.data_dir.lock())?;
     ignore_gone(client.shutdown().await)?;
     launch::wait_until_gone(&session.data_dir, daemon).await?;
-    session.terminal.say("the daemon has ended; instances keep running");
-    Ok(Exit::Done)
+    session.terminal.info("the daemon has ended; instances keep running");
+    Ok(Exit::Success)
 }
 
 /// The daemon may end by itself at this moment, with its last app.

@@ -63,7 +63,7 @@ pub fn run(session: &CliSession, args: &DownArgs) -> Result<Exit> {
 
 async fn execute(session: &CliSession, args: &DownArgs) -> Result<Exit> {
     if args.when_abandoned && !watchdog::wait_until_abandoned()? {
-        return Ok(Exit::Done);
+        return Ok(Exit::Success);
     }
     let dir = session.data_dir.path();
     if !StoreChoice::may_have_state(&session.data_dir)? {
@@ -98,22 +98,26 @@ async fn execute(session: &CliSession, args: &DownArgs) -> Result<Exit> {
     let is_unreachable =
         outcome.as_ref().is_err_and(|error| kind_of(error) == FailureKind::Unreachable);
     if is_unreachable && offline::apps(dir)?.is_empty() {
-        return Ok(Exit::Done);
+        return Ok(Exit::Success);
     }
     let is_aborted =
         |error| matches!(kind_of(error), FailureKind::Interrupted | FailureKind::Unreachable);
     if outcome.as_ref().is_err_and(is_aborted) {
         // Nor would it be known now whether the daemon is idle.
-        return outcome.map(|()| Exit::Done);
+        return outcome.map(|()| Exit::Success);
     }
     // Also a daemon that was started in vain ends.
     launch::shutdown_if_idle(&client, &session.data_dir).await?;
-    outcome.map(|()| Exit::Done)
+    outcome.map(|()| Exit::Success)
 }
 
 /// Only who wants all apps down has what they want.
 fn nothing_to_stop(args: &DownArgs, message: &str) -> Result<Exit> {
-    if args.all { Ok(Exit::Done) } else { Err(Failure::new(FailureKind::NotFound, message).into()) }
+    if args.all {
+        Ok(Exit::Success)
+    } else {
+        Err(Failure::new(FailureKind::NotFound, message).into())
+    }
 }
 
 async fn stop_selected(
@@ -153,7 +157,7 @@ async fn stop_selected(
     }
     for app in &apps {
         if deadline.is_none() {
-            session.terminal.say(&format!("{app} is going down"));
+            session.terminal.info(&format!("{app} is going down"));
             continue;
         }
         let first_interrupt = FirstInterrupt::Warn;
@@ -261,7 +265,7 @@ async fn wait_or_kill(
         break;
     }
     synod_agent::remove_start_records(session.data_dir.path(), app)?;
-    session.terminal.say(&format!("{app} is down"));
+    session.terminal.info(&format!("{app} is down"));
     Ok(())
 }
 
@@ -308,11 +312,11 @@ async fn stop_without_daemon(session: &CliSession, args: &DownArgs, reason: &str
     if LockFile::holder(&session.data_dir.lock())?.is_none() {
         data_plane::stop_orphaned(&session.data_dir).await?;
     }
-    session.terminal.say(&format!(
+    session.terminal.info(&format!(
         "{stopped} instance{} stopped; the next daemon of this directory starts none of them again",
         if stopped == 1 { "" } else { "s" }
     ));
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 /// Which of the apps that have instances are meant.

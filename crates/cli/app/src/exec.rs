@@ -15,7 +15,7 @@ use synod_client::AdminClient;
 use synod_daemon::launch::{self, SHORT_DAEMON_TIMEOUT};
 use synod_operation::{Failure, FailureKind};
 use synod_shell::quote;
-use synod_term::{Exit, Output};
+use synod_term::{Exit, OutputFormat};
 
 /// Run a command with a service's environment, directory and user.
 ///
@@ -45,7 +45,7 @@ pub struct EnvArgs {
 
     /// The output format
     #[arg(long, value_enum, default_value_t)]
-    output: Output,
+    output: OutputFormat,
 }
 
 pub fn run(session: &CliSession, args: &ExecArgs) -> Result<Exit> {
@@ -77,14 +77,14 @@ pub fn run_env(session: &CliSession, args: &EnvArgs) -> Result<Exit> {
     let text = |text: &std::ffi::OsStr| text.to_string_lossy().into_owned();
     let variables = command.get_envs().filter_map(|(name, value)| Some((text(name), text(value?))));
     let variables: BTreeMap<String, String> = variables.collect();
-    if args.output == Output::Json {
-        session.terminal.data(&serde_json::to_string_pretty(&variables)?)?;
-        return Ok(Exit::Done);
+    if args.output == OutputFormat::Json {
+        session.terminal.print(&serde_json::to_string_pretty(&variables)?)?;
+        return Ok(Exit::Success);
     }
     let lines = variables.iter().filter(|(name, _)| is_shell_name(name));
     let lines = lines.map(|(name, value)| format!("export {name}={}", quote(value)));
-    session.terminal.data(&lines.collect::<Vec<_>>().join("\n"))?;
-    Ok(Exit::Done)
+    session.terminal.print(&lines.collect::<Vec<_>>().join("\n"))?;
+    Ok(Exit::Success)
 }
 
 /// A command that runs as an instance of the service does, or did.
@@ -92,7 +92,7 @@ fn service_command(session: &CliSession, arg: &str, program: &str) -> Result<Com
     let mut found = None;
     block_on(async {
         found = Some(find_instance(session, arg).await?);
-        Ok(Exit::Done)
+        Ok(Exit::Success)
     })?;
     let (QualifiedService { app, service }, instance) = found.expect("it was found");
     let dir = session.data_dir.path();

@@ -56,16 +56,16 @@ pub fn run(session: &CliSession, args: &InitArgs) -> Result<Exit> {
     let terminal = &session.terminal;
     if args.example {
         write_files(args, &EXAMPLE)?;
-        terminal.say("wrote app.toml, api/main.py and web/main.py");
-        terminal.say(&format!("next: {}", up_command(&args.dir)));
-        return Ok(Exit::Done);
+        terminal.info("wrote app.toml, api/main.py and web/main.py");
+        terminal.info(&format!("next: {}", up_command(&args.dir)));
+        return Ok(Exit::Success);
     }
     let import = import(args)?;
     if args.print {
-        terminal.data(import.manifest.trim_end())?;
+        terminal.print(import.manifest.trim_end())?;
     } else {
         write_files(args, &[(NAME, &import.manifest)])?;
-        terminal.say(&format!("wrote {NAME} from {}", import.source));
+        terminal.info(&format!("wrote {NAME} from {}", import.source));
     }
     print_report(terminal, &import);
     if import.services.is_empty() {
@@ -75,9 +75,9 @@ pub fn run(session: &CliSession, args: &InitArgs) -> Result<Exit> {
     validate(terminal, &args.dir, &import.manifest)?;
     if !args.print {
         suggest_gitignore(terminal, &args.dir, &import);
-        terminal.say(&format!("next: read {NAME}, then {}", up_command(&args.dir)));
+        terminal.info(&format!("next: read {NAME}, then {}", up_command(&args.dir)));
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 fn import(args: &InitArgs) -> Result<ImportedManifest> {
@@ -128,19 +128,19 @@ fn write_files(args: &InitArgs, files: &[(&str, &str)]) -> Result<()> {
 fn print_report(terminal: &Terminal, import: &ImportedManifest) {
     for (label, names) in [("services", &import.services), ("commented out", &import.disabled)] {
         if !names.is_empty() {
-            terminal.say(&format!("{label}: {}", names.join(", ")));
+            terminal.info(&format!("{label}: {}", names.join(", ")));
         }
     }
     if import.issues.is_empty() {
         return;
     }
-    terminal.say(&format!("\nto do ({}):", import.issues.len()));
+    terminal.info(&format!("\nto do ({}):", import.issues.len()));
     for obstacle in &import.issues {
-        let subject = terminal.paint(Tone::Strong, &format!("{}:", obstacle.subject));
-        terminal.say(&format!("  {subject} {}", obstacle.problem));
-        terminal.say(&format!("      {}", terminal.paint(Tone::Faint, &obstacle.remedy)));
+        let subject = terminal.paint(Tone::Bold, &format!("{}:", obstacle.subject));
+        terminal.info(&format!("  {subject} {}", obstacle.problem));
+        terminal.info(&format!("      {}", terminal.paint(Tone::Dim, &obstacle.remedy)));
     }
-    terminal.say("");
+    terminal.info("");
 }
 
 fn suggest_gitignore(terminal: &Terminal, dir: &Path, import: &ImportedManifest) {
@@ -149,7 +149,7 @@ fn suggest_gitignore(terminal: &Terminal, dir: &Path, import: &ImportedManifest)
     let candidates = import.generated.iter().map(String::as_str).chain(secrets);
     let missing: Vec<&str> = candidates.filter(|name| !ignored.contains(name)).collect();
     if !missing.is_empty() {
-        terminal.say(&format!("add to .gitignore: {}", missing.join(" ")));
+        terminal.info(&format!("add to .gitignore: {}", missing.join(" ")));
     }
 }
 

@@ -18,5 +18,5 @@ pub struct ProxyArgs {
 
 pub fn run(session: &CliSession, args: &ProxyArgs) -> Result<Exit> {
     gateway_process::run(&session.data_dir, &args.control)?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }

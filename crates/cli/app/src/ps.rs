@@ -16,7 +16,7 @@ use synod_diagnose::stalled::{causes, disk, stalled, summary};
 use synod_operation::{Failure, FailureKind, kind_of};
 use synod_placement::{JobSummary, ServiceState};
 use synod_spec::Kind;
-use synod_term::{Exit, Output};
+use synod_term::{Exit, OutputFormat};
 
 use crate::cause_json::{CauseJson, cause_to_json};
 use crate::view::{PsView, format_links, instance_table};
@@ -33,7 +33,7 @@ pub struct PsArgs {
 
     /// The output format
     #[arg(long, value_enum, default_value_t)]
-    output: Output,
+    output: OutputFormat,
 }
 
 /// The output of `--output json`.
@@ -53,7 +53,7 @@ async fn execute(session: &CliSession, args: &PsArgs) -> Result<Exit> {
     let CliSession { data_dir, terminal } = session;
     let full_disk = disk::full(data_dir);
     if let Some(cause) = &full_disk {
-        terminal.say(&format!("warning: {}", summary(cause)));
+        terminal.info(&format!("warning: {}", summary(cause)));
     }
     let is_running = launch::is_running(&client, data_dir, terminal, SHORT_DAEMON_TIMEOUT).await;
     let view = if matches!(is_running, Ok(true)) {
@@ -63,24 +63,24 @@ async fn execute(session: &CliSession, args: &PsArgs) -> Result<Exit> {
     } else {
         view_from_disk(session, &args.only)?
     };
-    if args.output == Output::Json {
+    if args.output == OutputFormat::Json {
         let mut findings: Vec<_> = full_disk.into_iter().collect();
         for app in &view.apps {
             findings.extend(causes(&client, &app.app, None).await);
         }
         let report = PsJson { view: &view, findings: findings.iter().map(cause_to_json).collect() };
-        terminal.data(&serde_json::to_string_pretty(&report)?)?;
-        return is_running.map(|_| Exit::Done);
+        terminal.print(&serde_json::to_string_pretty(&report)?)?;
+        return is_running.map(|_| Exit::Success);
     }
     if view.services.is_empty() && view.instances.is_empty() {
         is_running?;
-        terminal.say("nothing runs; `synod up FILE` starts an app");
-        return Ok(Exit::Done);
+        terminal.info("nothing runs; `synod up FILE` starts an app");
+        return Ok(Exit::Success);
     }
-    let stdout = terminal.for_data();
+    let stdout = terminal.for_stdout();
     let mut lines = Vec::new();
     if !view.instances.is_empty() {
-        lines = instance_table(&view.instances, &stdout, stdout.data_width());
+        lines = instance_table(&view.instances, &stdout, stdout.stdout_width());
     }
     for service in view.services.iter().filter(|service| service.state == ServiceState::Stopped) {
         lines.push(format!("{}/{} is stopped; `synod up` starts it", service.app, service.service));
@@ -97,23 +97,23 @@ async fn execute(session: &CliSession, args: &PsArgs) -> Result<Exit> {
         lines.extend([String::new(), app.app.clone()]);
         lines.extend(format_links(app, &stdout));
     }
-    terminal.data(&lines.join("\n"))?;
+    terminal.print(&lines.join("\n"))?;
     for rejected in &view.rejected {
-        terminal.say(&rejected.warning());
+        terminal.info(&rejected.warning());
     }
     for app in &view.apps {
-        stalled(&client, &app.app).await.iter().for_each(|line| terminal.say(line));
+        stalled(&client, &app.app).await.iter().for_each(|line| terminal.info(line));
     }
     // One that does not answer is an error: what waits or has ended is known to the daemon alone.
     if !is_running? {
         let mut apps: Vec<&str> = view.instances.iter().map(|row| row.app.as_str()).collect();
         apps.dedup();
-        terminal.say(&format!(
+        terminal.info(&format!(
             "no daemon runs, but there are instances of {}: `synod daemon start` takes them up, `synod down` ends them",
             apps.join(", ")
         ));
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 /// Adds the addresses that stay: all that there is of services that have no name at the gateway, as databases have

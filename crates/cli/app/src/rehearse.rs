@@ -26,7 +26,7 @@ use synod_rehearsal::app::files::UserFiles;
 use synod_rehearsal::{CallFault, external};
 use synod_spec::App;
 use synod_sys::namespace::NetworkMode;
-use synod_term::{Exit, Output};
+use synod_term::{Exit, OutputFormat};
 
 use crate::caller_env;
 use crate::sandbox::RehearsalSandboxMode;
@@ -95,7 +95,7 @@ pub struct RehearseArgs {
 
     /// The output format of the report
     #[arg(long, value_enum, default_value_t)]
-    output: Output,
+    output: OutputFormat,
 
     /// The command that exercises the app and fails if a result is wrong. Its environment has
     /// NAME_URL for every service, and SYNOD_URL and SYNOD_TOKEN for events [default: the
@@ -136,7 +136,7 @@ pub fn run(session: &CliSession, args: &RehearseArgs) -> Result<Exit> {
         }
     } else {
         for directory in live_dirs {
-            session.terminal.say(&format!(
+            session.terminal.info(&format!(
                 "warning: the running app uses {}, so the rehearsal cannot watch it for changes",
                 directory.display()
             ));

@@ -23,5 +23,5 @@ fn parse_forward(text: &str) -> Result<(String, SocketAddr), String> {
 
 pub fn run(args: &RelayArgs) -> Result<Exit> {
     block_on(relay::run(&args.ways))?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }

@@ -58,7 +58,7 @@ pub fn run(session: &CliSession, args: &RestartArgs) -> Result<Exit> {
 
 async fn execute(session: &CliSession, args: &RestartArgs) -> Result<Exit> {
     if args.when_abandoned && !watchdog::wait_until_abandoned()? {
-        return Ok(Exit::Done);
+        return Ok(Exit::Success);
     }
     transition_selected(session, &args.which, ServiceGoal::Replaced).await
 }
@@ -127,7 +127,7 @@ pub(crate) async fn transition(
             for (task, owner) in lost_data::rerun_tasks(&client, app, async || Ok(())).await? {
                 let name = &app.name;
                 let message = format!("{name}/{task} runs again: the data of {owner} is gone");
-                session.terminal.say(&message);
+                session.terminal.info(&message);
             }
         }
         let files = applied.and_then(|app| current_files(session, &app));
@@ -138,10 +138,10 @@ pub(crate) async fn transition(
                 }
                 ServiceGoal::Stopped => client.app(app).stop_service(service).await?,
             }
-            session.terminal.say(&format!("{progress_text} {app}/{service}"));
+            session.terminal.info(&format!("{progress_text} {app}/{service}"));
         }
     }
-    let Some(deadline) = deadline else { return Ok(Exit::Done) };
+    let Some(deadline) = deadline else { return Ok(Exit::Success) };
     let mut interrupts = Interrupts::new()?;
     for (app, services) in &targets {
         let outcome = session.with_retry(async || {
@@ -150,7 +150,7 @@ pub(crate) async fn transition(
         });
         let outcome = match outcome.await {
             Err(error) if kind_of(&error) == FailureKind::NotFound => {
-                session.terminal.say(&format!("{app} was taken down"));
+                session.terminal.info(&format!("{app} was taken down"));
                 launch::shutdown_if_idle(&client, &session.data_dir).await?;
                 WaitOutcome::Gone
             }
@@ -164,10 +164,10 @@ pub(crate) async fn transition(
             WaitOutcome::Gone => return Ok(Exit::Conflict),
         }
         for service in services {
-            session.terminal.say(&format!("{app}/{service} {done_text}"));
+            session.terminal.info(&format!("{app}/{service} {done_text}"));
         }
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 /// Returns the files that services run from now, so that the next `up` does not replace them again.

@@ -32,7 +32,7 @@ impl RehearsalSandboxMode {
             Self::Auto | Self::Files => NetworkMode::Shared,
         };
         let Some(reason) = unavailable_reason(network)? else { return Ok(Some(network)) };
-        terminal.say(&format!(
+        terminal.info(&format!(
             "warning: cannot create namespaces ({reason}); paths and addresses that are not in the \
              manifest can reach the real app"
         ));
@@ -52,5 +52,5 @@ pub struct ProbeArgs {
 pub fn probe(args: &ProbeArgs) -> Result<Exit> {
     let network = if args.network { NetworkMode::Private } else { NetworkMode::Shared };
     Namespaces::enter(network)?.hide(&env::temp_dir())?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }

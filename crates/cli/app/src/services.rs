@@ -13,7 +13,7 @@ use synod_client::AdminClient;
 use synod_daemon::launch::{self, SHORT_DAEMON_TIMEOUT};
 use synod_operation::{Failure, FailureKind};
 use synod_registry::Registration;
-use synod_term::{Exit, Output, Table};
+use synod_term::{Exit, OutputFormat, Table};
 
 use crate::view::format_urls;
 
@@ -28,7 +28,7 @@ pub struct ServicesArgs {
 
     /// The output format
     #[arg(long, value_enum, default_value_t)]
-    output: Output,
+    output: OutputFormat,
 }
 
 pub fn run(session: &CliSession, args: &ServicesArgs) -> Result<Exit> {
@@ -47,10 +47,10 @@ async fn execute(session: &CliSession, args: &ServicesArgs) -> Result<Exit> {
             return Err(Failure::new(FailureKind::NotFound, message).into());
         }
         match args.output {
-            Output::Json => session.terminal.data(r#"{ "services": [] }"#)?,
-            Output::Table => session.terminal.say(message),
+            OutputFormat::Json => session.terminal.print(r#"{ "services": [] }"#)?,
+            OutputFormat::Table => session.terminal.info(message),
         }
-        return Ok(Exit::Done);
+        return Ok(Exit::Success);
     }
     let app = match &args.app {
         Some(arg) => Some(resolve::app(&client, Some(arg)).await?),
@@ -65,13 +65,13 @@ async fn execute(session: &CliSession, args: &ServicesArgs) -> Result<Exit> {
         }
     }
     let addresses_of = |row: &Registration| addresses[&row.app].get(&row.service);
-    if args.output == Output::Json {
+    if args.output == OutputFormat::Json {
         let rows = value["services"].as_array_mut().into_iter().flatten();
         for (row, listed) in rows.zip(&listing.services) {
             row["reached_at"] = json!(addresses_of(listed).cloned().unwrap_or_default());
         }
-        session.terminal.data(&serde_json::to_string_pretty(&value)?)?;
-        return Ok(Exit::Done);
+        session.terminal.print(&serde_json::to_string_pretty(&value)?)?;
+        return Ok(Exit::Success);
     }
     let mut environments = BTreeMap::new();
     for row in &listing.services {
@@ -90,7 +90,7 @@ async fn execute(session: &CliSession, args: &ServicesArgs) -> Result<Exit> {
         let url = addresses_of(row).map(format_urls).or(default_url.cloned());
         let addresses: Vec<String> =
             row.ports.values().map(|port| format!("{}:{}", row.address, port.number)).collect();
-        table.row([
+        table.add_row([
             format!("{}/{}", row.app, row.service).into(),
             row.instance.as_str().into(),
             json!(row.health).as_str().unwrap_or_default().into(),
@@ -99,7 +99,7 @@ async fn execute(session: &CliSession, args: &ServicesArgs) -> Result<Exit> {
             url.unwrap_or_default().into(),
         ]);
     }
-    let lines = table.lines(&session.terminal.for_data(), usize::MAX);
-    session.terminal.data(&lines.join("\n"))?;
-    Ok(Exit::Done)
+    let lines = table.render(&session.terminal.for_stdout(), usize::MAX);
+    session.terminal.print(&lines.join("\n"))?;
+    Ok(Exit::Success)
 }

@@ -92,7 +92,7 @@ pub fn run(session: &CliSession, args: &TestArgs) -> Result<Exit> {
     let mut prepared = None;
     run_app_command(session, async {
         prepared = prepare(session, args).await?;
-        Ok(Exit::Done)
+        Ok(Exit::Success)
     })?;
     let Some((prepared, mounts)) = prepared else { return Ok(Exit::Interrupted) };
     let is_sandboxed = mounts.is_some();
@@ -168,7 +168,7 @@ async fn start_and_stop(
         mounts::warn_unprotected("another command started the daemon first", &session.terminal);
     }
     if test_sandbox::is_foreign(&session.data_dir) {
-        session.terminal.say(
+        session.terminal.info(
             "warning: the daemon belongs to the sandbox of another test, so the services see that \
              test's data; give each test its own --data-dir",
         );
@@ -284,7 +284,7 @@ fn exit_code(outcome: &TestOutcome) -> Exit {
             let code = status.code().or_else(|| status.signal().map(|signal| 128 + signal));
             Exit::Command(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1))
         }
-        TestOutcome::SagasChecked(true) => Exit::Done,
+        TestOutcome::SagasChecked(true) => Exit::Success,
         TestOutcome::Gone | TestOutcome::SagasChecked(false) => Exit::Failed,
         TestOutcome::Interrupted => Exit::Interrupted,
     }

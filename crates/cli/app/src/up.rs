@@ -108,7 +108,7 @@ async fn execute(session: &CliSession, args: &UpArgs) -> Result<Exit> {
     if let Some(store) = members.as_ref().or(args.store.as_ref())
         && store.choose(&session.data_dir).await? == ChoiceEffect::ForNextDaemon
     {
-        session.terminal.say("the store is noted for the next daemon, so the daemon is restarted");
+        session.terminal.info("the store is noted for the next daemon, so the daemon is restarted");
         crate::daemon::restart(session).await?;
     }
     if args.plan {
@@ -138,7 +138,7 @@ async fn execute(session: &CliSession, args: &UpArgs) -> Result<Exit> {
     let AppliedApp { client, sources, .. } = started;
     crate::console::print_app_link(&client, &name, &session.terminal).await;
     let Some(mut watcher) = watch_app(session, &client, &name).await? else {
-        return Ok(if args.detach { Exit::Failed } else { Exit::Done });
+        return Ok(if args.detach { Exit::Failed } else { Exit::Success });
     };
     if args.logs {
         watcher.follow_logs(logs_since).await?;
@@ -147,9 +147,9 @@ async fn execute(session: &CliSession, args: &UpArgs) -> Result<Exit> {
         let hint = "`synod why` says what to do; what runs goes on running; once what fails is mended, or the change \
                     taken back, `synod up` tries again at once; `synod down` stops all";
         return match watcher.wait_until_settled(&mut interrupts, args.wait, hint).await? {
-            WaitOutcome::Settled => Ok(Exit::Done),
+            WaitOutcome::Settled => Ok(Exit::Success),
             WaitOutcome::Interrupted => {
-                session.terminal.say(hint);
+                session.terminal.info(hint);
                 Ok(Exit::Interrupted)
             }
             WaitOutcome::Gone => Ok(Exit::Failed),
@@ -160,7 +160,7 @@ async fn execute(session: &CliSession, args: &UpArgs) -> Result<Exit> {
         tokio::select! {
             biased;
             outcome = watcher.wait_until_interrupted(&mut interrupts) => match outcome? {
-                WaitOutcome::Gone => return Ok(Exit::Done),
+                WaitOutcome::Gone => return Ok(Exit::Success),
                 WaitOutcome::Interrupted | WaitOutcome::Settled => break,
             },
             () = reloader.changed() => logs_since = Timestamp::now(),
@@ -168,14 +168,16 @@ async fn execute(session: &CliSession, args: &UpArgs) -> Result<Exit> {
         if !reloader.apply(&mut interrupts).await? {
             break;
         }
-        let Some(next) = watch_app(session, &client, &name).await? else { return Ok(Exit::Done) };
+        let Some(next) = watch_app(session, &client, &name).await? else {
+            return Ok(Exit::Success);
+        };
         watcher = next;
         if args.logs {
             watcher.follow_logs(logs_since).await?;
         }
     }
     pending::warn_before_stop(&client, &name, &session.terminal).await;
-    session.terminal.say("stopping; Ctrl-C again kills");
+    session.terminal.info("stopping; Ctrl-C again kills");
     let first_interrupt = FirstInterrupt::Kill;
     match stop_app(session, &client, &name, &mut interrupts, first_interrupt, None, Some(watcher))
         .await
@@ -196,7 +198,7 @@ pub(crate) async fn watch_app(
 ) -> Result<Option<AppWatcher>> {
     match session.with_retry(async || AppWatcher::open(client, app, session.terminal).await).await {
         Err(error) if kind_of(&error) == FailureKind::NotFound => {
-            session.terminal.say(&format!("{app} was taken down"));
+            session.terminal.info(&format!("{app} was taken down"));
             launch::shutdown_if_idle(client, &session.data_dir).await?;
             Ok(None)
         }
@@ -263,7 +265,7 @@ async fn apply(
     let built =
         builds::build_all(selected, &build_lock, data_dir, policy, terminal, interrupts).await?;
     let found = sources::find(selected, data_dir);
-    found.warnings.iter().for_each(|warning| terminal.say(&format!("warning: {warning}")));
+    found.warnings.iter().for_each(|warning| terminal.info(&format!("warning: {warning}")));
     let client = launch::ensure(data_dir, terminal).await?;
     (request.apply.builds, request.apply.sources) = (built.programs.clone(), found.sources.clone());
     let reruns = session
@@ -281,7 +283,7 @@ async fn apply(
     crashed::restart_stale(&client, selected, &found.sources, &mut plan).await?;
     let referenced = caller_env::referenced_variables(&request.apply.app);
     plan.ignored_variables.retain(|name| !referenced.contains(name));
-    terminal.say(&plan.to_string());
+    terminal.info(&plan.to_string());
     // A new name is a change, and the daemon reads every instance for the list of apps.
     if !plan.is_empty() {
         let warn = async || warn_if_renamed(session, &client, &request.apply.app).await;
@@ -329,7 +331,7 @@ async fn warn_if_renamed(session: &CliSession, client: &AdminClient, app: &App) 
     let apps = client.list_apps().await?;
     for other in apps.iter().filter(|other| other.path == app.path && other.app != app.name) {
         let name = &other.app;
-        session.terminal.say(&format!(
+        session.terminal.info(&format!(
             "warning: {name}, an earlier name of this app, still runs; `synod down {name}` ends it"
         ));
     }

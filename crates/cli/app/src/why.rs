@@ -10,7 +10,7 @@ use synod_daemon::launch::{self, SHORT_DAEMON_TIMEOUT};
 use synod_diagnose::{stalled, why};
 use synod_diagnosis::{Cause, Reason};
 use synod_logs::{LogReader, trace_id};
-use synod_term::{Exit, Output, Terminal, Tone, moment_ms};
+use synod_term::{Exit, OutputFormat, Terminal, Tone, format_time_ms};
 
 use crate::cause_json::cause_to_json;
 use crate::ps;
@@ -30,7 +30,7 @@ pub struct WhyArgs {
 
     /// The output format
     #[arg(long, value_enum, default_value_t)]
-    output: Output,
+    output: OutputFormat,
 }
 
 pub fn run(session: &CliSession, args: &WhyArgs) -> Result<Exit> {
@@ -51,7 +51,7 @@ async fn execute(session: &CliSession, args: &WhyArgs) -> Result<Exit> {
         let mut causes = why::diagnose_offline(data_dir, subject).await?;
         causes.extend(stalled::disk::full(data_dir));
         if is_running.is_ok() && offline::apps(data_dir.path())?.is_empty() {
-            terminal.say("nothing runs; `synod up FILE` starts an app");
+            terminal.info("nothing runs; `synod up FILE` starts an app");
             return print_causes(terminal, args.output, &causes, "everything that runs");
         }
         causes.insert(0, why::no_daemon(is_running.err()));
@@ -66,7 +66,7 @@ async fn execute(session: &CliSession, args: &WhyArgs) -> Result<Exit> {
         None => {
             let apps = client.apps(None).await?;
             if apps.is_empty() {
-                terminal.say("nothing runs; `synod up FILE` starts an app");
+                terminal.info("nothing runs; `synod up FILE` starts an app");
             }
             why::diagnose_all(&client, &reader, &apps).await?
         }
@@ -77,35 +77,35 @@ async fn execute(session: &CliSession, args: &WhyArgs) -> Result<Exit> {
 
 fn print_causes(
     terminal: &Terminal,
-    output: Output,
+    output: OutputFormat,
     causes: &[Cause],
     subject: &str,
 ) -> Result<Exit> {
-    if output == Output::Json {
-        terminal.data(&serde_json::to_string_pretty(
+    if output == OutputFormat::Json {
+        terminal.print(&serde_json::to_string_pretty(
             &causes.iter().map(cause_to_json).collect::<Vec<_>>(),
         )?)?;
-        return Ok(Exit::Done);
+        return Ok(Exit::Success);
     }
     if causes.is_empty() {
-        terminal.data(&format!("{} is well", printable(subject, false)))?;
+        terminal.print(&format!("{} is well", printable(subject, false)))?;
     }
-    let terminal = terminal.for_data();
+    let terminal = terminal.for_stdout();
     let blocks: Vec<_> =
         causes.iter().map(|cause| format_cause(cause, &terminal).join("\n")).collect();
     if !blocks.is_empty() {
-        terminal.data(&blocks.join("\n\n"))?;
+        terminal.print(&blocks.join("\n\n"))?;
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 /// What is wrong, then why, each with the command that shows more, then what to do.
 fn format_cause(cause: &Cause, terminal: &Terminal) -> Vec<String> {
-    let mut lines = vec![terminal.paint(Tone::Strong, &printable(&cause.problem, false))];
+    let mut lines = vec![terminal.paint(Tone::Bold, &printable(&cause.problem, false))];
     for Reason { text, at_ms, command } in &cause.reasons {
-        let time = at_ms.map(|at_ms| format!("{} ", moment_ms(at_ms))).unwrap_or_default();
+        let time = at_ms.map(|at_ms| format!("{} ", format_time_ms(at_ms))).unwrap_or_default();
         let command = command.as_ref().map(|command| format!("  $ {command}")).unwrap_or_default();
-        let command = terminal.paint(Tone::Faint, &printable(&command, false));
+        let command = terminal.paint(Tone::Dim, &printable(&command, false));
         lines.push(format!("  {time}{}{command}", printable(text, false)));
     }
     lines.push(format!("  → {}", printable(&cause.remedy, false)));

@@ -10,7 +10,7 @@ use anyhow::Result;
 use clap::Args;
 use synod_cli_session::{CliSession, block_on};
 use synod_diagnose::doctor::{CheckState, DoctorFinding, cluster, disk, pbft};
-use synod_term::{Cell, Exit, Output, Table, Tone};
+use synod_term::{Exit, OutputFormat, Table, TableCell, Tone};
 
 use crate::endpoint::EndpointArgs;
 
@@ -36,7 +36,7 @@ pub struct DoctorArgs {
 
     /// The output format
     #[arg(long, value_enum, default_value_t)]
-    output: Output,
+    output: OutputFormat,
 }
 
 pub fn run(session: &CliSession, args: &DoctorArgs) -> Result<Exit> {
@@ -58,21 +58,21 @@ async fn execute(session: &CliSession, args: &DoctorArgs) -> Result<Exit> {
                 cluster::check(&args.asked.client(session)?, &client_at).await?
             }
         };
-    if args.output == Output::Json {
-        session.terminal.data(&serde_json::to_string_pretty(&findings)?)?;
+    if args.output == OutputFormat::Json {
+        session.terminal.print(&serde_json::to_string_pretty(&findings)?)?;
     } else {
         let mut table = Table::new(["CHECK", "STATE", "DETAIL"]);
         for DoctorFinding { check, state, detail } in &findings {
             let state = match state {
-                CheckState::Good => Cell::toned("good", Tone::Good),
-                CheckState::Warning => Cell::toned("warning", Tone::Busy),
-                CheckState::Bad => Cell::toned("bad", Tone::Bad),
+                CheckState::Good => TableCell::styled("good", Tone::Success),
+                CheckState::Warning => TableCell::styled("warning", Tone::Warning),
+                CheckState::Bad => TableCell::styled("bad", Tone::Error),
             };
-            table.row([(*check).into(), state, detail.as_str().into()]);
+            table.add_row([(*check).into(), state, detail.as_str().into()]);
         }
-        let lines = table.lines(&session.terminal.for_data(), usize::MAX);
-        session.terminal.data(&lines.join("\n"))?;
+        let lines = table.render(&session.terminal.for_stdout(), usize::MAX);
+        session.terminal.print(&lines.join("\n"))?;
     }
     let is_bad = findings.iter().any(|finding| finding.state == CheckState::Bad);
-    Ok(if is_bad { Exit::Failed } else { Exit::Done })
+    Ok(if is_bad { Exit::Failed } else { Exit::Success })
 }

@@ -11,7 +11,7 @@ use synod_operation::{Failure, FailureKind};
 use synod_pbft::{Epoch, Evidence, RosterMember};
 use synod_pbft_client::PbftClusterStatus;
 use synod_pbft_client::evidence::{self, phase_name};
-use synod_term::{Exit, Output, Table};
+use synod_term::{Exit, OutputFormat, Table};
 
 use crate::trust::{RosterFileArgs, read_proof, require_witnesses};
 
@@ -26,7 +26,7 @@ pub struct EvidenceArgs {
 
     /// The output format
     #[arg(long, value_enum, default_value_t, global = true)]
-    output: Output,
+    output: OutputFormat,
 
     #[command(subcommand)]
     verb: EvidenceCommand,
@@ -62,21 +62,21 @@ async fn execute(session: &CliSession, args: &EvidenceArgs) -> Result<Exit> {
         }
         EvidenceCommand::Verify { file } => verify(session, args, file)?,
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
-fn list(session: &CliSession, survey: &PbftClusterStatus, output: Output) -> Result<()> {
+fn list(session: &CliSession, survey: &PbftClusterStatus, output: OutputFormat) -> Result<()> {
     let terminal = session.terminal;
     match output {
-        Output::Json => terminal.data(&serde_json::to_string_pretty(&list_json(survey))?)?,
-        Output::Table if survey.evidence.is_empty() => {
-            terminal.say(&format!(
+        OutputFormat::Json => terminal.print(&serde_json::to_string_pretty(&list_json(survey))?)?,
+        OutputFormat::Table if survey.evidence.is_empty() => {
+            terminal.info(&format!(
                 "the {} members that answer hold no evidence",
                 survey.response_count()
             ));
         }
-        Output::Table => {
-            terminal.data(&table(survey).lines(&terminal.for_data(), usize::MAX).join("\n"))?;
+        OutputFormat::Table => {
+            terminal.print(&table(survey).render(&terminal.for_stdout(), usize::MAX).join("\n"))?;
         }
     }
     Ok(())
@@ -87,7 +87,7 @@ fn get(session: &CliSession, survey: PbftClusterStatus, name: &str) -> Result<()
     if let Some((_, newest)) =
         convictions(&survey).into_iter().rfind(|(member, _)| member.name == name)
     {
-        return Ok(session.terminal.data(&evidence::to_json(newest, &survey.epochs))?);
+        return Ok(session.terminal.print(&evidence::to_json(newest, &survey.epochs))?);
     }
     let epochs = require_witnesses(survey)?.epochs;
     let committees = (0..).map_while(|epoch| epochs.get(Epoch::new(epoch)));
@@ -108,7 +108,7 @@ fn verify(session: &CliSession, args: &EvidenceArgs, file: &Path) -> Result<()> 
         evidence::verify(&text, &epochs).map_err(invalid)?;
     let phase = phase_name(phase);
     let text = match args.output {
-        Output::Json => serde_json::to_string_pretty(&json!({
+        OutputFormat::Json => serde_json::to_string_pretty(&json!({
             "member": member,
             "key": key.to_string(),
             "vote": phase,
@@ -117,19 +117,19 @@ fn verify(session: &CliSession, args: &EvidenceArgs, file: &Path) -> Result<()> 
             "position": sequence.get(),
             "digests": digests.map(|digest| digest.to_string()),
         }))?,
-        Output::Table => format!(
+        OutputFormat::Table => format!(
             "{member} has lied: its key {key} signed two {phase} votes for position {sequence} in epoch \
              {epoch}, view {view}, with the digests\n  {}\n  {}",
             digests[0], digests[1]
         ),
     };
-    Ok(session.terminal.data(&text)?)
+    Ok(session.terminal.print(&text)?)
 }
 
 pub(crate) fn table(survey: &PbftClusterStatus) -> Table<6> {
     let mut table = Table::new(["EVIDENCE AGAINST", "KEY", "VOTE", "EPOCH", "VIEW", "POSITION"]);
     for (member, Evidence { first, .. }) in convictions(survey) {
-        table.row([
+        table.add_row([
             member.name.as_str().into(),
             format!("{:?}", member.key).into(),
             phase_name(first.vote.phase).into(),

@@ -7,7 +7,7 @@ use clap::Args;
 use serde_json::json;
 use synod_cli_session::CliSession;
 use synod_crypto::ed25519::{SigningKey, to_hex};
-use synod_term::{Exit, Output};
+use synod_term::{Exit, OutputFormat};
 
 use crate::trust::key_failure;
 
@@ -26,7 +26,7 @@ pub struct KeygenArgs {
 
     /// The output format
     #[arg(long, value_enum, default_value_t)]
-    output: Output,
+    output: OutputFormat,
 }
 
 pub fn run(session: &CliSession, args: &KeygenArgs) -> Result<Exit> {
@@ -39,13 +39,13 @@ pub fn run(session: &CliSession, args: &KeygenArgs) -> Result<Exit> {
     };
     let (public, terminal) = (to_hex(&key.public_key()), session.terminal);
     match args.output {
-        Output::Json => terminal.data(&json!({ "public_key": public }).to_string())?,
-        Output::Table => terminal.data(&public)?,
+        OutputFormat::Json => terminal.print(&json!({ "public_key": public }).to_string())?,
+        OutputFormat::Table => terminal.print(&public)?,
     }
-    if !args.show && args.output == Output::Table {
-        terminal.say(&roster_hint(args, &public));
+    if !args.show && args.output == OutputFormat::Table {
+        terminal.info(&roster_hint(args, &public));
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 fn roster_hint(args: &KeygenArgs, public: &str) -> String {

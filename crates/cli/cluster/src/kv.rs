@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use synod_cli_session::{CliSession, block_on};
 use synod_operation::{Failure, FailureKind};
 use synod_store::{Bytes, KeyRange, KeyValue, Revision};
-use synod_term::{Exit, Output, Terminal};
+use synod_term::{Exit, OutputFormat, Terminal};
 
 use crate::bytes;
 use crate::signers::ResponseSigners;
@@ -35,7 +35,7 @@ pub struct KvArgs {
 
     /// The output format
     #[arg(long, value_enum, default_value_t, global = true)]
-    output: Output,
+    output: OutputFormat,
 
     #[command(subcommand)]
     verb: KvCommand,
@@ -82,7 +82,7 @@ struct KeySelection {
 #[derive(Clone, Copy)]
 struct KvPrinter {
     terminal: Terminal,
-    output: Output,
+    output: OutputFormat,
 }
 
 pub fn run(session: &CliSession, args: &KvArgs) -> Result<Exit> {
@@ -115,7 +115,7 @@ async fn execute(session: &CliSession, args: &KvArgs) -> Result<Exit> {
                 .await?;
         }
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 async fn get(
@@ -127,21 +127,21 @@ async fn get(
     let (response, signers) = keys.read(range).await?;
     let terminal = printer.terminal;
     match (printer.output, response.kvs.first()) {
-        (Output::Json, _) => {
+        (OutputFormat::Json, _) => {
             let kvs: Vec<Value> = response.kvs.iter().map(|kv| kv_json(kv)).collect();
             let object =
                 signers.add_to_json(json!({ "keys": kvs, "revision": response.revision.get() }));
-            terminal.data(&serde_json::to_string_pretty(&object)?)?;
+            terminal.print(&serde_json::to_string_pretty(&object)?)?;
         }
-        (Output::Table, _) if selection.prefix => {
-            response.kvs.iter().try_for_each(|kv| terminal.data(&kv_line(kv)))?;
+        (OutputFormat::Table, _) if selection.prefix => {
+            response.kvs.iter().try_for_each(|kv| terminal.print(&kv_line(kv)))?;
         }
-        (Output::Table, Some(kv)) => {
+        (OutputFormat::Table, Some(kv)) => {
             // The value may end without a line break, so nothing follows it.
             signers.print(&terminal);
             return Ok(print_value(&terminal, &kv.value)?);
         }
-        (Output::Table, None) => {}
+        (OutputFormat::Table, None) => {}
     }
     signers.print(&terminal);
     if response.kvs.is_empty() && !selection.prefix {
@@ -154,8 +154,8 @@ async fn get(
 
 /// A file or a pipe gets the bytes as they are.
 fn print_value(terminal: &Terminal, value: &[u8]) -> io::Result<()> {
-    if terminal.shows_data() {
-        return terminal.data(&bytes::escape_multiline(value));
+    if terminal.stdout_is_terminal() {
+        return terminal.print(&bytes::escape_multiline(value));
     }
     let mut stdout = io::stdout();
     stdout.write_all(value).and_then(|()| stdout.flush())
@@ -182,7 +182,7 @@ fn read_value(arg: Option<&OsStr>, terminal: &Terminal) -> Result<Bytes> {
         return Ok(value.as_bytes().into());
     }
     if io::stdin().is_terminal() {
-        terminal.say("type the value, and end it with Ctrl-D");
+        terminal.info("type the value, and end it with Ctrl-D");
     }
     let (mut value, max) = (Vec::new(), synod_pbft::PbftOptions::default().batch_bytes_max);
     io::stdin().take(max as u64 + 1).read_to_end(&mut value).context("cannot read stdin")?;
@@ -222,8 +222,8 @@ impl KvPrinter {
     /// Reports a write.
     fn report_write(self, object: Value, text: &str, signers: &ResponseSigners) -> io::Result<()> {
         match self.output {
-            Output::Json => self.terminal.data(&signers.add_to_json(object).to_string())?,
-            Output::Table => self.terminal.say(text),
+            OutputFormat::Json => self.terminal.print(&signers.add_to_json(object).to_string())?,
+            OutputFormat::Table => self.terminal.info(text),
         }
         signers.print(&self.terminal);
         Ok(())

@@ -12,7 +12,7 @@ use synod_cli_session::{CliSession, block_on};
 use synod_client::AdminClient;
 use synod_diagnose::doctor::cluster::NO_QUORUM_REMEDY;
 use synod_operation::{Failure, FailureKind, kind_of};
-use synod_term::{Exit, Output, Table};
+use synod_term::{Exit, OutputFormat, Table};
 
 use crate::endpoint::EndpointArgs;
 
@@ -28,7 +28,7 @@ pub struct MemberArgs {
 
     /// The output format
     #[arg(long, value_enum, default_value_t, global = true)]
-    output: Output,
+    output: OutputFormat,
 
     #[command(subcommand)]
     verb: MemberCommand,
@@ -168,9 +168,9 @@ async fn dispatch(
         }
         MemberCommand::Invite => {
             let invitation = client.create_invitation().await?;
-            if args.output == Output::Table {
+            if args.output == OutputFormat::Table {
                 // The token is data: it is to be handed on.
-                session.terminal.data(&invitation.token)?;
+                session.terminal.print(&invitation.token)?;
             }
             let text = format!("good for {} s and one member", invitation.seconds);
             MemberChangeReport { json: json!(invitation), text }
@@ -212,10 +212,10 @@ async fn dispatch(
         }
     };
     match args.output {
-        Output::Json => session.terminal.data(&report.json.to_string())?,
-        Output::Table => session.terminal.say(&report.text),
+        OutputFormat::Json => session.terminal.print(&report.json.to_string())?,
+        OutputFormat::Table => session.terminal.info(&report.text),
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 /// One member of a PBFT store can only give its own list.
@@ -224,7 +224,7 @@ fn check_pbft_command(session: &CliSession, command: &MemberCommand) -> Result<(
         MemberCommand::List { .. } => {
             session
                 .terminal
-                .say("unverified: this member runs PBFT; `synod roster show` asks all members");
+                .info("unverified: this member runs PBFT; `synod roster show` asks all members");
             return Ok(());
         }
         MemberCommand::Add { .. }
@@ -266,11 +266,11 @@ async fn list(
     session: &CliSession,
     client: &AdminClient,
     status: &MemberStatus,
-    output: Output,
+    output: OutputFormat,
     local: bool,
 ) -> Result<Exit> {
     let MemberList { mut members } = client.list_members_locally().await?;
-    let mut exit = Exit::Done;
+    let mut exit = Exit::Success;
     if !local {
         match quorum_members(client, &members, status).await? {
             Some(confirmed) => members = confirmed,
@@ -281,11 +281,11 @@ async fn list(
         session.terminal.error(&no_quorum_message(&members, status));
     }
     match output {
-        Output::Json => {
+        OutputFormat::Json => {
             let value = json!({ "members": members, "leader": status.leader });
-            session.terminal.data(&serde_json::to_string_pretty(&value)?)?;
+            session.terminal.print(&serde_json::to_string_pretty(&value)?)?;
         }
-        Output::Table => print_table(session, &members, status)?,
+        OutputFormat::Table => print_table(session, &members, status)?,
     }
     Ok(exit)
 }
@@ -333,7 +333,7 @@ fn print_table(
             (false, true) => "learner",
             (false, false) => "voter",
         };
-        table.row([
+        table.add_row([
             member.id.as_str().into(),
             display_name(member, status).into(),
             role.into(),
@@ -341,8 +341,8 @@ fn print_table(
             member.client_urls.join(" ").into(),
         ]);
     }
-    let lines = table.lines(&session.terminal.for_data(), usize::MAX);
-    Ok(session.terminal.data(&lines.join("\n"))?)
+    let lines = table.render(&session.terminal.for_stdout(), usize::MAX);
+    Ok(session.terminal.print(&lines.join("\n"))?)
 }
 
 fn display_name<'a>(member: &'a ClusterMember, status: &MemberStatus) -> &'a str {

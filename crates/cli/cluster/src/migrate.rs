@@ -70,7 +70,7 @@ async fn execute(session: &CliSession, args: &MigrateArgs) -> Result<Exit> {
         replace: args.replace,
     };
     Ok(match synod_migrate::run(&options, Box::new(session.terminal)).await? {
-        MigrationOutcome::Complete => Exit::Done,
+        MigrationOutcome::Complete => Exit::Success,
         MigrationOutcome::Interrupted => Exit::Interrupted,
     })
 }

@@ -16,7 +16,7 @@ use synod_pbft_client::RosterFile;
 use synod_pbft_client::receipt::{self, Receipt, ReceiptError, VerifiedReceipt};
 use synod_remote::{RemoteSecurity, RemoteStore};
 use synod_store::{Bytes, Error as StoreError, Revision, Store};
-use synod_term::{Exit, Output};
+use synod_term::{Exit, OutputFormat};
 
 use crate::bytes;
 use crate::kv::{VerifiedKvClient, checked_key};
@@ -37,7 +37,7 @@ pub struct ReceiptArgs {
 
     /// The output format of `verify`; a receipt is always JSON
     #[arg(long, value_enum, default_value_t, global = true)]
-    output: Output,
+    output: OutputFormat,
 
     #[command(subcommand)]
     verb: ReceiptCommand,
@@ -88,21 +88,21 @@ async fn execute(session: &CliSession, args: &ReceiptArgs) -> Result<Exit> {
         ReceiptCommand::Get(get_args) => {
             let receipt = get(session, get_args, &roster).await?;
             let verified = receipt.verify(&roster)?;
-            terminal.data(&receipt.to_json())?;
+            terminal.print(&receipt.to_json())?;
             let absent = if verified.value.is_none() { "; the key does not exist" } else { "" };
             let (signers, position) = (verified.signers.join(", "), verified.position);
-            terminal.say(&format!("signed by {signers} at position {position}{absent}"));
+            terminal.info(&format!("signed by {signers} at position {position}{absent}"));
         }
         ReceiptCommand::Verify { file } => {
             let verified = verify(file, &roster)?;
-            terminal.data(&match args.output {
-                Output::Json => serde_json::to_string_pretty(&to_json(&verified))?,
-                Output::Table => to_text(&verified),
+            terminal.print(&match args.output {
+                OutputFormat::Json => serde_json::to_string_pretty(&to_json(&verified))?,
+                OutputFormat::Table => to_text(&verified),
             })?;
-            terminal.say("the receipt holds");
+            terminal.info("the receipt holds");
         }
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 /// A roster does not say which protocol its store runs. It is PBFT if f + 1 members answer so.

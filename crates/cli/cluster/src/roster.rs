@@ -15,7 +15,7 @@ use synod_cli_session::{CliSession, block_on};
 use synod_operation::{Failure, FailureKind};
 use synod_pbft::EpochChain;
 use synod_sys::file::{Durability, replace};
-use synod_term::{Exit, Output};
+use synod_term::{Exit, OutputFormat};
 
 use crate::trust::{RosterFileArgs, SigningArgs, require_witnesses};
 use change::RosterChangeCommand;
@@ -39,7 +39,7 @@ pub struct RosterArgs {
 
     /// The output format
     #[arg(long, value_enum, default_value_t, global = true)]
-    output: Output,
+    output: OutputFormat,
 
     #[command(subcommand)]
     verb: RosterCommand,
@@ -80,15 +80,15 @@ async fn export(session: &CliSession, args: &RosterArgs, file: Option<&Path>) ->
     }
     let terminal = session.terminal;
     match (args.output, file) {
-        (Output::Json, _) => {
-            terminal.data(&json!({ "epoch": epoch.get(), "roster": text }).to_string())?;
+        (OutputFormat::Json, _) => {
+            terminal.print(&json!({ "epoch": epoch.get(), "roster": text }).to_string())?;
         }
-        (Output::Table, None) => terminal.data(&text)?,
-        (Output::Table, Some(file)) => {
-            terminal.say(&format!("wrote the roster of epoch {epoch} to {}", file.display()));
+        (OutputFormat::Table, None) => terminal.print(&text)?,
+        (OutputFormat::Table, Some(file)) => {
+            terminal.info(&format!("wrote the roster of epoch {epoch} to {}", file.display()));
         }
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 /// A slip of the hand must not cost a secret key, or the roster of another cluster.

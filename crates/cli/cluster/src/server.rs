@@ -312,7 +312,7 @@ pub fn run(session: &CliSession, args: &ServerArgs) -> Result<Exit> {
 
 pub(crate) fn serve(config: &MemberConfig, party: Option<PbftServerConfig>) -> Result<Exit> {
     Ok(match synod_server::run(config, party)? {
-        ServerShutdown::AfterStart => Exit::Done,
+        ServerShutdown::AfterStart => Exit::Success,
         ServerShutdown::DuringStart => Exit::Interrupted,
     })
 }

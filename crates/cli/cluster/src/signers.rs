@@ -35,7 +35,7 @@ impl ResponseSigners {
 
     /// Says who vouched, and who lied.
     pub(crate) fn print(&self, terminal: &Terminal) {
-        terminal.say(&format!(
+        terminal.info(&format!(
             "verified by {} at position {}",
             Vec::from_iter(self.names.clone()).join(", "),
             self.position
@@ -60,6 +60,6 @@ pub(crate) fn warn_about_liars(terminal: &Terminal, liars: &[String]) {
              others holds. Tell the operators; `synod roster replace-member` retires a member",
             liars.join(", ")
         );
-        terminal.error(&terminal.paint(Tone::Bad, &warning));
+        terminal.error(&terminal.paint(Tone::Error, &warning));
     }
 }

@@ -16,7 +16,7 @@ use synod_member::{Backup, InitialCluster, InitialClusterError, REVISIONS_SKIPPE
 use synod_operation::{Failure, FailureKind};
 use synod_server::restored::{mark_sagas, revisions_to_skip};
 use synod_server::{authority_file, issue_certificate, save_name};
-use synod_term::{Exit, Output, Table};
+use synod_term::{Exit, OutputFormat, Table};
 
 use crate::endpoint::EndpointArgs;
 
@@ -51,7 +51,7 @@ enum SnapshotCommand {
         file: PathBuf,
         /// The output format
         #[arg(long, value_enum, default_value_t)]
-        output: Output,
+        output: OutputFormat,
     },
     /// Create a member's data directory for a new cluster from a snapshot file
     ///
@@ -111,9 +111,9 @@ fn open_backup(file: &Path) -> Result<Backup> {
     synod_member::read_backup(file).with_context(|| format!("{} is no backup", file.display()))
 }
 
-fn status(session: &CliSession, file: &Path, output: Output) -> Result<Exit> {
+fn status(session: &CliSession, file: &Path, output: OutputFormat) -> Result<Exit> {
     let backup = open_backup(file)?;
-    if output == Output::Json {
+    if output == OutputFormat::Json {
         let keyspaces = backup.keyspaces().map(|(name, stats)| {
             json!({ "name": name, "revision": stats.revision.get(), "keys": stats.keys })
         });
@@ -124,26 +124,26 @@ fn status(session: &CliSession, file: &Path, output: Output) -> Result<Exit> {
             "digest": backup.digest().to_string(),
             "keyspaces": keyspaces.collect::<Vec<_>>(),
         });
-        session.terminal.data(&serde_json::to_string_pretty(&value)?)?;
-        return Ok(Exit::Done);
+        session.terminal.print(&serde_json::to_string_pretty(&value)?)?;
+        return Ok(Exit::Success);
     }
     let mut table = Table::new(["KEYSPACE", "REVISION", "KEYS", "BYTES"]);
     for (name, stats) in backup.keyspaces() {
-        table.row([
+        table.add_row([
             name.into(),
             stats.revision.to_string().into(),
             stats.keys.to_string().into(),
             stats.live_bytes.to_string().into(),
         ]);
     }
-    session.terminal.say(&format!(
+    session.terminal.info(&format!(
         "whole; cluster {} at log entry {}",
         backup.cluster(),
         backup.position().index
     ));
-    let lines = table.lines(&session.terminal.for_data(), usize::MAX);
-    session.terminal.data(&lines.join("\n"))?;
-    Ok(Exit::Done)
+    let lines = table.render(&session.terminal.for_stdout(), usize::MAX);
+    session.terminal.print(&lines.join("\n"))?;
+    Ok(Exit::Success)
 }
 
 fn restore(session: &CliSession, args: &RestoreArgs) -> Result<Exit> {
@@ -181,7 +181,7 @@ fn restore(session: &CliSession, args: &RestoreArgs) -> Result<Exit> {
         error => anyhow::Error::new(error).context(format!("{} is of no use", store.display())),
     })?;
     save_name(&session.data_dir, &args.name)?;
-    session.terminal.say(&format!(
+    session.terminal.info(&format!(
         "{} is member {} of the new cluster {}; start it with `synod server`, or with `synod up` \
          if the backup is of a daemon",
         session.data_dir.path().display(),
@@ -191,7 +191,7 @@ fn restore(session: &CliSession, args: &RestoreArgs) -> Result<Exit> {
     for warning in warnings {
         session.terminal.error(&format!("warning: {warning}"));
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 /// Turns the backup into the first state of a cluster with `members` members. Returns warnings.

@@ -10,7 +10,7 @@ use serde_json::json;
 use synod_api::{CancelTimerParams, PositionRepr, SubscriptionMove};
 use synod_cli_session::{CliSession, pending, run_app_command};
 use synod_operation::{Failure, FailureKind, Interrupts};
-use synod_term::{Exit, Output, is_sure};
+use synod_term::{Exit, OutputFormat, confirm};
 
 use crate::subscription::describe_move;
 use crate::target_app::TargetApp;
@@ -27,7 +27,7 @@ pub struct EventArgs {
 
     /// The output format
     #[arg(long, value_enum, default_value_t, global = true)]
-    output: Output,
+    output: OutputFormat,
 
     #[command(subcommand)]
     verb: EventCommand,
@@ -111,13 +111,13 @@ async fn dispatch(session: &CliSession, target: &TargetApp, args: &EventArgs) ->
         EventCommand::Publish(event) => {
             let PublishOutcome { response, message } = event.publish(target).await?;
             match args.output {
-                Output::Json => terminal.data(&response.to_string())?,
-                Output::Table => terminal.say(&message),
+                OutputFormat::Json => terminal.print(&response.to_string())?,
+                OutputFormat::Table => terminal.info(&message),
             }
         }
         EventCommand::Cancel { id, source } => {
             cancel(target, id, source.as_deref()).await?;
-            terminal.say(&format!("event {id} does not come"));
+            terminal.info(&format!("event {id} does not come"));
         }
         EventCommand::Clear { yes } => {
             let app = &target.app;
@@ -131,17 +131,17 @@ async fn dispatch(session: &CliSession, target: &TargetApp, args: &EventArgs) ->
             {
                 terminal.error(&warning);
             }
-            if !yes && !is_sure(&format!("Remove all events and keys of {app} for good?")).await? {
+            if !yes && !confirm(&format!("Remove all events and keys of {app} for good?")).await? {
                 return Err(Failure::new(FailureKind::Failed, "nothing was removed").into());
             }
             target.api().clear_events().await?;
-            terminal.say(&format!(
+            terminal.info(&format!(
                 "{app} begins anew, at position 1: empty the databases of services that remember positions, too"
             ));
         }
         EventCommand::Ls { filter, after, later, limit } => {
             if !target.is_running {
-                terminal.say(&format!("{} does not run; this is what it left", target.app));
+                terminal.info(&format!("{} does not run; this is what it left", target.app));
             }
             let events = match after {
                 _ if *later => filter.list_scheduled(target, *limit).await?,
@@ -149,23 +149,25 @@ async fn dispatch(session: &CliSession, target: &TargetApp, args: &EventArgs) ->
                 None => filter.list_newest(target, *limit).await?,
             };
             match args.output {
-                Output::Json => terminal.data(&serde_json::to_string_pretty(&events)?)?,
-                Output::Table if events.is_empty() && *later => terminal.say("none is to come"),
-                Output::Table if events.is_empty() => terminal.say("there is no such event"),
-                Output::Table if *later => {
-                    terminal.data(&display::scheduled_table(&events, terminal))?;
+                OutputFormat::Json => terminal.print(&serde_json::to_string_pretty(&events)?)?,
+                OutputFormat::Table if events.is_empty() && *later => {
+                    terminal.info("none is to come")
                 }
-                Output::Table => terminal.data(&display::table(&events, terminal))?,
+                OutputFormat::Table if events.is_empty() => terminal.info("there is no such event"),
+                OutputFormat::Table if *later => {
+                    terminal.print(&display::scheduled_table(&events, terminal))?;
+                }
+                OutputFormat::Table => terminal.print(&display::table(&events, terminal))?,
             }
         }
         EventCommand::Follow { filter, after } => {
-            let stdout_closed = terminal.data_is_unread();
+            let stdout_closed = terminal.stdout_closed();
             let follow = filter.follow(target, *after, |event| {
                 let line = match args.output {
-                    Output::Json => serde_json::to_string(event)?,
-                    Output::Table => event.format_line(&terminal.for_data()),
+                    OutputFormat::Json => serde_json::to_string(event)?,
+                    OutputFormat::Table => event.format_line(&terminal.for_stdout()),
                 };
-                Ok(terminal.data(&line)?)
+                Ok(terminal.print(&line)?)
             });
             tokio::select! {
                 () = stdout_closed => {}
@@ -175,12 +177,12 @@ async fn dispatch(session: &CliSession, target: &TargetApp, args: &EventArgs) ->
         EventCommand::Replay { subscription, from } => {
             let result = target.api().move_subscription(subscription, from).await?;
             match args.output {
-                Output::Json => terminal.data(&json!(result).to_string())?,
-                Output::Table => terminal.say(&describe_move(subscription, result)),
+                OutputFormat::Json => terminal.print(&json!(result).to_string())?,
+                OutputFormat::Table => terminal.info(&describe_move(subscription, result)),
             }
         }
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 /// Cancels the event of that id which is to come.

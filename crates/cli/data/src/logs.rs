@@ -15,7 +15,7 @@ use synod_daemon::launch::{self, SHORT_DAEMON_TIMEOUT};
 use synod_logs::{LogFilter, LogLevel, LogLine, LogQuery, LogReader, trace_id};
 use synod_operation::{Failure, FailureKind, Interrupts, kind_of};
 use synod_telemetry::Log;
-use synod_term::{Exit, Output, Terminal};
+use synod_term::{Exit, OutputFormat, Terminal};
 
 use crate::trace::line_filter::TraceLineFilter;
 use crate::trace::records::{self, LogRecordPoller};
@@ -71,7 +71,7 @@ pub struct LogsArgs {
     /// The output format; json prints one object per line, with the time in microseconds since the
     /// Unix epoch
     #[arg(long, value_enum, default_value_t)]
-    output: Output,
+    output: OutputFormat,
 }
 
 /// An app and those of its services that are meant; without any, all.
@@ -104,7 +104,7 @@ async fn execute(session: &CliSession, args: &LogsArgs) -> Result<Exit> {
             let Some((app, services)) = select_stored(&stored, args)? else { return Err(error) };
             if !offline::is_running(dir, &app)? {
                 let message = format!("{app} does not run; this is what it printed when it did");
-                session.terminal.say(&message);
+                session.terminal.info(&message);
             }
             (app, services)
         }
@@ -120,9 +120,9 @@ async fn execute(session: &CliSession, args: &LogsArgs) -> Result<Exit> {
         biased;
         () = interrupts.next() => Ok(Exit::Interrupted),
         // Else `synod logs -f | grep -m1 ready` would end with the line after that only.
-        () = terminal.data_is_unread() => Ok(Exit::Done),
+        () = terminal.stdout_closed() => Ok(Exit::Success),
         result = print_logs(reader, is_running.then_some(client), query, args.output, terminal) => {
-            result.map(|()| Exit::Done)
+            result.map(|()| Exit::Success)
         }
     }
 }
@@ -132,7 +132,7 @@ async fn print_logs(
     reader: LogReader,
     client: Option<AdminClient>,
     mut query: LogQuery,
-    output: Output,
+    output: OutputFormat,
     terminal: &Terminal,
 ) -> Result<()> {
     let mut records =
@@ -153,8 +153,9 @@ async fn print_logs(
         records.skip_before(tail.as_ref().map_or(0, LogTail::since_us) / 1000);
         pending = records.backlog().await?.into();
         if records.is_truncated && query.tail.is_none() {
-            terminal
-                .say("of what SDKs logged only the newest is shown; conditions find older records");
+            terminal.info(
+                "of what SDKs logged only the newest is shown; conditions find older records",
+            );
         }
     }
     let tail = tail.filter(|_| trace_filter.is_some() || !pending.is_empty());
@@ -189,7 +190,7 @@ async fn print_logs(
     if !follow {
         if let Some(trace) = trace.filter(|_| !has_output) {
             terminal
-                .say(&format!("no such line names it; `synod trace show {trace}` has its spans"));
+                .info(&format!("no such line names it; `synod trace show {trace}` has its spans"));
         }
         return Ok(());
     }
@@ -210,7 +211,7 @@ async fn print_logs(
 
 async fn follow_records(
     records: Option<LogRecordPoller>,
-    output: Output,
+    output: OutputFormat,
     terminal: &Terminal,
 ) -> Result<()> {
     let Some(mut records) = records else { return std::future::pending().await };
@@ -299,18 +300,18 @@ fn unix_ms_ago(ago: Duration) -> Result<u64> {
     u64::try_from(then.as_millis()).context("the clock is far ahead")
 }
 
-fn print_line(line: &LogLine, output: Output, terminal: &Terminal) -> Result<()> {
+fn print_line(line: &LogLine, output: OutputFormat, terminal: &Terminal) -> Result<()> {
     let text = match output {
-        Output::Json => Some(serde_json::to_string(line)?),
-        Output::Table => log_lines::format_line(line, &terminal.for_data()),
+        OutputFormat::Json => Some(serde_json::to_string(line)?),
+        OutputFormat::Table => log_lines::format_line(line, &terminal.for_stdout()),
     };
-    Ok(text.map_or(Ok(()), |text| terminal.data(&text))?)
+    Ok(text.map_or(Ok(()), |text| terminal.print(&text))?)
 }
 
-fn print_record(log: &Log, output: Output, terminal: &Terminal) -> Result<()> {
+fn print_record(log: &Log, output: OutputFormat, terminal: &Terminal) -> Result<()> {
     match output {
-        Output::Json => Ok(terminal.data(&records::as_json(log)?)?),
-        Output::Table => synod_correlate::as_lines(log)
+        OutputFormat::Json => Ok(terminal.print(&records::as_json(log)?)?),
+        OutputFormat::Table => synod_correlate::as_lines(log)
             .iter()
             .try_for_each(|line| print_line(line, output, terminal)),
     }

@@ -13,7 +13,7 @@ use synod_client::{AdminClient, AppClient, ResponseFuture};
 use synod_daemon::launch;
 use synod_events::{ProjectionStatus, RebuildStatus};
 use synod_operation::{Failure, FailureKind, Interrupts};
-use synod_term::{Exit, Output, Table, is_sure};
+use synod_term::{Exit, OutputFormat, Table, confirm};
 use tokio::time::{Instant, sleep};
 
 /// A request that changes a service's read model.
@@ -26,7 +26,7 @@ type ProjectionRoute<'a> = fn(AppClient<'a>, &str) -> ResponseFuture<'a, Project
 pub struct ProjectionArgs {
     /// The output format
     #[arg(long, value_enum, default_value_t, global = true)]
-    output: Output,
+    output: OutputFormat,
 
     #[command(subcommand)]
     verb: ProjectionCommand,
@@ -98,14 +98,14 @@ async fn execute(session: &CliSession, args: &ProjectionArgs) -> Result<Exit> {
     let QualifiedService { app, service } = &target;
     let change = route(client.app(app), service).await?;
     match args.output {
-        Output::Json => session.terminal.data(&json!(change).to_string())?,
-        Output::Table => session.terminal.say(&format!("{app}/{service} {summary}")),
+        OutputFormat::Json => session.terminal.print(&json!(change).to_string())?,
+        OutputFormat::Table => session.terminal.info(&format!("{app}/{service} {summary}")),
     }
     match args.verb {
         ProjectionCommand::Rebuild { wait: true, .. } => {
             wait_for_rebuild(session, &client, &target).await
         }
-        _ => Ok(Exit::Done),
+        _ => Ok(Exit::Success),
     }
 }
 
@@ -122,13 +122,13 @@ async fn confirm_missing_events(
     let Some(ProjectionStatus { removed_before: Some(oldest), directory, .. }) = projection else {
         return Ok(());
     };
-    session.terminal.say(&format!(
+    session.terminal.info(&format!(
         "warning: [events] has removed the events of {app} before position {oldest}, so the rebuilt {service} \
          will lack their rows. The current rows stay in {} until the next rebuild or prune",
         directory.display()
     ));
     let can_prompt = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
-    if yes || !can_prompt || is_sure("Rebuild from the remaining events?").await? {
+    if yes || !can_prompt || confirm("Rebuild from the remaining events?").await? {
         return Ok(());
     }
     Err(Failure::new(FailureKind::Failed, format!("{app}/{service} was not rebuilt")).into())
@@ -137,25 +137,25 @@ async fn confirm_missing_events(
 async fn list(
     session: &CliSession,
     client: &AdminClient,
-    output: Output,
+    output: OutputFormat,
     app: Option<&str>,
 ) -> Result<Exit> {
     let app = resolve::app(client, app).await?;
     let projections = client.app(&app).list_projections().await?;
-    if output == Output::Json {
-        session.terminal.data(&serde_json::to_string_pretty(&projections)?)?;
-        return Ok(Exit::Done);
+    if output == OutputFormat::Json {
+        session.terminal.print(&serde_json::to_string_pretty(&projections)?)?;
+        return Ok(Exit::Success);
     }
     if projections.is_empty() {
         let text =
             "has no read model: that is a service with `data` to which a subscription delivers";
-        session.terminal.say(&format!("{app} {text}"));
-        return Ok(Exit::Done);
+        session.terminal.info(&format!("{app} {text}"));
+        return Ok(Exit::Success);
     }
     let mut table = Table::new(["SERVICE", "POSITION", "DIRECTORY", "BEFORE", "REBUILD"]);
     for model in &projections {
         let previous = model.previous.as_ref().map(|path| path.display().to_string());
-        table.row([
+        table.add_row([
             model.service.as_str().into(),
             model.position.to_string().into(),
             model.directory.display().to_string().into(),
@@ -163,9 +163,9 @@ async fn list(
             rebuild_status(model).into(),
         ]);
     }
-    let lines = table.lines(&session.terminal.for_data(), usize::MAX);
-    session.terminal.data(&lines.join("\n"))?;
-    Ok(Exit::Done)
+    let lines = table.render(&session.terminal.for_stdout(), usize::MAX);
+    session.terminal.print(&lines.join("\n"))?;
+    Ok(Exit::Success)
 }
 
 fn rebuild_status(projection: &ProjectionStatus) -> String {
@@ -203,14 +203,14 @@ async fn wait_for_rebuild(
                 return Err(Failure::new(FailureKind::Failed, message).into());
             }
             let directory = model.directory.display();
-            session.terminal.say(&format!("{app}/{service} works on {directory} now"));
-            return Ok(Exit::Done);
+            session.terminal.info(&format!("{app}/{service} works on {directory} now"));
+            return Ok(Exit::Success);
         };
         let (since, previous) = last_report;
         if since.elapsed() >= PROGRESS_INTERVAL {
             let scaled_delta = rebuild.position.saturating_sub(previous) * 1000;
             let rate = u128::from(scaled_delta) / since.elapsed().as_millis().max(1);
-            session.terminal.say(&match rebuild.reason {
+            session.terminal.info(&match rebuild.reason {
                 Some(_) if rate == 0 => format_progress(rebuild),
                 _ => format!("{}, {rate}/s", format_progress(rebuild)),
             });
@@ -219,7 +219,7 @@ async fn wait_for_rebuild(
         tokio::select! {
             biased;
             () = interrupts.next() => {
-                session.terminal.say("it goes on; `synod projection ls` shows how far it is");
+                session.terminal.info("it goes on; `synod projection ls` shows how far it is");
                 return Ok(Exit::Interrupted);
             }
             () = sleep(POLL_INTERVAL) => {}

@@ -14,7 +14,7 @@ use synod_cli_session::{CliSession, run_app_command};
 use synod_client::decode_saga;
 use synod_operation::{Failure, FailureKind, kind_of};
 use synod_sagas::SagaView;
-use synod_term::{Exit, Output};
+use synod_term::{Exit, OutputFormat};
 use tokio::time::sleep;
 
 use crate::target_app::TargetApp;
@@ -34,7 +34,7 @@ pub struct SagaArgs {
 
     /// The output format
     #[arg(long, value_enum, default_value_t, global = true)]
-    output: Output,
+    output: OutputFormat,
 
     #[command(subcommand)]
     verb: SagaCommand,
@@ -200,7 +200,7 @@ async fn dispatch(session: &CliSession, target_app: &TargetApp, args: &SagaArgs)
             let saga = start(target_app, saga, key.as_deref(), input, *wait).await?;
             if let SagaView { id, ended_ms: None, .. } = decode_saga(&saga)? {
                 let message = format!("it goes on; `synod saga show {id}` shows how it stands");
-                session.terminal.say(&message);
+                session.terminal.info(&message);
             }
             return print_saga(session, target_app, &saga, args.output).await;
         }
@@ -238,7 +238,7 @@ async fn dispatch(session: &CliSession, target_app: &TargetApp, args: &SagaArgs)
     let saga = target_app.api().decide_saga(id, decision, &details).await?;
     if !target_app.is_running {
         let message = format!("{} does not run; its sagas go on when it does", target_app.app);
-        session.terminal.say(&message);
+        session.terminal.info(&message);
     }
     let effect = if matches!(args.verb, SagaCommand::GiveUp { .. }) {
         "ends as it is"
@@ -248,18 +248,18 @@ async fn dispatch(session: &CliSession, target_app: &TargetApp, args: &SagaArgs)
         "goes on by that"
     };
     match args.output {
-        Output::Json => session.terminal.data(&pretty(&saga))?,
-        Output::Table => {
+        OutputFormat::Json => session.terminal.print(&pretty(&saga))?,
+        OutputFormat::Table => {
             if matches!(args.verb, SagaCommand::Skip { .. })
                 && let Some(step) =
                     details.step.as_deref().or(display::last_skipped(&decode_saga(&saga)?))
             {
-                session.terminal.say(&format!("step {step} is skipped"));
+                session.terminal.info(&format!("step {step} is skipped"));
             }
-            session.terminal.say(&format!("saga {id} {effect}; `synod saga show {id}` shows it"));
+            session.terminal.info(&format!("saga {id} {effect}; `synod saga show {id}` shows it"));
         }
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 /// Begins a saga, and waits for its end. A daemon that is replaced meanwhile is waited for.
@@ -313,20 +313,20 @@ async fn list(
     session: &CliSession,
     target_app: &TargetApp,
     params: &SagaListParams,
-    output: Output,
+    output: OutputFormat,
 ) -> Result<Exit> {
     let sagas = target_app.api().list_sagas(params).await?.sagas;
     let terminal = &session.terminal;
-    if output == Output::Json {
-        terminal.data(&pretty(&to_raw_value(&sagas)?))?;
-        return Ok(Exit::Done);
+    if output == OutputFormat::Json {
+        terminal.print(&pretty(&to_raw_value(&sagas)?))?;
+        return Ok(Exit::Success);
     }
     let sagas = sagas.iter().map(|saga| decode_saga(saga)).collect::<Result<Vec<_>>>()?;
     match sagas.is_empty() {
-        true => terminal.say(&format!("{} has no such sagas", target_app.app)),
-        false => terminal.data(&display::table(sagas, terminal))?,
+        true => terminal.info(&format!("{} has no such sagas", target_app.app)),
+        false => terminal.print(&display::table(sagas, terminal))?,
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 /// Prints a saga. Who waits for the end of one learns from the exit code whether it was done.
@@ -334,25 +334,25 @@ async fn print_saga(
     session: &CliSession,
     target_app: &TargetApp,
     json: &RawValue,
-    output: Output,
+    output: OutputFormat,
 ) -> Result<Exit> {
     let terminal = &session.terminal;
     let saga = decode_saga(json)?;
     let exit = match &*saga.state {
         "given-up" | "undone" => Exit::Failed,
-        "done" => Exit::Done,
+        "done" => Exit::Success,
         _ => Exit::TimedOut,
     };
     match output {
-        Output::Json => terminal.data(&pretty(json))?,
-        Output::Table => {
-            terminal.data(&display::details(&saga, session, &target_app.app).await?)?
+        OutputFormat::Json => terminal.print(&pretty(json))?,
+        OutputFormat::Table => {
+            terminal.print(&display::details(&saga, session, &target_app.app).await?)?
         }
     }
-    if saga.state == "stuck" && output == Output::Table {
+    if saga.state == "stuck" && output == OutputFormat::Table {
         let id = &saga.id;
         let skip = if saga.restored { "" } else { "`skip`, " };
-        terminal.say(&format!("decide by `synod saga retry {id}`, or {skip}`undo` or `give-up`"));
+        terminal.info(&format!("decide by `synod saga retry {id}`, or {skip}`undo` or `give-up`"));
     }
     Ok(exit)
 }

@@ -9,7 +9,7 @@ use synod_events::{
     DeadLetter, InFlightEvent, RemovedEvents, SeekResult, SkippedEvent, SubscriptionStatus,
 };
 use synod_operation::{Failure, FailureKind, kind_of};
-use synod_term::{Exit, Output, Table, moment_ms};
+use synod_term::{Exit, OutputFormat, Table, format_time_ms};
 
 use crate::target_app::TargetApp;
 
@@ -22,7 +22,7 @@ pub struct SubscriptionArgs {
 
     /// The output format
     #[arg(long, value_enum, default_value_t, global = true)]
-    output: Output,
+    output: OutputFormat,
 
     #[command(subcommand)]
     verb: SubscriptionCommand,
@@ -112,19 +112,19 @@ async fn execute(session: &CliSession, args: &SubscriptionArgs) -> Result<Exit> 
         },
     };
     target.close(session).await?;
-    result.map(|()| Exit::Done)
+    result.map(|()| Exit::Success)
 }
 
-async fn list(session: &CliSession, target: &TargetApp, output: Output) -> Result<()> {
+async fn list(session: &CliSession, target: &TargetApp, output: OutputFormat) -> Result<()> {
     let terminal = &session.terminal;
-    if output == Output::Json {
+    if output == OutputFormat::Json {
         let response = target.api().list_subscriptions_json().await?;
-        return Ok(terminal.data(&serde_json::to_string_pretty(&response)?)?);
+        return Ok(terminal.print(&serde_json::to_string_pretty(&response)?)?);
     }
     let all = target.api().list_subscriptions().await?.subscriptions;
     if all.is_empty() {
         let message = format!("{} has no subscriptions; its manifest can name some", target.app);
-        terminal.say(&message);
+        terminal.info(&message);
         return Ok(());
     }
     let mut table = Table::new(["SUBSCRIPTION", "ON", "TO", "POSITION", "LAG", "DEAD", "WHY"]);
@@ -132,7 +132,7 @@ async fn list(session: &CliSession, target: &TargetApp, output: Output) -> Resul
     let notes: Vec<String> = all.iter().flat_map(notes).collect();
     for status in all {
         let reason = status_reason(&status);
-        table.row([
+        table.add_row([
             status.name.into(),
             status.on.join(" ").into(),
             status.to.unwrap_or_else(|| "pulled".into()).into(),
@@ -142,21 +142,26 @@ async fn list(session: &CliSession, target: &TargetApp, output: Output) -> Resul
             reason.into(),
         ]);
     }
-    let stdout = terminal.for_data();
-    terminal.data(&table.lines(&stdout, stdout.data_width()).join("\n"))?;
-    notes.iter().for_each(|note| terminal.say(note));
+    let stdout = terminal.for_stdout();
+    terminal.print(&table.render(&stdout, stdout.stdout_width()).join("\n"))?;
+    notes.iter().for_each(|note| terminal.info(note));
     Ok(())
 }
 
-async fn show(session: &CliSession, target: &TargetApp, name: &str, output: Output) -> Result<()> {
+async fn show(
+    session: &CliSession,
+    target: &TargetApp,
+    name: &str,
+    output: OutputFormat,
+) -> Result<()> {
     let terminal = &session.terminal;
-    if output == Output::Json {
+    if output == OutputFormat::Json {
         let response = target.api().show_subscription_json(name).await?;
-        return Ok(terminal.data(&serde_json::to_string_pretty(&response)?)?);
+        return Ok(terminal.print(&serde_json::to_string_pretty(&response)?)?);
     }
     let status = target.api().show_subscription(name).await?;
     let mut table = Table::new(["SUBSCRIPTION", ""]);
-    let mut row = |name: &str, value: String| table.row([name.into(), value.into()]);
+    let mut row = |name: &str, value: String| table.add_row([name.into(), value.into()]);
     row("name", status.name.clone());
     row("on", status.on.join(" "));
     row("to", status.to.clone().unwrap_or_else(|| "whoever pulls".into()));
@@ -171,7 +176,7 @@ async fn show(session: &CliSession, target: &TargetApp, name: &str, output: Outp
     }
     if let Some(failure) = &status.failure {
         let synod_events::DeliveryFailure { position, reason, attempt, at_ms } = failure;
-        let time = moment_ms(*at_ms);
+        let time = format_time_ms(*at_ms);
         row("last failure", format!("{time}, event {position}, attempt {attempt}: {reason}"));
     }
     for delivery in &status.in_flight {
@@ -186,8 +191,8 @@ async fn show(session: &CliSession, target: &TargetApp, name: &str, output: Outp
     if let Some(remedy) = remedy(&status) {
         row("to unblock", remedy);
     }
-    let lines = table.lines(&terminal.for_data(), usize::MAX);
-    Ok(terminal.data(&lines[1..].join("\n"))?)
+    let lines = table.render(&terminal.for_stdout(), usize::MAX);
+    Ok(terminal.print(&lines[1..].join("\n"))?)
 }
 
 async fn skip(
@@ -196,15 +201,15 @@ async fn skip(
     name: &str,
     position: Option<u64>,
     rebuild: bool,
-    output: Output,
+    output: OutputFormat,
 ) -> Result<()> {
     let event = SkipRequest { position: position.map(EventPosition), rebuild };
     let skipped = target.api().skip_event(name, &event).await?;
-    if output == Output::Json {
-        return Ok(session.terminal.data(&serde_json::to_string_pretty(&skipped)?)?);
+    if output == OutputFormat::Json {
+        return Ok(session.terminal.print(&serde_json::to_string_pretty(&skipped)?)?);
     }
     let SkippedEvent { position } = skipped;
-    session.terminal.say(&if rebuild {
+    session.terminal.info(&if rebuild {
         format!("the rebuild skipped event {position}, which becomes a dead letter of {name} when the rebuild finishes")
     } else {
         format!(
@@ -257,7 +262,7 @@ fn status_reason(status: &SubscriptionStatus) -> String {
 fn describe_in_flight(
     InFlightEvent { position, by: instances, since_ms, until_ms }: &InFlightEvent,
 ) -> String {
-    let (since, until) = (moment_ms(*since_ms), moment_ms(*until_ms));
+    let (since, until) = (format_time_ms(*since_ms), format_time_ms(*until_ms));
     let location =
         if let [instances] = &instances[..] { format!(" at {instances}") } else { String::new() };
     format!(
@@ -267,7 +272,7 @@ fn describe_in_flight(
 }
 
 fn describe_removed(RemovedEvents { first, last, at_ms }: &RemovedEvents) -> String {
-    let time = moment_ms(*at_ms);
+    let time = format_time_ms(*at_ms);
     match first == last {
         true => format!("{time}: event {first} was removed by [events] before it was delivered"),
         false => format!(
@@ -318,11 +323,11 @@ async fn fetch_dead_letters(target: &TargetApp, name: &str) -> Result<Vec<DeadLe
 
 /// A failing event is not a dead letter yet, so this also names the command that applies to it.
 async fn report_no_dead_letters(session: &CliSession, target: &TargetApp, name: &str) {
-    session.terminal.say(&format!("{name} has no dead letters"));
+    session.terminal.info(&format!("{name} has no dead letters"));
     // The subscription has no status while its app is down.
     let status = target.api().show_subscription(name).await;
     if let Some(remedy) = status.ok().and_then(|status| remedy(&status)) {
-        session.terminal.say(&format!("{name} is blocked: {remedy}"));
+        session.terminal.info(&format!("{name} is blocked: {remedy}"));
     }
 }
 
@@ -330,12 +335,12 @@ async fn list_dead_letters(
     session: &CliSession,
     target: &TargetApp,
     name: &str,
-    output: Output,
+    output: OutputFormat,
 ) -> Result<()> {
     let letters = fetch_dead_letters(target, name).await?;
     let terminal = &session.terminal;
-    if output == Output::Json {
-        return Ok(terminal.data(&serde_json::to_string_pretty(&letters)?)?);
+    if output == OutputFormat::Json {
+        return Ok(terminal.print(&serde_json::to_string_pretty(&letters)?)?);
     }
     if letters.is_empty() {
         report_no_dead_letters(session, target, name).await;
@@ -348,17 +353,17 @@ async fn list_dead_letters(
         let (kind, stream) = event
             .map(|event| (event.r#type, event.subject.unwrap_or(event.source)))
             .unwrap_or_default();
-        table.row([
+        table.add_row([
             letter.position.to_string().into(),
-            moment_ms(letter.at_ms).into(),
+            format_time_ms(letter.at_ms).into(),
             letter.attempts.to_string().into(),
             kind.into(),
             stream.into(),
             letter.reason.into(),
         ]);
     }
-    let stdout = terminal.for_data();
-    Ok(terminal.data(&table.lines(&stdout, stdout.data_width()).join("\n"))?)
+    let stdout = terminal.for_stdout();
+    Ok(terminal.print(&table.render(&stdout, stdout.stdout_width()).join("\n"))?)
 }
 
 async fn resolve_dead_letters(
@@ -390,7 +395,7 @@ async fn resolve_dead_letters(
         let effect =
             if matches!(action, DeadLetterAction::Retry) { "delivered again" } else { "discarded" };
         let noun = if count == 1 { "event is" } else { "events are" };
-        session.terminal.say(&format!("{count} {noun} {effect}"));
+        session.terminal.info(&format!("{count} {noun} {effect}"));
     }
     // Somebody else may have decided about some of many.
     last_error

@@ -11,7 +11,7 @@ use synod_cli_session::{CliSession, resolve, run_app_command};
 use synod_client::AdminClient;
 use synod_daemon::launch::{self, SHORT_DAEMON_TIMEOUT};
 use synod_operation::{Failure, FailureKind, Interrupts};
-use synod_term::{Canvas, Cell, Exit, Output, Table, Terminal, Tone};
+use synod_term::{Canvas, Exit, OutputFormat, Table, TableCell, Terminal, Tone};
 use tokio::time::sleep;
 
 /// From one look to the next. Requests are told once a second, so there are some of those between.
@@ -33,7 +33,7 @@ pub struct TopArgs {
 
     /// The output format
     #[arg(long, value_enum, default_value_t)]
-    output: Output,
+    output: OutputFormat,
 }
 
 /// What a service did between two looks. The names of the fields are an interface.
@@ -70,7 +70,9 @@ async fn execute(session: &CliSession, args: &TopArgs) -> Result<Exit> {
         Some(arg) => UsageParams { app: Some(resolve::app(&client, Some(arg)).await?) },
         None => UsageParams { app: None },
     };
-    let is_live = args.output == Output::Table && terminal.is_live() && terminal.shows_data();
+    let is_live = args.output == OutputFormat::Table
+        && terminal.can_redraw()
+        && terminal.stdout_is_terminal();
     let (mut interrupts, mut canvas) = (Interrupts::new()?, Canvas::default());
     let mut before = client.show_usage(&params).await?;
     loop {
@@ -81,13 +83,14 @@ async fn execute(session: &CliSession, args: &TopArgs) -> Result<Exit> {
         }
         let now = client.show_usage(&params).await?;
         let rows = rows(&before, &now);
-        if args.output == Output::Json {
-            terminal.data(&serde_json::to_string_pretty(&json!({ "services": rows }))?)?;
-            return Ok(Exit::Done);
+        if args.output == OutputFormat::Json {
+            terminal.print(&serde_json::to_string_pretty(&json!({ "services": rows }))?)?;
+            return Ok(Exit::Success);
         }
         if !is_live {
-            terminal.data(&table(&rows, &terminal.for_data(), terminal.data_width()).join("\n"))?;
-            return Ok(Exit::Done);
+            terminal
+                .print(&table(&rows, &terminal.for_stdout(), terminal.stdout_width()).join("\n"))?;
+            return Ok(Exit::Success);
         }
         let mut lines = table(&rows, terminal, terminal.width());
         // The cursor has a row of its own.
@@ -105,11 +108,15 @@ fn table(rows: &[TopRow], terminal: &Terminal, width: usize) -> Vec<String> {
         let errors = format_rate(row.errors_per_s);
         let is_unready = row.ready < row.instances;
         let ready = format!("{}/{}", row.ready, row.instances);
-        table.row([
+        table.add_row([
             format!("{}/{}", row.app, row.service).into(),
-            if is_unready { Cell::toned(ready, Tone::Busy) } else { ready.into() },
+            if is_unready { TableCell::styled(ready, Tone::Warning) } else { ready.into() },
             format_rate(row.requests_per_s).into(),
-            if row.errors_per_s > 0.0 { Cell::toned(errors, Tone::Bad) } else { errors.into() },
+            if row.errors_per_s > 0.0 {
+                TableCell::styled(errors, Tone::Error)
+            } else {
+                errors.into()
+            },
             row.p50_ms.map_or_else(|| "-".to_owned(), format_latency).into(),
             row.p99_ms.map_or_else(|| "-".to_owned(), format_latency).into(),
             format!("{:.1}%", row.cpu_percent).into(),
@@ -118,7 +125,7 @@ fn table(rows: &[TopRow], terminal: &Terminal, width: usize) -> Vec<String> {
             row.restarts.to_string().into(),
         ]);
     }
-    table.lines(terminal, width)
+    table.render(terminal, width)
 }
 
 fn format_rate(rate: f64) -> String {

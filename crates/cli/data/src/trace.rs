@@ -18,7 +18,7 @@ use synod_daemon::launch;
 use synod_operation::Interrupts;
 use synod_sys::clock::unix_time;
 use synod_telemetry::{TraceId, TracePage, TraceSummary};
-use synod_term::{Cell, Exit, Output, Table, Terminal, Tone, moment_us};
+use synod_term::{Exit, OutputFormat, Table, TableCell, Terminal, Tone, format_time_us};
 
 use scope::TraceScope;
 
@@ -40,7 +40,7 @@ const SEEN_TRACES_MAX: usize = 20_000;
 pub struct TraceArgs {
     /// The output format
     #[arg(long, value_enum, default_value_t, global = true)]
-    output: Output,
+    output: OutputFormat,
 
     #[command(subcommand)]
     verb: TraceCommand,
@@ -116,13 +116,13 @@ async fn execute(session: &CliSession, args: &TraceArgs) -> Result<Exit> {
         TraceCommand::Show { id } => {
             let trace = client.show_trace_json(&id.to_string()).await?;
             match args.output {
-                Output::Json => terminal.data(&serde_json::to_string_pretty(&trace)?)?,
-                Output::Table => {
-                    terminal.data(&waterfall::render_json(trace, terminal)?)?;
-                    terminal.say("`--output json` has all attributes, and stacks in full");
+                OutputFormat::Json => terminal.print(&serde_json::to_string_pretty(&trace)?)?,
+                OutputFormat::Table => {
+                    terminal.print(&waterfall::render_json(trace, terminal)?)?;
+                    terminal.info("`--output json` has all attributes, and stacks in full");
                 }
             }
-            Ok(Exit::Done)
+            Ok(Exit::Success)
         }
     }
 }
@@ -131,7 +131,7 @@ async fn list(
     client: &AdminClient,
     terminal: &Terminal,
     ls_args: &TraceListArgs,
-    output: Output,
+    output: OutputFormat,
 ) -> Result<Exit> {
     let since = ls_args.since.map(unix_us_ago);
     let scope = ls_args.scope()?;
@@ -139,35 +139,41 @@ async fn list(
     if response["traces"].as_array().is_some_and(Vec::is_empty) {
         scope.ensure_known(client).await?;
     }
-    if output == Output::Json {
-        terminal.data(&serde_json::to_string_pretty(&response)?)?;
-        return Ok(Exit::Done);
+    if output == OutputFormat::Json {
+        terminal.print(&serde_json::to_string_pretty(&response)?)?;
+        return Ok(Exit::Success);
     }
     let TelemetryResult { data: page, retained: retention } =
         TelemetryResult::<TracePage>::deserialize(response)?;
     if page.traces.is_empty() {
         let message = match retention.oldest_us {
             Some(oldest_us) => {
-                format!("no trace is like that; the oldest is kept since {}", moment_us(oldest_us))
+                format!(
+                    "no trace is like that; the oldest is kept since {}",
+                    format_time_us(oldest_us)
+                )
             }
             None => "no trace is like that".to_owned(),
         };
-        terminal.say(&message);
+        terminal.info(&message);
     } else {
-        let stdout = terminal.for_data();
-        let lines = table(&page.traces).lines(&stdout, stdout.data_width());
-        terminal.data(&lines.join("\n"))?;
+        let stdout = terminal.for_stdout();
+        let lines = table(&page.traces).render(&stdout, stdout.stdout_width());
+        terminal.print(&lines.join("\n"))?;
     }
     if let Some(since_us) = page.searched_since_us {
-        terminal.say(&format!("time was up: nothing before {} was looked at", moment_us(since_us)));
+        terminal.info(&format!(
+            "time was up: nothing before {} was looked at",
+            format_time_us(since_us)
+        ));
     }
     if retention.dropped > 0 {
-        terminal.say(&format!(
+        terminal.info(&format!(
             "{} spans, logs or metrics were dropped for want of room",
             retention.dropped
         ));
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 /// Shows new traces until nobody wants them any more.
@@ -175,16 +181,16 @@ async fn follow(
     client: &AdminClient,
     terminal: &Terminal,
     ls_args: &TraceListArgs,
-    output: Output,
+    output: OutputFormat,
 ) -> Result<Exit> {
     let mut interrupts = Interrupts::new()?;
-    let stdout_closed = terminal.data_is_unread();
+    let stdout_closed = terminal.stdout_closed();
     tokio::pin!(stdout_closed);
     let started_us = unix_us_ago(Duration::ZERO);
     let scope = ls_args.scope()?;
     // It may be started later.
     if let Err(error) = scope.ensure_known(client).await {
-        terminal.say(&error.to_string());
+        terminal.info(&error.to_string());
     }
     let mut seen = SeenTraces::default();
     loop {
@@ -199,16 +205,16 @@ async fn follow(
             let is_late =
                 trace.start_us.saturating_add(trace.duration_us) < unix_us_ago(ROOT_SPAN_TIMEOUT);
             if (trace.has_root || is_late) && seen.insert(trace.trace_id) {
-                terminal.data(&match output {
-                    Output::Json => serde_json::to_string(&trace)?,
-                    Output::Table => format_line(&trace, &terminal.for_data()),
+                terminal.print(&match output {
+                    OutputFormat::Json => serde_json::to_string(&trace)?,
+                    OutputFormat::Table => format_line(&trace, &terminal.for_stdout()),
                 })?;
             }
         }
         tokio::select! {
             biased;
             () = interrupts.next() => return Ok(Exit::Interrupted),
-            () = &mut stdout_closed => return Ok(Exit::Done),
+            () = &mut stdout_closed => return Ok(Exit::Success),
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }
@@ -266,11 +272,11 @@ fn table(traces: &[TraceSummary]) -> Table<7> {
     for trace in traces {
         let errors = match trace.errors {
             0 => "".into(),
-            errors => Cell::toned(errors.to_string(), Tone::Bad),
+            errors => TableCell::styled(errors.to_string(), Tone::Error),
         };
-        table.row([
-            Cell::whole(trace.trace_id.to_string()),
-            moment_us(trace.start_us).into(),
+        table.add_row([
+            TableCell::untruncated(trace.trace_id.to_string()),
+            format_time_us(trace.start_us).into(),
             format_duration_us(trace.duration_us).into(),
             trace.spans.to_string().into(),
             errors,
@@ -286,11 +292,11 @@ fn format_line(trace: &TraceSummary, terminal: &Terminal) -> String {
     use synod_term::printable;
     let failed = match trace.errors {
         0 => String::new(),
-        1 => terminal.paint(Tone::Bad, " 1 error"),
-        errors => terminal.paint(Tone::Bad, &format!(" {errors} errors")),
+        1 => terminal.paint(Tone::Error, " 1 error"),
+        errors => terminal.paint(Tone::Error, &format!(" {errors} errors")),
     };
     let TraceSummary { trace_id, service, operation, .. } = trace;
-    let time = terminal.paint(Tone::Faint, &moment_us(trace.start_us));
+    let time = terminal.paint(Tone::Dim, &format_time_us(trace.start_us));
     let label = printable(&format!("{service} {operation}"), false);
     format!("{time} {trace_id} {:>7} {label}{failed}", format_duration_us(trace.duration_us))
 }

@@ -41,7 +41,7 @@ pub(crate) fn caption(failure: &FailureReport) -> Caption {
 
 /// How diagrams are printed: as wide as the screen, within reason.
 pub(crate) fn text_options(terminal: &Terminal, is_ascii: bool) -> TextOptions {
-    let width = if terminal.shows_data() { terminal.width().clamp(80, 120) } else { 100 };
+    let width = if terminal.stdout_is_terminal() { terminal.width().clamp(80, 120) } else { 100 };
     let charset = if is_ascii { Charset::Ascii } else { Charset::Unicode };
     TextOptions { width, charset }
 }

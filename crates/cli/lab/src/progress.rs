@@ -20,7 +20,7 @@ pub(crate) struct SeedProgress {
 
 impl SeedProgress {
     pub(crate) fn new(terminal: Terminal, is_wanted: bool, total: u64) -> Self {
-        let is_on = is_wanted && terminal.is_live();
+        let is_on = is_wanted && terminal.can_redraw();
         Self { terminal, is_on, total, started: Instant::now(), last_drawn: None }
     }
 
@@ -35,15 +35,15 @@ impl SeedProgress {
         let line = format_line(done, self.total, elapsed);
         let failed = match failed {
             0 => String::new(),
-            count => self.terminal.paint(Tone::Bad, &format!("  {count} broken")),
+            count => self.terminal.paint(Tone::Error, &format!("  {count} broken")),
         };
-        self.terminal.raw(&format!("{CLEAR_LINE}{line}{failed}"));
+        self.terminal.write_raw(&format!("{CLEAR_LINE}{line}{failed}"));
     }
 
     /// Makes room for a line of text.
     pub(crate) fn clear(&mut self) {
         if self.last_drawn.take().is_some() {
-            self.terminal.raw(CLEAR_LINE);
+            self.terminal.write_raw(CLEAR_LINE);
         }
     }
 

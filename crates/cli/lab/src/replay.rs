@@ -12,7 +12,7 @@ use synod_operation::FailureKind;
 use synod_record::Script;
 use synod_scenario::flight;
 use synod_scenario::source::{ReplayInput, ReplaySource};
-use synod_term::{Exit, Output};
+use synod_term::{Exit, OutputFormat};
 use synod_world::RecordingMode;
 
 use crate::failure;
@@ -62,7 +62,7 @@ pub(crate) struct ReplayArgs {
 
     /// The output format of the verdict
     #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
-    output: Output,
+    output: OutputFormat,
 }
 
 /// How a diagram is written into a file.
@@ -114,7 +114,7 @@ pub(crate) fn run(session: &CliSession, args: &ReplayArgs) -> Result<Exit> {
     };
     let (mut result, mut run) = run_script(&script, RecordingMode::Trace);
     if let (Some(violation), true) = (&result.violation, args.shrink) {
-        terminal.say("making the script small");
+        terminal.info("making the script small");
         (script, _) = failure::shrink_script(&script, violation);
         (result, run) = run_script(&script, RecordingMode::Trace);
     }
@@ -140,10 +140,11 @@ pub(crate) fn run(session: &CliSession, args: &ReplayArgs) -> Result<Exit> {
     let caption = Caption { replay: Some(replay_command(args, &swarm)), ..caption };
     write_files(session, args, &diagram, &caption)?;
     match args.output {
-        Output::Table => {
-            terminal.data(&diagram.text(&caption, failure::text_options(&terminal, args.ascii)))?;
+        OutputFormat::Table => {
+            terminal
+                .print(&diagram.text(&caption, failure::text_options(&terminal, args.ascii)))?;
         }
-        Output::Json => {
+        OutputFormat::Json => {
             let violation = result.violation.as_ref();
             let view = ReplayView {
                 hash: format!("{:016x}", result.hash),
@@ -153,10 +154,10 @@ pub(crate) fn run(session: &CliSession, args: &ReplayArgs) -> Result<Exit> {
                     what: violation.message.clone(),
                 }),
             };
-            terminal.data(&serde_json::to_string_pretty(&view)?)?;
+            terminal.print(&serde_json::to_string_pretty(&view)?)?;
         }
     }
-    Ok(if result.violation.is_none() { Exit::Done } else { Exit::Failed })
+    Ok(if result.violation.is_none() { Exit::Success } else { Exit::Failed })
 }
 
 fn selection(args: &ReplayArgs) -> EventSelection {
@@ -181,7 +182,7 @@ fn write_files(
     for (path, format) in files {
         if let Some(path) = path {
             failure::write(path, &format.render(diagram, caption))?;
-            session.terminal.say(&format!("wrote {}", path.display()));
+            session.terminal.info(&format!("wrote {}", path.display()));
         }
     }
     Ok(())
@@ -207,12 +208,13 @@ fn replay_flight_recording(
     };
     write_files(session, args, &diagram, &caption)?;
     match args.output {
-        Output::Table => {
-            terminal.data(&diagram.text(&caption, failure::text_options(&terminal, args.ascii)))?;
+        OutputFormat::Table => {
+            terminal
+                .print(&diagram.text(&caption, failure::text_options(&terminal, args.ascii)))?;
         }
-        Output::Json => terminal.data(&serde_json::to_string_pretty(&replay)?)?,
+        OutputFormat::Json => terminal.print(&serde_json::to_string_pretty(&replay)?)?,
     }
-    Ok(if replay.is_good { Exit::Done } else { Exit::Failed })
+    Ok(if replay.is_good { Exit::Success } else { Exit::Failed })
 }
 
 /// Where the script that was run lies, if it does.

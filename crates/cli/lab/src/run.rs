@@ -16,7 +16,7 @@ use synod_lab::{
     run_script, trace_with_violation,
 };
 use synod_record::{Script, Violation};
-use synod_term::{Cell, Exit, Output, Table, Tone};
+use synod_term::{Exit, OutputFormat, Table, TableCell, Tone};
 use synod_world::RecordingMode;
 
 use crate::failure;
@@ -59,7 +59,7 @@ pub(crate) struct RunArgs {
 
     /// The output format of the summary
     #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
-    output: Output,
+    output: OutputFormat,
 }
 
 /// What came of it, for programs.
@@ -107,7 +107,7 @@ pub(crate) fn run(session: &CliSession, args: &RunArgs) -> Result<Exit> {
         checks_determinism: args.twice,
     };
     let total = (args.seeds.end() - args.seeds.start()).saturating_add(1);
-    let mut progress = SeedProgress::new(terminal, args.output == Output::Table, total);
+    let mut progress = SeedProgress::new(terminal, args.output == OutputFormat::Table, total);
     let mut faults: BTreeMap<&'static str, FaultCount> = BTreeMap::new();
     let mut first: Option<SeedReport> = None;
     let (mut done, mut failed) = (0, 0);
@@ -117,8 +117,8 @@ pub(crate) fn run(session: &CliSession, args: &RunArgs) -> Result<Exit> {
         if let Some(violation) = &report.result.violation {
             failed += 1;
             progress.clear();
-            let seed = terminal.paint(Tone::Bad, &format!("seed {}", report.seed));
-            terminal.say(&format!("{seed}: {violation}"));
+            let seed = terminal.paint(Tone::Error, &format!("seed {}", report.seed));
+            terminal.info(&format!("{seed}: {violation}"));
             first.get_or_insert_with(|| report.clone());
         }
         progress.show(done, failed);
@@ -133,7 +133,7 @@ pub(crate) fn run(session: &CliSession, args: &RunArgs) -> Result<Exit> {
         failure: None,
         summary,
     };
-    if args.output == Output::Table {
+    if args.output == OutputFormat::Table {
         print_summary(session, &view)?;
     }
     if let Some((report, violation)) = first
@@ -141,10 +141,10 @@ pub(crate) fn run(session: &CliSession, args: &RunArgs) -> Result<Exit> {
     {
         view.failure = Some(report_failure(session, args, &swarm, report.seed, &violation)?);
     }
-    if args.output == Output::Json {
-        terminal.data(&serde_json::to_string_pretty(&view)?)?;
+    if args.output == OutputFormat::Json {
+        terminal.print(&serde_json::to_string_pretty(&view)?)?;
     }
-    Ok(if view.summary.violations.is_empty() { Exit::Done } else { Exit::Failed })
+    Ok(if view.summary.violations.is_empty() { Exit::Success } else { Exit::Failed })
 }
 
 fn count_faults(script: &Script, faults: &mut BTreeMap<&'static str, FaultCount>) {
@@ -162,8 +162,8 @@ fn count_faults(script: &Script, faults: &mut BTreeMap<&'static str, FaultCount>
 }
 
 fn print_summary(session: &CliSession, view: &RunView) -> Result<()> {
-    let terminal = session.terminal.for_data();
-    let width = if terminal.shows_data() { terminal.width() } else { 200 };
+    let terminal = session.terminal.for_stdout();
+    let width = if terminal.stdout_is_terminal() { terminal.width() } else { 200 };
     let RunView { summary, .. } = view;
     let stats = &summary.figures;
     let mut table = Table::new([
@@ -178,11 +178,11 @@ fn print_summary(session: &CliSession, view: &RunView) -> Result<()> {
         "SEEDS/S",
     ]);
     let failed = summary.violations.len();
-    let tone = if failed == 0 { Tone::Good } else { Tone::Bad };
-    table.row([
+    let tone = if failed == 0 { Tone::Success } else { Tone::Error };
+    table.add_row([
         summary.profile.to_string().into(),
         summary.seeds.to_string().into(),
-        Cell::toned(failed.to_string(), tone),
+        TableCell::styled(failed.to_string(), tone),
         stats.calls.to_string().into(),
         stats.messages.to_string().into(),
         stats.steps.to_string().into(),
@@ -190,7 +190,7 @@ fn print_summary(session: &CliSession, view: &RunView) -> Result<()> {
         format!("{} of {}", stats.unknown, stats.checked).into(),
         view.seeds_per_second.to_string().into(),
     ]);
-    let mut lines = table.lines(&terminal, width);
+    let mut lines = table.render(&terminal, width);
     if !view.faults.is_empty() {
         let mut table = Table::new(["FAULTS", "SEEDS", "EVENTS"]);
         for (class, count) in &view.faults {
@@ -198,12 +198,12 @@ fn print_summary(session: &CliSession, view: &RunView) -> Result<()> {
                 0 => "as rates".to_owned(),
                 count => count.to_string(),
             };
-            table.row([(*class).into(), count.seeds.to_string().into(), events.into()]);
+            table.add_row([(*class).into(), count.seeds.to_string().into(), events.into()]);
         }
         lines.push(String::new());
-        lines.extend(table.lines(&terminal, width));
+        lines.extend(table.render(&terminal, width));
     }
-    session.terminal.data(&lines.join("\n"))?;
+    session.terminal.print(&lines.join("\n"))?;
     Ok(())
 }
 
@@ -219,7 +219,7 @@ fn report_failure(
     let mut script = swarm.script(seed);
     let mut violation = violation.clone();
     if !args.no_shrink {
-        terminal.say(&format!("making seed {seed} small"));
+        terminal.info(&format!("making seed {seed} small"));
         (script, violation) = failure::shrink_script(&script, &violation);
     }
     let (_, run) = run_script(&script, RecordingMode::Trace);
@@ -234,12 +234,12 @@ fn report_failure(
     };
     let name = format!("{}-{seed}", swarm.profile);
     let [script, svg, html] = failure::save(&args.dir, &name, &mut report, &trace)?;
-    if args.output == Output::Table {
+    if args.output == OutputFormat::Table {
         let diagram = Diagram::new(&trace, EventSelection::Ancestors);
         let options = failure::text_options(&terminal, args.ascii);
-        terminal.data(&format!("\n{}", diagram.text(&failure::caption(&report), options)))?;
+        terminal.print(&format!("\n{}", diagram.text(&failure::caption(&report), options)))?;
     }
-    terminal.say(&format!("saved {}, {} and {}", script.display(), svg.display(), html.display()));
+    terminal.info(&format!("saved {}, {} and {}", script.display(), svg.display(), html.display()));
     Ok(FailureView {
         seed,
         oracle: violation.oracle.to_owned(),

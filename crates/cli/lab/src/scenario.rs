@@ -12,7 +12,7 @@ use synod_scenario::meter::ScenarioMeter;
 use synod_scenario::plan::Scenario;
 use synod_scenario::report::{self, Percentiles, ScenarioReport, Unavailability};
 use synod_scenario::script;
-use synod_term::{Cell, Exit, Output, Table, Terminal, Tone};
+use synod_term::{Exit, OutputFormat, Table, TableCell, Terminal, Tone};
 use synod_world::RecordingMode;
 
 /// Measure what a described failure costs: unavailability, stale reads, failover, latency.
@@ -32,7 +32,7 @@ pub(crate) struct ScenarioArgs {
 
     /// The output format of the measurements
     #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
-    output: Output,
+    output: OutputFormat,
 }
 
 pub(crate) fn run(session: &CliSession, args: &ScenarioArgs) -> Result<Exit> {
@@ -49,16 +49,16 @@ pub(crate) fn run(session: &CliSession, args: &ScenarioArgs) -> Result<Exit> {
     let violation = run.violation.or(verdict.violation).map(|violation| violation.to_string());
     let report = ScenarioReport::new(&scenario, &script, &meter, violation);
     if report.waited * 2 > report.calls.iter().map(|row| row.calls).sum() {
-        terminal.say(
+        terminal.info(
             "most calls had to wait for an earlier one of their client, so latencies are mostly \
              queues; give zones more clients, or lower the rate",
         );
     }
     match args.output {
-        Output::Json => terminal.data(&serde_json::to_string_pretty(&report)?)?,
-        Output::Table => print(&terminal, &scenario, &report)?,
+        OutputFormat::Json => terminal.print(&serde_json::to_string_pretty(&report)?)?,
+        OutputFormat::Table => print(&terminal, &scenario, &report)?,
     }
-    Ok(if report.violation.is_none() { Exit::Done } else { Exit::Failed })
+    Ok(if report.violation.is_none() { Exit::Success } else { Exit::Failed })
 }
 
 /// Who leads at a time of the scenario in a run of the script.
@@ -90,8 +90,8 @@ fn read(args: &ScenarioArgs, terminal: &Terminal) -> Result<Scenario> {
 }
 
 fn print(terminal: &Terminal, scenario: &Scenario, report: &ScenarioReport) -> Result<()> {
-    let data = terminal.for_data();
-    let width = if terminal.shows_data() { terminal.width() } else { 200 };
+    let data = terminal.for_stdout();
+    let width = if terminal.stdout_is_terminal() { terminal.width() } else { 200 };
     let mut lines = vec![format!(
         "{}: {} members in {} zones, {} clients, {} calls/s for {}, seed {}",
         report.scenario,
@@ -106,7 +106,7 @@ fn print(terminal: &Terminal, scenario: &Scenario, report: &ScenarioReport) -> R
     for row in &report.calls {
         let [p50, p90, p99, max] = percentile_cells(row.latency_us);
         let share = row.succeeded * 1_000 / row.calls.max(1);
-        table.row([
+        table.add_row([
             row.zone.clone().into(),
             row.call.into(),
             row.calls.to_string().into(),
@@ -117,22 +117,22 @@ fn print(terminal: &Terminal, scenario: &Scenario, report: &ScenarioReport) -> R
             max,
         ]);
     }
-    push_section(&mut lines, table.lines(&data, width));
+    push_section(&mut lines, table.render(&data, width));
     let mut table = Table::new(["UNAVAILABLE", "LONGEST", "TOTAL", "WHEN"]);
     for (name, unavailability) in
         [("writes", &report.writes_unavailable), ("reads", &report.reads_unavailable)]
     {
-        table.row([
+        table.add_row([
             name.into(),
             format_micros(unavailability.longest_us).into(),
             format_micros(unavailability.total_us).into(),
             format_outages(unavailability).into(),
         ]);
     }
-    push_section(&mut lines, table.lines(&data, width));
+    push_section(&mut lines, table.render(&data, width));
     let mut table = Table::new(["LEADER", "ZONE", "TERM", "SINCE", "AFTER FAULT"]);
     for row in &report.leaders {
-        table.row([
+        table.add_row([
             row.member.clone().into(),
             row.zone.clone().into(),
             row.term.to_string().into(),
@@ -140,12 +140,12 @@ fn print(terminal: &Terminal, scenario: &Scenario, report: &ScenarioReport) -> R
             row.after_fault_us.map(format_micros).unwrap_or_default().into(),
         ]);
     }
-    push_section(&mut lines, table.lines(&data, width));
+    push_section(&mut lines, table.render(&data, width));
     let stale = &report.stale_reads;
     let mut table =
         Table::new(["SERIALIZABLE READS", "STALE", "REVISIONS BEHIND", "AGE P50", "P99", "MAX"]);
     let [p50, _, p99, max] = percentile_cells(stale.age_us);
-    table.row([
+    table.add_row([
         stale.reads.to_string().into(),
         stale.stale.to_string().into(),
         format!("up to {}", stale.age_revisions_max).into(),
@@ -153,13 +153,13 @@ fn print(terminal: &Terminal, scenario: &Scenario, report: &ScenarioReport) -> R
         p99,
         max,
     ]);
-    push_section(&mut lines, table.lines(&data, width));
+    push_section(&mut lines, table.render(&data, width));
     lines.push(String::new());
     lines.push(match &report.violation {
-        None => data.paint(Tone::Good, "no promise was broken"),
-        Some(violation) => data.paint(Tone::Bad, violation),
+        None => data.paint(Tone::Success, "no promise was broken"),
+        Some(violation) => data.paint(Tone::Error, violation),
     });
-    terminal.data(&lines.join("\n"))?;
+    terminal.print(&lines.join("\n"))?;
     Ok(())
 }
 
@@ -168,7 +168,7 @@ fn push_section(lines: &mut Vec<String>, table: Vec<String>) {
     lines.extend(table);
 }
 
-fn percentile_cells(percentiles: Option<Percentiles>) -> [Cell; 4] {
+fn percentile_cells(percentiles: Option<Percentiles>) -> [TableCell; 4] {
     match percentiles {
         Some(Percentiles { p50, p90, p99, max }) => {
             [p50, p90, p99, max].map(|us| format_micros(us).into())

@@ -32,14 +32,14 @@ pages![
 pub(crate) fn run(session: &CliSession, args: &ExplainArgs) -> Result<Exit> {
     let Some(code) = &args.code else {
         for (_, page) in PAGES {
-            session.terminal.data(title(page))?;
+            session.terminal.print(title(page))?;
         }
-        return Ok(Exit::Done);
+        return Ok(Exit::Success);
     };
     match find(code) {
         Some(page) => {
-            session.terminal.data(page)?;
-            Ok(Exit::Done)
+            session.terminal.print(page)?;
+            Ok(Exit::Success)
         }
         None => {
             let message = format!("there is no error code {code}; `synod explain` lists all");

@@ -38,7 +38,7 @@ pub(crate) fn completions(args: &CompletionsArgs) -> Result<Exit> {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut public_cli(), "synod", &mut script);
     std::io::stdout().write_all(&script)?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 pub(crate) fn man(session: &CliSession, args: &ManArgs) -> Result<Exit> {
@@ -46,8 +46,8 @@ pub(crate) fn man(session: &CliSession, args: &ManArgs) -> Result<Exit> {
     fs::create_dir_all(&args.dir)
         .and_then(|()| clap_mangen::generate_to(public_cli(), &args.dir))
         .with_context(|| format!("cannot write the manual pages to {dir}"))?;
-    session.terminal.say(&format!("wrote the manual pages to {dir}"));
-    Ok(Exit::Done)
+    session.terminal.info(&format!("wrote the manual pages to {dir}"));
+    Ok(Exit::Success)
 }
 
 /// The command line without the commands that only Synod itself runs, which shells would offer too.

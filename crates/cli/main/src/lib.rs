@@ -148,7 +148,7 @@ pub fn main() -> ExitCode {
     let exit = match run(cli, terminal) {
         Ok(exit) => exit,
         // Whoever read the data has read enough.
-        Err(error) if is_broken_pipe(&error) => Exit::Done,
+        Err(error) if is_broken_pipe(&error) => Exit::Success,
         Err(error) => {
             terminal.fatal(&format!("{error:#}"));
             kind_of(&error).into()

@@ -2,7 +2,7 @@
 
 use synod_correlate::printable;
 use synod_logs::{LogLevel, LogLine};
-use synod_term::{Terminal, Tone, moment_us};
+use synod_term::{Terminal, Tone, format_time_us};
 
 /// A line as people read it: when, who, how important, what. `None` for one that only says that the line
 /// before it has ended.
@@ -10,23 +10,23 @@ pub fn format_line(line: &LogLine, terminal: &Terminal) -> Option<String> {
     if line.continued && !line.continues && line.text.is_empty() {
         return None;
     }
-    let time = moment_us(line.at_us);
+    let time = format_time_us(line.at_us);
     let source = format!("{}/{}", line.service, line.slot);
-    let mut text = format!("{} {} ", terminal.paint(Tone::Faint, &time), source);
+    let mut text = format!("{} {} ", terminal.paint(Tone::Dim, &time), source);
     let level = match line.level {
-        Some(LogLevel::Error) => Some((Tone::Bad, "ERROR")),
-        Some(LogLevel::Warn) => Some((Tone::Busy, "WARN")),
+        Some(LogLevel::Error) => Some((Tone::Error, "ERROR")),
+        Some(LogLevel::Warn) => Some((Tone::Warning, "WARN")),
         _ => None,
     };
     if let Some((tone, label)) = level {
         text.push_str(&format!("{} ", terminal.paint(tone, label)));
     }
     if line.continued {
-        text.push_str(&terminal.paint(Tone::Faint, "… "));
+        text.push_str(&terminal.paint(Tone::Dim, "… "));
     }
     text.push_str(&printable(last_segment(&line.text), terminal.is_colored()));
     for (name, value) in &line.fields {
-        text.push_str(&terminal.paint(Tone::Faint, &printable(&format!(" {name}={value}"), false)));
+        text.push_str(&terminal.paint(Tone::Dim, &printable(&format!(" {name}={value}"), false)));
     }
     Some(text)
 }

@@ -25,7 +25,7 @@ pub async fn warn_before_stop(client: &AdminClient, app: &str, terminal: &Termin
         return;
     }
     if let Some(warning) = warning(app, "is kept for the next `synod up`", response) {
-        terminal.say(&warning);
+        terminal.info(&warning);
     }
 }
 

@@ -11,7 +11,7 @@ pub enum Exit {
     Conflict,
     /// Not allowed.
     Denied,
-    Done,
+    Success,
     /// Tried and failed.
     Failed,
     /// Ended by Ctrl-C.
@@ -30,7 +30,7 @@ impl Exit {
     pub fn code(self) -> u8 {
         match self {
             Self::Command(code) => code,
-            Self::Done => 0,
+            Self::Success => 0,
             Self::Failed => 1,
             Self::Usage => 2,
             Self::NotFound => 3,

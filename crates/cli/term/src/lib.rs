@@ -12,9 +12,9 @@ mod terminal;
 
 pub use canvas::Canvas;
 pub use exit::Exit;
-pub use local_time::{moment, moment_ms, moment_us};
-pub use output::Output;
-pub use prompt::is_sure;
-pub use size::Size;
-pub use table::{Cell, Table, columns};
+pub use local_time::{format_time, format_time_ms, format_time_us};
+pub use output::OutputFormat;
+pub use prompt::confirm;
+pub use size::WindowSize;
+pub use table::{Table, TableCell, display_width};
 pub use terminal::{ColorChoice, Terminal, Tone, printable};

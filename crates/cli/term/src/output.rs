@@ -4,7 +4,7 @@ use clap::ValueEnum;
 
 /// How data is printed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub enum Output {
+pub enum OutputFormat {
     /// JSON, for programs
     Json,
     /// Text, for people

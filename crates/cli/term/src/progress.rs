@@ -13,11 +13,11 @@ const APPEND_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Reporter for Terminal {
     fn message(&self, line: &str) {
-        self.say(line);
+        self.info(line);
     }
 
     fn success(&self, line: &str) {
-        self.say(&self.paint(Tone::Good, line));
+        self.info(&self.paint(Tone::Success, line));
     }
 
     fn build_output(&self, service: &str, line: &str) {
@@ -31,20 +31,20 @@ impl Reporter for Terminal {
     }
 
     fn status(&self, line: &str) {
-        if self.is_live() {
-            self.raw(&format!("{CLEAR_LINE}{line}"));
+        if self.can_redraw() {
+            self.write_raw(&format!("{CLEAR_LINE}{line}"));
         } else {
-            self.say(line);
+            self.info(line);
         }
     }
 
     fn clear_status(&self) {
-        if self.is_live() {
-            self.raw(CLEAR_LINE);
+        if self.can_redraw() {
+            self.write_raw(CLEAR_LINE);
         }
     }
 
     fn status_interval(&self) -> Duration {
-        if self.is_live() { REDRAW_INTERVAL } else { APPEND_INTERVAL }
+        if self.can_redraw() { REDRAW_INTERVAL } else { APPEND_INTERVAL }
     }
 }

@@ -11,136 +11,138 @@ const GAP: usize = 2;
 
 /// Rows of cells under a head. The last column is not padded.
 pub struct Table<const N: usize> {
-    head: [&'static str; N],
-    rows: Vec<[Cell; N]>,
+    header: [&'static str; N],
+    rows: Vec<[TableCell; N]>,
     is_hidden: [bool; N],
 }
 
 /// Text that fits a line, and how it is painted.
 #[derive(Clone, Debug)]
-pub struct Cell {
+pub struct TableCell {
     text: String,
     tone: Option<Tone>,
-    is_whole: bool,
+    never_truncate: bool,
 }
 
-impl Cell {
-    pub fn toned(text: impl Into<String>, tone: Tone) -> Self {
+impl TableCell {
+    pub fn styled(text: impl Into<String>, tone: Tone) -> Self {
         Self { tone: Some(tone), ..Self::from(text) }
     }
 
     /// Text that is of no use when it is cut. Only for the last column.
-    pub fn whole(text: impl Into<String>) -> Self {
-        Self { is_whole: true, ..Self::from(text) }
+    pub fn untruncated(text: impl Into<String>) -> Self {
+        Self { never_truncate: true, ..Self::from(text) }
     }
 }
 
-impl<T: Into<String>> From<T> for Cell {
+impl<T: Into<String>> From<T> for TableCell {
     fn from(text: T) -> Self {
-        Self { text: printable(&text.into(), false), tone: None, is_whole: false }
+        Self { text: printable(&text.into(), false), tone: None, never_truncate: false }
     }
 }
 
 impl<const N: usize> Table<N> {
-    pub fn new(head: [&'static str; N]) -> Self {
-        Self { head, rows: Vec::new(), is_hidden: [false; N] }
+    pub fn new(header: [&'static str; N]) -> Self {
+        Self { header, rows: Vec::new(), is_hidden: [false; N] }
     }
 
-    pub fn row(&mut self, cells: [Cell; N]) {
+    pub fn add_row(&mut self, cells: [TableCell; N]) {
         self.rows.push(cells);
     }
 
     /// Leaves a column out.
-    pub fn hide(&mut self, column: &str) {
-        let found = self.head.iter().position(|head| *head == column);
-        self.is_hidden[found.expect("only columns that there are get hidden")] = true;
+    pub fn hide_column(&mut self, column: &str) {
+        let index = self.header.iter().position(|header| *header == column);
+        self.is_hidden[index.expect("only columns that there are get hidden")] = true;
     }
 
     /// How much of a width the other columns leave to the last one.
-    pub fn room(&self, width: usize) -> usize {
+    pub fn last_column_width(&self, width: usize) -> usize {
         width.saturating_sub(self.widths()[..N - 1].iter().sum())
     }
 
     /// The table as lines, each cut at `width` columns. What must stay whole and does not fit has a line of its own.
-    pub fn lines(&self, terminal: &Terminal, width: usize) -> Vec<String> {
-        let head = self.head.map(|text| Cell { is_whole: true, ..Cell::toned(text, Tone::Faint) });
+    pub fn render(&self, terminal: &Terminal, width: usize) -> Vec<String> {
+        let header = self
+            .header
+            .map(|text| TableCell { never_truncate: true, ..TableCell::styled(text, Tone::Dim) });
         let widths = self.widths();
         // A head that does not fit is left out.
-        let head = lines(&head, &widths, terminal, width).into_iter().take(1);
-        let rows = self.rows.iter().flat_map(|row| lines(row, &widths, terminal, width));
-        head.chain(rows).collect()
+        let header = render_row(&header, &widths, terminal, width).into_iter().take(1);
+        let rows = self.rows.iter().flat_map(|row| render_row(row, &widths, terminal, width));
+        header.chain(rows).collect()
     }
 
     /// How wide each column is, with the gap behind it; 0 for one that is left out.
     fn widths(&self) -> [usize; N] {
         std::array::from_fn(|column| {
-            let cells = self.rows.iter().map(|row| columns(&row[column].text));
-            let widest = cells.chain([self.head[column].len()]).max().unwrap_or(0);
+            let cells = self.rows.iter().map(|row| display_width(&row[column].text));
+            let widest = cells.chain([self.header[column].len()]).max().unwrap_or(0);
             if self.is_hidden[column] { 0 } else { widest + GAP }
         })
     }
 }
 
-fn lines<const N: usize>(
-    row: &[Cell; N],
+fn render_row<const N: usize>(
+    row: &[TableCell; N],
     widths: &[usize; N],
     terminal: &Terminal,
     width: usize,
 ) -> Vec<String> {
     let mut line = String::new();
-    let mut left = width;
-    let mut below = None;
-    for (number, (cell, widest)) in row.iter().zip(widths).enumerate().filter(|(_, (_, w))| **w > 0)
+    let mut remaining = width;
+    let mut overflow = None;
+    for (index, (cell, widest)) in row.iter().zip(widths).enumerate().filter(|(_, (_, w))| **w > 0)
     {
-        if cell.is_whole && columns(&cell.text) > left {
-            below = Some(format!("  {}", paint(cell, &cell.text, terminal)));
+        if cell.never_truncate && display_width(&cell.text) > remaining {
+            overflow = Some(format!("  {}", paint(cell, &cell.text, terminal)));
             continue;
         }
-        let text = cut(&cell.text, left);
-        let length = columns(&text);
-        let padding = if number + 1 == N { 0 } else { (widest - length).min(left - length) };
-        left -= length + padding;
+        let text = truncate(&cell.text, remaining);
+        let length = display_width(&text);
+        let padding = if index + 1 == N { 0 } else { (widest - length).min(remaining - length) };
+        remaining -= length + padding;
         line.push_str(&paint(cell, &text, terminal));
         line.push_str(&" ".repeat(padding));
     }
-    std::iter::once(line.trim_end().to_owned()).chain(below).collect()
+    std::iter::once(line.trim_end().to_owned()).chain(overflow).collect()
 }
 
-fn paint(cell: &Cell, text: &str, terminal: &Terminal) -> String {
+fn paint(cell: &TableCell, text: &str, terminal: &Terminal) -> String {
     cell.tone.map_or_else(|| text.to_owned(), |tone| terminal.paint(tone, text))
 }
 
-fn cut(text: &str, width: usize) -> String {
-    if columns(text) <= width {
+fn truncate(text: &str, width: usize) -> String {
+    if display_width(text) <= width {
         return text.to_owned();
     }
-    let mut left = width.saturating_sub(1);
+    let mut remaining = width.saturating_sub(1);
     let fits = |character: &char| {
-        let width = columns_of(*character);
-        let fits = width <= left;
-        left = if fits { left - width } else { 0 };
+        let width = char_width(*character);
+        let fits = width <= remaining;
+        remaining = if fits { remaining - width } else { 0 };
         fits
     };
-    let kept: String = text.chars().take_while(fits).collect();
-    if width == 0 { kept } else { kept + "…" }
+    let prefix: String = text.chars().take_while(fits).collect();
+    if width == 0 { prefix } else { prefix + "…" }
 }
 
 /// How many columns of a terminal the text takes, which may be painted.
-pub fn columns(text: &str) -> usize {
+pub fn display_width(text: &str) -> usize {
     let mut sum = 0;
     let mut rest = text.chars();
     while let Some(character) = rest.next() {
         if character == '\x1b' {
             rest.by_ref().find(|end| *end == 'm');
         } else {
-            sum += columns_of(character);
+            sum += char_width(character);
         }
     }
     sum
 }
 
 /// Two for the scripts of East Asia and for emoji, one for all others.
-fn columns_of(character: char) -> usize {
+fn char_width(character: char) -> usize {
     let is_wide = matches!(character,
         '\u{1100}'..='\u{115f}' | '\u{2e80}'..='\u{a4cf}' | '\u{ac00}'..='\u{d7a3}'
         | '\u{f900}'..='\u{faff}' | '\u{fe30}'..='\u{fe6f}' | '\u{ff00}'..='\u{ff60}'
@@ -154,38 +156,42 @@ mod tests {
     use crate::terminal::ColorChoice;
 
     #[test]
-    fn columns_align_whatever_the_colour_and_long_lines_are_cut() {
+    fn aligns_columns_and_truncates_lines() {
         let mut table = Table::new(["A", "BB", "C"]);
-        table.row(["x".into(), Cell::toned("ready", Tone::Good), "why not".into()]);
-        table.row(["longer".into(), Cell::toned("no", Tone::Good), "because\x1b[2J".into()]);
+        table.add_row(["x".into(), TableCell::styled("ready", Tone::Success), "why not".into()]);
+        table.add_row([
+            "longer".into(),
+            TableCell::styled("no", Tone::Success),
+            "because\x1b[2J".into(),
+        ]);
         let plain = Terminal::new(ColorChoice::Never, false);
-        let lines = table.lines(&plain, 100);
+        let lines = table.render(&plain, 100);
         assert_eq!(
             lines,
             ["A       BB     C", "x       ready  why not", "longer  no     because\\u{1b}[2J"]
         );
-        assert_eq!(table.lines(&plain, 18)[1], "x       ready  wh…");
+        assert_eq!(table.render(&plain, 18)[1], "x       ready  wh…");
         let painted = Terminal::new(ColorChoice::Always, false);
-        assert_eq!(table.lines(&painted, 100)[1], "x       \x1b[32mready\x1b[0m  why not");
-        table.hide("BB");
-        assert_eq!(table.lines(&plain, 100)[1], "x       why not");
+        assert_eq!(table.render(&painted, 100)[1], "x       \x1b[32mready\x1b[0m  why not");
+        table.hide_column("BB");
+        assert_eq!(table.render(&plain, 100)[1], "x       why not");
     }
 
     #[test]
-    fn a_link_is_never_cut() {
+    fn never_truncates_links() {
         let mut table = Table::new(["A", "B"]);
-        table.row(["one".into(), Cell::whole("http://one.localhost")]);
-        table.row(["two".into(), "a reason that is long".into()]);
+        table.add_row(["one".into(), TableCell::untruncated("http://one.localhost")]);
+        table.add_row(["two".into(), "a reason that is long".into()]);
         let plain = Terminal::new(ColorChoice::Never, false);
         let narrow = ["A    B", "one", "  http://one.localhost", "two  a reason th…"];
-        assert_eq!(table.lines(&plain, 17), narrow);
-        assert_eq!(table.room(25), 20);
-        assert_eq!(table.lines(&plain, 25)[1], "one  http://one.localhost");
+        assert_eq!(table.render(&plain, 17), narrow);
+        assert_eq!(table.last_column_width(25), 20);
+        assert_eq!(table.render(&plain, 25)[1], "one  http://one.localhost");
     }
 
     #[test]
-    fn wide_characters_take_two_columns_and_colours_none() {
-        assert_eq!(columns("a\x1b[31m漢字\x1b[0mb"), 6);
-        assert_eq!(cut("漢字漢字", 6), "漢字…");
+    fn measures_wide_characters_and_colors() {
+        assert_eq!(display_width("a\x1b[31m漢字\x1b[0mb"), 6);
+        assert_eq!(truncate("漢字漢字", 6), "漢字…");
     }
 }

@@ -28,11 +28,11 @@ pub enum ColorChoice {
 /// A colour by its meaning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tone {
-    Bad,
-    Busy,
-    Faint,
-    Good,
-    Strong,
+    Error,
+    Warning,
+    Dim,
+    Success,
+    Bold,
 }
 
 /// The two streams of a command.
@@ -44,34 +44,34 @@ pub struct Terminal {
     data_color: bool,
     quiet: bool,
     /// Whether the talk goes to a screen.
-    shows_talk: bool,
+    stderr_is_terminal: bool,
     /// Whether the talk can be redrawn in place.
-    live: bool,
+    can_redraw: bool,
 }
 
 impl Terminal {
     pub fn new(choice: ColorChoice, quiet: bool) -> Self {
-        let terminal = std::io::stderr().is_terminal();
+        let is_terminal = std::io::stderr().is_terminal();
         let no_color = env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-        let color = |terminal: bool| match choice {
+        let color = |is_terminal: bool| match choice {
             ColorChoice::Always => true,
-            ColorChoice::Auto => terminal && !no_color,
+            ColorChoice::Auto => is_terminal && !no_color,
             ColorChoice::Never => false,
         };
         let data_color = color(std::io::stdout().is_terminal());
-        let color = color(terminal);
+        let color = color(is_terminal);
         let dumb = env::var_os("TERM").is_none_or(|term| term == "dumb");
-        let live = terminal && !quiet && !dumb;
-        Self { color, data_color, quiet, shows_talk: terminal, live }
+        let can_redraw = is_terminal && !quiet && !dumb;
+        Self { color, data_color, quiet, stderr_is_terminal: is_terminal, can_redraw }
     }
 
     /// The same, but it says nothing but errors.
-    pub fn hushed(self) -> Self {
-        Self { quiet: true, live: false, ..self }
+    pub fn into_quiet(self) -> Self {
+        Self { quiet: true, can_redraw: false, ..self }
     }
 
     /// The same for painting what goes to stdout.
-    pub fn for_data(self) -> Self {
+    pub fn for_stdout(self) -> Self {
         Self { color: self.data_color, ..self }
     }
 
@@ -83,9 +83,9 @@ impl Terminal {
     ///
     /// # Errors
     /// When stdout is closed, which ends the command in peace, or full.
-    pub fn data(&self, text: &str) -> std::io::Result<()> {
+    pub fn print(&self, text: &str) -> std::io::Result<()> {
         let text = text.trim_end_matches('\n');
-        let text = if self.shows_data() { for_screen(text) } else { text.into() };
+        let text = if self.stdout_is_terminal() { sanitize(text) } else { text.into() };
         writeln!(std::io::stdout(), "{text}")
     }
 
@@ -93,12 +93,12 @@ impl Terminal {
         self.quiet
     }
 
-    pub fn is_live(&self) -> bool {
-        self.live
+    pub fn can_redraw(&self) -> bool {
+        self.can_redraw
     }
 
     /// Says something on stderr, unless quiet.
-    pub fn say(&self, line: &str) {
+    pub fn info(&self, line: &str) {
         if !self.quiet {
             self.error(line);
         }
@@ -106,29 +106,29 @@ impl Terminal {
 
     /// Says something on stderr.
     pub fn error(&self, line: &str) {
-        let line = if self.shows_talk { for_screen(line) } else { line.into() };
+        let line = if self.stderr_is_terminal { sanitize(line) } else { line.into() };
         // A closed stderr is nobody to tell.
         let _ = writeln!(std::io::stderr(), "{line}");
     }
 
     /// Prints the error with which a command exits.
     pub fn fatal(&self, message: &str) {
-        self.error(&format!("{} {message}", self.paint(Tone::Bad, "error:")));
+        self.error(&format!("{} {message}", self.paint(Tone::Error, "error:")));
     }
 
     /// Whether data is shown on a screen: then it may be as wide as that.
-    pub fn shows_data(&self) -> bool {
+    pub fn stdout_is_terminal(&self) -> bool {
         std::io::stdout().is_terminal()
     }
 
     /// Steers the terminal; only for one that is live.
-    pub fn raw(&self, sequence: &str) {
+    pub fn write_raw(&self, sequence: &str) {
         let _ = write!(std::io::stderr(), "{sequence}");
     }
 
     /// A line that a service printed.
     pub(crate) fn service_line(&self, service: &str, line: &str) {
-        self.say(&format!("{} {line}", self.paint(Tone::Faint, &format!("{service} |"))));
+        self.info(&format!("{} {line}", self.paint(Tone::Dim, &format!("{service} |"))));
     }
 
     pub fn paint(&self, tone: Tone, text: &str) -> String {
@@ -136,11 +136,11 @@ impl Terminal {
             return text.to_owned();
         }
         let code = match tone {
-            Tone::Bad => "31",
-            Tone::Busy => "33",
-            Tone::Faint => "2",
-            Tone::Good => "32",
-            Tone::Strong => "1",
+            Tone::Error => "31",
+            Tone::Warning => "33",
+            Tone::Dim => "2",
+            Tone::Success => "32",
+            Tone::Bold => "1",
         };
         format!("\x1b[{code}m{text}\x1b[0m")
     }
@@ -156,32 +156,32 @@ impl Terminal {
     }
 
     /// Columns for data: those of the screen that it is shown on, else as many as it takes.
-    pub fn data_width(&self) -> usize {
-        if self.shows_data() { self.width() } else { usize::MAX }
+    pub fn stdout_width(&self) -> usize {
+        if self.stdout_is_terminal() { self.width() } else { usize::MAX }
     }
 
     /// Completes when nobody can read the data any more, also while there is none.
-    pub async fn data_is_unread(&self) {
-        let (tell, told) = tokio::sync::oneshot::channel();
+    pub async fn stdout_closed(&self) {
+        let (sender, receiver) = tokio::sync::oneshot::channel();
         // It ends with the process at the latest.
         let watch = move || {
             let stdout = std::io::stdout();
             while let Ok(ready) = poll::wait(&[PollInterest::hangup(stdout.as_fd())], None) {
                 if ready[0].readable {
-                    let _ = tell.send(());
+                    let _ = sender.send(());
                     return;
                 }
             }
         };
         let is_watched = std::thread::Builder::new().spawn(watch).is_ok();
-        if !is_watched || told.await.is_err() {
+        if !is_watched || receiver.await.is_err() {
             std::future::pending::<()>().await;
         }
     }
 }
 
 /// Lines as a screen may have them.
-fn for_screen(text: &str) -> Cow<'_, str> {
+fn sanitize(text: &str) -> Cow<'_, str> {
     let lines: Vec<String> = text.split('\n').map(|line| printable(line, true)).collect();
     lines.join("\n").into()
 }
@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn colours_end_with_their_line() {
-        assert_eq!(for_screen("a\n\x1b[2mb\x1b[0m\n\x1bc"), "a\n\x1b[2mb\x1b[0m\n\\u{1b}c");
+    fn sanitizes_each_line() {
+        assert_eq!(sanitize("a\n\x1b[2mb\x1b[0m\n\x1bc"), "a\n\x1b[2mb\x1b[0m\n\\u{1b}c");
     }
 }

@@ -112,7 +112,7 @@ impl AppWatcher {
             let heading = format!("the last lines of {}/{service}:", self.app);
             self.display.info(&format!(
                 "{}\n{}",
-                self.terminal.paint(Tone::Strong, &heading),
+                self.terminal.paint(Tone::Bold, &heading),
                 text.join("\n")
             ));
         }

@@ -30,8 +30,8 @@ pub(super) async fn run(session: &CliSession, args: &ConsoleArgs, roster: &Path)
     entry.start(&ConnectionMetrics::default(), &tasks);
     let link = console.invite(args.name.clone().unwrap_or_else(user_name), port);
     print_link(&session.terminal, args, &link.with_context(write_error)?)?;
-    session.terminal.say("this command serves the page; Ctrl-C ends it");
+    session.terminal.info("this command serves the page; Ctrl-C ends it");
     interrupts.next().await;
     tasks.cancel();
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }

@@ -20,7 +20,7 @@ impl ScratchDir {
     pub(super) fn new(session: &CliSession) -> Result<Self> {
         let dir = temporary_directory("synod-rehearsal-")?;
         let data_dir = DataDir::resolve(Some(dir.path().join("state")))?;
-        let session = CliSession { data_dir, terminal: session.terminal.hushed() };
+        let session = CliSession { data_dir, terminal: session.terminal.into_quiet() };
         Ok(Self { dir, session })
     }
 

@@ -10,7 +10,7 @@ use synod_cli_session::CliSession;
 use synod_operation::{Failure, FailureKind, Interrupts};
 use synod_rehearsal::app::drain::allow_name;
 use synod_rehearsal::{CallFault, FaultPlan, RehearsalFinding, RehearsalReport};
-use synod_term::{Exit, Output, Tone};
+use synod_term::{Exit, OutputFormat, Tone};
 
 use super::runner::{SeedResult, SeedRunner};
 use super::{RehearseArgs, command_line, retries};
@@ -66,9 +66,9 @@ impl SeedSearch<'_> {
             let verdict = if case.findings.is_empty() { "well" } else { "something is wrong" };
             let message =
                 format!("seed {seed}: {calls} calls, {faulted} of them disturbed: {verdict}");
-            session.terminal.say(&message);
+            session.terminal.info(&message);
             if let Some(unfinished) = unfinished {
-                session.terminal.say(&format!("  not judged: {unfinished}"));
+                session.terminal.info(&format!("  not judged: {unfinished}"));
             }
             if case.findings.is_empty() {
                 // No other seed would have more.
@@ -99,7 +99,7 @@ impl SeedSearch<'_> {
             return Err(Failure::new(FailureKind::Usage, NO_FAULTS).into());
         }
         self.print_report(&SearchReport { seeds, faults, case: None, repeat: None, trace: None })?;
-        Ok(Exit::Done)
+        Ok(Exit::Success)
     }
 
     fn plan(&self, seed: u64, only: Option<&str>) -> FaultPlan {
@@ -116,7 +116,7 @@ impl SeedSearch<'_> {
         case: &RehearsalReport,
         interrupts: &mut Interrupts,
     ) -> Result<bool> {
-        self.session.terminal.say("trying the same without any fault");
+        self.session.terminal.info("trying the same without any fault");
         let baseline =
             self.runner.run_seed(case.seed, FaultPlan::new(case.seed, &[]), interrupts).await?;
         let Some(SeedResult { case: baseline, .. }) = baseline else { return Ok(false) };
@@ -141,7 +141,7 @@ impl SeedSearch<'_> {
         for service in case.faulted_services() {
             self.session
                 .terminal
-                .say(&format!("trying it with nothing but calls to {service} disturbed"));
+                .info(&format!("trying it with nothing but calls to {service} disturbed"));
             let plan = self.plan(case.seed, Some(service));
             let Some(narrowed) = self.runner.run_seed(case.seed, plan, interrupts).await? else {
                 return Ok(None);
@@ -155,18 +155,18 @@ impl SeedSearch<'_> {
 
     fn print_report(&self, report: &SearchReport<'_>) -> Result<()> {
         let terminal = self.session.terminal;
-        if self.args.output == Output::Json {
-            terminal.data(&serde_json::to_string_pretty(report)?)?;
+        if self.args.output == OutputFormat::Json {
+            terminal.print(&serde_json::to_string_pretty(report)?)?;
             return Ok(());
         }
-        let terminal = terminal.for_data();
+        let terminal = terminal.for_stdout();
         let SearchReport { seeds, faults, .. } = report;
         let (Some(case), Some(repeat)) = (report.case, &report.repeat) else {
             let text = format!(
                 "{seeds} seeds, {faults} calls disturbed: the load found nothing wrong, no saga is stuck, no event \
                  was given up, no service ended, and none answered a call twice as if there were two"
             );
-            terminal.data(&terminal.paint(Tone::Good, &text))?;
+            terminal.print(&terminal.paint(Tone::Success, &text))?;
             return Ok(());
         };
         let trace = match (&report.trace, case.most_relevant_call()) {
@@ -185,7 +185,7 @@ impl SeedSearch<'_> {
         let (calls, diagnosis) = (case.history(), case.diagnosis());
         let diagnosis = diagnosis.trim_end();
         terminal
-            .data(&format!("{calls}{trace}\nIt happens again with\n  {repeat}\n\n{diagnosis}"))?;
+            .print(&format!("{calls}{trace}\nIt happens again with\n  {repeat}\n\n{diagnosis}"))?;
         Ok(())
     }
 }

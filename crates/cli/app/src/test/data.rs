@@ -43,7 +43,7 @@ pub(super) fn prepare(
             return Err(Failure::new(FailureKind::Conflict, message).into());
         }
         if !args.in_place && directories.iter().any(|dir| real.data.contains(dir) && dir.exists()) {
-            terminal.say(
+            terminal.info(
                 "warning: this test uses the app's real data and events; a test with a new \
                  --data-dir uses a copy of the data",
             );
@@ -61,7 +61,7 @@ pub(super) fn prepare(
     if no_sandbox.is_none() {
         directories = &(&directories - &hidden) - &copy.directories();
     }
-    let caller = caller_env::collect(app, &terminal.hushed())?;
+    let caller = caller_env::collect(app, &terminal.into_quiet())?;
     check_references(app, &caller, &directories, &args.allow).context(CANNOT_ISOLATE)?;
     if needs_copy {
         persistent_copy::open(&copy_path, &mut copy, &args.allow, terminal)

@@ -68,7 +68,7 @@ pub(super) fn unavailable_reason(
 }
 
 pub(super) fn warn_unprotected(reason: &str, terminal: &Terminal) {
-    terminal.say(&format!(
+    terminal.info(&format!(
         "warning: this test has no sandbox ({reason}), so only $SYNOD_DATA is redirected; a program \
          that opens its data by another path changes the real data"
     ));

@@ -31,7 +31,7 @@ pub(super) fn open(
         "the test runs on a copy of the data (--in-place uses the real data)".to_owned()
     };
     copy.create_missing_directories()?;
-    terminal.say(&format!("{origin}; its data is kept in {}", base.display()));
+    terminal.info(&format!("{origin}; its data is kept in {}", base.display()));
     Ok(())
 }
 

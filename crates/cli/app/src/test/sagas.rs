@@ -61,7 +61,7 @@ pub(super) async fn check_all(
     };
     let post = http_transport(ServiceClient::new(Arc::new(address)));
     let mut all_safe = true;
-    terminal.say("the services do this for real, with the data that they have");
+    terminal.info("the services do this for real, with the data that they have");
     for (saga, input) in sagas {
         let name = saga.name.clone();
         let nested = saga.steps.iter().filter_map(|step| match &step.action {
@@ -70,9 +70,9 @@ pub(super) async fn check_all(
             }
             _ => None,
         });
-        nested.for_each(|line| terminal.say(&line));
+        nested.for_each(|line| terminal.info(&line));
         if !saga.steps.iter().any(|step| matches!(step.action, SagaAction::Call(_))) {
-            terminal.data(&format!("{name}: no step calls a service, so nothing was tried"))?;
+            terminal.print(&format!("{name}: no step calls a service, so nothing was tried"))?;
             continue;
         }
         let undos: Vec<String> = saga
@@ -84,26 +84,26 @@ pub(super) async fn check_all(
         let IdempotencyReport { violations, steps_without_id: unverified, failed } =
             check_idempotency(app, saga, input, Arc::clone(&post), id_difference).await;
         for (step, problem) in &violations {
-            terminal.data(&format!("{name}: {step} {problem}"))?;
+            terminal.print(&format!("{name}: {step} {problem}"))?;
         }
         if let Some((step, reason)) = &failed {
-            terminal.data(&format!("{name}: {step} can't be tried: {reason}"))?;
-            terminal.say(&format!("give it what all steps take: --saga {name}='{{…}}'"));
+            terminal.print(&format!("{name}: {step} can't be tried: {reason}"))?;
+            terminal.info(&format!("give it what all steps take: --saga {name}='{{…}}'"));
         }
         if violations.is_empty() && failed.is_none() {
             let text = "asked twice, too late and after its undo, each service answered as if once";
-            terminal.data(&format!("{name}: {text}"))?;
+            terminal.print(&format!("{name}: {text}"))?;
         }
         if !unverified.is_empty() {
             let steps = unverified.join(" and ");
-            terminal.data(&format!(
+            terminal.print(&format!(
                 "{name}: the answers of {steps} name nothing, so only their status was compared, and \
                  work that is done twice is not seen; answer with the id of what was made"
             ))?;
         }
         if !undos.is_empty() && failed.is_none() {
             let steps = undos.join(" and ");
-            terminal.data(&format!(
+            terminal.print(&format!(
                 "{name}: the undo of {steps} was not judged: only its status was checked, so check in \
                  the service's data that a repeated undo changes nothing"
             ))?;

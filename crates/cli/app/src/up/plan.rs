@@ -51,8 +51,8 @@ pub(super) async fn run(session: &CliSession, app: App, force: bool) -> Result<E
             "\n  build {service} first, and replace it if that changes it: {command}"
         ));
     }
-    terminal.data(&text)?;
-    Ok(Exit::Done)
+    terminal.print(&text)?;
+    Ok(Exit::Success)
 }
 
 /// Asks the daemon, or its store where none runs: a daemon would start every app that it keeps.

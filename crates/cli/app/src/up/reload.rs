@@ -97,7 +97,7 @@ impl<'a> AppReloader<'a> {
         let watched = reloader.watched_subset(&reloader.app);
         if args.watch || !watched.services.is_empty() {
             reloader.watcher = FileWatcher::new()
-                .inspect_err(|error| session.terminal.say(&format!("warning: {error:#}")))
+                .inspect_err(|error| session.terminal.info(&format!("warning: {error:#}")))
                 .ok();
         }
         reloader.sources.retain(|name, _| watched.services.contains_key(name));
@@ -161,7 +161,7 @@ impl<'a> AppReloader<'a> {
             {
                 let message =
                     format!("warning: files are looked at every 2 seconds only: {reason}");
-                self.session.terminal.say(&message);
+                self.session.terminal.info(&message);
             }
             previous = Some(dirs);
         }
@@ -189,11 +189,11 @@ impl<'a> AppReloader<'a> {
         let root = self.app.path.parent().unwrap_or(&self.app.path);
         let name = first.strip_prefix(root).unwrap_or(first).display();
         match self.changed_files.len() - 1 {
-            0 => terminal.say(&format!("{name} changed")),
-            others => terminal.say(&format!("{name} and {others} more changed")),
+            0 => terminal.info(&format!("{name} changed")),
+            others => terminal.info(&format!("{name} and {others} more changed")),
         }
         if self.build_loop.on_build(&self.changed_files, self.change_interval) {
-            terminal.say(&format!(
+            terminal.info(&format!(
                 "warning: {name} changes again and again, as if a service wrote it. Name it in `.gitignore`, \
                  or let the service write into its `data` directory; until then it is built for less and less \
                  often, and soon only when something else is saved"
@@ -237,7 +237,7 @@ impl<'a> AppReloader<'a> {
             Ok(started) => {
                 self.sources = started.sources;
                 if self.throttle.on_applied(self.change_interval, started.is_unchanged) {
-                    terminal.say(
+                    terminal.info(
                         "warning: each restart is followed by the next, as if a service wrote the files that \
                          it is restarted for. Let it write into its `data` directory, or name in `watch` \
                          only what it reads; until then restarts come less often",
@@ -246,7 +246,7 @@ impl<'a> AppReloader<'a> {
             }
             Err(error) if kind_of(&error) == FailureKind::Interrupted => return Ok(false),
             Err(error) => {
-                let label = terminal.paint(Tone::Bad, "error:");
+                let label = terminal.paint(Tone::Error, "error:");
                 // Another command has taken it down.
                 let is_gone = self.is_manifest_valid
                     && matches!(kind_of(&error), FailureKind::Conflict | FailureKind::NotFound);

@@ -65,7 +65,7 @@ async fn send_with_fallbacks(
             // One that starts on each save what was stopped.
             request.apply.on_save = false;
         } else if is_unknown_field("sources") && !request.apply.sources.is_empty() {
-            session.terminal.say(
+            session.terminal.info(
                 "the daemon that runs is of an earlier release, which does not see edited files: `synod restart \
                  SERVICE` runs them. `synod daemon restart` finishes the upgrade and keeps every instance \
                  running [SYN-0012]",

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use synod_term::{Cell, Table, Terminal, Tone, columns};
+use synod_term::{Table, TableCell, Terminal, Tone, display_width};
 
 use super::{AppRow, InstanceRow};
 
@@ -20,7 +20,7 @@ pub(crate) fn instance_table(
     width: usize,
 ) -> Vec<String> {
     let name = |row: &InstanceRow| format!("{}/{}", row.app, row.id);
-    build_table(rows, name, |_| true).lines(terminal, width)
+    build_table(rows, name, |_| true).render(terminal, width)
 }
 
 /// The instances of one app that is watched. Where links or reasons have no room, other columns give way, and do
@@ -31,21 +31,21 @@ pub(crate) fn live_table<'a>(
     width: usize,
 ) -> Vec<String> {
     let rows: Vec<&InstanceRow> = rows.into_iter().collect();
-    let links = rows.iter().filter_map(|row| row.url.as_deref()).map(columns);
+    let links = rows.iter().filter_map(|row| row.url.as_deref()).map(display_width);
     let min_width = links.max().unwrap_or(0).max(REASON_WIDTH_MIN);
     let has_restarts = rows.iter().any(|row| row.restarts > 0);
     let mut table = build_table(rows, |row| row.id.clone(), is_stuck);
     // It is drawn when something changes, and would show an old age in between.
-    table.hide("AGE");
+    table.hide_column("AGE");
     if !has_restarts {
-        table.hide("RESTARTS");
+        table.hide_column("RESTARTS");
     }
     for column in ["PID", "PORTS"] {
-        if table.room(width) < min_width {
-            table.hide(column);
+        if table.last_column_width(width) < min_width {
+            table.hide_column(column);
         }
     }
-    table.lines(terminal, width)
+    table.render(terminal, width)
 }
 
 /// Whether somebody may have to do something about it, and so needs the whole reason.
@@ -64,14 +64,16 @@ fn build_table<'a>(
     let mut table = Table::new(header);
     for row in rows {
         let note = match (&row.reason, &row.url) {
-            (Some(reason), _) if keeps_full_reason(row) => Cell::whole(reason),
+            (Some(reason), _) if keeps_full_reason(row) => TableCell::untruncated(reason),
             (Some(reason), _) => reason.into(),
-            (None, Some(url)) if row.ready => Cell::whole(format_service_url(url, &row.addresses)),
+            (None, Some(url)) if row.ready => {
+                TableCell::untruncated(format_service_url(url, &row.addresses))
+            }
             _ => "".into(),
         };
-        table.row([
+        table.add_row([
             name(row).into(),
-            Cell::toned(row.state, state_tone(row.state)),
+            TableCell::styled(row.state, state_tone(row.state)),
             row.age_ms.map(format_age).unwrap_or_default().into(),
             row.restarts.to_string().into(),
             row.pid.map(|pid| pid.to_string()).unwrap_or_default().into(),
@@ -122,9 +124,9 @@ fn format_age(age_ms: u64) -> String {
 
 fn state_tone(state: &str) -> Tone {
     match state {
-        "done" | "ready" => Tone::Good,
-        "exited" | "failed" => Tone::Bad,
-        _ => Tone::Busy,
+        "done" | "ready" => Tone::Success,
+        "exited" | "failed" => Tone::Error,
+        _ => Tone::Warning,
     }
 }
 
@@ -132,7 +134,7 @@ fn state_tone(state: &str) -> Tone {
 pub(crate) fn format_links(app: &AppRow, terminal: &Terminal) -> Vec<String> {
     let width = app.urls.keys().map(String::len).max().unwrap_or(0);
     let line = |(name, url): (&String, &String)| {
-        format!("  {} {url}", terminal.paint(Tone::Faint, &format!("{name:width$}")))
+        format!("  {} {url}", terminal.paint(Tone::Dim, &format!("{name:width$}")))
     };
     app.urls.iter().map(line).collect()
 }

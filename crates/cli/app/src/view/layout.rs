@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use synod_term::{Size, Terminal};
+use synod_term::{Terminal, WindowSize};
 
 use super::{InstanceRow, live_table};
 
@@ -12,7 +12,7 @@ pub(crate) fn fit_to_window(
     rows: &[InstanceRow],
     links: &[String],
     terminal: &Terminal,
-    size: Size,
+    size: WindowSize,
 ) -> Vec<String> {
     let mut order: Vec<usize> = (0..rows.len()).collect();
     order.sort_by_key(|&index| rows[index].ready);
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
     use synod_term::ColorChoice;
 
-    fn render(size: Size, links: usize) -> Vec<String> {
+    fn render(size: WindowSize, links: usize) -> Vec<String> {
         let mut rows: Vec<InstanceRow> =
             (0..40).map(|slot| InstanceRow::example(&format!("web-{slot}-1"), "ready")).collect();
         rows[30] = InstanceRow::example("web-30-1", "starting");
@@ -68,24 +68,24 @@ mod tests {
 
     #[test]
     fn omits_ready_instances_first() {
-        let lines = render(Size { columns: 80, rows: 10 }, 1);
+        let lines = render(WindowSize { columns: 80, rows: 10 }, 1);
         assert_eq!(lines.len(), 9);
         assert!(lines[5].starts_with("web-30-1  starting"), "{lines:#?}");
         assert_eq!(lines[6], "… and 35 more: 35 ready; `synod ps` shows all");
         assert!(lines[8].ends_with("http://s0.localhost"));
-        assert_eq!(render(Size { columns: 80, rows: 60 }, 3).len(), 45);
+        assert_eq!(render(WindowSize { columns: 80, rows: 60 }, 3).len(), 45);
     }
 
     #[test]
     fn drops_links_before_last_instances() {
-        let lines = render(Size { columns: 80, rows: 12 }, 20);
+        let lines = render(WindowSize { columns: 80, rows: 12 }, 20);
         assert!(lines.iter().any(|line| line.starts_with("web-30-1")), "{lines:#?}");
         assert!(lines.last().is_some_and(|line| line.contains("more links")), "{lines:#?}");
     }
 
     #[test]
     fn counts_wrapped_rows() {
-        let size = Size { columns: 10, rows: 5 };
-        assert_eq!(size.rows_of([0, 10, 11, 25]), 1 + 1 + 2 + 3);
+        let size = WindowSize { columns: 10, rows: 5 };
+        assert_eq!(size.wrapped_rows([0, 10, 11, 25]), 1 + 1 + 2 + 3);
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use synod_correlate::printable;
 use synod_jobs::{AppState, AppStatus};
-use synod_term::{Canvas, Size, Terminal};
+use synod_term::{Canvas, Terminal, WindowSize};
 
 use super::layout::fit_to_window;
 use super::{AppRow, InstanceRow, format_links, live_table};
@@ -28,7 +28,7 @@ pub(crate) struct LiveDisplay {
 impl LiveDisplay {
     pub(crate) fn new(terminal: Terminal, gateway_port: u16) -> Self {
         let (redraws, canvas, printed_states) =
-            (terminal.is_live(), Canvas::default(), BTreeMap::new());
+            (terminal.can_redraw(), Canvas::default(), BTreeMap::new());
         Self { terminal, gateway_port, redraws, canvas, last: None, printed_states }
     }
 
@@ -56,7 +56,7 @@ impl LiveDisplay {
             self.last = Some(status.clone());
         } else {
             let rows = self.rows(status);
-            self.changes(&rows).iter().for_each(|line| self.terminal.say(line));
+            self.changes(&rows).iter().for_each(|line| self.terminal.info(line));
         }
     }
 
@@ -73,13 +73,13 @@ impl LiveDisplay {
         let rows = self.rows(status);
         let app = AppRow::new(status, self.gateway_port);
         // Where it is no screen, the lines are as long as they need to be.
-        let width = if self.terminal.is_live() { self.terminal.width() } else { usize::MAX };
+        let width = if self.terminal.can_redraw() { self.terminal.width() } else { usize::MAX };
         let mut lines = live_table(&rows, &self.terminal, width);
         if !app.urls.is_empty() {
             lines.push(String::new());
             lines.extend(format_links(&app, &self.terminal));
         }
-        self.terminal.say(&lines.join("\n"));
+        self.terminal.info(&lines.join("\n"));
     }
 
     /// Takes the table away.
@@ -91,7 +91,7 @@ impl LiveDisplay {
     /// Says something above the table.
     pub(crate) fn info(&mut self, text: &str) {
         self.erase();
-        self.terminal.say(text);
+        self.terminal.info(text);
         if let Some(status) = self.last.take() {
             self.update(&status);
         }
@@ -105,7 +105,8 @@ impl LiveDisplay {
         let app = AppRow::new(status, self.gateway_port);
         let is_settled = status.is_settled() && status.state == AppState::Run;
         let links = if is_settled { format_links(&app, &self.terminal) } else { Vec::new() };
-        let lines = fit_to_window(&rows, &links, &self.terminal, Size::of(&self.terminal));
+        let lines =
+            fit_to_window(&rows, &links, &self.terminal, WindowSize::from_terminal(&self.terminal));
         self.canvas.draw(&self.terminal, &lines);
     }
 

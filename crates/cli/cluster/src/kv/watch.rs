@@ -6,7 +6,7 @@ use anyhow::Result;
 use synod_keyspace::Error as Refusal;
 use synod_operation::{Failure, FailureKind};
 use synod_store::{Error as StoreError, Event, EventKind, KeyRange, Revision};
-use synod_term::Output;
+use synod_term::OutputFormat;
 
 use super::client::{ChangePage, VerifiedKvClient};
 use super::{KvPrinter, kv_json, kv_line};
@@ -29,7 +29,7 @@ pub(super) async fn run(
     tokio::select! {
         biased;
         result = follow(printer, range, from, keys) => result,
-        () = printer.terminal.data_is_unread() => Ok(()),
+        () = printer.terminal.stdout_closed() => Ok(()),
     }
 }
 
@@ -43,24 +43,26 @@ async fn follow(
     // Events of the revision `from` that earlier pages have held.
     let mut printed = 0;
     loop {
-        let (ChangePage { events, revision, is_caught_up }, signers) =
-            match keys.changes(&range, from, printed).await {
-                Ok(response) => response,
-                Err(error) if from.is_some() && is_transient(&error) => {
-                    let error = describe_error(&error);
-                    printer.terminal.say(&format!("{error}; the watch goes on and misses nothing"));
-                    is_announced = false;
-                    tokio::time::sleep(RETRY_DELAY).await;
-                    continue;
-                }
-                Err(error) => return Err(watch_error(&error).into()),
-            };
+        let (ChangePage { events, revision, is_caught_up }, signers) = match keys
+            .changes(&range, from, printed)
+            .await
+        {
+            Ok(response) => response,
+            Err(error) if from.is_some() && is_transient(&error) => {
+                let error = describe_error(&error);
+                printer.terminal.info(&format!("{error}; the watch goes on and misses nothing"));
+                is_announced = false;
+                tokio::time::sleep(RETRY_DELAY).await;
+                continue;
+            }
+            Err(error) => return Err(watch_error(&error).into()),
+        };
         let next = Revision::new(revision.get().saturating_add(1)).max(from.unwrap_or_default());
         if !std::mem::replace(&mut is_announced, true) {
-            printer.terminal.say(&format!("watching from revision {}", from.unwrap_or(next)));
+            printer.terminal.info(&format!("watching from revision {}", from.unwrap_or(next)));
         }
         events.iter().try_for_each(|event| {
-            printer.terminal.data(&format_event(printer.output, event, &signers))
+            printer.terminal.print(&format_event(printer.output, event, &signers))
         })?;
         match events.is_empty() {
             true => tokio::time::sleep(IDLE_DELAY).await,
@@ -90,14 +92,14 @@ fn watch_error(error: &StoreError) -> Failure {
     }
 }
 
-fn format_event(output: Output, event: &Event, signers: &ResponseSigners) -> String {
+fn format_event(output: OutputFormat, event: &Event, signers: &ResponseSigners) -> String {
     let (kv, revision) = (&event.kv, event.kv.mod_revision);
     match (output, event.kind()) {
-        (Output::Table, EventKind::Put) => format!("{revision}\tput\t{}", kv_line(kv)),
-        (Output::Table, EventKind::Delete) => {
+        (OutputFormat::Table, EventKind::Put) => format!("{revision}\tput\t{}", kv_line(kv)),
+        (OutputFormat::Table, EventKind::Delete) => {
             format!("{revision}\tdelete\t{}", bytes::escape_line(&kv.key))
         }
-        (Output::Json, kind) => {
+        (OutputFormat::Json, kind) => {
             let mut object = signers.add_to_json(kv_json(kv));
             object["type"] = if kind == EventKind::Put { "put" } else { "delete" }.into();
             object.to_string()

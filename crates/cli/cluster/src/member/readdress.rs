@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 use synod_cli_session::CliSession;
 use synod_member::{InitialCluster, MemberAddress, ReaddressError};
 use synod_operation::{Failure, FailureKind};
-use synod_term::{Exit, Output, Table};
+use synod_term::{Exit, OutputFormat, Table};
 
-pub(super) fn run(session: &CliSession, moves: &[String], output: Output) -> Result<Exit> {
+pub(super) fn run(session: &CliSession, moves: &[String], output: OutputFormat) -> Result<Exit> {
     let moves = InitialCluster::parse("", &moves.join(","));
     let moves = moves.map_err(|error| Failure::new(FailureKind::Usage, error.to_string()))?;
     let store = session.data_dir.store();
@@ -19,21 +19,21 @@ pub(super) fn run(session: &CliSession, moves: &[String], output: Output) -> Res
         return Err(Failure::new(FailureKind::NotFound, message).into());
     }
     let members = synod_member::readdress(&store, &moves).map_err(readdress_failure)?;
-    if output == Output::Json {
+    if output == OutputFormat::Json {
         let member = |MemberAddress { id, name, peer_urls }: &MemberAddress| json!({ "id": id.to_string(), "name": name, "peer_urls": peer_urls });
         let members: Vec<Value> = members.iter().map(member).collect();
-        session.terminal.data(&serde_json::to_string_pretty(&json!({ "members": members }))?)?;
-        return Ok(Exit::Done);
+        session.terminal.print(&serde_json::to_string_pretty(&json!({ "members": members }))?)?;
+        return Ok(Exit::Success);
     }
     let mut table = Table::new(["MEMBER", "NAME", "PEERS"]);
     for MemberAddress { id, name, peer_urls } in &members {
-        table.row([id.to_string().into(), name.as_str().into(), peer_urls.join(" ").into()]);
+        table.add_row([id.to_string().into(), name.as_str().into(), peer_urls.join(" ").into()]);
     }
-    session.terminal.data(&table.lines(&session.terminal.for_data(), usize::MAX).join("\n"))?;
-    session.terminal.say(
+    session.terminal.print(&table.render(&session.terminal.for_stdout(), usize::MAX).join("\n"))?;
+    session.terminal.info(
         "run the same command on every other member, then start each with its new --listen-peer",
     );
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 fn readdress_failure(error: ReaddressError) -> Failure {

@@ -7,7 +7,7 @@ use synod_client::roster::poll_members;
 use synod_operation::{Failure, FailureKind};
 use synod_pbft::{EpochChain, Hash, PublicKey, Roster, RosterMember};
 use synod_pbft_client::{Endorsement, EndorsementCount, MemberCondition, PbftClusterStatus};
-use synod_term::{Exit, Output};
+use synod_term::{Exit, OutputFormat};
 
 use super::RosterArgs;
 use super::change::RosterChangeCommand;
@@ -41,16 +41,16 @@ pub(super) async fn run(
         }
     };
     match args.output {
-        Output::Json => session.terminal.data(&outcome.to_json(&next).to_string())?,
-        Output::Table => session.terminal.say(&outcome.to_text(change, &next)),
+        OutputFormat::Json => session.terminal.print(&outcome.to_json(&next).to_string())?,
+        OutputFormat::Table => session.terminal.info(&outcome.to_text(change, &next)),
     }
     if let EndorseOutcome::Endorsed(_, signers) = &outcome {
         for note in &notes {
-            session.terminal.say(note);
+            session.terminal.info(note);
         }
         signers.print(&session.terminal);
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 /// The name of the member whose key signs.

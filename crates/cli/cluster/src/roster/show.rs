@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use synod_cli_session::CliSession;
 use synod_pbft::{AccessLevel, PbftOverview, RosterClient, RosterMember, View};
 use synod_pbft_client::{Endorsement, MemberCondition, PbftClusterStatus};
-use synod_term::{Cell, Exit, Output, Table, Terminal, Tone};
+use synod_term::{Exit, OutputFormat, Table, TableCell, Terminal, Tone};
 
 use crate::evidence;
 
@@ -13,12 +13,12 @@ use crate::evidence;
 pub(super) fn run(
     session: &CliSession,
     survey: &PbftClusterStatus,
-    output: Output,
+    output: OutputFormat,
 ) -> Result<Exit> {
     let terminal = session.terminal;
     match output {
-        Output::Json => terminal.data(&serde_json::to_string_pretty(&to_json(survey))?)?,
-        Output::Table => terminal.data(&to_text(survey, &terminal.for_data()))?,
+        OutputFormat::Json => terminal.print(&serde_json::to_string_pretty(&to_json(survey))?)?,
+        OutputFormat::Table => terminal.print(&to_text(survey, &terminal.for_stdout()))?,
     }
     let (responses, needed) = (survey.response_count(), survey.epochs.current().roster.quorum());
     if responses < needed {
@@ -27,7 +27,7 @@ pub(super) fn run(
         ));
         return Ok(Exit::Failed);
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 fn to_text(survey: &PbftClusterStatus, terminal: &Terminal) -> String {
@@ -42,17 +42,17 @@ fn to_text(survey: &PbftClusterStatus, terminal: &Terminal) -> String {
         roster.max_faulty(),
         roster.quorum()
     );
-    let mut parts = vec![header, member_table(survey).lines(terminal, usize::MAX).join("\n")];
+    let mut parts = vec![header, member_table(survey).render(terminal, usize::MAX).join("\n")];
     if !roster.clients().is_empty() {
-        parts.push(client_table(roster.clients()).lines(terminal, usize::MAX).join("\n"));
+        parts.push(client_table(roster.clients()).render(terminal, usize::MAX).join("\n"));
     }
     if let pending @ [_, ..] = &*survey.endorsements() {
         parts.push(
-            endorsement_table(pending, roster.quorum()).lines(terminal, usize::MAX).join("\n"),
+            endorsement_table(pending, roster.quorum()).render(terminal, usize::MAX).join("\n"),
         );
     }
     if !survey.evidence.is_empty() {
-        parts.push(evidence::table(survey).lines(terminal, usize::MAX).join("\n"));
+        parts.push(evidence::table(survey).render(terminal, usize::MAX).join("\n"));
     }
     parts.join("\n\n")
 }
@@ -68,7 +68,7 @@ fn member_table(survey: &PbftClusterStatus) -> Table<9> {
         let counter = |index: usize| {
             counters.map_or("-".into(), |counters| counters[index].to_string().into())
         };
-        table.row([
+        table.add_row([
             member.name.as_str().into(),
             state_cell(survey.condition(member)),
             counter(0),
@@ -83,15 +83,15 @@ fn member_table(survey: &PbftClusterStatus) -> Table<9> {
     table
 }
 
-fn state_cell(condition: MemberCondition) -> Cell {
+fn state_cell(condition: MemberCondition) -> TableCell {
     let tone = match condition {
-        MemberCondition::Backup | MemberCondition::Primary => Tone::Good,
+        MemberCondition::Backup | MemberCondition::Primary => Tone::Success,
         MemberCondition::Behind | MemberCondition::ChangingView | MemberCondition::NonVoter => {
-            Tone::Busy
+            Tone::Warning
         }
-        MemberCondition::Silent => Tone::Bad,
+        MemberCondition::Silent => Tone::Error,
     };
-    Cell::toned(condition.to_string(), tone)
+    TableCell::styled(condition.to_string(), tone)
 }
 
 fn member_note(
@@ -113,7 +113,11 @@ fn member_note(
 fn client_table(clients: &[RosterClient]) -> Table<3> {
     let mut table = Table::new(["CLIENT", "ACCESS", "KEY"]);
     for RosterClient { name, key, access } in clients {
-        table.row([name.as_str().into(), access_name(*access).into(), format!("{key:?}").into()]);
+        table.add_row([
+            name.as_str().into(),
+            access_name(*access).into(),
+            format!("{key:?}").into(),
+        ]);
     }
     table
 }
@@ -122,7 +126,7 @@ fn endorsement_table(pending: &[Endorsement], needed: usize) -> Table<3> {
     let mut table = Table::new(["NEXT ROSTER", "ENDORSEMENTS", "BY"]);
     for Endorsement { roster, members } in pending {
         let count = format!("{} of {needed}", members.len());
-        table.row([format!("{roster:?}").into(), count.into(), members.join(", ").into()]);
+        table.add_row([format!("{roster:?}").into(), count.into(), members.join(", ").into()]);
     }
     table
 }

@@ -28,7 +28,7 @@ pub(super) async fn run(session: &CliSession, client: &AdminClient, path: &Path)
     } else {
         (to_file(client, path).await?, format!("in {}", path.display()))
     };
-    session.terminal.say(&format!("{bytes} bytes are {destination}"));
+    session.terminal.info(&format!("{bytes} bytes are {destination}"));
     if let Some(log_end) = log_end {
         session.terminal.error(&format!(
             "WARNING: no quorum answered, so this backup is what one member holds: its whole log, up \
@@ -36,11 +36,11 @@ pub(super) async fn run(session: &CliSession, client: &AdminClient, path: &Path)
              and the last entries may never have been acknowledged."
         ));
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 async fn to_stdout(session: &CliSession, client: &AdminClient) -> Result<SavedBackup> {
-    if session.terminal.shows_data() {
+    if session.terminal.stdout_is_terminal() {
         let message = "a backup is not for a terminal; redirect standard output, or name a file";
         return Err(Failure::new(FailureKind::Usage, message).into());
     }

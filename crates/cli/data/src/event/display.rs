@@ -5,7 +5,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use synod_api::RawEvent;
 use synod_correlate::printable;
-use synod_term::{Table, Terminal, Tone, moment};
+use synod_term::{Table, Terminal, Tone, format_time};
 
 /// Characters of an event's data that a table shows.
 const DATA_MAX: usize = 500;
@@ -57,7 +57,7 @@ impl EventView {
     }
 
     fn time_attribute(&self, name: &str) -> String {
-        self.attribute(name).parse::<Timestamp>().map(moment).unwrap_or_default()
+        self.attribute(name).parse::<Timestamp>().map(format_time).unwrap_or_default()
     }
 
     /// What it is, in one column: position, time, type, stream.
@@ -69,8 +69,8 @@ impl EventView {
     pub(super) fn format_line(&self, terminal: &Terminal) -> String {
         let [position, time, kind, stream] = self.columns().map(|text| printable(&text, false));
         let data = printable(&self.data(), false);
-        let time = terminal.paint(Tone::Faint, &time);
-        format!("{time} {position} {} {stream} {data}", terminal.paint(Tone::Strong, &kind))
+        let time = terminal.paint(Tone::Dim, &time);
+        format!("{time} {position} {} {stream} {data}", terminal.paint(Tone::Bold, &kind))
     }
 }
 
@@ -80,10 +80,10 @@ pub(super) fn table(events: &[EventView], terminal: &Terminal) -> String {
     for event in events {
         let [position, time, kind, stream] = event.columns();
         let data = truncate_data(event.data());
-        table.row([position.into(), time.into(), kind.into(), stream.into(), data.into()]);
+        table.add_row([position.into(), time.into(), kind.into(), stream.into(), data.into()]);
     }
-    let stdout = terminal.for_data();
-    table.lines(&stdout, stdout.data_width()).join("\n")
+    let stdout = terminal.for_stdout();
+    table.render(&stdout, stdout.stdout_width()).join("\n")
 }
 
 /// A table of events that are to come, with what tells them from others.
@@ -91,7 +91,7 @@ pub(super) fn scheduled_table(events: &[EventView], terminal: &Terminal) -> Stri
     let mut table = Table::new(["COMES", "SOURCE", "ID", "TYPE", "STREAM", "DATA"]);
     for event in events {
         let data = truncate_data(event.data());
-        table.row([
+        table.add_row([
             event.time_attribute("notbefore").into(),
             event.source().into(),
             event.id().into(),
@@ -100,8 +100,8 @@ pub(super) fn scheduled_table(events: &[EventView], terminal: &Terminal) -> Stri
             data.into(),
         ]);
     }
-    let stdout = terminal.for_data();
-    table.lines(&stdout, stdout.data_width()).join("\n")
+    let stdout = terminal.for_stdout();
+    table.render(&stdout, stdout.stdout_width()).join("\n")
 }
 
 /// The same value on one line.

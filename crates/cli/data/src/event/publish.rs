@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
 use synod_operation::{Failure, FailureKind};
-use synod_term::moment;
+use synod_term::format_time;
 
 use crate::target_app::TargetApp;
 
@@ -101,7 +101,7 @@ impl PublishArgs {
         let (app, position) = (&target.app, &response["position"]);
         let message = match due {
             Some(due) if position.is_null() => {
-                let due = moment(due);
+                let due = format_time(due);
                 let when =
                     if target.is_running { due } else { format!("{due}, or when {app} runs") };
                 format!("it comes at {when}; `synod event cancel {id}` prevents it")

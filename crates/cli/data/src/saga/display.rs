@@ -8,7 +8,7 @@ use synod_cli_session::log_lines::format_line;
 use synod_correlate::printable;
 use synod_logs::{LogLine, LogQuery, LogReader};
 use synod_sagas::{SagaView, StepView};
-use synod_term::{Cell, Table, Terminal, Tone, moment_ms};
+use synod_term::{Table, TableCell, Terminal, Tone, format_time_ms};
 
 use super::json::compact;
 
@@ -17,11 +17,11 @@ const LOG_LINES_MAX: usize = 30;
 /// What is printed so soon after the end still belongs to it.
 const LOG_GRACE_MS: u64 = 1000;
 
-fn state_cell(state: &str) -> Cell {
+fn state_cell(state: &str) -> TableCell {
     match state {
-        "stuck" | "refused" | "unknown" => Cell::toned(state, Tone::Bad),
-        "done" => Cell::toned(state, Tone::Good),
-        "running" | "undoing" => Cell::toned(state, Tone::Busy),
+        "stuck" | "refused" | "unknown" => TableCell::styled(state, Tone::Error),
+        "done" => TableCell::styled(state, Tone::Success),
+        "running" | "undoing" => TableCell::styled(state, Tone::Warning),
         _ => state.into(),
     }
 }
@@ -41,17 +41,17 @@ pub(super) fn table(sagas: Vec<SagaView>, terminal: &Terminal) -> String {
         };
         let current = saga.steps.iter().find(is_current);
         let duration = saga.ended_ms.map(|ended_ms| format_elapsed(saga.started_ms, ended_ms));
-        table.row([
-            Cell::whole(saga.id),
+        table.add_row([
+            TableCell::untruncated(saga.id),
             state_cell(&saga.state),
-            moment_ms(saga.started_ms).into(),
+            format_time_ms(saga.started_ms).into(),
             duration.unwrap_or_default().into(),
             current.map_or("", |step| &*step.name).into(),
             saga.why.unwrap_or_default().into(),
         ]);
     }
-    let stdout = terminal.for_data();
-    table.lines(&stdout, stdout.data_width()).join("\n")
+    let stdout = terminal.for_stdout();
+    table.render(&stdout, stdout.stdout_width()).join("\n")
 }
 
 fn is_finished(state: &str) -> bool {
@@ -67,25 +67,25 @@ pub(super) fn last_skipped(saga: &SagaView) -> Option<&str> {
 /// All of it, with what services printed that names it.
 pub(super) async fn details(saga: &SagaView, session: &CliSession, app: &str) -> Result<String> {
     let terminal = &session.terminal;
-    let stdout = terminal.for_data();
+    let stdout = terminal.for_stdout();
     let mut header = Table::new(["", ""]);
-    let mut row = |name: &str, value: Cell| header.row([name.into(), value]);
-    row("saga", Cell::whole(&*saga.id));
+    let mut row = |name: &str, value: TableCell| header.add_row([name.into(), value]);
+    row("saga", TableCell::untruncated(&*saga.id));
     let reason = saga.why.as_ref().map_or_else(String::new, |reason| format!(": {reason}"));
     row("state", format!("{}{reason}", saga.state).into());
     let duration = saga
         .ended_ms
         .map(|ended_ms| format!(", took {}", format_elapsed(saga.started_ms, ended_ms)));
-    row("began", (moment_ms(saga.started_ms) + &duration.unwrap_or_default()).into());
+    row("began", (format_time_ms(saga.started_ms) + &duration.unwrap_or_default()).into());
     if let Some(deadline_ms) = saga.deadline_ms {
         let after = format_elapsed(saga.started_ms, deadline_ms);
-        row("deadline", format!("{}, after {after}", moment_ms(deadline_ms)).into());
+        row("deadline", format!("{}, after {after}", format_time_ms(deadline_ms)).into());
     }
     row("input", printable(&compact(&saga.input), false).into());
-    let width = stdout.data_width();
-    let mut lines = header.lines(&stdout, width).split_off(1);
+    let width = stdout.stdout_width();
+    let mut lines = header.render(&stdout, width).split_off(1);
     lines.push(String::new());
-    lines.extend(step_table(saga, &stdout).lines(&stdout, width));
+    lines.extend(step_table(saga, &stdout).render(&stdout, width));
     let logs = related_logs(saga, session, app).await?;
     if !logs.is_empty() {
         lines.push(String::new());
@@ -99,15 +99,15 @@ fn step_table(saga: &SagaView, terminal: &Terminal) -> Table<6> {
     for step in &saga.steps {
         let mut detail = step.reason.clone().unwrap_or_default();
         if let Some(next_ms) = step.next_ms {
-            detail += &format!("; again at {}", moment_ms(next_ms));
+            detail += &format!("; again at {}", format_time_ms(next_ms));
         }
         if detail.is_empty() {
             detail = step.response.as_deref().map_or_else(String::new, compact);
         }
-        table.row([
-            Cell::whole(&*step.name),
+        table.add_row([
+            TableCell::untruncated(&*step.name),
             state_cell(&step.state),
-            step.started_ms.map_or_else(String::new, |_| moment_ms(step.since_ms)).into(),
+            step.started_ms.map_or_else(String::new, |_| format_time_ms(step.since_ms)).into(),
             step.attempts.to_string().into(),
             (&*step.action).into(),
             printable(&detail, terminal.is_colored()).into(),
@@ -128,7 +128,7 @@ async fn related_logs(saga: &SagaView, session: &CliSession, app: &str) -> Resul
             break;
         }
         if mentions_saga(&line, &saga.id) {
-            found.extend(format_line(&line, &session.terminal.for_data()));
+            found.extend(format_line(&line, &session.terminal.for_stdout()));
         }
     }
     Ok(found)

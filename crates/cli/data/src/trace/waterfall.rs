@@ -8,7 +8,7 @@ use synod_api::TraceDetails;
 use synod_correlate::{SpanTree, details, messages_by_span, printable};
 use synod_logs::LogLevel;
 use synod_telemetry::{Span, Trace};
-use synod_term::{Cell, Table, Terminal, Tone, moment_us};
+use synod_term::{Table, TableCell, Terminal, Tone, format_time_us};
 
 use super::format_duration_us;
 
@@ -21,8 +21,8 @@ const DEPTH_MAX: usize = 24;
 /// A trace for a terminal.
 pub fn render_json(details: Value, terminal: &Terminal) -> Result<String> {
     let details = TraceDetails::deserialize(details).context("the trace is not understood")?;
-    let stdout = terminal.for_data();
-    Ok(render(details, &stdout, stdout.data_width()).join("\n"))
+    let stdout = terminal.for_stdout();
+    Ok(render(details, &stdout, stdout.stdout_width()).join("\n"))
 }
 
 fn render(details: TraceDetails, terminal: &Terminal, width: usize) -> Vec<String> {
@@ -34,7 +34,7 @@ fn render(details: TraceDetails, terminal: &Terminal, width: usize) -> Vec<Strin
     let noun = if spans.len() == 1 { "span" } else { "spans" };
     let mut header = format!(
         "trace {trace_id}: began {}, took {}, {} {noun}, {errors} with errors",
-        moment_us(start_us),
+        format_time_us(start_us),
         format_duration_us(length_us),
         spans.len()
     );
@@ -47,38 +47,44 @@ fn render(details: TraceDetails, terminal: &Terminal, width: usize) -> Vec<Strin
         let span = &spans[index];
         let indent = "  ".repeat(depth.min(DEPTH_MAX));
         let offset = |at_us: u64| format_duration_us(at_us.saturating_sub(start_us));
-        let tone = if span.is_error { Tone::Bad } else { Tone::Strong };
-        table.row([
+        let tone = if span.is_error { Tone::Error } else { Tone::Bold };
+        table.add_row([
             offset(span.start_us).into(),
             format_duration_us(span.duration_us).into(),
             bar(span.start_us - start_us, span.duration_us, length_us).into(),
             (&*span.service).into(),
-            Cell::toned(format!("{indent}{}", details::title(span)), tone),
+            TableCell::styled(format!("{indent}{}", details::title(span)), tone),
         ]);
         let detail_row = |text: String| {
             ["".into(), "".into(), "".into(), "".into(), format!("{indent}  {text}").into()]
         };
         // Behind the reason of a failure there is seldom room.
         if let Some(subject) = details::subject(span).filter(|_| span.is_error) {
-            table.row(detail_row(subject));
+            table.add_row(detail_row(subject));
         }
         for message in span_messages.remove(&index).unwrap_or_default() {
             let text = format!("{indent}  {}", message.text.trim_end());
             let cell = match message.level {
-                Some(LogLevel::Error) => Cell::toned(&*text, Tone::Bad),
-                Some(_) => Cell::toned(&*text, Tone::Busy),
-                None => Cell::from(&*text),
+                Some(LogLevel::Error) => TableCell::styled(&*text, Tone::Error),
+                Some(_) => TableCell::styled(&*text, Tone::Warning),
+                None => TableCell::from(&*text),
             };
             let service =
                 if message.service == span.service { String::new() } else { message.service };
-            table.row([offset(message.at_us).into(), "".into(), "".into(), service.into(), cell]);
+            table.add_row([
+                offset(message.at_us).into(),
+                "".into(),
+                "".into(),
+                service.into(),
+                cell,
+            ]);
             if let Some(frame) = message.frame {
-                table.row(detail_row(format!("  {frame}")));
+                table.add_row(detail_row(format!("  {frame}")));
             }
         }
     }
     let mut lines = vec![printable(&header, false), String::new()];
-    lines.extend(table.lines(terminal, width));
+    lines.extend(table.render(terminal, width));
     lines
 }
 
