@@ -13,18 +13,18 @@ use std::process::exit;
 use std::thread;
 use std::time::{Duration, Instant};
 
-struct Orders {
+struct ReadinessConfig {
     never_ready: bool,
     ready_after: Duration,
     start: Instant,
 }
 
 fn main() {
-    let mut orders =
-        Orders { never_ready: false, ready_after: Duration::ZERO, start: Instant::now() };
+    let mut config =
+        ReadinessConfig { never_ready: false, ready_after: Duration::ZERO, start: Instant::now() };
     for word in env::args().skip(1) {
-        let (order, value) = word.split_once('=').unwrap_or((&word, ""));
-        match order {
+        let (option, value) = word.split_once('=').unwrap_or((&word, ""));
+        match option {
             "exit" => exit(number(value)),
             "exit-after" => {
                 let after = Duration::from_millis(number(value));
@@ -33,8 +33,8 @@ fn main() {
                     exit(3);
                 });
             }
-            "never-ready" => orders.never_ready = true,
-            "ready-after" => orders.ready_after = Duration::from_millis(number(value)),
+            "never-ready" => config.never_ready = true,
+            "ready-after" => config.ready_after = Duration::from_millis(number(value)),
             "say" => println!("{value}"),
             "done" => return,
             _ => exit(64),
@@ -45,7 +45,7 @@ fn main() {
     println!("{{\"level\":\"info\",\"msg\":\"listening\",\"port\":{port}}}");
     thread::scope(|scope| {
         for stream in listener.incoming().flatten() {
-            scope.spawn(|| serve(stream, &orders));
+            scope.spawn(|| serve(stream, &config));
         }
     });
 }
@@ -54,10 +54,10 @@ fn number<T: std::str::FromStr>(text: &str) -> T {
     text.parse().unwrap_or_else(|_| exit(64))
 }
 
-fn serve(stream: TcpStream, orders: &Orders) {
+fn serve(stream: TcpStream, config: &ReadinessConfig) {
     let mut reader = BufReader::new(stream);
-    while let Some(Request { path, is_last }) = read_request(&mut reader) {
-        let (status, body) = answer(&path, orders);
+    while let Some(StubRequest { path, is_last }) = read_request(&mut reader) {
+        let (status, body) = respond(&path, config);
         let head = format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
         if reader.get_mut().write_all(head.as_bytes()).is_err() || is_last {
             return;
@@ -65,13 +65,13 @@ fn serve(stream: TcpStream, orders: &Orders) {
     }
 }
 
-struct Request {
+struct StubRequest {
     path: String,
     /// Whether the client wants the connection closed.
     is_last: bool,
 }
 
-fn read_request(reader: &mut BufReader<TcpStream>) -> Option<Request> {
+fn read_request(reader: &mut BufReader<TcpStream>) -> Option<StubRequest> {
     let mut first = String::new();
     reader.read_line(&mut first).ok().filter(|read| *read > 0)?;
     let mut length = 0;
@@ -90,14 +90,14 @@ fn read_request(reader: &mut BufReader<TcpStream>) -> Option<Request> {
     }
     let mut body = vec![0; length];
     reader.read_exact(&mut body).ok()?;
-    first.split(' ').nth(1).map(|path| Request { path: path.to_owned(), is_last })
+    first.split(' ').nth(1).map(|path| StubRequest { path: path.to_owned(), is_last })
 }
 
-fn answer(path: &str, orders: &Orders) -> (&'static str, String) {
+fn respond(path: &str, config: &ReadinessConfig) -> (&'static str, String) {
     let mut words = path.trim_start_matches('/').splitn(2, '/');
     let (word, value) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
     match word {
-        "healthz" if orders.never_ready || orders.start.elapsed() < orders.ready_after => {
+        "healthz" if config.never_ready || config.start.elapsed() < config.ready_after => {
             ("503 Service Unavailable", "not yet".into())
         }
         "healthz" => ("200 OK", "fine".into()),
@@ -112,7 +112,7 @@ fn answer(path: &str, orders: &Orders) -> (&'static str, String) {
         }
         "exit" => exit(number(value)),
         "fetch" => match env::var(value).ok().and_then(|url| fetch(&url)) {
-            Some(answer) => ("200 OK", answer),
+            Some(response) => ("200 OK", response),
             None => ("502 Bad Gateway", String::new()),
         },
         _ => ("200 OK", format!("{path} of {}", env::var("SYNOD_SERVICE").unwrap_or_default())),
@@ -124,7 +124,7 @@ fn fetch(url: &str) -> Option<String> {
     let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
     let mut stream = TcpStream::connect(host).ok()?;
     write!(stream, "GET /{path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n").ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
-    answer.split_once("\r\n\r\n").map(|(_, body)| body.to_owned())
+    let mut response = String::new();
+    stream.read_to_string(&mut response).ok()?;
+    response.split_once("\r\n\r\n").map(|(_, body)| body.to_owned())
 }

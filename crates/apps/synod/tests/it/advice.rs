@@ -5,22 +5,22 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 
-use crate::fleet::Fleet;
-use crate::home::{Home, Ran, kill};
-use crate::operating::pem;
+use crate::home::{CliOutput, TestHome, kill};
+use crate::operating::write_pem;
+use crate::process_cluster::ProcessCluster;
 
 const APP: &str = "app = \"one\"\n[service.a]\nrun = \"$OBEDIENT\"\nports = { http = \"auto\" }\n";
 const HOST: &str = "a.one.localhost";
 const UP: [&str; 2] = ["up", "--detach"];
 
 fn explain(args: &[&str]) -> String {
-    let ran = Command::new(env!("CARGO_BIN_EXE_synod")).arg("explain").args(args).output();
-    Ran(ran.expect("the binary runs")).stdout()
+    let output = Command::new(env!("CARGO_BIN_EXE_synod")).arg("explain").args(args).output();
+    CliOutput(output.expect("the binary runs")).stdout()
 }
 
 /// The caller follows the page of `code`, which must still advise these `steps`.
 #[track_caller]
-pub(crate) fn follows(code: &str, steps: &[&str]) {
+pub(crate) fn assert_advice(code: &str, steps: &[&str]) {
     let page = explain(&[code]).replace('\n', " ");
     let (_, remedy) = page.split_once("Remedy:").expect("each page has one");
     for step in steps {
@@ -29,26 +29,26 @@ pub(crate) fn follows(code: &str, steps: &[&str]) {
 }
 
 #[track_caller]
-fn expect_error(ran: &Ran, code: &str) {
-    assert!(!ran.0.status.success(), "{}", ran.stderr());
-    ran.expect_stderr(code);
+fn expect_error(output: &CliOutput, code: &str) {
+    assert!(!output.0.status.success(), "{}", output.stderr());
+    output.expect_stderr(code);
 }
 
-fn home_with(manifest: &str) -> Home {
-    let home = Home::new();
+fn home_with(manifest: &str) -> TestHome {
+    let home = TestHome::new();
     home.manifest("app.toml", manifest);
     home
 }
 
 /// Saves the manifest, and brings it up.
 #[track_caller]
-fn expect_serving(home: &Home, manifest: &str) {
+fn expect_serving(home: &TestHome, manifest: &str) {
     home.up(&home.manifest("app.toml", manifest));
     assert_eq!(home.get(HOST, "/").0, 200);
 }
 
 #[test]
-fn each_page_is_followed_by_a_test() {
+fn every_error_page_has_a_test() {
     let tests = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it"));
     let read = |file: fs::DirEntry| fs::read_to_string(file.path()).ok();
     let tests: String = tests.expect("the tests").flatten().filter_map(read).collect();
@@ -62,32 +62,32 @@ fn each_page_is_followed_by_a_test() {
 }
 
 #[test]
-fn a_manifest_is_fixed_and_checked() {
+fn fixes_invalid_manifest() {
     let home = home_with(&APP.replace("ports", "prots"));
     expect_error(&home.run(UP), "SYN-0001");
-    follows("SYN-0001", &["synod check FILE", "synod check --expanded FILE"]);
+    assert_advice("SYN-0001", &["synod check FILE", "synod check --expanded FILE"]);
     home.manifest("app.toml", APP);
     home.run(["check", "app.toml"]).expect_code(0);
     assert!(home.run(["check", "--expanded", "app.toml"]).stdout().contains("instances = 1"));
 }
 
 #[test]
-fn a_name_that_is_taken_is_changed_or_freed() {
+fn fixes_app_name_in_use() {
     let home = home_with(APP);
     home.up(&home.manifest("other.toml", APP));
     expect_error(&home.run(UP), "SYN-0002");
-    follows("SYN-0002", &["synod down NAME", "change `app`"]);
+    assert_advice("SYN-0002", &["synod down NAME", "change `app`"]);
     home.up(&home.manifest("app.toml", &APP.replace("one", "two")));
     home.run(["down", "one"]).expect_code(0);
     home.up(&home.manifest("third.toml", APP));
 }
 
 #[test]
-fn a_second_daemon_runs_when_the_first_was_stopped() {
-    let home = Home::new();
+fn fixes_daemon_already_running() {
+    let home = TestHome::new();
     home.run(["daemon", "start"]).expect_code(0);
     expect_error(&home.run(["daemon", "run"]), "SYN-0003");
-    follows("SYN-0003", &["synod daemon stop"]);
+    assert_advice("SYN-0003", &["synod daemon stop"]);
     home.run(["daemon", "stop"]).expect_code(0);
     let mut second = home.command(["daemon", "run"]).spawn().expect("the binary starts");
     while !home.run(["daemon", "status"]).0.status.success() {
@@ -99,7 +99,7 @@ fn a_second_daemon_runs_when_the_first_was_stopped() {
 }
 
 #[test]
-fn a_daemon_with_a_damaged_store_is_restored_or_starts_over() {
+fn fixes_corrupt_store() {
     let home = home_with(APP);
     expect_serving(&home, APP);
     home.run(["snapshot", "save", "backup"]).expect_code(0);
@@ -107,7 +107,10 @@ fn a_daemon_with_a_damaged_store_is_restored_or_starts_over() {
     let store = home.data_dir().join("store");
     fs::write(store.join(synod_wal::FileName::Format.to_string()), "rot").expect("it is damaged");
     expect_error(&home.run(UP), "SYN-0004");
-    follows("SYN-0004", &["synod snapshot restore FILE", "`synod down`", "`store` directory"]);
+    assert_advice(
+        "SYN-0004",
+        &["synod snapshot restore FILE", "`synod down`", "`store` directory"],
+    );
     home.run(["down"]).expect_code(0);
     fs::rename(&store, home.path("aside")).expect("it is moved");
     expect_serving(&home, APP);
@@ -121,13 +124,13 @@ fn a_daemon_with_a_damaged_store_is_restored_or_starts_over() {
 }
 
 #[test]
-fn a_daemon_that_does_not_answer_is_started_and_adopts_what_runs() {
+fn fixes_unreachable_daemon() {
     let home = home_with(APP);
     expect_serving(&home, APP);
     let before = home.instance("a");
     home.run(["daemon", "stop"]).expect_code(0);
     expect_error(&home.run(["member", "list"]), "SYN-0005");
-    follows("SYN-0005", &["synod daemon status", "daemon.log", "synod daemon start"]);
+    assert_advice("SYN-0005", &["synod daemon status", "daemon.log", "synod daemon start"]);
     home.run(["daemon", "status"]).expect_code(3);
     assert!(home.data_dir().join("daemon.log").exists());
     home.run(["daemon", "start"]).expect_code(0);
@@ -135,26 +138,26 @@ fn a_daemon_that_does_not_answer_is_started_and_adopts_what_runs() {
 }
 
 #[test]
-fn a_program_that_is_missing_is_named_rightly() {
+fn fixes_missing_program() {
     let home = home_with(&APP.replace("$OBEDIENT", "no-such-program"));
     expect_error(&home.run(UP), "no-such-program");
-    follows("SYN-0006", &["fix `run`"]);
+    assert_advice("SYN-0006", &["fix `run`"]);
     assert!(home.run(["env", "a"]).stdout().contains("PATH="));
     expect_serving(&home, APP);
 }
 
 #[test]
-fn a_port_that_is_taken_becomes_a_free_one_and_the_gateway_moves() {
+fn fixes_port_in_use() {
     let taken = TcpListener::bind(synod_testkit::reserved_address()).expect("a free port");
     let port = taken.local_addr().expect("an address").port();
     let home = home_with(&APP.replace("\"auto\"", &port.to_string()));
     expect_error(&home.run(UP), &port.to_string());
-    follows("SYN-0007", &["\"auto\"", "SYNOD_GATEWAY_PORT=NUMBER synod daemon restart"]);
+    assert_advice("SYN-0007", &["\"auto\"", "SYNOD_GATEWAY_PORT=NUMBER synod daemon restart"]);
     expect_serving(&home, APP);
     let before = home.instance("a");
     let restart = || {
         let mut restart = home.command(["daemon", "restart"]);
-        Ran(restart.env("SYNOD_GATEWAY_PORT", port.to_string()).output().expect("it runs"))
+        CliOutput(restart.env("SYNOD_GATEWAY_PORT", port.to_string()).output().expect("it runs"))
     };
     expect_error(&restart(), "SYN-0007");
     drop(taken);
@@ -163,16 +166,16 @@ fn a_port_that_is_taken_becomes_a_free_one_and_the_gateway_moves() {
 }
 
 #[test]
-fn a_service_that_is_not_ready_is_diagnosed_and_gets_another_probe() {
+fn fixes_unready_service() {
     let probed = |probe| {
         format!("{}health.ready = \"{probe}\"\n", APP.replace("$OBEDIENT", "$OBEDIENT never-ready"))
     };
     let home = home_with(&probed("http:/healthz"));
-    let up = home.run_until_said(&["up", "--detach", "--wait", "2s"], &["listening"]);
+    let up = home.run_until_stderr(&["up", "--detach", "--wait", "2s"], &["listening"]);
     expect_error(&up, "SYN-0008");
     assert_eq!(home.get(HOST, "/").0, 503);
-    follows("SYN-0008", &["synod why SERVICE", "synod logs SERVICE", "health.ready"]);
-    follows("SYN-0010", &["synod why SERVICE", "synod ps", "synod logs SERVICE"]);
+    assert_advice("SYN-0008", &["synod why SERVICE", "synod logs SERVICE", "health.ready"]);
+    assert_advice("SYN-0010", &["synod why SERVICE", "synod ps", "synod logs SERVICE"]);
     let why = home.run(["why", "a"]).stdout();
     assert!(why.contains("/healthz"), "{why}");
     assert!(home.run(["logs", "a"]).stdout().contains("listening"));
@@ -181,19 +184,19 @@ fn a_service_that_is_not_ready_is_diagnosed_and_gets_another_probe() {
 }
 
 #[test]
-fn a_build_that_timed_out_gets_more_time() {
+fn fixes_build_timeout() {
     let built =
         |timeout| format!("{APP}build = {{ command = \"sleep 2\", timeout = \"{timeout}\" }}\n");
     let home = home_with(&built("1s"));
     expect_error(&home.run(UP), "SYN-0011");
-    follows("SYN-0011", &["raise `build.timeout`"]);
+    assert_advice("SYN-0011", &["raise `build.timeout`"]);
     expect_serving(&home, &built("1m"));
 }
 
 #[test]
-fn the_member_that_is_down_is_removed_instead() {
-    let mut fleet = Fleet::empty();
-    let founders = fleet.founders(3);
+fn fixes_rejected_member_removal() {
+    let mut fleet = ProcessCluster::empty();
+    let founders = fleet.initial_cluster(3);
     for name in ["n1", "n2"] {
         fleet.start(name, &["--initial-cluster", &founders]);
     }
@@ -201,7 +204,7 @@ fn the_member_that_is_down_is_removed_instead() {
     let leader = fleet.leader();
     let follower = if leader == "n1" { "n2" } else { "n1" };
     expect_error(&fleet.synod(&leader, &["member", "remove", follower]), "SYN-0013");
-    follows("SYN-0013", &["remove a member that is down", "synod member list"]);
+    assert_advice("SYN-0013", &["remove a member that is down", "synod member list"]);
     let listed = fleet.synod(&leader, &["member", "list"]).stdout();
     let down = listed.lines().find(|line| line.contains(&fleet.peer_url("n3")));
     let down = down.and_then(|line| line.split(' ').next()).expect(&listed);
@@ -209,28 +212,28 @@ fn the_member_that_is_down_is_removed_instead() {
 }
 
 #[test]
-fn listeners_beyond_loopback_get_certificates() {
-    let mut fleet = Fleet::empty();
+fn fixes_public_listener_without_tls() {
+    let mut fleet = ProcessCluster::empty();
     let mut flags = vec!["--listen-peer", "0.0.0.0:0", "--advertise-peer", "https://127.0.0.1:1"];
     flags.extend(["--listen-client", "0.0.0.0:0", "--advertise-client", "https://127.0.0.1:2"]);
     expect_error(&fleet.fail_to_start("n1", &flags), "SYN-0014");
-    follows("SYN-0014", &["--init", "--client-cert", "--client-key", "--client-ca"]);
-    let file = pem(&fleet, "pem");
+    assert_advice("SYN-0014", &["--init", "--client-cert", "--client-key", "--client-ca"]);
+    let file = write_pem(&fleet, "pem");
     flags.extend(["--init", "--client-cert", &file, "--client-key", &file, "--client-ca", &file]);
     fleet.start("n1", &flags);
-    fleet.wait_until_told("n1", "ready to serve client requests");
+    fleet.wait_for_log("n1", "ready to serve client requests");
 }
 
 #[test]
-fn another_store_is_taken_when_the_apps_are_down() {
-    let (home, fleet) = (home_with(APP), Fleet::new(1));
+fn fixes_store_mismatch() {
+    let (home, fleet) = (home_with(APP), ProcessCluster::new(1));
     expect_serving(&home, APP);
-    let elsewhere = ["up", "--detach", "--store", &fleet.store_url()];
-    expect_error(&home.run(elsewhere), "SYN-0015");
-    follows("SYN-0015", &["omit `--store`", "synod down --all"]);
+    let up_with_store = ["up", "--detach", "--store", &fleet.store_url()];
+    expect_error(&home.run(up_with_store), "SYN-0015");
+    assert_advice("SYN-0015", &["omit `--store`", "synod down --all"]);
     home.run(UP).expect_code(0);
     home.run(["down", "--all"]).expect_code(0);
-    home.run(elsewhere).expect_code(0);
+    home.run(up_with_store).expect_code(0);
     assert_eq!(home.get(HOST, "/").0, 200);
     home.run(["down", "--all"]).expect_code(0);
 }

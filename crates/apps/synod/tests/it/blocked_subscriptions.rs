@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use serde_json::Value;
 
-use crate::home::{Home, PATIENCE};
+use crate::home::{TestHome, WAIT_TIMEOUT};
 
 const REPORT: &str = r#"
 import http.server, os
@@ -33,20 +33,20 @@ to = "report:/events"
 "#;
 
 #[track_caller]
-fn wait_for_output(home: &Home, args: &[&str], part: &str) {
-    let deadline = Instant::now() + PATIENCE;
+fn wait_for_output(home: &TestHome, args: &[&str], needle: &str) {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
         let output = home.run(args).stdout();
-        if output.contains(part) {
+        if output.contains(needle) {
             return;
         }
-        assert!(Instant::now() < deadline, "no {part:?} in:\n{output}");
+        assert!(Instant::now() < deadline, "no {needle:?} in:\n{output}");
     }
 }
 
 #[test]
-fn the_messages_lead_past_a_bad_event() {
-    let home = Home::new();
+fn hints_lead_past_bad_event() {
+    let home = TestHome::new();
     fs::write(home.path("report.py"), REPORT).expect("a script");
     fs::write(home.path("app.toml"), APP).expect("a manifest");
     home.up(&home.path("app.toml"));

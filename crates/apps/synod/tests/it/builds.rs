@@ -3,10 +3,10 @@
 use std::fs;
 use std::time::Instant;
 
-use crate::home::{Home, PATIENCE, kill};
+use crate::home::{TestHome, WAIT_TIMEOUT, kill};
 
 /// An app whose one service is built by `command` in `src`.
-fn built_by(home: &Home, command: &str) -> std::path::PathBuf {
+fn manifest_with_build(home: &TestHome, command: &str) -> std::path::PathBuf {
     fs::create_dir_all(home.path("src")).expect("a directory");
     home.manifest(
         "built.toml",
@@ -18,9 +18,9 @@ fn built_by(home: &Home, command: &str) -> std::path::PathBuf {
 }
 
 #[test]
-fn a_build_runs_once_until_an_input_changes() {
-    let home = Home::new();
-    let manifest = built_by(&home, "echo built >> ../builds.txt");
+fn rebuilds_only_after_input_change() {
+    let home = TestHome::new();
+    let manifest = manifest_with_build(&home, "echo built >> ../builds.txt");
     fs::write(home.path("src/input"), "one").expect("a file");
     let builds = || fs::read_to_string(home.path("builds.txt")).unwrap_or_default();
     home.up(&manifest);
@@ -33,43 +33,43 @@ fn a_build_runs_once_until_an_input_changes() {
 }
 
 #[test]
-fn a_failing_build_is_shown_and_starts_nothing() {
-    let home = Home::new();
-    let manifest = built_by(&home, "echo a hint; exit 3");
-    let ran = home.run(["up", manifest.to_str().expect("text"), "--detach"]);
-    ran.expect_code(1);
-    ran.expect_stderr("a hint");
-    ran.expect_stderr("exit status: 3");
-    ran.expect_stderr("SYN-0011");
+fn failed_build_starts_nothing() {
+    let home = TestHome::new();
+    let manifest = manifest_with_build(&home, "echo a hint; exit 3");
+    let output = home.run(["up", manifest.to_str().expect("text"), "--detach"]);
+    output.expect_code(1);
+    output.expect_stderr("a hint");
+    output.expect_stderr("exit status: 3");
+    output.expect_stderr("SYN-0011");
     assert_eq!(home.instances(None).len(), 0);
 }
 
 #[test]
-fn a_build_that_takes_too_long_is_killed_whole() {
-    let home = Home::new();
+fn timeout_kills_build_process_group() {
+    let home = TestHome::new();
     fs::create_dir_all(home.path("src")).expect("a directory");
     let manifest = home.manifest(
         "slow.toml",
         "app = \"slow\"\n[service.a]\nrun = \"true\"\ndir = \"src\"\n\
          build = { command = \"sleep 1000 & wait\", timeout = \"1s\" }\n",
     );
-    let ran = home.run(["up", manifest.to_str().expect("text"), "--detach"]);
-    ran.expect_code(1);
-    ran.expect_stderr("build.timeout");
+    let output = home.run(["up", manifest.to_str().expect("text"), "--detach"]);
+    output.expect_code(1);
+    output.expect_stderr("build.timeout");
     home.expect_nothing_running();
 }
 
 #[test]
-fn an_interrupted_build_is_killed_and_changes_nothing() {
-    let home = Home::new();
-    let manifest = built_by(&home, "echo started > ../started; sleep 1000");
+fn interrupt_kills_build() {
+    let home = TestHome::new();
+    let manifest = manifest_with_build(&home, "echo started > ../started; sleep 1000");
     let mut up = home
         .command(["up", manifest.to_str().expect("text"), "--detach"])
         .spawn()
         .expect("the binary runs");
-    let give_up = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while !home.path("started").exists() {
-        assert!(Instant::now() < give_up, "the build did not start");
+        assert!(Instant::now() < deadline, "the build did not start");
         std::thread::yield_now();
     }
     kill(up.id(), "INT");
@@ -79,9 +79,9 @@ fn an_interrupted_build_is_killed_and_changes_nothing() {
 
 /// The first three builds play somebody who saves a file meanwhile. Each writes one of its own, too.
 #[test]
-fn what_is_saved_while_a_build_runs_is_built_by_the_next_up() {
-    let home = Home::new();
-    let manifest = built_by(
+fn rebuilds_after_edit_during_build() {
+    let home = TestHome::new();
+    let manifest = manifest_with_build(
         &home,
         "cat input >> ../builds.txt; head -c 1 /dev/zero >> made; \
          case $(cat input) in [123]) echo $(($(cat input) + 1)) > input;; esac",
@@ -96,8 +96,8 @@ fn what_is_saved_while_a_build_runs_is_built_by_the_next_up() {
 }
 
 #[test]
-fn what_services_and_the_daemon_write_is_no_input() {
-    let home = Home::new();
+fn service_and_daemon_files_are_not_inputs() {
+    let home = TestHome::new();
     fs::write(home.path("db"), "echo x >> $SYNOD_DATA/file; exec sleep 1000\n").expect("a script");
     let manifest = home.manifest(
         "app.toml",
@@ -112,36 +112,36 @@ fn what_services_and_the_daemon_write_is_no_input() {
 }
 
 #[test]
-fn a_build_is_over_when_its_command_ends_and_a_failed_one_is_not_forgotten() {
-    let home = Home::new();
+fn ignores_background_children_and_retries_failed_build() {
+    let home = TestHome::new();
     let command =
         "echo run >> ../builds.txt; sleep 1000 & echo $! > ../helper; test ! -e ../broken";
-    let manifest = built_by(&home, command);
+    let manifest = manifest_with_build(&home, command);
     let manifest = manifest.to_str().expect("text");
-    let helper = || {
+    let kill_helper = || {
         let pid = fs::read_to_string(home.path("helper")).expect("it was started");
         kill(pid.trim().parse().expect("a process id"), "KILL");
     };
     home.run(["up", manifest, "--detach"]).expect_code(0);
-    helper();
+    kill_helper();
     fs::write(home.path("broken"), "").expect("a file");
     home.run(["up", manifest, "--detach", "--build"]).expect_code(1);
-    helper();
+    kill_helper();
     home.run(["up", manifest, "--detach"]).expect_code(1);
-    helper();
+    kill_helper();
     let builds = fs::read_to_string(home.path("builds.txt")).expect("it was built");
     assert_eq!(builds, "run\nrun\nrun\n");
 }
 
 /// Both programs are in one directory, which is no output by its name.
 #[test]
-fn builds_of_one_directory_run_once_each_and_again_after_another_command() {
-    let home = Home::new();
+fn builds_in_same_directory_do_not_trigger_each_other() {
+    let home = TestHome::new();
     fs::create_dir_all(home.path("src")).expect("a directory");
-    let app = |mark: &str| {
+    let app = |tag: &str| {
         let service = |name: &str| {
             let make =
-                format!("echo {name}{mark} >> ../builds.txt; mkdir -p bin; cp ../run bin/{name}");
+                format!("echo {name}{tag} >> ../builds.txt; mkdir -p bin; cp ../run bin/{name}");
             format!("[service.{name}]\nrun = \"bin/{name}\"\ndir = \"src\"\nbuild = {make:?}\n")
         };
         home.manifest("two.toml", &format!("app = \"two\"\n{}{}", service("a"), service("b")))
@@ -164,9 +164,9 @@ fn builds_of_one_directory_run_once_each_and_again_after_another_command() {
 
 /// Not even root can list a directory whose path is longer than the system takes.
 #[test]
-fn a_directory_that_cannot_be_listed_is_passed_over() {
-    let home = Home::new();
-    let manifest = built_by(&home, "echo built >> ../builds.txt");
+fn skips_unlistable_directory() {
+    let home = TestHome::new();
+    let manifest = manifest_with_build(&home, "echo built >> ../builds.txt");
     let name = "d".repeat(250);
     home.shell(&format!("cd src; mkdir -p {}", format!("{name}/").repeat(20))).expect_code(0);
     home.up(&manifest);
@@ -175,11 +175,11 @@ fn a_directory_that_cannot_be_listed_is_passed_over() {
 }
 
 #[test]
-fn data_that_run_names_restarts_nothing_when_it_changes() {
-    let home = Home::new();
-    let service = |name: &str, more: &str| {
+fn data_file_change_does_not_restart() {
+    let home = TestHome::new();
+    let service = |name: &str, extra: &str| {
         let run = r#"["sh", "-c", "exec sleep 1000", "shop.db", "model.gguf"]"#;
-        format!("[service.{name}]\nrun = {run}\n{more}")
+        format!("[service.{name}]\nrun = {run}\n{extra}")
     };
     let (built, plain) = (service("built", "build = \"true\"\n"), service("plain", ""));
     let manifest = home.manifest("app.toml", &format!("app = \"data\"\n{built}{plain}"));
@@ -195,9 +195,9 @@ fn data_that_run_names_restarts_nothing_when_it_changes() {
 }
 
 /// Services that share one build, which makes their programs where no input is looked for.
-fn sharing_a_build(home: &Home, mark: &str) -> std::path::PathBuf {
+fn manifest_with_shared_build(home: &TestHome, tag: &str) -> std::path::PathBuf {
     let command = format!(
-        "echo {mark} >> ../builds.txt; mkdir -p target; for name in a b; do \
+        "echo {tag} >> ../builds.txt; mkdir -p target; for name in a b; do \
          (echo '#!/bin/sh'; echo exec sleep 1000) > target/new; chmod +x target/new; \
          mv target/new target/$name; done"
     );
@@ -209,19 +209,19 @@ fn sharing_a_build(home: &Home, mark: &str) -> std::path::PathBuf {
 }
 
 #[test]
-fn going_back_to_an_earlier_command_builds_again() {
-    let home = Home::new();
-    for mark in ["one", "two", "one"] {
-        home.up(&sharing_a_build(&home, mark));
+fn rebuilds_after_reverting_command() {
+    let home = TestHome::new();
+    for tag in ["one", "two", "one"] {
+        home.up(&manifest_with_shared_build(&home, tag));
     }
     let builds = fs::read_to_string(home.path("builds.txt")).expect("it was built");
     assert_eq!(builds, "one\ntwo\none\n");
 }
 
 #[test]
-fn a_shared_build_runs_again_when_any_of_its_programs_is_missing() {
-    let home = Home::new();
-    let manifest = sharing_a_build(&home, "one");
+fn shared_build_reruns_if_program_is_missing() {
+    let home = TestHome::new();
+    let manifest = manifest_with_shared_build(&home, "one");
     home.up(&manifest);
     fs::remove_file(home.path("src/target/b")).expect("it was made");
     home.up(&manifest);
@@ -229,41 +229,41 @@ fn a_shared_build_runs_again_when_any_of_its_programs_is_missing() {
 }
 
 /// As `make` does, it deletes its half-written output when it is asked to end. A second run ends at once.
-const TIDY: &str = "test -e ../began && exit; trap 'echo tidying; touch ../tidied; exit 1' TERM; touch ../began; \
+const BUILD_WITH_CLEANUP: &str = "test -e ../began && exit; trap 'echo tidying; touch ../tidied; exit 1' TERM; touch ../began; \
                     while :; do sleep 0.05; done 2>/dev/null";
 
-fn begun(home: &Home, manifest: &std::path::Path) -> std::process::Child {
+fn start_build(home: &TestHome, manifest: &std::path::Path) -> std::process::Child {
     let up = home
         .command(["up", manifest.to_str().expect("text"), "--detach", "--quiet"])
         .spawn()
         .expect("it runs");
-    let give_up = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while !home.path("began").exists() {
-        assert!(Instant::now() < give_up, "the build did not start");
+        assert!(Instant::now() < deadline, "the build did not start");
         std::thread::yield_now();
     }
     up
 }
 
 #[test]
-fn an_interrupted_build_may_clean_up() {
-    let home = Home::new();
-    let mut up = begun(&home, &built_by(&home, TIDY));
+fn interrupted_build_can_clean_up() {
+    let home = TestHome::new();
+    let mut up = start_build(&home, &manifest_with_build(&home, BUILD_WITH_CLEANUP));
     kill(up.id(), "INT");
     assert_eq!(up.wait().expect("it ends").code(), Some(130));
     assert!(home.path("tidied").exists());
 }
 
 #[test]
-fn a_build_that_lost_its_command_ends_before_the_next_one_begins() {
-    let home = Home::new();
+fn stops_orphaned_build_before_next_build() {
+    let home = TestHome::new();
     // More than a pipe holds: the build goes on only when the command reads, and so has written down its process.
     let command = format!(
         "test -e ../began || head -c 200000 /dev/zero; {}",
-        TIDY.replace("echo tidying; ", "")
+        BUILD_WITH_CLEANUP.replace("echo tidying; ", "")
     );
-    let manifest = built_by(&home, &command);
-    let mut up = begun(&home, &manifest);
+    let manifest = manifest_with_build(&home, &command);
+    let mut up = start_build(&home, &manifest);
     kill(up.id(), "KILL");
     up.wait().expect("it ends");
     home.up(&manifest).expect_stderr("ending the build that an earlier command has left");
@@ -271,9 +271,10 @@ fn a_build_that_lost_its_command_ends_before_the_next_one_begins() {
 }
 
 #[test]
-fn a_file_that_builds_begin_to_write_with_the_same_bytes_costs_one_more_build() {
-    let home = Home::new();
-    let manifest = built_by(&home, "cat input >> ../builds.txt; grep -q old input || touch same");
+fn newly_touched_output_causes_one_extra_build() {
+    let home = TestHome::new();
+    let manifest =
+        manifest_with_build(&home, "cat input >> ../builds.txt; grep -q old input || touch same");
     fs::write(home.path("src/same"), "").expect("a file");
     fs::write(home.path("src/input"), "old\n").expect("a file");
     home.up(&manifest);

@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Instant;
 
-use crate::gone_back::copy;
-use crate::home::{Home, PATIENCE, get, kill};
+use crate::home::{TestHome, WAIT_TIMEOUT, get, kill};
+use crate::stale_copies::copy_dir;
 
 /// Says back what it is told, over HTTP, after an upgrade, and over plain TCP.
 const ECHO: &str = r#"
@@ -64,20 +64,20 @@ ports = { tcp = { port = "auto", proto = "tcp" } }
 
 const HOST: &str = "echo.talk.localhost";
 
-fn talk() -> Home {
-    let home = Home::new();
+fn start_echo_app() -> TestHome {
+    let home = TestHome::new();
     fs::write(home.path("echo.py"), ECHO).expect("a script");
     home.up(&home.manifest("talk.toml", MANIFEST));
     home
 }
 
 /// The data planes that run, oldest first.
-fn planes(home: &Home) -> Vec<u32> {
-    let is_plane = |pid: &u32| {
+fn gateway_pids(home: &TestHome) -> Vec<u32> {
+    let is_gateway = |pid: &u32| {
         let command = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         String::from_utf8_lossy(&command).contains("\0proxy\0--control\0")
     };
-    home.processes().into_iter().filter(is_plane).collect()
+    home.processes().into_iter().filter(is_gateway).collect()
 }
 
 /// A byte goes there and comes back.
@@ -91,106 +91,106 @@ fn expect_echo(stream: &mut TcpStream) {
 
 fn connect(port: u16, first: &str) -> TcpStream {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("somebody listens");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a socket");
     stream.write_all(first.as_bytes()).expect("it is open");
     stream
 }
 
-fn upgraded(port: u16) -> TcpStream {
+fn connect_websocket(port: u16) -> TcpStream {
     let head = format!(
         "GET / HTTP/1.1\r\nhost: {HOST}\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n"
     );
     let mut stream = connect(port, &head);
-    let mut answer = Vec::new();
-    while !answer.ends_with(b"\r\n\r\n") {
+    let mut response = Vec::new();
+    while !response.ends_with(b"\r\n\r\n") {
         let mut byte = [0];
         stream.read_exact(&mut byte).expect("it answers");
-        answer.push(byte[0]);
+        response.push(byte[0]);
     }
-    assert!(answer.starts_with(b"HTTP/1.1 101"), "{}", String::from_utf8_lossy(&answer));
+    assert!(response.starts_with(b"HTTP/1.1 101"), "{}", String::from_utf8_lossy(&response));
     stream
 }
 
 /// Where the gateway answers for the database, as its clients are told.
-fn database(home: &Home) -> u16 {
-    let ran = home.run(["env", "database"]);
-    ran.expect_code(0);
-    let variables = ran.stdout();
+fn database_port(home: &TestHome) -> u16 {
+    let output = home.run(["env", "database"]);
+    output.expect_code(0);
+    let variables = output.stdout();
     let (_, port) = variables.split_once("DATABASE_PORT='").expect("it is told");
     port.split('\'').next().and_then(|port| port.parse().ok()).expect("a port")
 }
 
-fn until(what: &str, condition: impl Fn() -> bool) {
-    let give_up = Instant::now() + PATIENCE;
+fn wait_for(description: &str, condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while !condition() {
-        assert!(Instant::now() < give_up, "{what} did not come");
+        assert!(Instant::now() < deadline, "{description} did not come");
         thread::yield_now();
     }
 }
 
 #[test]
-fn a_daemon_that_dies_or_is_replaced_touches_no_connection() {
-    let home = talk();
+fn connections_survive_daemon_crash_and_upgrade() {
+    let home = start_echo_app();
     let port = home.gateway_port();
-    let mut socket = upgraded(port);
-    let mut database = connect(database(&home), "");
+    let mut socket = connect_websocket(port);
+    let mut database = connect(database_port(&home), "");
     let upload = format!(
         "POST / HTTP/1.1\r\nhost: {HOST}\r\nconnection: close\r\ncontent-length: 4\r\n\r\nab"
     );
     let mut upload = connect(port, &upload);
-    let is_over = AtomicBool::new(false);
+    let stop = AtomicBool::new(false);
     thread::scope(|scope| {
-        let over = Over(&is_over);
+        let stop_guard = StopClientsGuard(&stop);
         let callers: Vec<_> = (0..4)
             .map(|_| {
                 scope.spawn(|| {
-                    let mut answered = 0;
-                    while !is_over.load(Ordering::Relaxed) {
+                    let mut responses = 0;
+                    while !stop.load(Ordering::Relaxed) {
                         let (status, body) = get(port, HOST, "/").expect("it is answered");
                         assert_eq!((status, &*body), (200, "here"));
-                        answered += 1;
+                        responses += 1;
                     }
-                    answered
+                    responses
                 })
             })
             .collect();
 
-        let died = home.daemon_pid();
-        kill(died, "KILL");
-        until("the next daemon", || {
-            let ran = home.run(["daemon", "status"]);
-            ran.0.status.success() && home.daemon_pid() != died
+        let old_pid = home.daemon_pid();
+        kill(old_pid, "KILL");
+        wait_for("the next daemon", || {
+            let output = home.run(["daemon", "status"]);
+            output.0.status.success() && home.daemon_pid() != old_pid
         });
         expect_echo(&mut socket);
         expect_echo(&mut database);
 
-        let before = planes(&home);
+        let before = gateway_pids(&home);
         let newer = home.path("newer");
         copy_synod(&newer);
         restart(&home, &newer);
-        until("another data plane", || planes(&home).len() == 2);
-        assert!(planes(&home).contains(&before[0]), "connections are left there");
+        wait_for("another data plane", || gateway_pids(&home).len() == 2);
+        assert!(gateway_pids(&home).contains(&before[0]), "connections are left there");
         expect_echo(&mut socket);
         expect_echo(&mut database);
         upload.write_all(b"cd").expect("it is open");
-        let mut answer = String::new();
-        upload.read_to_string(&mut answer).expect("it answers");
-        assert!(answer.starts_with("HTTP/1.1 200") && answer.ends_with("abcd"), "{answer}");
+        let mut response = String::new();
+        upload.read_to_string(&mut response).expect("it answers");
+        assert!(response.starts_with("HTTP/1.1 200") && response.ends_with("abcd"), "{response}");
 
-        drop(over);
+        drop(stop_guard);
         for caller in callers {
             assert!(caller.join().expect("no request failed") > 0);
         }
     });
     drop((socket, database));
-    until("the end of the old data plane", || planes(&home).len() == 1);
+    wait_for("the end of the old data plane", || gateway_pids(&home).len() == 1);
     assert_eq!(home.get(HOST, "/").0, 200);
 }
 
 /// Has the callers end, also when the test fails.
-struct Over<'a>(&'a AtomicBool);
+struct StopClientsGuard<'a>(&'a AtomicBool);
 
-impl Drop for Over<'_> {
+impl Drop for StopClientsGuard<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -203,87 +203,87 @@ fn copy_synod(to: &Path) {
     assert!(copied.expect("cp is there").success());
 }
 
-fn restart(home: &Home, program: &Path) {
-    restart_at(home, program, 0);
+fn restart(home: &TestHome, program: &Path) {
+    restart_with_gateway_port(home, program, 0);
 }
 
 /// The same with this port for the gateway.
-fn restart_at(home: &Home, program: &Path, port: u16) {
+fn restart_with_gateway_port(home: &TestHome, program: &Path, port: u16) {
     let mut command = Command::new(program);
     command.args(["daemon", "restart"]).env("SYNOD_DATA_DIR", home.data_dir());
-    let ran = command.env("SYNOD_GATEWAY_PORT", port.to_string()).output().expect("it runs");
-    assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
+    let output = command.env("SYNOD_GATEWAY_PORT", port.to_string()).output().expect("it runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
 #[test]
-fn while_nobody_moves_requests_connections_wait_and_then_hear_why() {
-    let home = talk();
+fn connections_queue_while_gateway_restarts() {
+    let home = start_echo_app();
     let port = home.gateway_port();
-    let first = planes(&home)[0];
+    let first = gateway_pids(&home)[0];
     kill(first, "KILL");
     assert_eq!(get(port, HOST, "/").expect("it waits").0, 200);
     // One that hangs counts as dead.
-    let second = planes(&home)[0];
+    let second = gateway_pids(&home)[0];
     kill(second, "STOP");
     // Until then one of its threads could accept the request, and take it along.
-    until("its stop", || {
+    wait_for("its stop", || {
         let stat = fs::read_to_string(format!("/proc/{second}/stat"));
         stat.map_or(true, |stat| stat.contains(") T "))
     });
     assert_eq!(get(port, HOST, "/").expect("it waits").0, 200);
     // After one that fails again and again they are told.
-    until("a reason", || {
-        planes(&home).into_iter().for_each(|plane| kill(plane, "KILL"));
+    wait_for("a reason", || {
+        gateway_pids(&home).into_iter().for_each(|pid| kill(pid, "KILL"));
         let (status, body) = get(port, HOST, "/").expect("somebody answers");
         assert!(status == 200 || body.contains("does not run"), "{status} {body}");
         status == 503
     });
-    until("a gateway that serves", || home.get(HOST, "/").0 == 200);
+    wait_for("a gateway that serves", || home.get(HOST, "/").0 == 200);
 }
 
 #[test]
-fn a_daemon_and_a_gateway_that_die_together_both_come_back() {
-    let home = talk();
+fn recovers_when_daemon_and_gateway_both_die() {
+    let home = start_echo_app();
     let (port, instances) =
         (home.gateway_port(), [home.instance("echo"), home.instance("database")]);
     for is_daemon_first in [true, false] {
-        let died = home.daemon_pid();
-        let mut both = [died, planes(&home)[0]];
+        let old_pid = home.daemon_pid();
+        let mut both = [old_pid, gateway_pids(&home)[0]];
         if !is_daemon_first {
             both.reverse();
         }
         both.into_iter().for_each(|pid| kill(pid, "KILL"));
-        until("the next daemon", || {
-            home.run(["daemon", "status"]).0.status.success() && home.daemon_pid() != died
+        wait_for("the next daemon", || {
+            home.run(["daemon", "status"]).0.status.success() && home.daemon_pid() != old_pid
         });
         assert_eq!(get(port, HOST, "/").expect("it waits").0, 200);
         assert_eq!([home.instance("echo"), home.instance("database")], instances);
-        until("one gateway", || planes(&home).len() == 1);
+        wait_for("one gateway", || gateway_pids(&home).len() == 1);
     }
     // Nobody follows a daemon that was ended.
     home.run(["daemon", "stop"]).expect_code(0);
-    kill(planes(&home)[0], "KILL");
-    until("the end of the gateway", || planes(&home).is_empty());
+    kill(gateway_pids(&home)[0], "KILL");
+    wait_for("the end of the gateway", || gateway_pids(&home).is_empty());
     home.run(["daemon", "status"]).expect_code(3);
 }
 
 #[test]
-fn a_program_that_was_moved_has_a_next_daemon_too() {
-    let home = talk();
+fn restarts_daemon_after_binary_moved() {
+    let home = start_echo_app();
     let program = home.path("second");
     copy_synod(&program);
     restart(&home, &program);
     fs::rename(&program, home.path("elsewhere")).expect("a program");
-    let died = home.daemon_pid();
-    kill(died, "KILL");
-    until("the next daemon", || {
-        home.run(["daemon", "status"]).0.status.success() && home.daemon_pid() != died
+    let old_pid = home.daemon_pid();
+    kill(old_pid, "KILL");
+    wait_for("the next daemon", || {
+        home.run(["daemon", "status"]).0.status.success() && home.daemon_pid() != old_pid
     });
 }
 
 #[test]
-fn upgrades_in_a_row_and_a_stop_leave_one_gateway() {
-    let home = talk();
+fn repeated_upgrades_leave_one_gateway() {
+    let home = start_echo_app();
     let port = home.gateway_port();
     for name in ["second", "third"] {
         let program = home.path(name);
@@ -293,23 +293,23 @@ fn upgrades_in_a_row_and_a_stop_leave_one_gateway() {
     let program = Path::new(env!("CARGO_BIN_EXE_synod"));
     let other = synod_testkit::reserved_address();
     for port in [other.port(), port] {
-        restart_at(&home, program, port);
+        restart_with_gateway_port(&home, program, port);
         assert_eq!(home.gateway_port(), port, "it moves, and back at once");
     }
-    until("one gateway", || planes(&home).len() == 1);
+    wait_for("one gateway", || gateway_pids(&home).len() == 1);
     // Its successor has yet to begin.
-    kill(planes(&home)[0], "KILL");
+    kill(gateway_pids(&home)[0], "KILL");
     home.run(["daemon", "stop"]).expect_code(0);
-    until("one gateway", || planes(&home).len() == 1);
+    wait_for("one gateway", || gateway_pids(&home).len() == 1);
     assert_eq!(get(port, HOST, "/").expect("it goes on").0, 200);
     home.run(["daemon", "start"]).expect_code(0);
     assert_eq!(home.gateway_port(), port);
 }
 
 #[test]
-fn a_gateway_that_a_dead_daemon_left_beside_a_newer_one_retires() {
-    let home = talk();
-    let first = planes(&home)[0];
+fn retires_leftover_gateway() {
+    let home = start_echo_app();
+    let first = gateway_pids(&home)[0];
     // One that can't be heard is not retired either, as if the daemon had died before it could.
     let control = home.data_dir().join("proxy/1/control.sock");
     let aside = home.data_dir().join("proxy/1/aside.sock");
@@ -320,60 +320,60 @@ fn a_gateway_that_a_dead_daemon_left_beside_a_newer_one_retires() {
     // What is up can be reached by the second one.
     let other = "app = \"other\"\n[service.a]\nrun = \"$OBEDIENT\"\nports = { http = \"auto\" }\n";
     home.up(&home.manifest("other.toml", other));
-    assert_eq!(planes(&home).len(), 2);
+    assert_eq!(gateway_pids(&home).len(), 2);
     home.run(["daemon", "stop"]).expect_code(0);
     fs::rename(&aside, &control).expect("a socket");
     home.run(["daemon", "start"]).expect_code(0);
-    until("the end of the older one", || planes(&home).len() == 1);
-    assert_ne!(planes(&home), [first]);
+    wait_for("the end of the older one", || gateway_pids(&home).len() == 1);
+    assert_ne!(gateway_pids(&home), [first]);
     assert_eq!(home.get(HOST, "/").0, 200);
 }
 
 #[test]
-fn a_gateway_full_of_clients_hears_the_next_daemon() {
-    let home = Home::new();
+fn saturated_gateway_accepts_new_daemon() {
+    let home = TestHome::new();
     let synod = env!("CARGO_BIN_EXE_synod");
     let few_files = format!("ulimit -n 256; exec {synod} daemon start");
     let start = home.command(["daemon", "start"]);
     let start = start.get_envs().filter_map(|(name, value)| Some((name, value?)));
     let started = std::process::Command::new("sh").args(["-c", &few_files]).envs(start).status();
     assert!(started.expect("a shell").success());
-    let (port, before) = (home.gateway_port(), planes(&home));
+    let (port, before) = (home.gateway_port(), gateway_pids(&home));
     let request = format!("GET / HTTP/1.1\r\nhost: {HOST}\r\n\r\n");
     let clients: Vec<_> = (0..300).map(|_| connect(port, &request)).collect();
-    let died = home.daemon_pid();
-    kill(died, "KILL");
-    until("the next daemon", || {
-        home.run(["daemon", "status"]).0.status.success() && home.daemon_pid() != died
+    let old_pid = home.daemon_pid();
+    kill(old_pid, "KILL");
+    wait_for("the next daemon", || {
+        home.run(["daemon", "status"]).0.status.success() && home.daemon_pid() != old_pid
     });
-    assert_eq!((home.gateway_port(), planes(&home)), (port, before));
+    assert_eq!((home.gateway_port(), gateway_pids(&home)), (port, before));
     drop(clients);
 }
 
 /// As after the machine was off. What the store last heard is not so any more.
 #[test]
-fn what_is_gone_is_not_called_ready_by_the_next_daemon() {
-    let home = talk();
-    let died = home.instance("echo");
+fn dead_instance_is_not_ready_after_reboot() {
+    let home = start_echo_app();
+    let old_instance = home.instance("echo");
     home.run(["daemon", "stop"]).expect_code(0);
     home.processes().into_iter().for_each(|pid| kill(pid, "KILL"));
     home.up(&home.path("talk.toml"));
-    assert_ne!(home.instance("echo"), died);
+    assert_ne!(home.instance("echo"), old_instance);
     assert_eq!(home.get(HOST, "/").0, 200);
 }
 
 /// Where the gateway has seen more than the store has, nothing it waits for would come.
 #[test]
-fn the_gateway_follows_a_store_that_was_put_back() {
-    let home = talk();
+fn gateway_follows_rolled_back_store() {
+    let home = start_echo_app();
     let (store, old) = (home.data_dir().join("store"), home.path("old"));
     home.run(["daemon", "stop"]).expect_code(0);
-    copy(&store, &old);
+    copy_dir(&store, &old);
     home.run(["daemon", "start"]).expect_code(0);
     (0..3).for_each(|_| home.run(["restart", "talk/echo"]).expect_code(0));
     home.run(["daemon", "stop"]).expect_code(0);
     fs::remove_dir_all(&store).expect("the store of before");
-    copy(&old, &store);
+    copy_dir(&old, &store);
     home.up(&home.path("talk.toml"));
-    until("an answer", || home.get(HOST, "/").0 == 200);
+    wait_for("an answer", || home.get(HOST, "/").0 == 200);
 }

@@ -3,23 +3,23 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Command, Stdio};
 
-use crate::fleet::Fleet;
-use crate::home::{Home, Ran, kill};
+use crate::home::{CliOutput, TestHome, kill};
+use crate::process_cluster::ProcessCluster;
 
-const ONE: &str = "app = \"one\"\n[service.a]\nrun = \"$OBEDIENT\"\nports = { http = \"auto\" }\n";
+const APP: &str = "app = \"one\"\n[service.a]\nrun = \"$OBEDIENT\"\nports = { http = \"auto\" }\n";
 
 #[test]
-fn down_ends_every_process_and_the_daemon() {
-    let home = Home::new();
-    home.up(&home.manifest("one.toml", ONE));
+fn down_stops_all_processes_and_daemon() {
+    let home = TestHome::new();
+    home.up(&home.manifest("one.toml", APP));
     home.run(["down", "one"]).expect_code(0);
     home.expect_nothing_running();
 }
 
 #[test]
 fn down_works_without_a_live_daemon() {
-    let home = Home::new();
-    home.up(&home.manifest("one.toml", ONE));
+    let home = TestHome::new();
+    home.up(&home.manifest("one.toml", APP));
     kill(home.daemon_pid(), "KILL");
     home.run(["down", "one"]).expect_code(0);
     home.expect_nothing_running();
@@ -27,9 +27,9 @@ fn down_works_without_a_live_daemon() {
 
 /// As one that is traced, or on a machine that swaps.
 #[test]
-fn nothing_is_done_behind_a_daemon_that_does_not_answer() {
-    let home = Home::new();
-    let manifest = home.manifest("one.toml", ONE);
+fn commands_do_not_bypass_unresponsive_daemon() {
+    let home = TestHome::new();
+    let manifest = home.manifest("one.toml", APP);
     home.up(&manifest);
     let (before, daemon) = (home.instance("a"), home.daemon_pid());
     kill(daemon, "STOP");
@@ -47,11 +47,11 @@ fn nothing_is_done_behind_a_daemon_that_does_not_answer() {
         command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs")
     });
     for (args, command) in commands.iter().zip(running) {
-        let ran = Ran(command.wait_with_output().expect("it ends"));
-        ran.expect_code(5);
-        ran.expect_stderr(&format!("the daemon (pid {daemon}) does not answer"));
-        ran.expect_stderr(&format!("kill -CONT {daemon}"));
-        assert_eq!(ran.stdout().contains(&before.0), args[0] == "ps", "{args:?}");
+        let output = CliOutput(command.wait_with_output().expect("it ends"));
+        output.expect_code(5);
+        output.expect_stderr(&format!("the daemon (pid {daemon}) does not answer"));
+        output.expect_stderr(&format!("kill -CONT {daemon}"));
+        assert_eq!(output.stdout().contains(&before.0), args[0] == "ps", "{args:?}");
     }
     home.run(["logs"]).expect_code(0);
     kill(daemon, "CONT");
@@ -60,8 +60,8 @@ fn nothing_is_done_behind_a_daemon_that_does_not_answer() {
 
 #[test]
 fn ctrl_c_stops_the_app_cleanly() {
-    let home = Home::new();
-    let manifest = home.manifest("one.toml", ONE);
+    let home = TestHome::new();
+    let manifest = home.manifest("one.toml", APP);
     let mut up = home
         .command(["up", manifest.to_str().expect("text")])
         .stdout(Stdio::piped())
@@ -84,14 +84,16 @@ stop.grace = "10m"
 "#;
 
 #[test]
-fn down_kills_nothing_before_it_has_said_so() {
-    let home = Home::new();
+fn down_warns_before_killing() {
+    let home = TestHome::new();
     home.up(&home.manifest("stubborn.toml", STUBBORN));
     let mut down = home.command(["down"]).stderr(Stdio::piped()).spawn().expect("it runs");
-    let mut said = BufReader::new(down.stderr.take().expect("stderr is piped")).lines();
-    let mut first_of = |some: [&str; 2]| {
-        let mut lines = said.by_ref().map_while(Result::ok);
-        lines.find(|line| some.iter().any(|part| line.contains(part))).expect("one of them is said")
+    let mut stderr = BufReader::new(down.stderr.take().expect("stderr is piped")).lines();
+    let mut first_of = |needles: [&str; 2]| {
+        let mut lines = stderr.by_ref().map_while(Result::ok);
+        lines
+            .find(|line| needles.iter().any(|needle| line.contains(needle)))
+            .expect("one of them is said")
     };
     first_of(["stopping"; 2]);
     kill(down.id(), "INT");
@@ -107,8 +109,8 @@ fn down_kills_nothing_before_it_has_said_so() {
 const IN_TERMINAL: &str = "import pty, sys; pty.spawn(sys.argv[1:])";
 
 #[test]
-fn what_is_said_at_ctrl_c_takes_the_place_of_the_table() {
-    let home = Home::new();
+fn ctrl_c_message_replaces_table() {
+    let home = TestHome::new();
     home.up(&home.manifest("stubborn.toml", STUBBORN));
     let down = home.command(["down"]);
     let mut terminal = Command::new("python3")
@@ -125,12 +127,12 @@ fn what_is_said_at_ctrl_c_takes_the_place_of_the_table() {
     let mut keys = terminal.stdin.take().expect("it is piped");
     let mut screen = terminal.stdout.take().expect("it is piped");
     let mut seen = String::new();
-    let mut wait_for = |what: &str| {
-        while !seen.contains(what) {
-            let mut some = [0; 4096];
-            let count = screen.read(&mut some).expect("it can be read");
-            assert!(count > 0, "{what:?} was not on the screen: {seen:?}");
-            seen.push_str(&String::from_utf8_lossy(&some[..count]));
+    let mut wait_for = |needle: &str| {
+        while !seen.contains(needle) {
+            let mut buffer = [0; 4096];
+            let count = screen.read(&mut buffer).expect("it can be read");
+            assert!(count > 0, "{needle:?} was not on the screen: {seen:?}");
+            seen.push_str(&String::from_utf8_lossy(&buffer[..count]));
         }
     };
     wait_for("a-0-");
@@ -144,18 +146,18 @@ fn what_is_said_at_ctrl_c_takes_the_place_of_the_table() {
 }
 
 #[test]
-fn a_second_ctrl_c_kills_what_does_not_end() {
-    let home = Home::new();
+fn second_ctrl_c_kills_services() {
+    let home = TestHome::new();
     let manifest = home.manifest("stubborn.toml", STUBBORN);
     let mut up = home
         .command(["up", manifest.to_str().expect("text")])
         .stderr(Stdio::piped())
         .spawn()
         .expect("the binary runs");
-    let mut said = BufReader::new(up.stderr.take().expect("stderr is piped")).lines();
-    let mut wait_for = |what: &str| {
-        let found = said.by_ref().map_while(Result::ok).any(|line| line.contains(what));
-        assert!(found, "{what} was not said");
+    let mut stderr = BufReader::new(up.stderr.take().expect("stderr is piped")).lines();
+    let mut wait_for = |needle: &str| {
+        let found = stderr.by_ref().map_while(Result::ok).any(|line| line.contains(needle));
+        assert!(found, "{needle} was not said");
     };
     wait_for("stubborn is ready");
     kill(up.id(), "INT");
@@ -169,10 +171,10 @@ fn a_second_ctrl_c_kills_what_does_not_end() {
 }
 
 #[test]
-fn down_without_a_store_ends_what_is_named_and_nothing_else() {
-    let home = Home::new();
-    home.up(&home.manifest("one.toml", ONE));
-    home.up(&home.manifest("two.toml", &ONE.replace("\"one\"", "\"two\"")));
+fn down_without_store_stops_only_named_app() {
+    let home = TestHome::new();
+    home.up(&home.manifest("one.toml", APP));
+    home.up(&home.manifest("two.toml", &APP.replace("\"one\"", "\"two\"")));
     let instances = home.instances(None);
     let runs = |app: &str| {
         let row = instances.iter().find(|row| row["app"] == app).expect("it is up");
@@ -190,10 +192,10 @@ fn down_without_a_store_ends_what_is_named_and_nothing_else() {
 }
 
 #[test]
-fn what_goes_down_without_a_daemon_stays_down() {
-    let home = Home::new();
-    home.up(&home.manifest("one.toml", ONE));
-    home.up(&home.manifest("two.toml", &ONE.replace("\"one\"", "\"two\"")));
+fn down_without_daemon_is_permanent() {
+    let home = TestHome::new();
+    home.up(&home.manifest("one.toml", APP));
+    home.up(&home.manifest("two.toml", &APP.replace("\"one\"", "\"two\"")));
     home.run(["daemon", "stop"]).expect_code(0);
     let (store, away) = (home.data_dir().join("store"), home.path("away"));
     std::fs::rename(&store, &away).expect("no daemon has it");
@@ -205,43 +207,43 @@ fn what_goes_down_without_a_daemon_stays_down() {
 }
 
 #[test]
-fn down_in_the_directory_of_a_server_says_that_it_runs_no_app() {
-    let fleet = Fleet::new(1);
-    let dir = fleet.data_dir("n1");
+fn down_rejects_server_data_dir() {
+    let cluster = ProcessCluster::new(1);
+    let dir = cluster.data_dir("n1");
     let dir = dir.to_str().expect("temporary paths are text");
-    let ran = fleet.synod("n1", &["--data-dir", dir, "down"]);
-    ran.expect_code(3);
-    ran.expect_stderr("no app runs");
-    ran.expect_stderr("synod server");
+    let output = cluster.synod("n1", &["--data-dir", dir, "down"]);
+    output.expect_code(3);
+    output.expect_stderr("no app runs");
+    output.expect_stderr("synod server");
 }
 
 /// An app that runs, and the store that it has lost. The store ends after the daemon that uses it.
-fn with_lost_store() -> (Fleet, Home, String) {
-    let mut fleet = Fleet::new(1);
-    let home = Home::new();
-    let manifest = home.manifest("one.toml", ONE).to_str().expect("text").to_owned();
-    home.run(["up", &manifest, "--detach", "--store", &fleet.store_url()]).expect_code(0);
-    fleet.kill("n1");
-    (fleet, home, manifest)
+fn with_lost_store() -> (ProcessCluster, TestHome, String) {
+    let mut cluster = ProcessCluster::new(1);
+    let home = TestHome::new();
+    let manifest = home.manifest("one.toml", APP).to_str().expect("text").to_owned();
+    home.run(["up", &manifest, "--detach", "--store", &cluster.store_url()]).expect_code(0);
+    cluster.kill("n1");
+    (cluster, home, manifest)
 }
 
 #[test]
-fn ctrl_c_leaves_commands_whose_store_is_lost() {
-    let (mut fleet, home, manifest) = with_lost_store();
+fn ctrl_c_exits_when_store_is_lost() {
+    let (mut cluster, home, manifest) = with_lost_store();
     for args in [&["up", &manifest, "--detach"][..], &["down"]] {
         let mut command = home.command(args).stderr(Stdio::piped()).spawn().expect("it runs");
         let stderr = command.stderr.take().expect("it is piped");
         while !catches_interrupts(command.id()) {}
         kill(command.id(), "INT");
-        let mut said = BufReader::new(stderr).lines().map_while(Result::ok);
-        assert!(said.any(|line| line.contains("Ctrl-C again leaves")), "{args:?}");
+        let mut stderr = BufReader::new(stderr).lines().map_while(Result::ok);
+        assert!(stderr.any(|line| line.contains("Ctrl-C again leaves")), "{args:?}");
         kill(command.id(), "INT");
         assert_eq!(command.wait().expect("it ends").code(), Some(130), "{args:?}");
     }
     home.run(["daemon", "stop"]).expect_code(0);
     home.run(["down"]).expect_code(0);
-    fleet.start("n1", &[]);
-    fleet.wait_until_ready("n1");
+    cluster.start("n1", &[]);
+    cluster.wait_until_ready("n1");
 }
 
 /// Whether the process does something of its own at Ctrl-C.
@@ -252,14 +254,14 @@ fn catches_interrupts(pid: u32) -> bool {
 }
 
 #[test]
-fn apps_whose_store_is_lost_can_be_ended_as_the_error_says() {
-    let (mut fleet, home, _) = with_lost_store();
-    let ran = home.run(["down"]);
-    ran.expect_code(5);
-    ran.expect_stderr("`synod daemon stop && synod down`");
+fn lost_store_hint_stops_apps() {
+    let (mut cluster, home, _) = with_lost_store();
+    let output = home.run(["down"]);
+    output.expect_code(5);
+    output.expect_stderr("`synod daemon stop && synod down`");
     home.run(["daemon", "stop"]).expect_code(0);
     home.run(["down"]).expect_code(0);
     home.expect_nothing_running();
-    fleet.start("n1", &[]);
-    fleet.wait_until_ready("n1");
+    cluster.start("n1", &[]);
+    cluster.wait_until_ready("n1");
 }

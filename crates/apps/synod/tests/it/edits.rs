@@ -5,18 +5,18 @@ use std::path::Path;
 use std::process::{Child, Stdio};
 use std::time::Instant;
 
-use crate::home::{Home, PATIENCE, kill};
+use crate::home::{TestHome, WAIT_TIMEOUT, kill};
 
-fn write(home: &Home, name: &str, text: &str) {
+fn write(home: &TestHome, name: &str, text: &str) {
     let path = home.path(name);
     fs::create_dir_all(path.parent().expect("it has one")).expect("a directory");
     fs::write(path, text).expect("it can be written");
 }
 
-fn plan(home: &Home, manifest: &Path) -> String {
-    let ran = home.run(["up", manifest.to_str().expect("text"), "--plan"]);
-    ran.expect_code(0);
-    ran.stdout()
+fn plan(home: &TestHome, manifest: &Path) -> String {
+    let output = home.run(["up", manifest.to_str().expect("text"), "--plan"]);
+    output.expect_code(0);
+    output.stdout()
 }
 
 /// `web` writes to a file that it names, as a database does.
@@ -32,8 +32,8 @@ dir = "db"
 "#;
 
 #[test]
-fn up_replaces_what_runs_from_edited_files_and_names_them() {
-    let home = Home::new();
+fn up_restarts_services_with_edited_files() {
+    let home = TestHome::new();
     let manifest = home.manifest("app.toml", EDITED);
     write(&home, "web/web.sh", ". ./lib/part.sh\n");
     write(&home, "web/lib/part.sh", "echo one >> \"$1\"; exec sleep 1000\n");
@@ -49,17 +49,17 @@ fn up_replaces_what_runs_from_edited_files_and_names_them() {
     home.up(&manifest);
     home.wait_for("web", "the old one's end", |rows| rows.len() == 1);
     assert_ne!(home.instance("web"), first);
-    let ran = || fs::read_to_string(home.path("db/ran")).expect("the task ran");
-    assert_eq!(ran(), "one\n");
+    let run_log = || fs::read_to_string(home.path("db/ran")).expect("the task ran");
+    assert_eq!(run_log(), "one\n");
 
     write(&home, "db/migrate.sh", "echo two >> ran\n");
     home.up(&manifest).expect_stderr("restart service migrate: migrate.sh changed");
-    assert_eq!(ran(), "one\ntwo\n");
+    assert_eq!(run_log(), "one\ntwo\n");
 }
 
 #[test]
-fn a_plan_starts_nothing_and_a_new_up_tries_at_once_what_failed() {
-    let home = Home::new();
+fn plan_starts_nothing_and_up_skips_backoff() {
+    let home = TestHome::new();
     let text = "app = \"late\"\n[service.a]\nrestart.backoff = \"1h\"\nhealth.ready = \"log:found\"\n\
                 run = [\"sh\", \"-c\", \"echo >> ran; test -e there && echo found && exec sleep 1000\"]\n";
     let manifest = home.manifest("app.toml", text);
@@ -67,18 +67,18 @@ fn a_plan_starts_nothing_and_a_new_up_tries_at_once_what_failed() {
     home.run(args).expect_code(5);
     home.wait_for("a", "its failure", |rows| rows.iter().any(|row| row["failures"] == 1));
     home.run(["daemon", "stop"]).expect_code(0);
-    let ran = || fs::read_to_string(home.path("ran")).expect("it ran");
+    let run_log = || fs::read_to_string(home.path("ran")).expect("it ran");
     write(&home, "there", "");
     assert!(plan(&home, &manifest).contains("restart service a: it failed"));
     home.expect_nothing_running();
-    assert_eq!(ran(), "\n");
+    assert_eq!(run_log(), "\n");
     home.up(&manifest);
-    assert_eq!(ran(), "\n\n");
+    assert_eq!(run_log(), "\n\n");
 }
 
 #[test]
-fn what_was_made_for_data_that_is_gone_is_made_anew() {
-    let home = Home::new();
+fn reruns_tasks_after_data_loss() {
+    let home = TestHome::new();
     let text = r#"
 app = "anew"
 [service.init]
@@ -102,90 +102,90 @@ run = ["sh", "-c", "echo other >> ran"]
     home.run(["stop", "db"]).expect_code(0);
     fs::remove_dir_all(home.path("data")).expect("nobody uses it");
     assert!(plan(&home, &manifest).contains("restart service migrate: the data of db is gone"));
-    let ran = || {
-        let ran = fs::read_to_string(home.path("ran")).expect("they ran");
+    let run_log = || {
+        let run_log = fs::read_to_string(home.path("ran")).expect("they ran");
         fs::remove_file(home.path("ran")).expect("it is there");
-        ran.lines().filter(|line| *line != "other").map(str::to_owned).collect::<Vec<_>>()
+        run_log.lines().filter(|line| *line != "other").map(str::to_owned).collect::<Vec<_>>()
     };
-    assert_eq!(ran(), ["init", "db", "migrate"]);
+    assert_eq!(run_log(), ["init", "db", "migrate"]);
     home.up(&manifest);
-    assert_eq!(ran(), ["init", "db", "migrate"], "nothing begins with an empty directory");
+    assert_eq!(run_log(), ["init", "db", "migrate"], "nothing begins with an empty directory");
     home.run(["stop", "db"]).expect_code(0);
     fs::remove_dir_all(home.path("data")).expect("nobody uses it");
     home.run(["restart", "db"]).expect_code(0);
     home.wait_for("migrate", "its end", |rows| rows.iter().all(|row| row["state"] == "done"));
-    assert_eq!(ran(), ["init", "db", "migrate"], "nor does a restart");
+    assert_eq!(run_log(), ["init", "db", "migrate"], "nor does a restart");
 }
 
 /// `up` that stays, with what it says in a file.
-fn stay(home: &Home, args: &[&str]) -> Child {
-    let said = fs::File::create(home.path("said")).expect("a file");
+fn spawn_up(home: &TestHome, args: &[&str]) -> Child {
+    let stderr = fs::File::create(home.path("said")).expect("a file");
     let mut command = home.command(["up"].iter().chain(args));
-    command.stdout(Stdio::null()).stderr(said).spawn().expect("the binary runs")
+    command.stdout(Stdio::null()).stderr(stderr).spawn().expect("the binary runs")
 }
 
-fn wait_until_said(home: &Home, part: &str, times: usize) {
-    let give_up = Instant::now() + PATIENCE;
+fn wait_for_stderr(home: &TestHome, needle: &str, times: usize) {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
-        let said = fs::read_to_string(home.path("said")).unwrap_or_default();
-        if said.matches(part).count() >= times {
+        let stderr = fs::read_to_string(home.path("said")).unwrap_or_default();
+        if stderr.matches(needle).count() >= times {
             return;
         }
-        assert!(Instant::now() < give_up, "{part:?} was not said {times} times:\n{said}");
+        assert!(Instant::now() < deadline, "{needle:?} was not said {times} times:\n{stderr}");
         std::thread::yield_now();
     }
 }
 
 #[test]
-fn on_save_the_new_program_runs_and_a_broken_one_leaves_the_old() {
-    let home = Home::new();
+fn watch_applies_edits_and_survives_broken_ones() {
+    let home = TestHome::new();
     let text = "app = \"saved\"\n[service.web]\nrun = \"target/web\"\n\
                 build = \"sh -n web.sh && cp web.sh target/web && chmod +x target/web\"\n";
     let manifest = home.manifest("app.toml", text);
     write(&home, "target/none", "");
     write(&home, "web.sh", "#!/bin/sh\nexec sleep 1000\n");
-    let mut up = stay(&home, &["--watch"]);
-    wait_until_said(&home, "saved is ready", 1);
+    let mut up = spawn_up(&home, &["--watch"]);
+    wait_for_stderr(&home, "saved is ready", 1);
     let first = home.instance("web");
 
     // As an editor does that writes a new file and renames it.
     write(&home, ".web.sh.new", "#!/bin/sh\nexec sleep 1001\n");
     fs::rename(home.path(".web.sh.new"), home.path("web.sh")).expect("it is renamed");
-    wait_until_said(&home, "saved is ready", 2);
+    wait_for_stderr(&home, "saved is ready", 2);
     home.wait_for("web", "the old one's end", |rows| rows.len() == 1);
     let second = home.instance("web");
     assert_ne!(second, first);
 
     write(&home, "web.sh", "#!/bin/sh\nif\n");
-    wait_until_said(&home, "what runs goes on as it was", 1);
+    wait_for_stderr(&home, "what runs goes on as it was", 1);
     write(&home, "app.toml", "app = \n");
-    wait_until_said(&home, "what runs goes on as it was", 2);
+    wait_for_stderr(&home, "what runs goes on as it was", 2);
     assert_eq!(home.instance("web"), second);
 
     // As on a branch that has neither.
     fs::remove_file(&manifest).expect("it is removed");
     fs::remove_file(home.path("web.sh")).expect("it is removed");
-    wait_until_said(&home, "app.toml is gone", 1);
+    wait_for_stderr(&home, "app.toml is gone", 1);
     write(&home, "other.sh", "");
     home.run(["restart", "web"]).expect_code(0);
     let second = home.instance("web");
 
     write(&home, "web.sh", "#!/bin/sh\nexec sleep 1002\n");
     fs::write(&manifest, text).expect("it can be written");
-    wait_until_said(&home, "saved is ready", 3);
+    wait_for_stderr(&home, "saved is ready", 3);
     home.wait_for("web", "another one", |rows| rows.len() == 1 && rows[0]["id"] != *second.0);
-    let said = fs::read_to_string(home.path("said")).expect("it said something");
-    assert_eq!(said.matches("app.toml is gone").count(), 1, "{said}");
+    let stderr = fs::read_to_string(home.path("said")).expect("it said something");
+    assert_eq!(stderr.matches("app.toml is gone").count(), 1, "{stderr}");
     kill(up.id(), "INT");
     assert_eq!(up.wait().expect("it ends").code(), Some(130));
     home.expect_nothing_running();
 }
 
 #[test]
-fn without_the_flag_only_what_a_service_watches_restarts_it() {
-    let home = Home::new();
-    let service = |name: &str, more: &str| {
-        format!("[service.{name}]\nrun = \"sh {name}.sh\"\ndir = \"{name}\"\n{more}\n")
+fn only_watched_paths_restart_without_flag() {
+    let home = TestHome::new();
+    let service = |name: &str, extra: &str| {
+        format!("[service.{name}]\nrun = \"sh {name}.sh\"\ndir = \"{name}\"\n{extra}\n")
     };
     let text = format!("app = \"some\"\n{}{}", service("a", "watch = \"conf\""), service("b", ""));
     home.manifest("app.toml", &text);
@@ -193,21 +193,21 @@ fn without_the_flag_only_what_a_service_watches_restarts_it() {
         write(&home, &format!("{name}/{name}.sh"), "exec sleep 1000\n");
     }
     write(&home, "a/conf/x.yaml", "one");
-    let mut up = stay(&home, &[]);
-    wait_until_said(&home, "some is ready", 1);
+    let mut up = spawn_up(&home, &[]);
+    wait_for_stderr(&home, "some is ready", 1);
     let b = home.instance("b");
     write(&home, "b/b.sh", "exec sleep 1001\n");
     write(&home, "a/conf/x.yaml", "two");
-    wait_until_said(&home, "restart service a: conf/x.yaml changed", 1);
-    wait_until_said(&home, "some is ready", 2);
+    wait_for_stderr(&home, "restart service a: conf/x.yaml changed", 1);
+    wait_for_stderr(&home, "some is ready", 2);
     assert_eq!(home.instance("b"), b);
 
     // Who stops a service may run it in a debugger.
     home.run(["stop", "b"]).expect_code(0);
     assert_eq!(home.run(["ps", "b"]).stdout(), "some/b is stopped; `synod up` starts it\n");
     write(&home, "a/conf/x.yaml", "three");
-    wait_until_said(&home, "restart service a: conf/x.yaml changed", 2);
-    wait_until_said(&home, "some is ready", 3);
+    wait_for_stderr(&home, "restart service a: conf/x.yaml changed", 2);
+    wait_for_stderr(&home, "some is ready", 3);
     home.run(["restart"]).expect_code(0);
     assert!(home.instances(Some("b")).is_empty());
     kill(up.id(), "INT");
@@ -215,23 +215,23 @@ fn without_the_flag_only_what_a_service_watches_restarts_it() {
 }
 
 #[test]
-fn a_manifest_that_is_saved_during_the_first_build_is_applied() {
-    let home = Home::new();
+fn applies_manifest_saved_during_first_build() {
+    let home = TestHome::new();
     let first = "app = \"soon\"\n[service.a]\nrun = \"sleep 1000\"\ndir = \"a\"\n\
                  build = \"cp ../next.toml ../app.toml\"\n";
     home.manifest("app.toml", first);
     write(&home, "a/main.c", "");
     write(&home, "next.toml", &format!("{first}[service.b]\nrun = \"sleep 1000\"\n"));
-    let mut up = stay(&home, &["--watch"]);
-    wait_until_said(&home, "create service b", 1);
+    let mut up = spawn_up(&home, &["--watch"]);
+    wait_for_stderr(&home, "create service b", 1);
     kill(up.id(), "INT");
     assert_eq!(up.wait().expect("it ends").code(), Some(130));
 }
 
 /// `web` writes beside its sources at each start, which it does anew after each build.
 #[test]
-fn a_build_that_runs_for_what_its_service_writes_stops_and_names_the_file() {
-    let home = Home::new();
+fn detects_rebuild_loop() {
+    let home = TestHome::new();
     write(&home, ".gitignore", "cache\n");
     write(&home, "cache/a", "");
     write(&home, "target/none", "");
@@ -239,41 +239,45 @@ fn a_build_that_runs_for_what_its_service_writes_stops_and_names_the_file() {
     let build = "cat web.sh > target/web; date +'# %N' >> target/web; chmod +x target/web";
     let text = format!("app = \"loop\"\n[service.web]\nrun = \"target/web\"\nbuild = {build:?}\n");
     home.manifest("app.toml", &text);
-    let mut up = stay(&home, &["--watch"]);
-    wait_until_said(&home, "visits.csv changes again and again", 1);
-    let said = fs::read_to_string(home.path("said")).expect("it said something");
-    assert!(said.matches("building web").count() <= 3, "{said}");
-    assert!(!said.contains("cache/a"), "{said}");
+    let mut up = spawn_up(&home, &["--watch"]);
+    wait_for_stderr(&home, "visits.csv changes again and again", 1);
+    let stderr = fs::read_to_string(home.path("said")).expect("it said something");
+    assert!(stderr.matches("building web").count() <= 3, "{stderr}");
+    assert!(!stderr.contains("cache/a"), "{stderr}");
     kill(up.id(), "INT");
     assert_eq!(up.wait().expect("it ends").code(), Some(130));
 }
 
 #[test]
-fn up_goes_on_with_the_next_daemon_and_stops_the_app_without_one() {
-    let home = Home::new();
+fn foreground_up_survives_daemon_restart() {
+    let home = TestHome::new();
     let text = "app = \"on\"\n[service.a]\nrun = [\"sh\", \"-c\", \"trap 'echo bye; exit 0' TERM; \
                 echo hello; while :; do sleep 0.05; done\"]\n";
     home.manifest("app.toml", text);
-    let mut up = stay(&home, &["--logs"]);
-    wait_until_said(&home, "on is ready", 1);
-    wait_until_said(&home, "hello", 1);
+    let mut up = spawn_up(&home, &["--logs"]);
+    wait_for_stderr(&home, "on is ready", 1);
+    wait_for_stderr(&home, "hello", 1);
     home.run(["daemon", "restart"]).expect_code(0);
-    wait_until_said(&home, "has taken up on", 1);
+    wait_for_stderr(&home, "has taken up on", 1);
     home.run(["restart", "a"]).expect_code(0);
-    wait_until_said(&home, "hello", 2);
+    wait_for_stderr(&home, "hello", 2);
 
     kill(home.daemon_pid(), "KILL");
-    wait_until_said(&home, "on runs on", 2);
+    wait_for_stderr(&home, "on runs on", 2);
     kill(up.id(), "INT");
     assert_eq!(up.wait().expect("it ends").code(), Some(130));
-    let said = fs::read_to_string(home.path("said")).expect("it said something");
-    assert_eq!((said.matches("hello").count(), said.matches("bye").count()), (2, 2), "{said}");
+    let stderr = fs::read_to_string(home.path("said")).expect("it said something");
+    assert_eq!(
+        (stderr.matches("hello").count(), stderr.matches("bye").count()),
+        (2, 2),
+        "{stderr}"
+    );
     home.expect_nothing_running();
 }
 
 #[test]
-fn what_a_restart_ran_is_no_reason_for_the_next_up() {
-    let home = Home::new();
+fn up_tracks_sources_across_restarts() {
+    let home = TestHome::new();
     let text = "app = \"once\"\n[service.web]\nrun = \"sh web.sh\"\n\
                 [service.tool]\nrun = \"./tool\"\nbuild = \"true\"\n";
     let manifest = home.manifest("app.toml", text);
@@ -313,7 +317,7 @@ fn what_a_restart_ran_is_no_reason_for_the_next_up() {
 }
 
 /// Kills the instance of `web`, and waits for the next one.
-fn crash(home: &Home) {
+fn crash(home: &TestHome) {
     let (id, pid) = home.instance("web");
     kill(pid, "KILL");
     home.wait_for("web", "the next one", |rows| {

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use serde_json::{Value, json};
 
-use crate::home::{Home, PATIENCE};
+use crate::home::{TestHome, WAIT_TIMEOUT};
 
 /// The service answers 404 there, so every event ends as a dead letter.
 const APP: &str = r#"
@@ -22,40 +22,41 @@ to = "web:/env/NOBODY"
 give_up = "0s"
 "#;
 
-fn json_of(home: &Home, args: &[&str]) -> Value {
-    let ran = home.run(args.iter().chain(&["--output", "json"]));
-    ran.expect_code(0);
-    serde_json::from_str(&ran.stdout()).expect("it prints JSON")
+fn run_json(home: &TestHome, args: &[&str]) -> Value {
+    let output = home.run(args.iter().chain(&["--output", "json"]));
+    output.expect_code(0);
+    serde_json::from_str(&output.stdout()).expect("it prints JSON")
 }
 
 /// Waits until the subscription has these dead letters.
-fn wait_for_dead(home: &Home, positions: &[u64]) {
-    let give_up = Instant::now() + PATIENCE;
+fn wait_for_dead_letters(home: &TestHome, positions: &[u64]) {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
-        let dead = json_of(home, &["subscription", "dead", "deaf"]);
-        let found: Vec<_> = dead.as_array().unwrap().iter().map(|one| &one["position"]).collect();
+        let dead = run_json(home, &["subscription", "dead", "deaf"]);
+        let found: Vec<_> =
+            dead.as_array().unwrap().iter().map(|letter| &letter["position"]).collect();
         if found == positions {
             return;
         }
-        assert!(Instant::now() < give_up, "{dead}");
+        assert!(Instant::now() < deadline, "{dead}");
     }
 }
 
 #[test]
-fn events_are_published_shown_and_delivered_again() {
-    let home = Home::new();
+fn publishes_lists_and_redelivers_events() {
+    let home = TestHome::new();
     home.up(&home.manifest("app.toml", APP));
     let opened = ["event", "publish", "account.opened", "--subject", "ann", "--data", "{\"a\": 1}"];
-    assert_eq!(json_of(&home, &opened), json!({ "position": 1 }));
+    assert_eq!(run_json(&home, &opened), json!({ "position": 1 }));
     let closed = ["event", "publish", "account.closed", "--subject", "\u{202e}ann", "--id", "x"];
-    assert_eq!(json_of(&home, &closed), json!({ "position": 2 }));
+    assert_eq!(run_json(&home, &closed), json!({ "position": 2 }));
     let again = json!({ "position": 2, "duplicate": true });
-    assert_eq!(json_of(&home, &closed), again, "the same id is one event");
+    assert_eq!(run_json(&home, &closed), again, "the same id is one event");
     home.run(["event", "publish", "other", "--id", "x"]).expect_code(4);
     home.run(["event", "publish", "a", "--data", "text"]).expect_code(2);
 
     let types = |args: &[&str]| {
-        let all = json_of(&home, &[&["event", "ls"], args].concat());
+        let all = run_json(&home, &[&["event", "ls"], args].concat());
         let all = all.as_array().unwrap().iter().map(|event| event["type"].as_str().unwrap());
         all.map(str::to_owned).collect::<Vec<_>>()
     };
@@ -69,7 +70,7 @@ fn events_are_published_shown_and_delivered_again() {
 
     for id in ["l1", "l2"] {
         let later = ["event", "publish", "remind", "--source", "/bank", "--in", "1h", "--id", id];
-        assert_eq!(json_of(&home, &later), json!({ "position": null }));
+        assert_eq!(run_json(&home, &later), json!({ "position": null }));
     }
     home.run(["event", "cancel", "l1"]).expect_code(0);
     home.run(["event", "cancel", "l1"]).expect_code(3);
@@ -83,15 +84,18 @@ fn events_are_published_shown_and_delivered_again() {
     assert!(line.contains("account.closed"), "{line}");
     follow.wait().expect("it ends when nobody reads it");
 
-    wait_for_dead(&home, &[1, 2]);
+    wait_for_dead_letters(&home, &[1, 2]);
     home.run(["subscription", "dead", "deaf", "--skip", "all"]).expect_code(0);
-    wait_for_dead(&home, &[]);
+    wait_for_dead_letters(&home, &[]);
     home.run(["event", "replay", "deaf", "--from", "2"]).expect_stderr("goes on after position 1");
-    wait_for_dead(&home, &[2]);
+    wait_for_dead_letters(&home, &[2]);
     home.run(["subscription", "dead", "deaf", "--retry", "2"]).expect_code(0);
-    wait_for_dead(&home, &[2]);
-    let shown = home.run(["subscription", "show", "deaf"]).stdout();
-    assert!(shown.contains("web:http/env/NOBODY") && shown.contains("answered 404"), "{shown}");
+    wait_for_dead_letters(&home, &[2]);
+    let details = home.run(["subscription", "show", "deaf"]).stdout();
+    assert!(
+        details.contains("web:http/env/NOBODY") && details.contains("answered 404"),
+        "{details}"
+    );
     let listed = home.run(["subscription", "ls"]).stdout();
     assert!(listed.contains("account.*"), "{listed}");
     home.run(["subscription", "show", "def"]).expect_stderr("deaf");
@@ -100,7 +104,7 @@ fn events_are_published_shown_and_delivered_again() {
     home.expect_nothing_running();
 
     // What it has published outlives it, and so does what it is told from outside, and what nobody took.
-    let dead = json_of(&home, &["subscription", "dead", "deaf", "--app", "bank"]);
+    let dead = run_json(&home, &["subscription", "dead", "deaf", "--app", "bank"]);
     assert_eq!(dead[0]["event"]["type"], "account.closed", "{dead}");
     let retry = home.run(["subscription", "dead", "deaf", "--app", "bank", "--retry", "all"]);
     retry.expect_stderr("its dead letters stay");
@@ -110,7 +114,7 @@ fn events_are_published_shown_and_delivered_again() {
     dead.expect_stderr("deaf has no dead letters");
     assert_eq!(types(&["--app", "bank"]), ["account.opened", "account.closed"]);
     let outside = ["event", "publish", "account.seen", "--app", "bank"];
-    assert_eq!(json_of(&home, &outside), json!({ "position": 3 }));
+    assert_eq!(run_json(&home, &outside), json!({ "position": 3 }));
     home.run(["event", "ls", "--app", "bnak"]).expect_code(3);
     home.run(["event", "clear", "--app", "bank"]).expect_code(2);
     home.run(["event", "clear", "--app", "bank", "--yes"]).expect_code(0);

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use serde_json::{Value, json};
 
-use crate::home::{Home, PATIENCE, kill};
+use crate::home::{TestHome, WAIT_TIMEOUT, kill};
 
 const APP: &str = r#"
 app = "shop"
@@ -24,36 +24,37 @@ env = { SYNOD_URL = "theirs" }
 
 /// What one instance was told, to ask Synod.
 #[derive(Clone, Debug, PartialEq)]
-struct Told {
+struct InstanceClient {
     url: String,
     token: String,
 }
 
-impl Told {
-    fn of(home: &Home, service: &str) -> Self {
-        let told = |name| home.get(&format!("{service}.shop.localhost"), &format!("/env/{name}")).1;
-        Self { url: told("SYNOD_URL"), token: told("SYNOD_TOKEN") }
+impl InstanceClient {
+    fn for_service(home: &TestHome, service: &str) -> Self {
+        let env_var =
+            |name| home.get(&format!("{service}.shop.localhost"), &format!("/env/{name}")).1;
+        Self { url: env_var("SYNOD_URL"), token: env_var("SYNOD_TOKEN") }
     }
 
     /// Asks with these headers beside the token's, and gives the status and the answer.
-    fn ask(&self, request: &str, headers: &str, body: &str) -> (u16, Value) {
-        let give_up = Instant::now() + PATIENCE;
-        let answer = loop {
-            match self.try_to_ask(request, headers, body) {
-                Ok(answer) if !answer.is_empty() => break answer,
+    fn request(&self, request: &str, headers: &str, body: &str) -> (u16, Value) {
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        let response = loop {
+            match self.try_request(request, headers, body) {
+                Ok(response) if !response.is_empty() => break response,
                 // One daemon has just died, and the next is about to listen.
-                other => assert!(Instant::now() < give_up, "{other:?}"),
+                other => assert!(Instant::now() < deadline, "{other:?}"),
             }
         };
-        let (head, body) = answer.split_once("\r\n\r\n").expect("an answer");
+        let (head, body) = response.split_once("\r\n\r\n").expect("an answer");
         let status = head.split(' ').nth(1).and_then(|code| code.parse().ok());
         (status.expect("a status"), serde_json::from_str(body).unwrap_or_default())
     }
 
-    fn try_to_ask(&self, request: &str, headers: &str, body: &str) -> io::Result<String> {
+    fn try_request(&self, request: &str, headers: &str, body: &str) -> io::Result<String> {
         let address = self.url.strip_prefix("http://").expect("it is plain HTTP");
         let mut stream = TcpStream::connect(address)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
         write!(
             stream,
             "{request} HTTP/1.1\r\nhost: x\r\nconnection: close\r\nauthorization: Bearer {}\r\n\
@@ -61,9 +62,9 @@ impl Told {
             self.token,
             body.len()
         )?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer)?;
-        Ok(answer)
+        let mut response = String::new();
+        stream.read_to_string(&mut response)?;
+        Ok(response)
     }
 
     fn publish(&self, id: &str) -> (u16, Value) {
@@ -71,25 +72,25 @@ impl Told {
             "ce-specversion: 1.0\r\nce-id: {id}\r\nce-source: /web\r\nce-type: t\r\n\
              content-type: application/json\r\n"
         );
-        self.ask("POST /v1/events", &headers, "{}")
+        self.request("POST /v1/events", &headers, "{}")
     }
 }
 
 #[test]
-fn an_instance_reaches_its_apps_events_as_long_as_it_lives() {
-    let home = Home::new();
+fn token_is_valid_for_instance_lifetime() {
+    let home = TestHome::new();
     home.up(&home.manifest("app.toml", APP));
-    let first = Told::of(&home, "web");
+    let first = InstanceClient::for_service(&home, "web");
     assert_eq!(first.publish("1"), (200, json!({ "position": 1 })));
     assert_eq!(first.publish("2"), (200, json!({ "position": 2 })));
     let known = json!({ "position": 1, "duplicate": true });
     assert_eq!(first.publish("1"), (200, known), "it was there");
-    assert_eq!(Told::of(&home, "own").url, "theirs");
+    assert_eq!(InstanceClient::for_service(&home, "own").url, "theirs");
     for token in ["", "x"] {
-        let stranger = Told { token: token.into(), ..first.clone() };
-        assert_eq!(stranger.publish("3").1["code"], "unauthorized");
+        let unauthorized = InstanceClient { token: token.into(), ..first.clone() };
+        assert_eq!(unauthorized.publish("3").1["code"], "unauthorized");
     }
-    assert_eq!(first.ask("GET /v1/apps", "", "").1["code"], "endpoint-not-found");
+    assert_eq!(first.request("GET /v1/apps", "", "").1["code"], "endpoint-not-found");
 
     // The next daemon answers at the same place, with the same token; until then connections wait.
     let daemon = home.daemon_pid();
@@ -97,11 +98,13 @@ fn an_instance_reaches_its_apps_events_as_long_as_it_lives() {
     while Path::new(&format!("/proc/{daemon}/exe")).exists() {
         std::thread::yield_now();
     }
-    assert!(first.try_to_ask("GET /v1/events", "", "").is_ok_and(|answer| answer.contains("200")));
+    assert!(
+        first.try_request("GET /v1/events", "", "").is_ok_and(|response| response.contains("200"))
+    );
     assert_eq!(first.publish("3"), (200, json!({ "position": 3 })));
 
     home.run(["restart", "web"]).expect_code(0);
-    let second = Told::of(&home, "web");
+    let second = InstanceClient::for_service(&home, "web");
     assert_eq!(second.url, first.url);
     assert_eq!(first.publish("4").0, 401, "its instance has ended");
     assert_eq!(second.publish("4"), (200, json!({ "position": 4 })));

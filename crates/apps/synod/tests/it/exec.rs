@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::home::Home;
+use crate::home::TestHome;
 
 const APP: &str = r#"
 app = "here"
@@ -15,19 +15,19 @@ env = { PASSWORD = "it's a 'secret'" }
 "#;
 
 #[test]
-fn a_command_finds_what_its_service_finds() {
-    let home = Home::new();
+fn exec_uses_service_environment() {
+    let home = TestHome::new();
     std::fs::create_dir(home.path("data")).expect("it can be made");
     home.up(&home.manifest("app.toml", APP));
     let pwd = home.path("data").canonicalize().expect("it is there").display().to_string();
     let script = "echo \"$PASSWORD $PORT $SYNOD_SERVICE $(pwd)\"; exit 7";
     let exec = ["exec", "db", "--", "sh", "-c", script];
-    let ran = home.run(exec);
-    ran.expect_code(7);
-    let said = ran.stdout();
+    let output = home.run(exec);
+    output.expect_code(7);
+    let stdout = output.stdout();
     assert!(
-        said.starts_with("it's a 'secret' ") && said.ends_with(&format!(" db {pwd}\n")),
-        "{said}"
+        stdout.starts_with("it's a 'secret' ") && stdout.ends_with(&format!(" db {pwd}\n")),
+        "{stdout}"
     );
 
     // Clients are given the stable address, and not that of an instance.
@@ -41,19 +41,19 @@ fn a_command_finds_what_its_service_finds() {
     env.expect_code(0);
     let sourced = format!("{}\necho \"$PASSWORD $PORT\"", env.stdout());
     let sourced = Command::new("sh").args(["-c", &sourced]).env_clear().output().expect("sh runs");
-    assert!(said.starts_with(String::from_utf8_lossy(&sourced.stdout).trim()), "{said}");
+    assert!(stdout.starts_with(String::from_utf8_lossy(&sourced.stdout).trim()), "{stdout}");
 
     home.run(["exec", "db", "no-such-program", "--help"]).expect_code(127);
     home.run(["exec", "cache", "--", "true"]).expect_code(3);
     // What runs on can be asked without a daemon, and none is started for that.
     home.run(["daemon", "stop"]).expect_code(0);
-    assert_eq!(home.run(exec).stdout(), said);
+    assert_eq!(home.run(exec).stdout(), stdout);
     assert_eq!(home.run(["env", "here/db"]).stdout(), env.stdout());
     home.run(["daemon", "status"]).expect_code(3);
     home.run(["stop", "db"]).expect_code(0);
     let stopped = home.run(exec);
     stopped.expect_code(7);
-    assert_eq!(stopped.stdout(), said);
+    assert_eq!(stopped.stdout(), stdout);
     home.run(["down"]).expect_code(0);
     home.run(exec).expect_code(3);
     assert!(!home.data_dir().join("last/instances/here").exists(), "its secrets are gone");

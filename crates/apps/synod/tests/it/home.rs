@@ -12,14 +12,14 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 /// The longest that any awaited event may take on a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One test's world.
-pub(crate) struct Home {
+pub(crate) struct TestHome {
     dir: tempfile::TempDir,
 }
 
-impl Home {
+impl TestHome {
     pub(crate) fn new() -> Self {
         Self { dir: tempfile::tempdir().expect("a temporary directory") }
     }
@@ -36,7 +36,7 @@ impl Home {
     /// Writes a manifest whose `$OBEDIENT` is the test service.
     pub(crate) fn manifest(&self, name: &str, text: &str) -> PathBuf {
         let path = self.path(name);
-        let text = text.replace("$OBEDIENT", &obedient().display().to_string());
+        let text = text.replace("$OBEDIENT", &test_service_path().display().to_string());
         fs::write(&path, text).expect("the manifest can be written");
         path
     }
@@ -49,19 +49,20 @@ impl Home {
     }
 
     /// Runs a script that finds the binary in `PATH`, until its end or its first failure.
-    pub(crate) fn shell(&self, script: &str) -> Ran {
+    pub(crate) fn shell(&self, script: &str) -> CliOutput {
         let binary = Path::new(env!("CARGO_BIN_EXE_synod"));
         let path = std::env::var_os("PATH").unwrap_or_default();
         let path =
             binary.parent().map(Path::to_owned).into_iter().chain(std::env::split_paths(&path));
         let path = std::env::join_paths(path).expect("no directory has a colon");
         let mut bash = self.program("bash");
-        Ran(bash
-            .args(["-ec", script])
-            .env("PATH", path)
-            .env("no_proxy", "*")
-            .output()
-            .expect("bash runs"))
+        CliOutput(
+            bash.args(["-ec", script])
+                .env("PATH", path)
+                .env("no_proxy", "*")
+                .output()
+                .expect("bash runs"),
+        )
     }
 
     fn program(&self, program: &str) -> Command {
@@ -76,38 +77,38 @@ impl Home {
     }
 
     /// Runs a command to its end.
-    pub(crate) fn run<S: AsRef<OsStr>>(&self, args: impl IntoIterator<Item = S>) -> Ran {
-        Ran(self.command(args).output().expect("the binary runs"))
+    pub(crate) fn run<S: AsRef<OsStr>>(&self, args: impl IntoIterator<Item = S>) -> CliOutput {
+        CliOutput(self.command(args).output().expect("the binary runs"))
     }
 
     /// Repeats a command until one run says all `parts` on stderr. On a busy machine, a short `--wait` may be
     /// over before there is anything to say.
     #[track_caller]
-    pub(crate) fn run_until_said(&self, args: &[&str], parts: &[&str]) -> Ran {
-        let give_up = Instant::now() + PATIENCE;
+    pub(crate) fn run_until_stderr(&self, args: &[&str], needles: &[&str]) -> CliOutput {
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
-            let ran = self.run(args);
-            let said = ran.stderr();
-            if parts.iter().all(|part| said.contains(*part)) {
-                return ran;
+            let output = self.run(args);
+            let stderr = output.stderr();
+            if needles.iter().all(|needle| stderr.contains(*needle)) {
+                return output;
             }
-            assert!(Instant::now() < give_up, "not all of {parts:?} in stderr:\n{said}");
+            assert!(Instant::now() < deadline, "not all of {needles:?} in stderr:\n{stderr}");
         }
     }
 
     /// Brings an app up and waits until it is ready.
-    pub(crate) fn up(&self, manifest: &Path) -> Ran {
+    pub(crate) fn up(&self, manifest: &Path) -> CliOutput {
         let manifest = manifest.to_str().expect("temporary paths are text");
-        let ran = self.run(["up", manifest, "--detach"]);
-        ran.expect_code(0);
-        ran
+        let output = self.run(["up", manifest, "--detach"]);
+        output.expect_code(0);
+        output
     }
 
     /// `ps --output json`.
     pub(crate) fn ps(&self) -> Value {
-        let ran = self.run(["ps", "--output", "json"]);
-        ran.expect_code(0);
-        serde_json::from_slice(&ran.0.stdout).expect("ps prints JSON")
+        let output = self.run(["ps", "--output", "json"]);
+        output.expect_code(0);
+        serde_json::from_slice(&output.0.stdout).expect("ps prints JSON")
     }
 
     /// The instances of all apps, or of one service.
@@ -127,14 +128,19 @@ impl Home {
     }
 
     /// Waits until `condition` holds of the instances of a service.
-    pub(crate) fn wait_for(&self, service: &str, what: &str, condition: impl Fn(&[Value]) -> bool) {
-        let give_up = Instant::now() + PATIENCE;
+    pub(crate) fn wait_for(
+        &self,
+        service: &str,
+        description: &str,
+        condition: impl Fn(&[Value]) -> bool,
+    ) {
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             let rows = self.instances(Some(service));
             if condition(&rows) {
                 return;
             }
-            assert!(Instant::now() < give_up, "{service}: {what} did not come: {rows:#?}");
+            assert!(Instant::now() < deadline, "{service}: {description} did not come: {rows:#?}");
         }
     }
 
@@ -150,9 +156,9 @@ impl Home {
     }
 
     fn health(&self) -> Value {
-        let ran = self.run(["daemon", "status", "--output", "json"]);
-        ran.expect_code(0);
-        let status: Value = serde_json::from_slice(&ran.0.stdout).expect("status prints JSON");
+        let output = self.run(["daemon", "status", "--output", "json"]);
+        output.expect_code(0);
+        let status: Value = serde_json::from_slice(&output.0.stdout).expect("status prints JSON");
         status["health"].clone()
     }
 
@@ -176,11 +182,11 @@ impl Home {
             if pid == std::process::id() {
                 continue;
             }
-            let names = |file: &str| {
+            let mentions_dir = |file: &str| {
                 fs::read(entry.path().join(file))
                     .is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(&needle))
             };
-            if names("cmdline") || names("environ") {
+            if mentions_dir("cmdline") || mentions_dir("environ") {
                 found.push(pid);
             }
         }
@@ -188,25 +194,25 @@ impl Home {
     }
 
     /// A process of this test with these words next to each other in its command line.
-    pub(crate) fn process_with(&self, words: &[&str]) -> Option<u32> {
-        let words = format!("\0{}\0", words.join("\0"));
-        let has_them = |pid: &u32| {
+    pub(crate) fn process_with(&self, args: &[&str]) -> Option<u32> {
+        let args = format!("\0{}\0", args.join("\0"));
+        let has_args = |pid: &u32| {
             let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-            String::from_utf8_lossy(&line).contains(&words)
+            String::from_utf8_lossy(&line).contains(&args)
         };
-        self.processes().into_iter().find(has_them)
+        self.processes().into_iter().find(has_args)
     }
 
     /// Waits until no process of this test is left.
     pub(crate) fn expect_nothing_running(&self) {
-        let give_up = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         while !self.processes().is_empty() {
-            assert!(Instant::now() < give_up, "still running: {:?}", self.processes());
+            assert!(Instant::now() < deadline, "still running: {:?}", self.processes());
         }
     }
 }
 
-impl Drop for Home {
+impl Drop for TestHome {
     fn drop(&mut self) {
         let _ = self.command(["down", "--all"]).output();
         let _ = self.command(["daemon", "stop"]).output();
@@ -222,9 +228,9 @@ impl Drop for Home {
     }
 }
 
-pub(crate) struct Ran(pub(crate) Output);
+pub(crate) struct CliOutput(pub(crate) Output);
 
-impl Ran {
+impl CliOutput {
     pub(crate) fn stdout(&self) -> String {
         String::from_utf8_lossy(&self.0.stdout).into_owned()
     }
@@ -240,13 +246,13 @@ impl Ran {
     }
 
     #[track_caller]
-    pub(crate) fn expect_stderr(&self, part: &str) {
-        assert!(self.stderr().contains(part), "no {part:?} in stderr:\n{}", self.stderr());
+    pub(crate) fn expect_stderr(&self, needle: &str) {
+        assert!(self.stderr().contains(needle), "no {needle:?} in stderr:\n{}", self.stderr());
     }
 }
 
 /// The service that does as it is told.
-fn obedient() -> PathBuf {
+fn test_service_path() -> PathBuf {
     let binary = Path::new(env!("CARGO_BIN_EXE_synod"));
     let dir = binary.parent().expect("a binary is in a directory");
     let path = dir.join("examples").join("obedient");
@@ -262,32 +268,32 @@ pub(crate) fn kill(pid: u32, signal: &str) {
 
 /// `GET` from a loopback port.
 pub(crate) fn get(port: u16, host: &str, path: &str) -> std::io::Result<(u16, String)> {
-    ask("GET", port, host, path)
+    http_request("GET", port, host, path)
 }
 
 /// A request without a body to a loopback port.
-pub(crate) fn ask(
+pub(crate) fn http_request(
     method: &str,
     port: u16,
     host: &str,
     path: &str,
 ) -> std::io::Result<(u16, String)> {
-    ask_at(method, &format!("127.0.0.1:{port}"), host, path)
+    http_request_to(method, &format!("127.0.0.1:{port}"), host, path)
 }
 
 /// The same to any address.
-pub(crate) fn ask_at(
+pub(crate) fn http_request_to(
     method: &str,
     address: &str,
     host: &str,
     path: &str,
 ) -> std::io::Result<(u16, String)> {
     let mut stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
     write!(stream, "{method} {path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    let (head, body) = response.split_once("\r\n\r\n").unwrap_or((&response, ""));
     let status = head.split(' ').nth(1).and_then(|code| code.parse().ok()).unwrap_or(0);
     Ok((status, body.to_owned()))
 }

@@ -5,30 +5,30 @@ use std::process::Command;
 
 use synod_manual::{CodeSnippet, DocPage};
 
-use crate::home::Home;
+use crate::home::TestHome;
 use crate::skipped::skipped;
 
 #[test]
-fn the_tutorial_does_what_it_says() {
+fn tutorial_works() {
     if Command::new("curl").arg("--version").output().is_err() {
         assert!(std::env::var_os("CI").is_none(), "CI needs curl");
         return skipped("the tutorial needs curl");
     }
-    let home = Home::new();
+    let home = TestHome::new();
     home.run(["daemon", "start"]).expect_code(0);
     let script: String =
         DocPage::read("docs/start.md").code().iter().filter_map(CodeSnippet::script).collect();
     let script = script.replace(":8080", &format!(":{}", home.daemon_gateway_port()));
     let output = home.shell(&script);
     output.expect_code(0);
-    for part in ["Hello from api-0-", "Hello from api-1-", "Howdy from api-"] {
-        assert!(output.stdout().contains(part), "no {part:?} in:\n{}", output.stdout());
+    for needle in ["Hello from api-0-", "Hello from api-1-", "Howdy from api-"] {
+        assert!(output.stdout().contains(needle), "no {needle:?} in:\n{}", output.stdout());
     }
 }
 
 #[test]
-fn a_procfile_gives_an_app_that_runs() {
-    let home = Home::new();
+fn imports_procfile() {
+    let home = TestHome::new();
     fs::write(home.path("Procfile"), "web: python3 -m http.server -b 127.0.0.1 $PORT\n").unwrap();
     home.run(["init"]).expect_code(0);
     home.up(&home.path("app.toml"));
@@ -37,8 +37,8 @@ fn a_procfile_gives_an_app_that_runs() {
 }
 
 #[test]
-fn nothing_is_overwritten_unasked() {
-    let home = Home::new();
+fn overwrites_only_with_force() {
+    let home = TestHome::new();
     fs::create_dir(home.path("web")).unwrap();
     fs::write(home.path("web/main.py"), "mine").unwrap();
     let refused = home.run(["init", "--example"]);
@@ -51,8 +51,8 @@ fn nothing_is_overwritten_unasked() {
 }
 
 #[test]
-fn a_project_of_images_alone_fails_with_each_of_them_named() {
-    let home = Home::new();
+fn image_only_project_fails_and_lists_images() {
+    let home = TestHome::new();
     home.run(["init"]).expect_code(3);
     fs::write(home.path("compose.yaml"), "services:\n  wiki:\n    image: mediawiki\n").unwrap();
     let printed = home.run(["init", "--print"]);
@@ -63,7 +63,7 @@ fn a_project_of_images_alone_fails_with_each_of_them_named() {
 
 #[test]
 fn bash_completes_commands_and_their_options() {
-    let home = Home::new();
+    let home = TestHome::new();
     let completed = home.shell(
         r#"source <(synod completions bash)
         complete_() { COMP_WORDS=("$@"); COMP_CWORD=$(($# - 1)); _synod synod "${@: -1}" "${@: -2:1}"; echo "${COMPREPLY[@]}"; }
@@ -74,8 +74,8 @@ fn bash_completes_commands_and_their_options() {
 }
 
 #[test]
-fn each_command_has_a_manual_page_with_its_options() {
-    let home = Home::new();
+fn man_pages_list_options() {
+    let home = TestHome::new();
     home.run(["man", "man1"]).expect_code(0);
     let page = fs::read_to_string(home.path("man1/synod-snapshot-restore.1")).unwrap();
     assert!(page.contains(r"\-\-initial\-cluster") && page.contains(r"\-\-data\-dir"), "{page}");

@@ -6,7 +6,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
-use crate::home::{Home, PATIENCE, Ran, kill};
+use crate::home::{CliOutput, TestHome, WAIT_TIMEOUT, kill};
 use crate::skipped::skipped;
 
 const DB: &str = "app = 'shop'\n[service.db]\nrun = 'python3 ledger.py'\nports.http = 'auto'\n";
@@ -15,8 +15,8 @@ const SYNOD: &str = env!("CARGO_BIN_EXE_synod");
 const REHEARSE: [&str; 5] = ["rehearse", "--faults", "send-twice", "--seed", "2"];
 
 /// An app with real data, whose manifest continues with `rest`.
-fn shop(rest: &str) -> Home {
-    let home = Home::new();
+fn shop(rest: &str) -> TestHome {
+    let home = TestHome::new();
     home.manifest("app.toml", &format!("{DB}{rest}"));
     write(&home, "ledger.py", include_str!("isolation/ledger.py"));
     write(&home, "data/ledger", "real\n");
@@ -24,57 +24,57 @@ fn shop(rest: &str) -> Home {
     home
 }
 
-fn write(home: &Home, name: &str, text: &str) {
+fn write(home: &TestHome, name: &str, text: &str) {
     let path = home.path(name);
     fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
     fs::write(path, text).expect("a file");
 }
 
 #[track_caller]
-fn expect_untouched(home: &Home, name: &str) {
+fn expect_untouched(home: &TestHome, name: &str) {
     assert_eq!(fs::read_to_string(home.path(name)).expect("the file exists"), "real\n");
 }
 
 /// A command whose default data directory and temporary files are the test's own.
-fn command(home: &Home, args: &[&str]) -> Command {
+fn command(home: &TestHome, args: &[&str]) -> Command {
     let mut command = home.command(args);
     command.env("HOME", home.path("")).env("TMPDIR", home.path("tmp")).env_remove("XDG_STATE_HOME");
     command
 }
 
-fn run(home: &Home, args: &[&str]) -> Ran {
-    Ran(command(home, args).output().expect("the binary runs"))
+fn run(home: &TestHome, args: &[&str]) -> CliOutput {
+    CliOutput(command(home, args).output().expect("the binary runs"))
 }
 
 /// Rehearses with the load, which then runs the shell script `check`.
-fn rehearse(home: &Home, args: &[&str], check: &str) -> Ran {
+fn rehearse(home: &TestHome, args: &[&str], check: &str) -> CliOutput {
     run(home, &[&REHEARSE, args, &["--", "sh", "-exc", &format!("{LOAD}; {check}")]].concat())
 }
 
-fn has_namespaces(home: &Home) -> bool {
-    let ran = home.run(["probe-sandbox", "--network"]);
-    let is_refused = ran.0.status.code() == Some(1);
+fn has_namespaces(home: &TestHome) -> bool {
+    let output = home.run(["probe-sandbox", "--network"]);
+    let is_refused = output.0.status.code() == Some(1);
     if is_refused {
-        skipped(&format!("this user cannot create namespaces: {}", ran.stderr()));
+        skipped(&format!("this user cannot create namespaces: {}", output.stderr()));
     }
     !is_refused
 }
 
 #[test]
-fn the_sandbox_covers_live_data_and_hides_the_real_daemon() {
+fn sandbox_hides_real_data_and_daemon() {
     let home = shop("data = 'data'\nenv_file = 'db.env'");
     if !has_namespaces(&home) {
         return;
     }
     write(&home, "db.env", "LEDGER=data/ledger");
     home.up(&home.path("app.toml"));
-    let ran = rehearse(&home, &["--stop"], "grep order data/ledger; test ! -e state/api.sock");
+    let output = rehearse(&home, &["--stop"], "grep order data/ledger; test ! -e state/api.sock");
     expect_untouched(&home, "data/ledger");
-    ran.expect_code(0);
+    output.expect_code(0);
 }
 
 #[test]
-fn without_a_sandbox_paths_to_real_data_are_refused() {
+fn rejects_real_data_paths_without_sandbox() {
     for (rest, code) in [
         ("env_file = 'db.env'", 6),
         ("env.LEDGER = 'data/ledger'", 2),
@@ -83,14 +83,14 @@ fn without_a_sandbox_paths_to_real_data_are_refused() {
     ] {
         let home = shop(&format!("data = 'data'\n{rest}"));
         write(&home, "db.env", "LEDGER=data/ledger");
-        let ran = rehearse(&home, &["--sandbox", "off"], "");
-        ran.expect_code(code);
-        ran.expect_stderr("names the real data directory");
+        let output = rehearse(&home, &["--sandbox", "off"], "");
+        output.expect_code(code);
+        output.expect_stderr("names the real data directory");
     }
 }
 
 #[test]
-fn the_targets_of_links_are_copied() {
+fn copies_symlink_targets() {
     let home = shop(
         "data = 'alias'\nenv.LEDGER = '$SYNOD_DATA/wal/ledger $SYNOD_DATA/wal/file $SYNOD_DATA/own'",
     );
@@ -106,18 +106,18 @@ fn the_targets_of_links_are_copied() {
     }
     let check = format!("{SYNOD} exec db sh -c 'grep real $SYNOD_DATA/wal/file'");
     for args in [&[][..], &["--sandbox", "off"]] {
-        let ran = rehearse(&home, args, &check);
+        let output = rehearse(&home, args, &check);
         for name in ["data/ledger", "disk/ledger", "file"] {
             expect_untouched(&home, name);
         }
-        ran.expect_code(0);
+        output.expect_code(0);
     }
     symlink(home.path(""), home.path("data/all")).expect("a link");
     rehearse(&home, &[], "").expect_code(6);
 }
 
 #[test]
-fn a_test_in_a_second_directory_leaves_the_real_app_alone() {
+fn second_data_dir_does_not_affect_real_app() {
     let home = shop("data = 'data'");
     let test = |args: &[&str], check: &str| {
         let script = format!("{LOAD}; {check}");
@@ -125,16 +125,16 @@ fn a_test_in_a_second_directory_leaves_the_real_app_alone() {
     };
     let second = ["--data-dir", "state-2"];
     // The app is down, so the test gets a copy.
-    let ran = test(&[], &format!("{SYNOD} exec db sh -c 'grep real $SYNOD_DATA/ledger'"));
+    let output = test(&[], &format!("{SYNOD} exec db sh -c 'grep real $SYNOD_DATA/ledger'"));
     expect_untouched(&home, "data/ledger");
-    ran.expect_code(0);
+    output.expect_code(0);
 
     home.up(&home.path("app.toml"));
     let before = home.instance("db");
     for message in ["starts with empty data", "continues with the data"] {
-        let ran = test(&second, &format!("{SYNOD} stop shop/db"));
-        ran.expect_code(0);
-        ran.expect_stderr(message);
+        let output = test(&second, &format!("{SYNOD} stop shop/db"));
+        output.expect_code(0);
+        output.expect_stderr(message);
     }
     test(&[&second[..], &["--in-place"]].concat(), "").expect_code(4);
     assert_eq!(home.instance("db"), before);
@@ -142,33 +142,33 @@ fn a_test_in_a_second_directory_leaves_the_real_app_alone() {
 
     // This directory now has the real app's events, which must not be delivered to a copy.
     home.run(["down"]).expect_code(0);
-    let ran = test(&[], "grep order data/ledger");
-    ran.expect_code(0);
-    ran.expect_stderr("uses the app's real data");
+    let output = test(&[], "grep order data/ledger");
+    output.expect_code(0);
+    output.expect_stderr("uses the app's real data");
 }
 
 /// An app whose program writes to its `data` by a path that is not in the manifest.
-fn shop_with_relative_path() -> Home {
+fn shop_with_relative_path() -> TestHome {
     let home = shop("data = 'data'");
     write(&home, "ledger.py", &include_str!("isolation/ledger.py").replace("$SYNOD_DATA", "data"));
     home
 }
 
-fn test(home: &Home, args: &[&str], script: &str) -> Ran {
+fn test(home: &TestHome, args: &[&str], script: &str) -> CliOutput {
     run(home, &[&["test"], args, &["--", "sh", "-exc", script]].concat())
 }
 
 #[test]
-fn a_relative_path_leads_to_the_data_of_the_test() {
+fn relative_path_resolves_to_test_data() {
     let home = shop_with_relative_path();
     if !has_namespaces(&home) {
         return;
     }
     let script = format!("{LOAD}; {SYNOD} exec db sh -c 'grep order $SYNOD_DATA/ledger'");
     home.up(&home.path("app.toml"));
-    let ran = test(&home, &["--data-dir", "state-2"], &script);
+    let output = test(&home, &["--data-dir", "state-2"], &script);
     expect_untouched(&home, "data/ledger");
-    ran.expect_code(0);
+    output.expect_code(0);
 
     home.run(["down"]).expect_code(0);
     fs::remove_dir_all(home.path("data")).expect("a directory");
@@ -177,18 +177,18 @@ fn a_relative_path_leads_to_the_data_of_the_test() {
 }
 
 #[test]
-fn a_test_without_a_sandbox_warns() {
+fn warns_without_sandbox() {
     let (home, warning) = (shop("data = 'data'"), "only $SYNOD_DATA is redirected");
     test(&home, &["--sandbox", "off"], "").expect_stderr(warning);
     // Another app keeps the daemon running.
     home.up(&home.manifest("other.toml", &DB.replace("shop", "other")));
-    let ran = test(&home, &["app.toml"], "");
-    ran.expect_code(0);
-    ran.expect_stderr(warning);
+    let output = test(&home, &["app.toml"], "");
+    output.expect_code(0);
+    output.expect_stderr(warning);
 }
 
 #[test]
-fn the_real_app_never_starts_in_the_sandbox_of_a_test() {
+fn real_app_never_starts_in_sandbox() {
     let home = shop("data = 'data'");
     if !has_namespaces(&home) {
         return;
@@ -201,16 +201,16 @@ fn the_real_app_never_starts_in_the_sandbox_of_a_test() {
     // After a restart the gateway is still in the sandbox, and would start the next daemon there.
     for verb in ["status", "restart"] {
         home.run(["daemon", verb]).expect_code(0);
-        let ran = home.run(["up", "--detach", "app.toml"]);
-        ran.expect_code(4);
-        ran.expect_stderr("sandbox of a test");
+        let output = home.run(["up", "--detach", "app.toml"]);
+        output.expect_code(4);
+        output.expect_stderr("sandbox of a test");
     }
     home.run(["down", "--all"]).expect_code(0);
     home.up(&home.path("app.toml"));
 }
 
 /// Runs three tests, each of which must find the rows of the ones before it.
-fn expect_data_is_kept(home: &Home) {
+fn expect_data_is_kept(home: &TestHome) {
     for (sandbox, rows) in [("files", 13), ("off", 25), ("files", 37)] {
         let count = format!("{SYNOD} exec db sh -c 'wc -l < $SYNOD_DATA/ledger'");
         let script = format!("{LOAD}; test $({count}) = {rows}");
@@ -220,7 +220,7 @@ fn expect_data_is_kept(home: &Home) {
 }
 
 #[test]
-fn later_tests_continue_with_the_copy() {
+fn later_tests_reuse_copy() {
     let home = shop("data = 'data'");
     expect_data_is_kept(&home);
     // Only root keeps the copy outside the data directory.
@@ -229,7 +229,7 @@ fn later_tests_continue_with_the_copy() {
 }
 
 #[test]
-fn later_tests_continue_with_the_copy_of_another_user() {
+fn later_tests_reuse_copy_owned_by_other_user() {
     if synod_sys::user::id() != 0 {
         return skipped("only root can run a service as another user");
     }
@@ -241,7 +241,7 @@ fn later_tests_continue_with_the_copy_of_another_user() {
 }
 
 #[test]
-fn a_load_task_reaches_the_daemon_of_the_copy() {
+fn load_task_uses_rehearsal_daemon() {
     let home = shop(&format!(
         "data = 'data'\n[profile.rehearse.service.load]\nkind = 'task'\n\
          run = ['sh', '-ec', '{LOAD}; {SYNOD} exec shop/db true']"
@@ -250,16 +250,16 @@ fn a_load_task_reaches_the_daemon_of_the_copy() {
 }
 
 #[test]
-fn another_build_is_refused_while_the_app_runs() {
+fn rejects_different_build_while_app_runs() {
     let home = shop(
         "build = 'echo real > program'\n[profile.rehearse.service.db]\nbuild = 'echo fake > program'",
     );
     home.up(&home.path("app.toml"));
     let test = ["test", "--data-dir", "state-2", "--profile", "rehearse", "--", "true"];
-    for ran in [rehearse(&home, &[], ""), run(&home, &test)] {
+    for output in [rehearse(&home, &[], ""), run(&home, &test)] {
         expect_untouched(&home, "program");
-        ran.expect_code(6);
-        ran.expect_stderr("--allow db.build");
+        output.expect_code(6);
+        output.expect_stderr("--allow db.build");
     }
 }
 
@@ -276,12 +276,13 @@ fn connect(port: u16) -> String {
 }
 
 #[test]
-fn a_fixed_port_never_leads_to_the_real_service() {
+fn fixed_port_never_reaches_real_service() {
     let (home, (real, port)) = (shop(""), server());
     home.manifest("app.toml", &(DB.replace("'auto'", &port.to_string()) + "data = 'data'"));
-    for ran in [run(&home, &["test", "--", "true"]), rehearse(&home, &["--sandbox", "off"], "")] {
-        ran.expect_code(1);
-        ran.expect_stderr("would reach another process; nothing was started");
+    for output in [run(&home, &["test", "--", "true"]), rehearse(&home, &["--sandbox", "off"], "")]
+    {
+        output.expect_code(1);
+        output.expect_stderr("would reach another process; nothing was started");
     }
     if has_namespaces(&home) {
         rehearse(&home, &[], &connect(port)).expect_code(0);
@@ -290,7 +291,7 @@ fn a_fixed_port_never_leads_to_the_real_service() {
 }
 
 #[test]
-fn an_allowed_address_is_reachable() {
+fn allowed_address_is_reachable() {
     let (bank, port) = server();
     let home = shop(&format!("data = 'data'\nenv.BANK = 'http://127.0.0.1:{port}'"));
     rehearse(&home, &["--allow", "BANK"], &connect(port)).expect_code(0);
@@ -298,7 +299,7 @@ fn an_allowed_address_is_reachable() {
 }
 
 #[test]
-fn a_killed_rehearsal_restarts_the_services_that_it_stopped() {
+fn killed_rehearsal_restarts_stopped_services() {
     let home =
         shop("[service.slow]\nrun = 'sh slow.sh'\ndata = 'data'\nhealth.ready = 'log:ready'");
     let script = "trap 'touch stopping; until test -e go; do sleep 0.02; done; exit' TERM\n\
@@ -308,7 +309,7 @@ fn a_killed_rehearsal_restarts_the_services_that_it_stopped() {
     let (before, _) = home.instance("slow");
     let mut rehearsal = command(&home, &["rehearse", "--stop", "--", "true"]);
     let mut rehearsal = rehearsal.stderr(Stdio::null()).spawn().expect("the binary runs");
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while !home.path("stopping").exists() && Instant::now() < deadline {
         std::thread::yield_now();
     }
@@ -321,7 +322,7 @@ fn a_killed_rehearsal_restarts_the_services_that_it_stopped() {
 }
 
 #[test]
-fn the_copy_avoids_the_default_gateway_port() {
+fn copy_avoids_default_gateway_port() {
     let check = "test $(cat $SYNOD_DATA_DIR/gateway.port) -ne 8080";
     rehearse(&shop("data = 'data'"), &[], check).expect_code(0);
 }
@@ -341,7 +342,7 @@ fn other_users_cannot_read_the_copy() {
 }
 
 #[test]
-fn a_task_may_share_the_data_of_a_service() {
+fn task_can_share_service_data() {
     let home = shop(
         "data = 'data'\nneeds = ['init']\n[service.init]\nkind = 'task'\ndata = 'data'\n\
          run = ['sh', '-c', 'echo real >> $SYNOD_DATA/runs']",
@@ -356,17 +357,17 @@ const SAGA: &str =
     "[saga.checkout]\nsteps = [{ name = 'charge', call = 'db:/do', undo = 'db:/undo' }]";
 
 #[test]
-fn a_report_ends_with_its_diagnosis() {
+fn report_ends_with_diagnosis() {
     let load = format!("for key in 1 2 3 4 5 6; do {SYNOD} saga start checkout --key $key; done");
-    let ran = run(&shop(SAGA), &[&REHEARSE[..], &["--", "sh", "-c", &load]].concat());
-    ran.expect_code(1);
-    let report = ran.stdout();
+    let output = run(&shop(SAGA), &[&REHEARSE[..], &["--", "sh", "-c", &load]].concat());
+    output.expect_code(1);
+    let report = output.stdout();
     let (_, last) = report.rsplit_once("\n\n").expect("several paragraphs");
     assert!(last.contains("did it twice: POST /do from step charge of saga checkout"), "{report}");
 }
 
 #[test]
-fn a_saga_test_reports_undos_as_not_judged() {
+fn saga_test_reports_undos_as_not_judged() {
     let report = run(&shop(SAGA), &["test", "--saga", "checkout"]).stdout();
     assert!(report.contains("the undo of charge was not judged"), "{report}");
 }

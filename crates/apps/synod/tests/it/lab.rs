@@ -4,20 +4,20 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::home::{Home, Ran};
+use crate::home::{CliOutput, TestHome};
 
-fn json_of(ran: &Ran) -> Value {
-    serde_json::from_slice(&ran.0.stdout).expect("it prints JSON")
+fn json_of(output: &CliOutput) -> Value {
+    serde_json::from_slice(&output.0.stdout).expect("it prints JSON")
 }
 
-fn stdout(ran: &Ran) -> String {
-    String::from_utf8(ran.0.stdout.clone()).expect("it prints text")
+fn stdout(output: &CliOutput) -> String {
+    String::from_utf8(output.0.stdout.clone()).expect("it prints text")
 }
 
 #[test]
-fn seeds_that_break_nothing_are_summed_up() {
-    let home = Home::new();
-    let ran = home.run([
+fn summarizes_passing_seeds() {
+    let home = TestHome::new();
+    let output = home.run([
         "lab",
         "run",
         "--seeds",
@@ -33,8 +33,8 @@ fn seeds_that_break_nothing_are_summed_up() {
         "--output",
         "json",
     ]);
-    ran.expect_code(0);
-    let summary = json_of(&ran);
+    output.expect_code(0);
+    let summary = json_of(&output);
     assert_eq!(summary["seeds"], 6);
     assert_eq!(summary["violations"], json!([]));
     assert_eq!(summary["figures"]["calls"], 6 * 40);
@@ -44,12 +44,12 @@ fn seeds_that_break_nothing_are_summed_up() {
 }
 
 #[test]
-fn one_seed_is_one_run() {
-    let home = Home::new();
+fn replay_is_deterministic() {
+    let home = TestHome::new();
     let replay = ["lab", "replay", "4", "--members", "3", "--operations", "30"];
-    let verdict = |ran: Ran| {
-        ran.expect_code(0);
-        json_of(&ran)
+    let verdict = |output: CliOutput| {
+        output.expect_code(0);
+        json_of(&output)
     };
     let json = ["--output", "json"];
     let first = verdict(home.run(replay.iter().chain(&json)));
@@ -64,32 +64,33 @@ fn one_seed_is_one_run() {
 }
 
 /// A script in which members never hear of each other, even when all is healed: no leader can be.
-fn deaf(home: &Home) {
+fn write_partitioned_script(home: &TestHome) {
     let replay = ["lab", "replay", "1", "--members", "3", "--clients", "1", "--operations", "2"];
     let save = ["--faults", "none", "--save", "deaf.json"];
     home.run(replay.iter().chain(&save)).expect_code(0);
     let path = home.path("deaf.json");
     let text = fs::read_to_string(&path).expect("the script was saved");
     let mut script: Value = serde_json::from_str(&text).expect("scripts are JSON");
-    let mut fates = Vec::new();
+    let mut message_faults = Vec::new();
     for (from, to) in [(1, 2), (1, 3), (2, 1), (2, 3), (3, 1), (3, 2)] {
         for number in 0..2_000 {
             let message = json!({ "from": from, "to": to, "number": number });
-            fates.push(json!({ "message": message, "fate": { "arrives": { "after_us": [] } } }));
+            message_faults
+                .push(json!({ "message": message, "fate": { "arrives": { "after_us": [] } } }));
         }
     }
-    script["fates"] = fates.into();
+    script["fates"] = message_faults.into();
     fs::write(path, script.to_string()).expect("the script can be changed");
 }
 
 #[test]
-fn a_broken_promise_is_drawn_and_fails_the_command() {
-    let home = Home::new();
-    deaf(&home);
+fn violation_fails_and_writes_diagrams() {
+    let home = TestHome::new();
+    write_partitioned_script(&home);
     let files = ["--svg", "a.svg", "--html", "a.html", "--shiviz", "a.log"];
-    let ran = home.run(["lab", "replay", "deaf.json"].iter().chain(&files));
-    ran.expect_code(1);
-    let text = stdout(&ran);
+    let output = home.run(["lab", "replay", "deaf.json"].iter().chain(&files));
+    output.expect_code(1);
+    let text = stdout(&output);
     assert!(text.contains("VIOLATION") && text.contains("liveness"), "{text}");
     assert!(text.contains("again: synod lab replay deaf.json"), "{text}");
     let file = |name: &str| fs::read_to_string(home.path(name)).expect("the diagram was written");
@@ -101,8 +102,8 @@ fn a_broken_promise_is_drawn_and_fails_the_command() {
 }
 
 #[test]
-fn a_scenario_tells_what_a_cut_off_zone_notices() {
-    let home = Home::new();
+fn scenario_reports_isolated_zone() {
+    let home = TestHome::new();
     let text = "scenario = \"two\"\nduration = \"12s\"\nunavailable-after = \"500ms\"\n\
                 [zone.big]\nmembers = 3\nclients = 8\ndelay = { far = \"20ms\" }\n\
                 [zone.far]\nmembers = 1\nclients = 4\n\
@@ -111,9 +112,9 @@ fn a_scenario_tells_what_a_cut_off_zone_notices() {
                 [[fault]]\nat = \"4s\"\nfor = \"4s\"\nisolate = \"far\"\n\
                 [[fault]]\nat = \"9s\"\nfor = \"1s\"\npause = \"leader\"\n";
     fs::write(home.path("two.toml"), text).expect("the scenario can be written");
-    let ran = home.run(["lab", "scenario", "two.toml", "--output", "json"]);
-    ran.expect_code(0);
-    let report = json_of(&ran);
+    let output = home.run(["lab", "scenario", "two.toml", "--output", "json"]);
+    output.expect_code(0);
+    let report = json_of(&output);
     assert_eq!(report["violation"], Value::Null);
     let rows = report["calls"].as_array().expect("calls by zone and kind");
     let share = |zone: &str, call: &str| {
@@ -127,58 +128,58 @@ fn a_scenario_tells_what_a_cut_off_zone_notices() {
     let stale = report["stale-reads"]["stale"].as_u64().expect("a count");
     assert!(stale > 0, "what is cut off still answers, from its own state: {report}");
     // The same again, as people see it.
-    let ran = home.run(["lab", "scenario", "two.toml"]);
-    ran.expect_code(0);
-    let table = stdout(&ran);
+    let output = home.run(["lab", "scenario", "two.toml"]);
+    output.expect_code(0);
+    let table = stdout(&output);
     for head in ["ZONE", "UNAVAILABLE", "LEADER", "SERIALIZABLE READS", "no promise was broken"] {
         assert!(table.contains(head), "{head} is missing in\n{table}");
     }
 }
 
 #[test]
-fn mistakes_are_named_with_their_place() {
-    let home = Home::new();
+fn reports_invalid_input_with_location() {
+    let home = TestHome::new();
     fs::write(home.path("bad.toml"), "[zone.eu]\nmembers = 3\nclients = 2\n[workload]\nrte = 9\n")
         .expect("the scenario can be written");
-    let ran = home.run(["lab", "scenario", "bad.toml"]);
-    ran.expect_code(2);
-    ran.expect_stderr("bad.toml:5:1: workload.rte: unknown key, did you mean \"rate\"?");
+    let output = home.run(["lab", "scenario", "bad.toml"]);
+    output.expect_code(2);
+    output.expect_stderr("bad.toml:5:1: workload.rte: unknown key, did you mean \"rate\"?");
     fs::write(home.path("bad.json"), "{ \"version\": 1,\n \"sead\": 3 }")
         .expect("it can be written");
-    let ran = home.run(["lab", "replay", "bad.json"]);
-    ran.expect_code(2);
-    ran.expect_stderr("bad.json, line 2");
+    let output = home.run(["lab", "replay", "bad.json"]);
+    output.expect_code(2);
+    output.expect_stderr("bad.json, line 2");
     fs::write(home.path("picture.png"), b"\x89PNG").expect("it can be written");
-    let ran = home.run(["lab", "replay", "picture.png"]);
-    ran.expect_code(2);
-    ran.expect_stderr("picture.png is no script");
+    let output = home.run(["lab", "replay", "picture.png"]);
+    output.expect_code(2);
+    output.expect_stderr("picture.png is no script");
     fs::write(home.path("torn.recording"), b"SYNODFLT and no more").expect("it can be written");
-    let ran = home.run(["lab", "replay", "torn.recording"]);
-    ran.expect_code(2);
-    ran.expect_stderr("torn.recording is a flight recording that cannot be read");
+    let output = home.run(["lab", "replay", "torn.recording"]);
+    output.expect_code(2);
+    output.expect_stderr("torn.recording is a flight recording that cannot be read");
     home.run(["lab", "replay", "missing.json"]).expect_code(3);
-    let ran = home.run(["lab", "replay", "bad.json", "--members", "3"]);
-    ran.expect_code(2);
-    ran.expect_stderr("are for seeds");
-    let ran = home.run(["lab", "run", "--seeds", "9..1"]);
-    ran.expect_code(2);
-    ran.expect_stderr("1..9");
-    let ran = home.run(["lab", "run", "--faults", "gremlins"]);
-    ran.expect_code(2);
-    ran.expect_stderr("gremlins");
-    let ran = home.run(["lab", "run", "--protocol", "raft", "--profile", "paxos"]);
-    ran.expect_code(2);
-    ran.expect_stderr("does not run Raft");
+    let output = home.run(["lab", "replay", "bad.json", "--members", "3"]);
+    output.expect_code(2);
+    output.expect_stderr("are for seeds");
+    let output = home.run(["lab", "run", "--seeds", "9..1"]);
+    output.expect_code(2);
+    output.expect_stderr("1..9");
+    let output = home.run(["lab", "run", "--faults", "gremlins"]);
+    output.expect_code(2);
+    output.expect_stderr("gremlins");
+    let output = home.run(["lab", "run", "--protocol", "raft", "--profile", "paxos"]);
+    output.expect_code(2);
+    output.expect_stderr("does not run Raft");
 }
 
 /// The example in the repository is one that works.
 #[test]
-fn the_example_runs() {
-    let home = Home::new();
+fn example_scenario_runs() {
+    let home = TestHome::new();
     let example = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../examples/lab/three-zones.toml");
-    let ran = home.run(["lab", "scenario", example, "--output", "json"]);
-    ran.expect_code(0);
-    let report = json_of(&ran);
+    let output = home.run(["lab", "scenario", example, "--output", "json"]);
+    output.expect_code(0);
+    let report = json_of(&output);
     assert_eq!(report["members"], 5);
     assert!(report["leaders"].as_array().is_some_and(|leaders| leaders.len() >= 2), "{report}");
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Instant;
 
-use crate::home::{Home, PATIENCE, get, kill};
+use crate::home::{TestHome, WAIT_TIMEOUT, get, kill};
 
 const PAIR: &str = r#"
 app = "pair"
@@ -28,8 +28,8 @@ needs = ["api"]
 "#;
 
 #[test]
-fn up_starts_in_order_and_a_second_up_changes_nothing() {
-    let home = Home::new();
+fn up_starts_in_order_and_is_idempotent() {
+    let home = TestHome::new();
     let manifest = home.manifest("pair.toml", PAIR);
     home.up(&manifest);
     let first = home.instances(None);
@@ -38,12 +38,12 @@ fn up_starts_in_order_and_a_second_up_changes_nothing() {
         let good = row["ready"] == true || row["state"] == "done";
         assert!(good, "{row:#}");
     }
-    let made = |service: &str| {
+    let started_ms = |service: &str| {
         first.iter().find(|row| row["service"] == service).expect("it is listed")["started_ms"]
             .as_u64()
             .expect("it was started")
     };
-    assert!(made("api") <= made("seed") && made("seed") <= made("web"));
+    assert!(started_ms("api") <= started_ms("seed") && started_ms("seed") <= started_ms("web"));
 
     let again = home.up(&manifest);
     again.expect_stderr("nothing to change");
@@ -53,8 +53,8 @@ fn up_starts_in_order_and_a_second_up_changes_nothing() {
 }
 
 #[test]
-fn a_killed_instance_comes_back_within_its_backoff() {
-    let home = Home::new();
+fn restarts_killed_instance() {
+    let home = TestHome::new();
     let manifest = home.manifest("pair.toml", PAIR);
     home.up(&manifest);
     let (id, pid) = home.instance("api");
@@ -65,8 +65,8 @@ fn a_killed_instance_comes_back_within_its_backoff() {
 }
 
 #[test]
-fn a_killed_daemon_leaves_instances_running_and_the_next_adopts_them() {
-    let home = Home::new();
+fn adopts_instances_after_daemon_crash() {
+    let home = TestHome::new();
     let manifest = home.manifest("pair.toml", PAIR);
     home.up(&manifest);
     let before = (home.instance("api"), home.instance("web"));
@@ -78,8 +78,8 @@ fn a_killed_daemon_leaves_instances_running_and_the_next_adopts_them() {
 }
 
 #[test]
-fn a_daemon_restart_keeps_every_instance() {
-    let home = Home::new();
+fn daemon_restart_keeps_instances() {
+    let home = TestHome::new();
     let manifest = home.manifest("pair.toml", PAIR);
     home.up(&manifest);
     let before = home.instance("api");
@@ -91,31 +91,31 @@ fn a_daemon_restart_keeps_every_instance() {
 }
 
 #[test]
-fn a_daemon_that_restarts_denies_no_route() {
-    let home = Home::new();
+fn daemon_restart_keeps_routes() {
+    let home = TestHome::new();
     home.up(&home.manifest("pair.toml", PAIR));
     let port = home.gateway_port();
-    let over = AtomicBool::new(false);
+    let stop = AtomicBool::new(false);
     thread::scope(|scope| {
-        let ask = || {
-            while !over.load(Ordering::Relaxed) {
+        let send_requests = || {
+            while !stop.load(Ordering::Relaxed) {
                 // While there is no gateway nobody answers.
                 let status = get(port, "web.pair.localhost", "/pid").map(|(status, _)| status);
                 assert_ne!(status.unwrap_or_default(), 404, "the route is there");
             }
         };
-        let load: Vec<_> = (0..4).map(|_| scope.spawn(ask)).collect();
+        let load: Vec<_> = (0..4).map(|_| scope.spawn(send_requests)).collect();
         for _ in 0..3 {
             home.run(["daemon", "restart"]).expect_code(0);
         }
-        over.store(true, Ordering::Relaxed);
+        stop.store(true, Ordering::Relaxed);
         load.into_iter().for_each(|load| load.join().expect("no 404"));
     });
 }
 
 #[test]
-fn a_killed_shim_ends_its_instance_and_both_are_replaced() {
-    let home = Home::new();
+fn killed_shim_kills_and_replaces_instance() {
+    let home = TestHome::new();
     let manifest = home.manifest("pair.toml", PAIR);
     home.up(&manifest);
     let (id, pid) = home.instance("api");
@@ -134,7 +134,7 @@ fn parent_of(pid: u32) -> u32 {
 
 #[test]
 fn logs_are_kept_across_restarts_and_parsed() {
-    let home = Home::new();
+    let home = TestHome::new();
     let manifest = home.manifest("pair.toml", PAIR);
     home.up(&manifest);
     let (id, _) = home.instance("api");
@@ -142,7 +142,7 @@ fn logs_are_kept_across_restarts_and_parsed() {
     home.wait_for("api", "a new instance", |rows| {
         rows.len() == 1 && rows[0]["ready"] == true && rows[0]["id"] != id.as_str()
     });
-    let give_up = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
         let logs = home.run(["logs", "api", "--output", "json"]);
         logs.expect_code(0);
@@ -155,22 +155,22 @@ fn logs_are_kept_across_restarts_and_parsed() {
         if (hellos, lines.iter().filter(is_parsed).count()) == (2, 2) {
             break;
         }
-        assert!(Instant::now() < give_up, "not two of each line: {lines:#?}");
+        assert!(Instant::now() < deadline, "not two of each line: {lines:#?}");
     }
     let text = home.run(["logs", "api", "--tail", "1"]).stdout();
     assert_eq!(text.lines().count(), 1, "{text}");
 }
 
 #[test]
-fn logs_are_read_with_and_without_their_app_and_the_daemon() {
-    let home = Home::new();
+fn logs_work_without_app_or_daemon() {
+    let home = TestHome::new();
     let manifest = home.manifest("app.toml", PAIR);
     home.up(&manifest);
     let read = |args: &[&str]| {
-        let ran = home.run([&["logs"], args].concat());
-        ran.expect_code(0);
-        assert!(ran.stdout().contains("hello"), "{args:?}: {}", ran.stdout());
-        ran.stderr()
+        let output = home.run([&["logs"], args].concat());
+        output.expect_code(0);
+        assert!(output.stdout().contains("hello"), "{args:?}: {}", output.stdout());
+        output.stderr()
     };
     assert_eq!(read(&["api"]), "");
     home.run(["daemon", "stop"]).expect_code(0);
@@ -186,32 +186,32 @@ fn logs_are_read_with_and_without_their_app_and_the_daemon() {
     home.run(["logs", "nobody"]).expect_code(5);
     home.up(&home.manifest("other.toml", other));
     for args in [&[][..], &["api"], &["pair/api"], &["--app", "pair"], &["--app", "app.toml"]] {
-        let told = read(args);
-        assert!(told.contains(gone) && told.lines().count() == 1, "{args:?}: {told}");
+        let stderr = read(args);
+        assert!(stderr.contains(gone) && stderr.lines().count() == 1, "{args:?}: {stderr}");
     }
     home.run(["logs", "nobody"]).expect_code(3);
 }
 
 #[test]
-fn a_test_runs_its_command_against_the_app_and_leaves_nothing() {
-    let home = Home::new();
+fn test_runs_command_and_cleans_up() {
+    let home = TestHome::new();
     let manifest = home.manifest("pair.toml", PAIR);
     let manifest = manifest.to_str().expect("text");
-    let ran = home.run(["test", manifest, "--", "sh", "-c", "test -n \"$API_URL\" && exit 7"]);
-    ran.expect_code(7);
+    let output = home.run(["test", manifest, "--", "sh", "-c", "test -n \"$API_URL\" && exit 7"]);
+    output.expect_code(7);
     home.expect_nothing_running();
     // It asks for events as the app's services do.
-    let ask = "import os, urllib.request as r
+    let script = "import os, urllib.request as r
 token = {'Authorization': 'Bearer ' + os.environ['SYNOD_TOKEN']}
 r.urlopen(r.Request(os.environ['SYNOD_URL'] + '/v1/events', headers=token))";
-    let ran = home.run(["test", manifest, "--", "python3", "-c", ask]);
-    ran.expect_code(0);
+    let output = home.run(["test", manifest, "--", "python3", "-c", script]);
+    output.expect_code(0);
     home.expect_nothing_running();
 }
 
 #[test]
-fn several_commands_at_once_start_one_daemon() {
-    let home = Home::new();
+fn concurrent_commands_start_one_daemon() {
+    let home = TestHome::new();
     let ups: Vec<_> = ["one", "two", "three"]
         .map(|name| {
             let text = format!(
@@ -230,25 +230,25 @@ fn several_commands_at_once_start_one_daemon() {
 }
 
 #[test]
-fn instances_without_a_daemon_are_not_hidden() {
-    let home = Home::new();
+fn ps_reports_instances_without_daemon() {
+    let home = TestHome::new();
     home.up(&home.manifest("pair.toml", PAIR));
     home.run(["daemon", "stop"]).expect_code(0);
-    let ran = home.run(["ps"]);
-    ran.expect_code(0);
-    ran.expect_stderr("instances of pair");
+    let output = home.run(["ps"]);
+    output.expect_code(0);
+    output.expect_stderr("instances of pair");
 }
 
 #[test]
-fn a_test_refuses_an_app_that_runs_already() {
-    let home = Home::new();
+fn test_rejects_running_app() {
+    let home = TestHome::new();
     let manifest = home.manifest("pair.toml", PAIR);
     home.up(&manifest);
     let before = home.instance("api");
     let refused = || {
-        let ran = home.run(["test", manifest.to_str().expect("text"), "--", "true"]);
-        ran.expect_code(4);
-        ran.expect_stderr("nothing was changed");
+        let output = home.run(["test", manifest.to_str().expect("text"), "--", "true"]);
+        output.expect_code(4);
+        output.expect_stderr("nothing was changed");
         home.wait_for("api", "a ready one", |rows| rows.iter().any(|row| row["ready"] == true));
         assert_eq!(home.instance("api"), before);
     };
@@ -259,8 +259,8 @@ fn a_test_refuses_an_app_that_runs_already() {
 }
 
 #[test]
-fn a_reader_that_has_read_enough_ends_a_command_in_peace() {
-    let home = Home::new();
+fn broken_pipe_exits_quietly() {
+    let home = TestHome::new();
     home.up(&home.manifest("pair.toml", PAIR));
     let mut logs = home
         .command(["logs", "--follow"])

@@ -3,18 +3,18 @@
 //! `cargo xtask torture-events` says in `SYNOD_TORTURE_EVENTS` for how many seconds processes are killed at random.
 //! Without it that test is skipped.
 
-mod world;
+mod shop;
 
 use std::env;
 use std::time::{Duration, Instant};
 
 use crate::home::kill;
 use crate::skipped::skipped;
-use world::Shop;
+use shop::OrderShop;
 
 #[test]
-fn every_order_reaches_its_listener_in_order_though_service_and_daemon_are_killed() {
-    let mut shop = Shop::new(&["mail"], &[]);
+fn delivers_in_order_across_crashes() {
+    let mut shop = OrderShop::new(&["mail"], &[]);
     for nth in 0..300 {
         match nth {
             50 | 200 => shop.kill(&["listener.py", "mail"]),
@@ -22,7 +22,7 @@ fn every_order_reaches_its_listener_in_order_though_service_and_daemon_are_kille
             100 => kill(shop.home.daemon_pid(), "KILL"),
             _ => {}
         }
-        shop.place();
+        shop.place_order();
     }
     shop.check();
     shop.check_rebuilt("mail");
@@ -33,17 +33,17 @@ fn every_order_survives_kills_at_random() {
     let Some(seconds) = env::var("SYNOD_TORTURE_EVENTS").ok() else {
         return skipped("no time to kill; see `cargo xtask torture-events`");
     };
-    let ends = Instant::now() + Duration::from_secs(seconds.parse().expect("seconds"));
+    let deadline = Instant::now() + Duration::from_secs(seconds.parse().expect("seconds"));
     let seed = env::var("SYNOD_TORTURE_SEED").ok().and_then(|seed| seed.parse().ok());
-    let mut random = Random(seed.unwrap_or_else(|| u64::from(std::process::id())));
-    println!("SYNOD_TORTURE_SEED={}", random.0);
-    let mut shop = Shop::new(&["mail", "stats"], &["--members", "3"]);
+    let mut rng = XorShiftRng(seed.unwrap_or_else(|| u64::from(std::process::id())));
+    println!("SYNOD_TORTURE_SEED={}", rng.0);
+    let mut shop = OrderShop::new(&["mail", "stats"], &["--members", "3"]);
     let mut killed = 0;
-    while Instant::now() < ends {
-        for _ in 0..random.below(200) {
-            shop.place();
+    while Instant::now() < deadline {
+        for _ in 0..rng.below(200) {
+            shop.place_order();
         }
-        match random.below(7) {
+        match rng.below(7) {
             0 | 1 => shop.kill(&["listener.py", "mail"]),
             2 => shop.kill(&["listener.py", "stats"]),
             3 => shop.kill(&["daemon", "run"]),
@@ -57,9 +57,9 @@ fn every_order_survives_kills_at_random() {
 }
 
 /// Xorshift, which repeats itself from a seed.
-struct Random(u64);
+struct XorShiftRng(u64);
 
-impl Random {
+impl XorShiftRng {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;

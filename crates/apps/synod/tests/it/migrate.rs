@@ -21,23 +21,23 @@ use synod_etcd_proto::mvccpb::KeyValue;
 use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::cluster::Load;
-use crate::fleet::Fleet;
-use crate::guarded::{Guarded, PASSWORD, signed};
-use crate::home::PATIENCE;
+use crate::cluster::WriteLoad;
+use crate::home::WAIT_TIMEOUT;
+use crate::process_cluster::ProcessCluster;
+use crate::secured_cluster::{PASSWORD, SecuredCluster, with_token};
 use crate::slow_link::SlowLink;
 
 mod guards;
 
 /// One member's API.
-struct Api {
+struct KvLeaseClient {
     kv: KvClient<Channel>,
     lease: LeaseClient<Channel>,
 }
 
-impl Api {
-    fn of(fleet: &Fleet) -> Self {
-        let endpoint = Endpoint::from_shared(fleet.client_url("n1")).expect("a URL");
+impl KvLeaseClient {
+    fn connect(cluster: &ProcessCluster) -> Self {
+        let endpoint = Endpoint::from_shared(cluster.client_url("n1")).expect("a URL");
         let channel = endpoint.connect_lazy();
         let kv = KvClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
         Self { kv, lease: LeaseClient::new(channel) }
@@ -75,10 +75,10 @@ impl Api {
 
     /// All keys, as they were created, and the revision.
     async fn content(&mut self) -> (Vec<KeyValue>, i64) {
-        let answer = self.kv.range(Self::everything(0)).await.expect("read").into_inner();
-        let mut kvs = answer.kvs;
+        let response = self.kv.range(Self::everything(0)).await.expect("read").into_inner();
+        let mut kvs = response.kvs;
         kvs.sort_by_key(|kv| kv.create_revision);
-        (kvs, answer.header.expect("a header").revision)
+        (kvs, response.header.expect("a header").revision)
     }
 
     /// The time that each lease was granted for.
@@ -95,54 +95,54 @@ impl Api {
 }
 
 /// `synod migrate` from one fleet to the other.
-struct Moving {
+struct MigrateProcess {
     child: Child,
-    told: mpsc::Receiver<String>,
+    stderr: mpsc::Receiver<String>,
 }
 
-impl Moving {
-    fn start(old: &Fleet, new: &Fleet, more: &[&str]) -> Self {
+impl MigrateProcess {
+    fn start(old: &ProcessCluster, new: &ProcessCluster, extra_args: &[&str]) -> Self {
         let source = old.client_url("n1").replace("http://", "etcd://");
-        Self::with(&[&[&*source, "--to", &new.client_url("n1")], more].concat())
+        Self::with_args(&[&[&*source, "--to", &new.client_url("n1")], extra_args].concat())
     }
 
-    fn with(args: &[&str]) -> Self {
+    fn with_args(args: &[&str]) -> Self {
         let mut command = Command::new(env!("CARGO_BIN_EXE_synod"));
         command.arg("migrate").args(args);
         let mut child = command.stderr(Stdio::piped()).spawn().expect("the binary starts");
         let lines = BufReader::new(child.stderr.take().expect("it is piped")).lines();
-        let (tells, told) = mpsc::channel();
+        let (sender, stderr) = mpsc::channel();
         // Ends with the child, or with the test.
-        thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| tells.send(line)));
-        Self { child, told }
+        thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| sender.send(line)));
+        Self { child, stderr }
     }
 
     /// Reads on until it has said this; answers the line.
-    fn wait_for(&mut self, words: &str) -> String {
+    fn wait_for(&mut self, needle: &str) -> String {
         let mut all = String::new();
-        let give_up = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
-            let left = give_up.saturating_duration_since(Instant::now());
-            match self.told.recv_timeout(left) {
-                Ok(line) if line.contains(words) => return line,
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            match self.stderr.recv_timeout(remaining) {
+                Ok(line) if line.contains(needle) => return line,
                 Ok(line) => all = all + &line + "\n",
-                Err(end) => panic!("no {words:?} ({end}) in:\n{all}"),
+                Err(error) => panic!("no {needle:?} ({error}) in:\n{all}"),
             }
         }
     }
 
     fn signal(&self, signal: &str) {
         let pid = self.child.id().to_string();
-        let asked = Command::new("kill").args([signal, &pid]).status().expect("kill is there");
-        assert!(asked.success());
+        let status = Command::new("kill").args([signal, &pid]).status().expect("kill is there");
+        assert!(status.success());
     }
 
-    fn end(&mut self) -> Option<i32> {
+    fn wait_for_exit(&mut self) -> Option<i32> {
         self.child.wait().expect("it ends").code()
     }
 }
 
-impl Drop for Moving {
+impl Drop for MigrateProcess {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -150,9 +150,9 @@ impl Drop for Moving {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_moves_while_its_clients_write() {
-    let (mut old, new) = (Fleet::new(1), Fleet::new(3));
-    let (mut source, mut target) = (Api::of(&old), Api::of(&new));
+async fn migrates_under_write_load() {
+    let (mut old, new) = (ProcessCluster::new(1), ProcessCluster::new(3));
+    let (mut source, mut target) = (KvLeaseClient::connect(&old), KvLeaseClient::connect(&new));
     // The first in the queue of a lock is not the first by name.
     for lease in [0x7c, 0x7b, 0x7a] {
         source.grant(lease).await;
@@ -161,43 +161,43 @@ async fn a_cluster_moves_while_its_clients_write() {
     for n in 0..500 {
         source.put(format!("before/{n}"), 0).await;
     }
-    let load = Load::start(&old);
+    let load = WriteLoad::start(&old);
 
     // One that is interrupted on its way leaves something that the next one finishes.
-    let mut interrupted = Moving::start(&old, &new, &[]);
+    let mut interrupted = MigrateProcess::start(&old, &new, &[]);
     interrupted.wait_for("copying");
     drop(interrupted);
     target.put("before/that was not there".into(), 0).await;
-    let mut refused = Moving::start(&old, &new, &[]);
+    let mut refused = MigrateProcess::start(&old, &new, &[]);
     refused.wait_for("with --replace");
-    assert_eq!(refused.end(), Some(4));
+    assert_eq!(refused.wait_for_exit(), Some(4));
 
-    let mut moving = Moving::start(&old, &new, &["--follow", "--replace"]);
-    moving.wait_for("is in step");
+    let mut migration = MigrateProcess::start(&old, &new, &["--follow", "--replace"]);
+    migration.wait_for("is in step");
     source.grant(0x79).await;
     source.put("lock/79".into(), 0x79).await;
     source.put("after".into(), 0).await;
     load.check(&old).await;
 
     // What it has not seen yet is gone when it asks again: the copy begins anew.
-    moving.signal("-STOP");
+    migration.signal("-STOP");
     old.kill("n1");
     old.start("n1", &[]);
     old.wait_until_ready("n1");
-    source = Api::of(&old);
+    source = KvLeaseClient::connect(&old);
     for n in 0..3 {
         source.put(format!("unseen/{n}"), 0).await;
     }
     let (_, revision) = source.content().await;
     let compaction = CompactionRequest { revision, physical: false };
     source.kv.compact(compaction).await.expect("compacted");
-    moving.signal("-CONT");
-    moving.wait_for("is copied again");
-    moving.wait_for("is in step");
+    migration.signal("-CONT");
+    migration.wait_for("is copied again");
+    migration.wait_for("is in step");
 
-    moving.signal("-INT");
-    moving.wait_for("is here");
-    assert_eq!(moving.end(), Some(0));
+    migration.signal("-INT");
+    migration.wait_for("is here");
+    assert_eq!(migration.wait_for_exit(), Some(0));
 
     let ((expected, newest), (found, _)) = (source.content().await, target.content().await);
     let plain = |kvs: &[KeyValue]| -> BTreeMap<Vec<u8>, (Vec<u8>, i64)> {
@@ -209,98 +209,104 @@ async fn a_cluster_moves_while_its_clients_write() {
     assert_eq!(queue.collect::<Vec<_>>(), [b"7c", b"7b", b"7a", b"79"]);
     // Who comes with a revision of the old cluster is told to read anew.
     assert!(found.iter().all(|kv| kv.create_revision > newest));
-    let past = target.kv.range(Api::everything(newest)).await.expect_err("compacted");
+    let past = target.kv.range(KvLeaseClient::everything(newest)).await.expect_err("compacted");
     assert_eq!(past.code(), Code::OutOfRange, "{past:?}");
 
-    let mut again = Moving::start(&old, &new, &["--replace"]);
+    let mut again = MigrateProcess::start(&old, &new, &["--replace"]);
     again.wait_for(" 0 keys were written");
-    assert_eq!(again.end(), Some(0));
+    assert_eq!(again.wait_for_exit(), Some(0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_source_that_is_gone_is_told_and_not_waited_for_at_the_cut_over() {
-    let (mut old, new) = (Fleet::new(1), Fleet::new(1));
-    let mut moving = Moving::start(&old, &new, &["--follow"]);
-    moving.wait_for("is in step");
+async fn cutover_fails_fast_if_source_is_down() {
+    let (mut old, new) = (ProcessCluster::new(1), ProcessCluster::new(1));
+    let mut migration = MigrateProcess::start(&old, &new, &["--follow"]);
+    migration.wait_for("is in step");
     old.kill("n1");
-    moving.wait_for("source unreachable since");
+    migration.wait_for("source unreachable since");
 
     old.start("n1", &[]);
     old.wait_until_ready("n1");
-    Api::of(&old).put("later".into(), 0).await;
-    let mut target = Api::of(&new);
+    KvLeaseClient::connect(&old).put("later".into(), 0).await;
+    let mut target = KvLeaseClient::connect(&new);
     while target.content().await.0.is_empty() {
         tokio::task::yield_now().await;
     }
 
     old.kill("n1");
-    moving.wait_for("source unreachable since");
-    let asked = Instant::now();
-    moving.signal("-INT");
-    moving.wait_for("the source, etcd://");
-    assert_eq!(moving.end(), Some(5));
-    assert!(asked.elapsed() < Duration::from_secs(30), "{:?}", asked.elapsed());
+    migration.wait_for("source unreachable since");
+    let started = Instant::now();
+    migration.signal("-INT");
+    migration.wait_for("the source, etcd://");
+    assert_eq!(migration.wait_for_exit(), Some(5));
+    assert!(started.elapsed() < Duration::from_secs(30), "{:?}", started.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_guarded_cluster_moves_to_whoever_may_read_it() {
-    let (old, new) = (Guarded::start(), Guarded::start());
-    let (mut source, mut target) = (Api::of(&old.fleet), Api::of(&new.fleet));
+async fn migrates_with_tls_and_auth() {
+    let (old, new) = (SecuredCluster::start(), SecuredCluster::start());
+    let (mut source, mut target) =
+        (KvLeaseClient::connect(&old.cluster), KvLeaseClient::connect(&new.cluster));
     source.put("before".into(), 0).await;
-    let password_file = old.ask_for_password().await;
-    let (from, to) = (old.url(), new.url());
-    let (theirs, ours) = (&old.file, &new.file);
-    let theirs = ["--source-cacert", theirs, "--source-cert", theirs, "--source-key", theirs];
-    let ours = ["--to", &to, "--to-cacert", ours, "--to-cert", ours, "--to-key", ours];
-    let clusters = [&[&*from, "--follow"][..], &theirs, &ours].concat();
-    let mut stranger = Moving::with(&clusters);
-    stranger.wait_for("permission denied");
-    assert_eq!(stranger.end(), Some(6));
+    let password_file = old.enable_auth().await;
+    let (from, to) = (old.tls_url(), new.tls_url());
+    let (source_tls, target_tls) = (&old.pem_file, &new.pem_file);
+    let source_tls =
+        ["--source-cacert", source_tls, "--source-cert", source_tls, "--source-key", source_tls];
+    let target_tls =
+        ["--to", &to, "--to-cacert", target_tls, "--to-cert", target_tls, "--to-key", target_tls];
+    let clusters = [&[&*from, "--follow"][..], &source_tls, &target_tls].concat();
+    let mut unauthorized = MigrateProcess::with_args(&clusters);
+    unauthorized.wait_for("permission denied");
+    assert_eq!(unauthorized.wait_for_exit(), Some(6));
 
     let user = ["--source-user", "root", "--source-password-file", &password_file];
-    let mut moving = Moving::with(&[&clusters[..], &user].concat());
-    moving.wait_for("is in step");
+    let mut migration = MigrateProcess::with_args(&[&clusters[..], &user].concat());
+    migration.wait_for("is in step");
     // With the password every token ends, also when it is the same again.
     let (name, password) = ("root".to_owned(), PASSWORD.to_owned());
     let login = AuthenticateRequest { name: name.clone(), password: password.clone() };
-    let mut users = old.users();
+    let mut users = old.auth_client();
     let token = users.authenticate(login.clone()).await.expect("it is right").into_inner().token;
     let change = AuthUserChangePasswordRequest { name, password, ..Default::default() };
-    users.user_change_password(signed(change, &token)).await.expect("changed");
+    users.user_change_password(with_token(change, &token)).await.expect("changed");
     let token = users.authenticate(login).await.expect("it is right").into_inner().token;
     let put = PutRequest { key: "after".into(), value: "v".into(), ..Default::default() };
-    source.kv.put(signed(put, &token)).await.expect("written");
-    moving.signal("-INT");
-    moving.wait_for("is here");
-    assert_eq!(moving.end(), Some(0));
+    source.kv.put(with_token(put, &token)).await.expect("written");
+    migration.signal("-INT");
+    migration.wait_for("is here");
+    assert_eq!(migration.wait_for_exit(), Some(0));
     let (found, _) = target.content().await;
     let keys: Vec<_> = found.iter().map(|kv| &kv.key[..]).collect();
     assert_eq!(keys, [&b"before"[..], b"after"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_part_moves_to_whoever_may_read_that_part() {
-    let (old, new) = (Guarded::start(), Fleet::new(1));
-    let (mut source, mut target) = (Api::of(&old.fleet), Api::of(&new));
+async fn migrates_prefix_with_limited_permissions() {
+    let (old, new) = (SecuredCluster::start(), ProcessCluster::new(1));
+    let (mut source, mut target) =
+        (KvLeaseClient::connect(&old.cluster), KvLeaseClient::connect(&new));
     source.put("part/key".into(), 0).await;
     source.put("secret".into(), 0).await;
     old.add_reader("part/", "part0").await;
-    let password_file = old.ask_for_password().await;
+    let password_file = old.enable_auth().await;
     let user = ["--source-user", "reader", "--source-password-file", &password_file];
-    let part = ["--prefix", "part/", "--follow"];
-    let mut moving = Moving::start(&old.fleet, &new, &[&user[..], &part].concat());
-    moving.wait_for("is in step");
+    let prefix_args = ["--prefix", "part/", "--follow"];
+    let mut migration =
+        MigrateProcess::start(&old.cluster, &new, &[&user[..], &prefix_args].concat());
+    migration.wait_for("is in step");
     let login = AuthenticateRequest { name: "root".into(), password: PASSWORD.into() };
-    let token = old.users().authenticate(login).await.expect("it is right").into_inner().token;
+    let token =
+        old.auth_client().authenticate(login).await.expect("it is right").into_inner().token;
     for key in ["part/later", "secret"] {
         let put = PutRequest { key: key.into(), value: "v".into(), ..Default::default() };
-        source.kv.put(signed(put, &token)).await.expect("written");
+        source.kv.put(with_token(put, &token)).await.expect("written");
     }
-    let gone = DeleteRangeRequest { key: "part/key".into(), ..Default::default() };
-    source.kv.delete_range(signed(gone, &token)).await.expect("deleted");
-    moving.signal("-INT");
-    moving.wait_for("is here");
-    assert_eq!(moving.end(), Some(0));
+    let delete = DeleteRangeRequest { key: "part/key".into(), ..Default::default() };
+    source.kv.delete_range(with_token(delete, &token)).await.expect("deleted");
+    migration.signal("-INT");
+    migration.wait_for("is here");
+    assert_eq!(migration.wait_for_exit(), Some(0));
     let (found, _) = target.content().await;
     let keys: Vec<_> = found.iter().map(|kv| &kv.key[..]).collect();
     assert_eq!(keys, [&b"part/later"[..]]);
@@ -308,14 +314,15 @@ async fn a_part_moves_to_whoever_may_read_that_part() {
 
 /// Over a link on which one question takes longer than the pause between two looks at the leases.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_distant_cluster_is_followed_while_leases_come_and_the_cut_over_ends() {
-    let (old, new) = (Fleet::new(1), Fleet::new(1));
+async fn follows_new_leases_over_slow_link() {
+    let (old, new) = (ProcessCluster::new(1), ProcessCluster::new(1));
     let address = old.client_url("n1").replace("http://", "");
     let link = SlowLink::new(&address, Duration::from_millis(300)).await;
     let source = format!("etcd://{}", link.address);
-    let mut moving = Moving::with(&[&source, "--to", &new.client_url("n1"), "--follow"]);
+    let mut migration =
+        MigrateProcess::with_args(&[&source, "--to", &new.client_url("n1"), "--follow"]);
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
-    let mut writer = Api::of(&old);
+    let mut writer = KvLeaseClient::connect(&old);
     let writing = tokio::spawn(async move {
         let mut stopped = stopped;
         let mut id = 0x1000;
@@ -326,19 +333,19 @@ async fn a_distant_cluster_is_followed_while_leases_come_and_the_cut_over_ends()
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     });
-    moving.wait_for("is in step");
-    let (mut source, mut target) = (Api::of(&old), Api::of(&new));
+    migration.wait_for("is in step");
+    let (mut source, mut target) = (KvLeaseClient::connect(&old), KvLeaseClient::connect(&new));
     let written = source.content().await.0.len();
     let followed = async {
         while target.content().await.0.len() <= written {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, followed).await.expect("it does not stand still");
+    tokio::time::timeout(WAIT_TIMEOUT, followed).await.expect("it does not stand still");
     // Also when they never stop.
-    moving.signal("-INT");
-    moving.wait_for("is here");
-    assert_eq!(moving.end(), Some(0));
+    migration.signal("-INT");
+    migration.wait_for("is here");
+    assert_eq!(migration.wait_for_exit(), Some(0));
     let _ = stop.send(());
     writing.await.expect("it writes");
 }

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use serde_json::Value;
 
-use crate::home::{Home, PATIENCE};
+use crate::home::{TestHome, WAIT_TIMEOUT};
 
 /// Prints the beginning of a line, a long line of JSON, and the rest once there is a file `go`.
 const STEPS: &str = r#"
@@ -26,8 +26,8 @@ health.ready = "none"
 "#;
 
 #[test]
-fn lines_without_an_end_and_long_ones_are_seen() {
-    let home = Home::new();
+fn logs_show_partial_and_long_lines() {
+    let home = TestHome::new();
     home.up(&home.manifest("app.toml", STEPS));
     let mut follow =
         home.command(["logs", "-f"]).stdout(Stdio::piped()).spawn().expect("the binary runs");
@@ -53,33 +53,33 @@ fn lines_without_an_end_and_long_ones_are_seen() {
 }
 
 #[test]
-fn ps_tells_the_same_of_an_app_and_of_a_service_with_and_without_a_daemon() {
-    let home = Home::new();
+fn ps_agrees_with_and_without_daemon() {
+    let home = TestHome::new();
     home.up(&home.manifest("app.toml", STEPS));
     let ps = |args: &[&str]| home.run([&["ps"], args].concat());
     let row = home.instances(None).remove(0);
     assert!(row["restarts"] == 0 && row["started_ms"].is_u64(), "{row:#}");
-    let named = format!("admin:{} http:{}", row["ports"]["admin"], row["ports"]["http"]);
-    for only in [&[][..], &["steps"], &["setup"], &["steps/setup", "setup"]] {
-        let text = ps(only).stdout();
-        assert!(text.contains(&named) && text.contains("RESTARTS"), "{only:?}: {text}");
+    let ports = format!("admin:{} http:{}", row["ports"]["admin"], row["ports"]["http"]);
+    for filter in [&[][..], &["steps"], &["setup"], &["steps/setup", "setup"]] {
+        let text = ps(filter).stdout();
+        assert!(text.contains(&ports) && text.contains("RESTARTS"), "{filter:?}: {text}");
     }
     ps(&["setup", "nosuch"]).expect_code(3);
 
     home.run(["daemon", "stop"]).expect_code(0);
-    let alone = home.instances(None).remove(0);
+    let offline_row = home.instances(None).remove(0);
     for field in ["app", "service", "id", "slot", "pid", "ports", "started_ms", "version"] {
-        assert_eq!(alone[field], row[field], "{field}");
+        assert_eq!(offline_row[field], row[field], "{field}");
     }
-    assert_eq!(alone["state"], "running");
-    assert!(ps(&["setup", "steps"]).stdout().contains(&named));
+    assert_eq!(offline_row["state"], "running");
+    assert!(ps(&["setup", "steps"]).stdout().contains(&ports));
     ps(&["setup", "nosuch"]).expect_code(3);
 }
 
 /// It listens once it was seen starting, and until then each probe is refused.
 #[test]
-fn a_service_that_starts_is_said_to_start_once() {
-    let home = Home::new();
+fn up_prints_starting_once() {
+    let home = TestHome::new();
     let manifest = home.manifest(
         "app.toml",
         r#"
@@ -94,27 +94,27 @@ ports.http = "auto"
         .stderr(Stdio::piped())
         .spawn()
         .expect("the binary runs");
-    let give_up = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     let starts = |row: &Value| row["state"] == "starting" && row["pid"].is_number();
     while !home.ps()["instances"].as_array().is_some_and(|rows| rows.iter().any(starts)) {
-        assert!(Instant::now() < give_up, "it was not started: {:#}", home.ps());
+        assert!(Instant::now() < deadline, "it was not started: {:#}", home.ps());
     }
     std::fs::write(home.path("go"), "").expect("it can be written");
-    let said = BufReader::new(up.stderr.take().expect("it is piped")).lines();
-    let said: Vec<String> = said.map(|line| line.expect("it is text")).collect();
+    let stderr = BufReader::new(up.stderr.take().expect("it is piped")).lines();
+    let stderr: Vec<String> = stderr.map(|line| line.expect("it is text")).collect();
     assert_eq!(up.wait().expect("it ends").code(), Some(0));
-    let of_web = said.iter().filter(|line| line.starts_with("slow/web-0-"));
+    let web_lines = stderr.iter().filter(|line| line.starts_with("slow/web-0-"));
     // A daemon that has just begun may know of no node yet.
     let states =
-        of_web.filter_map(|line| line.split(' ').nth(1)).filter(|state| *state != "waiting:");
+        web_lines.filter_map(|line| line.split(' ').nth(1)).filter(|state| *state != "waiting:");
     let states: Vec<&str> = states.collect();
-    assert_eq!(states, ["starting", "ready"], "{said:#?}");
-    assert!(said.iter().any(|line| line.ends_with("web/0 booting")), "{said:#?}");
+    assert_eq!(states, ["starting", "ready"], "{stderr:#?}");
+    assert!(stderr.iter().any(|line| line.ends_with("web/0 booting")), "{stderr:#?}");
 }
 
 #[test]
-fn ps_finds_no_name_where_nothing_ever_ran() {
-    let home = Home::new();
+fn ps_rejects_unknown_name_in_empty_data_dir() {
+    let home = TestHome::new();
     home.run(["ps"]).expect_code(0);
     home.run(["ps", "nosuch"]).expect_code(3);
 }

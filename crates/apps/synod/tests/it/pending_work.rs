@@ -4,8 +4,8 @@ use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::time::Instant;
 
-use crate::console::Link;
-use crate::home::{Home, PATIENCE};
+use crate::console::ConsoleLink;
+use crate::home::{TestHome, WAIT_TIMEOUT};
 
 const WEB: &str = "app = 'shop'\n[service.web]\nrun = '$OBEDIENT'\nports.http = 'auto'\n";
 
@@ -36,21 +36,21 @@ within = "1s"
 "#;
 
 #[track_caller]
-fn assert_contains(text: &str, parts: &[&str]) {
-    for part in parts {
-        assert!(text.contains(part), "no {part:?} in:\n{text}");
+fn assert_contains(text: &str, needles: &[&str]) {
+    for needle in needles {
+        assert!(text.contains(needle), "no {needle:?} in:\n{text}");
     }
 }
 
 /// Runs a command that must succeed, and returns both of its outputs.
 #[track_caller]
-fn output(home: &Home, command: &str) -> String {
-    let ran = home.run(command.split(' '));
-    ran.expect_code(0);
-    ran.stdout() + &ran.stderr()
+fn run_ok(home: &TestHome, command: &str) -> String {
+    let output = home.run(command.split(' '));
+    output.expect_code(0);
+    output.stdout() + &output.stderr()
 }
 
-fn metrics(home: &Home) -> String {
+fn metrics(home: &TestHome) -> String {
     let mut socket = UnixStream::connect(home.data_dir().join("api.sock")).unwrap();
     write!(socket, "GET /metrics HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
         .unwrap();
@@ -60,14 +60,14 @@ fn metrics(home: &Home) -> String {
 }
 
 #[test]
-fn up_down_and_clear_name_the_work_that_they_affect() {
-    let home = Home::new();
+fn up_down_and_clear_report_affected_work() {
+    let home = TestHome::new();
     home.up(&home.manifest("app.toml", &format!("{WEB}{CHECKOUT}[subscription.jobs]\non = 'old'")));
     home.run(["saga", "start", "checkout", "--key", "1", "--wait", "0s"]);
     for command in ["event publish old"; 3].into_iter().chain(["event publish old --in 1h"]) {
-        output(&home, command);
+        run_ok(&home, command);
     }
-    assert_eq!(output(&home, "up --plan").trim(), "app shop: nothing to change");
+    assert_eq!(run_ok(&home, "up --plan").trim(), "app shop: nothing to change");
 
     home.manifest("app.toml", &format!("{WEB}[subscription.jobs]\non = 'new'"));
     let affected = [
@@ -76,29 +76,30 @@ fn up_down_and_clear_name_the_work_that_they_affect() {
         "subscription jobs changes `on` and will not deliver",
         "1 delayed event of type old",
     ];
-    assert_contains(&output(&home, "up --plan"), &affected);
-    output(&home, "daemon stop");
-    assert_contains(&output(&home, "up --plan"), &affected);
-    assert_contains(&output(&home, "up --detach"), &affected);
+    assert_contains(&run_ok(&home, "up --plan"), &affected);
+    run_ok(&home, "daemon stop");
+    assert_contains(&run_ok(&home, "up --plan"), &affected);
+    assert_contains(&run_ok(&home, "up --detach"), &affected);
 
     let renewal = home.run(["saga", "retry", "checkout.1", "--renew"]);
     renewal.expect_stderr("put the name back");
 
-    output(&home, "event publish new");
+    run_ok(&home, "event publish new");
     let pending = ["1 unfinished saga (checkout.1)", "subscription jobs", "1 delayed event"];
-    assert_contains(&output(&home, "down"), &pending);
-    assert_contains(&output(&home, "event clear --yes"), &pending);
-    assert!(!output(&home, "event clear --yes").contains("warning"));
+    assert_contains(&run_ok(&home, "down"), &pending);
+    assert_contains(&run_ok(&home, "event clear --yes"), &pending);
+    assert!(!run_ok(&home, "event clear --yes").contains("warning"));
 }
 
 #[test]
-fn stuck_work_shows_in_ps_why_the_console_and_the_metrics() {
-    let home = Home::new();
-    let link =
-        Link::within(&home.up(&home.manifest("app.toml", &format!("{WEB}{STUCK}"))).stderr());
-    output(&home, "event publish shipped --subject 1");
+fn reports_stuck_work_in_cli_console_and_metrics() {
+    let home = TestHome::new();
+    let link = ConsoleLink::find_in(
+        &home.up(&home.manifest("app.toml", &format!("{WEB}{STUCK}"))).stderr(),
+    );
+    run_ok(&home, "event publish shipped --subject 1");
     for _ in 0..3 {
-        output(&home, "event publish order");
+        run_ok(&home, "event publish order");
     }
     let findings = [
         "subscription shop/orders is blocked, and 3 events are pending",
@@ -106,11 +107,11 @@ fn stuck_work_shows_in_ps_why_the_console_and_the_metrics() {
         "subscription shop/mail has 3 dead letters",
         "shop has a saga that is stuck",
     ];
-    home.run_until_said(&["ps"], &findings);
+    home.run_until_stderr(&["ps"], &findings);
     // The lag counts the saga's own event until the subscription has read it.
-    wait_for(|| output(&home, "why"), &findings);
-    assert_contains(&output(&home, "why shop"), &findings);
-    assert_contains(&output(&home, "why web"), &findings[..3]);
+    wait_for(|| run_ok(&home, "why"), &findings);
+    assert_contains(&run_ok(&home, "why shop"), &findings);
+    assert_contains(&run_ok(&home, "why web"), &findings[..3]);
     let gauges = [
         r#"synod_subscription_blocked{app="shop",subscription="orders"} 1"#,
         r#"synod_subscription_lag_events{app="shop",subscription="orders"} 3"#,
@@ -120,41 +121,41 @@ fn stuck_work_shows_in_ps_why_the_console_and_the_metrics() {
     ];
     assert_contains(&metrics(&home), &gauges);
     let cookie = link.open();
-    wait_for(|| link.ask("GET /?app=shop", &[&cookie]), &findings);
-    assert_contains(&output(&home, "ps --output json"), &findings);
+    wait_for(|| link.request("GET /?app=shop", &[&cookie]), &findings);
+    assert_contains(&run_ok(&home, "ps --output json"), &findings);
 
     let renamed = format!("{WEB}{STUCK}").replace("web", "site").replace("orders", "sales");
     home.manifest("app.toml", &renamed.replace("subscription.mail", "subscription.staff"));
-    assert_contains(&output(&home, "up --plan"), &["synod event replay sales --from"]);
+    assert_contains(&run_ok(&home, "up --plan"), &["synod event replay sales --from"]);
 
-    let page = |name| link.ask(&format!("GET /subscription?app=shop&name={name}"), &[&cookie]);
+    let page = |name| link.request(&format!("GET /subscription?app=shop&name={name}"), &[&cookie]);
     assert_contains(&page("mail"), &[">Discard<"]);
     let blocked = page("orders");
     let action = blocked.split('"').find(|part| part.starts_with("/do/skip-event")).unwrap();
     let action = action.replace("&#38;", "&").replace("&amp;", "&");
-    let url = output(&home, "console --viewer");
+    let url = run_ok(&home, "console --viewer");
     let origin = format!("origin: http://{}", url.split('/').nth(2).unwrap());
     assert_contains(
-        &link.ask(&format!("POST {action}"), &[&cookie, &origin]),
+        &link.request(&format!("POST {action}"), &[&cookie, &origin]),
         &["You skipped event"],
     );
-    assert_contains(&output(&home, "ps"), &["subscription shop/orders has a dead letter"]);
+    assert_contains(&run_ok(&home, "ps"), &["subscription shop/orders has a dead letter"]);
 }
 
 #[track_caller]
-fn wait_for(read: impl Fn() -> String, parts: &[&str]) {
-    let deadline = Instant::now() + PATIENCE;
+fn wait_for(read: impl Fn() -> String, needles: &[&str]) {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
         let text = read();
-        if parts.iter().all(|part| text.contains(part)) || Instant::now() > deadline {
-            return assert_contains(&text, parts);
+        if needles.iter().all(|needle| text.contains(needle)) || Instant::now() > deadline {
+            return assert_contains(&text, needles);
         }
     }
 }
 
 #[test]
-fn status_commands_name_a_full_disk() {
-    let home = Home::new();
+fn status_commands_report_full_disk() {
+    let home = TestHome::new();
     std::fs::create_dir_all(home.data_dir()).unwrap();
     let on_small_disk = |command: &str| {
         let mount = r#"mount -t tmpfs -o size=1m,mode=700 tmpfs "$SYNOD_DATA_DIR""#;
@@ -169,5 +170,5 @@ fn status_commands_name_a_full_disk() {
     for command in ["synod ps", "synod daemon status", "synod why"] {
         assert_contains(&on_small_disk(command), &[&finding]);
     }
-    assert!(!output(&home, "ps").contains(&finding));
+    assert!(!run_ok(&home, "ps").contains(&finding));
 }

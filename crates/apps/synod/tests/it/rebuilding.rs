@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::Instant;
 
-use crate::home::{Home, PATIENCE, get, kill};
+use crate::home::{TestHome, WAIT_TIMEOUT, get, kill};
 
 /// Keeps the events in SQLite, each with its position, and says which there are.
 const LIST: &str = r#"
@@ -62,7 +62,7 @@ to = "list:/events"
 from = "start"
 "#;
 
-fn publish(home: &Home, id: u64) {
+fn publish(home: &TestHome, id: u64) {
     let body =
         format!(r#"{{"specversion":"1.0","id":"{id}","source":"/test","type":"order.placed"}}"#);
     let mut stream =
@@ -73,16 +73,16 @@ fn publish(home: &Home, id: u64) {
         body.len()
     );
     stream.write_all(format!("{head}{body}").as_bytes()).expect("it takes the event");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("it answers");
-    assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).expect("it answers");
+    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
 }
 
 /// How many rows there are, and in which directory.
 fn read(port: u16) -> (u64, String) {
-    let (status, answer) = get(port, "list.shop.localhost", "/").expect("the gateway answers");
-    assert_eq!(status, 200, "{answer}");
-    let (count, directory) = answer.split_once(' ').expect("two words");
+    let (status, response) = get(port, "list.shop.localhost", "/").expect("the gateway answers");
+    assert_eq!(status, 200, "{response}");
+    let (count, directory) = response.split_once(' ').expect("two words");
     (count.parse().expect("a number"), directory.to_owned())
 }
 
@@ -91,14 +91,15 @@ fn rows(directory: &Path) -> Vec<String> {
     let read = "import sqlite3, sys\n\
         for row in sqlite3.connect(sys.argv[1]).execute('SELECT * FROM rows'): print(*row)";
     let mut python = Command::new("python3");
-    let ran = python.args(["-c", read]).arg(directory.join("rows.db")).output().expect("it runs");
-    String::from_utf8_lossy(&ran.stdout).lines().map(str::to_owned).collect()
+    let output =
+        python.args(["-c", read]).arg(directory.join("rows.db")).output().expect("it runs");
+    String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect()
 }
 
 #[test]
-fn a_rebuilt_read_model_equals_the_old_one_and_answers_all_the_while() {
+fn rebuild_preserves_rows_and_keeps_serving() {
     const BEFORE: u64 = 200;
-    let home = Home::new();
+    let home = TestHome::new();
     fs::write(home.path("list.py"), LIST).expect("a script");
     let manifest = home.path("app.toml");
     fs::write(&manifest, APP).expect("a manifest");
@@ -107,23 +108,23 @@ fn a_rebuilt_read_model_equals_the_old_one_and_answers_all_the_while() {
         publish(&home, id);
     }
 
-    let (over, sent, port) = (AtomicBool::new(false), AtomicU64::new(BEFORE), home.gateway_port());
-    let give_up = Instant::now() + PATIENCE;
+    let (stop, sent, port) = (AtomicBool::new(false), AtomicU64::new(BEFORE), home.gateway_port());
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     thread::scope(|scope| {
         scope.spawn(|| {
             // The next one comes when the last one can be read, so that nobody falls behind for good.
-            while !over.load(Ordering::Relaxed) {
+            while !stop.load(Ordering::Relaxed) {
                 publish(&home, sent.load(Ordering::Relaxed));
                 let count = sent.fetch_add(1, Ordering::Relaxed) + 1;
                 while read(port).0 < count {
-                    assert!(Instant::now() < give_up, "{:?} of {count}", read(port));
+                    assert!(Instant::now() < deadline, "{:?} of {count}", read(port));
                 }
             }
         });
         scope.spawn(|| {
             // For a moment both answer. The new one is never behind the old one.
             let (mut old, mut new) = (0, 0);
-            while !over.load(Ordering::Relaxed) {
+            while !stop.load(Ordering::Relaxed) {
                 let (count, directory) = read(port);
                 let last = if directory == "rows" { &mut old } else { &mut new };
                 assert!(count >= *last, "{count} rows in {directory}, and {last} before");
@@ -132,12 +133,12 @@ fn a_rebuilt_read_model_equals_the_old_one_and_answers_all_the_while() {
             }
         });
         let rebuilt = home.run(["projection", "rebuild", "list", "--wait"]);
-        over.store(true, Ordering::Relaxed);
+        stop.store(true, Ordering::Relaxed);
         rebuilt.expect_code(0);
     });
     let sent = sent.into_inner();
     while read(port) != (sent, "rows.1".to_owned()) {
-        assert!(Instant::now() < give_up, "{:?} of {sent}", read(port));
+        assert!(Instant::now() < deadline, "{:?} of {sent}", read(port));
     }
     home.wait_for("list", "the old instance to go", |rows| rows.len() == 1);
     let (old, new) = (rows(&home.path("rows")), rows(&home.path("rows.1")));
@@ -148,7 +149,7 @@ fn a_rebuilt_read_model_equals_the_old_one_and_answers_all_the_while() {
     kill(home.instance("list").1, "KILL");
     home.run(["projection", "prune", "list"]).expect_code(0);
     while home.path("rows").exists() {
-        assert!(Instant::now() < give_up, "the old directory stays");
+        assert!(Instant::now() < deadline, "the old directory stays");
     }
     home.run(["down", "shop"]).expect_code(0);
     home.up(&manifest);

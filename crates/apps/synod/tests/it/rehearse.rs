@@ -4,59 +4,59 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::home::{Home, Ran};
+use crate::home::{CliOutput, TestHome};
 
 /// Orders are paid for; whether `payment` heeds idempotency keys is a variable.
 const MANIFEST: &str = include_str!("rehearse/app.toml");
 const PROGRAMS: &str = include_str!("rehearse/bank.py");
 
-fn bank() -> Home {
-    let home = Home::new();
+fn bank() -> TestHome {
+    let home = TestHome::new();
     home.manifest("app.toml", MANIFEST);
     fs::write(home.path("bank.py"), PROGRAMS).expect("a script");
     home
 }
 
-fn rehearse(home: &Home, args: &[&str]) -> Ran {
+fn rehearse(home: &TestHome, args: &[&str]) -> CliOutput {
     home.run([&["rehearse", "app.toml", "--output", "json"], args].concat())
 }
 
 const LOAD: [&str; 4] = ["--", "python3", "bank.py", "load"];
-const TWICE: [&str; 4] = ["--var", "heeds=no", "--faults", "send-twice"];
+const DOUBLE_CHARGE_ARGS: [&str; 4] = ["--var", "heeds=no", "--faults", "send-twice"];
 
 #[track_caller]
-fn report(ran: &Ran) -> Value {
-    serde_json::from_slice(&ran.0.stdout).expect("the report is JSON")
+fn report(output: &CliOutput) -> Value {
+    serde_json::from_slice(&output.0.stdout).expect("the report is JSON")
 }
 
 #[test]
-fn a_service_that_charges_twice_is_named_and_its_seed_repeats_it() {
+fn detects_double_charge_reproducibly() {
     let home = bank();
-    let found = || {
-        let ran = rehearse(&home, &[&TWICE[..], &["--seed", "2"], &LOAD].concat());
-        ran.expect_code(1);
-        let report = report(&ran);
+    let run_case = || {
+        let output = rehearse(&home, &[&DOUBLE_CHARGE_ARGS[..], &["--seed", "2"], &LOAD].concat());
+        output.expect_code(1);
+        let report = report(&output);
         // The gateway has a span of each time that it was sent.
         let spans = report["trace"]["spans"].as_array().expect("a trace");
         let paid = spans.iter().filter(|span| span["service"] == "payment").count();
         assert_eq!(paid, 2, "{spans:#?}");
         report["case"].clone()
     };
-    let case = found();
+    let case = run_case();
     let finding = &case["findings"][0];
     assert_eq!((&finding["kind"], &finding["service"]), (&"doubled".into(), &"payment".into()));
     let load =
         case["findings"].as_array().expect("a list").iter().find(|one| one["kind"] == "load");
     let output = load.expect("the load counts, too")["output"].to_string();
     assert!(output.contains("20 orders were charged"), "{output}");
-    assert_eq!(found(), case);
+    assert_eq!(run_case(), case);
 }
 
 #[test]
-fn a_step_of_a_saga_is_named_that_does_harm_when_it_is_repeated() {
-    let ran = rehearse(&bank(), &[&TWICE[..], &["--seed", "2"]].concat());
-    ran.expect_code(1);
-    let case = report(&ran)["case"].clone();
+fn detects_non_idempotent_saga_step() {
+    let output = rehearse(&bank(), &[&DOUBLE_CHARGE_ARGS[..], &["--seed", "2"]].concat());
+    output.expect_code(1);
+    let case = report(&output)["case"].clone();
     let finding = &case["findings"][0];
     assert_eq!(finding["service"], "payment", "{case}");
     let call = finding["call"].as_u64().expect("a number");
@@ -65,33 +65,33 @@ fn a_step_of_a_saga_is_named_that_does_harm_when_it_is_repeated() {
 }
 
 #[test]
-fn an_app_that_works_passes_and_leaves_nothing() {
+fn correct_app_passes_on_copied_data() {
     let home = bank();
     fs::create_dir(home.path("charges")).expect("a directory");
     fs::write(home.path("charges/kept"), "as it was").expect("a file");
     let faults = "cut,kill-called,kill-caller,kill-daemon,lose-answer,send-twice";
-    let ran = rehearse(&home, &[&["--faults", faults, "--seed", "6"], &LOAD[..]].concat());
-    ran.expect_code(0);
-    let report = report(&ran);
+    let output = rehearse(&home, &[&["--faults", faults, "--seed", "6"], &LOAD[..]].concat());
+    output.expect_code(0);
+    let report = report(&output);
     assert!(report["faults"].as_u64().is_some_and(|faults| faults > 0), "{report}");
     let left: Vec<_> = fs::read_dir(home.path("charges")).expect("it is there").flatten().collect();
     assert_eq!(left.len(), 1, "the app worked on a copy: {left:?}");
 }
 
 #[test]
-fn an_app_is_not_started_that_would_reach_the_world() {
+fn rejects_app_with_external_address() {
     let home = bank();
     let with_bank = MANIFEST.replace("env = {", "env = { BANK = \"https://u:secret@bank.test/\",");
     home.manifest("app.toml", &with_bank);
-    let ran = rehearse(&home, &["--seed", "1"]);
-    ran.expect_code(6);
-    ran.expect_stderr("BANK leads out of the app, to https://bank.test\n");
-    ran.expect_stderr("--allow BANK");
+    let output = rehearse(&home, &["--seed", "1"]);
+    output.expect_code(6);
+    output.expect_stderr("BANK leads out of the app, to https://bank.test\n");
+    output.expect_stderr("--allow BANK");
     assert!(!home.data_dir().exists(), "nothing was built or started");
 }
 
 #[test]
-fn an_app_is_not_used_that_writes_files_of_its_user() {
+fn rejects_app_that_opens_real_files() {
     let home = bank();
     let own = PROGRAMS.replace("os.environ[\"SYNOD_DATA\"] + \"/charges.db\"", "\"own.db\"");
     let opened = own.replace(
@@ -99,16 +99,16 @@ fn an_app_is_not_used_that_writes_files_of_its_user() {
         "else:\n    kept = open(\"own.db\", \"a\")\n    HTTPServer",
     );
     fs::write(home.path("bank.py"), opened).expect("a script");
-    let ran = rehearse(&home, &[&["--faults", "cut", "--seed", "1"], &LOAD[..]].concat());
-    ran.expect_code(6);
-    ran.expect_stderr("own.db, which is no copy");
+    let output = rehearse(&home, &[&["--faults", "cut", "--seed", "1"], &LOAD[..]].concat());
+    output.expect_code(6);
+    output.expect_stderr("own.db, which is no copy");
     assert_eq!(fs::metadata(home.path("own.db")).expect("it is there").len(), 0);
     let allowed = ["--faults", "cut", "--seed", "1", "--allow", "own.db"];
     rehearse(&home, &[&allowed, &LOAD[..]].concat()).expect_code(0);
 }
 
 /// `sale` pays and can't ship, and `mail` is told of each sale that ends. The service answers a path by its last part.
-const ANSWERS: &str = r#"
+const SALE_APP: &str = r#"
 app = "answers"
 [vars]
 refund = "200"
@@ -128,7 +128,7 @@ to = "desk:/mail/${vars.mail}"
 "#;
 
 /// As the load it begins sagas and waits for none.
-const DESK: &str = r#"
+const SALE_SCRIPT: &str = r#"
 import os, sys
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from urllib.request import Request, urlopen
@@ -150,70 +150,73 @@ else:
     HTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever()
 "#;
 
-fn desk(program: &str) -> Home {
-    let home = Home::new();
-    home.manifest("app.toml", ANSWERS);
+fn sale_app(program: &str) -> TestHome {
+    let home = TestHome::new();
+    home.manifest("app.toml", SALE_APP);
     fs::write(home.path("desk.py"), program).expect("a script");
     home
 }
 
-fn sell(home: &Home, args: &[&str]) -> Ran {
+fn rehearse_sales(home: &TestHome, args: &[&str]) -> CliOutput {
     let rest = ["--faults", "send-twice", "--seed", "2", "--", "python3", "desk.py", "load"];
     rehearse(home, &[args, &rest[..]].concat())
 }
 
 #[test]
-fn sagas_that_outlast_the_load_meet_faults_and_may_be_undone() {
-    let ran = sell(&desk(DESK), &[]);
-    ran.expect_code(0);
+fn injects_faults_into_sagas_that_outlast_load() {
+    let output = rehearse_sales(&sale_app(SALE_SCRIPT), &[]);
+    output.expect_code(0);
     // Three calls of each saga, and its mail.
-    ran.expect_stderr("seed 2: 48 calls");
-    assert_ne!(report(&ran)["faults"], 0);
+    output.expect_stderr("seed 2: 48 calls");
+    assert_ne!(report(&output)["faults"], 0);
 }
 
 #[test]
-fn stuck_sagas_do_not_pass_unless_they_are_allowed() {
-    let home = desk(DESK);
-    let ran = sell(&home, &["--var", "refund=404"]);
-    ran.expect_code(2);
-    for part in ["12 sagas sale are stuck", "does desk take POST /refunds/404?", "Calls of sale."] {
-        ran.expect_stderr(part);
+fn stuck_sagas_fail_unless_allowed() {
+    let home = sale_app(SALE_SCRIPT);
+    let output = rehearse_sales(&home, &["--var", "refund=404"]);
+    output.expect_code(2);
+    for needle in ["12 sagas sale are stuck", "does desk take POST /refunds/404?", "Calls of sale."]
+    {
+        output.expect_stderr(needle);
     }
-    ran.expect_stderr("--allow saga.sale");
-    sell(&home, &["--var", "refund=404", "--allow", "saga.sale"]).expect_code(0);
+    output.expect_stderr("--allow saga.sale");
+    rehearse_sales(&home, &["--var", "refund=404", "--allow", "saga.sale"]).expect_code(0);
 }
 
 #[test]
-fn a_saga_does_not_pass_whose_undo_fails_on() {
-    let ran = sell(&desk(DESK), &["--var", "refund=500"]);
-    ran.expect_code(2);
-    ran.expect_stderr("12 sagas sale are stuck");
+fn fails_if_undo_keeps_failing() {
+    let output = rehearse_sales(&sale_app(SALE_SCRIPT), &["--var", "refund=500"]);
+    output.expect_code(2);
+    output.expect_stderr("12 sagas sale are stuck");
 }
 
 #[test]
-fn dead_letters_do_not_pass() {
-    let ran = sell(&desk(DESK), &["--var", "mail=422"]);
-    ran.expect_code(2);
-    ran.expect_stderr("subscription mail has 12 dead letters");
+fn fails_on_dead_letters() {
+    let output = rehearse_sales(&sale_app(SALE_SCRIPT), &["--var", "mail=422"]);
+    output.expect_code(2);
+    output.expect_stderr("subscription mail has 12 dead letters");
 }
 
 #[test]
-fn a_rehearsal_does_not_pass_that_disturbed_nothing() {
-    let home = desk(DESK);
-    let ran = rehearse(&home, &["--", "true"]);
-    ran.expect_code(2);
-    ran.expect_stderr("no call was seen");
+fn fails_if_no_fault_was_injected() {
+    let home = sale_app(SALE_SCRIPT);
+    let output = rehearse(&home, &["--", "true"]);
+    output.expect_code(2);
+    output.expect_stderr("no call was seen");
     let spared = ["--faults", "kill-caller", "--seed", "1", "--", "python3", "desk.py", "load"];
-    let ran = rehearse(&home, &spared);
-    ran.expect_code(2);
-    ran.expect_stderr("no call was disturbed");
+    let output = rehearse(&home, &spared);
+    output.expect_code(2);
+    output.expect_stderr("no call was disturbed");
 }
 
 #[test]
-fn a_rehearsal_ends_that_has_changed_a_file_of_its_user() {
-    let home = desk(&DESK.replace("# WRITES", "with open('ledger.txt', 'a') as f: f.write('x')"));
+fn aborts_if_real_file_changes() {
+    let home = sale_app(
+        &SALE_SCRIPT.replace("# WRITES", "with open('ledger.txt', 'a') as f: f.write('x')"),
+    );
     fs::write(home.path("ledger.txt"), "").expect("a file");
-    let ran = sell(&home, &[]);
-    ran.expect_code(6);
-    ran.expect_stderr("--allow ledger.txt");
+    let output = rehearse_sales(&home, &[]);
+    output.expect_code(6);
+    output.expect_stderr("--allow ledger.txt");
 }

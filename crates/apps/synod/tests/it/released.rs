@@ -10,19 +10,19 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use synod_telemetry::{MetricQuery, Telemetry, TelemetryOptions};
 
-use crate::console::Link;
-use crate::fleet::Fleet;
-use crate::home::{Home, PATIENCE};
+use crate::console::ConsoleLink;
+use crate::home::{TestHome, WAIT_TIMEOUT};
+use crate::process_cluster::ProcessCluster;
 
 /// Fields with human-readable text, which may be reworded.
-const TEXTS: [&str; 5] = ["action", "detail", "reason", "title", "why"];
+const TEXT_FIELDS: [&str; 5] = ["action", "detail", "reason", "title", "why"];
 /// Fields whose values programs match on.
-const CODES: [&str; 4] = ["code", "duplicate", "state", "type"];
+const CODE_FIELDS: [&str; 4] = ["code", "duplicate", "state", "type"];
 
 /// One line of `transcript.jsonl`: a command or a request, and its result.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Exchange {
+struct TranscriptEntry {
     command: String,
     request: String,
     key: String,
@@ -57,9 +57,9 @@ fn is_compatible(golden: &Value, actual: &Value, exact: bool) -> bool {
     match (golden, actual) {
         (Value::Object(golden), Value::Object(actual)) => golden.iter().all(|(name, value)| {
             // A page's position is the end of the log, which the daemon's own events move.
-            let varies =
-                TEXTS.contains(&&**name) || name == "position" && golden.contains_key("events");
-            let exact = CODES.contains(&&**name) || exact && !varies;
+            let varies = TEXT_FIELDS.contains(&&**name)
+                || name == "position" && golden.contains_key("events");
+            let exact = CODE_FIELDS.contains(&&**name) || exact && !varies;
             actual.get(name).is_some_and(|actual| is_compatible(value, actual, exact))
         }),
         (Value::Array(golden), Value::Array(actual)) if exact => {
@@ -75,8 +75,8 @@ fn is_compatible(golden: &Value, actual: &Value, exact: bool) -> bool {
     }
 }
 
-fn replay(home: &Home, exchange: &Exchange) -> (i32, Value) {
-    let Exchange { command, request, key, body, .. } = exchange;
+fn replay(home: &TestHome, exchange: &TranscriptEntry) -> (i32, Value) {
+    let TranscriptEntry { command, request, key, body, .. } = exchange;
     if !command.is_empty() {
         let output = home.run(command.split(' ')).0;
         let values = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>();
@@ -93,22 +93,22 @@ fn replay(home: &Home, exchange: &Exchange) -> (i32, Value) {
     (head[9..12].parse().unwrap(), serde_json::from_str(body).unwrap_or_default())
 }
 
-fn start_on_golden_data() -> Home {
-    let home = Home::new();
+fn start_on_golden_data() -> TestHome {
+    let home = TestHome::new();
     copy_golden(&golden("data"), &home.data_dir());
     home.run(["daemon", "start"]).expect_code(0);
     home
 }
 
 #[test]
-fn stored_work_is_read_and_finished_with_compatible_responses() {
+fn replays_transcript_with_compatible_responses() {
     let home = start_on_golden_data();
     for name in ["app.toml", "service.py"] {
         fs::copy(golden(name), home.path(name)).unwrap();
     }
     for line in fs::read_to_string(golden("transcript.jsonl")).unwrap().lines() {
-        let exchange: Exchange = serde_json::from_str(line).unwrap();
-        let deadline = Instant::now() + PATIENCE;
+        let exchange: TranscriptEntry = serde_json::from_str(line).unwrap();
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             let (status, response) = replay(&home, &exchange);
             if exchange.status.is_none_or(|golden| golden == status)
@@ -123,16 +123,16 @@ fn stored_work_is_read_and_finished_with_compatible_responses() {
 }
 
 #[test]
-fn the_console_keeps_its_sessions_and_versions() {
+fn console_keeps_sessions_and_versions() {
     let home = start_on_golden_data();
-    let link = Link::within(&home.run(["console"]).stdout());
+    let link = ConsoleLink::find_in(&home.run(["console"]).stdout());
     let cookie = format!("cookie: {}", fs::read_to_string(golden("cookie.txt")).unwrap().trim());
-    let page = link.ask("GET /diff?app=shop&from=1&to=2", &[&cookie]);
+    let page = link.request("GET /diff?app=shop&from=1&to=2", &[&cookie]);
     assert!(page.starts_with("HTTP/1.1 200") && page.contains("MARK"), "{page}");
 }
 
 #[test]
-fn telemetry_is_read_whole() {
+fn reads_all_telemetry() {
     let directory = tempfile::tempdir().unwrap();
     copy_golden(&golden("data/telemetry"), directory.path());
     // A daemon would delete these files because of their age.
@@ -156,18 +156,19 @@ fn telemetry_is_read_whole() {
 }
 
 #[test]
-fn a_pbft_member_recovers_the_same_state() {
-    let mut fleet = Fleet::empty();
-    copy_golden(&golden("pbft/n2"), &fleet.data_dir("n2"));
-    let (roster, key) = (golden("pbft/roster.toml"), fleet.path("n2.key"));
+fn pbft_member_recovers_same_state() {
+    let mut cluster = ProcessCluster::empty();
+    copy_golden(&golden("pbft/n2"), &cluster.data_dir("n2"));
+    let (roster, key) = (golden("pbft/roster.toml"), cluster.path("n2.key"));
     fs::copy(golden("pbft/n2.key"), &key).unwrap();
     fs::set_permissions(&key, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
     let (roster, key) = (roster.to_str().unwrap(), key.to_str().unwrap());
-    fleet.start("n2", &["--consensus", "pbft", "--roster", roster, "--signing-key", key]);
+    cluster.start("n2", &["--consensus", "pbft", "--roster", roster, "--signing-key", key]);
     let expected: Value =
         serde_json::from_slice(&fs::read(golden("pbft/status.json")).unwrap()).unwrap();
-    let recovered = || fleet.status("n2").filter(|status| status["applied"] == expected["applied"]);
-    let status = fleet.eventually("n2", "it has replayed its journal", recovered);
+    let recovered =
+        || cluster.status("n2").filter(|status| status["applied"] == expected["applied"]);
+    let status = cluster.eventually("n2", "it has replayed its journal", recovered);
     for field in ["cluster_id", "id", "digest"] {
         assert_eq!(status[field], expected[field], "{field}");
     }

@@ -5,8 +5,8 @@ use std::os::unix::net::UnixStream;
 
 use serde_json::{Value, json};
 
-use crate::console::Link;
-use crate::home::Home;
+use crate::console::ConsoleLink;
+use crate::home::TestHome;
 
 const APP: &str = r#"
 app = "shop"
@@ -19,8 +19,8 @@ steps = [{ name = "boss", approval = "Refund it?" }]
 "#;
 
 #[test]
-fn one_command_decides_for_all_restored_sagas() {
-    let home = Home::new();
+fn undoes_all_restored_sagas() {
+    let home = TestHome::new();
     let manifest = home.manifest("app.toml", APP);
     home.up(&manifest);
     for key in ["1", "2"] {
@@ -30,12 +30,12 @@ fn one_command_decides_for_all_restored_sagas() {
     let backup = backup.to_str().expect("temporary paths are text");
     home.run(["snapshot", "save", backup]).expect_code(0);
 
-    let restored = Home::new();
+    let restored = TestHome::new();
     restored.run(["snapshot", "restore", backup]).expect_code(0);
     restored.up(&manifest);
     restored.run(["saga", "start", "refund", "--key", "new", "--wait", "0s"]).expect_code(5);
     restored
-        .run_until_said(&["ps"], &["2 sagas that are stuck after a restore", "undo --restored"]);
+        .run_until_stderr(&["ps"], &["2 sagas that are stuck after a restore", "undo --restored"]);
     restored.run(["saga", "undo"]).expect_code(2);
     restored.run(["saga", "undo", "refund.1", "--restored"]).expect_code(2);
     let undone = restored.run(["saga", "undo", "--restored", "--output", "json"]);
@@ -47,8 +47,8 @@ fn one_command_decides_for_all_restored_sagas() {
 }
 
 #[test]
-fn ended_sagas_and_events_are_listed_across_several_restores() {
-    let (source, mut home) = (Home::new(), Home::new());
+fn lists_history_across_restores() {
+    let (source, mut home) = (TestHome::new(), TestHome::new());
     let manifest = source.manifest("app.toml", APP);
     home.up(&manifest);
     home.run(["saga", "start", "refund", "--key", "open", "--wait", "0s"]).expect_code(5);
@@ -60,22 +60,22 @@ fn ended_sagas_and_events_are_listed_across_several_restores() {
         let backup = home.path("backup");
         let backup = backup.to_str().expect("temporary paths are text");
         home.run(["snapshot", "save", backup]).expect_code(0);
-        let restored = Home::new();
+        let restored = TestHome::new();
         restored.run(["snapshot", "restore", backup]).expect_code(0);
         restored.up(&manifest);
         home = restored;
     }
     let listed = home.run(["saga", "ls", "--state", "done"]).stdout();
     assert!(listed.contains("refund.1") && listed.contains("refund.2"), "{listed}");
-    let link = Link::within(&home.run(["console", "--viewer"]).stdout());
-    let page = link.ask("GET /events?app=shop", &[&link.open()]);
+    let link = ConsoleLink::find_in(&home.run(["console", "--viewer"]).stdout());
+    let page = link.request("GET /events?app=shop", &[&link.open()]);
     assert!(page.contains("before-restore-1") && page.contains("before-restore-2"), "{page}");
     home.run(["saga", "skip", "refund.open"]).expect_stderr("step boss is skipped");
 }
 
 #[test]
-fn the_lag_of_a_long_backlog_excludes_the_gap_of_a_restore() {
-    let (home, restored) = (Home::new(), Home::new());
+fn lag_excludes_restore_gap() {
+    let (home, restored) = (TestHome::new(), TestHome::new());
     let manifest = home.manifest("app.toml", &format!("{APP}[subscription.jobs]\non = 'job'"));
     home.up(&manifest);
     for batch in 0..3 {

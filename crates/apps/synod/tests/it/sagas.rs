@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::home::{Home, Ran};
+use crate::home::{CliOutput, TestHome};
 
 /// Keeps accounts, and knows a request again. Refuses what costs more than 100.
 const BANK: &str = r#"
@@ -68,8 +68,8 @@ data = "payment"
 steps = [{ name = "pay", call = "payment:/charges", undo = "payment:/refunds" }]
 "#;
 
-fn shop() -> Home {
-    let home = Home::new();
+fn shop() -> TestHome {
+    let home = TestHome::new();
     fs::write(home.path("bank.py"), BANK).expect("a script");
     home.up(&home.manifest("app.toml", APP));
     home
@@ -97,46 +97,46 @@ print(sqlite3.connect(os.environ["SYNOD_DATA"] + "/payment.db").execute("SELECT 
 "#;
 
 #[test]
-fn the_service_of_the_manual_can_be_asked_in_any_order() {
+fn documented_service_handles_any_order() {
     let manual = include_str!("../../../../../docs/sagas.md");
     let (_, program) = manual.split_once("```python\n").expect("a service in Python");
     let (program, _) = program.split_once("```").expect("its end");
-    let home = Home::new();
+    let home = TestHome::new();
     fs::write(home.path("payment.py"), program).expect("a script");
     fs::write(home.path("any_order.py"), ANY_ORDER).expect("a script");
     home.up(&home.manifest("app.toml", PAYMENT));
     let order = r#"{"account":"ann","cents":100001}"#;
-    let refused = json_of(&home, &["saga", "start", "checkout", "--input", order], 1);
+    let refused = run_json(&home, &["saga", "start", "checkout", "--input", order], 1);
     assert_eq!(refused["steps"][0]["state"], "refused");
-    let asked = home.run(["exec", "payment", "python3", "any_order.py"]);
-    asked.expect_code(0);
-    assert_eq!(asked.stdout().trim(), "1000", "two were charged, and stay so");
+    let output = home.run(["exec", "payment", "python3", "any_order.py"]);
+    output.expect_code(0);
+    assert_eq!(output.stdout().trim(), "1000", "two were charged, and stay so");
 }
 
-fn json_of(home: &Home, args: &[&str], code: i32) -> Value {
-    let ran = home.run(args.iter().chain(&["--output", "json"]));
-    ran.expect_code(code);
-    serde_json::from_str(&ran.stdout()).expect("it prints JSON")
+fn run_json(home: &TestHome, args: &[&str], code: i32) -> Value {
+    let output = home.run(args.iter().chain(&["--output", "json"]));
+    output.expect_code(code);
+    serde_json::from_str(&output.stdout()).expect("it prints JSON")
 }
 
 #[test]
-fn a_saga_is_begun_shown_and_undone() {
+fn starts_shows_and_undoes_saga() {
     let home = shop();
     let start = ["saga", "start", "checkout", "--key", "7", "--input", r#"{"total":9}"#];
-    let done = json_of(&home, &start, 0);
+    let done = run_json(&home, &start, 0);
     assert_eq!((&done["id"], &done["state"]), (&json!("checkout.7"), &json!("done")));
-    assert_eq!(json_of(&home, &start, 0), done, "the same key is one saga");
-    let dear = ["saga", "start", "checkout", "--key", "8", "--input", r#"{"total":900}"#];
-    let ran = home.run(dear);
-    ran.expect_code(1);
-    let out = ran.stdout();
+    assert_eq!(run_json(&home, &start, 0), done, "the same key is one saga");
+    let too_expensive = ["saga", "start", "checkout", "--key", "8", "--input", r#"{"total":900}"#];
+    let output = home.run(too_expensive);
+    output.expect_code(1);
+    let out = output.stdout();
     assert!(out.contains("undone: pay was refused: answered 402"), "{out}");
     assert!(out.contains("/undo for checkout.8"), "what services printed is shown: {out}");
 
     home.run(["saga", "undo", "checkout.7"]).expect_code(0);
     let show = ["saga", "start", "checkout", "--key", "7", "--input", r#"{"total":9}"#];
-    assert_eq!(json_of(&home, &show, 1)["state"], "undone");
-    let all = json_of(&home, &["saga", "ls", "--state", "undone"], 0);
+    assert_eq!(run_json(&home, &show, 1)["state"], "undone");
+    let all = run_json(&home, &["saga", "ls", "--state", "undone"], 0);
     let ids: Vec<_> = all.as_array().unwrap().iter().map(|saga| saga["id"].clone()).collect();
     assert_eq!(ids, ["checkout.7", "checkout.8"]);
     home.run(["saga", "show", "checkout.9"]).expect_code(3);
@@ -144,27 +144,27 @@ fn a_saga_is_begun_shown_and_undone() {
 }
 
 #[test]
-fn a_person_decides_also_while_the_app_is_down() {
+fn approves_while_app_is_down() {
     let home = shop();
-    let waits = json_of(&home, &["saga", "start", "refund", "--key", "1", "--wait", "0s"], 5);
+    let waits = run_json(&home, &["saga", "start", "refund", "--key", "1", "--wait", "0s"], 5);
     assert_eq!(waits["state"], "running");
     home.run(["saga", "undo", "refund.2"]).expect_code(3);
     home.run(["down", "shop"]).expect_code(0);
     home.run(["saga", "--app", "shop", "approve", "refund.1", "--answer", r#""yes""#])
         .expect_code(0);
     home.up(&home.manifest("app.toml", APP));
-    let done = json_of(&home, &["saga", "start", "refund", "--key", "1"], 0);
+    let done = run_json(&home, &["saga", "start", "refund", "--key", "1"], 0);
     assert_eq!(done["steps"][0]["answer"], "yes");
 }
 
 #[test]
-fn steps_that_are_not_safe_to_repeat_are_named() {
-    let home = Home::new();
+fn reports_non_idempotent_steps() {
+    let home = TestHome::new();
     let manifest = home.manifest("app.toml", APP).display().to_string();
     let test = |bank: &str, saga: &str| {
         fs::write(home.path("bank.py"), bank).expect("a script");
         let mut test = home.command(["test", &manifest, "--saga", saga]);
-        Ran(test.env("TMPDIR", home.path("")).output().unwrap())
+        CliOutput(test.env("TMPDIR", home.path("")).output().unwrap())
     };
     let safe = test(BANK, r#"checkout={"total":9}"#);
     safe.expect_code(0);
@@ -185,15 +185,15 @@ fn steps_that_are_not_safe_to_repeat_are_named() {
 }
 
 #[test]
-fn a_pivot_is_not_held_for_a_service_that_does_not_listen() {
+fn unattempted_pivot_is_undone_at_deadline() {
     let app = r#"
 app = "shop"
 service.post = { run = "sleep 600", ports.http = "auto", health.ready = "exec:true" }
 saga.send = { deadline = "1s", steps = [{ name = "ship", call = "post:/", pivot = true }] }
 "#;
-    let home = Home::new();
+    let home = TestHome::new();
     home.up(&home.manifest("app.toml", app));
-    let undone = json_of(&home, &["saga", "start", "send", "--wait", "8s"], 1);
+    let undone = run_json(&home, &["saga", "start", "send", "--wait", "8s"], 1);
     assert_eq!(undone["why"], "it was not done within 1s");
     assert_eq!(undone["steps"][0]["attempts"], 0);
 }
@@ -215,16 +215,16 @@ fn numbers_keep_all_their_digits() {
 }
 
 #[test]
-fn why_names_a_saga_that_is_stuck_while_all_services_are_well() {
+fn why_reports_stuck_saga_with_healthy_services() {
     let steps = r#"{ name = "ship", call = "bank:/do", pivot = true }, { name = "pay", call = "bank:/do" }"#;
-    let home = Home::new();
+    let home = TestHome::new();
     fs::write(home.path("bank.py"), BANK).expect("a script");
     home.up(&home.manifest("app.toml", &format!("{APP}[saga.late]\nsteps = [{steps}]\n")));
-    assert_eq!(json_of(&home, &["why"], 0), json!([]));
+    assert_eq!(run_json(&home, &["why"], 0), json!([]));
     let start = ["saga", "start", "late", "--key", "1", "--input", r#"{"total":900}"#];
     assert!(home.run(start).stdout().contains("stuck"));
-    let told = json_of(&home, &["why", "shop"], 0);
-    let cause = told.as_array().unwrap().last().expect("a cause");
+    let causes = run_json(&home, &["why", "shop"], 0);
+    let cause = causes.as_array().unwrap().last().expect("a cause");
     assert_eq!(cause["wrong"], "shop has a saga that is stuck");
     assert_eq!(cause["why"][0]["command"], "synod saga --app shop show late.1");
 }

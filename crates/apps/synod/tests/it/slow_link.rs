@@ -9,7 +9,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
 /// Pieces that may be on their way at once.
-const PIECES: usize = 4096;
+const MAX_CHUNKS_IN_FLIGHT: usize = 4096;
 
 /// Listens on loopback and hands on what comes, later. Dropping it cuts everything.
 pub(crate) struct SlowLink {
@@ -25,12 +25,12 @@ impl SlowLink {
         let to = to.to_owned();
         let task = tokio::spawn(async move {
             let mut connections = tokio::task::JoinSet::new();
-            while let Ok((near, _)) = listener.accept().await {
-                let far = TcpStream::connect(&to).await.expect("the server is there");
-                let (near_reader, near_writer) = near.into_split();
-                let (far_reader, far_writer) = far.into_split();
-                connections.spawn(carry(near_reader, far_writer, delay));
-                connections.spawn(carry(far_reader, near_writer, delay));
+            while let Ok((client, _)) = listener.accept().await {
+                let server = TcpStream::connect(&to).await.expect("the server is there");
+                let (client_reader, client_writer) = client.into_split();
+                let (server_reader, server_writer) = server.into_split();
+                connections.spawn(forward(client_reader, server_writer, delay));
+                connections.spawn(forward(server_reader, client_writer, delay));
             }
         });
         Self { address, task }
@@ -43,21 +43,25 @@ impl Drop for SlowLink {
     }
 }
 
-async fn carry(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, delay: Duration) {
-    let (sender, mut pieces) = mpsc::channel::<(Instant, Vec<u8>)>(PIECES);
+async fn forward(
+    mut from: impl AsyncRead + Unpin,
+    mut to: impl AsyncWrite + Unpin,
+    delay: Duration,
+) {
+    let (sender, mut chunks) = mpsc::channel::<(Instant, Vec<u8>)>(MAX_CHUNKS_IN_FLIGHT);
     let reading = async move {
         let mut buffer = vec![0; 64 << 10];
         while let Ok(len @ 1..) = from.read(&mut buffer).await {
-            let piece = (Instant::now() + delay, buffer[..len].to_vec());
-            if sender.send(piece).await.is_err() {
+            let chunk = (Instant::now() + delay, buffer[..len].to_vec());
+            if sender.send(chunk).await.is_err() {
                 return;
             }
         }
     };
     let writing = async move {
-        while let Some((due, piece)) = pieces.recv().await {
+        while let Some((due, chunk)) = chunks.recv().await {
             sleep_until(due).await;
-            if to.write_all(&piece).await.is_err() {
+            if to.write_all(&chunk).await.is_err() {
                 return;
             }
         }

@@ -3,20 +3,20 @@
 use std::os::unix::net::UnixDatagram;
 use std::process::{Child, Stdio};
 
-use crate::fleet::Fleet;
-use crate::home::{Home, PATIENCE, kill};
+use crate::home::{TestHome, WAIT_TIMEOUT, kill};
+use crate::process_cluster::ProcessCluster;
 
 /// A process that was started as systemd starts one, and the socket that it reports to.
-struct Unit {
+struct NotifyUnit {
     process: Child,
     socket: UnixDatagram,
 }
 
-impl Unit {
-    fn start(home: &Home, name: &str, args: &[&str]) -> Self {
+impl NotifyUnit {
+    fn start(home: &TestHome, name: &str, args: &[&str]) -> Self {
         let path = home.path(name);
         let socket = UnixDatagram::bind(&path).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         let mut command = home.command(args);
         Self {
             process: command.env("NOTIFY_SOCKET", path).stderr(Stdio::null()).spawn().unwrap(),
@@ -30,8 +30,8 @@ impl Unit {
         String::from_utf8_lossy(&message[..len]).into_owned()
     }
 
-    fn wait_for(&self, start: &str) {
-        while !self.next().starts_with(start) {}
+    fn wait_for(&self, prefix: &str) {
+        while !self.next().starts_with(prefix) {}
     }
 
     fn stop(mut self) {
@@ -41,7 +41,7 @@ impl Unit {
     }
 }
 
-impl Drop for Unit {
+impl Drop for NotifyUnit {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
@@ -49,16 +49,16 @@ impl Drop for Unit {
 }
 
 #[test]
-fn the_daemon_is_ready_when_it_answers_and_its_restart_keeps_the_instances() {
-    let home = Home::new();
-    let unit = Unit::start(&home, "first", &["daemon", "run"]);
+fn daemon_notifies_and_keeps_instances_across_restart() {
+    let home = TestHome::new();
+    let unit = NotifyUnit::start(&home, "first", &["daemon", "run"]);
     assert!(unit.next().starts_with("READY=1\n"));
     assert_eq!(home.daemon_pid(), unit.process.id());
     home.up(&home
         .manifest("app.toml", "app = 'a'\n[service.s]\nrun = '$OBEDIENT'\nports.http = 'auto'"));
     let instance = home.instance("s");
     unit.stop();
-    let unit = Unit::start(&home, "second", &["daemon", "run"]);
+    let unit = NotifyUnit::start(&home, "second", &["daemon", "run"]);
     unit.wait_for("READY=1");
     home.wait_for("s", "the same instance", |rows| rows[0]["ready"] == true);
     assert_eq!(home.instance("s"), instance);
@@ -67,17 +67,17 @@ fn the_daemon_is_ready_when_it_answers_and_its_restart_keeps_the_instances() {
 }
 
 #[test]
-fn a_member_is_ready_only_with_a_quorum() {
-    let home = Home::new();
-    let fleet = Fleet::empty();
-    let [a, b] = ["n1", "n2"].map(|name| fleet.address(name));
+fn member_is_ready_only_with_quorum() {
+    let home = TestHome::new();
+    let cluster = ProcessCluster::empty();
+    let [a, b] = ["n1", "n2"].map(|name| cluster.address(name));
     let members = format!("a=http://{a}:2380,b=http://{b}:2380");
     let start = |name, address: &str| {
         let (peer, client) = (format!("{address}:2380"), format!("{address}:2379"));
         let listen =
             ["--listen-peer", &peer, "--listen-client", &client, "--initial-cluster", &members];
         let dir = format!("{name}.data");
-        Unit::start(
+        NotifyUnit::start(
             &home,
             name,
             &[&["--data-dir", &dir, "server", "--name", name], &listen[..]].concat(),

@@ -12,10 +12,10 @@ use serde_json::Value;
 use synod_remote::{RemoteOptions, RemoteStore};
 use synod_store::{Append, Error, Op, SYNOD, Store, StreamRecord, Txn};
 
-use crate::advice::follows;
-use crate::cluster::Load;
-use crate::fleet::Fleet;
-use crate::home::{Home, Ran, kill};
+use crate::advice::assert_advice;
+use crate::cluster::WriteLoad;
+use crate::home::{CliOutput, TestHome, kill};
+use crate::process_cluster::ProcessCluster;
 use crate::released::copy_golden;
 use crate::skipped::skipped;
 
@@ -35,7 +35,7 @@ fn app(mark: &str) -> String {
 }
 
 /// Writes the app's manifest, and what it builds.
-fn write(home: &Home, mark: &str) -> PathBuf {
+fn write_app(home: &TestHome, mark: &str) -> PathBuf {
     let script = home.path("src/worker");
     if !script.exists() {
         fs::create_dir(home.path("src")).expect("a directory");
@@ -54,17 +54,17 @@ fn released() -> Option<PathBuf> {
 }
 
 /// Runs the first release's command line in a test's home.
-fn run_old(home: &Home, released: &Path, args: &[&str]) -> Ran {
-    let like = home.command(args);
+fn run_old(home: &TestHome, released: &Path, args: &[&str]) -> CliOutput {
+    let template = home.command(args);
     let mut command = Command::new(released);
     command.args(args).stdin(std::process::Stdio::null());
-    command.envs(like.get_envs().filter_map(|(name, value)| Some((name, value?))));
-    command.current_dir(like.get_current_dir().expect("it has one"));
-    Ran(command.output().expect("the released program runs"))
+    command.envs(template.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    command.current_dir(template.get_current_dir().expect("it has one"));
+    CliOutput(command.output().expect("the released program runs"))
 }
 
 /// All instances, as far as only a restart would change them.
-fn instances(home: &Home) -> Vec<Value> {
+fn instances(home: &TestHome) -> Vec<Value> {
     let mut rows = home.instances(None);
     for row in &mut rows {
         let row = row.as_object_mut().expect("a row is an object");
@@ -77,13 +77,13 @@ fn instances(home: &Home) -> Vec<Value> {
 }
 
 #[test]
-fn a_running_app_is_taken_over_whole() {
+fn takes_over_running_app() {
     let Some(released) = released() else { return };
-    let home = Home::new();
-    let manifest = write(&home, "one");
+    let home = TestHome::new();
+    let manifest = write_app(&home, "one");
     let manifest = manifest.to_str().expect("text");
     run_old(&home, &released, &["up", manifest, "--detach"]).expect_code(0);
-    write(&home, "two");
+    write_app(&home, "two");
     run_old(&home, &released, &["up", manifest, "--detach"]).expect_code(0);
     home.wait_for("api", "the old instances to go", |rows| rows.len() == 2);
     // This command line, and the first release's daemon.
@@ -91,7 +91,7 @@ fn a_running_app_is_taken_over_whole() {
     assert_eq!(before.len(), 5, "{before:#?}");
     let environment = home.get("old.localhost", "/env/WORKER").1;
 
-    follows("SYN-0012", &["synod daemon restart"]);
+    assert_advice("SYN-0012", &["synod daemon restart"]);
     home.run(["daemon", "restart"]).expect_code(0);
     assert_eq!(instances(&home), before, "same processes, same ports, nothing restarted");
     assert_eq!(home.get("old.localhost", "/env/MARK"), (200, "two".into()));
@@ -121,9 +121,9 @@ fn a_running_app_is_taken_over_whole() {
 }
 
 #[test]
-fn a_change_that_the_first_release_began_is_brought_to_its_end() {
+fn finishes_update_started_by_old_release() {
     let Some(released) = released() else { return };
-    let home = Home::new();
+    let home = TestHome::new();
     let text = |delay: u32| {
         format!(
             "app = \"slow\"\n[service.api]\nrun = \"$OBEDIENT ready-after={delay}\"\n\
@@ -148,10 +148,10 @@ fn a_change_that_the_first_release_began_is_brought_to_its_end() {
 }
 
 #[test]
-fn members_of_the_first_release_go_on_and_are_replaced_one_by_one() {
+fn upgrades_local_members_one_by_one() {
     let Some(released) = released() else { return };
-    let home = Home::new();
-    let manifest = write(&home, "one");
+    let home = TestHome::new();
+    let manifest = write_app(&home, "one");
     let manifest = manifest.to_str().expect("text");
     run_old(&home, &released, &["up", manifest, "--detach", "--members", "3"]).expect_code(0);
     let before = instances(&home);
@@ -165,23 +165,18 @@ fn members_of_the_first_release_go_on_and_are_replaced_one_by_one() {
         let old = home.processes().into_iter().find(is_member).expect("it runs");
         // Its successor is of this build.
         kill(old, "KILL");
-        let give_up = std::time::Instant::now() + crate::home::PATIENCE;
+        let deadline = std::time::Instant::now() + crate::home::WAIT_TIMEOUT;
         loop {
             let listed = home.run(["member", "list", "--output", "json"]);
-            let missing = home.run(["doctor"]);
+            let doctor = home.run(["doctor"]);
             let successor = home.processes().into_iter().find(is_member);
             if successor.is_some_and(|pid| pid != old)
                 && listed.0.status.success()
-                && missing.0.status.success()
+                && doctor.0.status.success()
             {
                 break;
             }
-            assert!(
-                std::time::Instant::now() < give_up,
-                "{}{}",
-                missing.stdout(),
-                missing.stderr()
-            );
+            assert!(std::time::Instant::now() < deadline, "{}{}", doctor.stdout(), doctor.stderr());
         }
     }
     assert_eq!(instances(&home), before);
@@ -191,8 +186,8 @@ fn members_of_the_first_release_go_on_and_are_replaced_one_by_one() {
 }
 
 #[test]
-fn a_data_directory_of_the_first_release_opens_whole() {
-    let home = Home::new();
+fn opens_first_release_data_dir() {
+    let home = TestHome::new();
     let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../testdata/released/data");
     copy_golden(&released, &home.data_dir());
     home.run(["daemon", "start"]).expect_code(0);
@@ -209,15 +204,15 @@ fn a_data_directory_of_the_first_release_opens_whole() {
 }
 
 /// Appends a record through a member.
-async fn append(fleet: &Fleet, name: &str) -> Result<(), Error> {
-    let store = RemoteStore::connect(RemoteOptions::new([fleet.native(name)])).await?;
+async fn append(cluster: &ProcessCluster, name: &str) -> Result<(), Error> {
+    let store = RemoteStore::connect(RemoteOptions::new([cluster.native_address(name)])).await?;
     let record = StreamRecord { kind: "said".into(), body: name.into(), ..StreamRecord::default() };
     let append = Append::new(SYNOD, "talk", vec![record]);
     loop {
         match store.txn(Txn::new(vec![Op::Append(append.clone())])).await {
             // It was started a moment ago.
             Err(Error::Busy) => tokio::task::yield_now().await,
-            answer => return answer.map(drop),
+            result => return result.map(drop),
         }
     }
 }
@@ -225,29 +220,29 @@ async fn append(fleet: &Fleet, name: &str) -> Result<(), Error> {
 #[tokio::test(flavor = "multi_thread")]
 async fn streams_can_be_used_once_the_last_member_is_upgraded() {
     let Some(released) = released() else { return };
-    let mut fleet = Fleet::empty();
-    let founders = fleet.founders(3);
-    let founders = ["--initial-cluster", &founders];
-    fleet.start_by(&released, "n1", &founders);
-    fleet.start_by(&released, "n2", &founders);
-    fleet.start("n3", &founders);
-    fleet.names().iter().for_each(|name| fleet.wait_until_ready(name));
-    let load = Load::start(&fleet);
+    let mut cluster = ProcessCluster::empty();
+    let initial_cluster = cluster.initial_cluster(3);
+    let initial_cluster = ["--initial-cluster", &initial_cluster];
+    cluster.start_with_binary(&released, "n1", &initial_cluster);
+    cluster.start_with_binary(&released, "n2", &initial_cluster);
+    cluster.start("n3", &initial_cluster);
+    cluster.names().iter().for_each(|name| cluster.wait_until_ready(name));
+    let load = WriteLoad::start(&cluster);
     // First two members are of the first release, then one is.
     for upgraded in ["n1", "n2"] {
         for (name, remedy) in [("n2", "upgrade every member"), ("n3", "once every voter runs")] {
-            let refused = append(&fleet, name).await.expect_err("not all could read it");
+            let refused = append(&cluster, name).await.expect_err("not all could read it");
             assert!(refused.to_string().contains(remedy), "{name}: {refused}");
         }
-        fleet.stop(upgraded);
-        fleet.start(upgraded, &[]);
-        fleet.wait_until_ready(upgraded);
+        cluster.stop(upgraded);
+        cluster.start(upgraded, &[]);
+        cluster.wait_until_ready(upgraded);
     }
-    for name in fleet.names() {
-        while let Err(refused) = append(&fleet, &name).await {
+    for name in cluster.names() {
+        while let Err(refused) = append(&cluster, &name).await {
             let is_early = refused.to_string().contains("once every voter runs");
             assert!(is_early, "{name}: {refused}");
         }
     }
-    load.check(&fleet).await;
+    load.check(&cluster).await;
 }

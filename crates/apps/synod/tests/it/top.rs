@@ -4,11 +4,11 @@ use std::time::Instant;
 
 use serde_json::Value;
 
-use crate::home::{Home, PATIENCE};
+use crate::home::{TestHome, WAIT_TIMEOUT};
 
 #[test]
-fn requests_and_what_instances_take_are_shown() {
-    let home = Home::new();
+fn shows_requests_and_resource_usage() {
+    let home = TestHome::new();
     let manifest = home.manifest(
         "seen.toml",
         r#"
@@ -22,7 +22,7 @@ to = "web"
     );
     home.up(&manifest);
     let port = home.gateway_port();
-    let give_up = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
         // Some requests in each of its two seconds.
         let mut top = home.command(["top", "--output", "json"]);
@@ -32,8 +32,8 @@ to = "web"
             let _ = crate::home::get(port, "seen.localhost", "/pid");
         }
         let output = top.join().expect("no panic");
-        let shown: Value = serde_json::from_slice(&output.stdout).expect("JSON");
-        let web = &shown["services"][0];
+        let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+        let web = &report["services"][0];
         assert_eq!(
             (&web["app"], &web["service"], &web["ready"]),
             (&"seen".into(), &"web".into(), &1.into())
@@ -45,7 +45,7 @@ to = "web"
         if web["requests_per_s"].as_f64() > Some(1.0) && web["p99_ms"].is_number() {
             break;
         }
-        assert!(Instant::now() < give_up, "{web}");
+        assert!(Instant::now() < deadline, "{web}");
     }
     let table = home.run(["top", "--app", "seen"]);
     table.expect_code(0);

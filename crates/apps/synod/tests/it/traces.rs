@@ -7,7 +7,7 @@ use std::time::Instant;
 use serde_json::{Value, json};
 use synod_telemetry::{OtlpBatch, Telemetry, TelemetryOptions, TelemetrySource};
 
-use crate::home::{Home, PATIENCE};
+use crate::home::{TestHome, WAIT_TIMEOUT};
 
 const APP: &str = r#"
 app = "shop"
@@ -19,7 +19,7 @@ ports.http = "auto"
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 
 /// What an earlier daemon has kept: a slow request that failed in another service.
-fn fill(home: &Home) {
+fn store_trace(home: &TestHome) {
     let directory = home.data_dir().join("telemetry");
     let telemetry = Telemetry::open(&directory, TelemetryOptions::default()).expect("a directory");
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).expect("a clock");
@@ -46,23 +46,23 @@ fn fill(home: &Home) {
     }
 }
 
-fn timeline(home: &Home) -> Vec<Value> {
+fn timeline(home: &TestHome) -> Vec<Value> {
     let mut stream =
         UnixStream::connect(home.data_dir().join("api.sock")).expect("the daemon runs");
     let request =
         "GET /v1/timeline?app=shop HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
     stream.write_all(request.as_bytes()).expect("written");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("an answer");
-    let (_, body) = answer.split_once("\r\n\r\n").expect("a body");
-    let answer: Value = serde_json::from_str(body).expect("JSON");
-    answer["events"].as_array().expect("a list").clone()
+    let mut response = String::new();
+    stream.read_to_string(&mut response).expect("an answer");
+    let (_, body) = response.split_once("\r\n\r\n").expect("a body");
+    let response: Value = serde_json::from_str(body).expect("JSON");
+    response["events"].as_array().expect("a list").clone()
 }
 
 #[test]
-fn slow_and_failed_requests_are_found_and_shown() {
-    let home = Home::new();
-    fill(&home);
+fn lists_and_shows_slow_failed_request() {
+    let home = TestHome::new();
+    store_trace(&home);
     home.up(&home.manifest("app.toml", APP));
     for conditions in
         [&["--status", "error"][..], &["--min", "500ms", "--since", "1h"], &["--service", "stock"]]
@@ -75,9 +75,9 @@ fn slow_and_failed_requests_are_found_and_shown() {
     let none = home.run(["trace", "ls", "--min", "10s"]);
     none.expect_code(0);
     none.expect_stderr("no trace is like that");
-    let shown = home.run(["trace", "show", TRACE]);
-    shown.expect_code(0);
-    let stdout = shown.stdout();
+    let output = home.run(["trace", "show", TRACE]);
+    output.expect_code(0);
+    let stdout = output.stdout();
     assert!(
         stdout.contains("  reserve\\u{1b}[2J failed") && !stdout.contains('\u{1b}'),
         "{stdout}"
@@ -85,24 +85,24 @@ fn slow_and_failed_requests_are_found_and_shown() {
     home.run(["trace", "show", "7"]).expect_code(2);
     home.run(["trace", "show", &TRACE.replace('4', "5")]).expect_code(3);
 
-    let give_up = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
         let events = timeline(&home);
         if events.iter().any(|event| event["kind"] == "ready" && event["service"] == "web") {
             break;
         }
-        assert!(Instant::now() < give_up, "{events:?}");
+        assert!(Instant::now() < deadline, "{events:?}");
     }
 }
 
 #[test]
-fn a_name_that_nothing_has_is_refused_and_one_that_only_traces_have_is_not() {
-    let home = Home::new();
-    fill(&home);
+fn validates_app_and_service_filters() {
+    let home = TestHome::new();
+    store_trace(&home);
     home.up(&home.manifest("app.toml", APP));
     let list = |conditions: &[&str]| home.run([&["trace", "ls"][..], conditions].concat());
     assert!(list(&["--service", "shop/web"]).stdout().contains(TRACE));
-    for (conditions, code, said) in [
+    for (conditions, code, message) in [
         (&["--app", "nope"][..], 3, "there is no app nope"),
         (&["--service", "nope/web"], 3, "there is no app nope"),
         (&["--service", "shop/wbe"], 3, "shop has no service wbe; it has web"),
@@ -114,13 +114,13 @@ fn a_name_that_nothing_has_is_refused_and_one_that_only_traces_have_is_not() {
     ] {
         let listed = list(conditions);
         listed.expect_code(code);
-        listed.expect_stderr(said);
+        listed.expect_stderr(message);
     }
 }
 
 #[test]
-fn the_lines_of_a_trace_come_with_their_stacks() {
-    let home = Home::new();
+fn trace_logs_include_stack_lines() {
+    let home = TestHome::new();
     let printed = format!("ERROR one {TRACE}\n  at first\nERROR other\n  at second\nend\n");
     let printed = home.manifest("printed.txt", &printed);
     let app = format!(
@@ -128,22 +128,22 @@ fn the_lines_of_a_trace_come_with_their_stacks() {
         printed.display()
     );
     home.up(&home.manifest("app.toml", &app));
-    let logs = |more: &[&str]| home.run([&["logs", "--app", "shop"][..], more].concat()).stdout();
-    let give_up = Instant::now() + PATIENCE;
+    let logs = |extra: &[&str]| home.run([&["logs", "--app", "shop"][..], extra].concat()).stdout();
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while !logs(&[]).contains("job/0 end") {
-        assert!(Instant::now() < give_up, "{}", logs(&[]));
+        assert!(Instant::now() < deadline, "{}", logs(&[]));
     }
-    for more in [&[][..], &["--tail", "1"], &["--level", "error"], &["--text", "ONE"]] {
-        let shown = logs(&[&["--trace", TRACE][..], more].concat());
-        let texts: Vec<_> = shown.lines().filter_map(|line| line.split("job/0 ").nth(1)).collect();
-        assert_eq!(texts, [&*format!("ERROR one {TRACE}"), "  at first"], "{more:?}");
+    for extra in [&[][..], &["--tail", "1"], &["--level", "error"], &["--text", "ONE"]] {
+        let output = logs(&[&["--trace", TRACE][..], extra].concat());
+        let texts: Vec<_> = output.lines().filter_map(|line| line.split("job/0 ").nth(1)).collect();
+        assert_eq!(texts, [&*format!("ERROR one {TRACE}"), "  at first"], "{extra:?}");
     }
     assert_eq!(logs(&["--trace", TRACE, "--text", "other"]), "");
 }
 
 #[test]
-fn the_tail_of_a_trace_counts_lines_that_share_a_time() {
-    let home = Home::new();
+fn tail_counts_lines_with_equal_timestamps() {
+    let home = TestHome::new();
     let lines: Vec<_> =
         (1..=5).flat_map(|n| [format!("step {n} {TRACE}"), format!("  at {n}")]).collect();
     let printed = home.manifest("printed.txt", &format!("{}\nend\n", lines.join("\n")));
@@ -152,28 +152,28 @@ fn the_tail_of_a_trace_counts_lines_that_share_a_time() {
         printed.display()
     );
     home.up(&home.manifest("app.toml", &app));
-    let logs = |more: &[&str]| home.run([&["logs", "--app", "shop"][..], more].concat()).stdout();
-    let give_up = Instant::now() + PATIENCE;
+    let logs = |extra: &[&str]| home.run([&["logs", "--app", "shop"][..], extra].concat()).stdout();
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while !logs(&[]).contains("job/0 end") {
-        assert!(Instant::now() < give_up, "{}", logs(&[]));
+        assert!(Instant::now() < deadline, "{}", logs(&[]));
     }
     for (tail, first) in [("1", 8), ("2", 6), ("9", 0)] {
-        let shown = logs(&["--trace", TRACE, "--tail", tail]);
-        let texts: Vec<_> = shown.lines().filter_map(|line| line.split("job/0 ").nth(1)).collect();
+        let output = logs(&["--trace", TRACE, "--tail", tail]);
+        let texts: Vec<_> = output.lines().filter_map(|line| line.split("job/0 ").nth(1)).collect();
         assert_eq!(texts, lines[first..], "{tail}");
     }
 }
 
 #[test]
-fn what_sdks_logged_is_among_the_printed_lines_and_nothing_twice() {
-    let home = Home::new();
+fn merges_sdk_logs_without_duplicates() {
+    let home = TestHome::new();
     let job = "[service.job]\nkind = 'task'\nrun = 'echo INFO printed too'";
     let manifest = home.manifest("app.toml", &format!("{APP}{job}"));
     home.up(&manifest);
-    let logs = |more: &[&str]| home.run([&["logs", "job"][..], more].concat()).stdout();
-    let give_up = Instant::now() + PATIENCE;
+    let logs = |extra: &[&str]| home.run([&["logs", "job"][..], extra].concat()).stdout();
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while !logs(&[]).contains("printed too") {
-        assert!(Instant::now() < give_up, "{}", logs(&[]));
+        assert!(Instant::now() < deadline, "{}", logs(&[]));
     }
     let printed = logs(&["--output", "json", "--text", "printed too"]);
     let printed: Value = serde_json::from_str(&printed).expect("one line");
@@ -198,15 +198,15 @@ fn what_sdks_logged_is_among_the_printed_lines_and_nothing_twice() {
         TelemetrySource { app: "shop".into(), service: "job".into(), instance: "job-0-1".into() };
     let telemetry =
         Telemetry::open(&home.data_dir().join("telemetry"), TelemetryOptions::default());
-    let taken = telemetry
+    let ingested = telemetry
         .expect("a directory")
         .ingest(Some(&from), OtlpBatch::Logs(records.expect("OTLP")));
-    assert_eq!(taken.rejected, 0);
+    assert_eq!(ingested.rejected, 0);
     home.up(&manifest);
 
     let failure = format!("ERROR no price: FileNotFoundError trace_id=\"{TRACE}\"");
     let all = ["before", "INFO printed too", &failure, "  open prices.csv"];
-    for (more, first) in [
+    for (extra, first) in [
         (&[][..], 0),
         (&["--tail", "1"], 2),
         (&["--tail", "2"], 1),
@@ -215,20 +215,20 @@ fn what_sdks_logged_is_among_the_printed_lines_and_nothing_twice() {
         (&["--text", "prices.csv"], 2),
         (&["--trace", TRACE], 2),
     ] {
-        let shown = logs(more);
-        let texts: Vec<_> = shown.lines().filter_map(|line| line.split("job/0 ").nth(1)).collect();
-        assert_eq!(texts, all[first..], "{more:?}");
+        let output = logs(extra);
+        let texts: Vec<_> = output.lines().filter_map(|line| line.split("job/0 ").nth(1)).collect();
+        assert_eq!(texts, all[first..], "{extra:?}");
     }
 }
 
 #[test]
-fn the_removal_of_the_last_app_is_on_the_timeline() {
-    let home = Home::new();
+fn timeline_records_removal_of_last_app() {
+    let home = TestHome::new();
     let manifest = home.manifest("app.toml", APP);
     home.up(&manifest);
-    let give_up = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while !timeline(&home).iter().any(|event| event["kind"] == "ready") {
-        assert!(Instant::now() < give_up, "{:?}", timeline(&home));
+        assert!(Instant::now() < deadline, "{:?}", timeline(&home));
     }
     home.run(["down", "--all"]).expect_code(0);
     home.up(&manifest);

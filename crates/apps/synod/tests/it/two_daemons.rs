@@ -1,7 +1,7 @@
 //! Two daemons that share one store.
 
-use crate::fleet::Fleet;
-use crate::home::Home;
+use crate::home::TestHome;
+use crate::process_cluster::ProcessCluster;
 
 const APP: &str = r#"
 app = "shop"
@@ -13,10 +13,10 @@ data = "${daemon.dir}/db"
 "#;
 
 #[test]
-fn an_app_with_data_moves_to_another_daemon_only_with_force() {
-    let fleet = Fleet::new(1);
-    let (first, second) = (Home::new(), Home::new());
-    let (manifest, store) = (first.manifest("shop.toml", APP), fleet.store_url());
+fn moving_app_with_data_requires_force() {
+    let cluster = ProcessCluster::new(1);
+    let (first, second) = (TestHome::new(), TestHome::new());
+    let (manifest, store) = (first.manifest("shop.toml", APP), cluster.store_url());
     let manifest = manifest.to_str().expect("text");
     let up = ["up", manifest, "--detach", "--store", &store];
     first.run(up).expect_code(0);

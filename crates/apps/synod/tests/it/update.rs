@@ -6,7 +6,7 @@ use std::thread;
 
 use serde_json::Value;
 
-use crate::home::{Home, ask};
+use crate::home::{TestHome, http_request};
 
 fn app(env: &str) -> String {
     format!(
@@ -17,24 +17,24 @@ fn app(env: &str) -> String {
 }
 
 #[test]
-fn a_change_touches_only_what_differs_and_loses_no_request() {
-    let home = Home::new();
+fn rolling_update_is_minimal_and_loses_no_request() {
+    let home = TestHome::new();
     let manifest = home.manifest("roll.toml", &app("one"));
     home.up(&manifest);
     let untouched = home.instance("b");
     let port = home.gateway_port();
-    let over = AtomicBool::new(false);
+    let stop = AtomicBool::new(false);
     thread::scope(|scope| {
         let load = scope.spawn(|| {
-            let mut answers = 0;
-            while !over.load(Ordering::Relaxed) {
+            let mut responses = 0;
+            while !stop.load(Ordering::Relaxed) {
                 // The gateway may not send this one again, so that no instance may break it off.
-                let asked = ask("POST", port, "a.roll.localhost", "/slow/50");
-                let (status, body) = asked.expect("an answer");
+                let result = http_request("POST", port, "a.roll.localhost", "/slow/50");
+                let (status, body) = result.expect("an answer");
                 assert_eq!(status, 200, "no request is lost in a rolling update: {body}");
-                answers += 1;
+                responses += 1;
             }
-            answers
+            responses
         });
         home.manifest("roll.toml", &app("two"));
         let plan = home.run(["up", manifest.to_str().expect("text"), "--plan"]);
@@ -43,7 +43,7 @@ fn a_change_touches_only_what_differs_and_loses_no_request() {
         home.up(&manifest);
         // The last of them ends after the new ones are ready, and must lose nothing either.
         home.wait_for("a", "the old instances to go", |rows| rows.len() == 2);
-        over.store(true, Ordering::Relaxed);
+        stop.store(true, Ordering::Relaxed);
         assert!(load.join().expect("the load ran") > 0);
     });
     assert_eq!(home.get("a.roll.localhost", "/env/MARK"), (200, "two".into()));
@@ -51,11 +51,11 @@ fn a_change_touches_only_what_differs_and_loses_no_request() {
 }
 
 #[test]
-fn a_new_version_that_fails_right_after_it_was_ready_leaves_the_old_one_serving() {
-    let home = Home::new();
-    let write = |order: &str, mark: &str| {
+fn old_version_serves_if_new_one_crashes_after_ready() {
+    let home = TestHome::new();
+    let write = |option: &str, mark: &str| {
         let text = format!(
-            "app = \"brief\"\n[service.a]\nrun = \"$OBEDIENT {order}\"\nports.http = \"auto\"\n\
+            "app = \"brief\"\n[service.a]\nrun = \"$OBEDIENT {option}\"\nports.http = \"auto\"\n\
              env.MARK = \"{mark}\"\nrestart.backoff = \"1h\"\n"
         );
         home.manifest("brief.toml", &text)
@@ -75,17 +75,17 @@ fn a_new_version_that_fails_right_after_it_was_ready_leaves_the_old_one_serving(
     // What the old one has printed is no reason.
     write("exit=4", "three");
     let args = ["up", manifest.to_str().expect("text"), "--detach", "--wait", "1s"];
-    let ran = home.run_until_said(&args, &["exited with code 4"]);
-    assert!(!ran.stderr().contains("hello"), "{}", ran.stderr());
+    let output = home.run_until_stderr(&args, &["exited with code 4"]);
+    assert!(!output.stderr().contains("hello"), "{}", output.stderr());
 }
 
 #[test]
-fn who_changed_it_hears_what_runs_while_the_new_version_fails() {
-    let home = Home::new();
+fn failed_update_reports_serving_instances() {
+    let home = TestHome::new();
     let write = |option: &str| {
-        let service = |name: &str, more: &str| {
+        let service = |name: &str, extra: &str| {
             let run = format!("run = \"$OBEDIENT {option}\"\nports.http = \"auto\"\n");
-            format!("[service.{name}]\n{run}{more}restart.backoff = \"1h\"\n")
+            format!("[service.{name}]\n{run}{extra}restart.backoff = \"1h\"\n")
         };
         let alone = service("alone", "data = \"files\"\n");
         home.manifest("app.toml", &format!("app = \"news\"\n{}{alone}", service("web", "")))
@@ -96,7 +96,8 @@ fn who_changed_it_hears_what_runs_while_the_new_version_fails() {
     write("exit=4");
     let args = ["up", manifest.to_str().expect("text"), "--detach", "--wait", "3s"];
     let serves = format!("; meanwhile {web} serves");
-    home.run_until_said(&args, &[serves.as_str(), "; nothing of it runs meanwhile"]).expect_code(5);
+    home.run_until_stderr(&args, &[serves.as_str(), "; nothing of it runs meanwhile"])
+        .expect_code(5);
     let ps = home.run(["ps"]).stdout();
     assert!(ps.contains("news/alone fails, and nothing of it runs"), "{ps}");
     assert!(!ps.contains("news/web fails"), "{ps}");
@@ -105,8 +106,8 @@ fn who_changed_it_hears_what_runs_while_the_new_version_fails() {
 }
 
 #[test]
-fn a_changed_task_gets_the_directory_that_it_prepares() {
-    let home = Home::new();
+fn changed_task_stops_service_sharing_its_data() {
+    let home = TestHome::new();
     let app = |mark: &str| {
         format!(
             "app = \"notes\"\n[service.init]\nkind = \"task\"\nrun = [\"sh\", \"-c\", \"echo {mark} \
@@ -125,8 +126,8 @@ fn a_changed_task_gets_the_directory_that_it_prepares() {
 }
 
 #[test]
-fn scaling_restarts_nobody() {
-    let home = Home::new();
+fn scaling_keeps_existing_instances() {
+    let home = TestHome::new();
     let manifest = home.manifest("roll.toml", &app("one"));
     home.up(&manifest);
     let before: Vec<_> = home.instances(Some("a")).iter().map(|row| row["pid"].clone()).collect();
@@ -138,8 +139,8 @@ fn scaling_restarts_nobody() {
 }
 
 #[test]
-fn a_stopped_service_stays_stopped_until_up() {
-    let home = Home::new();
+fn stopped_service_stays_stopped_until_up() {
+    let home = TestHome::new();
     let manifest = home.manifest("roll.toml", &app("one"));
     home.up(&manifest);
     home.run(["stop", "b"]).expect_code(0);
@@ -152,8 +153,8 @@ fn a_stopped_service_stays_stopped_until_up() {
 }
 
 #[test]
-fn an_app_under_a_new_name_warns_of_the_old_one() {
-    let home = Home::new();
+fn renamed_app_warns_of_old_name() {
+    let home = TestHome::new();
     let manifest = home.manifest("roll.toml", &app("one"));
     home.up(&manifest);
     home.manifest("roll.toml", &app("one").replace("\"roll\"", "\"stone\""));
@@ -161,8 +162,8 @@ fn an_app_under_a_new_name_warns_of_the_old_one() {
 }
 
 #[test]
-fn up_gives_up_on_a_new_version_that_keeps_failing_beside_the_old_one() {
-    let home = Home::new();
+fn up_gives_up_on_crashing_version() {
+    let home = TestHome::new();
     let write = |option: &str| {
         let text = format!(
             "app = \"bad\"\n[service.a]\nrun = \"$OBEDIENT {option}\"\nports.http = \"auto\"\n\
@@ -173,15 +174,15 @@ fn up_gives_up_on_a_new_version_that_keeps_failing_beside_the_old_one() {
     home.up(&write(""));
     let old = home.instance("a");
     write("exit=4");
-    let ran = home.run(["up", "--detach", "--wait", "30s"]);
-    ran.expect_code(1);
-    ran.expect_stderr("bad/a keeps failing");
+    let output = home.run(["up", "--detach", "--wait", "30s"]);
+    output.expect_code(1);
+    output.expect_stderr("bad/a keeps failing");
     assert_eq!(home.instance("a"), old);
 }
 
 #[test]
-fn a_service_that_gets_a_new_need_is_told_its_address() {
-    let home = Home::new();
+fn new_dependency_adds_address_variable() {
+    let home = TestHome::new();
     let web = "app = \"grown\"\n[service.web]\nrun = \"$OBEDIENT\"\nports.http = \"auto\"\n";
     home.up(&home.manifest("app.toml", web));
     let api = "needs = [\"api\"]\n[service.api]\nrun = \"$OBEDIENT\"\nports.http = \"auto\"\n";

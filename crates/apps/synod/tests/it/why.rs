@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use serde_json::Value;
 
-use crate::home::{Home, PATIENCE};
+use crate::home::{TestHome, WAIT_TIMEOUT};
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 
@@ -46,15 +46,15 @@ health.ready = "http:/"
 "#;
 
 /// What `why` says, as JSON.
-fn why(home: &Home, what: &[&str]) -> Vec<Value> {
-    let ran = home.run([&["why", "--output", "json"], what].concat());
-    ran.expect_code(0);
-    serde_json::from_slice(&ran.0.stdout).expect("why prints JSON")
+fn why(home: &TestHome, args: &[&str]) -> Vec<Value> {
+    let output = home.run([&["why", "--output", "json"], args].concat());
+    output.expect_code(0);
+    serde_json::from_slice(&output.0.stdout).expect("why prints JSON")
 }
 
 #[test]
-fn what_people_see_leads_to_what_is_to_blame() {
-    let home = Home::new();
+fn diagnoses_services_urls_and_traces() {
+    let home = TestHome::new();
     let manifest = home.manifest("app.toml", SHOP);
     home.run(["up", &manifest.display().to_string(), "--detach"]).expect_code(1);
 
@@ -74,23 +74,23 @@ fn what_people_see_leads_to_what_is_to_blame() {
 
     let port = home.gateway_port();
     let url = |path: &str| format!("http://site.shop.localhost:{port}{path}");
-    for (path, rule, wrong) in [
+    for (path, rule, symptom) in [
         ("/a", "endless-redirect", " redirects without end"),
         ("/boom", "failed", " gets 500: KeyError: 'card'"),
     ] {
         let found = why(&home, &[&url(path)]).remove(0);
         assert_eq!(
             (&found["rule"], &found["wrong"]),
-            (&rule.into(), &format!("{}{wrong}", url(path)).into())
+            (&rule.into(), &format!("{}{symptom}", url(path)).into())
         );
     }
     assert_eq!(why(&home, &[&url("/paid")]), Vec::<Value>::new());
-    let lost = format!("http://nosuch.localhost:{port}/");
-    assert_eq!(why(&home, &[&lost])[0]["rule"], "no-route");
+    let unknown_url = format!("http://nosuch.localhost:{port}/");
+    assert_eq!(why(&home, &[&unknown_url])[0]["rule"], "no-route");
     home.run(["why", "http://example.org/"]).expect_code(2);
 
-    let of_trace = why(&home, &[TRACE]).remove(0);
-    assert_eq!(of_trace["wrong"], format!("{TRACE} failed in shop/site: no such card"));
+    let trace_cause = why(&home, &[TRACE]).remove(0);
+    assert_eq!(trace_cause["wrong"], format!("{TRACE} failed in shop/site: no such card"));
     let logs = |args: &[&str]| home.run([&["logs", "site"], args].concat()).stdout();
     assert_eq!(logs(&["--trace", TRACE]).lines().count(), 2);
     let errors = logs(&["--trace", TRACE, "--level", "error", "-n", "1"]);
@@ -99,9 +99,9 @@ fn what_people_see_leads_to_what_is_to_blame() {
     home.run(["logs", "--level", "loud"]).expect_code(2);
 
     home.run(["daemon", "stop"]).expect_code(0);
-    let alone = why(&home, &[]);
-    assert_eq!(alone[0]["rule"], "no-daemon");
-    assert!(alone.iter().any(|one| one["rule"] == "file-missing"), "{alone:#?}");
+    let offline = why(&home, &[]);
+    assert_eq!(offline[0]["rule"], "no-daemon");
+    assert!(offline.iter().any(|cause| cause["rule"] == "file-missing"), "{offline:#?}");
 }
 
 /// Two services without an SDK, of which `web` passes requests on to `stock`.
@@ -153,30 +153,30 @@ class Site(http.server.BaseHTTPRequestHandler):
 http.server.HTTPServer(("127.0.0.1", int(os.environ["PORT"])), Site).serve_forever()
 "#;
 
-fn pair() -> Home {
-    let home = Home::new();
+fn pair() -> TestHome {
+    let home = TestHome::new();
     std::fs::write(home.path("serve.py"), SERVE).expect("written");
     home.up(&home.manifest("app.toml", PAIR));
     home
 }
 
 /// The first cause in which these words stand. Spans and counts reach the daemon a second late.
-fn told(home: &Home, what: &str, words: &str) -> Value {
-    let give_up = Instant::now() + PATIENCE;
+fn wait_for_cause(home: &TestHome, target: &str, needle: &str) -> Value {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
-        let found = why(home, &[what]);
-        if let Some(cause) = found.iter().find(|cause| cause.to_string().contains(words)) {
+        let found = why(home, &[target]);
+        if let Some(cause) = found.iter().find(|cause| cause.to_string().contains(needle)) {
             return cause.clone();
         }
-        assert!(Instant::now() < give_up, "{words} is not told of {what}: {found:#?}");
+        assert!(Instant::now() < deadline, "{needle} is not told of {target}: {found:#?}");
     }
 }
 
 #[test]
-fn a_ready_service_that_fails_requests_is_not_well() {
+fn reports_ready_service_that_fails_requests() {
     let home = pair();
     assert_eq!(home.get("stock.pair.localhost", "/boom").0, 500);
-    let cause = told(&home, "stock", "has failed 1 of 1 requests");
+    let cause = wait_for_cause(&home, "stock", "has failed 1 of 1 requests");
     let error = "IndexError: list index out of range";
     assert_eq!(cause["wrong"], format!("pair/stock runs, and has trouble: {error}"));
     let command = cause["why"][0]["command"].as_str().expect("it names the trace");
@@ -186,36 +186,40 @@ fn a_ready_service_that_fails_requests_is_not_well() {
 }
 
 #[test]
-fn a_service_that_has_just_crashed_is_not_well() {
+fn reports_recent_crash() {
     let home = pair();
     let (before, _) = home.instance("stock");
     assert!(home.get("stock.pair.localhost", "/crash").0 >= 500);
     home.wait_for("stock", "another instance", |rows| {
         rows.iter().any(|row| row["ready"] == true && row["id"] != *before)
     });
-    told(&home, "stock", "runs, and has trouble: stock/0 exited with code 1: SyntaxError: no JSON");
+    wait_for_cause(
+        &home,
+        "stock",
+        "runs, and has trouble: stock/0 exited with code 1: SyntaxError: no JSON",
+    );
 }
 
 #[test]
-fn a_url_leads_on_to_the_service_that_was_called() {
+fn follows_url_to_called_service() {
     let home = pair();
     let url = format!("http://web.pair.localhost:{}/boom", home.gateway_port());
-    told(&home, &url, "gets 500: it failed in pair/stock: IndexError");
+    wait_for_cause(&home, &url, "gets 500: it failed in pair/stock: IndexError");
     home.run(["stop", "stock"]).expect_code(0);
-    assert_eq!(told(&home, &url, "gets 500: pair/stock is stopped")["rule"], "stopped");
+    assert_eq!(wait_for_cause(&home, &url, "gets 500: pair/stock is stopped")["rule"], "stopped");
 }
 
 #[test]
-fn an_error_that_only_an_sdk_has_logged_is_told() {
+fn reports_error_logged_only_by_sdk() {
     let home = pair();
     let url = format!("http://stock.pair.localhost:{}/logged", home.gateway_port());
-    told(&home, &url, "gets 500: the file prices.csv is missing");
-    told(&home, "stock", "has trouble: the file prices.csv is missing");
+    wait_for_cause(&home, &url, "gets 500: the file prices.csv is missing");
+    wait_for_cause(&home, "stock", "has trouble: the file prices.csv is missing");
 }
 
 #[test]
-fn what_an_earlier_version_printed_is_not_the_cause() {
-    let home = Home::new();
+fn ignores_logs_of_earlier_version() {
+    let home = TestHome::new();
     let up = |run: &str| {
         let service =
             format!("run = ['sh', '-c', '{run}']\nports.http = 'auto'\nhealth.ready = 'http:/'");
@@ -223,14 +227,14 @@ fn what_an_earlier_version_printed_is_not_the_cause() {
         home.run(["up", &manifest.display().to_string(), "--detach"]).expect_code(1);
     };
     up("echo no space left on device; exit 1");
-    told(&home, "api", "the disk is full");
+    wait_for_cause(&home, "api", "the disk is full");
     up("exit 7");
-    told(&home, "api", "exited with code 7, and printed nothing");
+    wait_for_cause(&home, "api", "exited with code 7, and printed nothing");
 }
 
 #[test]
-fn no_daemon_is_missed_where_nothing_runs() {
-    let home = Home::new();
+fn missing_daemon_is_fine_without_apps() {
+    let home = TestHome::new();
     home.up(&home.manifest("app.toml", "app = \"one\"\n[service.a]\nrun = \"sleep 1000\"\n"));
     home.run(["down"]).expect_code(0);
     assert!(why(&home, &[]).is_empty());

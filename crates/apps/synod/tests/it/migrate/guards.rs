@@ -4,89 +4,101 @@ use std::time::Duration;
 
 use synod_etcd_proto::etcdserverpb::PutRequest;
 
-use super::{Api, Moving};
-use crate::fleet::Fleet;
+use super::{KvLeaseClient, MigrateProcess};
+use crate::process_cluster::ProcessCluster;
 use crate::slow_link::SlowLink;
 
 /// The keys and their values.
-async fn plain(api: &mut Api) -> Vec<(Vec<u8>, Vec<u8>)> {
+async fn sorted_key_values(api: &mut KvLeaseClient) -> Vec<(Vec<u8>, Vec<u8>)> {
     let (mut kvs, _) = api.content().await;
     kvs.sort_by(|one, other| one.key.cmp(&other.key));
     kvs.into_iter().map(|kv| (kv.key.to_vec(), kv.value.to_vec())).collect()
 }
 
 /// Tries to move, is refused with these words, and finds both sides as they were.
-async fn refused(old: &Fleet, new: &Fleet, more: &[&str], code: i32, words: &str) {
-    let (mut source, mut target) = (Api::of(old), Api::of(new));
-    let before = (plain(&mut source).await, plain(&mut target).await);
-    let mut moving = Moving::start(old, new, more);
-    moving.wait_for(words);
-    assert_eq!(moving.end(), Some(code), "{words}");
-    assert_eq!((plain(&mut source).await, plain(&mut target).await), before, "{words}");
+async fn expect_rejected(
+    old: &ProcessCluster,
+    new: &ProcessCluster,
+    extra_args: &[&str],
+    code: i32,
+    message: &str,
+) {
+    let (mut source, mut target) = (KvLeaseClient::connect(old), KvLeaseClient::connect(new));
+    let before = (sorted_key_values(&mut source).await, sorted_key_values(&mut target).await);
+    let mut migration = MigrateProcess::start(old, new, extra_args);
+    migration.wait_for(message);
+    assert_eq!(migration.wait_for_exit(), Some(code), "{message}");
+    assert_eq!(
+        (sorted_key_values(&mut source).await, sorted_key_values(&mut target).await),
+        before,
+        "{message}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_does_not_move_to_itself_whatever_it_is_called() {
-    let fleet = Fleet::new(3);
-    let mut api = Api::of(&fleet);
+async fn rejects_same_cluster_at_any_address() {
+    let cluster = ProcessCluster::new(3);
+    let mut api = KvLeaseClient::connect(&cluster);
     api.put("key".into(), 0).await;
-    let address = |name| fleet.client_url(name).replace("http://", "");
+    let address = |name| cluster.client_url(name).replace("http://", "");
     let proxy = SlowLink::new(&address("n1"), Duration::ZERO).await;
     let source = format!("etcd://{}", address("n1"));
     for to in [address("n1"), address("n2"), proxy.address.clone()] {
-        for more in [&[][..], &["--replace"]] {
+        for extra_args in [&[][..], &["--replace"]] {
             let to = format!("http://{to}");
-            let mut moving = Moving::with(&[&[&*source, "--to", &to], more].concat());
-            moving.wait_for("lead to the same cluster");
-            assert_eq!(moving.end(), Some(2), "{to}");
+            let mut migration =
+                MigrateProcess::with_args(&[&[&*source, "--to", &to], extra_args].concat());
+            migration.wait_for("lead to the same cluster");
+            assert_eq!(migration.wait_for_exit(), Some(2), "{to}");
         }
     }
-    assert_eq!(plain(&mut api).await, [(b"key".to_vec(), b"v".to_vec())]);
+    assert_eq!(sorted_key_values(&mut api).await, [(b"key".to_vec(), b"v".to_vec())]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_target_that_refuses_the_data_keeps_its_own() {
-    let (old, new) = (Fleet::new(1), Fleet::with(1, &["--feature-level", "1"]));
-    Api::of(&old).put("theirs".into(), 0).await;
-    Api::of(&new).put("own".into(), 0).await;
-    refused(&old, &new, &["--replace"], 2, "its keys are as they were").await;
+async fn rejected_migration_keeps_target_data() {
+    let (old, new) =
+        (ProcessCluster::new(1), ProcessCluster::with_args(1, &["--feature-level", "1"]));
+    KvLeaseClient::connect(&old).put("theirs".into(), 0).await;
+    KvLeaseClient::connect(&new).put("own".into(), 0).await;
+    expect_rejected(&old, &new, &["--replace"], 2, "its keys are as they were").await;
     // The wrong way round, when the new cluster is still empty.
-    let empty = Fleet::new(1);
-    refused(&empty, &old, &["--replace"], 4, "holds no keys there").await;
+    let empty = ProcessCluster::new(1);
+    expect_rejected(&empty, &old, &["--replace"], 4, "holds no keys there").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_has_no_room_at_the_target_is_told_with_the_flag() {
-    let (mut old, mut new) = (Fleet::empty(), Fleet::empty());
+async fn reports_target_size_limits() {
+    let (mut old, mut new) = (ProcessCluster::empty(), ProcessCluster::empty());
     old.start_as_etcd("n1", &["n1"], &["--max-request-bytes", "10000000"]);
     new.start_as_etcd("n1", &["n1"], &["--quota-backend-bytes", "5000000"]);
-    for fleet in [&old, &new] {
-        fleet.wait_until_ready("n1");
+    for cluster in [&old, &new] {
+        cluster.wait_until_ready("n1");
     }
-    let mut source = Api::of(&old);
-    Api::of(&new).put("own".into(), 0).await;
+    let mut source = KvLeaseClient::connect(&old);
+    KvLeaseClient::connect(&new).put("own".into(), 0).await;
     let value = vec![b'x'; 3_000_000];
     let put = |key: &'static str| {
         let (key, value) = (key.as_bytes().to_vec().into(), value.clone().into());
         PutRequest { key, value, ..PutRequest::default() }
     };
     source.kv.put(put("long")).await.expect("written");
-    let mut moving = Moving::start(&old, &new, &["--replace"]);
-    let told = moving.wait_for("--max-request-bytes=");
-    assert!(told.contains("\"long\" needs a request of 30000"), "{told}");
-    assert_eq!(moving.end(), Some(1));
+    let mut migration = MigrateProcess::start(&old, &new, &["--replace"]);
+    let line = migration.wait_for("--max-request-bytes=");
+    assert!(line.contains("\"long\" needs a request of 30000"), "{line}");
+    assert_eq!(migration.wait_for_exit(), Some(1));
 
     source.kv.put(put("longer")).await.expect("written");
-    refused(&old, &new, &["--replace"], 4, "take 6000010 bytes").await;
+    expect_rejected(&old, &new, &["--replace"], 4, "take 6000010 bytes").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_others_write_to_the_target_meanwhile_is_theirs() {
-    let (old, new) = (Fleet::new(1), Fleet::new(1));
-    let (mut source, mut target) = (Api::of(&old), Api::of(&new));
+async fn keeps_foreign_writes_to_target() {
+    let (old, new) = (ProcessCluster::new(1), ProcessCluster::new(1));
+    let (mut source, mut target) = (KvLeaseClient::connect(&old), KvLeaseClient::connect(&new));
     source.put("before".into(), 0).await;
-    let mut moving = Moving::start(&old, &new, &["--follow"]);
-    moving.wait_for("is in step");
+    let mut migration = MigrateProcess::start(&old, &new, &["--follow"]);
+    migration.wait_for("is in step");
     target.put("other".into(), 0).await;
     // A lease that the target has lost makes it copy again, and find the key.
     source.grant(0x77).await;
@@ -96,71 +108,71 @@ async fn what_others_write_to_the_target_meanwhile_is_theirs() {
     }
     target.revoke(0x77).await;
     source.put("leased, too".into(), 0x77).await;
-    moving.wait_for("somebody else has written \"other\"");
-    assert_eq!(moving.end(), Some(4));
-    assert!(plain(&mut target).await.iter().any(|(key, _)| key == b"other"));
+    migration.wait_for("somebody else has written \"other\"");
+    assert_eq!(migration.wait_for_exit(), Some(4));
+    assert!(sorted_key_values(&mut target).await.iter().any(|(key, _)| key == b"other"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_that_both_sides_change_is_not_replaced_without_a_word() {
-    let (old, new) = (Fleet::new(1), Fleet::new(1));
-    let (mut source, mut target) = (Api::of(&old), Api::of(&new));
+async fn reports_conflicting_writes() {
+    let (old, new) = (ProcessCluster::new(1), ProcessCluster::new(1));
+    let (mut source, mut target) = (KvLeaseClient::connect(&old), KvLeaseClient::connect(&new));
     source.put("shared".into(), 0).await;
     source.put("other".into(), 0).await;
-    let mut moving = Moving::start(&old, &new, &["--follow"]);
-    moving.wait_for("let no others write to");
-    moving.wait_for("is in step");
+    let mut migration = MigrateProcess::start(&old, &new, &["--follow"]);
+    migration.wait_for("let no others write to");
+    migration.wait_for("is in step");
     target.write("shared", "theirs").await;
     source.write("other", "later").await;
     while target.value("other").await.as_deref() != Some("later") {
         tokio::task::yield_now().await;
     }
     source.write("shared", "later").await;
-    moving.wait_for("somebody else has written \"shared\"");
-    assert_eq!(moving.end(), Some(4));
+    migration.wait_for("somebody else has written \"shared\"");
+    assert_eq!(migration.wait_for_exit(), Some(4));
     assert_eq!(target.value("shared").await.as_deref(), Some("theirs"));
 
-    let mut moving = Moving::start(&old, &new, &["--follow", "--replace"]);
-    moving.wait_for("is in step");
+    let mut migration = MigrateProcess::start(&old, &new, &["--follow", "--replace"]);
+    migration.wait_for("is in step");
     target.write("shared", "theirs again").await;
     source.write("shared", "last").await;
-    moving.wait_for("somebody else has written \"shared\"");
-    moving.signal("-INT");
-    moving.wait_for("is here");
-    assert_eq!(moving.end(), Some(0));
+    migration.wait_for("somebody else has written \"shared\"");
+    migration.signal("-INT");
+    migration.wait_for("is here");
+    assert_eq!(migration.wait_for_exit(), Some(0));
     assert_eq!(target.value("shared").await.as_deref(), Some("last"));
 }
 
 /// After the cut-over the owner of a lease renews it at the new cluster, so it runs out at the old one.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_migration_that_was_forgotten_ends_no_lock_after_the_cut_over() {
-    let (old, new) = (Fleet::new(1), Fleet::new(1));
-    let (mut source, mut target) = (Api::of(&old), Api::of(&new));
+async fn superseded_migration_stops_without_releasing_locks() {
+    let (old, new) = (ProcessCluster::new(1), ProcessCluster::new(1));
+    let (mut source, mut target) = (KvLeaseClient::connect(&old), KvLeaseClient::connect(&new));
     source.grant(0x77).await;
     source.put("lock/77".into(), 0x77).await;
-    let mut forgotten = Moving::start(&old, &new, &["--follow"]);
+    let mut forgotten = MigrateProcess::start(&old, &new, &["--follow"]);
     forgotten.wait_for("is in step");
-    let mut moving = Moving::start(&old, &new, &["--follow", "--replace"]);
-    moving.wait_for("is in step");
+    let mut migration = MigrateProcess::start(&old, &new, &["--follow", "--replace"]);
+    migration.wait_for("is in step");
     forgotten.wait_for("has taken over");
-    assert_eq!(forgotten.end(), Some(4));
-    moving.signal("-INT");
-    moving.wait_for("is here");
-    assert_eq!(moving.end(), Some(0));
+    assert_eq!(forgotten.wait_for_exit(), Some(4));
+    migration.signal("-INT");
+    migration.wait_for("is here");
+    assert_eq!(migration.wait_for_exit(), Some(0));
     assert_eq!(target.leases().await, source.leases().await, "it leaves nothing behind");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_part_that_still_moves_ends_no_lock_of_one_that_has_moved() {
-    let (old, new) = (Fleet::new(1), Fleet::new(1));
-    let (mut source, mut target) = (Api::of(&old), Api::of(&new));
+async fn prefix_migration_keeps_locks_of_other_prefix() {
+    let (old, new) = (ProcessCluster::new(1), ProcessCluster::new(1));
+    let (mut source, mut target) = (KvLeaseClient::connect(&old), KvLeaseClient::connect(&new));
     source.grant(0x77).await;
     source.put("a/lock/77".into(), 0x77).await;
-    let mut other = Moving::start(&old, &new, &["--follow", "--prefix", "b/"]);
+    let mut other = MigrateProcess::start(&old, &new, &["--follow", "--prefix", "b/"]);
     other.wait_for("is in step");
-    let mut moving = Moving::start(&old, &new, &["--prefix", "a/"]);
-    moving.wait_for("is here");
-    assert_eq!(moving.end(), Some(0));
+    let mut migration = MigrateProcess::start(&old, &new, &["--prefix", "a/"]);
+    migration.wait_for("is here");
+    assert_eq!(migration.wait_for_exit(), Some(0));
     source.revoke(0x77).await;
     source.put("b/later".into(), 0).await;
     while target.value("b/later").await.is_none() {
@@ -169,6 +181,6 @@ async fn a_part_that_still_moves_ends_no_lock_of_one_that_has_moved() {
     // It compares the leases once more.
     other.signal("-INT");
     other.wait_for("is here");
-    assert_eq!(other.end(), Some(0));
+    assert_eq!(other.wait_for_exit(), Some(0));
     assert!(target.value("a/lock/77").await.is_some());
 }

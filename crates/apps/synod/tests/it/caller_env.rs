@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::home::{Home, Ran, kill};
+use crate::home::{CliOutput, TestHome, kill};
 
 /// In every value, so that it can be looked for.
 const SECRET: &str = "hush";
@@ -25,20 +25,25 @@ ports.http = "auto"
 "#;
 
 /// `up` from a shell with these variables.
-fn up(home: &Home, more: &[&str], variables: &[(&str, &str)]) -> Ran {
-    let arguments = [&["up", "env.toml"], more].concat();
+fn up(home: &TestHome, extra: &[&str], variables: &[(&str, &str)]) -> CliOutput {
+    let arguments = [&["up", "env.toml"], extra].concat();
     let synod = home.command(arguments);
     let mut command = Command::new("sh");
     command.args(["-c", "ulimit -Sn 321; umask 027; exec \"$0\" \"$@\""]).arg(synod.get_program());
     command.args(synod.get_args()).current_dir(synod.get_current_dir().expect("it has one"));
     command.envs(synod.get_envs().filter_map(|(name, value)| Some((name, value?))));
     command.env_remove("TOKEN").envs(variables.iter().copied());
-    let ran = Ran(command.output().expect("the binary runs"));
-    assert!(!(ran.stdout() + &ran.stderr()).contains(SECRET), "{}{}", ran.stdout(), ran.stderr());
-    ran
+    let output = CliOutput(command.output().expect("the binary runs"));
+    assert!(
+        !(output.stdout() + &output.stderr()).contains(SECRET),
+        "{}{}",
+        output.stdout(),
+        output.stderr()
+    );
+    output
 }
 
-fn told(home: &Home, service: &str, name: &str) -> String {
+fn env_var(home: &TestHome, service: &str, name: &str) -> String {
     home.get(&format!("{service}.env.localhost"), &format!("/env/{name}")).1
 }
 
@@ -49,21 +54,21 @@ fn files(directory: &Path) -> Vec<PathBuf> {
 }
 
 /// The files with values, which nobody else may read and which no store or log may be.
-fn check_secrets(home: &Home) {
+fn check_secrets(home: &TestHome) {
     // The log is long: only what the standard library does with it is fast in a test.
-    let holds = |path: &PathBuf| {
+    let has_secret = |path: &PathBuf| {
         fs::read(path).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(SECRET))
     };
-    let found: Vec<_> = files(&home.data_dir()).into_iter().filter(holds).collect();
+    let found: Vec<_> = files(&home.data_dir()).into_iter().filter(has_secret).collect();
     assert!(!found.is_empty());
     for path in found {
         // One that is being written anew goes by another name for a moment.
         let Ok(metadata) = path.metadata() else { continue };
         let mode = metadata.permissions().mode() & 0o777;
-        let is_meant = path.parent().is_some_and(|parent| parent.ends_with("surroundings"))
+        let is_expected = path.parent().is_some_and(|parent| parent.ends_with("surroundings"))
             || path.ends_with("environment.json")
             || path.ends_with("references.json");
-        assert!(is_meant && mode == 0o600, "{} has mode {mode:o}", path.display());
+        assert!(is_expected && mode == 0o600, "{} has mode {mode:o}", path.display());
     }
     for pid in home.processes() {
         let arguments = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
@@ -72,21 +77,21 @@ fn check_secrets(home: &Home) {
 }
 
 #[test]
-fn instances_have_the_environment_of_the_up_that_made_them() {
-    let home = Home::new();
+fn instances_inherit_caller_environment() {
+    let home = TestHome::new();
     home.manifest("env.toml", APP);
     let file = |name: &str, text: &str| fs::write(home.path(name), text).expect("it writes");
 
     // Nothing is begun before everything is there.
-    let ran = up(&home, &["--detach"], &[("KEY", "hush-1"), ("PLACE", "x")]);
-    ran.expect_code(3);
-    ran.expect_stderr("service.named.env_file: cannot read");
-    ran.expect_stderr("more.env");
+    let output = up(&home, &["--detach"], &[("KEY", "hush-1"), ("PLACE", "x")]);
+    output.expect_code(3);
+    output.expect_stderr("service.named.env_file: cannot read");
+    output.expect_stderr("more.env");
     file("more.env", "PORT=1\nMORE='hush more'\r\n");
-    let ran = up(&home, &["--detach"], &[("PLACE", "x")]);
-    ran.expect_code(2);
-    ran.expect_stderr("service.named: ${env.KEY} is not set");
-    ran.expect_stderr("KEY=... synod up");
+    let output = up(&home, &["--detach"], &[("PLACE", "x")]);
+    output.expect_code(2);
+    output.expect_stderr("service.named: ${env.KEY} is not set");
+    output.expect_stderr("KEY=... synod up");
     assert!(!home.data_dir().join("store").exists());
 
     // The daemon is another shell's.
@@ -95,11 +100,11 @@ fn instances_have_the_environment_of_the_up_that_made_them() {
     file(".env", "KEY=never\nPLACE=hush-there # a comment\n");
     let first = [("KEY", "hush-1"), ("TOKEN", "hush-old")];
     up(&home, &["--detach"], &first).expect_code(0);
-    assert_eq!(told(&home, "named", "KEY"), "hush-1");
-    assert_eq!(told(&home, "named", "MODE"), "plain");
-    assert_eq!(told(&home, "named", "PLACE"), "<hush-there>");
-    assert_eq!(told(&home, "named", "MORE"), "hush more");
-    assert_eq!(told(&home, "plain", "TOKEN"), "hush-old");
+    assert_eq!(env_var(&home, "named", "KEY"), "hush-1");
+    assert_eq!(env_var(&home, "named", "MODE"), "plain");
+    assert_eq!(env_var(&home, "named", "PLACE"), "<hush-there>");
+    assert_eq!(env_var(&home, "named", "MORE"), "hush more");
+    assert_eq!(env_var(&home, "plain", "TOKEN"), "hush-old");
     check_secrets(&home);
     let limits = fs::read_to_string(format!("/proc/{}/limits", home.instance("plain").1));
     let limits = limits.expect("it runs");
@@ -110,10 +115,10 @@ fn instances_have_the_environment_of_the_up_that_made_them() {
 
     // What the manifest does not name replaces nothing, and is told.
     let before = (home.instance("named"), home.instance("plain"));
-    let ran = up(&home, &["--detach"], &[("KEY", "hush-1"), ("TOKEN", "hush-new")]);
-    ran.expect_code(0);
-    ran.expect_stderr("nothing to change");
-    ran.expect_stderr("TOKEN changed in your shell");
+    let output = up(&home, &["--detach"], &[("KEY", "hush-1"), ("TOKEN", "hush-new")]);
+    output.expect_code(0);
+    output.expect_stderr("nothing to change");
+    output.expect_stderr("TOKEN changed in your shell");
     assert_eq!((home.instance("named"), home.instance("plain")), before);
 
     // Neither a crash of the daemon nor a restart brings another environment.
@@ -121,7 +126,7 @@ fn instances_have_the_environment_of_the_up_that_made_them() {
     home.up(&other);
     home.run(["restart", "env/plain"]).expect_code(0);
     assert_ne!(home.instance("plain"), before.1);
-    assert_eq!(told(&home, "plain", "TOKEN"), "hush-old");
+    assert_eq!(env_var(&home, "plain", "TOKEN"), "hush-old");
 
     // What it names replaces the service that does.
     let plain = home.instance("plain");
@@ -129,15 +134,15 @@ fn instances_have_the_environment_of_the_up_that_made_them() {
     file("more.env", "MORE=hush-less");
     let planned = up(&home, &["--plan"], &second);
     planned.expect_code(0);
-    let why = "restart service named: variable KEY, variable MORE changed";
-    assert!(planned.stdout().contains(why), "{}", planned.stdout());
-    let told_of = "\n  TOKEN changed in your shell";
-    assert!(planned.stdout().contains(told_of), "{}", planned.stdout());
-    let ran = up(&home, &["--detach"], &second);
-    ran.expect_stderr(why);
-    ran.expect_stderr(told_of);
-    assert_eq!(told(&home, "named", "KEY"), "hush-2");
-    assert_eq!(told(&home, "named", "MORE"), "hush-less");
+    let reason = "restart service named: variable KEY, variable MORE changed";
+    assert!(planned.stdout().contains(reason), "{}", planned.stdout());
+    let notice = "\n  TOKEN changed in your shell";
+    assert!(planned.stdout().contains(notice), "{}", planned.stdout());
+    let output = up(&home, &["--detach"], &second);
+    output.expect_stderr(reason);
+    output.expect_stderr(notice);
+    assert_eq!(env_var(&home, "named", "KEY"), "hush-2");
+    assert_eq!(env_var(&home, "named", "MORE"), "hush-less");
     assert_eq!(home.instance("plain"), plain);
     check_secrets(&home);
     assert_eq!(
@@ -151,8 +156,8 @@ fn instances_have_the_environment_of_the_up_that_made_them() {
 }
 
 #[test]
-fn the_output_of_a_failed_check_is_stored_without_the_callers_values() {
-    let home = Home::new();
+fn redacts_caller_values_in_health_check_output() {
+    let home = TestHome::new();
     let manifest = r#"
         app = "env"
         [service.web]

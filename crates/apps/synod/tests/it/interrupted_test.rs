@@ -4,32 +4,32 @@ use std::fs;
 use std::process::Child;
 use std::time::Instant;
 
-use crate::home::{Home, PATIENCE, kill};
+use crate::home::{TestHome, WAIT_TIMEOUT, kill};
 
 /// Goes on for ever, and ends in its own way.
 const RUNNER: &str = "trap 'sleep 0.1; echo cleaned > cleaned; exit 3' TERM; \
                       echo > begun; while :; do sleep 0.05; done";
 
 /// Starts a test of this script, and waits until that runs.
-fn begun(home: &Home, script: &str) -> Child {
+fn spawn_test(home: &TestHome, script: &str) -> Child {
     let manifest = home.manifest("app.toml", "app = \"tst\"\n[service.db]\nrun = \"sleep 1000\"\n");
     let args = ["test", manifest.to_str().expect("text"), "--", "sh", "-c", script];
     let test = home.command(args).spawn().expect("it runs");
-    wait_for(home, "begun");
+    wait_for_file(home, "begun");
     test
 }
 
-fn wait_for(home: &Home, file: &str) {
-    let give_up = Instant::now() + PATIENCE;
+fn wait_for_file(home: &TestHome, file: &str) {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while !home.path(file).exists() {
-        assert!(Instant::now() < give_up, "no {file}");
+        assert!(Instant::now() < deadline, "no {file}");
     }
 }
 
 #[test]
-fn a_test_that_is_cancelled_lets_its_command_clean_up() {
-    let home = Home::new();
-    let mut test = begun(&home, RUNNER);
+fn cancelled_test_lets_command_clean_up() {
+    let home = TestHome::new();
+    let mut test = spawn_test(&home, RUNNER);
     kill(test.id(), "TERM");
     assert_eq!(test.wait().expect("it ends").code(), Some(130));
     assert!(home.path("cleaned").exists());
@@ -37,22 +37,22 @@ fn a_test_that_is_cancelled_lets_its_command_clean_up() {
 }
 
 #[test]
-fn a_test_that_is_killed_leaves_nothing_and_the_next_one_runs() {
-    let home = Home::new();
-    let mut test = begun(&home, RUNNER);
+fn killed_test_leaves_nothing_running() {
+    let home = TestHome::new();
+    let mut test = spawn_test(&home, RUNNER);
     kill(test.id(), "KILL");
     test.wait().expect("it ends");
-    wait_for(&home, "cleaned");
+    wait_for_file(&home, "cleaned");
     home.expect_nothing_running();
     fs::remove_file(home.path("begun")).expect("it is there");
     home.run(["test", "--", "true"]).expect_code(0);
 }
 
 #[test]
-fn a_cancelled_test_lets_a_runner_below_a_shell_clean_up() {
-    let home = Home::new();
+fn cancelled_test_lets_nested_command_clean_up() {
+    let home = TestHome::new();
     fs::write(home.path("runner"), RUNNER).expect("it can be written");
-    let mut test = begun(&home, "sh runner; echo passed");
+    let mut test = spawn_test(&home, "sh runner; echo passed");
     kill(test.id(), "TERM");
     assert_eq!(test.wait().expect("it ends").code(), Some(130));
     assert!(home.path("cleaned").exists());

@@ -13,17 +13,17 @@ use synod_etcd_proto::etcdserverpb::{PutRequest, RangeRequest};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
-use crate::home::{PATIENCE, Ran, ask_at};
+use crate::home::{CliOutput, WAIT_TIMEOUT, http_request_to};
 
 /// Processes by name. Dropping it kills them.
-pub(crate) struct Fleet {
+pub(crate) struct ProcessCluster {
     dir: tempfile::TempDir,
     /// All of 127.0.0.0/8 is this machine, so tests need not share its ports.
     network: [u8; 2],
     members: BTreeMap<String, Child>,
 }
 
-impl Fleet {
+impl ProcessCluster {
     /// Nobody yet.
     pub(crate) fn empty() -> Self {
         let [high, low] = synod_sys::random::bytes::<2>().expect("randomness");
@@ -36,23 +36,23 @@ impl Fleet {
 
     /// A cluster of n1, n2 and so on, each of which is up and has found the others.
     pub(crate) fn new(size: usize) -> Self {
-        Self::with(size, &[])
+        Self::with_args(size, &[])
     }
 
     /// The same, of members with these arguments.
-    pub(crate) fn with(size: usize, more: &[&str]) -> Self {
-        let mut fleet = Self::empty();
-        let founders = fleet.founders(size);
+    pub(crate) fn with_args(size: usize, extra_args: &[&str]) -> Self {
+        let mut cluster = Self::empty();
+        let initial_cluster = cluster.initial_cluster(size);
         let names: Vec<String> = (1..=size).map(|number| format!("n{number}")).collect();
         for name in &names {
-            fleet.start(name, &[&["--initial-cluster", &founders], more].concat());
+            cluster.start(name, &[&["--initial-cluster", &initial_cluster], extra_args].concat());
         }
-        names.iter().for_each(|name| fleet.wait_until_ready(name));
-        fleet
+        names.iter().for_each(|name| cluster.wait_until_ready(name));
+        cluster
     }
 
     /// Names and peer URLs, as each member of a new cluster is told them.
-    pub(crate) fn founders(&self, size: usize) -> String {
+    pub(crate) fn initial_cluster(&self, size: usize) -> String {
         let names = (1..=size).map(|number| format!("n{number}"));
         let pairs: Vec<String> =
             names.map(|name| format!("{name}={}", self.peer_url(&name))).collect();
@@ -60,20 +60,21 @@ impl Fleet {
     }
 
     /// Starts a member; one that was there before needs no further arguments.
-    pub(crate) fn start(&mut self, name: &str, more: &[&str]) {
-        self.start_by(Path::new(env!("CARGO_BIN_EXE_synod")), name, more);
+    pub(crate) fn start(&mut self, name: &str, extra_args: &[&str]) {
+        self.start_with_binary(Path::new(env!("CARGO_BIN_EXE_synod")), name, extra_args);
     }
 
     /// Starts a member of another build.
-    pub(crate) fn start_by(&mut self, program: &Path, name: &str, more: &[&str]) {
-        let log = File::options().create(true).append(true).open(self.log(name)).expect("a log");
-        let mut command = self.server(program, name, more);
+    pub(crate) fn start_with_binary(&mut self, program: &Path, name: &str, extra_args: &[&str]) {
+        let log =
+            File::options().create(true).append(true).open(self.log_path(name)).expect("a log");
+        let mut command = self.server_command(program, name, extra_args);
         let child = command.stdout(Stdio::null()).stderr(log).spawn().expect("the binary starts");
         self.members.insert(name.to_owned(), child);
     }
 
     /// Starts a member by the name of etcd, with etcd's flags, as one of a cluster of these.
-    pub(crate) fn start_as_etcd(&mut self, name: &str, members: &[&str], more: &[&str]) {
+    pub(crate) fn start_as_etcd(&mut self, name: &str, members: &[&str], extra_args: &[&str]) {
         let etcd = self.path("etcd");
         if !etcd.exists() {
             self.use_etcd(Path::new(env!("CARGO_BIN_EXE_synod")));
@@ -81,12 +82,13 @@ impl Fleet {
         let peer = self.peer_url(name);
         let pairs: Vec<String> =
             members.iter().map(|name| format!("{name}={}", self.peer_url(name))).collect();
-        let log = File::options().create(true).append(true).open(self.log(name)).expect("a log");
+        let log =
+            File::options().create(true).append(true).open(self.log_path(name)).expect("a log");
         let mut command = Command::new(&etcd);
         command.args(["--name", name, "--data-dir"]).arg(self.data_dir(name));
         command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
-        command.args(["--initial-cluster", &pairs.join(",")]).args(more);
-        if !more.contains(&"--listen-client-urls") {
+        command.args(["--initial-cluster", &pairs.join(",")]).args(extra_args);
+        if !extra_args.contains(&"--listen-client-urls") {
             let client = self.client_url(name);
             command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
         }
@@ -100,27 +102,29 @@ impl Fleet {
     }
 
     /// Starts a member that will not come up, and returns what it said.
-    pub(crate) fn fail_to_start(&self, name: &str, more: &[&str]) -> Ran {
+    pub(crate) fn fail_to_start(&self, name: &str, extra_args: &[&str]) -> CliOutput {
         let program = Path::new(env!("CARGO_BIN_EXE_synod"));
-        Ran(self.server(program, name, more).output().expect("the binary starts"))
+        CliOutput(
+            self.server_command(program, name, extra_args).output().expect("the binary starts"),
+        )
     }
 
-    fn server(&self, program: &Path, name: &str, more: &[&str]) -> Command {
+    fn server_command(&self, program: &Path, name: &str, extra_args: &[&str]) -> Command {
         let address = self.address(name);
         let mut command = Command::new(program);
         command.arg("--data-dir").arg(self.data_dir(name)).arg("server");
         // After its first start the directory remembers what it is called. A roster says it too.
-        if !self.data_dir(name).join("member-name").exists() && !more.contains(&"--roster") {
+        if !self.data_dir(name).join("member-name").exists() && !extra_args.contains(&"--roster") {
             command.args(["--name", name]);
         }
         for (flag, port) in
             [("--listen-client", 2379), ("--listen-peer", 2380), ("--listen-native", 7979)]
         {
-            if !more.contains(&flag) {
+            if !extra_args.contains(&flag) {
                 command.args([flag, &format!("{address}:{port}")]);
             }
         }
-        command.args(more).stdin(Stdio::null());
+        command.args(extra_args).stdin(Stdio::null());
         command
     }
 
@@ -135,17 +139,17 @@ impl Fleet {
     pub(crate) fn stop(&mut self, name: &str) {
         let mut child = self.members.remove(name).expect("it runs");
         let pid = child.id().to_string();
-        let asked = Command::new("kill").args(["-TERM", &pid]).status().expect("kill is there");
-        assert!(asked.success());
-        let ended = child.wait().expect("it ends");
-        assert!(ended.success(), "{name}: {ended}\n{}", self.told(name));
+        let signalled = Command::new("kill").args(["-TERM", &pid]).status().expect("kill is there");
+        assert!(signalled.success());
+        let exit_status = child.wait().expect("it ends");
+        assert!(exit_status.success(), "{name}: {exit_status}\n{}", self.logs(name));
     }
 
     pub(crate) fn wait_until_ready(&self, name: &str) {
         self.eventually(name, "it serves clients", || {
-            let ran = self.synod(name, &["member", "list", "--output", "json"]);
-            (ran.0.status.code() == Some(0)).then_some(())?;
-            let listing: Value = serde_json::from_slice(&ran.0.stdout).ok()?;
+            let output = self.synod(name, &["member", "list", "--output", "json"]);
+            (output.0.status.code() == Some(0)).then_some(())?;
+            let listing: Value = serde_json::from_slice(&output.0.stdout).ok()?;
             let members = listing["members"].as_array()?;
             let own = members.iter().find(|member| member["name"] == name)?;
             own["client_urls"].as_array().filter(|urls| !urls.is_empty()).map(drop)
@@ -161,10 +165,10 @@ impl Fleet {
     }
 
     /// Runs a command against a member.
-    pub(crate) fn synod(&self, name: &str, args: &[&str]) -> Ran {
+    pub(crate) fn synod(&self, name: &str, args: &[&str]) -> CliOutput {
         let mut command = Command::new(env!("CARGO_BIN_EXE_synod"));
         command.args(args).env("SYNOD_ENDPOINT", self.client_url(name)).env("NO_COLOR", "1");
-        Ran(command.output().expect("the binary runs"))
+        CliOutput(command.output().expect("the binary runs"))
     }
 
     pub(crate) fn pid(&self, name: &str) -> u32 {
@@ -192,20 +196,20 @@ impl Fleet {
     }
 
     /// Where a member speaks with native clients.
-    pub(crate) fn native(&self, name: &str) -> String {
+    pub(crate) fn native_address(&self, name: &str) -> String {
         format!("{}:7979", self.address(name))
     }
 
     /// All members as a store for a daemon.
     pub(crate) fn store_url(&self) -> String {
-        let members = self.members.keys().map(|name| self.native(name));
+        let members = self.members.keys().map(|name| self.native_address(name));
         format!("synod://{}", members.collect::<Vec<_>>().join(","))
     }
 
     /// `GET /v1/status` of a member.
     pub(crate) fn status(&self, name: &str) -> Option<Value> {
         let address = format!("{}:2379", self.address(name));
-        let (status, body) = ask_at("GET", &address, &address, "/v1/status").ok()?;
+        let (status, body) = http_request_to("GET", &address, &address, "/v1/status").ok()?;
         (status == 200).then(|| serde_json::from_str(&body).expect("JSON"))
     }
 
@@ -224,12 +228,13 @@ impl Fleet {
             let statuses: Option<Vec<Value>> =
                 self.names().iter().map(|name| self.status(name)).collect();
             let statuses = statuses?;
-            let is_level = statuses.windows(2).all(|pair| pair[0]["applied"] == pair[1]["applied"]);
-            if is_level {
+            let is_caught_up =
+                statuses.windows(2).all(|pair| pair[0]["applied"] == pair[1]["applied"]);
+            if is_caught_up {
                 let is_same = |pair: &[Value]| pair[0]["digest"] == pair[1]["digest"];
                 assert!(statuses.windows(2).all(is_same), "{statuses:#?}");
             }
-            is_level.then_some(())
+            is_caught_up.then_some(())
         });
     }
 
@@ -237,24 +242,24 @@ impl Fleet {
     pub(crate) fn eventually<T>(
         &self,
         name: &str,
-        what: &str,
-        mut ask: impl FnMut() -> Option<T>,
+        description: &str,
+        mut poll: impl FnMut() -> Option<T>,
     ) -> T {
-        let give_up = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
-            if let Some(answer) = ask() {
-                return answer;
+            if let Some(value) = poll() {
+                return value;
             }
-            if Instant::now() > give_up {
-                let told: Vec<String> = self.names().iter().map(|name| self.told(name)).collect();
-                panic!("{name}: never: {what}\n{}", told.join("\n"));
+            if Instant::now() > deadline {
+                let logs: Vec<String> = self.names().iter().map(|name| self.logs(name)).collect();
+                panic!("{name}: never: {description}\n{}", logs.join("\n"));
             }
             std::thread::sleep(Duration::from_millis(20));
         }
     }
 
-    pub(crate) fn wait_until_told(&self, name: &str, part: &str) {
-        self.eventually(name, part, || self.told(name).contains(part).then_some(()));
+    pub(crate) fn wait_for_log(&self, name: &str, needle: &str) {
+        self.eventually(name, needle, || self.logs(name).contains(needle).then_some(()));
     }
 
     pub(crate) fn address(&self, name: &str) -> String {
@@ -262,17 +267,17 @@ impl Fleet {
         format!("127.{}.{}.{number}", self.network[0], self.network[1])
     }
 
-    fn log(&self, name: &str) -> PathBuf {
+    fn log_path(&self, name: &str) -> PathBuf {
         self.dir.path().join(format!("{name}.log"))
     }
 
     /// What a member has said.
-    pub(crate) fn told(&self, name: &str) -> String {
-        std::fs::read_to_string(self.log(name)).unwrap_or_default()
+    pub(crate) fn logs(&self, name: &str) -> String {
+        std::fs::read_to_string(self.log_path(name)).unwrap_or_default()
     }
 }
 
-impl Drop for Fleet {
+impl Drop for ProcessCluster {
     fn drop(&mut self) {
         for child in self.members.values_mut() {
             let _ = child.kill();
@@ -283,12 +288,12 @@ impl Drop for Fleet {
 
 /// An etcd client that goes to the next member when one is away, as those people use do.
 #[derive(Clone)]
-pub(crate) struct Etcd {
+pub(crate) struct FailoverClient {
     members: Vec<KvClient<Channel>>,
     next: usize,
 }
 
-impl Etcd {
+impl FailoverClient {
     /// A client of these URLs.
     pub(crate) fn new(urls: &[String]) -> Self {
         let connect = |url: &String| {
@@ -301,14 +306,14 @@ impl Etcd {
     /// Puts a key. What is refused because a member is away is tried at the next; anything else is a
     /// failed request.
     pub(crate) async fn put(&mut self, key: &str, value: &str) {
-        let give_up = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
-            let at = self.next % self.members.len();
+            let index = self.next % self.members.len();
             let (key, value) = (key.as_bytes().to_vec().into(), value.as_bytes().to_vec().into());
             let request = PutRequest { key, value, ..PutRequest::default() };
-            match self.members[at].put(request).await {
+            match self.members[index].put(request).await {
                 Ok(_) => return,
-                Err(status) if is_away(&status) && Instant::now() < give_up => {
+                Err(status) if is_unavailable(&status) && Instant::now() < deadline => {
                     self.next += 1;
                     tokio::task::yield_now().await;
                 }
@@ -332,16 +337,17 @@ impl Etcd {
         *range_end.last_mut().expect("a prefix") += 1;
         let (key, range_end) = (prefix.as_bytes().to_vec().into(), range_end.into());
         let request = RangeRequest { key, range_end, ..RangeRequest::default() };
-        let at = self.next % self.members.len();
-        let answer = self.members[at].range(request).await.expect("it can be read").into_inner();
+        let index = self.next % self.members.len();
+        let response =
+            self.members[index].range(request).await.expect("it can be read").into_inner();
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).expect("text");
-        let later = answer.kvs.iter().filter(|kv| kv.mod_revision > revision);
+        let later = response.kvs.iter().filter(|kv| kv.mod_revision > revision);
         later.map(|kv| (text(&kv.key), text(&kv.value))).collect()
     }
 }
 
 /// Whether the member is away, or went while it was asked: then the error has a source here, and is
 /// nothing that the member has said.
-fn is_away(status: &Status) -> bool {
+fn is_unavailable(status: &Status) -> bool {
     status.code() == Code::Unavailable || status.source().is_some()
 }

@@ -2,11 +2,11 @@
 
 use serde_json::Value;
 
-use crate::home::{Home, get};
+use crate::home::{TestHome, get};
 
 #[test]
 fn services_reach_each_other_at_stable_addresses() {
-    let home = Home::new();
+    let home = TestHome::new();
     let manifest = home.manifest(
         "reach.toml",
         r#"
@@ -32,7 +32,7 @@ env = { ENV_OF_API = "${service.api.url}/env/SYNOD_SERVICE" }
 
 #[test]
 fn routes_match_host_and_path_and_split_by_weight() {
-    let home = Home::new();
+    let home = TestHome::new();
     let manifest = home.manifest(
         "split.toml",
         r#"
@@ -53,10 +53,10 @@ to = "new"
     );
     home.up(&manifest);
     let port = home.gateway_port();
-    let answers: Vec<String> = (0..300)
+    let responses: Vec<String> = (0..300)
         .map(|_| get(port, "split.localhost", "/shop/x").expect("the gateway answers").1)
         .collect();
-    let new = answers.iter().filter(|body| body.ends_with("of new")).count();
+    let new = responses.iter().filter(|body| body.ends_with("of new")).count();
     assert!((5..=80).contains(&new), "about 10 % of 300 go to new: {new}");
     assert_eq!(home.get("new.example", "/").1, "/ of new");
     assert_eq!(home.get("split.localhost", "/other").0, 404);
@@ -64,17 +64,17 @@ to = "new"
 }
 
 #[test]
-fn a_service_without_a_ready_instance_answers_503_and_says_why() {
-    let home = Home::new();
+fn unready_service_returns_503_with_reason() {
+    let home = TestHome::new();
     let manifest = home.manifest(
         "sick.toml",
         "app = \"sick\"\n[service.a]\nrun = \"$OBEDIENT never-ready\"\n\
          ports = { http = \"auto\" }\nhealth.ready = \"http:/healthz\"\n",
     );
     let text = manifest.to_str().expect("text");
-    let ran = home.run_until_said(&["up", text, "--detach", "--wait", "5s"], &["listening"]);
-    ran.expect_code(5);
-    ran.expect_stderr("SYN-0008");
+    let output = home.run_until_stderr(&["up", text, "--detach", "--wait", "5s"], &["listening"]);
+    output.expect_code(5);
+    output.expect_stderr("SYN-0008");
     let (status, body) = home.get("a.sick.localhost", "/");
     assert_eq!(status, 503, "{body}");
     let problem: Value = serde_json::from_str(&body).expect("a problem document");
@@ -83,16 +83,16 @@ fn a_service_without_a_ready_instance_answers_503_and_says_why() {
 }
 
 #[test]
-fn the_registry_lists_ready_instances() {
-    let home = Home::new();
+fn registry_lists_ready_instances() {
+    let home = TestHome::new();
     let manifest = home.manifest(
         "listed.toml",
         "app = \"listed\"\n[service.a]\nrun = \"$OBEDIENT\"\nports = { http = \"auto\", admin = \"auto\" }\n",
     );
     home.up(&manifest);
-    let ran = home.run(["services", "--output", "json"]);
-    ran.expect_code(0);
-    let listing: Value = serde_json::from_str(&ran.stdout()).expect("JSON");
+    let output = home.run(["services", "--output", "json"]);
+    output.expect_code(0);
+    let listing: Value = serde_json::from_str(&output.stdout()).expect("JSON");
     let rows = listing["services"].as_array().expect("a list");
     assert_eq!(rows.len(), 1, "{listing:#}");
     assert_eq!(rows[0]["health"], "passing");
@@ -103,17 +103,17 @@ fn the_registry_lists_ready_instances() {
     let reached = rows[0]["reached_at"].as_object().expect("an address for each port");
     assert_eq!(reached.keys().collect::<Vec<_>>(), ["admin", "http"]);
     for list in ["services", "ps"] {
-        let shown = home.run([list]).stdout();
+        let listing = home.run([list]).stdout();
         for (port, url) in reached {
             let address = format!("{port}={}", url.as_str().expect("text"));
-            assert!(shown.contains(&address), "{address}: {shown}");
+            assert!(listing.contains(&address), "{address}: {listing}");
         }
     }
 }
 
 #[test]
-fn a_route_that_another_app_has_is_said_not_to_apply() {
-    let home = Home::new();
+fn warns_of_conflicting_route() {
+    let home = TestHome::new();
     let app = |name: &str| {
         format!(
             "app = \"{name}\"\n[service.a]\nrun = \"$OBEDIENT\"\nports = {{ http = \"auto\" }}\n\
@@ -121,7 +121,7 @@ fn a_route_that_another_app_has_is_said_not_to_apply() {
         )
     };
     home.up(&home.manifest("one.toml", &app("one")));
-    let ran = home.up(&home.manifest("two.toml", &app("two")));
-    ran.expect_stderr("the gateway does not apply");
+    let output = home.up(&home.manifest("two.toml", &app("two")));
+    output.expect_stderr("the gateway does not apply");
     home.run(["ps"]).expect_stderr("the gateway does not apply");
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::home::Home;
+use crate::home::TestHome;
 
 const APP: &str = r#"
 app = "shop"
@@ -14,26 +14,26 @@ run = "sleep 600"
 steps = [{ name = "boss", approval = "Refund it?" }]
 "#;
 
-fn publish(home: &Home, id: &str) -> Value {
-    let ran = home.run(["event", "publish", "placed", "--id", id, "--output", "json"]);
-    ran.expect_code(0);
-    serde_json::from_str(&ran.stdout()).expect("JSON")
+fn publish(home: &TestHome, id: &str) -> Value {
+    let output = home.run(["event", "publish", "placed", "--id", id, "--output", "json"]);
+    output.expect_code(0);
+    serde_json::from_str(&output.stdout()).expect("JSON")
 }
 
-fn save(home: &Home) -> String {
+fn save(home: &TestHome) -> String {
     let file = home.path("backup").to_str().expect("text").to_owned();
     home.run(["snapshot", "save", &file]).expect_code(0);
     file
 }
 
 #[test]
-fn repeated_restores_reuse_no_position_and_recognize_old_events() {
-    let original = Home::new();
+fn never_reuses_positions_and_detects_duplicates() {
+    let original = TestHome::new();
     let manifest = original.manifest("app.toml", APP);
     original.up(&manifest);
     publish(&original, "old");
     let restore = |file: &str| {
-        let home = Home::new();
+        let home = TestHome::new();
         home.run(["snapshot", "restore", file]).expect_code(0);
         home.up(&manifest);
         home
@@ -48,8 +48,8 @@ fn repeated_restores_reuse_no_position_and_recognize_old_events() {
 }
 
 #[test]
-fn a_restore_warns_of_running_sagas_and_gives_all_members_one_state() {
-    let original = Home::new();
+fn warns_of_sagas_and_is_identical_on_all_members() {
+    let original = TestHome::new();
     original.up(&original.manifest("app.toml", APP));
     original.run(["saga", "start", "refund", "--wait", "0s"]);
     let file = save(&original);
@@ -57,11 +57,12 @@ fn a_restore_warns_of_running_sagas_and_gives_all_members_one_state() {
     let clusters = ["a", "b"].map(|name| {
         let args = ["snapshot", "restore", &file, "--name", name, "--initial-cluster", members];
         let dir = original.path(name);
-        let ran = original.run(["--data-dir", dir.to_str().expect("text")].into_iter().chain(args));
-        ran.expect_code(0);
-        ran.expect_stderr("app shop has 1 unfinished saga");
-        ran.expect_stderr("--skip-revisions");
-        let stderr = ran.stderr();
+        let output =
+            original.run(["--data-dir", dir.to_str().expect("text")].into_iter().chain(args));
+        output.expect_code(0);
+        output.expect_stderr("app shop has 1 unfinished saga");
+        output.expect_stderr("--skip-revisions");
+        let stderr = output.stderr();
         let (_, rest) = stderr.split_once("new cluster ").expect("the cluster id");
         rest.split(';').next().map(str::to_owned)
     });

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use serde_json::Value;
 
-use crate::home::{Home, PATIENCE, kill};
+use crate::home::{TestHome, WAIT_TIMEOUT, kill};
 
 /// Stores the position of each subject with its own writes, and passes over what comes again.
 const LISTENER: &str = r#"
@@ -51,17 +51,17 @@ fn listener(name: &str) -> String {
 }
 
 /// A shop whose services listen to orders.
-pub(super) struct Shop {
-    pub(super) home: Home,
+pub(super) struct OrderShop {
+    pub(super) home: TestHome,
     listeners: &'static [&'static str],
     /// The id of each order that was acknowledged, by subject, in their order.
     placed: BTreeMap<String, Vec<String>>,
     pub(super) count: usize,
 }
 
-impl Shop {
+impl OrderShop {
     pub(super) fn new(listeners: &'static [&'static str], options: &[&str]) -> Self {
-        let home = Home::new();
+        let home = TestHome::new();
         fs::write(home.path("listener.py"), LISTENER).expect("a script");
         let services: String = listeners.iter().map(|name| listener(name)).collect();
         let manifest = home.manifest("app.toml", &format!("app = \"shop\"\n{services}"));
@@ -71,52 +71,52 @@ impl Shop {
     }
 
     /// Places an order, however often it takes.
-    pub(super) fn place(&mut self) {
+    pub(super) fn place_order(&mut self) {
         let (id, subject) = (self.count.to_string(), (self.count % 3).to_string());
         self.count += 1;
         let event = format!(
             r#"{{"specversion":"1.0","id":"{id}","source":"/shop","type":"order.placed","subject":"{subject}"}}"#
         );
-        let give_up = Instant::now() + PATIENCE;
-        while self.ask("POST", "/events", &event).is_none() {
-            assert!(Instant::now() < give_up, "order {id} can't be placed");
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        while self.request("POST", "/events", &event).is_none() {
+            assert!(Instant::now() < deadline, "order {id} can't be placed");
         }
         self.placed.entry(subject).or_default().push(id);
     }
 
     /// Asks for something of the app's events. `None` when the answer does not come, or is that it can't now.
-    fn ask(&self, method: &str, path: &str, body: &str) -> Option<Value> {
+    fn request(&self, method: &str, path: &str, body: &str) -> Option<Value> {
         let mut stream = UnixStream::connect(self.home.data_dir().join("api.sock")).ok()?;
-        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a timeout");
         let head = format!(
             "{method} /v1/apps/shop{path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\
              content-type: application/cloudevents+json\r\ncontent-length: {}\r\n\r\n",
             body.len()
         );
         stream.write_all(format!("{head}{body}").as_bytes()).ok()?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).ok()?;
-        let (head, body) = answer.split_once("\r\n\r\n")?;
-        assert!(!head.starts_with("HTTP/1.1 4"), "{answer}");
+        let mut response = String::new();
+        stream.read_to_string(&mut response).ok()?;
+        let (head, body) = response.split_once("\r\n\r\n")?;
+        assert!(!head.starts_with("HTTP/1.1 4"), "{response}");
         serde_json::from_str(body).ok().filter(|_| head.starts_with("HTTP/1.1 200"))
     }
 
     /// Kills the process with these words in its command line, if there is one.
-    pub(super) fn kill(&self, words: &[&str]) {
-        self.home.process_with(words).into_iter().for_each(|pid| kill(pid, "KILL"));
+    pub(super) fn kill(&self, args: &[&str]) {
+        self.home.process_with(args).into_iter().for_each(|pid| kill(pid, "KILL"));
     }
 
     /// Waits until every listener has seen every order, and checks that each came once, in its order, and stands
     /// once in the app's events.
     pub(super) fn check(&self) {
         self.listeners.iter().for_each(|name| self.check_directory(name));
-        let give_up = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         // Positions are gapless: there is no event beside them.
         let end = loop {
             // Whoever answers may have been killed last.
-            match self.ask("GET", "/events?after=end", "") {
+            match self.request("GET", "/events?after=end", "") {
                 Some(end) => break end,
-                None => assert!(Instant::now() < give_up, "nobody says where the events end"),
+                None => assert!(Instant::now() < deadline, "nobody says where the events end"),
             }
         };
         assert_eq!(end["position"], self.count, "each order is there once: {end}");
@@ -129,14 +129,19 @@ impl Shop {
     }
 
     fn check_directory(&self, directory: &str) {
-        let (file, give_up) = (self.home.path(directory).join("seen"), Instant::now() + PATIENCE);
+        let (file, deadline) =
+            (self.home.path(directory).join("seen"), Instant::now() + WAIT_TIMEOUT);
         loop {
             let seen = fs::read_to_string(&file).unwrap_or_default();
-            let came = seen.lines().count();
-            if came >= self.count {
+            let received = seen.lines().count();
+            if received >= self.count {
                 return assert_eq!(by_subject(&seen), self.placed, "what is in {directory}");
             }
-            assert!(Instant::now() < give_up, "{directory} has {came} of {} orders", self.count);
+            assert!(
+                Instant::now() < deadline,
+                "{directory} has {received} of {} orders",
+                self.count
+            );
         }
     }
 }

@@ -6,10 +6,10 @@ use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::net::UnixListener;
 use std::thread;
 
-use crate::home::Home;
+use crate::home::TestHome;
 
 /// Plays a daemon up to the first apply, which gets this answer. Then it is gone.
-fn play(home: &Home, answer: &'static str) -> thread::JoinHandle<()> {
+fn fake_daemon(home: &TestHome, response: &'static str) -> thread::JoinHandle<()> {
     let socket = home.data_dir().join("api.sock");
     DirBuilder::new().mode(0o700).create(home.data_dir()).expect("a directory");
     let listener = UnixListener::bind(&socket).expect("a socket");
@@ -31,7 +31,7 @@ fn play(home: &Home, answer: &'static str) -> thread::JoinHandle<()> {
                 fs::remove_file(&socket).expect("it is there");
             }
             let (status, body) =
-                if is_last { answer.split_once('|').expect("both") } else { ("200", VERSION) };
+                if is_last { response.split_once('|').expect("both") } else { ("200", VERSION) };
             let length = body.len();
             write!(stream, "HTTP/1.1 {status} X\r\ncontent-length: {length}\r\n\r\n{body}")
                 .expect("it reads");
@@ -47,22 +47,23 @@ const VERSION: &str = r#"{"version":"0.1.0"}"#;
 const APP: &str = "app = \"a\"\n[service.db]\nrun = \"sleep 1000\"\ndata = \"db\"\n";
 
 #[test]
-fn what_the_first_release_does_not_know_is_said_with_the_remedy() {
-    let home = Home::new();
+fn old_daemon_error_suggests_restart() {
+    let home = TestHome::new();
     let refused = r#"422|{"type":"urn:synod:problem:invalid-body","title":"The body does not fit","status":422,"detail":"Failed to deserialize the JSON body into the target type: unknown field `format`, expected one of `app`, `builds`, `orphan_after_ms`, `force` at line 1 column 9","code":"invalid-body"}"#;
-    let daemon = play(&home, refused);
+    let daemon = fake_daemon(&home, refused);
     let manifest = home.manifest("a.toml", APP);
-    let ran = home.run(["up", manifest.to_str().expect("text"), "--detach"]);
+    let output = home.run(["up", manifest.to_str().expect("text"), "--detach"]);
     daemon.join().expect("it was asked");
-    ran.expect_code(1);
-    ran.expect_stderr("`synod daemon restart` finishes the upgrade");
-    ran.expect_stderr("`data`");
+    output.expect_code(1);
+    output.expect_stderr("`synod daemon restart` finishes the upgrade");
+    output.expect_stderr("`data`");
 }
 
 #[test]
-fn a_daemon_that_ends_meanwhile_is_followed_by_another() {
-    let home = Home::new();
-    let daemon = play(&home, r#"503|{"title":"The daemon has ended","status":503,"code":"ended"}"#);
+fn starts_new_daemon_if_old_one_exits() {
+    let home = TestHome::new();
+    let daemon =
+        fake_daemon(&home, r#"503|{"title":"The daemon has ended","status":503,"code":"ended"}"#);
     home.up(&home.manifest("a.toml", APP));
     daemon.join().expect("it was asked");
     home.instance("db");

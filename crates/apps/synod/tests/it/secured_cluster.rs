@@ -11,47 +11,48 @@ use synod_etcd_proto::etcdserverpb::{
 };
 use tonic::transport::{Channel, Endpoint};
 
-use crate::as_etcd::issue;
-use crate::fleet::Fleet;
+use crate::as_etcd::issue_certificate;
+use crate::process_cluster::ProcessCluster;
 
 /// That of root.
 pub(crate) const PASSWORD: &str = "secret";
 
 /// One member that listens twice: for whoever is on this machine, and by TLS for those with a certificate.
-pub(crate) struct Guarded {
-    pub(crate) fleet: Fleet,
+pub(crate) struct SecuredCluster {
+    pub(crate) cluster: ProcessCluster,
     /// Authority, certificate and key in one.
-    pub(crate) file: String,
+    pub(crate) pem_file: String,
 }
 
-impl Guarded {
+impl SecuredCluster {
     pub(crate) fn start() -> Self {
-        let mut fleet = Fleet::empty();
-        let (open, file) = (fleet.client_url("n1"), fleet.path("pem"));
+        let mut cluster = ProcessCluster::empty();
+        let (plain_url, pem_file) = (cluster.client_url("n1"), cluster.path("pem"));
         let authority = ClusterCa::create(ClusterId::new(1)).expect("an authority");
-        issue(&authority, 1, &[fleet.address("n1")], &file);
-        let file = file.to_str().expect("temporary paths are text").to_owned();
-        let both = format!("{open},https://{}:2378", fleet.address("n1"));
-        let urls = ["--listen-client-urls", &both, "--advertise-client-urls", &open];
-        let files = ["--cert-file", &file, "--key-file", &file, "--trusted-ca-file", &file];
-        fleet.start_as_etcd("n1", &["n1"], &[&urls[..], &files].concat());
-        fleet.wait_until_ready("n1");
-        Self { fleet, file }
+        issue_certificate(&authority, 1, &[cluster.address("n1")], &pem_file);
+        let pem_file = pem_file.to_str().expect("temporary paths are text").to_owned();
+        let both = format!("{plain_url},https://{}:2378", cluster.address("n1"));
+        let urls = ["--listen-client-urls", &both, "--advertise-client-urls", &plain_url];
+        let files =
+            ["--cert-file", &pem_file, "--key-file", &pem_file, "--trusted-ca-file", &pem_file];
+        cluster.start_as_etcd("n1", &["n1"], &[&urls[..], &files].concat());
+        cluster.wait_until_ready("n1");
+        Self { cluster, pem_file }
     }
 
-    pub(crate) fn url(&self) -> String {
-        format!("https://{}:2378", self.fleet.address("n1"))
+    pub(crate) fn tls_url(&self) -> String {
+        format!("https://{}:2378", self.cluster.address("n1"))
     }
 
-    pub(crate) fn users(&self) -> AuthClient<Channel> {
-        let endpoint = Endpoint::from_shared(self.fleet.client_url("n1")).expect("a URL");
+    pub(crate) fn auth_client(&self) -> AuthClient<Channel> {
+        let endpoint = Endpoint::from_shared(self.cluster.client_url("n1")).expect("a URL");
         AuthClient::new(endpoint.connect_lazy())
     }
 
     /// A user `reader` with root's password, who may read these keys and do nothing else.
     pub(crate) async fn add_reader(&self, start: &'static str, end: &'static str) {
         let (name, password) = ("reader".to_owned(), PASSWORD.to_owned());
-        let mut users = self.users();
+        let mut users = self.auth_client();
         users.role_add(AuthRoleAddRequest { name: name.clone() }).await.expect("added");
         let perm_type = Type::Read.into();
         let perm = Some(Permission { perm_type, key: start.into(), range_end: end.into() });
@@ -64,22 +65,22 @@ impl Guarded {
     }
 
     /// From now on only root is let in. Answers with a file that holds the password.
-    pub(crate) async fn ask_for_password(&self) -> String {
-        let (name, mut users) = ("root".to_owned(), self.users());
+    pub(crate) async fn enable_auth(&self) -> String {
+        let (name, mut users) = ("root".to_owned(), self.auth_client());
         let password = PASSWORD.to_owned();
         let user = AuthUserAddRequest { name: name.clone(), password, ..Default::default() };
         users.user_add(user).await.expect("added");
         let role = AuthUserGrantRoleRequest { user: name.clone(), role: name };
         users.user_grant_role(role).await.expect("granted");
         users.auth_enable(AuthEnableRequest {}).await.expect("enabled");
-        let file = self.fleet.path("password");
+        let file = self.cluster.path("password");
         std::fs::write(&file, format!("{PASSWORD}\n")).expect("written");
         file.to_str().expect("temporary paths are text").to_owned()
     }
 }
 
 /// Makes a request in the name of whoever has the token.
-pub(crate) fn signed<T>(message: T, token: &str) -> tonic::Request<T> {
+pub(crate) fn with_token<T>(message: T, token: &str) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
     request.metadata_mut().insert("token", token.parse().expect("it can be sent"));
     request

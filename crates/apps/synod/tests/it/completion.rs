@@ -4,10 +4,10 @@ use std::fs;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
-use crate::home::Home;
+use crate::home::TestHome;
 
 /// Ends when there is a file `end`, and only then.
-const SLOW: &str = r#"
+const SLOW_STOP_APP: &str = r#"
 app = "slow"
 [service.db]
 run = ["sh", "-c", "trap 'while [ ! -e end ]; do sleep 0.05; done; exit 0' TERM; echo trapped; while :; do sleep 0.05; done"]
@@ -16,24 +16,24 @@ stop.grace = "10m"
 "#;
 
 /// The app, with a `synod stop` that waits for it.
-fn stopping(home: &Home) -> Child {
-    home.up(&home.manifest("slow.toml", SLOW));
+fn spawn_blocked_stop(home: &TestHome) -> Child {
+    home.up(&home.manifest("slow.toml", SLOW_STOP_APP));
     let stop = home.command(["stop", "db"]).stderr(Stdio::piped()).spawn().expect("it runs");
     home.wait_for("db", "its stop", |rows| rows.iter().any(|row| row["state"] == "stopping"));
     stop
 }
 
 #[test]
-fn a_stop_returns_when_the_service_has_stopped() {
-    let home = Home::new();
-    let mut stop = stopping(&home);
+fn stop_waits_for_exit() {
+    let home = TestHome::new();
+    let mut stop = spawn_blocked_stop(&home);
     assert_eq!(stop.try_wait().expect("it can be asked"), None);
-    let ran = home.run(["stop", "db", "--wait", "10ms"]);
-    ran.expect_code(5);
-    ran.expect_stderr("db has not stopped after 10ms");
-    ran.expect_stderr("it goes on");
+    let output = home.run(["stop", "db", "--wait", "10ms"]);
+    output.expect_code(5);
+    output.expect_stderr("db has not stopped after 10ms");
+    output.expect_stderr("it goes on");
     home.run(["stop", "db", "--no-wait"]).expect_code(0);
-    home.run_until_said(&["down", "--wait", "10ms"], &["slow is not down after 10ms"])
+    home.run_until_stderr(&["down", "--wait", "10ms"], &["slow is not down after 10ms"])
         .expect_code(5);
     fs::write(home.path("end"), "").expect("it can be written");
     assert_eq!(stop.wait().expect("it ends").code(), Some(0));
@@ -43,11 +43,11 @@ fn a_stop_returns_when_the_service_has_stopped() {
 
 /// The worker has something to say at its end, and needs the database for it.
 #[test]
-fn services_that_stop_together_stop_before_what_they_need() {
-    let home = Home::new();
-    let service = |name: &str, last: &str| {
+fn stops_dependents_first() {
+    let home = TestHome::new();
+    let service = |name: &str, on_term: &str| {
         let run = format!(
-            "trap '{last}; echo {name} >> order; exit 0' TERM; echo trapped; \
+            "trap '{on_term}; echo {name} >> order; exit 0' TERM; echo trapped; \
              while :; do sleep 0.05; done"
         );
         format!(
@@ -65,9 +65,9 @@ fn services_that_stop_together_stop_before_what_they_need() {
 }
 
 #[test]
-fn a_restart_returns_when_the_new_instance_serves_alone() {
-    let home = Home::new();
-    home.up(&home.manifest("slow.toml", SLOW));
+fn restart_waits_until_old_instance_is_gone() {
+    let home = TestHome::new();
+    home.up(&home.manifest("slow.toml", SLOW_STOP_APP));
     fs::write(home.path("end"), "").expect("it can be written");
     let (old, _) = home.instance("db");
     home.run(["restart", "db"]).expect_code(0);
@@ -78,16 +78,16 @@ fn a_restart_returns_when_the_new_instance_serves_alone() {
 }
 
 /// Reads what a command says until a part of a line is there.
-fn read_until(command: &mut Child, part: &str) {
-    let mut said = BufReader::new(command.stderr.as_mut().expect("stderr is piped")).lines();
-    let is_said = said.by_ref().map_while(Result::ok).any(|line| line.contains(part));
-    assert!(is_said, "{part:?} was not said");
+fn read_until(command: &mut Child, needle: &str) {
+    let mut stderr = BufReader::new(command.stderr.as_mut().expect("stderr is piped")).lines();
+    let found = stderr.by_ref().map_while(Result::ok).any(|line| line.contains(needle));
+    assert!(found, "{needle:?} was not said");
 }
 
 #[test]
-fn a_long_wait_is_explained_while_it_lasts() {
-    let home = Home::new();
-    let mut stop = stopping(&home);
+fn explains_long_wait() {
+    let home = TestHome::new();
+    let mut stop = spawn_blocked_stop(&home);
     read_until(&mut stop, "  db: ");
     let owned = "app = \"NAME\"\n[service.a]\nrun = \"sleep 1000\"\ndata = \"data\"\n";
     home.up(&home.manifest("first.toml", &owned.replace("NAME", "first")));
@@ -102,8 +102,8 @@ fn a_long_wait_is_explained_while_it_lasts() {
 }
 
 #[test]
-fn a_service_is_first_that_of_the_app_in_this_directory() {
-    let home = Home::new();
+fn service_name_prefers_app_in_current_directory() {
+    let home = TestHome::new();
     let app = |name: &str| format!("app = \"{name}\"\n[service.a]\nrun = \"sleep 1000\"\n");
     home.up(&home.manifest("other.toml", &app("other")));
     home.up(&home.manifest("app.toml", &app("own")));
@@ -114,14 +114,14 @@ fn a_service_is_first_that_of_the_app_in_this_directory() {
 }
 
 #[test]
-fn whoever_waits_hears_what_another_command_wants_instead() {
-    let home = Home::new();
-    let stop = stopping(&home);
+fn stop_reports_conflicting_restart() {
+    let home = TestHome::new();
+    let stop = spawn_blocked_stop(&home);
     home.run(["restart", "db", "--no-wait"]).expect_code(0);
     let stop = stop.wait_with_output().expect("it ends");
-    let said = String::from_utf8_lossy(&stop.stderr);
-    assert_eq!(stop.status.code(), Some(4), "{said}");
-    assert!(said.contains("slow/db was started again by another command"), "{said}");
+    let stderr = String::from_utf8_lossy(&stop.stderr);
+    assert_eq!(stop.status.code(), Some(4), "{stderr}");
+    assert!(stderr.contains("slow/db was started again by another command"), "{stderr}");
     fs::write(home.path("end"), "").expect("it can be written");
 }
 
@@ -139,14 +139,14 @@ restart.backoff = "10ms"
 "#;
 
 #[test]
-fn a_restart_is_given_up_for_the_service_that_is_meant() {
-    let home = Home::new();
+fn restart_reports_failure_of_requested_service() {
+    let home = TestHome::new();
     home.manifest("app.toml", TWO_FAIL);
     home.run(["up", "app.toml", "--detach"]).expect_code(1);
     home.wait_for("a", "its failure", |rows| rows.iter().any(|row| row["failures"] == 1));
-    let ran = home.run(["restart", "b"]);
-    ran.expect_code(1);
-    ran.expect_stderr("bad/b keeps failing");
+    let output = home.run(["restart", "b"]);
+    output.expect_code(1);
+    output.expect_stderr("bad/b keeps failing");
 }
 
 /// `a` fails once. `b` fails again and again, but only after `up` has told of `a` in the file `said`.
@@ -163,33 +163,33 @@ restart.backoff = "10ms"
 "#;
 
 #[test]
-fn each_service_says_once_why_it_fails() {
-    let home = Home::new();
+fn prints_each_failure_once() {
+    let home = TestHome::new();
     home.manifest("app.toml", FAIL_IN_TURN);
-    let said = fs::File::create(home.path("said")).expect("it can be written");
-    let up = home.command(["up", "app.toml", "--detach"]).stderr(said).status().expect("it runs");
-    let said = fs::read_to_string(home.path("said")).expect("it said something");
-    assert_eq!(up.code(), Some(1), "{said}");
-    assert!(said.contains("`synod up` tries again at once"), "{said}");
-    assert_eq!(said.matches("no licence").count(), 2, "{said}");
+    let stderr = fs::File::create(home.path("said")).expect("it can be written");
+    let up = home.command(["up", "app.toml", "--detach"]).stderr(stderr).status().expect("it runs");
+    let stderr = fs::read_to_string(home.path("said")).expect("it said something");
+    assert_eq!(up.code(), Some(1), "{stderr}");
+    assert!(stderr.contains("`synod up` tries again at once"), "{stderr}");
+    assert_eq!(stderr.matches("no licence").count(), 2, "{stderr}");
 }
 
 #[test]
-fn a_task_that_fails_says_so_at_once() {
-    let home = Home::new();
+fn reports_task_failure_immediately() {
+    let home = TestHome::new();
     let task = "[service.init]\nkind = \"task\"\nrun = ['sh', '-c', 'echo no table; exit 1']\n\
                 restart.backoff = \"1h\"\n";
     let manifest = home.manifest("app.toml", &format!("app = \"bad\"\n{task}"));
     let args = ["up", manifest.to_str().expect("text"), "--detach", "--wait", "2s"];
     let failed = "bad/init has failed; it is tried again and waited for, up to 2s in all";
-    let up = home.run_until_said(&args, &["no table", failed]);
+    let up = home.run_until_stderr(&args, &["no table", failed]);
     up.expect_code(5);
     up.expect_stderr("`synod down` ends it");
 }
 
 #[test]
-fn a_restart_does_not_wait_for_a_task_that_keeps_failing() {
-    let home = Home::new();
+fn restart_gives_up_on_failing_dependency() {
+    let home = TestHome::new();
     let task =
         "[service.init]\nkind = \"task\"\nrun = \"test -e fine\"\nrestart.backoff = \"10ms\"\n";
     let service = "[service.db]\nrun = \"sleep 1000\"\nneeds = [\"init\"]\n";
@@ -200,9 +200,9 @@ fn a_restart_does_not_wait_for_a_task_that_keeps_failing() {
     home.wait_for("init", "its failures", |rows| {
         rows.iter().any(|row| row["failures"].as_u64() > Some(3))
     });
-    let ran = home.run(["restart", "db"]);
-    ran.expect_code(1);
-    ran.expect_stderr("bad/init keeps failing");
+    let output = home.run(["restart", "db"]);
+    output.expect_code(1);
+    output.expect_stderr("bad/init keeps failing");
 }
 
 /// Prints what sets a title and clears the screen, and answers probes with it.
@@ -226,23 +226,23 @@ health.ready = "http:/"
 "#;
 
 #[test]
-fn services_do_not_steer_the_terminal() {
-    let home = Home::new();
+fn escapes_terminal_control_sequences() {
+    let home = TestHome::new();
     let manifest = home.manifest("app.toml", ESCAPES);
     let manifest = manifest.to_str().expect("text");
     home.run(["up", manifest, "--detach", "--wait", "10ms"]).expect_code(5);
     home.wait_for("web", "its answer", |rows| {
-        rows.iter().any(|row| row["reason"].as_str().is_some_and(|why| why.ends_with("why")))
+        rows.iter().any(|row| row["reason"].as_str().is_some_and(|reason| reason.ends_with("why")))
     });
     let pty = "import pty, sys; sys.exit(pty.spawn(sys.argv[1:]) >> 8)";
-    for (args, shown) in [(["ps"].as_slice(), "why"), (&["logs"], "\x1b[31mred")] {
+    for (args, expected) in [(["ps"].as_slice(), "why"), (&["logs"], "\x1b[31mred")] {
         let mut command = Command::new("python3");
         command.args(["-c", pty, env!("CARGO_BIN_EXE_synod")]).args(args);
         command.env("SYNOD_DATA_DIR", home.data_dir()).env_remove("NO_COLOR");
-        let ran =
+        let output =
             command.current_dir(home.path("")).stdin(Stdio::null()).output().expect("it runs");
-        let text = String::from_utf8_lossy(&ran.stdout);
-        assert!(text.contains(shown) && text.contains("\\u{1b}]0;title"), "{args:?}: {text:?}");
+        let text = String::from_utf8_lossy(&output.stdout);
+        assert!(text.contains(expected) && text.contains("\\u{1b}]0;title"), "{args:?}: {text:?}");
         assert!(!text.contains("\x1b]") && !text.contains("\x1b[2J"), "{args:?}: {text:?}");
     }
 }

@@ -3,34 +3,34 @@
 use std::fs;
 use std::path::Path;
 
-use crate::home::{Home, Ran};
+use crate::home::{CliOutput, TestHome};
 
-fn app(home: &Home, dir: &str, name: &str) {
+fn write_app(home: &TestHome, dir: &str, name: &str) {
     fs::create_dir_all(home.path(dir)).expect("it can be made");
     let text = format!("app = \"{name}\"\n[service.db]\nrun = \"sleep 1000\"\n");
     home.manifest(&format!("{dir}/app.toml"), &text);
 }
 
-fn run(home: &Home, dir: &str, args: &[&str]) -> Ran {
+fn run(home: &TestHome, dir: &str, args: &[&str]) -> CliOutput {
     // A shell tells by which links its user came.
     let dir = home.path(dir);
     let mut command = home.command(args);
-    Ran(command.current_dir(&dir).env("PWD", &dir).output().expect("it runs"))
+    CliOutput(command.current_dir(&dir).env("PWD", &dir).output().expect("it runs"))
 }
 
 #[test]
-fn commands_touch_no_app_but_that_of_the_manifest_here() {
-    let home = Home::new();
-    app(&home, "a", "alpha");
-    app(&home, "b", "beta");
+fn commands_target_only_local_manifest() {
+    let home = TestHome::new();
+    write_app(&home, "a", "alpha");
+    write_app(&home, "b", "beta");
     fs::create_dir_all(home.path("a/src/deep")).expect("it can be made");
     run(&home, "a/src", &["up", "--detach"]).expect_code(0);
     let db = home.instance("db");
     for args in [&["down"][..], &["stop", "db"], &["restart", "db"], &["down", "../b"]] {
-        let ran = run(&home, "b", args);
-        ran.expect_code(3);
-        ran.expect_stderr("beta, the app of");
-        ran.expect_stderr("does not run");
+        let output = run(&home, "b", args);
+        output.expect_code(3);
+        output.expect_stderr("beta, the app of");
+        output.expect_stderr("does not run");
     }
     assert_eq!(home.instance("db"), db);
     // By its name everybody can mean it, also when the daemon has to be started for that.
@@ -44,18 +44,18 @@ fn commands_touch_no_app_but_that_of_the_manifest_here() {
 }
 
 #[test]
-fn an_app_stays_itself_when_its_manifest_moves() {
-    let home = Home::new();
-    app(&home, "releases/1", "site");
-    app(&home, "releases/2", "site");
-    let lead_to = |release: &str| {
+fn app_keeps_identity_when_manifest_moves() {
+    let home = TestHome::new();
+    write_app(&home, "releases/1", "site");
+    write_app(&home, "releases/2", "site");
+    let link_current = |release: &str| {
         let _ = fs::remove_file(home.path("current"));
         std::os::unix::fs::symlink(release, home.path("current")).expect("it can be made");
     };
-    lead_to("releases/1");
+    link_current("releases/1");
     run(&home, "current", &["up", "--detach"]).expect_code(0);
     let first = home.instance("db");
-    lead_to("releases/2");
+    link_current("releases/2");
     run(&home, ".", &["up", "current/app.toml", "--detach"]).expect_code(0);
     let second = home.instance("db");
     assert_ne!(first, second, "it runs in the directory of the new release");

@@ -1,0 +1,427 @@
+//! Members whose directories are old copies, moved, cloned or damaged.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use crate::advice::assert_advice;
+use crate::operating::wait_for_finding;
+use crate::process_cluster::{FailoverClient, ProcessCluster};
+
+const WAITING_CODE: &str = "[SYN-0018]";
+const ROLLBACK_MESSAGE: &str = "has gone back in time";
+
+pub(crate) fn copy_dir(from: &Path, to: &Path) {
+    let copied = Command::new("cp").arg("-a").args([from, to]).status().expect("cp is there");
+    assert!(copied.success());
+}
+
+/// Puts a copy in the place of a stopped member's directory.
+fn restore_dir(cluster: &ProcessCluster, name: &str, source: &Path) {
+    let before = cluster.path(&format!("{name}-before"));
+    fs::rename(cluster.data_dir(name), before).expect("it is moved away");
+    copy_dir(source, &cluster.data_dir(name));
+}
+
+/// Makes a disk image of what was put back: the file that tells a copy is as it was.
+fn keep_fingerprint(cluster: &ProcessCluster, name: &str) {
+    let fingerprint = |name: &str| cluster.path(name).join("store/birthmark");
+    fs::rename(fingerprint(&format!("{name}-before")), fingerprint(name)).expect("it is moved");
+}
+
+/// Moves a stopped member's directory as to another disk.
+fn move_directory(cluster: &ProcessCluster, name: &str) {
+    restore_dir(cluster, name, &cluster.path(&format!("{name}-before")));
+}
+
+fn id(cluster: &ProcessCluster, name: &str) -> String {
+    let status = cluster.eventually(name, "it answers", || cluster.status(name));
+    status["id"].as_str().expect("an id").to_owned()
+}
+
+async fn write(cluster: &ProcessCluster, name: &str, keys: usize) {
+    let mut client = FailoverClient::new(&[cluster.client_url(name)]);
+    for number in 0..keys {
+        client.put(&format!("key-{number}"), "value").await;
+    }
+}
+
+async fn count_keys(cluster: &ProcessCluster, name: &str) -> usize {
+    let mut client = FailoverClient::new(&[cluster.client_url(name)]);
+    client.put("other", "value").await;
+    client.values("key-").await.len()
+}
+
+/// n1 and n2 run, and have acknowledged 20 keys. The stopped n3 lacks them, and so does `old`, a copy of n2.
+async fn fleet_with_an_old_copy() -> ProcessCluster {
+    let mut cluster = ProcessCluster::new(3);
+    cluster.converge();
+    cluster.stop("n2");
+    copy_dir(&cluster.data_dir("n2"), &cluster.path("old"));
+    cluster.start("n2", &[]);
+    cluster.stop("n3");
+    write(&cluster, "n1", 20).await;
+    cluster
+}
+
+fn replace_member(cluster: &mut ProcessCluster, name: &str) {
+    assert_advice("SYN-0017", &["synod member remove NAME", "--join"]);
+    cluster.eventually("n1", "the removal is taken", || {
+        cluster.synod("n1", &["member", "remove", name]).0.status.success().then_some(())
+    });
+    fs::remove_dir_all(cluster.data_dir(name)).expect("it is emptied");
+    cluster.start(name, &["--join", &cluster.peer_url("n1")]);
+    cluster.wait_until_ready(name);
+}
+
+/// Writes until `name` has written notes down that are newer than all writes before.
+async fn write_until_progress_saved(cluster: &ProcessCluster, name: &str) {
+    let notes = cluster.data_dir(name).join("store/notes");
+    // Notes are written in turns, so only the second change from here on is certain to be newer.
+    for _ in 0..2 {
+        let before = fs::read(&notes).ok();
+        FailoverClient::new(&[cluster.client_url(name)]).put("other", "value").await;
+        // Without notes the test goes on, and fails at what is lost.
+        let has_changed = || (before.is_none() || fs::read(&notes).ok() != before).then_some(());
+        cluster.eventually(name, "it takes notes", has_changed);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stale_copy_waits_for_all_voters_and_is_rejected() {
+    let mut cluster = fleet_with_an_old_copy().await;
+    let (first, second) = (id(&cluster, "n1"), id(&cluster, "n2"));
+    write_until_progress_saved(&cluster, "n1").await;
+    cluster.kill("n1");
+    cluster.kill("n2");
+    restore_dir(&cluster, "n2", &cluster.path("old"));
+    cluster.start("n2", &[]);
+    cluster.start("n3", &[]);
+    // By the second reminder n3 has told, and the two would have elected a leader.
+    cluster.wait_for_log("n2", &format!("{WAITING_CODE} waits_for=\"{first}\""));
+    for name in ["n2", "n3"] {
+        assert!(cluster.status(name).expect("it answers")["leader"].is_null(), "{name}");
+    }
+    wait_for_finding(&cluster, "n3", ["copies", "warning", "until it has heard from n1"]);
+    cluster.start("n1", &[]);
+    cluster
+        .wait_for_log("n2", &format!("the store has stopped: member {second} {ROLLBACK_MESSAGE}"));
+    cluster.wait_for_log("n1", &format!("member {second} {ROLLBACK_MESSAGE}"));
+    cluster.kill("n2");
+    cluster.fail_to_start("n2", &["--moved"]).expect_stderr("was lost or replaced");
+    let doctor = cluster.synod("n1", &["doctor", cluster.data_dir("n2").to_str().expect("text")]);
+    assert!(doctor.stdout().contains("does not start from here"), "{}", doctor.stdout());
+    assert!(
+        doctor.stdout().contains("old copy") && doctor.stdout().contains("aside"),
+        "{}",
+        doctor.stdout()
+    );
+    wait_for_finding(&cluster, "n1", ["quorum", "warning", "n2 was refused as an old copy"]);
+    replace_member(&mut cluster, "n2");
+    assert_eq!(count_keys(&cluster, "n2").await, 20);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stale_image_is_rejected_by_relayed_progress() {
+    let mut cluster = fleet_with_an_old_copy().await;
+    cluster.stop("n2");
+    let notes = cluster.data_dir("n3").join("store/notes");
+    let before = fs::read(&notes).ok();
+    cluster.start("n3", &[]);
+    assert_eq!(count_keys(&cluster, "n3").await, 20);
+    cluster.stop("n3");
+    cluster.stop("n1");
+    assert_ne!(fs::read(&notes).ok(), before);
+    restore_dir(&cluster, "n2", &cluster.path("old"));
+    keep_fingerprint(&cluster, "n2");
+    cluster.start("n3", &[]);
+    cluster.start("n2", &[]);
+    cluster.wait_for_log("n2", ROLLBACK_MESSAGE);
+    assert!(!cluster.logs("n2").contains(WAITING_CODE));
+}
+
+/// The notes of the last second may be missing. Here all are.
+#[tokio::test(flavor = "multi_thread")]
+async fn undetected_stale_copy_elects_only_up_to_date_member() {
+    let mut cluster = fleet_with_an_old_copy().await;
+    cluster.kill("n1");
+    cluster.kill("n2");
+    fs::remove_file(cluster.data_dir("n1").join("store/notes")).unwrap_or_default();
+    restore_dir(&cluster, "n2", &cluster.path("old"));
+    cluster.start("n2", &[]);
+    cluster.start("n3", &[]);
+    // It tells what it has, and is in no hurry to campaign.
+    cluster.start_as_etcd("n1", &["n1", "n2", "n3"], &["--election-timeout", "4000"]);
+    assert_eq!(count_keys(&cluster, "n3").await, 20);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn moved_directory_resumes_after_reports_or_flag() {
+    assert_advice("SYN-0018", &["start those voters", "--moved"]);
+    let mut cluster = ProcessCluster::new(3);
+    write(&cluster, "n1", 5).await;
+    for name in cluster.names() {
+        cluster.stop(&name);
+    }
+    for name in ["n1", "n2", "n3"] {
+        move_directory(&cluster, name);
+    }
+    cluster.start("n1", &[]);
+    cluster.wait_for_log("n1", WAITING_CODE);
+    cluster.stop("n1");
+    cluster.start("n1", &["--moved"]);
+    cluster.start_as_etcd("n2", &["n1", "n2", "n3"], &["--moved"]);
+    assert_eq!(count_keys(&cluster, "n1").await, 5);
+    cluster.start("n3", &[]);
+    assert_eq!(count_keys(&cluster, "n3").await, 5);
+    cluster.wait_for_log("n3", "the member takes part");
+    // Each directory is the original from now on.
+    cluster.converge();
+    for name in cluster.names() {
+        cluster.stop(&name);
+    }
+    cluster.start("n1", &[]);
+    cluster.start("n3", &[]);
+    assert_eq!(count_keys(&cluster, "n3").await, 5);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sole_voter_runs_from_copy() {
+    let mut cluster = ProcessCluster::new(1);
+    write(&cluster, "n1", 5).await;
+    cluster.stop("n1");
+    move_directory(&cluster, "n1");
+    cluster.start("n1", &[]);
+    assert_eq!(count_keys(&cluster, "n1").await, 5);
+}
+
+/// The copy leads at once, in a later term than the others remember.
+#[tokio::test(flavor = "multi_thread")]
+async fn rejects_copy_from_before_others_joined() {
+    // Whether it is an image, and how much it writes while the others are away.
+    for (is_image, written) in [(true, 0), (false, 60)] {
+        let mut cluster = ProcessCluster::new(1);
+        cluster.stop("n1");
+        copy_dir(&cluster.data_dir("n1"), &cluster.path("old"));
+        cluster.start("n1", &[]);
+        for name in ["n2", "n3"] {
+            cluster.join(name, "n1");
+        }
+        write(&cluster, "n1", 20).await;
+        for name in ["n1", "n2", "n3"] {
+            cluster.stop(name);
+        }
+        restore_dir(&cluster, "n1", &cluster.path("old"));
+        if is_image {
+            keep_fingerprint(&cluster, "n1");
+        }
+        cluster.start("n1", &[]);
+        write(&cluster, "n1", written).await;
+        cluster.wait_until_ready("n1");
+        cluster.stop("n1");
+        for name in ["n1", "n2", "n3"] {
+            cluster.start(name, &[]);
+        }
+        cluster.wait_for_log("n1", "the store has stopped: member");
+        assert!(cluster.logs("n1").contains(ROLLBACK_MESSAGE), "{}", cluster.logs("n1"));
+        assert_eq!(count_keys(&cluster, "n2").await, 20);
+    }
+}
+
+/// The copy and its original both elect themselves in the same term.
+#[tokio::test(flavor = "multi_thread")]
+async fn learner_rejects_only_stale_copy_of_sole_voter() {
+    for is_old in [false, true] {
+        let mut cluster = ProcessCluster::new(1);
+        cluster
+            .synod("n1", &["member", "add", "--learner", &cluster.peer_url("n2")])
+            .expect_code(0);
+        cluster.start("n2", &["--join", &cluster.peer_url("n1")]);
+        cluster.wait_until_ready("n2");
+        cluster.stop("n1");
+        copy_dir(&cluster.data_dir("n1"), &cluster.path("old"));
+        cluster.start("n1", &[]);
+        write_until_progress_saved(&cluster, "n2").await;
+        for name in ["n2", "n1"] {
+            cluster.stop(name);
+        }
+        restore_dir(&cluster, "n1", &cluster.path(if is_old { "old" } else { "n1-before" }));
+        cluster.start("n1", &[]);
+        write(&cluster, "n1", 20).await;
+        cluster.kill("n1");
+        for name in ["n1", "n2"] {
+            cluster.start(name, &[]);
+        }
+        if is_old {
+            cluster.wait_for_log("n1", ROLLBACK_MESSAGE);
+            continue;
+        }
+        write_until_progress_saved(&cluster, "n2").await;
+        cluster.kill("n1");
+        cluster.start("n1", &[]);
+        assert_eq!(count_keys(&cluster, "n2").await, 20);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn detects_swapped_directories() {
+    let mut cluster = ProcessCluster::new(3);
+    write(&cluster, "n1", 5).await;
+    cluster.converge();
+    for is_exchanged in [true, false] {
+        for name in ["n2", "n3"] {
+            cluster.stop(name);
+        }
+        for (from, to) in [("n2", "aside"), ("n3", "n2"), ("aside", "n3")] {
+            fs::rename(cluster.path(from), cluster.path(to)).expect("it is moved");
+        }
+        for name in ["n2", "n3"] {
+            cluster.start(name, &[]);
+        }
+        if is_exchanged {
+            cluster
+                .wait_for_log("n2", "the address of member n2. If the directories were exchanged");
+        }
+    }
+    assert_eq!(count_keys(&cluster, "n2").await, 5);
+}
+
+/// n2 and n3 get old images back while n1 is away, and write more than they have lost. No batch of n1's log tells that
+/// its last write is committed.
+#[tokio::test(flavor = "multi_thread")]
+async fn keeps_and_reports_write_lost_by_majority() {
+    let mut cluster = ProcessCluster::new(3);
+    let term = |cluster: &ProcessCluster| cluster.status("n1").expect("it answers")["term"].clone();
+    // The images must be of the write's term. Otherwise they may use that term again, and no position tells.
+    for round in 0.. {
+        cluster.synod("n1", &["member", "transfer", "n1"]);
+        write(&cluster, "n1", 1).await;
+        cluster.converge();
+        let before = term(&cluster);
+        for name in ["n2", "n3"] {
+            let image = cluster.path(&format!("{name}-old"));
+            cluster.stop(name);
+            fs::remove_dir_all(&image).unwrap_or_default();
+            copy_dir(&cluster.data_dir(name), &image);
+            // The later image would remember more of the earlier one.
+            fs::remove_file(image.join("store/notes")).expect("it has notes");
+            cluster.start(name, &[]);
+            cluster.converge();
+        }
+        FailoverClient::new(&[cluster.client_url("n1")]).put("lost", "value").await;
+        if term(&cluster) == before {
+            break;
+        }
+        assert!(round < 5, "the leader does not stay");
+    }
+    cluster.kill("n3");
+    // Without a quorum no leader is elected, which would append.
+    cluster.kill("n2");
+    cluster.stop("n1");
+    for name in ["n2", "n3"] {
+        restore_dir(&cluster, name, &cluster.path(&format!("{name}-old")));
+        keep_fingerprint(&cluster, name);
+        cluster.start(name, &[]);
+    }
+    write(&cluster, "n2", 20).await;
+    // It stops as often as it is started, and is never taken for the one that went back.
+    for start in 1..=2 {
+        cluster.start("n1", &[]);
+        let stops = || cluster.logs("n1").matches("This member keeps them").count();
+        cluster.eventually("n1", "it stops", || (stops() >= start).then_some(()));
+        cluster.kill("n1");
+    }
+    assert!(!cluster.logs("n1").contains(ROLLBACK_MESSAGE), "{}", cluster.logs("n1"));
+    for name in ["n2", "n3"] {
+        cluster.stop(name);
+    }
+    cluster.start("n1", &["--force-new-cluster"]);
+    cluster.wait_until_ready("n1");
+    assert_eq!(FailoverClient::new(&[cluster.client_url("n1")]).values("lost").await.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn moved_directory_does_not_wait_for_removed_voter() {
+    let mut cluster = ProcessCluster::new(5);
+    write(&cluster, "n1", 5).await;
+    cluster.stop("n2");
+    move_directory(&cluster, "n2");
+    cluster.eventually("n1", "the removal is taken", || {
+        cluster.synod("n1", &["member", "remove", "n5"]).0.status.success().then_some(())
+    });
+    cluster.wait_for_log("n5", "was removed from the cluster");
+    // No leader tells anybody of the removal again.
+    write_until_progress_saved(&cluster, "n1").await;
+    for name in ["n1", "n3", "n4"] {
+        cluster.stop(name);
+        move_directory(&cluster, name);
+    }
+    for name in ["n1", "n2", "n3", "n4"] {
+        cluster.start(name, &[]);
+    }
+    assert_eq!(count_keys(&cluster, "n2").await, 5);
+}
+
+/// No leader is up, so neither twin gets ahead of the other.
+#[tokio::test(flavor = "multi_thread")]
+async fn rejects_cloned_member() {
+    let mut cluster = ProcessCluster::new(5);
+    let second = id(&cluster, "n2");
+    for name in ["n3", "n4", "n5", "n2"] {
+        cluster.stop(name);
+    }
+    copy_dir(&cluster.data_dir("n2"), &cluster.data_dir("n6"));
+    cluster.start("n6", &[]);
+    cluster.wait_for_log("n6", "connected to the peer");
+    cluster.start("n2", &[]);
+    cluster.wait_for_log("n6", &format!("the store has stopped: member {second} runs twice"));
+    cluster.wait_for_log("n1", &format!("member {second} runs twice"));
+    assert_eq!(cluster.status("n1").expect("it answers")["twice"], serde_json::json!([second]));
+    let doctor = cluster.synod("n1", &["doctor"]).stdout();
+    assert!(doctor.contains("is there twice"), "{doctor}");
+    cluster.kill("n6");
+    // The quorum needs n2.
+    cluster.start("n3", &[]);
+    assert_eq!(count_keys(&cluster, "n2").await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn crashes_under_load_cause_no_false_rejection() {
+    let mut cluster = ProcessCluster::new(3);
+    let urls: Vec<String> = cluster.names().iter().map(|name| cluster.client_url(name)).collect();
+    let load = tokio::spawn(async move {
+        let mut client = FailoverClient::new(&urls);
+        loop {
+            client.put("load", "value").await;
+        }
+    });
+    for round in 1..=6 {
+        let victims = if round % 3 == 0 { cluster.names() } else { vec![cluster.leader()] };
+        victims.iter().for_each(|name| cluster.kill(name));
+        victims.iter().for_each(|name| cluster.start(name, &[]));
+        for name in &victims {
+            write(&cluster, name, 10).await;
+        }
+    }
+    load.abort();
+    for name in cluster.names() {
+        let logs = cluster.logs(&name);
+        assert!(!logs.contains("SYN-0017") && !logs.contains(WAITING_CODE), "{logs}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replaces_corrupt_member() {
+    let mut cluster = ProcessCluster::new(3);
+    write(&cluster, "n1", 5).await;
+    cluster.stop("n2");
+    let format = cluster.data_dir("n2").join("store").join(synod_wal::FileName::Format.to_string());
+    fs::write(format, "rot").expect("it is damaged");
+    let refused = cluster.fail_to_start("n2", &[]);
+    for needle in ["[SYN-0004]", "`synod member remove`", "never put an old copy"] {
+        refused.expect_stderr(needle);
+    }
+    assert_advice("SYN-0004", &["synod member remove NAME", "--join"]);
+    replace_member(&mut cluster, "n2");
+    assert_eq!(count_keys(&cluster, "n2").await, 5);
+}
