@@ -4,16 +4,16 @@
 //! A service finds its port in `PORT`, its peers in `STOCK_URL` and the like, and Synod, which keeps its events, in
 //! `SYNOD_URL`; whoever starts it decides what they are.
 
+mod client;
 pub mod log;
-mod peer;
 mod problem;
 mod saga;
 mod serve;
 mod streams;
 mod trace;
 
-pub use peer::{CallError, Peer};
-pub use problem::Problem;
+pub use client::{CallError, JsonClient};
+pub use problem::ProblemResponse;
 pub use saga::SagaId;
 pub use serve::{exit, serve};
-pub use streams::Streams;
+pub use streams::StreamClient;

@@ -10,17 +10,17 @@ use crate::trace;
 
 /// Something happened as it should.
 pub fn info(message: &str, fields: Value) {
-    line("info", message, fields);
+    write_line("info", message, fields);
 }
 
 /// Something went wrong, and the service deals with it.
 pub fn warn(message: &str, fields: Value) {
-    line("warn", message, fields);
+    write_line("warn", message, fields);
 }
 
 /// Something went wrong, and a person has to deal with it.
 pub fn error(message: &str, fields: Value) {
-    line("error", message, fields);
+    write_line("error", message, fields);
 }
 
 /// Milliseconds since the Unix epoch.
@@ -30,7 +30,7 @@ pub fn now_ms() -> u64 {
 }
 
 #[derive(Serialize)]
-struct Line<'a> {
+struct JsonLogLine<'a> {
     ts: u64,
     level: &'a str,
     msg: &'a str,
@@ -40,9 +40,14 @@ struct Line<'a> {
     fields: Value,
 }
 
-fn line(level: &str, msg: &str, fields: Value) {
-    let line =
-        serde_json::to_string(&Line { ts: now_ms(), level, msg, trace_id: trace::id(), fields });
+fn write_line(level: &str, msg: &str, fields: Value) {
+    let line = serde_json::to_string(&JsonLogLine {
+        ts: now_ms(),
+        level,
+        msg,
+        trace_id: trace::id(),
+        fields,
+    });
     let line = line.expect("the fields of a line are an object");
     // Nobody is left to tell when standard output is gone, and serving matters more than logging.
     let _ = writeln!(std::io::stdout(), "{line}");

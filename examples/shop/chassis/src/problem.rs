@@ -9,19 +9,19 @@ use crate::{CallError, log};
 
 /// An error as its caller sees it: a status, and a sentence under `detail`, as in RFC 9457.
 #[derive(Debug)]
-pub struct Problem {
+pub struct ProblemResponse {
     status: StatusCode,
     detail: String,
 }
 
-impl Problem {
+impl ProblemResponse {
     pub fn new(status: StatusCode, detail: impl Into<String>) -> Self {
         Self { status, detail: detail.into() }
     }
 }
 
 /// A peer that said no said it to whoever asks here, too. One that could not be asked may be there the next time.
-impl From<CallError> for Problem {
+impl From<CallError> for ProblemResponse {
     fn from(error: CallError) -> Self {
         let status = match error {
             CallError::Refused { status, .. } => status,
@@ -31,7 +31,7 @@ impl From<CallError> for Problem {
     }
 }
 
-impl IntoResponse for Problem {
+impl IntoResponse for ProblemResponse {
     fn into_response(self) -> Response {
         if self.status.is_server_error() {
             log::error(&self.detail, json!({}));

@@ -41,29 +41,29 @@ pub async fn serve(router: Router) -> io::Result<()> {
     log::info("listening", json!({ "address": listener.local_addr()?.to_string() }));
     // The health route comes after the logging layer, so that probes do not fill the log.
     let router =
-        router.layer(middleware::from_fn(traced)).route("/healthz", get(|| async { "ok" }));
+        router.layer(middleware::from_fn(trace_request)).route("/healthz", get(|| async { "ok" }));
     axum::serve(listener, router).with_graceful_shutdown(stop).await?;
     log::info("stopped", json!({}));
     Ok(())
 }
 
 /// How a service's `main` ends: its error, if it has one, as the last line of its log.
-pub fn exit(ended: io::Result<()>) -> ExitCode {
-    let Err(error) = ended else { return ExitCode::SUCCESS };
+pub fn exit(result: io::Result<()>) -> ExitCode {
+    let Err(error) = result else { return ExitCode::SUCCESS };
     log::error("cannot go on", json!({ "error": error.to_string() }));
     ExitCode::FAILURE
 }
 
-async fn traced(request: Request, next: Next) -> Response {
+async fn trace_request(request: Request, next: Next) -> Response {
     let parent = request.headers().get(trace::HEADER).cloned();
-    trace::PARENT.scope(parent, logged(request, next)).await
+    trace::PARENT.scope(parent, log_request(request, next)).await
 }
 
-async fn logged(request: Request, next: Next) -> Response {
+async fn log_request(request: Request, next: Next) -> Response {
     let (method, path) = (request.method().to_string(), request.uri().path().to_owned());
-    let began = Instant::now();
+    let started = Instant::now();
     let response = next.run(request).await;
-    let (status, elapsed) = (response.status().as_u16(), began.elapsed());
+    let (status, elapsed) = (response.status().as_u16(), started.elapsed());
     let fields = json!({
         "method": method, "path": path, "status": status, "elapsed_us": elapsed.as_micros() as u64,
     });

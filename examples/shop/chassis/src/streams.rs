@@ -5,14 +5,14 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{CallError, Peer};
+use crate::{CallError, JsonClient};
 
 /// The most events that are read at once.
-const PAGE: usize = 1000;
+const PAGE_SIZE: usize = 1000;
 
 /// The streams of the app.
 #[derive(Clone, Debug)]
-pub struct Streams(pub Peer);
+pub struct StreamClient(pub JsonClient);
 
 /// An event as it is stored: a CloudEvent.
 #[derive(Serialize)]
@@ -24,7 +24,7 @@ struct CloudEvent<'a, E> {
     event: &'a E,
 }
 
-impl Streams {
+impl StreamClient {
     /// Adds events, each with its id, to a stream: all or none. Those that are there already are passed over, so that
     /// asking twice adds them once. With a `revision` the stream must have as many events until then. Returns the
     /// position of the last one.
@@ -38,7 +38,7 @@ impl Streams {
         events: &[(String, E)],
     ) -> Result<u64, CallError> {
         #[derive(Deserialize)]
-        struct Appended {
+        struct AppendedPositions {
             positions: Vec<u64>,
         }
         let condition =
@@ -51,7 +51,7 @@ impl Streams {
             event,
         });
         let events: Vec<_> = events.collect();
-        let Appended { positions } = self.0.call(Method::POST, &path, events).await?;
+        let AppendedPositions { positions } = self.0.call(Method::POST, &path, events).await?;
         Ok(positions.last().copied().unwrap_or_default())
     }
 
@@ -65,15 +65,15 @@ impl Streams {
         revision: usize,
     ) -> Result<Vec<E>, CallError> {
         #[derive(Deserialize)]
-        struct Page<E> {
+        struct StreamPage<E> {
             events: Vec<E>,
         }
         let mut all = Vec::new();
         loop {
             let after = revision + all.len();
-            let path = format!("/v1/streams/{stream}?limit={PAGE}&after={after}");
-            let page: Page<E> = self.0.call(Method::GET, &path, Value::Null).await?;
-            let is_last = page.events.len() < PAGE;
+            let path = format!("/v1/streams/{stream}?limit={PAGE_SIZE}&after={after}");
+            let page: StreamPage<E> = self.0.call(Method::GET, &path, Value::Null).await?;
+            let is_last = page.events.len() < PAGE_SIZE;
             all.extend(page.events);
             if is_last {
                 return Ok(all);

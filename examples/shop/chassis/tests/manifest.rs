@@ -14,10 +14,11 @@ fn app(profile: Option<&str>) -> App {
 }
 
 #[test]
-fn the_manifest_is_valid_in_every_profile() {
+fn manifest_is_valid_in_every_profile() {
     for (profile, dir) in [(None, "release"), (Some("dev"), "debug")] {
         let app = app(profile);
-        let rust: Vec<_> = app.services.values().filter(|it| it.build.is_some()).collect();
+        let rust: Vec<_> =
+            app.services.values().filter(|service| service.build.is_some()).collect();
         assert_eq!(rust.len(), 4);
         for service in rust {
             let program = format!("{:?}", service.run[0]);
@@ -27,7 +28,7 @@ fn the_manifest_is_valid_in_every_profile() {
 }
 
 #[test]
-fn a_tenth_of_the_requests_goes_to_the_next_version() {
+fn routes_tenth_of_requests_to_next_version() {
     let web = &app(None).routes["web"];
     let shares: Vec<_> = web.to.iter().map(|to| (to.service.as_str(), to.weight)).collect();
     assert_eq!(shares, [("order", 90), ("order-next", 10)]);

@@ -21,10 +21,10 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use http::{HeaderMap, Method, StatusCode, header};
 use serde_json::Value;
-use shop_chassis::{Peer, Problem, exit, serve};
+use shop_chassis::{JsonClient, ProblemResponse, exit, serve};
 
-use crate::checkout::{Checkout, Input, Saga};
-use crate::order::{Good, Order, Wanted};
+use crate::checkout::{CheckoutClient, CheckoutInput, CheckoutSaga};
+use crate::order::{CatalogItem, Order, OrderRequest};
 
 #[tokio::main]
 async fn main() -> ExitCode {
@@ -32,71 +32,81 @@ async fn main() -> ExitCode {
 }
 
 async fn run() -> io::Result<()> {
-    let shop = Shop {
+    let shop = ShopState {
         url: std::env::var("SHOP_URL").unwrap_or_default(),
-        checkout: Checkout(Peer::synod()?),
-        list: Peer::from_env("LIST_URL")?,
-        stock: Peer::from_env("STOCK_URL")?,
+        checkout: CheckoutClient(JsonClient::synod()?),
+        list: JsonClient::from_env("LIST_URL")?,
+        stock: JsonClient::from_env("STOCK_URL")?,
     };
     let version = std::env::var("VERSION").unwrap_or_else(|_| "stable".into());
     // Each answer names the version, so that a split between two can be seen.
-    let named = map_response(move |response: Response| {
-        let named = ([("shop-version", version.clone())], response);
-        async move { named }
+    let with_version = map_response(move |response: Response| {
+        let with_version = ([("shop-version", version.clone())], response);
+        async move { with_version }
     });
-    serve(router(shop).layer(named)).await
+    serve(router(shop).layer(with_version)).await
 }
 
 #[derive(Clone)]
-struct Shop {
+struct ShopState {
     /// Where buyers find the shop.
     url: String,
-    checkout: Checkout,
+    checkout: CheckoutClient,
     /// The read model of all orders.
-    list: Peer,
-    stock: Peer,
+    list: JsonClient,
+    stock: JsonClient,
 }
 
-fn router(shop: Shop) -> Router {
+fn router(shop: ShopState) -> Router {
     Router::new()
         .route("/", get(|| async { Html(include_str!("page.html")) }))
-        .route("/api/goods", get(goods))
-        .route("/api/orders", get(latest).post(place))
-        .route("/api/orders/{id}", get(one))
-        .route("/sagas", post(keep))
+        .route("/api/goods", get(list_goods))
+        .route("/api/orders", get(latest_orders).post(place_order))
+        .route("/api/orders/{id}", get(get_order))
+        .route("/sagas", post(on_saga_end))
         .with_state(shop)
 }
 
-async fn goods(State(shop): State<Shop>) -> Result<Json<Vec<Good>>, Problem> {
+async fn list_goods(
+    State(shop): State<ShopState>,
+) -> Result<Json<Vec<CatalogItem>>, ProblemResponse> {
     Ok(Json(shop.stock.call(Method::GET, "/goods", Value::Null).await?))
 }
 
-async fn place(
-    State(shop): State<Shop>,
+async fn place_order(
+    State(shop): State<ShopState>,
     headers: HeaderMap,
-    Json(wanted): Json<Wanted>,
-) -> Result<impl IntoResponse, Problem> {
-    let unfit = |reason| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, reason);
-    wanted.check().map_err(unfit)?;
-    let Json(goods) = goods(State(shop.clone())).await?;
-    let total_cents = wanted.total_cents(&goods).map_err(unfit)?;
-    let input = Input { total_cents, wanted };
+    Json(request): Json<OrderRequest>,
+) -> Result<impl IntoResponse, ProblemResponse> {
+    let invalid = |reason| ProblemResponse::new(StatusCode::UNPROCESSABLE_ENTITY, reason);
+    request.validate().map_err(invalid)?;
+    let Json(goods) = list_goods(State(shop.clone())).await?;
+    let total_cents = request.total_cents(&goods).map_err(invalid)?;
+    let input = CheckoutInput { total_cents, request };
     let order = shop.checkout.place(headers.get("idempotency-key"), &input).await?;
     let location = format!("{}/api/orders/{}", shop.url, order.id);
     Ok((StatusCode::CREATED, [(header::LOCATION, location)], Json(order)))
 }
 
-async fn latest(State(shop): State<Shop>) -> Result<Json<Value>, Problem> {
+async fn latest_orders(State(shop): State<ShopState>) -> Result<Json<Value>, ProblemResponse> {
     Ok(Json(shop.list.call(Method::GET, "/orders", Value::Null).await?))
 }
 
-async fn one(State(shop): State<Shop>, Path(id): Path<String>) -> Result<Json<Order>, Problem> {
+async fn get_order(
+    State(shop): State<ShopState>,
+    Path(id): Path<String>,
+) -> Result<Json<Order>, ProblemResponse> {
     let found = shop.checkout.load(&id).await?;
-    found.map(Json).ok_or_else(|| Problem::new(StatusCode::NOT_FOUND, format!("no order {id}")))
+    found
+        .map(Json)
+        .ok_or_else(|| ProblemResponse::new(StatusCode::NOT_FOUND, format!("no order {id}")))
 }
 
 /// Whatever became of the buyer's request, or of the instance that took it, the order is kept.
-async fn keep(State(shop): State<Shop>, Json(saga): Json<Saga>) -> Result<StatusCode, Problem> {
-    shop.checkout.keep(saga).await?;
+async fn on_saga_end(
+    State(shop): State<ShopState>,
+    Json(saga): Json<CheckoutSaga>,
+) -> Result<StatusCode, ProblemResponse> {
+    shop.checkout.record(saga).await?;
     Ok(StatusCode::NO_CONTENT)
 }

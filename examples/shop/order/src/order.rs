@@ -9,10 +9,10 @@ const LINES_MAX: usize = 100;
 /// What can happen to an order.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(tag = "type", content = "data")]
-pub(crate) enum Event {
+pub(crate) enum OrderEvent {
     /// A buyer wants it.
     #[serde(rename = "order.placed")]
-    Placed { placed_ms: u64, lines: Vec<Line>, total_cents: u64 },
+    Placed { placed_ms: u64, lines: Vec<OrderLine>, total_cents: u64 },
     /// The goods are set aside.
     #[serde(rename = "order.reserved")]
     Reserved,
@@ -39,9 +39,9 @@ pub(crate) struct Order {
     /// Its name, which is also that of its stream.
     pub(crate) id: String,
     pub(crate) placed_ms: u64,
-    pub(crate) lines: Vec<Line>,
+    pub(crate) lines: Vec<OrderLine>,
     pub(crate) total_cents: u64,
-    pub(crate) state: State,
+    pub(crate) state: OrderState,
     /// Why it ended as it did, when it did not end well.
     pub(crate) reason: Option<String>,
     pub(crate) payment: Option<String>,
@@ -51,7 +51,7 @@ pub(crate) struct Order {
 /// How far an order is: the last thing that happened to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum State {
+pub(crate) enum OrderState {
     #[default]
     Placed,
     Reserved,
@@ -63,33 +63,33 @@ pub(crate) enum State {
 
 impl Order {
     /// The order to which all this has happened.
-    pub(crate) fn new(id: &str, events: impl IntoIterator<Item = Event>) -> Self {
+    pub(crate) fn new(id: &str, events: impl IntoIterator<Item = OrderEvent>) -> Self {
         let mut order = Self { id: id.into(), ..Self::default() };
         events.into_iter().for_each(|event| order.apply(event));
         order
     }
 
-    fn apply(&mut self, event: Event) {
+    fn apply(&mut self, event: OrderEvent) {
         self.state = match event {
-            Event::Placed { placed_ms, lines, total_cents } => {
+            OrderEvent::Placed { placed_ms, lines, total_cents } => {
                 (self.placed_ms, self.lines, self.total_cents) = (placed_ms, lines, total_cents);
-                State::Placed
+                OrderState::Placed
             }
-            Event::Reserved => State::Reserved,
-            Event::Paid { payment } => {
+            OrderEvent::Reserved => OrderState::Reserved,
+            OrderEvent::Paid { payment } => {
                 self.payment = Some(payment);
-                State::Paid
+                OrderState::Paid
             }
-            Event::Shipped { tracking } => {
+            OrderEvent::Shipped { tracking } => {
                 self.tracking = Some(tracking);
-                State::Shipped
+                OrderState::Shipped
             }
-            Event::Declined { reason } => self.ended(State::Declined, reason),
-            Event::Failed { reason } => self.ended(State::Failed, reason),
+            OrderEvent::Declined { reason } => self.end_with_reason(OrderState::Declined, reason),
+            OrderEvent::Failed { reason } => self.end_with_reason(OrderState::Failed, reason),
         };
     }
 
-    fn ended(&mut self, state: State, reason: String) -> State {
+    fn end_with_reason(&mut self, state: OrderState, reason: String) -> OrderState {
         self.reason = Some(reason);
         state
     }
@@ -97,31 +97,31 @@ impl Order {
 
 /// What a buyer wants.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-pub(crate) struct Wanted {
-    pub(crate) lines: Vec<Line>,
+pub(crate) struct OrderRequest {
+    pub(crate) lines: Vec<OrderLine>,
     pub(crate) card: String,
     pub(crate) address: String,
 }
 
 /// So many of one good.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-pub(crate) struct Line {
+pub(crate) struct OrderLine {
     pub(crate) sku: String,
     pub(crate) quantity: u64,
 }
 
 /// A good as stock lists it.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-pub(crate) struct Good {
+pub(crate) struct CatalogItem {
     sku: String,
     title: String,
     price_cents: u64,
     quantity: u64,
 }
 
-impl Wanted {
+impl OrderRequest {
     /// Refuses what no shop would take.
-    pub(crate) fn check(&self) -> Result<(), String> {
+    pub(crate) fn validate(&self) -> Result<(), String> {
         if self.lines.is_empty() || self.lines.len() > LINES_MAX {
             return Err(format!("an order has 1 to {LINES_MAX} lines"));
         }
@@ -132,9 +132,9 @@ impl Wanted {
     }
 
     /// What it costs.
-    pub(crate) fn total_cents(&self, goods: &[Good]) -> Result<u64, String> {
+    pub(crate) fn total_cents(&self, goods: &[CatalogItem]) -> Result<u64, String> {
         let mut total: u64 = 0;
-        for Line { sku, quantity } in &self.lines {
+        for OrderLine { sku, quantity } in &self.lines {
             let good = goods.iter().find(|good| good.sku == *sku);
             let good = good.ok_or_else(|| format!("there is no {sku:?} in this shop"))?;
             let price = good.price_cents.checked_mul(*quantity);
@@ -148,14 +148,14 @@ impl Wanted {
 mod tests {
     use super::*;
 
-    fn wanted(lines: &[(&str, u64)]) -> Wanted {
-        let line = |&(sku, quantity): &(&str, u64)| Line { sku: sku.into(), quantity };
+    fn request(lines: &[(&str, u64)]) -> OrderRequest {
+        let line = |&(sku, quantity): &(&str, u64)| OrderLine { sku: sku.into(), quantity };
         let lines = lines.iter().map(line).collect();
-        Wanted { lines, card: "4242424242424242".into(), address: "1 Main Street".into() }
+        OrderRequest { lines, card: "4242424242424242".into(), address: "1 Main Street".into() }
     }
 
     #[test]
-    fn an_order_is_what_its_stored_events_add_up_to() {
+    fn replays_stored_events() {
         let stored = r#"[
             {"specversion": "1.0", "id": "a", "source": "/shop/order", "type": "order.placed", "revision": "1",
              "data": {"placed_ms": 5, "lines": [{"sku": "tea", "quantity": 2}], "total_cents": 1780}},
@@ -164,30 +164,30 @@ mod tests {
             {"specversion": "1.0", "id": "c", "source": "/shop/order", "type": "order.declined",
              "data": {"reason": "no money"}}
         ]"#;
-        let order = Order::new("order-7", serde_json::from_str::<Vec<Event>>(stored).unwrap());
-        assert_eq!(order.state, State::Declined);
+        let order = Order::new("order-7", serde_json::from_str::<Vec<OrderEvent>>(stored).unwrap());
+        assert_eq!(order.state, OrderState::Declined);
         assert_eq!((order.total_cents, order.reason.as_deref()), (1780, Some("no money")));
     }
 
     #[test]
-    fn a_total_is_the_sum_over_the_lines() {
-        let good = |sku: &str, price_cents| Good {
+    fn total_sums_lines() {
+        let good = |sku: &str, price_cents| CatalogItem {
             sku: sku.into(),
             title: sku.into(),
             price_cents,
             quantity: 1,
         };
         let goods = [good("mug", 1450), good("tea", 890), good("yacht", u64::MAX)];
-        assert_eq!(wanted(&[("mug", 2), ("tea", 1)]).total_cents(&goods), Ok(3790));
-        assert!(wanted(&[("hat", 1)]).total_cents(&goods).unwrap_err().contains("\"hat\""));
-        assert_eq!(wanted(&[("yacht", 2)]).total_cents(&goods), Err("that is too much".into()));
+        assert_eq!(request(&[("mug", 2), ("tea", 1)]).total_cents(&goods), Ok(3790));
+        assert!(request(&[("hat", 1)]).total_cents(&goods).unwrap_err().contains("\"hat\""));
+        assert_eq!(request(&[("yacht", 2)]).total_cents(&goods), Err("that is too much".into()));
     }
 
     #[test]
-    fn an_order_has_some_lines_of_sensible_quantity() {
-        assert!(wanted(&[("mug", 1)]).check().is_ok());
+    fn validates_lines_and_quantities() {
+        assert!(request(&[("mug", 1)]).validate().is_ok());
         for bad in [&[][..], &[("mug", 0)], &[("mug", QUANTITY_MAX + 1)], &[("mug", 1); 101]] {
-            assert!(wanted(bad).check().is_err());
+            assert!(request(bad).validate().is_err());
         }
     }
 }

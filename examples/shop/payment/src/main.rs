@@ -15,27 +15,27 @@ use axum::{Json, Router};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use shop_chassis::{Peer, Problem, SagaId, Streams, exit, log, serve};
+use shop_chassis::{JsonClient, ProblemResponse, SagaId, StreamClient, exit, log, serve};
 
 /// Cards that end like this are declined.
-const DECLINED_ENDING: &str = "0002";
+const DECLINED_CARD_SUFFIX: &str = "0002";
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    exit(match Peer::synod() {
-        Ok(synod) => serve(router(Streams(synod))).await,
+    exit(match JsonClient::synod() {
+        Ok(synod) => serve(router(StreamClient(synod))).await,
         Err(error) => Err(error),
     })
 }
 
-fn router(payments: Streams) -> Router {
+fn router(payments: StreamClient) -> Router {
     let router = Router::new().route("/charges", post(charge)).route("/refunds", post(refund));
     router.with_state(payments)
 }
 
 #[derive(Serialize)]
 #[serde(tag = "type", content = "data")]
-enum Event {
+enum PaymentEvent {
     #[serde(rename = "payment.taken")]
     Taken { cents: u64 },
     #[serde(rename = "payment.returned")]
@@ -43,49 +43,49 @@ enum Event {
 }
 
 #[derive(Deserialize)]
-struct Asked {
-    input: Order,
+struct ChargeRequest {
+    input: ChargeInput,
 }
 
 #[derive(Deserialize)]
-struct Order {
+struct ChargeInput {
     card: String,
     total_cents: u64,
 }
 
 async fn charge(
-    State(payments): State<Streams>,
+    State(payments): State<StreamClient>,
     SagaId(saga): SagaId,
-    Json(Asked { input: Order { card, total_cents } }): Json<Asked>,
-) -> Result<Json<Value>, Problem> {
+    Json(ChargeRequest { input: ChargeInput { card, total_cents } }): Json<ChargeRequest>,
+) -> Result<Json<Value>, ProblemResponse> {
     // Never the card itself: logs outlive their purpose.
     let fields = json!({ "saga": saga, "cents": total_cents });
-    if let Err(reason) = check(&card) {
+    if let Err(reason) = check_card(&card) {
         log::info("declined", fields);
-        return Err(Problem::new(StatusCode::PAYMENT_REQUIRED, reason));
+        return Err(ProblemResponse::new(StatusCode::PAYMENT_REQUIRED, reason));
     }
-    let taken = (format!("{saga}/taken"), Event::Taken { cents: total_cents });
-    let place = payments.append(&format!("payment-{saga}"), Some(0), &[taken]).await?;
+    let taken = (format!("{saga}/taken"), PaymentEvent::Taken { cents: total_cents });
+    let position = payments.append(&format!("payment-{saga}"), Some(0), &[taken]).await?;
     log::info("paid", fields);
-    Ok(Json(json!({ "id": format!("P{place}") })))
+    Ok(Json(json!({ "id": format!("P{position}") })))
 }
 
 async fn refund(
-    State(payments): State<Streams>,
+    State(payments): State<StreamClient>,
     SagaId(saga): SagaId,
-) -> Result<StatusCode, Problem> {
-    let returned = (format!("{saga}/returned"), Event::Returned);
+) -> Result<StatusCode, ProblemResponse> {
+    let returned = (format!("{saga}/returned"), PaymentEvent::Returned);
     payments.append(&format!("payment-{saga}"), None, &[returned]).await?;
     log::info("refunded", json!({ "saga": saga }));
     Ok(StatusCode::NO_CONTENT)
 }
 
-fn check(card: &str) -> Result<(), &'static str> {
+fn check_card(card: &str) -> Result<(), &'static str> {
     let digits: String = card.chars().filter(char::is_ascii_digit).collect();
     if !(12..=19).contains(&digits.len()) {
         return Err("that is not the number of a card");
     }
-    if digits.ends_with(DECLINED_ENDING) {
+    if digits.ends_with(DECLINED_CARD_SUFFIX) {
         return Err("the card was declined");
     }
     Ok(())
@@ -93,13 +93,13 @@ fn check(card: &str) -> Result<(), &'static str> {
 
 #[cfg(test)]
 mod tests {
-    use super::check;
+    use super::check_card;
 
     #[test]
-    fn a_card_is_judged_by_its_number() {
-        assert_eq!(check("4242 4242 4242 4242"), Ok(()));
-        assert_eq!(check("4000 0000 0000 0002"), Err("the card was declined"));
-        assert_eq!(check("0002"), Err("that is not the number of a card"));
-        assert!(check("").is_err());
+    fn checks_card_number() {
+        assert_eq!(check_card("4242 4242 4242 4242"), Ok(()));
+        assert_eq!(check_card("4000 0000 0000 0002"), Err("the card was declined"));
+        assert_eq!(check_card("0002"), Err("that is not the number of a card"));
+        assert!(check_card("").is_err());
     }
 }

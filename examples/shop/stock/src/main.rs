@@ -7,7 +7,7 @@
 //!
 //! Whatever happens to the goods is an event of the stream `stock` in Synod, and the shelf is what they add up to.
 
-mod shelf;
+mod inventory;
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -18,46 +18,49 @@ use axum::{Json, Router};
 use http::{HeaderMap, StatusCode, header};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use shop_chassis::{CallError, Peer, Problem, SagaId, Streams, exit, serve};
+use shop_chassis::{CallError, JsonClient, ProblemResponse, SagaId, StreamClient, exit, serve};
 use tokio::sync::{Mutex, MutexGuard};
 
-use crate::shelf::{Event, Good, Line, Shelf};
+use crate::inventory::{Inventory, ReservationLine, StockEvent, StockItem};
 
 const STREAM: &str = "stock";
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    exit(match Peer::synod() {
-        Ok(synod) => serve(router(Stock { streams: Streams(synod), shelf: Arc::default() })).await,
+    exit(match JsonClient::synod() {
+        Ok(synod) => {
+            serve(router(StockState { streams: StreamClient(synod), inventory: Arc::default() }))
+                .await
+        }
         Err(error) => Err(error),
     })
 }
 
 #[derive(Clone)]
-struct Stock {
-    streams: Streams,
-    shelf: Arc<Mutex<Shelf>>,
+struct StockState {
+    streams: StreamClient,
+    inventory: Arc<Mutex<Inventory>>,
 }
 
-impl Stock {
+impl StockState {
     /// The shelf as it is now.
-    async fn shelf(&self) -> Result<MutexGuard<'_, Shelf>, CallError> {
-        let mut shelf = self.shelf.lock().await;
-        let events = self.streams.read(STREAM, shelf.revision).await?;
-        events.into_iter().for_each(|event| shelf.apply(event));
-        Ok(shelf)
+    async fn inventory(&self) -> Result<MutexGuard<'_, Inventory>, CallError> {
+        let mut inventory = self.inventory.lock().await;
+        let events = self.streams.read(STREAM, inventory.revision).await?;
+        events.into_iter().for_each(|event| inventory.apply(event));
+        Ok(inventory)
     }
 
     /// Keeps what is decided about the shelf, if anything is. It is decided again when another instance was faster.
-    async fn change(
+    async fn update(
         &self,
-        decide: impl Fn(&Shelf) -> Result<Option<Event>, Problem>,
-    ) -> Result<(), Problem> {
+        decide: impl Fn(&Inventory) -> Result<Option<StockEvent>, ProblemResponse>,
+    ) -> Result<(), ProblemResponse> {
         loop {
-            let shelf = self.shelf().await?;
-            let Some(event) = decide(&shelf)? else { return Ok(()) };
-            let event = (format!("{STREAM}-{}", shelf.revision + 1), event);
-            match self.streams.append(STREAM, Some(shelf.revision), &[event]).await {
+            let inventory = self.inventory().await?;
+            let Some(event) = decide(&inventory)? else { return Ok(()) };
+            let event = (format!("{STREAM}-{}", inventory.revision + 1), event);
+            match self.streams.append(STREAM, Some(inventory.revision), &[event]).await {
                 Err(CallError::Refused { status: StatusCode::CONFLICT, .. }) => {}
                 Err(error) => return Err(error.into()),
                 Ok(_) => return Ok(()),
@@ -66,7 +69,7 @@ impl Stock {
     }
 }
 
-fn router(stock: Stock) -> Router {
+fn router(stock: StockState) -> Router {
     Router::new()
         .route("/goods", get(list))
         .route("/goods/{sku}", put(set))
@@ -75,54 +78,57 @@ fn router(stock: Stock) -> Router {
         .with_state(stock)
 }
 
-async fn list(State(stock): State<Stock>) -> Result<Json<Value>, Problem> {
-    let shelf = stock.shelf().await?;
-    let goods = shelf.goods.iter().map(|(sku, good)| {
-        let Good { title, price_cents, quantity } = good;
+async fn list(State(stock): State<StockState>) -> Result<Json<Value>, ProblemResponse> {
+    let inventory = stock.inventory().await?;
+    let goods = inventory.goods.iter().map(|(sku, good)| {
+        let StockItem { title, price_cents, quantity } = good;
         json!({ "sku": sku, "title": title, "price_cents": price_cents, "quantity": quantity })
     });
     Ok(Json(goods.collect()))
 }
 
 async fn set(
-    State(stock): State<Stock>,
+    State(stock): State<StockState>,
     Path(sku): Path<String>,
     headers: HeaderMap,
-    Json(good): Json<Good>,
-) -> Result<StatusCode, Problem> {
+    Json(good): Json<StockItem>,
+) -> Result<StatusCode, ProblemResponse> {
     let only_if_absent = headers.get(header::IF_NONE_MATCH).is_some_and(|tag| tag == "*");
-    let set = |shelf: &Shelf| {
-        if only_if_absent && shelf.goods.contains_key(&sku) {
+    let set = |inventory: &Inventory| {
+        if only_if_absent && inventory.goods.contains_key(&sku) {
             let detail = format!("{sku} is there already");
-            return Err(Problem::new(StatusCode::PRECONDITION_FAILED, detail));
+            return Err(ProblemResponse::new(StatusCode::PRECONDITION_FAILED, detail));
         }
-        Ok(Some(Event::Set { sku: sku.clone(), good: good.clone() }))
+        Ok(Some(StockEvent::Set { sku: sku.clone(), good: good.clone() }))
     };
-    stock.change(set).await?;
+    stock.update(set).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 #[derive(Deserialize)]
-struct Asked {
-    input: Order,
+struct ReserveRequest {
+    input: ReserveInput,
 }
 
 #[derive(Deserialize)]
-struct Order {
-    lines: Vec<Line>,
+struct ReserveInput {
+    lines: Vec<ReservationLine>,
 }
 
 async fn reserve(
-    State(stock): State<Stock>,
+    State(stock): State<StockState>,
     SagaId(saga): SagaId,
-    Json(Asked { input: Order { lines } }): Json<Asked>,
-) -> Result<StatusCode, Problem> {
-    let refused = |reason| Problem::new(StatusCode::CONFLICT, reason);
-    stock.change(|shelf| shelf.reserve(&saga, &lines).map_err(refused)).await?;
+    Json(ReserveRequest { input: ReserveInput { lines } }): Json<ReserveRequest>,
+) -> Result<StatusCode, ProblemResponse> {
+    let refused = |reason| ProblemResponse::new(StatusCode::CONFLICT, reason);
+    stock.update(|inventory| inventory.reserve(&saga, &lines).map_err(refused)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn release(State(stock): State<Stock>, SagaId(saga): SagaId) -> Result<StatusCode, Problem> {
-    stock.change(|shelf| Ok(shelf.release(&saga))).await?;
+async fn release(
+    State(stock): State<StockState>,
+    SagaId(saga): SagaId,
+) -> Result<StatusCode, ProblemResponse> {
+    stock.update(|inventory| Ok(inventory.release(&saga))).await?;
     Ok(StatusCode::NO_CONTENT)
 }

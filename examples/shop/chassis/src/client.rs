@@ -21,14 +21,14 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Another service, by its URL.
 #[derive(Clone, Debug)]
-pub struct Peer {
+pub struct JsonClient {
     authority: String,
     /// What precedes every path, without a slash at its end.
-    base: String,
+    base_path: String,
     /// What shows the peer who asks.
     token: Option<String>,
     /// What tells a request from all others.
-    key: Option<HeaderValue>,
+    idempotency_key: Option<HeaderValue>,
 }
 
 /// Why a call brought no result.
@@ -46,7 +46,7 @@ pub enum CallError {
     Unknown(String),
 }
 
-impl Peer {
+impl JsonClient {
     /// The peer whose URL is in the environment.
     ///
     /// # Errors
@@ -76,16 +76,16 @@ impl Peer {
         let authority = uri.authority().filter(|_| http).ok_or_else(bad)?.to_string();
         Ok(Self {
             authority,
-            base: uri.path().trim_end_matches('/').into(),
+            base_path: uri.path().trim_end_matches('/').into(),
             token: None,
-            key: None,
+            idempotency_key: None,
         })
     }
 
     /// The same peer, asked with an `Idempotency-Key`: it does once what it is asked twice.
     #[must_use]
-    pub fn with_key(&self, key: Option<&HeaderValue>) -> Self {
-        Self { key: key.cloned(), ..self.clone() }
+    pub fn with_idempotency_key(&self, key: Option<&HeaderValue>) -> Self {
+        Self { idempotency_key: key.cloned(), ..self.clone() }
     }
 
     /// Sends `body` and reads the answer; `()` is what a `204 No Content` answers.
@@ -101,16 +101,16 @@ impl Peer {
         let unknown = |error: &dyn std::fmt::Display| CallError::Unknown(error.to_string());
         let body = serde_json::to_vec(&body).map_err(|error| unknown(&error))?;
         let exchanged = timeout(CALL_TIMEOUT, self.exchange(method, path, body)).await;
-        let (status, answer) = exchanged
+        let (status, response) = exchanged
             .map_err(|_| unknown(&format_args!("no answer within {CALL_TIMEOUT:?}")))?
             .map_err(|error| {
                 unknown(&format_args!("{} can't be asked: {error}", self.authority))
             })?;
         if status.is_success() {
-            let answer: &[u8] = if answer.is_empty() { b"null" } else { &answer };
-            return serde_json::from_slice(answer).map_err(|error| unknown(&error));
+            let response: &[u8] = if response.is_empty() { b"null" } else { &response };
+            return serde_json::from_slice(response).map_err(|error| unknown(&error));
         }
-        let reason = reason(status, &answer);
+        let reason = error_message(status, &response);
         if status.is_client_error() {
             return Err(CallError::Refused { status, reason });
         }
@@ -128,35 +128,35 @@ impl Peer {
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
         let mut request = Request::builder()
             .method(method)
-            .uri(format!("{}{path}", self.base))
+            .uri(format!("{}{path}", self.base_path))
             .header(header::HOST, &self.authority)
             .header(header::CONTENT_TYPE, "application/json");
         if let Some(token) = &self.token {
             request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
         }
-        if let Some(key) = &self.key {
+        if let Some(key) = &self.idempotency_key {
             request = request.header("idempotency-key", key);
         }
         if let Some(parent) = trace::parent() {
             request = request.header(trace::HEADER, parent);
         }
         let request = request.body(Full::new(Bytes::from(body)))?;
-        let answer = async move {
+        let response = async move {
             let response = sender.send_request(request).await?;
             let status = response.status();
             Ok::<_, hyper::Error>((status, response.into_body().collect().await?.to_bytes()))
         };
         // The connection makes the exchange happen; both end together, here.
-        let (answer, _) = tokio::join!(answer, connection);
-        Ok(answer?)
+        let (response, _) = tokio::join!(response, connection);
+        Ok(response?)
     }
 }
 
 /// What went wrong, in the peer's words if it has some.
-fn reason(status: StatusCode, answer: &[u8]) -> String {
-    let said = serde_json::from_slice::<Value>(answer).unwrap_or_default();
-    let sentence = ["error", "detail", "title"].iter().find_map(|key| said.get(key)?.as_str());
-    sentence.map_or_else(|| format!("it answered {status}"), str::to_owned)
+fn error_message(status: StatusCode, body: &[u8]) -> String {
+    let json = serde_json::from_slice::<Value>(body).unwrap_or_default();
+    let message = ["error", "detail", "title"].iter().find_map(|key| json.get(key)?.as_str());
+    message.map_or_else(|| format!("it answered {status}"), str::to_owned)
 }
 
 #[cfg(test)]
@@ -164,23 +164,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_peer_is_an_http_url_with_or_without_a_path() {
-        let peer = Peer::new("http://127.0.0.1:80/").unwrap();
-        assert_eq!((peer.authority.as_str(), peer.base.as_str()), ("127.0.0.1:80", ""));
-        assert_eq!(Peer::new("http://h:1/pay/").unwrap().base, "/pay");
+    fn parses_http_urls() {
+        let peer = JsonClient::new("http://127.0.0.1:80/").unwrap();
+        assert_eq!((peer.authority.as_str(), peer.base_path.as_str()), ("127.0.0.1:80", ""));
+        assert_eq!(JsonClient::new("http://h:1/pay/").unwrap().base_path, "/pay");
         for bad in ["", "127.0.0.1:80", "https://h:1", "http://"] {
-            assert!(Peer::new(bad).is_err(), "{bad}");
+            assert!(JsonClient::new(bad).is_err(), "{bad}");
         }
     }
 
     #[test]
-    fn a_reason_is_what_the_peer_said_or_its_status() {
+    fn error_message_falls_back_to_status() {
         let status = StatusCode::CONFLICT;
-        assert_eq!(reason(status, br#"{"error":"2 left"}"#), "2 left");
+        assert_eq!(error_message(status, br#"{"error":"2 left"}"#), "2 left");
         assert_eq!(
-            reason(status, br#"{"title":"no","detail":"no ready instance"}"#),
+            error_message(status, br#"{"title":"no","detail":"no ready instance"}"#),
             "no ready instance"
         );
-        assert_eq!(reason(status, b"<html>"), "it answered 409 Conflict");
+        assert_eq!(error_message(status, b"<html>"), "it answered 409 Conflict");
     }
 }
