@@ -11,8 +11,8 @@
 //! must not ask for memory out of proportion to the input, and what it does read must encode to the
 //! very bytes, where those are canonical. An input that fails is made short before it is shown.
 
+mod checksums;
 mod mutation;
-mod seal;
 mod shrink;
 mod target;
 mod targets;
@@ -26,16 +26,16 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use clap::Parser;
 
-use mutation::input;
-use target::Target;
-use trial::{Watchdog, try_input};
+use mutation::generate_input;
+use target::FuzzTarget;
+use trial::{FuzzWatchdog, try_input};
 
 #[global_allocator]
 static HEAP: synod_sys::heap::MeteredAllocator = synod_sys::heap::MeteredAllocator;
 
 #[derive(Parser)]
 #[command(about = "Random and mutated bytes for every decoder")]
-struct Options {
+struct FuzzArgs {
     /// How long to look, for all targets together.
     #[arg(long, default_value_t = 30)]
     seconds: u64,
@@ -56,7 +56,7 @@ struct Options {
 }
 
 fn main() -> ExitCode {
-    match run(&Options::parse()) {
+    match run(&FuzzArgs::parse()) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
@@ -67,55 +67,66 @@ fn main() -> ExitCode {
 }
 
 /// Whether all was well.
-fn run(options: &Options) -> anyhow::Result<bool> {
-    let targets = chosen(&options.targets)?;
-    let seed = match options.seed {
+fn run(args: &FuzzArgs) -> anyhow::Result<bool> {
+    let targets = select_targets(&args.targets)?;
+    let seed = match args.seed {
         Some(seed) => seed,
         None => u64::from(u32::from_le_bytes(synod_sys::random::bytes()?)),
     };
-    trial::note_panics();
-    let trail = options.trail.as_ref().map(File::create).transpose()?;
-    let watchdog = Watchdog::start(seed, trail);
-    if options.input.is_some() || options.round.is_some() {
+    trial::capture_panics();
+    let trail = args.trail.as_ref().map(File::create).transpose()?;
+    let watchdog = FuzzWatchdog::start(seed, trail);
+    if args.input.is_some() || args.round.is_some() {
         let [target] = targets[..] else { bail!("name the one target that the input is for") };
-        let bytes = match (&options.input, options.round) {
+        let bytes = match (&args.input, args.round) {
             (Some(hex), _) => from_hex(hex)?,
-            (None, round) => input(&(target.samples)(), target.name, seed, round.unwrap_or(0)),
+            (None, round) => {
+                generate_input(&(target.samples)(), target.name, seed, round.unwrap_or(0))
+            }
         };
         return Ok(report(target, seed, &bytes));
     }
-    let share = Duration::from_secs(options.seconds) / u32::try_from(targets.len())?;
-    println!("seed {seed}, {:.1} s for each of {} targets", share.as_secs_f64(), targets.len());
-    let mut is_well = true;
+    let time_per_target = Duration::from_secs(args.seconds) / u32::try_from(targets.len())?;
+    println!(
+        "seed {seed}, {:.1} s for each of {} targets",
+        time_per_target.as_secs_f64(),
+        targets.len()
+    );
+    let mut all_passed = true;
     for target in targets {
-        is_well &= search(target, seed, share, &watchdog);
+        all_passed &= fuzz_target(target, seed, time_per_target, &watchdog);
     }
-    Ok(is_well)
+    Ok(all_passed)
 }
 
 /// Gives a target inputs until its time is over or one fails.
-fn search(target: &Target, seed: u64, share: Duration, watchdog: &Watchdog) -> bool {
+fn fuzz_target(
+    target: &FuzzTarget,
+    seed: u64,
+    time_per_target: Duration,
+    watchdog: &FuzzWatchdog,
+) -> bool {
     let samples = (target.samples)();
     // What is made once and kept is not the first input's.
-    samples.iter().for_each(|sample| (target.read)(sample));
-    let (begun, mut round) = (Instant::now(), 0);
-    while begun.elapsed() < share {
-        watchdog.begin(target.name, round);
-        let bytes = input(&samples, target.name, seed, round);
+    samples.iter().for_each(|sample| (target.run)(sample));
+    let (start, mut round) = (Instant::now(), 0);
+    while start.elapsed() < time_per_target {
+        watchdog.start_round(target.name, round);
+        let bytes = generate_input(&samples, target.name, seed, round);
         if try_input(target, &bytes).is_err() {
-            watchdog.rest();
+            watchdog.disarm();
             let bytes = shrink::shrink(target, bytes);
             return report(target, seed, &bytes);
         }
         round += 1;
     }
-    watchdog.rest();
+    watchdog.disarm();
     println!("{:<12} {round:>9} inputs", target.name);
     true
 }
 
 /// Tries an input, and shows it if it fails, with the command that does it again.
-fn report(target: &Target, seed: u64, bytes: &[u8]) -> bool {
+fn report(target: &FuzzTarget, seed: u64, bytes: &[u8]) -> bool {
     let Err(failure) = try_input(target, bytes) else {
         println!("{:<12} takes these {} bytes", target.name, bytes.len());
         return true;
@@ -126,7 +137,7 @@ fn report(target: &Target, seed: u64, bytes: &[u8]) -> bool {
     false
 }
 
-fn chosen(names: &[String]) -> anyhow::Result<Vec<&'static Target>> {
+fn select_targets(names: &[String]) -> anyhow::Result<Vec<&'static FuzzTarget>> {
     if names.is_empty() {
         return Ok(targets::ALL.iter().collect());
     }
@@ -140,6 +151,7 @@ fn chosen(names: &[String]) -> anyhow::Result<Vec<&'static Target>> {
 
 fn from_hex(text: &str) -> anyhow::Result<Vec<u8>> {
     ensure!(text.len().is_multiple_of(2) && text.is_ascii(), "hexadecimal digits come in pairs");
-    let pairs = (0..text.len()).step_by(2).map(|at| u8::from_str_radix(&text[at..at + 2], 16));
+    let pairs =
+        (0..text.len()).step_by(2).map(|offset| u8::from_str_radix(&text[offset..offset + 2], 16));
     pairs.collect::<Result<_, _>>().context("the input is no hexadecimal number")
 }

@@ -2,27 +2,27 @@
 
 use std::time::{Duration, Instant};
 
-use crate::target::Target;
+use crate::target::FuzzTarget;
 use crate::trial::try_input;
 
 const TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The input without what it fails without: first large parts, then single bytes. Any failure counts.
-pub(crate) fn shrink(target: &Target, mut bytes: Vec<u8>) -> Vec<u8> {
-    let begun = Instant::now();
-    let mut part = bytes.len().next_power_of_two();
-    while part > 0 {
-        let mut at = 0;
-        while at < bytes.len() && begun.elapsed() < TIME_MAX {
+pub(crate) fn shrink(target: &FuzzTarget, mut bytes: Vec<u8>) -> Vec<u8> {
+    let start = Instant::now();
+    let mut chunk_len = bytes.len().next_power_of_two();
+    while chunk_len > 0 {
+        let mut offset = 0;
+        while offset < bytes.len() && start.elapsed() < TIME_MAX {
             let mut shorter = bytes.clone();
-            shorter.drain(at..(at + part).min(bytes.len()));
+            shorter.drain(offset..(offset + chunk_len).min(bytes.len()));
             if try_input(target, &shorter).is_err() {
                 bytes = shorter;
             } else {
-                at += part;
+                offset += chunk_len;
             }
         }
-        part /= 2;
+        chunk_len /= 2;
     }
     bytes
 }

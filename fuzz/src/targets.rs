@@ -1,23 +1,23 @@
 //! Everything that is fuzzed.
 
-mod alone;
 mod codec;
 mod commands;
 mod directory;
 mod etcd;
 mod events;
 mod gateway;
-mod life;
 mod manifest;
+mod member_fixture;
 mod native;
 mod pbft;
 mod peers;
+mod static_cluster;
 mod tokens;
 
-use crate::target::Target;
+use crate::target::FuzzTarget;
 
 /// All targets, by name.
-pub(crate) const ALL: &[Target] = &[
+pub(crate) const ALL: &[FuzzTarget] = &[
     commands::TARGET,
     directory::DIRECTORY,
     etcd::GRPC,

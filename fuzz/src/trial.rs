@@ -9,62 +9,62 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::HEAP;
-use crate::target::Target;
+use crate::target::FuzzTarget;
 
 /// Far more than any input takes, on any machine.
-const PATIENCE: Duration = Duration::from_secs(20);
+const HANG_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What the last panic said, on whichever thread it was.
 static PANIC: Mutex<Option<String>> = Mutex::new(None);
 
 /// Keeps panics for [`try_input`], which shows the one that counts.
-pub(crate) fn note_panics() {
+pub(crate) fn capture_panics() {
     panic::set_hook(Box::new(|info| {
-        let mut last = PANIC.lock().unwrap_or_else(PoisonError::into_inner);
-        last.get_or_insert_with(|| info.to_string().replace('\n', " "));
+        let mut message = PANIC.lock().unwrap_or_else(PoisonError::into_inner);
+        message.get_or_insert_with(|| info.to_string().replace('\n', " "));
     }));
 }
 
 /// Has the target read the input, or tells what was wrong with that.
-pub(crate) fn try_input(target: &Target, bytes: &[u8]) -> Result<(), String> {
-    let before = HEAP.reset_peak();
-    let read = panic::catch_unwind(AssertUnwindSafe(|| (target.read)(bytes)));
-    let asked = HEAP.peak().saturating_sub(before);
-    let noted = PANIC.lock().unwrap_or_else(PoisonError::into_inner).take();
-    if read.is_err() || noted.is_some() {
-        return Err(noted.unwrap_or_else(|| "it panicked".into()));
+pub(crate) fn try_input(target: &FuzzTarget, bytes: &[u8]) -> Result<(), String> {
+    let baseline = HEAP.reset_peak();
+    let result = panic::catch_unwind(AssertUnwindSafe(|| (target.run)(bytes)));
+    let allocated = HEAP.peak().saturating_sub(baseline);
+    let panic_message = PANIC.lock().unwrap_or_else(PoisonError::into_inner).take();
+    if result.is_err() || panic_message.is_some() {
+        return Err(panic_message.unwrap_or_else(|| "it panicked".into()));
     }
     let allowed = target.heap_base + target.heap_per_byte * bytes.len();
-    if asked > allowed {
-        return Err(format!("{asked} bytes of memory were asked for {} of input", bytes.len()));
+    if allocated > allowed {
+        return Err(format!("{allocated} bytes of memory were asked for {} of input", bytes.len()));
     }
     Ok(())
 }
 
 /// Ends the process when a decoder does not come to an end, and leaves a trail for when the process
 /// ends by itself: memory that is not there, or a stack that is used up, can't be caught.
-pub(crate) struct Watchdog {
+pub(crate) struct FuzzWatchdog {
     seed: u64,
-    round: Arc<Mutex<Option<Round>>>,
+    round: Arc<Mutex<Option<FuzzRound>>>,
     trail: Option<File>,
 }
 
-struct Round {
+struct FuzzRound {
     target: &'static str,
     number: u64,
-    begun: Instant,
+    started_at: Instant,
 }
 
-impl Watchdog {
+impl FuzzWatchdog {
     pub(crate) fn start(seed: u64, trail: Option<File>) -> Self {
         let round = Arc::new(Mutex::new(None));
         let watched = Arc::clone(&round);
         thread::spawn(move || {
             loop {
-                thread::sleep(PATIENCE / 4);
+                thread::sleep(HANG_TIMEOUT / 4);
                 let round = watched.lock().unwrap_or_else(PoisonError::into_inner);
-                if let Some(Round { target, number, begun }) = &*round
-                    && begun.elapsed() > PATIENCE
+                if let Some(FuzzRound { target, number, started_at }) = &*round
+                    && started_at.elapsed() > HANG_TIMEOUT
                 {
                     println!("{target:<12} FAILED: it does not come to an end");
                     println!("  again: cargo xtask fuzz {target} --seed {seed} --round {number}");
@@ -76,19 +76,19 @@ impl Watchdog {
     }
 
     /// A target is about to read the input of this round.
-    pub(crate) fn begin(&self, target: &'static str, number: u64) {
+    pub(crate) fn start_round(&self, target: &'static str, number: u64) {
         if let Some(trail) = &self.trail {
-            let words = format!("{target} --seed {} --round {number:<20}", self.seed);
-            trail.write_all_at(words.as_bytes(), 0).expect("the trail can be written");
+            let args = format!("{target} --seed {} --round {number:<20}", self.seed);
+            trail.write_all_at(args.as_bytes(), 0).expect("the trail can be written");
         }
-        self.set(Some(Round { target, number, begun: Instant::now() }));
+        self.set(Some(FuzzRound { target, number, started_at: Instant::now() }));
     }
 
-    pub(crate) fn rest(&self) {
+    pub(crate) fn disarm(&self) {
         self.set(None);
     }
 
-    fn set(&self, round: Option<Round>) {
+    fn set(&self, round: Option<FuzzRound>) {
         *self.round.lock().unwrap_or_else(PoisonError::into_inner) = round;
     }
 }

@@ -4,14 +4,14 @@ use synod_base::{LogIndex, encode_to_vec};
 use synod_keyspace::{CommandRequest, FEATURE_LEVEL, Keyspaces, KeyspacesConfig};
 
 use super::codec;
-use super::life::requests;
-use crate::target::Target;
+use super::member_fixture::requests;
+use crate::target::FuzzTarget;
 
-pub(crate) const TARGET: Target = Target {
+pub(crate) const TARGET: FuzzTarget = FuzzTarget {
     name: "commands",
     samples: || requests().map(|request| encode_to_vec(&request)).collect(),
-    read: |bytes| {
-        let Some(request) = codec::read::<CommandRequest>(bytes) else { return };
+    run: |bytes| {
+        let Some(request) = codec::round_trip::<CommandRequest>(bytes) else { return };
         let config = KeyspacesConfig { feature_level: FEATURE_LEVEL, ..KeyspacesConfig::default() };
         let mut state = Keyspaces::new(config);
         // A member checks this much before it proposes, and a log has nothing else.

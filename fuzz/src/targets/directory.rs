@@ -8,33 +8,33 @@ use synod_base::Time;
 use synod_replica::{Backup, FlightRecording, Replica};
 use synod_wal::FileName;
 
-use super::life::{CLUSTER, LIFE, fresh, options};
-use crate::seal;
-use crate::target::Target;
+use super::member_fixture::{CLUSTER, FIXTURE, bootstrap, options};
+use crate::checksums;
+use crate::target::FuzzTarget;
 
 /// The log, its ring, the format file and the snapshots, as a start reads them. The input's first byte
 /// says which file it takes the place of, and whether that is sealed.
-pub(crate) const DIRECTORY: Target = Target {
+pub(crate) const DIRECTORY: FuzzTarget = FuzzTarget {
     name: "directory",
     samples: || {
-        let files = LIFE.files.0.iter().enumerate();
-        let samples = files.flat_map(|(at, (_, bytes))| {
-            let at = u8::try_from(at).expect("a short life leaves few files") << 1;
-            [at, at | 1].map(|first| [&[first], &bytes[..]].concat())
+        let files = FIXTURE.files.0.iter().enumerate();
+        let samples = files.flat_map(|(index, (_, bytes))| {
+            let index = u8::try_from(index).expect("a short life leaves few files") << 1;
+            [index, index | 1].map(|first| [&[first], &bytes[..]].concat())
         });
         samples.collect()
     },
-    read: |input| {
+    run: |input| {
         let Some((first, bytes)) = input.split_first() else { return };
-        let (mut files, mut bytes) = (LIFE.files.clone(), bytes.to_vec());
-        let at = usize::from(first >> 1) % files.0.len();
+        let (mut files, mut bytes) = (FIXTURE.files.clone(), bytes.to_vec());
+        let index = usize::from(first >> 1) % files.0.len();
         if first & 1 == 1 {
-            seal::frames(&mut bytes, CLUSTER, files.0[at].0);
+            checksums::fix_frames(&mut bytes, CLUSTER, files.0[index].0);
         }
-        files.0[at].1 = bytes;
+        files.0[index].1 = bytes;
         let now = Time::ZERO + Duration::from_secs(9);
         // What can't be read is refused. What can be goes on.
-        if let Ok((mut replica, _)) = Replica::open(now, options(), fresh(), 8, &files) {
+        if let Ok((mut replica, _)) = Replica::open(now, options(), bootstrap(), 8, &files) {
             let _ = replica.flush(now);
         }
     },
@@ -43,14 +43,14 @@ pub(crate) const DIRECTORY: Target = Target {
 };
 
 /// What `synod snapshot restore` is given.
-pub(crate) const SNAPSHOT: Target = Target {
+pub(crate) const SNAPSHOT: FuzzTarget = FuzzTarget {
     name: "snapshot",
     samples: || snapshots().map(|(_, bytes)| bytes.clone()).collect(),
-    read: |input| {
+    run: |input| {
         let (file, _) = snapshots().next().expect("the life was long enough");
-        let mut sealed = input.to_vec();
-        seal::frames(&mut sealed, CLUSTER, *file);
-        for bytes in [input.to_vec(), sealed] {
+        let mut fixed = input.to_vec();
+        checksums::fix_frames(&mut fixed, CLUSTER, *file);
+        for bytes in [input.to_vec(), fixed] {
             let file_len = bytes.len() as u64;
             let read = move |offset: u64, len: usize| {
                 let start = usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len());
@@ -67,15 +67,15 @@ pub(crate) const SNAPSHOT: Target = Target {
 };
 
 fn snapshots() -> impl Iterator<Item = &'static (FileName, Vec<u8>)> {
-    LIFE.files.0.iter().filter(|(file, _)| matches!(file, FileName::Snapshot(_)))
+    FIXTURE.files.0.iter().filter(|(file, _)| matches!(file, FileName::Snapshot(_)))
 }
 
 /// What `synod lab replay` is given. The checksum at its end is put right.
-pub(crate) const RECORDING: Target = Target {
+pub(crate) const RECORDING: FuzzTarget = FuzzTarget {
     name: "recording",
-    samples: || vec![LIFE.recording[..LIFE.recording.len() - 8].to_vec()],
-    read: |input| {
-        if let Ok(recording) = FlightRecording::read(&seal::with_sum(input.to_vec())) {
+    samples: || vec![FIXTURE.recording[..FIXTURE.recording.len() - 8].to_vec()],
+    run: |input| {
+        if let Ok(recording) = FlightRecording::read(&checksums::append(input.to_vec())) {
             assert!(recording.steps().len() <= input.len());
         }
     },

@@ -15,14 +15,14 @@ use synod_task::Tasks;
 use synod_testkit::MemoryStore;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::alone::Alone;
-use crate::target::Target;
+use super::static_cluster::StaticCluster;
+use crate::target::FuzzTarget;
 
 /// Some calls are answered for ever. They get so long, and all others need less.
-const PATIENCE: Duration = Duration::from_millis(5);
+const CALL_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// Bytes on their way between client and front.
-const PIPE: usize = 64 << 10;
+const PIPE_CAPACITY: usize = 64 << 10;
 
 const JSON_PATHS: [(&str, &str); 8] = [
     ("/v3/kv/range", "etcdserverpb.RangeRequest"),
@@ -48,92 +48,95 @@ static METHODS: LazyLock<Vec<(String, MessageDescriptor)>> = LazyLock::new(|| {
 });
 
 /// Messages of gRPC's, after the number of their method.
-pub(crate) const GRPC: Target = Target {
+pub(crate) const GRPC: FuzzTarget = FuzzTarget {
     name: "etcd-grpc",
     samples: || {
         let methods = (0_u8..).zip(METHODS.iter());
-        let samples = methods.flat_map(|(number, (_, kind))| {
-            (0..4).map(move |turn| [&[number], &filled(kind, turn, 4).encode_to_vec()[..]].concat())
+        let samples = methods.flat_map(|(index, (_, kind))| {
+            (0..4).map(move |variant| {
+                [&[index], &sample_message(kind, variant, 4).encode_to_vec()[..]].concat()
+            })
         });
         samples.collect()
     },
-    read: |input| {
-        let Some((number, message)) = input.split_first() else { return };
-        let (path, _) = &METHODS[usize::from(*number) % METHODS.len()];
-        exchange(&MemoryStore::new(), &call(path, message));
+    run: |input| {
+        let Some((index, message)) = input.split_first() else { return };
+        let (path, _) = &METHODS[usize::from(*index) % METHODS.len()];
+        exchange(&MemoryStore::new(), &grpc_call(path, message));
     },
     heap_per_byte: 1024,
     heap_base: 16 << 20,
 };
 
 /// Documents of the JSON gateway, after the number of their path.
-pub(crate) const JSON: Target = Target {
+pub(crate) const JSON: FuzzTarget = FuzzTarget {
     name: "etcd-json",
     samples: || {
         let paths = (0_u8..).zip(JSON_PATHS);
-        let samples = paths.flat_map(|(number, (_, kind))| {
+        let samples = paths.flat_map(|(index, (_, kind))| {
             let kind = POOL.get_message_by_name(kind).expect("it is described");
-            (0..4).map(move |turn| {
-                let json = serde_json::to_vec(&filled(&kind, turn, 3)).expect("it becomes JSON");
-                [&[number], &json[..]].concat()
+            (0..4).map(move |variant| {
+                let json = serde_json::to_vec(&sample_message(&kind, variant, 3))
+                    .expect("it becomes JSON");
+                [&[index], &json[..]].concat()
             })
         });
         samples.collect()
     },
-    read: |input| {
-        let Some((number, body)) = input.split_first() else { return };
-        let (path, _) = JSON_PATHS[usize::from(*number) % JSON_PATHS.len()];
-        exchange(&MemoryStore::new(), &request(path, "accept: */*", body));
+    run: |input| {
+        let Some((index, body)) = input.split_first() else { return };
+        let (path, _) = JSON_PATHS[usize::from(*index) % JSON_PATHS.len()];
+        exchange(&MemoryStore::new(), &post_request(path, "accept: */*", body));
     },
     heap_per_byte: 1024,
     heap_base: 16 << 20,
 };
 
 /// Whole connections, in both versions of HTTP.
-pub(crate) const HTTP: Target = Target {
+pub(crate) const HTTP: FuzzTarget = FuzzTarget {
     name: "etcd-http",
     samples: || {
-        let range = request("/v3/kv/range", "authorization: token", br#"{"key":"a2V5"}"#);
+        let range = post_request("/v3/kv/range", "authorization: token", br#"{"key":"a2V5"}"#);
         let health = b"GET /health?serializable=true HTTP/1.1\r\nhost: x\r\n\r\n".to_vec();
         let key = [10, 3, b'k', b'e', b'y'];
-        vec![range, health, call("/etcdserverpb.KV/Range", &key)]
+        vec![range, health, grpc_call("/etcdserverpb.KV/Range", &key)]
     },
-    read: |bytes| exchange(&MemoryStore::new(), bytes),
+    run: |bytes| exchange(&MemoryStore::new(), bytes),
     heap_per_byte: 1024,
     heap_base: 16 << 20,
 };
 
 /// What clients bring as their token.
-pub(crate) const TOKEN: Target = Target {
+pub(crate) const TOKEN: FuzzTarget = FuzzTarget {
     name: "etcd-token",
     samples: || {
         let header = "eyJhbGciOiJIUzI1NiIsInR5cCI6IkpXVCJ9";
         let claims = "eyJ1c2VybmFtZSI6InJvb3QiLCJleHAiOjk5OTk5OTk5OTl9";
         vec![format!("{header}.{claims}.{}", "A".repeat(43)).into(), b"simple.17".to_vec()]
     },
-    read: |bytes| {
+    run: |bytes| {
         let token = String::from_utf8_lossy(bytes).replace(['\r', '\n', '\0'], " ");
         let header = format!("authorization: Bearer {token}");
-        exchange(&SECURED, &request("/v3/auth/status", &header, b"{}"));
+        exchange(&AUTH_STORE, &post_request("/v3/auth/status", &header, b"{}"));
     },
     heap_per_byte: 1024,
     heap_base: 16 << 20,
 };
 
 /// A store in which authentication is on.
-static SECURED: LazyLock<MemoryStore> = LazyLock::new(|| {
+static AUTH_STORE: LazyLock<MemoryStore> = LazyLock::new(|| {
     let store = MemoryStore::new();
     for (path, body) in [
         ("/v3/auth/user/add", r#"{"name":"root","options":{"no_password":true}}"#),
         ("/v3/auth/user/grant", r#"{"user":"root","role":"root"}"#),
         ("/v3/auth/enable", "{}"),
     ] {
-        exchange(&store, &request(path, "accept: */*", body.as_bytes()));
+        exchange(&store, &post_request(path, "accept: */*", body.as_bytes()));
     }
     store
 });
 
-fn request(path: &str, header: &str, body: &[u8]) -> Vec<u8> {
+fn post_request(path: &str, header: &str, body: &[u8]) -> Vec<u8> {
     let len = body.len();
     let head = format!("POST {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n{header}\r\n");
     [format!("{head}content-length: {len}\r\n\r\n").as_bytes(), body].concat()
@@ -141,7 +144,7 @@ fn request(path: &str, header: &str, body: &[u8]) -> Vec<u8> {
 
 /// A connection of HTTP/2 with one call of gRPC's: the preface, settings, headers as HPACK has them (RFC
 /// 7541), the message, and a farewell, so that the front hangs up once it has answered.
-fn call(path: &str, message: &[u8]) -> Vec<u8> {
+fn grpc_call(path: &str, message: &[u8]) -> Vec<u8> {
     let frame = |kind: u8, flags: u8, stream: u8, payload: &[u8]| {
         let len = u32::try_from(payload.len()).expect("short").to_be_bytes();
         [&len[1..], &[kind, flags, 0, 0, 0, stream], payload].concat()
@@ -169,34 +172,36 @@ fn exchange(store: &MemoryStore, bytes: &[u8]) {
     runtime.expect("a runtime needs no more than memory").block_on(async {
         let (store, tasks) = (Arc::new(store.clone()), Tasks::new());
         let front =
-            EtcdFront::new(store, Arc::new(Alone), EtcdFrontOptions::default(), &tasks).await;
-        let (mut client, server) = tokio::io::duplex(PIPE);
+            EtcdFront::new(store, Arc::new(StaticCluster), EtcdFrontOptions::default(), &tasks)
+                .await;
+        let (mut client, server) = tokio::io::duplex(PIPE_CAPACITY);
         let connection = FrontConnection::new(ConnectionIo::Pipe(server));
         tokio::spawn(front.expect("the store answers").serve(connection));
-        let talk = async {
+        let client_io = async {
             client.write_all(bytes).await?;
             client.read_to_end(&mut Vec::new()).await
         };
         // Whether the front hangs up or goes on is its own affair.
-        let _ = tokio::time::timeout(PATIENCE, talk).await;
+        let _ = tokio::time::timeout(CALL_TIMEOUT, client_io).await;
     });
 }
 
 /// A message with a value in every field. Where one of several may be there, the turn chooses.
-fn filled(kind: &MessageDescriptor, turn: usize, levels: usize) -> DynamicMessage {
+fn sample_message(kind: &MessageDescriptor, variant: usize, depth: usize) -> DynamicMessage {
     let mut message = DynamicMessage::new(kind.clone());
     for field in kind.fields() {
-        let chosen =
-            field.containing_oneof().map(|one| one.fields().nth(turn % one.fields().len()));
+        let chosen = field
+            .containing_oneof()
+            .map(|oneof| oneof.fields().nth(variant % oneof.fields().len()));
         if chosen.is_some_and(|chosen| chosen.as_ref() != Some(&field)) {
             continue;
         }
         let value = match field.kind() {
-            Kind::Message(_) if levels == 0 => continue,
-            Kind::Message(kind) => Value::Message(filled(&kind, turn, levels - 1)),
-            Kind::Bool => Value::Bool(turn % 2 == 1),
+            Kind::Message(_) if depth == 0 => continue,
+            Kind::Message(kind) => Value::Message(sample_message(&kind, variant, depth - 1)),
+            Kind::Bool => Value::Bool(variant % 2 == 1),
             Kind::Bytes => Value::Bytes("key".into()),
-            Kind::Enum(_) => Value::EnumNumber(i32::try_from(turn).expect("few")),
+            Kind::Enum(_) => Value::EnumNumber(i32::try_from(variant).expect("few")),
             Kind::String => Value::String("root".into()),
             Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 => Value::I32(1),
             Kind::Uint32 | Kind::Fixed32 => Value::U32(1),

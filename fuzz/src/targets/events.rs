@@ -3,7 +3,7 @@
 use http::{HeaderMap, HeaderName, HeaderValue};
 use synod_events::{CloudEvent, EventMessage};
 
-use crate::target::Target;
+use crate::target::FuzzTarget;
 
 const JSON: &str = r#"{"specversion":"1.0","time":"2018-04-05T17:31:00.5+01:00","id":"1","source":"/a","type":"t","subject":"s","tags":"a,b","number":-5,"flag":true,"none":null,"data":{"a":[1,"\u20ac"]}}"#;
 const BYTES: &str =
@@ -11,18 +11,18 @@ const BYTES: &str =
 const BINARY: &str = "content-type: text/plain; charset=utf-8\nce-specversion: 1.0\nce-id: \"a\\\"b\"\n\
                       ce-source: /a\nce-type: %E2%82%AC\n\nbody";
 
-pub(crate) const TARGET: Target = Target {
+pub(crate) const TARGET: FuzzTarget = FuzzTarget {
     name: "events",
     samples: || {
         let batch = format!("content-type: application/cloudevents-batch+json\n\n[{JSON},{BYTES}]");
         let one = format!("content-type: application/cloudevents+json\n\n{JSON}");
         vec![one.into(), batch.into(), BINARY.into()]
     },
-    read: |bytes| {
+    run: |bytes| {
         let (headers, body) = split(bytes);
         match EventMessage::parse(&headers, body) {
-            Ok(EventMessage::One(event)) => check(&event),
-            Ok(EventMessage::Batch(events)) => events.iter().for_each(check),
+            Ok(EventMessage::One(event)) => assert_round_trips(&event),
+            Ok(EventMessage::Batch(events)) => events.iter().for_each(assert_round_trips),
             Err(_) => {}
         }
     },
@@ -43,10 +43,10 @@ fn split(bytes: &[u8]) -> (HeaderMap, &[u8]) {
 }
 
 /// Whatever form an event came in, it is the same in the others.
-fn check(event: &CloudEvent) {
+fn assert_round_trips(event: &CloudEvent) {
     let json = event.to_json();
-    let again = CloudEvent::from_json(&json).expect("what was written can be read");
-    assert!(again.to_json() == json, "an event has one spelling");
+    let reparsed = CloudEvent::from_json(&json).expect("what was written can be read");
+    assert!(reparsed.to_json() == json, "an event has one spelling");
     let binary =
         CloudEvent::from_headers(&event.headers(), event.body()).expect("so can its headers");
     assert_eq!(

@@ -4,7 +4,7 @@ use synod_routing::{
     HeadLimits, Http1Inspector, InspectorStatus, RequestHost, TraceContext, normalize,
 };
 
-use crate::target::Target;
+use crate::target::FuzzTarget;
 
 const SAMPLES: [&str; 6] = [
     "GET /a/./b/../%7Ec?q=1 HTTP/1.1\r\nHost: shop.localhost:8080\r\nAccept: */*\r\n\r\n",
@@ -15,10 +15,10 @@ const SAMPLES: [&str; 6] = [
     "GET / HTTP/1.1\r\nHost: a\r\nTraceparent: 00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01\r\n\r\n",
 ];
 
-pub(crate) const TARGET: Target = Target {
+pub(crate) const TARGET: FuzzTarget = FuzzTarget {
     name: "gateway",
     samples: || SAMPLES.iter().map(|sample| sample.as_bytes().to_vec()).collect(),
-    read: |bytes| {
+    run: |bytes| {
         // In whichever pieces the bytes come, the same requests get through.
         let whole = inspect(bytes, bytes.len().max(1));
         assert_eq!(inspect(bytes, 1), whole, "byte by byte");
@@ -44,13 +44,13 @@ fn inspect(bytes: &[u8], len: usize) -> (usize, Option<InspectorStatus>) {
     let mut inspector = Http1Inspector::new(HeadLimits::default());
     let mut released = 0;
     for end in (len..bytes.len() + len).step_by(len) {
-        let (count, next) = inspector.inspect(&bytes[released..end.min(bytes.len())]);
+        let (count, status) = inspector.inspect(&bytes[released..end.min(bytes.len())]);
         released += count;
-        match next {
+        match status {
             InspectorStatus::NeedMore => {}
-            InspectorStatus::InvalidBody(_) => return (0, Some(next)),
+            InspectorStatus::InvalidBody(_) => return (0, Some(status)),
             InspectorStatus::AwaitingUpgrade | InspectorStatus::InvalidHead(_) => {
-                return (released, Some(next));
+                return (released, Some(status));
             }
         }
     }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use synod_manifest::{ManifestOptions, expand, parse};
 
-use crate::target::Target;
+use crate::target::FuzzTarget;
 
 const SHOP: &str = include_str!("../../../examples/shop/app.toml");
 
@@ -33,10 +33,10 @@ to = "s"
 instances = 3
 "#;
 
-pub(crate) const TARGET: Target = Target {
+pub(crate) const TARGET: FuzzTarget = FuzzTarget {
     name: "manifest",
     samples: || vec![SHOP.into(), OTHER.into()],
-    read: |bytes| {
+    run: |bytes| {
         let text = String::from_utf8_lossy(bytes);
         let (path, options) = (Path::new("/apps/app.toml"), ManifestOptions::default());
         if let Ok(app) = parse(&text, path, &options) {

@@ -10,10 +10,10 @@ use synod_remote::wire::{
 use synod_store::{Consistency, MemberInfo, NewMember, WatchRequest};
 
 use super::codec;
-use super::life::commands;
-use crate::target::Target;
+use super::member_fixture::commands;
+use crate::target::FuzzTarget;
 
-pub(crate) const TARGET: Target = Target {
+pub(crate) const TARGET: FuzzTarget = FuzzTarget {
     name: "native",
     samples: || {
         let cluster = Some(ClusterId::new(7));
@@ -24,17 +24,17 @@ pub(crate) const TARGET: Target = Target {
             encode_to_vec(&ToClient::Part { id: 7, bytes: "bytes".into() }),
         ];
         samples.extend(calls().map(|call| encode_to_vec(&ToMember::Call { id: 7, call })));
-        let answers = replies().map(|reply| ToClient::Response { id: 7, result: Ok(reply) });
-        samples.extend(answers.map(|answer| encode_to_vec(&answer)));
+        let responses = replies().map(|reply| ToClient::Response { id: 7, result: Ok(reply) });
+        samples.extend(responses.map(|response| encode_to_vec(&response)));
         samples
     },
-    read: |bytes| {
-        codec::read::<ToClient>(bytes);
-        codec::read::<ToMember>(bytes);
-        codec::read::<HelloResponse>(bytes);
+    run: |bytes| {
+        codec::round_trip::<ToClient>(bytes);
+        codec::round_trip::<ToMember>(bytes);
+        codec::round_trip::<HelloResponse>(bytes);
         // Of a hello in another version only the number is read.
         if bytes.starts_with(&VERSION.to_le_bytes()) {
-            codec::read::<NativeHello>(bytes);
+            codec::round_trip::<NativeHello>(bytes);
         }
     },
     heap_per_byte: 32,

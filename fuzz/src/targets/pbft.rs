@@ -9,16 +9,16 @@ use synod_pbft::{
 };
 
 use super::codec;
-use crate::target::Target;
+use crate::target::FuzzTarget;
 
-pub(crate) const TARGET: Target = Target {
+pub(crate) const TARGET: FuzzTarget = FuzzTarget {
     name: "pbft",
     samples,
-    read: |bytes| {
-        codec::read::<PbftMessage>(bytes);
-        codec::read::<JournalRecord>(bytes);
-        codec::read::<Ledger>(bytes);
-        codec::read::<SignedReply>(bytes);
+    run: |bytes| {
+        codec::round_trip::<PbftMessage>(bytes);
+        codec::round_trip::<JournalRecord>(bytes);
+        codec::round_trip::<Ledger>(bytes);
+        codec::round_trip::<SignedReply>(bytes);
     },
     heap_per_byte: 32,
     heap_base: 4 << 10,
@@ -26,15 +26,15 @@ pub(crate) const TARGET: Target = Target {
 
 /// Decoders check no signatures.
 #[derive(Debug)]
-struct Nobody;
+struct DummySigner;
 
-impl Verifier for Nobody {
+impl Verifier for DummySigner {
     fn verify(&self, _: &SignatureClaim) -> bool {
         false
     }
 }
 
-impl Signer for Nobody {
+impl Signer for DummySigner {
     fn public_key(&self) -> PublicKey {
         PublicKey([1; 32])
     }
@@ -47,14 +47,15 @@ impl Signer for Nobody {
 fn samples() -> Vec<Vec<u8>> {
     let (epoch, sequence, digest) = (Epoch::new(1), Sequence::new(3), Hash([4; 32]));
     let vote = PbftVote { phase: VotePhase::Commit, epoch, view: View::new(2), sequence, digest };
-    let signed = SignedVote { vote, voter: MemberId::new(1), signature: Nobody.sign(&digest) };
+    let signed = SignedVote { vote, voter: MemberId::new(1), signature: DummySigner.sign(&digest) };
     let certificate =
         QuorumCertificate { vote, signatures: vec![(signed.voter, signed.signature)] };
     let operations = [
         PbftOperation::Commands(vec!["put".into()]),
         PbftOperation::Endorse { epoch, roster: roster() },
     ];
-    let requests = operations.map(|it| SignedRequest::sign(&Nobody, digest, 5, Time::ZERO, it));
+    let requests = operations
+        .map(|operation| SignedRequest::sign(&DummySigner, digest, 5, Time::ZERO, operation));
     let batch = RequestBatch::new(Time::ZERO, requests.to_vec());
     let change = ViewChange {
         signed,

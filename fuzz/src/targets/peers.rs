@@ -7,9 +7,9 @@ use synod_raft::{
 };
 
 use super::codec;
-use crate::target::Target;
+use crate::target::FuzzTarget;
 
-pub(crate) const TARGET: Target = Target {
+pub(crate) const TARGET: FuzzTarget = FuzzTarget {
     name: "peers",
     samples: || {
         let mut samples = synod_net::fuzzing::samples();
@@ -18,9 +18,9 @@ pub(crate) const TARGET: Target = Target {
         samples.extend(bodies().into_iter().map(|body| encode_to_vec(&RaftMessage { term, body })));
         samples
     },
-    read: |bytes| {
-        codec::read::<RaftMessage>(bytes);
-        codec::read::<LogEntry>(bytes);
+    run: |bytes| {
+        codec::round_trip::<RaftMessage>(bytes);
+        codec::round_trip::<LogEntry>(bytes);
         synod_net::fuzzing::read(bytes);
         synod_member::fuzzing::read(bytes);
     },

@@ -4,20 +4,20 @@
 use synod_crypto::{JoinToken, MemberIdentity, common_name};
 use synod_member::{InitialCluster, host_and_port, split_url};
 
-use crate::target::Target;
+use crate::target::FuzzTarget;
 
 const CLUSTER: &str = "n1=http://127.0.0.1:2380,n2=https://[::1]:2380,n2=http://b:1";
 
 /// A certificate of member 7 of cluster 7, with `user` as its common name. Made by openssl.
 const CERTIFICATE: &[u8] = include_bytes!("../../testdata/certificate.der");
 
-pub(crate) const TARGET: Target = Target {
+pub(crate) const TARGET: FuzzTarget = FuzzTarget {
     name: "tokens",
     samples: || {
         let token = format!("synod-join-{}", "0aZ_-9".repeat(15).split_at(86).0);
         vec![token.into(), CLUSTER.into(), "http://[::1]:2380/".into(), CERTIFICATE.into()]
     },
-    read: |bytes| {
+    run: |bytes| {
         let text = String::from_utf8_lossy(bytes);
         if let Ok(token) = text.parse::<JoinToken>() {
             assert_eq!(token.to_string(), text.trim(), "a token has one spelling");

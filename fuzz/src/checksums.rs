@@ -8,7 +8,7 @@ use synod_base::{ClusterId, checksum};
 use synod_wal::{FRAME_HEADER_LEN, FileName, FrameCodec};
 
 /// Appends the checksum that formats without frames end with.
-pub(crate) fn with_sum(mut bytes: Vec<u8>) -> Vec<u8> {
+pub(crate) fn append(mut bytes: Vec<u8>) -> Vec<u8> {
     let sum = checksum(0, &bytes);
     bytes.extend_from_slice(&sum.to_le_bytes());
     bytes
@@ -16,28 +16,28 @@ pub(crate) fn with_sum(mut bytes: Vec<u8>) -> Vec<u8> {
 
 /// Gives the frames of a file the checksums that belong to their bytes and their place, and makes
 /// each follow the one before it.
-pub(crate) fn frames(bytes: &mut [u8], cluster: ClusterId, file: FileName) {
+pub(crate) fn fix_frames(bytes: &mut [u8], cluster: ClusterId, file: FileName) {
     let (class, number, is_chained) = match file {
         FileName::Segment { sequence, .. } => (1, sequence, true),
         FileName::Snapshot(index) => (2, index.get(), false),
         _ => return,
     };
-    let (mut at, mut chain) = (0, None);
-    while let Some(header) = bytes[at..].first_chunk::<FRAME_HEADER_LEN>() {
-        let end = at.saturating_add(FrameCodec::claimed_len(header));
+    let (mut offset, mut chain) = (0, None);
+    while let Some(header) = bytes[offset..].first_chunk::<FRAME_HEADER_LEN>() {
+        let end = offset.saturating_add(FrameCodec::claimed_len(header));
         if end > bytes.len() || header.iter().all(|byte| *byte == 0) {
             return;
         }
         // The first frame follows one of the segment before.
         if let Some(chain) = chain.filter(|_| is_chained) {
-            bytes[at + 40..at + 48].copy_from_slice(&u64::to_le_bytes(chain));
+            bytes[offset + 40..offset + 48].copy_from_slice(&u64::to_le_bytes(chain));
         }
-        let mut place = vec![class];
-        place.extend_from_slice(&number.to_le_bytes());
-        place.extend_from_slice(&(at as u64).to_le_bytes());
-        let sum = checksum(checksum(cluster.get(), &place), &bytes[at + 8..end]);
-        bytes[at..at + 8].copy_from_slice(&sum.to_le_bytes());
+        let mut position = vec![class];
+        position.extend_from_slice(&number.to_le_bytes());
+        position.extend_from_slice(&(offset as u64).to_le_bytes());
+        let sum = checksum(checksum(cluster.get(), &position), &bytes[offset + 8..end]);
+        bytes[offset..offset + 8].copy_from_slice(&sum.to_le_bytes());
         chain = Some(sum);
-        at = end;
+        offset = end;
     }
 }

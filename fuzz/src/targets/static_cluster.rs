@@ -9,14 +9,14 @@ use synod_store::{
 
 const MEMBER: MemberId = MemberId::new(1);
 
-pub(super) struct Alone;
+pub(super) struct StaticCluster;
 
 /// Refuses a change.
-fn refused<T: Send + 'static>() -> BoxFuture<'static, Result<T, ClusterChangeError>> {
+fn reject_change<T: Send + 'static>() -> BoxFuture<'static, Result<T, ClusterChangeError>> {
     Box::pin(async { Err(ClusterChangeError::QuorumAtRisk) })
 }
 
-impl Cluster for Alone {
+impl Cluster for StaticCluster {
     fn status(&self) -> BoxFuture<'_, Result<MemberStatus, Error>> {
         let status = MemberStatus {
             cluster: ClusterId::new(1),
@@ -37,15 +37,15 @@ impl Cluster for Alone {
     }
 
     fn add_member(&self, _: NewMember) -> BoxFuture<'_, Result<MemberInfo, ClusterChangeError>> {
-        refused()
+        reject_change()
     }
 
     fn remove_member(&self, _: MemberId) -> BoxFuture<'_, Result<(), ClusterChangeError>> {
-        refused()
+        reject_change()
     }
 
     fn promote_member(&self, _: MemberId) -> BoxFuture<'_, Result<(), ClusterChangeError>> {
-        refused()
+        reject_change()
     }
 
     fn update_member(
@@ -53,18 +53,18 @@ impl Cluster for Alone {
         _: MemberId,
         _: Vec<String>,
     ) -> BoxFuture<'_, Result<(), ClusterChangeError>> {
-        refused()
+        reject_change()
     }
 
     fn transfer_leadership(
         &self,
         _: Option<MemberId>,
     ) -> BoxFuture<'_, Result<MemberId, ClusterChangeError>> {
-        refused()
+        reject_change()
     }
 
     fn invite(&self, _: Duration) -> BoxFuture<'_, Result<String, ClusterChangeError>> {
-        refused()
+        reject_change()
     }
 
     fn snapshot(&self) -> BoxFuture<'_, Result<SnapshotStream, Error>> {

@@ -16,9 +16,9 @@ use synod_wal::{FileName, ModelDisk};
 pub(super) const CLUSTER: ClusterId = ClusterId::new(0xc1);
 
 #[derive(Clone)]
-pub(super) struct Files(pub(super) Vec<(FileName, Vec<u8>)>);
+pub(super) struct FixtureFiles(pub(super) Vec<(FileName, Vec<u8>)>);
 
-impl DirectoryImage for Files {
+impl DirectoryImage for FixtureFiles {
     fn files(&self) -> Vec<FileName> {
         self.0.iter().map(|(file, _)| *file).collect()
     }
@@ -32,8 +32,8 @@ impl DirectoryImage for Files {
 }
 
 /// What the member left.
-pub(super) struct Life {
-    pub(super) files: Files,
+pub(super) struct MemberFixture {
+    pub(super) files: FixtureFiles,
     pub(super) recording: Vec<u8>,
 }
 
@@ -48,7 +48,7 @@ pub(super) fn options() -> ReplicaOptions {
     }
 }
 
-pub(super) fn fresh() -> BootstrapConfig {
+pub(super) fn bootstrap() -> BootstrapConfig {
     let member = MemberId::new(1);
     let identity = StoreIdentity { cluster: CLUSTER, member };
     BootstrapConfig { identity, membership: Membership::new([member]) }
@@ -84,47 +84,48 @@ pub(super) fn requests() -> impl Iterator<Item = CommandRequest> {
     commands().into_iter().map(request)
 }
 
-pub(super) static LIFE: LazyLock<Life> = LazyLock::new(|| {
-    let (mut disk, empty) = (ModelDisk::new(), Files(Vec::new()));
+pub(super) static FIXTURE: LazyLock<MemberFixture> = LazyLock::new(|| {
+    let (mut disk, empty) = (ModelDisk::new(), FixtureFiles(Vec::new()));
     let mut now = Time::ZERO + Duration::from_secs(1);
-    let mut recorder = FlightRecorder::new(1 << 20, now, &options(), &fresh(), 7, &empty);
+    let mut recorder = FlightRecorder::new(1 << 20, now, &options(), &bootstrap(), 7, &empty);
     let (mut replica, outputs) =
-        Replica::open(now, options(), fresh(), 7, &empty).expect("an empty directory opens");
+        Replica::open(now, options(), bootstrap(), 7, &empty).expect("an empty directory opens");
     recorder.record_open(now, &replica, &outputs);
-    let (mut waiting, mut asked) = (done(&mut disk, outputs), 0);
+    let (mut pending, mut request_count) = (run_disk_jobs(&mut disk, outputs), 0);
     let mut requests = (0..8).flat_map(|_| requests());
     loop {
-        if waiting.is_empty() {
+        if pending.is_empty() {
             let Some(request) = requests.next() else { break };
-            asked += 1;
-            waiting.push(ReplicaInput::Propose { token: RequestToken::new(asked), request });
+            request_count += 1;
+            pending
+                .push(ReplicaInput::Propose { token: RequestToken::new(request_count), request });
             let request = RangeRequest::new(KeyspaceId::new(1), KeyRange::all());
             let (token, consistency) =
-                (RequestToken::new(1000 + asked), ReadConsistency::Linearizable);
-            waiting.push(ReplicaInput::Read { token, request, consistency });
+                (RequestToken::new(1000 + request_count), ReadConsistency::Linearizable);
+            pending.push(ReplicaInput::Read { token, request, consistency });
         }
         now = now + Duration::from_millis(1);
-        for input in waiting.drain(..) {
+        for input in pending.drain(..) {
             recorder.record_input(now, &input);
             replica.handle(now, input);
         }
         let outputs = replica.flush(now);
         recorder.flush(now, &outputs);
-        waiting = done(&mut disk, outputs);
+        pending = run_disk_jobs(&mut disk, outputs);
     }
     let content = |file| (file, disk.content(file).expect("it is listed"));
-    let files = Files(disk.files().into_iter().map(content).collect());
-    Life { files, recording: recorder.recording() }
+    let files = FixtureFiles(disk.files().into_iter().map(content).collect());
+    MemberFixture { files, recording: recorder.recording() }
 });
 
 /// Does what the disk is to do, and answers with the reports.
-fn done(disk: &mut ModelDisk, outputs: Vec<ReplicaOutput>) -> Vec<ReplicaInput> {
-    let mut reports = Vec::new();
+fn run_disk_jobs(disk: &mut ModelDisk, outputs: Vec<ReplicaOutput>) -> Vec<ReplicaInput> {
+    let mut completions = Vec::new();
     for output in outputs {
         if let ReplicaOutput::Disk(job) = output {
             job.ops.iter().for_each(|op| disk.execute(op));
-            reports.push(ReplicaInput::DiskDone { lane: job.lane, ticket: job.ticket });
+            completions.push(ReplicaInput::DiskDone { lane: job.lane, ticket: job.ticket });
         }
     }
-    reports
+    completions
 }
