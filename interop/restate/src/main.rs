@@ -19,14 +19,17 @@ use server::Server;
 #[tokio::main]
 async fn main() {
     let program = env::args().nth(1).expect("the path of restate-server");
-    let asked = checkout::answer_everything().await;
-    let checkout = checkout::serve(asked).await;
+    let service = checkout::answer_everything().await;
+    let checkout = checkout::serve(service).await;
     let server = Server::start(&program).await;
     server.register(checkout).await;
     for (clients, count) in [(1, 500), (64, 15_000)] {
         let before = server.cpu_ms();
-        let told = load(server.ingress(), clients, count).await;
+        let summary = load(server.ingress(), clients, count).await;
         let cpu_ms = (server.cpu_ms() - before) as f64 / count as f64;
-        println!("{clients} clients: {told}, CPU {cpu_ms:.1} ms each, {} MiB", server.memory_mib());
+        println!(
+            "{clients} clients: {summary}, CPU {cpu_ms:.1} ms each, {} MiB",
+            server.memory_mib()
+        );
     }
 }
