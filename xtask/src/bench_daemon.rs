@@ -8,7 +8,7 @@ use anyhow::{Context, ensure};
 use crate::build;
 
 #[derive(clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct BenchDaemonOptions {
     /// The benchmark; `platform` measures start-up and memory.
     #[arg(value_parser = ["platform", "sagas", "telemetry"])]
     name: String,
@@ -16,7 +16,7 @@ pub(crate) struct Options {
     arguments: Vec<String>,
 }
 
-pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
+pub(crate) fn run(root: &Path, options: &BenchDaemonOptions) -> anyhow::Result<()> {
     let synod = build::synod(root, "release")?;
     let bench = build::bench(root, "synod-bench", &options.name, "release")?;
     let status = Command::new(bench).args(&options.arguments).env("SYNOD_BINARY", synod).status();

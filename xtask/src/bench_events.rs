@@ -6,23 +6,23 @@
 //!
 //! The client is `events`, a bench of `synod-bench`.
 
-mod anchors;
-mod ours;
+mod baselines;
+mod bench_app;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 
-use crate::child::Child;
-use crate::figures::Figures;
+use crate::bench_results::BenchSample;
+use crate::child::ChildGuard;
 use crate::median::median;
 use crate::{build, disk};
-use ours::Ours;
+use bench_app::BenchApp;
 
 /// How much is measured.
 #[derive(clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct BenchEventsOptions {
     /// How often each server gets its turn; the medians of all turns are shown.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=50))]
     rounds: u32,
@@ -44,18 +44,18 @@ pub(crate) struct Options {
 }
 
 /// A server at work. Its processes end with this value.
-pub(super) struct Contender {
+pub(super) struct BenchServer {
     name: &'static str,
     /// What the client calls its protocol.
-    kind: &'static str,
+    protocol: &'static str,
     address: String,
     secret: String,
     pids: String,
     can_replay: bool,
-    _keeps: Box<dyn std::any::Any>,
+    _guard: Box<dyn std::any::Any>,
 }
 
-pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
+pub(crate) fn run(root: &Path, options: &BenchEventsOptions) -> anyhow::Result<()> {
     let synod = match &options.synod {
         Some(file) => file.clone(),
         None => build::synod(root, "release")?,
@@ -64,18 +64,18 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
     let parent = options.dir.clone().unwrap_or_else(|| root.join("target"));
     fs::create_dir_all(&parent).with_context(|| format!("{} is no folder", parent.display()))?;
     let dir = tempfile::Builder::new().prefix("bench-events-").tempdir_in(&parent)?;
-    disk::refuse_memory(dir.path())?;
+    disk::ensure_on_disk(dir.path())?;
     println!("{}", disk::sync_times(dir.path())?);
 
-    let one = Ours::start(&synod, &dir.path().join("one"), &[])?;
-    let three = Ours::start(&synod, &dir.path().join("three"), &["--members", "3"])?;
-    let delivered = [&one, &three].map(|ours| ours.deliver(&load));
-    let mut contenders = vec![one.contender("synod")?, three.contender("synod×3")?];
+    let one = BenchApp::start(&synod, &dir.path().join("one"), &[])?;
+    let three = BenchApp::start(&synod, &dir.path().join("three"), &["--members", "3"])?;
+    let delivered = [&one, &three].map(|ours| ours.measure_delivery(&load));
+    let mut servers = vec![one.into_server("synod")?, three.into_server("synod×3")?];
     if !options.alone {
-        contenders.extend(anchors::start_all(dir.path())?);
+        servers.extend(baselines::start_all(dir.path())?);
     }
-    for (what, turns) in measure(options, &load, &contenders)? {
-        print_table(what, &contenders, &turns);
+    for (operation, samples) in measure(options, &load, &servers)? {
+        print_table(operation, &servers, &samples);
     }
     for (name, figures) in ["synod", "synod×3"].iter().zip(delivered) {
         println!("{name}, published to delivered at 1,000 events/s: {}", figures?);
@@ -84,22 +84,22 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
 }
 
 /// The turns of each contender, for each thing that is measured.
-type Turns = Vec<Vec<Figures>>;
+type SamplesByServer = Vec<Vec<BenchSample>>;
 
 fn measure(
-    options: &Options,
+    options: &BenchEventsOptions,
     load: &Path,
-    contenders: &[Contender],
-) -> anyhow::Result<[(&'static str, Turns); 2]> {
+    servers: &[BenchServer],
+) -> anyhow::Result<[(&'static str, SamplesByServer); 2]> {
     let (publishers, events) = (options.publishers.to_string(), options.events.to_string());
-    let mut published = vec![Vec::new(); contenders.len()];
+    let mut published = vec![Vec::new(); servers.len()];
     let mut replayed = published.clone();
     for round in 1..=options.rounds {
         eprintln!("round {round} of {}", options.rounds);
-        for (at, contender) in contenders.iter().enumerate() {
-            published[at].push(contender.turn(load, "publish", &[&publishers, &events])?);
-            if contender.can_replay {
-                replayed[at].push(contender.turn(load, "replay", &[&events])?);
+        for (index, server) in servers.iter().enumerate() {
+            published[index].push(server.run_load(load, "publish", &[&publishers, &events])?);
+            if server.can_replay {
+                replayed[index].push(server.run_load(load, "replay", &[&events])?);
             }
         }
     }
@@ -108,33 +108,41 @@ fn measure(
 
 /// A line for each contender. How often the first one's rate is another's is the median over the rounds, since what
 /// else the machine does weighs on all turns of a round alike.
-fn print_table(what: &str, contenders: &[Contender], turns: &Turns) {
+fn print_table(operation: &str, servers: &[BenchServer], samples: &SamplesByServer) {
     println!(
-        "{what:<12}{:>10}{:>10}{:>10}{:>12}{:>12}",
+        "{operation:<12}{:>10}{:>10}{:>10}{:>12}{:>12}",
         "events/s", "p50 ms", "p99 ms", "CPU µs", "synod is ×"
     );
-    for (contender, its) in contenders.iter().zip(turns).filter(|(_, its)| !its.is_empty()) {
-        let middle = |figure: fn(&Figures) -> f64| median(its.iter().map(figure).collect());
-        let pairs = turns[0].iter().zip(its);
+    for (server, server_samples) in
+        servers.iter().zip(samples).filter(|(_, server_samples)| !server_samples.is_empty())
+    {
+        let median_of =
+            |figure: fn(&BenchSample) -> f64| median(server_samples.iter().map(figure).collect());
+        let pairs = samples[0].iter().zip(server_samples);
         let ratio = median(pairs.map(|(ours, other)| ours.per_s / other.per_s).collect());
         println!(
             "{:<12}{:>10.0}{:>10.2}{:>10.2}{:>12.1}{ratio:>12.2}",
-            contender.name,
-            middle(|turn| turn.per_s),
-            middle(|turn| turn.p50_ms),
-            middle(|turn| turn.p99_ms),
-            middle(|turn| turn.cpu_us),
+            server.name,
+            median_of(|sample| sample.per_s),
+            median_of(|sample| sample.p50_ms),
+            median_of(|sample| sample.p99_ms),
+            median_of(|sample| sample.cpu_us),
         );
     }
 }
 
-impl Contender {
-    fn turn(&self, load: &Path, what: &str, amounts: &[&str]) -> anyhow::Result<Figures> {
-        let target = [what, self.kind, &self.address, &self.secret];
+impl BenchServer {
+    fn run_load(
+        &self,
+        load: &Path,
+        operation: &str,
+        amounts: &[&str],
+    ) -> anyhow::Result<BenchSample> {
+        let target = [operation, self.protocol, &self.address, &self.secret];
         let args = [&target[..], amounts, &[&self.pids]].concat();
-        let mut child = Child::start_and_read(load, &args)
-            .with_context(|| format!("{} does not bear {what}", self.name))?;
+        let mut child = ChildGuard::start_and_read(load, &args)
+            .with_context(|| format!("{} does not bear {operation}", self.name))?;
         child.wait()?;
-        Figures::parse(child.line())
+        BenchSample::parse(child.first_line())
     }
 }

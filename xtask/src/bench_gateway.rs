@@ -8,22 +8,22 @@
 //! Endpoint, load and our proxy are roles of the program `request_cost`, a bench of `synod-proxy`.
 //! If `SYNOD_BINARY` is set, the gateway of that binary is measured too, with metrics and traces on.
 
-mod contender;
-mod figures;
+mod proxy;
+mod results;
 
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 
-use contender::{Contender, Workplace};
-use figures::{Figures, table};
+use proxy::{BenchProxy, ProxyConfigDir};
+use results::{GatewaySample, table};
 
 use crate::build;
-use crate::child::Child;
+use crate::child::ChildGuard;
 
 /// How much is measured.
 #[derive(clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct BenchGatewayOptions {
     /// How often each proxy gets its turn; the medians of all turns are shown.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=50))]
     rounds: u32,
@@ -38,47 +38,47 @@ pub(crate) struct Options {
     beside: Option<PathBuf>,
 }
 
-pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
+pub(crate) fn run(root: &Path, options: &BenchGatewayOptions) -> anyhow::Result<()> {
     let request_cost = build::bench(root, "synod-proxy", "request_cost", &options.profile)?;
-    let place = Workplace::new()?;
-    let endpoint = Child::start_and_read(&request_cost, &["upstream"])?;
-    let mut contenders = vec![
-        Contender::role("relay", &request_cost, endpoint.line())?,
-        Contender::role("proxy", &request_cost, endpoint.line())?,
+    let config_dir = ProxyConfigDir::new()?;
+    let endpoint = ChildGuard::start_and_read(&request_cost, &["upstream"])?;
+    let mut proxies = vec![
+        BenchProxy::start_role("relay", &request_cost, endpoint.first_line())?,
+        BenchProxy::start_role("proxy", &request_cost, endpoint.first_line())?,
     ];
     if let Some(synod) = build::installed_synod()? {
-        contenders.push(contender::installed(&place, &synod, &request_cost)?);
+        proxies.push(proxy::installed(&config_dir, &synod, &request_cost)?);
     }
     if let Some(other) = &options.beside {
-        contenders.push(Contender::beside(other, endpoint.line())?);
+        proxies.push(BenchProxy::start_other_build(other, endpoint.first_line())?);
     }
     for (name, start) in [
-        ("nginx", contender::nginx as fn(&Workplace, &Path, &str) -> anyhow::Result<Contender>),
-        ("envoy", contender::envoy),
+        ("nginx", proxy::nginx as fn(&ProxyConfigDir, &Path, &str) -> anyhow::Result<BenchProxy>),
+        ("envoy", proxy::envoy),
     ] {
         match build::find_program(name) {
-            Some(program) => contenders.push(start(&place, &program, endpoint.line())?),
+            Some(program) => proxies.push(start(&config_dir, &program, endpoint.first_line())?),
             None => eprintln!("SKIPPED: {name} is not on PATH; install it to see it compared"),
         }
     }
-    let mut measured = vec![Vec::new(); contenders.len()];
+    let mut measured = vec![Vec::new(); proxies.len()];
     for round in 1..=options.rounds {
         eprintln!("round {round} of {}", options.rounds);
-        for (contender, turns) in contenders.iter().zip(&mut measured) {
-            turns.push(load(&request_cost, contender, options.requests)?);
+        for (proxy, samples) in proxies.iter().zip(&mut measured) {
+            samples.push(load(&request_cost, proxy, options.requests)?);
         }
     }
-    let names = contenders.iter().map(|contender| contender.name.as_str());
+    let names = proxies.iter().map(|proxy| proxy.name.as_str());
     let rows: Vec<_> = names.zip(measured.iter().map(Vec::as_slice)).collect();
     println!("{}", table(&rows));
     Ok(())
 }
 
-fn load(request_cost: &Path, contender: &Contender, requests: u32) -> anyhow::Result<Figures> {
-    let (requests, pid) = (requests.to_string(), contender.pid.to_string());
+fn load(request_cost: &Path, proxy: &BenchProxy, requests: u32) -> anyhow::Result<GatewaySample> {
+    let (requests, pid) = (requests.to_string(), proxy.pid.to_string());
     let mut load =
-        Child::start_and_read(request_cost, &["load", &contender.address, &requests, &pid])
-            .with_context(|| format!("{} does not bear the load", contender.name))?;
+        ChildGuard::start_and_read(request_cost, &["load", &proxy.address, &requests, &pid])
+            .with_context(|| format!("{} does not bear the load", proxy.name))?;
     load.wait()?;
-    Figures::parse(load.line())
+    GatewaySample::parse(load.first_line())
 }

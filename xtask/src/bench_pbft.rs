@@ -12,7 +12,7 @@ use crate::{build, disk};
 
 /// How much is measured.
 #[derive(clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct BenchPbftOptions {
     /// How often each case gets its turn; the medians of all turns are shown.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=50))]
     rounds: u32,
@@ -31,7 +31,7 @@ pub(crate) struct Options {
 }
 
 /// Measures and prints.
-pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
+pub(crate) fn run(root: &Path, options: &BenchPbftOptions) -> anyhow::Result<()> {
     let synod = match &options.synod {
         Some(synod) => synod.clone(),
         None => build::synod(root, &options.profile)?,
@@ -41,7 +41,7 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
     let parent = options.dir.clone().unwrap_or_else(|| root.join("target"));
     fs::create_dir_all(&parent).with_context(|| format!("{} is no folder", parent.display()))?;
     let dir = tempfile::Builder::new().prefix("bench-pbft-").tempdir_in(&parent)?;
-    disk::refuse_memory(dir.path())?;
+    disk::ensure_on_disk(dir.path())?;
     println!("{}", disk::sync_times(dir.path())?);
     bench.arg("--synod").arg(synod).arg("--dir").arg(dir.path());
     bench.args([

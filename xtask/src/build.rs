@@ -31,8 +31,8 @@ pub(crate) fn bench(
     name: &str,
     profile: &str,
 ) -> anyhow::Result<PathBuf> {
-    let what = ["bench", "--no-run", "--package", package, "--bench", name];
-    executable(root, &what, name, profile)
+    let args = ["bench", "--no-run", "--package", package, "--bench", name];
+    executable(root, &args, name, profile)
 }
 
 /// Builds a test that runs on its own, reusing the build of `cargo test --workspace`.
@@ -58,10 +58,10 @@ pub(crate) fn program_in(
     name: &str,
     profile: &str,
 ) -> anyhow::Result<PathBuf> {
-    let mut what = program_arguments(name).to_vec();
+    let mut args = program_arguments(name).to_vec();
     let target = target.to_str().context("the target folder's path is not text")?;
-    what.extend(["--target-dir", target]);
-    executable(source, &what, name, profile)
+    args.extend(["--target-dir", target]);
+    executable(source, &args, name, profile)
 }
 
 /// Builds one of the lab's programs from the workspace at `source`. Both use the same features, so
@@ -69,8 +69,8 @@ pub(crate) fn program_in(
 pub(crate) fn lab_in(source: &Path, target: &Path, name: &str) -> anyhow::Result<PathBuf> {
     let target = target.to_str().context("the target folder's path is not text")?;
     let package = ["build", "--package", "synod-lab", "--features", "marks,mutants"];
-    let what = [&package[..], &["--bin", name, "--target-dir", target]].concat();
-    executable(source, &what, name, "release")
+    let args = [&package[..], &["--bin", name, "--target-dir", target]].concat();
+    executable(source, &args, name, "release")
 }
 
 fn program_arguments(name: &str) -> [&str; 5] {
@@ -80,13 +80,13 @@ fn program_arguments(name: &str) -> [&str; 5] {
 /// Runs the cargo command `what`, and returns the path of the executable `name` that it built.
 pub(crate) fn executable(
     root: &Path,
-    what: &[&str],
+    args: &[&str],
     name: &str,
     profile: &str,
 ) -> anyhow::Result<PathBuf> {
     let built = cargo::command()
         .current_dir(root)
-        .args(what)
+        .args(args)
         .args(["--locked", "--message-format", "json-render-diagnostics", "--profile", profile])
         .stderr(Stdio::inherit())
         .output()
@@ -105,6 +105,6 @@ pub(crate) fn executable(
 /// The file that a shell would run, or one where Debian puts what only root starts.
 pub(crate) fn find_program(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let folders = std::env::split_paths(&path).chain([PathBuf::from("/usr/sbin")]);
-    folders.map(|folder| folder.join(name)).find(|file| file.is_file())
+    let dirs = std::env::split_paths(&path).chain([PathBuf::from("/usr/sbin")]);
+    dirs.map(|dir| dir.join(name)).find(|file| file.is_file())
 }

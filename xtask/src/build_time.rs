@@ -19,7 +19,7 @@ use crate::cargo;
 pub(crate) const LOG_VARIABLE: &str = "XTASK_BUILD_TIME_LOG";
 
 #[derive(clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct BuildTimeOptions {
     /// The profile: `release` builds as `cargo install` does, and `dev` as `cargo run` does.
     #[arg(long, default_value = "release")]
     profile: String,
@@ -29,7 +29,7 @@ pub(crate) struct Options {
 }
 
 /// Builds Synod and prints the table. The build and the table stay in the target directory.
-pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<()> {
+pub(crate) fn run(root: &Path, options: &BuildTimeOptions) -> anyhow::Result<()> {
     let target = prepare_target_dir(root, options)?;
     let log = tempfile::NamedTempFile::new()?;
     // A copy keeps working if xtask is rebuilt during the measurement.
@@ -68,7 +68,7 @@ pub(crate) fn wrap_rustc(log: &Path) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::from(u8::from(!status.success())))
 }
 
-fn prepare_target_dir(root: &Path, options: &Options) -> anyhow::Result<PathBuf> {
+fn prepare_target_dir(root: &Path, options: &BuildTimeOptions) -> anyhow::Result<PathBuf> {
     let default = cargo::target_dir(root).join("build-time");
     if options.target_dir.is_none() && default.exists() {
         fs::remove_dir_all(&default)?;
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_sums_each_package_and_lists_the_slowest_first() {
+    fn table_sums_packages_slowest_first() {
         let table = table("syn 1.5\nsynod-raft 4\nsyn 2\n", 10.0, 6.0).unwrap();
         let expected = [
             "4.0 s  synod-raft",

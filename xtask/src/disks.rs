@@ -6,18 +6,18 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, bail};
 
 use crate::build;
-use crate::outcome::Outcome;
+use crate::outcome::CheckOutcome;
 
 /// What the test ends with when something could not be tried; it has said what.
 const SKIPPED: i32 = 77;
 
-pub(crate) fn run(root: &Path) -> anyhow::Result<Outcome> {
+pub(crate) fn run(root: &Path) -> anyhow::Result<CheckOutcome> {
     let program = build::test(root, "disks")?;
     let status = Command::new(program).stdin(Stdio::null()).status().context("it can't be run")?;
     match status.code() {
-        Some(0) => Ok(Outcome::Passed),
-        Some(SKIPPED) => Ok(Outcome::Skipped),
-        Some(_) => Ok(Outcome::Failed),
+        Some(0) => Ok(CheckOutcome::Passed),
+        Some(SKIPPED) => Ok(CheckOutcome::Skipped),
+        Some(_) => Ok(CheckOutcome::Failed),
         None => bail!("the test was ended: {status}"),
     }
 }

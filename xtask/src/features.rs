@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use crate::cargo;
-use crate::outcome::Outcome;
+use crate::outcome::CheckOutcome;
 
-pub(crate) fn check(root: &Path) -> anyhow::Result<Outcome> {
+pub(crate) fn check(root: &Path) -> anyhow::Result<CheckOutcome> {
     let tree = |args: &[&str]| {
         cargo::output(
             root,
@@ -23,7 +23,7 @@ pub(crate) fn check(root: &Path) -> anyhow::Result<Outcome> {
     for difference in &found {
         eprintln!("error: {difference}; enable the same in xtask/dev-features/Cargo.toml");
     }
-    Ok(Outcome::passed_if(found.is_empty()))
+    Ok(CheckOutcome::passed_if(found.is_empty()))
 }
 
 /// Describes each build in the tree `run` that the tree `test` does not reuse.
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_feature_that_only_tests_enable_is_named() {
+    fn reports_test_only_features() {
         let run = "jobs v1 (/jobs)||\n\nsyn v2|full| (*)\ntokio v1|rt|";
         let test =
             "jobs v1 (/jobs)|schema|\nloom v1||\nsyn v2|full|\nsyn v2|fold,full|\ntokio v1|fs,rt|";

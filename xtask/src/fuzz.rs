@@ -9,10 +9,10 @@ use anyhow::Context;
 use crate::build;
 
 /// How long `verify` looks, in seconds, for all decoders together.
-const SHORT: u64 = 40;
+const VERIFY_SECONDS: u64 = 40;
 
 #[derive(clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct FuzzOptions {
     /// How long to look, for all decoders together.
     #[arg(long, default_value_t = 1.0)]
     minutes: f64,
@@ -30,7 +30,7 @@ pub(crate) struct Options {
 }
 
 /// Whether no decoder failed.
-pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<bool> {
+pub(crate) fn run(root: &Path, options: &FuzzOptions) -> anyhow::Result<bool> {
     let mut arguments = vec![format!("--seconds={:.0}", options.minutes * 60.0)];
     arguments.extend(options.seed.map(|seed| format!("--seed={seed}")));
     arguments.extend(options.round.map(|round| format!("--round={round}")));
@@ -41,7 +41,7 @@ pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<bool> {
 
 /// A short look, as a part of `verify`. The inputs are the same each time: no change is to wait for luck.
 pub(crate) fn run_briefly(root: &Path) -> anyhow::Result<bool> {
-    start(root, &[format!("--seconds={SHORT}"), "--seed=1".into()])
+    start(root, &[format!("--seconds={VERIFY_SECONDS}"), "--seed=1".into()])
 }
 
 fn start(root: &Path, arguments: &[String]) -> anyhow::Result<bool> {

@@ -6,7 +6,7 @@ use std::process::{Command, ExitCode, Stdio};
 
 use anyhow::Context;
 
-use crate::{build, cargo, overlaid};
+use crate::{build, cargo, overlay_build};
 
 /// The number of seeds of each profile that must find nothing.
 const SEEDS: [(&str, u32); 12] = [
@@ -31,7 +31,7 @@ pub(crate) fn all_seeds(root: &Path) -> anyhow::Result<bool> {
 
 /// Runs the first quarter of the seeds. It reuses the build of [`kills`], with every bug switched off.
 pub(crate) fn first_seeds(root: &Path) -> anyhow::Result<bool> {
-    seeds(root, &overlaid::program(root, "seeds")?, 25)
+    seeds(root, &overlay_build::program(root, "seeds")?, 25)
 }
 
 fn seeds(root: &Path, program: &Path, percent: u32) -> anyhow::Result<bool> {
@@ -41,14 +41,14 @@ fn seeds(root: &Path, program: &Path, percent: u32) -> anyhow::Result<bool> {
 
 /// Replays the kill matrix: each pinned kill must fail with its bug and pass without.
 pub(crate) fn kills(root: &Path) -> anyhow::Result<bool> {
-    run(&mut Command::new(overlaid::program(root, "mutants")?), root, &["replay".into()])
+    run(&mut Command::new(overlay_build::program(root, "mutants")?), root, &["replay".into()])
 }
 
 /// Runs the command that hunts known bugs, with the arguments given.
 pub(crate) fn mutants(root: &Path, arguments: &[OsString]) -> anyhow::Result<ExitCode> {
     let hunt = [OsString::from("hunt")];
     let arguments = if arguments.is_empty() { &hunt } else { arguments };
-    let mut command = Command::new(overlaid::program(root, "mutants")?);
+    let mut command = Command::new(overlay_build::program(root, "mutants")?);
     Ok(ExitCode::from(u8::from(!run(&mut command, root, arguments)?)))
 }
 

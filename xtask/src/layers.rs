@@ -1,6 +1,6 @@
 //! Checks the dependencies between crates, and between the top-level modules of each crate.
 //!
-//! [`Rules`] is what `docs/internals/layers.md` permits, [`Package`] is what cargo reports, and
+//! [`LayerRules`] is what `docs/internals/layers.md` permits, [`Package`] is what cargo reports, and
 //! [`violations`] compares the two.
 
 mod cycles;
@@ -16,7 +16,7 @@ use std::path::Path;
 use anyhow::{Context, bail};
 
 use package::{DependencyKind, Package};
-use rules::Rules;
+use rules::LayerRules;
 
 const DOCUMENT: &str = "docs/internals/layers.md";
 
@@ -25,80 +25,80 @@ pub(crate) fn check_workspace(root: &Path) -> anyhow::Result<String> {
     let document = root.join(DOCUMENT);
     let text = fs::read_to_string(&document)
         .with_context(|| format!("cannot read {}", document.display()))?;
-    let rules = Rules::parse(&text).context(DOCUMENT)?;
+    let rules = LayerRules::parse(&text).context(DOCUMENT)?;
     let packages = package::read_all(root)?;
-    let mut found = violations(&rules, &packages);
+    let mut errors = violations(&rules, &packages);
     let manifest = fs::read_to_string(root.join("Cargo.toml")).context("cannot read Cargo.toml")?;
-    found.extend(profiles::check(&manifest));
+    errors.extend(profiles::check(&manifest));
     for package in packages.iter().filter(|package| package.floor().is_some()) {
         for crate_root in &package.crate_roots {
-            found.extend(cycles::check(root, crate_root)?);
+            errors.extend(cycles::check(root, crate_root)?);
         }
     }
-    if found.is_empty() {
-        let edges = packages.iter().map(|package| package.ours.len()).sum::<usize>();
+    if errors.is_empty() {
+        let edges = packages.iter().map(|package| package.workspace_deps.len()).sum::<usize>();
         return Ok(format!("layers: {} packages, {edges} edges, all in order", packages.len()));
     }
-    for violation in &found {
+    for violation in &errors {
         eprintln!("layers: {violation}");
     }
-    bail!("{} violations; see {DOCUMENT}", found.len());
+    bail!("{} violations; see {DOCUMENT}", errors.len());
 }
 
 /// Every broken rule, one line each.
-fn violations(rules: &Rules, packages: &[Package]) -> Vec<String> {
-    let mut found = Vec::new();
+fn violations(rules: &LayerRules, packages: &[Package]) -> Vec<String> {
+    let mut errors = Vec::new();
     let mut used = BTreeSet::new();
     for package in packages {
-        check_floor(rules, package, &mut found);
-        check_edges(rules, package, &mut used, &mut found);
-        check_purity(rules, package, &mut found);
-        check_product_dependencies(rules, package, &mut found);
+        check_floor(rules, package, &mut errors);
+        check_edges(rules, package, &mut used, &mut errors);
+        check_purity(rules, package, &mut errors);
+        check_product_dependencies(rules, package, &mut errors);
     }
     let stale = rules.edges.iter().filter(|edge| !used.contains(*edge));
-    found.extend(stale.map(|(from, to)| {
+    errors.extend(stale.map(|(from, to)| {
         format!("the listed edge {from} -> {to} does not exist; remove it from the list")
     }));
     for listed in rules.no_std.iter().chain(&rules.may_be_unsafe).chain(&rules.dev_only) {
-        if !packages.iter().any(|package| package.place == *listed) {
-            found.push(format!("{listed} is listed, but there is no such crate"));
+        if !packages.iter().any(|package| package.location == *listed) {
+            errors.push(format!("{listed} is listed, but there is no such crate"));
         }
     }
-    found
+    errors
 }
 
-fn check_floor(rules: &Rules, package: &Package, found: &mut Vec<String>) {
+fn check_floor(rules: &LayerRules, package: &Package, errors: &mut Vec<String>) {
     if let Some(floor) = package.floor()
         && rules.height(floor).is_none()
     {
-        found.push(format!("{} stands on {floor}, which is no listed floor", package.place));
+        errors.push(format!("{} stands on {floor}, which is no listed floor", package.location));
     }
 }
 
 fn check_edges(
-    rules: &Rules,
+    rules: &LayerRules,
     package: &Package,
     used: &mut BTreeSet<(String, String)>,
-    found: &mut Vec<String>,
+    errors: &mut Vec<String>,
 ) {
-    for (to, kind) in &package.ours {
-        let from = &package.place;
+    for (to, kind) in &package.workspace_deps {
+        let from = &package.location;
         let Some(from_floor) = package.floor() else { continue };
         let Some((to_floor, _)) = to.split_once('/').filter(|_| !package::is_outside(to)) else {
-            found.push(format!("{from} -> {to}: a crate may not use a package outside crates/"));
+            errors.push(format!("{from} -> {to}: a crate may not use a package outside crates/"));
             continue;
         };
         let edge = (from.clone(), to.clone());
         match rules.height(from_floor).cmp(&rules.height(to_floor)) {
             std::cmp::Ordering::Greater => {}
             std::cmp::Ordering::Less => {
-                found.push(format!("{from} -> {to} points up, from {from_floor} to {to_floor}"));
+                errors.push(format!("{from} -> {to} points up, from {from_floor} to {to_floor}"));
             }
             std::cmp::Ordering::Equal if *kind == DependencyKind::Dev => {}
             std::cmp::Ordering::Equal if rules.edges.contains(&edge) => {
                 used.insert(edge);
             }
-            std::cmp::Ordering::Equal => found.push(format!(
+            std::cmp::Ordering::Equal => errors.push(format!(
                 "{from} -> {to} is not listed among the edges within {from_floor}; \
                  remove it, or list it with its reason"
             )),
@@ -106,28 +106,34 @@ fn check_edges(
     }
 }
 
-fn check_purity(rules: &Rules, package: &Package, found: &mut Vec<String>) {
-    let place = &package.place;
-    if rules.no_std.contains(place) {
+fn check_purity(rules: &LayerRules, package: &Package, errors: &mut Vec<String>) {
+    let location = &package.location;
+    if rules.no_std.contains(location) {
         if !package.is_no_std {
-            found.push(format!("{place} is a replicated core; its root must say #![no_std]"));
+            errors.push(format!("{location} is a replicated core; its root must say #![no_std]"));
         }
-        for theirs in package.theirs.difference(&rules.no_std_dependencies) {
-            found.push(format!("{place} uses {theirs}, which replicated cores may not"));
+        for dependency in package.external_deps.difference(&rules.no_std_dependencies) {
+            errors.push(format!("{location} uses {dependency}, which replicated cores may not"));
         }
     }
-    if !package.takes_workspace_lints && !rules.may_be_unsafe.contains(place) {
-        found.push(format!("{place} must say [lints] workspace = true, which forbids unsafe code"));
+    if !package.inherits_workspace_lints && !rules.may_be_unsafe.contains(location) {
+        errors.push(format!(
+            "{location} must say [lints] workspace = true, which forbids unsafe code"
+        ));
     }
 }
 
 /// Keeps test support out of the product, and clap out of its lower libraries.
-fn check_product_dependencies(rules: &Rules, package: &Package, found: &mut Vec<String>) {
-    let place = &package.place;
-    let Some(floor) = package.floor().filter(|_| !rules.dev_only.contains(place)) else { return };
-    for (to, kind) in &package.ours {
+fn check_product_dependencies(rules: &LayerRules, package: &Package, errors: &mut Vec<String>) {
+    let location = &package.location;
+    let Some(floor) = package.floor().filter(|_| !rules.dev_only.contains(location)) else {
+        return;
+    };
+    for (to, kind) in &package.workspace_deps {
         if *kind == DependencyKind::Normal && rules.dev_only.contains(to) {
-            found.push(format!("{place} -> {to}: {to} is dev-only; move it to [dev-dependencies]"));
+            errors.push(format!(
+                "{location} -> {to}: {to} is dev-only; move it to [dev-dependencies]"
+            ));
         }
     }
     if let Some(lowest) = &rules.lowest_clap_floor
@@ -135,7 +141,7 @@ fn check_product_dependencies(rules: &Rules, package: &Package, found: &mut Vec<
         && package.requires_clap
         && rules.height(floor) < rules.height(lowest)
     {
-        found.push(format!("{place} depends on clap; move its argument parsing to {lowest}"));
+        errors.push(format!("{location} depends on clap; move its argument parsing to {lowest}"));
     }
 }
 

@@ -7,10 +7,10 @@ use std::process::Stdio;
 
 use anyhow::Context;
 
-use crate::{cargo, overlaid};
+use crate::{cargo, overlay_build};
 
 pub(crate) fn run(root: &Path) -> anyhow::Result<bool> {
-    let liar = overlaid::liar(root)?;
+    let liar = overlay_build::liar(root)?;
     let mut command = cargo::command();
     command
         .current_dir(root)

@@ -7,6 +7,7 @@ mod bench_etcd;
 mod bench_events;
 mod bench_gateway;
 mod bench_pbft;
+mod bench_results;
 mod build;
 mod build_time;
 mod cargo;
@@ -15,7 +16,6 @@ mod daemon;
 mod disk;
 mod disks;
 mod features;
-mod figures;
 mod fuzz;
 mod git;
 mod interop;
@@ -25,7 +25,7 @@ mod liar;
 mod lint;
 mod median;
 mod outcome;
-mod overlaid;
+mod overlay_build;
 mod package;
 mod readme;
 mod released;
@@ -44,7 +44,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::{Parser, Subcommand};
 
-use outcome::Outcome;
+use outcome::CheckOutcome;
 
 #[derive(Parser)]
 #[command(name = "cargo xtask", about = "Automation for people who work on Synod")]
@@ -63,22 +63,22 @@ enum Command {
         screenshots: Option<PathBuf>,
     },
     /// Measures the daemon's start-up, sagas or telemetry.
-    BenchDaemon(bench_daemon::Options),
+    BenchDaemon(bench_daemon::BenchDaemonOptions),
     /// Measures three members beside three of etcd, on this machine and its disk.
-    BenchEtcd(bench_etcd::Options),
+    BenchEtcd(bench_etcd::BenchEtcdOptions),
     /// Measures events beside Redis Streams, an outbox in PostgreSQL and NATS JetStream where installed.
-    BenchEvents(bench_events::Options),
+    BenchEvents(bench_events::BenchEventsOptions),
     /// Measures what a request costs the gateway, beside nginx and Envoy where installed.
-    BenchGateway(bench_gateway::Options),
+    BenchGateway(bench_gateway::BenchGatewayOptions),
     /// Measures four members that run PBFT beside three that run Raft.
-    BenchPbft(bench_pbft::Options),
+    BenchPbft(bench_pbft::BenchPbftOptions),
     /// Builds Synod from scratch, and prints the CPU-seconds spent on each crate.
-    BuildTime(build_time::Options),
+    BuildTime(build_time::BuildTimeOptions),
     /// Runs members on ext4 and XFS whose disks fail and whose power is cut. Takes root, loop devices
     /// and xfsprogs.
     Disks,
     /// Gives every decoder of bytes from outside or from disk what it does not expect.
-    Fuzz(fuzz::Options),
+    Fuzz(fuzz::FuzzOptions),
     /// Lets clients made for etcd, unmodified, talk to clusters of Synod members.
     /// `interop/install.sh target/clients` fetches them; a suite without its client is skipped.
     Interop {
@@ -99,7 +99,7 @@ enum Command {
         arguments: Vec<OsString>,
     },
     /// Builds a tarball and a Debian package into `target/package`.
-    Package(package::Options),
+    Package(package::PackageOptions),
     /// Builds each release once, from its own commit, and prints the paths of the binaries.
     Released,
     /// Runs thousands of seeds of the simulator, and some of them twice.
@@ -115,12 +115,12 @@ enum Command {
         arguments: Vec<OsString>,
     },
     /// Injects faults into apps with events and sagas, and checks deliveries, money and goods.
-    TortureEvents(torture_events::Options),
+    TortureEvents(torture_events::TortureEventsOptions),
     /// Lists the Chinese pages whose original has changed since they were translated.
     Translations,
     /// Runs the checks that must pass before a change lands: formatting, linters, layers, the
     /// README's commands, and the slow suites that recent changes affect.
-    Verify(verify::Options),
+    Verify(verify::VerifyOptions),
 }
 
 fn main() -> ExitCode {
@@ -163,22 +163,22 @@ fn run(command: &Command) -> anyhow::Result<ExitCode> {
             Ok(ExitCode::SUCCESS)
         }
         Command::BuildTime(options) => build_time::run(&root, options).map(|()| ExitCode::SUCCESS),
-        Command::Disks => Ok(ExitCode::from(u8::from(disks::run(&root)? == Outcome::Failed))),
+        Command::Disks => Ok(ExitCode::from(u8::from(disks::run(&root)? == CheckOutcome::Failed))),
         Command::Fuzz(options) => Ok(ExitCode::from(u8::from(!fuzz::run(&root, options)?))),
         Command::Interop { suites } => {
             let synod = build::synod(&root, "dev")?;
-            let has_failed = interop::run(&root, &synod, suites)? == Outcome::Failed;
+            let has_failed = interop::run(&root, &synod, suites)? == CheckOutcome::Failed;
             Ok(ExitCode::from(u8::from(has_failed)))
         }
         Command::Layers => {
             println!("{}", layers::check_workspace(&root)?);
             Ok(ExitCode::SUCCESS)
         }
-        Command::Lint => Ok(ExitCode::from(u8::from(lint::run(&root)? == Outcome::Failed))),
+        Command::Lint => Ok(ExitCode::from(u8::from(lint::run(&root)? == CheckOutcome::Failed))),
         Command::Mutants { arguments } => lab::mutants(&root, arguments),
-        Command::Package(options) => {
-            Ok(ExitCode::from(u8::from(package::run(&root, "dist", options)? == Outcome::Failed)))
-        }
+        Command::Package(options) => Ok(ExitCode::from(u8::from(
+            package::run(&root, "dist", options)? == CheckOutcome::Failed,
+        ))),
         Command::Released => {
             for commit in released::RELEASES {
                 let Some(program) = released::program(&root, commit)? else {
@@ -190,7 +190,7 @@ fn run(command: &Command) -> anyhow::Result<ExitCode> {
         }
         Command::Seeds => Ok(ExitCode::from(u8::from(!lab::all_seeds(&root)?))),
         Command::Takeover => {
-            let has_passed = takeover::run(&root)? == Outcome::Passed;
+            let has_passed = takeover::run(&root)? == CheckOutcome::Passed;
             Ok(ExitCode::from(u8::from(!has_passed)))
         }
         Command::Torture { arguments } => torture::run(&root, arguments),
@@ -213,12 +213,12 @@ fn workspace_root() -> anyhow::Result<PathBuf> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn every_command_of_the_manual_is_understood() {
+    fn documented_commands_parse() {
         let commands = synod_manual::commands_of("cargo xtask");
-        let refused: Vec<_> = commands
+        let errors: Vec<_> = commands
             .iter()
             .filter_map(synod_manual::DocCommand::parse_error::<super::Cli>)
             .collect();
-        assert!(refused.is_empty(), "{}", refused.join("\n"));
+        assert!(errors.is_empty(), "{}", errors.join("\n"));
     }
 }

@@ -3,7 +3,7 @@
 //! Both hold the same tree: the program, its manual pages and completions, systemd's units, licences.
 
 mod licences;
-mod trial;
+mod smoke_test;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -13,7 +13,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, ensure};
 use clap::Args;
 
-use crate::outcome::Outcome;
+use crate::outcome::CheckOutcome;
 use crate::{build, cargo};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -33,7 +33,7 @@ const COMPLETIONS: [(&str, &str); 3] = [
 ];
 
 #[derive(Args)]
-pub(crate) struct Options {
+pub(crate) struct PackageOptions {
     /// Also unpacks each package into an empty directory, and runs the example app with it.
     #[arg(long = "try")]
     pub(crate) try_out: bool,
@@ -44,7 +44,11 @@ pub(crate) struct Options {
 }
 
 /// Builds the packages, and prints their paths. Skipped means that a tool was missing for a part.
-pub(crate) fn run(root: &Path, profile: &str, options: &Options) -> anyhow::Result<Outcome> {
+pub(crate) fn run(
+    root: &Path,
+    profile: &str,
+    options: &PackageOptions,
+) -> anyhow::Result<CheckOutcome> {
     let program = build::synod(root, profile)?;
     let target = cargo::target_dir(root);
     // Packages of other profiles only test the packaging, and must not replace the real ones.
@@ -52,7 +56,7 @@ pub(crate) fn run(root: &Path, profile: &str, options: &Options) -> anyhow::Resu
     fs::create_dir_all(&out)?;
     let stage = tempfile::tempdir_in(target)?;
     let name = format!("synod-{VERSION}-{}-{}", std::env::consts::ARCH, std::env::consts::OS);
-    fill(root, &program, &stage.path().join(&name))?;
+    stage_files(root, &program, &stage.path().join(&name))?;
 
     if profile == "dev" {
         // Compressing the debug information would take most of the time.
@@ -66,40 +70,44 @@ pub(crate) fn run(root: &Path, profile: &str, options: &Options) -> anyhow::Resu
     )?;
     println!("{}", tarball.display());
     if options.try_out {
-        trial::tarball(&tarball)?;
+        smoke_test::tarball(&tarball)?;
     }
 
     if ["dpkg-deb", "dpkg-shlibdeps"].iter().any(|tool| build::find_program(tool).is_none()) {
         eprintln!(
             "== NO DEBIAN PACKAGE: it takes dpkg-deb and dpkg-shlibdeps (apt-get install dpkg-dev)"
         );
-        return Ok(Outcome::Skipped);
+        return Ok(CheckOutcome::Skipped);
     }
-    let deb = deb(root, stage.path(), &name, &out)?;
+    let deb = build_deb(root, stage.path(), &name, &out)?;
     println!("{}", deb.display());
     if options.try_out {
-        trial::deb(&deb)?;
+        smoke_test::deb(&deb)?;
     }
-    if options.try_systemd { trial::systemd(root, &deb) } else { Ok(Outcome::Passed) }
+    if options.try_systemd { smoke_test::systemd(root, &deb) } else { Ok(CheckOutcome::Passed) }
 }
 
 /// Makes the tree that is installed below `/usr` or `/usr/local`.
-fn fill(root: &Path, program: &Path, prefix: &Path) -> anyhow::Result<()> {
-    put(&prefix.join("bin/synod"), &fs::read(program)?, 0o755)?;
+fn stage_files(root: &Path, program: &Path, prefix: &Path) -> anyhow::Result<()> {
+    write_file(&prefix.join("bin/synod"), &fs::read(program)?, 0o755)?;
     for (from, to) in FILES {
-        put(&prefix.join(to), &fs::read(root.join(from)).context(from)?, 0o644)?;
+        write_file(&prefix.join(to), &fs::read(root.join(from)).context(from)?, 0o644)?;
     }
     for (shell, to) in COMPLETIONS {
         let script = output(Command::new(program).args(["completions", shell]))?;
-        put(&prefix.join(to), script.as_bytes(), 0o644)?;
+        write_file(&prefix.join(to), script.as_bytes(), 0o644)?;
     }
     output(Command::new(program).arg("man").arg(prefix.join("share/man/man1")))?;
-    put(&prefix.join("share/doc/synod/copyright"), licences::all(root)?.as_bytes(), 0o644)
+    write_file(
+        &prefix.join("share/doc/synod/copyright"),
+        licences::copyright_file(root)?.as_bytes(),
+        0o644,
+    )
 }
 
 /// Turns the tree `name` of `stage` into a Debian package in `out`.
-fn deb(root: &Path, stage: &Path, name: &str, out: &Path) -> anyhow::Result<PathBuf> {
-    let (tree, ours) = (stage.join("deb"), root.join("packaging/debian"));
+fn build_deb(root: &Path, stage: &Path, name: &str, out: &Path) -> anyhow::Result<PathBuf> {
+    let (tree, templates) = (stage.join("deb"), root.join("packaging/debian"));
     let usr = tree.join("usr");
     fs::create_dir(&tree)?;
     fs::rename(stage.join(name), &usr)?;
@@ -109,15 +117,16 @@ fn deb(root: &Path, stage: &Path, name: &str, out: &Path) -> anyhow::Result<Path
     let texts = ["share/man/man1", "share/doc/synod/changelog"];
     output(Command::new("gzip").arg("-9nr").args(texts).current_dir(&usr))?;
     let settings = "etc/default/synod-server";
-    put(&tree.join(settings), &fs::read(ours.join("synod-server.default"))?, 0o644)?;
-    put(&tree.join("DEBIAN/conffiles"), format!("/{settings}\n").as_bytes(), 0o644)?;
+    write_file(&tree.join(settings), &fs::read(templates.join("synod-server.default"))?, 0o644)?;
+    write_file(&tree.join("DEBIAN/conffiles"), format!("/{settings}\n").as_bytes(), 0o644)?;
     for script in ["postinst", "postrm", "prerm"] {
-        put(&tree.join("DEBIAN").join(script), &fs::read(ours.join(script))?, 0o755)?;
+        write_file(&tree.join("DEBIAN").join(script), &fs::read(templates.join(script))?, 0o755)?;
     }
     let architecture = output(Command::new("dpkg").arg("--print-architecture"))?;
     let architecture = architecture.trim();
-    let control = fs::read_to_string(ours.join("control"))? + &measured(root, stage, architecture)?;
-    put(&tree.join("DEBIAN/control"), control.as_bytes(), 0o644)?;
+    let control = fs::read_to_string(templates.join("control"))?
+        + &generated_control_fields(root, stage, architecture)?;
+    write_file(&tree.join("DEBIAN/control"), control.as_bytes(), 0o644)?;
     output(Command::new("chmod").args(["-R", "u=rwX,go=rX"]).arg(&tree))?;
     let deb = out.join(format!("synod_{VERSION}_{architecture}.deb"));
     output(
@@ -129,9 +138,13 @@ fn deb(root: &Path, stage: &Path, name: &str, out: &Path) -> anyhow::Result<Path
 }
 
 /// The fields of `control` that depend on the build.
-fn measured(root: &Path, stage: &Path, architecture: &str) -> anyhow::Result<String> {
+fn generated_control_fields(
+    root: &Path,
+    stage: &Path,
+    architecture: &str,
+) -> anyhow::Result<String> {
     // dpkg-shlibdeps wants to be in a source package.
-    put(&stage.join("debian/control"), b"", 0o644)?;
+    write_file(&stage.join("debian/control"), b"", 0o644)?;
     let depends = output(
         Command::new("dpkg-shlibdeps").args(["-O", "deb/usr/bin/synod"]).current_dir(stage),
     )?;
@@ -146,7 +159,7 @@ fn measured(root: &Path, stage: &Path, architecture: &str) -> anyhow::Result<Str
     ))
 }
 
-fn put(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
+fn write_file(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
     let write = || {
         fs::create_dir_all(path.parent().unwrap_or(path))?;
         fs::write(path, bytes)?;
@@ -157,8 +170,12 @@ fn put(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
 
 /// What a command prints, if it succeeds.
 fn output(command: &mut Command) -> anyhow::Result<String> {
-    let ran =
+    let output =
         command.stdin(Stdio::null()).output().with_context(|| format!("cannot run {command:?}"))?;
-    ensure!(ran.status.success(), "{command:?} failed:\n{}", String::from_utf8_lossy(&ran.stderr));
-    Ok(String::from_utf8(ran.stdout)?)
+    ensure!(
+        output.status.success(),
+        "{command:?} failed:\n{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    Ok(String::from_utf8(output.stdout)?)
 }

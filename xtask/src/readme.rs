@@ -10,9 +10,9 @@ use std::{env, fs, thread};
 
 use anyhow::{Context, ensure};
 
-use crate::child::Child;
+use crate::child::ChildGuard;
 use crate::daemon::PrivateDaemon;
-use crate::outcome::Outcome;
+use crate::outcome::CheckOutcome;
 use crate::{cargo, git, interop};
 
 const EXAMPLE_HOST: &str = "hello.localhost";
@@ -21,20 +21,20 @@ const START_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs the test command. The tests that need etcd run too, if etcd is installed.
-pub(crate) fn run_tests(root: &Path) -> anyhow::Result<Outcome> {
+pub(crate) fn run_tests(root: &Path) -> anyhow::Result<CheckOutcome> {
     let etcd = interop::etcd(root).filter(|_| env::var_os("SYNOD_ETCD").is_none());
-    Outcome::of(command(root, "test")?.envs(etcd.map(|etcd| ("SYNOD_ETCD", etcd))))
+    CheckOutcome::from_command(command(root, "test")?.envs(etcd.map(|etcd| ("SYNOD_ETCD", etcd))))
 }
 
 /// Runs the run command until the example responds, and stops it as Ctrl-C does.
-pub(crate) fn run_example(root: &Path) -> anyhow::Result<Outcome> {
+pub(crate) fn run_example(root: &Path) -> anyhow::Result<CheckOutcome> {
     let status = || git::output(root, &["status", "--porcelain"]).unwrap_or_default();
     let before = status();
     let dir = tempfile::tempdir()?;
     let daemon = PrivateDaemon::new(&cargo::target_dir(root).join("debug/synod"), dir.path())?;
     let (reader, writer) = io::pipe()?;
     let started = Instant::now();
-    let mut up = Child::start(
+    let mut up = ChildGuard::start(
         command(root, "run")?.envs(daemon.env()).stdout(writer.try_clone()?).stderr(writer),
     )?;
     let port = forward_output(reader).recv_timeout(START_TIMEOUT);
@@ -44,7 +44,7 @@ pub(crate) fn run_example(root: &Path) -> anyhow::Result<Outcome> {
     ensure!(matches!(exit.code(), Some(0 | 130)), "Ctrl-C ended the command with {exit}");
     let after = status();
     ensure!(after == before, "the command changed the clone:\n{after}");
-    Ok(Outcome::Passed)
+    Ok(CheckOutcome::Passed)
 }
 
 fn command(root: &Path, subcommand: &str) -> anyhow::Result<Command> {
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_readmes_open_with_running_and_testing() {
+    fn readmes_start_with_run_and_test_commands() {
         for name in ["README.md", "README.zh-CN.md"] {
             let readme = fs::read_to_string(synod_manual::repository().join(name)).unwrap();
             assert_eq!(cargo_args(&readme, "run"), Some("run -- up examples/hello"));
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_url_of_the_example_gives_the_port() {
+    fn parses_port_from_example_url_only() {
         assert_eq!(example_port("ready  http://hello.localhost:4321/"), Some(4321));
         assert_eq!(example_port("console: http://synod.localhost:1234/"), None);
     }

@@ -16,12 +16,16 @@ pub(crate) const RELEASES: [&str; 2] = [FIRST, "171bce08a9da9f808eb72763e01d3356
 
 /// Returns the binary of a release. Prints a warning and returns `None` if this clone lacks the commit.
 pub(crate) fn program(root: &Path, commit: &str) -> anyhow::Result<Option<PathBuf>> {
-    if let Some(named) = env::var_os("SYNOD_RELEASED").filter(|_| commit == FIRST) {
-        ensure!(Path::new(&named).is_file(), "SYNOD_RELEASED={} is not a file", named.display());
-        return Ok(Some(std::path::absolute(named)?));
+    if let Some(configured) = env::var_os("SYNOD_RELEASED").filter(|_| commit == FIRST) {
+        ensure!(
+            Path::new(&configured).is_file(),
+            "SYNOD_RELEASED={} is not a file",
+            configured.display()
+        );
+        return Ok(Some(std::path::absolute(configured)?));
     }
-    let kept = cargo::target_dir(root).join("released").join(&commit[..7]);
-    let program = kept.join("synod");
+    let cache_dir = cargo::target_dir(root).join("released").join(&commit[..7]);
+    let program = cache_dir.join("synod");
     if program.is_file() {
         return Ok(Some(program));
     }
@@ -34,17 +38,17 @@ pub(crate) fn program(root: &Path, commit: &str) -> anyhow::Result<Option<PathBu
         return Ok(None);
     }
     eprintln!("== building the release of {} once, for {}", &commit[..7], program.display());
-    let source = kept.join("source");
+    let source = cache_dir.join("source");
     export(root, commit, &source)?;
     // In a folder of its own: cargo takes crates of one name and version in two workspaces for the
     // same, and would use today's. Optimized it would leave the same, and take much longer.
-    let built = build::program_in(&source, &kept.join("target"), "synod", "dev")?;
+    let built = build::program_in(&source, &cache_dir.join("target"), "synod", "dev")?;
     // Whole or not there: an interrupted copy must not pass for the program.
-    let draft = kept.join("synod.draft");
-    fs::copy(&built, &draft).with_context(|| format!("{} can't be kept", built.display()))?;
-    fs::rename(&draft, &program)?;
+    let temp_file = cache_dir.join("synod.draft");
+    fs::copy(&built, &temp_file).with_context(|| format!("{} can't be kept", built.display()))?;
+    fs::rename(&temp_file, &program)?;
     fs::remove_dir_all(&source)?;
-    fs::remove_dir_all(kept.join("target"))?;
+    fs::remove_dir_all(cache_dir.join("target"))?;
     Ok(Some(program))
 }
 

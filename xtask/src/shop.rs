@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::Context;
 
 use crate::build;
-use crate::outcome::Outcome;
+use crate::outcome::CheckOutcome;
 
 const CHECKS: &str = "python3 examples/shop/smoke.py && python3 examples/shop/count.py --kill";
 
@@ -18,13 +18,13 @@ pub(crate) fn build(root: &Path, profile: &str) -> anyhow::Result<PathBuf> {
 }
 
 /// Has `synod` build and start the shop, and places orders.
-pub(crate) fn run(root: &Path, synod: &Path) -> anyhow::Result<Outcome> {
+pub(crate) fn run(root: &Path, synod: &Path) -> anyhow::Result<CheckOutcome> {
     if build::find_program("python3").is_none() {
         eprintln!("== python3 IS NOT INSTALLED, and the shop needs it");
-        return Ok(Outcome::Skipped);
+        return Ok(CheckOutcome::Skipped);
     }
     let dir = tempfile::tempdir()?;
-    Outcome::of(
+    CheckOutcome::from_command(
         Command::new(synod)
             .args(["test", "examples/shop/app.toml", "--profile", "dev", "--", "sh", "-c", CHECKS])
             .env("SYNOD_DATA_DIR", dir.path().join("data"))

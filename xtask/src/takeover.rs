@@ -6,13 +6,15 @@ use std::process::Stdio;
 use anyhow::Context;
 
 use crate::cargo;
-use crate::outcome::Outcome;
+use crate::outcome::CheckOutcome;
 use crate::released::{self, FIRST, RELEASES};
 
 /// Has this build take over the running apps and clusters of each release.
-pub(crate) fn run(root: &Path) -> anyhow::Result<Outcome> {
+pub(crate) fn run(root: &Path) -> anyhow::Result<CheckOutcome> {
     for commit in RELEASES {
-        let Some(program) = released::program(root, commit)? else { return Ok(Outcome::Skipped) };
+        let Some(program) = released::program(root, commit)? else {
+            return Ok(CheckOutcome::Skipped);
+        };
         let mut command = cargo::command();
         command.args(["test", "--locked", "--workspace", "--examples", "--test", "it"]);
         command.args(["--", "takeover::"]);
@@ -22,8 +24,8 @@ pub(crate) fn run(root: &Path) -> anyhow::Result<Outcome> {
         }
         command.current_dir(root).env("SYNOD_RELEASED", program).stdin(Stdio::null());
         if !command.status().context("failed to start cargo")?.success() {
-            return Ok(Outcome::Failed);
+            return Ok(CheckOutcome::Failed);
         }
     }
-    Ok(Outcome::Passed)
+    Ok(CheckOutcome::Passed)
 }

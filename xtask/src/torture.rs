@@ -6,11 +6,11 @@ use std::process::{Command, ExitCode};
 
 use anyhow::Context;
 
-use crate::outcome::Outcome;
+use crate::outcome::CheckOutcome;
 use crate::{build, released};
 
 /// A short run, which has all faults that the machine allows.
-const SHORT: [&str; 2] = ["--minutes", "1.5"];
+const SHORT_RUN_ARGS: [&str; 2] = ["--minutes", "1.5"];
 
 /// Tortures with the arguments given.
 pub(crate) fn run(root: &Path, arguments: &[OsString]) -> anyhow::Result<ExitCode> {
@@ -22,15 +22,15 @@ pub(crate) fn run(root: &Path, arguments: &[OsString]) -> anyhow::Result<ExitCod
 }
 
 /// Upgrades a cluster of the first release under load, and tortures it for a moment.
-pub(crate) fn run_short(root: &Path, synod: &Path) -> anyhow::Result<Outcome> {
-    let mut arguments = SHORT.map(OsString::from).to_vec();
+pub(crate) fn run_short(root: &Path, synod: &Path) -> anyhow::Result<CheckOutcome> {
+    let mut arguments = SHORT_RUN_ARGS.map(OsString::from).to_vec();
     arguments.extend(["--synod".into(), synod.into()]);
     if let Some(released) = released::program(root, released::FIRST)? {
         arguments.push("--from".into());
         arguments.push(released.into());
     }
     let status = command(root, &arguments)?.status()?;
-    Ok(if status.success() { Outcome::Passed } else { Outcome::Failed })
+    Ok(if status.success() { CheckOutcome::Passed } else { CheckOutcome::Failed })
 }
 
 /// Takes the steps of each known case. This build must pass them, and the first release must fail them as their
@@ -41,7 +41,7 @@ pub(crate) fn run_app_cases(root: &Path, synod: &Path) -> anyhow::Result<bool> {
     for case in std::fs::read_dir(root.join("crates/sim/torture/cases"))? {
         let case = case?.path();
         eprintln!("{}", case.display());
-        let on = |synod: &Path| {
+        let case_command = |synod: &Path| {
             command(
                 root,
                 &[
@@ -53,12 +53,13 @@ pub(crate) fn run_app_cases(root: &Path, synod: &Path) -> anyhow::Result<bool> {
                 ],
             )
         };
-        has_passed &= on(synod)?.status()?.success();
+        has_passed &= case_command(synod)?.status()?.success();
         if let Some(released) = &released {
-            let said = on(released)?.output()?.stdout;
-            let (said, steps) = (String::from_utf8_lossy(&said), std::fs::read_to_string(&case)?);
+            let output = case_command(released)?.output()?.stdout;
+            let (output, steps) =
+                (String::from_utf8_lossy(&output), std::fs::read_to_string(&case)?);
             let expected = steps.lines().filter_map(|line| line.strip_prefix("# FOUND: "));
-            for missed in expected.filter(|finding| !said.contains(finding)) {
+            for missed in expected.filter(|finding| !output.contains(finding)) {
                 eprintln!("not found in the first release: {missed}");
                 has_passed = false;
             }

@@ -12,10 +12,10 @@ use clap::Args;
 use crate::{build, cargo};
 
 /// The duration in `verify --all`, in seconds.
-const BRIEFLY: u64 = 120;
+const VERIFY_SECONDS: u64 = 120;
 
 #[derive(Args, Default)]
-pub(crate) struct Options {
+pub(crate) struct TortureEventsOptions {
     /// The duration of each of the two tests.
     #[arg(long, default_value_t = 600)]
     seconds: u64,
@@ -31,17 +31,21 @@ pub(crate) struct Options {
 }
 
 /// Returns whether the tests passed.
-pub(crate) fn run(root: &Path, options: &Options) -> anyhow::Result<bool> {
+pub(crate) fn run(root: &Path, options: &TortureEventsOptions) -> anyhow::Result<bool> {
     let balance_only = options.synod.is_some() || !options.fault.is_empty();
     Ok((balance_only || deliveries(root, options)?) && balance(root, options)?)
 }
 
 pub(crate) fn run_briefly(root: &Path, synod: &Path) -> anyhow::Result<bool> {
-    let options = Options { seconds: BRIEFLY, synod: Some(synod.into()), ..Options::default() };
+    let options = TortureEventsOptions {
+        seconds: VERIFY_SECONDS,
+        synod: Some(synod.into()),
+        ..TortureEventsOptions::default()
+    };
     Ok(deliveries(root, &options)? && balance(root, &options)?)
 }
 
-fn deliveries(root: &Path, options: &Options) -> anyhow::Result<bool> {
+fn deliveries(root: &Path, options: &TortureEventsOptions) -> anyhow::Result<bool> {
     let mut command = cargo::command();
     command
         .current_dir(root)
@@ -55,7 +59,7 @@ fn deliveries(root: &Path, options: &Options) -> anyhow::Result<bool> {
     Ok(command.status().context("failed to start cargo")?.success())
 }
 
-fn balance(root: &Path, options: &Options) -> anyhow::Result<bool> {
+fn balance(root: &Path, options: &TortureEventsOptions) -> anyhow::Result<bool> {
     let synod = match &options.synod {
         Some(file) => file.clone(),
         None => build::synod(root, "release")?,

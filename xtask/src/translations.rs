@@ -11,15 +11,15 @@ use sha2::{Digest, Sha256};
 
 /// Prints the pages that are behind. Says whether all are current.
 pub(crate) fn run(root: &Path) -> anyhow::Result<bool> {
-    let behind = behind(root)?;
-    behind.iter().for_each(|line| println!("{line}"));
-    if behind.is_empty() {
+    let outdated = outdated_pages(root)?;
+    outdated.iter().for_each(|line| println!("{line}"));
+    if outdated.is_empty() {
         eprintln!("all translations are current");
     }
-    Ok(behind.is_empty())
+    Ok(outdated.is_empty())
 }
 
-fn behind(root: &Path) -> anyhow::Result<Vec<String>> {
+fn outdated_pages(root: &Path) -> anyhow::Result<Vec<String>> {
     let in_docs = fs::read_dir(root.join("docs/zh-CN"))?.flatten();
     let mut pages: Vec<PathBuf> =
         in_docs.map(|page| Path::new("docs/zh-CN").join(page.file_name())).collect();
@@ -29,22 +29,24 @@ fn behind(root: &Path) -> anyhow::Result<Vec<String>> {
         fs::read_to_string(root.join(path))
             .with_context(|| format!("cannot read {}", path.display()))
     };
-    let mut behind = Vec::new();
+    let mut outdated = Vec::new();
     for page in pages {
-        let (text, shown) = (read(&page)?, page.display());
-        let form = || format!("{shown}:1: expected <!-- translated from PAGE at DIGEST -->");
-        let (original, then) = stamp(&text).with_context(form)?;
-        let now = digest(&read(Path::new(original))?);
-        if now != then {
-            behind.push(format!(
-                "{shown}: {original} has changed; translate the change, and write {now} into line 1"
+        let (text, page_name) = (read(&page)?, page.display());
+        let format_error =
+            || format!("{page_name}:1: expected <!-- translated from PAGE at DIGEST -->");
+        let (original, recorded) = parse_header(&text).with_context(format_error)?;
+        let current = digest(&read(Path::new(original))?);
+        if current != recorded {
+            outdated.push(format!(
+                "{page_name}: {original} has changed; translate the change, and write {current} \
+                 into line 1"
             ));
         }
     }
-    Ok(behind)
+    Ok(outdated)
 }
 
-fn stamp(text: &str) -> Option<(&str, &str)> {
+fn parse_header(text: &str) -> Option<(&str, &str)> {
     let line = text.lines().next()?;
     line.strip_prefix("<!-- translated from ")?.strip_suffix(" -->")?.split_once(" at ")
 }
@@ -59,19 +61,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_is_listed_once_its_original_changes() {
+    fn reports_page_after_original_changes() {
         let root = tempfile::tempdir().unwrap();
         let write = |path: &str, text: &str| fs::write(root.path().join(path), text).unwrap();
         fs::create_dir_all(root.path().join("docs/zh-CN")).unwrap();
         write("README.md", "abc");
         write("README.zh-CN.md", "<!-- translated from README.md at ba7816bf8f01 -->\n");
-        assert_eq!(behind(root.path()).unwrap(), [""; 0]);
+        assert_eq!(outdated_pages(root.path()).unwrap(), [""; 0]);
         write("README.md", "abcd");
-        assert!(behind(root.path()).unwrap()[0].contains("write 88d4266fd4e6 into line 1"));
+        assert!(outdated_pages(root.path()).unwrap()[0].contains("write 88d4266fd4e6 into line 1"));
     }
 
     #[test]
     fn every_translation_names_an_original() {
-        behind(synod_manual::repository()).unwrap();
+        outdated_pages(synod_manual::repository()).unwrap();
     }
 }

@@ -12,16 +12,16 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 use std::{env, thread};
 
-use crate::outcome::Outcome;
-use step::Step;
+use crate::outcome::CheckOutcome;
+use step::VerifyStep;
 
 /// No suite starts after this time, unless the user asked for it.
 const TIME_LIMIT: Duration = Duration::from_secs(40 * 60);
 
 #[derive(clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct VerifyOptions {
     /// Runs only these steps, in this order.
-    steps: Vec<Step>,
+    steps: Vec<VerifyStep>,
     /// Runs every step without a time limit, with all seeds and a `dist` build of Synod.
     #[arg(long)]
     all: bool,
@@ -34,9 +34,9 @@ pub(crate) struct Options {
 }
 
 /// Runs the steps, prints a summary, and fails if any step failed.
-pub(crate) fn run(root: &Path, options: &Options) -> ExitCode {
+pub(crate) fn run(root: &Path, options: &VerifyOptions) -> ExitCode {
     let is_ci = env::var_os("CI").is_some_and(|value| value == "true");
-    let runner = Runner { root, options, started: Instant::now() };
+    let runner = StepRunner { root, options, started: Instant::now() };
     let reports = match options.steps.as_slice() {
         [] => runner.run_default_steps(),
         named => runner.run_in_series(named),
@@ -49,32 +49,32 @@ pub(crate) fn run(root: &Path, options: &Options) -> ExitCode {
     ExitCode::from(u8::from(reports.iter().any(|report| report.status.is_failure(is_ci))))
 }
 
-struct Runner<'a> {
+struct StepRunner<'a> {
     root: &'a Path,
-    options: &'a Options,
+    options: &'a VerifyOptions,
     started: Instant,
 }
 
-impl Runner<'_> {
+impl StepRunner<'_> {
     fn run_default_steps(&self) -> Vec<StepReport> {
         let suites = self.select_suites();
-        let clients = self.options.install_clients.then_some(Step::Clients);
+        let clients = self.options.install_clients.then_some(VerifyStep::Clients);
         let mut reports = in_parallel(
-            || self.run_in_series(&Step::WITHOUT_CLIENTS),
+            || self.run_in_series(&VerifyStep::WITHOUT_CLIENTS),
             || self.run_in_series(clients.as_slice()),
         );
         // The tests have timeouts and use every core, so nothing runs beside them.
-        reports.extend(self.run_in_series(&Step::WITH_CLIENTS));
+        reports.extend(self.run_in_series(&VerifyStep::WITH_CLIENTS));
         reports.extend(self.run_suites(&suites));
         let unaffected = selection::all_suites().into_iter().filter(|step| !suites.contains(step));
         reports.extend(unaffected.map(|step| StepReport { step, status: StepStatus::Unaffected }));
         if self.options.all {
-            reports.extend(self.run_in_series(&Step::ONLY_WITH_ALL));
+            reports.extend(self.run_in_series(&VerifyStep::ONLY_WITH_ALL));
         }
         reports
     }
 
-    fn select_suites(&self) -> Vec<Step> {
+    fn select_suites(&self) -> Vec<VerifyStep> {
         if self.options.all {
             return selection::all_suites();
         }
@@ -87,9 +87,11 @@ impl Runner<'_> {
     }
 
     /// The simulator has no timeouts, so it runs on the CPU time that the other suites leave unused.
-    fn run_suites(&self, suites: &[Step]) -> Vec<StepReport> {
-        let (simulated, real): (Vec<_>, Vec<_>) =
-            suites.iter().copied().partition(|step| matches!(step, Step::Kills | Step::Seeds));
+    fn run_suites(&self, suites: &[VerifyStep]) -> Vec<StepReport> {
+        let (simulated, real): (Vec<_>, Vec<_>) = suites
+            .iter()
+            .copied()
+            .partition(|step| matches!(step, VerifyStep::Kills | VerifyStep::Seeds));
         in_parallel(
             || self.run_in_series(&real),
             || {
@@ -102,11 +104,11 @@ impl Runner<'_> {
         )
     }
 
-    fn run_in_series(&self, steps: &[Step]) -> Vec<StepReport> {
+    fn run_in_series(&self, steps: &[VerifyStep]) -> Vec<StepReport> {
         steps.iter().map(|&step| StepReport { step, status: self.run_step(step) }).collect()
     }
 
-    fn run_step(&self, step: Step) -> StepStatus {
+    fn run_step(&self, step: VerifyStep) -> StepStatus {
         if is_too_late(step, self.options, self.elapsed()) {
             return StepStatus::OutOfTime;
         }
@@ -114,7 +116,7 @@ impl Runner<'_> {
         let started = Instant::now();
         let outcome = step.run(self.root, self.options.all).unwrap_or_else(|error| {
             eprintln!("error: {}: {error:#}", step.name());
-            Outcome::Failed
+            CheckOutcome::Failed
         });
         StepStatus::Finished(outcome, started.elapsed())
     }
@@ -124,7 +126,7 @@ impl Runner<'_> {
     }
 }
 
-fn is_too_late(step: Step, options: &Options, elapsed: Duration) -> bool {
+fn is_too_late(step: VerifyStep, options: &VerifyOptions, elapsed: Duration) -> bool {
     let is_requested = options.all || options.steps.contains(&step);
     elapsed >= TIME_LIMIT && !is_requested && selection::all_suites().contains(&step)
 }
@@ -143,13 +145,13 @@ fn in_parallel(
 }
 
 struct StepReport {
-    step: Step,
+    step: VerifyStep,
     status: StepStatus,
 }
 
 #[derive(Clone, Copy)]
 enum StepStatus {
-    Finished(Outcome, Duration),
+    Finished(CheckOutcome, Duration),
     OutOfTime,
     Unaffected,
 }
@@ -157,39 +159,41 @@ enum StepStatus {
 impl StepStatus {
     fn is_failure(self, is_ci: bool) -> bool {
         match self {
-            Self::Finished(Outcome::Failed, _) => true,
-            Self::Finished(Outcome::Skipped, _) => is_ci,
-            Self::Finished(Outcome::Passed, _) | Self::OutOfTime | Self::Unaffected => false,
+            Self::Finished(CheckOutcome::Failed, _) => true,
+            Self::Finished(CheckOutcome::Skipped, _) => is_ci,
+            Self::Finished(CheckOutcome::Passed, _) | Self::OutOfTime | Self::Unaffected => false,
         }
     }
 
     fn summary(self, is_ci: bool) -> String {
         match self {
-            Self::Finished(_, took) if self.is_failure(is_ci) => {
-                format!("FAILED   {}", minutes(took))
+            Self::Finished(_, duration) if self.is_failure(is_ci) => {
+                format!("FAILED   {}", minutes(duration))
             }
-            Self::Finished(Outcome::Skipped, took) => format!("SKIPPED  {}", minutes(took)),
-            Self::Finished(_, took) => format!("passed   {}", minutes(took)),
+            Self::Finished(CheckOutcome::Skipped, duration) => {
+                format!("SKIPPED  {}", minutes(duration))
+            }
+            Self::Finished(_, duration) => format!("passed   {}", minutes(duration)),
             Self::OutOfTime => "left to `verify --all`: the time limit was reached".into(),
             Self::Unaffected => "left to `verify --all`: no recent change affects it".into(),
         }
     }
 }
 
-fn minutes(took: Duration) -> String {
-    format!("{:5.1} min", took.as_secs_f64() / 60.0)
+fn minutes(duration: Duration) -> String {
+    format!("{:5.1} min", duration.as_secs_f64() / 60.0)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn options(steps: &[Step], all: bool) -> Options {
-        Options { steps: steps.to_vec(), all, install_clients: false, elapsed: 0 }
+    fn options(steps: &[VerifyStep], all: bool) -> VerifyOptions {
+        VerifyOptions { steps: steps.to_vec(), all, install_clients: false, elapsed: 0 }
     }
 
     #[test]
-    fn a_missing_tool_fails_in_ci_only() {
+    fn missing_tool_fails_only_in_ci() {
         let outcome = step::cargo_plugin(Path::new("."), "no-such-tool", "", "nothing").unwrap();
         let status = StepStatus::Finished(outcome, Duration::ZERO);
         assert!(status.is_failure(true));
@@ -197,21 +201,21 @@ mod tests {
     }
 
     #[test]
-    fn the_time_limit_applies_only_to_suites_that_were_not_requested() {
+    fn time_limit_skips_only_unrequested_suites() {
         let default = options(&[], false);
-        assert!(is_too_late(Step::Shop, &default, TIME_LIMIT));
-        assert!(!is_too_late(Step::Shop, &default, TIME_LIMIT - Duration::from_secs(1)));
-        assert!(!is_too_late(Step::Test, &default, TIME_LIMIT));
-        assert!(!is_too_late(Step::Shop, &options(&[], true), TIME_LIMIT));
-        assert!(!is_too_late(Step::Shop, &options(&[Step::Shop], false), TIME_LIMIT));
+        assert!(is_too_late(VerifyStep::Shop, &default, TIME_LIMIT));
+        assert!(!is_too_late(VerifyStep::Shop, &default, TIME_LIMIT - Duration::from_secs(1)));
+        assert!(!is_too_late(VerifyStep::Test, &default, TIME_LIMIT));
+        assert!(!is_too_late(VerifyStep::Shop, &options(&[], true), TIME_LIMIT));
+        assert!(!is_too_late(VerifyStep::Shop, &options(&[VerifyStep::Shop], false), TIME_LIMIT));
     }
 
     #[test]
     fn time_spent_before_verify_counts_towards_the_limit() {
-        let options = Options { elapsed: TIME_LIMIT.as_secs(), ..options(&[], false) };
+        let options = VerifyOptions { elapsed: TIME_LIMIT.as_secs(), ..options(&[], false) };
         let root = tempfile::tempdir().unwrap();
-        let runner = Runner { root: root.path(), options: &options, started: Instant::now() };
-        let reports = runner.run_suites(&[Step::Seeds, Step::Shop]);
+        let runner = StepRunner { root: root.path(), options: &options, started: Instant::now() };
+        let reports = runner.run_suites(&[VerifyStep::Seeds, VerifyStep::Shop]);
         assert_eq!(reports.len(), 2);
         assert!(reports.iter().all(|report| matches!(report.status, StepStatus::OutOfTime)));
     }
@@ -219,9 +223,11 @@ mod tests {
     #[test]
     fn every_step_belongs_to_one_phase() {
         let suites = selection::all_suites();
-        let basic = [&[Step::Clients][..], &Step::WITHOUT_CLIENTS, &Step::WITH_CLIENTS].concat();
-        let all = [&basic[..], &suites, &Step::ONLY_WITH_ALL].concat();
-        assert_eq!(all, <Step as clap::ValueEnum>::value_variants());
+        let basic =
+            [&[VerifyStep::Clients][..], &VerifyStep::WITHOUT_CLIENTS, &VerifyStep::WITH_CLIENTS]
+                .concat();
+        let all = [&basic[..], &suites, &VerifyStep::ONLY_WITH_ALL].concat();
+        assert_eq!(all, <VerifyStep as clap::ValueEnum>::value_variants());
     }
 
     #[test]

@@ -14,62 +14,62 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use house::{House, path, report};
+use house::{BenchHarness, path, report};
 
 const STARTS: usize = 100;
 const INSTANCES: usize = 100;
 const UPS: usize = 100;
 
 fn main() {
-    let house = House::new();
-    measure_ready(&house);
-    measure_instances(&house);
+    let harness = BenchHarness::new();
+    measure_ready(&harness);
+    measure_instances(&harness);
 }
 
-fn measure_ready(house: &House) {
+fn measure_ready(harness: &BenchHarness) {
     let mut times = Vec::new();
     let mut memory = Vec::new();
     for round in 0..STARTS {
-        let data_dir = house.path().join(format!("state-{round}"));
+        let data_dir = harness.path().join(format!("state-{round}"));
         let start = Instant::now();
-        house.run(&data_dir, &["daemon", "start"]);
+        harness.run(&data_dir, &["daemon", "start"]);
         times.push(start.elapsed());
         if round == 0 {
             // The one wait that is part of what is measured: idle means idle for a while.
             std::thread::sleep(Duration::from_secs(1));
-            memory.push(house.resident_mib(&data_dir));
+            memory.push(harness.resident_mib(&data_dir));
         }
-        house.run(&data_dir, &["daemon", "stop"]);
+        harness.run(&data_dir, &["daemon", "stop"]);
         fs::remove_dir_all(&data_dir).expect("an ended daemon's directory can be removed");
     }
     report("ready (command line included)", &mut times);
     println!("{:32} {:.1} MiB", "idle memory", memory[0]);
 }
 
-fn measure_instances(house: &House) {
-    let data_dir = house.path().join("state-instances");
-    let manifest = house.path().join("app.toml");
+fn measure_instances(harness: &BenchHarness) {
+    let data_dir = harness.path().join("state-instances");
+    let manifest = harness.path().join("app.toml");
     let mut declared = Vec::new();
     for count in 1..=INSTANCES {
         let text =
             format!("app = \"bench\"\n[service.a]\nrun = \"sleep 1000000\"\ninstances = {count}\n");
         fs::write(&manifest, text).expect("the manifest can be written");
-        house.run(&data_dir, &["up", path(&manifest), "--detach"]);
+        harness.run(&data_dir, &["up", path(&manifest), "--detach"]);
     }
-    let ps: Value = serde_json::from_str(&house.run(&data_dir, &["ps", "--output", "json"]))
+    let ps: Value = serde_json::from_str(&harness.run(&data_dir, &["ps", "--output", "json"]))
         .expect("ps prints JSON");
     for row in ps["instances"].as_array().expect("ps lists instances") {
-        let at = |name: &str| row[name].as_u64().expect("a time");
-        declared.push(Duration::from_millis(at("started_ms") - at("created_ms")));
+        let timestamp = |name: &str| row[name].as_u64().expect("a time");
+        declared.push(Duration::from_millis(timestamp("started_ms") - timestamp("created_ms")));
     }
     report("declared to running", &mut declared);
     let mut ups = Vec::new();
     for _ in 0..UPS {
         let start = Instant::now();
-        house.run(&data_dir, &["up", path(&manifest), "--detach"]);
+        harness.run(&data_dir, &["up", path(&manifest), "--detach"]);
         ups.push(start.elapsed());
     }
     report("second up, 100 instances", &mut ups);
-    println!("{:32} {:.1} MiB", "memory with 100 instances", house.resident_mib(&data_dir));
-    house.run(&data_dir, &["down", "bench"]);
+    println!("{:32} {:.1} MiB", "memory with 100 instances", harness.resident_mib(&data_dir));
+    harness.run(&data_dir, &["down", "bench"]);
 }

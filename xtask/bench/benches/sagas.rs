@@ -20,21 +20,21 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
-use client::{cpu_time, message};
-use house::{House, path, pid_with, report};
+use client::{cpu_time, read_message};
+use house::{BenchHarness, find_pid, path, report};
 
-const ALONE: usize = 2_000;
-const SIDE_BY_SIDE: usize = 64;
-const TOGETHER: usize = 40_000;
-const PARKED: usize = 10_000;
+const SEQUENTIAL_SAGAS: usize = 2_000;
+const CONCURRENCY: usize = 64;
+const CONCURRENT_SAGAS: usize = 40_000;
+const PARKED_SAGAS: usize = 10_000;
 const SLEEP: Duration = Duration::from_secs(25);
 
 fn main() {
     if env::args().nth(1).as_deref() == Some("serve") {
         return serve();
     }
-    let house = House::new();
-    let (dir, manifest) = (house.path().join("state"), house.path().join("app.toml"));
+    let harness = BenchHarness::new();
+    let (dir, manifest) = (harness.path().join("state"), harness.path().join("app.toml"));
     let program = env::current_exe().expect("this program");
     let text = format!(
         "app = \"bench\"\n[service.a]\nrun = [{:?}, \"serve\"]\nports.http = \"auto\"\n\
@@ -46,46 +46,52 @@ fn main() {
             .join(", "),
     );
     fs::write(&manifest, text).expect("the manifest can be written");
-    house.run(&dir, &["up", path(&manifest), "--detach"]);
-    measure(&house, &dir, "alone", 1, ALONE);
-    measure(&house, &dir, "64 side by side", SIDE_BY_SIDE, TOGETHER);
-    let before = house.resident_mib(&dir);
-    let began = park(&dir);
-    let each = (house.resident_mib(&dir) - before) * 1024.0 / PARKED as f64;
+    harness.run(&dir, &["up", path(&manifest), "--detach"]);
+    measure(&harness, &dir, "alone", 1, SEQUENTIAL_SAGAS);
+    measure(&harness, &dir, "64 side by side", CONCURRENCY, CONCURRENT_SAGAS);
+    let before = harness.resident_mib(&dir);
+    let started = park(&dir);
+    let each = (harness.resident_mib(&dir) - before) * 1024.0 / PARKED_SAGAS as f64;
     println!("{:32} {each:.2} KiB each", "parked");
-    let [daemon, _] = house.pids(&dir);
-    measure_resumed(&dir, "  daemon killed to last one done", began, daemon, daemon);
-    house.run(&dir, &["down", "--all"]);
+    let [daemon, _] = harness.pids(&dir);
+    measure_resumed(&dir, "  daemon killed to last one done", started, daemon, daemon);
+    harness.run(&dir, &["down", "--all"]);
 
-    let dir = house.path().join("cluster");
-    house.run(&dir, &["up", path(&manifest), "--detach", "--members", "3"]);
-    let (began, [daemon, _]) = (park(&dir), house.pids(&dir));
-    measure_resumed(&dir, "  leader killed to last one done", began, daemon, leader(&house, &dir));
+    let dir = harness.path().join("cluster");
+    harness.run(&dir, &["up", path(&manifest), "--detach", "--members", "3"]);
+    let (started, [daemon, _]) = (park(&dir), harness.pids(&dir));
+    measure_resumed(
+        &dir,
+        "  leader killed to last one done",
+        started,
+        daemon,
+        leader(&harness, &dir),
+    );
 }
 
-fn measure(house: &House, dir: &Path, what: &str, clients: usize, count: usize) {
-    let (pids, began) = (house.pids(dir), Instant::now());
+fn measure(harness: &BenchHarness, dir: &Path, label: &str, clients: usize, count: usize) {
+    let (pids, started) = (harness.pids(dir), Instant::now());
     let cpu = cpu_time(pids);
-    let mut times = begin_all(dir, "three?wait=60s", clients, count, 200);
-    let rate = count as f64 / began.elapsed().as_secs_f64();
-    report(what, &mut times);
+    let mut times = start_sagas(dir, "three?wait=60s", clients, count, 200);
+    let rate = count as f64 / started.elapsed().as_secs_f64();
+    report(label, &mut times);
     let cpu = (cpu_time(pids) - cpu) / u32::try_from(count).expect("it is small");
     println!("{:32} {rate:.0}/s, CPU {cpu:.0?} each", "");
-    println!("{:32} {:.1} MiB", "  memory", house.resident_mib(dir));
+    println!("{:32} {:.1} MiB", "  memory", harness.resident_mib(dir));
 }
 
 /// Begins the sagas that sleep, and answers when the last one began.
 fn park(dir: &Path) -> Instant {
-    begin_all(dir, "parked", SIDE_BY_SIDE, PARKED, 202);
+    start_sagas(dir, "parked", CONCURRENCY, PARKED_SAGAS, 202);
     Instant::now()
 }
 
-fn leader(house: &House, dir: &Path) -> u64 {
-    let listed = house.run(dir, &["member", "list", "--output", "json"]);
+fn leader(harness: &BenchHarness, dir: &Path) -> u64 {
+    let listed = harness.run(dir, &["member", "list", "--output", "json"]);
     let listed: serde_json::Value = serde_json::from_str(&listed).expect("it prints JSON");
     let mut members = listed["members"].as_array().expect("it lists members").iter();
     let leader = members.find(|member| member["id"] == listed["leader"]).expect("one leads");
-    pid_with(dir, &format!("\0--name\0{}\0", leader["name"].as_str().expect("a name")))
+    find_pid(dir, &format!("\0--name\0{}\0", leader["name"].as_str().expect("a name")))
 }
 
 fn signal(name: &str, pid: u64) {
@@ -93,8 +99,8 @@ fn signal(name: &str, pid: u64) {
 }
 
 /// Has the daemon stand still until all sagas are due, and kills the victim.
-fn measure_resumed(dir: &Path, what: &str, began: Instant, daemon: u64, victim: u64) {
-    thread::sleep(SLEEP.saturating_sub(began.elapsed() + Duration::from_secs(5)));
+fn measure_resumed(dir: &Path, label: &str, started: Instant, daemon: u64, victim: u64) {
+    thread::sleep(SLEEP.saturating_sub(started.elapsed() + Duration::from_secs(5)));
     signal("-STOP", daemon);
     thread::sleep(Duration::from_secs(6));
     signal("-KILL", victim);
@@ -106,22 +112,24 @@ fn measure_resumed(dir: &Path, what: &str, began: Instant, daemon: u64, victim: 
     while !matches!(running(), Some((200, body)) if body.trim() == "{\"sagas\":[]}") {
         thread::sleep(Duration::from_millis(20));
     }
-    println!("{:32} {:.1?}", what, killed.elapsed());
+    println!("{:32} {:.1?}", label, killed.elapsed());
 }
 
 /// Begins sagas by so many clients, and says how long each took to be answered.
-fn begin_all(dir: &Path, what: &str, clients: usize, count: usize, status: u16) -> Vec<Duration> {
-    let left = AtomicUsize::new(count);
+fn start_sagas(dir: &Path, saga: &str, clients: usize, count: usize, status: u16) -> Vec<Duration> {
+    let remaining = AtomicUsize::new(count);
     let client = || {
         let (mut stream, mut times) = (connect(dir), Vec::new());
-        while left
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1))
+        while remaining
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |remaining| {
+                remaining.checked_sub(1)
+            })
             .is_ok()
         {
-            let began = Instant::now();
-            let answer = request(&mut stream, "POST", &format!("/{what}"));
-            assert_eq!(answer.expect("an answer").0, status);
-            times.push(began.elapsed());
+            let started = Instant::now();
+            let response = request(&mut stream, "POST", &format!("/{saga}"));
+            assert_eq!(response.expect("an answer").0, status);
+            times.push(started.elapsed());
         }
         times
     };
@@ -145,7 +153,7 @@ fn request(
     let head = format!("{method} /v1/apps/bench/sagas{path} HTTP/1.1\r\nhost: localhost\r\n");
     let head = head + "content-type: application/json\r\ncontent-length: 11\r\n\r\n{\"total\":1}";
     stream.get_mut().write_all(head.as_bytes()).ok()?;
-    let (head, body) = message(stream)?;
+    let (head, body) = read_message(stream)?;
     Some((head.split(' ').nth(1)?.parse().ok()?, String::from_utf8(body).ok()?))
 }
 
@@ -157,9 +165,9 @@ fn serve() {
         thread::spawn(move || {
             stream.set_nodelay(true).expect("a connection");
             let mut stream = BufReader::new(stream);
-            while message(&mut stream).is_some() {
-                let answer = b"HTTP/1.1 200 OK\r\ncontent-length: 8\r\n\r\n{\"id\":1}";
-                if stream.get_mut().write_all(answer).is_err() {
+            while read_message(&mut stream).is_some() {
+                let response = b"HTTP/1.1 200 OK\r\ncontent-length: 8\r\n\r\n{\"id\":1}";
+                if stream.get_mut().write_all(response).is_err() {
                     return;
                 }
             }

@@ -26,33 +26,33 @@ use synod_otlp_proto::common::v1::{AnyValue, KeyValue};
 use synod_otlp_proto::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
 use synod_otlp_proto::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
 
-use client::{cpu_time, message};
-use house::{House, path, report};
+use client::{cpu_time, read_message};
+use house::{BenchHarness, path, report};
 
 const DAYS: u64 = 2;
-const SPANS_OF_DAY: u64 = 200 * 24 * 60 * 60;
+const SPANS_PER_DAY: u64 = 200 * 24 * 60 * 60;
 /// A trace has one log record.
-const SPANS_OF_TRACE: u64 = 8;
+const SPANS_PER_TRACE: u64 = 8;
 /// As SDKs send them.
 const BATCH: u64 = 512;
 const OPERATIONS: u64 = 10;
 const IDLE: Duration = Duration::from_secs(30);
-const ASKED: u64 = 200;
+const QUERIES: u64 = 200;
 
 fn main() {
     let days = env::args().skip(1).find_map(|arg| arg.parse().ok()).unwrap_or(DAYS);
-    let house = House::new();
-    let (dir, manifest) = (house.path().join("state"), house.path().join("app.toml"));
+    let harness = BenchHarness::new();
+    let (dir, manifest) = (harness.path().join("state"), harness.path().join("app.toml"));
     let text = "app = \"bench\"\n[service.a]\nrun = \"sleep 1000000\"\n";
     fs::write(&manifest, text).expect("the manifest can be written");
-    house.run(&dir, &["up", path(&manifest), "--detach"]);
-    measure_idle(&house, &dir);
-    let sent = soak(&house, &dir, days);
-    measure_questions(&dir, sent);
+    harness.run(&dir, &["up", path(&manifest), "--detach"]);
+    measure_idle(&harness, &dir);
+    let sent = soak(&harness, &dir, days);
+    measure_queries(&dir, sent);
 }
 
-fn measure_idle(house: &House, dir: &Path) {
-    let pids = house.pids(dir);
+fn measure_idle(harness: &BenchHarness, dir: &Path) {
+    let pids = harness.pids(dir);
     let before = cpu_time(pids);
     thread::sleep(IDLE);
     let share = (cpu_time(pids) - before).div_duration_f64(IDLE);
@@ -60,59 +60,61 @@ fn measure_idle(house: &House, dir: &Path) {
 }
 
 /// Answers how many spans were sent.
-fn soak(house: &House, dir: &Path, days: u64) -> u64 {
-    let (pids, mut sdk, mut sent) = (house.pids(dir), Sdk::of(house, dir), 0);
+fn soak(harness: &BenchHarness, dir: &Path, days: u64) -> u64 {
+    let (pids, mut exporter, mut sent) =
+        (harness.pids(dir), BenchExporter::connect(harness, dir), 0);
     for quarter in 1..=4 * days {
         let (first, before, mut dropped) = (sent, cpu_time(pids), 0);
-        while sent < quarter * SPANS_OF_DAY / 4 {
-            let answer = sdk.export("traces", &spans(sent));
-            let answer = ExportTraceServiceResponse::decode(&*answer).expect("OTLP's answer");
-            dropped += answer.partial_success.map_or(0, |part| part.rejected_spans);
-            sdk.export("logs", &logs(sent));
+        while sent < quarter * SPANS_PER_DAY / 4 {
+            let response = exporter.export("traces", &spans(sent));
+            let response = ExportTraceServiceResponse::decode(&*response).expect("OTLP's answer");
+            dropped += response.partial_success.map_or(0, |part| part.rejected_spans);
+            exporter.export("logs", &logs(sent));
             sent += BATCH;
         }
         let rate = (sent - first) as f64 / (cpu_time(pids) - before).as_secs_f64();
         println!(
             "{:32} {rate:.0} spans a second of CPU time, {dropped} dropped, {:.0} MiB of memory, {} MiB on disk",
             format!("day {:.2}", quarter as f64 / 4.0),
-            house.resident_mib(dir),
-            bytes_below(&dir.join("telemetry")) >> 20,
+            harness.resident_mib(dir),
+            disk_usage(&dir.join("telemetry")) >> 20,
         );
     }
     sent
 }
 
 /// Asks for what is among the newest million spans, which are kept.
-fn measure_questions(dir: &Path, sent: u64) {
+fn measure_queries(dir: &Path, sent: u64) {
     let mut api = BufReader::new(UnixStream::connect(dir.join("api.sock")).expect("it runs"));
-    let mut measure = |what: &str, target: &dyn Fn(u64) -> String| {
-        let ask = |nth| {
-            let began = Instant::now();
-            let answer = exchange(&mut api, &format!("GET {} HTTP/1.1", target(nth)), &[]);
-            assert!(String::from_utf8_lossy(&answer).contains("trace_id"), "it is found");
-            began.elapsed()
+    let mut measure = |label: &str, target: &dyn Fn(u64) -> String| {
+        let query = |index| {
+            let started = Instant::now();
+            let response = exchange(&mut api, &format!("GET {} HTTP/1.1", target(index)), &[]);
+            assert!(String::from_utf8_lossy(&response).contains("trace_id"), "it is found");
+            started.elapsed()
         };
-        report(what, &mut (0..ASKED).map(ask).collect::<Vec<_>>());
+        report(label, &mut (0..QUERIES).map(query).collect::<Vec<_>>());
     };
-    measure("trace by id", &|nth| {
-        let id = trace_id(sent - 1 - random(nth) % 1_000_000);
+    measure("trace by id", &|index| {
+        let id = trace_id(sent - 1 - random(index) % 1_000_000);
         format!("/v1/traces/{:032x}", u128::from_be_bytes(id))
     });
-    measure("errors of an operation", &|nth| {
-        format!("/v1/traces?status=error&operation=things-{}", nth % OPERATIONS)
+    measure("errors of an operation", &|index| {
+        format!("/v1/traces?status=error&operation=things-{}", index % OPERATIONS)
     });
 }
 
 /// A program of the app, as far as it exports.
-struct Sdk {
+struct BenchExporter {
     stream: BufReader<TcpStream>,
     token: String,
 }
 
-impl Sdk {
-    fn of(house: &House, dir: &Path) -> Self {
-        let told = house.run(dir, &["exec", "a", "--", "sh", "-c", "echo $SYNOD_URL $SYNOD_TOKEN"]);
-        let (url, token) = told.trim().split_once(' ').expect("an instance has both");
+impl BenchExporter {
+    fn connect(harness: &BenchHarness, dir: &Path) -> Self {
+        let output =
+            harness.run(dir, &["exec", "a", "--", "sh", "-c", "echo $SYNOD_URL $SYNOD_TOKEN"]);
+        let (url, token) = output.trim().split_once(' ').expect("an instance has both");
         let stream = TcpStream::connect(url.trim_start_matches("http://")).expect("it listens");
         stream.set_nodelay(true).expect("a connection");
         Self { stream: BufReader::new(stream), token: token.to_owned() }
@@ -131,7 +133,7 @@ impl Sdk {
 fn exchange(stream: &mut BufReader<impl Read + Write>, head: &str, body: &[u8]) -> Vec<u8> {
     let head = format!("{head}\r\nhost: localhost\r\ncontent-length: {}\r\n\r\n", body.len());
     stream.get_mut().write_all(&[head.as_bytes(), body].concat()).expect("the daemon reads");
-    let (head, body) = message(stream).expect("the daemon answers");
+    let (head, body) = read_message(stream).expect("the daemon answers");
     assert!(head.contains(" 200 "), "{head}{}", String::from_utf8_lossy(&body));
     body
 }
@@ -145,8 +147,8 @@ fn spans(first: u64) -> ExportTraceServiceRequest {
 }
 
 fn span(number: u64, now_ns: u64) -> Span {
-    let (root, chance) = (number / SPANS_OF_TRACE * SPANS_OF_TRACE, random(number));
-    let (operation, is_error) = (chance % OPERATIONS, (chance >> 8).is_multiple_of(100));
+    let (root, bits) = (number / SPANS_PER_TRACE * SPANS_PER_TRACE, random(number));
+    let (operation, is_error) = (bits % OPERATIONS, (bits >> 8).is_multiple_of(100));
     let span_id = |number| (random(number) | 1).to_be_bytes().to_vec();
     Span {
         trace_id: trace_id(number).to_vec(),
@@ -154,11 +156,11 @@ fn span(number: u64, now_ns: u64) -> Span {
         parent_span_id: if number == root { Vec::new() } else { span_id(root) },
         name: format!("things-{operation}"),
         kind: 2,
-        start_time_unix_nano: now_ns - (chance >> 16) % 500_000_000,
+        start_time_unix_nano: now_ns - (bits >> 16) % 500_000_000,
         end_time_unix_nano: now_ns,
         attributes: vec![
             attribute("http.request.method", "GET".into()),
-            attribute("url.path", format!("/things/{operation}/{}", chance >> 32)),
+            attribute("url.path", format!("/things/{operation}/{}", bits >> 32)),
             attribute("http.route", format!("/things/{operation}/{{id}}")),
             attribute("server.address", "shop.localhost".into()),
             attribute("http.response.status_code", if is_error { "500" } else { "200" }.into()),
@@ -177,7 +179,8 @@ fn logs(first: u64) -> ExportLogsServiceRequest {
         body: text(format!("order {} was placed", random(number))),
         ..LogRecord::default()
     };
-    let log_records = (first..first + BATCH).step_by(SPANS_OF_TRACE as usize).map(record).collect();
+    let log_records =
+        (first..first + BATCH).step_by(SPANS_PER_TRACE as usize).map(record).collect();
     let scope_logs = vec![ScopeLogs { log_records, ..ScopeLogs::default() }];
     let resource_logs = vec![ResourceLogs { scope_logs, ..ResourceLogs::default() }];
     ExportLogsServiceRequest { resource_logs }
@@ -193,7 +196,7 @@ fn text(value: String) -> Option<AnyValue> {
 
 /// That of the span with this number.
 fn trace_id(span: u64) -> [u8; 16] {
-    let trace = span / SPANS_OF_TRACE;
+    let trace = span / SPANS_PER_TRACE;
     (u128::from(random(trace)) << 64 | u128::from(random(!trace))).to_be_bytes()
 }
 
@@ -205,9 +208,9 @@ fn now_ns() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock that is right").as_nanos() as u64
 }
 
-fn bytes_below(path: &Path) -> u64 {
+fn disk_usage(path: &Path) -> u64 {
     match fs::read_dir(path) {
-        Ok(entries) => entries.flatten().map(|entry| bytes_below(&entry.path())).sum(),
+        Ok(entries) => entries.flatten().map(|entry| disk_usage(&entry.path())).sum(),
         // A file, or a slice that has just gone.
         Err(_) => fs::metadata(path).map_or(0, |file| file.len()),
     }

@@ -9,34 +9,34 @@ use std::time::Instant;
 use anyhow::{Context, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::child::Child;
+use crate::child::ChildGuard;
 
 /// Whose members they are.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum ClusterKind {
     Etcd,
     Synod,
 }
 
 /// Members that run, killed when this is dropped.
-pub(super) struct Cluster {
+pub(super) struct BenchCluster {
     pub(super) name: &'static str,
-    members: Vec<Member>,
+    members: Vec<BenchMember>,
 }
 
-struct Member {
+struct BenchMember {
     program: PathBuf,
     arguments: Vec<String>,
     address: String,
-    errors: PathBuf,
+    stderr_path: PathBuf,
     process: process::Child,
 }
 
-impl Cluster {
+impl BenchCluster {
     /// Starts them with empty directories and waits until each of them answers.
     pub(super) fn start(
         name: &'static str,
-        kind: Kind,
+        kind: ClusterKind,
         size: usize,
         program: &Path,
         dir: &Path,
@@ -44,19 +44,20 @@ impl Cluster {
     ) -> anyhow::Result<Self> {
         let ports = free_ports(2 * size)?;
         let (clients, peers) = ports.split_at(size);
-        let list: Vec<_> =
+        let peer_urls: Vec<_> =
             (0..size).map(|n| format!("n{n}=http://127.0.0.1:{}", peers[n])).collect();
         let mut cluster = Self { name, members: Vec::new() };
         for number in 0..size {
             let data = dir.join(format!("{name}-{number}"));
-            let arguments = arguments(kind, number, clients[number], peers[number], &list, &data);
-            let errors = dir.join(format!("{name}-{number}.errors"));
-            let process = spawn(program, &arguments, &errors)?;
+            let arguments =
+                arguments(kind, number, clients[number], peers[number], &peer_urls, &data);
+            let stderr_path = dir.join(format!("{name}-{number}.errors"));
+            let process = spawn(program, &arguments, &stderr_path)?;
             let address = format!("127.0.0.1:{}", clients[number]);
             let program = program.to_owned();
-            cluster.members.push(Member { program, arguments, address, errors, process });
+            cluster.members.push(BenchMember { program, arguments, address, stderr_path, process });
         }
-        cluster.members.iter().try_for_each(|member| member.wait(load, &[]))?;
+        cluster.members.iter().try_for_each(|member| member.wait_ready(load, &[]))?;
         Ok(cluster)
     }
 
@@ -93,26 +94,26 @@ impl Cluster {
         let pid = Pid::from_child(&member.process);
         kill_process(pid, Signal::TERM)?;
         member.process.wait()?;
-        let begin = Instant::now();
-        member.process = spawn(&member.program, &member.arguments, &member.errors)?;
-        member.wait(load, &[&format!("fill-{:08}", keys - 1)])?;
-        Ok(begin.elapsed().as_secs_f64())
+        let started = Instant::now();
+        member.process = spawn(&member.program, &member.arguments, &member.stderr_path)?;
+        member.wait_ready(load, &[&format!("fill-{:08}", keys - 1)])?;
+        Ok(started.elapsed().as_secs_f64())
     }
 }
 
-impl Member {
+impl BenchMember {
     /// Waits until the member answers a linearizable read, and has the key if one is named.
-    fn wait(&self, load: &Path, key: &[&str]) -> anyhow::Result<()> {
+    fn wait_ready(&self, load: &Path, key: &[&str]) -> anyhow::Result<()> {
         let arguments = [&["ready", &self.address], key].concat();
         run(load, &arguments).with_context(|| {
-            let errors = fs::read_to_string(&self.errors).unwrap_or_default();
+            let errors = fs::read_to_string(&self.stderr_path).unwrap_or_default();
             let last = errors.lines().last().unwrap_or("it said nothing");
             format!("{} does not serve: {last}", self.program.display())
         })
     }
 }
 
-impl Drop for Cluster {
+impl Drop for BenchCluster {
     fn drop(&mut self) {
         for member in &mut self.members {
             // It may have ended already, which is as good.
@@ -123,22 +124,22 @@ impl Drop for Cluster {
 }
 
 fn arguments(
-    kind: Kind,
+    kind: ClusterKind,
     number: usize,
     client: u16,
     peer: u16,
-    list: &[String],
+    peer_urls: &[String],
     data: &Path,
 ) -> Vec<String> {
-    let (name, list) = (format!("n{number}"), list.join(","));
+    let (name, peer_urls) = (format!("n{number}"), peer_urls.join(","));
     let (client, peer) = (format!("127.0.0.1:{client}"), format!("127.0.0.1:{peer}"));
     let rest = match kind {
-        Kind::Synod => format!(
-            "server --name {name} --initial-cluster {list} --listen-client {client} \
+        ClusterKind::Synod => format!(
+            "server --name {name} --initial-cluster {peer_urls} --listen-client {client} \
              --listen-peer {peer}"
         ),
-        Kind::Etcd => format!(
-            "--name {name} --initial-cluster {list} --log-level error \
+        ClusterKind::Etcd => format!(
+            "--name {name} --initial-cluster {peer_urls} --log-level error \
              --listen-client-urls http://{client} --advertise-client-urls http://{client} \
              --listen-peer-urls http://{peer} --initial-advertise-peer-urls http://{peer}"
         ),
@@ -147,19 +148,23 @@ fn arguments(
     data.into_iter().chain(rest.split_whitespace().map(str::to_owned)).collect()
 }
 
-fn spawn(program: &Path, arguments: &[String], errors: &Path) -> anyhow::Result<process::Child> {
+fn spawn(
+    program: &Path,
+    arguments: &[String],
+    stderr_path: &Path,
+) -> anyhow::Result<process::Child> {
     let mut command = Command::new(program);
     command
         .args(arguments)
         .stdin(Stdio::null())
         .stdout(Stdio::null())
-        .stderr(File::create(errors)?);
+        .stderr(File::create(stderr_path)?);
     command.spawn().with_context(|| format!("{} cannot be started", program.display()))
 }
 
 /// Runs the client to its end.
 fn run(load: &Path, arguments: &[&str]) -> anyhow::Result<()> {
-    Child::start_and_read(load, arguments)?.wait()
+    ChildGuard::start_and_read(load, arguments)?.wait()
 }
 
 /// Ports that were free a moment ago: members must know each other's before they start. Should

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::path::Path;
 
-use super::imports::{self, Import};
+use super::imports::{self, ModuleImport};
 
 /// Returns one message per cycle, with paths relative to `workspace_root`.
 ///
@@ -22,7 +22,7 @@ pub(super) fn check(workspace_root: &Path, crate_root: &Path) -> anyhow::Result<
 }
 
 /// Searches breadth-first for a chain of imports from `start` back to `start`.
-fn shortest_cycle<'a>(imports: &'a [Import], start: &str) -> Option<Vec<&'a Import>> {
+fn shortest_cycle<'a>(imports: &'a [ModuleImport], start: &str) -> Option<Vec<&'a ModuleImport>> {
     let mut visited = BTreeSet::new();
     let mut queue = VecDeque::from([(start, Vec::new())]);
     while let Some((module, chain)) = queue.pop_front() {
@@ -37,14 +37,14 @@ fn shortest_cycle<'a>(imports: &'a [Import], start: &str) -> Option<Vec<&'a Impo
     None
 }
 
-fn describe(cycle: &[&Import], workspace_root: &Path) -> String {
+fn describe(cycle: &[&ModuleImport], workspace_root: &Path) -> String {
     let modules: Vec<_> = cycle.iter().map(|import| import.from.as_str()).collect();
     let mut message = format!(
         "import cycle {} -> {}; move the shared items to a module that imports none of these",
         modules.join(" -> "),
         modules[0]
     );
-    for Import { from, item, file, line, .. } in cycle {
+    for ModuleImport { from, item, file, line, .. } in cycle {
         let file = file.strip_prefix(workspace_root).unwrap_or(file).display();
         message += &format!("\n  {file}:{line}: {from} uses crate::{item}");
     }

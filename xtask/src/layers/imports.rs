@@ -13,7 +13,7 @@ use proc_macro2::{Delimiter, Group, TokenStream, TokenTree};
 
 /// A reference from one top-level module to another.
 #[derive(Debug)]
-pub(super) struct Import {
+pub(super) struct ModuleImport {
     pub(super) from: String,
     pub(super) to: String,
     /// The imported path, relative to the crate root.
@@ -23,17 +23,19 @@ pub(super) struct Import {
 }
 
 /// Returns the imports of the crate whose root file is `crate_root`, in source order.
-pub(super) fn read(crate_root: &Path) -> anyhow::Result<Vec<Import>> {
-    let mut scanner = Scanner { source_dir: crate_root.with_file_name(""), ..Scanner::default() };
+pub(super) fn read(crate_root: &Path) -> anyhow::Result<Vec<ModuleImport>> {
+    let mut scanner =
+        ImportScanner { source_dir: crate_root.with_file_name(""), ..ImportScanner::default() };
     scanner.scan_file(crate_root, &[])?;
     let imports = std::mem::take(&mut scanner.imports).into_iter();
-    let resolved = imports
-        .filter_map(|import| Some(Import { to: scanner.module_of(&import.to)?.clone(), ..import }));
+    let resolved = imports.filter_map(|import| {
+        Some(ModuleImport { to: scanner.module_of(&import.to)?.clone(), ..import })
+    });
     Ok(resolved.filter(|import| import.from != import.to).collect())
 }
 
 #[derive(Default)]
-struct Scanner {
+struct ImportScanner {
     source_dir: PathBuf,
     top_level_modules: BTreeSet<String>,
     /// The names that the root imports, each with the first segment of its path.
@@ -43,10 +45,10 @@ struct Scanner {
     /// The names that each module defines or re-exports.
     names: BTreeMap<Vec<String>, BTreeSet<String>>,
     /// Here `to` is still a name in the crate root, which may not be a module.
-    imports: Vec<Import>,
+    imports: Vec<ModuleImport>,
 }
 
-impl Scanner {
+impl ImportScanner {
     /// Returns the top-level module that provides `crate::<name>`.
     fn module_of(&self, name: &str) -> Option<&String> {
         let has_name =
@@ -114,8 +116,8 @@ impl Scanner {
         if let TokenTree::Group(body) = body {
             return self.scan(body.stream(), file, &module);
         }
-        let folder = self.source_dir.join(module.join("/").replace("r#", ""));
-        let files = [folder.with_extension("rs"), folder.join("mod.rs")];
+        let dir = self.source_dir.join(module.join("/").replace("r#", ""));
+        let files = [dir.with_extension("rs"), dir.join("mod.rs")];
         files.iter().filter(|file| file.exists()).try_for_each(|file| self.scan_file(file, &module))
     }
 
@@ -148,7 +150,7 @@ impl Scanner {
     fn add_import(&mut self, path: &SourcePath, file: &Path, module: &[String]) {
         let target = path.resolve(module);
         if let ([from, ..], [to, ..]) = (module, target.as_slice()) {
-            self.imports.push(Import {
+            self.imports.push(ModuleImport {
                 from: from.clone(),
                 to: to.clone(),
                 item: target.join("::"),

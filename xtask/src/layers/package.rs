@@ -12,11 +12,11 @@ use serde_json::Value;
 pub(crate) struct Package {
     /// `<floor>/<folder>` for a crate; the path from the workspace's root, with a leading `./`,
     /// for a package outside `crates/`.
-    pub(crate) place: String,
+    pub(crate) location: String,
     /// The places of the workspace's packages that it depends on.
-    pub(crate) ours: Vec<(String, DependencyKind)>,
+    pub(crate) workspace_deps: Vec<(String, DependencyKind)>,
     /// The names of other people's packages that its code (not its tests) depends on.
-    pub(crate) theirs: BTreeSet<String>,
+    pub(crate) external_deps: BTreeSet<String>,
     /// Whether it has a normal dependency on a clap crate that is not optional.
     pub(crate) requires_clap: bool,
     pub(crate) has_library: bool,
@@ -25,7 +25,7 @@ pub(crate) struct Package {
     /// Whether the root of its library says `#![no_std]`.
     pub(crate) is_no_std: bool,
     /// Whether its manifest takes the workspace's lint table.
-    pub(crate) takes_workspace_lints: bool,
+    pub(crate) inherits_workspace_lints: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,16 +39,16 @@ pub(crate) enum DependencyKind {
 impl Package {
     /// The floor it stands on; `None` outside `crates/`.
     pub(crate) fn floor(&self) -> Option<&str> {
-        if is_outside(&self.place) {
+        if is_outside(&self.location) {
             return None;
         }
-        self.place.split_once('/').map(|(floor, _)| floor)
+        self.location.split_once('/').map(|(floor, _)| floor)
     }
 }
 
 /// Whether a place is not in `crates/`.
-pub(crate) fn is_outside(place: &str) -> bool {
-    place.starts_with("./")
+pub(crate) fn is_outside(location: &str) -> bool {
+    location.starts_with("./")
 }
 
 /// Asks cargo for every package of the workspace at `root`.
@@ -66,52 +66,52 @@ pub(crate) fn read_all(root: &Path) -> anyhow::Result<Vec<Package>> {
 }
 
 fn from_metadata(metadata: &Value) -> anyhow::Result<Vec<Package>> {
-    let root = text(metadata, "workspace_root")?;
+    let root = string_field(metadata, "workspace_root")?;
     let packages = metadata["packages"].as_array().context("packages are a list")?;
-    let mut places = BTreeMap::new();
+    let mut locations = BTreeMap::new();
     for package in packages {
-        let folder = Path::new(text(package, "manifest_path")?).parent();
-        let folder = folder.context("a manifest lies in a folder")?;
-        let path = folder.strip_prefix(root).unwrap_or(folder).to_string_lossy();
-        let place = path.strip_prefix("crates/").map_or(format!("./{path}"), str::to_owned);
-        places.insert(text(package, "name")?, place);
+        let dir = Path::new(string_field(package, "manifest_path")?).parent();
+        let dir = dir.context("a manifest lies in a folder")?;
+        let path = dir.strip_prefix(root).unwrap_or(dir).to_string_lossy();
+        let location = path.strip_prefix("crates/").map_or(format!("./{path}"), str::to_owned);
+        locations.insert(string_field(package, "name")?, location);
     }
-    packages.iter().map(|package| read(package, &places)).collect()
+    packages.iter().map(|package| read(package, &locations)).collect()
 }
 
-fn read(metadata: &Value, places: &BTreeMap<&str, String>) -> anyhow::Result<Package> {
+fn read(metadata: &Value, locations: &BTreeMap<&str, String>) -> anyhow::Result<Package> {
     let mut package = Package::default();
-    package.place.clone_from(&places[text(metadata, "name")?]);
+    package.location.clone_from(&locations[string_field(metadata, "name")?]);
     for dependency in metadata["dependencies"].as_array().context("dependencies are a list")? {
         let kind = match dependency["kind"].as_str() {
             Some("dev") => DependencyKind::Dev,
             _ => DependencyKind::Normal,
         };
-        let name = text(dependency, "name")?;
-        match places.get(name) {
+        let name = string_field(dependency, "name")?;
+        match locations.get(name) {
             // A package of ours comes by path; a stranger of the same name comes from a registry.
-            Some(place) if dependency["source"].is_null() => {
-                package.ours.push((place.clone(), kind));
+            Some(location) if dependency["source"].is_null() => {
+                package.workspace_deps.push((location.clone(), kind));
             }
             _ if kind == DependencyKind::Normal => {
-                package.theirs.insert(name.to_owned());
+                package.external_deps.insert(name.to_owned());
                 let is_clap = name == "clap" || name.starts_with("clap_");
                 package.requires_clap |= is_clap && dependency["optional"] != true;
             }
             _ => {}
         }
     }
-    let manifest = fs::read_to_string(text(metadata, "manifest_path")?)?;
-    package.takes_workspace_lints = takes_workspace_lints(&manifest);
+    let manifest = fs::read_to_string(string_field(metadata, "manifest_path")?)?;
+    package.inherits_workspace_lints = inherits_workspace_lints(&manifest);
     for target in metadata["targets"].as_array().context("targets are a list")? {
         let is_kind =
             |kind: &str| target["kind"].as_array().is_some_and(|all| all.contains(&kind.into()));
         if is_kind("lib") || is_kind("bin") {
-            package.crate_roots.push(text(target, "src_path")?.into());
+            package.crate_roots.push(string_field(target, "src_path")?.into());
         }
         if is_kind("lib") {
             package.has_library = true;
-            package.is_no_std = is_no_std(&fs::read_to_string(text(target, "src_path")?)?);
+            package.is_no_std = is_no_std(&fs::read_to_string(string_field(target, "src_path")?)?);
         }
     }
     Ok(package)
@@ -123,7 +123,7 @@ fn is_no_std(source: &str) -> bool {
 }
 
 /// Whether the manifest has `workspace = true` in its `[lints]` table.
-fn takes_workspace_lints(manifest: &str) -> bool {
+fn inherits_workspace_lints(manifest: &str) -> bool {
     let mut lines = manifest.lines().map(str::trim).skip_while(|line| *line != "[lints]").skip(1);
     lines
         .by_ref()
@@ -131,7 +131,7 @@ fn takes_workspace_lints(manifest: &str) -> bool {
         .any(|line| line.replace(' ', "") == "workspace=true")
 }
 
-fn text<'a>(value: &'a Value, key: &str) -> anyhow::Result<&'a str> {
+fn string_field<'a>(value: &'a Value, key: &str) -> anyhow::Result<&'a str> {
     value[key].as_str().with_context(|| format!("cargo metadata gave no {key}"))
 }
 
@@ -147,22 +147,22 @@ mod tests {
     }
 
     #[test]
-    fn lints_are_taken_only_in_their_own_table() {
-        assert!(takes_workspace_lints("[package]\nname = \"a\"\n[lints]\nworkspace = true\n"));
-        assert!(!takes_workspace_lints("[lints]\n[dependencies]\nworkspace = true\n"));
-        assert!(!takes_workspace_lints("[lints.rust]\nmissing_docs = \"warn\"\n"));
+    fn workspace_key_must_be_in_lints_table() {
+        assert!(inherits_workspace_lints("[package]\nname = \"a\"\n[lints]\nworkspace = true\n"));
+        assert!(!inherits_workspace_lints("[lints]\n[dependencies]\nworkspace = true\n"));
+        assert!(!inherits_workspace_lints("[lints.rust]\nmissing_docs = \"warn\"\n"));
     }
 
     #[test]
     fn optional_and_dev_dependencies_do_not_require_clap() {
-        let places = BTreeMap::from([("synod-a", "core/a".to_owned())]);
+        let locations = BTreeMap::from([("synod-a", "core/a".to_owned())]);
         let manifest = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
         let requires_clap = |kind: Option<&str>, optional: bool| {
             let metadata = serde_json::json!({
                 "name": "synod-a", "manifest_path": manifest, "targets": [],
                 "dependencies": [{ "name": "clap", "kind": kind, "optional": optional }],
             });
-            read(&metadata, &places).expect("well-formed metadata").requires_clap
+            read(&metadata, &locations).expect("well-formed metadata").requires_clap
         };
         assert!(requires_clap(None, false));
         assert!(!requires_clap(None, true));
@@ -170,8 +170,8 @@ mod tests {
     }
 
     #[test]
-    fn places_are_folders_and_strangers_stay_strangers() {
-        let places = BTreeMap::from([("synod-a", "core/a".to_owned())]);
+    fn separates_workspace_and_registry_dependencies() {
+        let locations = BTreeMap::from([("synod-a", "core/a".to_owned())]);
         let manifest = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
         let registry = "registry+https://example.test";
         let metadata = serde_json::json!({
@@ -182,10 +182,10 @@ mod tests {
                 { "name": "tests-only", "kind": "dev", "source": registry },
             ],
         });
-        let package = read(&metadata, &places).expect("well-formed metadata");
-        assert_eq!(package.place, "core/a");
-        assert_eq!(package.ours, [("core/a".to_owned(), DependencyKind::Dev)]);
-        assert_eq!(package.theirs, BTreeSet::from(["synod-a".to_owned()]));
-        assert!(package.takes_workspace_lints);
+        let package = read(&metadata, &locations).expect("well-formed metadata");
+        assert_eq!(package.location, "core/a");
+        assert_eq!(package.workspace_deps, [("core/a".to_owned(), DependencyKind::Dev)]);
+        assert_eq!(package.external_deps, BTreeSet::from(["synod-a".to_owned()]));
+        assert!(package.inherits_workspace_lints);
     }
 }

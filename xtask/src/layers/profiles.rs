@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_crate_that_dist_does_not_fully_optimize_is_reported() {
+    fn reports_crates_not_optimized_in_dist() {
         let manifest = "
             [profile.release.package]
             # Cold crates.

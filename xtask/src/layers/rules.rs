@@ -8,7 +8,7 @@ const FENCE: &str = "```layers";
 
 /// What the list permits. A crate is named by its place: `<floor>/<folder>`.
 #[derive(Debug, Default)]
-pub(crate) struct Rules {
+pub(crate) struct LayerRules {
     /// Lowest first.
     floors: Vec<String>,
     /// The permitted edges within a floor.
@@ -25,7 +25,7 @@ pub(crate) struct Rules {
     pub(crate) lowest_clap_floor: Option<String>,
 }
 
-impl Rules {
+impl LayerRules {
     /// Reads the one block of the document that is fenced as `layers`.
     pub(crate) fn parse(document: &str) -> anyhow::Result<Self> {
         let mut blocks = document.split(FENCE).skip(1);
@@ -35,7 +35,7 @@ impl Rules {
         let mut rules = Self::default();
         let lines = block.lines().map(|line| line.split_once('#').map_or(line, |(rule, _)| rule));
         for line in lines.map(str::trim).filter(|line| !line.is_empty()) {
-            rules.read(line).with_context(|| format!("line `{line}` of the layers block"))?;
+            rules.parse_line(line).with_context(|| format!("line `{line}` of the layers block"))?;
         }
         Ok(rules)
     }
@@ -45,11 +45,11 @@ impl Rules {
         self.floors.iter().position(|listed| listed == floor)
     }
 
-    fn read(&mut self, line: &str) -> anyhow::Result<()> {
+    fn parse_line(&mut self, line: &str) -> anyhow::Result<()> {
         let (keyword, values) =
             line.split_once(' ').context("expected a keyword and its values")?;
         if keyword == "edge" {
-            return self.read_edges(values);
+            return self.parse_edges(values);
         }
         for value in values.split_whitespace() {
             let is_new = match keyword {
@@ -76,7 +76,7 @@ impl Rules {
     }
 
     /// Reads `floor/crate -> a b`, where `a` and `b` are crates on the same floor.
-    fn read_edges(&mut self, text: &str) -> anyhow::Result<()> {
+    fn parse_edges(&mut self, text: &str) -> anyhow::Result<()> {
         let (from, targets) = text.split_once(" -> ").context("expected `from -> to`")?;
         let from = from.trim();
         let (floor, _) = from.split_once('/').context("expected `floor/crate` before `->`")?;

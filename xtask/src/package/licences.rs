@@ -10,14 +10,14 @@ use serde_json::Value;
 use super::output;
 use crate::cargo;
 
-const OWN: &str = "Synod is licensed under the Apache License, Version 2.0; on Debian its text is in\n\
+const HEADER: &str = "Synod is licensed under the Apache License, Version 2.0; on Debian its text is in\n\
     /usr/share/common-licenses/Apache-2.0.\n\n\
     The OTLP messages are generated from the definitions of opentelemetry-proto,\n\
     Copyright The OpenTelemetry Authors, under the same licence.\n\n\
     The program contains the following Rust crates.\n";
 
 /// Each text once, after the crates that have it.
-pub(super) fn all(root: &Path) -> anyhow::Result<String> {
+pub(super) fn copyright_file(root: &Path) -> anyhow::Result<String> {
     let tree = ["tree", "--locked", "-p", "synod", "-e", "normal", "--prefix", "none"];
     let tree = output(cargo::command().args(tree).current_dir(root))?;
     let used: BTreeSet<&str> =
@@ -42,7 +42,7 @@ pub(super) fn all(root: &Path) -> anyhow::Result<String> {
     let part = |(text, names): (String, Vec<String>)| {
         format!("\n{:-<80}\n{}\n\n{text}\n", "", names.join("\n"))
     };
-    Ok(OWN.to_owned() + &users.into_iter().map(part).collect::<String>())
+    Ok(HEADER.to_owned() + &users.into_iter().map(part).collect::<String>())
 }
 
 fn texts(package: &Path) -> anyhow::Result<Vec<String>> {

@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn recent_files_cover_twelve_hours_before_head_and_the_working_tree() {
+    fn recent_files_include_commits_and_working_tree() {
         let dir = repository();
         fs::write(dir.path().join("edited"), "").unwrap();
         fs::write(dir.path().join("new"), "").unwrap();
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shallow_or_missing_history_is_an_error() {
+    fn rejects_shallow_or_missing_history() {
         let dir = repository();
         git_at(dir.path(), 0, "clone --no-local --depth=1 . copy");
         let error = || recent_files(&dir.path().join("copy")).unwrap_err().to_string();
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn the_graph_omits_dev_dependencies() {
+    fn graph_omits_dev_dependencies() {
         let graph = crate_graph(synod_manual::repository()).unwrap();
         assert_eq!(graph["examples/shop/order"], ["examples/shop/chassis"]);
         assert!(graph["examples/shop/chassis"].is_empty());

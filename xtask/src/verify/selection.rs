@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use super::step::Step;
+use super::step::VerifyStep;
 
 /// Maps each crate's directory to the directories of its dependencies, without dev-dependencies.
 pub(super) type CrateGraph = BTreeMap<String, Vec<String>>;
@@ -13,25 +13,25 @@ const SYNOD: &str = "crates/apps/synod";
 const LAB: &str = "crates/sim/lab";
 
 /// Each suite with the crates that it runs and the other paths that it reads.
-const SUITES: [(Step, &[&str]); 6] = [
-    (Step::Shop, &[SYNOD, "examples/shop"]),
-    (Step::Interop, &[SYNOD, "docs/runbook", "examples/shop", "interop", "packaging"]),
-    (Step::Package, &[SYNOD, "CHANGELOG.md", "LICENSE", "examples/hello", "packaging"]),
-    (Step::Fuzz, &["fuzz", "examples/shop/app.toml"]),
-    (Step::Kills, &[LAB, "docs/mutants.md"]),
-    (Step::Seeds, &[LAB]),
+const SUITES: [(VerifyStep, &[&str]); 6] = [
+    (VerifyStep::Shop, &[SYNOD, "examples/shop"]),
+    (VerifyStep::Interop, &[SYNOD, "docs/runbook", "examples/shop", "interop", "packaging"]),
+    (VerifyStep::Package, &[SYNOD, "CHANGELOG.md", "LICENSE", "examples/hello", "packaging"]),
+    (VerifyStep::Fuzz, &["fuzz", "examples/shop/app.toml"]),
+    (VerifyStep::Kills, &[LAB, "docs/mutants.md"]),
+    (VerifyStep::Seeds, &[LAB]),
 ];
 
 /// Paths outside crates that affect only the suites that list them. The same holds for Markdown files.
 const LOCAL_PATHS: [&str; 7] =
     ["LICENSE", "deny.toml", "docs", "examples", "interop", "packaging", "rustfmt.toml"];
 
-pub(super) fn all_suites() -> Vec<Step> {
+pub(super) fn all_suites() -> Vec<VerifyStep> {
     SUITES.map(|(step, _)| step).to_vec()
 }
 
 /// Returns the suites that `files` affect, starting with the suite that the most files affect.
-pub(super) fn select(files: &BTreeSet<String>, crates: &CrateGraph) -> Vec<Step> {
+pub(super) fn select(files: &BTreeSet<String>, crates: &CrateGraph) -> Vec<VerifyStep> {
     let mut counts = SUITES.map(|(step, paths)| {
         let inputs = with_dependencies(paths, crates);
         (step, files.iter().filter(|file| affects(file, &inputs, crates)).count())
@@ -62,11 +62,11 @@ fn affects(file: &str, inputs: &BTreeSet<&str>, crates: &CrateGraph) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::Step::{Fuzz, Interop, Kills, Package, Seeds, Shop};
+    use super::VerifyStep::{Fuzz, Interop, Kills, Package, Seeds, Shop};
     use super::*;
 
     #[track_caller]
-    fn check(files: &[&str], expected: &[Step]) {
+    fn check(files: &[&str], expected: &[VerifyStep]) {
         let crates = [
             (SYNOD, "crates/http crates/sim/lab"),
             (LAB, "crates/raft"),
@@ -84,14 +84,14 @@ mod tests {
     }
 
     #[test]
-    fn a_crate_selects_the_suites_of_its_dependents() {
+    fn crate_change_selects_dependent_suites() {
         check(&["crates/base/src/lib.rs"], &all_suites());
         check(&["crates/http/src/lib.rs"], &[Shop, Interop, Package]);
         check(&["crates/http-tests/src/lib.rs"], &[]);
     }
 
     #[test]
-    fn other_files_select_the_suites_that_read_them() {
+    fn file_change_selects_suites_that_read_it() {
         check(&["README.md", "docs/openapi.json"], &[]);
         check(&["docs/runbook/backup.md"], &[Interop]);
         check(&["examples/hello/app.toml"], &[Package]);

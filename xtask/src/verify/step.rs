@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::outcome::Outcome;
+use crate::outcome::CheckOutcome;
 use crate::{
     build, cargo, disks, features, fuzz, interop, lab, layers, liar, lint, package, readme, shop,
     takeover, torture, torture_events,
@@ -11,7 +11,7 @@ use crate::{
 
 /// The variants are in the order of `verify --all`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum Step {
+pub(super) enum VerifyStep {
     Clients,
     Fmt,
     Layers,
@@ -36,7 +36,7 @@ pub(super) enum Step {
     Doc,
 }
 
-impl Step {
+impl VerifyStep {
     /// The basic checks that need nothing from `interop/install.sh`.
     pub(super) const WITHOUT_CLIENTS: [Self; 6] =
         [Self::Fmt, Self::Layers, Self::Features, Self::Deny, Self::Clippy, Self::Run];
@@ -56,19 +56,19 @@ impl Step {
         format!("{self:?}").to_lowercase()
     }
 
-    pub(super) fn run(self, root: &Path, all: bool) -> anyhow::Result<Outcome> {
+    pub(super) fn run(self, root: &Path, all: bool) -> anyhow::Result<CheckOutcome> {
         let profile = if all { "dist" } else { "dev" };
         let synod = || build::synod(root, profile);
         match self {
-            Self::Clients => Outcome::of(
-                Command::new(root.join("interop/install.sh")).arg(interop::clients(root)),
+            Self::Clients => CheckOutcome::from_command(
+                Command::new(root.join("interop/install.sh")).arg(interop::clients_dir(root)),
             ),
             Self::Fmt => {
                 cargo_plugin(root, "fmt", "--all -- --check", "rustup component add rustfmt")
             }
             Self::Layers => {
                 eprintln!("{}", layers::check_workspace(root)?);
-                Ok(Outcome::Passed)
+                Ok(CheckOutcome::Passed)
             }
             Self::Features => features::check(root),
             Self::Deny => {
@@ -82,18 +82,22 @@ impl Step {
             Self::Test => readme::run_tests(root),
             Self::Shop => shop::run(root, &synod()?),
             Self::Interop => interop::run(root, &synod()?, &[]),
-            Self::Package => {
-                package::run(root, profile, &package::Options { try_out: true, try_systemd: all })
-            }
-            Self::Fuzz => fuzz::run_briefly(root).map(Outcome::passed_if),
-            Self::Kills => lab::kills(root).map(Outcome::passed_if),
-            Self::Seeds if all => lab::all_seeds(root).map(Outcome::passed_if),
-            Self::Seeds => lab::first_seeds(root).map(Outcome::passed_if),
+            Self::Package => package::run(
+                root,
+                profile,
+                &package::PackageOptions { try_out: true, try_systemd: all },
+            ),
+            Self::Fuzz => fuzz::run_briefly(root).map(CheckOutcome::passed_if),
+            Self::Kills => lab::kills(root).map(CheckOutcome::passed_if),
+            Self::Seeds if all => lab::all_seeds(root).map(CheckOutcome::passed_if),
+            Self::Seeds => lab::first_seeds(root).map(CheckOutcome::passed_if),
             Self::Takeover => takeover::run(root),
-            Self::Events => torture_events::run_briefly(root, &synod()?).map(Outcome::passed_if),
+            Self::Events => {
+                torture_events::run_briefly(root, &synod()?).map(CheckOutcome::passed_if)
+            }
             Self::Torture => torture::run_short(root, &synod()?),
-            Self::Apps => torture::run_app_cases(root, &synod()?).map(Outcome::passed_if),
-            Self::Liar => liar::run(root).map(Outcome::passed_if),
+            Self::Apps => torture::run_app_cases(root, &synod()?).map(CheckOutcome::passed_if),
+            Self::Liar => liar::run(root).map(CheckOutcome::passed_if),
             Self::Disks => disks::run(root),
             Self::Doc => doc(root),
         }
@@ -109,16 +113,20 @@ pub(super) fn cargo_plugin(
     name: &str,
     args: &str,
     install: &str,
-) -> anyhow::Result<Outcome> {
+) -> anyhow::Result<CheckOutcome> {
     if cargo::output(root, &[name, "--version"]).is_err() {
         eprintln!("== cargo {name} IS NOT INSTALLED; get it with: {install}");
-        return Ok(Outcome::Skipped);
+        return Ok(CheckOutcome::Skipped);
     }
     eprintln!("cargo {name} {args}");
-    Outcome::of(cargo::command().arg(name).args(args.split_whitespace()).current_dir(root))
+    CheckOutcome::from_command(
+        cargo::command().arg(name).args(args.split_whitespace()).current_dir(root),
+    )
 }
 
-fn doc(root: &Path) -> anyhow::Result<Outcome> {
+fn doc(root: &Path) -> anyhow::Result<CheckOutcome> {
     let args = ["doc", "--workspace", "--no-deps", "--locked"];
-    Outcome::of(cargo::command().args(args).env("RUSTDOCFLAGS", "-D warnings").current_dir(root))
+    CheckOutcome::from_command(
+        cargo::command().args(args).env("RUSTDOCFLAGS", "-D warnings").current_dir(root),
+    )
 }

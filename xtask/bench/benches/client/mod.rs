@@ -5,14 +5,14 @@ use std::io::BufRead;
 use std::time::Duration;
 
 /// Reads a request or an answer whose length is told.
-pub(crate) fn message(stream: &mut impl BufRead) -> Option<(String, Vec<u8>)> {
+pub(crate) fn read_message(stream: &mut impl BufRead) -> Option<(String, Vec<u8>)> {
     let (mut head, mut len) = (String::new(), 0);
     loop {
-        let begin = head.len();
+        let start = head.len();
         if stream.read_line(&mut head).ok()? == 0 {
             return None;
         }
-        let line = head[begin..].to_ascii_lowercase();
+        let line = head[start..].to_ascii_lowercase();
         if let Some(text) = line.strip_prefix("content-length:") {
             len = text.trim().parse().ok()?;
         }

@@ -4,18 +4,18 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// A connection, and what was received and not taken yet.
-pub(crate) struct Connection {
+pub(crate) struct BufferedConnection {
     stream: TcpStream,
-    received: Vec<u8>,
-    taken: usize,
+    buffer: Vec<u8>,
+    consumed: usize,
 }
 
-impl Connection {
+impl BufferedConnection {
     pub(crate) async fn open(address: &str) -> Self {
         let stream = TcpStream::connect(address).await;
         let stream = stream.unwrap_or_else(|error| panic!("{address}: {error}"));
         stream.set_nodelay(true).expect("a TCP socket");
-        Self { stream, received: Vec::with_capacity(64 << 10), taken: 0 }
+        Self { stream, buffer: Vec::with_capacity(64 << 10), consumed: 0 }
     }
 
     pub(crate) async fn send(&mut self, bytes: &[u8]) {
@@ -25,19 +25,19 @@ impl Connection {
     /// What `parse` finds at the beginning of what was received: a value and how many bytes it took.
     pub(crate) async fn receive<T>(&mut self, parse: impl Fn(&[u8]) -> Option<(T, usize)>) -> T {
         loop {
-            if let Some((value, len)) = parse(&self.received[self.taken..]) {
-                self.taken += len;
+            if let Some((value, len)) = parse(&self.buffer[self.consumed..]) {
+                self.consumed += len;
                 return value;
             }
-            self.received.drain(..self.taken);
-            self.taken = 0;
-            let read = self.stream.read_buf(&mut self.received).await.expect("the server answers");
-            assert!(read > 0, "the server hung up: {}", String::from_utf8_lossy(&self.received));
+            self.buffer.drain(..self.consumed);
+            self.consumed = 0;
+            let read = self.stream.read_buf(&mut self.buffer).await.expect("the server answers");
+            assert!(read > 0, "the server hung up: {}", String::from_utf8_lossy(&self.buffer));
         }
     }
 
     /// The next line, without its end.
-    pub(crate) async fn line(&mut self) -> String {
+    pub(crate) async fn read_line(&mut self) -> String {
         self.receive(|bytes| {
             let len = bytes.windows(2).position(|two| two == b"\r\n")?;
             Some((String::from_utf8_lossy(&bytes[..len]).into_owned(), len + 2))
@@ -46,7 +46,7 @@ impl Connection {
     }
 
     /// So many bytes, as text. A lossy conversion would take the client longer than a replay takes the servers.
-    pub(crate) async fn text(&mut self, len: usize) -> String {
+    pub(crate) async fn read_text(&mut self, len: usize) -> String {
         let text = |bytes: &[u8]| std::str::from_utf8(bytes).expect("text was sent").to_owned();
         self.receive(|bytes| Some((text(bytes.get(..len)?), len))).await
     }

@@ -9,21 +9,22 @@ pub(crate) fn seconds(pids: &[u32]) -> f64 {
         .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
         .filter_map(stat)
         .collect();
-    let counted = all.iter().filter(|one| pids.contains(&one.pid) || pids.contains(&one.parent));
-    counted.map(|one| one.ticks).sum::<f64>() / 100.0
+    let counted =
+        all.iter().filter(|process| pids.contains(&process.pid) || pids.contains(&process.parent));
+    counted.map(|process| process.ticks).sum::<f64>() / 100.0
 }
 
-struct Stat {
+struct ProcessCpuTime {
     pid: u32,
     parent: u32,
     ticks: f64,
 }
 
 /// `None` for one that has just ended.
-fn stat(pid: u32) -> Option<Stat> {
+fn stat(pid: u32) -> Option<ProcessCpuTime> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     // The name in parentheses may hold spaces. After it come the state, the parent, and as 12th and 13th the times.
     let fields: Vec<_> = stat.rsplit(')').next()?.split_whitespace().collect();
-    let time = |at: usize| fields.get(at)?.parse::<f64>().ok();
-    Some(Stat { pid, parent: fields.get(1)?.parse().ok()?, ticks: time(11)? + time(12)? })
+    let time = |index: usize| fields.get(index)?.parse::<f64>().ok();
+    Some(ProcessCpuTime { pid, parent: fields.get(1)?.parse().ok()?, ticks: time(11)? + time(12)? })
 }

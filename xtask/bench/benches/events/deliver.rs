@@ -11,62 +11,65 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 
-use crate::line;
-use crate::synod::Synod;
+use crate::format_result;
+use crate::synod::SynodPublisher;
 
-struct Taken {
-    begin: Instant,
-    took: Mutex<Vec<Duration>>,
-    news: Notify,
+struct DeliveryLatencies {
+    start: Instant,
+    latencies: Mutex<Vec<Duration>>,
+    delivered: Notify,
 }
 
 pub(crate) async fn run(rate: usize, count: usize, file: &str) {
     let env = |name: &str| std::env::var(name).unwrap_or_else(|_| panic!("${name} is not set"));
     let listener = TcpListener::bind(format!("127.0.0.1:{}", env("PORT"))).await;
     let listener = listener.expect("the port is ours");
-    let taken =
-        Arc::new(Taken { begin: Instant::now(), took: Mutex::default(), news: Notify::new() });
-    let server = Arc::clone(&taken);
+    let deliveries = Arc::new(DeliveryLatencies {
+        start: Instant::now(),
+        latencies: Mutex::default(),
+        delivered: Notify::new(),
+    });
+    let server = Arc::clone(&deliveries);
     tokio::spawn(async move {
         loop {
             let (stream, _) = listener.accept().await.expect("there are descriptors");
-            tokio::spawn(take(stream, Arc::clone(&server)));
+            tokio::spawn(handle_connection(stream, Arc::clone(&server)));
         }
     });
     let url = env("SYNOD_URL");
     let address = url.trim_start_matches("http://").trim_end_matches('/');
-    let mut publisher = Synod::open(address, &env("SYNOD_TOKEN"), 0).await;
+    let mut publisher = SynodPublisher::open(address, &env("SYNOD_TOKEN"), 0).await;
     let mut ticks = tokio::time::interval(Duration::from_secs(1) / rate as u32);
     for _ in 0..count {
         ticks.tick().await;
-        publisher.publish_text(&taken.begin.elapsed().as_nanos().to_string()).await;
+        publisher.publish_text(&deliveries.start.elapsed().as_nanos().to_string()).await;
     }
-    while taken.took.lock().expect("nobody panics with it").len() < count {
-        taken.news.notified().await;
+    while deliveries.latencies.lock().expect("nobody panics with it").len() < count {
+        deliveries.delivered.notified().await;
     }
-    let mut took = taken.took.lock().expect("nobody panics with it").clone();
-    let figures = line(&mut took, taken.begin.elapsed(), 0.0);
+    let mut latencies = deliveries.latencies.lock().expect("nobody panics with it").clone();
+    let result = format_result(&mut latencies, deliveries.start.elapsed(), 0.0);
     // Whoever waits for the file finds it whole.
     let part = format!("{file}.part");
-    fs::write(&part, figures)
+    fs::write(&part, result)
         .and_then(|()| fs::rename(part, file))
         .expect("the file can be written");
     std::future::pending::<()>().await;
 }
 
 /// Answers deliveries, whose body says when they were published.
-async fn take(mut stream: TcpStream, taken: Arc<Taken>) {
+async fn handle_connection(mut stream: TcpStream, deliveries: Arc<DeliveryLatencies>) {
     let mut bytes = Vec::new();
     loop {
-        while let Some((body, len)) = request(&bytes) {
+        while let Some((body, len)) = parse_request(&bytes) {
             if let Some(sent) = body {
-                let took = taken.begin.elapsed().saturating_sub(Duration::from_nanos(sent));
-                taken.took.lock().expect("nobody panics with it").push(took);
-                taken.news.notify_one();
+                let latency = deliveries.start.elapsed().saturating_sub(Duration::from_nanos(sent));
+                deliveries.latencies.lock().expect("nobody panics with it").push(latency);
+                deliveries.delivered.notify_one();
             }
             bytes.drain(..len);
-            let answer = b"HTTP/1.1 204 No Content\r\n\r\n";
-            if stream.write_all(answer).await.is_err() {
+            let response = b"HTTP/1.1 204 No Content\r\n\r\n";
+            if stream.write_all(response).await.is_err() {
                 return;
             }
         }
@@ -77,7 +80,7 @@ async fn take(mut stream: TcpStream, taken: Arc<Taken>) {
 }
 
 /// The first request's time, if it has one, and its length.
-fn request(bytes: &[u8]) -> Option<(Option<u64>, usize)> {
+fn parse_request(bytes: &[u8]) -> Option<(Option<u64>, usize)> {
     let head_len = bytes.windows(4).position(|four| four == b"\r\n\r\n")? + 4;
     let head = String::from_utf8_lossy(&bytes[..head_len]).to_ascii_lowercase();
     let value = head.lines().find_map(|line| line.strip_prefix("content-length:"));

@@ -12,18 +12,18 @@
 mod connection;
 mod cpu;
 mod deliver;
-mod kinds;
 mod nats;
 mod postgres;
+mod publisher;
 mod redis;
 mod synod;
 
 use std::time::{Duration, Instant};
 
-use kinds::{Kind, Target};
+use publisher::{BenchPublisher, TargetServer};
 
 /// What a load may take before it is given up.
-const DEADLINE: Duration = Duration::from_secs(140);
+const RUN_TIMEOUT: Duration = Duration::from_secs(140);
 
 /// What an event carries.
 const BODY_LEN: usize = 1000;
@@ -37,11 +37,11 @@ async fn main() {
             // `cargo bench` runs every bench; this one needs servers.
             [] => println!("run this by `cargo xtask bench-events`"),
             ["publish", kind, address, secret, in_flight, operations, pids] => {
-                let target = Target::new(kind, address, secret);
+                let target = TargetServer::new(kind, address, secret);
                 publish(&target, number(in_flight), number(operations), &parse_pids(pids)).await;
             }
             ["replay", kind, address, secret, operations, pids] => {
-                let target = Target::new(kind, address, secret);
+                let target = TargetServer::new(kind, address, secret);
                 replay(&target, number(operations), &parse_pids(pids)).await;
             }
             ["deliver", rate, operations, file] => {
@@ -50,7 +50,7 @@ async fn main() {
             _ => panic!("usage: see the head of benches/events/main.rs"),
         }
     };
-    tokio::time::timeout(DEADLINE, work).await.expect("the load ends in time");
+    tokio::time::timeout(RUN_TIMEOUT, work).await.expect("the load ends in time");
 }
 
 fn number(word: &str) -> usize {
@@ -61,66 +61,70 @@ fn parse_pids(pids: &str) -> Vec<u32> {
     pids.split(',').map(|pid| pid.parse().expect("a process's id")).collect()
 }
 
-async fn publish(target: &Target, in_flight: usize, operations: usize, pids: &[u32]) {
+async fn publish(target: &TargetServer, in_flight: usize, operations: usize, pids: &[u32]) {
     target.prepare().await;
-    let each = operations.div_ceil(in_flight);
+    let per_publisher = operations.div_ceil(in_flight);
     let mut publishers = Vec::new();
-    for nth in 0..in_flight {
-        publishers.push(target.publisher(nth).await);
+    for index in 0..in_flight {
+        publishers.push(target.publisher(index).await);
     }
     // Buffers grow before anything is measured.
-    let (publishers, _) = run(publishers, each.div_ceil(10)).await;
-    let (cpu_before, begin) = (cpu::seconds(pids), Instant::now());
+    let (publishers, _) = run(publishers, per_publisher.div_ceil(10)).await;
+    let (cpu_before, start) = (cpu::seconds(pids), Instant::now());
     // A server may have a process for each connection, which ends with it.
-    let (_open, took) = run(publishers, each).await;
-    report(took, begin.elapsed(), cpu::seconds(pids) - cpu_before);
+    let (_open, latencies) = run(publishers, per_publisher).await;
+    report(latencies, start.elapsed(), cpu::seconds(pids) - cpu_before);
 }
 
 /// Has each publisher publish `each` events, one after the other.
-async fn run(publishers: Vec<Kind>, each: usize) -> (Vec<Kind>, Vec<Duration>) {
+async fn run(
+    publishers: Vec<BenchPublisher>,
+    per_publisher: usize,
+) -> (Vec<BenchPublisher>, Vec<Duration>) {
     let mut running = Vec::new();
     for mut publisher in publishers {
         running.push(tokio::spawn(async move {
-            let mut took = Vec::with_capacity(each);
-            for _ in 0..each {
-                let begin = Instant::now();
+            let mut latencies = Vec::with_capacity(per_publisher);
+            for _ in 0..per_publisher {
+                let start = Instant::now();
                 publisher.publish().await;
-                took.push(begin.elapsed());
+                latencies.push(start.elapsed());
             }
-            (publisher, took)
+            (publisher, latencies)
         }));
     }
-    let (mut publishers, mut took) = (Vec::new(), Vec::new());
-    for one in running {
-        let (publisher, its) = one.await.expect("a publisher does not fail");
+    let (mut publishers, mut latencies) = (Vec::new(), Vec::new());
+    for task in running {
+        let (publisher, task_latencies) = task.await.expect("a publisher does not fail");
         publishers.push(publisher);
-        took.extend(its);
+        latencies.extend(task_latencies);
     }
-    (publishers, took)
+    (publishers, latencies)
 }
 
-async fn replay(target: &Target, operations: usize, pids: &[u32]) {
+async fn replay(target: &TargetServer, operations: usize, pids: &[u32]) {
     let mut reader = target.publisher(0).await;
-    let (cpu_before, begin) = (cpu::seconds(pids), Instant::now());
+    let (cpu_before, start) = (cpu::seconds(pids), Instant::now());
     let count = reader.replay(operations).await;
-    let elapsed = begin.elapsed();
+    let elapsed = start.elapsed();
     assert_eq!(count, operations, "there are fewer events");
     report(vec![elapsed; count], elapsed, cpu::seconds(pids) - cpu_before);
 }
 
-fn report(mut took: Vec<Duration>, elapsed: Duration, cpu_seconds: f64) {
-    println!("{}", line(&mut took, elapsed, cpu_seconds));
+fn report(mut latencies: Vec<Duration>, elapsed: Duration, cpu_seconds: f64) {
+    println!("{}", format_result(&mut latencies, elapsed, cpu_seconds));
 }
 
-fn line(took: &mut [Duration], elapsed: Duration, cpu_seconds: f64) -> String {
-    took.sort_unstable();
-    let count = took.len() as f64;
-    let at = |share: f64| took[((count - 1.0) * share) as usize].as_secs_f64() * 1e3;
+fn format_result(latencies: &mut [Duration], elapsed: Duration, cpu_seconds: f64) -> String {
+    latencies.sort_unstable();
+    let count = latencies.len() as f64;
+    let percentile =
+        |fraction: f64| latencies[((count - 1.0) * fraction) as usize].as_secs_f64() * 1e3;
     format!(
         "{{\"operations\": {count}, \"per_s\": {:.0}, \"p50_ms\": {:.3}, \"p99_ms\": {:.3}, \"cpu_us\": {:.2}}}",
         count / elapsed.as_secs_f64(),
-        at(0.50),
-        at(0.99),
+        percentile(0.50),
+        percentile(0.99),
         cpu_seconds * 1e6 / count,
     )
 }

@@ -1,38 +1,38 @@
 //! JetStream, by the text protocol of NATS.
 
 use crate::BODY_LEN;
-use crate::connection::Connection;
+use crate::connection::BufferedConnection;
 
 const CREATE: &str = r#"{"name":"events","subjects":["events"],"storage":"file","discard":"old"}"#;
 
-pub(crate) struct Nats {
-    connection: Connection,
+pub(crate) struct NatsClient {
+    connection: BufferedConnection,
     inbox: String,
-    publish: Vec<u8>,
+    publish_frame: Vec<u8>,
 }
 
-impl Nats {
-    pub(crate) async fn open(address: &str, nth: usize) -> Self {
-        let mut connection = Connection::open(address).await;
-        let info = connection.line().await;
+impl NatsClient {
+    pub(crate) async fn open(address: &str, index: usize) -> Self {
+        let mut connection = BufferedConnection::open(address).await;
+        let info = connection.read_line().await;
         assert!(info.starts_with("INFO"), "{info}");
-        let inbox = format!("_INBOX.{}.{nth}", std::process::id());
+        let inbox = format!("_INBOX.{}.{index}", std::process::id());
         let hello = r#"CONNECT {"verbose":false,"pedantic":false,"protocol":1}"#;
         connection.send(format!("{hello}\r\nSUB {inbox} 1\r\n").as_bytes()).await;
         let publish = message("events", &inbox, &"x".repeat(BODY_LEN));
-        Self { connection, inbox, publish }
+        Self { connection, inbox, publish_frame: publish }
     }
 
     pub(crate) async fn create_stream(&mut self) {
         let create = message("$JS.API.STREAM.CREATE.events", &self.inbox, CREATE);
         self.connection.send(&create).await;
-        self.answer().await;
+        self.read_response().await;
     }
 
     pub(crate) async fn publish(&mut self) {
-        self.connection.send(&self.publish).await;
-        let answer = self.answer().await;
-        assert!(answer.contains("\"seq\""), "{answer}");
+        self.connection.send(&self.publish_frame).await;
+        let response = self.read_response().await;
+        assert!(response.contains("\"seq\""), "{response}");
     }
 
     /// By a consumer that the server pushes to and that acknowledges nothing, which is the fastest kind.
@@ -47,24 +47,24 @@ impl Nats {
         let mut read = 0;
         while read < count {
             // The answer to the request comes to the inbox itself.
-            let (head, _) = self.message().await;
+            let (head, _) = self.read_message().await;
             read += usize::from(head.contains(" 2 "));
         }
         read
     }
 
-    async fn answer(&mut self) -> String {
-        self.message().await.1
+    async fn read_response(&mut self) -> String {
+        self.read_message().await.1
     }
 
-    async fn message(&mut self) -> (String, String) {
+    async fn read_message(&mut self) -> (String, String) {
         loop {
-            let head = self.connection.line().await;
+            let head = self.connection.read_line().await;
             match head.split(' ').next() {
                 Some("MSG") => {
                     let len = head.rsplit(' ').next().and_then(|len| len.parse::<usize>().ok());
                     let len = len.expect("a message has a length");
-                    return (head, self.connection.text(len + 2).await);
+                    return (head, self.connection.read_text(len + 2).await);
                 }
                 Some("PING") => self.connection.send(b"PONG\r\n").await,
                 _ => assert!(head.starts_with("INFO") || head == "PONG", "{head}"),

@@ -1,22 +1,22 @@
 //! An outbox: a table that services insert into, by PostgreSQL's protocol with a prepared statement.
 
 use crate::BODY_LEN;
-use crate::connection::Connection;
+use crate::connection::BufferedConnection;
 
 const CREATE: &str = "CREATE TABLE IF NOT EXISTS outbox \
     (position bigserial PRIMARY KEY, at timestamptz NOT NULL DEFAULT now(), body text NOT NULL)";
 const INSERT: &str = "INSERT INTO outbox (body) VALUES ($1) RETURNING position";
 
-pub(crate) struct Postgres {
-    connection: Connection,
+pub(crate) struct PostgresClient {
+    connection: BufferedConnection,
     insert: Vec<u8>,
     is_prepared: bool,
 }
 
-impl Postgres {
+impl PostgresClient {
     /// As the user `postgres`, who is trusted.
     pub(crate) async fn open(address: &str) -> Self {
-        let mut connection = Connection::open(address).await;
+        let mut connection = BufferedConnection::open(address).await;
         let mut hello = 196_608_u32.to_be_bytes().to_vec();
         hello.extend(b"user\0postgres\0database\0postgres\0\0");
         let mut framed = (hello.len() as u32 + 4).to_be_bytes().to_vec();

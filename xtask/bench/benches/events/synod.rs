@@ -1,24 +1,24 @@
 //! Events by HTTP, as any program of an app publishes them.
 
 use crate::BODY_LEN;
-use crate::connection::Connection;
+use crate::connection::BufferedConnection;
 
 /// Events that are read at once.
-const PAGE: usize = 1000;
+const PAGE_SIZE: usize = 1000;
 
-pub(crate) struct Synod {
-    connection: Connection,
-    head: String,
+pub(crate) struct SynodPublisher {
+    connection: BufferedConnection,
+    headers: String,
     source: String,
-    next: usize,
+    last_id: usize,
 }
 
-impl Synod {
-    pub(crate) async fn open(address: &str, token: &str, nth: usize) -> Self {
-        let connection = Connection::open(address).await;
+impl SynodPublisher {
+    pub(crate) async fn open(address: &str, token: &str, index: usize) -> Self {
+        let connection = BufferedConnection::open(address).await;
         let head = format!("Host: {address}\r\nAuthorization: Bearer {token}\r\n");
-        let source = format!("/publisher/{}/{nth}", std::process::id());
-        Self { connection, head, source, next: 0 }
+        let source = format!("/publisher/{}/{index}", std::process::id());
+        Self { connection, headers: head, source, last_id: 0 }
     }
 
     pub(crate) async fn publish(&mut self) {
@@ -26,34 +26,36 @@ impl Synod {
     }
 
     pub(crate) async fn publish_text(&mut self, text: &str) {
-        self.next += 1;
+        self.last_id += 1;
         let event = format!(
             r#"{{"specversion":"1.0","id":"{}","source":"{}","type":"order.placed","data":"{text}"}}"#,
-            self.next, self.source
+            self.last_id, self.source
         );
         let request = format!(
             "POST /v1/events HTTP/1.1\r\n{}Content-Type: application/cloudevents+json\r\nContent-Length: {}\r\n\r\n{event}",
-            self.head,
+            self.headers,
             event.len()
         );
         self.connection.send(request.as_bytes()).await;
-        self.answer().await;
+        self.read_response().await;
     }
 
     pub(crate) async fn replay(&mut self, count: usize) -> usize {
         let (mut read, mut after) = (0, 0);
         while read < count {
-            let page = PAGE.min(count - read);
-            let request =
-                format!("GET /v1/events?after={after}&limit={page} HTTP/1.1\r\n{}\r\n", self.head);
+            let page = PAGE_SIZE.min(count - read);
+            let request = format!(
+                "GET /v1/events?after={after}&limit={page} HTTP/1.1\r\n{}\r\n",
+                self.headers
+            );
             self.connection.send(request.as_bytes()).await;
-            let answer = self.answer().await;
+            let response = self.read_response().await;
             // A client that uses the events would parse them. What the others send is not parsed here, either.
-            let found = answer.matches(r#""specversion""#).count();
+            let found = response.matches(r#""specversion""#).count();
             if found == 0 {
                 return read;
             }
-            let position = answer.rsplit(r#""position":"#).next().expect("an answer names it");
+            let position = response.rsplit(r#""position":"#).next().expect("an answer names it");
             let digits =
                 position.find(|char: char| !char.is_ascii_digit()).unwrap_or(position.len());
             after = position[..digits].parse().expect("a position is a number");
@@ -63,11 +65,11 @@ impl Synod {
     }
 
     /// The next answer's body.
-    async fn answer(&mut self) -> String {
-        let status = self.connection.line().await;
+    async fn read_response(&mut self) -> String {
+        let status = self.connection.read_line().await;
         let mut len = 0;
         loop {
-            let line = self.connection.line().await.to_ascii_lowercase();
+            let line = self.connection.read_line().await.to_ascii_lowercase();
             if line.is_empty() {
                 break;
             }
@@ -76,7 +78,7 @@ impl Synod {
             }
             assert!(!line.starts_with("transfer-encoding"), "answers have a length");
         }
-        let body = self.connection.text(len).await;
+        let body = self.connection.read_text(len).await;
         assert!(status.contains(" 200 "), "{status}: {body}");
         body
     }

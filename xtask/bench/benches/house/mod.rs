@@ -9,16 +9,16 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-pub(crate) struct House {
+pub(crate) struct BenchHarness {
     dir: tempfile::TempDir,
     /// The data directories on which a daemon was started.
-    used: RefCell<BTreeSet<PathBuf>>,
+    data_dirs: RefCell<BTreeSet<PathBuf>>,
 }
 
-impl Drop for House {
+impl Drop for BenchHarness {
     /// Also a measurement that failed leaves nothing running.
     fn drop(&mut self) {
-        for data_dir in self.used.borrow().iter() {
+        for data_dir in self.data_dirs.borrow().iter() {
             for args in [["down", "--all"], ["daemon", "stop"]] {
                 let _ = command(data_dir, &args).output();
             }
@@ -26,10 +26,10 @@ impl Drop for House {
     }
 }
 
-impl House {
+impl BenchHarness {
     pub(crate) fn new() -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        Self { dir, used: RefCell::default() }
+        Self { dir, data_dirs: RefCell::default() }
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -37,12 +37,12 @@ impl House {
     }
 
     pub(crate) fn run(&self, data_dir: &Path, args: &[&str]) -> String {
-        self.used.borrow_mut().insert(data_dir.to_owned());
+        self.data_dirs.borrow_mut().insert(data_dir.to_owned());
         let output = command(data_dir, args).output().expect("the binary runs");
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{args:?}: {stderr}");
         if args == ["daemon", "stop"] {
-            self.used.borrow_mut().remove(data_dir);
+            self.data_dirs.borrow_mut().remove(data_dir);
         }
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
@@ -50,8 +50,8 @@ impl House {
     /// Of all that runs beside instances.
     pub(crate) fn resident_mib(&self, data_dir: &Path) -> f64 {
         let [daemon, gateway] = self.pids(data_dir);
-        let pids = [daemon, gateway, number_in(gateway, "status", "PPid:")];
-        let kib: u64 = pids.into_iter().map(|pid| number_in(pid, "smaps_rollup", "Pss:")).sum();
+        let pids = [daemon, gateway, proc_field(gateway, "status", "PPid:")];
+        let kib: u64 = pids.into_iter().map(|pid| proc_field(pid, "smaps_rollup", "Pss:")).sum();
         kib as f64 / 1024.0
     }
 
@@ -60,7 +60,7 @@ impl House {
         let status = self.run(data_dir, &["daemon", "status", "--output", "json"]);
         let status: Value = serde_json::from_str(&status).expect("status prints JSON");
         let daemon = status["health"]["pid"].as_u64().expect("the daemon tells its pid");
-        [daemon, pid_with(&data_dir.join("proxy"), "\0--control\0")]
+        [daemon, find_pid(&data_dir.join("proxy"), "\0--control\0")]
     }
 }
 
@@ -81,26 +81,31 @@ pub(crate) fn path(path: &Path) -> &str {
 }
 
 /// The process whose command line names something below `dir`, and has these words.
-pub(crate) fn pid_with(dir: &Path, words: &str) -> u64 {
+pub(crate) fn find_pid(dir: &Path, pattern: &str) -> u64 {
     let pids = fs::read_dir("/proc").expect("/proc lists processes").flatten();
     let mut pids = pids.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     let has_both = |pid: &u64| {
         let command = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         let command = String::from_utf8_lossy(&command);
-        command.contains(words) && command.contains(path(dir))
+        command.contains(pattern) && command.contains(path(dir))
     };
     pids.find(has_both).expect("it runs")
 }
 
 /// A number that the kernel tells of a process.
-fn number_in(pid: u64, file: &str, name: &str) -> u64 {
+fn proc_field(pid: u64, file: &str, name: &str) -> u64 {
     let text = fs::read_to_string(format!("/proc/{pid}/{file}")).expect("it runs");
     let line = text.lines().find(|line| line.starts_with(name)).expect("the kernel says so");
     line.split_whitespace().nth(1).and_then(|number| number.parse().ok()).expect("a number")
 }
 
-pub(crate) fn report(what: &str, times: &mut [Duration]) {
+pub(crate) fn report(label: &str, times: &mut [Duration]) {
     times.sort();
-    let at = |share: usize| times[(times.len() - 1) * share / 100];
-    println!("{what:32} median {:.1?}  p99 {:.1?}  n {}", at(50), at(99), times.len());
+    let percentile = |percent: usize| times[(times.len() - 1) * percent / 100];
+    println!(
+        "{label:32} median {:.1?}  p99 {:.1?}  n {}",
+        percentile(50),
+        percentile(99),
+        times.len()
+    );
 }

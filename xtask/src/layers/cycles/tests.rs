@@ -20,7 +20,7 @@ fn has_cycle(a: &str) -> bool {
 }
 
 #[test]
-fn the_message_names_each_import_with_file_and_line() {
+fn reports_file_and_line_of_each_import() {
     let found = check_files(&[
         ("lib.rs", "mod a; mod b; mod c; mod d { use crate::a::A; }"),
         ("a.rs", "mod child;"),
@@ -37,7 +37,7 @@ import cycle a -> b -> c -> a; move the shared items to a module that imports no
 }
 
 #[test]
-fn every_form_of_path_counts() {
+fn detects_all_path_forms() {
     for source in [
         "use crate::b::*;",
         "use crate::{Root, b::{self, B}};",
@@ -56,7 +56,7 @@ fn every_form_of_path_counts() {
 }
 
 #[test]
-fn tests_comments_parents_and_children_do_not_count() {
+fn ignores_tests_comments_parents_and_children() {
     for source in [
         "/// [`crate::B`]\nconst S: &str = \"crate::B\"; // crate::B",
         "#[cfg(test)] mod tests { use crate::B; }",
@@ -78,7 +78,7 @@ fn separate_cycles_are_each_reported_once() {
 }
 
 #[test]
-fn a_syntax_error_names_the_file() {
+fn syntax_error_names_file() {
     let error = check_files(&[("lib.rs", "mod a;"), ("a.rs", "fn f( {")]).unwrap_err();
     assert!(error.to_string().contains("a.rs"), "{error}");
 }

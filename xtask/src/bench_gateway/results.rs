@@ -8,7 +8,7 @@ use crate::median::median;
 
 /// Of one turn, or the medians of several.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Figures {
+pub(super) struct GatewaySample {
     /// CPU time per request, of all threads, user and system.
     cpu_us: f64,
     /// Of it outside the kernel.
@@ -19,7 +19,7 @@ pub(super) struct Figures {
     rss_mib: f64,
 }
 
-impl Figures {
+impl GatewaySample {
     /// Reads the line of JSON that the load writes.
     pub(super) fn parse(line: &str) -> anyhow::Result<Self> {
         let values: serde_json::Value =
@@ -38,38 +38,39 @@ impl Figures {
     }
 
     /// The median of each figure by itself.
-    fn median(turns: &[Self]) -> Self {
-        let of = |figure: fn(&Self) -> f64| median(turns.iter().map(figure).collect());
+    fn median(samples: &[Self]) -> Self {
+        let median_of = |figure: fn(&Self) -> f64| median(samples.iter().map(figure).collect());
         Self {
-            cpu_us: of(|turn| turn.cpu_us),
-            user_us: of(|turn| turn.user_us),
-            p50_ms: of(|turn| turn.p50_ms),
-            p99_ms: of(|turn| turn.p99_ms),
-            requests_per_s: of(|turn| turn.requests_per_s),
-            rss_mib: of(|turn| turn.rss_mib),
+            cpu_us: median_of(|sample| sample.cpu_us),
+            user_us: median_of(|sample| sample.user_us),
+            p50_ms: median_of(|sample| sample.p50_ms),
+            p99_ms: median_of(|sample| sample.p99_ms),
+            requests_per_s: median_of(|sample| sample.requests_per_s),
+            rss_mib: median_of(|sample| sample.rss_mib),
         }
     }
 }
 
 /// The median over the rounds of how the CPU time of one proxy stands to that of another. What
 /// else the machine does weighs on all turns of a round alike.
-fn ratio(turns: &[Figures], others: &[Figures]) -> f64 {
-    let pairs = turns.iter().zip(others);
-    median(pairs.map(|(turn, other)| turn.cpu_us / other.cpu_us).collect())
+fn ratio(samples: &[GatewaySample], others: &[GatewaySample]) -> f64 {
+    let pairs = samples.iter().zip(others);
+    median(pairs.map(|(sample, other)| sample.cpu_us / other.cpu_us).collect())
 }
 
 /// The medians of each proxy's turns, with the ratio of its CPU time to that of `nginx`, if it is
 /// there, and of ours to that of the build beside it.
-pub(super) fn table(rows: &[(&str, &[Figures])]) -> String {
-    let turns_of = |wanted| rows.iter().find(|(name, _)| *name == wanted).map(|(_, turns)| *turns);
-    let nginx = turns_of("nginx");
+pub(super) fn table(rows: &[(&str, &[GatewaySample])]) -> String {
+    let samples_of =
+        |wanted| rows.iter().find(|(name, _)| *name == wanted).map(|(_, samples)| *samples);
+    let nginx = samples_of("nginx");
     let mut out = format!(
         "{:<8}{:>12}{:>10}{:>10}{:>10}{:>10}{:>12}{:>10}",
         "", "CPU µs/req", "of user", "× nginx", "p50 ms", "p99 ms", "requests/s", "RSS MiB"
     );
-    for (name, turns) in rows {
-        let row = Figures::median(turns);
-        let ratio = nginx.map_or("-".to_owned(), |nginx| format!("{:.2}", ratio(turns, nginx)));
+    for (name, samples) in rows {
+        let row = GatewaySample::median(samples);
+        let ratio = nginx.map_or("-".to_owned(), |nginx| format!("{:.2}", ratio(samples, nginx)));
         // Writing to a string does not fail.
         let _ = write!(
             out,
@@ -77,7 +78,7 @@ pub(super) fn table(rows: &[(&str, &[Figures])]) -> String {
             row.cpu_us, row.user_us, row.p50_ms, row.p99_ms, row.requests_per_s, row.rss_mib
         );
     }
-    if let (Some(ours), Some(beside)) = (turns_of("synod"), turns_of("beside")) {
+    if let (Some(ours), Some(beside)) = (samples_of("synod"), samples_of("beside")) {
         let _ = write!(out, "\nsynod costs {:.2} of the build beside it", ratio(ours, beside));
     }
     out
@@ -87,25 +88,25 @@ pub(super) fn table(rows: &[(&str, &[Figures])]) -> String {
 mod tests {
     use super::*;
 
-    fn figures(cpu_us: f64) -> Figures {
+    fn sample(cpu_us: f64) -> GatewaySample {
         let line = format!(
             r#"{{"requests": 9, "requests_per_s": 20000, "cpu_us": {cpu_us}, "user_us": 3.5,
                 "p50_ms": 0.5, "p99_ms": 2, "rss_mib": 7.25}}"#
         );
-        Figures::parse(&line).unwrap()
+        GatewaySample::parse(&line).unwrap()
     }
 
     #[test]
-    fn one_odd_turn_does_not_move_the_median() {
-        let turns = [figures(9.0), figures(70.0), figures(10.0)];
-        assert_eq!(Figures::median(&turns), figures(10.0));
-        assert_eq!(Figures::median(&turns[..2]), figures(39.5));
+    fn median_ignores_outlier() {
+        let samples = [sample(9.0), sample(70.0), sample(10.0)];
+        assert_eq!(GatewaySample::median(&samples), sample(10.0));
+        assert_eq!(GatewaySample::median(&samples[..2]), sample(39.5));
     }
 
     #[test]
     fn ratios_are_to_nginx() {
-        let synod = [figures(15.0), figures(30.0), figures(3.0)];
-        let nginx = [figures(10.0), figures(20.0), figures(10.0)];
+        let synod = [sample(15.0), sample(30.0), sample(3.0)];
+        let nginx = [sample(10.0), sample(20.0), sample(10.0)];
         let rows = [("synod", synod.as_slice()), ("nginx", nginx.as_slice())];
         let with_nginx = table(&rows);
         assert!(with_nginx.lines().nth(1).unwrap().contains(" 1.50 "), "{with_nginx}");
@@ -115,8 +116,8 @@ mod tests {
     }
 
     #[test]
-    fn missing_figures_are_named() {
-        let error = Figures::parse(r#"{"cpu_us": 1}"#).unwrap_err();
+    fn error_names_missing_field() {
+        let error = GatewaySample::parse(r#"{"cpu_us": 1}"#).unwrap_err();
         assert!(error.to_string().contains("`user_us`"), "{error}");
     }
 }

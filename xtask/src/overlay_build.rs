@@ -23,33 +23,34 @@ const RENAMED: (&str, &str) = ("crates", "overlaid");
 
 /// Builds one of the lab's programs with every known bug compiled in, each behind its switch.
 pub(crate) fn program(root: &Path, name: &str) -> anyhow::Result<PathBuf> {
-    let (target, laid) = (cargo::target_dir(root), laid(root, FOLDER)?);
+    let (target, patched) = (cargo::target_dir(root), patched_files(root, FOLDER)?);
     let copy = target.join("overlaid");
-    write_copy(root, &copy, laid)?;
+    write_copy(root, &copy, patched)?;
     build::lab_in(&copy, &target, name)
 }
 
 /// Builds a `synod` that lies, and says where it is. It has a target folder of its own, so that it never takes
 /// the honest one's place.
 pub(crate) fn liar(root: &Path) -> anyhow::Result<PathBuf> {
-    let (folder, mut laid) = (cargo::target_dir(root).join("liar"), laid(root, LIAR_FOLDER)?);
-    switch_on(&mut laid, "L1");
-    write_copy(root, &folder.join("source"), laid)?;
-    build::program_in(&folder.join("source"), &folder.join("target"), "synod", "dev")
+    let (dir, mut patched) =
+        (cargo::target_dir(root).join("liar"), patched_files(root, LIAR_FOLDER)?);
+    switch_on(&mut patched, "L1");
+    write_copy(root, &dir.join("source"), patched)?;
+    build::program_in(&dir.join("source"), &dir.join("target"), "synod", "dev")
 }
 
 /// The files that the overlays of a folder change.
-fn laid(root: &Path, folder: &str) -> anyhow::Result<BTreeMap<String, String>> {
-    let overlays = read_all(&root.join(folder))?;
+fn patched_files(root: &Path, dir: &str) -> anyhow::Result<BTreeMap<String, String>> {
+    let overlays = read_all(&root.join(dir))?;
     apply(&overlays, |path| fs::read_to_string(root.join(path)).ok()).map_err(|errors| {
         let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
         anyhow!("{}", errors.join("\nerror: "))
     })
 }
 
-fn write_copy(root: &Path, copy: &Path, laid: BTreeMap<String, String>) -> anyhow::Result<()> {
+fn write_copy(root: &Path, copy: &Path, patched: BTreeMap<String, String>) -> anyhow::Result<()> {
     let mut changed: BTreeMap<PathBuf, Vec<u8>> =
-        laid.into_iter().map(|(path, text)| (root.join(path), text.into_bytes())).collect();
+        patched.into_iter().map(|(path, text)| (root.join(path), text.into_bytes())).collect();
     let manifest = root.join("Cargo.toml");
     let text = fs::read_to_string(&manifest)?;
     let (from, to) = (format!("\"{}/", RENAMED.0), format!("\"{}/", RENAMED.1));
@@ -67,21 +68,21 @@ fn write_copy(root: &Path, copy: &Path, laid: BTreeMap<String, String>) -> anyho
 /// Makes `to` like `from`, but for the files that are `changed`.
 fn mirror(from: &Path, to: &Path, changed: &BTreeMap<PathBuf, Vec<u8>>) -> io::Result<()> {
     if !from.is_dir() {
-        let wanted = changed.get(from).cloned().map_or_else(|| fs::read(from), Ok)?;
-        let is_there = fs::read(to).is_ok_and(|found| found == wanted);
-        return if is_there { Ok(()) } else { fs::write(to, wanted) };
+        let contents = changed.get(from).cloned().map_or_else(|| fs::read(from), Ok)?;
+        let is_current = fs::read(to).is_ok_and(|existing| existing == contents);
+        return if is_current { Ok(()) } else { fs::write(to, contents) };
     }
     fs::create_dir_all(to)?;
     let names = names_in(from)?;
-    for gone in names_in(to)?.difference(&names) {
-        let gone = to.join(gone);
-        if gone.is_dir() { fs::remove_dir_all(gone)? } else { fs::remove_file(gone)? }
+    for stale in names_in(to)?.difference(&names) {
+        let stale = to.join(stale);
+        if stale.is_dir() { fs::remove_dir_all(stale)? } else { fs::remove_file(stale)? }
     }
     names.iter().try_for_each(|name| mirror(&from.join(name), &to.join(name), changed))
 }
 
-fn names_in(folder: &Path) -> io::Result<BTreeSet<OsString>> {
-    fs::read_dir(folder)?.map(|entry| Ok(entry?.file_name())).collect()
+fn names_in(dir: &Path) -> io::Result<BTreeSet<OsString>> {
+    fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name())).collect()
 }
 
 #[cfg(test)]
@@ -89,15 +90,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_follows_the_tree_and_keeps_the_times_of_what_is_equal() {
-        let folder = tempfile::tempdir().expect("there is room");
-        let (from, to) = (folder.path().join("from"), folder.path().join("to"));
+    fn mirror_preserves_mtime_of_unchanged_files() {
+        let dir = tempfile::tempdir().expect("there is room");
+        let (from, to) = (dir.path().join("from"), dir.path().join("to"));
         fs::create_dir_all(from.join("src")).expect("there is room");
         let write =
             |name: &str, text: &str| fs::write(from.join(name), text).expect("it is written");
         let read = |name: &str| fs::read_to_string(to.join(name)).ok();
         let time = |name: &str| {
-            fs::metadata(to.join(name)).and_then(|of| of.modified()).expect("it is there")
+            fs::metadata(to.join(name))
+                .and_then(|metadata| metadata.modified())
+                .expect("it is there")
         };
         write("src/old.rs", "old");
         write("src/same.rs", "same");

@@ -1,25 +1,25 @@
 //! The servers that can be asked, by one interface.
 
-use crate::nats::Nats;
-use crate::postgres::Postgres;
-use crate::redis::Redis;
-use crate::synod::Synod;
+use crate::nats::NatsClient;
+use crate::postgres::PostgresClient;
+use crate::redis::RedisClient;
+use crate::synod::SynodPublisher;
 
 /// Where to publish.
-pub(crate) struct Target {
+pub(crate) struct TargetServer {
     kind: String,
     address: String,
     secret: String,
 }
 
-pub(crate) enum Kind {
-    Nats(Nats),
-    Postgres(Postgres),
-    Redis(Redis),
-    Synod(Synod),
+pub(crate) enum BenchPublisher {
+    Nats(NatsClient),
+    Postgres(PostgresClient),
+    Redis(RedisClient),
+    Synod(SynodPublisher),
 }
 
-impl Target {
+impl TargetServer {
     pub(crate) fn new(kind: &str, address: &str, secret: &str) -> Self {
         Self { kind: kind.into(), address: address.into(), secret: secret.into() }
     }
@@ -27,24 +27,26 @@ impl Target {
     /// Makes what events go to, unless it is there.
     pub(crate) async fn prepare(&self) {
         match self.publisher(0).await {
-            Kind::Nats(mut nats) => nats.create_stream().await,
-            Kind::Postgres(mut postgres) => postgres.create_table().await,
-            Kind::Redis(_) | Kind::Synod(_) => {}
+            BenchPublisher::Nats(mut nats) => nats.create_stream().await,
+            BenchPublisher::Postgres(mut postgres) => postgres.create_table().await,
+            BenchPublisher::Redis(_) | BenchPublisher::Synod(_) => {}
         }
     }
 
-    pub(crate) async fn publisher(&self, nth: usize) -> Kind {
+    pub(crate) async fn publisher(&self, index: usize) -> BenchPublisher {
         match self.kind.as_str() {
-            "nats" => Kind::Nats(Nats::open(&self.address, nth).await),
-            "postgres" => Kind::Postgres(Postgres::open(&self.address).await),
-            "redis" => Kind::Redis(Redis::open(&self.address).await),
-            "synod" => Kind::Synod(Synod::open(&self.address, &self.secret, nth).await),
+            "nats" => BenchPublisher::Nats(NatsClient::open(&self.address, index).await),
+            "postgres" => BenchPublisher::Postgres(PostgresClient::open(&self.address).await),
+            "redis" => BenchPublisher::Redis(RedisClient::open(&self.address).await),
+            "synod" => BenchPublisher::Synod(
+                SynodPublisher::open(&self.address, &self.secret, index).await,
+            ),
             other => panic!("there is no server `{other}`"),
         }
     }
 }
 
-impl Kind {
+impl BenchPublisher {
     /// Publishes an event, and returns when it is durable.
     pub(crate) async fn publish(&mut self) {
         match self {

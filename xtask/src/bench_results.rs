@@ -9,7 +9,7 @@ use crate::median::median;
 
 /// Of one turn.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Figures {
+pub(crate) struct BenchSample {
     pub(crate) per_s: f64,
     pub(crate) p50_ms: f64,
     pub(crate) p99_ms: f64,
@@ -17,29 +17,29 @@ pub(crate) struct Figures {
     pub(crate) cpu_us: f64,
 }
 
-type Figure = fn(&Figures) -> f64;
+type SampleField = fn(&BenchSample) -> f64;
 
 /// Their names in JSON.
-const FIGURES: [(&str, Figure); 4] = [
-    ("per_s", |turn| turn.per_s),
-    ("p50_ms", |turn| turn.p50_ms),
-    ("p99_ms", |turn| turn.p99_ms),
-    ("cpu_us", |turn| turn.cpu_us),
+const FIELDS: [(&str, SampleField); 4] = [
+    ("per_s", |sample| sample.per_s),
+    ("p50_ms", |sample| sample.p50_ms),
+    ("p99_ms", |sample| sample.p99_ms),
+    ("cpu_us", |sample| sample.cpu_us),
 ];
 
 /// The turns of one case, cluster by cluster.
-pub(crate) struct Row {
+pub(crate) struct CaseResults {
     pub(crate) case: &'static str,
-    pub(crate) turns: Vec<Vec<Figures>>,
+    pub(crate) samples: Vec<Vec<BenchSample>>,
 }
 
 /// A figure that each cluster has once.
-pub(crate) struct Size {
-    pub(crate) what: String,
+pub(crate) struct ClusterMetric {
+    pub(crate) label: String,
     pub(crate) values: Vec<f64>,
 }
 
-impl Figures {
+impl BenchSample {
     /// Reads the line of JSON that the client writes.
     pub(crate) fn parse(line: &str) -> anyhow::Result<Self> {
         let values: Value =
@@ -56,33 +56,33 @@ impl Figures {
     }
 }
 
-impl Size {
+impl ClusterMetric {
     pub(crate) fn new<T>(
-        what: &str,
-        all: &[T],
-        figure: fn(&T) -> anyhow::Result<f64>,
+        label: &str,
+        clusters: &[T],
+        measure: fn(&T) -> anyhow::Result<f64>,
     ) -> anyhow::Result<Self> {
-        let values = all.iter().map(figure).collect::<anyhow::Result<_>>()?;
-        Ok(Self { what: what.to_owned(), values })
+        let values = clusters.iter().map(measure).collect::<anyhow::Result<_>>()?;
+        Ok(Self { label: label.to_owned(), values })
     }
 }
 
-impl Row {
-    fn median(&self, cluster: usize, figure: Figure) -> f64 {
-        median(self.turns[cluster].iter().map(figure).collect())
+impl CaseResults {
+    fn median(&self, cluster: usize, field: SampleField) -> f64 {
+        median(self.samples[cluster].iter().map(field).collect())
     }
 
     /// The median over the rounds of how a cluster stands to the last one. What else the machine does
     /// weighs on both turns of a round alike.
-    fn ratio(&self, cluster: usize, figure: Figure) -> f64 {
-        let last = &self.turns[self.turns.len() - 1];
-        let pairs = self.turns[cluster].iter().zip(last);
-        median(pairs.map(|(turn, other)| figure(turn) / figure(other)).collect())
+    fn ratio(&self, cluster: usize, field: SampleField) -> f64 {
+        let last = &self.samples[self.samples.len() - 1];
+        let pairs = self.samples[cluster].iter().zip(last);
+        median(pairs.map(|(sample, other)| field(sample) / field(other)).collect())
     }
 }
 
 /// A line for each cluster and case; ratios are to the last cluster, which is etcd if it is there.
-pub(crate) fn table(names: &[&str], rows: &[Row], sizes: &[Size]) -> String {
+pub(crate) fn table(names: &[&str], rows: &[CaseResults], metrics: &[ClusterMetric]) -> String {
     let last = names.len() - 1;
     let mut out = format!("{:<10}{:<8}", "", "");
     for title in ["ops/s", "p50 ms", "p99 ms", "CPU µs/op"] {
@@ -92,81 +92,82 @@ pub(crate) fn table(names: &[&str], rows: &[Row], sizes: &[Size]) -> String {
     for row in rows {
         for (cluster, name) in names.iter().enumerate() {
             let _ = write!(out, "\n{:<10}{name:<8}", if cluster == 0 { row.case } else { "" });
-            for (title, figure) in FIGURES {
+            for (title, field) in FIELDS {
                 let digits = match title {
                     "per_s" => 0,
                     "cpu_us" => 1,
                     _ => 2,
                 };
-                let ratio = (cluster < last).then(|| format!("{:.2}", row.ratio(cluster, figure)));
-                let value = row.median(cluster, figure);
+                let ratio = (cluster < last).then(|| format!("{:.2}", row.ratio(cluster, field)));
+                let value = row.median(cluster, field);
                 let _ = write!(out, "{value:>11.digits$}{:>7}", ratio.unwrap_or_default());
             }
         }
     }
-    for size in sizes {
-        let _ = write!(out, "\n{}:", size.what);
-        for (name, value) in names.iter().zip(&size.values) {
+    for metric in metrics {
+        let _ = write!(out, "\n{}:", metric.label);
+        for (name, value) in names.iter().zip(&metric.values) {
             let _ = write!(out, "  {name} {value:.2}");
         }
         if last > 0 {
-            let _ = write!(out, "  (× {:.2})", size.values[0] / size.values[last]);
+            let _ = write!(out, "  (× {:.2})", metric.values[0] / metric.values[last]);
         }
     }
     out
 }
 
 /// The same medians: `cases.put-64.synod.cpu_us`.
-pub(crate) fn json(names: &[&str], rows: &[Row], sizes: &[Size]) -> Value {
+pub(crate) fn json(names: &[&str], rows: &[CaseResults], metrics: &[ClusterMetric]) -> Value {
     let by_cluster = |value: &dyn Fn(usize) -> Value| {
-        let values = names.iter().enumerate().map(|(at, name)| ((*name).to_owned(), value(at)));
+        let values =
+            names.iter().enumerate().map(|(index, name)| ((*name).to_owned(), value(index)));
         Value::Object(values.collect())
     };
-    let figures = |row: &Row, cluster: usize| {
-        let figure = |(name, figure): (&str, Figure)| {
-            (name.to_owned(), Value::from(row.median(cluster, figure)))
+    let figures = |row: &CaseResults, cluster: usize| {
+        let field = |(name, field): (&str, SampleField)| {
+            (name.to_owned(), Value::from(row.median(cluster, field)))
         };
-        Value::Object(FIGURES.into_iter().map(figure).collect())
+        Value::Object(FIELDS.into_iter().map(field).collect())
     };
     let cases: Map<_, _> = rows
         .iter()
         .map(|row| (row.case.to_owned(), by_cluster(&|cluster| figures(row, cluster))))
         .collect();
-    let sizes: Map<_, _> = sizes
+    let metrics: Map<_, _> = metrics
         .iter()
-        .map(|size| (size.what.clone(), by_cluster(&|cluster| size.values[cluster].into())))
+        .map(|metric| (metric.label.clone(), by_cluster(&|cluster| metric.values[cluster].into())))
         .collect();
-    serde_json::json!({ "cases": cases, "sizes": sizes })
+    serde_json::json!({ "cases": cases, "sizes": metrics })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn figures(cpu_us: f64) -> Figures {
+    fn sample(cpu_us: f64) -> BenchSample {
         let line = format!(
             r#"{{"operations": 9, "per_s": 20000, "p50_ms": 0.5, "p99_ms": 2, "cpu_us": {cpu_us}}}"#
         );
-        Figures::parse(&line).unwrap()
+        BenchSample::parse(&line).unwrap()
     }
 
     #[test]
-    fn ratios_are_of_turns_of_one_round() {
-        let synod = [30.0, 60.0, 30.0].map(figures).to_vec();
-        let etcd = [100.0, 200.0, 150.0].map(figures).to_vec();
-        let rows = [Row { case: "put-64", turns: vec![synod, etcd] }];
-        let sizes = [Size { what: "memory".into(), values: vec![25.0, 100.0] }];
-        let table = table(&["synod", "etcd"], &rows, &sizes);
+    fn ratios_are_per_round() {
+        let synod = [30.0, 60.0, 30.0].map(sample).to_vec();
+        let etcd = [100.0, 200.0, 150.0].map(sample).to_vec();
+        let rows = [CaseResults { case: "put-64", samples: vec![synod, etcd] }];
+        let metrics = [ClusterMetric { label: "memory".into(), values: vec![25.0, 100.0] }];
+        let table = table(&["synod", "etcd"], &rows, &metrics);
         assert!(table.lines().nth(1).unwrap().ends_with("30.0   0.30"), "{table}");
         assert!(table.ends_with("memory:  synod 25.00  etcd 100.00  (× 0.25)"), "{table}");
-        let json = json(&["synod", "etcd"], &rows, &sizes);
+        let json = json(&["synod", "etcd"], &rows, &metrics);
         assert_eq!(json["cases"]["put-64"]["etcd"]["cpu_us"], 150.0);
         assert_eq!(json["sizes"]["memory"]["synod"], 25.0);
     }
 
     #[test]
-    fn missing_figures_are_named() {
-        let error = Figures::parse(r#"{"per_s": 1, "p50_ms": 1, "p99_ms": 1}"#).unwrap_err();
+    fn error_names_missing_field() {
+        let error = BenchSample::parse(r#"{"per_s": 1, "p50_ms": 1, "p99_ms": 1}"#).unwrap_err();
         assert!(error.to_string().contains("`cpu_us`"), "{error}");
     }
 }

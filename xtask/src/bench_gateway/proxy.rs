@@ -10,11 +10,11 @@ use std::{fs, io};
 
 use anyhow::Context;
 
-use crate::child::Child;
+use crate::child::ChildGuard;
 use crate::daemon::PrivateDaemon;
 
 /// A proxy at work.
-pub(super) struct Contender {
+pub(super) struct BenchProxy {
     pub(super) name: String,
     pub(super) address: String,
     pub(super) pid: u32,
@@ -23,13 +23,13 @@ pub(super) struct Contender {
 }
 
 /// A folder for configurations, removed when this is dropped.
-pub(super) struct Workplace(PathBuf);
+pub(super) struct ProxyConfigDir(PathBuf);
 
-impl Workplace {
+impl ProxyConfigDir {
     pub(super) fn new() -> io::Result<Self> {
-        let folder = std::env::temp_dir().join(format!("bench-gateway-{}", std::process::id()));
-        fs::create_dir_all(&folder)?;
-        Ok(Self(folder))
+        let dir = std::env::temp_dir().join(format!("bench-gateway-{}", std::process::id()));
+        fs::create_dir_all(&dir)?;
+        Ok(Self(dir))
     }
 
     fn write(&self, name: &str, content: &str) -> io::Result<PathBuf> {
@@ -39,40 +39,44 @@ impl Workplace {
     }
 }
 
-impl Drop for Workplace {
+impl Drop for ProxyConfigDir {
     fn drop(&mut self) {
         // What is left in a folder for temporary files does no harm.
         let _ = fs::remove_dir_all(&self.0);
     }
 }
 
-impl Contender {
+impl BenchProxy {
     /// Our proxy, or the relay that only copies bytes.
-    pub(super) fn role(role: &str, request_cost: &Path, endpoint: &str) -> anyhow::Result<Self> {
-        let child = Child::start_and_read(request_cost, &[role, endpoint])?;
+    pub(super) fn start_role(
+        role: &str,
+        request_cost: &Path,
+        endpoint: &str,
+    ) -> anyhow::Result<Self> {
+        let child = ChildGuard::start_and_read(request_cost, &[role, endpoint])?;
         let name = if role == "proxy" { "synod" } else { role };
         Ok(Self {
             name: name.to_owned(),
-            address: child.line().to_owned(),
+            address: child.first_line().to_owned(),
             pid: child.id(),
             _guard: Box::new(child),
         })
     }
 
     /// Another build of our proxy.
-    pub(super) fn beside(request_cost: &Path, endpoint: &str) -> anyhow::Result<Self> {
-        let other = Self::role("proxy", request_cost, endpoint)?;
+    pub(super) fn start_other_build(request_cost: &Path, endpoint: &str) -> anyhow::Result<Self> {
+        let other = Self::start_role("proxy", request_cost, endpoint)?;
         Ok(Self { name: "beside".to_owned(), ..other })
     }
 }
 
 /// The gateway of a `synod` binary, with its own copy of the endpoint as a service.
 pub(super) fn installed(
-    place: &Workplace,
+    config_dir: &ProxyConfigDir,
     synod: &Path,
     request_cost: &Path,
-) -> anyhow::Result<Contender> {
-    let daemon = PrivateDaemon::new(synod, &place.0)?;
+) -> anyhow::Result<BenchProxy> {
+    let daemon = PrivateDaemon::new(synod, &config_dir.0)?;
     let manifest = format!(
         "app = 'shop'\n[service.order]\nrun = ['{}', 'upstream']\nports.http = 'auto'\n\
          [route.web]\nto = 'order'\n",
@@ -82,7 +86,7 @@ pub(super) fn installed(
     let ps: serde_json::Value = serde_json::from_str(&daemon.run(&["ps", "--output", "json"])?)?;
     let address = format!("127.0.0.1:{}", ps["gateway_port"]);
     let pid = gateway_pid(daemon.dir()).context("failed to find the gateway's process")?;
-    Ok(Contender { name: "binary".to_owned(), address, pid, _guard: Box::new(daemon) })
+    Ok(BenchProxy { name: "binary".to_owned(), address, pid, _guard: Box::new(daemon) })
 }
 
 /// Finds the process whose control socket is below `dir`.
@@ -97,20 +101,20 @@ fn gateway_pid(dir: &Path) -> Option<u32> {
 
 /// One process, which is master and worker.
 pub(super) fn nginx(
-    place: &Workplace,
+    config_dir: &ProxyConfigDir,
     program: &Path,
     endpoint: &str,
-) -> anyhow::Result<Contender> {
+) -> anyhow::Result<BenchProxy> {
     let address = free_address()?;
-    let folder = place.0.display();
+    let dir = config_dir.0.display();
     let temp_paths: String = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
-        .map(|name| format!("{name}_temp_path {folder}/{name};\n"))
+        .map(|name| format!("{name}_temp_path {dir}/{name};\n"))
         .concat();
     let config = format!(
         "daemon off;
         master_process off;
         worker_processes 1;
-        pid {folder}/nginx.pid;
+        pid {dir}/nginx.pid;
         error_log stderr crit;
         events {{ worker_connections 1024; }}
         http {{
@@ -138,19 +142,19 @@ pub(super) fn nginx(
             }}
         }}"
     );
-    let config = place.write("nginx.conf", &config)?;
+    let config = config_dir.write("nginx.conf", &config)?;
     let mut command = Command::new(program);
-    command.arg("-p").arg(&place.0).arg("-c").arg(config).args(["-e", "stderr"]);
+    command.arg("-p").arg(&config_dir.0).arg("-c").arg(config).args(["-e", "stderr"]);
     start("nginx", &mut command, address)
 }
 
 /// One worker thread beside the main thread, which has nothing to do; statistics stay on, as they
 /// cannot be had without.
 pub(super) fn envoy(
-    place: &Workplace,
+    config_dir: &ProxyConfigDir,
     program: &Path,
     endpoint: &str,
-) -> anyhow::Result<Contender> {
+) -> anyhow::Result<BenchProxy> {
     let address = free_address()?;
     let socket = |address: &str| {
         let (host, port) = address.split_once(':').unwrap_or((address, "0"));
@@ -204,7 +208,7 @@ pub(super) fn envoy(
             }],
         },
     });
-    let config = place.write("envoy.json", &config.to_string())?;
+    let config = config_dir.write("envoy.json", &config.to_string())?;
     let mut command = Command::new(program);
     command.arg("-c").arg(config).args(["--concurrency", "1", "--log-level", "error"]);
     // Without it a second Envoy on the machine stands in the way.
@@ -212,9 +216,9 @@ pub(super) fn envoy(
     start("envoy", &mut command, address)
 }
 
-fn start(name: &str, command: &mut Command, address: String) -> anyhow::Result<Contender> {
-    let child = Child::start_and_connect(command, &address)?;
-    Ok(Contender { name: name.to_owned(), address, pid: child.id(), _guard: Box::new(child) })
+fn start(name: &str, command: &mut Command, address: String) -> anyhow::Result<BenchProxy> {
+    let child = ChildGuard::start_and_connect(command, &address)?;
+    Ok(BenchProxy { name: name.to_owned(), address, pid: child.id(), _guard: Box::new(child) })
 }
 
 /// An address that was free a moment ago: neither proxy tells which port it was given. Should

@@ -9,15 +9,15 @@ use std::process::Command;
 
 use anyhow::{Context, ensure};
 
-use super::Contender;
+use super::BenchServer;
 use crate::build::find_program;
-use crate::child::Child;
+use crate::child::ChildGuard;
 
 /// The user `nobody`: PostgreSQL does not run as root.
 const NOBODY: u32 = 65_534;
 
 /// Starts those that are installed.
-pub(super) fn start_all(dir: &Path) -> anyhow::Result<Vec<Contender>> {
+pub(super) fn start_all(dir: &Path) -> anyhow::Result<Vec<BenchServer>> {
     let mut all = Vec::new();
     for (name, program, start) in [
         ("redis", find_program("redis-server"), redis as fn(&Path, &Path) -> _),
@@ -33,17 +33,17 @@ pub(super) fn start_all(dir: &Path) -> anyhow::Result<Vec<Contender>> {
 }
 
 /// Streams, with the log synced before each answer.
-fn redis(dir: &Path, program: &Path) -> anyhow::Result<Contender> {
+fn redis(dir: &Path, program: &Path) -> anyhow::Result<BenchServer> {
     fs::create_dir_all(dir)?;
     let port = free_port()?;
     let mut command = Command::new(program);
     command.arg("--dir").arg(dir).args(["--port", &port, "--bind", "127.0.0.1", "--save", ""]);
     command.args(["--appendonly", "yes", "--appendfsync", "always", "--loglevel", "warning"]);
-    contender("redis", true, &port, command)
+    start_server("redis", true, &port, command)
 }
 
 /// A table as an outbox.
-fn postgres(dir: &Path, program: &Path) -> anyhow::Result<Contender> {
+fn postgres(dir: &Path, program: &Path) -> anyhow::Result<BenchServer> {
     fs::create_dir_all(dir)?;
     let port = free_port()?;
     let is_root = rustix::process::geteuid().is_root();
@@ -60,19 +60,19 @@ fn postgres(dir: &Path, program: &Path) -> anyhow::Result<Contender> {
         command
     };
     let initdb = program.with_file_name("initdb");
-    let made = as_nobody(initdb)
+    let output = as_nobody(initdb)
         .args(["-D", "data", "-U", "postgres", "-A", "trust", "--no-instructions"])
         .output()
         .context("initdb cannot be started")?;
-    ensure!(made.status.success(), "initdb: {}", String::from_utf8_lossy(&made.stderr));
+    ensure!(output.status.success(), "initdb: {}", String::from_utf8_lossy(&output.stderr));
     let mut command = as_nobody(program.to_owned());
     command.args(["-D", "data", "-p", &port, "-c", "listen_addresses=127.0.0.1"]);
     command.args(["-c", "unix_socket_directories=", "-c", "max_connections=1100"]);
-    contender("postgres", false, &port, command)
+    start_server("postgres", false, &port, command)
 }
 
 /// JetStream, which syncs every two minutes unless it is told otherwise.
-fn nats(dir: &Path, program: &Path) -> anyhow::Result<Contender> {
+fn nats(dir: &Path, program: &Path) -> anyhow::Result<BenchServer> {
     fs::create_dir_all(dir)?;
     let port = free_port()?;
     let config = dir.join("nats.conf");
@@ -80,19 +80,27 @@ fn nats(dir: &Path, program: &Path) -> anyhow::Result<Contender> {
     fs::write(&config, format!("listen: \"127.0.0.1:{port}\"\njetstream: {store}\n"))?;
     let mut command = Command::new(program);
     command.arg("--config").arg(config);
-    contender("nats", true, &port, command)
+    start_server("nats", true, &port, command)
 }
 
-fn contender(
+fn start_server(
     name: &'static str,
     can_replay: bool,
     port: &str,
     mut command: Command,
-) -> anyhow::Result<Contender> {
+) -> anyhow::Result<BenchServer> {
     let address = format!("127.0.0.1:{port}");
-    let child = Child::start_and_connect(&mut command, &address)?;
+    let child = ChildGuard::start_and_connect(&mut command, &address)?;
     let (secret, pids) = ("-".to_owned(), child.id().to_string());
-    Ok(Contender { name, kind: name, address, secret, pids, can_replay, _keeps: Box::new(child) })
+    Ok(BenchServer {
+        name,
+        protocol: name,
+        address,
+        secret,
+        pids,
+        can_replay,
+        _guard: Box::new(child),
+    })
 }
 
 /// Debian keeps it beside the path.

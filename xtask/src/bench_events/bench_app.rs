@@ -7,18 +7,18 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 
-use super::Contender;
+use super::BenchServer;
 use crate::daemon::PrivateDaemon;
 
 /// What delivering may take.
-const DELIVERED_WITHIN: Duration = Duration::from_secs(120);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A daemon with an app. It ends with this value.
-pub(super) struct Ours {
+pub(super) struct BenchApp {
     daemon: PrivateDaemon,
 }
 
-impl Ours {
+impl BenchApp {
     /// Starts the app `bench`, whose one service leaves its environment in a file.
     pub(super) fn start(synod: &Path, dir: &Path, args: &[&str]) -> anyhow::Result<Self> {
         let daemon = PrivateDaemon::new(synod, dir)?;
@@ -29,7 +29,7 @@ impl Ours {
     }
 
     /// How long events take to a subscriber when 1,000 a second are published.
-    pub(super) fn deliver(&self, load: &Path) -> anyhow::Result<String> {
+    pub(super) fn measure_delivery(&self, load: &Path) -> anyhow::Result<String> {
         let file = self.daemon.dir().join("delivered");
         let manifest = format!(
             "app = \"deliver\"\n[service.listener]\nrun = ['{}', 'deliver', '1000', '20000', '{}']\n\
@@ -39,9 +39,9 @@ impl Ours {
             file.display()
         );
         self.daemon.up("deliver", &manifest, &[])?;
-        let begin = Instant::now();
+        let started = Instant::now();
         while !file.exists() {
-            ensure!(begin.elapsed() < DELIVERED_WITHIN, "not everything was delivered");
+            ensure!(started.elapsed() < DELIVERY_TIMEOUT, "not everything was delivered");
             thread::sleep(Duration::from_millis(50));
         }
         self.daemon.run(&["down", "deliver"])?;
@@ -49,7 +49,7 @@ impl Ours {
     }
 
     /// Where the service may publish, with its token.
-    pub(super) fn contender(self, name: &'static str) -> anyhow::Result<Contender> {
+    pub(super) fn into_server(self, name: &'static str) -> anyhow::Result<BenchServer> {
         let environment = fs::read_to_string(self.daemon.dir().join("bench/environment"))?;
         let value = |name: &str| {
             let mut lines = environment.lines();
@@ -59,15 +59,15 @@ impl Ours {
         let url = value("SYNOD_URL")?;
         let address = url.trim_start_matches("http://").trim_end_matches('/').to_owned();
         let (secret, pids) = (value("SYNOD_TOKEN")?, self.pids()?);
-        let kind = "synod";
-        Ok(Contender {
+        let protocol = "synod";
+        Ok(BenchServer {
             name,
-            kind,
+            protocol,
             address,
             secret,
             pids,
             can_replay: true,
-            _keeps: Box::new(self),
+            _guard: Box::new(self),
         })
     }
 
@@ -77,11 +77,11 @@ impl Ours {
         let mut pids = Vec::new();
         for entry in fs::read_dir("/proc")? {
             let entry = entry?;
-            let told = |file| {
+            let mentions_dir = |file| {
                 let bytes = fs::read(entry.path().join(file)).unwrap_or_default();
                 String::from_utf8_lossy(&bytes).contains(&dir)
             };
-            if told("environ") || told("cmdline") {
+            if mentions_dir("environ") || mentions_dir("cmdline") {
                 pids.push(entry.file_name().to_string_lossy().into_owned());
             }
         }

@@ -11,9 +11,9 @@ use anyhow::{Context, ensure};
 
 use super::output;
 use crate::build;
-use crate::outcome::Outcome;
+use crate::outcome::CheckOutcome;
 
-const GREET: &str = "import sys, urllib.request as r; \
+const FETCH_GREETING_SCRIPT: &str = "import sys, urllib.request as r; \
     print(r.urlopen(r.Request(sys.argv[1], headers={'Host': 'hello.localhost'})).read().decode())";
 
 pub(super) fn tarball(tarball: &Path) -> anyhow::Result<()> {
@@ -24,32 +24,32 @@ pub(super) fn tarball(tarball: &Path) -> anyhow::Result<()> {
             .arg(tarball)
             .current_dir(&prefix),
     )?;
-    example(prefix.path()).context("the tarball does not work")
+    run_example(prefix.path()).context("the tarball does not work")
 }
 
 pub(super) fn deb(deb: &Path) -> anyhow::Result<()> {
     let root = tempfile::tempdir()?;
     output(Command::new("dpkg-deb").arg("--extract").args([deb, root.path()]))?;
-    example(&root.path().join("usr")).context("the Debian package does not work")
+    run_example(&root.path().join("usr")).context("the Debian package does not work")
 }
 
-pub(super) fn systemd(root: &Path, deb: &Path) -> anyhow::Result<Outcome> {
+pub(super) fn systemd(root: &Path, deb: &Path) -> anyhow::Result<CheckOutcome> {
     let lacks_tool =
         ["debootstrap", "systemd-nspawn"].iter().any(|tool| build::find_program(tool).is_none());
     if lacks_tool || !rustix::process::geteuid().is_root() {
         eprintln!(
             "== THE UNITS WERE NOT TRIED: that takes root, debootstrap and systemd-container"
         );
-        return Ok(Outcome::Skipped);
+        return Ok(CheckOutcome::Skipped);
     }
     let status = Command::new(root.join("packaging/try-systemd.sh"))
         .arg(deb)
         .stdin(Stdio::null())
         .status()?;
-    Ok(if status.success() { Outcome::Passed } else { Outcome::Failed })
+    Ok(if status.success() { CheckOutcome::Passed } else { CheckOutcome::Failed })
 }
 
-fn example(prefix: &Path) -> anyhow::Result<()> {
+fn run_example(prefix: &Path) -> anyhow::Result<()> {
     let home = tempfile::tempdir()?;
     let (tools, work) = (prefix.join("python"), home.path().join("hello"));
     fs::create_dir(&tools)?;
@@ -71,7 +71,10 @@ fn example(prefix: &Path) -> anyhow::Result<()> {
     let greeting = run("synod", &["up", "--detach"]).and_then(|_| {
         let ps: serde_json::Value =
             serde_json::from_str(&run("synod", &["ps", "--output", "json"])?)?;
-        run("python3", &["-c", GREET, &format!("http://127.0.0.1:{}", ps["gateway_port"])])
+        run(
+            "python3",
+            &["-c", FETCH_GREETING_SCRIPT, &format!("http://127.0.0.1:{}", ps["gateway_port"])],
+        )
     });
     let down = run("synod", &["down"]);
     let greeting = greeting?;
