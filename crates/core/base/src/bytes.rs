@@ -1,4 +1,4 @@
-//! Immutable, shared bytes: a key, a value or an entry, cloned by bumping a counter.
+//! Immutable bytes that are cheap to clone, for keys, values and log entries.
 
 use alloc::borrow::ToOwned;
 use alloc::string::String;
@@ -13,17 +13,17 @@ use core::ops::Deref;
 pub struct Bytes(Arc<[u8]>);
 
 impl Bytes {
-    /// `len` bytes that `fill` writes where they stay, which spares a copy.
+    /// Allocates `len` bytes and lets `fill` write them in place, which avoids a copy.
     ///
     /// # Errors
-    /// What `fill` answers.
+    /// Fails if `fill` fails.
     pub fn filled<E>(len: usize, fill: impl FnOnce(&mut [u8]) -> Result<(), E>) -> Result<Self, E> {
         let mut bytes: Arc<[u8]> = core::iter::repeat_n(0, len).collect();
         fill(Arc::make_mut(&mut bytes))?;
         Ok(Self(bytes))
     }
 
-    /// The bytes as UTF-8 text, with replacement characters where they are not.
+    /// Decodes the bytes as UTF-8, replacing invalid sequences.
     #[must_use]
     pub fn to_text_lossy(&self) -> String {
         String::from_utf8_lossy(&self.0).into_owned()

@@ -1,8 +1,8 @@
-//! The canonical codec of logs, peers and snapshots.
+//! The canonical codec for logs, peer messages and snapshots.
 //!
-//! Integers are little-endian and fixed; byte strings and lists carry a `u32` length. One value
-//! has exactly one encoding, so equal values hash equally on every member. A decoder never trusts
-//! a length: it reserves no more than what the input still holds.
+//! Integers are little-endian and fixed-width; byte strings and lists have a `u32` length prefix.
+//! Each value has exactly one encoding, so equal values hash equally on every member. Decoders
+//! never trust a length: they reserve no more memory than the size of the remaining input.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -10,7 +10,7 @@ use core::fmt;
 
 use crate::Bytes;
 
-/// A value with canonical bytes.
+/// A value with a canonical encoding.
 pub trait Encode {
     /// Appends the canonical bytes to `out`.
     fn encode(&self, out: &mut Vec<u8>);
@@ -21,16 +21,16 @@ pub trait Decode: Sized {
     /// Reads one value and advances `input` past it.
     ///
     /// # Errors
-    /// When the bytes are not the canonical encoding of any value.
+    /// Fails if the bytes are not a canonical encoding.
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError>;
 }
 
-/// Why bytes could not be decoded, and where.
+/// Malformed or truncated input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DecodeError {
     /// Byte offset from the start of the input.
     pub offset: usize,
-    /// What was expected there.
+    /// A description of the value expected at `offset`.
     pub expected: &'static str,
 }
 
@@ -42,7 +42,7 @@ impl fmt::Display for DecodeError {
 
 impl core::error::Error for DecodeError {}
 
-/// The canonical bytes of `value`.
+/// Returns the canonical encoding of `value`.
 pub fn encode_to_vec(value: &impl Encode) -> Vec<u8> {
     let mut out = Vec::new();
     value.encode(&mut out);
@@ -52,7 +52,7 @@ pub fn encode_to_vec(value: &impl Encode) -> Vec<u8> {
 /// Decodes one value that must fill `input` exactly.
 ///
 /// # Errors
-/// When the bytes are malformed or some are left over.
+/// Fails if the input is malformed or has trailing bytes.
 pub fn decode_all<T: Decode>(input: &[u8]) -> Result<T, DecodeError> {
     let mut reader = Reader::new(input);
     let value = T::decode(&mut reader)?;
@@ -68,34 +68,33 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// A cursor at the start of `input`.
     #[must_use]
     pub fn new(input: &'a [u8]) -> Self {
         Self { input, offset: 0 }
     }
 
-    /// Bytes not read yet.
+    /// Returns the number of unread bytes.
     #[must_use]
     pub fn remaining(&self) -> usize {
         self.input.len() - self.offset
     }
 
-    /// Byte offset of the next read.
+    /// Returns the byte offset of the next read.
     #[must_use]
     pub fn offset(&self) -> usize {
         self.offset
     }
 
-    /// An error at the present offset.
+    /// Creates an error at the current offset.
     #[must_use]
     pub fn error(&self, expected: &'static str) -> DecodeError {
         DecodeError { offset: self.offset, expected }
     }
 
-    /// Takes exactly `len` bytes.
+    /// Reads exactly `len` bytes.
     ///
     /// # Errors
-    /// When fewer are left.
+    /// Fails if fewer bytes remain.
     #[inline]
     pub fn take(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
         let end = self.offset.checked_add(len).filter(|end| *end <= self.input.len());
@@ -105,28 +104,28 @@ impl<'a> Reader<'a> {
         Ok(taken)
     }
 
-    /// Takes a fixed-size array.
+    /// Reads a fixed-size array.
     ///
     /// # Errors
-    /// When fewer than `N` bytes are left.
+    /// Fails if fewer than `N` bytes remain.
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
         let taken = self.take(N)?;
         Ok(taken.try_into().expect("take returned N bytes"))
     }
 
-    /// Takes a length-prefixed byte string.
+    /// Reads a length-prefixed byte string.
     ///
     /// # Errors
-    /// When the length or the bytes are missing.
+    /// Fails if the input is truncated.
     pub fn byte_string(&mut self) -> Result<&'a [u8], DecodeError> {
         let len = u32::decode(self)? as usize;
         self.take(len)
     }
 
-    /// Asserts that the input is used up.
+    /// Checks that all input was consumed.
     ///
     /// # Errors
-    /// When bytes are left.
+    /// Fails if any bytes remain.
     pub fn finish(&self) -> Result<(), DecodeError> {
         if self.remaining() == 0 { Ok(()) } else { Err(self.error("the end")) }
     }
@@ -251,8 +250,9 @@ impl<T: Decode> Decode for Vec<T> {
     }
 }
 
-/// For how many items to make room before they are read. Most are larger in memory than on the wire,
-/// and lists may hold lists: what is only claimed must not take more memory than what is there.
+/// Returns how many list items may be preallocated. Most items are larger in memory than encoded,
+/// and lists can nest, so an untrusted length must not reserve more memory than the `remaining`
+/// input.
 fn max_capacity<T>(remaining: usize) -> usize {
     remaining / size_of::<T>().max(1)
 }

@@ -1,6 +1,7 @@
-//! Canonical bytes for plain structs and enums: the fields in order, after a tag for the variant.
+//! Macros that implement the canonical codec for plain structs and enums. Fields are encoded in
+//! order, after the variant's tag.
 //!
-//! The crate that uses these macros needs `extern crate alloc`.
+//! A crate that uses these macros needs `extern crate alloc`.
 
 /// `fields!(Vote { phase, epoch })` encodes and decodes these fields in this order.
 #[macro_export]
@@ -20,8 +21,8 @@ macro_rules! fields {
     };
 }
 
-/// `variants!(Message, "a message" { 0 => Body { sequence }, 1 => Commit(vote), 2 => Ping })`. Tags
-/// are part of the format and never change.
+/// Implements the codec for an enum: `variants!(Message, "a message" { 0 => Body { sequence }, 1 =>
+/// Commit(vote), 2 => Ping })`. Tags are part of the format and never change.
 #[macro_export]
 macro_rules! variants {
     ($name:ident, $expected:literal {

@@ -6,14 +6,14 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed, xxh3_128};
 
 use crate::{Decode, DecodeError, Encode, Reader};
 
-/// A 64-bit checksum of `bytes`. The seed binds the bytes to their place (a file, an offset, an
-/// index), so that intact bytes in the wrong place do not pass.
+/// Returns a 64-bit checksum of `bytes`. The seed binds the bytes to their location (a file, offset
+/// or index), so that intact but misplaced bytes fail the check.
 #[must_use]
 pub fn checksum(seed: u64, bytes: &[u8]) -> u64 {
     xxh3_64_with_seed(bytes, seed)
 }
 
-/// The [`checksum`] of bytes that lie in several places, as if they were joined.
+/// Returns the [`checksum`] of the concatenation of `parts`.
 #[must_use]
 pub fn checksum_of_parts<'a>(seed: u64, parts: impl IntoIterator<Item = &'a [u8]>) -> u64 {
     let mut hasher = Xxh3::with_seed(seed);
@@ -23,10 +23,10 @@ pub fn checksum_of_parts<'a>(seed: u64, parts: impl IntoIterator<Item = &'a [u8]
     hasher.digest()
 }
 
-/// An order-free digest of a set of items: the sum of their 128-bit hashes modulo 2^128.
+/// An order-independent digest of a set of items: the sum of their 128-bit hashes modulo 2^128.
 ///
-/// Adding and removing cost one hash each, whatever the set's size. It finds divergence between
-/// members that mean well; it is no defence against one that forges.
+/// Adding or removing an item costs one hash, regardless of the set's size. The digest detects
+/// accidental divergence between members, but not forgery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Digest(u128);
 
@@ -43,7 +43,7 @@ impl Digest {
         self.0 = self.0.wrapping_sub(xxh3_128(item));
     }
 
-    /// Joins another digest's items.
+    /// Adds all items of `other`.
     #[inline]
     pub fn merge(&mut self, other: Self) {
         self.0 = self.0.wrapping_add(other.0);

@@ -54,10 +54,10 @@ macro_rules! position {
             /// The position before the first.
             pub const ZERO: Self = Self(0);
 
-            /// The position after this one.
+            /// Returns the next position.
             ///
             /// # Panics
-            /// At `u64::MAX`, which no real log reaches.
+            /// Panics at `u64::MAX`, which no real log reaches.
             #[inline]
             #[must_use]
             pub const fn next(self) -> Self {
@@ -96,20 +96,21 @@ position!(
     LogIndex
 );
 position!(
-    /// A record's place among all records of its keyspace's streams, in the order of their commits. The first
-    /// is 1, and none is left out.
+    /// A record's position among all stream records of its keyspace, in commit order. Positions
+    /// start at 1 and have no gaps.
     Position
 );
 position!(
-    /// A state of one keyspace. Each transaction that changes the keyspace adds one; a new
-    /// keyspace is at 1, as in etcd.
+    /// The version of a keyspace. Each transaction that changes the keyspace adds one; a new
+    /// keyspace starts at 1, as in etcd.
     Revision
 );
 position!(
-    /// A leader's reign (Raft §5.1).
+    /// A period with at most one leader (Raft §5.1).
     Term
 );
 position!(
-    /// A promise of durability: what carries it may leave once the disk has kept it.
+    /// The id of a pending disk write. An output that carries a ticket is held until that write is
+    /// durable.
     Ticket
 );

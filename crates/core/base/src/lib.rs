@@ -1,7 +1,8 @@
-//! The words every core speaks: ids, time, immutable bytes, the canonical codec and digests.
+//! Basic types shared by the core crates: ids, time, immutable bytes, the canonical codec and
+//! digests.
 //!
-//! Nothing here knows a protocol. A type lives in this crate only when crates that must not know
-//! each other exchange it; everything else lives beside the interface that speaks it.
+//! Nothing here depends on a protocol. A type belongs in this crate only if it is exchanged by
+//! crates that must not depend on each other. Other types live beside the interface that uses them.
 
 #![no_std]
 

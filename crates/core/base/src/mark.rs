@@ -1,10 +1,10 @@
-//! Coverage marks: places in the code that some seed must reach.
+//! Coverage marks: code paths that at least one simulator seed must reach.
 //!
-//! `mark!(RaftVoteRefusedLogBehind)` counts how often its place was passed when the feature `marks`
-//! is on; otherwise it is nothing. The simulator reports the marks that no seed has hit: what is
-//! never reached is not tested. (TigerBeetle's `src/testing/marks.zig` has the idea.)
+//! With the `marks` feature, `mark!(RaftVoteRefused)` counts how often it is executed; otherwise it
+//! compiles to nothing. The simulator reports marks that no seed has hit, since those paths are
+//! untested. The idea comes from TigerBeetle's `src/testing/marks.zig`.
 
-/// Counts that this place was passed.
+/// Checks that the mark exists. Hits are counted only with the `marks` feature.
 #[cfg(not(feature = "marks"))]
 #[macro_export]
 macro_rules! mark {
@@ -13,7 +13,7 @@ macro_rules! mark {
     }};
 }
 
-/// Counts that this place was passed.
+/// Counts a hit of the mark.
 #[cfg(feature = "marks")]
 #[macro_export]
 macro_rules! mark {
@@ -24,17 +24,16 @@ macro_rules! mark {
 
 macro_rules! marks {
     ($($name:ident,)*) => {
-        /// A place that some seed must reach. Named after area and event.
+        /// A code path that at least one seed must reach, named after its area and event.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Mark {
             $($name,)*
         }
 
         impl Mark {
-            /// All of them.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
-            /// The name as reports print it.
+            /// Returns the name used in reports.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
@@ -148,13 +147,13 @@ marks! {
 static HITS: [core::sync::atomic::AtomicU64; Mark::ALL.len()] =
     [const { core::sync::atomic::AtomicU64::new(0) }; Mark::ALL.len()];
 
-/// Counts that a place was passed.
+/// Counts a hit of `mark`.
 #[cfg(feature = "marks")]
 pub fn hit_mark(mark: Mark) {
     HITS[mark as usize].fetch_add(1, core::sync::atomic::Ordering::Relaxed);
 }
 
-/// How often each place was passed by this process so far.
+/// Returns each mark's hit count in this process.
 #[cfg(feature = "marks")]
 pub fn mark_hits() -> impl Iterator<Item = (Mark, u64)> {
     let hits = |mark: &Mark| HITS[*mark as usize].load(core::sync::atomic::Ordering::Relaxed);

@@ -1,16 +1,16 @@
-//! Who belongs to a cluster, and how that changes.
+//! Cluster membership and membership changes.
 
 use alloc::vec::Vec;
 
 use crate::{Decode, DecodeError, Encode, MemberId, Reader};
 
-/// The members of a cluster. While a change is under way it is *joint*: both the old and the new
-/// voters must agree to everything (Raft §6).
+/// The members of a cluster. During a change of voters the membership is *joint*: decisions need a
+/// majority of both the old and the new voters (Raft §6).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
     /// Voters, ascending.
     voters: Vec<MemberId>,
-    /// The voters before, while the change is under way; otherwise empty.
+    /// The old voters of a joint membership; otherwise empty.
     outgoing: Vec<MemberId>,
     /// Members that receive the log and do not vote, ascending.
     learners: Vec<MemberId>,
@@ -24,63 +24,62 @@ pub enum MembershipChange {
     Promote(MemberId),
     /// Removes a voter or learner.
     Remove(MemberId),
-    /// Makes these the voters, all at once; members that are no voter any more are removed.
+    /// Replaces the whole set of voters. Current voters that are not listed leave the cluster.
     Replace { voters: Vec<MemberId> },
 }
 
 impl Membership {
-    /// A cluster of these voters.
     #[must_use]
     pub fn new(voters: impl IntoIterator<Item = MemberId>) -> Self {
         Self { voters: sorted(voters), ..Self::default() }
     }
 
-    /// The voters; those to be while it is joint.
+    /// Returns the voters. In a joint membership, these are the new voters.
     #[must_use]
     pub fn voters(&self) -> &[MemberId] {
         &self.voters
     }
 
-    /// The voters before the change that is under way, or none.
+    /// Returns the old voters of a joint membership, or an empty slice.
     #[must_use]
     pub fn outgoing(&self) -> &[MemberId] {
         &self.outgoing
     }
 
-    /// The members without a vote.
     #[must_use]
     pub fn learners(&self) -> &[MemberId] {
         &self.learners
     }
 
-    /// Whether a change is under way.
+    /// Returns whether a change of voters is in progress.
     #[must_use]
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
     }
 
-    /// Whether the member votes, in either half.
+    /// Returns whether `member` is among the old or the new voters.
     #[must_use]
     pub fn is_voter(&self, member: MemberId) -> bool {
         self.voters.contains(&member) || self.outgoing.contains(&member)
     }
 
-    /// Whether the member is the only voter, and no change of voters is under way.
+    /// Returns whether `member` is the only voter and the membership is not joint.
     #[must_use]
     pub fn is_only_voter(&self, member: MemberId) -> bool {
         self.voters == [member] && !self.is_joint()
     }
 
-    /// The membership once the change that is under way is complete.
+    /// Returns the final membership that follows this joint one.
     #[must_use]
     pub fn without_outgoing(&self) -> Self {
         Self { outgoing: Vec::new(), ..self.clone() }
     }
 
-    /// The first step of a change: a joint membership, or where only learners change the final one.
+    /// Returns the first step of `change`: a joint membership, or the final one if only learners
+    /// change.
     ///
     /// # Errors
-    /// When the change would leave no voter, or changes nothing.
+    /// Fails if the change would leave no voter or have no effect.
     pub fn with_change(&self, change: &MembershipChange) -> Result<Self, &'static str> {
         let without = |list: &[MemberId], member: MemberId| -> Vec<MemberId> {
             list.iter().copied().filter(|other| *other != member).collect()
@@ -88,7 +87,7 @@ impl Membership {
         let with = |list: &[MemberId], member| sorted(list.iter().copied().chain([member]));
         let joint = |voters: Vec<MemberId>, learners| {
             if voters.is_empty() {
-                return Err("a cluster needs a voter");
+                return Err("a cluster needs at least one voter");
             }
             Ok(Self { voters, outgoing: self.voters.clone(), learners })
         };
@@ -96,13 +95,13 @@ impl Membership {
             MembershipChange::AddLearner(member)
                 if self.members().any(|other| other == *member) =>
             {
-                Err("it is a member already")
+                Err("the member already exists")
             }
             MembershipChange::AddLearner(member) => {
                 Ok(Self { learners: with(&self.learners, *member), ..self.clone() })
             }
             MembershipChange::Promote(member) if !self.learners.contains(member) => {
-                Err("it is no learner")
+                Err("the member is not a learner")
             }
             MembershipChange::Promote(member) => {
                 joint(with(&self.voters, *member), without(&self.learners, *member))
@@ -110,14 +109,14 @@ impl Membership {
             MembershipChange::Remove(member) if self.learners.contains(member) => {
                 Ok(Self { learners: without(&self.learners, *member), ..self.clone() })
             }
-            MembershipChange::Remove(member) if !self.is_voter(*member) => Err("it is no member"),
+            MembershipChange::Remove(member) if !self.is_voter(*member) => Err("member not found"),
             MembershipChange::Remove(member) => {
                 joint(without(&self.voters, *member), self.learners.clone())
             }
             MembershipChange::Replace { voters } => {
                 let voters = sorted(voters.iter().copied());
                 if voters == self.voters {
-                    return Err("these are the voters already");
+                    return Err("the set of voters is unchanged");
                 }
                 let learners = self.learners.iter().copied();
                 let learners = learners.filter(|member| !voters.contains(member)).collect();
@@ -126,7 +125,7 @@ impl Membership {
         }
     }
 
-    /// Everyone, ascending, each once.
+    /// Returns all voters and learners in ascending order, without duplicates.
     pub fn members(&self) -> impl Iterator<Item = MemberId> + use<> {
         let all = [&self.voters[..], &self.outgoing, &self.learners].concat();
         sorted(all).into_iter()

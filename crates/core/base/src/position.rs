@@ -1,22 +1,21 @@
-//! What a log and a protocol core tell each other: a place in the log, and term and vote.
+//! Log positions and hard state, shared by the write-ahead log and the consensus protocols.
 
 use alloc::vec::Vec;
 use core::fmt;
 
 use crate::{Decode, DecodeError, Encode, LogIndex, MemberId, Reader, Term};
 
-/// An entry's place and the term that made it. Positions compare as Raft's "up to date" does: by
-/// term first, then by index (Raft §5.4.1).
+/// The term and index of a log entry. Ordered by term, then by index, which is Raft's "up to date"
+/// rule (Raft §5.4.1).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogPosition {
-    /// The term that made the entry.
+    /// The term in which the entry was created.
     pub term: Term,
-    /// The entry's index.
     pub index: LogIndex,
 }
 
 impl LogPosition {
-    /// The place before the first entry.
+    /// The position before the first entry.
     pub const ZERO: Self = Self { term: Term::ZERO, index: LogIndex::ZERO };
 
     #[must_use]
@@ -44,12 +43,12 @@ impl Decode for LogPosition {
     }
 }
 
-/// What a member must never forget besides its entries (Raft §5.1, figure 2).
+/// The state that a member must persist in addition to its log (Raft §5.1, figure 2).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
-    /// The newest term that it has seen.
+    /// The latest term that the member has seen.
     pub term: Term,
-    /// Whom it voted for in that term.
+    /// The candidate that the member voted for in `term`.
     pub vote: Option<MemberId>,
 }
 

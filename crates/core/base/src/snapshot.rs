@@ -1,19 +1,18 @@
-//! What a protocol core and the state machine tell each other about a snapshot.
+//! Snapshot metadata, shared by the consensus protocols and the state machine.
 
 use alloc::vec::Vec;
 
 use crate::{Decode, DecodeError, Encode, LogPosition, Membership, Reader};
 
-/// What is known of a snapshot without its content.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotMeta {
-    /// The last entry that it covers.
+    /// The last entry that the snapshot covers.
     pub position: LogPosition,
-    /// The membership as of that entry, outgoing half of a joint one included.
+    /// The membership as of that entry, including the old voters if it is joint.
     pub membership: Membership,
-    /// Bytes of the file.
+    /// File size in bytes.
     pub len: u64,
-    /// Checksum of the file's content, to tell two files of one position apart.
+    /// Checksum of the file, which distinguishes two snapshots at the same position.
     pub checksum: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Time as a value: printable, replayable, and only ever given from outside.
+//! Timestamps. Core crates get the time from their caller, so that runs can be replayed.
 
 use core::fmt;
 use core::ops::Add;
@@ -6,8 +6,8 @@ use core::time::Duration;
 
 use crate::{Decode, DecodeError, Encode, Reader};
 
-/// Nanoseconds since an origin that whoever drives a core chooses. Timers need a monotone origin;
-/// times agreed in entries are nanoseconds since the Unix epoch.
+/// Nanoseconds since an origin that the caller chooses. Timers need a monotonic clock; timestamps
+/// in log entries count from the Unix epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Time(u64);
 
@@ -15,19 +15,17 @@ impl Time {
     /// The origin.
     pub const ZERO: Self = Self(0);
 
-    /// A time from nanoseconds since the origin.
     #[must_use]
     pub const fn from_nanos(nanos: u64) -> Self {
         Self(nanos)
     }
 
-    /// Nanoseconds since the origin.
     #[must_use]
     pub const fn as_nanos(self) -> u64 {
         self.0
     }
 
-    /// How long ago `earlier` was; zero when it lies ahead.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is in the future.
     #[inline]
     #[must_use]
     pub const fn since(self, earlier: Self) -> Duration {
@@ -38,7 +36,7 @@ impl Time {
 impl Add<Duration> for Time {
     type Output = Self;
 
-    /// Saturates at the far end, 584 years from the origin.
+    /// Saturates 584 years after the origin.
     fn add(self, duration: Duration) -> Self {
         let nanos = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
         Self(self.0.saturating_add(nanos))

@@ -1,17 +1,17 @@
-//! The one random number generator of cores and simulator: xoshiro256**, seeded by splitmix64
-//! (Blackman and Vigna, "Scrambled linear pseudorandom number generators", 2021).
+//! The random number generator of the core crates and the simulator: xoshiro256**, seeded by
+//! splitmix64 (Blackman and Vigna, "Scrambled linear pseudorandom number generators", 2021).
 //!
-//! It is our own so that it never changes: a seed that found a bug must find it for ever. It is not
-//! fit for secrets.
+//! It is implemented here so that its output never changes: a seed that found a bug must keep
+//! reproducing it. It is not cryptographically secure.
 
-/// A generator whose numbers follow from its seed.
+/// A deterministic pseudorandom number generator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Xoshiro256 {
     state: [u64; 4],
 }
 
 impl Xoshiro256 {
-    /// A generator from a seed; every seed is fine.
+    /// Creates a generator. Any seed is valid.
     #[must_use]
     pub const fn new(seed: u64) -> Self {
         let (a, seed) = splitmix(seed);
@@ -21,7 +21,7 @@ impl Xoshiro256 {
         Self { state: [a, b, c, d] }
     }
 
-    /// The next number, uniform over all of `u64`.
+    /// Returns a uniformly distributed `u64`.
     pub const fn next_u64(&mut self) -> u64 {
         let result = self.state[1].wrapping_mul(5).rotate_left(7).wrapping_mul(9);
         let shifted = self.state[1] << 17;
@@ -34,22 +34,22 @@ impl Xoshiro256 {
         result
     }
 
-    /// A number from zero to `bound`, exclusive. The bias of at most `bound / 2^64` is accepted.
+    /// Returns a number in `0..bound`, with a bias of at most `bound / 2^64`.
     ///
     /// # Panics
-    /// When `bound` is zero.
+    /// Panics if `bound` is zero.
     pub const fn below(&mut self, bound: u64) -> u64 {
-        assert!(bound > 0, "there is a number below the bound");
+        assert!(bound > 0, "bound must be positive");
         ((self.next_u64() as u128 * bound as u128) >> 64) as u64
     }
 
-    /// True in `parts` of a `million` cases.
+    /// Returns `true` with the given probability.
     pub const fn chance(&mut self, parts_per_million: u32) -> bool {
         self.below(1_000_000) < parts_per_million as u64
     }
 
-    /// A generator of its own for a part of the whole, so that one part drawing more numbers does
-    /// not change another's.
+    /// Derives an independent generator, so that extra draws in one component do not affect
+    /// another.
     #[must_use]
     pub const fn fork(&mut self, label: u64) -> Self {
         Self::new(self.next_u64() ^ label.wrapping_mul(0x9e37_79b9_7f4a_7c15))
@@ -67,7 +67,7 @@ const fn splitmix(seed: u64) -> (u64, u64) {
 mod tests {
     use super::*;
 
-    /// Frozen: a change here makes every recorded seed worthless.
+    /// Changing these numbers invalidates every recorded seed.
     #[test]
     fn golden_numbers() {
         let mut rng = Xoshiro256::new(42);
@@ -83,7 +83,7 @@ mod tests {
         let mut rng = Xoshiro256::new(7);
         let mut seen = [false; 10];
         for _ in 0..1000 {
-            seen[usize::try_from(rng.below(10)).expect("small")] = true;
+            seen[usize::try_from(rng.below(10)).expect("fits in usize")] = true;
         }
         assert_eq!(seen, [true; 10]);
     }
