@@ -1,9 +1,9 @@
-//! How much one key may have the members read in one batch.
+//! Limits how much one client key may read in one batch.
 //!
-//! Every member executes every read, keeps its answer until the batch is signed, and does it all again when it
-//! replays its journal. Without a bound, a key that may only read could stop the cluster for good. The bound is
-//! counted in replicated quantities, so all members reach it at the same call. Each key has its own, so that one
-//! cannot use up another's.
+//! Every member executes every read, buffers its result until the batch is signed, and repeats that
+//! work on journal replay. Without a limit, a read-only key could halt the cluster permanently.
+//! Usage is computed from replicated state, so all members hit the limit at the same call. Each key
+//! has its own budget, so that one cannot exhaust another's.
 
 use alloc::collections::BTreeMap;
 
@@ -13,21 +13,21 @@ use synod_pbft::PublicKey;
 
 use crate::call::CallResult;
 
-/// A key's calls are executed until it has had this much. The last call may go beyond it.
+/// A key's calls are executed until their results reach this size. The last call may exceed it.
 const BYTES_MAX: usize = 8 << 20;
 const SCANNED_MAX: usize = 200_000;
 
-/// What a key takes in an answer beside its bytes and its value.
+/// The encoded size of a key-value pair, excluding the key and the value.
 const KEY_OVERHEAD_BYTES: usize = 48;
 
-/// What each key has used in this batch.
+/// Each client key's usage in the current batch.
 #[derive(Debug, Default)]
 pub(crate) struct ReadBudgets(BTreeMap<PublicKey, ReadUsage>);
 
 #[derive(Debug, Default)]
 pub(crate) struct ReadUsage {
     pub(crate) bytes: usize,
-    /// Keys, leases and events that were looked at.
+    /// The number of keys, leases and events scanned.
     pub(crate) scanned: usize,
 }
 
@@ -43,8 +43,8 @@ impl ReadUsage {
     }
 }
 
-/// About the bytes of an answer. A range shares its values with the store, and may hold all of them, so it is not
-/// encoded to find out.
+/// Estimates the encoded size of a result. A range shares its values with the store and may cover
+/// all of them, so encoding it would be too expensive.
 pub(crate) fn estimated_size(result: &CallResult) -> usize {
     match result {
         CallResult::Events { events, .. } => events.iter().map(event_size).sum(),

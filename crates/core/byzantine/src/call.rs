@@ -1,6 +1,6 @@
-//! What the commands of a signed request mean to the store, and what members sign in reply.
+//! The store calls inside a signed request, and the responses that members sign.
 //!
-//! Reads are ordered like writes, so every honest member gives the same bytes.
+//! Reads are ordered like writes, so every honest member returns the same bytes.
 
 use alloc::vec::Vec;
 
@@ -12,14 +12,16 @@ use synod_keyspace::{
 use synod_pbft::PbftRequestError;
 use thiserror::Error as ThisError;
 
-/// One of [`Operation::Commands`](synod_pbft::Operation::Commands), in its canonical bytes.
+/// The decoded form of one element of
+/// [`PbftOperation::Commands`](synod_pbft::PbftOperation::Commands).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PbftCall {
     Apply {
         origin: RequestOrigin,
         command: Command,
     },
-    /// The next events of a range, from a revision on or after the newest. `skip` of them came with earlier pages.
+    /// Reads a range's events, starting at `from` or after the newest revision. Omits the first
+    /// `skip`, which earlier pages returned.
     Events {
         keyspace: KeyspaceId,
         range: KeyRange,
@@ -34,12 +36,12 @@ pub enum PbftCall {
     Stats(KeyspaceId),
 }
 
-/// A [`Reply`](synod_pbft::Reply)'s result, in its canonical bytes.
+/// The decoded result of a [`SignedReply`](synod_pbft::SignedReply).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PbftResponse {
     /// One for each call, in order.
     Results(Vec<CallResult>),
-    /// So many members consent to the roster now. It takes over when there are `needed`.
+    /// `count` members have endorsed the roster. It takes effect at `needed`.
     Endorsed {
         count: u32,
         needed: u32,
@@ -50,8 +52,8 @@ pub enum PbftResponse {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CallResult {
     Applied(CommandOutcome),
-    /// Everything up to and including `revision` is in it, and perhaps a part of the next revision. `is_all`
-    /// says that no more follow yet.
+    /// All events up to and including `revision`, and possibly part of the next revision.
+    /// `is_caught_up` means that no further events exist yet.
     Events {
         events: Vec<Event>,
         revision: Revision,
@@ -65,7 +67,7 @@ pub enum CallResult {
     Stats(KeyspaceStats),
 }
 
-/// A lease and what is left of it, by the agreed time.
+/// A lease's TTL and remaining time, by the agreed time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseTime {
     pub lease: LeaseId,
@@ -73,30 +75,27 @@ pub struct LeaseTime {
     pub remaining_ms: u64,
 }
 
-/// Why a call did nothing.
+/// The reason a call failed. A failed call has no effect.
 #[derive(Clone, Debug, PartialEq, Eq, ThisError)]
 pub enum PbftCallError {
-    /// Asked for again, in a later batch, it is done.
-    #[error("this key has had its share of the batch")]
+    /// The call can be retried in a later batch.
+    #[error("this key has used up its read budget for the batch")]
     Busy,
-    #[error("the members cannot read the call")]
+    #[error("the members failed to decode the call")]
     Malformed,
-    #[error("the roster lets this key only read")]
+    #[error("the roster grants this key read-only access")]
     ReadOnly,
     #[error(transparent)]
     Rejected(Error),
-    /// Asked for alone, or with a limit, it may fit.
-    #[error(
-        "the answers to one request may have {} bytes; read less at a time",
-        PbftResponse::BYTES_MAX
-    )]
+    /// The call may succeed in a request of its own, or with a limit.
+    #[error("the response exceeds {} bytes; read less at a time", PbftResponse::BYTES_MAX)]
     TooLong,
-    #[error("a PBFT store has no streams, and takes no commands that only members give")]
+    #[error("a PBFT store supports neither streams nor internal commands")]
     Unsupported,
 }
 
 impl PbftCall {
-    /// Whether it needs a key that may write.
+    /// Returns whether the call needs write access.
     #[must_use]
     pub fn is_write(&self) -> bool {
         matches!(self, Self::Apply { .. } | Self::LeaseKeepAlive(_))
@@ -104,7 +103,7 @@ impl PbftCall {
 }
 
 impl PbftResponse {
-    /// A read that would make the answers longer than this fails.
+    /// A read fails if it would make the response larger than this.
     pub const BYTES_MAX: usize = 4 << 20;
 }
 
@@ -124,7 +123,7 @@ variants!(PbftResponse, "the kind of a response" {
     1 => Endorsed { count, needed },
     2 => Rejected(reason),
 });
-variants!(CallResult, "the kind of an answer" {
+variants!(CallResult, "the kind of a call result" {
     0 => Applied(outcome),
     1 => Range(response),
     2 => Events { events, revision, is_caught_up },

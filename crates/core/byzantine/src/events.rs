@@ -1,4 +1,4 @@
-//! A page of events, for a watcher that believes no single member's stream.
+//! Paged event reads, for watchers that cannot trust a single member's stream.
 
 use alloc::vec::Vec;
 
@@ -8,13 +8,14 @@ use synod_keyspace::{Error, Event, KeyRange, Keyspaces, PollBudget};
 use crate::budget::event_size;
 use crate::call::CallResult;
 
-/// A page ends with the event that takes it beyond this, also within a revision.
+/// A page ends with the event that reaches this size, even in the middle of a revision.
 const PAGE_BYTES: usize = 1 << 20;
 
-/// The most events that a poll looks at, beside those of its last revision.
+/// Maximum number of events that a poll scans, excluding those of its last revision.
 const SCANNED_MAX: u64 = 10_000;
 
-/// The events from a revision on, less the first `skip`. Answers also about how many were looked at.
+/// Returns one page of events starting at `from`, omitting the first `skip`, and the approximate
+/// number of events scanned.
 pub(crate) fn read_page(
     keyspaces: &Keyspaces,
     (keyspace, range): (KeyspaceId, KeyRange),

@@ -1,7 +1,7 @@
-//! Executing a decided batch: from signed calls to entries of the state machine, and their answers.
+//! Executes decided batches: applies their calls to the state machine and collects the results.
 //!
-//! Everything here must give the same bytes on every honest member. It reads only replicated state and
-//! the agreed time. A client may be faulty, so no call, however odd, stops a member.
+//! Execution must produce the same bytes on every honest member, so it reads only replicated state
+//! and the agreed time. Clients may be faulty, so no call may crash a member.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -20,22 +20,23 @@ use crate::events;
 use crate::leases::LeaseDeadlines;
 use crate::metadata::PbftMetadata;
 
-/// The keyspace of the etcd API and of `synod kv`. It is there from the start, with the one for etcd's
-/// users, because a member or client that may only read could not make it.
+/// The keyspace of the etcd API and of `synod kv`. It is created at bootstrap, along with the one
+/// for etcd's users, because a read-only member or client could not create it.
 pub const KEYSPACE: &str = "etcd";
 const USERS_KEYSPACE: &str = "etcd-auth";
 pub const QUOTA_BYTES: u64 = 2 << 30;
 
-/// Everything but streams. Their records lie in files that only fast checksums name.
+/// Enables all features except streams, whose record files are identified only by non-cryptographic
+/// checksums.
 const FEATURE_LEVEL: u32 = 3;
 
 /// The most leases that one entry expires.
 const EXPIRY_BATCH_MAX: usize = 1000;
 
-/// About what a batch's certificates take, in memory and in the journal.
+/// The approximate size of a batch's certificates, in memory and in the journal.
 const BATCH_OVERHEAD_BYTES: u64 = 1024;
 
-/// The replicated state that is neither the keyspaces' nor the ledger's.
+/// Executes batches. Holds the replicated state that is outside the keyspaces and the ledger.
 #[derive(Debug, Default)]
 pub(crate) struct BatchExecutor {
     deadlines: LeaseDeadlines,
@@ -43,16 +44,15 @@ pub(crate) struct BatchExecutor {
     bytes_since_snapshot: u64,
 }
 
-/// What came of a batch.
 #[derive(Debug)]
 pub(crate) struct BatchOutcome {
-    /// One for each request that counted.
+    /// One response per admitted request.
     pub(crate) responses: Vec<PbftResponse>,
-    /// What to cut a snapshot with, if one is due here.
+    /// Set if a snapshot is due after this batch.
     pub(crate) metadata: Option<PbftMetadata>,
 }
 
-/// One batch on its way through the state machine.
+/// The state borrowed while executing one batch.
 struct BatchContext<'a> {
     machine: &'a mut Machine<PbftMessage>,
     deadlines: &'a mut LeaseDeadlines,
@@ -62,12 +62,12 @@ struct BatchContext<'a> {
 }
 
 impl BatchExecutor {
-    /// Goes on from a snapshot.
+    /// Creates an executor from a snapshot's lease deadlines.
     pub(crate) fn new(deadlines: LeaseDeadlines) -> Self {
         Self { deadlines, bytes_since_snapshot: 0 }
     }
 
-    /// The agreed time at which the next lease runs out.
+    /// Returns the agreed time at which the next lease expires.
     pub(crate) fn next_expiry(&self) -> Option<Time> {
         self.deadlines.first()
     }
@@ -90,13 +90,14 @@ impl BatchExecutor {
             context.respond(budgets.usage_mut(request.client()), request.operation(), *verdict)
         };
         let responses = execution.requests.iter().map(respond).collect();
-        // A new member begins with a snapshot of its own epoch, which the current members vouch for.
+        // Also snapshot at the end of an epoch: a new member needs a snapshot of its own epoch that
+        // the current members can attest.
         let due = execution.checkpoint.as_ref().filter(|ledger| {
             ledger.ends_epoch()
                 || self.bytes_since_snapshot >= snapshot_after_bytes(context.machine)
         });
         if due.is_some() {
-            // Snapshots are named by their last entry, and reads make none.
+            // Snapshots are named by their last entry, and reads create no entries.
             context.apply_internal(Command::Noop);
             self.bytes_since_snapshot = 0;
         }
@@ -109,7 +110,8 @@ impl BatchExecutor {
     }
 }
 
-/// A large state is not written again for every little that is written to it.
+/// Returns the snapshot threshold. It grows with the state, so that a few small writes do not
+/// rewrite a large state.
 fn snapshot_after_bytes(machine: &Machine<PbftMessage>) -> u64 {
     let keyspaces = machine.keyspaces();
     let stats = keyspaces.names().filter_map(|(keyspace, _)| keyspaces.stats(keyspace).ok());
@@ -155,8 +157,9 @@ impl BatchContext<'_> {
         }
     }
 
-    /// Once the answers are too long or the key's share is used up, later calls are not tried. A write that was
-    /// done is always answered, and so is a page of events.
+    /// Executes a request's calls. Once the response is too large or the key's budget is exhausted,
+    /// the remaining calls fail without being executed. The result of an executed write or event
+    /// read is always returned.
     fn execute_calls(
         &mut self,
         usage: &mut ReadUsage,
@@ -216,7 +219,7 @@ impl BatchContext<'_> {
                 Ok(CallResult::Leases(keyspaces.leases().map(|lease| lease.id).collect()))
             }
             PbftCall::Range(request) => keyspaces.range(&request).map(CallResult::Range),
-            // What a member still holds of compacted history is its own affair.
+            // `held_bytes` is not replicated: members free compacted history at different times.
             PbftCall::Stats(keyspace) => keyspaces
                 .stats(keyspace)
                 .map(|it| CallResult::Stats(KeyspaceStats { held_bytes: 0, ..it })),
@@ -224,7 +227,7 @@ impl BatchContext<'_> {
         usage.scanned += match &result {
             Ok(CallResult::LeaseKeys(keys)) => keys.len(),
             Ok(CallResult::Leases(leases)) => leases.len(),
-            // A range is walked to its end for its count, whatever its limit.
+            // Counting scans the whole range, regardless of the limit.
             Ok(CallResult::Range(found)) => found.count,
             _ => 0,
         };
@@ -253,8 +256,7 @@ impl BatchContext<'_> {
     }
 
     fn apply_internal(&mut self, command: Command) {
-        self.apply(RequestOrigin::default(), command)
-            .expect("the keyspaces take what members ask of them");
+        self.apply(RequestOrigin::default(), command).expect("internal commands are valid");
     }
 
     fn renew(&mut self, id: LeaseId) -> Result<LeaseTime, Error> {
@@ -279,7 +281,7 @@ impl BatchContext<'_> {
     }
 }
 
-/// Whether a client may give this command.
+/// Checks that a client may issue `command`.
 fn check_command(keyspaces: &Keyspaces, command: &Command) -> Result<(), PbftCallError> {
     let is_internal = matches!(
         command,

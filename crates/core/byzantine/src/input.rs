@@ -1,4 +1,4 @@
-//! What can happen to a replica.
+//! Inputs to a PBFT replica.
 
 use alloc::string::String;
 
@@ -12,12 +12,13 @@ use crate::call::PbftCall;
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum PbftReplicaInput {
-    /// A write or a lease's call from one of this member's fronts. The member signs it with its own key.
+    /// A write or a lease call from one of this member's fronts. The member signs it with its own
+    /// key.
     Call {
         token: RequestToken,
         call: PbftCall,
     },
-    /// What the wall clock says now.
+    /// The current wall-clock time.
     Clock {
         wall: Time,
     },
@@ -34,9 +35,9 @@ pub enum PbftReplicaInput {
         ticket: Ticket,
         bytes: Option<Bytes>,
     },
-    /// There is no room for the log's next segment, and its job waits.
+    /// The disk has no space for the next log segment, so its job is waiting.
     LogFull,
-    /// A client's signed request. Answered with [`Signed`](crate::PbftReplicaOutput::Signed).
+    /// A client's signed request. Completed by [`Signed`](crate::PbftReplicaOutput::Signed).
     Order {
         token: RequestToken,
         request: SignedRequest,
@@ -47,7 +48,7 @@ pub enum PbftReplicaInput {
         query: MachineQuery,
         consistency: ReadConsistency,
     },
-    /// A message from a member that the transport has made sure of.
+    /// A message from a peer that the transport has authenticated.
     Receive {
         from: MemberId,
         message: PbftMessage,

@@ -1,8 +1,8 @@
-//! The protocol's journal, in the machine's log.
+//! Stores the PBFT journal in the state machine's log.
 //!
-//! Each record is one entry, and its ticket is the entry's index. A member that had lost a record could
-//! contradict its own vote. So damage is never repaired, and each entry says from where on the journal is
-//! needed: a start can tell segments that were let go from segments that are missing.
+//! Each record is one entry, and its ticket is the entry's index. A member that lost a record could
+//! contradict its own vote, so corruption is never repaired. Each entry also stores the first
+//! ticket still needed, which lets recovery distinguish compacted segments from missing ones.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -16,23 +16,24 @@ use synod_wal::{FileName, WalEntry};
 pub(crate) struct JournalLog {
     /// The first record that the protocol needs.
     first_needed: Ticket,
-    /// The same, as far as a durable entry says so.
+    /// The value of `first_needed` in the newest durable entry.
     durable_first_needed: Ticket,
-    /// For each batch of the log that is not durable: its last record, and what that says is needed.
+    /// Log batches that are not yet durable, as (batch ticket, last record, that record's
+    /// `first_needed`).
     batches: VecDeque<(Ticket, Ticket, Ticket)>,
 }
 
-/// Why the entries of a log are no journal.
+/// The log does not contain a complete, readable journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum JournalReadError {
-    /// The entries from this one on are needed, and the log begins later.
+    /// The entries from this one on are needed, but the log starts later.
     Missing(Ticket),
     Unreadable(LogIndex, synod_base::DecodeError),
 }
 
 impl JournalLog {
-    /// The entry after which to read: the one before the newest unbroken row of segments. Older segments
-    /// are left over from a removal that a crash has interrupted.
+    /// Returns the position just before the newest contiguous run of segments. Older segments are
+    /// left over from a deletion that a crash interrupted.
     pub(crate) fn base(files: &[FileName]) -> LogPosition {
         let segment = |file: &FileName| match *file {
             FileName::Segment { sequence, first } => Some((sequence, first)),
@@ -45,7 +46,7 @@ impl JournalLog {
         LogPosition::new(Term::ZERO, LogIndex::new(first.saturating_sub(1)))
     }
 
-    /// The records that are needed, from the entries after `base`.
+    /// Decodes the entries after `base` and returns the records that are still needed.
     pub(crate) fn read(
         base: LogIndex,
         entries: &[WalEntry],
@@ -86,7 +87,7 @@ impl JournalLog {
         self.first_needed = self.first_needed.max(before);
     }
 
-    /// A batch of the log is durable. Answers the last record that is, if that is news.
+    /// Marks a log batch as durable. Returns the last record that became durable, if any.
     pub(crate) fn on_durable(&mut self, batch: Ticket) -> Option<Ticket> {
         let mut newest = None;
         while let Some((_, ticket, needed)) =
@@ -98,7 +99,7 @@ impl JournalLog {
         newest
     }
 
-    /// The last entry that may go.
+    /// Returns the last entry that can be deleted.
     pub(crate) fn last_removable(&self) -> Option<LogIndex> {
         self.durable_first_needed.get().checked_sub(1).map(LogIndex::new)
     }

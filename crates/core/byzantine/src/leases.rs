@@ -1,8 +1,9 @@
-//! When leases expire, by the agreed time.
+//! Lease deadlines in agreed time.
 //!
-//! Under Raft the leader's timers decide, and a renewal is not written down. Here no member is believed.
-//! So renewals are ordered, deadlines are replicated state, and a lease expires in the first batch whose
-//! time has passed its deadline. A faulty primary can move that by the clock skew that backups accept.
+//! Under Raft the leader's timers expire leases, and renewals are not logged. Under PBFT no single
+//! member is trusted. So renewals are ordered, deadlines are replicated state, and a lease expires
+//! in the first batch whose time reaches its deadline. A faulty primary can shift the expiry by the
+//! clock skew that backups tolerate.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -24,7 +25,7 @@ impl LeaseDeadlines {
         self.by_time.first().map(|(deadline, _)| *deadline)
     }
 
-    /// The leases that have run out at this time, earliest first.
+    /// Returns the leases that have expired at `time`, earliest first.
     pub(crate) fn due(&self, time: Time) -> impl Iterator<Item = LeaseId> {
         self.by_time.iter().take_while(move |(deadline, _)| *deadline <= time).map(|(_, id)| *id)
     }

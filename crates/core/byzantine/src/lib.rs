@@ -1,17 +1,19 @@
-//! A member of a store whose members may lie, as a value: PBFT around the state machine.
+//! A Byzantine fault-tolerant store replica, as a sans-I/O state machine.
 //!
-//! [`PbftReplica`] is to [`synod_pbft`] what `synod-replica` is to Raft. Both put their protocol around the
-//! same [`Machine`](synod_machine::Machine), with its log, keyspaces, watches and snapshots. What differs:
+//! [`PbftReplica`] is to [`synod_pbft`] what `synod-replica` is to Raft. Both wrap their protocol
+//! around the same [`Machine`](synod_machine::Machine), with its log, keyspaces, watches and
+//! snapshots. They differ as follows:
 //!
-//! | | Raft | here |
+//! | | Raft | PBFT |
 //! |---|---|---|
 //! | the log holds | the entries that are applied | the protocol's votes and decisions (`journal`) |
 //! | an entry comes from | any member | a client's signed request (`executor`) |
-//! | its answer goes to | the member that proposed it | the client, signed by every member (`replies`) |
+//! | its result goes to | the member that proposed it | the client, signed by every member (`replies`) |
 //! | leases expire by | the leader's timers | the agreed time (`leases`) |
-//! | a snapshot is cut | when a member likes | at the same checkpoints on all members (`annex`) |
+//! | a snapshot is taken | at any time | at the same checkpoints on all members (`metadata`) |
 //!
-//! A member's own fronts have no key. The member signs for them, as one more client (`own`).
+//! A member's fronts have no key. The member signs their requests, acting as one more client
+//! (`local_client`).
 
 #![no_std]
 

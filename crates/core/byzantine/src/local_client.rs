@@ -1,8 +1,8 @@
 //! The member as a client of its own cluster, on behalf of fronts whose users have no keys.
 //!
-//! Like any client it has one request under way, and gathers the next meanwhile. A linearizable read
-//! adds no call: it waits for the next request, and is served from this member's state once that request
-//! is executed here.
+//! Like any client it has one request in flight, and batches calls for the next one meanwhile. A
+//! linearizable read adds no call: it waits for the next request, and is served from this member's
+//! state once that request is executed here.
 
 use alloc::collections::VecDeque;
 use alloc::string::ToString;
@@ -19,7 +19,7 @@ use synod_pbft::{Hash, Pbft, PbftMessage, PbftOperation, PbftRequestError, Signe
 use crate::call::{CallResult, LeaseTime, PbftCall, PbftCallError, PbftResponse};
 use crate::options::PbftReplicaOptions;
 
-/// Room in a request for what is not its calls.
+/// The space reserved in a request for its header and signature.
 const ENVELOPE_BYTES: usize = 256;
 
 #[derive(Debug)]
@@ -29,10 +29,10 @@ pub(crate) struct LocalClient {
     timestamp: Time,
     queue: VecDeque<LocalWaiter>,
     queued_bytes: usize,
-    /// Whether to send a request even if nobody waits.
+    /// Whether to send a request even if the queue is empty, in order to advance the agreed time.
     needs_time_advance: bool,
     in_flight: Option<SentRequest>,
-    /// When the last request was executed, and at which agreed time.
+    /// The monotonic time and the agreed time at which the last request was executed.
     last_executed: Option<(Time, Time)>,
 }
 
@@ -54,12 +54,12 @@ struct SentRequest {
     request: SignedRequest,
     waiters: Vec<LocalWaiter>,
     since: Time,
-    /// The protocol has taken it, and has sent it to the others.
+    /// Whether the protocol has accepted and broadcast the request.
     is_accepted: bool,
 }
 
 impl LocalClient {
-    /// `session` must be another one at each start.
+    /// Creates a client. `session` must differ on every start.
     pub(crate) fn new(session: u64) -> Self {
         let (queue, timestamp) = (VecDeque::new(), Time::ZERO);
         Self {
@@ -78,7 +78,7 @@ impl LocalClient {
     }
 
     /// # Errors
-    /// When the call is too long for a request, or too much waits.
+    /// Fails if the call is too large for a request or the queue is full.
     pub(crate) fn on_call(
         &mut self,
         options: &PbftReplicaOptions,
@@ -108,8 +108,9 @@ impl LocalClient {
         });
     }
 
-    /// The agreed time must reach `time`, and only a batch moves it. A member whose clock is ahead would ask
-    /// again and again, so it also goes by the agreed time that its last request has met.
+    /// Requests a batch, the only way to advance the agreed time to `time`. Waits until the agreed
+    /// time, extrapolated from the last request, has reached `time`; a member with a fast clock
+    /// would otherwise request batches continuously.
     pub(crate) fn advance_time_to(&mut self, now: Time, time: Time) {
         let may_be_due = self
             .last_executed
@@ -117,7 +118,7 @@ impl LocalClient {
         self.needs_time_advance = may_be_due && self.in_flight.is_none();
     }
 
-    /// The next request, if there is something to ask and none is under way.
+    /// Builds the next request if there is work and no request is in flight.
     pub(crate) fn next_request(
         &mut self,
         options: &PbftReplicaOptions,
@@ -139,7 +140,8 @@ impl LocalClient {
             }
             waiters.extend(self.queue.pop_front());
         }
-        // After the clock was set back by much, the old session's timestamps would never be reached.
+        // Start a new session if the clock was set far back, since timestamps must increase within
+        // a session.
         if self.timestamp > pbft.wall_time() + options.pbft.clock_skew_max {
             (self.session, self.timestamp) = (self.session.wrapping_add(1), Time::ZERO);
         }
@@ -153,12 +155,12 @@ impl LocalClient {
         Some(request)
     }
 
-    /// The protocol has been flushed, and has refused what it does not take.
+    /// Marks the in-flight request as accepted, since the flush would have reported a rejection.
     pub(crate) fn on_flushed(&mut self) {
         self.in_flight.iter_mut().for_each(|sent| sent.is_accepted = true);
     }
 
-    /// A request was executed. If it is this member's, those who wait for it are answered.
+    /// Responds to the waiters if the executed request is this client's.
     pub(crate) fn on_executed(
         &mut self,
         (now, agreed): (Time, Time),
@@ -177,7 +179,7 @@ impl LocalClient {
                 LocalOperation::Call { .. } => {
                     machine.reply(
                         token,
-                        to_machine_result(results.next().expect("each call has an answer")),
+                        to_machine_result(results.next().expect("each call has a result")),
                     );
                 }
                 LocalOperation::Query(query) => machine.serve(now, token, query),
@@ -185,14 +187,14 @@ impl LocalClient {
         }
     }
 
-    /// This member has not taken a request, and so has not passed it on.
+    /// Fails the waiters of a request that this member rejected and therefore never broadcast.
     pub(crate) fn on_rejected(
         &mut self,
         machine: &mut Machine<PbftMessage>,
         request: &SignedRequest,
         reason: PbftRequestError,
     ) {
-        // Later refusals are of copies that somebody has sent, and say nothing of the outcome.
+        // A rejection after acceptance concerns a replayed copy and does not determine the outcome.
         let is_own = |sent: &mut SentRequest| !sent.is_accepted && sent.request == *request;
         let sent = self.in_flight.take_if(is_own);
         for waiter in sent.into_iter().flat_map(|sent| sent.waiters) {
@@ -204,7 +206,8 @@ impl LocalClient {
         }
     }
 
-    /// Gives up on what has waited so long. `unsent` is what those hear for whom nothing was done.
+    /// Fails the operations older than `timeout`. Sent writes get an unknown outcome, and all
+    /// others get `unsent`.
     pub(crate) fn expire(
         &mut self,
         now: Time,
@@ -216,9 +219,9 @@ impl LocalClient {
         let sent = self.in_flight.take_if(|sent| is_overdue(sent.since));
         for waiter in sent.into_iter().flat_map(|sent| sent.waiters) {
             let error = match waiter.operation {
-                LocalOperation::Call { is_write: true, .. } => {
-                    Error::Unknown { reason: "this member did not see it executed in time".into() }
-                }
+                LocalOperation::Call { is_write: true, .. } => Error::Unknown {
+                    reason: "timed out waiting for the write to be executed".into(),
+                },
                 LocalOperation::Call { .. } | LocalOperation::Query(_) => unsent.clone(),
             };
             machine.reply(waiter.token, Err(error));
@@ -236,7 +239,7 @@ impl LocalClient {
 
 const KEY_REMOVED: &str = "the roster no longer lists this member's key";
 
-/// An answer in the words that fronts know from Raft.
+/// Converts a result to the type that fronts also get under Raft.
 fn to_machine_result(result: CallResult) -> Result<Replied, Error> {
     match result {
         CallResult::Applied(outcome) => {
@@ -252,7 +255,7 @@ fn to_machine_result(result: CallResult) -> Result<Replied, Error> {
             reason: "this member may only read: the roster does not list its key as a client's"
                 .into(),
         }),
-        // The calls before it in the request had long answers. Nothing was done.
+        // Earlier calls used up the size limit. This call had no effect and can be retried.
         CallResult::Failed(PbftCallError::Busy | PbftCallError::TooLong) => Err(Error::Busy),
         CallResult::Failed(failure) => Err(Error::Denied { reason: failure.to_string() }),
         CallResult::LeaseKeys(keys) => Ok(Replied::LeaseKeys(keys)),

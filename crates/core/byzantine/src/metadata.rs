@@ -1,7 +1,7 @@
-//! What a snapshot holds beside the keyspaces.
+//! The PBFT state that a snapshot stores alongside the keyspaces.
 //!
-//! A member that fetches a snapshot believes it because f + 1 members have signed its digest. So all
-//! members must cut at the same checkpoints, and the rule for that reads only replicated state.
+//! A fetched snapshot is trusted because f + 1 members have signed its digest. So all members must
+//! take snapshots at the same checkpoints, and that decision may depend only on replicated state.
 
 use synod_base::fields;
 use synod_pbft::Ledger;

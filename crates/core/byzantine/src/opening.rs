@@ -1,6 +1,6 @@
-//! Starting: from the newest intact snapshot and the whole journal.
+//! Recovers a replica from the newest intact snapshot and the journal.
 //!
-//! The protocol finds the decided batches in its journal, and has those after the snapshot executed again.
+//! The protocol finds the decided batches in the journal and re-executes those after the snapshot.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -19,7 +19,7 @@ use crate::journal::{JournalLog, JournalReadError};
 use crate::options::PbftReplicaOptions;
 use crate::snapshots::SnapshotAdapter;
 
-/// Who a member is.
+/// A member's signing key and the rosters of its cluster.
 #[derive(Debug)]
 pub struct PbftCredentials {
     /// The first roster, and the handovers that the operator has given.
@@ -27,7 +27,7 @@ pub struct PbftCredentials {
     pub signer: Box<dyn Signer>,
 }
 
-/// Why a replica can't start. Nothing was changed on disk.
+/// A replica failed to start. Nothing was changed on disk.
 #[derive(Clone, Debug, PartialEq, Eq, ThisError)]
 pub enum PbftOpenError {
     #[error(transparent)]
@@ -35,33 +35,33 @@ pub enum PbftOpenError {
     #[error("the journal is damaged, and the member could contradict its own votes; {REKEY_HINT}")]
     Damaged(#[source] RecoverError),
     #[error(
-        "the journal lacks its records from {first} on, and the member could contradict its own \
-         votes; {REKEY_HINT}"
+        "the journal is missing records starting at {first}, and the member could contradict its \
+         own votes; {REKEY_HINT}"
     )]
     Missing { first: u64 },
     #[error(
-        "the data belongs to another cluster than the roster; give the roster that the cluster began \
-         with, or an export of it. If the member was first started with a mistyped roster, and so has \
-         never voted, delete the directory"
+        "the data and the roster belong to different clusters; use the cluster's founding \
+         roster, or an export of it. If the member was first started with a mistyped roster, and \
+         so has never voted, delete the directory"
     )]
     OtherCluster,
-    #[error("the data belongs to another member than the key; give this member's own key")]
+    #[error("the data and the key belong to different members; use this member's own key")]
     OtherMember,
-    #[error("{0} was not cut under PBFT")]
+    #[error("{0} is not a PBFT snapshot")]
     Snapshot(FileName),
     #[error(
         "the roster lists no member with this key; have it added, then start with the file that \
          `synod roster export` writes"
     )]
     UnknownKey,
-    #[error("journal record {index} can't be read ({source}); start the release that wrote it")]
+    #[error("failed to decode journal record {index} ({source}); start the release that wrote it")]
     Unreadable { index: LogIndex, source: DecodeError },
 }
 
 const REKEY_HINT: &str =
     "give it a new key (`synod roster set-key`), and start it on an empty directory";
 
-/// The parts of a replica, as the directory has left them.
+/// The components of a replica, recovered from its data directory.
 pub(crate) struct RecoveredReplica {
     pub(crate) machine: Machine<PbftMessage>,
     pub(crate) pbft: Pbft,
@@ -71,7 +71,8 @@ pub(crate) struct RecoveredReplica {
     pub(crate) report: RecoveryReport,
 }
 
-/// The cluster's id in files and connections: the beginning of its first roster's digest.
+/// Returns the cluster id used in files and connections: the first eight bytes of the founding
+/// roster's digest.
 #[must_use]
 pub fn cluster_id(epochs: &EpochChain) -> ClusterId {
     let digest = epochs.first().cluster;
@@ -85,7 +86,7 @@ pub(crate) fn open(
     image: &impl DirectoryImage,
 ) -> Result<RecoveredReplica, PbftOpenError> {
     let identity = credentials.identity(StoreIdentity::read(image)?)?;
-    // Snapshots name the founders. Who the members are now is in the ledger.
+    // Snapshots list the founders as their membership. The current roster is in the ledger.
     let founders = credentials.epochs.first().roster.members().iter().map(|member| member.id);
     let fresh =
         BootstrapConfig { identity, membership: Membership::new(founders.collect::<Vec<_>>()) };
@@ -123,7 +124,8 @@ pub(crate) fn open(
 }
 
 impl PbftCredentials {
-    /// A directory knows its member. The key may be one that only the journal's handovers list.
+    /// Checks the directory's stored identity, or derives one for a new directory. With a stored
+    /// identity the key may be unknown so far, since only the journal's handovers may list it.
     fn identity(&self, stored: Option<StoreIdentity>) -> Result<StoreIdentity, PbftOpenError> {
         let cluster = cluster_id(&self.epochs);
         let listed = self.epochs.current().roster.member_by_key(self.signer.public_key());

@@ -1,4 +1,4 @@
-//! What a replica is made with.
+//! Replica configuration.
 
 use core::time::Duration;
 
@@ -7,9 +7,9 @@ use core::time::Duration;
 pub struct PbftReplicaOptions {
     pub machine: synod_machine::MachineOptions,
     pub pbft: synod_pbft::PbftOptions,
-    /// How long the member's own fronts wait for an answer.
+    /// The timeout for requests from this member's own fronts.
     pub request_timeout: Duration,
-    /// Bytes of the newest replies that are kept for clients which ask again.
+    /// Maximum size of the reply cache that serves retried requests.
     pub replies_bytes_max: usize,
 }
 

@@ -1,15 +1,16 @@
-//! What a replica wants done.
+//! Outputs of a PBFT replica.
 
 use synod_machine::RequestToken;
 use synod_pbft::{PbftEvent, PbftMessage, PbftRequestError, SignedReply};
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum PbftReplicaOutput {
-    /// Tell the operator. After [`EpochBegan`](PbftEvent::EpochStarted) the transport needs the new roster.
+    /// Report an event to the operator. After [`EpochStarted`](PbftEvent::EpochStarted) the
+    /// transport needs the new roster.
     Event(PbftEvent),
-    /// Disk jobs, messages, and answers to this member's own fronts.
+    /// Disk jobs, messages, and responses to this member's own fronts.
     Machine(synod_machine::MachineOutput<PbftMessage>),
-    /// Answers an [`Order`](crate::PbftReplicaInput::Order). Without a result, this member has none to give: it
-    /// has stopped, or has dropped the request as too old or for a later one of its session.
+    /// Completes an [`Order`](crate::PbftReplicaInput::Order). `result` is `None` if this member
+    /// has halted, or has dropped the request as expired or superseded.
     Signed { token: RequestToken, result: Option<Result<SignedReply, PbftRequestError>> },
 }

@@ -1,4 +1,4 @@
-//! The replica: its parts, and the step function that leads each input to the part it concerns.
+//! The top-level replica, which connects the PBFT protocol to the store's state machine.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -25,10 +25,10 @@ use crate::output::PbftReplicaOutput;
 use crate::replies::ReplyCache;
 use crate::snapshots::SnapshotAdapter;
 
-/// Batches that are executed in one step. Then votes and timers have their turn.
+/// Maximum number of batches executed per step, so that votes and timers are not starved.
 const EXECUTIONS_MAX: usize = 16;
 
-/// A member of a PBFT store, as a value.
+/// The state of one member of a PBFT store. Performs no I/O.
 #[derive(Debug)]
 pub struct PbftReplica {
     options: PbftReplicaOptions,
@@ -39,9 +39,10 @@ pub struct PbftReplica {
     snapshots: SnapshotAdapter,
     replies: ReplyCache,
     local_client: LocalClient,
-    /// Why the protocol has not been asked for the next batch yet, if it has not.
+    /// Set while the replica is not yet ready for the next batch.
     pause: Option<ExecutionPause>,
-    /// Whether to look for clients that wait in vain, once the protocol has seen the newest requests.
+    /// Whether to fail the waiters of dropped requests, once the protocol has processed the newest
+    /// requests.
     is_sweep_due: bool,
     report: RecoveryReport,
     outputs: Vec<PbftReplicaOutput>,
@@ -49,19 +50,21 @@ pub struct PbftReplica {
 
 #[derive(Debug)]
 enum ExecutionPause {
-    /// This step has executed enough; the next goes on.
+    /// Execution yields between batches, and resumes in the next step at the latest.
     Yield(Time),
-    /// A snapshot with this annex is due, and the one before is still being cut. Every member must cut this one.
+    /// A snapshot with this metadata is due and must wait for the previous one to finish. No member
+    /// may skip it.
     Snapshot(Vec<u8>),
 }
 
 impl PbftReplica {
-    /// Starts a replica from a data directory. `clocks` are the monotone and the wall clock, and `seed`
-    /// must be another one each time. What it wants done first comes with the first
-    /// [`flush`](Self::flush).
+    /// Starts a replica from a data directory. `clocks` is (monotonic time, wall-clock time), and
+    /// `seed` must differ on every start. The first [`flush`](Self::flush) returns the initial
+    /// outputs.
     ///
     /// # Errors
-    /// When the directory is damaged or another member's, or the roster does not list the key.
+    /// Fails if the directory is corrupt or belongs to another member, or if the roster does not
+    /// list the key.
     pub fn open(
         clocks: (Time, Time),
         options: PbftReplicaOptions,
@@ -87,13 +90,13 @@ impl PbftReplica {
         })
     }
 
-    /// [`take`](Self::take), then [`flush`](Self::flush).
+    /// Calls [`handle`](Self::handle), then [`flush`](Self::flush).
     pub fn step(&mut self, now: Time, input: PbftReplicaInput) -> Vec<PbftReplicaOutput> {
         self.handle(now, input);
         self.flush(now)
     }
 
-    /// Takes one input. What follows from it comes with the next [`flush`](Self::flush).
+    /// Handles one input and buffers its outputs until the next [`flush`](Self::flush).
     pub fn handle(&mut self, now: Time, input: PbftReplicaInput) {
         match (self.machine.halted(), input) {
             (None, input) => {
@@ -113,7 +116,7 @@ impl PbftReplica {
         }
     }
 
-    /// What is to be done after the inputs taken since the last time, in order.
+    /// Advances the replica and returns all outputs since the last flush, in order.
     #[must_use]
     pub fn flush(&mut self, now: Time) -> Vec<PbftReplicaOutput> {
         if self.machine.halted().is_none() {
@@ -133,7 +136,7 @@ impl PbftReplica {
         mem::take(&mut self.outputs)
     }
 
-    /// When [`Input::Timeout`] is due, if ever.
+    /// Returns the time at which [`PbftReplicaInput::Timeout`] is due, if any.
     #[must_use]
     pub fn next_timeout(&self) -> Option<Time> {
         let resume_at = match self.pause {
@@ -159,8 +162,8 @@ impl PbftReplica {
         self.machine.keyspaces()
     }
 
-    /// Whether the member's own fronts are answered and everything appended is durable. Clients with
-    /// keys have the other members.
+    /// Returns whether no local request is pending and all appended records are durable. Signing
+    /// clients are not counted, since other members can serve them.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.machine.halted().is_some()
@@ -197,7 +200,8 @@ impl PbftReplica {
             PbftReplicaInput::DiskRead { ticket, bytes } => {
                 self.machine.on_disk_read(now, ticket, bytes)
             }
-            // A member cannot cut a snapshot when it likes, so it can only hurry the one under way.
+            // Snapshots are taken only at agreed checkpoints, so the only way to free space is to
+            // speed up the one in progress.
             PbftReplicaInput::LogFull => {
                 if self.machine.on_log_full(now, &|_| removable) {
                     self.machine.prioritize_snapshot(now);
@@ -250,7 +254,7 @@ impl PbftReplica {
         }
     }
 
-    /// Lets the protocol go on until it wants nothing more.
+    /// Runs the protocol until it has no more outputs.
     fn run_protocol(&mut self, now: Time) {
         let mut executions = 0;
         loop {
@@ -276,7 +280,7 @@ impl PbftReplica {
         }
     }
 
-    /// Asks for the next batch if the last is done with. Answers whether it did.
+    /// Requests the next batch if the previous one is finished. Returns whether it did.
     fn resume_executing(&mut self, now: Time) -> bool {
         match &self.pause {
             None => return false,
@@ -299,12 +303,13 @@ impl PbftReplica {
             Wanted::Event(PbftEvent::Diverged { sequence }) => self.halt(
                 now,
                 &format!(
-                    "a quorum has signed another history up to batch {sequence} than this member has \
-                     executed: either its data is wrong, or more than f members lie"
+                    "this member's history up to batch {sequence} differs from the one that a \
+                     quorum signed: either its data is corrupt, or more than f members are faulty"
                 ),
             ),
             Wanted::Event(event) => {
-                // What was sent before a new epoch goes by the old roster.
+                // Emit earlier messages first: those sent before an epoch change must use the old
+                // roster.
                 self.drain_machine_outputs();
                 self.outputs.push(PbftReplicaOutput::Event(event));
             }
@@ -316,22 +321,32 @@ impl PbftReplica {
                 self.pause = self.pause.take().map(|_| ExecutionPause::Yield(now));
                 self.remove_old_files(now);
             }
-            // The machine was told the digest, and has kept the file already.
+            // The machine has already verified the digest and persisted the file.
             Wanted::PersistSnapshot(snapshot) => {
-                self.pbft.handle(now, Told::SnapshotPersisted { sequence: snapshot.sequence, is_durable: true });
+                self.pbft.handle(
+                    now,
+                    Told::SnapshotPersisted { sequence: snapshot.sequence, is_durable: true },
+                );
             }
-            Wanted::Append { ticket, record } => self.journal.append(&mut self.machine, ticket, &record),
-            Wanted::ReadSnapshot { to, sequence, offset, len } => match self.snapshots.position(sequence) {
-                Some(position) => self.machine.read_chunk(now, to, position, offset, len),
-                None => self.pbft.handle(now, Told::SnapshotChunk { to, sequence, offset, bytes: None }),
-            },
+            Wanted::Append { ticket, record } => {
+                self.journal.append(&mut self.machine, ticket, &record)
+            }
+            Wanted::ReadSnapshot { to, sequence, offset, len } => {
+                match self.snapshots.position(sequence) {
+                    Some(position) => self.machine.read_chunk(now, to, position, offset, len),
+                    None => self
+                        .pbft
+                        .handle(now, Told::SnapshotChunk { to, sequence, offset, bytes: None }),
+                }
+            }
             Wanted::Rejected { request, reason } => {
                 self.local_client.on_rejected(&mut self.machine, &request, reason);
                 self.replies.on_rejected(&request, reason, &mut self.outputs);
             }
             Wanted::Send { to, message } => self.machine.send(to, message, None),
             Wanted::WriteSnapshot { snapshot, offset, bytes } => {
-                let input = self.snapshots.write(now, &mut self.machine, snapshot, (offset, &bytes));
+                let input =
+                    self.snapshots.write(now, &mut self.machine, snapshot, (offset, &bytes));
                 self.forward_to_protocol(now, input);
             }
         }
@@ -388,7 +403,7 @@ impl PbftReplica {
                     self.remove_old_files(now);
                     offered.map(|(snapshot, _)| Told::SnapshotCreated(snapshot))
                 }
-                // There are no streams, and the next snapshot takes the place of a damaged one.
+                // There are no streams, and the next snapshot replaces a corrupt one.
                 MachineNotice::IncomingHeld { .. }
                 | MachineNotice::RecordsArrived
                 | MachineNotice::RecordsRead { .. }
@@ -412,7 +427,7 @@ impl PbftReplica {
         self.machine.remove_old_files(now, &|_| removable);
     }
 
-    /// Stops for good, and tells everyone who waits.
+    /// Stops the replica permanently and fails all pending requests.
     fn halt(&mut self, now: Time, reason: &str) {
         let stopped = Error::Stopped { reason: reason.into() };
         self.local_client.expire(now, &mut self.machine, Duration::ZERO, &stopped);

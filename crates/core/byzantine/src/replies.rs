@@ -1,8 +1,8 @@
-//! Clients that wait for this member's signed reply, and the replies that they may ask for again.
+//! Tracks clients that wait for this member's signed reply, and caches replies for retries.
 //!
-//! A client's request often reaches a member after the member has executed it, by way of the primary's
-//! proposal. So each session's last reply is kept for a while (PBFT §4.1). Unlike in the paper, replies are
-//! not part of the replicated state: a client needs only f + 1 of them.
+//! A client's request often reaches a member that has already executed it from the primary's
+//! proposal. So each session's last reply is cached for a while (PBFT §4.1). Unlike in the paper,
+//! replies are not part of the replicated state: a client needs only f + 1 of them.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -12,17 +12,19 @@ use synod_pbft::{Hash, PbftRequestError, PublicKey, Signature, SignedReply, Sign
 
 use crate::output::PbftReplicaOutput;
 
-/// What a kept reply takes beside its result and path.
+/// The memory used by a cached reply, excluding its result and path.
 const REPLY_OVERHEAD_BYTES: usize = 384;
 
 type ClientSessionKey = (PublicKey, u64);
 
 #[derive(Debug, Default)]
 pub(crate) struct ReplyCache {
-    /// By the request's digest. Anybody who has seen a request can send a copy with a wrong signature.
+    /// Waiters by request digest. One digest can have several signatures, since an attacker can
+    /// send a copy of a request with an invalid one.
     waiting: BTreeMap<Hash, Vec<ReplyWaiter>>,
     cached: BTreeMap<ClientSessionKey, SignedReply>,
-    /// The sessions and requests of kept replies, oldest first, with their bytes. Some have been replaced.
+    /// The session, request digest and size of each cached reply, oldest first. Includes replies
+    /// that have since been replaced.
     eviction_queue: VecDeque<(ClientSessionKey, Hash, usize)>,
     bytes: usize,
 }
@@ -35,7 +37,8 @@ struct ReplyWaiter {
 }
 
 impl ReplyCache {
-    /// Answers from memory, or notes who waits. Returns whether the request is still to be ordered.
+    /// Replies from the cache or registers a waiter. Returns whether the request still has to be
+    /// ordered.
     pub(crate) fn on_request(
         &mut self,
         token: RequestToken,
@@ -94,7 +97,8 @@ impl ReplyCache {
         }
     }
 
-    /// Gives up on the requests that the protocol no longer holds. So its bounds hold for those who wait, too.
+    /// Fails the waiters of requests that are no longer pending, so that the protocol's limits also
+    /// bound the waiters.
     pub(crate) fn fail_dropped(
         &mut self,
         is_pending: impl Fn(ClientSessionKey, Hash) -> bool,

@@ -1,5 +1,5 @@
-//! Snapshots between the protocol, which knows them by checkpoint and digest, and the machine, which knows
-//! their files.
+//! Maps between the protocol's snapshots, identified by checkpoint and digest, and the machine's
+//! snapshot files.
 
 use alloc::collections::BTreeMap;
 
@@ -9,19 +9,20 @@ use synod_pbft::{Hash, PbftInput, PbftMessage, PbftSnapshot, Sequence};
 
 use crate::metadata::PbftMetadata;
 
-/// Snapshots whose files the protocol may still ask for.
+/// The number of snapshots that the protocol may still read.
 const OFFERED_MAX: usize = 2;
 
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotAdapter {
     /// The last entry of each snapshot that this member offers.
     offered: BTreeMap<Sequence, LogPosition>,
-    /// The snapshot that is coming in, and its file.
+    /// The snapshot being received, with its file's metadata.
     incoming: Option<(PbftSnapshot, SnapshotMeta)>,
 }
 
 impl SnapshotAdapter {
-    /// The machine has a durable snapshot. Answers it in the protocol's words, with its annex.
+    /// Registers a durable snapshot of the machine. Returns its protocol description and PBFT
+    /// metadata.
     pub(crate) fn offer(
         &mut self,
         machine: &Machine<PbftMessage>,
@@ -39,7 +40,7 @@ impl SnapshotAdapter {
         self.offered.get(&sequence).copied()
     }
 
-    /// A chunk was read for another member.
+    /// Converts a chunk that was read for a peer into a protocol input.
     pub(crate) fn on_chunk(
         &self,
         to: MemberId,
@@ -51,8 +52,9 @@ impl SnapshotAdapter {
         Some(PbftInput::SnapshotChunk { to, sequence: *sequence, offset, bytes })
     }
 
-    /// Hands the machine the next bytes of a snapshot. It makes the file durable only if the state in it
-    /// has the digest that f + 1 members have signed. Answers what to tell the protocol at once.
+    /// Passes the next bytes of a snapshot to the machine, which persists the file only if its
+    /// state matches the digest that f + 1 members signed. Returns a protocol input if the snapshot
+    /// is rejected immediately.
     pub(crate) fn write(
         &mut self,
         now: Time,
@@ -69,7 +71,8 @@ impl SnapshotAdapter {
         None
     }
 
-    /// The machine has kept the incoming snapshot, or has given it up.
+    /// Returns the protocol input for an incoming snapshot that the machine has persisted or
+    /// discarded.
     pub(crate) fn on_received(
         &self,
         machine: &Machine<PbftMessage>,
@@ -85,15 +88,16 @@ impl SnapshotAdapter {
         self.incoming.as_ref().is_some_and(|(_, meta)| meta.position == position)
     }
 
-    /// Replaces the machine's state by the snapshot that has come in, and answers its annex.
+    /// Replaces the machine's state with the received snapshot, and returns its PBFT metadata.
     pub(crate) fn install(
         &mut self,
         now: Time,
         machine: &mut Machine<PbftMessage>,
     ) -> PbftMetadata {
-        let (_, meta) = self.incoming.take().expect("the protocol installs what it was told of");
+        let (_, meta) =
+            self.incoming.take().expect("the protocol installs only received snapshots");
         machine.install_snapshot(now, meta.position);
-        self.offer(machine, &meta).expect("its annex was read before").1
+        self.offer(machine, &meta).expect("the metadata was already decoded once").1
     }
 }
 

@@ -1,4 +1,4 @@
-//! What signed requests and a member's own fronts may do.
+//! Tests signed requests and calls from a member's own fronts.
 
 use std::time::Duration;
 
@@ -80,7 +80,7 @@ fn forged_copy_does_not_affect_real_request() {
     let request = cluster.request_with_calls(WRITER, &[put("a", "1")]);
     let mut bytes = encode_to_vec(&request);
     *bytes.last_mut().expect("it ends with its signature") ^= 1;
-    let copy: SignedRequest = decode_all(&bytes).expect("it reads");
+    let copy: SignedRequest = decode_all(&bytes).expect("decode request");
     cluster.send(&request);
     cluster.send(&copy);
     cluster.run(usize::MAX);
@@ -93,7 +93,7 @@ fn forged_copy_does_not_affect_real_request() {
 fn local_writes_need_access_and_reads_are_linearizable() {
     let mut cluster = ReplicaCluster::new();
     let (allowed, denied, read) = (cluster.token(), cluster.token(), cluster.token());
-    // The third member hears of nothing, so its state is old.
+    // Member 3 receives no messages, so its state is stale.
     cluster.filter = Box::new(|_, to, message| (to.get() != 3).then_some(message));
     cluster.enqueue(1, PbftReplicaInput::Call { token: allowed, call: put("a", "1") });
     cluster.enqueue(2, PbftReplicaInput::Call { token: denied, call: put("a", "2") });
@@ -117,7 +117,7 @@ fn without_quorum_write_is_unknown_and_read_is_busy() {
     cluster.enqueue(1, PbftReplicaInput::Call { token: write, call: put("a", "1") });
     let (query, consistency) = (MachineQuery::Range(range("a")), ReadConsistency::Linearizable);
     cluster.enqueue(1, PbftReplicaInput::Query { token: read, query, consistency });
-    cluster.run_until("both answers", |cluster| cluster.local_results.len() == 2);
+    cluster.run_until("both responses", |cluster| cluster.local_results.len() == 2);
     assert!(matches!(cluster.local_results[&write], Err(Error::Unknown { .. })));
     assert_eq!(cluster.local_results[&read], Err(Error::Busy));
 }
@@ -143,7 +143,7 @@ fn pages_large_revision() {
     cluster.options.machine.snapshot_after_bytes = u64::MAX;
     for number in 1..=4 {
         cluster.crash(number, || false);
-        cluster.start(number).expect("it opens");
+        cluster.start(number).expect("start member");
     }
     for nth in 0..5 {
         cluster.call(WRITER, put(&format!("k{nth}"), &"x".repeat(1 << 20)));
@@ -192,11 +192,11 @@ fn recovers_after_clocks_are_set_back() {
     cluster.set_clocks(Duration::ZERO);
     cluster.call(WRITER, put("a", "new"));
 
-    // A member that has forgotten its reply still knows that the first request was executed.
+    // Even without a cached reply, a member must not execute the first request again.
     cluster.options.replies_bytes_max = 0;
     for number in 1..=4 {
         cluster.crash(number, || true);
-        cluster.start(number).expect("it opens");
+        cluster.start(number).expect("start member");
     }
     cluster.send(&before);
     cluster.run_for(Duration::from_secs(1));

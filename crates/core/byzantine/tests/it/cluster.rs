@@ -1,4 +1,4 @@
-//! Replicas with their disks and a network without delay, and a client of theirs.
+//! A test cluster with simulated disks, an instant network and a client.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -19,13 +19,13 @@ use synod_pbft::{
 };
 use synod_wal::{FileName, ModelDisk};
 
-/// The keyspace that a PBFT store is born with, after Synod's own.
+/// The first keyspace that a PBFT store creates at bootstrap, after Synod's own.
 pub(crate) const KEYS: KeyspaceId = KeyspaceId::new(2);
 
 pub(crate) const WRITER: XorKey = XorKey(100);
 pub(crate) const READER: XorKey = XorKey(101);
 
-/// Signs by hashing. Nobody here forges.
+/// A fake key with forgeable signatures.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct XorKey(pub(crate) u8);
 
@@ -49,7 +49,7 @@ pub(crate) fn id(number: u8) -> MemberId {
     MemberId::new(number.into())
 }
 
-/// Members with these numbers and keys. The first may write for its fronts.
+/// Returns a roster of these members. Member 1 has write access for its fronts.
 pub(crate) fn roster(numbers: impl IntoIterator<Item = u8>) -> Roster {
     let member = |number| RosterMember {
         id: id(number),
@@ -70,10 +70,11 @@ pub(crate) fn roster(numbers: impl IntoIterator<Item = u8>) -> Roster {
         (XorKey(1), AccessLevel::Write),
     ];
     let members = numbers.into_iter().map(member).collect();
-    Roster::new("test".into(), members, clients.map(client).into()).expect("it is a roster")
+    Roster::new("test".into(), members, clients.map(client).into()).expect("valid roster")
 }
 
-/// Small sizes, so that a short run crosses checkpoints, segments, snapshots and chunks.
+/// Returns options with small sizes, so that a short run crosses checkpoints, segments, snapshots
+/// and chunks.
 pub(crate) fn options() -> PbftReplicaOptions {
     let mut options = PbftReplicaOptions::default();
     options.machine.segment_bytes = 8192;
@@ -117,7 +118,7 @@ enum QueuedWork {
     Job(DiskJob),
 }
 
-/// Changes or drops what one member sends to another.
+/// Modifies or drops a message between two members.
 type MessageFilter = Box<dyn FnMut(MemberId, MemberId, PbftMessage) -> Option<PbftMessage>>;
 
 pub(crate) struct ReplicaCluster {
@@ -133,7 +134,7 @@ pub(crate) struct ReplicaCluster {
     pub(crate) local_results:
         BTreeMap<RequestToken, Result<synod_machine::MachineResponse, synod_machine::Error>>,
     last_token: u64,
-    /// How far all wall clocks are ahead.
+    /// The amount by which all wall clocks run ahead.
     clock_offset: Duration,
 }
 
@@ -167,11 +168,11 @@ impl ReplicaCluster {
         Ok(())
     }
 
-    /// Cuts a member's power. `survives` decides on each thing that its disk has not synced.
+    /// Simulates a power failure. `survives` decides whether each unsynced write is kept.
     pub(crate) fn crash(&mut self, number: u8, survives: impl FnMut() -> bool) {
         self.running.remove(&id(number));
         self.work.retain(|(member, _)| *member != id(number));
-        self.disks.get_mut(&id(number)).expect("it has run").crash(survives);
+        self.disks.get_mut(&id(number)).expect("the member has a disk").crash(survives);
     }
 
     pub(crate) fn set_clocks(&mut self, ahead: Duration) {
@@ -206,7 +207,7 @@ impl ReplicaCluster {
         self.request(key, PbftOperation::Commands(calls.collect()))
     }
 
-    /// Sends a request to all members that run.
+    /// Sends a request to all running members.
     pub(crate) fn send(&mut self, request: &SignedRequest) {
         for member in self.running.keys().copied().collect::<Vec<_>>() {
             let input = PbftReplicaInput::Order { token: self.token(), request: request.clone() };
@@ -214,7 +215,7 @@ impl ReplicaCluster {
         }
     }
 
-    /// What f + 1 members have signed for a request, if they have.
+    /// Returns the response that f + 1 members have signed for `request`, if any.
     pub(crate) fn agreed(&self, request: &SignedRequest) -> Option<PbftResponse> {
         let mut replies = ReplyCollector::new(request.digest());
         let signed = self.signed_replies.values().flatten().flatten();
@@ -228,7 +229,7 @@ impl ReplicaCluster {
         self.signed_replies.clear();
         self.send(request);
         self.run_until("a result", |cluster| cluster.agreed(request).is_some());
-        self.agreed(request).expect("it was waited for")
+        self.agreed(request).expect("the members have agreed")
     }
 
     pub(crate) fn call(&mut self, key: XorKey, call: PbftCall) -> CallResult {
@@ -246,7 +247,7 @@ impl ReplicaCluster {
         }
     }
 
-    /// Writes so much that every member cuts several snapshots.
+    /// Writes enough for every member to take several snapshots.
     pub(crate) fn write_many(&mut self, prefix: &str) {
         for nth in 0..60 {
             self.call(WRITER, put(&format!("{prefix}{}", nth % 7), &format!("{nth:0100}")));
@@ -260,7 +261,7 @@ impl ReplicaCluster {
             if is_done(self) {
                 return;
             }
-            assert!(self.now < deadline, "{what} did not come");
+            assert!(self.now < deadline, "timed out waiting for {what}");
             self.tick();
         }
     }
@@ -270,9 +271,9 @@ impl ReplicaCluster {
         self.run_until("the time", |cluster| cluster.now >= end);
     }
 
-    /// Runs until all members have one state.
+    /// Runs until all members have the same state.
     pub(crate) fn converge(&mut self) {
-        self.run_until("one state", |cluster| {
+        self.run_until("convergence", |cluster| {
             let state = |it: &PbftReplica| (it.pbft().status().executed, it.keyspaces().digest());
             let states: Vec<_> = cluster.running.values().map(state).collect();
             states.windows(2).all(|pair| pair[0] == pair[1])
@@ -289,7 +290,7 @@ impl ReplicaCluster {
         );
     }
 
-    /// Takes up to so many steps.
+    /// Processes up to `steps` queued work items.
     pub(crate) fn run(&mut self, steps: usize) {
         for _ in 0..steps {
             let Some((member, work)) = self.work.pop_front() else { return };
@@ -327,7 +328,7 @@ impl ReplicaCluster {
                 self.local_results.insert(token, result);
             }
             PbftReplicaOutput::Machine(OfMachine::Send { to, message, .. }) => {
-                let sent = decode_all(&encode_to_vec(&message)).expect("it reads back");
+                let sent = decode_all(&encode_to_vec(&message)).expect("decode message");
                 let input = |message| {
                     QueuedWork::Input(PbftReplicaInput::Receive { from: member, message })
                 };

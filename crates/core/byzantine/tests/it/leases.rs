@@ -1,4 +1,4 @@
-//! Leases end by the agreed time.
+//! Tests that leases expire by the agreed time.
 
 use std::time::Duration;
 
@@ -41,10 +41,10 @@ fn deadline_survives_snapshot_restart_and_view_change() {
     cluster.run_for(Duration::from_secs(3));
     cluster.write_many("k");
     (1..=4).for_each(|number| cluster.crash(number, || true));
-    (2..=4).for_each(|number| cluster.start(number).expect("it opens"));
+    (2..=4).for_each(|number| cluster.start(number).expect("start member"));
     cluster.run_for(Duration::from_millis(1800));
     assert_eq!(holders(&cluster), 3);
-    // Only the lease asks for a batch, and the dead primary must be replaced for it.
+    // Only the lease expiry triggers a batch, which first requires replacing the dead primary.
     cluster.run_for(Duration::from_secs(2));
     assert_eq!(holders(&cluster), 0);
 }

@@ -1,4 +1,5 @@
-//! Clusters of replicas on model disks. Liars are tried on the protocol's core, in the lab.
+//! Tests clusters of replicas on simulated disks. The lab tests Byzantine behaviour against the
+//! protocol core.
 
 mod calls;
 mod cluster;

@@ -33,7 +33,7 @@ fn power_loss_causes_no_data_loss_or_equivocation() {
             }
             cluster.call(WRITER, put("last", &round.to_string()));
         }
-        assert!(agreed.len() > 5, "seed {seed}: some results came before the cut");
+        assert!(agreed.len() > 5, "seed {seed}: too few results arrived before a crash");
         for key in agreed {
             assert!(cluster.get(&key).is_some(), "seed {seed}: {key} is lost");
         }
@@ -51,7 +51,7 @@ fn compacts_journal_after_snapshots() {
     assert!(last.len() <= 3 * count, "{count} segments, then {last:?}");
     assert!(!matches!(last[0], FileName::Segment { sequence: 1, .. }));
     cluster.crash(1, || false);
-    cluster.start(1).expect("it opens");
+    cluster.start(1).expect("start member");
     cluster.converge();
 }
 
@@ -77,7 +77,7 @@ fn wiped_primary_does_not_equivocate() {
     cluster.call(WRITER, put("a", "1"));
     cluster.crash(1, || true);
     cluster.disks.remove(&id(1));
-    cluster.start(1).expect("it opens");
+    cluster.start(1).expect("start member");
     cluster.call(WRITER, put("a", "2"));
     cluster.converge();
     assert_eq!(cluster.running[&id(2)].pbft().status().view.get(), 0);

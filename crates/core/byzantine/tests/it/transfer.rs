@@ -1,4 +1,4 @@
-//! Members that fetch the state.
+//! Tests state transfer.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -11,7 +11,7 @@ use synod_wal::FileName;
 
 use crate::cluster::{ReplicaCluster, WRITER, XorKey, id, put, roster};
 
-/// Notes which members send chunks of a snapshot.
+/// Records which members send chunks of a snapshot.
 fn watch_chunks(cluster: &mut ReplicaCluster) -> Rc<RefCell<BTreeSet<MemberId>>> {
     let sources = Rc::new(RefCell::new(BTreeSet::new()));
     let seen = Rc::clone(&sources);
@@ -32,18 +32,18 @@ fn fetches_snapshot_despite_different_framing() {
         cluster.crash(number, || true);
         cluster.options.machine.snapshot_chunk_bytes = 100 * usize::from(number);
         if number < 4 {
-            cluster.start(number).expect("it opens");
+            cluster.start(number).expect("start member");
         }
     }
     cluster.write_many("k");
     let sources = watch_chunks(&mut cluster);
-    cluster.start(4).expect("it opens");
+    cluster.start(4).expect("start member");
     cluster.converge();
     assert_eq!(sources.borrow().len(), 1);
 
-    // It starts from what it has fetched, and the others can count on it.
+    // The member restarts from the fetched snapshot and is then needed for a quorum.
     cluster.crash(4, || false);
-    cluster.start(4).expect("it opens");
+    cluster.start(4).expect("start member");
     cluster.crash(1, || true);
     cluster.write_many("l");
     cluster.converge();
@@ -51,7 +51,7 @@ fn fetches_snapshot_despite_different_framing() {
 
 #[test]
 fn rejects_snapshot_of_different_state() {
-    // Two clusters with one roster do the same, but for the values.
+    // Two clusters with the same roster run the same workload on different keys.
     let run = |prefix: &str| {
         let mut cluster = ReplicaCluster::new();
         cluster.run(usize::MAX);
@@ -65,10 +65,10 @@ fn rejects_snapshot_of_different_state() {
         recorder.borrow_mut().push((from, message.clone()));
         Some(message)
     });
-    other.start(4).expect("it opens");
+    other.start(4).expect("start member");
     other.converge();
 
-    // The member that is asked first signs for the true state, and sends the other cluster's file.
+    // The first source signs the correct digest but sends the other cluster's file.
     let is_chunk =
         |(_, message): &&(MemberId, PbftMessage)| matches!(message, PbftMessage::Chunk { .. });
     let liar = sent.borrow().iter().find(is_chunk).expect("a snapshot was fetched").0;
@@ -81,7 +81,7 @@ fn rejects_snapshot_of_different_state() {
         }
         Some(message)
     });
-    cluster.start(4).expect("it opens");
+    cluster.start(4).expect("start member");
     cluster.converge();
     assert!(*forged_chunks.borrow() > 1, "the liar's file was fetched");
     // Had the file been kept, the member would start from it.
@@ -91,7 +91,8 @@ fn rejects_snapshot_of_different_state() {
     }
 }
 
-/// Puts the file of `theirs` into a message about the same place. Answers whether that was a chunk.
+/// Replaces the file data in `message` with that of `foreign` if their positions match. Returns
+/// whether a chunk was replaced.
 fn swap_file(message: &mut PbftMessage, foreign: &PbftMessage) -> bool {
     match (message, foreign) {
         (
