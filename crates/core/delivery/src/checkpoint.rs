@@ -1,4 +1,4 @@
-//! How far a subscription has come.
+//! The persistent progress of a subscription.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,25 +7,25 @@ use synod_base::{Bytes, Position};
 
 use crate::DeliveryInput;
 
-/// How far a subscription has come. Its next driver goes on from here.
+/// The progress of a subscription, from which a new driver resumes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Checkpoint {
-    /// Everything up to here is finished, but for what is open, and what lies behind it.
+    /// All records up to this position are finished, except those in `open` and `backlogs`.
     pub done: Position,
-    /// What is not.
+    /// The unfinished records that are tracked individually.
     pub open: BTreeMap<Position, OpenRecord>,
-    /// Keys of which more records wait than are named here one by one.
+    /// The keys that have more pending records than `open` lists.
     pub backlogs: BTreeMap<Bytes, KeyBacklog>,
-    /// How often somebody has moved it.
+    /// The number of times that an operator has moved the position.
     pub moves: u32,
-    /// Records of which the driver has copies: their own may be removed while they are open.
+    /// Records that the driver has copied, because retention may remove them while they are open.
     pub copies: BTreeSet<Position>,
-    /// What was removed before the subscriber had it, if anything was since somebody moved it.
+    /// Records that retention has removed undelivered since the position was last moved.
     pub removed: Option<RemovedRange>,
 }
 
 impl Checkpoint {
-    /// Everything up to here is finished.
+    /// Returns the position up to which every record is finished.
     #[must_use]
     pub fn position(&self) -> Position {
         let backlog = self.backlogs.values().map(|backlog| backlog.from);
@@ -33,7 +33,8 @@ impl Checkpoint {
         first.map_or(self.done, |first| Position::new(first.get().saturating_sub(1)))
     }
 
-    /// The records that are failing or held, oldest first. Each blocks the later records of its key.
+    /// Returns the records that are failing or held, oldest first. Each blocks the later records of
+    /// its key.
     pub fn blocking(&self) -> impl Iterator<Item = (Position, &OpenRecord)> {
         let open = self.open.iter().map(|(position, open)| (*position, open));
         open.filter(|(_, open)| open.is_held || open.since_ms.is_some())
@@ -49,7 +50,7 @@ impl Checkpoint {
         }
     }
 
-    /// Whether everything that `other` has finished is finished here, too.
+    /// Returns whether every record that is finished in `other` is also finished here.
     #[must_use]
     pub fn covers(&self, other: &Self) -> bool {
         let is_new =
@@ -63,7 +64,7 @@ impl Checkpoint {
             && self.backlogs.iter().all(covers_backlog)
     }
 
-    /// Whether the subscriber has the record of this key, or nobody tries it any more.
+    /// Returns whether the record, which has this key, was delivered or given up.
     #[must_use]
     pub fn is_finished(&self, position: Position, key: Option<&Bytes>) -> bool {
         let backlog = key.and_then(|key| self.backlogs.get(key));
@@ -72,7 +73,8 @@ impl Checkpoint {
             && backlog.is_none_or(|backlog| position < backlog.from)
     }
 
-    /// What others have decided who made `changed` of this one. Where they have moved it, that is not all.
+    /// Returns the operator's retries and skips that turned this checkpoint into `changed`. A move
+    /// of the position is not reported.
     #[must_use]
     pub fn decisions(&self, changed: &Self) -> Vec<DeliveryInput> {
         let is_retried = |(position, open): &(&Position, &OpenRecord)| {
@@ -85,14 +87,15 @@ impl Checkpoint {
         retried.chain(skipped.map(|position| DeliveryInput::Skipped(*position))).collect()
     }
 
-    /// The same after `done`, where `kept` is the first record that there still is. What was not finished up to there
-    /// still is not; what follows comes again.
+    /// Returns a checkpoint that resumes after `done`. Unfinished records up to `done` stay
+    /// unfinished, and later records are redelivered. `oldest_retained` is the first record that
+    /// still exists.
     #[must_use]
     pub fn moved_to(&self, done: Position, oldest_retained: Position) -> Self {
         let stays = |position: &Position| {
             *position <= done || *position < oldest_retained && self.copies.contains(position)
         };
-        // Whatever was refused has its dead letter, and is to hold nobody up any more.
+        // A held record already has its dead letter, and must stop blocking its key.
         let open = self.open.iter().filter(|(position, open)| stays(position) && !open.is_held);
         let backlog = self.backlogs.iter().filter(|(_, backlog)| backlog.from <= done);
         Self {
@@ -105,7 +108,7 @@ impl Checkpoint {
         }
     }
 
-    /// Forgets copies of what is finished, at most so many, and returns which they are.
+    /// Removes up to `max` copies of finished records and returns their positions.
     pub fn take_unused_copies(&mut self, max: usize) -> Vec<Position> {
         let is_unused = |position: &&Position| !self.open.contains_key(position);
         let unused: Vec<_> = self.copies.iter().filter(is_unused).take(max).copied().collect();
@@ -113,15 +116,16 @@ impl Checkpoint {
         unused
     }
 
-    /// Has a record tried again that was refused or given up. One that has not been tried yet stays as it is.
+    /// Reopens a record that was rejected or given up. Does nothing for a record that delivery has
+    /// not reached.
     pub fn retry(&mut self, position: Position) {
-        // What is kept no longer is not come to by itself.
+        // Delivery would never reach a record that exists only as a copy.
         if position <= self.done || self.copies.contains(&position) {
             self.open.insert(position, OpenRecord::default());
         }
     }
 
-    /// Has the next record of its key follow one that holds it.
+    /// Drops a held record, which unblocks its key.
     pub fn skip(&mut self, position: Position) {
         if self.open.get(&position).is_some_and(|open| open.is_held) {
             self.open.remove(&position);
@@ -129,40 +133,41 @@ impl Checkpoint {
     }
 }
 
-/// What is known of a record that is not finished.
+/// The stored state of an unfinished record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OpenRecord {
-    /// Since when it has failed, in milliseconds since the Unix epoch.
+    /// The time of the first failure, in milliseconds since the Unix epoch.
     pub since_ms: Option<u64>,
-    /// It was refused or given up, and holds its key.
+    /// The record was rejected or given up, and blocks its key.
     pub is_held: bool,
-    /// The subscriber had it when the driver ended, and may still be at work on it.
+    /// Set if the record was in flight when the driver stopped. The subscriber may still be
+    /// processing it.
     pub lease: Option<DeliveryLease>,
 }
 
-/// Who was given a record, when, and how long it may take. Times are in milliseconds since the Unix epoch.
+/// A subscriber's claim on a record in flight. Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeliveryLease {
-    /// Since when they have it.
+    /// The time at which the record was sent.
     pub since_ms: u64,
-    /// Nobody waits for an answer after that.
+    /// The deadline for the response.
     pub until_ms: u64,
-    /// One of these has it, as far as that is known.
+    /// The instances that may have the record. Empty if unknown.
     pub holders: Arc<[String]>,
 }
 
-/// Records that were removed before the subscriber had them, or could say what becomes of them.
+/// Records that retention removed before the subscriber acknowledged them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RemovedRange {
     pub first: Position,
-    /// The last one. Not all in between need to be among them.
+    /// The last lost record. Some records between `first` and `last` may have been delivered.
     pub last: Position,
-    /// When that was last noticed, in milliseconds since the Unix epoch.
+    /// The time at which a loss was last detected, in milliseconds since the Unix epoch.
     pub at_ms: u64,
 }
 
 impl RemovedRange {
-    /// These and those.
+    /// Returns the range that spans both.
     #[must_use]
     pub fn merge(self, other: Self) -> Self {
         Self {
@@ -173,12 +178,12 @@ impl RemovedRange {
     }
 }
 
-/// The records of a key that are not known one by one.
+/// The pending records of a key that are not tracked individually.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyBacklog {
-    /// All from here on wait.
+    /// All records of the key from this position on are pending.
     pub from: Position,
-    /// About how many there are.
+    /// The approximate number of records.
     pub count: u64,
 }
 
@@ -201,7 +206,7 @@ mod tests {
         changed.retry(Position::new(1));
         changed.retry(Position::new(4));
         changed.skip(Position::new(5));
-        // Not held, and not tried yet.
+        // Neither has an effect: record 3 is not held, and record 8 has not been reached.
         changed.skip(Position::new(3));
         changed.retry(Position::new(8));
         let [first, fourth, fifth] = [1, 4, 5].map(Position::new);

@@ -1,4 +1,4 @@
-//! When time brings an event.
+//! Computes the times of scheduled events.
 
 use croner::Cron;
 use croner::parser::{CronParser, FixedTimeRule};
@@ -6,7 +6,8 @@ use jiff::tz::{TimeZone, TimeZoneDatabase};
 use jiff::{Timestamp, ZonedDateTime};
 use thiserror::Error;
 
-/// How far back missed times are looked for, in turn: those of a frequent schedule are found in the first window.
+/// Growing look-back windows for missed times, so that a frequent schedule is searched only over a
+/// short period.
 const WINDOWS_MS: [u64; 4] = [60_000, 3_600_000, 24 * 3_600_000, 32 * 24 * 3_600_000];
 
 /// The times of a cron expression in a time zone.
@@ -16,34 +17,32 @@ pub struct CronSchedule {
     zone: TimeZone,
 }
 
-/// There is no such timetable.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum CronScheduleError {
-    /// The expression means nothing.
-    #[error("{0:?} is no cron expression")]
+    #[error("invalid cron expression {0:?}")]
     Cron(String),
-    /// Nobody here knows the zone.
-    #[error("there is no time zone {0:?}")]
+    #[error("unknown time zone {0:?}")]
     Zone(String),
 }
 
 impl CronSchedule {
-    /// Reads a cron expression and the IANA name of a time zone.
+    /// Parses a cron expression and the IANA name of a time zone.
     ///
     /// # Errors
-    /// When one of them means nothing.
+    /// Fails if the expression is invalid or the zone is unknown.
     pub fn new(cron: &str, zone: &str) -> Result<Self, CronScheduleError> {
-        // Also several fixed times a day have one event each when clocks change.
+        // With this rule, each of several fixed times a day fires exactly once when daylight saving
+        // time changes.
         let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).build();
         let parsed = parser.parse(cron).map_err(|_| CronScheduleError::Cron(cron.to_owned()))?;
-        // The system's rules may be newer; ours are always there.
+        // Prefer the system's database, which may be newer than the bundled one.
         let lookup = TimeZone::get(zone).or_else(|_| TimeZoneDatabase::bundled().get(zone));
         let zone = lookup.map_err(|_| CronScheduleError::Zone(zone.to_owned()))?;
         Ok(Self { cron: parsed, zone })
     }
 
-    /// The first time after `after_ms`; `None` when there is none for years. All are in milliseconds since the
-    /// Unix epoch.
+    /// Returns the first time after `after_ms`, or `None` if there is none for years. Times are in
+    /// milliseconds since the Unix epoch.
     #[must_use]
     pub fn next(&self, after_ms: u64) -> Option<u64> {
         let after = Timestamp::from_millisecond(i64::try_from(after_ms).ok()?).ok()?;
@@ -52,7 +51,7 @@ impl CronSchedule {
         u64::try_from(next.timestamp().as_millisecond()).ok().filter(|next_ms| *next_ms > after_ms)
     }
 
-    /// The last times after `since_ms` and up to `now_ms`, in order; at most `count_max`.
+    /// Returns the last `count_max` times in `(since_ms, now_ms]`, oldest first.
     #[must_use]
     pub fn due(&self, since_ms: u64, now_ms: u64, count_max: usize) -> Vec<u64> {
         let windows = WINDOWS_MS.map(|window_ms| now_ms.saturating_sub(window_ms).max(since_ms));
@@ -80,7 +79,7 @@ mod tests {
         let daily = CronSchedule::new("30 2 * * *", "Europe/Berlin").unwrap();
         let next = |after| daily.next(ms(after));
         assert_eq!(next("2026-07-01T00:00:00Z"), Some(ms("2026-07-01T00:30:00Z")));
-        // There is no 02:30 on that day, and two of them on the other.
+        // 02:30 does not exist on March 29, and occurs twice on October 25.
         assert_eq!(next("2026-03-29T00:00:00Z"), Some(ms("2026-03-29T01:00:00Z")));
         assert_eq!(next("2026-10-25T00:00:00Z"), Some(ms("2026-10-25T00:30:00Z")));
         assert_eq!(next("2026-10-25T00:30:00Z"), Some(ms("2026-10-26T01:30:00Z")));
@@ -112,7 +111,7 @@ mod tests {
     #[test]
     fn rejects_invalid_expression_and_zone() {
         let error = |cron, zone| CronSchedule::new(cron, zone).unwrap_err().to_string();
-        assert_eq!(error("soon", "UTC"), "\"soon\" is no cron expression");
-        assert_eq!(error("@daily", "Mars"), "there is no time zone \"Mars\"");
+        assert_eq!(error("soon", "UTC"), "invalid cron expression \"soon\"");
+        assert_eq!(error("@daily", "Mars"), "unknown time zone \"Mars\"");
     }
 }

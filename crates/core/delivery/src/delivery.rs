@@ -1,4 +1,4 @@
-//! The state of one subscription.
+//! The delivery state machine of one subscription.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,27 +11,28 @@ use crate::{Checkpoint, DeliveryPolicy, OnDead, OpenRecord};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeliveryOutputs {
-    /// Attempts to make now. Each is to be answered.
+    /// Attempts to send now. The driver must report the outcome of each.
     pub send: Vec<DeliveryAttempt>,
-    /// Records that nobody tries any more. They are to be kept in the transaction that stores the checkpoint.
+    /// New dead letters. The driver must store them in the same transaction as the checkpoint.
     pub dead: Vec<DeadRecord>,
 }
 
-/// A record that was refused or given up.
+/// A record that was rejected or given up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeadRecord {
     pub position: Position,
-    /// Since when it had failed; `None` for one that was refused.
+    /// The time of the first failure, or `None` if the record was rejected.
     pub since_ms: Option<u64>,
 }
 
+/// The records that the driver should read next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NextRead {
-    /// What comes after this position, as soon as there is something.
+    /// The records after this position, as soon as there are any.
     After(Position),
-    /// These records: an earlier driver had not finished them.
+    /// These records, which an earlier driver left unfinished.
     At(Vec<Position>),
-    /// Nothing, until something is finished.
+    /// No read is needed until a record finishes.
     Nothing,
 }
 
@@ -39,11 +40,11 @@ pub enum NextRead {
 struct TrackedRecord {
     lane: Lane,
     attempt: u32,
-    /// In a row.
+    /// The number of consecutive failures.
     failures: u32,
     since_ms: Option<u64>,
     state: RecordState,
-    /// When to send it next, if it waits.
+    /// The time of the next attempt, if the record is waiting.
     next_ms: u64,
 }
 
@@ -54,30 +55,31 @@ enum RecordState {
     Waiting,
 }
 
+/// Decides which records of a subscription to read, send, retry and give up.
 #[derive(Clone, Debug)]
 pub struct Delivery {
     policy: DeliveryPolicy,
-    /// What an earlier driver left open and nobody has read yet.
+    /// Open records from the checkpoint that have not been read yet.
     unloaded: BTreeMap<Position, OpenRecord>,
     read_position: Position,
-    /// How often its position was moved before.
+    /// The number of times that an operator has moved the position.
     moves: u32,
-    /// The newest record that was finished or has failed: what a later driver must know of.
+    /// The newest record that has finished or failed. The checkpoint must cover it.
     high_water_mark: Position,
     open: BTreeMap<Position, TrackedRecord>,
     lanes: Lanes,
-    /// The first record of each lane that is neither on its way nor held, by the time of its next attempt.
+    /// The head of each lane, unless it is in flight or held, ordered by the time of its next
+    /// attempt.
     due: BTreeSet<(u64, Position)>,
-    /// How many are on their way.
     in_flight: usize,
-    /// How many may be. Half as many after each answer that did not come in time, and one more for each record that is
-    /// taken: else a slow subscriber would be kept busy by attempts that nobody waits for any more.
+    /// The limit on `in_flight`. It halves after each timeout and grows by one with each success,
+    /// so that a slow subscriber is not kept busy by attempts that have already timed out.
     window: usize,
     is_suspended: bool,
 }
 
 impl Delivery {
-    /// Goes on from a checkpoint.
+    /// Resumes from a checkpoint.
     #[must_use]
     pub fn new(policy: DeliveryPolicy, checkpoint: Checkpoint) -> Self {
         let Checkpoint { done, open: unloaded, backlogs: backlog, moves, .. } = checkpoint;
@@ -96,7 +98,7 @@ impl Delivery {
         }
     }
 
-    /// Takes note of `input`, and says what is to be done now.
+    /// Applies `input` and returns the actions that are due.
     pub fn step(&mut self, now_ms: u64, input: DeliveryInput) -> DeliveryOutputs {
         let mut outputs = DeliveryOutputs::default();
         match input {
@@ -118,7 +120,7 @@ impl Delivery {
         outputs
     }
 
-    /// Treats the subscriber otherwise from now on. What is held stays so.
+    /// Replaces the policy. Held records stay held.
     pub fn set_policy(&mut self, policy: DeliveryPolicy) {
         let is_slow = self.window < self.policy.concurrency;
         self.window =
@@ -135,7 +137,8 @@ impl Delivery {
         !self.is_suspended && self.in_flight < self.window
     }
 
-    /// Nothing new is sent any more. The next driver is to know also of what is on its way.
+    /// Makes the checkpoint cover the records in flight, for the next driver. The caller must send
+    /// nothing afterwards.
     pub fn prepare_stop(&mut self) {
         let mut sent = self.open.iter().filter(|(_, record)| record.state == RecordState::InFlight);
         self.high_water_mark = sent
@@ -143,7 +146,8 @@ impl Delivery {
             .map_or(self.high_water_mark, |(last, _)| self.high_water_mark.max(*last));
     }
 
-    /// When the next attempt is due that waits for nothing but time, in milliseconds since the Unix epoch.
+    /// Returns the time of the next attempt in milliseconds since the Unix epoch, or `None` if none
+    /// can be sent.
     #[must_use]
     pub fn next_timeout(&self) -> Option<u64> {
         let (at_ms, _) = self.due.first().filter(|_| self.can_send())?;
@@ -159,8 +163,8 @@ impl Delivery {
         if has_capacity { NextRead::After(self.read_position) } else { NextRead::Nothing }
     }
 
-    /// After which position to read again, beside what is [`wanted`](Self::next_read): it is the turn of records of a key
-    /// of which too many waited to know them all.
+    /// Returns the position after which to reread, if a key has run out of tracked records and
+    /// still has a backlog. This read is in addition to [`next_read`](Self::next_read).
     #[must_use]
     pub fn next_backlog_read(&self) -> Option<Position> {
         let from =
@@ -168,7 +172,7 @@ impl Delivery {
         Some(Position::new(from.get() - 1))
     }
 
-    /// How far it has come, but for copies and what was removed: these are the driver's.
+    /// Returns the current progress. The driver fills in `copies` and `removed`.
     #[must_use]
     pub fn checkpoint(&self) -> Checkpoint {
         let done = if self.open.is_empty() { self.read_position } else { self.high_water_mark };
@@ -182,52 +186,50 @@ impl Delivery {
         Checkpoint { done, open, backlogs: backlog, moves: self.moves, ..Checkpoint::default() }
     }
 
-    /// The first record that is not finished, of those that are known.
+    /// Returns the oldest tracked unfinished record.
     #[must_use]
     pub fn first_open(&self) -> Option<Position> {
         self.unloaded.keys().next().into_iter().chain(self.open.keys().next()).min().copied()
     }
 
-    /// Whether a record is known that is not finished.
+    /// Returns whether the record is tracked and unfinished.
     #[must_use]
     pub fn is_open(&self, position: Position) -> bool {
         self.open.contains_key(&position) || self.unloaded.contains_key(&position)
     }
 
-    /// Whether an unfinished record has failed at least once.
+    /// Returns whether an unfinished record has failed at least once.
     #[must_use]
     pub fn has_failed(&self, position: Position) -> bool {
         self.open.get(&position).is_some_and(|record| record.since_ms.is_some())
             || self.unloaded.get(&position).is_some_and(|open| open.since_ms.is_some())
     }
 
-    /// How many records are not finished, of those that were looked at.
+    /// Counts the unfinished records up to the read position, including backlogs.
     #[must_use]
     pub fn count_open(&self) -> u64 {
         let backlog = self.lanes.backlogs().values().map(|backlog| backlog.count);
         (self.unloaded.len() + self.open.len()) as u64 + backlog.sum::<u64>()
     }
 
-    /// Whether some keys have more records that wait than are known one by one.
+    /// Returns whether any key has pending records that are not tracked individually.
     #[must_use]
     pub fn has_backlog(&self) -> bool {
         !self.lanes.backlogs().is_empty()
     }
 
-    /// Whether so many records are not finished that no other one is read, which may be of another key.
+    /// Returns whether the limit of tracked records is reached, which stops reading for all keys.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.open.len() >= self.policy.max_tracked
     }
 
-    /// Whether a record was sent before and waits to be sent again.
     #[must_use]
     pub fn is_awaiting_retry(&self, position: Position) -> bool {
         let record = self.open.get(&position);
         record.is_some_and(|record| record.state == RecordState::Waiting && record.attempt > 0)
     }
 
-    /// Up to where it has read.
     #[must_use]
     pub fn read_position(&self) -> Position {
         self.read_position
@@ -243,7 +245,7 @@ impl Delivery {
                 self.add(&key, position, &OpenRecord::default());
             }
         }
-        // What was left and is there no longer has nobody to be delivered to.
+        // An open record that the read did not return was removed and cannot be delivered.
         self.unloaded.retain(|position, _| *position > to);
         self.read_position = self.read_position.max(to);
     }
@@ -258,7 +260,8 @@ impl Delivery {
         }
     }
 
-    /// So many records of one key are known one by one. Where many keys are stuck, each has one.
+    /// Returns the maximum number of tracked records per key. It drops to one when many keys are
+    /// blocked.
     fn lane_max(&self) -> usize {
         let DeliveryPolicy { max_tracked: known_max, .. } = self.policy;
         if self.open.len() < known_max / 2 { (known_max / 100).max(1) } else { 1 }
@@ -274,7 +277,7 @@ impl Delivery {
         self.track(lane, position, open);
     }
 
-    /// A record that is in its lane is open.
+    /// Starts tracking a record that is already in its lane.
     fn track(&mut self, lane: &Lane, position: Position, open: &OpenRecord) {
         let OpenRecord { since_ms, is_held, .. } = *open;
         let state = if is_held { RecordState::Held } else { RecordState::Waiting };
@@ -285,7 +288,7 @@ impl Delivery {
         self.schedule_head(lane);
     }
 
-    /// Has the first record of a lane sent when it is time.
+    /// Schedules the head of a lane, unless it is in flight or held.
     fn schedule_head(&mut self, lane: &Lane) {
         let Some(first) = self.lanes.first(lane) else { return };
         let record = &self.open[&first];
@@ -296,7 +299,7 @@ impl Delivery {
 
     fn on_subscriber_changed(&mut self) {
         for (_, position) in std::mem::take(&mut self.due) {
-            let record = self.open.get_mut(&position).expect("what is due is open");
+            let record = self.open.get_mut(&position).expect("a due record is open");
             (record.next_ms, record.failures) = (0, 0);
             self.due.insert((0, position));
         }
@@ -310,9 +313,9 @@ impl Delivery {
                 let lane = record.lane.clone();
                 self.schedule_head(&lane);
             }
-            // It is tried as it is.
+            // The record is already being delivered.
             Some(_) => {}
-            // Its key is known when it has been read again.
+            // The record must be reread to learn its key.
             None if position <= self.read_position => {
                 drop(self.unloaded.insert(position, OpenRecord::default()))
             }
@@ -369,7 +372,7 @@ impl Delivery {
                     AttemptOutcome::Failed { retry_after: requested } => retry_after = requested,
                     _ => self.window = (self.window / 2).max(1),
                 }
-                // One that lies ahead was noted by a clock that was wrong.
+                // A time in the future was recorded by a clock that ran ahead.
                 let since_ms = record.since_ms.map_or(now_ms, |since_ms| since_ms.min(now_ms));
                 record.since_ms = Some(since_ms);
                 if now_ms.saturating_sub(since_ms) < millis(self.policy.give_up) {
@@ -397,9 +400,9 @@ impl Delivery {
         }
     }
 
-    /// A record is finished, and the next one of its lane follows.
+    /// Removes a finished record and schedules the next one in its lane.
     fn finish(&mut self, position: Position) {
-        let record = self.open.remove(&position).expect("the caller found it");
+        let record = self.open.remove(&position).expect("the record is open");
         self.due.remove(&(record.next_ms, position));
         self.lanes.remove(&record.lane, position);
         self.schedule_head(&record.lane);
@@ -411,7 +414,7 @@ impl Delivery {
             && at_ms <= now_ms
         {
             self.due.pop_first();
-            let record = self.open.get_mut(&position).expect("what is due is open");
+            let record = self.open.get_mut(&position).expect("a due record is open");
             record.attempt += 1;
             record.state = RecordState::InFlight;
             self.in_flight += 1;

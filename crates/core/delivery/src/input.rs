@@ -8,45 +8,43 @@ use synod_base::{Bytes, Position};
 pub enum DeliveryInput {
     /// An operator skipped a failing record. Unlike after `Skipped`, an attempt in flight is not waited for.
     Abandoned(Position),
-    /// The subscriber answered, or could not be asked.
-    AttemptEnded {
-        /// What was sent.
-        sent: DeliveryAttempt,
-        outcome: AttemptOutcome,
-    },
-    /// The subscriber has a record after all whose last attempt counted as failed.
+    /// An attempt succeeded, failed or timed out.
+    AttemptEnded { sent: DeliveryAttempt, outcome: AttemptOutcome },
+    /// The subscriber acknowledged a record after its last attempt had been counted as failed.
     LateAck(Position),
-    /// Records that were [`wanted`](crate::Delivery::next_read), in their order.
+    /// The result of [`next_read`](crate::Delivery::next_read), in order of position.
     Read {
-        /// Those that the subscription is about.
+        /// The records that match the subscription.
         records: Vec<MatchedRecord>,
-        /// The last position that was looked at.
+        /// The last position that was scanned.
         to: Position,
     },
-    /// Records that some keys [lacked](crate::Delivery::lacked), in their order.
+    /// The result of [`next_backlog_read`](crate::Delivery::next_backlog_read), in order of
+    /// position.
     BacklogRead {
-        /// Where was looked for them.
+        /// The position after which the scan started.
         after: Position,
-        /// Those that the subscription is about.
+        /// The records that match the subscription.
         records: Vec<MatchedRecord>,
-        /// The last position that was looked at.
+        /// The last position that was scanned.
         to: Position,
     },
-    /// Others serve the subscriber now, as a new version does: what has failed need not wait any more.
+    /// The subscriber has new instances, for example after an update, so failed records are retried
+    /// at once.
     SubscriberChanged,
-    /// Somebody wants a record to be tried again that was refused or given up.
+    /// An operator retried a record that was rejected or given up.
     Retried(Position),
-    /// Somebody has seen to a record, and the next one of its key follows.
+    /// An operator skipped a record, which unblocks its key.
     Skipped(Position),
-    /// The [time](crate::Delivery::next_timeout) has come.
+    /// The time of [`next_timeout`](crate::Delivery::next_timeout) was reached.
     Timeout,
 }
 
-/// A record that the subscription is about.
+/// A record that matches the subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MatchedRecord {
     pub position: Position,
-    /// Its key. Those without one are delivered one at a time.
+    /// The ordering key. Records without one are delivered one at a time.
     pub key: Option<Bytes>,
 }
 
@@ -54,21 +52,20 @@ pub struct MatchedRecord {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeliveryAttempt {
     pub position: Position,
-    /// Counts the attempts since the driver began, from 1.
+    /// The attempt's number since the driver started, from 1.
     pub attempt: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AttemptOutcome {
-    /// It failed, and may succeed later.
+    /// The attempt failed, but a retry may succeed.
     Failed {
-        /// How long the subscriber wants to be left alone.
+        /// The delay that the subscriber requested.
         retry_after: Option<Duration>,
     },
-    /// None came in time. The subscriber may still be at it, so from now on it gets fewer at once.
+    /// The attempt timed out. The subscriber may still be processing it, so concurrency is reduced.
     TimedOut,
-    /// The subscriber will never take it.
+    /// The subscriber rejected the record permanently.
     Rejected,
-    /// The subscriber has it.
     Accepted,
 }

@@ -1,4 +1,4 @@
-//! The records of each key in their order, and where those go on that are not known.
+//! Per-key queues of pending records.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -6,16 +6,17 @@ use synod_base::{Bytes, Position};
 
 use crate::KeyBacklog;
 
-/// The records of one key, or those without one. Each waits for the one before it.
+/// Identifies a queue of records that are delivered in order. Records without a key share the lane
+/// `None`.
 pub(crate) type Lane = Option<Bytes>;
 
-/// The records that wait, by lane. Of a key of which many do, the first ones are known, and the others are read again
-/// when it is their turn.
+/// The pending records, by lane. Only the first records of a long lane are tracked; the rest form a
+/// backlog that is reread later.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Lanes {
     queues: BTreeMap<Lane, VecDeque<Position>>,
     backlogs: BTreeMap<Bytes, KeyBacklog>,
-    /// The keys behind of which no record is known, by the position where they go on.
+    /// The keys that have a backlog but no tracked record, ordered by the start of the backlog.
     starved: BTreeSet<(Position, Bytes)>,
 }
 
@@ -29,17 +30,17 @@ impl Lanes {
         self.queues.get(lane)?.front().copied()
     }
 
-    /// The keys of which more records wait than are known.
     pub(crate) fn backlogs(&self) -> &BTreeMap<Bytes, KeyBacklog> {
         &self.backlogs
     }
 
-    /// Where the first key goes on of which no record is known.
+    /// Returns the earliest start of a backlog whose key has no tracked record.
     pub(crate) fn first_starved(&self) -> Option<Position> {
         self.starved.first().map(|(from, _)| *from)
     }
 
-    /// Whether a record that was not read before is to be known. Of a key with `known_max` of them it is not.
+    /// Returns whether to track a newly read record. If its key has a backlog or `max_tracked`
+    /// records, the record joins the backlog instead.
     pub(crate) fn admit(&mut self, lane: &Lane, position: Position, max_tracked: usize) -> bool {
         let Some(key) = lane else { return true };
         if let Some(backlog) = self.backlogs.get_mut(key) {
@@ -53,7 +54,7 @@ impl Lanes {
         !is_full
     }
 
-    /// Adds a record in the order of positions, but never before the first one when that is `busy`.
+    /// Inserts a record in order of position, but never before a head that is in flight.
     pub(crate) fn insert(&mut self, lane: &Lane, position: Position, head_in_flight: bool) {
         if let Some(key) = lane
             && let Some(backlog) = self.backlogs.get(key)
@@ -83,8 +84,9 @@ impl Lanes {
         }
     }
 
-    /// Records after `after` and up to `to` were read again. Returns those that are to be known from now on; of a key
-    /// not more than `known_max`. All up to `read` have been looked at before.
+    /// Refills the lanes from the reread `records` in `(after, to]`, up to `max_tracked` per key,
+    /// and returns the newly tracked records. `read` is the delivery's read position, where every
+    /// backlog ends.
     pub(crate) fn catch_up(
         &mut self,
         after: Position,
@@ -98,7 +100,8 @@ impl Lanes {
         for (position, lane) in records {
             let Some(key) = &lane else { continue };
             let Some(backlog) = self.backlogs.get_mut(key) else { continue };
-            // What lies before its place is known, or finished. One whose place is further back is not served by this page.
+            // Records before the backlog are tracked or finished. A backlog that starts before this
+            // page cannot be refilled from it.
             let is_next = backlog.from > after && position >= backlog.from && position <= to;
             if !is_next || full.contains(key) {
                 continue;

@@ -1,12 +1,14 @@
-//! Delivers records to a subscriber: in order within a key, side by side among keys, each until it is taken.
+//! Delivers records to a subscriber at least once: in order within a key, and concurrently across
+//! keys.
 //!
-//! [`Delivery`] is a value. Whoever drives it reads records where [`wanted`](Delivery::next_read) says, sends what
-//! [`any_action`](Delivery::step) puts out, and stores the [`Checkpoint`]. A driver that dies is followed by one that goes
-//! on from the last checkpoint: what was taken since then is delivered once more, nothing is left out.
+//! [`Delivery`] is a state machine without I/O. Its driver reads the records that
+//! [`next_read`](Delivery::next_read) requests, sends the attempts that
+//! [`any_action`](Delivery::step) returns, and stores the [`Checkpoint`]. After a crash, the next
+//! driver resumes from the last checkpoint, so records may be redelivered but are never skipped.
 //!
-//! [`CronSchedule`] says when time brings an event.
+//! [`CronSchedule`] computes the times of scheduled events.
 //!
-//! Not here: which records a subscription is about, and how they travel.
+//! Filtering and transport are left to the driver.
 
 mod checkpoint;
 mod cron_schedule;

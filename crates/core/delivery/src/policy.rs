@@ -1,31 +1,31 @@
-//! How a subscriber is treated.
+//! Delivery settings.
 
 use std::time::Duration;
 
 use synod_base::Backoff;
 
-/// How a subscriber is treated.
+/// The concurrency and retry settings of a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeliveryPolicy {
-    /// The most records on their way at once.
+    /// The maximum number of records in flight.
     pub concurrency: usize,
-    /// The first pause after a failure. It doubles with each further one.
+    /// The delay after the first failure. It doubles with each further failure.
     pub backoff_min: Duration,
     pub backoff_max: Duration,
-    /// How long a record is tried, from its first failure on.
+    /// The retry period of a record, counted from its first failure.
     pub give_up: Duration,
-    /// What becomes of the key then.
     pub on_dead: OnDead,
-    /// The most unfinished records that are known one by one. Of a key of which many wait, a hundredth of them.
+    /// The maximum number of unfinished records that are tracked individually. One key may use a
+    /// hundredth of it.
     pub max_tracked: usize,
 }
 
-/// What becomes of a key whose record was refused or given up.
+/// The effect of a dead letter on the later records of its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnDead {
-    /// The next record follows.
+    /// Delivery continues with the next record.
     Continue,
-    /// It waits until somebody decides about the record.
+    /// The key is blocked until an operator retries or skips the record.
     Hold,
 }
 
@@ -43,7 +43,8 @@ impl Default for DeliveryPolicy {
 }
 
 impl DeliveryPolicy {
-    /// The pause after so many failures in a row; longer where the subscriber asked for that.
+    /// Returns the delay after `failures` consecutive failures, or the subscriber's `retry_after`
+    /// if that is longer.
     pub(crate) fn backoff_ms(&self, failures: u32, retry_after: Option<Duration>) -> u64 {
         let backoff = Backoff::new(self.backoff_min, self.backoff_max);
         let delay = backoff.delay(failures.saturating_sub(1));

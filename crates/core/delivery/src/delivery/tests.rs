@@ -14,7 +14,7 @@ fn policy(on_dead: OnDead) -> DeliveryPolicy {
 }
 
 fn read(records: Vec<MatchedRecord>) -> DeliveryInput {
-    let to = records.last().expect("some").position;
+    let to = records.last().expect("at least one record").position;
     DeliveryInput::Read { records, to }
 }
 
@@ -49,7 +49,7 @@ fn failure_blocks_only_its_key() {
     assert_eq!(
         sent(&delivery.step(10, outcome(1, 1, AttemptOutcome::Accepted))),
         [],
-        "an old attempt"
+        "a stale attempt is ignored"
     );
     let Checkpoint { done, open, .. } = delivery.checkpoint();
     let open: Vec<_> =
@@ -68,7 +68,7 @@ fn timeouts_shrink_window() {
     assert_eq!(sent(&delivery.step(0, outcome(1, 1, AttemptOutcome::TimedOut))), []);
     assert_eq!(sent(&delivery.step(0, outcome(2, 1, AttemptOutcome::TimedOut))), []);
     assert_eq!(sent(&delivery.step(0, outcome(3, 1, AttemptOutcome::Accepted))), [(4, 1), (5, 1)]);
-    // One that was late is done after all.
+    // A record that timed out is acknowledged late.
     assert!(
         delivery.is_awaiting_retry(Position::new(2))
             && !delivery.is_awaiting_retry(Position::new(6))
@@ -96,7 +96,7 @@ fn given_up_record_follows_on_dead_policy() {
             continue;
         }
         assert_eq!(sent(&outputs), []);
-        // Also the next driver holds it, until somebody decides.
+        // After a restart, the record stays held until it is retried or skipped.
         let (first, held) = (Position::new(1), delivery.checkpoint());
         let resume_from = |checkpoint: Checkpoint| {
             let mut next = Delivery::new(policy(on_dead), checkpoint);
@@ -146,16 +146,16 @@ fn retry_and_skip_affect_only_their_record() {
     let decide = |delivery: &mut Delivery, input: fn(Position) -> DeliveryInput, position| {
         sent(&delivery.step(0, input(Position::new(position))))
     };
-    // The first one is on its way all the time.
+    // Record 1 stays in flight throughout.
     assert_eq!(decide(&mut delivery, DeliveryInput::Skipped, 2), [(3, 1)]);
     assert_eq!(decide(&mut delivery, DeliveryInput::Retried, 4), [(4, 2)]);
     delivery.step(0, outcome(4, 2, AttemptOutcome::Accepted));
     delivery.step(0, outcome(3, 1, FAILED));
-    // One that nobody knows any more is read again, and then comes first.
+    // A record that is no longer tracked is reread and goes to the head of its lane.
     assert_eq!(decide(&mut delivery, DeliveryInput::Retried, 2), []);
     assert_eq!(delivery.next_read(), NextRead::At(vec![Position::new(2)]));
     assert_eq!(sent(&delivery.step(0, read(vec![record(2, Some("a"))]))), [(2, 1)]);
-    assert_eq!(decide(&mut delivery, DeliveryInput::Retried, 1), [], "it is tried as it is");
+    assert_eq!(decide(&mut delivery, DeliveryInput::Retried, 1), [], "already in flight");
     delivery.step(0, outcome(5, 1, AttemptOutcome::Accepted));
     delivery.step(0, outcome(2, 1, AttemptOutcome::Accepted));
     assert_eq!(sent(&delivery.step(10, DeliveryInput::Timeout)), [(3, 2)]);
@@ -184,7 +184,7 @@ fn subscriber_change_resets_backoff() {
     assert_eq!(delivery.next_timeout(), Some(90));
     assert_eq!(sent(&delivery.step(1, DeliveryInput::SubscriberChanged)), [(1, 2)]);
     delivery.step(1, outcome(1, 2, FAILED));
-    assert_eq!(delivery.next_timeout(), Some(11), "pauses begin anew");
+    assert_eq!(delivery.next_timeout(), Some(11), "the backoff is reset");
 }
 
 #[test]
@@ -199,9 +199,13 @@ fn large_backlog_does_not_block_other_keys() {
     delivery.step(0, outcome(3001, 1, AttemptOutcome::Accepted));
     assert_eq!((delivery.count_open(), delivery.next_backlog_read()), (3000, None));
     let checkpoint = delivery.checkpoint();
-    assert_eq!((checkpoint.done.get(), checkpoint.open.len()), (3001, 10), "it stays small");
+    assert_eq!(
+        (checkpoint.done.get(), checkpoint.open.len()),
+        (3001, 10),
+        "the checkpoint stays small"
+    );
 
-    // Also the next driver has the rest read again when it is its turn, and all of it comes in order.
+    // With or without a restart, the backlog is reread and delivered in order.
     let mut next = Delivery::new(policy(OnDead::Hold), checkpoint);
     next.step(0, read((1..=10).map(stuck).collect()));
     for mut delivery in [delivery, next] {
@@ -237,7 +241,7 @@ fn checkpoint_includes_in_flight_records_on_stop() {
     assert_eq!(delivery.checkpoint(), Checkpoint { done, open, ..Checkpoint::default() });
 }
 
-/// What a driver does, at random.
+/// A random action of the driver.
 #[derive(Clone, Debug)]
 enum DriverAction {
     Respond(Index, AttemptOutcome),
@@ -258,20 +262,20 @@ fn any_action() -> impl Strategy<Value = DriverAction> {
     ]
 }
 
-/// A driver over a log of keys, and what it has seen.
+/// A driver whose log holds only the records' keys.
 struct TestDriver {
     log: Vec<Option<&'static str>>,
     delivery: Delivery,
     now_ms: u64,
     in_flight: Vec<DeliveryAttempt>,
-    /// Taken, refused or given up, as far as the present driver can know.
+    /// The records that were accepted, rejected or given up. A crash resets this to the saved set.
     finished: BTreeSet<Position>,
     saved: (Checkpoint, BTreeSet<Position>),
 }
 
 impl TestDriver {
     fn record(&self, position: Position) -> MatchedRecord {
-        let index = usize::try_from(position.get()).expect("small") - 1;
+        let index = usize::try_from(position.get()).expect("position fits usize") - 1;
         record(position.get(), self.log[index])
     }
 
@@ -304,15 +308,21 @@ impl TestDriver {
         for sent in outputs.send {
             let key = self.record(sent.position).key;
             let is_same = |other: &DeliveryAttempt| self.record(other.position).key == key;
-            prop_assert!(!self.in_flight.iter().any(is_same), "two of one key at once");
+            prop_assert!(
+                !self.in_flight.iter().any(is_same),
+                "two records of one key are in flight"
+            );
             for position in (1..sent.position.get()).map(Position::new) {
                 let is_before = self.record(position).key == key;
                 prop_assert!(
                     !is_before || self.finished.contains(&position),
-                    "{position} is left out"
+                    "{position} was skipped"
                 );
             }
-            prop_assert!(!self.saved.1.contains(&sent.position), "it was finished and saved");
+            prop_assert!(
+                !self.saved.1.contains(&sent.position),
+                "a checkpointed record was redelivered"
+            );
             self.in_flight.push(sent);
         }
         prop_assert!(self.in_flight.len() <= 3);
@@ -333,7 +343,7 @@ proptest! {
     fn delivers_everything_in_order_despite_crashes(
         log in prop::collection::vec(prop::sample::select(&KEYS[..]), 1..30),
         steps in prop::collection::vec(any_action(), 0..200),
-        // So that one, two or all records of a key are known.
+        // These limits track one, two or all records of a key.
         max_tracked in prop::sample::select(&[8, 200, 10_000][..]),
     ) {
         let policy = DeliveryPolicy { max_tracked, ..policy(OnDead::Continue) };
@@ -372,7 +382,7 @@ proptest! {
             while !driver.in_flight.is_empty() {
                 driver.respond(0, AttemptOutcome::Accepted)?;
             }
-            prop_assert_ne!(before, state(&driver), "it goes on");
+            prop_assert_ne!(before, state(&driver), "no progress");
         }
         let done = Position::new(driver.log.len() as u64);
         prop_assert_eq!(driver.delivery.checkpoint(), Checkpoint { done, ..Checkpoint::default() });
