@@ -1,4 +1,4 @@
-//! From an address in what a program says to the service whose address it is.
+//! Maps addresses in a program's output to services.
 
 use crate::output::is_connection_error;
 use crate::{ServiceFacts, SystemFacts};
@@ -8,12 +8,13 @@ impl SystemFacts {
         self.services.iter().find(|service| service.name() == name)
     }
 
-    /// The service of which an address stands in the line.
+    /// Returns the service whose address appears in `line`.
     pub(crate) fn service_mentioned_in(&self, line: &str) -> Option<&ServiceFacts> {
         self.services.iter().find(|service| service.is_mentioned_in(line))
     }
 
-    /// The service that is down, if the caller's line says that a connection to it failed.
+    /// Returns the service that `caller` failed to reach, if `line` is a connection error and that
+    /// service is down.
     pub(crate) fn unreachable_service(
         &self,
         caller: &ServiceFacts,
@@ -27,7 +28,7 @@ impl SystemFacts {
         if others().any(|other| other.is_mentioned_in(line)) {
             return others().find(|other| other.is_mentioned_in(line) && is_down(other));
         }
-        // Some programs do not say whom they have called.
+        // Some errors contain no address, so fall back to the manifest's dependencies.
         let called = || caller.calls.iter().chain(caller.needs.iter().map(|need| &need.service));
         others().find(|other| {
             let (app, name) = other.name();
@@ -35,7 +36,7 @@ impl SystemFacts {
         })
     }
 
-    /// The text with the name of the service behind it, if an address of one stands in it.
+    /// Appends a service's name to `text` if it contains that service's address.
     pub(crate) fn with_service_name(&self, text: &str) -> String {
         let Some(service) = self.service_mentioned_in(text) else { return text.to_owned() };
         let (app, name) = service.name();

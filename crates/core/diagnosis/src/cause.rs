@@ -1,32 +1,30 @@
-//! A cause as it is told: the output.
+//! The output of a diagnosis.
 
-/// How much of a line is quoted.
+/// The maximum length of a quoted line.
 const QUOTE_CHARS_MAX: usize = 200;
 
-/// Something that is wrong, why, and what to do about it.
+/// A problem, with its evidence and a remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cause {
-    /// The app of the service that is to blame, if one is.
+    /// The app of the responsible service, if any.
     pub app: Option<String>,
     pub service: Option<String>,
-    /// The name of the rule, for programs.
+    /// The machine-readable rule id.
     pub rule: &'static str,
-    /// What is wrong, in a sentence.
+    /// A one-sentence description.
     pub problem: String,
-    /// Why, nearest first.
+    /// The evidence, from the symptom to the root cause.
     pub reasons: Vec<Reason>,
-    /// What to do.
     pub remedy: String,
 }
 
-/// A step from effect to cause.
+/// One piece of evidence for a [`Cause`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reason {
-    /// What is so.
     pub text: String,
-    /// When it happened, in milliseconds since the Unix epoch, if it is something that did.
+    /// The time of the event, if any, in milliseconds since the Unix epoch.
     pub at_ms: Option<u64>,
-    /// The command that shows more.
+    /// A command that shows details.
     pub command: Option<String>,
 }
 
@@ -35,13 +33,14 @@ impl Reason {
         Self { text: text.into(), at_ms: None, command: Some(command.into()) }
     }
 
-    /// A line that a service printed. What matters of a long one is told already.
+    /// Quotes a line of a service's output. Long lines are truncated, since the cause already has
+    /// the relevant part.
     pub(crate) fn from_output(service: &str, line: &str, command: String) -> Self {
         Self::new(format!("{service} printed: {}", shorten(line)), command)
     }
 }
 
-/// The beginning of a text, in one line.
+/// Joins `text` into one line and truncates it.
 pub(crate) fn shorten(text: &str) -> String {
     let line = text.trim().lines().map(str::trim).collect::<Vec<_>>().join(" ");
     synod_text::truncate(&line, QUOTE_CHARS_MAX)

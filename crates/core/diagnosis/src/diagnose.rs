@@ -11,7 +11,8 @@ use crate::trace::SpanTree;
 use crate::walk::find_root_cause;
 use crate::{Cause, DiskFacts, Reason, RequestTrace, ServiceFacts, SystemFacts};
 
-/// What is wrong with the services, or with the one that was asked about by app and name; the most likely first.
+/// Diagnoses all services, or only the `selected` app and service. Returns the most likely cause
+/// first.
 #[must_use]
 pub fn diagnose_services(facts: &SystemFacts, selected: Option<(&str, &str)>) -> Vec<Cause> {
     let is_selected =
@@ -56,7 +57,8 @@ pub fn diagnose_services(facts: &SystemFacts, selected: Option<(&str, &str)>) ->
     causes
 }
 
-/// Who is to blame for how a request went: what made it fail, else what took the most time. Nothing without spans.
+/// Finds the cause of a request's failure, or else its slowest part. Returns `None` if the trace
+/// has no spans.
 #[must_use]
 pub fn diagnose_trace(trace: &RequestTrace, facts: &SystemFacts) -> Option<Cause> {
     let tree = SpanTree::new(trace);
@@ -79,11 +81,11 @@ pub fn diagnose_trace(trace: &RequestTrace, facts: &SystemFacts) -> Option<Cause
     Some(Cause { app, service, rule, problem: format!("{failed}: {description}"), reasons, remedy })
 }
 
-/// Where the time went of the last request that it answered slowly.
+/// Diagnoses the service's last slow request.
 fn slow_request_cause(facts: &SystemFacts, service: &ServiceFacts) -> Option<Cause> {
     let cause = diagnose_trace(service.slow_request.as_ref()?, facts)?;
     let (app, name) = service.name();
-    Some(Cause { problem: format!("{app}/{name} has answered slowly: {}", cause.problem), ..cause })
+    Some(Cause { problem: format!("{app}/{name} responded slowly: {}", cause.problem), ..cause })
 }
 
 fn rejected_config_cause((object, reason): &(String, String)) -> Cause {
@@ -91,8 +93,8 @@ fn rejected_config_cause((object, reason): &(String, String)) -> Cause {
         app: None,
         service: None,
         rule: "rejected",
-        problem: format!("the gateway does not apply {object}"),
+        problem: format!("the gateway rejected {object}"),
         reasons: vec![Reason::new(reason.clone(), "synod ps")],
-        remedy: "correct it in the manifest, and call `synod up`".into(),
+        remedy: "correct it in the manifest, and run `synod up`".into(),
     }
 }

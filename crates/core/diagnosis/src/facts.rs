@@ -1,4 +1,4 @@
-//! What is known: the input.
+//! The input of a diagnosis.
 
 use std::ops::Range;
 
@@ -7,119 +7,118 @@ use synod_spec::Need;
 
 use crate::RequestTrace;
 
-/// What is known of the apps of a machine.
+/// The observed state of a machine's apps.
 #[derive(Clone, Debug, Default)]
 pub struct SystemFacts {
     /// The services, of one app or of all.
     pub services: Vec<ServiceFacts>,
     /// The disks that services write to.
     pub disks: Vec<DiskFacts>,
-    /// What the gateway does not apply, and why.
+    /// Configuration objects that the gateway rejected, each with the reason.
     pub rejected: Vec<(String, String)>,
-    /// What was changed, oldest first.
+    /// Changes to apps, oldest first.
     pub changes: Vec<TimelineChange>,
 }
 
-/// What is known of a service.
+/// The observed state of a service.
 #[derive(Clone, Debug)]
 pub struct ServiceFacts {
-    /// How it stands. Names it, too.
+    /// The service's name and status.
     pub summary: JobSummary,
-    /// Whether a daemon tells so. Without one it is only known that it does not run.
+    /// Whether a daemon reported the status. Without one, a stopped service is indistinguishable
+    /// from a failed one.
     pub is_from_daemon: bool,
-    /// What must hold before an instance starts.
     pub needs: Vec<Need>,
-    /// Other services of its app that the manifest names in its `run` or `env`, as by `$CACHE_URL`.
+    /// Other services of the app that `run` or `env` refers to, for example by `$CACHE_URL`.
     pub calls: Vec<String>,
-    /// Its instances, and what their agents say of them.
+    /// The instances, each with the status that its agent reports.
     pub instances: Vec<(Instance, Option<InstanceStatus>)>,
-    /// When it failed first, of the times in a row that it has failed by now, if that is known.
+    /// The start of the current run of consecutive failures, if known.
     pub failing_since_ms: Option<u64>,
-    /// Where it is reached, as `127.0.0.1:20001`: at the address that stays and at those of its instances.
+    /// The service address and the instances' addresses, such as `127.0.0.1:20001`.
     pub addresses: Vec<String>,
-    /// The ports on which instances that run and are not ready listen, if those are not their own.
+    /// The ports that unready instances listen on instead of their assigned ones.
     pub unexpected_ports: Vec<u16>,
-    /// What the last run that failed printed at its end.
+    /// The final lines of the last failed run.
     pub failure_output: Vec<String>,
-    /// What the instances that run have printed in the last minutes.
+    /// The lines that running instances printed in the last minutes.
     pub recent_output: Vec<String>,
-    /// The process that listens on the port that the service says is taken: its id and its name.
+    /// The pid and name of the process that holds a port that the service failed to bind.
     pub port_holder: Option<(u32, String)>,
-    /// What happened before this is over: it is long ago, or the service was changed or restarted since.
+    /// Events before this time are ignored: they are too old, or precede the service's last change
+    /// or restart.
     pub recent_since_ms: u64,
-    /// The ends of its instances that were failures, oldest first.
+    /// Failed exits, oldest first.
     pub crashes: Vec<InstanceCrash>,
-    /// From when to when it was stopped, in milliseconds since the Unix epoch.
+    /// The periods in which the service was stopped, in milliseconds since the Unix epoch.
     pub stops: Vec<Range<u64>>,
-    /// The requests that it has failed lately.
+    /// Recent failed requests.
     pub failed_requests: Option<FailedRequests>,
-    /// The last request that it has answered slowly, if that was lately.
+    /// The last slow request, if it is recent.
     pub slow_request: Option<RequestTrace>,
 }
 
-/// An instance has ended although it should not.
+/// A failed exit of an instance.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct InstanceCrash {
-    /// When, in milliseconds since the Unix epoch.
+    /// Milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// Which one and how, as in `web/0 exited with code 1`.
+    /// A description, such as `web/0 exited with code 1`.
     pub text: String,
 }
 
-/// Requests that a service has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FailedRequests {
-    /// How many of how many in the last ten minutes, if the gateway has counted them.
+    /// The failed and total requests of the last ten minutes, if the gateway counted them.
     pub counts: Option<(u64, u64)>,
-    /// The last one.
+    /// The last failed request.
     pub trace: RequestTrace,
 }
 
 /// A file system that services write to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskFacts {
-    /// A directory in it.
+    /// A directory on the file system.
     pub path: String,
-    /// How many bytes can still be written.
+    /// Available bytes.
     pub free: u64,
-    /// How many there are.
+    /// Total bytes.
     pub size: u64,
     /// The services that write there, as `app/service`.
     pub services: Vec<String>,
 }
 
-/// Something that somebody changed, or that happened by itself.
+/// A manual or automatic change, such as a deployment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TimelineChange {
-    /// When, in milliseconds since the Unix epoch.
+    /// Milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// The app that it is about; all of them without one.
+    /// The affected app; `None` for all.
     pub app: Option<String>,
-    /// The service that it is about; all of the app without one.
+    /// The affected service; `None` for the whole app.
     pub service: Option<String>,
-    /// What it was, in one line.
+    /// A one-line description.
     pub text: String,
 }
 
-/// What the gateway answered to a request.
+/// The gateway's response to a request, and the output logged during it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GatewayResponse {
-    /// What was asked for.
     pub url: String,
-    /// The status of HTTP.
+    /// The HTTP status.
     pub status: u16,
-    /// How long it took for the answer to begin.
+    /// The time until the response started.
     pub took_ms: u64,
-    /// If the gateway answered in the place of a service: which of its causes, such as `no_route`.
+    /// The gateway's error code, such as `no_route`, if the gateway generated the response.
     pub cause: Option<String>,
-    /// What the gateway said about it.
+    /// The gateway's error message.
     pub detail: Option<String>,
-    /// The service that answered, or that should have, as `app/service`.
+    /// The service that the request was routed to, as `app/service`.
     pub service: Option<String>,
-    /// Where it led to, one after the other, if those are redirects.
+    /// The redirect targets, in order.
     pub redirects: Vec<String>,
-    /// What the service printed meanwhile.
+    /// The service's output during the request.
     pub output: Vec<String>,
-    /// What the others of its app printed meanwhile, each line with the name of its service.
+    /// The output of the app's other services during the request, as `(service, line)`.
     pub other_output: Vec<(String, String)>,
 }

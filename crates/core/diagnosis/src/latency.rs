@@ -1,4 +1,4 @@
-//! Where the time of a request went: into one span, or into many of a kind, one after the other.
+//! Finds the slowest part of a request: one span, or many similar spans in sequence.
 
 use std::collections::BTreeMap;
 
@@ -7,21 +7,21 @@ use crate::rules::{SLOW_QUERY, remedy};
 use crate::trace::{RequestSpan, SpanRole, SpanTree, format_millis};
 use crate::{Cause, SystemFacts};
 
-/// From how many of a kind on they count as one.
+/// The minimum number of similar spans that are grouped.
 const REPEATED_MIN: usize = 3;
-/// A query that takes less is not worth explaining.
+/// The minimum duration of a slow query.
 const QUERY_SLOW_US: u64 = 100_000;
 
-/// A part of the time.
+/// A portion of a request's duration.
 struct TimeShare {
-    /// The span that took it, or whose parts did.
+    /// The span that took the time, or whose children did.
     index: usize,
     count: usize,
     description: String,
     took_us: u64,
 }
 
-/// What took the largest part of the time of a request that did not fail.
+/// Reports the largest share of a successful request's duration.
 pub(crate) fn diagnose_latency(tree: &SpanTree<'_>, facts: &SystemFacts) -> Option<Cause> {
     let root = tree.root()?;
     let shares = tree
@@ -35,12 +35,12 @@ pub(crate) fn diagnose_latency(tree: &SpanTree<'_>, facts: &SystemFacts) -> Opti
     let total_us = spans.iter().map(RequestSpan::end_us).max()?.saturating_sub(start_us);
     let took = format_millis(took_us);
     let (rule, detail, remedy) = if count > 1 {
-        let remedy = "ask for all of them in one call, or side by side";
-        ("repeated-calls", format!("{description} took {took} together"), remedy.to_owned())
+        let remedy = "batch the calls into one, or make them concurrently";
+        ("repeated-calls", format!("{description} took {took} in total"), remedy.to_owned())
     } else if is_query(span) && took_us >= QUERY_SLOW_US {
         (SLOW_QUERY, format!("{description} took {took}"), remedy(SLOW_QUERY))
     } else {
-        let remedy = "see what it does in that time, or whom it waits for without a span";
+        let remedy = "profile this code, or look for calls that have no span";
         ("slow-span", format!("{description} took {took} by itself"), remedy.to_owned())
     };
     let handled = other_errors(tree, root, &[], "an error that did not fail the request", facts);
@@ -65,14 +65,15 @@ pub(crate) fn diagnose_latency(tree: &SpanTree<'_>, facts: &SystemFacts) -> Opti
     })
 }
 
-/// The time in which none of its parts went on.
+/// Returns the time in which none of the span's children was running.
 fn self_time(tree: &SpanTree<'_>, index: usize) -> TimeShare {
     let span = tree.span(index);
     let took_us = span.duration_us.saturating_sub(covered_us(tree, index, tree.children(index)));
     TimeShare { index, count: 1, description: span.title(), took_us }
 }
 
-/// The kinds of parts of which there are many, and none that took half of their time.
+/// Returns the groups of similar children in which no child took more than half of the group's
+/// time.
 fn repeated_calls(tree: &SpanTree<'_>, index: usize) -> Vec<TimeShare> {
     let mut kinds: BTreeMap<String, Vec<usize>> = BTreeMap::new();
     for child in tree.children(index) {
@@ -91,7 +92,8 @@ fn repeated_calls(tree: &SpanTree<'_>, index: usize) -> Vec<TimeShare> {
     shares.collect()
 }
 
-/// What is the same of calls that differ in an id: the route of who answers, or else the call without its values.
+/// Returns a key that is equal for calls that differ only in ids: the server's route, or else the
+/// call without its values.
 fn group_key(tree: &SpanTree<'_>, index: usize) -> String {
     let span = tree.span(index);
     let server_child = |index: &usize| {
@@ -107,9 +109,9 @@ fn group_key(tree: &SpanTree<'_>, index: usize) -> String {
     }
 }
 
-/// The text with `?` for quoted texts, for words with a digit, and for the query of a URL.
+/// Replaces quoted strings and words with digits by `?`, and drops a URL's query.
 fn without_values(text: &str) -> String {
-    // The host and the port say who is called.
+    // Keep the host and port, which identify the callee.
     let path = text.find("://").and_then(|index| Some(index + 3 + text[index + 3..].find('/')?));
     let (head, rest) = text.split_at(path.unwrap_or_default());
     let rest = rest.split_once('?').filter(|_| path.is_some()).map_or(rest, |(path, _)| path);
@@ -123,7 +125,7 @@ fn without_values(text: &str) -> String {
     format!("{head}{}", words.collect::<String>())
 }
 
-/// For how long at least one of these parts went on, while the span did.
+/// Returns the time within the span during which at least one of `children` was running.
 fn covered_us(tree: &SpanTree<'_>, index: usize, children: &[usize]) -> u64 {
     let span = tree.span(index);
     let mut children: Vec<_> = children.iter().map(|child| tree.span(*child)).collect();

@@ -1,12 +1,13 @@
-//! Why something is not well: from effect to cause.
+//! Root cause analysis for `synod why`.
 //!
-//! Pure: [`SystemFacts`] in, [`Cause`]s out, the most likely first. A service that waits leads to the one that it waits
-//! for, a probe that fails to what the program printed, a refused connection to the service whose address it is. At
-//! the end of that walk stands a rule of one table, `rules.rs`, which knows what programs say when something is
-//! wrong, and what to do about it. Where no rule fits, the most telling line that the program printed stands in.
+//! The crate is pure: it takes [`SystemFacts`] and returns [`Cause`]s, the most likely first. It
+//! follows a waiting service to its dependency, a failed probe to the program's output, and a
+//! refused connection to the service at that address. It then matches the output against
+//! `rules.rs`, a table of known errors and their remedies. If no rule matches, it quotes the most
+//! relevant line.
 //!
-//! Why an instance waits, how it ended and how a probe failed is said by `core/placement` and the agent. Their words
-//! are quoted here, not made anew.
+//! Descriptions of waits, exits and probe failures come from `core/placement` and the agent, and
+//! are quoted unchanged.
 
 mod address;
 mod cause;

@@ -1,15 +1,15 @@
-//! Reading what a program printed: which rule its lines meet, and which of them says the most.
+//! Matches a program's output against the rules, and picks its most relevant line.
 
 use crate::rules::{CONNECTION_FAILED, FAILED, OutputRule, PORT_TAKEN, RULES};
 
-/// What a line means.
+/// A line that matches a rule, and its explanation.
 pub(crate) struct RuleMatch<'a> {
     pub(crate) rule: &'static OutputRule,
     pub(crate) text: String,
     pub(crate) line: &'a str,
 }
 
-/// What the last line means that any rule knows.
+/// Returns the match for the last line that any rule recognizes.
 pub(crate) fn last_match(lines: &[String]) -> Option<RuleMatch<'_>> {
     lines.iter().rev().find_map(|line| {
         RULES.iter().find_map(|rule| {
@@ -21,16 +21,17 @@ pub(crate) fn last_match(lines: &[String]) -> Option<RuleMatch<'_>> {
     })
 }
 
-/// The same of a program that has ended, unless it went on after that line and ended of another exception.
+/// Like `last_match` for a program that exited, but returns `None` if an unrelated exception
+/// follows the line.
 pub(crate) fn fatal_match(lines: &[String]) -> Option<RuleMatch<'_>> {
-    // How Python says that one exception has led to the next.
+    // Python's markers for chained exceptions.
     const CHAINED: [&str; 2] =
         ["During handling of the above", "The above exception was the direct"];
     let known = last_match(lines)?;
     let index = lines.iter().rposition(|line| line == known.line)?;
     let after = &lines[index + 1..];
     let is_chained = after.iter().any(|line| CHAINED.iter().any(|words| line.starts_with(words)));
-    // A bare `Error` is most often the program's own word that it gives up.
+    // A bare `Error` is usually just the program's final message, not a new exception.
     let is_exception = |line: &String| {
         let name = line.split_once(": ").map_or("", |(name, _)| name);
         let kind = name.strip_suffix("Error").or_else(|| name.strip_suffix("Exception"));
@@ -39,22 +40,21 @@ pub(crate) fn fatal_match(lines: &[String]) -> Option<RuleMatch<'_>> {
     (is_chained || !after.iter().any(is_exception)).then_some(known)
 }
 
-/// What a single line means: the name of a rule, what is wrong, and what to do.
+/// Returns the rule id, description and remedy for one line.
 #[must_use]
 pub fn explain_line(line: &str) -> (&'static str, String, &'static str) {
     match last_match(&[line.to_owned()]) {
         Some(RuleMatch { rule, text, .. }) => (rule.name, text, rule.remedy),
-        None => (FAILED, line.to_owned(), "mend what the line names"),
+        None => (FAILED, line.to_owned(), "fix this error"),
     }
 }
 
-/// Whether a rule knows what the line means.
 #[must_use]
 pub fn matches_rule(line: &str) -> bool {
     last_match(&[line.to_owned()]).is_some()
 }
 
-/// The port that a program wanted to listen on, and that it says is taken.
+/// Returns the port of an "address in use" error in the output.
 #[must_use]
 pub fn taken_port(lines: &[String]) -> Option<u16> {
     let RuleMatch { rule, text, .. } = last_match(lines)?;
@@ -62,13 +62,14 @@ pub fn taken_port(lines: &[String]) -> Option<u16> {
     text.rsplit([':', ' ']).next()?.parse().ok()
 }
 
-/// Of what a program printed before it ended, the line that most likely says why.
+/// Returns the line that most likely explains an exit: the last error, or else the last top-level
+/// line.
 pub(crate) fn most_relevant_line(lines: &[String]) -> Option<&str> {
     let last = || lines.iter().rfind(|line| is_top_level(line)).map(|line| line.trim_end());
     last_error(lines).or_else(last)
 }
 
-/// The last line that looks like an error.
+/// Returns the last line that looks like an error.
 pub(crate) fn last_error(lines: &[String]) -> Option<&str> {
     lines.iter().rfind(|line| is_error(line)).map(|line| line.trim_end())
 }
@@ -79,13 +80,13 @@ pub(crate) fn is_error(line: &str) -> bool {
     is_top_level(line) && WORDS.iter().any(|word| line.contains(word))
 }
 
-/// Lines that are indented belong to a trace.
+/// Returns `false` for indented lines and closing braces, which belong to a stack trace.
 fn is_top_level(line: &str) -> bool {
     line.starts_with(|first: char| !first.is_whitespace() && first != '}')
 }
 
-/// Whether an error says that somebody could not be reached. Few words are needed, since it only counts while a
-/// service that is called is down.
+/// Returns whether `line` looks like a connection error. A loose match suffices, since it only
+/// counts while a called service is down.
 pub(crate) fn is_connection_error(line: &str) -> bool {
     const WORDS: [&str; 7] =
         ["conn", "EPIPE", "broken pipe", "socket", "max retries", "bad gateway", "unavailable"];
@@ -95,7 +96,7 @@ pub(crate) fn is_connection_error(line: &str) -> bool {
     }
 }
 
-/// What the places of the pattern stand for in the line, if it is there.
+/// Matches `pattern` against `line`, and returns the text of each placeholder.
 fn match_pattern<'a>(pattern: &str, line: &'a str) -> Option<Vec<&'a str>> {
     let (first, mut rest_of_pattern) = next_part(pattern);
     let mut rest = &line[find_ignore_case(line, first)? + first.len()..];
@@ -116,13 +117,13 @@ fn match_pattern<'a>(pattern: &str, line: &'a str) -> Option<Vec<&'a str>> {
 
 #[derive(Clone, Copy)]
 enum Placeholder {
-    /// As far as what follows, or the next blank.
+    /// `{}`: matches up to the next literal, or else the next whitespace.
     Word,
-    /// As far as the end of the line.
+    /// `{..}`: matches the rest of the line.
     Rest,
 }
 
-/// The text before the next place of a pattern, the place, and what follows it.
+/// Splits a pattern into its leading literal, the next placeholder and the rest.
 fn next_part(pattern: &str) -> (&str, Option<(Placeholder, &str)>) {
     let placeholders = [("{}", Placeholder::Word), ("{..}", Placeholder::Rest)];
     let next = placeholders.into_iter().filter_map(|(marker, placeholder)| {
@@ -131,21 +132,21 @@ fn next_part(pattern: &str) -> (&str, Option<(Placeholder, &str)>) {
     next.min_by_key(|(before, _)| before.len()).unwrap_or((pattern, None))
 }
 
-/// Where the text is in the line, in either case of ASCII.
 fn find_ignore_case(line: &str, text: &str) -> Option<usize> {
     let mut windows = line.as_bytes().windows(text.len().max(1));
     let index = windows.position(|window| window.eq_ignore_ascii_case(text.as_bytes()));
     if text.is_empty() { Some(0) } else { index }
 }
 
-/// The text with what was found in its places.
+/// Replaces each `{}` in `text` with the next capture.
 fn fill_placeholders(text: &str, captures: &[&str]) -> String {
     let mut filled = String::new();
     let mut captures = captures.iter();
     for (number, part) in text.split("{}").enumerate() {
         if number > 0 {
-            filled
-                .push_str(captures.next().expect("a meaning has no more places than its patterns"));
+            filled.push_str(
+                captures.next().expect("an explanation has no more placeholders than its pattern"),
+            );
         }
         filled.push_str(part);
     }

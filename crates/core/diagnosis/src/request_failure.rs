@@ -1,8 +1,9 @@
-//! What made a request fail.
+//! Finds the cause of a failed request in its trace.
 //!
-//! The way leads from the span that failed down through the errors that made it fail, past those that were handled. At
-//! its end stands the span that failed by itself. That often tells a status alone, so the words are taken from wherever
-//! they are: an exception, an exit at that moment, a line with the trace's id, or one printed meanwhile.
+//! The search descends from the failed span through the errors that caused it, and skips handled
+//! ones. It ends at the span where the error originated. That span often has only a status, so the
+//! message may come from an exception, a simultaneous crash, a log line with the trace id, or a
+//! line printed at that time.
 
 use crate::cause::shorten;
 use crate::output::{explain_line, is_error};
@@ -11,12 +12,13 @@ use crate::status::LAG_MS;
 use crate::trace::{RequestSpan, SpanException, SpanRole, SpanTree, TraceLogLine, format_millis};
 use crate::{InstanceCrash, Reason, ServiceFacts, SystemFacts};
 
-/// How long after the end of a span a line may be about it: first as soon as it takes to read it, then later.
+/// Windows after a span's end in which to look for related log lines: first just the capture delay,
+/// then a wider one.
 const LOG_WINDOWS_US: [u64; 2] = [5_000, 250_000];
-/// How many errors are told that did not make the request fail.
+/// The maximum number of reported errors that did not cause the failure.
 const OTHER_ERRORS_MAX: usize = 3;
 
-/// Where a request failed, and of what.
+/// The service and the error that made a request fail.
 pub(crate) struct RequestFailure<'a> {
     pub(crate) app: &'a str,
     pub(crate) service: &'a str,
@@ -24,12 +26,12 @@ pub(crate) struct RequestFailure<'a> {
     pub(crate) description: String,
     pub(crate) remedy: String,
     pub(crate) reasons: Vec<Reason>,
-    /// The service that it could not reach, if that is still not well.
+    /// The service that could not be reached, if it is still unhealthy.
     pub(crate) unreachable: Option<&'a ServiceFacts>,
 }
 
 impl<'a> RequestFailure<'a> {
-    /// What made this span fail.
+    /// Analyzes the failure of the span at index `failed`.
     pub(crate) fn new(tree: &SpanTree<'a>, failed: usize, facts: &'a SystemFacts) -> Self {
         let chain: Vec<_> =
             std::iter::successors(Some(failed), |index| causing_span(tree, *index)).collect();
@@ -40,9 +42,9 @@ impl<'a> RequestFailure<'a> {
             service: &span.service,
             rule: FAILED,
             description: span.outcome(),
-            remedy:
-                "nothing tells why: have the service log its errors, best with the id of the trace"
-                    .into(),
+            remedy: "no error message was recorded: make the service log its errors, ideally with \
+                 the trace id"
+                .into(),
             reasons: describe_chain(tree, &chain, facts),
             unreachable: None,
         };
@@ -54,7 +56,8 @@ impl<'a> RequestFailure<'a> {
         failure
     }
 
-    /// Takes the best words that there are of the span's error, and gives them back.
+    /// Fills in the rule, description and remedy from the span's best error text, and returns that
+    /// text.
     fn apply_error_text(
         &mut self,
         tree: &SpanTree<'a>,
@@ -64,7 +67,7 @@ impl<'a> RequestFailure<'a> {
         let span = tree.span(index);
         if let (SpanRole::Client, Some(_), None) = (span.role, span.status, &span.exception) {
             self.remedy =
-                "see what the server has against that call, or have the service expect it".into();
+                "check why the server returns this status, or make the service handle it".into();
             return String::new();
         }
         let exception = find_exception(tree, index);
@@ -97,7 +100,7 @@ impl<'a> RequestFailure<'a> {
         error_text
     }
 
-    /// Goes on to the service that should have answered, if that had ended, did not run, or took too long.
+    /// Attributes the failure to the called service, if that crashed, was down or timed out.
     fn follow_call(
         &mut self,
         tree: &SpanTree<'a>,
@@ -135,19 +138,19 @@ impl<'a> RequestFailure<'a> {
             (Some(down), _) => {
                 let (app, name) = down.name();
                 (self.rule, self.description) =
-                    ("stopped", format!("{app}/{name} was stopped then"));
+                    ("stopped", format!("{app}/{name} was stopped at that time"));
                 self.remedy = down.retry_remedy();
             }
             (None, Some(called)) if span.role == SpanRole::Client && is_timeout(error_text) => {
                 (self.app, self.service) = called.name();
                 self.rule = "no-answer";
                 self.description = format!(
-                    "it did not answer {} within {}",
+                    "it did not respond to {} within {}",
                     span.title(),
                     format_millis(span.duration_us)
                 );
                 self.remedy =
-                    "see what it waits for in that time, or let its caller wait longer".into();
+                    "check what the service is waiting for, or raise the caller's timeout".into();
                 let lines = tree.trace.lines.iter();
                 let mut lines =
                     lines.filter(|line| line.has_trace_id && line.owner() == called.name());
@@ -180,10 +183,10 @@ impl<'a> RequestFailure<'a> {
 }
 
 impl InstanceCrash {
-    /// The rule, what is wrong and what to do, with the last error that was printed before it.
+    /// Returns the rule, description and remedy, given the last error line before the crash.
     pub(crate) fn explain(&self, line: Option<&str>) -> (&'static str, String, String) {
         let Some((rule, description, remedy)) = line.map(explain_line) else {
-            return (CRASHED, self.text.clone(), "see what it printed before it ended".into());
+            return (CRASHED, self.text.clone(), "check its logs from before the exit".into());
         };
         let rule = if rule == FAILED { CRASHED } else { rule };
         (rule, format!("{}: {}", self.text, shorten(&description)), remedy.into())
@@ -196,7 +199,8 @@ impl InstanceCrash {
     }
 }
 
-/// The nearest errors among the parts of a span. A request or a call that went well has handled those within it.
+/// Returns the nearest failed descendants of a span. Errors under a successful request or call
+/// count as handled.
 fn nearest_errors(tree: &SpanTree<'_>, index: usize) -> Vec<usize> {
     let mut children =
         tree.descendants(index, |child| !child.is_error && child.role == SpanRole::Internal);
@@ -204,7 +208,7 @@ fn nearest_errors(tree: &SpanTree<'_>, index: usize) -> Vec<usize> {
     children
 }
 
-/// The error that made this span fail: of those that can have, the last one.
+/// Returns the descendant that most likely failed this span: the last plausible one.
 fn causing_span(tree: &SpanTree<'_>, index: usize) -> Option<usize> {
     let span = tree.span(index);
     let children = tree.descendants(index, |child| child.role == SpanRole::Internal);
@@ -214,18 +218,19 @@ fn causing_span(tree: &SpanTree<'_>, index: usize) -> Option<usize> {
     let last_success_us = successful_calls.map(|child| child.start_us).max().unwrap_or_default();
     let errors = nearest_errors(tree, index).into_iter().filter_map(|index| {
         let child = tree.span(index);
-        // What the service went on after, it has handled; and 404 is as often an answer as an error.
+        // An error was handled if the service continued after it. A 4xx status is often an expected
+        // result.
         let is_last = last_success_us < child.end_us().max(child.start_us.saturating_add(1));
         let is_likely = is_last && child.status.is_none_or(|status| !(400..499).contains(&status));
         let is_mentioned = mentions_error_of(span, child);
-        // A caller that has given up does not learn how the request ends.
+        // A caller that has already timed out never sees the error.
         let is_late = child.end_us() > span.end_us().saturating_add(LOG_WINDOWS_US[1]);
         ((is_mentioned || is_likely) && !is_late).then_some((is_mentioned, child.end_us(), index))
     });
     errors.max().map(|(.., index)| index)
 }
 
-/// Whether what a span says of its error is about this part of it.
+/// Returns whether the span's error mentions the message or status of `child`.
 fn mentions_error_of(span: &RequestSpan, child: &RequestSpan) -> bool {
     let Some(error_text) = span.error_text() else { return false };
     let stack = span.exception.as_ref().map_or("", |exception| &exception.stack);
@@ -237,7 +242,8 @@ fn mentions_error_of(span: &RequestSpan, child: &RequestSpan) -> bool {
         || child.status.is_some_and(|status| numbers.any(|number| number.parse() == Ok(status)))
 }
 
-/// The span's exception, or else the last one within it: Express has it in a span that it does not call failed.
+/// Returns the span's exception, or else the last one in its descendants: Express records it on a
+/// span that is not marked as failed.
 fn find_exception<'a>(tree: &SpanTree<'a>, index: usize) -> Option<&'a SpanException> {
     let span = tree.span(index);
     let is_within =
@@ -250,7 +256,8 @@ fn find_exception<'a>(tree: &SpanTree<'a>, index: usize) -> Option<&'a SpanExcep
     span.exception.as_ref().or_else(|| last?.exception.as_ref())
 }
 
-/// The error that the span's service logged with the trace's id, and the last one that it printed meanwhile.
+/// Returns the service's last error line with the trace id, and its last other error line during
+/// the span.
 fn error_lines<'a>(tree: &SpanTree<'a>, span: &RequestSpan) -> Vec<&'a TraceLogLine> {
     let errors = || {
         let lines = tree.trace.lines.iter();
@@ -263,7 +270,8 @@ fn error_lines<'a>(tree: &SpanTree<'a>, span: &RequestSpan) -> Vec<&'a TraceLogL
     errors().rfind(|line| line.has_trace_id).into_iter().chain(concurrent).collect()
 }
 
-/// The way in a line for each service: what the innermost of its spans says, and the outermost if that is something else.
+/// Describes the chain of failed spans: for each service its innermost span, and its outermost
+/// error if that differs.
 fn describe_chain(tree: &SpanTree<'_>, chain: &[usize], facts: &SystemFacts) -> Vec<Reason> {
     let spans: Vec<_> = chain.iter().map(|index| tree.span(*index)).collect();
     let mut steps = Vec::new();
@@ -277,7 +285,7 @@ fn describe_chain(tree: &SpanTree<'_>, chain: &[usize], facts: &SystemFacts) -> 
     steps
 }
 
-/// The errors within a span that are not on the way, each by the span where it began.
+/// Describes the errors under `top` that are not in `chain`, each by the span where it originated.
 pub(crate) fn other_errors(
     tree: &SpanTree<'_>,
     top: usize,
@@ -300,7 +308,7 @@ pub(crate) fn other_errors(
 
 fn is_timeout(error_text: &str) -> bool {
     let error_text = error_text.to_ascii_lowercase();
-    // A database that cancels a statement has answered.
+    // A known error, such as a database's statement timeout, is a response.
     ["timed out", "timeout", "deadline"].iter().any(|word| error_text.contains(word))
         && explain_line(&error_text).0 == FAILED
 }

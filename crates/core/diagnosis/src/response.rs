@@ -1,4 +1,4 @@
-//! What is wrong with a request, from what the gateway answered to it.
+//! Diagnoses a request from the gateway's response.
 
 use crate::output::{explain_line, last_error, last_match, most_relevant_line};
 use crate::rules::{CONNECTION_FAILED, SLOW_QUERY};
@@ -6,7 +6,7 @@ use crate::{
     Cause, GatewayResponse, Reason, SLOW_MS, ServiceFacts, SystemFacts, diagnose_services,
 };
 
-/// What is wrong with a request; nothing if it was answered well.
+/// Returns the causes of a failed or slow response, or nothing if the response is fine.
 #[must_use]
 pub fn diagnose_response(response: &GatewayResponse, facts: &SystemFacts) -> Vec<Cause> {
     let GatewayResponse { url, status, cause, detail, .. } = response;
@@ -21,12 +21,13 @@ pub fn diagnose_response(response: &GatewayResponse, facts: &SystemFacts) -> Vec
         };
     };
     let detail = detail.as_deref().unwrap_or(cause);
-    let first = Reason::new(format!("the gateway says: {detail}"), format!("curl -i '{url}'"));
+    let first = Reason::new(format!("gateway error: {detail}"), format!("curl -i '{url}'"));
     if cause == "no_route" {
-        let remedy = "write a URL that `synod ps` lists, or a `[route.NAME]` with this host and path, and `synod up`";
+        let remedy = "use a URL that `synod ps` lists, or add a `[route.NAME]` with this host and path \
+             and run `synod up`";
         return vec![response.new_cause(
             "no-route",
-            format!("{url} leads nowhere"),
+            format!("{url} matches no route"),
             vec![first],
             remedy,
         )];
@@ -39,8 +40,8 @@ pub fn diagnose_response(response: &GatewayResponse, facts: &SystemFacts) -> Vec
         None => Vec::new(),
     };
     let Some(likely) = upstream.first_mut() else {
-        let remedy = "`synod logs` shows what the service did meanwhile; `timeout` of the route says how long it may \
-                      take";
+        let remedy = "`synod logs` shows what the service did meanwhile; the route's `timeout` limits the \
+             response time";
         let problem = format!("{url} gets {status}: {detail}");
         return vec![response.new_cause("gateway", problem, vec![first], remedy)];
     };
@@ -49,7 +50,7 @@ pub fn diagnose_response(response: &GatewayResponse, facts: &SystemFacts) -> Vec
     upstream
 }
 
-/// The service of the app that says that a query took long.
+/// Looks for a slow query in the recent output of the app's services.
 fn find_slow_query(response: &GatewayResponse, app: &str, facts: &SystemFacts) -> Option<Cause> {
     let services = facts.services.iter().filter(|service| service.name().0 == app);
     let lines = services
@@ -57,20 +58,20 @@ fn find_slow_query(response: &GatewayResponse, app: &str, facts: &SystemFacts) -
     let mut known = lines.map(|(service, line)| (service, line, explain_line(line)));
     let (service, line, (rule, text, remedy)) =
         known.find(|(.., (rule, ..))| *rule == SLOW_QUERY)?;
-    // Only a trace could tell whether it was for this request.
-    let problem = format!("it took too long, most likely because {text}");
+    // Only a trace could prove that the query belongs to this request.
+    let problem = format!("it timed out, most likely because {text}");
     let cause = response.new_cause(rule, problem, vec![service.quote_line(line)], remedy);
     Some(Cause { service: Some(service.name().1.into()), ..cause })
 }
 
 impl GatewayResponse {
-    /// Whether the service has printed an error meanwhile.
+    /// Returns whether the service printed an error during the request.
     #[must_use]
     pub fn has_error(&self) -> bool {
         last_match(&self.output).is_some() || last_error(&self.output).is_some()
     }
 
-    /// The app and the service that answered, or should have.
+    /// Returns the app and the service that the request was routed to.
     fn target(&self) -> Option<(&str, &str)> {
         self.service.as_deref()?.split_once('/')
     }
@@ -87,35 +88,35 @@ impl GatewayResponse {
         Cause { app, service, rule, problem, reasons, remedy: remedy.into() }
     }
 
-    /// A redirect that leads back, or to what the gateway does not speak.
+    /// Detects redirect loops, and redirects that the gateway cannot serve.
     fn diagnose_redirects(&self) -> Option<Cause> {
         let Self { url, redirects, .. } = self;
         let (last, before) = redirects.split_last()?;
         let host = |url: &str| url.split(['/', ':']).nth(3).map(str::to_owned);
-        let step = |to| Reason::new(format!("leads to {to}"), format!("curl -i '{to}'"));
+        let step = |to| Reason::new(format!("redirects to {to}"), format!("curl -i '{to}'"));
         let reasons = || redirects.iter().map(step).collect();
         if last.starts_with("http:") && host(last) == host(url) && port(last) != port(url) {
-            let remedy = "have the service redirect to paths alone, as nginx does with `absolute_redirect off`, or to \
-                          what `x-forwarded-host` says";
-            let problem = format!("{url} redirects to port {}, past the gateway", port(last));
+            let remedy = "make the service redirect to relative URLs, as nginx does with \
+                 `absolute_redirect off`, or to the host in `x-forwarded-host`";
+            let problem = format!("{url} redirects to port {}, bypassing the gateway", port(last));
             return Some(self.new_cause("redirect-past-gateway", problem, reasons(), remedy));
         }
         let (rule, problem) = if last == url || before.contains(last) {
-            ("endless-redirect", format!("{url} redirects without end"))
+            ("endless-redirect", format!("{url} redirects in a loop"))
         } else if last.starts_with("https:") && host(last) == host(url) {
             (
                 "redirect-to-https",
-                format!("{url} redirects to https, which the gateway does not speak"),
+                format!("{url} redirects to https, which the gateway does not serve"),
             )
         } else {
             return None;
         };
-        let remedy = "have the service answer one of these itself; if a proxy before Synod speaks TLS, the service \
-                      has to trust its `x-forwarded-proto`";
+        let remedy = "make the service serve one of these URLs without a redirect; if a proxy in front of \
+             Synod terminates TLS, the service must trust its `x-forwarded-proto`";
         Some(self.new_cause(rule, problem, reasons(), remedy))
     }
 
-    /// A good answer that took long.
+    /// Diagnoses a successful but slow response.
     fn diagnose_slow(&self) -> Cause {
         let Self { url, status, took_ms, output, other_output, .. } = self;
         let problem = format!("{url} gets {status} after {took_ms} ms");
@@ -130,16 +131,16 @@ impl GatewayResponse {
         }
     }
 
-    /// What a service itself has against a request.
+    /// Diagnoses an error status that came from the service and not from the gateway.
     fn diagnose_service_error(&self, facts: &SystemFacts) -> Cause {
         let Self { url, status, service, output, .. } = self;
         let service = service.as_deref().unwrap_or("the service");
         let first =
-            Reason::new(format!("{service} itself answers {status}"), format!("curl -i '{url}'"));
-        // What it printed while it was asked is about this request.
+            Reason::new(format!("{service} itself returned {status}"), format!("curl -i '{url}'"));
+        // Assume that output printed during the request is about this request.
         let Some(line) = most_relevant_line(output).filter(|_| *status >= 500) else {
             let remedy =
-                "look at what the service has against the request: the gateway has passed it on";
+                "check why the service returns this status; the gateway forwarded the request";
             return self.new_cause("answered", format!("{url} gets {status}"), vec![first], remedy);
         };
         let line = last_match(output).map_or(line, |known| known.line);
@@ -148,7 +149,7 @@ impl GatewayResponse {
         self.follow_calls(line, vec![first, output], facts)
     }
 
-    /// Goes from the line that the service printed to those that it has called, as long as their addresses lead on.
+    /// Follows the addresses in error lines from service to service, starting at `line`.
     fn follow_calls(&self, line: &str, mut reasons: Vec<Reason>, facts: &SystemFacts) -> Cause {
         let prefix = format!("{} gets {}", self.url, self.status);
         let mut chain: Vec<_> =
@@ -195,7 +196,7 @@ impl GatewayResponse {
         Cause { service: Some(name.into()), ..cause }
     }
 
-    /// The error that another service printed meanwhile.
+    /// Returns the error that another service printed during the request.
     fn error_printed_by(&self, service: &ServiceFacts) -> Option<String> {
         let lines = self.other_output.iter().filter(|(name, _)| name == service.name().1);
         let lines: Vec<_> = lines.map(|(_, line)| line.clone()).collect();
@@ -203,7 +204,7 @@ impl GatewayResponse {
     }
 }
 
-/// The port of a URL that begins with `http:`.
+/// Returns the port of an `http:` URL.
 fn port(url: &str) -> &str {
     let authority = url.split('/').nth(2).unwrap_or_default();
     authority.rsplit_once(':').map_or("80", |(_, port)| port)

@@ -1,20 +1,20 @@
-//! Who is to blame for what, and who suffers from it.
+//! Attributes a problem to a service, and tracks the services that it affects.
 
 use crate::rules::{DISK_FULL, FAILED, PORT_TAKEN, RULES};
 use crate::{Cause, DiskFacts, Reason, ServiceFacts, SystemFacts};
 
-/// The service that is to blame, and for what.
+/// A problem, and the service in which it originates.
 pub(crate) struct RootCause<'a> {
     pub(crate) service: &'a ServiceFacts,
     pub(crate) rule: &'static str,
     pub(crate) description: String,
     pub(crate) remedy: String,
     pub(crate) reasons: Vec<Reason>,
-    /// The services that are not well because of this, and what keeps each.
+    /// The services that are unhealthy as a result, each with its reason.
     pub(crate) affected: Vec<(&'a ServiceFacts, Reason)>,
-    /// Others of which the same is true.
+    /// Other services with the same problem.
     pub(crate) also_seen_in: Vec<&'a ServiceFacts>,
-    /// Whether a request has failed of it or an instance has ended, where the service is ready all the same.
+    /// Whether the problem failed a request or crashed an instance, although the service is ready.
     pub(crate) has_impact: bool,
 }
 
@@ -38,14 +38,14 @@ impl<'a> RootCause<'a> {
         }
     }
 
-    /// Whether both say the same.
+    /// Returns whether both describe the same problem.
     pub(crate) fn is_same(&self, other: &RootCause<'_>) -> bool {
-        // One that is ready may have several troubles.
+        // A ready service may have several distinct problems.
         let is_alike = self.rule == other.rule
             && (self.rule != FAILED || self.description == other.description);
         let is_duplicate =
             self.service.name() == other.service.name() && (is_alike || !self.service.is_healthy());
-        // What a program prints of its own may sound alike and mean something else.
+        // Unrecognized errors of different services may be unrelated even if their texts are equal.
         let is_shared = self.rule_rank() < RULES.len() || self.rule == "not-started";
         is_duplicate
             || is_shared && self.rule == other.rule && self.description == other.description
@@ -57,7 +57,7 @@ impl<'a> RootCause<'a> {
             other.affected.into_iter().filter(|(service, _)| !known.contains(&service.name()));
         let more: Vec<_> = more.collect();
         self.affected.extend(more);
-        // What fails is worth more than what only tells of it.
+        // Prefer a service that fails over one that only logs the problem.
         let mut second = other.service;
         if (!other.service.is_healthy(), other.has_impact)
             > (!self.service.is_healthy(), self.has_impact)
@@ -71,12 +71,12 @@ impl<'a> RootCause<'a> {
         self.also_seen_in.retain(|same| same.name() != self.service.name());
     }
 
-    /// Its rule's place in the table.
+    /// Returns the rule's index in the table. Other rules sort last.
     pub(crate) fn rule_rank(&self) -> usize {
         RULES.iter().position(|rule| rule.name == self.rule).unwrap_or(RULES.len())
     }
 
-    /// It as it is told to who asked about one service, or about all.
+    /// Builds the report, from the viewpoint of the `selected` service if there is one.
     pub(crate) fn to_cause(&self, facts: &SystemFacts, selected: Option<(&str, &str)>) -> Cause {
         let (app, name) = self.service.name();
         let mut problem = match self.rule {
@@ -85,7 +85,8 @@ impl<'a> RootCause<'a> {
         };
         let mut reasons = Vec::new();
         if let Some(selected) = selected {
-            // The walk began at the service that was asked about, and came back from the one that is to blame.
+            // `affected` was filled on the way back from the root cause, so reverse it to start at
+            // the selected service.
             for (service, reason) in self.affected.iter().rev() {
                 let (app, name) = service.name();
                 if service.name() == selected {
@@ -109,7 +110,7 @@ impl<'a> RootCause<'a> {
         }
     }
 
-    /// What the machine has to do with it.
+    /// Returns supporting facts about the machine: full disks, or the process that holds a port.
     fn machine_reasons(&self, facts: &SystemFacts) -> Vec<Reason> {
         match (self.rule, &self.service.port_holder) {
             (DISK_FULL, _) => {
@@ -123,26 +124,26 @@ impl<'a> RootCause<'a> {
         }
     }
 
-    /// Which others have the same trouble, or suffer from this one, and what still works.
+    /// Lists an instance that still serves, services with the same problem, and affected services.
     fn impact_reasons(&self, with_affected: bool) -> Vec<Reason> {
         let names = |services: Vec<&ServiceFacts>| {
             let names = services.into_iter().map(ServiceFacts::name);
             names.map(|(app, name)| format!("{app}/{name}")).collect::<Vec<_>>().join(", ")
         };
         let mut texts = Vec::new();
-        texts.extend(self.service.serving_instance().map(|id| format!("{id} serves meanwhile")));
+        texts.extend(self.service.serving_instance().map(|id| format!("{id} is still serving")));
         if !self.also_seen_in.is_empty() {
-            texts.push(format!("the same is true of {}", names(self.also_seen_in.clone())));
+            texts.push(format!("the same problem occurs in {}", names(self.also_seen_in.clone())));
         }
         if with_affected && !self.affected.is_empty() {
             let affected = self.affected.iter().map(|(service, _)| *service).collect();
-            texts.push(format!("because of it {} can't go on", names(affected)));
+            texts.push(format!("this affects {}", names(affected)));
         }
         let command = format!("synod ps {}", self.service.name().0);
         texts.into_iter().map(|text| Reason::new(text, &*command)).collect()
     }
 
-    /// The last change before the service failed first.
+    /// Returns the last change before the service's first failure.
     fn preceding_change(&self, facts: &SystemFacts) -> Option<Reason> {
         let (app, name) = self.service.name();
         let ended_ms = self.service.last_failure().map(|exit| exit.at_ms);
@@ -152,7 +153,7 @@ impl<'a> RootCause<'a> {
                 && change.app.as_ref().is_none_or(|scope| scope == app)
                 && change.service.as_ref().is_none_or(|scope| scope == name)
         })?;
-        let text = format!("the change before it: {}", change.text);
+        let text = format!("last change before the failure: {}", change.text);
         Some(Reason { text, at_ms: Some(change.at_ms), command: None })
     }
 }

@@ -1,23 +1,22 @@
-//! The rules: what programs print when something is wrong, what that means, and what to do.
+//! The table of known error messages, with their explanations and remedies.
 //!
-//! A rule earlier in the table wins over a later one for the same line. In a pattern, `{}` is any text up to what
-//! follows it, at the end up to the next blank, and `{..}` the rest of the line. Both fill the places of the meaning in
-//! their order. Case does not matter. Each pattern stands beside the program that prints the line, and has a real line
-//! in `testdata/printed.txt`.
+//! If several rules match a line, the first wins. In a pattern, `{}` matches up to the following
+//! literal, or to the next whitespace if it comes last, and `{..}` matches the rest of the line.
+//! The captures fill the explanation's placeholders in order. Matching ignores case. Each pattern
+//! is listed with the program that prints it, and has a real sample in `testdata/printed.txt`.
 
-/// Something that may be wrong.
+/// A known kind of problem.
 pub(crate) struct OutputRule {
-    /// A name for programs, which stays.
+    /// The stable, machine-readable id.
     pub(crate) name: &'static str,
-    /// Programs, what they print, and what that means.
+    /// Entries of `(program, pattern, explanation)`.
     pub(crate) patterns: &'static [(&'static str, &'static str, &'static str)],
-    /// What to do.
     pub(crate) remedy: &'static str,
 }
 
-/// No rule of the table knows why an instance ended that was started again.
+/// The id for a restarted instance whose crash matches no rule.
 pub(crate) const CRASHED: &str = "crashed";
-/// No rule of the table knows the error.
+/// The id for an error that matches no rule.
 pub(crate) const FAILED: &str = "failed";
 
 pub(crate) const DISK_FULL: &str = "disk-full";
@@ -30,7 +29,7 @@ pub(crate) const RULES: &[OutputRule] = &[
     OutputRule {
         name: DISK_FULL,
         patterns: &[("the system", "no space left on device", "the disk is full")],
-        remedy: "make room on the disk, or give the service a directory on another one",
+        remedy: "free disk space, or move the service's directory to another disk",
     },
     OutputRule {
         name: "password-refused",
@@ -43,7 +42,7 @@ pub(crate) const RULES: &[OutputRule] = &[
             (
                 "clients of PostgreSQL",
                 "fe_sendauth: no password supplied",
-                "PostgreSQL wants a password, and the service gives none",
+                "PostgreSQL requires a password, but the service sent none",
             ),
             (
                 "MySQL",
@@ -63,11 +62,10 @@ pub(crate) const RULES: &[OutputRule] = &[
             (
                 "Redis",
                 "must be called with the client already authenticated",
-                "Redis wants a password, and the service gives none",
+                "Redis requires a password, but the service sent none",
             ),
         ],
-        remedy: "give the service the password that the server knows, in `env` or `env_file` of the manifest, and call \
-                 `synod up`",
+        remedy: "set the correct password in `env` or `env_file` of the manifest, and run `synod up`",
     },
     OutputRule {
         name: "certificate-expired",
@@ -76,43 +74,35 @@ pub(crate) const RULES: &[OutputRule] = &[
             "certificate has expired",
             "the certificate of the server that it calls has expired",
         )],
-        remedy: "renew that certificate and restart its server; `openssl x509 -noout -enddate -in FILE` tells until \
-                 when one is good",
+        remedy: "renew that certificate and restart its server; `openssl x509 -noout -enddate -in \
+             FILE` shows the expiry date",
     },
     OutputRule {
         name: "endless-redirect",
         patterns: &[
-            ("requests", "Exceeded {} redirects", "the server that it calls redirects without end"),
+            ("requests", "Exceeded {} redirects", "the server that it calls redirects in a loop"),
             (
                 "fetch in Node.js",
                 "redirect count exceeded",
-                "the server that it calls redirects without end",
+                "the server that it calls redirects in a loop",
             ),
             (
                 "curl",
                 "Maximum ({}) redirects followed",
-                "the server that it calls redirects without end",
+                "the server that it calls redirects in a loop",
             ),
         ],
-        remedy: "`synod why URL` with the URL that it calls shows the circle",
+        remedy: "`synod why URL` with the URL that it calls shows the loop",
     },
     OutputRule {
         name: OUT_OF_MEMORY,
         patterns: &[
-            (
-                "Node.js",
-                "JavaScript heap out of memory",
-                "it needs more memory than Node.js gives it",
-            ),
-            (
-                "Java",
-                "java.lang.OutOfMemoryError: {..}",
-                "it needs more memory than Java gives it ({})",
-            ),
-            ("Python", "MemoryError", "it needs more memory than it may have"),
+            ("Node.js", "JavaScript heap out of memory", "Node.js ran out of heap memory"),
+            ("Java", "java.lang.OutOfMemoryError: {..}", "Java ran out of memory ({})"),
+            ("Python", "MemoryError", "it ran out of memory"),
         ],
-        remedy: "let it have more, by `--max-old-space-size` of Node.js, `-Xmx` of Java or `ulimit -v`; if it never has \
-                 enough, it keeps what it should let go",
+        remedy: "raise the limit with `--max-old-space-size` of Node.js, `-Xmx` of Java or `ulimit \
+             -v`; if no limit is enough, look for a memory leak",
     },
     OutputRule {
         name: PORT_TAKEN,
@@ -132,23 +122,19 @@ pub(crate) const RULES: &[OutputRule] = &[
             ("Redis", "TCP listening socket {}: bind: Address already in use", "{} is taken"),
             ("nginx", "bind() to {} failed (98: Address already in use)", "{} is taken"),
             ("PostgreSQL", "postmaster already running on port {}?", "port {} is taken"),
-            (
-                "the system",
-                "Address already in use",
-                "the address where it wants to listen is taken",
-            ),
+            ("the system", "Address already in use", "its listen address is taken"),
         ],
-        remedy: "have it listen on `$PORT`, or `${instance.port}` in `run`, which nobody else gets; or end what listens \
-                 there",
+        remedy: "make it listen on `$PORT`, or `${instance.port}` in `run`, which is reserved for \
+             it; or stop the process that holds the port",
     },
     OutputRule {
         name: "too-many-connections",
         patterns: &[(
             "PostgreSQL",
             "sorry, too many clients already",
-            "PostgreSQL has as many connections as it takes",
+            "PostgreSQL has reached its connection limit",
         )],
-        remedy: "have services share connections in a pool, or raise `max_connections` of the server",
+        remedy: "use a connection pool, or raise `max_connections` of the server",
     },
     OutputRule {
         name: "database-missing",
@@ -157,7 +143,8 @@ pub(crate) const RULES: &[OutputRule] = &[
             "database \"{}\" does not exist",
             "the database {} does not exist",
         )],
-        remedy: "make it with `synod exec SERVICE -- createdb NAME`, best in a task that the service needs",
+        remedy: "create it with `synod exec SERVICE -- createdb NAME`, ideally in a task that the \
+             service needs",
     },
     OutputRule {
         name: "table-missing",
@@ -166,7 +153,7 @@ pub(crate) const RULES: &[OutputRule] = &[
             "relation \"{}\" does not exist",
             "the table {} does not exist",
         )],
-        remedy: "run the migrations, best in a task that the service needs",
+        remedy: "run the migrations, ideally in a task that the service needs",
     },
     OutputRule {
         name: SLOW_QUERY,
@@ -188,74 +175,66 @@ pub(crate) const RULES: &[OutputRule] = &[
     OutputRule {
         name: "host-unknown",
         patterns: &[
-            ("Node.js", "getaddrinfo ENOTFOUND {}", "there is no host {}"),
-            ("curl", "Could not resolve host: {}", "there is no host {}"),
-            ("requests", "Failed to resolve '{}'", "there is no host {}"),
+            ("Node.js", "getaddrinfo ENOTFOUND {}", "the host {} was not found"),
+            ("curl", "Could not resolve host: {}", "the host {} was not found"),
+            ("requests", "Failed to resolve '{}'", "the host {} was not found"),
         ],
-        remedy: "correct the name; a service of the app is found by `${service.NAME.host}`",
+        remedy: "correct the name; refer to a service of the app with `${service.NAME.host}`",
     },
     OutputRule {
         name: CONNECTION_FAILED,
         patterns: &[
-            ("Node.js", "connect ECONNREFUSED {}", "nobody listens at {}, which it calls"),
+            ("Node.js", "connect ECONNREFUSED {}", "the connection to {} was refused"),
             (
                 "clients of PostgreSQL",
                 "server at \"{}\", port {} failed: Connection refused",
-                "nobody listens at {}:{}, which it calls",
+                "the connection to {}:{} was refused",
             ),
             (
                 "clients of PostgreSQL",
                 "server at \"{}\", port {} failed: server closed the connection unexpectedly",
-                "{}:{}, which it calls, ends the connection",
+                "{}:{} closed the connection",
             ),
-            (
-                "redis-cli",
-                "Error: Server closed the connection",
-                "the Redis that it calls ends the connection",
-            ),
+            ("redis-cli", "Error: Server closed the connection", "Redis closed the connection"),
             (
                 "requests",
                 "Connection(host='{}', port={}): Failed to establish a new connection: [Errno 111]",
-                "nobody listens at {}:{}, which it calls",
+                "the connection to {}:{} was refused",
             ),
             (
                 "redis-py",
                 "Error 111 connecting to {}. Connection refused",
-                "nobody listens at {}, which it calls",
+                "the connection to {} was refused",
             ),
             (
                 "redis-py",
                 "Error while reading from {} : (104, 'Connection reset by peer')",
-                "{}, which it calls, ends the connection",
+                "{} closed the connection",
             ),
             (
                 "PyMySQL",
                 "Can't connect to MySQL server on '{}' ([Errno 111] Connection refused)",
-                "no MySQL listens at {}, which it calls",
+                "the connection to MySQL at {} was refused",
             ),
             (
                 "PyMongo",
                 "ServerSelectionTimeoutError: {}: [Errno 111] Connection refused",
-                "nobody listens at {}, which it calls",
+                "the connection to {} was refused",
             ),
             (
                 "curl",
                 "Failed to connect to {} port {} after",
-                "nobody listens at {}:{}, which it calls",
+                "the connection to {}:{} was refused",
             ),
-            (
-                "Python",
-                "ConnectionRefusedError: [Errno 111]",
-                "nobody listens at the address that it calls",
-            ),
+            ("Python", "ConnectionRefusedError: [Errno 111]", "an outgoing connection was refused"),
             (
                 "Java",
                 "java.net.ConnectException: Connection refused",
-                "nobody listens at the address that it calls",
+                "an outgoing connection was refused",
             ),
         ],
-        remedy: "start what should listen there; a service of the app is found by `${service.NAME.url}`, and waited for \
-                 with `needs`",
+        remedy: "start the server at that address; refer to a service of the app with \
+             `${service.NAME.url}`, and wait for it with `needs`",
     },
     OutputRule {
         name: "file-missing",
@@ -271,7 +250,7 @@ pub(crate) const RULES: &[OutputRule] = &[
             ),
             ("Java", "Unable to access jarfile {}", "the file {} is missing"),
         ],
-        remedy: "put the file there or correct its path; a relative one begins at `dir` of the service",
+        remedy: "put the file there or correct its path; relative paths start at the service's `dir`",
     },
     OutputRule {
         name: "package-missing",
@@ -280,37 +259,43 @@ pub(crate) const RULES: &[OutputRule] = &[
             ("Python", "No module named '{}'", "the module {} is missing"),
             ("Java", "Could not find or load main class {}", "the class {} is missing"),
         ],
-        remedy: "install what the service needs, best by its `build`, as in `build = \"npm install\"`; or correct the name",
+        remedy: "install the service's dependencies, ideally in its `build`, as in `build = \"npm \
+             install\"`; or correct the name",
     },
     OutputRule {
         name: "file-closed",
         patterns: &[
-            ("Node.js", "EACCES: permission denied, open '{}'", "it may not open the file {}"),
-            ("Python", "[Errno 13] Permission denied: '{}'", "it may not open the file {}"),
+            (
+                "Node.js",
+                "EACCES: permission denied, open '{}'",
+                "it has no permission to open the file {}",
+            ),
+            (
+                "Python",
+                "[Errno 13] Permission denied: '{}'",
+                "it has no permission to open the file {}",
+            ),
         ],
-        remedy: "let the user whom the service runs as read the file, or run it as another `user`",
+        remedy: "give the service's user access to the file, or run it as another `user`",
     },
     OutputRule {
         name: "too-many-files",
         patterns: &[
-            (
-                "Node.js",
-                "EMFILE: too many open files",
-                "it has as many files and connections open as it may",
-            ),
-            (
-                "Python",
-                "[Errno 24] Too many open files",
-                "it has as many files and connections open as it may",
-            ),
+            ("Node.js", "EMFILE: too many open files", "it reached its file descriptor limit"),
+            ("Python", "[Errno 24] Too many open files", "it reached its file descriptor limit"),
         ],
-        remedy: "call `synod up` from a shell with a higher `ulimit -n`; if it never has enough, it does not close what \
-                 it opens",
+        remedy: "run `synod up` from a shell with a higher `ulimit -n`; if no limit is enough, look \
+             for a file descriptor leak",
     },
     OutputRule {
         name: "port-of-root",
-        patterns: &[("Node.js", "listen EACCES: permission denied {}", "it may not listen on {}")],
-        remedy: "ports below 1024 are for root: have it listen on `$PORT`, and reach it through the gateway",
+        patterns: &[(
+            "Node.js",
+            "listen EACCES: permission denied {}",
+            "it has no permission to listen on {}",
+        )],
+        remedy: "ports below 1024 require root: make it listen on `$PORT`, and reach it through the \
+             gateway",
     },
     OutputRule {
         name: "program-missing",
@@ -318,12 +303,12 @@ pub(crate) const RULES: &[OutputRule] = &[
             ("dash", "sh: 1: {}: not found", "the program {} is missing"),
             ("npm", "Missing script: \"{}\"", "package.json has no script {}"),
         ],
-        remedy: "install it, best by `build` of the service, or correct `run`",
+        remedy: "install it, ideally in the service's `build`, or correct `run`",
     },
     OutputRule {
         name: "setting-unknown",
         patterns: &[
-            ("Redis", ">>> '{}'", "Redis does not take the setting {}"),
+            ("Redis", ">>> '{}'", "Redis rejects the setting {}"),
             (
                 "PostgreSQL",
                 "unrecognized configuration parameter \"{}\"",
@@ -336,7 +321,7 @@ pub(crate) const RULES: &[OutputRule] = &[
             ),
             ("Node.js", "node: bad option: {}", "Node.js does not know the option {}"),
         ],
-        remedy: "correct it in the file or in `run`, or install the release that knows it",
+        remedy: "correct it in the file or in `run`, or install a version that supports it",
     },
     OutputRule {
         name: "directory-taken",
@@ -345,7 +330,7 @@ pub(crate) const RULES: &[OutputRule] = &[
             "lock file \"postmaster.pid\" already exists",
             "another PostgreSQL runs in its data directory",
         )],
-        remedy: "end the other one, or give the service a directory of its own with `data`",
+        remedy: "stop the other server, or give the service a directory of its own with `data`",
     },
     OutputRule {
         name: "data-missing",
@@ -354,7 +339,7 @@ pub(crate) const RULES: &[OutputRule] = &[
             "could not access directory \"{}\": No such file",
             "the data directory {} is missing",
         )],
-        remedy: "have a task that the service needs make it with `initdb`",
+        remedy: "create it with `initdb`, in a task that the service needs",
     },
     OutputRule {
         name: "runs-as-root",
@@ -363,11 +348,11 @@ pub(crate) const RULES: &[OutputRule] = &[
             "\"root\" execution of the PostgreSQL server is not permitted",
             "PostgreSQL refuses to run as root",
         )],
-        remedy: "name another one in `user` of the service, such as `user = \"postgres\"`",
+        remedy: "run the service as another user, such as `user = \"postgres\"`",
     },
 ];
 
-/// What to do about what the rule finds.
+/// Returns the remedy of the rule with this id.
 pub(crate) fn remedy(rule: &str) -> String {
     let rule = RULES.iter().find(|known| known.name == rule);
     rule.map(|rule| rule.remedy.to_owned()).unwrap_or_default()

@@ -1,4 +1,4 @@
-//! What is wrong with a service that is ready: requests that fail, and an instance that has ended and was replaced.
+//! Diagnoses a service that is ready, but has failed requests or had an instance crash.
 
 use synod_placement::ServiceState;
 
@@ -9,7 +9,7 @@ use crate::trace::SpanTree;
 use crate::walk::find_root_cause;
 use crate::{FailedRequests, Reason, ServiceFacts, SystemFacts};
 
-/// Who is to blame for what has happened to it lately, by the last request that failed and by its last exit.
+/// Returns the root causes of the service's last failed request and last crash, if they are recent.
 pub(crate) fn recent_problems<'a>(
     facts: &'a SystemFacts,
     service: &'a ServiceFacts,
@@ -72,8 +72,8 @@ fn crash_cause(service: &ServiceFacts) -> Option<RootCause<'_>> {
     root_cause.reasons.extend(line.map(|line| service.quote_line(line)));
     let mut ended = crash.reason(service);
     ended.text.push_str(&match recent.count() {
-        0 => ", and was started again".to_owned(),
-        more => format!(", and was started again; {} such ends in ten minutes", more + 1),
+        0 => ", and was restarted".to_owned(),
+        more => format!(", and was restarted; {} crashes in ten minutes", more + 1),
     });
     root_cause.reasons.push(ended);
     Some(root_cause)

@@ -1,20 +1,21 @@
-//! How a service and a disk stand, as far as it matters for causes.
+//! Status queries on services and disks.
 
 use synod_placement::{Exit, InstanceStatus, ServiceState};
 
 use crate::rules::{DISK_FULL, remedy};
 use crate::{Cause, DiskFacts, Reason, ServiceFacts};
 
-/// How much later than its effect an exit or a stop may be noticed.
+/// The maximum delay between the effect of an exit or stop and its recorded time.
 pub(crate) const LAG_MS: u64 = 2000;
 
 impl ServiceFacts {
-    /// The app and the service.
+    /// Returns `(app, service)`.
     pub(crate) fn name(&self) -> (&str, &str) {
         (&self.summary.app, &self.summary.service)
     }
 
-    /// Whether all is as it should be. While a new version fails, the one before it may well serve.
+    /// Returns whether the service is healthy. A failing update counts as unhealthy, even if the
+    /// old version still serves.
     pub(crate) fn is_healthy(&self) -> bool {
         let fails = || self.instances.iter().any(|(instance, _)| instance.failures > 0);
         match self.summary.state {
@@ -29,7 +30,7 @@ impl ServiceFacts {
             && matches!(self.summary.state, ServiceState::Stopped | ServiceState::Stopping)
     }
 
-    /// Whether it was stopped at that time, or failed as it still does.
+    /// Returns whether, at `at_ms`, the service was stopped or its current failure had started.
     pub(crate) fn was_down(&self, at_ms: u64) -> bool {
         let noticed_ms = at_ms.saturating_add(LAG_MS);
         let is_failing = !self.is_healthy() && !self.is_stopped();
@@ -37,15 +38,17 @@ impl ServiceFacts {
             || is_failing && self.failing_since_ms.is_none_or(|since_ms| since_ms <= noticed_ms)
     }
 
-    /// What to do about a call that did not reach it, when nothing of now explains that.
+    /// Returns the remedy for a failed connection that the service's current status does not
+    /// explain.
     pub(crate) fn retry_remedy(&self) -> String {
         let (app, name) = self.name();
         format!(
-            "try again: `synod ps {app}` shows how {name} stands now, and `synod logs {app}/{name}` what it did then"
+            "try again: `synod ps {app}` shows the current status of {name}, and `synod logs \
+             {app}/{name}` its logs from that time"
         )
     }
 
-    /// How its last run that failed ended, unless it is well again.
+    /// Returns the last failed exit, unless the service has recovered.
     pub(crate) fn last_failure(&self) -> Option<&Exit> {
         let exits = self.instances.iter().flat_map(|(instance, status)| {
             [
@@ -57,7 +60,7 @@ impl ServiceFacts {
         failures.max_by_key(|exit| exit.at_ms)
     }
 
-    /// What a probe of an instance that runs has against it.
+    /// Returns the error of a running instance's failing probe.
     pub(crate) fn probe_error(&self) -> Option<&str> {
         let running = self.instances.iter().filter_map(|(_, status)| status.as_ref());
         let mut unready = running.filter(|status| !status.ready && status.exit.is_none());
@@ -66,7 +69,7 @@ impl ServiceFacts {
         roles.iter().find_map(|role| reason.strip_prefix(role)).filter(|_| !self.is_healthy())
     }
 
-    /// What it printed that tells how it stands: before it failed, or else lately.
+    /// Returns the output of the last failed run, or else the recent output.
     pub(crate) fn relevant_output(&self) -> &[String] {
         let has_ended = self.last_failure().is_some() || !self.is_from_daemon;
         if has_ended && !self.failure_output.is_empty() {
@@ -76,13 +79,13 @@ impl ServiceFacts {
         }
     }
 
-    /// What it printed, as a reason.
+    /// Quotes a line of the service's output as evidence.
     pub(crate) fn quote_line(&self, line: &str) -> Reason {
         let (app, name) = self.name();
         Reason::from_output(name, line, format!("synod logs {app}/{name} --tail 50"))
     }
 
-    /// Whether one of its addresses stands in the line.
+    /// Returns whether one of the service's addresses appears in `line`.
     pub(crate) fn is_mentioned_in(&self, line: &str) -> bool {
         let mut addresses = self.addresses.iter().filter_map(|address| address.rsplit_once(':'));
         addresses.any(|(host, port)| {
@@ -91,18 +94,18 @@ impl ServiceFacts {
         })
     }
 
-    /// The instance that takes requests although the service is not well.
+    /// Returns an instance that is still ready although the service is unhealthy.
     pub(crate) fn serving_instance(&self) -> Option<&str> {
         let is_ready = |status: &Option<InstanceStatus>| status.as_ref().is_some_and(|s| s.ready);
         let ready = self.instances.iter().find(|(_, status)| is_ready(status));
         ready.filter(|_| !self.is_healthy()).map(|(instance, _)| &*instance.id)
     }
 
-    /// How the sentence about it goes on.
+    /// Describes the status, as a phrase that follows the service's name.
     pub(crate) fn status_phrase(&self) -> &'static str {
         match self.summary.state {
-            _ if !self.is_from_daemon && !self.is_healthy() => "does not run",
-            ServiceState::Degraded => "fails in part",
+            _ if !self.is_from_daemon && !self.is_healthy() => "is not running",
+            ServiceState::Degraded => "is degraded",
             ServiceState::Failed => "fails",
             ServiceState::Pending => "is not started",
             ServiceState::Starting if self.last_failure().is_some() => "fails",
@@ -113,13 +116,13 @@ impl ServiceFacts {
             ServiceState::Done
             | ServiceState::Ready
             | ServiceState::Running
-            | ServiceState::Updating => "runs, and has trouble",
+            | ServiceState::Updating => "is running with errors",
         }
     }
 }
 
 impl DiskFacts {
-    /// Whether hardly anything can be written there: less than a hundredth, and less than 64 MiB.
+    /// Returns whether the free space is below both 1% and 64 MiB.
     pub(crate) fn is_full(&self) -> bool {
         self.free < self.size / 100 && self.free < 64 << 20
     }

@@ -7,70 +7,64 @@ pub(crate) use tree::SpanTree;
 use crate::Reason;
 use crate::cause::shorten;
 
-/// From how many milliseconds on an answer is slow. The gateway keeps spans of those.
+/// The threshold for a slow response. The gateway keeps the spans of slow requests.
 pub const SLOW_MS: u64 = 1000;
 
-/// What is known of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RequestTrace {
     pub id: String,
-    /// What services did for it.
     pub spans: Vec<RequestSpan>,
-    /// What they logged about it, and what those in which something failed printed meanwhile; oldest first.
+    /// Lines logged for this trace, and the concurrent output of services with errors; oldest
+    /// first.
     pub lines: Vec<TraceLogLine>,
 }
 
-/// What a service did for a request.
+/// One operation that a service performed for a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RequestSpan {
     pub id: String,
-    /// The span that it is a part of.
+    /// The parent span's id.
     pub parent: Option<String>,
     pub app: String,
     pub service: String,
-    /// What was done.
     pub name: String,
-    /// Which side of a call it is.
     pub role: SpanRole,
-    /// When it began, in microseconds since the Unix epoch.
+    /// Microseconds since the Unix epoch.
     pub start_us: u64,
-    /// How long it took, in microseconds.
     pub duration_us: u64,
-    /// Whether it ended with an error.
     pub is_error: bool,
-    /// What was said of that error.
+    /// The span's status message.
     pub message: String,
-    /// The status of HTTP that it gave or got.
+    /// The HTTP status that was sent or received.
     pub status: Option<u16>,
-    /// Of a call: the URL or the statement.
+    /// For a client span, the URL or database statement.
     pub subject: Option<String>,
-    /// Of a call: where it went, as `127.0.0.1:20001`.
+    /// For a client span, the peer's address, such as `127.0.0.1:20001`.
     pub address: Option<String>,
-    /// The last exception in it. It may have been caught.
+    /// The span's last exception, which may have been caught.
     pub exception: Option<SpanException>,
 }
 
-/// Which side of a call a span is.
+/// The side of a call that a span represents.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SpanRole {
-    /// The service answers a request, or works on a message.
+    /// The service handles a request or a message.
     Server,
-    /// It calls somebody.
+    /// The service makes a call.
     Client,
-    /// Neither.
     #[default]
     Internal,
-    /// The gateway has answered in its place.
+    /// The gateway responded on the service's behalf.
     Gateway,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SpanException {
-    /// Its type; may be empty.
+    /// The exception's type; may be empty.
     pub kind: String,
-    /// What it says; may be empty.
+    /// May be empty.
     pub message: String,
-    /// Its stack as the language prints it; may be empty.
+    /// The stack trace in the language's own format; may be empty.
     pub stack: String,
 }
 
@@ -79,24 +73,24 @@ pub struct SpanException {
 pub struct TraceLogLine {
     pub app: String,
     pub service: String,
-    /// When, in microseconds since the Unix epoch.
+    /// Microseconds since the Unix epoch.
     pub at_us: u64,
-    /// What it says.
     pub text: String,
-    /// Whether its level says that it is an error. Plain lines have none, and are judged by their words.
+    /// Whether the log level is error or higher. Plain lines have no level, and are judged by their
+    /// text.
     pub is_error: bool,
-    /// Whether it names the trace. Another one may be about another request.
+    /// Whether the line carries the trace id. If not, it may belong to another request.
     pub has_trace_id: bool,
 }
 
 impl RequestTrace {
-    /// Whether a request to this service has failed in it. A call of its own that failed is not enough.
+    /// Returns whether a request to this service failed. A failed outgoing call does not count.
     #[must_use]
     pub fn has_failed_in(&self, app: &str, service: &str) -> bool {
         SpanTree::new(self).failed_in((app, service)).is_some()
     }
 
-    /// Whether this service has taken long over a request of HTTP in it, and all went well.
+    /// Returns whether the trace succeeded, but has a slow HTTP request to this service.
     #[must_use]
     pub fn is_slow_in(&self, app: &str, service: &str) -> bool {
         let mut requests =
@@ -119,7 +113,8 @@ impl RequestSpan {
         matches!(self.role, SpanRole::Server | SpanRole::Gateway)
     }
 
-    /// Its name, with what it asked for: SDKs name a call by its method or its verb alone.
+    /// Returns a label with the URL or statement, since SDKs name a call only by its method or
+    /// verb.
     pub(crate) fn title(&self) -> String {
         let Some(subject) = &self.subject else { return shorten(&self.name) };
         let is_url = subject.starts_with("http://") || subject.starts_with("https://");
@@ -129,13 +124,13 @@ impl RequestSpan {
         }
     }
 
-    /// What it says itself of its error, beyond a status.
+    /// Returns the span's exception or status message.
     pub(crate) fn error_text(&self) -> Option<String> {
         let error_message = || Some(self.message.clone()).filter(|message| !message.is_empty());
         self.exception.as_ref().map(SpanException::text).or_else(error_message)
     }
 
-    /// How it ended, in a line.
+    /// Describes the span's result in one line.
     pub(crate) fn outcome(&self) -> String {
         let title = self.title();
         match (self.error_text(), self.status) {
@@ -143,12 +138,12 @@ impl RequestSpan {
             (None, Some(status)) if self.role == SpanRole::Client => {
                 format!("{title} got {status}")
             }
-            (None, Some(status)) => format!("{title} answered {status}"),
+            (None, Some(status)) => format!("{title} returned {status}"),
             (None, None) => format!("{title} ended with an error"),
         }
     }
 
-    /// Something about it, as a reason.
+    /// Creates evidence with this span's service and start time.
     pub(crate) fn reason(&self, text: &str) -> Reason {
         let text = format!("{}: {text}", self.service);
         Reason { text, at_ms: Some(self.start_us / 1000), command: None }
@@ -161,7 +156,7 @@ impl SpanException {
         parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(": ")
     }
 
-    /// The innermost frame that is not a library's.
+    /// Returns the innermost stack frame outside of libraries.
     pub(crate) fn app_frame(&self) -> Option<&str> {
         const LIBRARIES: [&str; 7] = [
             "-packages/",
@@ -176,7 +171,7 @@ impl SpanException {
         let frames = |prefix: &'static str| {
             self.stack.lines().filter_map(move |line| line.trim().strip_prefix(prefix))
         };
-        // Python prints it last, the others first.
+        // Python prints the innermost frame last; other languages print it first.
         frames("File ").rfind(is_app_code).or_else(|| frames("at ").find(is_app_code))
     }
 }

@@ -1,4 +1,4 @@
-//! The walk from a service that is not well to what is to blame.
+//! Follows the dependencies of an unhealthy service to the root cause.
 
 use synod_placement::{Exit, ExitCause, VersionRequirement, unmet_reason};
 
@@ -7,7 +7,7 @@ use crate::root_cause::RootCause;
 use crate::rules::{CONNECTION_FAILED, OUT_OF_MEMORY};
 use crate::{Reason, ServiceFacts, SystemFacts};
 
-/// Finds the cause of an unhealthy service. A stopped service counts only if `is_missed`.
+/// Finds the cause of an unhealthy service. A stopped service counts only if `is_required`.
 pub(crate) fn find_root_cause<'a>(
     facts: &'a SystemFacts,
     service: &'a ServiceFacts,
@@ -16,28 +16,24 @@ pub(crate) fn find_root_cause<'a>(
     DependencyWalk { facts, seen: Vec::new() }.visit(service, is_required)
 }
 
-/// The way from one service to the others that it depends on.
+/// A depth-first traversal of service dependencies.
 struct DependencyWalk<'a> {
     facts: &'a SystemFacts,
-    /// Where it came by: two services may call each other.
+    /// The visited services. Two services may call each other.
     seen: Vec<(&'a str, &'a str)>,
 }
 
 impl<'a> DependencyWalk<'a> {
-    /// Who is to blame that the service is not well; nobody if it is well. One that was stopped is only to blame
-    /// if somebody misses it.
+    /// Returns the root cause of the service's problem, if any. A stopped service counts only if
+    /// `is_required`.
     fn visit(&mut self, service: &'a ServiceFacts, is_required: bool) -> Option<RootCause<'a>> {
         if self.seen.contains(&service.name()) {
             return None;
         }
         self.seen.push(service.name());
         if service.is_stopped() {
-            let stopped = RootCause::new(
-                service,
-                "stopped",
-                "somebody has stopped it",
-                "`synod up` starts it",
-            );
+            let stopped =
+                RootCause::new(service, "stopped", "it was stopped", "`synod up` starts it");
             return is_required.then_some(stopped);
         }
         if let Some(root_cause) = self.visit_needs(service).or_else(|| self.visit_callees(service))
@@ -56,7 +52,7 @@ impl<'a> DependencyWalk<'a> {
         Some(root_cause)
     }
 
-    /// Who is to blame for what the service waits for.
+    /// Looks for the root cause among the service's unmet needs.
     fn visit_needs(&mut self, service: &'a ServiceFacts) -> Option<RootCause<'a>> {
         let needs = service.needs.iter().filter(|_| !service.is_healthy());
         for need in needs {
@@ -78,10 +74,10 @@ impl<'a> DependencyWalk<'a> {
         None
     }
 
-    /// Who is to blame that the service can't reach another one.
+    /// Looks for the root cause in a service that this one failed to connect to.
     fn visit_callees(&mut self, service: &'a ServiceFacts) -> Option<RootCause<'a>> {
         let known = last_match(service.relevant_output()).map(|known| known.line);
-        // One that goes on prints more than one error.
+        // A service that keeps running may print several errors.
         let last = last_error(service.relevant_output())
             .filter(|_| service.is_healthy() || known.is_none());
         let (line, other) = last.into_iter().chain(known).find_map(|line| {
@@ -96,7 +92,7 @@ impl<'a> DependencyWalk<'a> {
     }
 }
 
-/// What the service itself is to blame for.
+/// Diagnoses a problem within the service itself.
 fn local_cause(service: &ServiceFacts) -> Option<RootCause<'_>> {
     let command = format!("synod ps {}", service.name().0);
     let failure = service.last_failure();
@@ -106,8 +102,8 @@ fn local_cause(service: &ServiceFacts) -> Option<RootCause<'_>> {
         Some(ExitCause::OutOfMemory) => RootCause::new(
             service,
             OUT_OF_MEMORY,
-            "the system killed it for want of memory",
-            "have it, or what runs beside it, take less memory, or give the machine more",
+            "the system killed it because memory ran out",
+            "reduce the memory use of this or other processes, or add memory to the machine",
         ),
         cause => {
             match cause.map_or_else(
@@ -121,7 +117,7 @@ fn local_cause(service: &ServiceFacts) -> Option<RootCause<'_>> {
                 }
                 None => {
                     let mut root_cause = unrecognized_cause(service, cause, probe_error)?;
-                    // It went on after that, and it may have played a part.
+                    // The service survived this error, but it may have contributed.
                     root_cause.reasons.extend(
                         last_match(service.relevant_output())
                             .map(|known| service.quote_line(known.line)),
@@ -138,14 +134,14 @@ fn local_cause(service: &ServiceFacts) -> Option<RootCause<'_>> {
     Some(root_cause)
 }
 
-/// The agent says why, and mostly also what to do.
+/// Splits the agent's start error into the description and, usually, a remedy.
 fn start_failure<'a>(service: &'a ServiceFacts, reason: &str) -> RootCause<'a> {
     let (description, remedy) =
-        reason.split_once("; ").unwrap_or((reason, "correct that, and call `synod up`"));
+        reason.split_once("; ").unwrap_or((reason, "fix this error, and run `synod up`"));
     RootCause::new(service, "not-started", description, remedy)
 }
 
-/// No rule knows it, so its own words have to do.
+/// Describes a problem that matches no rule, from the service's output or probe error.
 fn unrecognized_cause<'a>(
     service: &'a ServiceFacts,
     cause: Option<&ExitCause>,
@@ -155,19 +151,21 @@ fn unrecognized_cause<'a>(
     if let Some(cause) = cause {
         let description =
             line.map_or_else(|| format!("it {cause}, and printed nothing"), str::to_owned);
-        let remedy = "mend that, or take the last change back, and call `synod up`, which tries again at once";
+        let remedy =
+            "fix this error or revert the last change, then run `synod up` to retry immediately";
         return Some(RootCause::new(service, "failed", description, remedy));
     }
     if !service.is_from_daemon && !service.is_healthy() {
-        let remedy = "`synod daemon start` takes the app up again, and then more is known";
+        let remedy = "`synod daemon start` resumes the app and allows a full diagnosis";
         return Some(RootCause::new(service, "failed", line?, remedy));
     }
     if let (Some(port), Some(_)) = (service.unexpected_ports.first(), probe_error) {
-        let description = format!("it listens on port {port}, which is not its own");
-        let remedy = "have it listen on `$PORT`, or `${instance.port}` in `run`; or give it that number in `ports`";
+        let description = format!("it listens on port {port}, not on its assigned port");
+        let remedy = "make it listen on `$PORT`, or `${instance.port}` in `run`; or give it that number \
+             in `ports`";
         return Some(RootCause::new(service, "other-port", description, remedy));
     }
-    let remedy = "mend what the check asks for, or correct `health` in the manifest";
+    let remedy = "make the service pass its health check, or correct `health` in the manifest";
     Some(RootCause::new(service, "not-ready", probe_error?, remedy))
 }
 

@@ -1,11 +1,11 @@
 use super::*;
 
-/// Each failure as `(title, what it means, lines)`.
+/// Returns each sample as `(title, expected explanation, lines)`.
 fn failures() -> Vec<(&'static str, &'static str, Vec<String>)> {
     let all = include_str!("../../testdata/printed.txt").split("\n== ").skip(1);
     let failures = all.map(|failure| {
-        let (title, rest) = failure.split_once("\n-> ").expect("a meaning follows the title");
-        let (expected, lines) = rest.split_once('\n').expect("lines follow the meaning");
+        let (title, rest) = failure.split_once("\n-> ").expect("an explanation follows the title");
+        let (expected, lines) = rest.split_once('\n').expect("lines follow the explanation");
         (title, expected, lines.lines().map(str::to_owned).collect())
     });
     failures.collect()

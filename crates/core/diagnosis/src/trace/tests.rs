@@ -1,4 +1,4 @@
-//! The traces have the shapes that the SDKs of Python and Node.js and the gateway give them.
+//! The test traces mimic those of the Python and Node.js SDKs and of the gateway.
 
 use synod_placement::ServiceState;
 
@@ -15,7 +15,7 @@ const TYPE_ERROR: &str = "TypeError: Cannot read properties of undefined (readin
 const DB_CONNECTION_ERROR: &str = "OperationalError: connection to server at \"127.0.0.1\", port 24959 failed: server closed the \
                        connection unexpectedly";
 
-/// The id is the way to it: `a.b` is a part of `a`. Times are in milliseconds.
+/// Creates a span. The id encodes the parent: `a.b` is a child of `a`. Times are in milliseconds.
 fn span(id: &str, service: &str, name: &str, [from, to]: [u64; 2]) -> RequestSpan {
     RequestSpan {
         id: id.into(),
@@ -72,7 +72,7 @@ fn trace(spans: impl Into<Vec<RequestSpan>>) -> RequestTrace {
     RequestTrace { id: "7f".into(), spans: spans.into(), lines: Vec::new() }
 }
 
-/// `web`, `stock` and `db`, all ready.
+/// Returns facts in which `web`, `stock` and `db` are ready.
 fn shop() -> SystemFacts {
     let ready_at = |name, address: &str| ServiceFacts {
         addresses: vec![address.into()],
@@ -92,7 +92,8 @@ fn db_stopped(from_ms: u64) -> SystemFacts {
     facts
 }
 
-/// `web` fails because `stock` has answered so.
+/// Returns a trace in which `web` fails because its call to `stock`, with these spans,
+/// returned 500.
 fn web_calls_stock(stock: impl IntoIterator<Item = RequestSpan>) -> RequestTrace {
     let error = format!("HTTPError: 500 Server Error for url: http://{STOCK}/x");
     let web = [
@@ -164,8 +165,8 @@ fn finds_exception_under_successful_span() {
 #[test]
 fn falls_back_to_log_lines() {
     let mut trace = web_calls_stock([stock_fails()]);
-    let cause = check(&trace, &shop(), "failed", "7f failed in shop/stock: GET /x answered 500");
-    assert!(cause.remedy.starts_with("nothing tells why"), "{cause:#?}");
+    let cause = check(&trace, &shop(), "failed", "7f failed in shop/stock: GET /x returned 500");
+    assert!(cause.remedy.starts_with("no error message was recorded"), "{cause:#?}");
     trace.lines = vec![
         line("stock", 1, "KeyError: 'before'"),
         line("stock", 20, "IndexError: list index out of range"),
@@ -209,7 +210,8 @@ fn attributes_timeout_to_callee() {
         span("a.b", "web", "GET", [2, 2002]).calls(STOCK, "http://stock/hang").throws(timeout),
         span("a.b.c", "stock", "GET /hang", [3, 9000]).responds(500).throws(TYPE_ERROR),
     ]);
-    let problem = "7f failed in shop/stock: it did not answer GET http://stock/hang within 2000 ms";
+    let problem =
+        "7f failed in shop/stock: it did not respond to GET http://stock/hang within 2000 ms";
     check(&trace, &shop(), "no-answer", problem);
 }
 
@@ -250,7 +252,7 @@ fn finds_slow_span_or_repeated_calls() {
     let took = "7f took 1900 ms, most of it in shop/web:";
     let cause =
         check(&items, &shop(), "repeated-calls", &format!("{took} 60 × stock GET /item/:id"));
-    assert_reason(&cause, "took 1680 ms together");
+    assert_reason(&cause, "took 1680 ms in total");
     let rows = many(&|n, time| {
         let query = format!("select * from t where id = {n} and name = 'n {n}'");
         vec![span(&format!("a.{n}"), "web", "select", time).calls(DB, &query)]
@@ -261,7 +263,7 @@ fn finds_slow_span_or_repeated_calls() {
         "repeated-calls",
         &format!("{took} 60 × select * from t where id = ? and name = ?"),
     );
-    // Side by side they take as long as the longest.
+    // Concurrent calls take only as long as the longest.
     let concurrent = many(&|n, _| vec![span(&format!("a.{n}"), "web", "wait", [0, 100])]);
     let cause = check(&concurrent, &shop(), "slow-span", &format!("{took} GET /n1"));
     assert_reason(&cause, "took 1800 ms by itself");
@@ -286,13 +288,11 @@ fn uses_service_status_at_time_of_trace() {
         "7f failed in shop/web, because shop/db is stopped",
     );
     assert_eq!(cause.remedy, "`synod up` starts it");
-    let ends = format!(
-        "7f failed in shop/web: {DB}, which it calls, ends the connection (that is shop/db)"
-    );
+    let ends = format!("7f failed in shop/web: {DB} closed the connection (that is shop/db)");
     check(&trace, &db_stopped(60_000), "nobody-listens", &ends);
     let mut again = shop();
     again.services[2].stops.push(0..60_000);
-    check(&trace, &again, "stopped", "7f failed in shop/web: shop/db was stopped then");
+    check(&trace, &again, "stopped", "7f failed in shop/web: shop/db was stopped at that time");
 }
 
 #[test]
@@ -326,9 +326,9 @@ fn reports_failed_requests() {
     facts.services[0].failed_requests = Some(failing.clone());
     facts.services[1].failed_requests = Some(failing);
     facts.services[2].recent_output = vec!["ERROR:  relation \"ordrs\" does not exist".into()];
-    let stock = format!("shop/stock runs, and has trouble: {TYPE_ERROR}");
+    let stock = format!("shop/stock is running with errors: {TYPE_ERROR}");
     let web = diagnose_services(&facts, Some(("shop", "web"))).remove(0);
-    assert_eq!(web.problem, format!("shop/web runs, and has trouble, because {stock}"));
+    assert_eq!(web.problem, format!("shop/web is running with errors, because {stock}"));
     assert_reason(&web, "web has failed 8 of 9 requests");
     let all = diagnose_services(&facts, None);
     assert_eq!((all.len(), &all[0].problem, all[1].rule), (2, &stock, "table-missing"), "{all:#?}");
@@ -346,7 +346,7 @@ fn reports_crash_until_service_changes() {
         vec![InstanceCrash { at_ms: 50, text: "stock/0 exited with code 1".into() }];
     facts.services[1].failure_output = vec!["SyntaxError: no JSON".into(), "Node.js v20".into()];
     let problem =
-        "shop/stock runs, and has trouble: stock/0 exited with code 1: SyntaxError: no JSON";
+        "shop/stock is running with errors: stock/0 exited with code 1: SyntaxError: no JSON";
     assert_eq!(diagnose_services(&facts, None)[0].problem, problem);
     facts.services[1].recent_since_ms = 51;
     assert_eq!(diagnose_services(&facts, None), []);
@@ -358,7 +358,7 @@ fn reports_stopped_dependency() {
     assert_eq!(diagnose_services(&facts, None), []);
     facts.services[1].recent_output = vec!["redis trouble: Error: read ECONNRESET".into()];
     let stock = diagnose_services(&facts, Some(("shop", "stock"))).remove(0);
-    assert_eq!(stock.problem, "shop/stock runs, and has trouble, because shop/db is stopped");
+    assert_eq!(stock.problem, "shop/stock is running with errors, because shop/db is stopped");
 }
 
 #[test]
@@ -370,6 +370,6 @@ fn attributes_slow_response_to_callee() {
     assert!(slow.is_slow_in("shop", "web") && !web_calls_stock([]).is_slow_in("shop", "web"));
     let mut facts = shop();
     facts.services[0].slow_request = Some(slow);
-    let problem = "shop/web has answered slowly: 7f took 5000 ms, most of it in shop/stock: GET /x";
+    let problem = "shop/web responded slowly: 7f took 5000 ms, most of it in shop/stock: GET /x";
     assert_eq!(diagnose_services(&facts, Some(("shop", "web")))[0].problem, problem);
 }

@@ -1,4 +1,5 @@
-//! Which span is a part of which. Services say so themselves, so parents may be missing or lead in a circle.
+//! The parent-child structure of a trace. Services report parents themselves, so these may be
+//! missing or form cycles.
 
 use std::collections::BTreeMap;
 use std::iter::successors;
@@ -6,7 +7,7 @@ use std::iter::successors;
 use super::{RequestSpan, RequestTrace};
 use crate::Reason;
 
-/// The spans of a trace by their index. No span is a part of itself, however far around.
+/// A trace's spans, addressed by index. Never contains a cycle.
 pub(crate) struct SpanTree<'a> {
     pub(crate) trace: &'a RequestTrace,
     parents: Vec<Option<usize>>,
@@ -48,12 +49,12 @@ impl<'a> SpanTree<'a> {
         &self.children[index]
     }
 
-    /// The span, and those that it is a part of.
+    /// Returns the span itself, then its ancestors.
     pub(crate) fn ancestors(&self, index: usize) -> impl Iterator<Item = usize> {
         successors(Some(index), |index| self.parents[*index])
     }
 
-    /// The parts of a span, and the parts of those that are `is_open`, and so on.
+    /// Returns a span's descendants, descending only into spans that satisfy `should_descend`.
     pub(crate) fn descendants(
         &self,
         index: usize,
@@ -70,13 +71,14 @@ impl<'a> SpanTree<'a> {
         found
     }
 
-    /// The span with which it all began.
+    /// Returns the earliest span without a parent.
     pub(crate) fn root(&self) -> Option<usize> {
         let roots = self.indices().filter(|index| self.parents[*index].is_none());
         roots.min_by_key(|index| self.span(*index).start_us)
     }
 
-    /// The outermost span of the request, if that failed. The gateway and an SDK may each have one.
+    /// Returns the request's outermost span, if it failed. The gateway and an SDK may each record
+    /// one.
     pub(crate) fn failed_root(&self) -> Option<usize> {
         let is_outermost = |index: &usize| {
             let span = self.span(*index);
@@ -89,7 +91,7 @@ impl<'a> SpanTree<'a> {
         failed.min_by_key(|index| self.span(*index).start_us)
     }
 
-    /// The first request to this service that failed.
+    /// Returns the first failed request to `service`.
     pub(crate) fn failed_in(&self, service: (&str, &str)) -> Option<usize> {
         let failed = self.indices().filter(|index| {
             let span = self.span(*index);
@@ -98,7 +100,7 @@ impl<'a> SpanTree<'a> {
         failed.min_by_key(|index| self.span(*index).start_us)
     }
 
-    /// Has the first of these reasons name the command that shows the whole trace.
+    /// Attaches `synod trace show` to the first reason that has no command.
     pub(crate) fn with_trace_command(&self, mut reasons: Vec<Reason>) -> Vec<Reason> {
         if let Some(first) = reasons.iter_mut().find(|reason| reason.command.is_none()) {
             first.command = Some(format!("synod trace show {}", self.trace.id));
@@ -107,7 +109,8 @@ impl<'a> SpanTree<'a> {
     }
 }
 
-/// For a span whose parent was not sampled or has not come yet: what another service had begun last, and not ended.
+/// Guesses a parent that was not sampled or has not arrived: the latest span of another service
+/// that was open when `span` started.
 fn guess_parent(span: &RequestSpan, spans: &[RequestSpan]) -> Option<usize> {
     let open = spans.iter().enumerate().filter(|(_, other)| {
         let is_open = other.start_us < span.start_us && span.start_us < other.end_us();

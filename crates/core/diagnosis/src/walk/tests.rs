@@ -35,7 +35,7 @@ pub(crate) fn service(name: &str, state: ServiceState) -> ServiceFacts {
     }
 }
 
-/// One whose last run ended so.
+/// Returns a service whose last run failed with this cause and output.
 fn failed(name: &str, cause: ExitCause, printed: &[&str]) -> ServiceFacts {
     let exit = Exit { cause, failure: true, at_ms: 100, unobserved: false };
     let instance = Instance {
@@ -86,10 +86,7 @@ fn follows_needs_to_failed_service() {
     assert_eq!(all.len(), 1, "{all:#?}");
     assert_eq!(all[0].problem, "shop/db fails: the file pg.conf is missing");
     assert!(
-        all[0]
-            .reasons
-            .iter()
-            .any(|reason| reason.text == "because of it shop/api, shop/web can't go on"),
+        all[0].reasons.iter().any(|reason| reason.text == "this affects shop/api, shop/web"),
         "{all:#?}"
     );
     let web = &diagnose_services(&facts, Some(("shop", "web")))[0];
@@ -111,7 +108,7 @@ fn follows_refused_connection_by_address() {
     let api = &diagnose_services(&facts, Some(("shop", "api")))[0];
     assert_eq!(api.problem, "shop/api fails, because shop/cache is stopped");
     assert_eq!((api.rule, &*api.remedy), ("stopped", "`synod up` starts it"));
-    // A service that was stopped is no trouble by itself.
+    // A stopped service is not a problem in itself.
     assert_eq!(diagnose_services(&facts_with(vec![cache.clone()]), None), []);
     cache.addresses = vec!["127.0.0.1:2000".into()];
     let facts = facts_with(vec![failed("api", ExitCause::Code(1), &[line]), cache]);
@@ -127,7 +124,7 @@ fn infers_callee_from_manifest() {
         let facts = facts_with([&[api.clone()][..], &others()].concat());
         diagnose_services(&facts, Some(("shop", "api"))).remove(0).problem
     };
-    assert_eq!(problem(&api), "shop/api fails: the Redis that it calls ends the connection");
+    assert_eq!(problem(&api), "shop/api fails: Redis closed the connection");
     api.calls = vec!["cache".into()];
     assert_eq!(problem(&api), "shop/api fails, because shop/cache is stopped");
 }
@@ -151,14 +148,14 @@ fn reports_output_exit_and_preceding_change() {
     let reason: Vec<_> =
         api.reasons.iter().map(|reason| (reason.text.as_str(), reason.at_ms)).collect();
     let printed = format!("api printed: {REFUSED}");
-    let change = "the change before it: deployed: env changed";
+    let change = "last change before the failure: deployed: env changed";
     let expect = [
         (printed.as_str(), None),
         ("exited with code 1, 3 times in a row", Some(100)),
         (change, Some(50)),
     ];
     assert_eq!(reason, expect);
-    // What came when it failed already is not to blame.
+    // A change after the first failure is not its cause.
     facts.services[0].failing_since_ms = Some(40);
     assert!(
         !diagnose_services(&facts, None)[0]
@@ -179,7 +176,7 @@ fn prefers_failing_service_over_logging_one() {
     assert_eq!(all.len(), 1, "{all:#?}");
     assert!(all[0].problem.starts_with("shop/api fails"), "{all:#?}");
     assert!(
-        all[0].reasons.iter().any(|reason| reason.text == "the same is true of shop/db"),
+        all[0].reasons.iter().any(|reason| reason.text == "the same problem occurs in shop/db"),
         "{all:#?}"
     );
 }
@@ -202,7 +199,7 @@ fn describes_each_exit_cause() {
         ExitCause::OutOfMemory,
         &["hello"],
         "out-of-memory",
-        "shop/api fails: the system killed it for want of memory",
+        "shop/api fails: the system killed it because memory ran out",
     );
     check(
         ExitCause::Signal(11),
@@ -241,7 +238,7 @@ fn distinguishes_wrong_port_from_slow_start() {
     web.unexpected_ports = vec![3000];
     assert_eq!(
         problem(&web),
-        "shop/web is not ready: it listens on port 3000, which is not its own"
+        "shop/web is not ready: it listens on port 3000, not on its assigned port"
     );
 }
 
@@ -298,7 +295,7 @@ fn diagnoses_gateway_responses() {
     let bypassing =
         GatewayResponse { redirects: vec!["http://shop.localhost:4000/b".into()], ..redirect_loop };
     let cause = &diagnose_response(&bypassing, &facts)[0];
-    assert_eq!(cause.problem, format!("{url} redirects to port 4000, past the gateway"));
+    assert_eq!(cause.problem, format!("{url} redirects to port 4000, bypassing the gateway"));
 
     let service_error = GatewayResponse {
         status: 500,
