@@ -1,21 +1,19 @@
-//! Programs that put themselves into the background, where Synod cannot look after them.
+//! Detects programs that daemonize, which Synod cannot supervise.
 
 use std::path::{Path, PathBuf};
 
 use synod_shell::SimpleCommand;
 use synod_spec::{Service, resolve_path};
 
-/// What tells whether a program goes into the background. Each is one or more whole words.
+/// The arguments that decide whether a program daemonizes. Each is one or more whole words.
 enum DaemonizeRule {
-    /// It goes when it is given one of these.
     DetachesWith(&'static [&'static str]),
-    /// It goes unless it is given one of these.
     DetachesWithout(&'static [&'static str]),
 }
 
 use DaemonizeRule::{DetachesWith, DetachesWithout};
 
-/// The programs, and how they are told to stay.
+/// Each program, its rule, and the command that keeps it in the foreground.
 const PROGRAMS: [(&str, DaemonizeRule, &str); 27] = [
     ("apache2ctl", DetachesWith(&["restart", "start"]), "apache2ctl -DFOREGROUND"),
     ("apachectl", DetachesWith(&["restart", "start"]), "apachectl -DFOREGROUND"),
@@ -27,14 +25,18 @@ const PROGRAMS: [(&str, DaemonizeRule, &str); 27] = [
         "dnsmasq -k",
     ),
     ("elasticsearch", DetachesWith(&["-d", "--daemonize"]), "elasticsearch"),
-    ("gunicorn", DetachesWith(&["-D", "--daemon"]), "gunicorn without it"),
+    ("gunicorn", DetachesWith(&["-D", "--daemon"]), "gunicorn without that option"),
     ("haproxy", DetachesWith(&["-D"]), "haproxy -db"),
-    ("kafka-server-start.sh", DetachesWith(&["-daemon"]), "kafka-server-start.sh without it"),
+    (
+        "kafka-server-start.sh",
+        DetachesWith(&["-daemon"]),
+        "kafka-server-start.sh without that option",
+    ),
     ("keydb-server", DetachesWith(&["--daemonize yes"]), "keydb-server --daemonize no"),
-    ("memcached", DetachesWith(&["-d", "--daemon"]), "memcached without it"),
-    ("mongod", DetachesWith(&["--fork"]), "mongod without it"),
-    ("mosquitto", DetachesWith(&["-d", "--daemon"]), "mosquitto without it"),
-    ("mysqld", DetachesWith(&["-D", "--daemonize"]), "mysqld without it"),
+    ("memcached", DetachesWith(&["-d", "--daemon"]), "memcached without that option"),
+    ("mongod", DetachesWith(&["--fork"]), "mongod without that option"),
+    ("mosquitto", DetachesWith(&["-d", "--daemon"]), "mosquitto without that option"),
+    ("mysqld", DetachesWith(&["-D", "--daemonize"]), "mysqld without that option"),
     (
         "nginx",
         DetachesWithout(&["daemon off", "-h", "-s", "-t", "-T", "-v", "-V"]),
@@ -43,18 +45,18 @@ const PROGRAMS: [(&str, DaemonizeRule, &str); 27] = [
     ("pg_ctl", DetachesWith(&["restart", "start"]), "postgres -D DIR"),
     ("pg_ctlcluster", DetachesWith(&["restart", "start"]), "postgres -D DIR"),
     ("pm2", DetachesWith(&["start"]), "pm2-runtime start"),
-    ("rabbitmq-server", DetachesWith(&["-detached"]), "rabbitmq-server without it"),
+    ("rabbitmq-server", DetachesWith(&["-detached"]), "rabbitmq-server without that option"),
     ("redis-server", DetachesWith(&["--daemonize yes"]), "redis-server --daemonize no"),
     ("sshd", DetachesWithout(&["-D", "-d", "-t", "-T"]), "sshd -D"),
     ("supervisord", DetachesWithout(&["-n", "--nodaemon"]), "supervisord -n"),
     ("systemctl", DetachesWith(&["restart", "start"]), "the program that it starts"),
-    ("uwsgi", DetachesWith(&["-d", "--daemonize"]), "uwsgi without it"),
+    ("uwsgi", DetachesWith(&["-d", "--daemonize"]), "uwsgi without that option"),
     ("valkey-server", DetachesWith(&["--daemonize yes"]), "valkey-server --daemonize no"),
     ("varnishd", DetachesWithout(&["-C", "-d", "-F"]), "varnishd -F"),
     ("zkServer.sh", DetachesWith(&["restart", "start"]), "zkServer.sh start-foreground"),
 ];
 
-/// What to write where the service's last program goes into the background. Those before it may.
+/// Warns if the service's last command goes into the background. Earlier commands may do so.
 pub(crate) fn background_hint(
     service: &Service,
     commands: &[SimpleCommand],
@@ -64,8 +66,8 @@ pub(crate) fn background_hint(
     let program = last.program();
     if last.is_background && !commands.iter().any(|command| command.program() == "wait") {
         return Some(format!(
-            "service {name} lets go of {program} at the end of its script, and what a script leaves \
-             behind is ended with it: leave out the last &"
+            "service {name} starts {program} in the background at the end of its script, so it \
+             is stopped when the script exits: remove the last &"
         ));
     }
     let (_, marker, foreground_command) = PROGRAMS.iter().find(|(known, ..)| *known == program)?;
@@ -74,9 +76,9 @@ pub(crate) fn background_hint(
     let configured = config_daemonizes(service, last, read_file);
     let trigger = match marker {
         DetachesWith(markers) => match markers.iter().find(is_given) {
-            Some(marker) => format!(" by {marker}"),
+            Some(marker) => format!(" with {marker}"),
             None if configured == Some(true) && !words.contains(" --daemonize no ") => {
-                " by its configuration".to_owned()
+                " with this configuration".to_owned()
             }
             None => return None,
         },
@@ -88,12 +90,12 @@ pub(crate) fn background_hint(
         DetachesWithout(_) => String::new(),
     };
     Some(format!(
-        "service {name} runs {program}, which{trigger} goes into the background, where Synod cannot look \
-         after it: write {foreground_command}"
+        "service {name} runs {program}, which{trigger} goes into the background, where Synod \
+         cannot supervise it: write {foreground_command}"
     ))
 }
 
-/// Whether the program's configuration sends it into the background, where it says anything about that.
+/// Returns whether the program's configuration file enables daemonizing, or `None` if unknown.
 fn config_daemonizes(
     service: &Service,
     command: &SimpleCommand,
@@ -145,22 +147,23 @@ mod tests {
         };
         check(
             "'nginx -c /x.conf'",
-            "goes into the background, where Synod cannot look after it: write nginx -g \"daemon off;\"",
+            "goes into the background, where Synod cannot supervise it: write nginx -g \"daemon \
+             off;\"",
         );
         check("\"nginx -g 'daemon off;'\"", "");
         check("\"nginx -g 'worker_processes 1; daemon off;'\"", "");
         check("'nginx -p conf -c off.conf'", "");
         check("'nginx -t'", "");
-        check("'redis-server --daemonize yes'", "which by --daemonize yes goes");
+        check("'redis-server --daemonize yes'", "which with --daemonize yes goes");
         check("'redis-server --dir x'", "");
-        check("'redis-server redis.conf'", "which by its configuration goes");
+        check("'redis-server redis.conf'", "which with this configuration goes");
         check("'redis-server redis.conf --daemonize no'", "");
         check("'pg_ctl -D x start'", "write postgres -D DIR");
         check("'pg_ctl -D x stop'", "");
-        check("['sh', '-c', 'exec gunicorn app -D']", "gunicorn without it");
+        check("['sh', '-c', 'exec gunicorn app -D']", "gunicorn without that option");
         check("['sh', '-c', 'pg_ctl -D x start; psql -f x; pg_ctl -D x stop']", "");
         check("['sh', '-c', 'nginx; tail -f /var/log/nginx/access.log']", "");
-        check("['sh', '-c', 'web &']", "lets go of web");
+        check("['sh', '-c', 'web &']", "starts web in the background");
         check("['sh', '-c', 'web & worker & wait']", "");
     }
 }

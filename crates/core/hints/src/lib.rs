@@ -1,4 +1,4 @@
-//! What is no mistake, and may still be better otherwise.
+//! Lints for valid manifests that are probably not what the user intended.
 
 mod background;
 mod protocol;
@@ -16,7 +16,7 @@ use synod_shell::SimpleCommand;
 use synod_spec::{App, Kind, Service, is_install_only};
 use unexpanded::unexpanded_hints;
 
-/// Programs that keep files which only one process at a time may use.
+/// Servers that need exclusive access to their data files.
 const STATEFUL_PROGRAMS: [&str; 19] = [
     "clickhouse-server",
     "cockroach",
@@ -39,10 +39,10 @@ const STATEFUL_PROGRAMS: [&str; 19] = [
     "victoria-metrics",
 ];
 
-/// What may be better about an app, a sentence each.
+/// Returns hints for an app, one sentence each.
 ///
-/// `is_root` is whether services without a user of their own run as root. `text_at` reads a configuration file
-/// that a program is given, as far as there is one.
+/// `is_root` is whether services without a `user` run as root. `read_file` reads a program's
+/// configuration file, if it exists.
 #[must_use]
 pub fn hints(app: &App, is_root: bool, read_file: &dyn Fn(&Path) -> Option<String>) -> Vec<String> {
     let mut hints = Vec::new();
@@ -65,24 +65,24 @@ fn missing_data_hint(service: &Service, commands: &[SimpleCommand]) -> Option<St
     let (name, program) = (&service.name, stateful_program(commands)?);
     (service.kind == Kind::Service && service.data.is_none()).then(|| {
         format!(
-            "service {name} runs {program}, which keeps files: with `data = \"DIR\"` no two \
-             instances ever use them at once"
+            "service {name} runs {program}, which keeps files: set `data = \"DIR\"`, so that two \
+             instances never use them at once"
         )
     })
 }
 
-/// A task is done once, whatever becomes of the packages.
+/// Warns about a task that only installs packages: it does not rerun if they are deleted.
 fn install_task_hint(service: &Service, commands: &[SimpleCommand]) -> Option<String> {
     (service.kind == Kind::Task && is_install_only(commands)).then(|| {
         format!(
-            "task {} only installs packages, and does not run again when they are gone: as `build` of the services \
-             that need them it does",
+            "task {} only installs packages, and does not run again if they are deleted: move \
+             the command to `build` of the services that need them",
             service.name
         )
     })
 }
 
-/// Redis keeps its files where it runs, whatever the service owns.
+/// Warns if Redis writes to its working directory instead of the service's data directory.
 fn redis_dir_hint(service: &Service, commands: &[SimpleCommand]) -> Option<String> {
     const REDIS: [&str; 3] = ["keydb-server", "redis-server", "valkey-server"];
     let data = service.data_dir(0)?;
@@ -103,21 +103,21 @@ fn redis_dir_hint(service: &Service, commands: &[SimpleCommand]) -> Option<Strin
     })
 }
 
-/// The signal that asks some programs to end only keeps new clients away.
+/// Warns if PostgreSQL is stopped with SIGTERM, which makes it wait for clients to disconnect.
 fn postgres_signal_hint(service: &Service, commands: &[SimpleCommand]) -> Option<String> {
     let applies = service.kind == Kind::Service
         && service.stop.signal == "TERM"
         && stateful_program(commands) == Some("postgres");
     applies.then(|| {
         format!(
-            "service {} runs postgres, which after TERM waits for its clients to leave, and is killed \
-             if they stay: with `stop.signal = \"INT\"` it ends at once, and well",
+            "service {} runs postgres, which after TERM waits for its clients to disconnect, and \
+             is killed if they don't: set `stop.signal = \"INT\"` for a fast, clean shutdown",
             service.name
         )
     })
 }
 
-/// The program among the commands that keeps files, if there is one.
+/// Returns the first program in `commands` that has data files.
 fn stateful_program(commands: &[SimpleCommand]) -> Option<&'static str> {
     let stateful = |command: &SimpleCommand| {
         let stateful =
@@ -127,7 +127,7 @@ fn stateful_program(commands: &[SimpleCommand]) -> Option<&'static str> {
     commands.iter().find_map(stateful)
 }
 
-/// Whether this is Redis, or one of its kin, told to write nothing.
+/// Returns whether the command has the Redis options that disable persistence.
 fn disables_persistence(command: &SimpleCommand) -> bool {
     command.option_value("--save") == Some("")
         && command.option_value("--appendonly") != Some("yes")
@@ -139,7 +139,7 @@ mod tests {
 
     use super::*;
 
-    /// The hints about a service with these lines, where no file can be read.
+    /// Returns the hints for a service with these lines and no configuration files.
     pub(crate) fn hints_for(lines: &str) -> Vec<String> {
         hints_with_files(lines, &|_| None)
     }

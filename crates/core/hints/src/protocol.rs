@@ -1,11 +1,11 @@
-//! Ports on which something else than HTTP is spoken, while the manifest says nothing of it.
+//! Detects non-HTTP ports that are not declared as `tcp`.
 
 use synod_spec::{Port, Protocol, Service};
 
-/// Some programs speak HTTP on a port of its own, and some services need no other.
+/// Schemes whose servers also have an HTTP port, which may be the only one in use.
 const ALSO_HTTP: [&str; 2] = ["bolt", "clickhouse"];
 
-/// What to write for a service whose URL begins with `http://` and is of no use to its clients.
+/// Warns if a service gets an `http://` URL that its clients cannot use.
 pub(crate) fn protocol_hint(service: &Service) -> Option<String> {
     if service.ports.iter().any(|port| port.protocol == Protocol::Tcp) {
         return None;
@@ -16,8 +16,8 @@ pub(crate) fn protocol_hint(service: &Service) -> Option<String> {
     let (name, port_name) = (&service.name, &port.name);
     let number = port.number.map_or("\"auto\"".to_owned(), |number| number.to_string());
     Some(format!(
-        "service {name} speaks no http: with `ports.{port_name} = {{ port = {number}, proto = \"tcp\" }}` \
-         its URL begins with {scheme}://, as its clients want it"
+        "service {name} does not speak http: with `ports.{port_name} = {{ port = {number}, proto \
+         = \"tcp\" }}` its URL begins with {scheme}://, as its clients expect"
     ))
 }
 
@@ -29,7 +29,7 @@ mod tests {
     fn suggests_tcp_for_database_ports() {
         let check = |lines: &str, expected: Option<&str>| {
             let mut hints = hints_for(lines);
-            hints.retain(|hint| hint.contains("speaks no http"));
+            hints.retain(|hint| hint.contains("does not speak http"));
             assert_eq!(hints.len(), usize::from(expected.is_some()), "{lines}: {hints:?}");
             assert!(hints.iter().all(|hint| hint.contains(expected.unwrap())), "{hints:?}");
         };

@@ -1,17 +1,17 @@
-//! Programs that refuse to run as root, which a daemon of root starts as root.
+//! Detects programs that refuse to run as root. Applies if the daemon runs as root.
 
 use synod_shell::SimpleCommand;
 use synod_spec::Service;
 
-/// The programs, each with the user that its packages make for it.
+/// Each program, and the user that its packages create.
 const PROGRAMS: [(&str, &str); 3] =
     [("elasticsearch", "elasticsearch"), ("initdb", "postgres"), ("postgres", "postgres")];
 
-/// Programs that change the user themselves.
+/// Wrappers that switch to another user.
 const USER_SWITCHERS: [&str; 8] =
     ["chpst", "doas", "gosu", "runuser", "setpriv", "setuidgid", "su", "sudo"];
 
-/// What to write where the service runs such a program.
+/// Suggests a `user` if the service would run one of these programs as root.
 pub(crate) fn root_hint(service: &Service, commands: &[SimpleCommand]) -> Option<String> {
     let switches_user =
         |word: &str| word.split(['/', ' ']).any(|part| USER_SWITCHERS.contains(&part));

@@ -1,10 +1,10 @@
-//! Words that would mean something to a shell, where none reads them.
+//! Detects shell syntax that no shell expands, and confusable characters in `run`.
 
 use synod_shell::has_shell;
 use synod_spec::{App, Service, Template};
 use synod_text::ConfusableChar;
 
-/// What the service is given as it stands, and most likely is not meant so.
+/// Warns about text in `run` and `env` that is passed literally, probably by mistake.
 pub(crate) fn unexpanded_hints(app: &App, service: &Service) -> Vec<String> {
     let name = &service.name;
     let words = service.run_words();
@@ -12,14 +12,18 @@ pub(crate) fn unexpanded_hints(app: &App, service: &Service) -> Vec<String> {
     let confusable = words.iter().find_map(|word| find_confusable(word));
     hints.extend(confusable.map(|confusable| {
         let (rendered, replacement) = (confusable.describe(), confusable.replacement);
-        format!("service {name} has {rendered} in `run`, which no program takes for {replacement}")
+        format!(
+            "service {name} has {rendered} in `run`, which is probably a typo: replace it with \
+             {replacement}"
+        )
     }));
     if !has_shell(&words) {
         let found = words.iter().find_map(|word| find_shell_expansion(word));
         hints.extend(found.map(|found| {
             let remedy = suggest_replacement(app, service, &found);
             format!(
-                "service {name} is given {found} as it stands, for no shell reads `run`: {remedy}"
+                "service {name} is given {found} literally, because no shell reads `run`: \
+                 {remedy}"
             )
         }));
     }
@@ -33,7 +37,7 @@ pub(crate) fn unexpanded_hints(app: &App, service: &Service) -> Vec<String> {
         let remedy = equivalent_reference(app, service, found)
             .map(|reference| format!(": write {reference}"));
         Some(format!(
-            "service {name} is given ${found} as it stands in env.{key}, for no shell reads it{}",
+            "service {name} is given ${found} literally in env.{key}, because no shell reads it{}",
             remedy.unwrap_or_default()
         ))
     });
@@ -41,7 +45,8 @@ pub(crate) fn unexpanded_hints(app: &App, service: &Service) -> Vec<String> {
     hints
 }
 
-/// A character that was typed for another one. Many are good inside of text, but not where a word begins.
+/// Finds a confusable character at the start of `word`, or an invisible one anywhere. Others are
+/// often legitimate inside text.
 fn find_confusable(word: &str) -> Option<ConfusableChar> {
     let first = word.chars().next().and_then(ConfusableChar::lookup);
     first.or_else(|| {
@@ -51,8 +56,8 @@ fn find_confusable(word: &str) -> Option<ConfusableChar> {
     })
 }
 
-/// The first part of the word that a shell would replace. A word with blanks is the script of someone who
-/// reads it.
+/// Returns the first part of `word` that a shell would expand. A word with whitespace is skipped,
+/// as it is probably a script for another interpreter.
 fn find_shell_expansion(word: &str) -> Option<String> {
     if word.contains(char::is_whitespace) {
         return None;
@@ -66,7 +71,8 @@ fn find_shell_expansion(word: &str) -> Option<String> {
     find_variable(word).map(|name| format!("${name}"))
 }
 
-/// The first `$NAME` of the text. Names of one or two letters are rather of `awk` and the like.
+/// Returns the first `$NAME` in `text`. Skips names of one or two letters, which usually belong to
+/// tools such as `awk`.
 fn find_variable(text: &str) -> Option<&str> {
     let is_name_char = |c: char| c.is_ascii_alphanumeric() || c == '_';
     let names = text.split('$').skip(1);
@@ -75,7 +81,7 @@ fn find_variable(text: &str) -> Option<&str> {
     names.find(|name| name.len() > 2 && !name.starts_with(|c: char| c.is_ascii_digit()))
 }
 
-/// Whether the service has such a variable for certain.
+/// Returns whether `name` is a variable that the service is known to get.
 fn is_known_variable(service: &Service, name: &str) -> bool {
     ["HOME", "PATH", "PORT", "USER"].contains(&name)
         || name.starts_with("PORT_")
@@ -84,7 +90,7 @@ fn is_known_variable(service: &Service, name: &str) -> bool {
         || service.env.contains_key(name)
 }
 
-/// What to write instead of something that only a shell replaces.
+/// Suggests a replacement for the shell syntax `found`.
 fn suggest_replacement(app: &App, service: &Service, found: &str) -> String {
     let shell = "run = [\"sh\", \"-c\", \"exec ...\"]";
     let name = if found == "~" { Some("HOME") } else { found.strip_prefix('$') };
@@ -94,7 +100,7 @@ fn suggest_replacement(app: &App, service: &Service, found: &str) -> String {
     }
 }
 
-/// The reference that gives what the variable would.
+/// Returns the manifest reference or literal that is equivalent to the variable `name`.
 fn equivalent_reference(app: &App, service: &Service, name: &str) -> Option<String> {
     let is_port_variable = |port: &&synod_spec::Port| {
         name.strip_prefix("PORT_").is_some_and(|own| own == variable_name(&port.name))
@@ -115,7 +121,7 @@ fn equivalent_reference(app: &App, service: &Service, name: &str) -> Option<Stri
         "SYNOD_APP" => Some("${app.name}".to_owned()),
         "SYNOD_INSTANCE" => Some("${instance.id}".to_owned()),
         "SYNOD_SLOT" => Some("${instance.slot}".to_owned()),
-        // These are of the instance, and those of `env` references of whoever calls `synod up`.
+        // These are set per instance, whereas `${env.NAME}` reads the environment of `synod up`.
         _ if name.starts_with("PORT") || name.starts_with("SYNOD_") => None,
         _ => Some(match app.services.keys().find(is_url_variable) {
             Some(other) => format!("${{service.{other}.url}}"),
@@ -143,7 +149,7 @@ mod tests {
         };
         check(
             "'web --port $PORT'",
-            "given $PORT as it stands, for no shell reads `run`: write ${instance.port}",
+            "given $PORT literally, because no shell reads `run`: write ${instance.port}",
         );
         check("'web --listen=:$PORT_DB'", "write ${instance.port.db}");
         check(
@@ -153,17 +159,17 @@ mod tests {
         check("'web --up $S_URL'", "write ${service.s.url}");
         check(
             "'web $LOG'\nenv.LOG = 'info'",
-            "given $LOG as it stands, for no shell reads `run`: write info",
+            "given $LOG literally, because no shell reads `run`: write info",
         );
-        check("'~/bin/web'", "given ~ as it stands, for no shell reads `run`: write ${env.HOME}");
-        check("'web --host=$(hostname)'", "given $(hostname) as it stands");
+        check("'~/bin/web'", "given ~ literally, because no shell reads `run`: write ${env.HOME}");
+        check("'web --host=$(hostname)'", "given $(hostname) literally");
         check(
             "'web'\nenv.PATH = '/opt/bin:$PATH'",
-            "given $PATH as it stands in env.PATH, for no shell reads it: write ${env.PATH}",
+            "given $PATH literally in env.PATH, because no shell reads it: write ${env.PATH}",
         );
         check(
             "'web'\nenv.ADDRESS = ':$PORT'",
-            "env.ADDRESS, for no shell reads it: write ${instance.port}",
+            "env.ADDRESS, because no shell reads it: write ${instance.port}",
         );
         check("'web'\nenv.PASSWORD = 'pa$$word$x'", "");
         check("['sh', '-c', 'exec web --port $PORT']", "");
@@ -181,7 +187,10 @@ mod tests {
             assert_eq!(hints.is_empty(), part.is_empty(), "{run}: {hints}");
             assert!(hints.contains(part), "{run}: {hints}");
         };
-        check("'web –port 1'", "a long dash (U+2013) in `run`, which no program takes for - or --");
+        check(
+            "'web –port 1'",
+            "a long dash (U+2013) in `run`, which is probably a typo: replace it with - or --",
+        );
         check("'web --name “my shop”'", "a typographic quote (U+201C)");
         check(
             "'web\\u200b --fast'".replace("\\u200b", "\u{200b}").as_str(),
