@@ -1,10 +1,9 @@
-//! What a service runs. All text here is in the manifest's syntax: `${...}` is a reference.
+//! A service's `run` command. All text is in manifest syntax, where `${...}` is a reference.
 
 use std::sync::LazyLock;
 
 use regex_lite::Regex;
 
-/// The reference to an instance's own port.
 pub(crate) const INSTANCE_PORT: &str = "${instance.port}";
 
 static PORT_VARIABLE: LazyLock<Regex> = LazyLock::new(|| regex(r"\$PORT\b|\$\{PORT(:?-\d+)?\}"));
@@ -18,12 +17,12 @@ pub(crate) enum RunCommand {
 }
 
 impl RunCommand {
-    /// A command of our own, whose words have no blanks.
+    /// Splits a built-in command at spaces, without any quoting.
     pub(crate) fn from_plain(words: &str) -> Self {
         Self::Words(words.split(' ').map(str::to_owned).collect())
     }
 
-    /// `None` without a word.
+    /// Recognizes `sh -c SCRIPT`. Returns `None` if `words` is empty.
     pub(crate) fn from_words(words: Vec<String>) -> Option<Self> {
         match &words[..] {
             [] => None,
@@ -34,7 +33,7 @@ impl RunCommand {
         }
     }
 
-    /// A line that was written for a shell. It keeps the shell only where it needs one.
+    /// Converts a shell command line, and keeps the shell only if the line needs one.
     pub(crate) fn from_shell_line(line: &str) -> Self {
         let needs_shell = PORT_VARIABLE
             .replace_all(line, "")
@@ -50,7 +49,7 @@ impl RunCommand {
         }
     }
 
-    /// The program, unless a shell chooses it.
+    /// Returns the program, or `None` for a script.
     pub(crate) fn program(&self) -> Option<&str> {
         match self {
             Self::Shell(_) => None,
@@ -72,25 +71,25 @@ impl RunCommand {
         }
     }
 
-    /// Whether it passes the instance's port to its program.
+    /// Returns whether the command passes the instance's port to its program.
     pub(crate) fn uses_instance_port(&self) -> bool {
         self.texts().iter().any(|text| text.contains(INSTANCE_PORT) || PORT_VARIABLE.is_match(text))
     }
 }
 
-/// Text in which nothing is taken for a reference.
+/// Escapes `${`, so that the text contains no references.
 pub(crate) fn escape_references(text: &str) -> String {
     static DOLLARS: LazyLock<Regex> = LazyLock::new(|| regex(r"(\$+)\{"));
     DOLLARS.replace_all(text, "${1}${1}{").into_owned()
 }
 
-/// A word for `sh`, whatever it holds.
+/// Quotes `word` for `sh`, and escapes references.
 pub(crate) fn shell_quote(word: &str) -> String {
     escape_references(&shlex::try_quote(word).unwrap_or_default())
 }
 
 pub(crate) fn regex(text: &str) -> Regex {
-    Regex::new(text).expect("our own patterns are well-formed")
+    Regex::new(text).expect("built-in patterns are valid")
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
-//! A compose file, whose containers become processes.
+//! Imports a compose file, converting its containers to processes.
 //!
-//! First each service gets its command and ports by itself (`container`). Then the services are
-//! linked: `depends_on` becomes `needs`, and the names of containers become addresses (`hosts`).
+//! First, `container` gives each service its command and ports. Then the services are linked:
+//! `depends_on` becomes `needs`, and `hosts` replaces container names with address references.
 
 mod container;
 mod health;
@@ -25,7 +25,7 @@ use crate::{Error, path};
 use container::Container;
 use variables::ComposeVariables;
 
-/// The file, and what is around it.
+/// A parsed compose file, with its project and variables.
 struct ComposeFile<'a> {
     project: &'a dyn Project,
     file: &'a str,
@@ -75,18 +75,18 @@ impl ComposeFile<'_> {
         format!("{}:{}", self.file, node.line)
     }
 
-    /// A path of the compose file, as seen from the project's top.
+    /// Resolves a path in the compose file, relative to the project root.
     fn path(&self, text: &str) -> String {
         path::join(path::parent(self.file), &self.variables.resolve(text))
     }
 
-    /// What a service's env files set, and over that its `env`.
+    /// Returns a service's variables: its env files, overridden by its `env`.
     fn environment(&self, service: &DraftService) -> BTreeMap<String, String> {
         let texts = service.env_files.iter().filter_map(|file| self.project.text(file));
         texts.flat_map(|text| variables::parse_file(&text)).chain(service.env.clone()).collect()
     }
 
-    /// Compose reads these as well.
+    /// Reports files that Compose would read but the import does not.
     fn unread_file_issues(&self) -> Vec<ImportIssue> {
         let issue = |name: String, remedy: &str| ImportIssue {
             subject: self.file.to_owned(),
@@ -108,7 +108,7 @@ impl ComposeFile<'_> {
     }
 }
 
-/// A service with the keys of the one that it `extends`, where that is in the same file.
+/// Merges in the service that `node` extends, if that is in the same file.
 fn resolve_extends(node: &YamlNode, services: &[(String, YamlNode)], depth: usize) -> YamlNode {
     let base = node.get("extends").filter(|extends| extends.get("file").is_none());
     let base = base.and_then(|extends| extends.text().or(extends.get_text("service")));
@@ -129,7 +129,8 @@ fn resolve_extends(node: &YamlNode, services: &[(String, YamlNode)], depth: usiz
     YamlNode { value: YamlValue::Map(entries), ..*node }
 }
 
-/// The services of the profiles in `COMPOSE_PROFILES` always run. So do all where none would.
+/// Enables the services of the profiles in `COMPOSE_PROFILES` unconditionally. Enables all services
+/// if none would run otherwise.
 fn choose_profiles(compose: &ComposeFile, services: &mut [DraftService]) {
     let chosen: Vec<String> = compose
         .variables
@@ -146,7 +147,7 @@ fn choose_profiles(compose: &ComposeFile, services: &mut [DraftService]) {
     for service in services.iter_mut().filter(|service| !service.profiles.is_empty()) {
         if none_runs || runs(service) {
             service.comment(format!(
-                "Runs always; compose has it in profile {}.",
+                "Always runs; compose has it in profile {}.",
                 service.profiles.join(", ")
             ));
             service.profiles.clear();
@@ -168,7 +169,7 @@ fn add_needs(container: &Container, containers: &[Container], services: &mut [Dr
         let needed = &mut services[other.index];
         if condition == Some("service_completed_successfully") && !needed.is_task {
             needed.is_task = true;
-            needed.comment(format!("A task, since {} waits for its end.", container.name));
+            needed.comment(format!("A task, since {} waits for it to finish.", container.name));
         }
         let need = needed.name.clone();
         let needs = &mut services[container.index].needs;
@@ -178,8 +179,8 @@ fn add_needs(container: &Container, containers: &[Container], services: &mut [Dr
     }
 }
 
-/// The first service that the compose file opens to the host. Behind a proxy that can't run, it is
-/// the service that the proxy depends on.
+/// Picks the target of the default route: the first service with a published port. If that is a
+/// proxy that can't run, picks a service that the proxy depends on.
 fn pick_route_target(containers: &[Container], services: &[DraftService]) -> Option<String> {
     let published = || containers.iter().filter(|container| container.is_published);
     let backends = published()

@@ -1,26 +1,26 @@
-//! What a Dockerfile says about the program in its image.
+//! Extracts the command, environment, ports and build steps from a Dockerfile.
 
 use crate::command::{RunCommand, escape_references};
 use crate::path;
 
-/// One stage, with what it inherits from the stages that it is built on.
+/// A build stage, including everything it inherits from its parent stages.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DockerStage {
     name: String,
-    /// The image that is not of this file.
+    /// The external base image.
     pub(crate) base: String,
     pub(crate) workdir: Option<String>,
     pub(crate) env: Vec<(String, String)>,
     pub(crate) exposed: Vec<u16>,
     /// The commands of `RUN`, each with its line.
     pub(crate) steps: Vec<(usize, String)>,
-    /// It takes files that an earlier stage made.
+    /// Whether the stage copies files that an earlier stage built.
     pub(crate) copies_build: bool,
     pub(crate) entrypoint: Option<RunCommand>,
     pub(crate) cmd: Option<RunCommand>,
 }
 
-/// The stage `target`, or the last one.
+/// Parses a Dockerfile and returns the stage `target`, or the last one.
 pub(crate) fn parse_stage(text: &str, target: Option<&str>) -> DockerStage {
     let mut stages: Vec<DockerStage> = Vec::new();
     for (line, instruction) in instructions(text) {
@@ -38,7 +38,7 @@ pub(crate) fn parse_stage(text: &str, target: Option<&str>) -> DockerStage {
     stages.into_iter().rfind(wanted).unwrap_or_default()
 }
 
-/// An image's name without registry, owner and version.
+/// Returns an image's name without registry, owner and tag.
 pub(crate) fn image_name(image: &str) -> &str {
     let name = image.split('@').next().unwrap_or(image).rsplit('/').next().unwrap_or(image);
     name.split(':').next().unwrap_or(name)
@@ -57,7 +57,7 @@ impl DockerStage {
         Self { base, ..Self::default() }
     }
 
-    /// What an earlier stage made for this one is part of this one's build.
+    /// Handles `COPY --from`: the source stage's steps become part of this stage's build.
     fn copy(&mut self, rest: &str, before: &[Self]) {
         let from = rest.split_whitespace().find_map(|word| word.strip_prefix("--from="));
         let by_number = from.and_then(|from| before.get(from.parse::<usize>().ok()?));
@@ -86,7 +86,7 @@ impl DockerStage {
                 let script = words.map_or(without_flags(rest).to_owned(), |words| words.join(" "));
                 let mut steps: Vec<&str> =
                     script.split("&&").flat_map(|step| step.split(';')).collect();
-                // What follows a `cd` means something else without it.
+                // Do not split a script with `cd`, since later steps depend on the directory.
                 if steps.iter().any(|step| step.trim_start().starts_with("cd ")) {
                     steps = vec![&script];
                 }
@@ -102,7 +102,7 @@ impl DockerStage {
     }
 }
 
-/// Each instruction on one line, with the number of its first one.
+/// Returns each instruction joined into one line, with its first line number.
 fn instructions(text: &str) -> Vec<(usize, String)> {
     let mut instructions: Vec<(usize, String)> = Vec::new();
     let (mut continues, mut heredoc) = (false, None::<String>);
@@ -146,7 +146,7 @@ fn parse_command(text: &str) -> Option<RunCommand> {
     }
 }
 
-/// `NAME=value ...`, or `NAME value`.
+/// Parses `NAME=value ...` or `NAME value`.
 fn parse_env(text: &str) -> Vec<(String, String)> {
     let words = shlex::split(text).unwrap_or_default();
     match &words[..] {

@@ -1,4 +1,4 @@
-//! A manifest in the making. Commands and values are in the manifest's syntax; paths are plain.
+//! A manifest under construction. Commands and values are in manifest syntax; paths are unescaped.
 
 use std::collections::BTreeSet;
 
@@ -13,18 +13,18 @@ pub(crate) struct ManifestDraft {
     pub(crate) app: String,
     pub(crate) source: String,
     pub(crate) services: Vec<DraftService>,
-    /// Those that are about no one service.
+    /// Issues that concern no particular service. `finish` appends those of the services.
     pub(crate) issues: Vec<ImportIssue>,
-    /// The service that answers at the app's own address.
+    /// The service that the app's default route points to.
     pub(crate) route_target: Option<String>,
 }
 
-/// Something that could not be carried over.
+/// A setting that could not be imported.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImportIssue {
-    /// The service or file that it is about.
+    /// The affected service or file.
     pub subject: String,
-    /// What is in the way, with its place.
+    /// A description, including the source location.
     pub problem: String,
     pub remedy: String,
 }
@@ -32,10 +32,10 @@ pub struct ImportIssue {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DraftService {
     pub(crate) name: String,
-    /// Why it is written as it is.
+    /// Explanations to write above the service's table.
     pub(crate) comments: Vec<String>,
     pub(crate) issues: Vec<ImportIssue>,
-    /// It can't run yet, and is written as a comment.
+    /// Whether the service can't run yet, and is commented out.
     pub(crate) is_disabled: bool,
     pub(crate) profiles: Vec<String>,
     pub(crate) is_task: bool,
@@ -52,7 +52,7 @@ pub(crate) struct DraftService {
     pub(crate) ready: Option<String>,
     pub(crate) stop_signal: Option<String>,
     pub(crate) stop_grace: Option<String>,
-    /// What its build makes beside the sources.
+    /// The directory that the build creates next to the sources.
     pub(crate) generated: Option<&'static str>,
 }
 
@@ -73,13 +73,13 @@ impl ManifestDraft {
         Self { app: dns_label(name), source, services, issues, route_target: None }
     }
 
-    /// A service without anything yet, whose name is like `wanted` and not taken.
+    /// Creates an empty service with an unused name based on `wanted`.
     pub(crate) fn new_service(&self, wanted: &str, dir: &str) -> DraftService {
         let name = free_name(wanted, |name| self.services.iter().any(|other| other.name == name));
         DraftService { name, dir: dir.to_owned(), ..DraftService::default() }
     }
 
-    /// Settles what depends on all services: needs, the route, and the list of obstacles.
+    /// Finalizes the parts that depend on all services: needs, the route and the list of issues.
     pub(crate) fn finish(&mut self) {
         self.drop_unavailable_needs();
         let is_routable = |service: &&DraftService| service.is_routable();
@@ -96,7 +96,8 @@ impl ManifestDraft {
         wanted.map(|service| service.name.clone()).collect()
     }
 
-    /// A manifest may name only services that are there whenever the one that needs them is.
+    /// Removes needs on services that are disabled or in other profiles, which would make the
+    /// manifest invalid.
     fn drop_unavailable_needs(&mut self) {
         let all = self.services.clone();
         for service in self.services.iter_mut().filter(|service| !service.is_disabled) {
@@ -138,7 +139,8 @@ impl DraftService {
         self.add_issue(problem, remedy);
     }
 
-    /// How `program` is called. Where it is missing, the service is left out.
+    /// Returns the name or path by which to run `program`. Disables the service if it is not
+    /// installed.
     pub(crate) fn require(&mut self, project: &dyn Project, program: &str) -> String {
         project.program(program).unwrap_or_else(|| {
             let remedy = "install it, then uncomment the service, or run `synod init --force`";
@@ -147,7 +149,8 @@ impl DraftService {
         })
     }
 
-    /// As an env file, the `.env` of its directory replaces it when that changes.
+    /// Adds the directory's `.env` as an env file, so that editing it replaces the service's
+    /// instances.
     pub(crate) fn add_dotenv(&mut self, project: &dyn Project) {
         let file = path::join(&self.dir, ".env");
         self.env_files.extend(project.text(&file).map(|_| file));
@@ -171,13 +174,13 @@ impl DraftService {
         self.env.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 
-    /// Its command's words and its variables' values.
+    /// Returns the command's words and the variables' values.
     pub(crate) fn texts_mut(&mut self) -> impl Iterator<Item = &mut String> {
         let words = self.run.iter_mut().flat_map(RunCommand::texts_mut);
         words.chain(self.env.iter_mut().map(|(_, value)| value))
     }
 
-    /// Whether it is in the app whenever `other` is.
+    /// Returns whether this service is enabled whenever `other` is.
     pub(crate) fn is_available_to(&self, other: &Self) -> bool {
         let shares_profiles = !other.profiles.is_empty()
             && other.profiles.iter().all(|profile| self.profiles.contains(profile));
@@ -190,7 +193,7 @@ impl DraftService {
     }
 }
 
-/// The name of a manifest that is nearest to `text`: a DNS label.
+/// Converts `text` to a valid manifest name.
 pub(crate) fn dns_label(text: &str) -> String {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
     let mut name = words.collect::<Vec<_>>().join("-").to_ascii_lowercase();
@@ -205,7 +208,7 @@ pub(crate) fn free_name(wanted: &str, is_taken: impl Fn(&str) -> bool) -> String
     let name = dns_label(wanted);
     let numbered = (2..).map(|number| format!("{name}-{number}"));
     let mut names = std::iter::once(name.clone()).chain(numbered);
-    names.find(|name| !is_taken(name)).expect("numbers don't end")
+    names.find(|name| !is_taken(name)).expect("the sequence of names is infinite")
 }
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
-//! A first manifest from what a project has: a compose file, a Procfile, or its package files.
+//! Generates a first manifest from a project's compose file, Procfile or package files.
 //!
-//! Each source is read into a `ManifestDraft`, which is then written as commented TOML. What can't be
-//! carried over becomes an [`ImportIssue`] with its remedy: nothing is dropped silently. Files and
-//! installed programs are seen through [`Project`], so nothing here touches the machine.
+//! Each source is read into a `ManifestDraft`, which is rendered as commented TOML. Anything that
+//! can't be converted becomes an [`ImportIssue`] with a remedy: nothing is dropped silently. All
+//! access to files and installed programs goes through [`Project`].
 //!
-//! The user's page is `docs/init.md`.
+//! `docs/init.md` is the user's guide.
 
 mod command;
 mod compose;
@@ -24,7 +24,7 @@ pub use project::{Project, ProjectEntry};
 
 use draft::ManifestDraft;
 
-/// The files that list a project's services, in the order in which they are looked for.
+/// The files that list a project's services, in search order.
 const SERVICE_FILES: [&str; 6] = [
     "compose.yaml",
     "compose.yml",
@@ -34,36 +34,34 @@ const SERVICE_FILES: [&str; 6] = [
     "Procfile.dev",
 ];
 
-/// A manifest, and what its user has yet to do.
+/// A generated manifest, and the issues that the user must resolve.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImportedManifest {
-    /// The text of `app.toml`, which belongs into the project's top directory.
+    /// The text of `app.toml`, for the project's root directory.
     pub manifest: String,
-    /// The files that it was made from.
+    /// The names of the imported files.
     pub source: String,
     /// The services that the manifest runs.
     pub services: Vec<String>,
-    /// The services that stand in it as comments, because an obstacle keeps them from running.
+    /// The services that are commented out, because an issue prevents them from running.
     pub disabled: Vec<String>,
-    /// What could not be carried over.
     pub issues: Vec<ImportIssue>,
-    /// The directories that builds and services will make, which don't belong under version control.
+    /// Directories that builds and services create, which don't belong in version control.
     pub generated: Vec<String>,
 }
 
-/// Why there is no manifest.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// A file is not what its name says.
+    /// A file could not be parsed.
     #[error("{file}:{line}: {message}")]
     Malformed {
-        /// Its path in the project.
+        /// The path within the project.
         file: String,
-        /// Counted from 1.
+        /// The 1-based line number.
         line: usize,
         message: String,
     },
-    /// The project has none of the files that are known.
+    /// The project has no supported file with something to run.
     #[error("found no compose file, Procfile or package file with something to run")]
     NothingFound,
     /// The file is missing, or not text.
@@ -71,11 +69,11 @@ pub enum Error {
     Unreadable(String),
 }
 
-/// Makes the manifest of the project whose directory is called `name`, from the file `from` if one is
-/// given. Otherwise a compose file wins over a Procfile, and that over package files.
+/// Generates the manifest for a project whose directory is called `name`. Imports `from` if given;
+/// otherwise prefers a compose file, then a Procfile, then package files.
 ///
 /// # Errors
-/// When no source is found, or the source can't be read.
+/// Fails if no source is found, or the source can't be read.
 pub fn import(
     project: &dyn Project,
     name: &str,

@@ -1,7 +1,7 @@
-//! Which port a program listens on, as far as a look at its sources tells.
+//! Guesses a program's listening port from its sources.
 //!
-//! Containers each have all ports; processes share the machine's. A program that reads `PORT` gets a
-//! free one. Any other keeps its own, if that can be had.
+//! Each container has its own ports, but processes share the machine's. A program that reads `PORT`
+//! gets a free port. Any other keeps its hard-coded port, if that is available.
 
 use std::sync::LazyLock;
 
@@ -12,7 +12,7 @@ use crate::draft::{DraftPort, DraftService};
 use crate::project::ProjectSource;
 
 const GATEWAY_PORT: u16 = 8080;
-/// Ports below this take root.
+/// Ports below this require root.
 const UNPRIVILEGED: u16 = 1024;
 
 static READS_PORT: LazyLock<Regex> =
@@ -25,10 +25,10 @@ static HARD_CODED_PORT: LazyLock<Regex> = LazyLock::new(|| {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ListenPort {
-    /// On a port that stands at this place.
+    /// A hard-coded port, and its source location.
     Fixed(u16, String),
     Unknown,
-    /// On the one in `PORT`.
+    /// The port in `$PORT`.
     Variable,
 }
 
@@ -47,13 +47,13 @@ impl ListenPort {
         fixed.unwrap_or(Self::Unknown)
     }
 
-    /// Gives its port to a service that is known to have one. `others` have theirs already.
+    /// Assigns a port to a service that is known to listen. `others` already have theirs.
     pub(crate) fn assign(&self, service: &mut DraftService, others: &[DraftService]) {
         let port = match self {
             Self::Fixed(port, location) => claim_fixed_port(*port, location, service, others),
             Self::Unknown => {
-                let remedy = "make sure that it listens on the one in $PORT, or write its number \
-                              in the place of \"auto\"";
+                let remedy =
+                    "make sure that it listens on $PORT, or write its number instead of \"auto\"";
                 service.add_issue("its sources don't show which port it listens on", remedy);
                 None
             }
@@ -63,7 +63,7 @@ impl ListenPort {
     }
 }
 
-/// Spares nearly all lines the pattern, which is slow.
+/// Cheaply rules out most lines, because the regex is slow.
 fn may_contain_port(line: &str) -> bool {
     let has = |word| line.contains(word);
     line.contains(|c: char| c.is_ascii_digit())
@@ -72,7 +72,7 @@ fn may_contain_port(line: &str) -> bool {
             .any(has)
 }
 
-/// The port, if the service can have it.
+/// Returns `port` if it is available. Otherwise disables the service.
 fn claim_fixed_port(
     port: u16,
     location: &str,
@@ -84,7 +84,7 @@ fn claim_fixed_port(
     let conflict = match others.iter().find(uses_port) {
         Some(other) => format!("service {} has that port", other.name),
         None if port == GATEWAY_PORT => "that is the gateway's port".to_owned(),
-        None if port < UNPRIVILEGED => "that port takes root".to_owned(),
+        None if port < UNPRIVILEGED => "that port requires root".to_owned(),
         None if service.instances.is_some() => "only one instance can have that port".to_owned(),
         None => {
             service.comment(format!(

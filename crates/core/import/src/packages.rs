@@ -1,4 +1,4 @@
-//! A project that lists no services: each program of its package files becomes one.
+//! Imports a project without a service list. Each program in its package files becomes a service.
 
 use crate::draft::{DraftService, ManifestDraft};
 use crate::listen_port::ListenPort;
@@ -6,7 +6,7 @@ use crate::project::Project;
 use crate::stack::{DetectedProgram, LanguageStack, ServingMode};
 use crate::{Error, path};
 
-/// Reads the top directory. Where that has no program, it reads the directories below, as of a
+/// Reads the root directory. If that has no program, reads up to two levels below, as in a
 /// repository with `frontend/` and `services/api/`.
 pub(crate) fn read_all(project: &dyn Project, draft: &mut ManifestDraft) -> Result<(), Error> {
     let mut files = read(project, ".", draft)?;
@@ -68,8 +68,8 @@ fn describe_ports(program: &DetectedProgram, service: &mut DraftService) {
         Some(port) if program.serves == ServingMode::Grpc => port.protocol = "grpc",
         Some(_) => {}
         None => service.comment(
-            "It seems to have no port. If it serves HTTP on $PORT, add ports.http = \"auto\"; if it \
-             ends by itself, add kind = \"task\".",
+            "It seems to have no port. If it serves HTTP on $PORT, add ports.http = \"auto\"; if \
+             it runs to completion, add kind = \"task\".",
         ),
     }
 }

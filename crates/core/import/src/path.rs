@@ -1,6 +1,6 @@
-//! Paths as text, without asking the file system. The project's top directory is `.`.
+//! Lexical path operations. The project root is `.`.
 
-/// `path` as seen from where `dir` is seen from, without needless `.` and `..`.
+/// Joins `path` to `dir`, and normalizes `.` and `..`.
 pub(crate) fn join(dir: &str, path: &str) -> String {
     let whole = if path.starts_with('/') { path.to_owned() } else { format!("{dir}/{path}") };
     let mut parts: Vec<&str> = Vec::new();
@@ -30,7 +30,8 @@ pub(crate) fn name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
 }
 
-/// The way from `dir` to `path`. It has a slash, so that a program is not looked for in `PATH`.
+/// Returns `path` relative to `dir`. The result starts with `.` or `/`, so that a program is not
+/// looked up in `PATH`.
 pub(crate) fn relative(dir: &str, path: &str) -> String {
     if path.starts_with('/') {
         return path.to_owned();

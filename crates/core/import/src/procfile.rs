@@ -28,7 +28,7 @@ pub(crate) fn read(
         match name {
             "release" => {
                 service.is_task = true;
-                service.comment("Runs to its end before the other services start.");
+                service.comment("Runs to completion before the other services start.");
             }
             _ if has_release => service.needs.push("release".to_owned()),
             _ => {}

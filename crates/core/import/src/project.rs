@@ -1,8 +1,8 @@
-//! What can be seen of a project, and of the machine where it is to run.
+//! Read-only access to a project's files and the machine's programs.
 
 use crate::path;
 
-/// Directories that hold no source of the project's own, or none that runs in production.
+/// Directories without first-party production sources.
 const IGNORED_DIRS: [&str; 13] = [
     "__pycache__",
     "__tests__",
@@ -18,7 +18,7 @@ const IGNORED_DIRS: [&str; 13] = [
     "vendor",
     "venv",
 ];
-/// What programs and their settings are written in.
+/// Extensions of source and configuration files.
 const SOURCE_EXTENSIONS: [&str; 22] = [
     "cjs",
     "conf",
@@ -43,35 +43,36 @@ const SOURCE_EXTENSIONS: [&str; 22] = [
     "yaml",
     "yml",
 ];
-/// A search is for hints, and must not take long in a large tree.
+/// Bounds the search, which only yields hints and must stay fast in a large tree.
 const ENTRIES_MAX: usize = 5000;
 const SOURCES_LEN_MAX: usize = 4 << 20;
 
-/// A project's files and the machine's programs. Paths are relative to the project's top directory,
-/// which is `.`.
+/// A project's files and the machine's programs. Paths are relative to the project's root
+/// directory, which is `.`.
 pub trait Project {
-    /// A file's text, with U+FFFD for bytes that are no text; `None` when it is missing or too large.
+    /// Reads a file, replacing invalid bytes with U+FFFD. Returns `None` if it is missing or too
+    /// large.
     fn text(&self, path: &str) -> Option<String>;
 
-    /// What a directory holds, in any order; nothing when it is missing.
+    /// Lists a directory in any order. A missing directory is empty.
     fn entries(&self, dir: &str) -> Vec<ProjectEntry>;
 
-    /// How an installed program is called: by its name, or by its path where `PATH` lacks it.
+    /// Returns an installed program's name, or its path if it is not in `PATH`.
     fn program(&self, name: &str) -> Option<String>;
 
-    /// Whether services would run as root.
+    /// Returns whether services would run as root.
     fn is_root(&self) -> bool;
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ProjectEntry {
-    /// Without its directory.
+    /// The file name, without its directory.
     pub name: String,
-    /// Links count as what they lead to.
+    /// Whether this is a directory, after following symlinks.
     pub is_dir: bool,
 }
 
-/// A file of the project's own.
+/// A first-party source file.
 pub(crate) struct ProjectSource {
     pub(crate) path: String,
     pub(crate) text: String,
@@ -91,13 +92,13 @@ impl dyn Project + '_ {
         self.text(&path::join(dir, name))
     }
 
-    /// The paths of the directories in `dir` that may hold sources, sorted.
+    /// Returns the subdirectories of `dir` that may hold sources, sorted.
     pub(crate) fn directories(&self, dir: &str) -> Vec<String> {
         let own = self.searchable_entries(dir).into_iter().filter(|entry| entry.is_dir);
         own.map(|entry| path::join(dir, &entry.name)).collect()
     }
 
-    /// The directories below `dir` that a pattern of a workspace names, such as `crates/*`.
+    /// Returns the directories under `dir` that match a workspace pattern, such as `crates/*`.
     pub(crate) fn glob_dirs(&self, dir: &str, pattern: &str) -> Vec<String> {
         let step = |dirs: Vec<String>, part: &str| match part.split_once('*') {
             None => dirs.iter().map(|dir| path::join(dir, part)).collect(),
@@ -117,7 +118,7 @@ impl dyn Project + '_ {
         pattern.split('/').fold(vec![dir.to_owned()], step)
     }
 
-    /// The sources below `dir`, the shallow ones first.
+    /// Returns the sources under `dir`, in breadth-first order.
     pub(crate) fn sources(&self, dir: &str) -> Vec<ProjectSource> {
         let (mut sources, mut seen, mut len) = (Vec::new(), 0, 0);
         let mut dirs = std::collections::VecDeque::from([dir.to_owned()]);
@@ -147,7 +148,7 @@ impl dyn Project + '_ {
 }
 
 impl ProjectSource {
-    /// The lines that are neither comments nor minified code, each with its place, as `app.py:7`.
+    /// Returns the lines that are neither comments nor minified code, with their locations.
     pub(crate) fn lines(&self) -> impl Iterator<Item = (LineLocation<'_>, &str)> {
         let is_code = |(_, line): &(usize, &str)| {
             let is_comment = ["#", "//", "/*", "*"].iter().any(|mark| line.starts_with(mark));
@@ -158,7 +159,7 @@ impl ProjectSource {
     }
 }
 
-/// A line of a file.
+/// A file and a line, displayed as `app.py:7`.
 #[derive(Clone, Copy)]
 pub(crate) struct LineLocation<'a> {
     pub(crate) path: &'a str,

@@ -1,4 +1,4 @@
-//! A draft as the text of a manifest.
+//! Renders a draft as commented TOML.
 
 use std::fmt::Write;
 
@@ -34,7 +34,7 @@ pub(crate) fn manifest(draft: &ManifestDraft) -> String {
     text
 }
 
-/// The service's table, once for each of its profiles.
+/// Renders the service's table, once for each of its profiles.
 fn tables(service: &DraftService) -> Vec<String> {
     let name = &service.name;
     let mut headers: Vec<String> = service
@@ -103,14 +103,14 @@ fn command(command: &RunCommand) -> String {
     }
 }
 
-/// Whether a script of whole lines can stand in TOML as it is.
+/// Returns whether `script` can be written unchanged as a multi-line TOML literal.
 fn fits_multiline_literal(script: &str) -> bool {
     script.ends_with('\n')
         && !script.contains("'''")
         && !script.contains(|c: char| c.is_control() && c != '\n')
 }
 
-/// `None` for an empty one.
+/// Renders an array, or returns `None` if it is empty.
 fn list(items: impl Iterator<Item = String>) -> Option<String> {
     let items: Vec<String> = items.collect();
     (!items.is_empty()).then(|| format!("[{}]", items.join(", ")))
@@ -121,7 +121,7 @@ fn key(name: &str) -> String {
     if is_bare && !name.is_empty() { name.to_owned() } else { string(name) }
 }
 
-/// A TOML string on one line.
+/// Renders a single-line TOML string.
 fn string(text: &str) -> String {
     if text.contains(['"', '\\']) && !text.contains(|c: char| c == '\'' || c.is_control()) {
         return format!("'{text}'");
@@ -132,7 +132,7 @@ fn string(text: &str) -> String {
             '"' | '\\' => quoted.extend(['\\', c]),
             '\n' => quoted.push_str("\\n"),
             c if c.is_control() => {
-                write!(quoted, "\\u{:04X}", u32::from(c)).expect("memory has room");
+                write!(quoted, "\\u{:04X}", u32::from(c)).expect("writing to a String cannot fail");
             }
             c => quoted.push(c),
         }
@@ -144,7 +144,7 @@ fn todo_comment(issue: &ImportIssue) -> String {
     comment(&format!("TODO: {}; {}.", issue.problem, issue.remedy), "  ")
 }
 
-/// Comment lines, whatever the text holds. Those after the first are indented.
+/// Wraps arbitrary text into comment lines, and indents all but the first.
 fn comment(text: &str, indent: &str) -> String {
     let mut lines = vec![String::from("#")];
     let words = text.split(|c: char| c.is_whitespace() || c.is_control());

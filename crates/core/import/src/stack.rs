@@ -1,4 +1,4 @@
-//! What the package file of a directory says: how to build, and which programs there are.
+//! Detects a directory's languages, build commands and programs from its package files.
 
 mod cargo;
 mod node;
@@ -21,7 +21,7 @@ const PACKAGE_FILES: [&str; 7] = [
     "pyproject.toml",
     "requirements.txt",
 ];
-/// Programs that stand in the commands of a Python project and are not among its packages.
+/// Programs that appear in a Python project's commands but are not in its virtual environment.
 const NOT_PYTHON: [&str; 14] = [
     "bun",
     "bundle",
@@ -39,7 +39,7 @@ const NOT_PYTHON: [&str; 14] = [
     "yarn",
 ];
 
-/// One language's part of a directory.
+/// The build tool and programs of one language in a directory.
 #[derive(Clone, Debug)]
 pub(crate) struct LanguageStack {
     /// The package file's name.
@@ -53,30 +53,30 @@ pub(crate) struct LanguageStack {
     pub(crate) programs: Vec<DetectedProgram>,
 }
 
-/// Where the commands are that the build provides.
+/// The location of the executables that a build provides.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum ExecutableLocation {
-    /// Where `bundle exec` finds them.
+    /// Found by `bundle exec`.
     Bundle,
-    /// Where the compiler puts them.
+    /// In the compiler's output directory.
     Compiled,
-    /// In `node_modules/.bin`, of these packages.
+    /// In `node_modules/.bin`. Holds the names of the dependencies.
     NodeModules(Vec<String>),
     /// In `.venv/bin`.
     Venv,
 }
 
-/// Something that can be started.
+/// A runnable program found in a package.
 #[derive(Clone, Debug)]
 pub(crate) struct DetectedProgram {
     pub(crate) name: Option<String>,
-    /// The directory of its own sources.
+    /// The source directory.
     pub(crate) sources: String,
-    /// What follows the installation of packages.
+    /// The build step that runs after packages are installed.
     pub(crate) build: Option<String>,
     pub(crate) run: RunCommand,
     pub(crate) serves: ServingMode,
-    /// Why this command was chosen.
+    /// The reason for choosing this command; becomes a comment in the manifest.
     pub(crate) reason: String,
 }
 
@@ -87,7 +87,7 @@ pub(crate) enum ServingMode {
     /// HTTP, on a port that its sources choose.
     Http,
     NotDetected,
-    /// HTTP on the instance's port, as its command or framework has it.
+    /// HTTP on the instance's port, which the command passes or the framework reads.
     InstancePort,
 }
 
@@ -96,7 +96,8 @@ pub(crate) fn is_package_file(name: &str) -> bool {
 }
 
 impl LanguageStack {
-    /// Node comes last: beside another language it is most often there for assets.
+    /// Detects the stacks in `dir`. Node comes last, because next to another language it usually
+    /// only builds assets.
     pub(crate) fn detect_all(project: &dyn Project, dir: &str) -> Result<Vec<Self>, Error> {
         let stacks = [
             cargo::read(project, dir)?,
@@ -128,14 +129,15 @@ impl LanguageStack {
         }
     }
 
-    /// Gives a service that has its command what the command needs: packages, and their programs.
+    /// Adds package installation to the service's build, and points its command at the installed
+    /// executables.
     pub(crate) fn add_dependencies(
         stacks: &[Self],
         project: &dyn Project,
         service: &mut DraftService,
     ) {
         let mut is_found = false;
-        // Node knows its packages by name, while Python takes any program for one of its own.
+        // Try Node first: it matches packages by name, whereas Python claims almost any program.
         for stack in stacks.iter().rev() {
             let Some(install) = &stack.install else { continue };
             stack.add_step(install, project, service);
@@ -155,7 +157,7 @@ impl LanguageStack {
 }
 
 impl ExecutableLocation {
-    /// Points the command at the installed packages. Says whether it runs one of their programs.
+    /// Points the command at the installed packages. Returns whether it runs one of their programs.
     fn rewrite(&self, run: &mut RunCommand) -> bool {
         match (self, run) {
             (Self::Bundle | Self::Compiled, _) => false,
@@ -194,7 +196,7 @@ fn rewrite_for_venv(words: &mut Vec<String>) -> bool {
     true
 }
 
-/// Leaves the service out if its program is to come from `PATH` and is not there.
+/// Disables the service if its program should be in `PATH` but is not installed.
 fn require_program(project: &dyn Project, service: &mut DraftService) {
     let program = service.run.as_ref().and_then(RunCommand::program).map(str::to_owned);
     let Some(program) = program.filter(|program| !program.contains(['/', '$'])) else { return };
@@ -204,7 +206,7 @@ fn require_program(project: &dyn Project, service: &mut DraftService) {
     }
 }
 
-/// A TOML file of `dir`, if it is there.
+/// Parses a TOML file in `dir`, if it exists.
 fn read_toml(project: &dyn Project, dir: &str, name: &str) -> Result<Option<DocumentMut>, Error> {
     let Some(text) = project.text_in(dir, name) else { return Ok(None) };
     text.parse().map(Some).map_err(|error: TomlError| {
@@ -214,7 +216,7 @@ fn read_toml(project: &dyn Project, dir: &str, name: &str) -> Result<Option<Docu
     })
 }
 
-/// The item at a path of keys.
+/// Returns the item at a key path.
 fn item<'a>(document: &'a DocumentMut, keys: &[&str]) -> Option<&'a Item> {
     keys.iter().try_fold(document.as_item(), |item, key| item.get(key))
 }

@@ -1,22 +1,22 @@
-//! YAML as a tree whose scalars stay text and know their lines.
+//! A YAML tree with line numbers, in which all scalars are strings.
 //!
-//! A variable's value is what was written: `1.10`, `0755` and `no` must not become numbers and
-//! booleans on the way. Aliases and merge keys (`<<`) are resolved here.
+//! Environment values such as `1.10`, `0755` and `no` must not turn into numbers and booleans.
+//! Aliases and merge keys (`<<`) are resolved during parsing.
 
 use std::collections::BTreeMap;
 
 use saphyr_parser::{Event, Parser, ScalarStyle, Span, StrInput};
 
 const DEPTH_MAX: usize = 64;
-/// Aliases of aliases can make a short file stand for any number of nodes.
+/// Bounds the tree, because nested aliases can expand a short file exponentially.
 const NODES_MAX: usize = 200_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct YamlNode {
-    /// Of its key, where it has one.
+    /// The line of the node's key, or of the node if it has no key.
     pub(crate) line: usize,
     pub(crate) value: YamlValue,
-    /// It has the tag `!override` or `!reset`, so it is not merged with what it inherits.
+    /// Whether the node is tagged `!override` or `!reset`, and so replaces an inherited value.
     pub(crate) replaces: bool,
 }
 
@@ -28,18 +28,18 @@ pub(crate) enum YamlValue {
     Text(String),
 }
 
-/// The line and what is wrong there.
+/// A line number and a message.
 pub(crate) type YamlError = (usize, String);
 
 impl YamlNode {
-    /// The first document of the text.
+    /// Parses the first document in `text`.
     pub(crate) fn parse(text: &str) -> Result<Self, YamlError> {
         let events = Parser::new_from_str(text.trim_start_matches('\u{feff}'));
         let mut reader = YamlReader { events, anchors: BTreeMap::new(), nodes: 0 };
         Ok(reader.node(0)?.unwrap_or(Self { line: 1, value: YamlValue::Null, replaces: false }))
     }
 
-    /// The value of a key, unless it is null.
+    /// Returns the value of `key`, unless it is null.
     pub(crate) fn get(&self, key: &str) -> Option<&Self> {
         let found = self.entries().iter().find(|(known, _)| known == key);
         found.map(|(_, node)| node).filter(|node| node.value != YamlValue::Null)
@@ -63,7 +63,7 @@ impl YamlNode {
         }
     }
 
-    /// The items of a list; any other value is a list of one.
+    /// Returns a list's items. Null counts as an empty list, and any other value as a list of one.
     pub(crate) fn items(&self) -> &[Self] {
         match &self.value {
             YamlValue::List(items) => items,
@@ -76,7 +76,7 @@ impl YamlNode {
         self.get(key).map_or(&[], Self::items)
     }
 
-    /// How many nodes it has, and how deep they go.
+    /// Returns the subtree's node count and depth.
     fn size(&self) -> (usize, usize) {
         let children: Vec<&Self> = match &self.value {
             YamlValue::List(items) => items.iter().collect(),
@@ -97,7 +97,7 @@ struct YamlReader<'a> {
 }
 
 impl<'a> YamlReader<'a> {
-    /// The next node, or `None` at the end of a list, a map or the text.
+    /// Reads the next node. Returns `None` at the end of a list, a map or the document.
     fn node(&mut self, depth: usize) -> Result<Option<YamlNode>, YamlError> {
         let Some((event, span)) = self.event()? else { return Ok(None) };
         let line = span.start.line();
@@ -163,7 +163,7 @@ impl<'a> YamlReader<'a> {
                     merged.extend(node.items().iter().flat_map(YamlNode::entries).cloned())
                 }
                 Some(name) if entries.iter().any(|(known, _)| known == name) => {
-                    return Err((key.line, format!("the key `{name}` comes twice; remove one")));
+                    return Err((key.line, format!("the key `{name}` appears twice; remove one")));
                 }
                 Some(name) => entries.push((name.to_owned(), node)),
             }

@@ -1,4 +1,4 @@
-//! One service of a compose file, without regard to the others.
+//! Converts one compose service, independently of the others.
 
 use super::mounts::Mounts;
 use super::origin::ContainerOrigin;
@@ -8,21 +8,22 @@ use crate::Error;
 use crate::draft::{DraftService, ManifestDraft, dns_label};
 use crate::yaml::{YamlNode, YamlValue};
 
-/// A service as the compose file has it.
+/// A service as defined in the compose file.
 pub(super) struct Container {
     pub(super) name: String,
     pub(super) node: YamlNode,
-    /// Of its service in the draft.
+    /// The index of its service in the draft.
     pub(super) index: usize,
-    /// The port that it has in its container.
+    /// The port inside the container.
     pub(super) port: Option<u16>,
     pub(super) is_published: bool,
-    /// The directory of its sources, unless it is somebody else's program.
+    /// The source directory; `None` for third-party software.
     pub(super) sources: Option<String>,
 }
 
 impl Container {
-    /// Adds its service to the draft, and before that a task that prepares its data, if it needs one.
+    /// Adds the container's service to the draft, preceded by a data initialization task if it
+    /// needs one.
     pub(super) fn read(
         compose: &ComposeFile,
         name: &str,
@@ -41,7 +42,8 @@ impl Container {
         let (port, sources) = match image::KnownServer::for_image(&origin.stage.base) {
             Some(server) => {
                 if let Some(file) = &origin.dockerfile {
-                    let problem = format!("what {file} adds to the image is not carried over");
+                    let problem =
+                        format!("the changes that {file} makes to the image are not carried over");
                     service.add_issue(
                         problem,
                         "install or configure the same for this machine's server",
@@ -71,7 +73,7 @@ impl Container {
         Ok(Self { name, node, index, port, is_published, sources })
     }
 
-    /// The services that it depends on, each with its condition.
+    /// Returns the container's dependencies, each with its condition.
     pub(super) fn dependencies(&self) -> Vec<(&str, Option<&str>)> {
         let depends_on = self.node.get("depends_on");
         let with_conditions = depends_on.iter().flat_map(|node| node.entries());
@@ -82,7 +84,7 @@ impl Container {
         with_conditions.chain(names.map(|name| (name, None))).collect()
     }
 
-    /// The names that its `links` give to the container `other`.
+    /// Returns the aliases that this container's `links` define for `other`.
     pub(super) fn aliases_of(&self, other: &str) -> impl Iterator<Item = &str> {
         let links =
             self.node.get_items("links").iter().filter_map(|link| link.text()?.split_once(':'));
@@ -91,7 +93,7 @@ impl Container {
             .map(|(_, alias)| alias)
     }
 
-    /// The host names by which other containers reach it.
+    /// Returns the host names by which other containers reach this one.
     pub(super) fn hosts(&self) -> impl Iterator<Item = &str> {
         let own =
             ["container_name", "hostname"].into_iter().filter_map(|key| self.node.get_text(key));
@@ -103,13 +105,13 @@ impl Container {
     }
 }
 
-/// The keys that mean the same in a manifest.
+/// Copies the keys that have direct manifest equivalents.
 fn import_settings(compose: &ComposeFile, node: &YamlNode, service: &mut DraftService) {
     let resolved = |node: Option<&YamlNode>| Some(compose.variables.resolve(node?.text()?));
     let replicas =
         node.get("deploy").and_then(|deploy| deploy.get("replicas")).or(node.get("scale"));
     match resolved(replicas).and_then(|count| count.parse::<u16>().ok()) {
-        Some(0) => service.disable("it has 0 replicas", "uncomment it when it is to run"),
+        Some(0) => service.disable("it has 0 replicas", "uncomment it to run it"),
         Some(count @ 2..=1000) => service.instances = Some(count),
         _ => {}
     }
@@ -133,7 +135,7 @@ fn import_settings(compose: &ComposeFile, node: &YamlNode, service: &mut DraftSe
 }
 
 fn import_environment(compose: &ComposeFile, node: &YamlNode, service: &mut DraftService) {
-    // What the Dockerfile says is only a default.
+    // Env files override the Dockerfile's `ENV`.
     for file in service.env_files.clone() {
         let set = variables::parse_file(&compose.project.text(&file).unwrap_or_default());
         service.env.retain(|(name, _)| !set.contains_key(name));
@@ -158,25 +160,29 @@ fn import_environment(compose: &ComposeFile, node: &YamlNode, service: &mut Draf
     }
 }
 
-/// Names the variables that a manifest fills in otherwise than compose.
+/// Reports variables that a manifest substitutes differently from Compose.
 fn report_variables(compose: &ComposeFile, node: &YamlNode, service: &mut DraftService) {
     let items =
         ["command", "entrypoint", "environment"].into_iter().flat_map(|key| node.get_items(key));
     let values = items.flat_map(|item| item.entries().iter().map(|(_, value)| value).chain([item]));
     for value in values {
         for name in variables::unsupported_conditionals(value.text().unwrap_or_default()) {
-            let problem =
-                format!("a manifest can't choose a value by {name} ({})", compose.location(value));
-            service.add_issue(problem, "it has the choice that .env makes today; check that");
+            let problem = format!(
+                "a manifest can't express a value conditional on {name} ({})",
+                compose.location(value)
+            );
+            service.add_issue(problem, "check the value, which was chosen from the current .env");
         }
     }
-    // Compose splits a command after filling it in, while a reference is always one word.
+    // Compose splits a command after substitution, whereas a reference is always one word.
     let line = node.get_text("command").unwrap_or_default();
     for word in shlex::split(line).unwrap_or_default().iter().filter(|word| !word.contains(' ')) {
         let value = compose.variables.resolve(word);
         if variables::has_any(word) && (value.is_empty() || value.contains(' ')) {
-            let problem =
-                format!("{word} in its command is exactly one argument, also with blanks or empty");
+            let problem = format!(
+                "{word} in its command becomes exactly one argument, even if it is empty or \
+                     has spaces"
+            );
             service.add_issue(problem, "write the arguments out in `run`");
         }
     }

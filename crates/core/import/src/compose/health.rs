@@ -1,14 +1,15 @@
-//! `healthcheck` as `health.ready`. Its timings are not taken: Synod asks often until a service is ready.
+//! Converts `healthcheck` to `health.ready`. Ignores the timings, because Synod probes often until
+//! a service is ready.
 
 use super::{ComposeFile, variables};
 use crate::command::{escape_references, regex};
 use crate::draft::DraftService;
 use crate::yaml::YamlNode;
 
-/// An address of the container itself that a client of HTTP is given: its port and its path.
+/// Matches a loopback URL in a command, and captures its port and path.
 const URL: &str = r#"(?:https?://|(?:curl|wget) .*?)(?:localhost|127\.0\.0\.1|0\.0\.0\.0)(?::([^/\s"']+))?(/[^\s"'\\)]*)?"#;
 
-/// The port that the check asks, and the check.
+/// Returns the port that the health check connects to, and the check's node.
 pub(super) fn port(node: &YamlNode) -> Option<(u16, &YamlNode)> {
     let test = node.get("healthcheck")?.get("test")?;
     let line = test.items().iter().filter_map(YamlNode::text).collect::<Vec<_>>().join(" ");
@@ -26,7 +27,7 @@ pub(super) fn import(compose: &ComposeFile, node: &YamlNode, service: &mut Draft
     };
     let path =
         regex(URL).captures(&line).map(|found| found.get(2).map_or("/", |path| path.as_str()));
-    // Paths and ports are those of the container, and a variable may be a secret.
+    // Paths and ports are only valid in the container, and a variable may hold a secret.
     let has_variable = words.iter().any(|word| variables::has_any(word));
     let is_portable = !has_variable && !regex(r"/|\d\d").is_match(&line);
     match path.filter(|path| !path.contains('$') && !service.ports.is_empty()) {

@@ -1,7 +1,7 @@
-//! The names of containers as addresses.
+//! Converts container names that are used as host names.
 //!
-//! `db:5432` resolves in a compose network and nowhere else. In commands and variables it is replaced
-//! by references. Where it stands in a program's sources or in an env file, it is reported.
+//! `db:5432` resolves only in a compose network. It is replaced with references in commands and
+//! variables, and reported if it appears in sources or env files.
 
 use regex_lite::{Captures, Regex};
 
@@ -12,15 +12,15 @@ use crate::draft::DraftService;
 use crate::path;
 use crate::project::ProjectSource;
 
-/// A service as others address it.
+/// A service, and patterns that match its container's host names.
 struct ContainerHost {
     service: DraftService,
-    /// The port that it had in its container.
+    /// The port inside the container.
     port: Option<u16>,
     names: Vec<String>,
-    /// `//db`, `@db:5432` or `db:5432`, with what stands before and after.
+    /// Matches `//db`, `@db:5432` or `db:5432`, and captures the surrounding delimiters.
     address: Regex,
-    /// What can't be replaced: `host='db'`, `--host db`, or another port of it.
+    /// Matches uses that can't be rewritten: `host='db'`, `--host db`, or another port.
     mention: Regex,
 }
 
@@ -52,7 +52,7 @@ pub(super) fn replace(
     }
 }
 
-/// The sources in `dir`, and its `.env` if the program reads that by itself.
+/// Returns the sources in `dir`, plus its `.env` if the program loads that itself.
 fn sources_with_dotenv(
     compose: &ComposeFile,
     dir: &str,
@@ -81,7 +81,7 @@ impl ContainerHost {
         let mention = format!(
             r#"(?:{setting})(?:{name})($|[;,)\s"'])|{in_url}(?:{name}):(\d+|\$\{{[^}}]*\}}){end}"#
         );
-        // A name too long for a pattern is no host name.
+        // A name that is too long for a regex is not a valid host name.
         let (address, mention) = (Regex::new(&address).ok()?, Regex::new(&mention).ok()?);
         let (service, port) = (service.clone(), container.port);
         (!service.ports.is_empty() && !names.is_empty()).then_some(Self {
@@ -97,7 +97,7 @@ impl ContainerHost {
         format!("${{service.{}.{part}}}", self.service.name)
     }
 
-    /// Whether a variable holds only this host's name.
+    /// Returns whether a variable such as `DB_HOST` holds just this host's name.
     fn is_host_variable(&self, name: &str, value: &str) -> bool {
         let name = name.to_ascii_uppercase();
         let is_for_host = ["ADDR", "HOST", "SERVER"].iter().any(|part| name.contains(part));
@@ -108,7 +108,8 @@ impl ContainerHost {
         self.is_host_variable(name, value) || self.address.is_match(value)
     }
 
-    /// Overrides in `env` what an env file says of this host.
+    /// Copies variables that refer to this host from env files to `env`, where they can be
+    /// rewritten. Reports those that may hold a secret instead.
     fn inline_env_file_values(&self, compose: &ComposeFile, service: &mut DraftService) {
         for file in service.env_files.clone() {
             for (name, value) in
@@ -125,7 +126,8 @@ impl ContainerHost {
         }
     }
 
-    /// References don't nest, so where `${env.NAME}` stands for this host, its value takes its place.
+    /// Replaces `${env.NAME}` with its value if that refers to this host, because references don't
+    /// nest.
     fn inline_env_references(&self, compose: &ComposeFile, service: &mut DraftService) {
         let reference = regex(r"\$\{env\.(\w+)(?::-([^}]*))?\}");
         let mut secrets = Vec::new();
@@ -153,7 +155,7 @@ impl ContainerHost {
 
     fn report_secret(&self, name: &str, file: &str, service: &mut DraftService) {
         let (host, port) = (self.reference("host"), self.reference("port"));
-        let problem = format!("{name} in {file} names the host {}", self.names[0]);
+        let problem = format!("{name} in {file} refers to the host {}", self.names[0]);
         let remedy = format!(
             "write it in `env`, with {host}:{port} as the address, and the password as ${{env.NAME}}"
         );
@@ -166,7 +168,7 @@ impl ContainerHost {
         command.iter().chain(values).any(|text| self.mention.is_match(text))
     }
 
-    /// Replaces this host in the command and variables. Says whether they name it.
+    /// Rewrites this host in the service's command and variables. Returns whether they refer to it.
     fn replace_in(&self, compose: &ComposeFile, service: &mut DraftService) -> bool {
         let host_variables: Vec<String> = (service.env.iter())
             .filter(|(name, value)| self.is_host_variable(name, value))
@@ -179,7 +181,9 @@ impl ContainerHost {
         }
         let name = &self.service.name;
         if !self.service.is_available_to(service) && !service.is_disabled {
-            let problem = format!("it is given the address of {name}, which does not run with it");
+            let problem = format!(
+                "it uses the address of {name}, which is commented out or in another profile"
+            );
             let (host, port) = (self.reference("host"), self.reference("port"));
             service.add_issue(problem, format!("once {name} runs, write {host}:{port} there"));
             return true;
@@ -193,7 +197,7 @@ impl ContainerHost {
         }
         if self.is_mentioned_by(service) {
             let (host, port) = (self.reference("host"), self.reference("port"));
-            let problem = format!("its `run` or `env` still names the host {}", self.names[0]);
+            let problem = format!("its `run` or `env` still refers to the host {}", self.names[0]);
             service.add_issue(problem, format!("write {host} there, with its port: {port}"));
         }
         true
@@ -208,7 +212,7 @@ impl ContainerHost {
         self.address.replace_all(text, replacement).into_owned()
     }
 
-    /// The port is no longer the usual one, so `DB_HOST` needs `DB_PORT`.
+    /// Sets `DB_PORT` next to `DB_HOST`, since the host no longer has its default port.
     fn set_port_variable(&self, compose: &ComposeFile, name: &str, service: &mut DraftService) {
         let part = regex("(?i)HOST(NAME)?|ADDR(ESS)?|SERVER$");
         let Some(found) = part.find_iter(name).last() else { return };
@@ -216,8 +220,11 @@ impl ContainerHost {
         let sibling = format!("{}{word}{}", &name[..found.start()], &name[found.end()..]);
         let keeps_port = self.service.ports[0].fixed.is_some_and(|port| Some(port) == self.port);
         if !compose.environment(service).contains_key(&sibling) && !keeps_port {
-            let problem =
-                format!("{name} names the host {}, whose port is not the usual one", self.names[0]);
+            let problem = format!(
+                "{name} refers to the host {}, which gets a different port than in its \
+                     container",
+                self.names[0]
+            );
             service.add_issue(problem, format!("make sure that it reads the port from {sibling}"));
         }
         if sibling != "PORT" {
@@ -251,7 +258,7 @@ impl ContainerHost {
     }
 }
 
-/// Whether a value is so plain an address that it can't hold a password.
+/// Returns whether `value` is a simple address that cannot contain a password.
 fn is_plain_address(value: &str) -> bool {
     regex(r"^([\w+]+://)?[\w.-]+(:\d+)?(/\w{0,20})?$").is_match(value)
 }

@@ -1,4 +1,4 @@
-//! Images of databases and brokers, whose servers run as well when they are installed on the machine.
+//! Maps images of databases and brokers to locally installed servers.
 
 use super::mounts::{DATA_DIR, Mounts};
 use super::{ComposeFile, postgres, program};
@@ -10,16 +10,16 @@ use crate::yaml::YamlNode;
 pub(super) struct KnownServer {
     images: &'static [&'static str],
     program: &'static str,
-    /// The port that it has in its container.
+    /// The default port inside the container.
     port: u16,
-    /// What follows the program, for a shell.
+    /// The program's arguments, in shell syntax.
     arguments: &'static str,
-    /// Gives the task that fills a new data directory its script.
+    /// Builds the task that initializes a new data directory.
     prepare: Option<fn(&ComposeFile, &mut Mounts, &mut DraftService) -> DraftService>,
     ready: &'static str,
-    /// Where it refuses to run as root.
+    /// The user to run as, if the server refuses to run as root.
     user: Option<&'static str>,
-    /// The beginning of variables from which only the image's own scripts make accounts.
+    /// Prefixes of the account variables that only the image's entrypoint script reads.
     account_prefixes: &'static [&'static str],
 }
 
@@ -96,8 +96,8 @@ impl KnownServer {
         SERVERS.iter().find(|server| server.images.contains(&image_name(image)))
     }
 
-    /// Makes the service run this server, and adds the task that prepares its data to the draft.
-    /// Returns the port that it had in its container.
+    /// Configures `service` to run this server, and adds its initialization task to the draft.
+    /// Returns the container's port.
     pub(super) fn configure(
         &self,
         compose: &ComposeFile,
@@ -107,7 +107,7 @@ impl KnownServer {
         draft: &mut ManifestDraft,
     ) -> u16 {
         let (project, name) = (compose.project, self.program);
-        service.comment(format!("This machine's {name} takes the place of the image."));
+        service.comment(format!("This machine's {name} replaces the image."));
         service.data =
             self.arguments.contains("SYNOD_DATA").then(|| format!("{DATA_DIR}/{}", service.name));
         service.instances = None;
@@ -117,7 +117,7 @@ impl KnownServer {
             service.user = Some(user.to_owned());
             service.comment("It refuses to run as root. Remove `user` where Synod is not root.");
         }
-        // Its options, with the paths in them, as the container's command has them.
+        // Take the options from the container's command, and rewrite their paths.
         let words = node.get("command").map(|command| program::words(compose, command));
         service.run = words
             .map(|words| words.into_iter().skip_while(|word| !word.starts_with('-')).collect())
@@ -138,7 +138,8 @@ impl KnownServer {
         port
     }
 
-    /// The options stay words of their own, whatever the environment fills into them.
+    /// Builds the command. Options are passed as separate arguments, so that the shell never splits
+    /// substituted values.
     fn command(
         &self,
         script: String,
@@ -189,7 +190,7 @@ impl KnownServer {
     }
 }
 
-/// Takes a port out of a server's options, where it would override that of the instance.
+/// Removes and returns the port option, which would override the instance's port.
 fn take_port(options: &mut Vec<String>) -> Option<u16> {
     let index = options.iter().position(|word| {
         ["--port", "-P", "-p"].contains(&&**word) || word.starts_with("--port=")
@@ -216,10 +217,10 @@ fn prepare_mariadb(
     DraftService { run: Some(RunCommand::Shell(script)), ..DraftService::default() }
 }
 
-/// Completes the task that fills the data directory of `server`.
+/// Completes the task that initializes the data directory of `server`.
 fn init_task(task: DraftService, server: &DraftService, draft: &ManifestDraft) -> DraftService {
     DraftService {
-        comments: vec![format!("Fills the data directory of {} once.", server.name)],
+        comments: vec![format!("Initializes the data directory of {} once.", server.name)],
         is_task: true,
         is_disabled: server.is_disabled,
         profiles: server.profiles.clone(),

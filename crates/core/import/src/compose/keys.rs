@@ -1,4 +1,4 @@
-//! Every key of a service is carried over, named as needless, or an obstacle.
+//! Accounts for every key of a compose service: it is imported, noted as unnecessary, or reported.
 
 use super::ComposeFile;
 use crate::draft::DraftService;
@@ -26,7 +26,7 @@ const IMPORTED: [&str; 20] = [
     "volumes",
     "working_dir",
 ];
-/// A process does without these, or Synod does the same unasked.
+/// Keys that a process does not need, or whose effect is Synod's default.
 const UNNECESSARY: [&str; 15] = [
     "container_name",
     "develop",
@@ -83,7 +83,7 @@ pub(super) fn report(compose: &ComposeFile, node: &YamlNode, service: &mut Draft
 fn remedy(key: &str) -> &'static str {
     match key {
         "cpu_shares" | "cpus" | "mem_limit" | "mem_reservation" | "resources" => {
-            "Synod sets no limits of CPU or memory yet"
+            "Synod sets no CPU or memory limits yet"
         }
         "extends" => "copy the keys of the other file here",
         "extra_hosts" => "use the addresses themselves; host.docker.internal is 127.0.0.1",

@@ -1,4 +1,4 @@
-//! Volumes, secrets and configs: paths in a container, and where the same files are without it.
+//! Maps the container paths of volumes, secrets and configs to host paths.
 
 use super::ComposeFile;
 use crate::command::RunCommand;
@@ -6,14 +6,14 @@ use crate::draft::DraftService;
 use crate::path;
 use crate::yaml::YamlNode;
 
-/// Where services keep what was in named volumes.
+/// The directory that replaces named volumes.
 pub(super) const DATA_DIR: &str = ".data";
-/// Where images of databases look for scripts to run on a new database.
+/// The directory from which database images run scripts on a new database.
 pub(super) const INIT_SCRIPTS_DIR: &str = "/docker-entrypoint-initdb.d";
 
 pub(super) struct Mounts {
     mounts: Vec<Mount>,
-    /// The directory where the container works, and that of its sources.
+    /// The container's working directory, and the matching source directory.
     workdir_mapping: Option<(String, String)>,
 }
 
@@ -21,21 +21,21 @@ struct Mount {
     target: String,
     source: MountSource,
     location: String,
-    /// Its path was replaced, or the service does without it.
+    /// Whether the mount's path was rewritten, or the mount is unnecessary.
     is_handled: bool,
 }
 
 #[derive(PartialEq, Eq)]
 enum MountSource {
-    /// A secret or config that is no file of the project.
+    /// A source that is not a file in the project, such as an external secret.
     External,
-    /// A path as seen from the project's top.
+    /// A path relative to the project root.
     Path(String),
     Volume,
 }
 
 impl Mounts {
-    /// The mounts of a container that has the project's `dir` at `workdir`.
+    /// Reads the mounts of a container that has the project's `dir` at `workdir`.
     pub(super) fn read(
         compose: &ComposeFile,
         node: &YamlNode,
@@ -47,7 +47,7 @@ impl Mounts {
         mounts.extend(file_mounts(compose, node, "configs", "/"));
         let workdir_mapping = workdir.map(str::to_owned).zip(dir.map(str::to_owned));
         for mount in &mut mounts {
-            // Sources mounted over their copies, and packages kept apart from them, are where they are.
+            // Sources mounted over their copy in the image, and package volumes, need no mapping.
             let host_path = workdir_mapping.as_ref().and_then(|(workdir, dir)| {
                 Some(path::join(dir, strip_dir(&mount.target, workdir)?))
             });
@@ -60,12 +60,12 @@ impl Mounts {
                 || is_context
                 || ignored_targets.iter().any(|end| mount.target.ends_with(end));
         }
-        // The deepest mount of a path counts.
+        // The deepest mount of a path wins.
         mounts.sort_by_key(|mount| std::cmp::Reverse(mount.target.len()));
         Self { mounts, workdir_mapping }
     }
 
-    /// The project's directory that is mounted at `dir`.
+    /// Returns the project directory that is mounted at `dir`.
     pub(super) fn source_of(compose: &ComposeFile, node: &YamlNode, dir: &str) -> Option<String> {
         volumes(compose, node).into_iter().find_map(|mount| match mount.source {
             MountSource::Path(source) => Some(path::join(&source, strip_dir(dir, &mount.target)?)),
@@ -73,7 +73,8 @@ impl Mounts {
         })
     }
 
-    /// The files and directories of the project that are mounted in `dir`, if `can_take` them.
+    /// Returns the sources of the bind mounts under `dir` that satisfy `can_take`, and marks them
+    /// as handled.
     pub(super) fn take(&mut self, dir: &str, can_take: impl Fn(&str) -> bool) -> Vec<String> {
         let mut taken = Vec::new();
         for mount in self.mounts.iter_mut().filter(|mount| strip_dir(&mount.target, dir).is_some())
@@ -89,7 +90,7 @@ impl Mounts {
         taken.into_iter().map(|(_, source)| source).collect()
     }
 
-    /// For a server, which is told where its data is.
+    /// Marks data volumes as handled, for a server that gets its data directory as an argument.
     pub(super) fn mark_volumes_handled(&mut self) {
         for mount in &mut self.mounts {
             mount.is_handled |= mount.source == MountSource::Volume
@@ -121,12 +122,12 @@ impl Mounts {
         }
     }
 
-    /// Names the paths that the program may still look for.
+    /// Reports the unhandled mounts, which the program may still need.
     pub(super) fn report(&self, service: &mut DraftService) {
         for Mount { target, source, location, .. } in self.mounts.iter().filter(|m| !m.is_handled) {
             let (problem, remedy) = match source {
                 MountSource::External => (
-                    format!("{target} ({location}) is no file of the project"),
+                    format!("{target} ({location}) is not a file in the project"),
                     "pass its content in `env`, as ${env.NAME}".to_owned(),
                 ),
                 MountSource::Path(source) if target.starts_with(INIT_SCRIPTS_DIR) => (
@@ -158,7 +159,7 @@ fn volumes(compose: &ComposeFile, node: &YamlNode) -> Vec<Mount> {
     let mount = |volume: &YamlNode| {
         let resolved = |text: Option<&str>| text.map(|text| compose.variables.resolve(text));
         let (source, target) = match resolved(volume.text()) {
-            // Without a name a volume only hides a part of another mount.
+            // An anonymous volume only masks part of another mount.
             Some(text) => text.split_once(':').map(|(source, rest)| {
                 (source.to_owned(), rest.split(':').next().unwrap_or(rest).to_owned())
             })?,
@@ -177,7 +178,7 @@ fn volumes(compose: &ComposeFile, node: &YamlNode) -> Vec<Mount> {
     node.get_items("volumes").iter().filter_map(mount).collect()
 }
 
-/// The `secrets` or `configs`, which lie in `dir` unless they say otherwise.
+/// Reads `secrets` or `configs`, which are mounted in `dir` by default.
 fn file_mounts(compose: &ComposeFile, node: &YamlNode, key: &str, dir: &str) -> Vec<Mount> {
     let mount = |used: &YamlNode| {
         let name = used.text().or(used.get_text("source"))?;
@@ -193,23 +194,23 @@ fn file_mounts(compose: &ComposeFile, node: &YamlNode, key: &str, dir: &str) -> 
     node.get_items(key).iter().filter_map(mount).collect()
 }
 
-/// Whether a variable's name says that its path is one of URLs, and not of files.
+/// Returns whether a variable's name suggests a URL path and not a file path.
 pub(super) fn is_url_variable(name: &str) -> bool {
     ["BASE_PATH", "CONTEXT_PATH", "ENDPOINT", "PREFIX", "ROUTE", "URL"]
         .iter()
         .any(|part| name.contains(part))
 }
 
-/// The rest of `path`, if that is `dir` or lies in it.
+/// Returns `path` relative to `dir`, if it is `dir` or inside it.
 fn strip_dir<'a>(path: &'a str, dir: &str) -> Option<&'a str> {
     let rest = path.strip_prefix(dir.trim_end_matches('/'))?;
     if rest.is_empty() { Some(".") } else { rest.strip_prefix('/') }
 }
 
-/// Replaces `from` wherever a path begins with it. Says whether there was one.
+/// Replaces the path prefix `from` in the command and variables. Returns whether it occurred.
 fn replace_path_prefix(service: &mut DraftService, from: &str, to: &str) -> bool {
     let mut is_replaced = false;
-    // A path with blanks or quotes would need quoting, which depends on where it stands.
+    // A path with spaces or quotes would need context-dependent quoting.
     let is_plain = to.chars().all(|c| c.is_alphanumeric() || "-_./".contains(c));
     let values =
         service.env.iter_mut().filter(|(name, _)| !is_url_variable(name)).map(|(_, value)| value);

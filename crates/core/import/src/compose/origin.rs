@@ -1,4 +1,4 @@
-//! Where a container's files come from: its Dockerfile and sources, or an image.
+//! The origin of a container's files: a Dockerfile with sources, or an image.
 
 use super::ComposeFile;
 use super::mounts::{Mounts, is_url_variable};
@@ -10,14 +10,14 @@ use crate::stack::LanguageStack;
 use crate::yaml::YamlNode;
 
 pub(super) struct ContainerOrigin {
-    /// The directory of its sources: the context of its build, or what is mounted where it works.
+    /// The source directory: the build context, or the directory mounted at the working directory.
     pub(super) dir: Option<String>,
-    /// Where that directory is in the container.
+    /// The path of `dir` inside the container.
     pub(super) workdir: Option<String>,
     pub(super) dockerfile: Option<String>,
-    /// The compose file overrides the image's.
+    /// Whether the compose file overrides the image's command or entrypoint.
     pub(super) has_own_command: bool,
-    /// For a service without a build, only its image as `base`.
+    /// The Dockerfile's target stage. Without a build, only `base` is set, to the image.
     pub(super) stage: DockerStage,
 }
 
@@ -39,7 +39,7 @@ impl ContainerOrigin {
         let text = inline.or_else(|| compose.project.text(&file)).unwrap_or_default();
         let target = build.get_text("target").map(|target| compose.variables.resolve(target));
         let stage = dockerfile::parse_stage(&text, target.as_deref());
-        // In a repository of several services the context is often its top, for what they share.
+        // In a monorepo the context is often the root, so prefer the Dockerfile's directory.
         let has_package = |dir: &&str| {
             LanguageStack::detect_all(compose.project, dir).is_ok_and(|all| !all.is_empty())
         };
@@ -48,7 +48,7 @@ impl ContainerOrigin {
         Self { dir: Some(dir), workdir, dockerfile: Some(file), has_own_command, stage }
     }
 
-    /// Gives the service the variables of its Dockerfile, but for those that describe the image.
+    /// Copies the Dockerfile's variables to the service, except those specific to the image.
     pub(super) fn import_env(&self, service: &mut DraftService) {
         let is_image_specific = |(name, value): &&(String, String)| {
             let is_tool_setting =
@@ -69,7 +69,8 @@ impl ContainerOrigin {
         }
     }
 
-    /// The package's directory is where it is built, so that is where it runs.
+    /// Reports a different `working_dir`: a service runs in the package directory where it is
+    /// built.
     pub(super) fn report_working_dir(
         &self,
         compose: &ComposeFile,

@@ -1,4 +1,4 @@
-//! The port of a container, and how its process gets one.
+//! Finds a container's ports, and assigns a port to its process.
 
 use super::origin::ContainerOrigin;
 use super::{ComposeFile, health};
@@ -10,7 +10,7 @@ use crate::stack::ServingMode;
 use crate::yaml::YamlNode;
 
 pub(super) struct ContainerPorts {
-    /// Those in the container, each with the place that names it.
+    /// The ports inside the container, each with the location that declares it.
     ports: Vec<(u16, String)>,
     pub(super) is_published: bool,
 }
@@ -33,7 +33,7 @@ impl ContainerPorts {
         Self { ports, is_published: !node.get_items("ports").is_empty() }
     }
 
-    /// Gives the service its port, if it has one, and returns that of its container.
+    /// Assigns the service a port if it listens on one, and returns the container's port.
     pub(super) fn assign(
         &self,
         compose: &ComposeFile,
@@ -87,14 +87,15 @@ impl ContainerPorts {
     }
 }
 
-/// Whether it is given `PORT`, or runs a package's script, which as a rule reads that.
+/// Returns whether the service sets `PORT`, or runs a package script, which usually reads it.
 fn reads_port(service: &DraftService) -> bool {
     let program = service.run.as_ref().and_then(RunCommand::program);
     service.env("PORT").is_some()
         || program.is_some_and(|name| ["npm", "pnpm", "yarn"].contains(&name))
 }
 
-/// Where the command or a variable tells the program its port, tells it the instance's instead.
+/// Replaces `port` with the instance's port in the command and variables. Returns whether anything
+/// changed.
 fn rewrite_port(port: u16, service: &mut DraftService) -> bool {
     let local_host = r"127\.0\.0\.1|localhost|\[::\]|\*|\+";
     let option = r"-[bplP]|--bind|--listen|[\w.-]*(?i:port)|runserver|http\.server";
@@ -130,7 +131,8 @@ fn rewrite_port(port: u16, service: &mut DraftService) -> bool {
     rewritten
 }
 
-/// Outside a container, all interfaces are those of the machine.
+/// Replaces `0.0.0.0` with loopback: outside a container it would expose the service to the
+/// network.
 fn bind_to_loopback(service: &mut DraftService) {
     let all = regex(r"(^|[^\d.])0\.0\.0\.0($|[^\d./])");
     for text in service.texts_mut() {

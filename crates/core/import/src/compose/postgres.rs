@@ -1,5 +1,5 @@
-//! What the image of PostgreSQL does with a new data directory: it makes the user and the database of
-//! its `POSTGRES_` variables, and runs the SQL files that are mounted for that.
+//! Initializes a data directory as the PostgreSQL image does: creates the user and database from
+//! the `POSTGRES_` variables, and runs the mounted SQL files.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -10,7 +10,7 @@ use crate::command::{RunCommand, escape_references, shell_quote};
 use crate::draft::DraftService;
 use crate::path;
 
-/// The task's command and variables.
+/// Builds the command and variables of the initialization task.
 pub(super) fn prepare(
     compose: &ComposeFile,
     mounts: &mut Mounts,
@@ -35,7 +35,7 @@ set -ea
 {names} PGDATA=$SYNOD_DATA
 {initdb}
 PGHOST=$(mktemp -d)
-# After a failure the next try begins anew.
+# After a failure the next attempt starts from scratch.
 trap 'code=$?; {pg_ctl} stop || true; rm -r "$PGHOST"; test $code = 0 || rm -r "$PGDATA"/*' EXIT
 {pg_ctl} start -o "-c listen_addresses= -k $PGHOST"
 test "$db" = postgres || {createdb} "$db"
@@ -51,7 +51,8 @@ test "$db" = postgres || {createdb} "$db"
     DraftService { run: Some(RunCommand::Shell(script)), env, env_files, ..DraftService::default() }
 }
 
-/// Only the task connects by a socket, which lies in a private directory.
+/// Adds password authentication to `initdb`. Socket connections are trusted, since only the task
+/// uses a socket, in a private directory.
 fn with_password(environment: &BTreeMap<String, String>, initdb: &str) -> String {
     let with_auth = format!("{initdb} --auth-local=trust --auth-host=scram-sha-256 --pwfile");
     let value = |name| environment.get(name).map(String::as_str);
@@ -63,7 +64,8 @@ fn with_password(environment: &BTreeMap<String, String>, initdb: &str) -> String
     }
 }
 
-/// The files for a shell. Mounts with other scripts among them are left to be reported.
+/// Returns the mounted SQL files as shell words. Mounts that hold other scripts stay unhandled, and
+/// are reported.
 fn sql_files(compose: &ComposeFile, mounts: &mut Mounts) -> String {
     let is_sql = |name: &str| name.ends_with(".sql");
     let has_only_sql = |dir: &str| {

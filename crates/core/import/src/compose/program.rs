@@ -10,16 +10,16 @@ use crate::stack::{LanguageStack, ServingMode};
 use crate::yaml::{YamlNode, YamlValue};
 use crate::{Error, path};
 
-/// Programs that only run another one as a container's first process.
+/// Init processes that only wrap a container's real command.
 const INITS: [&str; 3] = ["dumb-init", "tini", "tini-static"];
-/// Images that are there to route requests.
+/// Reverse proxy images.
 const PROXIES: [&str; 6] = ["caddy", "envoy", "haproxy", "httpd", "nginx", "traefik"];
-/// Images that bring a language or a system, and no program of their own.
+/// Base images, which provide a language or an OS but no application.
 const BASES: [&str; 14] = [
     "alpine", "bash", "bun", "busybox", "debian", "deno", "golang", "maven", "node", "php",
     "python", "ruby", "rust", "ubuntu",
 ];
-/// Gives the service its directory, build and command. Says whether that is known to serve.
+/// Sets the service's directory, build and command. Returns how it serves requests, if known.
 pub(super) fn configure(
     compose: &ComposeFile,
     node: &YamlNode,
@@ -40,7 +40,7 @@ pub(super) fn configure(
     service.dir = origin.dir.clone().unwrap_or_else(|| ".".to_owned());
     let is_project_code =
         origin.dockerfile.is_some() || BASES.contains(&image_name(&origin.stage.base));
-    // An image that only serves files has the command of its server, if it has any.
+    // The command of an image that only serves files, if any, is that of its web server.
     let is_proxy = PROXIES.contains(&image_name(&origin.stage.base));
     let is_unbuilt = origin.stage.copies_build && stacks.is_empty();
     let given = command(compose, node, &origin.stage)
@@ -77,7 +77,7 @@ pub(super) fn configure(
     Ok(serves)
 }
 
-/// `entrypoint` and `command` of the compose file, else those of the Dockerfile.
+/// Returns the compose file's `entrypoint` and `command`, or else the Dockerfile's.
 fn command(compose: &ComposeFile, node: &YamlNode, stage: &DockerStage) -> Option<RunCommand> {
     let from_compose = |key| node.get(key).map(|node| words(compose, node));
     let (entrypoint, command) = (from_compose("entrypoint"), from_compose("command"));
@@ -99,13 +99,13 @@ fn command(compose: &ComposeFile, node: &YamlNode, stage: &DockerStage) -> Optio
     RunCommand::from_words(words)
 }
 
-/// Compose splits a string as a shell would, but runs no shell.
+/// Returns a command's words. Compose splits a string as a shell would, but runs no shell.
 pub(super) fn words(compose: &ComposeFile, node: &YamlNode) -> Vec<String> {
     let words = match &node.value {
         YamlValue::Text(text) => shlex::split(text).unwrap_or_else(|| vec![text.clone()]),
         _ => node.items().iter().filter_map(YamlNode::text).map(str::to_owned).collect(),
     };
-    // `[""]` is how an image's entrypoint is turned off.
+    // `[""]` disables an image's entrypoint.
     let words = words.iter().skip_while(|word| word.is_empty());
     words.map(|word| compose.variables.template(word)).collect()
 }
@@ -120,8 +120,8 @@ fn disable_unsupported(
     let (problem, remedy) = match &origin.dir {
         _ if PROXIES.contains(&image_name(&origin.stage.base)) => (
             format!("it runs the image {image} ({location}), and Synod runs no containers"),
-            "the gateway takes the place of a reverse proxy: write its rules as [route.NAME]. To \
-             serve files, install the server and set `run`",
+            "the gateway replaces a reverse proxy: write its rules as [route.NAME]. To serve \
+             files, install the server and set `run`",
         ),
         Some(dir) if origin.dockerfile.is_some() => (
             format!("no command was found for the sources in {dir} ({location})"),
@@ -139,7 +139,8 @@ fn disable_unsupported(
     service.disable(problem, remedy);
 }
 
-/// Python's versions have programs of their own names, so the image's can be chosen or missed.
+/// Uses the image's Python version if it is installed, as `python3.X`, and reports it if not. For
+/// other images, only adds a comment.
 fn match_language_version(compose: &ComposeFile, image: &str, service: &mut DraftService) {
     let python =
         regex(r"python:?(3\.\d+)").captures(image).map(|found| format!("python{}", &found[1]));
@@ -149,7 +150,7 @@ fn match_language_version(compose: &ComposeFile, image: &str, service: &mut Draf
             *build = build.replace("python3 -m venv", &format!("{python} -m venv"));
         }
         Some((python, _)) => service.add_issue(
-            format!("its image has {python}, which was not found, so `build` takes python3"),
+            format!("its image has {python}, which was not found, so `build` uses python3"),
             "if its packages fail with that, install the image's version and name it in `build`",
         ),
         None if image.is_empty() => {}
@@ -159,7 +160,7 @@ fn match_language_version(compose: &ComposeFile, image: &str, service: &mut Draf
     }
 }
 
-/// A command may name what only the image has.
+/// Disables a service whose program exists only in the image.
 fn report_missing_files(compose: &ComposeFile, service: &mut DraftService) {
     let Some(RunCommand::Words(words)) = service.run.clone() else { return };
     let is_missing = |word: &&String| {
@@ -169,12 +170,13 @@ fn report_missing_files(compose: &ComposeFile, service: &mut DraftService) {
         is_file && !is_made && !compose.project.has(&path::join(&service.dir, word))
     };
     if let Some(word) = words.iter().take(1).find(is_missing) {
-        let problem = format!("it runs {word}, which is not there outside its image");
-        service.disable(problem, "correct `run`, or make the file in `build`");
+        let problem = format!("it runs {word}, which does not exist outside its image");
+        service.disable(problem, "correct `run`, or create the file in `build`");
     }
 }
 
-/// A compiled program has another path here, so the container's command is not used.
+/// Reports the arguments of the container's command. That command is not used, because a compiled
+/// program has a different path outside the image.
 fn report_arguments(given: Option<&RunCommand>, service: &mut DraftService) {
     let has_more = |given: &&RunCommand| given.program().is_none() || given.texts().len() > 1;
     if let Some(given) = given.filter(has_more) {

@@ -1,14 +1,14 @@
-//! The `RUN` steps of a Dockerfile: done by the stack's build, added to that, or reported.
+//! Imports a Dockerfile's `RUN` steps. Each is skipped, added to `build`, or reported.
 
 use super::origin::ContainerOrigin;
 use crate::command::{escape_references, regex};
 use crate::draft::DraftService;
 
-/// What only arranges the image.
+/// Commands that only set up the image.
 const IMAGE_SETUP: &str = "(add|user|group)(add|group|mod|user)|(apk|apt|apt-get) (update|clean)|ch(mod|own)|\
     corepack|cp|echo|export|ln|mkdir|mv|rm|set|touch|(npm|yarn|poetry|bundle) (cache|config)|\
     python3? -m venv|pip3? install (--upgrade|-U) pip$";
-/// What the build of a stack does in its own way.
+/// Commands that the language stack's build already covers.
 const COVERED_BY_BUILD: &str = "(bundle|pnpm|poetry|yarn) install|cargo (build|fetch|install --path)|go (build|mod)|\
     mvn|npm (ci|install|i)( --\\S+)*$|uv sync|yarn( --\\S+)*$|\
     (python3? -m )?pip3? install( --\\S+)* (-r (\\S*/)?requirements\\.txt|(-e )?\\.)( --\\S+)*$";

@@ -1,4 +1,4 @@
-//! `$NAME` and `${NAME:-default}` in a compose file.
+//! Interpolation of `$NAME` and `${NAME:-default}` in a compose file.
 
 use std::collections::BTreeMap;
 
@@ -32,8 +32,8 @@ impl ComposeVariables {
         self.0.get(name).map(String::as_str).filter(|value| !value.is_empty())
     }
 
-    /// The text with today's values, for where a manifest can't refer to the environment. Not for
-    /// text that may hold a secret.
+    /// Substitutes the current values, for manifest keys that can't refer to the environment. Do
+    /// not use it on text that may hold a secret.
     pub(super) fn resolve(&self, text: &str) -> String {
         let value = |piece| match piece {
             ComposePiece::Text(text) => text,
@@ -46,7 +46,7 @@ impl ComposeVariables {
         pieces(text).into_iter().map(value).collect()
     }
 
-    /// The text with references, so that values stay out of the manifest.
+    /// Converts variables to references, so that their values stay out of the manifest.
     pub(super) fn template(&self, text: &str) -> String {
         let mut template = String::new();
         for piece in pieces(text) {
@@ -54,7 +54,7 @@ impl ComposeVariables {
                 ComposePiece::Text(text) => escape_references(&text),
                 ComposePiece::Variable(name, modifier) => self.reference(name, modifier),
             };
-            // Dollars before a brace are written twice.
+            // Escape each `$` that now precedes a brace.
             if next.trim_start_matches('$').starts_with('{') {
                 template += &"$".repeat(template.len() - template.trim_end_matches('$').len());
             }
@@ -63,7 +63,8 @@ impl ComposeVariables {
         template
     }
 
-    /// Of a choice that a manifest can't make, this is the side that `.env` chooses today.
+    /// Converts one variable. A conditional that a manifest can't express is evaluated against the
+    /// current `.env`.
     fn reference(&self, name: &str, modifier: VariableModifier) -> String {
         match (self.get(name), modifier) {
             (None, VariableModifier::Alternative(_)) => String::new(),
@@ -83,7 +84,7 @@ pub(super) fn has_any(text: &str) -> bool {
     pieces(text).len() > 1
 }
 
-/// The variables whose choice between two values a manifest can't make.
+/// Returns the variables in conditionals that a manifest can't express.
 pub(super) fn unsupported_conditionals(text: &str) -> impl Iterator<Item = &str> {
     pieces(text).into_iter().filter_map(|piece| match piece {
         ComposePiece::Variable(name, VariableModifier::Alternative(_)) => Some(name),
@@ -94,12 +95,12 @@ pub(super) fn unsupported_conditionals(text: &str) -> impl Iterator<Item = &str>
     })
 }
 
-/// A manifest's default is plain text, which ends at the first brace.
+/// Returns whether a manifest can express this default, which must be plain text without `}`.
 fn is_plain(default: &str) -> bool {
     !has_any(default) && !default.contains('}')
 }
 
-/// The variables of an env file. One that Synod can't read has none; `synod up` says why.
+/// Parses an env file. An invalid file yields no variables; `synod up` reports the error.
 pub(super) fn parse_file(text: &str) -> BTreeMap<String, String> {
     let earlier = |before: &BTreeMap<String, String>, name: &str| before.get(name).cloned();
     synod_manifest::parse_env_file(text, &earlier).unwrap_or_default()
@@ -124,7 +125,7 @@ fn pieces(mut text: &str) -> Vec<ComposePiece<'_>> {
     pieces
 }
 
-/// The variable that begins after a dollar, and what follows it.
+/// Parses the variable after a `$`, and returns it with the remaining text.
 fn parse_variable(text: &str) -> Option<(ComposePiece<'_>, &str)> {
     let inner = text.strip_prefix('{').unwrap_or(text);
     let rest = inner.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || c == '_');

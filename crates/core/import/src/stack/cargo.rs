@@ -10,7 +10,7 @@ use crate::{Error, path};
 const FILE: &str = "Cargo.toml";
 const FRAMEWORKS: [&str; 9] =
     ["actix-web", "axum", "hyper", "poem", "rocket", "salvo", "tide", "tiny_http", "warp"];
-/// Packages that only help to develop the others.
+/// Development-only packages.
 const TOOLS: [&str; 3] = ["benches", "fuzz", "xtask"];
 
 pub(super) fn read(project: &dyn Project, dir: &str) -> Result<Option<LanguageStack>, Error> {
@@ -63,7 +63,7 @@ fn programs(project: &dyn Project, dir: &str, package: &DocumentMut) -> Vec<Dete
     binaries(project, dir, package, name).into_iter().map(program).collect()
 }
 
-/// Those of `[[bin]]`, and those that cargo finds by itself.
+/// Returns the binaries in `[[bin]]`, and those that Cargo discovers automatically.
 fn binaries(project: &dyn Project, dir: &str, package: &DocumentMut, name: &str) -> Vec<String> {
     let tables = || package.get("bin").and_then(Item::as_array_of_tables).into_iter().flatten();
     let listed = |key| tables().filter_map(move |table| table.get(key)?.as_str());

@@ -11,7 +11,7 @@ use crate::yaml::YamlNode;
 use crate::{Error, path};
 
 const FILE: &str = "package.json";
-/// Each lock file, its package manager, and how that installs.
+/// Each lock file, with its package manager and install command.
 const MANAGERS: [(&str, &str, &str); 5] = [
     ("pnpm-lock.yaml", "pnpm", "pnpm install"),
     ("yarn.lock", "yarn", "yarn install"),
@@ -65,10 +65,10 @@ pub(super) fn read(project: &dyn Project, dir: &str) -> Result<Option<LanguageSt
     }))
 }
 
-/// Where a package's scripts are run.
+/// The package manager and directory with which a package's scripts run.
 struct ScriptRunner<'a> {
     tool: &'static str,
-    /// The way from the workspace's top to the package.
+    /// The package's path relative to the workspace root.
     member: Option<String>,
     sources: &'a str,
 }
@@ -115,7 +115,7 @@ fn workspaces(project: &dyn Project, dir: &str, package: &Value) -> Vec<String> 
         .collect()
 }
 
-/// The program of the script `start`, or else of one for development.
+/// Returns the program of the `start` script, or else of a development script.
 fn script_program(package: &Value, runner: &ScriptRunner) -> Option<DetectedProgram> {
     let script = |name: &'static str| Some((name, package["scripts"][name].as_str()?));
     let (name, line) = ["start", "dev", "serve"].into_iter().find_map(script)?;

@@ -1,4 +1,4 @@
-//! Go, Maven and Bundler, of which only the usual layout is known.
+//! Go, Maven and Bundler. Only their conventional layouts are supported.
 
 use super::{DetectedProgram, ExecutableLocation, LanguageStack, ServingMode};
 use crate::command::{INSTANCE_PORT, RunCommand, escape_references, shell_quote};
@@ -67,7 +67,7 @@ pub(super) fn ruby(project: &dyn Project, dir: &str) -> Option<LanguageStack> {
     })
 }
 
-/// That of a compiler, without programs yet.
+/// Creates a stack for a compiled language, without programs, if `file` exists.
 fn base_stack(
     project: &dyn Project,
     dir: &str,

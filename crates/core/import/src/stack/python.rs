@@ -17,7 +17,7 @@ static APPLICATION: LazyLock<Regex> = LazyLock::new(|| {
     regex(r"(?m)^(\w+)\s*(?::[^=\n]*)?=\s*(?:\w+\.)?(FastAPI|Flask|Litestar|Quart|Starlette)\(")
 });
 
-/// A command, whether it serves, and why it was chosen.
+/// A command, its serving mode, and the reason for choosing it.
 type PythonEntryPoint = (RunCommand, ServingMode, String);
 
 pub(super) fn read(project: &dyn Project, dir: &str) -> Result<Option<LanguageStack>, Error> {
@@ -49,7 +49,7 @@ pub(super) fn read(project: &dyn Project, dir: &str) -> Result<Option<LanguageSt
     }))
 }
 
-/// Many projects have the file only for the settings of their linters.
+/// Returns whether the file defines a package. Many projects use it only for linter settings.
 fn describes_package(pyproject: &DocumentMut) -> bool {
     item(pyproject, &["project"]).or(item(pyproject, &["tool", "poetry"])).is_some()
 }
@@ -75,7 +75,8 @@ fn install(
     ("python3", format!("python3 -m venv .venv && .venv/bin/pip install {arguments}"))
 }
 
-/// The arguments of `pip install`. An app that is no package to build has only its dependencies.
+/// Returns the arguments of `pip install`: the project itself if it is buildable, or else its
+/// dependencies.
 fn pip_arguments(pyproject: &DocumentMut) -> String {
     let listed = item(pyproject, &["project", "dependencies"]).and_then(Item::as_array);
     let is_package = pyproject.contains_key("build-system") || script(pyproject).is_some();
@@ -103,7 +104,7 @@ fn django(project: &dyn Project, dir: &str) -> Option<PythonEntryPoint> {
     project.has_in(dir, "manage.py").then_some((run, ServingMode::InstancePort, reason))
 }
 
-/// The server for a module that has an application of a web framework.
+/// Returns the server command for a module that defines a web application.
 fn application(
     dir: &str,
     ProjectSource { path, text }: &ProjectSource,

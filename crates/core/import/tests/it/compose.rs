@@ -11,7 +11,7 @@ EXPOSE 8000
 CMD ["gunicorn", "app:app", "-b", "0.0.0.0:8000"]
 "#;
 
-/// A project with the sources of a Python service in `web`.
+/// Like `check`, for a project with a Python service in `web`.
 #[track_caller]
 fn check_with(
     compose: &str,
@@ -73,7 +73,7 @@ fn reports_host_name_in_sources() {
 fn does_not_copy_password_from_env_file() {
     let compose = "services:\n  web: {build: web, env_file: web.env}\n  db: {image: postgres}";
     let file = ("web.env", "DB_HOST=db\nDB_URL=postgres://a:secret@db/a");
-    let issues = ["DB_URL in web.env names the host db", "reads the port from DB_PORT"];
+    let issues = ["DB_URL in web.env refers to the host db", "reads the port from DB_PORT"];
     check_with(compose, &[file], r#"env.DB_HOST = "${service.db.host}""#, &issues);
 }
 
@@ -134,7 +134,7 @@ services:
         "compose.override.yml is not read",
         "proxy: it runs the image nginx (compose.yaml:3)",
         "web: `cap_add` (compose.yaml:9) is not carried over",
-        "web: it is given the address of search",
+        "web: it uses the address of search",
         "search: it runs the image elasticsearch:8",
         "mongo: `mongod` is not installed",
     ];
@@ -183,12 +183,12 @@ services:
         env.SIGNED = "${env.SIGNED}"
         run = ["sh", "-c", 'exec redis-server --bind 127.0.0.1 --port $PORT --dir "$SYNOD_DATA"']"#;
     let issues = [
-        "by UNSET",
-        "by PASS",
+        "conditional on UNSET",
+        "conditional on PASS",
         "health check",
         "QUERY in web.env",
         "SIGNED in .env",
-        "still names",
+        "still refers to",
     ];
     let manifest = check_with(compose, &files, lines, &issues).manifest;
     assert!(!manifest.contains("hunter") && manifest.contains("${env.ELSEWHERE"), "{manifest}");
@@ -213,9 +213,13 @@ services:
         env.API_PREFIX = "/api"
         env.BASE_PATH = "/app"
         env.METRICS = "http://base:9090/metrics""#;
-    let manifest =
-        check_with(compose, &files, lines, &["web: its `run` or `env` still names the host base"])
-            .manifest;
+    let manifest = check_with(
+        compose,
+        &files,
+        lines,
+        &["web: its `run` or `env` still refers to the host base"],
+    )
+    .manifest;
     let (_, web) = manifest.split_once("[service.web]").unwrap();
     assert!(!web.contains("env.MODE") && !web.contains("env.OLD"), "{web}");
 }

@@ -1,4 +1,4 @@
-//! Projects in memory, and the manifests that they give.
+//! Imports in-memory projects and checks the generated manifests.
 
 mod compose;
 mod packages;
@@ -8,8 +8,8 @@ use std::path::Path;
 
 use synod_import::{Error, ImportedManifest, Project, ProjectEntry};
 
-/// Each file with its text, on a machine that has all programs but `mongod`, `python3.7` and
-/// those named `missing-*`.
+/// Paths and their contents. All programs are installed except `mongod`, `python3.7` and
+/// `missing-*`.
 struct MemoryProject<'a>(&'a [(&'a str, &'a str)]);
 
 impl Project for MemoryProject<'_> {
@@ -43,7 +43,7 @@ fn try_import(files: &[(&str, &str)]) -> Result<ImportedManifest, Error> {
     synod_import::import(&MemoryProject(files), "My Shop", None)
 }
 
-/// What is wrong with the manifest, if it has a service.
+/// Returns the generated manifest's parse errors, unless it has no enabled service.
 fn problems(import: &ImportedManifest) -> Option<String> {
     let parsed =
         synod_manifest::parse(&import.manifest, Path::new("/app.toml"), &Default::default());
@@ -51,8 +51,8 @@ fn problems(import: &ImportedManifest) -> Option<String> {
     Some(format!("{problems:#?}\n{}", import.manifest))
 }
 
-/// Checks that the manifest is a good one with these lines in this order, and that there is one
-/// obstacle for each of these parts, in this order.
+/// Checks that the manifest is valid and contains `lines` in order, and that the reported issues
+/// match the substrings in `issues` one to one.
 #[track_caller]
 fn check(files: &[(&str, &str)], lines: &str, issues: &[&str]) -> ImportedManifest {
     let import = try_import(files).unwrap();
@@ -61,7 +61,7 @@ fn check(files: &[(&str, &str)], lines: &str, issues: &[&str]) -> ImportedManife
     for line in lines.lines().map(str::trim).filter(|line| !line.is_empty()) {
         assert!(
             written.any(|actual| actual == line),
-            "no `{line}` at its place in\n{}",
+            "`{line}` is missing or out of order in\n{}",
             import.manifest
         );
     }
