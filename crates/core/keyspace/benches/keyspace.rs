@@ -1,5 +1,5 @@
-//! How fast entries apply, ranges are read, and snapshots are cut and restored; and the same of the
-//! tiny states that a simulator makes by the thousand.
+//! Benchmarks of applying entries, range reads, snapshots and restores, both on large states and on
+//! the tiny ones that the simulator creates by the thousand.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ fn key(n: u64) -> String {
     format!("/registry/pods/{n:09}")
 }
 
-/// Adjacent numbers far apart, so that inserts go all over the tree.
+/// Maps consecutive numbers far apart, to spread inserts over the tree.
 fn scattered(n: u64, modulus: u64) -> u64 {
     n.wrapping_mul(0x9e37_79b9_7f4a_7c15) % modulus
 }
@@ -125,8 +125,8 @@ fn restore(bencher: Bencher<'_, '_>, keys: u64) {
     drop(bench);
     bencher.bench_local(|| {
         let mut restore = KeyspacesRestorer::new(HoldLimits::default());
-        chunks.iter().for_each(|chunk| restore.push(chunk).expect("whole"));
-        restore.finish().expect("whole")
+        chunks.iter().for_each(|chunk| restore.push(chunk).expect("valid snapshot"));
+        restore.finish().expect("valid snapshot")
     });
 }
 
@@ -137,7 +137,7 @@ struct TinyBench {
 }
 
 impl TinyBench {
-    /// With `client` zero, puts without a session.
+    /// If `client` is zero, the puts use no session.
     fn new(client: u64) -> Self {
         let age = Duration::from_secs(1);
         let history = HistoryBudget { bytes: 4096, age, revisions_min: 50 };
@@ -223,8 +223,8 @@ fn tiny_restore(bencher: Bencher<'_, '_>) {
     let chunks = TinyBench::new(1).snapshot();
     bencher.bench_local(|| {
         let mut restore = KeyspacesRestorer::new(HoldLimits::default());
-        chunks.iter().for_each(|chunk| restore.push(chunk).expect("whole"));
-        restore.finish().expect("whole")
+        chunks.iter().for_each(|chunk| restore.push(chunk).expect("valid snapshot"));
+        restore.finish().expect("valid snapshot")
     });
 }
 

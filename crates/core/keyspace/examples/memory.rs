@@ -1,5 +1,5 @@
-//! Prints what a million keys take in memory, how long they take to restore, and how long puts
-//! take while a snapshot is cut: `cargo run --release -p synod-keyspace --example memory`.
+//! Prints the memory use and restore time of a million keys, and put latency during a snapshot:
+//! `cargo run --release -p synod-keyspace --example memory`.
 
 use std::time::{Duration, Instant};
 
@@ -18,15 +18,15 @@ fn main() {
         ["fill", path] => fill(path),
         ["restore", path] => restore(path),
         _ => {
-            // Each in a process of its own, so that memory freed before does not count.
+            // Run each phase in its own process, so that previously freed memory does not count.
             let path = std::env::temp_dir().join(format!("synod-memory-{}", std::process::id()));
             for part in ["fill", "restore"] {
                 let program = std::env::current_exe().expect("this program has a path");
                 let mut part = std::process::Command::new(program).arg(part).arg(&path).spawn();
                 let part = part.as_mut().expect("starts").wait().expect("runs");
-                assert!(part.success(), "a part failed");
+                assert!(part.success(), "child process failed");
             }
-            std::fs::remove_file(&path).expect("the file is there");
+            std::fs::remove_file(&path).expect("remove snapshot file");
         }
     }
 }
@@ -40,7 +40,7 @@ fn fill(path: &str) {
     }
     let rate = KEYS as f64 / started.elapsed().as_secs_f64();
     println!("{KEYS} puts: {rate:.0} per second, {} MB", resident_mb());
-    println!("{:?}", state.stats(KeyspaceId::new(1)).expect("born with it"));
+    println!("{:?}", state.stats(KeyspaceId::new(1)).expect("keyspace 1 exists"));
     let before = measure_puts(&mut state, &mut index, 200_000, None);
     println!(
         "puts before the snapshot: p50 {:?}, p99 {:?}, max {:?}",
@@ -66,15 +66,15 @@ fn restore(path: &str) {
     while file.read_exact(&mut len).is_ok() {
         chunk.resize(usize::try_from(u64::from_le_bytes(len)).expect("short"), 0);
         file.read_exact(&mut chunk).expect("a whole chunk");
-        restore.push(&chunk).expect("a whole snapshot");
+        restore.push(&chunk).expect("valid snapshot");
     }
-    let state = restore.finish().expect("a whole snapshot");
+    let state = restore.finish().expect("valid snapshot");
     println!("restored in {:?}: {} MB", started.elapsed(), resident_mb());
-    println!("{:?}", state.stats(KeyspaceId::new(1)).expect("born with it"));
+    println!("{:?}", state.stats(KeyspaceId::new(1)).expect("keyspace 1 exists"));
 }
 
-/// Puts one by one, cutting a chunk after every tenth while a snapshot runs. Returns the median,
-/// the 99th percentile and the longest time of a put with the chunk that came before it.
+/// Returns the median, p99 and maximum latency of `count` puts. During a snapshot, writes a chunk
+/// before every tenth put.
 fn measure_puts(
     state: &mut Keyspaces,
     index: &mut u64,
@@ -106,7 +106,7 @@ fn put(state: &mut Keyspaces, index: &mut u64, n: u64) {
     state.apply(LogIndex::new(*index), &request).expect("no limit is reached");
 }
 
-/// A snapshot on disk, each chunk behind its length.
+/// A snapshot file of length-prefixed chunks.
 struct ChunkFile {
     file: std::fs::File,
     len: usize,
@@ -120,7 +120,8 @@ impl ChunkFile {
 
     fn write_chunk(&mut self, state: &mut Keyspaces, cursor: &mut SnapshotCursor) -> bool {
         use std::io::Write;
-        let Some(chunk) = state.next_chunk(cursor, CHUNK_LEN).expect("not overtaken") else {
+        let Some(chunk) = state.next_chunk(cursor, CHUNK_LEN).expect("snapshot is not aborted")
+        else {
             state.end_snapshot(cursor);
             return false;
         };
@@ -136,7 +137,7 @@ impl ChunkFile {
     }
 }
 
-/// Resident memory of this process, where the system tells.
+/// Returns this process's resident memory, or zero if it is unavailable.
 fn resident_mb() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find(|line| line.starts_with("VmRSS:")).unwrap_or_default();

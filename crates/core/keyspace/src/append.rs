@@ -6,73 +6,73 @@ use synod_base::{Bytes, KeyspaceId, Position, Revision, Time};
 
 use crate::NameHash;
 
-/// Bytes of a stored record beside its names and its body.
+/// Size of a stored record in bytes, excluding its names and body.
 pub(crate) const RECORD_OVERHEAD: usize = 4 * 8 + 4 * 4 + 1;
 
-/// Appends records to a stream. Like any operation it is refused with its whole transaction.
+/// Appends records to a stream. If the append is rejected, so is its whole transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Append {
     pub keyspace: KeyspaceId,
-    /// The stream's name. Its first record makes it.
+    /// The stream's name. The first record creates the stream.
     pub stream: Bytes,
-    /// What must hold, of the state before the transaction. Only [`AppendCondition::New`] is looked at when every record is
-    /// there already.
+    /// Checked against the state before the transaction. If every record is a duplicate, only
+    /// [`AppendCondition::New`] is checked.
     pub expect: AppendCondition,
-    /// What to append, in this order; nothing to expect something only.
+    /// The records to append, in order. May be empty, to check only the condition.
     pub records: Vec<StreamRecord>,
 }
 
 impl Append {
-    /// Appends `records` whatever the stream has.
+    /// Creates an unconditional append.
     pub fn new(keyspace: KeyspaceId, stream: impl Into<Bytes>, records: Vec<StreamRecord>) -> Self {
         Self { keyspace, stream: stream.into(), expect: AppendCondition::Any, records }
     }
 }
 
-/// What an append needs to hold.
+/// The precondition of an [`Append`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AppendCondition {
-    /// Nothing.
+    /// Always holds.
     Any,
-    /// None of the records is there already, as far as that is remembered. So a request that is sent again is refused
-    /// as a whole, with all else that it does.
+    /// No record is a duplicate within the deduplication window. A retried request is therefore
+    /// rejected as a whole, including its other operations.
     New,
-    /// The stream's last record has this revision. Zero is for a stream that never had one, as far as is remembered.
+    /// The stream's last record has this revision. Zero means that the stream is unknown.
     Revision(Revision),
-    /// No record of the keyspace that the query describes came after the position: that is how far the
-    /// caller had looked when it decided.
+    /// No record of the keyspace after position `after` matches `query`.
     Unmatched {
-        /// Which records would change the decision.
+        /// Matches the records that would invalidate the caller's decision.
         query: RecordQuery,
-        /// Where the caller stopped reading.
+        /// The last position that the caller read.
         after: Position,
     },
 }
 
-/// Describes records: those that one of its criteria fits.
+/// Matches records that meet any of its criteria.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecordQuery {
     pub any: Vec<RecordCriterion>,
 }
 
-/// Fits records of one of the kinds that have all the tags.
+/// Matches records that have one of `kinds` and all of `tags`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecordCriterion {
-    /// The kinds; every kind when there is none.
+    /// An empty list matches every kind.
     pub kinds: Vec<Bytes>,
     pub tags: Vec<Bytes>,
 }
 
+/// An immutable entry of a stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StreamRecord {
-    /// What kind of thing, as `order.placed`.
+    /// The record's type, such as `order.placed`.
     pub kind: Bytes,
-    /// What it concerns, as `order:7`.
+    /// The entities that the record refers to, such as `order:7`.
     pub tags: Vec<Bytes>,
-    /// What makes it one of a kind. A second record with the same is acknowledged and not stored, as long as the first
-    /// is among the newest million.
+    /// A second record with the same key is acknowledged but not stored, as long as the first is
+    /// among the newest million.
     pub dedup_key: Option<Bytes>,
-    /// The rest. The store never looks into it.
+    /// The payload, which is opaque to the store.
     pub body: Bytes,
 }
 
@@ -86,44 +86,44 @@ impl StreamRecord {
     }
 }
 
+/// Selects the records to read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecordSelector {
-    /// All of the keyspace after a position, in their order.
+    /// All records of the keyspace after a position, oldest first.
     After(Position),
-    /// The one at a position, the one before it in its stream, and so on.
+    /// The record at a position and its predecessors in the same stream, newest first.
     BackwardFrom(Position),
-    /// The last one of a stream, and back from there.
+    /// The records of a stream, newest first.
     Last(Bytes),
-    /// Those of a stream after a revision, in their order.
+    /// The records of a stream after a revision, oldest first.
     Stream {
         stream: Bytes,
-        /// How many of its records to leave out.
+        /// The number of records to skip.
         after: Revision,
     },
 }
 
-/// Where a stored record belongs, without what it says.
+/// The metadata of a [`StoredRecord`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoredRecordHeader {
     pub stream: NameHash,
-    /// Its place in the stream, from 1.
+    /// Sequence number within the stream, starting at 1.
     pub revision: Revision,
-    /// Its place in the keyspace.
+    /// Sequence number within the keyspace.
     pub position: Position,
-    /// That of the stream's record before it; zero for none.
+    /// The position of the stream's previous record, or zero.
     pub prev_position: Position,
-    /// The agreed time.
+    /// The timestamp of the log entry.
     pub time: Time,
 }
 
 impl StoredRecord {
-    /// Bytes that it has in its file.
+    /// Returns the record's size on disk, in bytes.
     #[must_use]
     pub fn weight(&self) -> u64 {
         self.record.weight(&self.stream)
     }
 
-    /// Where it belongs.
     #[must_use]
     pub fn header(&self) -> StoredRecordHeader {
         let Self { revision, position, prev_position, time, .. } = *self;
@@ -137,18 +137,18 @@ impl StoredRecord {
     }
 }
 
-/// A record that an entry stored.
+/// A record that has been appended to a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredRecord {
     pub keyspace: KeyspaceId,
     pub stream: Bytes,
-    /// Its place in the stream, from 1.
+    /// Sequence number within the stream, starting at 1.
     pub revision: Revision,
-    /// Its place in the keyspace.
+    /// Sequence number within the keyspace.
     pub position: Position,
-    /// That of the stream's record before it; zero for none.
+    /// The position of the stream's previous record, or zero.
     pub prev_position: Position,
-    /// The agreed time.
+    /// The timestamp of the log entry.
     pub time: Time,
     pub record: StreamRecord,
 }

@@ -1,27 +1,29 @@
-//! What can be refused without looking at the state.
+//! Stateless validation of commands.
 
 use synod_base::{Bytes, Revision};
 
 use crate::write_set::WriteSet;
 use crate::{Append, Command, DeleteRange, Error, Op, RequestLimits, Txn};
 
-/// How deep transactions may be nested. Part of the format: decoders refuse what goes deeper.
+/// Maximum nesting depth of transactions. This is part of the format: decoders reject deeper
+/// nesting.
 pub const NESTING_MAX: usize = 16;
 
-/// The most tags of a record. Each takes memory while the record is among the newest.
+/// Maximum number of tags per record. The tags of recent records are held in memory.
 const TAGS_MAX: usize = 16;
 
-/// Nobody moves a keyspace on past this. Clients of etcd count revisions with a sign, and there must
-/// be room to go on.
+/// The highest revision that a keyspace may skip to. etcd clients use signed revisions, and later
+/// writes need headroom.
 const SKIP_TARGET_MAX: Revision = Revision::new(1 << 62);
 
 impl Command {
-    /// Refuses what every state refuses: too many or too deeply nested operations, empty keys,
-    /// and keys written twice. Applying does this too; a member does it before it proposes, since
-    /// a request nested too deeply could not be read back from the log.
+    /// Validates the command without reading any state. Applying does this too, but a member must
+    /// also do it before proposing, because a request that is nested too deeply could not be
+    /// decoded from the log.
     ///
     /// # Errors
-    /// What applying the command would answer.
+    /// Fails if the command is invalid in every state: for example, it has too many or too deeply
+    /// nested operations, an empty key, or a key written twice.
     pub fn check(&self, limits: &RequestLimits) -> Result<(), Error> {
         match self {
             Self::LeaseRevokeIf { compares, .. } => {
@@ -61,7 +63,8 @@ pub(crate) fn check_txn(txn: &Txn, limits: &RequestLimits) -> Result<(), Error> 
     Ok(())
 }
 
-/// Checks list lengths and keys. As in etcd, each level uses up its longest list of the budget.
+/// Checks list lengths and keys. As in etcd, each nesting level subtracts the length of its longest
+/// list from `budget`.
 fn check_shape(txn: &Txn, budget: usize, max: usize, levels: usize) -> Result<(), Error> {
     if levels == 0 {
         return Err(Error::NestedTooDeep { max: NESTING_MAX });
@@ -107,8 +110,8 @@ fn needs_write_sets(txn: &Txn) -> bool {
     })
 }
 
-/// The writes of one branch, nested ones included. Puts with a suffix have no key yet; the plan
-/// checks them once they do.
+/// Collects the writes of one branch, including nested ones. Puts with a suffix have no key yet, so
+/// planning checks them later.
 fn collect_writes(ops: &[Op]) -> Result<WriteSet, Error> {
     let mut set = WriteSet::default();
     for op in ops {
@@ -127,7 +130,7 @@ fn collect_writes(ops: &[Op]) -> Result<WriteSet, Error> {
     Ok(set)
 }
 
-/// `prefix` followed by `number` in `width` decimal digits.
+/// Returns `prefix` followed by `number`, zero-padded to `width` digits.
 pub(crate) fn suffixed_key(prefix: &Bytes, number: u64, width: usize) -> Bytes {
     alloc::vec::Vec::from(&**prefix)
         .into_iter()

@@ -1,7 +1,6 @@
-//! Canonical bytes of everything that goes into the log, into snapshots and to clients.
+//! Canonical encoding of log entries, snapshots and client responses.
 //!
-//! Tags are fixed for good; a new variant takes a new one. Each type has golden bytes in its
-//! test.
+//! Tags never change; a new variant gets a new tag. Each type has a golden test.
 
 mod append;
 mod command;
@@ -13,7 +12,7 @@ mod txn;
 
 pub(crate) use response::{decode_result, encode_result};
 
-/// An enum of unit variants, each with its tag.
+/// Implements `Encode` and `Decode` for an enum of unit variants with the given tags.
 macro_rules! unit_enum {
     ($name:ty, $expected:literal, { $($variant:ident = $tag:literal),* $(,)? }) => {
         impl synod_base::Encode for $name {
@@ -47,9 +46,12 @@ where
     let bytes = synod_base::encode_to_vec(value);
     let actual: String = bytes.iter().map(|byte| alloc::format!("{byte:02x}")).collect();
     let expected: String = hex.split_whitespace().collect();
-    assert_eq!(actual, expected, "the bytes of {value:?}");
+    assert_eq!(actual, expected, "encoding of {value:?}");
     assert_eq!(&synod_base::decode_all::<T>(&bytes).expect("canonical bytes decode"), value);
     for len in 0..bytes.len() {
-        assert!(synod_base::decode_all::<T>(&bytes[..len]).is_err(), "cut at {len} decodes");
+        assert!(
+            synod_base::decode_all::<T>(&bytes[..len]).is_err(),
+            "prefix of {len} bytes must not decode"
+        );
     }
 }

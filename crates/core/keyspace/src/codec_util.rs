@@ -5,8 +5,8 @@ use core::time::Duration;
 
 use synod_base::{Decode, DecodeError, Encode, Reader};
 
-/// Reads a list with `item`. Reserves no more than the input can hold, when an item takes at
-/// least `item_len_min` bytes.
+/// Decodes a list with `item`. Bounds the allocation by the input size, given that each item takes
+/// at least `item_len_min` bytes.
 pub(crate) fn decode_list<T>(
     input: &mut Reader<'_>,
     item_len_min: usize,
@@ -20,7 +20,7 @@ pub(crate) fn decode_list<T>(
     (0..len).map(|_| item(input)).collect()
 }
 
-/// Whole seconds, then nanoseconds below one second.
+/// Encodes whole seconds, then subsecond nanoseconds.
 pub(crate) fn encode_duration(duration: Duration, out: &mut Vec<u8>) {
     duration.as_secs().encode(out);
     duration.subsec_nanos().encode(out);

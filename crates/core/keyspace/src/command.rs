@@ -1,4 +1,4 @@
-//! What a log entry asks the state machine to do.
+//! The commands that log entries carry.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -8,26 +8,27 @@ use synod_base::{Bytes, ClientId, KeyspaceId, LeaseId, Position, Revision, Time}
 
 use crate::{Compare, HistoryBudget, RecordRetention, Txn};
 
-/// A command and who asked for it. These are the bytes of a log entry.
+/// The payload of a log entry: a command with its origin and timestamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommandRequest {
-    /// Who asked. Raft ignores it, PBFT checks it.
+    /// Ignored by Raft, verified by PBFT.
     pub origin: RequestOrigin,
-    /// Wall-clock time agreed by being in the entry, nanoseconds since the Unix epoch.
+    /// Wall-clock time in nanoseconds since the Unix epoch. It is part of the entry so that all
+    /// members use the same value.
     pub time: Time,
     pub command: Command,
 }
 
-/// Who asked for a command.
+/// Identifies the client request that submitted a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RequestOrigin {
-    /// The client's session; zero for none, then the command is done as often as it is in the log.
+    /// The client's session, or zero for none. Without a session, duplicates in the log are not
+    /// detected.
     pub client: ClientId,
-    /// The client's own counter: one number per command, the same when it is sent again. At most
-    /// [`SESSION_WINDOW`](crate::SESSION_WINDOW) commands may be on their way at once. Zero
-    /// without a session.
+    /// The client's sequence number, which a retry reuses. At most
+    /// [`SESSION_WINDOW`](crate::SESSION_WINDOW) commands may be in flight. Zero without a session.
     pub sequence: u64,
-    /// A signature over the command by the client, where the protocol asks for one.
+    /// The client's signature over the command, if the protocol requires one.
     pub signature: Option<Bytes>,
 }
 
@@ -41,87 +42,90 @@ pub enum Command {
         /// The new compaction revision.
         revision: Revision,
     },
-    /// Makes a keyspace, at revision 1, unless one with this name exists.
+    /// Creates a keyspace at revision 1, unless one with this name exists.
     CreateKeyspace {
         /// The keyspace's unique name.
         name: String,
-        /// Live plus history bytes it may hold; zero for no limit.
+        /// Limit on live plus history bytes; zero for no limit.
         quota_bytes: u64,
     },
-    /// Lets a keyspace's oldest records go, as its [`RecordRetention`] allows. Only a leader gives this command.
+    /// Drops a keyspace's oldest records, as its [`RecordRetention`] allows. Only a leader proposes
+    /// this command.
     DropRecords {
         keyspace: KeyspaceId,
-        /// The oldest record when that was decided; if it is another one by now nothing happens.
+        /// The oldest position at the time of the proposal. If that has changed, the command is a
+        /// no-op.
         from: Position,
-        /// The oldest record that stays.
+        /// The oldest position to keep.
         below: Position,
-        /// Bytes of those that go.
+        /// Total size of the dropped records.
         bytes: u64,
     },
-    /// Ends leases whose generation still holds; others in the batch are skipped.
+    /// Expires the leases whose generation still matches, and skips the others.
     LeaseExpire {
         /// The leases with the generation that the leader saw expire.
         expired: Vec<LeaseExpiry>,
     },
-    /// Makes a lease.
+    /// Creates a lease.
     LeaseGrant {
-        /// The client's choice, or zero to have one made from the entry's index.
+        /// The id chosen by the client, or zero to derive one from the entry's index.
         id: LeaseId,
-        /// How long it lives without a renewal. At least one second.
+        /// Time to live without a renewal. At least one second.
         ttl: Duration,
     },
-    /// Ends a lease at once, as if it had expired.
+    /// Revokes a lease, with the same effect as its expiry.
     LeaseRevoke { id: LeaseId },
-    /// Ends a lease at once, unless it has other keys than were expected or a compare fails: for those
-    /// who may not delete every key.
+    /// Revokes a lease, unless it has unexpected keys or a compare fails. Used for clients that
+    /// lack permission to delete every key.
     LeaseRevokeIf {
         id: LeaseId,
-        /// The keys that it may take along. Not all of them need to be attached.
+        /// The keys that the revocation may affect. They need not all be attached.
         keys: Vec<(KeyspaceId, Bytes)>,
-        /// What must hold besides.
+        /// Additional conditions.
         compares: Vec<Compare>,
     },
     /// Changes nothing. A leader's first entry.
     Noop,
-    /// Raises the feature level: from here on entries may do what it brings. It never falls.
+    /// Raises the feature level, so that later entries may use its features. The level never
+    /// decreases.
     RaiseFeatures { level: u32 },
-    /// Ends a client's session. A session that ends itself so has no answer remembered.
+    /// Closes a client session. If a session closes itself, the response is not cached.
     SessionClose { client: ClientId },
-    /// Opens a session for a client. Should the answer be lost, the client opens another one, and
-    /// the first ends when it was idle for long.
+    /// Opens a client session. If the response is lost, the client opens another, and the first
+    /// expires after its idle timeout.
     SessionOpen,
-    /// Says anew how much a keyspace may hold. What is `None` stays as it is.
+    /// Updates a keyspace's size limits. `None` leaves a limit unchanged.
     SetBudgets {
         keyspace: KeyspaceId,
-        /// Live plus history bytes it may hold; zero for no limit.
+        /// Limit on live plus history bytes; zero for no limit.
         quota_bytes: Option<u64>,
-        /// Bounds on its history, in the place of the group's.
+        /// Overrides the group's history budget.
         history: Option<HistoryBudget>,
     },
-    /// Says anew how many records of streams a keyspace keeps. What is `None` stays as it is.
+    /// Updates the limits on a keyspace's stream records. `None` leaves a limit unchanged.
     SetRetention {
         keyspace: KeyspaceId,
-        /// Bytes that its records may have; zero for no limit. When there is no more room, appends are refused.
+        /// Limit on the total size of records, beyond which appends are rejected; zero for no
+        /// limit.
         quota_bytes: Option<u64>,
-        /// Which may go.
         retention: Option<RecordRetention>,
     },
-    /// Moves a keyspace on past a revision that was made elsewhere, and forgets its past: whoever
-    /// saw the other store finds nothing here that it could take for what it knows. Does nothing
-    /// where the keyspace has come that far.
+    /// Advances a keyspace past a revision of another store and compacts its history, so that
+    /// clients of that store cannot mistake local revisions for ones they have seen. A no-op if the
+    /// keyspace is already past that revision.
     SkipRevisions {
         keyspace: KeyspaceId,
-        /// The newest revision made elsewhere, or a later one.
+        /// At least the other store's newest revision.
         past: Revision,
     },
     /// Compares and writes atomically.
     Txn(Txn),
 }
 
-/// A lease seen to expire.
+/// A lease that the leader saw expire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseExpiry {
     pub lease: LeaseId,
-    /// Its generation then. A re-granted id has another.
+    /// The lease's generation at that time. Granting the id again changes the generation.
     pub generation: u64,
 }

@@ -1,4 +1,4 @@
-//! How conditions are evaluated.
+//! Evaluation of transaction conditions.
 
 use core::cmp;
 
@@ -6,7 +6,7 @@ use crate::keyspace::Keyspace;
 use crate::{Compare, CompareOp, KeyCheck, KeyRange, KeyValue};
 
 impl Compare {
-    /// Whether the condition holds in `keyspace`, which must be the one it names.
+    /// Evaluates the condition. `keyspace` must be the one that `self.keyspace` names.
     pub(crate) fn holds(&self, keyspace: &Keyspace) -> bool {
         if let KeyRange::Key(key) = &self.range {
             return self.check.holds(keyspace.index.newest(key).map(|kv| &**kv));
@@ -20,7 +20,7 @@ impl Compare {
 }
 
 impl KeyCheck {
-    /// Whether the check holds of a key; a missing one counts as zeros and has no value.
+    /// Evaluates the check on one key. A missing key has no value, and its other fields are zero.
     fn holds(&self, kv: Option<&KeyValue>) -> bool {
         match self {
             Self::Absent => kv.is_none(),

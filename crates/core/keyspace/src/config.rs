@@ -1,21 +1,19 @@
-//! What bounds a group's keyspaces.
+//! Limits on a group's keyspaces.
 
 use core::time::Duration;
 
-/// Bounds of a group's keyspaces. All but `held` decide how entries apply, so they must be equal on
-/// all members; a restored snapshot brings its own.
+/// Limits on a group's keyspaces. All except `hold_limits` affect how entries apply, so they must
+/// be equal on all members. Restoring a snapshot uses the snapshot's values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyspacesConfig {
-    /// What entries may ask for. A group begins with the first level, and an entry raises it once all
-    /// voters understand more; how entries apply may depend on nothing else of a release.
+    /// Determines the commands that entries may use. A group starts at level 1, and an entry raises
+    /// the level once all voters support a higher one. Applying an entry must not otherwise depend
+    /// on the release.
     pub feature_level: u32,
-    /// Bounds on requests.
     pub limits: RequestLimits,
-    /// Bounds on each keyspace's history.
+    /// Applies to each keyspace separately.
     pub history: HistoryBudget,
-    /// Bounds on what is remembered of clients.
     pub sessions: SessionBudget,
-    /// Bounds on what this member holds back from trimming.
     pub hold_limits: HoldLimits,
 }
 
@@ -31,22 +29,21 @@ impl Default for KeyspacesConfig {
     }
 }
 
-/// The newest feature level that this release understands. What each brought is said by
-/// [`Command::feature_level`](crate::Command::feature_level). Level 5 has no new command: a restored state
-/// may hold the position gaps of earlier restores.
+/// The newest feature level that this release supports.
+/// [`Command::feature_level`](crate::Command::feature_level) lists each level's features. Level 5
+/// has no new command: a restored state may hold the position gaps of earlier restores.
 pub const FEATURE_LEVEL: u32 = 5;
 
-/// The most operations in one list from feature level 2 on. Groups begin with what
-/// [`RequestLimits::default`] says.
+/// Maximum number of operations per list from feature level 2 on. Groups start with
+/// [`RequestLimits::default`].
 pub const OPS_MAX: usize = 4096;
 
-/// Bounds on requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequestLimits {
-    /// The most compares or operations in one list of a transaction. As in etcd, a nested
-    /// transaction has what its parent's longest list leaves of it.
+    /// Maximum number of compares or operations in one list of a transaction. As in etcd, a nested
+    /// transaction's limit is reduced by the length of its parent's longest list.
     pub ops_max: usize,
-    /// The most keyspaces in a group.
+    /// Maximum number of keyspaces in a group.
     pub keyspaces_max: usize,
 }
 
@@ -56,14 +53,15 @@ impl Default for RequestLimits {
     }
 }
 
-/// How much history a keyspace keeps. What is past bytes or age is compacted, oldest first.
+/// Limits a keyspace's history. Revisions beyond the size or age limit are compacted, oldest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryBudget {
-    /// The most bytes; in a keyspace with a quota, also at most half of that.
+    /// Maximum size. It is also capped at half of the keyspace's quota, if any.
     pub bytes: u64,
-    /// The oldest age, by the times agreed in entries.
+    /// Maximum age, measured by entry timestamps.
     pub age: Duration,
-    /// Newest revisions that are kept whatever their size and age, as far as half of the quota holds them.
+    /// Number of newest revisions to keep regardless of size and age, as long as they fit in half
+    /// of the quota.
     pub revisions_min: u64,
 }
 
@@ -73,15 +71,16 @@ impl Default for HistoryBudget {
     }
 }
 
-/// How much the group remembers of clients' sessions.
+/// Limits on client sessions and their cached responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionBudget {
-    /// A session without a new request for longer than this ends, by the times agreed in entries.
+    /// A session expires after this long without a new request, measured by entry timestamps.
     pub idle: Duration,
-    /// The most open sessions, at least one. Past it, the longest idle one ends.
+    /// Maximum number of open sessions, at least one. Beyond it, the longest idle session is
+    /// evicted.
     pub sessions_max: usize,
-    /// The most bytes of remembered answers. Past it the oldest are forgotten; that their requests
-    /// were done is not.
+    /// Maximum total size of cached responses. Beyond it the oldest are evicted, but their requests
+    /// are still recognized as duplicates.
     pub response_bytes_max: u64,
 }
 
@@ -92,13 +91,15 @@ impl Default for SessionBudget {
     }
 }
 
-/// What this member may hold in memory after it was compacted, for a running snapshot and for
-/// watchers it spares. Local to a member: it does not change how entries apply.
+/// Limits the compacted data that this member holds in memory for a snapshot in progress or for
+/// lagging watchers. The limits are local and do not affect how entries apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HoldLimits {
-    /// The most bytes per keyspace. Past it the snapshot is given up and watchers are overtaken.
+    /// Maximum bytes per keyspace. Beyond it, the snapshot is aborted and lagging watchers see the
+    /// compaction.
     pub bytes_max: u64,
-    /// The most lease, counter and session entries put aside for a snapshot. Past it, it is given up.
+    /// Maximum number of lease, counter and session entries preserved for a snapshot. Beyond it,
+    /// the snapshot is aborted.
     pub entries_max: usize,
 }
 

@@ -1,4 +1,4 @@
-//! What the digest covers: the first byte of each item, so that items of two kinds never collide.
+//! Tag bytes of the items in the state digest, which keep items of different kinds from colliding.
 
 /// A live key with its newest version.
 pub(crate) const KEY: u8 = 1;
@@ -13,9 +13,9 @@ pub(crate) const KEYSPACE: u8 = 5;
 pub(crate) const GROUP: u8 = 6;
 /// A client session.
 pub(crate) const SESSION: u8 = 7;
-/// A request that a session has had done, with its answer.
+/// A completed request of a session, with its response.
 pub(crate) const REPLY: u8 = 8;
-/// Where a stream ends.
+/// The head of a stream.
 pub(crate) const STREAM: u8 = 9;
-/// One of the newest records of streams.
+/// A recent stream record.
 pub(crate) const RECORD: u8 = 10;

@@ -1,4 +1,4 @@
-//! What an entry did.
+//! The result of applying a log entry.
 
 use alloc::vec::Vec;
 
@@ -6,41 +6,42 @@ use synod_base::{ClientId, KeyspaceId, LeaseId, Position, Revision};
 
 use crate::{Lease, StoredRecord, TxnResponse};
 
-/// What an entry did: the answer to who asked, and whom to wake.
+/// The effects of a log entry: the client's response, and the changes to notify watchers of.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ApplyEffects {
     pub outcome: CommandOutcome,
     /// The new revision of each keyspace that changed, by keyspace id. Its events are readable
     /// with [`Keyspaces::events`](crate::Keyspaces::events).
     pub changed: Vec<(KeyspaceId, Revision)>,
-    /// The records that it stored, in the order of their positions.
+    /// The appended records, ordered by position.
     pub appended: Vec<StoredRecord>,
-    /// The oldest record that each keyspace keeps from now on of which some went.
+    /// The new oldest position of each keyspace that dropped records.
     pub dropped: Vec<(KeyspaceId, Position)>,
     /// The new compaction revision of each keyspace compacted, on request or by its budget.
     pub compacted: Vec<(KeyspaceId, Revision)>,
-    /// Whether the request was done by an earlier entry, and `outcome` is the answer it got then.
-    /// This entry did nothing: what the outcome tells of may be long undone.
+    /// Whether an earlier entry already ran this request. If so, this entry had no effect, and
+    /// `outcome` is the original response, which may be out of date.
     pub duplicate: bool,
 }
 
+/// The response to a successful command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum CommandOutcome {
     Compacted,
-    /// The keyspace with the wanted name.
+    /// The keyspace with the requested name.
     Keyspace {
         id: KeyspaceId,
-        /// Whether this entry made it.
+        /// Whether this entry created the keyspace.
         created: bool,
     },
-    /// The leases that ended; those whose generation no longer held are not among them.
+    /// The expired leases, excluding any whose generation no longer matched.
     LeaseExpired(Vec<LeaseId>),
     LeaseGranted(Lease),
     LeaseRevoked(LeaseId),
     #[default]
     Noop,
     SessionClosed(ClientId),
-    /// The session opened. Its id is not zero, and never given out again.
+    /// The new session's id, which is nonzero and never reused.
     SessionOpened(ClientId),
     Txn(TxnResponse),
 }

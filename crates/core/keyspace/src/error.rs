@@ -1,13 +1,12 @@
-//! Why a request was refused. It changed nothing then.
+//! Errors of rejected requests.
 
 use synod_base::{ClientId, KeyspaceId, LeaseId, Position, Revision};
 use thiserror::Error as ThisError;
 
-/// Why a request was refused. A refused request changed nothing, but that its session, if it has
-/// one, remembers the refusal.
+/// The reason a request was rejected. A rejected request has no effect, except that its session, if
+/// any, caches the error.
 #[derive(Clone, Debug, PartialEq, Eq, ThisError)]
 pub enum Error {
-    /// The revision was compacted away.
     #[error("revision {requested} was compacted; the oldest readable is {compacted}")]
     Compacted {
         requested: Revision,
@@ -22,41 +21,33 @@ pub enum Error {
     EmptyKey,
     #[error("the stream's name is empty")]
     EmptyStreamName,
-    /// Members of an earlier release could not read the command in the log.
+    /// Members of an earlier release would be unable to decode the command.
     #[error(
-        "this needs feature level {needed}, and the cluster has {level}; the level rises by itself \
-         once every voter runs a release that understands it"
+        "the request needs feature level {needed}, and the cluster has {level}; the level rises \
+         automatically once every voter runs a release that supports it"
     )]
     FeatureLevel {
-        /// The level that brought the command.
+        /// The level that introduced the command.
         needed: u32,
-        /// The cluster's.
+        /// The cluster's current level.
         level: u32,
     },
-    /// The position lies ahead.
-    #[error("position {requested} lies ahead; the newest is {newest}")]
+    #[error("position {requested} is in the future; the newest is {newest}")]
     FuturePosition { requested: Position, newest: Position },
-    /// The revision lies ahead.
-    #[error("revision {requested} lies ahead; the newest is {newest}")]
+    #[error("revision {requested} is in the future; the newest is {newest}")]
     FutureRevision { requested: Revision, newest: Revision },
-    /// A keyspace's name is empty or longer than 255 bytes.
-    #[error("a keyspace's name has 1 to 255 bytes")]
+    #[error("a keyspace name must be 1 to 255 bytes long")]
     InvalidName,
-    /// A put that keeps the value or lease of a key that does not exist.
-    #[error("the key to keep a value or lease of does not exist")]
+    #[error("cannot keep the value or lease of a key that does not exist")]
     KeyNotFound,
-    /// The lease id is taken.
-    #[error("lease {0} exists already")]
+    #[error("lease {0} already exists")]
     LeaseExists(LeaseId),
     #[error("lease {0} not found")]
     LeaseNotFound(LeaseId),
-    /// A lease's time to live is out of range.
-    #[error("a lease lives between 1 s and 9,000,000,000 s")]
+    #[error("a lease's TTL must be between 1 s and 9,000,000,000 s")]
     LeaseTtlOutOfRange,
-    /// Transactions are nested too deeply.
-    #[error("transactions may be nested {max} levels deep")]
+    #[error("transactions may be nested at most {max} levels deep")]
     NestedTooDeep { max: usize },
-    /// The keyspace holds as many bytes as it may.
     #[error("keyspace {keyspace} is full: {used} of {quota} bytes; delete keys or raise the quota")]
     QuotaExceeded {
         keyspace: KeyspaceId,
@@ -65,69 +56,52 @@ pub enum Error {
         /// Bytes allowed.
         quota: u64,
     },
-    /// Too much came after the position to tell whether a condition on it holds.
-    #[error("too much came after position {position} to decide; read on from there and ask again")]
-    PositionTooOld {
-        /// The position that the condition named.
-        position: Position,
-    },
-    /// The keyspace's records have no room for more.
+    /// The position is too old to evaluate an append condition against.
     #[error(
-        "the records of keyspace {keyspace} have {used} of {quota} bytes: raise the quota, or keep \
-         fewer records"
+        "position {position} is too old to check the condition; read the newer records and retry"
     )]
-    RecordsFull {
-        keyspace: KeyspaceId,
-        /// Bytes that they have.
-        used: u64,
-        /// Bytes allowed.
-        quota: u64,
-    },
-    /// The records asked for are kept no longer.
-    #[error("the records before position {oldest} are kept no longer; read on from there")]
+    PositionTooOld { position: Position },
+    /// The keyspace's record quota is exhausted.
+    #[error(
+        "the records of keyspace {keyspace} use {used} of {quota} bytes: raise the quota, or \
+         keep fewer records"
+    )]
+    RecordsFull { keyspace: KeyspaceId, used: u64, quota: u64 },
+    /// Retention has dropped the requested records.
+    #[error("the records before position {oldest} are no longer retained; resume reading there")]
     RecordsDropped { oldest: Position },
-    /// A record that an append needs to be new is there already.
-    #[error("the record is there already, at position {position}")]
+    /// An append that requires new records contains a duplicate.
+    #[error("the record already exists at position {position}")]
     RecordExists {
-        /// Where it is; of several, where the first of the append is.
+        /// The stored position of the append's first duplicate.
         position: Position,
     },
-    /// A record came that an append needs not to have come.
-    #[error(
-        "a record that the append rules out came at position {position}; read it and decide again"
-    )]
+    /// A newer record matches the query of the append's condition.
+    #[error("the append conflicts with the record at position {position}; read it and retry")]
     RecordMatches { position: Position },
-    /// The session knows, or must assume, that the request was done, but not with what answer.
-    /// What it did was done once; if it came far too late, it was not and will never be done.
+    /// The request's response is no longer cached. The request either ran exactly once, or arrived
+    /// too late and will never run.
     #[error(
-        "request {sequence} of session {client} is done or too late and its answer forgotten; \
-         read what it did"
+        "request {sequence} of session {client} already ran or arrived too late, and its \
+         response is no longer cached; read the data to check its effect"
     )]
-    ResponseEvicted {
-        client: ClientId,
-        /// The request's number.
-        sequence: u64,
-    },
-    /// The session was closed, was idle for too long, or never was. This entry did nothing; whether
-    /// an earlier one did, cannot be told any more.
+    ResponseEvicted { client: ClientId, sequence: u64 },
+    /// The session was closed, timed out or never existed. This entry had no effect, but an earlier
+    /// attempt may have.
     #[error("session {client} is not open; open another one")]
     SessionExpired { client: ClientId },
     /// The stream has more or fewer records than an append expects.
-    #[error("the stream is at revision {found}, not {expected}; read it and decide again")]
+    #[error("the stream is at revision {found}, not {expected}; read it and retry")]
     StreamRevision {
-        /// The revision that the append needs.
         expected: Revision,
-        /// The stream's; zero when there is no such stream.
+        /// Zero if the stream does not exist.
         found: Revision,
     },
-    /// The group holds as many keyspaces as it may.
-    #[error("the group holds {max} keyspaces already")]
+    #[error("the group already has the maximum of {max} keyspaces")]
     TooManyKeyspaces { max: usize },
-    /// More operations than `RequestLimits` allows.
-    #[error("a transaction may hold {max} operations per list")]
+    #[error("a transaction may hold at most {max} operations per list")]
     TooManyOps { max: usize },
-    /// A record with too many tags.
-    #[error("a record may have {max} tags")]
+    #[error("a record may have at most {max} tags")]
     TooManyTags { max: usize },
     #[error("keyspace {0} does not exist")]
     UnknownKeyspace(KeyspaceId),

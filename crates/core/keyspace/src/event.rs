@@ -1,4 +1,4 @@
-//! Versions of keys, and the events that made them.
+//! Key versions and change events.
 
 use alloc::sync::Arc;
 
@@ -20,33 +20,33 @@ pub struct KeyValue {
     pub lease: Option<LeaseId>,
 }
 
-/// What a version costs beside its bytes: itself, its counters, the headers of key and value, and
-/// its place in the index.
+/// Memory overhead of a version: the struct, its reference counts, the key and value headers, and
+/// its index entry.
 pub(crate) const VERSION_OVERHEAD: u64 = 192;
 
 impl KeyValue {
-    /// Bytes that this version is counted with in quotas: key, value, and a fixed overhead close
-    /// to what it takes in memory.
+    /// Returns the bytes charged to the quota: key, value, and a fixed overhead that approximates
+    /// memory use.
     #[must_use]
     pub fn weight(&self) -> u64 {
         weight(self.key.len(), self.value.len())
     }
 
-    /// Whether this version says that the key was deleted.
+    /// Returns whether this version marks a deletion.
     #[must_use]
     pub fn is_tombstone(&self) -> bool {
         self.version == 0
     }
 }
 
-/// What a version with such a key and value weighs.
+/// Returns the bytes charged to the quota for a key and value of these lengths.
 pub(crate) fn weight(key_len: usize, value_len: usize) -> u64 {
     key_len as u64 + value_len as u64 + VERSION_OVERHEAD
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventKind {
-    /// The key was deleted, also by a lease.
+    /// The key was deleted, explicitly or with its lease.
     Delete,
     /// The key was created or changed.
     Put,
@@ -55,11 +55,11 @@ pub enum EventKind {
 /// A change of one key, as the history keeps it and watchers see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// The log entry that caused it: monotone over all keyspaces of the group, not dense.
+    /// The log entry that caused the event. Monotonic across the group's keyspaces, but not dense.
     pub index: LogIndex,
     /// The new version; a tombstone for a deletion.
     pub kv: Arc<KeyValue>,
-    /// The version before, unless there was none.
+    /// The previous version, if any.
     pub prev: Option<Arc<KeyValue>>,
 }
 

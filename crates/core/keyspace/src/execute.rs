@@ -1,4 +1,4 @@
-//! How a planned transaction writes. Nothing here can fail.
+//! Execution of transactions. Once a transaction is planned, its writes cannot fail.
 
 use alloc::vec::Vec;
 
@@ -38,8 +38,8 @@ impl Keyspaces {
         })
     }
 
-    /// Runs the branch decided. Nested answers leave `changed` to the outermost one, since all
-    /// write the same revision.
+    /// Runs the branch that the plan chose. Only the outermost response sets `changed`, because
+    /// nested transactions write the same revision.
     fn execute(
         &mut self,
         index: LogIndex,

@@ -1,9 +1,10 @@
-//! The one history of a keyspace: immutable events in chunks, from the compaction revision on.
+//! A keyspace's history: immutable events in chunks, from the compaction revision on.
 //!
-//! Compaction has two halves. The *logical* half is replicated: from then on reads below the
-//! compaction revision are refused and its bytes no longer count. It costs one subtraction, because
-//! each revision knows the bytes written before it. The *physical* half, trimming, is this member's
-//! own affair: it frees events a few at a time, and waits for a running snapshot or a watcher.
+//! Compaction has two steps. *Logical* compaction is replicated: reads below the compaction
+//! revision are rejected, and those events no longer count toward the quota. It is O(1), because
+//! each revision stores the total bytes written before it. *Physical* compaction, or trimming, is
+//! local to a member: it frees a few events at a time, and keeps those that a snapshot or a watcher
+//! still needs.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -13,64 +14,64 @@ use synod_base::{Revision, Time};
 
 use crate::Event;
 
-/// A new keyspace is at revision 1 without events, so that no event lies below this.
+/// The first revision that can have events. A new keyspace starts at revision 1, without events.
 pub(crate) const FIRST_EVENT_REVISION: Revision = Revision::new(2);
 
-/// Revisions per chunk. Small enough that a dropped chunk is a small pause for the allocator.
+/// Revisions per chunk. Kept small, so that freeing a chunk causes no long pause.
 const CHUNK_REVISIONS: u64 = 256;
 
-/// What an event costs beside the versions it holds: itself, its counters, its place and its
-/// share of the revision's record.
+/// Memory overhead of an event, excluding its versions: the struct, its reference counts, its slot
+/// in the chunk and its share of the [`RevisionEntry`].
 const EVENT_OVERHEAD: u64 = 80;
 
 /// Events of dense revisions, oldest first.
 #[derive(Clone, Debug)]
 pub(crate) struct EventHistory {
     chunks: VecDeque<HistoryChunk>,
-    /// The oldest revision whose events are all here.
+    /// The oldest revision that still has all its events.
     floor: Revision,
     /// The revision that the next push writes.
     next: Revision,
-    /// Bytes of all events ever pushed. Only differences mean something.
+    /// Total size of all events ever pushed. Only differences are meaningful.
     total_bytes: u64,
     /// Events at the front that belong to revisions below the floor.
     leftover: usize,
 }
 
-/// The events of revisions with one quotient by [`CHUNK_REVISIONS`].
+/// The events of an aligned run of [`CHUNK_REVISIONS`] revisions.
 #[derive(Clone, Debug, Default)]
 struct HistoryChunk {
     revisions: VecDeque<RevisionEntry>,
     events: VecDeque<Arc<Event>>,
-    /// Events already taken from the front.
+    /// Number of events already removed from the front.
     popped: usize,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct RevisionEntry {
-    /// The agreed time of the entry.
+    /// The timestamp of the log entry.
     time: Time,
     /// Bytes of all events before this revision.
     total_before: u64,
-    /// Place of the first event, counted from the chunk's first ever.
+    /// Index of the revision's first event in the chunk, counting popped events.
     start: u32,
 }
 
 impl EventHistory {
-    /// An empty history whose first revision will be `next`.
+    /// Creates an empty history whose first revision will be `next`.
     pub(crate) fn new(next: Revision) -> Self {
         Self { chunks: VecDeque::new(), floor: next, next, total_bytes: 0, leftover: 0 }
     }
 
-    /// What one event adds to the history's bytes: its own overhead and the version it superseded,
-    /// which from now on only the history holds.
+    /// Returns the bytes that an event adds to the history: its overhead, plus the superseded
+    /// version, which only the history now holds.
     pub(crate) fn cost(event: &Event) -> u64 {
         let superseded = event.prev.as_ref().map_or(0, |prev| prev.weight());
         let tombstone = if event.kv.is_tombstone() { crate::event::VERSION_OVERHEAD } else { 0 };
         EVENT_OVERHEAD + superseded + tombstone
     }
 
-    /// What an event without predecessor costs.
+    /// Returns the cost of an event that supersedes no version.
     pub(crate) const fn base_cost() -> u64 {
         EVENT_OVERHEAD
     }
@@ -98,33 +99,32 @@ impl EventHistory {
         self.next = self.next.next();
     }
 
-    /// The oldest revision whose events are all here.
+    /// Returns the oldest revision that still has all its events.
     pub(crate) fn floor(&self) -> Revision {
         self.floor
     }
 
-    /// The revision after the newest.
+    /// Returns the revision that the next push writes.
     pub(crate) fn next(&self) -> Revision {
         self.next
     }
 
-    /// Bytes of the events at and after `revision`.
+    /// Returns the size of the events at and after `revision`.
     pub(crate) fn bytes_from(&self, revision: Revision) -> u64 {
         self.total_bytes - self.total_before(revision)
     }
 
-    /// Bytes of the events that are here although they are below `revision`.
+    /// Returns the size of the untrimmed events below `revision`.
     pub(crate) fn bytes_below(&self, revision: Revision) -> u64 {
         self.total_before(revision) - self.total_before(self.floor)
     }
 
-    /// When `revision` was written.
+    /// Returns the timestamp of `revision`.
     pub(crate) fn time(&self, revision: Revision) -> Option<Time> {
         self.locate(revision).map(|(chunk, offset)| chunk.revisions[offset].time)
     }
 
-    /// The events of `revision`, in the order of the operations that made them. Empty outside
-    /// `floor..next`.
+    /// Returns the events of `revision` in operation order. Empty outside `floor..next`.
     pub(crate) fn events(&self, revision: Revision) -> impl ExactSizeIterator<Item = &Arc<Event>> {
         static NONE: VecDeque<Arc<Event>> = VecDeque::new();
         match self.locate(revision) {
@@ -138,8 +138,8 @@ impl EventHistory {
         }
     }
 
-    /// Takes the oldest event if it lies below `limit`. The floor rises before the first event of
-    /// a revision goes, so that no reader sees half a revision.
+    /// Removes the oldest event if it is below `limit`. The floor rises before a revision's first
+    /// event is removed, so readers never see a partial revision.
     pub(crate) fn pop_below(&mut self, limit: Revision) -> Option<Arc<Event>> {
         if self.leftover == 0 {
             if self.floor >= limit.min(self.next) {
@@ -152,7 +152,7 @@ impl EventHistory {
             self.floor = self.floor.next();
         }
         let chunk = self.chunks.front_mut().expect("leftover events are in the first chunk");
-        let event = chunk.events.pop_front().expect("counted");
+        let event = chunk.events.pop_front().expect("leftover is nonzero");
         chunk.popped += 1;
         self.leftover -= 1;
         if chunk.revisions.is_empty() && self.leftover == 0 {
@@ -164,7 +164,7 @@ impl EventHistory {
     fn total_before(&self, revision: Revision) -> u64 {
         match self.locate(revision) {
             Some((chunk, offset)) => chunk.revisions[offset].total_before,
-            // Below the floor nothing is counted any more; ahead, everything is.
+            // Clamp revisions outside `floor..next`.
             None if revision < self.floor => self.total_before(self.floor),
             None => self.total_bytes,
         }
@@ -175,7 +175,7 @@ impl EventHistory {
             return None;
         }
         let chunk_of = |revision: Revision| revision.get() / CHUNK_REVISIONS;
-        // A first chunk with nothing but leftovers ends below the floor.
+        // If the first chunk holds only leftover events, it ends below the floor.
         let first = if self.leftover > 0 { self.floor.get() - 1 } else { self.floor.get() };
         let chunk_index = chunk_of(revision) - first / CHUNK_REVISIONS;
         let chunk = self.chunks.get(usize::try_from(chunk_index).ok()?)?;
@@ -187,7 +187,7 @@ impl EventHistory {
 }
 
 impl HistoryChunk {
-    /// Room for what is left of the chunk that `revision` opens.
+    /// Allocates a chunk for the revisions from `revision` to the next chunk boundary.
     fn starting_at(revision: Revision) -> Self {
         let revisions = CHUNK_REVISIONS - revision.get() % CHUNK_REVISIONS;
         let capacity = usize::try_from(revisions).expect("a chunk is small");
@@ -218,8 +218,8 @@ mod tests {
         Arc::new(Event { index: LogIndex::new(revision), kv: kv.into(), prev: None })
     }
 
-    /// Events one by one off the front, over the borders of chunks and within a revision, while
-    /// others are added: what is left is whole and in its place.
+    /// Pops events one at a time, across chunk boundaries and within revisions, while pushing
+    /// others.
     #[test]
     fn pop_leaves_remaining_revisions_intact() {
         let mut history = EventHistory::new(FIRST_EVENT_REVISION);
@@ -231,7 +231,7 @@ mod tests {
             let mut events: Vec<_> = (0..count).map(|nth| event(revision, nth)).collect();
             model.push_back((revision, events.clone()));
             history.push(Time::from_nanos(revision), &mut events);
-            // Once it is longer than a chunk, as many events go as come.
+            // Once the history is longer than a chunk, pop as many events as were pushed.
             let pops = if revision > CHUNK_REVISIONS + 9 { count } else { 0 };
             for _ in 0..pops {
                 let popped = history.pop_below(limit).expect("not empty");

@@ -1,4 +1,4 @@
-//! The key index: for each key its versions, the newest at hand.
+//! The key index, which maps each key to its versions.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque, btree_map};
@@ -10,10 +10,9 @@ use synod_base::{Bytes, Revision};
 
 use crate::{KeyRange, KeyValue};
 
-/// All readable versions of all keys of a keyspace, and perhaps some that compaction has given up
-/// but trimming has not reached.
+/// All readable versions of a keyspace's keys, plus any that are compacted but not yet trimmed.
 ///
-/// A key with one version costs one tree slot of 32 bytes; its bytes are shared with the version.
+/// A key with one version costs one 32-byte tree slot. The key's bytes are shared with the version.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct KeyIndex {
     keys: BTreeMap<Bytes, KeyVersions>,
@@ -25,7 +24,7 @@ impl KeyIndex {
         Self { keys: keys.into_iter().collect() }
     }
 
-    /// The newest version of `key`, unless that is a tombstone.
+    /// Returns the newest version of `key`, unless that is a tombstone.
     pub(crate) fn newest(&self, key: &[u8]) -> Option<&Arc<KeyValue>> {
         self.keys.get(key).map(|versions| &versions.newest).filter(|kv| !kv.is_tombstone())
     }
@@ -34,8 +33,8 @@ impl KeyIndex {
         self.keys.get(key)
     }
 
-    /// Appends the version of `key` that `make` builds from the newest one, tombstones included.
-    /// It must be newer. Returns the version and its predecessor.
+    /// Appends the version of `key` that `make` builds from the newest one, which may be a
+    /// tombstone. The new version must have a higher revision. Returns it and its predecessor.
     pub(crate) fn write(
         &mut self,
         key: &Bytes,
@@ -57,8 +56,8 @@ impl KeyIndex {
         }
     }
 
-    /// Forgets the versions of `key` that the one written at `revision` superseded, and that one
-    /// too if it is a tombstone.
+    /// Removes the versions of `key` older than `revision`, and the one at `revision` if it is a
+    /// tombstone.
     pub(crate) fn trim(&mut self, key: &[u8], revision: Revision) {
         if let Some(versions) = self.keys.get_mut(key)
             && versions.trim(revision)
@@ -67,7 +66,7 @@ impl KeyIndex {
         }
     }
 
-    /// The keys of `range` with all their versions, in key order.
+    /// Returns the keys in `range` with their versions, in key order.
     pub(crate) fn range<'a>(
         &'a self,
         range: &'a KeyRange,
@@ -75,7 +74,7 @@ impl KeyIndex {
         self.range_after(range, None)
     }
 
-    /// The keys of `range` after `after`, or all, with all their versions, in key order.
+    /// Like [`range`](Self::range), but resumes after the key `after`, if given.
     pub(crate) fn range_after<'a>(
         &'a self,
         range: &'a KeyRange,
@@ -85,7 +84,7 @@ impl KeyIndex {
         self.keys.range::<[u8], _>((after.map_or(from, Bound::Excluded), to))
     }
 
-    /// The keys after `after`, or all, with all their versions, in key order.
+    /// Returns all keys with their versions, in key order, resuming after the key `after` if given.
     pub(crate) fn iter_after<'a>(
         &'a self,
         after: Option<&'a [u8]>,
@@ -94,7 +93,7 @@ impl KeyIndex {
         self.keys.range::<[u8], _>((from, Bound::Unbounded))
     }
 
-    /// The live keys of `range`, in key order.
+    /// Returns the live keys in `range`, in key order.
     pub(crate) fn live<'a>(
         &'a self,
         range: &'a KeyRange,
@@ -103,7 +102,7 @@ impl KeyIndex {
     }
 }
 
-/// The versions of one key, of ascending revisions. Never empty.
+/// The versions of one key, oldest first. Never empty.
 #[derive(Clone, Debug)]
 pub(crate) struct KeyVersions {
     newest: Arc<KeyValue>,
@@ -128,7 +127,7 @@ impl KeyVersions {
         self.older.get_or_insert_default().push_back(superseded);
     }
 
-    /// The version that a reader at `revision` sees, which may be a tombstone.
+    /// Returns the version visible at `revision`, which may be a tombstone.
     pub(crate) fn at(&self, revision: Revision) -> Option<&Arc<KeyValue>> {
         if self.newest.mod_revision <= revision {
             return Some(&self.newest);
@@ -138,12 +137,13 @@ impl KeyVersions {
         visible.checked_sub(1).map(|last| &older[last])
     }
 
-    /// All versions, oldest first.
+    /// Returns all versions, oldest first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<KeyValue>> {
         self.older.iter().flat_map(|older| older.iter()).chain(core::iter::once(&self.newest))
     }
 
-    /// Returns whether nothing is left.
+    /// Removes the versions that are obsolete at `revision`. Returns whether the whole key can be
+    /// removed.
     fn trim(&mut self, revision: Revision) -> bool {
         let is_obsolete = |kv: &KeyValue| {
             kv.mod_revision < revision || (kv.mod_revision == revision && kv.is_tombstone())

@@ -1,4 +1,4 @@
-//! One keyspace: its key index, its history, and the writes that keep both in step.
+//! One keyspace: its key index, its history, and the writes that keep both in sync.
 
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -11,8 +11,8 @@ use crate::index::KeyIndex;
 use crate::streams::{RetentionState, StreamTable};
 use crate::{Error, Event, HistoryBudget, KeyValue};
 
-/// The most revisions that one entry compacts by budget. It bounds the pause after an idle hour;
-/// the rest follows with the next entries.
+/// Maximum number of revisions that one entry compacts automatically. This bounds the pause after a
+/// long idle period; later entries compact the rest.
 const AUTO_COMPACT_STEP: usize = 4096;
 
 /// The key that marks where revisions were skipped.
@@ -24,20 +24,20 @@ pub(crate) struct Keyspace {
     pub(crate) id: KeyspaceId,
     pub(crate) name: String,
     pub(crate) quota_bytes: u64,
-    /// Its own bounds on history; `None` for the group's.
+    /// Overrides the group's history budget.
     pub(crate) history_budget: Option<HistoryBudget>,
     pub(crate) revision: Revision,
     pub(crate) compaction: Revision,
     pub(crate) index: KeyIndex,
     pub(crate) history: EventHistory,
     pub(crate) streams: StreamTable,
-    /// Live keys.
+    /// Number of live keys.
     pub(crate) keys: u64,
     /// Weight of the live keys and of the suffix counters.
     pub(crate) live_bytes: u64,
     /// Events of the revision being written.
     pub(crate) pending: Vec<Arc<Event>>,
-    /// How many events the newest revision was written with.
+    /// Number of events in the newest revision.
     pub(crate) last_event_count: usize,
     pub(crate) digest: Digest,
     scratch: Vec<u8>,
@@ -49,13 +49,13 @@ pub struct KeyspaceStats {
     pub revision: Revision,
     /// The oldest readable revision.
     pub compaction: Revision,
-    /// Live keys.
+    /// Number of live keys.
     pub keys: u64,
     /// Bytes of live keys, values and their overhead.
     pub live_bytes: u64,
     /// Bytes of the history: superseded versions and the events' overhead.
     pub history_bytes: u64,
-    /// Revisions whose events are readable.
+    /// Number of revisions whose events are readable.
     pub revisions: u64,
     /// Live plus history bytes allowed; zero for no limit.
     pub quota_bytes: u64,
@@ -65,7 +65,7 @@ pub struct KeyspaceStats {
 }
 
 impl Keyspace {
-    /// A keyspace without keys at `revision`, whose events go to `history`.
+    /// Creates an empty keyspace at `revision`.
     pub(crate) fn new(
         id: KeyspaceId,
         name: String,
@@ -110,18 +110,18 @@ impl Keyspace {
         self.history.bytes_from(self.compaction)
     }
 
-    /// Bytes compacted but not trimmed yet.
+    /// Returns the bytes that are compacted but not yet trimmed.
     pub(crate) fn held_bytes(&self) -> u64 {
         self.history.bytes_below(self.compaction)
     }
 
-    /// Revisions whose events are readable.
+    /// Returns the number of revisions whose events are readable.
     fn revisions(&self) -> u64 {
         let oldest = self.compaction.max(FIRST_EVENT_REVISION);
         self.history.next().get().saturating_sub(oldest.get())
     }
 
-    /// Whether a reader may ask for the state at `revision`.
+    /// Checks that `requested` is neither compacted nor in the future.
     pub(crate) fn check_readable(&self, requested: Revision) -> Result<(), Error> {
         let (compacted, newest) = (self.compaction, self.revision);
         if requested < compacted {
@@ -133,12 +133,12 @@ impl Keyspace {
         Ok(())
     }
 
-    /// The revision being written, which readers in the same transaction see already.
+    /// Returns the revision being written, which reads in the same transaction already see.
     pub(crate) fn pending_revision(&self) -> Revision {
         self.revision.next()
     }
 
-    /// Writes a version and returns the live one before.
+    /// Writes a version and returns the previous live one.
     pub(crate) fn put(
         &mut self,
         index: LogIndex,
@@ -186,7 +186,7 @@ impl Keyspace {
         prev
     }
 
-    /// Ends the revision being written. Returns it, unless nothing changed.
+    /// Commits the pending events and returns the new revision, or `None` if nothing changed.
     pub(crate) fn commit(&mut self, time: Time) -> Option<Revision> {
         if self.pending.is_empty() {
             return None;
@@ -197,7 +197,8 @@ impl Keyspace {
         Some(self.revision)
     }
 
-    /// Compacts what is past its budget, or else the group's. Returns the new compaction revision if it rose.
+    /// Compacts history that exceeds the keyspace's budget, which defaults to `group_budget`.
+    /// Returns the compaction revision if it advanced.
     pub(crate) fn enforce_budget(
         &mut self,
         group_budget: &HistoryBudget,
@@ -211,7 +212,7 @@ impl Keyspace {
         let mut advanced = false;
         for _ in 0..AUTO_COMPACT_STEP {
             let retained = self.history.next().get().saturating_sub(oldest.get());
-            // The first release let the newest revisions take more.
+            // In the first release, the newest `revisions_min` revisions could exceed the capacity.
             let over_capacity = feature_level >= 3 && self.history.bytes_from(oldest) > capacity;
             if retained <= 1 || !over_capacity && retained <= budget.revisions_min {
                 break;
@@ -230,8 +231,8 @@ impl Keyspace {
         advanced.then_some(oldest)
     }
 
-    /// Bytes of the quota that the history may take: half of it, and from the level on at which history makes room
-    /// for keys, no more than these leave.
+    /// Returns the history's share of the quota: half of it, and from feature level 4 on, no more
+    /// than the live keys leave free.
     fn history_capacity(&self, feature_level: u32) -> u64 {
         match self.quota_bytes {
             0 => u64::MAX,
@@ -242,12 +243,13 @@ impl Keyspace {
         }
     }
 
-    /// Whether history goes when keys need its room. Members of earlier releases would keep it.
+    /// Returns whether history is compacted to free quota for keys. Earlier releases do not do
+    /// this.
     fn history_is_reclaimable(feature_level: u32) -> bool {
         feature_level >= 4
     }
 
-    /// Bytes that keys can't have.
+    /// Returns the bytes of the quota that are unavailable to new writes.
     pub(crate) fn used_bytes(&self, feature_level: u32) -> u64 {
         match Self::history_is_reclaimable(feature_level) {
             true => self.live_bytes,
@@ -255,14 +257,14 @@ impl Keyspace {
         }
     }
 
-    /// Frees up to `room` events below the compaction revision and `hold`, and counts them out of
-    /// it. Returns whether some are left.
+    /// Frees up to `budget` events below both the compaction revision and `hold`, and subtracts
+    /// their number from `budget`. Returns whether more could be freed.
     pub(crate) fn trim(&mut self, hold: Option<Revision>, budget: &mut usize) -> bool {
         let limit = hold.map_or(self.compaction, |hold| hold.min(self.compaction));
         while *budget > 0 {
             let Some(event) = self.history.pop_below(limit) else { return false };
             *budget -= 1;
-            // A created key superseded nothing: spare the search for it.
+            // A newly created key superseded nothing, so skip the index lookup.
             if event.prev.is_some() || event.kv.is_tombstone() {
                 self.index.trim(&event.kv.key, event.kv.mod_revision);
             }
@@ -270,8 +272,8 @@ impl Keyspace {
         self.history.floor() < limit
     }
 
-    /// Goes on `by` revisions later, without a past. Every revision has an event, so a key that
-    /// nobody uses is written and deleted there.
+    /// Skips `by` revisions and discards the history. Every revision needs an event, so a marker
+    /// key is then written and deleted.
     pub(crate) fn skip_revisions(&mut self, by: u64, index: LogIndex, time: Time) {
         self.compact_and_trim(self.history.next());
         self.revision = Revision::new(self.revision.get().saturating_add(by));
@@ -289,7 +291,7 @@ impl Keyspace {
         while self.trim(None, &mut { usize::MAX }) {}
     }
 
-    /// Counts a version that became live.
+    /// Adds a newly live version to the totals and the digest.
     pub(crate) fn track_live(&mut self, kv: &KeyValue) {
         self.keys += 1;
         self.live_bytes += kv.weight();
@@ -297,7 +299,7 @@ impl Keyspace {
         self.digest.add(&self.scratch);
     }
 
-    /// Counts a version that no longer is.
+    /// Removes a superseded version from the totals and the digest.
     pub(crate) fn untrack_live(&mut self, kv: &KeyValue) {
         self.keys -= 1;
         self.live_bytes -= kv.weight();
@@ -305,7 +307,7 @@ impl Keyspace {
         self.digest.remove(&self.scratch);
     }
 
-    /// The digest of the live keys and of the keyspace itself.
+    /// Returns the digest of the live keys, the streams and the keyspace's metadata.
     pub(crate) fn digest(&self) -> Digest {
         let mut digest = self.digest;
         digest.merge(self.streams.digest());
@@ -333,7 +335,7 @@ impl Keyspace {
         item
     }
 
-    /// The digest computed anew from the index.
+    /// Recomputes the digest from scratch.
     pub(crate) fn recomputed_digest(&self) -> Digest {
         let mut digest = self.streams.recomputed_digest(self.id);
         let mut item = Vec::new();

@@ -25,35 +25,36 @@ use crate::{
     RangeRequest, RangeResponse, RecordRetention,
 };
 
-/// The keyspace every group is born with.
+/// The name of the keyspace that every group starts with.
 const SYSTEM_KEYSPACE_NAME: &str = "synod";
 const NAME_LEN_MAX: usize = 255;
-/// Events that each entry trims beside as many as it may have added.
+/// Number of events that each entry trims, in addition to twice the number that it added.
 const TRIM_STEP: usize = 8;
 
-/// A group's keyspaces with their leases: a value that entries change, deterministically.
+/// The deterministic state machine of a group: its keyspaces, leases and sessions.
 #[derive(Clone, Debug)]
 pub struct Keyspaces {
     pub(crate) config: KeyspacesConfig,
-    /// Keyspace `n` at place `n - 1`; keyspaces are never removed.
+    /// Keyspace `n` is in slot `n - 1`. Keyspaces are never removed.
     pub(crate) keyspaces: Vec<Keyspace>,
     pub(crate) leases: LeaseTable,
-    /// The next number of each suffix counter, by keyspace and key beginning.
+    /// The next number of each suffix counter, by keyspace and key prefix.
     pub(crate) counters: SnapshotMap<(KeyspaceId, Bytes), u64>,
     pub(crate) counters_digest: Digest,
     pub(crate) sessions: SessionTable,
     pub(crate) applied: LogIndex,
-    /// The newest time agreed in an entry. It never goes back, though leaders' clocks may.
+    /// The highest entry timestamp so far. It is monotonic, even if leaders' clocks are not.
     pub(crate) clock: Time,
     pub(crate) pin: Option<SnapshotPin>,
-    /// Pins made so far, so that an old cursor does not take a new pin for its own.
+    /// Number of pins created so far. Pins are numbered so that a stale cursor cannot use a newer
+    /// one.
     pub(crate) pin_count: u64,
-    /// The lowest revision that spared watchers still need, by place of the keyspace.
+    /// The lowest revision that lagging watchers still need, by keyspace slot.
     history_holds: Vec<Option<Revision>>,
 }
 
 impl Keyspaces {
-    /// The state before the first entry: keyspace 1, named `synod`, without quota, at revision 1.
+    /// Creates the initial state: keyspace 1, named `synod`, without quota, at revision 1.
     #[must_use]
     pub fn new(config: KeyspacesConfig) -> Self {
         let mut new = Self::empty(config);
@@ -61,7 +62,7 @@ impl Keyspaces {
         new
     }
 
-    /// Not even the first keyspace.
+    /// Creates a state without any keyspace.
     pub(crate) fn empty(config: KeyspacesConfig) -> Self {
         Self {
             config,
@@ -78,12 +79,12 @@ impl Keyspaces {
         }
     }
 
-    /// Refuses what nobody may put into the log now: what [`Command::check`] refuses, and a command
-    /// that members of an earlier release could not read there. What passes may be proposed to any
-    /// leader at any later time, since the feature level never falls along the log.
+    /// Checks that a command may be proposed. The feature level never decreases, so a command that
+    /// passes may be proposed to any leader at any later time.
     ///
     /// # Errors
-    /// What applying the command would answer.
+    /// Fails if [`Command::check`] does, or if the command needs a higher feature level, because
+    /// older members could not decode it.
     pub fn check(&self, command: &Command) -> Result<(), Error> {
         command.check(&self.config.limits)?;
         self.check_level(command)
@@ -97,17 +98,17 @@ impl Keyspaces {
     /// Applies the entry at `index`. The same entries give the same state on every member.
     ///
     /// # Errors
-    /// When the request is refused. Then only [`applied_index`](Self::applied_index) has changed,
-    /// and what its session remembers.
+    /// Fails if the request is rejected. Only [`applied_index`](Self::applied_index) and session
+    /// state change in that case.
     ///
     /// # Panics
-    /// When `index` does not lie after the last one.
+    /// Panics if `index` is not greater than the last applied index.
     pub fn apply(
         &mut self,
         index: LogIndex,
         request: &CommandRequest,
     ) -> Result<ApplyEffects, Error> {
-        assert!(index > self.applied, "entry {index} is applied already");
+        assert!(index > self.applied, "entry {index} was already applied");
         self.applied = index;
         let now = self.clock.max(request.time);
         if request.origin.client == ClientId::new(0) {
@@ -116,7 +117,7 @@ impl Keyspaces {
         self.apply_once(index, now, request)
     }
 
-    /// Applies a request of a session, unless it was done already.
+    /// Applies a session's request, unless it is a duplicate.
     fn apply_once(
         &mut self,
         index: LogIndex,
@@ -127,7 +128,7 @@ impl Keyspaces {
         match self.sessions.dedup_status((client, sequence), now, &self.config.sessions) {
             DedupStatus::Done(response) => {
                 mark!(KeyspaceReplyRepeated);
-                let response = decode_result(&response).expect("answers were encoded here");
+                let response = decode_result(&response).expect("cached responses are valid");
                 response.map(|outcome| ApplyEffects {
                     outcome,
                     duplicate: true,
@@ -135,7 +136,8 @@ impl Keyspaces {
                 })
             }
             DedupStatus::Expired => {
-                // Time may be what ended it: then it must not come back by an earlier one.
+                // Close a session that timed out, so that an entry with an earlier timestamp cannot
+                // revive it.
                 if self.sessions.close(client) {
                     self.set_clock(now);
                 }
@@ -238,7 +240,7 @@ impl Keyspaces {
         Ok(applied)
     }
 
-    /// Moves the agreed time on, which ends idle sessions.
+    /// Advances the clock and expires idle sessions.
     fn set_clock(&mut self, now: Time) {
         self.clock = now;
         self.sessions.expire(now, &self.config.sessions);
@@ -249,19 +251,18 @@ impl Keyspaces {
         &self.config
     }
 
-    /// What entries may ask for.
     #[must_use]
     pub fn feature_level(&self) -> u32 {
         self.config.feature_level
     }
 
-    /// The last entry applied, refused ones included.
+    /// Returns the index of the last applied entry, even if it was rejected.
     #[must_use]
     pub fn applied_index(&self) -> LogIndex {
         self.applied
     }
 
-    /// The newest time agreed in an entry.
+    /// Returns the highest entry timestamp so far.
     #[must_use]
     pub fn clock(&self) -> Time {
         self.clock
@@ -270,7 +271,8 @@ impl Keyspaces {
     /// Reads a range.
     ///
     /// # Errors
-    /// When the keyspace is unknown, the single key empty, or the revision compacted or ahead.
+    /// Fails if the keyspace is unknown, the single key is empty, or the revision is compacted or
+    /// in the future.
     pub fn range(&self, request: &RangeRequest) -> Result<RangeResponse, Error> {
         let keyspace = self.keyspace(request.keyspace)?;
         keyspace.check_range(request)?;
@@ -282,44 +284,44 @@ impl Keyspaces {
         self.keyspaces.iter().find(|keyspace| keyspace.name == name).map(|keyspace| keyspace.id)
     }
 
-    /// All keyspaces with their names, by id.
+    /// Returns the ids and names of all keyspaces, ordered by id.
     pub fn names(&self) -> impl Iterator<Item = (KeyspaceId, &str)> {
         self.keyspaces.iter().map(|keyspace| (keyspace.id, keyspace.name.as_str()))
     }
 
-    /// The newest revision of a keyspace.
+    /// Returns a keyspace's newest revision.
     ///
     /// # Errors
-    /// When the keyspace is unknown.
+    /// Fails if the keyspace is unknown.
     pub fn revision(&self, keyspace: KeyspaceId) -> Result<Revision, Error> {
         Ok(self.keyspace(keyspace)?.revision)
     }
 
-    /// How full a keyspace is.
+    /// Returns a keyspace's usage statistics.
     ///
     /// # Errors
-    /// When the keyspace is unknown.
+    /// Fails if the keyspace is unknown.
     pub fn stats(&self, keyspace: KeyspaceId) -> Result<KeyspaceStats, Error> {
         Ok(self.keyspace(keyspace)?.stats())
     }
 
-    /// The newest record of a keyspace's streams.
+    /// Returns the position of a keyspace's newest record.
     ///
     /// # Errors
-    /// When the keyspace is unknown.
+    /// Fails if the keyspace is unknown.
     pub fn position(&self, keyspace: KeyspaceId) -> Result<Position, Error> {
         Ok(self.keyspace(keyspace)?.streams.recent.last())
     }
 
-    /// The oldest record that a keyspace keeps; zero when it keeps all.
+    /// Returns the position of a keyspace's oldest retained record, or zero if none was dropped.
     ///
     /// # Errors
-    /// When the keyspace is unknown.
+    /// Fails if the keyspace is unknown.
     pub fn oldest_record(&self, keyspace: KeyspaceId) -> Result<Position, Error> {
         Ok(self.keyspace(keyspace)?.streams.retained.oldest)
     }
 
-    /// The keyspaces that need not keep all records, with what they keep at least, and the oldest record.
+    /// Returns the id, retention and oldest position of each keyspace with bounded retention.
     pub fn retentions(&self) -> impl Iterator<Item = (KeyspaceId, &RecordRetention, Position)> {
         let bounded = |keyspace: &&Keyspace| keyspace.streams.retained.retention.is_bounded();
         self.keyspaces.iter().filter(bounded).map(|Keyspace { id, streams, .. }| {
@@ -327,11 +329,12 @@ impl Keyspaces {
         })
     }
 
-    /// The revision of a stream's last record, and where that is. It keeps the revision when its records are gone, and
-    /// the position is zero then, as it is for a stream that is not known.
+    /// Returns the revision and position of a stream's last record. The position is zero if the
+    /// stream is unknown or all its records were dropped. Dropping records does not reset the
+    /// revision.
     ///
     /// # Errors
-    /// When the keyspace is unknown.
+    /// Fails if the keyspace is unknown.
     pub fn stream(&self, keyspace: KeyspaceId, name: &[u8]) -> Result<(Revision, Position), Error> {
         let streams = &self.keyspace(keyspace)?.streams;
         let StreamHead { revision, position } = streams.head(NameHash::new(name));
@@ -339,14 +342,14 @@ impl Keyspaces {
         Ok((revision, if is_retained { position } else { Position::ZERO }))
     }
 
-    /// The agreed time at which a revision was written, as long as this member holds its events.
+    /// Returns the timestamp of a revision, if this member still holds its events.
     #[must_use]
     pub fn time(&self, keyspace: KeyspaceId, revision: Revision) -> Option<Time> {
         self.keyspace(keyspace).ok()?.history.time(revision)
     }
 
-    /// The events of one revision, in the order of the operations that made them. Empty when the
-    /// keyspace or the revision is not there.
+    /// Returns the events of a revision in operation order. Empty if the keyspace or revision is
+    /// not found.
     pub fn events(
         &self,
         keyspace: KeyspaceId,
@@ -364,21 +367,21 @@ impl Keyspaces {
         self.leases.get(id)
     }
 
-    /// All leases, by id.
+    /// Returns all leases, ordered by id.
     pub fn leases(&self) -> impl Iterator<Item = &Lease> {
         self.leases.table.iter().map(|(_, lease)| lease)
     }
 
-    /// The keys attached to a lease, by keyspace and key.
+    /// Returns the keys attached to a lease, ordered by keyspace and key.
     ///
     /// # Errors
-    /// When there is no such lease.
+    /// Fails if the lease is not found.
     pub fn lease_keys(&self, id: LeaseId) -> Result<Vec<AttachedKey>, Error> {
         self.leases.get(id).ok_or(Error::LeaseNotFound(id))?;
         Ok(self.leases.keys(id))
     }
 
-    /// The open sessions, by client.
+    /// Returns the open sessions, ordered by client id.
     pub fn sessions(&self) -> impl Iterator<Item = ClientSession> {
         let sessions = self.sessions.table.iter();
         sessions.map(|(client, session)| ClientSession {
@@ -387,8 +390,8 @@ impl Keyspaces {
         })
     }
 
-    /// A digest of the whole state but its history: equal on all members at the same index, after
-    /// replay and after restore. Costs one step per keyspace.
+    /// Returns a digest of the whole state except its history. It is equal on all members at the
+    /// same index, also after a replay or restore. Takes constant time per keyspace.
     #[must_use]
     pub fn digest(&self) -> Digest {
         let mut digest = self.leases.digest();
@@ -401,8 +404,8 @@ impl Keyspaces {
         digest
     }
 
-    /// The digest computed anew from every key, lease, counter and session: what [`digest`](Self::digest)
-    /// must say. For audits and tests.
+    /// Recomputes [`digest`](Self::digest) from every key, lease, counter and session, for audits
+    /// and tests.
     #[must_use]
     pub fn recomputed_digest(&self) -> Digest {
         let mut digest = self.leases.recomputed_digest();
@@ -417,12 +420,12 @@ impl Keyspaces {
         digest
     }
 
-    /// Keeps the events of `keyspace` from `revision` on for slow watchers and long reads, although
-    /// they may be compacted, within [`HoldLimits`](crate::HoldLimits); `None` keeps nothing. Local to this
-    /// member: who is spared, and for how long, is for its owner to decide.
+    /// Keeps the events of `keyspace` from `revision` on for slow watchers and long reads, even if
+    /// they are compacted, within [`HoldLimits`](crate::HoldLimits). `None` releases the hold. The
+    /// hold is local to this member, and the caller decides which readers get it and for how long.
     ///
     /// # Errors
-    /// When the keyspace is unknown.
+    /// Fails if the keyspace is unknown.
     pub fn hold_history(
         &mut self,
         keyspace: KeyspaceId,
@@ -433,8 +436,8 @@ impl Keyspaces {
         Ok(())
     }
 
-    /// Moves every keyspace on by `by` revisions and forgets what was before; and by as many positions, where its
-    /// records stay. This is no command: it makes the state that a new cluster begins with.
+    /// Skips `by` revisions and `by` positions in every keyspace, discarding history but keeping
+    /// records. This is not a command: it prepares the state that a new cluster starts with.
     pub fn skip_revisions(&mut self, by: u64) {
         // Members of earlier releases could not read a state with records.
         let has_streams = self.config.feature_level >= 4;
@@ -446,11 +449,11 @@ impl Keyspaces {
         }
     }
 
-    /// Writes a key in a new revision, ignoring the quota. The key keeps its lease. This is not a command: it prepares the
-    /// state that a new cluster starts with.
+    /// Writes a key in a new revision, ignoring the quota. The key keeps its lease. This is not a
+    /// command: it prepares the state that a new cluster starts with.
     ///
     /// # Errors
-    /// When the keyspace is unknown.
+    /// Fails if the keyspace is unknown.
     pub fn put_initial(&mut self, id: KeyspaceId, key: &Bytes, value: Bytes) -> Result<(), Error> {
         let (index, time) = (self.applied, self.clock);
         let keyspace = self.try_keyspace_mut(id)?;
@@ -460,8 +463,8 @@ impl Keyspaces {
         Ok(())
     }
 
-    /// Frees up to `events_max` compacted events, in idle time. Returns whether more could be
-    /// freed. Entries do a little of it as they apply.
+    /// Frees up to `events_max` compacted events, and returns whether more could be freed. Intended
+    /// for idle time; applying an entry also frees a few.
     pub fn trim(&mut self, events_max: usize) -> bool {
         let (mut budget, mut more) = (events_max, false);
         for slot in 0..self.keyspaces.len() {
@@ -510,7 +513,8 @@ impl Keyspaces {
         // A new keyspace is at revision 1, as in etcd, without an event.
         let (revision, history) = (Revision::new(1), EventHistory::new(FIRST_EVENT_REVISION));
         let mut keyspace = Keyspace::new(id, name, quota_bytes, revision, history);
-        // The cluster may have begun with a backup that was made before the keyspace first was.
+        // The cluster may have been restored from a backup that predates this keyspace, so skip the
+        // positions that the old cluster may have used.
         let gap_end = self.keyspaces.first().map(|first| first.streams.retained.gap_end());
         if let Some(by) = gap_end.filter(|by| *by > 0) {
             keyspace.streams.skip_positions(id, by, self.config.feature_level);
@@ -553,7 +557,7 @@ impl Keyspaces {
         if by == 0 {
             return Ok(ApplyEffects::default());
         }
-        // It needs the past that goes.
+        // A snapshot in progress needs the history that is about to be discarded.
         self.unpin();
         let keyspace = &mut self.keyspaces[slot];
         keyspace.skip_revisions(by, index, now);
@@ -578,7 +582,7 @@ impl Keyspaces {
         })
     }
 
-    /// Whether a lease has no other keys than these, and the compares hold.
+    /// Returns whether all of the lease's keys are in `keys` and all `compares` hold.
     fn may_revoke(
         &self,
         id: LeaseId,
@@ -631,7 +635,7 @@ impl Keyspaces {
         self.leases.remove(id);
     }
 
-    /// Ends the revision of every keyspace written to.
+    /// Commits the pending revision of every modified keyspace.
     pub(crate) fn commit(&mut self, now: Time) -> Vec<(KeyspaceId, Revision)> {
         let mut changed = Vec::new();
         for keyspace in &mut self.keyspaces {
@@ -655,8 +659,8 @@ impl Keyspaces {
         }
     }
 
-    /// The place of the keyspace whose turn it is to be looked after, so that an idle keyspace's
-    /// history ages away too.
+    /// Picks a keyspace to maintain, round-robin, so that the history of idle keyspaces also
+    /// expires.
     fn maintenance_slot(&self, index: LogIndex) -> usize {
         let maintenance_slot = index.get() % self.keyspaces.len() as u64;
         usize::try_from(maintenance_slot).expect("less than the number of keyspaces")
@@ -688,7 +692,7 @@ impl Keyspaces {
             || self.keyspaces.iter().any(|keyspace| keyspace.held_bytes() > limits.bytes_max)
     }
 
-    /// About how long a snapshot of the present state is.
+    /// Estimates the size of a snapshot of the current state.
     #[must_use]
     pub fn snapshot_len(&self) -> u64 {
         let len = |keyspace: &Keyspace| {
@@ -698,8 +702,8 @@ impl Keyspaces {
         self.keyspaces.iter().map(len).sum()
     }
 
-    /// How much is used of what this member may hold for a running snapshot, in thousandths. Past all
-    /// of it the snapshot is given up.
+    /// Returns the usage of the hold limits in thousandths. Above 1000, the snapshot in progress is
+    /// aborted.
     #[must_use]
     pub fn held_thousandths(&self) -> u64 {
         let limits = &self.config.hold_limits;
@@ -709,7 +713,7 @@ impl Keyspaces {
         thousandths(bytes, limits.bytes_max).max(entries)
     }
 
-    /// Old values of leases, counters, sessions and streams that are put aside for a snapshot.
+    /// Counts the old lease, counter, session and stream entries preserved for a snapshot.
     fn preserved_len(&self) -> usize {
         let leases = self.leases.table.preserved_len() + self.leases.attachments.preserved_len();
         let streams: usize =
@@ -738,7 +742,7 @@ impl Keyspaces {
     }
 }
 
-/// The places of the keyspaces that changed and of the one whose turn it is.
+/// Returns `maintenance_slot` and the slots of the changed keyspaces, without duplicates.
 fn slots_to_maintain(
     maintenance_slot: usize,
     changed: &[(KeyspaceId, Revision)],

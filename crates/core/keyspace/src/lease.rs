@@ -1,4 +1,4 @@
-//! Leases: what is replicated of them. When one expires is the replica's to decide.
+//! The replicated state of leases. The replica decides when a lease expires.
 
 use core::time::Duration;
 
@@ -15,12 +15,12 @@ const TTL_MAX: Duration = Duration::from_secs(9_000_000_000);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lease {
     pub id: LeaseId,
-    /// How long it lives without a renewal.
+    /// Time to live without a renewal.
     pub ttl: Duration,
-    /// Which grant this is, counted over the group. An expiry names it, so that it cannot end a
-    /// later lease with the same id.
+    /// A group-wide grant counter. An expiry includes it, so that it cannot affect a later lease
+    /// with the same id.
     pub generation: u64,
-    /// The agreed time of the grant.
+    /// The timestamp of the granting entry.
     pub granted: Time,
 }
 
@@ -28,7 +28,6 @@ pub struct Lease {
 pub struct AttachedKey {
     pub keyspace: KeyspaceId,
     pub key: Bytes,
-    /// What the lease's end does to it.
     pub on_expiry: OnExpiry,
 }
 
@@ -39,7 +38,7 @@ pub(crate) type AttachmentKey = (LeaseId, KeyspaceId, Bytes);
 pub(crate) struct LeaseTable {
     pub(crate) table: SnapshotMap<LeaseId, Lease>,
     pub(crate) attachments: SnapshotMap<AttachmentKey, OnExpiry>,
-    /// The newest generation given out.
+    /// The most recently assigned generation.
     pub(crate) generation: u64,
     digest: Digest,
     scratch: Vec<u8>,
@@ -50,7 +49,7 @@ impl LeaseTable {
         self.table.get(&id)
     }
 
-    /// The keys attached to `id`, by keyspace and key.
+    /// Returns the keys attached to `id`, ordered by keyspace and key.
     pub(crate) fn keys(&self, id: LeaseId) -> Vec<AttachedKey> {
         let from = (id, KeyspaceId::new(0), Bytes::default());
         self.attachments
@@ -64,7 +63,7 @@ impl LeaseTable {
             .collect()
     }
 
-    /// Grants a lease; id zero takes one made from the entry's index.
+    /// Grants a lease. If `id` is zero, an id is derived from the entry's index.
     pub(crate) fn grant(
         &mut self,
         index: LogIndex,
@@ -85,7 +84,7 @@ impl LeaseTable {
         Ok(lease)
     }
 
-    /// Puts back a lease as it was.
+    /// Inserts a lease without validation.
     pub(crate) fn restore(&mut self, lease: Lease) {
         lease_digest_item(&lease, &mut self.scratch);
         self.digest.add(&self.scratch);
@@ -122,7 +121,7 @@ impl LeaseTable {
         self.digest
     }
 
-    /// The digest computed anew.
+    /// Recomputes the digest from scratch.
     pub(crate) fn recomputed_digest(&self) -> Digest {
         let mut digest = Digest::default();
         let mut item = Vec::new();
@@ -137,8 +136,7 @@ impl LeaseTable {
         digest
     }
 
-    /// An id that is free, not zero, positive in signed arithmetic too (as etcd's clients want),
-    /// and the same on every member.
+    /// Deterministically picks an unused id that is positive as an `i64`, as etcd clients require.
     fn unused_id(&self, index: LogIndex) -> LeaseId {
         // The finalizer of SplitMix64: a bijection, so ids of different entries differ.
         let mut mixed = index.get().wrapping_add(0x9e37_79b9_7f4a_7c15);

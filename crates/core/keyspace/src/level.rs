@@ -1,7 +1,8 @@
-//! Which feature level a command needs: the one of the release that brought it, or brought what is in
-//! it. Members of earlier releases could not read it in the log.
+//! The feature level that each command requires: that of the release that introduced the command or
+//! any of its parts. Earlier releases could not decode it.
 //!
-//! Every variant and field is named here, so that whoever adds one is made to say which level has it.
+//! The patterns name every variant and field, so that adding one fails to compile until it has a
+//! level.
 
 use crate::{
     Append, AppendCondition, Command, Compare, DeleteRange, HistoryBudget, KeyCheck, KeyRange,
@@ -11,8 +12,8 @@ use crate::{
 };
 
 impl Command {
-    /// The feature level that a cluster must have for this command to be in its log. What is nested in
-    /// it is looked at, too, however deep: [`check`](Self::check) it before.
+    /// Returns the feature level that a cluster needs for this command. Recurses without a depth
+    /// limit, so call [`check`](Self::check) first.
     #[must_use]
     pub fn feature_level(&self) -> u32 {
         match self {

@@ -1,20 +1,19 @@
-//! The store's state machine: keyspaces with dense revisions, transactions, one history, watches
-//! and leases.
+//! The store's state machine: keyspaces with dense revisions, transactions, history, watches and
+//! leases.
 //!
-//! [`Keyspaces`] is a value. Entries of the log change it through [`Keyspaces::apply`], the same
-//! way on every member: no clock, no randomness, no iteration order that could differ. A request
-//! is checked in full before its first write, so that a refused one leaves no trace.
+//! Log entries change [`Keyspaces`] through [`Keyspaces::apply`], which is deterministic: it uses
+//! no clock, randomness or unspecified iteration order. A request is fully validated before its
+//! first write, so a rejected request has no effect.
 //!
-//! Each keyspace has a *key index* (each key's versions) and a *history* (each revision's events)
-//! over the same shared versions. Readers of the past use the index, watchers are [`WatchCursor`]s over
-//! the history, snapshots use both. Compaction is an agreed revision; freeing what lies below it
-//! is each member's own affair, a few events with each entry.
+//! Each keyspace has a *key index* (each key's versions) and a *history* (each revision's events),
+//! which share the same versions. Historical reads use the index, a watch is a [`WatchCursor`] over
+//! the history, and snapshots use both. The compaction revision is replicated. Each member frees
+//! the memory below it independently, a few events per entry.
 //!
-//! A request of a client's [`ClientSession`] is done once, however often it is in the log, and answered
-//! each time as it was.
+//! A request in a [`ClientSession`] runs once, however often it appears in the log. Duplicates get
+//! the original response.
 //!
-//! Not here: who may do what, when a lease expires, and which watcher waits for whom. The replica
-//! decides these.
+//! Authorization, lease timers and waking watchers are left to the layers above.
 
 #![no_std]
 

@@ -4,15 +4,14 @@ use alloc::vec::Vec;
 
 use synod_base::{Decode, DecodeError, Encode, Reader};
 
-/// The hash of a name. Callers choose names, so it has to be one whose collisions nobody can make: two streams
-/// with one hash would count as one.
+/// The hash of a name. It must be collision-resistant, because clients choose the names, and two
+/// streams with the same hash would be merged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-// Aligned to 16, it would pad millions of entries.
+// 16-byte alignment would add padding to millions of entries.
 #[repr(Rust, packed(8))]
 pub struct NameHash(pub(crate) u128);
 
 impl NameHash {
-    /// That of a name.
     #[must_use]
     pub fn new(name: &[u8]) -> Self {
         use sha2::Digest as _;

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use synod_base::{KeyspaceId, Revision};
 
-/// What the state keeps for a running snapshot.
+/// The oldest revision of each keyspace that a snapshot in progress needs.
 #[derive(Clone, Debug)]
 pub(crate) struct SnapshotPin {
     pub(crate) number: u64,
@@ -12,8 +12,8 @@ pub(crate) struct SnapshotPin {
 }
 
 impl SnapshotPin {
-    /// The revision of `keyspace` below which events may be freed; `None` when it is younger than
-    /// the pin.
+    /// Returns the revision of `keyspace` below which events may be freed, or `None` if the
+    /// keyspace was created after the pin.
     pub(crate) fn hold(&self, keyspace: KeyspaceId) -> Option<Revision> {
         self.holds.get(keyspace.get() as usize - 1).copied()
     }

@@ -1,8 +1,8 @@
-//! What a transaction will do, decided in full before its first write.
+//! Plans a transaction in full before its first write.
 //!
-//! All compares, also nested ones, are evaluated on the state before the transaction, which fixes
-//! the path through its branches. Then every operation on the path is checked. What remains cannot
-//! fail, so that a refused transaction leaves no trace.
+//! All compares, including nested ones, are evaluated on the state before the transaction, which
+//! fixes the path through its branches. Then every operation on that path is checked. Execution
+//! cannot fail afterwards, so a rejected transaction has no effect.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -27,7 +27,7 @@ pub(crate) struct TxnPlan {
     pub(crate) suffixed_keys: VecDeque<Bytes>,
     /// The next numbers of the counters used.
     pub(crate) counters: BTreeMap<(KeyspaceId, Bytes), u64>,
-    /// The agreed time, and the records that were stored by it.
+    /// The timestamp for appended records.
     pub(crate) now: Time,
     pub(crate) appended: Vec<StoredRecord>,
     /// Bytes that puts may add, by keyspace.
@@ -36,7 +36,7 @@ pub(crate) struct TxnPlan {
     record_growth: BTreeMap<KeyspaceId, u64>,
 }
 
-/// A list of booleans, whose first few take no allocation.
+/// A list of booleans that stores the first 64 inline.
 #[derive(Debug, Default)]
 pub(crate) struct BranchDecisions {
     len: usize,
@@ -54,7 +54,7 @@ impl BranchDecisions {
         self.len += 1;
     }
 
-    /// The decision at `nth`, which moves on to the next.
+    /// Returns the decision at `txn_index` and increments the index.
     pub(crate) fn read_next(&self, txn_index: &mut usize) -> bool {
         assert!(*txn_index < self.len, "each transaction on the path was decided");
         let decision = match txn_index.checked_sub(u64::BITS as usize) {
@@ -67,7 +67,8 @@ impl BranchDecisions {
 }
 
 impl Keyspaces {
-    /// Decides and checks a transaction whose shape was checked.
+    /// Chooses the branches and checks their operations. `txn` must have passed stateless
+    /// validation.
     pub(crate) fn plan(&self, txn: &Txn) -> Result<TxnPlan, Error> {
         self.check_keyspaces(txn)?;
         let mut plan = TxnPlan::default();
@@ -81,7 +82,7 @@ impl Keyspaces {
         Ok(plan)
     }
 
-    /// All keyspaces named anywhere must exist, also on branches not taken.
+    /// Checks that every referenced keyspace exists, even in branches that are not taken.
     fn check_keyspaces(&self, txn: &Txn) -> Result<(), Error> {
         for compare in &txn.compares {
             self.keyspace(compare.keyspace)?;
@@ -161,12 +162,12 @@ impl Keyspaces {
         Ok(())
     }
 
-    /// Takes the next number of the counter that `put` uses.
+    /// Reserves the next value of the counter that `put` uses.
     fn next_counter_value(&self, put: &Put, plan: &mut TxnPlan) -> u64 {
         let counter = (put.keyspace, put.key.clone());
         let stored = self.counters.get(&counter).copied();
         if stored.is_none() {
-            // A new counter stays for good and counts as live bytes.
+            // A counter is never removed, and counts as live bytes.
             let growth = weight(put.key.len(), 0);
             if !plan.counters.contains_key(&counter) {
                 *plan.growth.entry(put.keyspace).or_default() += growth;
@@ -192,13 +193,13 @@ impl Keyspaces {
 }
 
 impl Txn {
-    /// The operations to run.
+    /// Returns the operations of the chosen branch.
     pub(crate) fn branch(&self, succeeded: bool) -> &[Op] {
         if succeeded { &self.then } else { &self.otherwise }
     }
 }
 
-/// Collects the writes on the path with their resolved keys; refuses a key written twice.
+/// Collects the writes on the path with their resolved keys; rejects a key written twice.
 fn path_writes<'a>(
     txn: &Txn,
     txn_index: &mut usize,

@@ -1,4 +1,4 @@
-//! Reads: key ranges, and what to return of them.
+//! Key ranges, and range requests and responses.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -11,11 +11,11 @@ use crate::KeyValue;
 /// A set of adjacent keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyRange {
-    /// Every key at or after the first.
+    /// Every key at or after this one.
     From(Bytes),
     /// Exactly this key.
     Key(Bytes),
-    /// From the first, up to but not including the second.
+    /// The half-open range `start..end`.
     Span(Bytes, Bytes),
 }
 
@@ -29,7 +29,7 @@ impl KeyRange {
         Self::Key(key.into())
     }
 
-    /// Every key that starts with `prefix`.
+    /// Returns the range of keys that start with `prefix`.
     pub fn prefix(prefix: impl Into<Bytes>) -> Self {
         let start = prefix.into();
         let mut end = start.to_vec();
@@ -42,7 +42,7 @@ impl KeyRange {
         Self::From(start)
     }
 
-    /// First and last key as bounds that an ordered map accepts.
+    /// Returns the bounds for a range query on an ordered map.
     pub(crate) fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
         match self {
             Self::From(start) => (Bound::Included(&**start), Bound::Unbounded),
@@ -54,7 +54,6 @@ impl KeyRange {
         }
     }
 
-    /// Whether `key` belongs to the set.
     #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {
         match self {
@@ -69,9 +68,9 @@ impl KeyRange {
 pub struct RangeRequest {
     pub keyspace: KeyspaceId,
     pub range: KeyRange,
-    /// The state to read; `None` for the newest.
+    /// The revision to read at; `None` for the newest.
     pub revision: Option<Revision>,
-    /// The most keys to return; `None` for all.
+    /// Maximum number of keys to return; `None` for all.
     pub limit: Option<usize>,
     /// The order of the result; `None` for key order.
     pub sort: Option<RangeSort>,
@@ -83,7 +82,7 @@ pub struct RangeRequest {
 }
 
 impl RangeRequest {
-    /// All of `range` at the newest revision, in key order.
+    /// Creates a request for all of `range` at the newest revision, in key order.
     #[must_use]
     pub fn new(keyspace: KeyspaceId, range: KeyRange) -> Self {
         Self {
@@ -110,7 +109,6 @@ pub struct RangeSort {
 pub enum SortTarget {
     CreateRevision,
     Key,
-    /// The last writing revision.
     ModRevision,
     Value,
     Version,
@@ -125,9 +123,7 @@ pub enum SortDirection {
 /// Bounds on the revisions of returned keys; both ends inclusive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RevisionFilter {
-    /// Created at or after.
     pub min_create: Option<Revision>,
-    /// Created at or before.
     pub max_create: Option<Revision>,
     pub min_mod: Option<Revision>,
     pub max_mod: Option<Revision>,
@@ -136,9 +132,9 @@ pub struct RevisionFilter {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RangeResponse {
     pub kvs: Vec<Arc<KeyValue>>,
-    /// Whether the limit cut the result.
+    /// Whether the limit truncated the result.
     pub more: bool,
-    /// How many keys the range holds, whatever the limit and the filters.
+    /// Number of keys in the range, ignoring the limit and the filters.
     pub count: usize,
     /// The keyspace's newest revision when read.
     pub revision: Revision,

@@ -1,6 +1,7 @@
 //! Keys that keep records beyond a keyspace's [`RecordRetention`](crate::RecordRetention).
 //!
-//! Only the leader reads them, when it proposes to drop records. They do not affect how entries apply.
+//! Only the leader reads them, when it proposes to drop records. They do not affect how entries
+//! apply.
 
 use synod_base::{KeyspaceId, Position};
 

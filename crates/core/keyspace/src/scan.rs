@@ -1,4 +1,4 @@
-//! How a range is read: at once, or part by part while writes go on.
+//! Range reads, either in one step or incrementally between writes.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -13,13 +13,13 @@ use crate::{
 };
 
 impl Keyspace {
-    /// Whether `request` can be answered.
+    /// Checks that the range is valid and the revision is readable.
     pub(crate) fn check_range(&self, request: &RangeRequest) -> Result<(), Error> {
         request.range.check()?;
         request.revision.map_or(Ok(()), |revision| self.check_readable(revision))
     }
 
-    /// Answers a request that was checked. Within a transaction, its own writes are seen.
+    /// Executes a checked request. Within a transaction, it sees that transaction's writes.
     pub(crate) fn range(&self, request: &RangeRequest) -> RangeResponse {
         let newest = if self.pending.is_empty() { self.revision } else { self.pending_revision() };
         let read_revision = request.revision.unwrap_or(newest);
@@ -31,17 +31,17 @@ impl Keyspace {
     }
 }
 
-/// What was found of a range so far.
+/// Accumulates the result of a range read.
 #[derive(Clone, Debug, Default)]
 struct RangeCollector {
     kvs: Vec<Arc<KeyValue>>,
     count: usize,
-    /// The value of all keys where values are not wanted.
+    /// The empty value that all `keys_only` results share.
     empty_value: Option<Bytes>,
 }
 
 impl RangeCollector {
-    /// The next key as the reader sees it.
+    /// Adds the next key, given its version at the read revision.
     fn push(&mut self, request: &RangeRequest, visible: Option<&Arc<KeyValue>>) {
         let Some(kv) = visible.filter(|kv| !kv.is_tombstone()) else { return };
         let limit = request.limit.unwrap_or(usize::MAX);
@@ -79,24 +79,24 @@ impl RangeCollector {
     }
 }
 
-/// A range that is read part by part, as it was when that began.
+/// An incremental range read at a fixed revision.
 #[derive(Clone, Debug)]
 pub struct RangeScan {
     request: RangeRequest,
-    /// The state that is read.
     read_revision: Revision,
-    /// The newest when it began.
+    /// The keyspace's revision when the scan started.
     newest: Revision,
-    /// The last key that was looked at.
+    /// The last key visited.
     last: Option<Bytes>,
     collector: RangeCollector,
-    /// It had to begin again, for versions that it needed were gone.
+    /// Whether the scan restarted because versions that it needed were trimmed.
     restarted: bool,
 }
 
 impl RangeScan {
-    /// The keyspace, and the first revision whose events must be [spared](Keyspaces::spare) until it is
-    /// done: they hold the versions that it sees.
+    /// Returns the keyspace and the first revision whose events must be
+    /// [held](Keyspaces::hold_history) until the scan finishes. Those events keep the scan's
+    /// versions alive.
     #[must_use]
     pub fn required_history(&self) -> (KeyspaceId, Revision) {
         (self.request.keyspace, self.read_revision.next())
@@ -104,10 +104,10 @@ impl RangeScan {
 }
 
 impl Keyspaces {
-    /// Begins to read a range.
+    /// Starts an incremental range read.
     ///
     /// # Errors
-    /// As for [`range`](Self::range).
+    /// Fails like [`range`](Self::range).
     pub fn scan(&self, request: RangeRequest) -> Result<RangeScan, Error> {
         let keyspace = self.keyspace(request.keyspace)?;
         keyspace.check_range(&request)?;
@@ -117,13 +117,14 @@ impl Keyspaces {
         Ok(RangeScan { request, read_revision, newest, last, collector, restarted: false })
     }
 
-    /// Looks at the next keys, `keys_max` at most. Returns `None` while there are more.
+    /// Visits up to `keys_max` more keys. Returns `None` until the scan is complete.
     ///
-    /// Versions that it needs may be gone: in a state that came as a snapshot, or when this member held
-    /// too much. Then it begins again, and the second time it is done at once.
+    /// The scan's versions may be lost when a snapshot is installed or the hold limits are
+    /// exceeded. The scan then restarts. If that happens again, it reads the whole range in one
+    /// step.
     ///
     /// # Errors
-    /// When it was to be read at a revision that is gone.
+    /// Fails if the requested revision is no longer available.
     pub fn continue_scan(
         &self,
         scan: &mut RangeScan,
@@ -156,14 +157,14 @@ impl RangeRequest {
         self.sort.is_some_and(|sort| sort.target == SortTarget::Value)
     }
 
-    /// Whether order and filters look at every key before the limit cuts.
+    /// Returns whether sorting or filtering must see every key before the limit applies.
     fn needs_all_keys(&self) -> bool {
         self.sort.is_some() || !self.filter.is_unbounded()
     }
 }
 
 impl KeyRange {
-    /// Whether the range names something: a single key must not be empty.
+    /// Rejects an empty single key.
     pub(crate) fn check(&self) -> Result<(), Error> {
         match self {
             Self::Key(key) if key.is_empty() => Err(Error::EmptyKey),

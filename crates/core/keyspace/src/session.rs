@@ -1,14 +1,14 @@
-//! Client sessions: a request that a client sends again is done once, and answered as it was.
+//! Client sessions, which make a retried request run once and return its original response.
 //!
-//! A client that hears nothing cannot know whether its request was done, and asks again. Each
-//! request of a session carries a sequence number; the group remembers which of the newest
-//! [`SESSION_WINDOW`] were done, and with what answer, refusals too. All of it is replicated state,
-//! in digests and snapshots, for it must outlive leaders (Ongaro's thesis, §6.3).
+//! A client that gets no response cannot know whether its request ran, so it retries. Each request
+//! of a session carries a sequence number, and the group caches the responses, including errors,
+//! for the newest [`SESSION_WINDOW`] numbers. The cache must survive leader changes, so it is
+//! replicated state, covered by digests and snapshots (Ongaro's thesis, §6.3).
 //!
-//! The thesis serves one request at a time; here a window of them may be on its way and arrive in
-//! any order. What lies behind the window is neither done nor answered: it was done long ago, or
-//! comes too late. Memory is bounded thrice: sessions idle for long end, at most so many are open,
-//! and the oldest answers go when all together grow too large.
+//! The thesis allows one request at a time. Here a window of requests may be in flight and arrive
+//! in any order. A request behind the window is rejected: it either ran long ago or arrived too
+//! late. Three limits bound memory: an idle timeout, the number of sessions, and the total size of
+//! cached responses.
 
 mod accounting;
 
@@ -22,23 +22,23 @@ use crate::{ApplyEffects, Error, SessionBudget};
 
 pub(crate) use accounting::{CachedReply, ReplyKey};
 
-/// How many sequence numbers of a session, counted back from its newest, are told apart. A client
-/// has at most this many requests on their way.
+/// Number of recent sequence numbers that a session tracks. A client may have at most this many
+/// requests in flight.
 pub const SESSION_WINDOW: u64 = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClientSession {
     pub client: ClientId,
-    /// The agreed time of its last new request, or of its opening.
+    /// The timestamp of the session's last new request, or of its creation.
     pub last_used: Time,
 }
 
-/// What is remembered of a client.
+/// The replicated state of one session.
 #[derive(Clone, Debug)]
 pub(crate) struct SessionEntry {
-    /// When it last asked for something new.
+    /// The timestamp of the last new request.
     pub(crate) last_used: Time,
-    /// The requests done within the window, by ascending number.
+    /// The completed requests within the window, ordered by sequence number.
     pub(crate) replies: VecDeque<CachedReply>,
 }
 
@@ -53,16 +53,16 @@ impl SessionEntry {
     }
 }
 
-/// How a request stands to what its session remembers.
+/// The result of looking up a request in its session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum DedupStatus {
-    /// It was done, with this answer.
+    /// The request already ran, with this encoded response.
     Done(Bytes),
     /// The session is not open.
     Expired,
-    /// It was done but its answer is gone, or it is behind the window.
+    /// The request ran but its response was evicted, or it is behind the window.
     Evicted,
-    /// It is to be done.
+    /// The request has not run yet.
     New,
 }
 
@@ -76,7 +76,7 @@ pub(crate) struct SessionTable {
 }
 
 impl SessionTable {
-    /// How the request stands at `now`. Changes nothing.
+    /// Looks up a request as of `now`.
     pub(crate) fn dedup_status(
         &self,
         (client, sequence): ReplyKey,
@@ -104,9 +104,9 @@ impl SessionTable {
         DedupStatus::New
     }
 
-    /// Opens the session that belongs to the entry at `index`.
+    /// Opens a session whose id is the entry's `index`.
     pub(crate) fn open(&mut self, index: LogIndex, now: Time, budget: &SessionBudget) -> ClientId {
-        // Entries count from 1 and never twice, so that no id is zero or given out again.
+        // Log indexes start at 1 and are unique, so ids are nonzero and never reused.
         let client = ClientId::new(index.get());
         self.restore(client, now);
         while self.idle.len() > budget.sessions_max.max(1) {
@@ -117,7 +117,7 @@ impl SessionTable {
         client
     }
 
-    /// Puts back a session that remembers nothing yet.
+    /// Inserts a session without cached replies.
     pub(crate) fn restore(&mut self, client: ClientId, last_used: Time) {
         self.close(client);
         self.table.insert(client, SessionEntry { last_used, replies: VecDeque::new() });
@@ -125,7 +125,7 @@ impl SessionTable {
         self.accounting.add_session(client, last_used);
     }
 
-    /// Ends a session. Returns whether it was open.
+    /// Closes a session. Returns whether it was open.
     pub(crate) fn close(&mut self, client: ClientId) -> bool {
         let Some(session) = self.table.remove(&client) else { return false };
         self.idle.remove(&(session.last_used, client));
@@ -136,7 +136,7 @@ impl SessionTable {
         true
     }
 
-    /// Notes that an open session is used at `now`.
+    /// Records that an open session was used at `now`.
     pub(crate) fn touch(&mut self, client: ClientId, now: Time) {
         let session = self.table.get_mut(&client).expect("only open sessions are used");
         let previous = core::mem::replace(&mut session.last_used, now);
@@ -148,7 +148,7 @@ impl SessionTable {
         }
     }
 
-    /// Ends the sessions that are idle for longer than they may at `now`.
+    /// Closes the sessions whose idle timeout has passed.
     pub(crate) fn expire(&mut self, now: Time, budget: &SessionBudget) {
         while let Some((last_used, client)) = self.idle.first().copied()
             && now.since(last_used) > budget.idle
@@ -158,7 +158,7 @@ impl SessionTable {
         }
     }
 
-    /// Remembers what the entry at `index` did for a request, unless it ended the session.
+    /// Caches the result of a request, unless the request closed its own session.
     pub(crate) fn cache_result(
         &mut self,
         index: LogIndex,
@@ -170,7 +170,7 @@ impl SessionTable {
         let reply = self.accounting.make_reply((client, sequence), index, result);
         match session.find(sequence) {
             Ok(slot) => {
-                // Only a bug put back on purpose does a request again.
+                // Only a mutant runs a request twice.
                 let previous = core::mem::replace(&mut session.replies[slot], reply);
                 self.accounting.remove_reply(client, &previous);
             }
@@ -191,7 +191,8 @@ impl SessionTable {
         }
     }
 
-    /// Puts back a reply as it was. Returns whether it may follow those of the session so far.
+    /// Restores a reply from a snapshot. Returns `false` if the session is unknown, or the reply is
+    /// out of order or outside the window.
     pub(crate) fn restore_reply(&mut self, client: ClientId, reply: CachedReply) -> bool {
         let Some(session) = self.table.get_mut(&client) else { return false };
         let newest = reply.sequence;
@@ -209,7 +210,7 @@ impl SessionTable {
         self.accounting.digest()
     }
 
-    /// The digest computed anew.
+    /// Recomputes the digest from scratch.
     pub(crate) fn recomputed_digest(&self) -> Digest {
         let mut accounting = SessionAccounting::default();
         for (client, session) in self.table.iter() {
@@ -222,8 +223,10 @@ impl SessionTable {
     }
 
     fn evict_response(&mut self, (client, sequence): ReplyKey) {
-        let session = self.table.get_mut(&client).expect("answers are of open sessions");
-        let slot = session.find(sequence).expect("answers are of requests done");
+        let session =
+            self.table.get_mut(&client).expect("a cached response belongs to an open session");
+        let slot =
+            session.find(sequence).expect("a cached response belongs to a completed request");
         let reply = &mut session.replies[slot];
         self.accounting.remove_reply(client, reply);
         reply.response = None;

@@ -1,12 +1,12 @@
-//! Snapshots at a pinned entry, cut in chunks while entries go on.
+//! Snapshots of a pinned state, written in chunks while entries continue to apply.
 //!
-//! Beginning costs one step per keyspace. From then on keys are read at the pinned revision, like
-//! any read of the past, and compacted events are not freed below the pinned compaction revision;
-//! leases, counters and sessions, which have no past, put aside the old value of what changes. A member
-//! that cannot hold as much as a slow snapshot needs gives the snapshot up, never its own writes.
+//! Starting a snapshot takes constant time per keyspace. Keys are then read at the pinned revision,
+//! like any historical read, and events from the pinned compaction revision on are not freed.
+//! Leases, counters and sessions have no history, so they preserve old values on change. If a slow
+//! snapshot holds too much memory, the member aborts it rather than block writes.
 //!
-//! An event is a version with its predecessor, so the history costs the snapshot only one short
-//! row per revision: restoring links the versions again, and shares them with the index.
+//! An event is a version with its predecessor, so the history needs only one short row per
+//! revision. Restoring relinks the versions and shares them with the index.
 
 mod record;
 mod restore;
@@ -33,16 +33,15 @@ pub use restore::{KeyspacesRestorer, RestoreError};
 
 /// Version of the snapshot format, the first byte of each chunk.
 const VERSION: u8 = 2;
-/// Keys and entries looked at per chunk, at most, also when few of them are in the snapshot.
+/// Maximum number of keys and entries visited per chunk, including those that the snapshot omits.
 const VISITS_MAX: usize = 4096;
 
-/// The snapshot took so long that the member could not hold its past any longer, or another one
-/// has begun. Begin again.
+/// The snapshot exceeded the member's hold limits, or another snapshot replaced it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ThisError)]
-#[error("the snapshot was given up; begin another one")]
+#[error("the snapshot was aborted; start another one")]
 pub struct SnapshotAbortedError;
 
-/// A running snapshot: what was pinned, and how far it was cut.
+/// A snapshot in progress: the pinned metadata and the position of the next chunk.
 #[derive(Clone, Debug)]
 pub struct SnapshotCursor {
     pin: u64,
@@ -53,20 +52,20 @@ pub struct SnapshotCursor {
 }
 
 impl SnapshotCursor {
-    /// The last entry that the snapshot contains.
+    /// Returns the index of the last entry that the snapshot includes.
     #[must_use]
     pub fn applied_index(&self) -> LogIndex {
         self.header.applied
     }
 
-    /// The digest of the state in it.
+    /// Returns the digest of the pinned state.
     #[must_use]
     pub fn digest(&self) -> Digest {
         self.digest
     }
 }
 
-/// The group's own state.
+/// The group-wide part of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct GroupHeader {
     applied: LogIndex,
@@ -75,7 +74,6 @@ struct GroupHeader {
     config: KeyspacesConfig,
 }
 
-/// A keyspace's own state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct KeyspaceMeta {
     id: KeyspaceId,
@@ -84,7 +82,7 @@ struct KeyspaceMeta {
     history_budget: Option<HistoryBudget>,
     revision: Revision,
     compaction: Revision,
-    /// The record before the newest ones of its streams, and the last one.
+    /// The bounds of the recent stream records: exclusive start and inclusive end.
     recent_span: (Position, Position),
     retained: RetentionState,
     earlier_gaps: Vec<PositionGap>,
@@ -105,35 +103,35 @@ impl KeyspaceMeta {
         }
     }
 
-    /// The oldest revision with events.
+    /// Returns the oldest revision with events.
     fn first_revision(&self) -> Revision {
         self.compaction.max(FIRST_EVENT_REVISION)
     }
 }
 
-/// What comes next, in the order of the snapshot.
+/// The section to write next, and the resume point within it. Variants are in snapshot order, and a
+/// leading `usize` is a keyspace's slot.
 #[derive(Clone, Debug)]
 enum SnapshotSection {
     Header,
     Leases(Option<LeaseId>),
     Keyspace(usize),
-    /// The next revision, and the next of its events when its row is written.
+    /// The next revision and, once its row is written, its next event.
     Revisions(usize, Revision, Option<usize>),
-    /// The last key, and the last version of it if others follow.
+    /// The last key written and, if more versions follow, its last version written.
     Keys(usize, Option<Bytes>, Option<Revision>),
-    /// The last of the newest records.
+    /// The last record summary written.
     Summaries(usize, Position),
-    /// The last stream.
+    /// The last stream written.
     Streams(usize, Option<NameHash>),
     Attachments(Option<AttachmentKey>),
     Counters(Option<(KeyspaceId, Bytes)>),
-    /// The last session, and the last of its replies.
+    /// The last session and reply written.
     Sessions(Option<(ClientId, Option<u64>)>),
     End,
     Done,
 }
 
-/// A chunk being filled.
 struct ChunkBuilder {
     bytes: Vec<u8>,
     bytes_max: usize,
@@ -141,7 +139,7 @@ struct ChunkBuilder {
 }
 
 impl ChunkBuilder {
-    /// Never before the first record, so that each chunk makes progress.
+    /// Ignores the size limit until the first record, so that each chunk makes progress.
     fn is_full(&self) -> bool {
         (self.bytes.len() > 1 && self.bytes.len() >= self.bytes_max) || self.visits >= VISITS_MAX
     }
@@ -152,7 +150,7 @@ impl ChunkBuilder {
 }
 
 impl Keyspaces {
-    /// Pins the present state for a snapshot. One runs at a time: an earlier one is lost.
+    /// Pins the current state for a snapshot, aborting any snapshot in progress.
     pub fn start_snapshot(&mut self) -> SnapshotCursor {
         self.pin_count += 1;
         let keyspaces: Vec<KeyspaceMeta> = self.keyspaces.iter().map(KeyspaceMeta::new).collect();
@@ -179,11 +177,11 @@ impl Keyspaces {
         }
     }
 
-    /// The next chunk of the snapshot: about `bytes_max` bytes, more only by the last key or
-    /// value in it, and less where few keys that were looked at belong to it. `None` at the end.
+    /// Returns the next chunk, or `None` at the end. A chunk exceeds `bytes_max` only by its last
+    /// key or value, and is shorter if few of the visited keys belong to the snapshot.
     ///
     /// # Errors
-    /// When the snapshot was given up: then chunks cut so far are of no use.
+    /// Fails if the snapshot was aborted. Earlier chunks must then be discarded.
     pub fn next_chunk(
         &self,
         cursor: &mut SnapshotCursor,
@@ -205,7 +203,7 @@ impl Keyspaces {
         Ok(Some(chunk.bytes))
     }
 
-    /// Ends a snapshot, finished or not, so that the past it needed can be freed.
+    /// Releases a snapshot, finished or not, so that its history can be freed.
     pub fn end_snapshot(&mut self, cursor: &SnapshotCursor) {
         if self.pin.as_ref().is_some_and(|pin| pin.number == cursor.pin) {
             self.unpin();
@@ -336,8 +334,8 @@ impl Keyspaces {
         SnapshotSection::End
     }
 
-    /// Writes the row of one revision, or what is left of the keys of its events. A single event
-    /// needs no key: its revision finds its version.
+    /// Writes the row of one revision, or the remaining keys of its events. A single event needs no
+    /// key, because the revision identifies its version.
     fn fill_revision(
         &self,
         meta: &KeyspaceMeta,
@@ -406,8 +404,7 @@ impl Keyspaces {
         SnapshotSection::Summaries(slot, before)
     }
 
-    /// Writes the newest records of streams after `last`. There are no new ones among them, since each has its
-    /// place.
+    /// Writes the record summaries after `last`, up to the pinned position.
     fn fill_summaries(
         &self,
         meta: &KeyspaceMeta,
@@ -474,7 +471,7 @@ fn fill_versions<'a>(
 ) -> Option<Revision> {
     let first = meta.first_revision();
     let mut versions = versions.take_while(|kv| kv.mod_revision <= meta.revision).peekable();
-    // A key is named once, so that the records are the same wherever chunks end.
+    // Write each key once, so that the records do not depend on chunk boundaries.
     let mut key_written = last.is_some();
     while let Some(kv) = versions.next() {
         let next = versions.peek().map(|next| next.mod_revision);

@@ -1,26 +1,26 @@
-//! A map whose past can be read while it changes.
+//! An ordered map with a copy-on-write snapshot.
 
 use alloc::collections::BTreeMap;
 use core::cmp::Ordering;
 use core::ops::Bound;
 
-/// An ordered map with at most one pin. From the pin on, the first change of each entry puts its
-/// old value aside, so that a snapshot reads the entries as they were. Pinning costs nothing; each
-/// change costs one more insertion while a pin holds.
+/// An ordered map whose state can be pinned for one snapshot at a time. While it is pinned, the
+/// first change to each entry preserves the old value. Pinning is O(1), and each change then costs
+/// one extra insertion.
 #[derive(Clone, Debug)]
 pub(crate) struct SnapshotMap<K, V, Live = BTreeMap<K, V>> {
     live: Live,
     preserved: Option<BTreeMap<K, Option<V>>>,
 }
 
-/// What keeps the present entries of a ledger.
+/// Storage for the live entries of a [`SnapshotMap`].
 pub(crate) trait OrderedMap<K, V> {
     fn len(&self) -> usize;
     fn get(&self, key: &K) -> Option<&V>;
     fn get_mut(&mut self, key: &K) -> Option<&mut V>;
     fn insert(&mut self, key: K, value: V) -> Option<V>;
     fn remove(&mut self, key: &K) -> Option<V>;
-    /// The entries from `start` on, ascending.
+    /// Returns the entries from `start` on, in ascending order.
     fn iter_from<'a>(&'a self, start: Bound<K>) -> impl Iterator<Item = (&'a K, &'a V)>
     where
         K: 'a,
@@ -38,7 +38,6 @@ impl<K: Ord + Clone, V: Clone, Live: OrderedMap<K, V>> SnapshotMap<K, V, Live> {
         self.live.get(key)
     }
 
-    /// An entry to change in place.
     pub(crate) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         let value = self.live.get_mut(key)?;
         if let Some(preserved) = &mut self.preserved
@@ -72,12 +71,12 @@ impl<K: Ord + Clone, V: Clone, Live: OrderedMap<K, V>> SnapshotMap<K, V, Live> {
         self.live.iter_from(Bound::Unbounded)
     }
 
-    /// The entries at or after `from`.
+    /// Returns the entries at or after `from`.
     pub(crate) fn iter_from(&self, from: &K) -> impl Iterator<Item = (&K, &V)> {
         self.live.iter_from(Bound::Included(from.clone()))
     }
 
-    /// Starts a pin at the present state; an earlier one ends.
+    /// Pins the current state, replacing any earlier pin.
     pub(crate) fn pin(&mut self) {
         self.preserved = Some(BTreeMap::new());
     }
@@ -86,12 +85,12 @@ impl<K: Ord + Clone, V: Clone, Live: OrderedMap<K, V>> SnapshotMap<K, V, Live> {
         self.preserved = None;
     }
 
-    /// How many old values are put aside.
+    /// Returns the number of preserved old values.
     pub(crate) fn preserved_len(&self) -> usize {
         self.preserved.as_ref().map_or(0, BTreeMap::len)
     }
 
-    /// An entry as it was when the pin began.
+    /// Returns the value of `key` in the pinned state.
     pub(crate) fn get_pinned(&self, key: &K) -> Option<&V> {
         match self.preserved.as_ref().and_then(|preserved| preserved.get(key)) {
             Some(preserved) => preserved.as_ref(),
@@ -99,7 +98,7 @@ impl<K: Ord + Clone, V: Clone, Live: OrderedMap<K, V>> SnapshotMap<K, V, Live> {
         }
     }
 
-    /// The entries after `after`, or all, as they were when the pin began.
+    /// Returns the entries of the pinned state, resuming after the key `after` if given.
     pub(crate) fn iter_pinned<'a>(
         &'a self,
         after: Option<&'a K>,
@@ -184,7 +183,7 @@ mod tests {
         map.insert(4, 'd');
         map.pin();
         map.insert(0, 'n');
-        *map.get_mut(&2).expect("there") = 'x';
+        *map.get_mut(&2).expect("key exists") = 'x';
         map.remove(&1);
         map.insert(1, 'z');
         map.insert(3, 'n');
@@ -192,7 +191,7 @@ mod tests {
         map.remove(&4);
         assert_eq!(map.get_pinned(&2), Some(&'b'));
         assert_eq!(map.get_pinned(&3), None);
-        *map.get_mut(&2).expect("there") = 'y';
+        *map.get_mut(&2).expect("key exists") = 'y';
         assert_eq!(pinned_entries(&map), vec![(1, 'a'), (2, 'b'), (4, 'd')]);
         assert_eq!(map.iter_pinned(Some(&1)).count(), 2);
         map.unpin();

@@ -1,5 +1,6 @@
-//! What a keyspace remembers of its streams: how far each has come, and what conditions need of the newest
-//! records. Bodies are not here: [`ApplyEffects::appended`](crate::ApplyEffects::appended) hands them out once.
+//! The replicated state of a keyspace's streams: each stream's head, and summaries of recent
+//! records for append conditions. Record bodies are not stored here;
+//! [`ApplyEffects::appended`](crate::ApplyEffects::appended) returns them once.
 
 mod linear_hash_map;
 mod recent;
@@ -20,15 +21,14 @@ pub(crate) use recent::{RECENT_MAX, RecentRecords, RecordSummary};
 pub use retention::RecordRetention;
 pub(crate) use retention::{PositionGap, RetentionState, STREAMS_MAX};
 
-/// Bytes that most items of the digest stay below.
+/// A buffer capacity that fits most digest items.
 const DIGEST_ITEM_CAPACITY: usize = 96;
 
-/// Where a stream ends.
+/// The revision and position of a stream's last record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StreamHead {
-    /// That of its last record.
     pub(crate) revision: Revision,
-    /// Where that is, or was; zero for a stream that is not known.
+    /// Zero for an unknown stream. The record may have been dropped.
     pub(crate) position: Position,
 }
 
@@ -37,14 +37,16 @@ pub(crate) struct StreamTable {
     pub(crate) heads: SnapshotMap<NameHash, StreamHead, LinearHashMap<StreamHead>>,
     pub(crate) recent: RecentRecords,
     pub(crate) retained: RetentionState,
-    /// The gaps before the one in `kept` that had remembered records before them at the last restore, newest first.
+    /// The gaps before the one in `retained`, newest first. Includes only gaps that still had
+    /// recent records before them at the last restore.
     pub(crate) earlier_gaps: Vec<PositionGap>,
     digest: Digest,
 }
 
 impl StreamTable {
-    /// Checks what an append expects, and whether there is room for it beside what is `planned`. Whoever tries again
-    /// what was done is not told that it can't be done.
+    /// Checks an append's condition and the quota. `planned` accumulates the bytes that the
+    /// transaction appends. Duplicates are not counted, so a retry of a successful append cannot
+    /// exceed the quota.
     pub(crate) fn check(&self, append: &Append, planned: &mut u64) -> Result<(), Error> {
         self.check_condition(append)?;
         if self.retained.quota_bytes > 0 {
@@ -55,12 +57,12 @@ impl StreamTable {
         self.retained.check_quota(append.keyspace, *planned)
     }
 
-    /// Where a record is with the same name.
+    /// Returns the position of a recent record with the same deduplication key.
     fn find_duplicate(&self, record: &StreamRecord) -> Option<Position> {
         record.dedup_key.as_ref().and_then(|dedup_key| self.find(NameHash::new(dedup_key)))
     }
 
-    /// Where the record is that has this name.
+    /// Returns the position of the recent record with this deduplication key.
     fn find(&self, dedup_key: NameHash) -> Option<Position> {
         self.recent
             .find(dedup_key)
@@ -98,7 +100,7 @@ impl StreamTable {
         }
     }
 
-    /// Appends what is new of a checked append.
+    /// Executes a checked append, skipping duplicates.
     pub(crate) fn append(
         &mut self,
         append: &Append,
@@ -138,12 +140,11 @@ impl StreamTable {
     }
 
     pub(crate) fn head(&self, stream: NameHash) -> StreamHead {
-        // One that is not known may have been forgotten.
+        // An unknown stream may have been evicted, so its revisions must not restart at zero.
         let new = StreamHead { revision: self.retained.evicted_revision, position: Position::ZERO };
         self.heads.get(&stream).copied().unwrap_or(new)
     }
 
-    /// Moves a stream on.
     pub(crate) fn set_head(&mut self, keyspace: KeyspaceId, stream: NameHash, head: StreamHead) {
         if let Some(old) = self.heads.insert(stream, head) {
             self.digest.remove(&head_digest_item(keyspace, stream, old));
@@ -151,7 +152,7 @@ impl StreamTable {
         self.digest.add(&head_digest_item(keyspace, stream, head));
     }
 
-    /// Adds the next record's outline, and lets go of the one that is no longer among the newest.
+    /// Adds the next record's summary, and drops the one that leaves the window.
     pub(crate) fn push(&mut self, keyspace: KeyspaceId, summary: RecordSummary) -> Position {
         let position = self.recent.last().next();
         self.digest.add(&summary_digest_item(keyspace, position, &summary));
@@ -162,7 +163,7 @@ impl StreamTable {
         position
     }
 
-    /// Begins anew, after `last`, with what a snapshot has of the newest records and the streams.
+    /// Starts restoring from a snapshot whose record summaries follow position `last`.
     pub(crate) fn start_restore(&mut self, last: Position) -> Result<(), &'static str> {
         if self.recent.last() != Position::ZERO {
             return Err("a keyspace's streams once");
@@ -171,7 +172,7 @@ impl StreamTable {
         Ok(())
     }
 
-    /// Takes the next stream of a snapshot.
+    /// Restores one stream from a snapshot.
     pub(crate) fn restore_head(
         &mut self,
         keyspace: KeyspaceId,
@@ -185,7 +186,7 @@ impl StreamTable {
         Ok(())
     }
 
-    /// Keeps what is there now for a snapshot.
+    /// Pins the current state for a snapshot.
     pub(crate) fn pin(&mut self) {
         self.heads.pin();
         self.recent.pin();
@@ -196,13 +197,13 @@ impl StreamTable {
         self.recent.unpin();
     }
 
-    /// About how many bytes a snapshot takes for them.
+    /// Estimates the streams' size in a snapshot.
     pub(crate) fn snapshot_len(&self) -> u64 {
         let head_len = 1 + size_of::<NameHash>() + size_of::<StreamHead>();
         (head_len * self.heads.len()) as u64 + self.recent.snapshot_len()
     }
 
-    /// How much is put aside for a snapshot.
+    /// Returns the number of entries preserved for a snapshot.
     pub(crate) fn preserved_len(&self) -> usize {
         self.heads.preserved_len() + self.recent.preserved_len()
     }
@@ -211,7 +212,7 @@ impl StreamTable {
         self.digest
     }
 
-    /// The digest computed anew.
+    /// Recomputes the digest from scratch.
     pub(crate) fn recomputed_digest(&self, keyspace: KeyspaceId) -> Digest {
         let mut digest = Digest::default();
         for (stream, head) in self.heads.iter() {

@@ -13,14 +13,14 @@ use crate::{Append, KeyRange, KeyValue, RangeRequest, RangeResponse};
 pub struct Txn {
     /// All must hold. An empty list holds.
     pub compares: Vec<Compare>,
-    /// What to do when they do.
+    /// Runs if all compares hold.
     pub then: Vec<Op>,
-    /// What to do when one does not.
+    /// Runs if any compare fails.
     pub otherwise: Vec<Op>,
 }
 
 impl Txn {
-    /// A transaction without conditions.
+    /// Creates a transaction without conditions.
     #[must_use]
     pub fn new(then: Vec<Op>) -> Self {
         Self { compares: Vec::new(), then, otherwise: Vec::new() }
@@ -37,13 +37,13 @@ impl Txn {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Compare {
     pub keyspace: KeyspaceId,
-    /// The keys that must satisfy the check. A missing single key, and an empty range, count as
-    /// one key with all numbers zero, which satisfies no check of its value.
+    /// The keys that must satisfy the check. A missing key or an empty range counts as one key
+    /// whose numeric fields are zero and which fails every value check.
     pub range: KeyRange,
-    /// What must hold of each.
     pub check: KeyCheck,
 }
 
+/// The condition that a [`Compare`] checks on each key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyCheck {
     /// The range holds no key.
@@ -51,20 +51,17 @@ pub enum KeyCheck {
     CreateRevision(CompareOp, Revision),
     /// The lease, 0 for none.
     Lease(CompareOp, u64),
-    /// The last writing revision.
     ModRevision(CompareOp, Revision),
     /// The value, bytewise.
     Value(CompareOp, Bytes),
     Version(CompareOp, u64),
 }
 
-/// How the key's number must stand to the given one.
+/// A comparison operator, with the key's field on the left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CompareOp {
     Equal,
-    /// The key's is larger.
     Greater,
-    /// The key's is smaller.
     Less,
     NotEqual,
 }
@@ -76,20 +73,19 @@ pub enum Op {
     Put(Put),
     /// Reads keys, seeing the writes before it in the same transaction.
     Range(RangeRequest),
-    /// A transaction within the transaction.
+    /// A nested transaction.
     Txn(Txn),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Put {
     pub keyspace: KeyspaceId,
-    /// The key, or with a suffix its beginning.
+    /// The key, or its prefix if `suffix` is set.
     pub key: Bytes,
-    /// What is appended to the key at apply.
     pub suffix: Option<KeySuffix>,
     pub value: ValueChange,
     pub lease: LeaseChange,
-    /// Whether to return the version before.
+    /// Whether to return the previous version.
     pub return_prev: bool,
 }
 
@@ -114,10 +110,10 @@ impl Put {
     }
 }
 
-/// What is appended to a key when the transaction applies.
+/// A suffix that is appended to a key when the transaction applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeySuffix {
-    /// Ten decimal digits of a counter that the keyspace keeps for this key beginning, from 0.
+    /// Ten decimal digits of a per-prefix counter that starts at 0.
     Counter,
     /// Twenty decimal digits of the revision being written.
     Revision,
@@ -143,11 +139,10 @@ pub enum LeaseChange {
 pub struct LeaseAttachment {
     /// The lease, which must exist.
     pub lease: LeaseId,
-    /// What its expiry does to the key.
     pub on_expiry: OnExpiry,
 }
 
-/// What the end of a lease does to a key.
+/// The effect on a key when its lease expires or is revoked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnExpiry {
     /// The key is deleted.
@@ -160,7 +155,7 @@ pub enum OnExpiry {
 pub struct DeleteRange {
     pub keyspace: KeyspaceId,
     pub range: KeyRange,
-    /// Whether to return the versions before.
+    /// Whether to return the deleted versions.
     pub return_prev: bool,
 }
 
@@ -177,27 +172,27 @@ pub struct TxnResponse {
     pub succeeded: bool,
     /// The new revision of each keyspace that changed, by keyspace id.
     pub changed: Vec<(KeyspaceId, Revision)>,
-    /// One answer per operation of the branch that ran.
+    /// One response per operation of the branch that ran.
     pub responses: Vec<OpResponse>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OpResponse {
     Append {
-        /// How many records the stream has now.
+        /// The stream's new revision.
         revision: Revision,
-        /// Where each record is; of one that was there already, where that is.
+        /// The position of each record. A duplicate gets the position of the original.
         positions: Vec<Position>,
     },
     Delete {
         deleted: usize,
-        /// The versions before, where asked for.
+        /// The deleted versions, if requested.
         prev: Vec<Arc<KeyValue>>,
     },
     Put {
         /// The key written, with its suffix.
         key: Bytes,
-        /// The version before, where asked for and there was one.
+        /// The previous version, if it exists and was requested.
         prev: Option<Arc<KeyValue>>,
     },
     Range(RangeResponse),

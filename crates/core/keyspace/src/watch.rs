@@ -1,5 +1,5 @@
-//! Watch cursors: a place in the history. There is no second structure; a watcher far behind and
-//! one at the head read the same events.
+//! Watch cursors, which are positions in the history. There are no per-watcher queues: lagging and
+//! up-to-date watchers read the same events.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -8,23 +8,23 @@ use synod_base::{KeyspaceId, Revision, mark};
 
 use crate::{Error, Event, KeyRange, Keyspaces};
 
-/// Events that one poll looks at, at most, beside finishing a revision.
+/// Maximum number of events that one poll scans, except to finish a revision.
 const SCAN_MAX: usize = 10_000;
 
-/// A watcher's place in the history of a keyspace.
+/// A watcher's position in the history of a keyspace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchCursor {
     pub keyspace: KeyspaceId,
     pub range: KeyRange,
-    /// The first revision it has not seen. It may lie ahead; nothing before it is delivered.
+    /// The next revision to deliver. It may be in the future.
     pub next: Revision,
 }
 
-/// How much one poll may return. A revision is never split, so the last one may exceed it.
+/// Limits the size of one poll. A revision is never split, so the last one may exceed the limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PollBudget {
     pub events_max: usize,
-    /// Bytes of their keys and values.
+    /// Limit on the total size of keys and values.
     pub bytes_max: u64,
 }
 
@@ -41,15 +41,15 @@ pub struct WatchPoll {
     pub events: Vec<Arc<Event>>,
     /// Everything up to and including this revision was delivered.
     pub revision: Revision,
-    /// Whether the cursor has seen everything there is: wait for a wake-up, else poll again.
+    /// Whether the cursor is up to date. If so, wait for a wake-up; otherwise poll again.
     pub caught_up: bool,
 }
 
 impl Keyspaces {
-    /// A cursor from `from` on; `None` for the revision after the newest.
+    /// Creates a cursor that starts at `from`, or after the newest revision.
     ///
     /// # Errors
-    /// When the keyspace is unknown, the single key empty, or `from` compacted.
+    /// Fails if the keyspace is unknown, the single key is empty, or `from` is compacted.
     pub fn watch(
         &self,
         keyspace: KeyspaceId,
@@ -65,15 +65,16 @@ impl Keyspaces {
         Ok(WatchCursor { keyspace, range, next })
     }
 
-    /// The next events of `cursor`, which moves past them.
+    /// Returns the next events and advances `cursor`. Compacted events are delivered as long as
+    /// this member still holds them.
     ///
     /// # Errors
-    /// `Compacted` when compaction overtook the cursor: events are lost to it. Then it does not
-    /// move. While this member still holds compacted events, cursors read on.
+    /// Fails with `Compacted` if the cursor's next events were freed. The cursor does not move in
+    /// that case.
     pub fn poll(&self, cursor: &mut WatchCursor, budget: PollBudget) -> Result<WatchPoll, Error> {
         let keyspace = self.keyspace(cursor.keyspace)?;
         let history = &keyspace.history;
-        // The born revisions 0 and 1 have no events, so that starting there misses nothing.
+        // Revisions 0 and 1 have no events, so a cursor that starts there misses nothing.
         if cursor.next < history.floor() && cursor.next < keyspace.compaction {
             mark!(KeyspaceWatchOvertaken);
             let (requested, compacted) = (cursor.next, keyspace.compaction);

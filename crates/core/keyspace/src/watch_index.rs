@@ -1,4 +1,4 @@
-//! Which watchers an event concerns.
+//! Finds the watchers of a key.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -7,16 +7,16 @@ use synod_base::{Bytes, KeyspaceId};
 
 use crate::KeyRange;
 
-/// Watchers by the keys they want, so that a change wakes only those it concerns.
+/// Indexes watchers by key range, so that a change wakes only the affected ones.
 ///
-/// Single keys and prefixes, which nearly all watchers ask for, are found by lookup: one for the
-/// key, and one for each length of prefix in use. Other ranges are gone through one by one.
+/// Nearly all watches are on a single key or a prefix. These take one lookup for the key, and one
+/// for each prefix length in use. Other ranges are scanned linearly.
 #[derive(Clone, Debug, Default)]
 pub struct WatchIndex {
     watchers: BTreeMap<u64, (KeyspaceId, WatchTarget)>,
     keys: BTreeMap<(KeyspaceId, Bytes), BTreeSet<u64>>,
     prefixes: BTreeMap<(KeyspaceId, Bytes), BTreeSet<u64>>,
-    /// How many distinct prefixes have each length.
+    /// Number of distinct prefixes of each length.
     prefix_lens: BTreeMap<(KeyspaceId, usize), usize>,
     others: BTreeMap<KeyspaceId, BTreeMap<u64, KeyRange>>,
 }
@@ -44,7 +44,7 @@ impl WatchIndex {
         self.watchers.is_empty()
     }
 
-    /// Adds `watcher`; one with the same number is replaced.
+    /// Adds `watcher`, replacing any with the same id.
     pub fn add(&mut self, watcher: u64, keyspace: KeyspaceId, range: &KeyRange) {
         self.remove(watcher);
         let target = match range {
@@ -73,7 +73,7 @@ impl WatchIndex {
         self.watchers.insert(watcher, (keyspace, target));
     }
 
-    /// Removes `watcher`. Returns whether it was there.
+    /// Removes `watcher`. Returns whether it was present.
     pub fn remove(&mut self, watcher: u64) -> bool {
         let Some((keyspace, target)) = self.watchers.remove(&watcher) else { return false };
         match target {
@@ -100,7 +100,7 @@ impl WatchIndex {
         true
     }
 
-    /// The watchers that want `key`, each once, in no order that means something.
+    /// Returns each watcher of `key` once, in unspecified order.
     #[must_use]
     pub fn matching(&self, keyspace: KeyspaceId, key: &Bytes) -> Vec<u64> {
         let mut found = Vec::new();
@@ -123,7 +123,7 @@ impl WatchIndex {
     }
 }
 
-/// Removes a watcher from its set. Returns whether the set was its last.
+/// Removes a watcher from its set. Returns whether that emptied the set.
 fn remove_from(
     sets: &mut BTreeMap<(KeyspaceId, Bytes), BTreeSet<u64>>,
     entry_key: &(KeyspaceId, Bytes),

@@ -8,12 +8,12 @@ use crate::{Error, KeyRange};
 
 type QualifiedKey = (KeyspaceId, Bytes);
 
-/// The puts and deletions of operations that may run together. A put excludes every other write
-/// of its key; deletions may overlap, since the second finds nothing left.
+/// The puts and deletions of operations that may run together. A put conflicts with any other write
+/// of its key. Deletions may overlap, because the second has no effect.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WriteSet {
     puts: BTreeSet<QualifiedKey>,
-    /// Disjoint deleted intervals: start to exclusive end, or to the last key.
+    /// Disjoint deleted intervals, from start to exclusive end. `None` is unbounded.
     deletes: BTreeMap<QualifiedKey, Option<Bytes>>,
 }
 
@@ -42,7 +42,7 @@ impl WriteSet {
         Ok(())
     }
 
-    /// Adds the writes of operations that run together with those here.
+    /// Merges the writes of operations that run together with these, checking for conflicts.
     pub(crate) fn merge(&mut self, other: Self) -> Result<(), Error> {
         for (keyspace, key) in &other.puts {
             if self.is_deleted(*keyspace, key) || self.puts.contains(&(*keyspace, key.clone())) {
@@ -60,7 +60,7 @@ impl WriteSet {
         Ok(())
     }
 
-    /// Adds the writes of operations that never run together with those here.
+    /// Merges the writes of an alternative branch, which cannot conflict with these.
     pub(crate) fn merge_alternative(&mut self, other: Self) {
         self.puts.extend(other.puts);
         for ((keyspace, start), end) in other.deletes {
@@ -75,7 +75,7 @@ impl WriteSet {
         })
     }
 
-    /// Adds an interval, swallowing those it touches.
+    /// Adds a deleted interval, merging overlapping and adjacent ones.
     fn insert(&mut self, keyspace: KeyspaceId, mut start: Bytes, mut end: Option<Bytes>) {
         let touches = |from: &Bytes, to: Option<&Bytes>| to.is_none_or(|to| from <= to);
         while let Some(((entry_keyspace, from), to)) = self
@@ -108,7 +108,7 @@ impl WriteSet {
     }
 }
 
-/// The first key after `key`.
+/// Returns the smallest key greater than `key`.
 fn successor(key: &Bytes) -> Bytes {
     let mut next = key.to_vec();
     next.push(0);

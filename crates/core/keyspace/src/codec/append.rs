@@ -1,4 +1,4 @@
-//! Bytes of appends.
+//! Encoding of appends and records.
 
 use alloc::vec::Vec;
 
@@ -12,7 +12,7 @@ use crate::{
     StoredRecordHeader, StreamRecord,
 };
 
-// The least bytes that an item of a list takes.
+// Minimum encoded sizes of list items.
 const BYTES_LEN_MIN: usize = 4;
 const CRITERION_LEN_MIN: usize = 8;
 const RECORD_LEN_MIN: usize = 13;
@@ -104,7 +104,7 @@ impl Decode for StreamRecord {
     }
 }
 
-/// The bytes of a record in the files of its keyspace, which say which one that is.
+/// The on-disk encoding. It omits the keyspace, because each keyspace has its own files.
 impl StoredRecord {
     pub fn encode(&self, out: &mut Vec<u8>) {
         self.position.encode(out);
@@ -115,10 +115,10 @@ impl StoredRecord {
         self.record.encode(out);
     }
 
-    /// The record of `keyspace` that has exactly these bytes.
+    /// Decodes a record of `keyspace`.
     ///
     /// # Errors
-    /// When there is none.
+    /// Fails if `bytes` is not exactly one record.
     pub fn decode(keyspace: KeyspaceId, bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut input = Reader::new(bytes);
         let appended = Self {
@@ -135,10 +135,10 @@ impl StoredRecord {
 }
 
 impl StoredRecordHeader {
-    /// That of the record with these bytes.
+    /// Decodes only the header of an encoded record.
     ///
     /// # Errors
-    /// When they do not begin as a record's.
+    /// Fails if `bytes` does not start with a valid header.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut input = Reader::new(bytes);
         Ok(Self {

@@ -1,4 +1,4 @@
-//! Bytes of requests: what the log holds.
+//! Encoding of requests, the payload of log entries.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -15,7 +15,7 @@ use crate::{Command, CommandRequest, Compare, LeaseExpiry, RequestOrigin, Txn};
 /// Version of the request format, its first byte.
 const VERSION: u8 = 1;
 
-/// The least bytes that a key and its keyspace take.
+/// Minimum encoded size of a keyspace id and a key.
 const ATTACHED_LEN_MIN: usize = 8;
 
 impl Encode for CommandRequest {

@@ -1,4 +1,4 @@
-//! Bytes of the configuration that decides how entries apply.
+//! Encoding of the replicated configuration.
 
 use alloc::vec::Vec;
 
@@ -8,7 +8,7 @@ use crate::codec_util::{decode_duration, encode_duration};
 use crate::{HistoryBudget, HoldLimits, KeyspacesConfig, RequestLimits, SessionBudget};
 
 impl KeyspacesConfig {
-    /// What all members must agree on; `held` is each member's own.
+    /// Encodes the fields that must be equal on all members: all except `hold_limits`.
     pub(crate) fn encode_replicated(&self, out: &mut Vec<u8>) {
         self.feature_level.encode(out);
         (self.limits.ops_max as u64).encode(out);
@@ -54,7 +54,7 @@ impl Decode for HistoryBudget {
     }
 }
 
-/// A count kept as 64 bits.
+/// Decodes a `usize` that is stored as a `u64`.
 pub(crate) fn decode_usize(input: &mut Reader<'_>) -> Result<usize, DecodeError> {
     let start = input.clone();
     usize::try_from(u64::decode(input)?).map_err(|_| start.error("a count that fits this machine"))

@@ -1,4 +1,4 @@
-//! Bytes of versions, of the events that made them, and of leases.
+//! Encoding of key versions, events and leases.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;

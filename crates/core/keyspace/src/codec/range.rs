@@ -1,4 +1,4 @@
-//! Bytes of key ranges and range requests.
+//! Encoding of key ranges and range requests.
 
 use alloc::vec::Vec;
 

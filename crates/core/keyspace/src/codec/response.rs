@@ -1,4 +1,4 @@
-//! Bytes of answers, which sessions remember and clients receive.
+//! Encoding of responses, which sessions cache and clients receive.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -16,14 +16,14 @@ use crate::{
     TxnResponse,
 };
 
-// The least bytes that an item of a list takes.
+// Minimum encoded sizes of list items.
 const CHANGE_LEN_MIN: usize = 12;
 const KEY_VALUE_LEN_MIN: usize = 33;
 const LEASE_ID_LEN: usize = 8;
 const POSITION_LEN: usize = 8;
 const RESPONSE_LEN_MIN: usize = 6;
 
-/// The bytes of an answer: whether it is a refusal, then the outcome or the refusal.
+/// Encodes an error flag, followed by the outcome or the error.
 pub(crate) fn encode_result(result: &Result<ApplyEffects, Error>, out: &mut Vec<u8>) {
     result.is_err().encode(out);
     match result {
@@ -32,7 +32,7 @@ pub(crate) fn encode_result(result: &Result<ApplyEffects, Error>, out: &mut Vec<
     }
 }
 
-/// The answer that has exactly these bytes.
+/// Decodes the output of [`encode_result`], rejecting trailing bytes.
 pub(crate) fn decode_result(bytes: &[u8]) -> Result<Result<CommandOutcome, Error>, DecodeError> {
     decode_all::<CommandResult>(bytes).map(|result| result.0)
 }
@@ -121,7 +121,7 @@ fn decode_txn(input: &mut Reader<'_>, levels: usize) -> Result<TxnResponse, Deco
     })
 }
 
-/// The tags are those of the operations.
+/// Encodes a response with the same tag as its operation.
 fn encode_response(response: &OpResponse, out: &mut Vec<u8>) {
     match response {
         OpResponse::Range(range) => {
@@ -167,7 +167,7 @@ fn decode_response(input: &mut Reader<'_>, levels: usize) -> Result<OpResponse, 
             revision: Revision::decode(input)?,
             positions: decode_list(input, POSITION_LEN, Position::decode)?,
         },
-        _ => return Err(start.error("an answer's tag (0 to 4), not nested too deeply")),
+        _ => return Err(start.error("a response's tag (0 to 4), not nested too deeply")),
     })
 }
 
@@ -359,7 +359,7 @@ impl Decode for Error {
                 quota: u64::decode(input)?,
             },
             25 => Self::RecordsDropped { oldest: Position::decode(input)? },
-            _ => return Err(start.error("a refusal's tag (0 to 25)")),
+            _ => return Err(start.error("an error's tag (0 to 25)")),
         })
     }
 }

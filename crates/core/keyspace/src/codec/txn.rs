@@ -1,4 +1,4 @@
-//! Bytes of transactions.
+//! Encoding of transactions.
 
 use alloc::vec::Vec;
 
@@ -12,11 +12,11 @@ use crate::{
     LeaseChange, OnExpiry, Op, Put, RangeRequest, Txn, ValueChange,
 };
 
-// The least bytes that an item of a list takes.
+// Minimum encoded sizes of list items.
 pub(crate) const COMPARE_LEN_MIN: usize = 10;
 const OP_LEN_MIN: usize = 11;
 
-unit_enum!(OnExpiry, "what a lease's end does (0 or 1)", { Delete = 0, Detach = 1 });
+unit_enum!(OnExpiry, "a lease expiry action (0 or 1)", { Delete = 0, Detach = 1 });
 unit_enum!(CompareOp, "an ordering (0 to 3)", { Equal = 0, Greater = 1, Less = 2, NotEqual = 3 });
 unit_enum!(KeySuffix, "a suffix (0 or 1)", { Counter = 0, Revision = 1 });
 
@@ -69,7 +69,8 @@ impl Encode for Op {
     }
 }
 
-/// Reads an operation with `levels` of transactions from the outermost one down left.
+/// Decodes an operation. `levels` is the remaining nesting depth, including the enclosing
+/// transaction.
 fn decode_op(input: &mut Reader<'_>, levels: usize) -> Result<Op, DecodeError> {
     let start = input.clone();
     Ok(match u8::decode(input)? {

@@ -1,4 +1,4 @@
-//! What is kept about all remembered requests together: their digest and the bytes of answers.
+//! Tracks the digest of all sessions and the total size of their cached responses.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -8,35 +8,34 @@ use synod_base::{Bytes, ClientId, Digest, Encode, LogIndex, Time, mark};
 use crate::codec::encode_result;
 use crate::{ApplyEffects, Error};
 
-/// A longer answer is not kept: its request counts as done, without an answer.
+/// Longer responses are not cached, though their requests are still recorded as completed.
 const RESPONSE_LEN_MAX: usize = 16 << 10;
-/// What an answer is counted with beside its bytes.
+/// Bytes charged per cached response, in addition to its length.
 const RESPONSE_OVERHEAD: u64 = 128;
 
 /// Client and sequence number.
 pub(crate) type ReplyKey = (ClientId, u64);
 
-/// A request that was done.
+/// The record of a completed request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CachedReply {
     pub(crate) sequence: u64,
-    /// The entry that did it.
+    /// The entry that ran the request.
     pub(crate) index: LogIndex,
-    /// The encoded answer, unless it is forgotten.
+    /// The encoded response, unless it was evicted or too long.
     pub(crate) response: Option<Bytes>,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct SessionAccounting {
     digest: Digest,
-    /// The replies with an answer, oldest first.
+    /// The replies that still have a response, oldest first.
     responses: BTreeMap<LogIndex, ReplyKey>,
     response_bytes: u64,
     scratch: Vec<u8>,
 }
 
 impl SessionAccounting {
-    /// The digest of all sessions and replies.
     pub(super) fn digest(&self) -> Digest {
         self.digest
     }
@@ -51,14 +50,14 @@ impl SessionAccounting {
         self.digest.remove(&self.scratch);
     }
 
-    /// Makes the reply that remembers an answer, and adds it.
+    /// Creates the cached reply for `result` and accounts for it.
     pub(super) fn make_reply(
         &mut self,
         (client, sequence): ReplyKey,
         index: LogIndex,
         result: &Result<ApplyEffects, Error>,
     ) -> CachedReply {
-        // The answer is encoded at its place in the item, which is hashed next.
+        // Encode the response directly into the digest item.
         let item = &mut self.scratch;
         reply_digest_header(client, sequence, index, item);
         let header_len = item.len();
@@ -98,7 +97,7 @@ impl SessionAccounting {
         }
     }
 
-    /// The reply with the oldest answer, when all answers together exceed `bytes_max`.
+    /// Returns the oldest cached response if the total size exceeds `bytes_max`.
     pub(super) fn next_to_evict(&self, bytes_max: u64) -> Option<ReplyKey> {
         let oldest = self.responses.first_key_value().map(|(_, key)| *key);
         oldest.filter(|_| self.response_bytes > bytes_max)

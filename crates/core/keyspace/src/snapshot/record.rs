@@ -23,20 +23,20 @@ pub(super) enum SnapshotRecord<'a> {
     EarlierGap(PositionGap),
     End(Digest),
     Header(&'a GroupHeader),
-    /// The keyspace's own bounds on history, where it has any.
+    /// The keyspace's own history budget, if any.
     HistoryBudget(&'a HistoryBudget),
-    /// Begins the versions of a key, or goes on with them in a new chunk.
+    /// Starts the versions of a key, or continues them in a new chunk.
     Key(&'a Bytes),
-    /// What the keyspace knows of the records that it keeps, where it has any.
+    /// The keyspace's retention state, unless it is the default.
     Retention(&'a RetentionState),
-    /// Begins a keyspace.
+    /// Starts a keyspace.
     Keyspace(&'a KeyspaceMeta),
     Lease(&'a Lease),
-    /// The next of the newest records of the keyspace's streams.
+    /// The summary of the next recent stream record.
     Summary(&'a RecordSummary),
     /// The key of the next event of the revision.
     EventKey(&'a Bytes),
-    /// A request that the session has had done.
+    /// A completed request of the current session.
     Reply(&'a CachedReply),
     /// The next revision; with more than one event, its keys follow.
     Revision {
@@ -47,13 +47,13 @@ pub(super) enum SnapshotRecord<'a> {
     Session(ClientId, Time),
     /// A stream of the keyspace.
     Stream(NameHash, StreamHead),
-    /// Begins the keyspace's streams: the record before the newest ones that follow.
+    /// Starts the keyspace's streams. Holds the position before the first summary.
     Streams(Position),
     /// A version of the key, oldest first.
     Version(&'a KeyValue),
 }
 
-/// A record as it was read.
+/// The owned, decoded form of a [`SnapshotRecord`].
 #[derive(Debug)]
 pub(super) enum DecodedRecord {
     Attachment(AttachmentKey, OnExpiry),
@@ -263,7 +263,7 @@ mod tests {
         let mut bytes = Vec::new();
         record.encode(&mut bytes);
         let actual: String = bytes.iter().map(|byte| alloc::format!("{byte:02x}")).collect();
-        assert_eq!(actual, hex.split_whitespace().collect::<String>(), "the bytes of {record:?}");
+        assert_eq!(actual, hex.split_whitespace().collect::<String>(), "encoding of {record:?}");
         let mut input = Reader::new(&bytes);
         let actual = DecodedRecord::decode(&mut input, HoldLimits::default())
             .expect("canonical bytes decode");

@@ -15,51 +15,53 @@ use crate::snapshot::record::{DecodedRecord, VersionFields};
 use crate::snapshot::{GroupHeader, KeyspaceMeta, VERSION};
 use crate::{Event, HoldLimits, KeyValue, Keyspaces, KeyspacesConfig, LeaseAttachment};
 
-/// Why a snapshot could not be restored.
+/// An error from restoring a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ThisError)]
 #[non_exhaustive]
 pub enum RestoreError {
     /// The last chunk is missing.
-    #[error("the snapshot ends early; fetch it again")]
+    #[error("the snapshot is truncated; fetch it again")]
     Incomplete,
-    /// The bytes are no snapshot.
+    /// A chunk failed to decode.
     #[error("the snapshot is damaged: {0}; fetch it again")]
     Malformed(#[from] DecodeError),
-    /// The state rebuilt is not the one that was pinned.
-    #[error("the snapshot's digest is {expected}, that of the state in it {found}; fetch it again")]
+    /// The restored state differs from the pinned one.
+    #[error(
+        "the snapshot's digest is {expected}, but the restored state's is {found}; fetch it again"
+    )]
     DigestMismatch {
-        /// As the snapshot states it.
+        /// The digest stored in the snapshot.
         expected: Digest,
-        /// Of the state rebuilt.
+        /// The digest of the restored state.
         found: Digest,
     },
 }
 
-/// A state being rebuilt.
+/// Rebuilds [`Keyspaces`] from snapshot chunks.
 #[derive(Debug)]
 pub struct KeyspacesRestorer {
     hold_limits: HoldLimits,
     header: Option<GroupHeader>,
     state: Keyspaces,
     builder: Option<KeyspaceBuilder>,
-    /// The session whose replies come.
+    /// The session that subsequent replies belong to.
     session: Option<ClientId>,
-    /// The digest that the last record states.
+    /// The digest from the end record.
     end: Option<Digest>,
 }
 
 impl KeyspacesRestorer {
-    /// A rebuild that awaits the first chunk. What all members agree on comes with the snapshot.
+    /// Creates a restorer. The replicated configuration comes from the snapshot.
     #[must_use]
     pub fn new(hold_limits: HoldLimits) -> Self {
         let state = Keyspaces::empty(KeyspacesConfig { hold_limits, ..KeyspacesConfig::default() });
         Self { hold_limits, header: None, state, builder: None, session: None, end: None }
     }
 
-    /// Takes the next chunk, in the order they were cut.
+    /// Applies the next chunk.
     ///
     /// # Errors
-    /// When it is damaged or out of order. The rebuild is of no use then.
+    /// Fails if the chunk is corrupt or out of order. The restorer must then be discarded.
     pub fn push(&mut self, chunk: &[u8]) -> Result<(), RestoreError> {
         let mut input = Reader::new(chunk);
         if u8::decode(&mut input)? != VERSION {
@@ -73,10 +75,10 @@ impl KeyspacesRestorer {
         Ok(())
     }
 
-    /// The state that was pinned.
+    /// Returns the restored state.
     ///
     /// # Errors
-    /// When chunks are missing or the digests differ.
+    /// Fails if chunks are missing or the digests differ.
     pub fn finish(self) -> Result<Keyspaces, RestoreError> {
         let expected = self.end.ok_or(RestoreError::Incomplete)?;
         let found = self.state.digest();
@@ -86,7 +88,7 @@ impl KeyspacesRestorer {
         Ok(self.state)
     }
 
-    /// Takes one record, or says what was expected instead.
+    /// Applies one record. The error describes the expected input.
     fn apply_record(&mut self, record: DecodedRecord) -> Result<(), &'static str> {
         if self.end.is_some() {
             return Err("the end");
@@ -166,7 +168,7 @@ impl KeyspacesRestorer {
             DecodedRecord::Reply(reply) => {
                 if reply.response.as_ref().is_some_and(|response| decode_result(response).is_err())
                 {
-                    return Err("an answer");
+                    return Err("a valid response");
                 }
                 let client = self.session.ok_or("a session before its replies")?;
                 if !self.state.sessions.restore_reply(client, reply) {
@@ -199,17 +201,17 @@ impl KeyspacesRestorer {
 #[derive(Debug)]
 struct KeyspaceBuilder {
     meta: KeyspaceMeta,
-    /// Counts the live keys while their bytes are at hand.
+    /// Live keys are counted into this as they are decoded.
     keyspace: Keyspace,
     rows: Vec<RevisionRow>,
-    /// Events by place, filled in as their versions come.
+    /// The events in history order, filled in as their versions arrive.
     events: Vec<Option<Arc<Event>>>,
-    /// The places of keys in revisions with more than one event.
+    /// Indexes into `events`, for revisions with more than one event.
     event_indexes: BTreeMap<(Revision, Bytes), usize>,
-    /// Keys that the last row still awaits.
+    /// Number of event keys still expected for the last row.
     missing_keys: usize,
     keys: Vec<(Bytes, KeyVersions)>,
-    /// The key whose versions come, when none has come yet.
+    /// The current key, until its first version arrives.
     pending_key: Option<Bytes>,
     tombstone_value: Bytes,
 }
@@ -272,7 +274,7 @@ impl KeyspaceBuilder {
 
     fn push_key(&mut self, key: Bytes) -> Result<(), &'static str> {
         match self.keys.last() {
-            // In release 0.1.0, a new chunk names the key again whose versions it goes on with.
+            // Release 0.1.0 repeats the key when its versions continue in a new chunk.
             Some((last, _)) if *last == key => {}
             Some((last, _)) if *last > key => return Err("keys in ascending order"),
             _ => self.pending_key = Some(key),
@@ -326,7 +328,7 @@ impl KeyspaceBuilder {
         self.link_event(kv, prev)
     }
 
-    /// Makes the event that wrote `kv`, if the history still has it.
+    /// Recreates the event that wrote `kv`, unless it was compacted.
     fn link_event(
         &mut self,
         kv: Arc<KeyValue>,

@@ -1,11 +1,11 @@
 //! An ordered map whose keys are hashes.
 //!
-//! In a tree of millions of hashes each search misses the processor's caches at several levels. Here the first bits of
-//! a hash name a short sorted bucket, so a search touches two places. The map grows by one bucket at a time, which
-//! takes the upper half of another (linear hashing, Litwin 1980): no insertion waits for all entries to be moved.
+//! A lookup in a tree of millions of hashes causes several cache misses. Here the leading bits of a
+//! hash select a short sorted bucket, so a lookup touches two memory locations. The map grows by
+//! splitting one bucket at a time (linear hashing, Litwin 1980), so no insertion moves all entries.
 //!
-//! Buckets stay short because nobody can choose a [`NameHash`]: each name for one bucket takes as many tries as there
-//! are buckets.
+//! Buckets stay short because clients cannot choose a [`NameHash`]: finding one name for a given
+//! bucket takes as many attempts as there are buckets.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -14,15 +14,17 @@ use core::ops::{Bound, RangeBounds};
 use super::NameHash;
 use crate::snapshot_map::OrderedMap;
 
-/// Entries of a bucket on average.
+/// Average number of entries per bucket.
 const LOAD_FACTOR: usize = 16;
 
-/// Buckets up to this length are searched from the front: unlike halving, that has memory fetch their lines at once.
+/// Buckets up to this length are searched linearly. Unlike binary search, that lets the CPU fetch
+/// their cache lines in parallel.
 const LINEAR_SEARCH_MAX: usize = 4 * LOAD_FACTOR;
 
 #[derive(Clone, Debug)]
 pub(crate) struct LinearHashMap<V> {
-    /// Never none. The number of each is the first bits of its keys in reverse, so a new one goes to the end.
+    /// Never empty. A bucket's index is its keys' leading bits reversed, so new buckets go at the
+    /// end.
     buckets: Vec<Vec<(NameHash, V)>>,
     len: usize,
 }
@@ -56,7 +58,7 @@ impl<V> OrderedMap<NameHash, V> for LinearHashMap<V> {
             Err(offset) => offset,
         };
         if bucket.len() == bucket.capacity() {
-            // Doubled, buckets would be a third empty.
+            // Doubling would leave buckets a third empty.
             bucket.reserve_exact(bucket.len() / 8 + 2);
         }
         bucket.insert(offset, (key, value));
@@ -99,7 +101,7 @@ impl<V> OrderedMap<NameHash, V> for LinearHashMap<V> {
 }
 
 impl<V> LinearHashMap<V> {
-    /// The bucket of a key, and where it is there or would be.
+    /// Returns the key's bucket, and its offset or insertion point in that bucket.
     fn find(&self, key: NameHash) -> (usize, Result<usize, usize>) {
         let (index, _) = self.bucket(key_prefix(key));
         let bucket = &self.buckets[index];
@@ -112,7 +114,7 @@ impl<V> LinearHashMap<V> {
         (index, if is_present { Ok(offset) } else { Err(offset) })
     }
 
-    /// The bucket of the keys that begin so, and how many of their first bits are alike.
+    /// Returns the bucket for `prefix`, and the number of leading bits that its keys share.
     fn bucket(&self, prefix: u64) -> (usize, u32) {
         let bits = self.buckets.len().ilog2();
         let reversed = prefix.reverse_bits() & ((2 << bits) - 1);
@@ -121,7 +123,7 @@ impl<V> LinearHashMap<V> {
         if is_split { (reversed, bits + 1) } else { (reversed & !(1 << bits), bits) }
     }
 
-    /// Adds a bucket with the upper half of the one whose turn it is.
+    /// Splits the next bucket in round-robin order, moving its upper half to a new bucket.
     fn split(&mut self) {
         let bits = self.buckets.len().ilog2();
         let index = self.buckets.len() - (1 << bits);
@@ -134,7 +136,7 @@ impl<V> LinearHashMap<V> {
     }
 }
 
-/// The first bits of a key, in the order of keys.
+/// Returns the leading 64 bits of a key, which preserve key order.
 fn key_prefix(key: NameHash) -> u64 {
     (key.0 >> 64) as u64
 }
@@ -145,7 +147,7 @@ mod tests {
 
     use super::*;
 
-    /// Inserts and removes these keys here and in a tree.
+    /// Inserts and removes `keys`, comparing each result with a `BTreeMap`.
     fn check(keys: &[NameHash]) {
         let (mut map, mut model) = (LinearHashMap::default(), BTreeMap::new());
         for (index, key) in keys.iter().enumerate() {
@@ -179,7 +181,7 @@ mod tests {
     fn matches_btree_map() {
         let mut keys = hashes(2000);
         check(&keys);
-        // As a snapshot brings them.
+        // A snapshot inserts keys in sorted order.
         keys.sort_unstable();
         check(&keys);
         check(&(0..500).flat_map(|index| [NameHash(index), NameHash(!index)]).collect::<Vec<_>>());

@@ -1,8 +1,10 @@
-//! What conditions can ask about: the kinds, tags and names of a keyspace's newest records.
+//! An index of the kinds, tags and deduplication keys of a keyspace's recent records, for append
+//! conditions.
 //!
-//! Each kind and tag is a *label*, of which a hash is kept. A record knows for each of its labels which record had
-//! it before, so those with a label are a chain from the newest back. Two labels with one hash let a condition fail
-//! that holds; then the caller reads on, finds nothing, and passes with its new position.
+//! Each kind and tag is a *label*, stored as a hash. For each label, a record links to the previous
+//! record with that label, forming a chain from newest to oldest. A hash collision can fail a
+//! condition spuriously. The client then reads the newer records, finds no match, and succeeds with
+//! its new position.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -15,35 +17,35 @@ use crate::codec_util::decode_list;
 use crate::snapshot_map::OrderedMap;
 use crate::{Error, RecordCriterion, RecordQuery, StreamRecord};
 
-/// How many records are the newest.
+/// Number of records in the recent window.
 pub(crate) const RECENT_MAX: usize = 1 << 20;
 
-/// How many records one criterion is compared with before the caller is told to read on.
+/// Maximum number of records compared with one criterion before failing with
+/// [`Error::PositionTooOld`].
 const VISITS_MAX: usize = 10_000;
 
-/// Outlines that each push lets go of, when a snapshot had held them.
+/// Maximum number of summaries freed per push, to catch up after a snapshot.
 const TRIM_STEP: usize = 4;
 
 /// Bytes of a label's hash.
 const HASH_LEN: usize = 8;
 
-/// Seeds, so that a kind is never taken for a tag.
+/// Kinds and tags use different hash seeds, so that equal strings do not collide.
 const KIND_SEED: u64 = 1;
 const TAG_SEED: u64 = 2;
 
-/// What is kept of a record.
+/// The hashes of a record that append conditions need.
 #[derive(Clone, Debug)]
 pub(crate) struct RecordSummary {
-    /// Its kind and its tags, by their hashes.
+    /// The record's kind and tags, sorted by hash.
     pub(crate) labels: Box<[RecordLabel]>,
-    /// What makes it one of a kind.
     pub(crate) dedup_key: Option<NameHash>,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RecordLabel {
     pub(crate) hash: u64,
-    /// The newest record before that has it, too.
+    /// The previous record with this label.
     prev: Position,
 }
 
@@ -56,13 +58,14 @@ impl RecordSummary {
         Self::new(hashes, dedup_key)
     }
 
-    /// An outline with these labels, ascending.
+    /// Creates a summary from label hashes in ascending order.
     pub(crate) fn new(hashes: Vec<u64>, dedup_key: Option<NameHash>) -> Self {
         let label = |hash| RecordLabel { hash, prev: Position::ZERO };
         Self { labels: hashes.into_iter().map(label).collect(), dedup_key }
     }
 
-    /// Its bytes in a snapshot: a tag, the labels with their count, and the name if there is one.
+    /// Returns the size in a snapshot: a tag, the labels with their count, and the optional
+    /// deduplication key.
     fn snapshot_len(&self) -> u64 {
         let name = self.dedup_key.map_or(0, |name| size_of_val(&name));
         (6 + HASH_LEN * self.labels.len() + name) as u64
@@ -74,17 +77,17 @@ impl RecordSummary {
     }
 }
 
-/// The newest records.
+/// A sliding window over the summaries of the newest records.
 #[derive(Clone, Debug)]
 pub(crate) struct RecentRecords {
     max: usize,
     /// The newest record.
     last: Position,
-    /// Without gap up to `last`. A snapshot may hold more than the newest.
+    /// Contiguous up to `last`. May extend before the window while a snapshot is in progress.
     summaries: VecDeque<RecordSummary>,
-    /// What they take in a snapshot.
+    /// The size of `summaries` in a snapshot.
     bytes: u64,
-    /// The newest record with each label, by its [`label_key`].
+    /// The newest record with each label, by [`label_key`].
     labels: LinearHashMap<Position>,
     dedup_keys: LinearHashMap<Position>,
     /// The oldest record that a snapshot needs.
@@ -98,7 +101,7 @@ impl Default for RecentRecords {
 }
 
 impl RecentRecords {
-    /// Knows nothing of what came up to `last`.
+    /// Creates an empty window that starts after position `last`.
     pub(crate) fn new(last: Position, max: usize) -> Self {
         Self {
             max,
@@ -115,29 +118,29 @@ impl RecentRecords {
         self.last
     }
 
-    /// About how many bytes a snapshot takes for them.
+    /// Estimates the window's size in a snapshot.
     pub(crate) fn snapshot_len(&self) -> u64 {
         self.bytes
     }
 
-    /// The record before the newest ones, and the last one.
+    /// Returns the window's exclusive start and inclusive end.
     pub(crate) fn span(&self) -> (Position, Position) {
         (Position::new(self.oldest().get() - 1), self.last)
     }
 
-    /// The oldest record that counts as one of the newest; the next one when there is none.
+    /// Returns the oldest position in the window, or the next position if the window is empty.
     pub(crate) fn oldest(&self) -> Position {
         let first = self.first_stored();
         let newest = self.last.get().saturating_sub(self.max as u64);
         first.max(Position::new(newest + 1))
     }
 
-    /// The oldest record that is still here.
+    /// Returns the oldest position still in memory.
     fn first_stored(&self) -> Position {
         Position::new(self.last.get() + 1 - self.summaries.len() as u64)
     }
 
-    /// The outlines from a position on that is still here.
+    /// Returns the summaries in memory at or after `from`.
     pub(crate) fn iter_from(
         &self,
         from: Position,
@@ -148,12 +151,12 @@ impl RecentRecords {
         positions.zip(self.summaries.range(skipped..))
     }
 
-    /// The record that has this name.
+    /// Returns the position of the record with this deduplication key, if it is in the window.
     pub(crate) fn find(&self, dedup_key: NameHash) -> Option<Position> {
         self.dedup_keys.get(&dedup_key).copied().filter(|position| *position >= self.oldest())
     }
 
-    /// The same records after `after`, as if each had come so many positions later.
+    /// Returns a copy of the records after `after`, shifted forward by `by` positions.
     pub(crate) fn shifted(&self, after: Position, by: u64) -> Self {
         let after = after.get().max(self.oldest().get() - 1);
         let mut shifted = Self::new(Position::new(after.saturating_add(by)), self.max);
@@ -163,7 +166,7 @@ impl RecentRecords {
         shifted
     }
 
-    /// Adds an outline. Returns the one that is no longer among the newest.
+    /// Adds a summary, and returns the one that leaves the window.
     pub(crate) fn push(
         &mut self,
         mut summary: RecordSummary,
@@ -178,7 +181,7 @@ impl RecentRecords {
             self.dedup_keys.insert(dedup_key, last);
         }
         if self.summaries.len() == self.summaries.capacity() {
-            // Doubled, it would stay half empty once there are as many as ever.
+            // Doubling would leave half of the capacity unused once the window is full.
             self.summaries.reserve_exact(self.summaries.len() / 8 + 8);
         }
         self.bytes += summary.snapshot_len();
@@ -189,7 +192,7 @@ impl RecentRecords {
         self.iter_from(leaving).next()
     }
 
-    /// Frees a few outlines that nobody needs.
+    /// Frees a few summaries that are outside the window and not pinned.
     pub(crate) fn trim(&mut self) {
         let needed = self.pinned.map_or(self.oldest(), |pinned| pinned.min(self.oldest()));
         for _ in 0..TRIM_STEP {
@@ -221,13 +224,13 @@ impl RecentRecords {
         self.pinned = None;
     }
 
-    /// Outlines that are here for a snapshot alone.
+    /// Returns the number of summaries preserved only for a snapshot.
     pub(crate) fn preserved_len(&self) -> usize {
         let preserved = self.oldest().get() - self.first_stored().get();
         usize::try_from(preserved).unwrap_or(usize::MAX)
     }
 
-    /// The newest record after `after` that the query describes.
+    /// Returns the newest record after `after` that matches `query`.
     pub(crate) fn newest_match(
         &self,
         query: &RecordQuery,
@@ -256,7 +259,7 @@ impl RecentRecords {
             criterion.kinds.iter().map(|kind| checksum(KIND_SEED, kind)).collect();
         let tags: Vec<u64> = criterion.tags.iter().map(|tag| checksum(TAG_SEED, tag)).collect();
         let newest = |label: &u64| self.labels.get(&label_key(*label)).copied().unwrap_or_default();
-        // Of several tags the one that was used longest ago has the most promising chain.
+        // The least recently used tag probably has the shortest chain.
         let Some(rarest) = tags.iter().min_by_key(|tag| newest(tag)) else {
             let newest = match kinds.is_empty() {
                 true => Some(self.last),
@@ -274,7 +277,7 @@ impl RecentRecords {
             if tags.iter().all(has) && (kinds.is_empty() || kinds.iter().any(has)) {
                 return Ok(Some(next));
             }
-            next = summary.label(*rarest).expect("the chain is of this label").prev;
+            next = summary.label(*rarest).expect("every record in the chain has this label").prev;
         }
         Err(Error::PositionTooOld { position: after })
     }
@@ -282,11 +285,12 @@ impl RecentRecords {
     fn summary(&self, position: Position) -> &RecordSummary {
         let index = position.get().checked_sub(self.first_stored().get());
         let index = index.and_then(|index| usize::try_from(index).ok());
-        &self.summaries[index.expect("chains are followed among the newest only")]
+        &self.summaries[index.expect("chains are only followed within the window")]
     }
 }
 
-/// Under which key a label is found. Its own hash a caller could choose, and so fill one bucket.
+/// Rehashes a label into a map key. Clients could choose label hashes that all fall into one
+/// bucket.
 fn label_key(label: u64) -> NameHash {
     NameHash::new(&label.to_le_bytes())
 }
@@ -319,7 +323,7 @@ mod tests {
 
     use super::*;
 
-    /// A record with its number among three tags, and its number as its name.
+    /// Pushes a record with the tag `index % 3` and the deduplication key `index`.
     fn push(recent: &mut RecentRecords, index: u64) {
         let tags = vec![Bytes::from(&*format!("tag:{}", index % 3))];
         let record = StreamRecord { kind: "k".into(), tags, ..StreamRecord::default() };

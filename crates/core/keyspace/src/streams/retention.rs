@@ -1,7 +1,7 @@
-//! Which of a keyspace's records are kept, and how many bytes they may have.
+//! Retention and quota of a keyspace's records.
 //!
-//! Records go in whole files, and only the members see those. So the leader says in an entry from where on records
-//! are kept, and how many bytes went with the others: that is all that the state knows of it.
+//! Records are dropped in whole files, which the state machine cannot see. The leader therefore
+//! proposes an entry with the new oldest position and the number of bytes dropped.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -13,66 +13,68 @@ use crate::Error;
 use crate::append::RECORD_OVERHEAD;
 use crate::codec_util::{decode_duration, encode_duration};
 
-/// How many streams a keyspace remembers, though the records of some are gone: about 50 bytes each.
+/// Number of streams per keyspace above which streams without retained records are evicted. Each
+/// takes about 50 bytes.
 pub(crate) const STREAMS_MAX: usize = 1 << 22;
 
-/// Streams that each entry looks at whether their records are gone, when there are too many.
+/// Number of streams that each entry checks for eviction.
 const SWEEP_STEP: usize = 4;
 
-/// How many records a keyspace keeps. Of several bounds the one counts that is reached first.
+/// Limits the records that a keyspace retains. The first limit reached applies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RecordRetention {
-    /// Records may go that are older; `None` to keep them however old.
+    /// Older records may be dropped; `None` for no limit.
     pub age: Option<Duration>,
-    /// The newest records with so many bytes stay; zero to keep all.
+    /// Total size of the newest records to keep; zero for no limit.
     pub bytes: u64,
-    /// So many of the newest records stay; zero to keep all.
+    /// Number of newest records to keep; zero for no limit.
     pub records: u64,
 }
 
 impl RecordRetention {
-    /// Whether any may go.
+    /// Returns whether any limit is set.
     #[must_use]
     pub fn is_bounded(&self) -> bool {
         *self != Self::default()
     }
 }
 
-/// What a keyspace knows of the records that it keeps.
+/// The limits and totals of a keyspace's retained records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RetentionState {
-    /// Bytes that they may have; zero for no limit.
+    /// Limit on `bytes`; zero for no limit.
     pub(crate) quota_bytes: u64,
     pub(crate) retention: RecordRetention,
-    /// Those before it are gone; zero when none is.
+    /// The oldest retained position, or zero if no record was dropped.
     pub(crate) oldest: Position,
-    /// Bytes that they have.
+    /// Total size of the retained records.
     pub(crate) bytes: u64,
-    /// The next stream to look at, and up to where records were gone when that began. The first one when none is left
-    /// that ends before.
+    /// The next stream to check for eviction, and the value of `oldest` when the sweep started. The
+    /// hash is zero once the sweep has finished.
     sweep_cursor: (NameHash, Position),
-    /// The highest revision of all streams that were forgotten.
+    /// The highest revision of any evicted stream.
     pub(super) evicted_revision: Revision,
-    /// Where positions were left out last.
+    /// The most recent gap.
     pub(super) gap: PositionGap,
 }
 
-/// Positions that no record has: a cluster that began with a backup goes on behind all that the old one may have given.
+/// A range of unused positions. A cluster restored from a backup skips all positions that the old
+/// cluster may have assigned.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PositionGap {
-    /// The last position before it.
+    /// The last position before the gap.
     last: Position,
     len: u64,
 }
 
 impl PositionGap {
-    /// The last position of the gap.
+    /// Returns the last position of the gap.
     fn end(self) -> Position {
         Position::new(self.last.get().saturating_add(self.len))
     }
 
-    /// The newest records are remembered as if they had come right before those behind the gap. Answers where such a
-    /// one is.
+    /// Maps a position in the recent window to the record's real position. The window shifts
+    /// records from before the gap forward, so that it stays contiguous.
     pub(super) fn unshift(self, shifted: Position) -> Position {
         match shifted <= self.end() {
             true => Position::new(shifted.get().saturating_sub(self.len)),
@@ -82,12 +84,12 @@ impl PositionGap {
 }
 
 impl RetentionState {
-    /// Up to where the last gap in the positions goes; zero when there is none.
+    /// Returns the end of the most recent gap, or zero if there is none.
     pub(crate) fn gap_end(&self) -> u64 {
         self.gap.end().get()
     }
 
-    /// Refuses records of so many bytes when there is no room for them.
+    /// Fails if `bytes` more would exceed the quota.
     pub(super) fn check_quota(&self, keyspace: KeyspaceId, bytes: u64) -> Result<(), Error> {
         let (used, quota) = (self.bytes, self.quota_bytes);
         if quota > 0 && bytes > 0 && used + bytes > quota {
@@ -98,8 +100,8 @@ impl RetentionState {
 }
 
 impl StreamTable {
-    /// Lets the records before `below` go, which have so many bytes. Whoever said so saw that they began with
-    /// `from`: if they don't any more, somebody else has said it. Answers whether they go.
+    /// Drops the records before `below`, which total `bytes`, and returns whether it did. If the
+    /// oldest position is no longer `from`, the proposal is stale and has no effect.
     pub(crate) fn drop_before(&mut self, from: Position, below: Position, bytes: u64) -> bool {
         let retained = &mut self.retained;
         let is_valid = retained.oldest == from && from < below && below <= self.recent.last();
@@ -135,11 +137,11 @@ impl StreamTable {
         self.digest = self.recomputed_digest(keyspace);
     }
 
-    /// Forgets some of the streams whose records are gone, while there are more streams than `max`. So that none has a
-    /// revision twice, whichever comes after that begins behind all that were forgotten.
+    /// Evicts a few streams without retained records, if there are more than `max` streams. New
+    /// streams then start after the highest evicted revision, so that no stream reuses a revision.
     pub(crate) fn sweep(&mut self, keyspace: KeyspaceId, max: usize) {
         let RetentionState { oldest, sweep_cursor: (from, below), quota_bytes, .. } = self.retained;
-        // Where no record fits, nobody will need a revision again.
+        // If the quota fits no record, no stream's revision is needed again.
         let max = if (1..RECORD_OVERHEAD as u64).contains(&quota_bytes) { 0 } else { max };
         let in_progress = from > NameHash(0);
         if self.heads.len() <= max || !in_progress && below >= oldest {
@@ -228,7 +230,7 @@ mod tests {
 
     const KEYSPACE: KeyspaceId = KeyspaceId::new(1);
 
-    /// Appends a record when the stream has the expected revision; returns the one that it has then.
+    /// Appends a record if the stream is at revision `expected`, and returns the new revision.
     fn append(
         streams: &mut StreamTable,
         stream: &str,
@@ -248,22 +250,26 @@ mod tests {
     fn evicted_stream_never_reuses_revision() {
         let mut streams = StreamTable::default();
         for nth in 0..40 {
-            append(&mut streams, &(nth % 20).to_string(), None).expect("nothing is expected");
+            append(&mut streams, &(nth % 20).to_string(), None).expect("unconditional append");
         }
-        append(&mut streams, "kept", None).expect("nothing is expected");
+        append(&mut streams, "kept", None).expect("unconditional append");
         streams.drop_before(Position::ZERO, Position::new(41), 0);
         let heads = |streams: &mut StreamTable, max| {
             (0..50).for_each(|_| streams.sweep(KEYSPACE, max));
             assert_eq!(streams.digest(), streams.recomputed_digest(KEYSPACE));
             streams.heads.iter().count()
         };
-        assert_eq!(heads(&mut streams, 21), 21, "there is room for all");
+        assert_eq!(heads(&mut streams, 21), 21, "all streams fit");
         let expected =
             Err(Error::StreamRevision { expected: Revision::ZERO, found: Revision::new(2) });
         assert_eq!(append(&mut streams, "7", Some(0)), expected);
         assert_eq!(append(&mut streams, "7", Some(2)), Ok(3));
-        assert_eq!(heads(&mut streams, 1), 2, "only those with records are left");
-        assert_eq!(append(&mut streams, "8", None), Ok(3), "it goes on behind the forgotten ones");
+        assert_eq!(heads(&mut streams, 1), 2, "only streams with records are left");
+        assert_eq!(
+            append(&mut streams, "8", None),
+            Ok(3),
+            "continues after the highest evicted revision"
+        );
         assert_eq!(append(&mut streams, "new", Some(0)), Ok(3));
         assert_eq!(append(&mut streams, "kept", Some(1)), Ok(2));
     }

@@ -1,4 +1,4 @@
-//! Transactions and reads, one claim at a time.
+//! Tests of transactions and reads.
 
 use std::time::Duration;
 
@@ -183,7 +183,7 @@ fn limits_ops_and_nesting() {
     assert_eq!(group.txn(nested(max + 1)), Err(Error::NestedTooDeep { max }));
 }
 
-/// E12, etcd #21432: a transaction that failed at a later operation had done the earlier ones.
+/// E12, etcd #21432: a transaction that failed at a later operation had applied the earlier ones.
 #[test]
 fn rejected_op_aborts_whole_txn() {
     let mut group = TestGroup::new();
@@ -271,7 +271,7 @@ fn suffixes_use_revision_or_unique_counter() {
     let keys = |response: TxnResponse| -> Vec<String> {
         let key = |response: &OpResponse| match response {
             OpResponse::Put { key, .. } => key.to_text_lossy(),
-            other => panic!("a put's answer, not {other:?}"),
+            other => panic!("expected a put response, got {other:?}"),
         };
         response.responses.iter().map(key).collect()
     };
@@ -354,7 +354,7 @@ fn nested_txns_branch_independently() {
     };
     let response = group.txn(Txn::new((0..100).map(nested).collect())).expect("accepted");
     for (n, response) in response.responses.iter().enumerate() {
-        let OpResponse::Txn(response) = response else { panic!("a nested answer") };
+        let OpResponse::Txn(response) = response else { panic!("expected a nested response") };
         assert_eq!(response.succeeded, n % 3 != 0, "transaction {n}");
         let expected = if n % 3 == 0 { "old" } else { "new" };
         assert_eq!(group.value(&format!("{n}")).as_deref(), Some(expected));
@@ -367,7 +367,7 @@ fn feature_level_never_decreases() {
     assert_eq!(group.state.feature_level(), 1);
     let before = group.state.digest();
     for (level, expect) in [(3, 3), (2, 3), (3, 3)] {
-        group.apply(Command::RaiseFeatures { level }).expect("nothing refuses it");
+        group.apply(Command::RaiseFeatures { level }).expect("accepted");
         assert_eq!(group.state.feature_level(), expect);
     }
     assert_ne!(group.state.digest(), before);
@@ -379,7 +379,7 @@ fn skip_keeps_values_and_drops_history() {
     group.put("k", "a");
     let newest = group.put("k", "b");
     group.state.skip_revisions(1000);
-    let after = group.state.revision(SYNOD).expect("it is there");
+    let after = group.state.revision(SYNOD).expect("keyspace exists");
     assert!(after.get() > newest.get() + 1000, "{after}");
     assert_eq!(group.value("k").as_deref(), Some("b"));
     assert!(matches!(group.value_at("k", Some(newest.get())), Err(Error::Compacted { .. })));
@@ -407,7 +407,7 @@ fn dedup_survives_repeated_restores_from_level_5() {
             }
             group.state.skip_revisions(skipped);
             assert_eq!(group.state.digest(), group.state.recomputed_digest());
-            group.state = restore(&snapshot_chunks(&mut group.state, 100)).expect("whole");
+            group.state = restore(&snapshot_chunks(&mut group.state, 100)).expect("valid snapshot");
         }
         for (name, position) in positions.into_iter().enumerate() {
             let is_remembered = level == 5 || name >= 5;
@@ -421,12 +421,12 @@ fn put_initial_survives_snapshot() {
     let mut group = TestGroup::new();
     let before = group.put("k", "a");
     group.state.put_initial(SYNOD, &"k".into(), "b".into()).expect("the keyspace exists");
-    group.state = restore(&snapshot_chunks(&mut group.state, 100)).expect("whole");
+    group.state = restore(&snapshot_chunks(&mut group.state, 100)).expect("valid snapshot");
     assert_eq!(group.state.revision(SYNOD), Ok(before.next()));
     assert_eq!(group.value("k").as_deref(), Some("b"));
 }
 
-/// Whoever remembers a position of the old cluster is told of everything new.
+/// A reader that resumes from a position of the old cluster must see every new record.
 #[test]
 fn skip_keeps_records_and_dedup_keys() {
     let mut group = TestGroup::new();
@@ -443,7 +443,7 @@ fn skip_keeps_records_and_dedup_keys() {
             [OpResponse::Append { revision, positions }] => {
                 Ok((revision.get(), positions[0].get()))
             }
-            other => panic!("an append answered with {other:?}"),
+            other => panic!("an append returned {other:?}"),
         }
     };
     assert_eq!(append(&mut group, "a", AppendCondition::Any), Ok((1, 1)));
@@ -452,9 +452,13 @@ fn skip_keeps_records_and_dedup_keys() {
         group.state.skip_revisions(1000);
         assert_eq!(group.state.digest(), group.state.recomputed_digest());
         let chunks = snapshot_chunks(&mut group.state, 100);
-        group.state = restore(&chunks).expect("whole");
+        group.state = restore(&chunks).expect("valid snapshot");
         assert_eq!(append(&mut group, name, AppendCondition::Any), Ok(expect));
-        assert_eq!(append(&mut group, name, AppendCondition::Any), Ok(expect), "it is known");
+        assert_eq!(
+            append(&mut group, name, AppendCondition::Any),
+            Ok(expect),
+            "duplicate is detected"
+        );
     }
     assert_eq!(
         append(&mut group, "c", AppendCondition::Any),
@@ -469,7 +473,7 @@ fn skip_keeps_records_and_dedup_keys() {
     assert_eq!(append(&mut group, "e", since(2004)), Ok((5, 2005)));
     let position = Position::new(7);
     assert_eq!(append(&mut group, "f", since(7)), Err(Error::PositionTooOld { position }));
-    // The old cluster may have had it, and its readers remember positions there.
+    // The old cluster may have had this keyspace, so its readers may hold positions in it.
     let create = Command::CreateKeyspace { name: "younger than the backup".into(), quota_bytes: 0 };
     group.apply(create).expect("accepted");
     let append = Append::new(KeyspaceId::new(2), "s", vec![StreamRecord::default()]);
@@ -524,13 +528,13 @@ fn skip_command_advances_past_revision() {
     let mut skip = |past: u64| {
         let past = Revision::new(past);
         let applied = group.apply(Command::SkipRevisions { keyspace: SYNOD, past });
-        (applied.expect("accepted"), group.state.revision(SYNOD).expect("it is there"))
+        (applied.expect("accepted"), group.state.revision(SYNOD).expect("keyspace exists"))
     };
     let (applied, revision) = skip(1000);
     assert!(revision.get() > 1000);
     assert_eq!(applied.changed, [(SYNOD, revision)]);
     assert_eq!(applied.compacted, [(SYNOD, revision)]);
-    // Said again, or where the keyspace has come further already.
+    // Repeating the command, or skipping to an older revision, is a no-op.
     for past in [1000, 5] {
         assert_eq!(skip(past), (ApplyEffects::default(), revision));
     }
@@ -540,10 +544,11 @@ fn skip_command_advances_past_revision() {
         assert!(matches!(group.watch(old), Err(Error::Compacted { .. })), "{old}");
     }
     assert_eq!(group.put("k", "w"), revision.next());
-    assert_eq!(group.state.revision(other), Ok(Revision::new(1)), "others stay where they are");
+    assert_eq!(group.state.revision(other), Ok(Revision::new(1)), "other keyspaces are unchanged");
 }
 
-/// One of `u64::MAX` ended every member that applied it, and again each time it started.
+/// Regression: skipping to `u64::MAX` crashed every member that applied it, and again on each
+/// restart.
 #[test]
 fn rejects_skip_without_headroom() {
     let mut group = TestGroup::new();
@@ -557,7 +562,7 @@ fn rejects_skip_without_headroom() {
     group.put("k", "v");
 }
 
-/// The snapshot would need a past that is gone.
+/// The snapshot needs history that the skip discards.
 #[test]
 fn skip_aborts_snapshot() {
     let mut group = TestGroup::new();
@@ -568,7 +573,7 @@ fn skip_aborts_snapshot() {
     group.apply(Command::SkipRevisions { keyspace: SYNOD, past }).expect("accepted");
     assert!(group.state.next_chunk(&mut cursor, 100).is_err());
     let chunks = crate::snapshot::snapshot_chunks(&mut group.state, 100);
-    let restored = crate::snapshot::restore(&chunks).expect("whole");
+    let restored = crate::snapshot::restore(&chunks).expect("valid snapshot");
     assert_eq!(restored.digest(), group.state.digest());
 }
 
@@ -609,9 +614,9 @@ fn record_quota_rejects_appends_until_drop() {
         let record = StreamRecord { body: vec![0; 400].into(), ..StreamRecord::default() };
         Txn::new(vec![Op::Append(Append::new(keyspace, stream, vec![record]))])
     };
-    // Each has 450 bytes.
+    // Each record takes 450 bytes.
     for stream in ["a", "b"] {
-        group.txn(append(SYNOD, stream)).expect("there is room");
+        group.txn(append(SYNOD, stream)).expect("within quota");
     }
     let full = Error::RecordsFull { keyspace: SYNOD, used: 900, quota: 1000 };
     assert_eq!(group.txn(append(SYNOD, "c")), Err(full));
@@ -619,14 +624,14 @@ fn record_quota_rejects_appends_until_drop() {
     group.put("k", "v");
     let (from, below) = (Position::ZERO, Position::new(2));
     for _ in 0..2 {
-        // Two leaders may say it.
+        // Two leaders may propose the same drop.
         let drop = Command::DropRecords { keyspace: SYNOD, from, below, bytes: 450 };
         group.apply(drop).expect("applied");
     }
     assert_eq!(group.state.stream(SYNOD, b"a"), Ok((Revision::new(1), Position::ZERO)));
-    group.txn(append(SYNOD, "a")).expect("there is room again");
+    group.txn(append(SYNOD, "a")).expect("within quota again");
     let expected = Ok((Revision::new(2), Position::new(3)));
-    assert_eq!(group.state.stream(SYNOD, b"a"), expected, "no revision comes twice");
+    assert_eq!(group.state.stream(SYNOD, b"a"), expected, "revisions are not reused");
     assert_eq!(
         group.txn(append(SYNOD, "b")).map(drop),
         Err(Error::RecordsFull { keyspace: SYNOD, used: 900, quota: 1000 })

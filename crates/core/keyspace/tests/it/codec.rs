@@ -1,4 +1,4 @@
-//! Requests and the bytes of the log.
+//! Property tests of the request encoding.
 
 use proptest::prelude::*;
 use synod_base::{decode_all, encode_to_vec};
@@ -13,7 +13,7 @@ proptest! {
         prop_assert_eq!(decode_all::<CommandRequest>(&bytes), Ok(request));
     }
 
-    /// Whatever decodes is canonical: it encodes to the same bytes.
+    /// Any input that decodes must re-encode to the same bytes.
     #[test]
     fn mutated_bytes_never_panic_and_stay_canonical(
         request in request(),

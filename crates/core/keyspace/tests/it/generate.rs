@@ -1,4 +1,4 @@
-//! Random requests over few keys, so that they meet.
+//! Strategies for random requests. They use few keys, so that requests collide.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use synod_keyspace::{
     RangeRequest, RecordCriterion, RecordQuery, RequestOrigin, StreamRecord, Txn, ValueChange,
 };
 
-/// Prefixes of each other, neighbours, the last byte, and (rarely) none.
+/// Includes prefixes of other keys, adjacent keys and the highest byte.
 const KEYS: [&[u8]; 9] = [b"a", b"a/", b"a/0", b"a/1", b"b", b"b\0", b"c", b"\xff", b"\xff\xff"];
 
 const TAGS: &[&str] = &["order:1", "order:2", "item:7"];
@@ -44,7 +44,7 @@ fn lease() -> impl Strategy<Value = LeaseId> {
     (1_u64..5).prop_map(LeaseId::new)
 }
 
-/// A revision near those that short runs reach.
+/// Generates revisions in the range that short runs reach.
 fn revision() -> impl Strategy<Value = Revision> {
     (0_u64..60).prop_map(Revision::new)
 }
@@ -147,7 +147,7 @@ fn append_condition() -> impl Strategy<Value = AppendCondition> {
     ]
 }
 
-/// Boxed, because what is made of strategies is a large value on the stack.
+/// Boxed, because composed strategies take a lot of stack.
 fn append() -> BoxedStrategy<Append> {
     let stream = select(&["s", "t", "u", "v"][..]).prop_map(Bytes::from);
     (keyspace(), stream, append_condition(), vec(record(), 0..3))

@@ -1,4 +1,4 @@
-//! A group of one, and short words for requests.
+//! A single-member test group, and shorthands for building requests.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ impl TestGroup {
         Self { state: Keyspaces::new(config), index: 0, now: Time::from_nanos(1) }
     }
 
-    /// Applies, and checks what must hold after every entry.
+    /// Applies a command and checks the digest invariants.
     pub(crate) fn apply(&mut self, command: Command) -> Result<ApplyEffects, Error> {
         self.index += 1;
         let before = self.state.digest();
@@ -34,12 +34,11 @@ impl TestGroup {
         let result = self.state.apply(LogIndex::new(self.index), &request);
         assert_eq!(self.state.digest(), self.state.recomputed_digest());
         if result.is_err() {
-            assert_eq!(self.state.digest(), before, "a refused request leaves no trace");
+            assert_eq!(self.state.digest(), before, "a rejected request has no effect");
         }
         result
     }
 
-    /// Applies a request of a session.
     pub(crate) fn apply_in_session(
         &mut self,
         client: ClientId,
@@ -57,14 +56,14 @@ impl TestGroup {
     pub(crate) fn open_session(&mut self) -> ClientId {
         match self.apply(Command::SessionOpen).expect("opened").outcome {
             CommandOutcome::SessionOpened(client) => client,
-            other => panic!("a session, not {other:?}"),
+            other => panic!("expected a session, got {other:?}"),
         }
     }
 
     pub(crate) fn txn(&mut self, txn: Txn) -> Result<TxnResponse, Error> {
         match self.apply(Command::Txn(txn))?.outcome {
             CommandOutcome::Txn(response) => Ok(response),
-            other => panic!("a transaction's answer, not {other:?}"),
+            other => panic!("expected a transaction response, got {other:?}"),
         }
     }
 
@@ -82,7 +81,7 @@ impl TestGroup {
         let command = Command::LeaseGrant { id: LeaseId::new(id), ttl: Duration::from_secs(5) };
         match self.apply(command).expect("granted").outcome {
             CommandOutcome::LeaseGranted(lease) => lease.generation,
-            other => panic!("a lease, not {other:?}"),
+            other => panic!("expected a lease, got {other:?}"),
         }
     }
 
@@ -90,7 +89,7 @@ impl TestGroup {
         let command = Command::CreateKeyspace { name: name.into(), quota_bytes };
         match self.apply(command).expect("accepted").outcome {
             CommandOutcome::Keyspace { id, .. } => id,
-            other => panic!("a keyspace, not {other:?}"),
+            other => panic!("expected a keyspace, got {other:?}"),
         }
     }
 
@@ -113,7 +112,7 @@ impl TestGroup {
         Ok(response.kvs.first().map(|kv| kv.value.to_text_lossy()))
     }
 
-    /// The events from `from` on as text.
+    /// Formats the events from `from` on as `{revision}{+ or -}{key}={value}<{previous value}`.
     pub(crate) fn watch(&self, from: u64) -> Result<Vec<String>, Error> {
         let mut cursor = self.state.watch(SYNOD, KeyRange::all(), Some(Revision::new(from)))?;
         let poll = self.state.poll(&mut cursor, PollBudget::default())?;

@@ -1,4 +1,4 @@
-//! Compaction, budgets, quotas and watches, one claim at a time.
+//! Tests of compaction, budgets, quotas and watches.
 
 use std::time::Duration;
 
@@ -43,23 +43,23 @@ fn history_budget_compacts_oldest() {
     // 80 bytes an event: ten fit.
     let mut group = budget(800, 3);
     (0..50).for_each(|n| _ = group.put(&format!("{n:02}"), "v"));
-    let stats = group.state.stats(SYNOD).expect("known");
+    let stats = group.state.stats(SYNOD).expect("exists");
     assert_eq!((stats.history_bytes, stats.revisions), (800, 10));
     assert_eq!(stats.compaction, Revision::new(42));
-    // Past their age, all but the least go, also when another keyspace changes.
+    // Old revisions are compacted down to `revisions_min`, even if only another keyspace changes.
     group.now = group.now + Duration::from_secs(61);
     let other = group.create_keyspace("other", 0);
     for _ in 0..4 {
         group.txn(Txn::new(vec![Op::Put(Put::new(other, "k", "v"))])).expect("accepted");
     }
-    assert_eq!(group.state.stats(SYNOD).expect("known").revisions, 3);
-    // The least is kept whatever it weighs.
+    assert_eq!(group.state.stats(SYNOD).expect("exists").revisions, 3);
+    // `revisions_min` revisions are kept regardless of size.
     let mut group = budget(0, 5);
     (0..50).for_each(|n| _ = group.put(&format!("{n:02}"), "v"));
-    assert_eq!(group.state.stats(SYNOD).expect("known").revisions, 5);
+    assert_eq!(group.state.stats(SYNOD).expect("exists").revisions, 5);
 }
 
-/// As a simulator starts a group: fifty revisions, or as many as a second writes.
+/// Uses the simulator's budgets: fifty revisions, or one second of writes.
 #[test]
 fn tiny_budget_compacts_and_survives_snapshot() {
     let age = Duration::from_secs(1);
@@ -67,10 +67,10 @@ fn tiny_budget_compacts_and_survives_snapshot() {
     let mut group =
         TestGroup::with_config(KeyspacesConfig { history, ..KeyspacesConfig::default() });
     (0..60).for_each(|_| _ = group.put("k", "v"));
-    let compaction = |group: &TestGroup| group.state.stats(SYNOD).expect("known").compaction.get();
+    let compaction = |group: &TestGroup| group.state.stats(SYNOD).expect("exists").compaction.get();
     assert_eq!(compaction(&group), 12, "revisions 12 to 61 are kept");
     let chunks = snapshot_chunks(&mut group.state, 100);
-    group.state = restore(&chunks).expect("whole");
+    group.state = restore(&chunks).expect("valid snapshot");
     (0..5).for_each(|_| _ = group.put("k", "v"));
     assert_eq!(compaction(&group), 17);
     let by_age = HistoryBudget { bytes: 1 << 20, age, revisions_min: 1 };
@@ -80,10 +80,10 @@ fn tiny_budget_compacts_and_survives_snapshot() {
         group.now = group.now + Duration::from_millis(100);
         group.put("k", "v");
     }
-    assert_eq!(group.state.stats(SYNOD).expect("known").revisions, 11);
+    assert_eq!(group.state.stats(SYNOD).expect("exists").revisions, 11);
 }
 
-/// A snapshot brings them along, and what is not named stays.
+/// The limits survive a snapshot, and `None` leaves a limit unchanged.
 #[test]
 fn keyspace_budget_overrides_group_budget() {
     let mut group = TestGroup::new();
@@ -93,14 +93,14 @@ fn keyspace_budget_overrides_group_budget() {
     group.apply(set(None, Some(history))).expect("accepted");
     let put = |group: &mut TestGroup| (0..9).for_each(|_| _ = group.put("k", "v"));
     put(&mut group);
-    assert_eq!(group.state.stats(SYNOD).expect("known").revisions, 3);
+    assert_eq!(group.state.stats(SYNOD).expect("exists").revisions, 3);
     group.apply(set(Some(4_000), None)).expect("accepted");
     let chunks = snapshot_chunks(&mut group.state, 100);
     let digest = group.state.digest();
-    group.state = restore(&chunks).expect("whole");
+    group.state = restore(&chunks).expect("valid snapshot");
     assert_eq!(group.state.digest(), digest);
     put(&mut group);
-    let stats = group.state.stats(SYNOD).expect("known");
+    let stats = group.state.stats(SYNOD).expect("exists");
     assert_eq!((stats.revisions, stats.quota_bytes), (3, 4_000));
     let unknown = KeyspaceId::new(9);
     let error =
@@ -108,7 +108,7 @@ fn keyspace_budget_overrides_group_budget() {
     assert_eq!(error, Err(Error::UnknownKeyspace(unknown)));
 }
 
-/// Else a key that is written again and again fills the keyspace, and nothing but a compaction by hand helps.
+/// Otherwise repeated writes to one key would fill the keyspace until a manual compaction.
 #[test]
 fn history_takes_at_most_half_of_quota() {
     let bytes_kept = |level| {
@@ -119,13 +119,13 @@ fn history_takes_at_most_half_of_quota() {
         group.apply(set).expect("accepted");
         let value = "v".repeat(1_000);
         (0..7).for_each(|_| _ = group.put("k", &value));
-        group.state.stats(SYNOD).expect("known").history_bytes
+        group.state.stats(SYNOD).expect("exists").history_bytes
     };
     assert!((1_000..=5_000).contains(&bytes_kept(3)));
     assert!(bytes_kept(2) > 5_000, "members of the first release must agree");
 }
 
-/// Long reads take several steps, and what is written and compacted between them is not seen.
+/// Writes and compactions between the steps of a scan are invisible to it.
 #[test]
 fn scan_reads_its_starting_revision() {
     let history = HistoryBudget { bytes: 0, age: Duration::ZERO, revisions_min: 1 };
@@ -137,10 +137,10 @@ fn scan_reads_its_starting_revision() {
     let whole = group.state.range(&request).expect("readable");
     let mut scan = group.state.scan(request.clone()).expect("readable");
     let (keyspace, from) = scan.required_history();
-    group.state.hold_history(keyspace, Some(from)).expect("known");
+    group.state.hold_history(keyspace, Some(from)).expect("exists");
     let mut steps = 0;
     let read = loop {
-        if let Some(read) = group.state.continue_scan(&mut scan, 7).expect("it is spared") {
+        if let Some(read) = group.state.continue_scan(&mut scan, 7).expect("history is held") {
             break read;
         }
         steps += 1;
@@ -152,14 +152,14 @@ fn scan_reads_its_starting_revision() {
     assert!(steps > 10);
     assert_eq!(read, whole);
 
-    // Without that the versions go, and it is read anew.
+    // Without a hold the versions are trimmed, and the scan restarts.
     let mut scan = group.state.scan(request.clone()).expect("readable");
-    group.state.hold_history(keyspace, None).expect("known");
+    group.state.hold_history(keyspace, None).expect("exists");
     assert_eq!(group.state.continue_scan(&mut scan, 7), Ok(None));
     group.put("11", "newest");
     group.delete(KeyRange::key("12"));
     group.state.trim(1000);
-    assert_eq!(group.state.continue_scan(&mut scan, 7), Ok(None), "it begins again");
+    assert_eq!(group.state.continue_scan(&mut scan, 7), Ok(None), "the scan restarts");
     group.put("11", "later");
     group.put("11", "last");
     group.state.trim(1000);
@@ -167,8 +167,8 @@ fn scan_reads_its_starting_revision() {
     assert_eq!(read, Some(group.state.range(&request).expect("readable")));
 }
 
-/// E18, etcd #16659: a write was refused for want of room, and was done nevertheless. That nothing is
-/// done is what `TestGroup` sees to after each refusal.
+/// E18, etcd #16659: a write was rejected for lack of space but still applied. `TestGroup` checks
+/// that each rejected request has no effect.
 #[test]
 fn full_keyspace_allows_deletes_and_compaction() {
     let mut group = TestGroup::new();
@@ -184,20 +184,24 @@ fn full_keyspace_allows_deletes_and_compaction() {
     };
     assert!(matches!(error, Error::QuotaExceeded { quota: 4_000, .. }), "{error}");
     assert_eq!(stored, 10, "each takes 1 + 100 + 192 bytes and 80 of history");
-    assert!(group.txn(Txn::new(vec![crate::group::put("k", "v")])).is_ok(), "others go on");
+    assert!(
+        group.txn(Txn::new(vec![crate::group::put("k", "v")])).is_ok(),
+        "other keyspaces accept puts"
+    );
     let all = Op::Delete(DeleteRange::new(small, KeyRange::all()));
     group.txn(Txn::new(vec![all])).expect("deletions are always accepted");
-    assert!(group.txn(put(0)).is_err(), "the history holds them still");
-    let revision = group.state.revision(small).expect("known");
+    assert!(group.txn(put(0)).is_err(), "the history still holds the deleted keys");
+    let revision = group.state.revision(small).expect("exists");
     let delete = Op::Delete(DeleteRange::new(small, KeyRange::all()));
     group.txn(Txn::new(vec![delete])).expect("accepted");
     group.apply(Command::Compact { keyspace: small, revision }).expect("accepted");
-    // The event at the compaction revision holds what it deleted, until one more revision.
-    let stats = group.state.stats(small).expect("known");
+    // The events at the compaction revision hold the deleted versions until the next revision.
+    let stats = group.state.stats(small).expect("exists");
     assert_eq!((stats.keys, stats.live_bytes, stats.revisions), (0, 0, 1));
 }
 
-/// The error says to delete keys, so that has to help at once, and not when history has grown old.
+/// The quota error advises deleting keys, so that must help immediately, not only once the history
+/// expires.
 #[test]
 fn deletes_free_quota_immediately() {
     let mut group = TestGroup::new();
@@ -207,26 +211,26 @@ fn deletes_free_quota_immediately() {
         let put = Put::new(small, format!("{key:02}"), [0; 1_000].as_slice());
         group.txn(Txn::new(vec![Op::Put(put)]))
     };
-    (0..3).for_each(|key| _ = put(&mut group, key).expect("there is room"));
+    (0..3).for_each(|key| _ = put(&mut group, key).expect("within quota"));
     for key in 3..50 {
         let rejected = put(&mut group, key);
         assert!(matches!(rejected, Err(Error::QuotaExceeded { quota: 4_000, .. })), "{rejected:?}");
         let oldest = KeyRange::key(format!("{:02}", key - 3));
         let delete = Op::Delete(DeleteRange::new(small, oldest));
         group.txn(Txn::new(vec![delete])).expect("deletions are always accepted");
-        put(&mut group, key).expect("there is room");
+        put(&mut group, key).expect("within quota");
     }
-    // A version that is replaced needs none for long, either.
+    // Overwritten versions do not use up the quota either.
     group
         .txn(Txn::new(vec![Op::Delete(DeleteRange::new(small, KeyRange::key("49")))]))
         .expect("ok");
-    (0..50).for_each(|_| _ = put(&mut group, 48).expect("there is room"));
-    let stats = group.state.stats(small).expect("known");
+    (0..50).for_each(|_| _ = put(&mut group, 48).expect("within quota"));
+    let stats = group.state.stats(small).expect("exists");
     assert!(stats.live_bytes + stats.history_bytes <= 4_000, "{stats:?}");
 }
 
-/// E12, etcd #18667 and #18799: whether a write transaction might read a compacted revision was
-/// decided by what each member happened to have left of it, and the members' states went apart.
+/// E12, etcd #18667 and #18799: whether a write transaction could read a compacted revision
+/// depended on each member's local data, so the members diverged.
 #[test]
 fn held_history_does_not_affect_txn_reads() {
     let mut outcomes = Vec::new();
@@ -242,39 +246,39 @@ fn held_history_does_not_affect_txn_reads() {
     assert_eq!(groups[0].state.digest(), groups[1].state.digest());
 }
 
-/// Has two members write and compact the same, of which the first holds all of it for a slow watcher.
-/// Then `ask` does something to each.
+/// Applies the same writes and compaction to two members, of which the first holds the history for
+/// a slow watcher. Then runs `action` on each.
 fn two_members(keyspace: KeyspaceId, mut action: impl FnMut(&mut TestGroup)) -> [TestGroup; 2] {
     let mut groups = [TestGroup::new(), TestGroup::new()];
     for group in &mut groups {
         group.create_keyspace("small", 3_000);
     }
-    groups[0].state.hold_history(keyspace, Some(Revision::new(2))).expect("known");
+    groups[0].state.hold_history(keyspace, Some(Revision::new(2))).expect("exists");
     for group in &mut groups {
         let put = || Txn::new(vec![Op::Put(Put::new(keyspace, "k", "v"))]);
-        (0..8).for_each(|_| _ = group.txn(put()).expect("there is room"));
+        (0..8).for_each(|_| _ = group.txn(put()).expect("within quota"));
         let revision = Revision::new(9);
         group.apply(Command::Compact { keyspace, revision }).expect("accepted");
         group.state.trim(100);
     }
-    let held = |group: &TestGroup| group.state.stats(keyspace).expect("known").held_bytes;
+    let held = |group: &TestGroup| group.state.stats(keyspace).expect("exists").held_bytes;
     assert!(held(&groups[0]) > 0 && held(&groups[1]) == 0);
     groups.iter_mut().for_each(&mut action);
     groups
 }
 
-/// E18: each member decided by its own disk whether there was room.
+/// E18: each member checked the quota against its own disk usage.
 #[test]
 fn held_history_does_not_count_toward_quota() {
     let small = KeyspaceId::new(2);
     let groups = two_members(small, |group| {
         let put = Op::Put(Put::new(small, "other", [0; 1_000].as_slice()));
-        group.txn(Txn::new(vec![put])).expect("there is room");
+        group.txn(Txn::new(vec![put])).expect("within quota");
     });
     assert_eq!(groups[0].state.digest(), groups[1].state.digest());
 }
 
-/// E18, etcd #22139: what nested transactions wrote did not count.
+/// E18, etcd #22139: writes in nested transactions did not count toward the quota.
 #[test]
 fn quota_covers_nested_writes() {
     let mut group = TestGroup::new();
@@ -289,7 +293,7 @@ fn quota_covers_nested_writes() {
     }
 }
 
-/// E5, etcd #20221: a watch from a revision to come was told what happened before.
+/// E5, etcd #20221: a watch from a future revision received earlier events.
 #[test]
 fn future_watch_skips_earlier_events() {
     let mut group = TestGroup::new();
@@ -310,18 +314,18 @@ fn compaction_fails_watch_unless_history_is_held() {
     let mut cursor = group.state.watch(SYNOD, KeyRange::all(), None).expect("accepted");
     let mut slow = cursor.clone();
     slow.next = Revision::new(3);
-    group.state.hold_history(SYNOD, Some(slow.next)).expect("known");
+    group.state.hold_history(SYNOD, Some(slow.next)).expect("exists");
     group.compact(9).expect("accepted");
     let poll = |cursor: &mut synod_keyspace::WatchCursor, group: &TestGroup| {
         group.state.poll(cursor, PollBudget { events_max: 2, bytes_max: 1 << 20 })
     };
-    assert_eq!(poll(&mut slow, &group).expect("spared").events.len(), 2);
-    group.state.hold_history(SYNOD, None).expect("known");
+    assert_eq!(poll(&mut slow, &group).expect("history is held").events.len(), 2);
+    group.state.hold_history(SYNOD, None).expect("exists");
     assert!(!group.state.trim(100), "nothing is left to free");
     let (requested, compacted) = (Revision::new(5), Revision::new(9));
     assert_eq!(poll(&mut slow, &group), Err(Error::Compacted { requested, compacted }));
     assert_eq!(poll(&mut cursor, &group).expect("readable").events.len(), 0);
-    assert_eq!(group.state.stats(SYNOD).expect("known").held_bytes, 0);
+    assert_eq!(group.state.stats(SYNOD).expect("exists").held_bytes, 0);
 }
 
 #[test]
@@ -329,7 +333,7 @@ fn held_history_is_bounded() {
     let held = HoldLimits { bytes_max: 5_000, ..HoldLimits::default() };
     let mut group =
         TestGroup::with_config(KeyspacesConfig { hold_limits: held, ..KeyspacesConfig::default() });
-    group.state.hold_history(SYNOD, Some(Revision::new(2))).expect("known");
+    group.state.hold_history(SYNOD, Some(Revision::new(2))).expect("exists");
     let mut cursor = group.state.start_snapshot();
     assert!(group.state.next_chunk(&mut cursor, 10).is_ok());
     for n in 0..100 {
@@ -337,8 +341,8 @@ fn held_history_is_bounded() {
         if n > 0 {
             group.compact(newest).expect("accepted");
         }
-        let held = group.state.stats(SYNOD).expect("known").held_bytes;
+        let held = group.state.stats(SYNOD).expect("exists").held_bytes;
         assert!(held <= 5_000 + 1_000, "{held} bytes held");
     }
-    assert!(group.state.next_chunk(&mut cursor, 10).is_err(), "the snapshot was given up");
+    assert!(group.state.next_chunk(&mut cursor, 10).is_err(), "the snapshot was aborted");
 }

@@ -1,4 +1,4 @@
-//! Leases, one claim at a time.
+//! Tests of leases.
 
 use std::time::Duration;
 
@@ -34,13 +34,13 @@ fn expiry_deletes_or_detaches_keys() {
     let ops =
         vec![leased_put("gone", 7, OnExpiry::Delete), leased_put("stays", 7, OnExpiry::Detach)];
     group.txn(Txn::new(ops)).expect("accepted");
-    let attached = group.state.lease_keys(LeaseId::new(7)).expect("known");
+    let attached = group.state.lease_keys(LeaseId::new(7)).expect("exists");
     let attached: Vec<_> =
         attached.iter().map(|entry| (entry.key.to_text_lossy(), entry.on_expiry)).collect();
     let expected = [("gone".into(), OnExpiry::Delete), ("stays".into(), OnExpiry::Detach)];
     assert_eq!(attached, expected);
 
-    // E14, etcd #15247: the end of an earlier lease with this id ends nothing.
+    // E14, etcd #15247: the expiry of an earlier lease with the same id has no effect.
     let stale = LeaseExpiry { lease: LeaseId::new(7), generation: generation - 1 };
     let missing = LeaseExpiry { lease: LeaseId::new(8), generation };
     let applied = group.apply(Command::LeaseExpire { expired: vec![stale, missing] });
@@ -64,7 +64,7 @@ fn put_updates_lease_attachment() {
     group.grant_lease(1);
     group.grant_lease(2);
     let keys = |group: &TestGroup, lease: u64| {
-        group.state.lease_keys(LeaseId::new(lease)).expect("known").len()
+        group.state.lease_keys(LeaseId::new(lease)).expect("exists").len()
     };
     group.txn(Txn::new(vec![leased_put("k", 1, OnExpiry::Delete)])).expect("accepted");
     group.txn(Txn::new(vec![leased_put("k", 2, OnExpiry::Delete)])).expect("accepted");
@@ -74,7 +74,7 @@ fn put_updates_lease_attachment() {
     group.txn(Txn::new(vec![Op::Put(keep)])).expect("accepted");
     assert_eq!(keys(&group, 2), 1);
     group.apply(Command::LeaseRevoke { id: LeaseId::new(1) }).expect("revoked");
-    assert_eq!(group.value("k").as_deref(), Some("w"), "it hangs on another lease now");
+    assert_eq!(group.value("k").as_deref(), Some("w"), "the key moved to another lease");
     group.put("k", "x");
     assert_eq!(keys(&group, 2), 0);
     group.txn(Txn::new(vec![leased_put("k", 2, OnExpiry::Delete)])).expect("accepted");

@@ -1,4 +1,4 @@
-//! The state machine through its public interface.
+//! Tests of the state machine's public API.
 
 mod apply;
 mod codec;

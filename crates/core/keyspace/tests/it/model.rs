@@ -1,7 +1,7 @@
-//! A slow, obvious model of a group: every version and every event ever, nothing shared.
+//! A simple reference model of a group, which keeps every version and event.
 //!
-//! A transaction runs on a copy that is thrown away when it is refused. The model does not
-//! forget; compaction only moves the line below which it refuses reads.
+//! A transaction runs on a copy, which is discarded on rejection. Compaction frees nothing; it only
+//! raises the revision below which reads are rejected.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use crate::streams::ModelRecord;
 type ModelKey = Vec<u8>;
 type ModelAttachment = Option<(u64, OnExpiry)>;
 
-/// A request was refused; why is checked elsewhere.
+/// The model rejected a request. Other tests check the specific error.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ModelError;
 
@@ -60,7 +60,7 @@ pub(crate) struct GroupModel {
     pub(crate) sessions: SessionModel,
 }
 
-/// What the commands answer that need an answer.
+/// The part of a response that the model predicts.
 #[derive(Debug, PartialEq)]
 pub(crate) enum ModelResponse {
     Unchecked,
@@ -135,7 +135,7 @@ impl GroupModel {
                 Ok(ModelResponse::Unchecked)
             }
             Command::SessionOpen => {
-                // At entry n it is n ns.
+                // The timestamp of entry n is n nanoseconds.
                 self.sessions.open(index, index);
                 Ok(ModelResponse::Unchecked)
             }
@@ -245,7 +245,7 @@ impl GroupModel {
         Ok(TxnResponse { succeeded, changed: Vec::new(), responses })
     }
 
-    /// Keyspaces and single keys must be there on every branch.
+    /// Checks on every branch that keyspaces exist and single keys are not empty.
     fn validate_branches(&mut self, txn: &Txn) -> Result<(), ModelError> {
         for op in txn.then.iter().chain(&txn.otherwise) {
             match op {
@@ -365,7 +365,7 @@ impl ModelKeyspace {
         self.log.push(ModelEvent { revision, index, key: key.to_vec(), after, before });
     }
 
-    /// The live keys at `revision`, found by playing the log.
+    /// Returns the live keys at `revision` by replaying the log.
     pub(crate) fn live_at(&self, revision: u64) -> BTreeMap<ModelKey, ModelVersion> {
         let mut live = BTreeMap::new();
         for change in self.log.iter().filter(|change| change.revision <= revision) {
@@ -377,7 +377,7 @@ impl ModelKeyspace {
         live
     }
 
-    /// Only what generated requests ask for: no order, no filter.
+    /// Ignores sorting and filters, which generated requests do not use.
     pub(crate) fn range(&self, request: &RangeRequest) -> Result<RangeResponse, ModelError> {
         check_range(&request.range)?;
         let newest = if self.has_pending_writes() { self.revision + 1 } else { self.revision };
@@ -398,7 +398,7 @@ impl ModelKeyspace {
         })
     }
 
-    /// The changes of keys in `range` at revisions from `from` up to `to`, both included.
+    /// Returns the events of keys in `range` at revisions `from..=to`.
     pub(crate) fn changes(&self, range: &KeyRange, from: u64, to: u64) -> Vec<Event> {
         let is_match = |change: &&ModelEvent| {
             (from..=to).contains(&change.revision) && range.contains(&change.key)
@@ -470,7 +470,7 @@ fn check_sizes(txn: &Txn, left: usize) -> Result<(), ModelError> {
     Ok(())
 }
 
-/// Every key that a put names, on any branch.
+/// Returns the keys of all puts, on any branch.
 fn put_keys(ops: &[Op]) -> Vec<(KeyspaceId, ModelKey)> {
     let mut keys = Vec::new();
     for op in ops {
@@ -486,7 +486,7 @@ fn put_keys(ops: &[Op]) -> Vec<(KeyspaceId, ModelKey)> {
     keys
 }
 
-/// Whether `ops` put and delete one key, by counting what each does to it.
+/// Returns whether `ops` put and whether they delete `key`. Fails on conflicting writes.
 fn check_single_write(
     ops: &[Op],
     key: &(KeyspaceId, ModelKey),

@@ -1,4 +1,4 @@
-//! Random entries, readers, watchers and snapshots, step by step against the model.
+//! Checks random entries, reads, watches and snapshots against the model, step by step.
 
 use std::time::Duration;
 
@@ -17,13 +17,12 @@ use crate::session_model::{self, ModelDedupStatus};
 
 const KEYSPACE_COUNT: usize = 2;
 
-/// The feature level that has them.
 const STREAMS_FEATURE_LEVEL: u32 = 4;
 
 #[derive(Clone, Debug)]
 enum ModelStep {
     Apply(Command),
-    /// By one of the sessions, so far back from its newest number.
+    /// A session, how far the sequence number lags the session's next one, and the command.
     ApplyInSession(Index, u64, Command),
     StartSnapshot,
     CloseSession(Index),
@@ -52,7 +51,8 @@ fn step() -> impl Strategy<Value = ModelStep> {
     ]
 }
 
-/// Mostly the next one or one just done; rarely a jump ahead (a large number) or far back.
+/// Generates mostly the next or a recent sequence number, and rarely one far back. Values from 1000
+/// encode a jump ahead.
 fn sequence_lag() -> impl Strategy<Value = u64> {
     prop_oneof![10 => Just(0_u64), 10 => 1_u64..6, 2 => 60_u64..70, 1 => 1000_u64..1070]
 }
@@ -71,7 +71,7 @@ fn config(budget: Option<u64>) -> KeyspacesConfig {
     KeyspacesConfig { history, ..default }
 }
 
-/// A running snapshot: its chunks so far, the model when it began, and the entries since.
+/// A snapshot in progress: its chunks so far, the model at its start, and the entries since.
 struct SnapshotUnderTest {
     cursor: SnapshotCursor,
     chunks: Vec<Vec<u8>>,
@@ -85,12 +85,12 @@ struct ModelRun {
     index: u64,
     watchers: Vec<WatchCursor>,
     snapshot: Option<SnapshotUnderTest>,
-    /// Added to every revision asked for.
+    /// Added to every requested revision.
     shift: u64,
 }
 
 impl ModelRun {
-    /// A group that has applied `shift` puts, so that runs cross the borders of history chunks.
+    /// Starts with `shift` puts, so that runs cross the boundaries of history chunks.
     fn new(budget: Option<u64>, shift: u64) -> Self {
         let mut state = Keyspaces::new(config(budget));
         let command = Command::CreateKeyspace { name: "other".into(), quota_bytes: 0 };
@@ -102,7 +102,7 @@ impl ModelRun {
         let mut run = Self { state, model, index: 1, watchers, snapshot, shift };
         for _ in 0..shift {
             let put = Put::new(KeyspaceId::new(1), "a", "warm");
-            run.apply(&Command::Txn(Txn::new(vec![Op::Put(put)]))).expect("as the model");
+            run.apply(&Command::Txn(Txn::new(vec![Op::Put(put)]))).expect("matches the model");
         }
         run
     }
@@ -167,7 +167,7 @@ impl ModelRun {
         self.check_sessions()
     }
 
-    /// A request of a session is done once, and answered again.
+    /// Checks that a session's request runs once, and that duplicates get the same response.
     fn apply_in_session(
         &mut self,
         client: u64,
@@ -235,7 +235,9 @@ impl ModelRun {
         match (result, &expected) {
             (Err(_), Err(_)) => Ok(()),
             (Ok(applied), Ok(response)) => self.check_applied(applied, response),
-            _ => Err(TestCaseError::fail(format!("{result:?}, but the model says {expected:?}"))),
+            _ => {
+                Err(TestCaseError::fail(format!("{result:?}, but the model returned {expected:?}")))
+            }
         }
     }
 
@@ -280,7 +282,8 @@ impl ModelRun {
             prop_assert_eq!(appended.prev_position.get(), before);
             prop_assert_eq!(appended.time.as_nanos(), self.index);
         }
-        // What the budget compacts is the state's to say; the model only checks the accounts.
+        // The model does not predict automatic compaction; it adopts the revision and checks the
+        // statistics.
         for (keyspace, revision) in &applied.compacted {
             let space = &mut self.model.keyspaces[keyspace.get() as usize - 1];
             prop_assert!(revision.get() >= space.compaction && revision.get() <= space.revision);
@@ -319,7 +322,7 @@ impl ModelRun {
         Ok(())
     }
 
-    /// A poll delivers each change since the cursor once, in order, in whole revisions.
+    /// Checks that a poll delivers each event once, in order, in whole revisions.
     fn poll(&mut self, choice: usize, events_max: usize) -> Result<(), TestCaseError> {
         let cursor = &mut self.watchers[choice];
         let from = cursor.next.get();
@@ -338,7 +341,10 @@ impl ModelRun {
             }
             Err(error) => {
                 prop_assert!(matches!(error, Error::Compacted { .. }), "{}", error);
-                prop_assert!(from < space.compaction, "only who was overtaken is told so");
+                prop_assert!(
+                    from < space.compaction,
+                    "only cursors below the compaction revision fail"
+                );
                 prop_assert_eq!(cursor.next.get(), from);
                 self.watchers.swap_remove(choice);
             }
@@ -346,14 +352,17 @@ impl ModelRun {
         Ok(())
     }
 
-    /// Cuts a chunk. A finished snapshot must restore to the state it pinned, and reach the
-    /// present one by the entries since; then the run goes on with the restored state.
+    /// Takes the next snapshot chunk. A finished snapshot must restore the pinned state, and
+    /// replaying later entries must give the current one. The run then continues with the restored
+    /// state.
     fn next_snapshot_chunk(&mut self, bytes_max: usize) -> Result<(), TestCaseError> {
         let Some(snapshot) = &mut self.snapshot else { return Ok(()) };
-        let chunk =
-            self.state.next_chunk(&mut snapshot.cursor, bytes_max).expect("nothing is lost");
+        let chunk = self
+            .state
+            .next_chunk(&mut snapshot.cursor, bytes_max)
+            .expect("snapshot is not aborted");
         if let Some(chunk) = chunk {
-            // The longest record here is the answer to a read.
+            // The longest record here is the cached response to a read.
             prop_assert!(chunk.len() <= bytes_max + 8000, "{} bytes", chunk.len());
             snapshot.chunks.push(chunk);
             return Ok(());
@@ -362,9 +371,9 @@ impl ModelRun {
         self.state.end_snapshot(&snapshot.cursor);
         let mut restore = KeyspacesRestorer::new(HoldLimits::default());
         for chunk in &snapshot.chunks {
-            restore.push(chunk).expect("whole");
+            restore.push(chunk).expect("valid snapshot");
         }
-        let mut restored = restore.finish().expect("whole");
+        let mut restored = restore.finish().expect("valid snapshot");
         prop_assert_eq!(restored.digest(), snapshot.cursor.digest());
         prop_assert_eq!(restored.digest(), restored.recomputed_digest());
         prop_assert_eq!(restored.applied_index(), snapshot.cursor.applied_index());
@@ -378,7 +387,7 @@ impl ModelRun {
         prop_assert_eq!(index.get(), self.index);
         check_full_state(&restored, &self.model)?;
         self.state = restored;
-        // Watchers resume where they were; those behind the compaction are overtaken.
+        // Watchers keep their cursors; those below the compaction revision will fail.
         Ok(())
     }
 }
@@ -443,7 +452,7 @@ fn check_sessions(state: &Keyspaces, model: &GroupModel) -> Result<(), TestCaseE
     Ok(())
 }
 
-/// Compares all that can be read: every readable revision, all events, leases with their keys.
+/// Compares every readable revision, all events, and all leases with their keys.
 fn check_full_state(state: &Keyspaces, model: &GroupModel) -> Result<(), TestCaseError> {
     check_stats(state, model)?;
     check_sessions(state, model)?;

@@ -1,10 +1,10 @@
-//! A slow, obvious model of sessions: every request ever done, nothing forgotten but by rule.
+//! A simple reference model of sessions, which keeps every response of an open session.
 
 use std::collections::BTreeMap;
 
 use synod_keyspace::{CommandOutcome, Error, SESSION_WINDOW};
 
-/// In nanoseconds, which are entries in random runs.
+/// The idle timeout in nanoseconds. In random runs, each entry advances the clock by one.
 pub(crate) const IDLE: u64 = 60;
 pub(crate) const SESSIONS_MAX: usize = 4;
 
@@ -15,7 +15,7 @@ pub(crate) struct SessionModel {
     pub(crate) clock: u64,
     /// Every session ever opened.
     pub(crate) opened: Vec<u64>,
-    /// When each open session was last used, and what it has had done.
+    /// Each open session's last use, and its results by sequence number.
     pub(crate) open: BTreeMap<u64, (u64, BTreeMap<u64, CachedResult>)>,
 }
 
@@ -28,7 +28,7 @@ pub(crate) enum ModelDedupStatus {
 }
 
 impl SessionModel {
-    /// Moves the agreed time on.
+    /// Advances the clock and expires idle sessions.
     pub(crate) fn advance_clock(&mut self, now: u64) {
         self.clock = self.clock.max(now);
         self.open.retain(|_, (used, _)| *used + IDLE >= self.clock);

@@ -1,4 +1,4 @@
-//! Client sessions, one claim at a time.
+//! Tests of client sessions.
 
 use std::time::Duration;
 
@@ -11,21 +11,21 @@ use synod_keyspace::{
 use crate::group::{SYNOD, TestGroup, put, when};
 use crate::snapshot::{restore, snapshot_chunks};
 
-/// A put whose every run leaves its own key.
+/// Returns a put that creates a new key each time it runs.
 fn counter_put() -> Command {
     let mut put = Put::new(SYNOD, "log/", "v");
     put.suffix = Some(KeySuffix::Counter);
     Command::Txn(Txn::new(vec![Op::Put(put)]))
 }
 
-/// The key that an [`counter_put`] wrote.
+/// Returns the key that a [`counter_put`] wrote.
 fn written_key(applied: &ApplyEffects) -> String {
     match &applied.outcome {
         CommandOutcome::Txn(response) => match &response.responses[..] {
             [OpResponse::Put { key, .. }] => key.to_text_lossy(),
-            other => panic!("a put, not {other:?}"),
+            other => panic!("expected a put, got {other:?}"),
         },
-        other => panic!("a transaction, not {other:?}"),
+        other => panic!("expected a transaction, got {other:?}"),
     }
 }
 
@@ -55,7 +55,11 @@ fn duplicate_gets_cached_response() {
         let again = group.apply_in_session(client, 1, counter_put()).expect("accepted");
         assert!(again.duplicate);
         assert_eq!(again.outcome, first.outcome);
-        assert_eq!((again.changed.len(), again.compacted.len()), (0, 0), "nobody is to be woken");
+        assert_eq!(
+            (again.changed.len(), again.compacted.len()),
+            (0, 0),
+            "a duplicate wakes no watchers"
+        );
         assert_eq!(group.state.digest(), before);
         assert_eq!(group.state.applied_index().get(), group.index);
     }
@@ -132,7 +136,7 @@ fn accepts_any_order_within_window() {
     }
     for (sequence, outcome) in responses {
         assert_eq!(
-            group.apply_in_session(client, sequence, counter_put()).expect("remembered").outcome,
+            group.apply_in_session(client, sequence, counter_put()).expect("cached").outcome,
             outcome
         );
     }
@@ -180,7 +184,7 @@ fn evicts_oldest_responses_over_budget() {
     let sessions = SessionBudget { response_bytes_max: 1_000, ..SessionBudget::default() };
     let mut group = with_sessions(sessions);
     let (one, two) = (group.open_session(), group.open_session());
-    // 128 bytes each beside the bytes themselves, 43 for a put.
+    // Each response costs 128 bytes of overhead, plus 43 for a put.
     for sequence in 1..=5 {
         group.apply_in_session(one, sequence, counter_put()).expect("accepted");
         group.apply_in_session(two, sequence, counter_put()).expect("accepted");
@@ -192,7 +196,7 @@ fn evicts_oldest_responses_over_budget() {
             if sequence <= 2 || (sequence, client) == (3, one) {
                 assert_eq!(again, Err(Error::ResponseEvicted { client, sequence }));
             } else {
-                assert!(again.expect("remembered").duplicate);
+                assert!(again.expect("cached").duplicate);
             }
         }
     }
@@ -221,13 +225,13 @@ fn close_drops_cached_responses() {
     group.apply_in_session(client, 1, Command::Noop).expect("accepted");
     let closed = group.apply(Command::SessionClose { client }).expect("accepted");
     assert_eq!(closed.outcome, CommandOutcome::SessionClosed(client));
-    assert_ne!(before, group.state.digest(), "the clock went on");
+    assert_ne!(before, group.state.digest(), "the clock advanced");
     assert_eq!(clients(&group), []);
     assert_eq!(
         group.apply_in_session(client, 1, Command::Noop),
         Err(Error::SessionExpired { client })
     );
-    // A session may end itself.
+    // A session may close itself.
     let client = group.open_session();
     let close = Command::SessionClose { client };
     assert!(group.apply_in_session(client, 1, close.clone()).is_ok());
@@ -246,7 +250,7 @@ fn idle_session_expires() {
     }
     let expired = Err(Error::SessionExpired { client: lazy });
     assert_eq!(group.apply_in_session(lazy, 1, counter_put()), expired);
-    // A late request is what tells the session's end, and an earlier clock does not undo it.
+    // A late request expires the session, and an earlier timestamp does not revive it.
     let now = group.now;
     group.now = now + Duration::from_secs(11);
     let expired = Err(Error::SessionExpired { client: busy });
@@ -273,7 +277,7 @@ fn evicts_longest_idle_session() {
         group.apply_in_session(second, 1, counter_put()),
         Err(Error::SessionExpired { client: second })
     );
-    assert!(group.apply_in_session(first, 1, counter_put()).expect("remembered").duplicate);
+    assert!(group.apply_in_session(first, 1, counter_put()).expect("cached").duplicate);
 }
 
 #[test]
@@ -289,7 +293,7 @@ fn cached_responses_survive_snapshot() {
     let used: Vec<_> = group.state.sessions().collect();
     for bytes_max in [1, 100, 1 << 20] {
         let chunks = snapshot_chunks(&mut group.state, bytes_max);
-        let state = restore(&chunks).expect("whole");
+        let state = restore(&chunks).expect("valid snapshot");
         assert_eq!(state.digest(), group.state.digest());
         assert_eq!(state.digest(), state.recomputed_digest());
         assert_eq!(state.sessions().collect::<Vec<_>>(), used);
@@ -298,7 +302,7 @@ fn cached_responses_survive_snapshot() {
     let evicted = Err(Error::ResponseEvicted { client, sequence: 1 });
     assert_eq!(group.apply_in_session(client, 1, counter_put()), evicted);
     assert_eq!(
-        group.apply_in_session(client, 2, counter_put()).expect("remembered").outcome,
+        group.apply_in_session(client, 2, counter_put()).expect("cached").outcome,
         done.outcome
     );
     group.grant_lease(9);
@@ -306,7 +310,7 @@ fn cached_responses_survive_snapshot() {
     assert!(
         group
             .apply_in_session(client, 1 + SESSION_WINDOW, counter_put())
-            .expect("remembered")
+            .expect("cached")
             .duplicate
     );
     assert_eq!(key_count(&group), 3);
@@ -327,10 +331,10 @@ fn snapshot_holds_sessions_as_of_its_start() {
     while let Some(chunk) = group.state.next_chunk(&mut cursor, 20).expect("pinned") {
         chunks.push(chunk);
     }
-    let mut restored = TestGroup { state: restore(&chunks).expect("whole"), ..group };
+    let mut restored = TestGroup { state: restore(&chunks).expect("valid snapshot"), ..group };
     assert_eq!(restored.state.digest(), digest);
     assert_eq!(clients(&restored), [client, other]);
-    assert!(restored.apply_in_session(client, 1, counter_put()).expect("remembered").duplicate);
+    assert!(restored.apply_in_session(client, 1, counter_put()).expect("cached").duplicate);
     assert!(!restored.apply_in_session(client, 2, counter_put()).expect("not done yet").duplicate);
 }
 

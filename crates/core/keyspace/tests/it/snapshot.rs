@@ -1,4 +1,4 @@
-//! Snapshots that do not come through. Those that do are in `random`.
+//! Tests of aborted and corrupt snapshots. `random` covers successful ones.
 
 use proptest::prelude::*;
 use synod_base::{LeaseId, Revision};
@@ -9,7 +9,7 @@ use synod_keyspace::{
 
 use crate::group::{SYNOD, TestGroup, put};
 
-/// A state with something of everything.
+/// Returns a group with keys, history, a lease, a counter and a session.
 fn populated_group() -> TestGroup {
     let mut group = TestGroup::new();
     group.create_keyspace("other", 1 << 20);
@@ -66,7 +66,7 @@ fn rejects_missing_chunk() {
     let mut group = populated_group();
     let chunks = snapshot_chunks(&mut group.state, 40);
     assert!(chunks.len() > 10);
-    let whole = restore(&chunks).expect("whole");
+    let whole = restore(&chunks).expect("valid snapshot");
     assert_eq!(whole.digest(), group.state.digest());
     assert_eq!(restore(&chunks[..chunks.len() - 1]).err(), Some(RestoreError::Incomplete));
     for missing in 0..chunks.len() {
@@ -76,19 +76,19 @@ fn rejects_missing_chunk() {
     }
     let mut twice = chunks.clone();
     twice.extend(chunks);
-    assert!(restore(&twice).is_err(), "more after the end");
+    assert!(restore(&twice).is_err(), "trailing chunks");
 }
 
-/// E9, etcd #17780: after a crash in the middle of compaction the revision was that of the newest key
-/// left, and was used again.
+/// E9, etcd #17780: after a crash during compaction, the revision fell back to that of the newest
+/// remaining key, so revisions were reused.
 #[test]
 fn compacted_revision_is_not_reused() {
     let mut group = populated_group();
     let newest = group.state.revision(SYNOD).expect("known");
-    // It is that of a deletion: at first its event is left, and then nothing.
+    // The newest revision is a deletion, so no live key has it.
     for compaction in [newest.get() - 1, newest.get()] {
         group.compact(compaction).expect("accepted");
-        group.state = restore(&snapshot_chunks(&mut group.state, 100)).expect("whole");
+        group.state = restore(&snapshot_chunks(&mut group.state, 100)).expect("valid snapshot");
         assert_eq!(group.state.revision(SYNOD), Ok(newest));
     }
     assert_eq!(group.put("k", "v"), newest.next());
@@ -101,12 +101,12 @@ fn rejects_unknown_format_version() {
     assert_eq!(chunks[0][..2], [2, 0], "format version 2, then the header");
     let mut other = chunks[0].clone();
     other[0] = 3;
-    let error = restore(&[other]).expect_err("a format of the future");
+    let error = restore(&[other]).expect_err("unknown format version");
     assert!(error.to_string().contains("snapshot format version 2 at byte 0"), "{error}");
 }
 
 proptest! {
-    /// Bytes that were changed give an error, or the very state where they do not matter.
+    /// Corruption gives either an error or, if the bytes do not matter, the same state.
     #[test]
     fn corrupt_snapshot_never_panics(
         at in any::<prop::sample::Index>(),

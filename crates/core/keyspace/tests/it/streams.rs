@@ -1,4 +1,4 @@
-//! The streams of the model: a list of all records ever.
+//! The reference model of streams: a list of every record.
 
 use synod_base::{Position, Revision};
 use synod_keyspace::{Append, AppendCondition, OpResponse, RecordCriterion, StreamRecord};
@@ -9,7 +9,7 @@ use crate::model::{ModelError, ModelKeyspace};
 pub(crate) type ModelRecord = (Vec<u8>, StreamRecord);
 
 impl ModelKeyspace {
-    /// Appends to `self` what `before`, the state before the transaction, allows.
+    /// Appends records, checking the condition against `before`, the state before the transaction.
     pub(crate) fn append(
         &mut self,
         before: &Self,
@@ -34,7 +34,7 @@ impl ModelKeyspace {
         Ok(OpResponse::Append { revision: self.stream_revision(&append.stream), positions })
     }
 
-    /// Where a record with the same name is.
+    /// Returns the position of the record with the same deduplication key.
     fn find_duplicate(&self, record: &StreamRecord) -> Option<usize> {
         let dedup_key = record.dedup_key.as_ref()?;
         let nth =

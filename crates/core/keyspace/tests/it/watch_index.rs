@@ -1,4 +1,4 @@
-//! The index of watchers against going through all of them.
+//! Checks `WatchIndex` against a linear scan.
 
 use proptest::prelude::*;
 use synod_base::{Bytes, KeyspaceId};

@@ -107,7 +107,7 @@ fn result_starts_with_error_flag() {
     assert_eq!(bytes, [0, 0]);
     assert_eq!(decode_result(&bytes), Ok(Ok(CommandOutcome::Noop)));
     bytes.push(0);
-    assert!(decode_result(&bytes).is_err(), "nothing may follow");
+    assert!(decode_result(&bytes).is_err(), "trailing bytes must be rejected");
 }
 
 #[test]
