@@ -1,22 +1,21 @@
-//! When to try again what the disk has not taken: a snapshot, or records.
+//! Backoff after failed writes of snapshots and records.
 
 use core::time::Duration;
 
 use synod_base::{Backoff, Time};
 
-/// The pause after a snapshot that could not be stored. Each further one in a row doubles it.
+/// The delay after a failed snapshot, which doubles with each consecutive failure.
 const BACKOFF: Backoff = Backoff::from_millis(10_000, 320_000);
 
-/// How long records wait before the next try.
 pub(crate) const RECORDS_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Snapshots that could not be stored since the last that could.
+/// Retry timers for snapshots and record writes.
 #[derive(Debug, Default)]
 pub(crate) struct DiskBackoff {
     consecutive_failures: u32,
-    /// None is cut before, unless somebody asks for it.
+    /// No snapshot starts before this time, unless explicitly requested.
     until: Option<Time>,
-    /// When records that found no room are written again.
+    /// The time to retry stalled record writes.
     records_due: Option<Time>,
 }
 
@@ -25,12 +24,12 @@ impl DiskBackoff {
         self.until.into_iter().chain(self.records_due).min()
     }
 
-    /// Ends the pause if its time is over.
+    /// Ends the backoff if it has elapsed.
     pub(crate) fn expire(&mut self, now: Time) {
         self.until.take_if(|until| *until <= now);
     }
 
-    /// Whether the next is to wait.
+    /// Returns whether the next snapshot must wait.
     pub(crate) fn is_active(&self) -> bool {
         self.until.is_some()
     }
@@ -39,28 +38,27 @@ impl DiskBackoff {
         self.until = Some(until);
     }
 
-    /// Records found no room.
     pub(crate) fn schedule_records_retry(&mut self, now: Time) {
         self.records_due.get_or_insert(now + RECORDS_RETRY_DELAY);
     }
 
-    /// Whether it is time to write them again. It says so once.
+    /// Returns `true` once when the retry of record writes is due.
     pub(crate) fn take_records_due(&mut self, now: Time) -> bool {
         self.records_due.take_if(|due| *due <= now).is_some()
     }
 
-    /// Somebody needs the room that one makes. The first that failed may only have met with who needs it, so
-    /// the next does not wait.
+    /// Cancels the backoff after a single failure, because the log needs the space that a snapshot
+    /// frees. That failure may only have come from competing with the log for space.
     pub(crate) fn skip_first_delay(&mut self) {
         self.until.take_if(|_| self.consecutive_failures == 1);
     }
 
-    /// One was stored.
+    /// Resets the backoff after a successful snapshot.
     pub(crate) fn reset(&mut self) {
         (self.consecutive_failures, self.until) = (0, None);
     }
 
-    /// Another one. Answers the pause until the next try.
+    /// Records a failed snapshot, and returns the delay before the next attempt.
     pub(crate) fn record_failure(&mut self) -> Duration {
         let delay = BACKOFF.delay(self.consecutive_failures);
         self.consecutive_failures = self.consecutive_failures.saturating_add(1);

@@ -1,8 +1,9 @@
-//! A snapshot taken out of its cluster: to be looked at, or to begin another cluster with.
+//! Backups: snapshots that are read outside their cluster, for inspection or to bootstrap a new
+//! cluster.
 //!
-//! The file that a member cuts is bound to its cluster, so that it can't end up in another by
-//! mistake. Here that is done on purpose: the state is read back, checked, and written anew for a
-//! cluster with other members.
+//! A snapshot file is bound to its cluster, so that another cluster cannot use it by mistake.
+//! Restoring therefore reads and verifies the state, then rewrites it with the new cluster's id and
+//! members.
 
 mod detached;
 mod export;
@@ -28,22 +29,21 @@ use crate::options::MachineOptions;
 use crate::records::{RecordFile, RecordFileVerifier, RecordStore, sync_ops};
 use crate::snapshot::{FrameTracker, SnapshotHeader, SnapshotReader, SnapshotTrailer};
 
-/// Bytes of the first frame that say of which cluster and entry the snapshot is.
+/// Length of the first frame's prefix that holds the cluster, group and log position.
 const IDENTITY_PREFIX_LEN: usize = FRAME_HEADER_LEN + 8 + 8 + 4 + 16;
 
-/// Clients of etcd save whole sectors, so zeros may follow a snapshot, but no sector of them.
+/// etcd clients save whole sectors, so less than a sector of zero padding may follow a snapshot.
 const SECTOR_LEN: usize = 512;
 
-/// Bytes of records that are copied at a time.
 const COPY_CHUNK_BYTES: usize = 1 << 20;
 
-/// Reads a part of the file: given an offset and a length, with fewer bytes only at the end.
+/// Reads from the backup, given an offset and a length. Returns fewer bytes only at the end.
 type ReadAtFn<'a> = dyn FnMut(u64, usize) -> Result<Vec<u8>, BackupError> + 'a;
 
-/// The state of a snapshot, and where it comes from.
+/// A verified snapshot, with its record files and the identity of its source cluster.
 pub struct Backup {
     read: Box<ReadAtFn<'static>>,
-    /// The files of records, and where they begin.
+    /// The record files, stored consecutively from `records_offset`.
     records: Vec<RecordFile>,
     records_offset: u64,
     keyspaces: Keyspaces,
@@ -53,27 +53,23 @@ pub struct Backup {
     len: u64,
 }
 
-/// Why a file can't serve as a backup.
+/// An error from reading a backup.
 #[derive(Clone, Debug, PartialEq, Eq, ThisError)]
 #[non_exhaustive]
 pub enum BackupError {
-    /// The file is damaged, or none that a member has cut.
-    #[error("it is no whole snapshot: {reason} at byte {offset}")]
-    Corrupt {
-        offset: u64,
-        /// What is wrong there.
-        reason: &'static str,
-    },
+    /// The file is corrupt, or is not a snapshot.
+    #[error("it is not a valid snapshot: {reason} at byte {offset}")]
+    Corrupt { offset: u64, reason: &'static str },
     #[error("it can't be read: {0}")]
     Unreadable(String),
 }
 
 impl Backup {
-    /// Reads a snapshot file through `read`, which is given an offset and a length and answers with
+    /// Reads and verifies a backup through `read`, which takes an offset and a length, and returns
     /// fewer bytes only at the end.
     ///
     /// # Errors
-    /// When the file is damaged or can't be read.
+    /// Fails if the file is corrupt or unreadable.
     pub fn read<E: ToString>(
         mut read: impl FnMut(u64, usize) -> Result<Vec<u8>, E> + 'static,
     ) -> Result<Self, BackupError> {
@@ -85,21 +81,18 @@ impl Backup {
             read_frame(&mut reader, &mut read)?;
         }
         let records_offset = reader.offset();
-        let (keyspaces, file) = reader.finish().expect("it is whole");
+        let (keyspaces, file) = reader.finish().expect("the trailer was read");
         check_records(&mut read, &file.records, records_offset)?;
         let rest = read(file.meta.len, SECTOR_LEN)?;
         if rest.len() >= SECTOR_LEN || rest.iter().any(|byte| *byte != 0) {
-            return Err(BackupError::Corrupt {
-                offset: file.meta.len,
-                reason: "more than a snapshot",
-            });
+            return Err(BackupError::Corrupt { offset: file.meta.len, reason: "trailing data" });
         }
         let SnapshotMeta { position, membership, len, .. } = file.meta;
         let records = file.records;
         Ok(Self { read, records, records_offset, keyspaces, cluster, position, membership, len })
     }
 
-    /// The cluster that it was cut in.
+    /// Returns the id of the source cluster.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.cluster
@@ -110,13 +103,13 @@ impl Backup {
         self.position
     }
 
-    /// The members as of that entry.
+    /// Returns the membership at [`position`](Self::position).
     #[must_use]
     pub fn membership(&self) -> &Membership {
         &self.membership
     }
 
-    /// The length of the file that it was read from; zero for the backup of a directory.
+    /// Returns the length of the source file, or zero for a backup of a directory.
     #[must_use]
     pub fn file_len(&self) -> u64 {
         self.len
@@ -127,14 +120,14 @@ impl Backup {
         self.keyspaces.digest()
     }
 
-    /// Its keyspaces, and how full each is.
+    /// Returns the name and statistics of each keyspace.
     pub fn keyspaces(&self) -> impl Iterator<Item = (&str, KeyspaceStats)> {
-        let stats = |id: KeyspaceId| self.keyspaces.stats(id).expect("a named one is there");
+        let stats = |id: KeyspaceId| self.keyspaces.stats(id).expect("a listed keyspace exists");
         self.keyspaces.names().map(move |(id, name)| (name, stats(id)))
     }
 
-    /// Moves every keyspace on by so many revisions, so that nobody who saw the old cluster mistakes
-    /// a new change for one that it has seen. What was before can't be read any more.
+    /// Advances every keyspace by `by` revisions, so that clients of the old cluster cannot mistake
+    /// a new change for one they have seen. Earlier revisions become unreadable.
     pub fn skip_revisions(&mut self, by: u64) {
         self.keyspaces.skip_revisions(by);
     }
@@ -144,9 +137,9 @@ impl Backup {
         &mut self.keyspaces
     }
 
-    /// What makes a data directory that a member of a new cluster starts from: lists of operations
-    /// to be executed in order, or an error when the backup can't be read any more. Every member of the new cluster
-    /// is given the same state.
+    /// Returns batches of disk operations that, run in order, create the data directory of a new
+    /// cluster's member. Yields an error if the backup becomes unreadable. Every member must be
+    /// restored from the same state.
     pub fn into_restore_ops(
         self,
         options: impl Into<MachineOptions>,
@@ -154,7 +147,7 @@ impl Backup {
     ) -> impl Iterator<Item = Result<Vec<DiskOp>, BackupError>> {
         let options = &options.into();
         let BootstrapConfig { identity, membership } = &bootstrap;
-        // No term of the old cluster means anything in the new one.
+        // The old cluster's terms are meaningless in the new one.
         let position = LogPosition::new(Term::new(1), self.position.index);
         let header = SnapshotHeader {
             cluster: identity.cluster,
@@ -181,8 +174,8 @@ impl fmt::Debug for Backup {
     }
 }
 
-/// The parts of the files of records, which follow each other from `at` on: file, where it goes there, and where it
-/// is in the backup, and its length.
+/// Splits the record files into chunks of `(file, offset in the file, offset in the backup,
+/// length)`.
 fn record_chunks(
     files: Vec<RecordFile>,
     records_offset: u64,
@@ -216,7 +209,7 @@ fn check_records(
     Ok(())
 }
 
-/// Copies the files of records. They are the same in every cluster.
+/// Copies the record files unchanged, since they are not bound to a cluster.
 fn copy_records(
     mut read: Box<ReadAtFn<'static>>,
     files: Vec<RecordFile>,
@@ -228,32 +221,31 @@ fn copy_records(
     })
 }
 
-/// The files of records that a snapshot file needs beside it, and how much of each, in their order: a backup is the
-/// snapshot with these behind it. `read` reads the snapshot, as in [`Backup::read`].
+/// Returns the names and lengths of the record files that a snapshot references. A backup is the
+/// snapshot followed by these files, in this order. `read` is as in [`Backup::read`].
 ///
 /// # Errors
-/// When the file is damaged or can't be read.
+/// Fails if the snapshot is corrupt or unreadable.
 pub fn snapshot_records<E: ToString>(
     mut read: impl FnMut(u64, usize) -> Result<Vec<u8>, E>,
 ) -> Result<Vec<(FileName, u64)>, BackupError> {
     let mut read =
         |offset, len| read(offset, len).map_err(|error| BackupError::Unreadable(error.to_string()));
     let (_, mut reader) = open_snapshot(&mut read)?;
-    // They are named in the second frame, if anywhere.
+    // The record files, if any, are listed in the second frame.
     for _ in 0..2 {
         read_frame(&mut reader, &mut read)?;
     }
     Ok(reader.records().iter().map(|file| (file.name(), file.len)).collect())
 }
 
-/// A reader of the snapshot, and the cluster that its first bytes name.
+/// Returns the cluster id from the snapshot's header, and a reader for the snapshot.
 fn open_snapshot(read: &mut ReadAtFn<'_>) -> Result<(ClusterId, SnapshotReader), BackupError> {
     let (cluster, group, position) = peek_identity(&read(0, IDENTITY_PREFIX_LEN)?)
-        .ok_or(BackupError::Corrupt { offset: 0, reason: "no snapshot's header" })?;
+        .ok_or(BackupError::Corrupt { offset: 0, reason: "no snapshot header" })?;
     Ok((cluster, SnapshotReader::new(cluster, group, position.index, HoldLimits::default())))
 }
 
-/// Reads the next frame.
 fn read_frame(reader: &mut SnapshotReader, read: &mut ReadAtFn<'_>) -> Result<(), BackupError> {
     let offset = reader.offset();
     let corrupt = |reason| BackupError::Corrupt { offset, reason };
@@ -263,8 +255,8 @@ fn read_frame(reader: &mut SnapshotReader, read: &mut ReadAtFn<'_>) -> Result<()
     Ok(())
 }
 
-/// The beginning of a log that goes on from a snapshot at `position`. It comes after the snapshot,
-/// and the format file before it.
+/// Returns the operations that write the format file, and then a log that continues from a snapshot
+/// at `position`. They must run after the snapshot is written.
 fn first_batch(
     options: &MachineOptions,
     position: LogPosition,
@@ -283,7 +275,8 @@ fn first_batch(
     wal.next_batch().expect("something was appended").ops
 }
 
-/// Cluster, group and last entry as the first frame says; its checksum can't be judged before.
+/// Parses the cluster, group and position from the unverified first frame. Its checksum cannot be
+/// checked without them.
 fn peek_identity(bytes: &[u8]) -> Option<(ClusterId, GroupId, LogPosition)> {
     let mut header = Reader::new(bytes.get(FRAME_HEADER_LEN + 8..)?);
     let cluster = ClusterId::decode(&mut header).ok()?;
@@ -291,7 +284,7 @@ fn peek_identity(bytes: &[u8]) -> Option<(ClusterId, GroupId, LogPosition)> {
     Some((cluster, group, LogPosition::decode(&mut header).ok()?))
 }
 
-/// A snapshot being written for another cluster.
+/// Encodes a backup's state as a snapshot, yielding batches of disk operations.
 struct BackupWriter {
     keyspaces: Keyspaces,
     cursor: SnapshotCursor,
@@ -300,7 +293,7 @@ struct BackupWriter {
     frames: FrameTracker,
     chunk_bytes: usize,
     chunks: u64,
-    /// What follows the snapshot; `None` once everything is written.
+    /// The operations to run after the snapshot; `None` once everything is written.
     log: Option<Vec<DiskOp>>,
 }
 
@@ -343,7 +336,7 @@ impl Iterator for BackupWriter {
             return Some(ops);
         }
         let chunk = self.keyspaces.next_chunk(&mut self.cursor, self.chunk_bytes);
-        if let Some(chunk) = chunk.expect("nothing else happens to the state") {
+        if let Some(chunk) = chunk.expect("the state does not change during the snapshot") {
             self.chunks += 1;
             return Some(vec![self.write(FrameKind::SnapshotChunk, &chunk)]);
         }

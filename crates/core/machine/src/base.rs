@@ -1,4 +1,4 @@
-//! The state that a start begins with: that of a snapshot, or the empty one.
+//! The base state for recovery: a snapshot, or the empty state.
 
 use alloc::vec::Vec;
 
@@ -14,21 +14,19 @@ use crate::records::{ActiveIndexes, RecordFile, RecordStore};
 use crate::snapshot::{SnapshotFile, SnapshotReader};
 use crate::state::MachineState;
 
-/// A state, and where it comes from.
+/// The state onto which the log is replayed.
 pub(crate) struct BaseState {
     pub(crate) state: MachineState,
-    /// Files of records that other members have to send.
+    /// Record files that must be fetched from other members.
     pub(crate) corrupt_records: Vec<RecordFile>,
     pub(crate) file: Option<SnapshotFile>,
 }
 
-/// Damage in a snapshot, or trouble reading it.
 pub(crate) enum SnapshotLoadError {
     Corrupt { file: FileName, offset: u64, reason: &'static str },
     Read(ImageReadError),
 }
 
-/// Damage in a file of records.
 struct RecordFileCorruption {
     file: RecordFile,
     offset: u64,
@@ -36,7 +34,7 @@ struct RecordFileCorruption {
 }
 
 impl BaseState {
-    /// The state before the first entry.
+    /// Creates the state before the first entry.
     pub(crate) fn empty(now: Time, options: &MachineOptions, membership: Membership) -> Self {
         let (keyspaces, records) = (Keyspaces::new(options.keyspaces()), RecordStore::default());
         let state = MachineState {
@@ -49,7 +47,7 @@ impl BaseState {
         Self { state, corrupt_records: Vec::new(), file: None }
     }
 
-    /// Reads a snapshot one frame at a time: it is as large as the state.
+    /// Loads a snapshot one frame at a time, because the file is as large as the state.
     pub(crate) fn load(
         now: Time,
         options: &MachineOptions,
@@ -65,7 +63,7 @@ impl BaseState {
             let corrupt = |reason| SnapshotLoadError::Corrupt { file, offset, reason };
             let read = |len| {
                 image.read(file, offset, len).map_err(|error| match error.is_corruption {
-                    true => corrupt("the disk can't read it"),
+                    true => corrupt("disk read error"),
                     false => SnapshotLoadError::Read(error),
                 })
             };
@@ -73,7 +71,7 @@ impl BaseState {
             let bytes = read(len.ok_or(corrupt("the snapshot ends too early"))?)?;
             reader.push(&bytes).map_err(corrupt)?;
         }
-        let (keyspaces, file) = reader.finish().expect("it is whole");
+        let (keyspaces, file) = reader.finish().expect("the trailer was read");
         let SnapshotMeta { position, membership, .. } = file.meta.clone();
         let (contents, corrupt) =
             check_records(image, &file.records).map_err(SnapshotLoadError::Read)?;
@@ -95,8 +93,8 @@ impl BaseState {
     }
 }
 
-/// Looks whether the records of a snapshot are there. Files that still grow are read: the log goes on from their
-/// ends. Answers what they have, and which files are damaged.
+/// Checks that a snapshot's record files exist. Active files are read in full, because replay
+/// appends to them. Returns the indexes of the active files, and the corrupt files.
 fn check_records(
     image: &impl DirectoryImage,
     files: &[RecordFile],
@@ -113,10 +111,10 @@ fn check_records(
             Err((0, "the file is missing"))
         } else if file.is_full() {
             let end = read(file.len - 1, 1)?.unwrap_or_default();
-            if end.is_empty() { Err((file.len, "its end is missing")) } else { Ok(None) }
+            if end.is_empty() { Err((file.len, "the file is truncated")) } else { Ok(None) }
         } else {
             let bytes = read(0, usize::try_from(file.len).unwrap_or(usize::MAX))?;
-            let bytes = bytes.ok_or((0, "the disk can't read it"));
+            let bytes = bytes.ok_or((0, "disk read error"));
             bytes.and_then(|bytes| {
                 let contents =
                     file.build_index(&bytes).map_err(|offset| (offset, "no intact record"));

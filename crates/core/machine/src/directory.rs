@@ -1,4 +1,4 @@
-//! The first step of a start: whose directory it is, and which snapshot the state begins with.
+//! The first step of startup: identifies the data directory and picks the base snapshot.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -22,10 +22,11 @@ pub struct StoreDirectory {
 }
 
 impl StoreDirectory {
-    /// Reads the format file. `fresh` is what the member begins with if the directory is empty.
+    /// Reads the format file, or uses `bootstrap` if the directory is empty.
     ///
     /// # Errors
-    /// When the format file is missing beside data, damaged, or of another release.
+    /// Fails if the format file is corrupt, has an unsupported version, or is missing although
+    /// there is data.
     pub fn read(
         options: MachineOptions,
         bootstrap: BootstrapConfig,
@@ -58,7 +59,7 @@ impl StoreDirectory {
         &self.options
     }
 
-    /// The snapshots' indices, ascending.
+    /// Returns the snapshots' indices in ascending order.
     pub(crate) fn snapshots(&self) -> Vec<LogIndex> {
         let index = |file: &FileName| match file {
             FileName::Snapshot(index) => Some(*index),
@@ -69,7 +70,8 @@ impl StoreDirectory {
         indices
     }
 
-    /// The newest intact snapshot from which the log goes on; the empty state is the oldest of all.
+    /// Loads the newest intact snapshot from which the log continues, falling back to the empty
+    /// state.
     pub(crate) fn find_base(
         &self,
         now: Time,
@@ -82,8 +84,8 @@ impl StoreDirectory {
         let mut first_error = None;
         for index in self.snapshots().into_iter().rev() {
             match BaseState::load(now, &self.options, self.identity(), image, index) {
-                // The log is not asked to make up for an intact snapshot: a log that does not go on
-                // from it is damaged itself.
+                // Never fall back if the newest snapshot is intact: a log that does not continue
+                // from it is itself corrupt.
                 Ok(base) if first_error.is_none() => {
                     let recovery = recovery(&base)?;
                     return Ok((base, recovery));
@@ -110,7 +112,7 @@ impl StoreDirectory {
         }
     }
 
-    /// Has the log's first batch put the format file in place, or remove a draft of it that a crash left.
+    /// Makes the log's first batch create the format file, or remove a draft left by a crash.
     pub(crate) fn queue_format_ops(&self, wal: &mut Wal) {
         if self.is_new {
             wal.enqueue(self.format.ops());
@@ -121,10 +123,11 @@ impl StoreDirectory {
 }
 
 impl StoreIdentity {
-    /// Whose data a directory holds; `None` for an empty one.
+    /// Reads a directory's identity, or returns `None` if it is empty.
     ///
     /// # Errors
-    /// When the format file is missing beside data, damaged, or of another release.
+    /// Fails if the format file is corrupt, has an unsupported version, or is missing although
+    /// there is data.
     pub fn read(image: &impl DirectoryImage) -> Result<Option<Self>, MachineOpenError> {
         Ok(read_format(image, &image.files())?.map(|format| format.identity))
     }
@@ -135,7 +138,7 @@ fn read_format(
     files: &[FileName],
 ) -> Result<Option<FormatFile>, MachineOpenError> {
     if !files.contains(&FileName::Format) {
-        // The ring says nothing without the log that it speaks of.
+        // The ring file is meaningless without its log, so it does not count as data.
         let is_data = |file: &&FileName| !file.is_draft() && **file != FileName::Ring;
         return match files.iter().find(is_data) {
             Some(data_file) => Err(MachineOpenError::MissingFormat { data_file: *data_file }),

@@ -1,13 +1,13 @@
-//! Room on the disk: files that can go, and snapshots and records that can't be stored.
+//! Frees disk space, and handles failed writes of snapshots and records.
 //!
-//! A snapshot spares the next start the log before it, and the disk too. The member can do without a
-//! new one for a while: what was written of it goes, the operator is told, and another try follows.
-//! A full disk also gives up the older of two snapshots, with the log that only that one needs: the
-//! next entries need the room more.
+//! A snapshot only shortens the log, so a member can run without a new one for a while. After a
+//! failure it removes the partial file, warns the operator and retries later. On a full disk it
+//! also removes the older of its two snapshots, and the log that only that one needs, to make space
+//! for new entries.
 //!
-//! Records that find no room are not lost: the log has them, and so has memory. They are kept, with all that came
-//! after them, and written again until there is room. Meanwhile no snapshot is cut or received, since it would rely
-//! on them.
+//! Records that do not fit are not lost, because they are in the log and in memory. They are
+//! retried, with all later records, until there is space. Meanwhile no snapshot is written or
+//! received, since it would depend on them.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -23,11 +23,11 @@ use crate::retention::remove_retired;
 use crate::snapshot_writer::SnapshotWriteContext;
 use crate::warning::MachineWarning;
 
-/// Is given the entry up to which the state needs the log no more, and answers the index of the log up to which its
-/// segments may go. The two are the same only where the log's entries are those that are applied.
+/// Maps the last applied entry that a snapshot covers to the log index up to which segments may be
+/// removed. The two are equal only if the protocol applies its log entries one to one.
 pub type RemovableLogFn<'a> = &'a dyn Fn(LogIndex) -> Option<LogIndex>;
 
-/// Removes files, and gives up what can't be stored.
+/// Removes obsolete files, and aborts writes that cannot be stored.
 pub(crate) struct DiskSpaceManager<'a, M> {
     pub(crate) context: SnapshotWriteContext<'a, M>,
     pub(crate) receiver: &'a mut SnapshotReceiver,
@@ -37,7 +37,7 @@ pub(crate) struct DiskSpaceManager<'a, M> {
 }
 
 impl<M> DiskSpaceManager<'_, M> {
-    /// An operation of a job failed, and those behind it were not executed.
+    /// Handles a failed job of the snapshot lane. The operations after the failed one did not run.
     pub(crate) fn on_snapshot_failed(
         &mut self,
         now: Time,
@@ -60,18 +60,18 @@ impl<M> DiskSpaceManager<'_, M> {
                 self.remove_fallback(now);
             }
         }
-        // Others only removed what is needed no more: the next start finds it.
+        // Any other job only removed obsolete files, which the next startup cleans up.
     }
 
-    /// The log waits for room. The older snapshot goes; if that is not enough, what comes in goes, and a
-    /// new snapshot is cut at once: with it, all that is older goes, the log before it included.
-    /// Answers whether that snapshot is needed.
+    /// Frees space for the log by removing the older snapshot. Failing that, discards any incoming
+    /// snapshot, and returns whether a new snapshot should start now. That makes all older
+    /// snapshots and log segments removable.
     pub(crate) fn on_log_full(&mut self, now: Time) -> bool {
         if self.remove_fallback(now) {
             return false;
         }
         if self.receiver.is_receiving() {
-            self.on_receive_failed(now, "the log needs the room".into());
+            self.on_receive_failed(now, "the log needs the disk space".into());
         }
         self.backoff.skip_first_delay();
         self.backoff.expire(now);
@@ -87,10 +87,10 @@ impl<M> DiskSpaceManager<'_, M> {
     fn on_write_failed(&mut self, now: Time, is_full: bool, reason: String) {
         let tokens = self.context.abort(now);
         for token in tokens {
-            let reason = alloc::format!("no snapshot could be stored: {reason}");
+            let reason = alloc::format!("failed to store a snapshot: {reason}");
             self.context.out.reply(token, Err(Error::Unknown { reason }));
         }
-        // With the room that this gives, the next may fit at once.
+        // With the freed space, an immediate retry may succeed.
         if is_full && self.remove_fallback(now) {
             return;
         }
@@ -99,8 +99,8 @@ impl<M> DiskSpaceManager<'_, M> {
         self.context.out.warn(MachineWarning::SnapshotWriteFailed { reason, retry_after });
     }
 
-    /// Removes all that is older than the newest snapshot: other snapshots, and the log before it.
-    /// Answers whether there was anything.
+    /// Removes the snapshots and log segments older than the newest snapshot. Returns whether there
+    /// were any.
     fn remove_fallback(&mut self, now: Time) -> bool {
         let Some(newest) = self.context.retained.newest() else { return false };
         let has_others = self.context.retained.retain_only(newest, now);
@@ -114,7 +114,7 @@ impl<M> DiskSpaceManager<'_, M> {
         true
     }
 
-    /// Removes snapshots, segments and files of records that nobody needs any more.
+    /// Removes obsolete snapshots, log segments and record files.
     pub(crate) fn remove_old_files(&mut self, now: Time) {
         let mut ops = self.context.retained.remove_old(now);
         if let Some(index) = self.context.retained.log_needed_after() {
@@ -125,12 +125,12 @@ impl<M> DiskSpaceManager<'_, M> {
         remove_retired(&mut state.records, self.receiver, retained, writer, out);
     }
 
-    /// What removes the log that a snapshot at this entry stands for.
+    /// Returns the operations that remove the log covered by a snapshot at `applied`.
     fn remove_log_until(&mut self, applied: LogIndex) -> Vec<DiskOp> {
         (self.removable_log)(applied).map(|index| self.wal.remove_until(index)).unwrap_or_default()
     }
 
-    /// A job could not write its records, for want of room.
+    /// Handles a record write that failed on a full disk.
     fn on_records_full(&mut self, now: Time, ticket: Ticket, reason: String) {
         if self.context.writer.is_active() {
             self.on_write_failed(now, true, reason.clone());
@@ -146,7 +146,8 @@ impl<M> DiskSpaceManager<'_, M> {
     }
 }
 
-/// Whether it is about nothing but a snapshot, or room. The log relies on the directory.
+/// Returns whether the failure is a full disk or affects only a snapshot. Directory errors are
+/// fatal, because the log depends on the directory.
 fn is_recoverable(failure: &DiskJobFailure) -> bool {
     let is_snapshot = matches!(
         failure.file,

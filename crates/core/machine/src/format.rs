@@ -1,5 +1,4 @@
-//! The format file: which cluster a data directory belongs to, in which format it is, and who the
-//! members were when it was made.
+//! The format file, which holds a data directory's identity, format version and initial membership.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -15,20 +14,19 @@ pub(crate) const FORMAT_VERSION: u32 = 3;
 
 const MAGIC: [u8; 8] = *b"SYNODDIR";
 
-/// Whose data a directory holds.
+/// The cluster and member that own a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreIdentity {
     pub cluster: ClusterId,
     pub member: MemberId,
 }
 
-/// What a member of an empty directory begins with.
+/// The initial settings for an empty data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BootstrapConfig {
-    /// Whose data the directory is to hold.
     pub identity: StoreIdentity,
-    /// The members of the cluster before its first entry, the same on all of them. Empty for a
-    /// member that is to be added later: it learns from the leader whom it belongs to.
+    /// The membership before the first entry, which must be equal on all initial members. Empty for
+    /// a member that joins later and learns it from the leader.
     pub membership: Membership,
 }
 
@@ -41,13 +39,12 @@ pub(crate) struct FormatFile {
 }
 
 impl FormatFile {
-    /// The format of a new directory.
     pub(crate) fn new(bootstrap: BootstrapConfig) -> Self {
         let BootstrapConfig { identity, membership } = bootstrap;
         Self { version: FORMAT_VERSION, identity, membership }
     }
 
-    /// What puts the file in place.
+    /// Returns the operations that create the file atomically.
     pub(crate) fn ops(&self) -> Vec<DiskOp> {
         let (from, to) = (FileName::FormatDraft, FileName::Format);
         vec![
@@ -59,7 +56,7 @@ impl FormatFile {
         ]
     }
 
-    /// Reads the file. The version is readable in every format to come.
+    /// Decodes the file. The version field stays readable in all future formats.
     pub(crate) fn read(bytes: &[u8]) -> Result<Self, DecodeError> {
         decode_all(bytes)
     }
@@ -86,7 +83,7 @@ impl Decode for FormatFile {
         let version = u32::decode(input)?;
         let identity =
             StoreIdentity { cluster: ClusterId::decode(input)?, member: MemberId::decode(input)? };
-        // What follows in another version, only that version's release can check.
+        // The rest of another version's file cannot be validated.
         if version != FORMAT_VERSION {
             input.take(input.remaining())?;
             return Ok(Self { version, identity, membership: Membership::default() });
@@ -96,7 +93,7 @@ impl Decode for FormatFile {
         let mut body = encode_to_vec(&format);
         body.truncate(body.len() - 8);
         if u64::decode(input)? != checksum(0, &body) {
-            return Err(start.error("the checksum of what comes before"));
+            return Err(start.error("a matching checksum"));
         }
         Ok(format)
     }

@@ -1,8 +1,8 @@
-//! What snapshots and files of records have in common: they are rows of frames.
+//! Helpers for frames, which make up both snapshots and record files.
 
 use synod_wal::{FRAME_HEADER_LEN, FrameCodec};
 
-/// Whether the bytes at `offset` of a snapshot are whole, intact frames.
+/// Returns whether the bytes at `offset` of a snapshot are whole, intact frames.
 pub(crate) fn are_intact_frames(stream: FrameCodec, offset: u64, bytes: &[u8]) -> bool {
     let mut consumed = 0;
     while consumed < bytes.len() {
@@ -14,7 +14,7 @@ pub(crate) fn are_intact_frames(stream: FrameCodec, offset: u64, bytes: &[u8]) -
     true
 }
 
-/// How long the frame claims to be that begins with these bytes; `None` when they are too few.
+/// Returns the unverified length from a frame's header, or `None` if the header is incomplete.
 pub(crate) fn claimed_len(bytes: &[u8]) -> Option<usize> {
     bytes.first_chunk::<FRAME_HEADER_LEN>().map(FrameCodec::claimed_len)
 }

@@ -1,4 +1,4 @@
-//! The data directory as a start reads it.
+//! Read access to the data directory at startup.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -6,28 +6,28 @@ use alloc::vec::Vec;
 use synod_wal::FileName;
 use thiserror::Error as ThisError;
 
-/// Read at a time where the disk can't read everything.
+/// Read size for a partly unreadable file.
 const READ_CHUNK_BYTES: usize = 1 << 20;
 
-/// Can't be read as a whole when a byte of it can't: what the kernel reads at once.
+/// The kernel's unit of reading. One bad byte makes the whole block unreadable.
 const BLOCK_BYTES: usize = 4 << 10;
 
-/// Stands for each byte that can't be read. Zeros would say that nothing was written there.
+/// Replaces unreadable bytes. Zeros would look like unwritten space.
 const UNREADABLE: u8 = 0xff;
 
-/// A data directory, to be read at the start.
+/// A read-only view of a data directory.
 pub trait DirectoryImage {
-    /// The files in it that are ours.
+    /// Lists the store's files.
     fn files(&self) -> Vec<FileName>;
 
-    /// Up to `len` bytes of `file` from `offset` on; fewer only at its end.
+    /// Reads `len` bytes at `offset`, or fewer at the end of the file.
     ///
     /// # Errors
-    /// When the file can't be read.
+    /// Fails if the file cannot be read.
     fn read(&self, file: FileName, offset: u64, len: usize) -> Result<Vec<u8>, ImageReadError>;
 
-    /// Whether the disk itself has these bytes, which were read at `offset` of `file`, and not only the
-    /// kernel's cache. In doubt it does not. An image that no kernel caches has whatever can be read.
+    /// Returns whether `bytes`, which were read at `offset` of `file`, are on disk and not only in
+    /// the page cache. Returns `false` if unsure. The default suits images without a page cache.
     fn is_on_disk(&self, _file: FileName, _offset: u64, _bytes: &[u8]) -> bool {
         true
     }
@@ -39,12 +39,13 @@ pub trait DirectoryImage {
 pub struct ImageReadError {
     pub file: FileName,
     pub reason: String,
-    /// The disk can't read some of the bytes asked for. That is damage like any other; the rest of the
-    /// file may be well.
+    /// Whether the disk failed to read some of the requested bytes. This is treated as corruption;
+    /// the rest of the file may be intact.
     pub is_corruption: bool,
 }
 
-/// Reads a file of which the disk can't read everything. Answers also where that begins.
+/// Reads a partly unreadable file, filling in bad blocks. Also returns the offset of the first bad
+/// block, or the file's length.
 pub(crate) fn read_skipping_bad_blocks(
     image: &impl DirectoryImage,
     file: FileName,
@@ -71,7 +72,7 @@ pub(crate) fn read_skipping_bad_blocks(
             }
             Err(error) => return Err(error),
         }
-        // Back to large parts where the next begins.
+        // Return to large reads at the next chunk boundary.
         if bytes.len().is_multiple_of(READ_CHUNK_BYTES) {
             len = READ_CHUNK_BYTES;
         }

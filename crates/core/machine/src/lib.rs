@@ -1,21 +1,25 @@
-//! What logs, applies, snapshots and answers the entries that a protocol has ordered.
+//! The protocol-independent part of a replica: it logs and applies ordered entries, serves reads
+//! and manages snapshots.
 //!
-//! A [`Machine`] is a value: the log, the keyspaces, the files of streams' records, watches and snapshots. It names no
-//! protocol. A *replica* puts one around it, and decides what is appended to the log, which entry is applied next,
-//! when the state is fresh enough for a [`MachineQuery`], when a snapshot begins, and how much of the log may go.
+//! A [`Machine`] holds the log, the keyspaces, record files, watches and snapshots, and does no
+//! I/O. A *replica* combines it with a consensus protocol. The replica decides what to append,
+//! which entry to apply next, when the state is fresh enough for a [`MachineQuery`], when to start
+//! a snapshot, and how much of the log to remove.
 //!
-//! A start reads the [`StoreDirectory`], then the snapshot and the log through an [`MachineLoader`]. Each step after that has the
-//! same shape:
+//! Startup reads the [`StoreDirectory`], then the snapshot and the log through a [`MachineLoader`].
+//! After that, in each step the replica:
 //!
-//! 1. The replica hands the machine what has happened, and takes its [`MachineNotice`]s.
-//! 2. It [appends](Machine::append), [applies](Machine::apply) and [serves](Machine::serve) as its protocol says.
-//! 3. It calls [`flush_state`](Machine::flush_state), may begin a snapshot, and calls
+//! 1. Passes its inputs to the machine, and takes the resulting [`MachineNotice`]s.
+//! 2. [Appends](Machine::append), [applies](Machine::apply) and [serves](Machine::serve) as its
+//!    protocol requires.
+//! 3. Calls [`flush_state`](Machine::flush_state), may start a snapshot, and calls
 //!    [`flush_log`](Machine::flush_log).
-//! 4. It hands the [`MachineOutput`]s to whoever has the disk and the network.
+//! 4. Passes the [`MachineOutput`]s to the driver, which owns the disk and the network.
 //!
-//! Each concern has a file with its own state, and a struct of what it borrows: `watch`, `scan` and `records` answer;
-//! `trim` and `retire` let the past go; `cutter`, `pace`, `kept`, `stream` and `receive` make, keep, hand out and take
-//! in snapshots; `room`, `setback` and `repair` deal with full and damaged disks.
+//! Each module has its own state, and a short-lived struct that borrows the other parts it needs.
+//! `watch`, `scan` and `records` serve reads. `trim` and `retention` free old data.
+//! `snapshot_writer`, `pace`, `retained`, `send` and `receive` write, keep and transfer snapshots.
+//! `disk_space`, `backoff` and `repair` handle full and corrupt disks.
 
 #![no_std]
 

@@ -1,8 +1,8 @@
-//! Loading a large snapshot that was received, once the state before it is freed.
+//! Loads a large received snapshot after the previous state has been freed.
 //!
-//! The file is checked and durable by then, so a crash meanwhile is a start from that file. It is read back a part
-//! at a time, and the member goes on answering its leader. The machine has an empty state meanwhile and has applied
-//! nothing. Whatever needs the state is put off.
+//! The file is already verified and durable, so a member that crashes meanwhile restarts from it.
+//! It is read in chunks, so the member keeps replying to its leader. Until then the machine's state
+//! is empty, and calls that need it are deferred.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -18,18 +18,18 @@ use crate::snapshot::{SnapshotFile, SnapshotReader};
 /// Bytes that are read, and added to the state, in one step.
 const PART_BYTES: u64 = 1 << 20;
 
-/// A snapshot that is being read back.
+/// A snapshot that is being loaded from disk.
 #[derive(Debug)]
 pub(crate) struct SnapshotLoad {
     pub(crate) file: SnapshotFile,
     reader: SnapshotReader,
-    /// The reading that is awaited.
+    /// The disk read in flight.
     ticket: Ticket,
     pub(crate) previous_heads: KeyspaceHeads,
     pub(crate) deferred: Vec<DeferredCall>,
 }
 
-/// A call that is made again when the state is there.
+/// A call to replay once the state is loaded.
 #[derive(Debug)]
 pub(crate) enum DeferredCall {
     CloseWatch(WatchId),
@@ -38,12 +38,13 @@ pub(crate) enum DeferredCall {
     RecordsRead(Ticket, Option<Bytes>),
 }
 
-/// How far each keyspace of a state had come: all that watchers need of it when it is replaced.
+/// The newest revision and position of each keyspace. Watchers need only these from a replaced
+/// state.
 #[derive(Debug)]
 pub(crate) struct KeyspaceHeads(BTreeMap<KeyspaceId, (Revision, Position)>);
 
 impl SnapshotLoad {
-    /// Asks for the first part.
+    /// Requests the first chunk.
     pub(crate) fn start<M>(
         file: SnapshotFile,
         reader: SnapshotReader,
@@ -62,16 +63,16 @@ impl SnapshotLoad {
         self.ticket == ticket
     }
 
-    /// Takes a part. Answers the state if that was the last, and else asks for the next.
+    /// Handles a chunk. Returns the state after the last chunk, and otherwise requests the next.
     ///
     /// # Errors
-    /// What is wrong with the file.
+    /// Fails if the file is corrupt or unreadable.
     pub(crate) fn on_read<M>(
         &mut self,
         bytes: Option<Bytes>,
         out: &mut MachineOutbox<M>,
     ) -> Result<Option<Keyspaces>, &'static str> {
-        let bytes = bytes.filter(|bytes| !bytes.is_empty()).ok_or("the disk can't read it")?;
+        let bytes = bytes.filter(|bytes| !bytes.is_empty()).ok_or("disk read error")?;
         let mut rest = &bytes[..];
         while !rest.is_empty() {
             rest = &rest[self.reader.push(rest)?..];
@@ -80,11 +81,11 @@ impl SnapshotLoad {
             return Ok(self.reader.take_state());
         }
         self.ticket =
-            read_part(&self.file, self.reader.offset(), out).ok_or("it ends too early")?;
+            read_part(&self.file, self.reader.offset(), out).ok_or("the file is truncated")?;
         Ok(None)
     }
 
-    /// Those who wait for an answer.
+    /// Returns the tokens of the deferred queries.
     pub(crate) fn into_tokens(self) -> impl Iterator<Item = RequestToken> {
         self.deferred.into_iter().filter_map(|call| match call {
             DeferredCall::Query(token, _) => Some(token),

@@ -1,4 +1,4 @@
-//! The machine: its parts, and which of them each call concerns.
+//! [`Machine`], which routes each call to its components.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -34,7 +34,8 @@ use crate::state::{FeatureLevelError, MachineState};
 use crate::trim::{HistoryReaders, HistoryTrimmer};
 use crate::watch::{WatchFeeder, WatchTable};
 
-/// What logs, applies, snapshots and answers the entries that a protocol has ordered. `M` is that protocol's message.
+/// Logs and applies the entries that a consensus protocol has ordered, serves reads and manages
+/// snapshots. `M` is the protocol's message type.
 #[derive(Debug)]
 pub struct Machine<M> {
     options: MachineOptions,
@@ -60,7 +61,7 @@ pub struct Machine<M> {
     retention_timer: RetentionTimer,
 }
 
-/// What can be looked at.
+/// Accessors.
 impl<M> Machine<M> {
     #[must_use]
     pub fn options(&self) -> &MachineOptions {
@@ -77,36 +78,38 @@ impl<M> Machine<M> {
         &self.wal
     }
 
-    /// The state after the last applied entry.
+    /// Returns the state after the last applied entry.
     #[must_use]
     pub fn keyspaces(&self) -> &Keyspaces {
         &self.state.keyspaces
     }
 
-    /// The last entry applied.
+    /// Returns the position of the last applied entry.
     #[must_use]
     pub fn applied(&self) -> LogPosition {
         self.state.applied
     }
 
-    /// The members as of the last entry applied.
+    /// Returns the membership as of the last applied entry.
     #[must_use]
     pub fn membership(&self) -> &Membership {
         &self.state.membership
     }
 
-    /// The files of streams' records, and how long each is once everything is written.
+    /// Returns the record files and their lengths, including pending writes.
     pub fn record_files(&self) -> impl Iterator<Item = (FileName, u64)> {
         self.state.records.files().into_iter().map(|file| (file.name(), file.len))
     }
 
-    /// Whether the disk has all records, as far as the member knows, and has looked at every full file since the start.
+    /// Returns whether no records are known to be missing on disk, and every full file has been
+    /// verified since startup.
     #[must_use]
     pub fn has_all_records(&self) -> bool {
         !self.state.records.is_stalled() && self.repairs.is_done(&self.state.records)
     }
 
-    /// Whether every query is answered and everything appended is durable. A snapshot may still be on its way.
+    /// Returns whether all queries are complete and the whole log is durable. A snapshot may still
+    /// be in progress.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         let has_deferred =
@@ -114,23 +117,24 @@ impl<M> Machine<M> {
         !has_deferred && self.scans.is_empty() && self.pages.is_empty() && self.wal.is_synced()
     }
 
-    /// Whether a snapshot was installed and is not in memory yet. Until [`MachineNotice::SnapshotLoaded`] the state is empty,
-    /// nothing may be applied, and queries wait.
+    /// Returns whether an installed snapshot is still being loaded. Until
+    /// [`MachineNotice::SnapshotLoaded`] the state is empty, nothing may be applied, and queries
+    /// wait.
     #[must_use]
     pub fn is_loading(&self) -> bool {
         self.loading.is_some()
     }
 
-    /// Why it has stopped for good, if it has.
+    /// Returns the reason if the machine has halted.
     #[must_use]
     pub fn halted(&self) -> Option<&str> {
         self.halted.as_deref()
     }
 }
 
-/// Steps: time, outputs and notices.
+/// Timers, outputs and notices.
 impl<M> Machine<M> {
-    /// When [`on_timeout`](Self::on_timeout) is due, if ever.
+    /// Returns the deadline for the next [`on_timeout`](Self::on_timeout), if any.
     #[must_use]
     pub fn next_timeout(&self) -> Option<Time> {
         if self.is_loading() {
@@ -147,7 +151,7 @@ impl<M> Machine<M> {
         timers.into_iter().flatten().min()
     }
 
-    /// Each timer knows whether it is due.
+    /// Runs the timers that are due.
     pub fn on_timeout(&mut self, now: Time) {
         if self.is_loading() {
             return;
@@ -167,37 +171,37 @@ impl<M> Machine<M> {
         self.repairer().on_timeout(now);
     }
 
-    /// The oldest notice that was not taken. The replica takes all of them after each call that a disk, a timer or
-    /// another member has caused, and after reading or writing a snapshot's chunk.
+    /// Takes the oldest pending notice. The replica must drain notices after each call caused by
+    /// the disk, a timer or another member, and after reading or writing a snapshot chunk.
     pub fn next_notice(&mut self) -> Option<MachineNotice> {
         self.out.next_notice()
     }
 
-    /// Answers a request, behind the outputs so far.
+    /// Queues a response after the outputs so far.
     pub fn reply(&mut self, token: RequestToken, result: Result<MachineResponse, Error>) {
         self.out.reply(token, result);
     }
 
-    /// Sends a message, once the batch of the log with the ticket `after` is durable.
+    /// Sends a message once the log batch `after` is durable.
     pub fn send(&mut self, to: MemberId, message: M, after: Option<Ticket>) {
         self.out.push(MachineOutput::Send { to, message, after });
     }
 
-    /// Near the end of a step: writes the records of what was applied, and sets the timers. Then the replica may
-    /// begin a snapshot, and calls [`flush_log`](Self::flush_log).
+    /// Writes the records of applied entries and sets the timers. Call it near the end of a step,
+    /// before starting a snapshot and before [`flush_log`](Self::flush_log).
     pub fn flush_state(&mut self, now: Time) {
         self.write_records();
         self.repairs.schedule(now, &self.state.records);
         self.backoff.expire(now);
     }
 
-    /// What is to be done since the last time, in order.
+    /// Takes the queued outputs, in order.
     #[must_use]
     pub fn take_outputs(&mut self) -> Vec<MachineOutput<M>> {
         self.out.take_outputs()
     }
 
-    /// Stops for good, and tells everyone who waits here.
+    /// Stops permanently, failing all pending requests and watches.
     pub fn halt(&mut self, reason: &str) {
         self.halted = Some(reason.into());
         let stopped = || Error::Stopped { reason: reason.into() };
@@ -217,7 +221,7 @@ impl<M> Machine<M> {
 
 /// The log and the disk.
 impl<M> Machine<M> {
-    /// Adds a record to the batch being gathered, and answers that batch's ticket.
+    /// Adds a record to the current log batch, and returns the batch's ticket.
     pub fn append(&mut self, record: WalRecord<'_>) -> Ticket {
         if let WalRecord::Entry { payload, .. } = &record {
             self.writer.on_append(payload.len());
@@ -225,17 +229,17 @@ impl<M> Machine<M> {
         self.wal.append(record)
     }
 
-    /// Tells the log which of its entries are committed: [`Wal::commit`].
+    /// Forwards the commit position to [`Wal::commit`].
     pub fn commit_log(&mut self, committed: LogPosition) {
         self.wal.commit(committed);
     }
 
-    /// Tells the log which of its entries are committed: [`Wal::record_committed`].
+    /// Forwards the commit position to [`Wal::record_committed`].
     pub fn record_committed(&mut self, committed: LogPosition) {
         self.wal.record_committed(committed);
     }
 
-    /// Sends the next batch to the disk, unless one is on its way or a snapshot comes first.
+    /// Sends the next batch to the disk, unless one is in flight or a snapshot has priority.
     pub fn flush_log(&mut self) {
         if self.write_context().throttles_log() {
             return;
@@ -246,26 +250,28 @@ impl<M> Machine<M> {
         }
     }
 
-    /// Bytes of proposals that may wait to become durable. They are fewer while a snapshot slows the writers.
+    /// Returns the limit on proposal bytes that are not yet durable. It is lower while a snapshot
+    /// throttles writes.
     #[must_use]
     pub fn pending_bytes_max(&self) -> usize {
         self.writer.pending_bytes_max(self.options.pending_bytes_max)
     }
 
-    /// The batches of the log up to this one are durable.
+    /// Records that all log batches up to `batch` are durable.
     pub fn on_log_done(&mut self, now: Time, batch: Ticket) {
         self.wal.on_durable(batch);
         self.write_context().resume(now);
     }
 
-    /// There is no room for the log's next segment. Answers whether only a new snapshot can make some: then the
-    /// replica [begins](Self::begin_snapshot) one if it may, and [hurries](Self::hurry_snapshot) it.
+    /// Handles a disk that is too full for the next log segment. Returns whether only a new
+    /// snapshot can free space. If so, the replica [starts](Self::start_snapshot) one if it may,
+    /// and [prioritizes](Self::prioritize_snapshot) it.
     #[must_use]
     pub fn on_log_full(&mut self, now: Time, removable_log: RemovableLogFn<'_>) -> bool {
         self.space_manager(removable_log).on_log_full(now)
     }
 
-    /// A job of [`DiskLane::Snapshot`] is done.
+    /// Handles a finished job of [`DiskLane::Snapshot`].
     pub fn on_job_done(&mut self, now: Time, ticket: Ticket) {
         self.state.records.on_written(ticket);
         let is_log_idle = self.wal.is_synced();
@@ -276,7 +282,8 @@ impl<M> Machine<M> {
         }
     }
 
-    /// An operation of a job of [`DiskLane::Snapshot`] failed, and those behind it were not executed.
+    /// Handles a failed job of [`DiskLane::Snapshot`]. The operations after the failed one did not
+    /// run.
     pub fn on_job_failed(
         &mut self,
         now: Time,
@@ -287,7 +294,7 @@ impl<M> Machine<M> {
         self.space_manager(removable_log).on_snapshot_failed(now, ticket, failure);
     }
 
-    /// The answer to [`MachineOutput::DiskRead`]. One that nobody waits for is ignored.
+    /// Handles the result of a [`MachineOutput::DiskRead`]. Unknown tickets are ignored.
     pub fn on_disk_read(&mut self, now: Time, ticket: Ticket, bytes: Option<Bytes>) {
         if self.chunk_reads.owns_read(ticket) {
             self.snapshot_sender().on_read(ticket, bytes);
@@ -301,19 +308,20 @@ impl<M> Machine<M> {
         }
     }
 
-    /// Removes snapshots, segments and files of records that nobody needs any more. To be called after a snapshot was
-    /// cut or installed, and whenever `spare_log` would let more go.
+    /// Removes obsolete snapshots, log segments and record files. Call it after a snapshot was
+    /// written or installed, and whenever `removable_log` would allow more to be removed.
     pub fn remove_old_files(&mut self, now: Time, removable_log: RemovableLogFn<'_>) {
         self.space_manager(removable_log).remove_old_files(now);
     }
 }
 
-/// Applying entries, and answering from the state.
+/// Applying entries and serving queries.
 impl<M> Machine<M> {
-    /// Whether this release can apply a committed command.
+    /// Checks that this release can apply a committed command.
     ///
     /// # Errors
-    /// When it raises the feature level too far. The member must halt.
+    /// Fails if the command raises the feature level beyond this release. The member must then
+    /// halt.
     pub fn check_supported(&self, command: &Command) -> Result<(), FeatureLevelError> {
         match command {
             Command::RaiseFeatures { level } => FeatureLevelError::check(*level, &self.options),
@@ -321,21 +329,21 @@ impl<M> Machine<M> {
         }
     }
 
-    /// Whether nothing may be applied before [`MachineNotice::RecordsArrived`], or a snapshot is installed: a file of records
-    /// that still grows is damaged.
+    /// Returns whether an active record file is corrupt. If so, nothing may be applied until
+    /// [`MachineNotice::RecordsArrived`] or until a snapshot is installed.
     #[must_use]
     pub fn awaits_records(&self) -> bool {
         self.repairs.is_awaiting()
     }
 
-    /// Applies the next entry, which the machine [understands](Self::understands). Watchers hear of it at the
-    /// [end of the batch](Self::end_batch).
+    /// Applies the next entry, which must have passed [`check_supported`](Self::check_supported).
+    /// Watchers are notified at the [end of the batch](Self::end_batch).
     ///
     /// # Errors
-    /// When the keyspaces refuse the request. The entry counts as applied.
+    /// Fails if the keyspaces reject the request. The entry still counts as applied.
     ///
     /// # Panics
-    /// When `position` does not follow the last entry applied.
+    /// Panics if `position` does not follow the last applied entry.
     pub fn apply(
         &mut self,
         now: Time,
@@ -344,7 +352,8 @@ impl<M> Machine<M> {
     ) -> Result<ApplyEffects, Refusal> {
         assert!(position.index == self.state.applied.index.next(), "entries are applied in order");
         if let Command::Compact { .. } = request.command {
-            // Watchers are to lose nothing because it shares a batch with what it compacts.
+            // Deliver pending events first, so that a compaction in the same batch cannot drop
+            // them.
             self.feed_woken(now);
         }
         self.state.applied = position;
@@ -362,18 +371,18 @@ impl<M> Machine<M> {
         result
     }
 
-    /// The entry that is applied next makes these the members.
+    /// Sets the membership. Call it just before applying the entry that changes it.
     pub fn set_membership(&mut self, membership: Membership) {
         self.state.membership = membership;
     }
 
-    /// Follows a run of entries that were applied: feeds the watchers that they concern.
+    /// Finishes a batch of applied entries by delivering their events to watchers.
     pub fn end_batch(&mut self, now: Time) {
         self.feed_woken(now);
         self.trimmer.schedule(now, &mut self.state.keyspaces);
     }
 
-    /// Answers a query from the present state.
+    /// Serves a query from the current state.
     pub fn serve(&mut self, now: Time, token: RequestToken, query: MachineQuery) {
         if let Some(loading) = &mut self.loading {
             return loading.deferred.push(DeferredCall::Query(token, query));
@@ -400,7 +409,7 @@ impl<M> Machine<M> {
         }
     }
 
-    /// The watcher can take so many more batches.
+    /// Allows a watch to receive `batches` more batches.
     pub fn on_watch_credit(&mut self, now: Time, watch: WatchId, batches: u32) {
         match &mut self.loading {
             Some(loading) => loading.deferred.push(DeferredCall::Credit(watch, batches)),
@@ -410,35 +419,36 @@ impl<M> Machine<M> {
 
     pub fn close_watch(&mut self, watch: WatchId) {
         match &mut self.loading {
-            // Its opening may be put off too.
+            // The request that opens the watch may be deferred too.
             Some(loading) => loading.deferred.push(DeferredCall::CloseWatch(watch)),
             None => self.watches.remove(watch),
         }
     }
 
-    /// The commands that drop the records which the keyspaces' bounds let go.
+    /// Returns the commands that drop records beyond each keyspace's retention.
     #[must_use]
     pub fn due_drops(&self, now: Time) -> Vec<Command> {
         due_drops(now, &self.state)
     }
 }
 
-/// Snapshots, and records for other members.
+/// Snapshots, and record repair between members.
 impl<M> Machine<M> {
-    /// Whether the log has grown enough for a snapshot, or a damaged one is to be replaced.
+    /// Returns whether the log has grown enough for a snapshot, or a corrupt one must be replaced.
     #[must_use]
     pub fn is_snapshot_due(&self) -> bool {
         self.writer.is_due(&self.options, &self.retained)
     }
 
-    /// Whether snapshots are to wait because the last could not be stored.
+    /// Returns whether snapshots are backing off after a failed write.
     #[must_use]
     pub fn is_snapshot_paused(&self) -> bool {
         self.backoff.is_active()
     }
 
-    /// Begins a snapshot of the present state, and answers whether it could. It can't while another is being cut,
-    /// records wait for room, or the members are unknown. [`MachineNotice::SnapshotWritten`] tells when it is durable.
+    /// Starts a snapshot of the current state. Returns `false` if another is in progress, record
+    /// writes are stalled, or the membership is unknown. [`MachineNotice::SnapshotWritten`] follows
+    /// once it is durable.
     pub fn start_snapshot(&mut self) -> bool {
         let can_start = self.writer.can_start(&self.state);
         if can_start {
@@ -447,12 +457,12 @@ impl<M> Machine<M> {
         can_start
     }
 
-    /// Begins a snapshot that holds `annex` too, and gets a [`SnapshotSeal`].
+    /// Starts a snapshot that also holds the protocol's `metadata`, and gets a [`SnapshotSeal`].
     ///
     /// # Panics
-    /// When another [is being cut](Self::is_cutting), or nothing was applied yet.
+    /// Panics if another [is in progress](Self::is_writing_snapshot), or nothing was applied yet.
     pub fn start_sealed_snapshot(&mut self, metadata: &[u8]) {
-        assert!(self.writer.can_start(&self.state), "a sealed snapshot is begun when one can be");
+        assert!(self.writer.can_start(&self.state), "cannot start a sealed snapshot now");
         self.write_context().start(Vec::new(), Some(metadata));
     }
 
@@ -461,29 +471,31 @@ impl<M> Machine<M> {
         self.writer.is_active()
     }
 
-    /// The seal of the kept snapshot at this entry, if that was read or cut since the start.
+    /// Returns the seal of the retained snapshot at `index`, if it was read or written since
+    /// startup.
     #[must_use]
     pub fn seal(&self, index: LogIndex) -> Option<&SnapshotSeal> {
         self.retained.file(index)?.seal.as_ref()
     }
 
-    /// The snapshot being cut takes the disk before the log does.
+    /// Gives the snapshot in progress priority over the log.
     pub fn prioritize_snapshot(&mut self, now: Time) {
         self.write_context().prioritize(now);
     }
 
-    /// Somebody wants a snapshot, and is answered when it is durable. Unless one `may_begin` now, the request waits
-    /// for [`begin_requested_snapshot`](Self::start_requested_snapshot).
+    /// Requests a snapshot, and responds once it is durable. Unless `may_start` is set, the request
+    /// waits for [`start_requested_snapshot`](Self::start_requested_snapshot).
     pub fn request_snapshot(&mut self, token: RequestToken, may_start: bool) {
         self.write_context().on_request(token, may_start);
     }
 
-    /// Begins a snapshot if somebody waits for one.
+    /// Starts a snapshot if a request is queued.
     pub fn start_requested_snapshot(&mut self) {
         self.write_context().start_queued();
     }
 
-    /// Reads about `len` bytes of a kept snapshot for another member. [`MachineNotice::ChunkRead`] brings them.
+    /// Reads about `len` bytes of a retained snapshot for another member.
+    /// [`MachineNotice::ChunkRead`] delivers them.
     pub fn read_chunk(
         &mut self,
         now: Time,
@@ -495,11 +507,11 @@ impl<M> Machine<M> {
         self.snapshot_sender().read(now, to, snapshot, offset, len);
     }
 
-    /// Takes the next bytes of another member's snapshot; those at offset zero begin it anew.
-    /// [`MachineNotice::IncomingReceived`] tells what came of it.
+    /// Writes the next chunk of another member's snapshot. Offset zero restarts the transfer.
+    /// [`MachineNotice::IncomingReceived`] reports the result.
     pub fn write_chunk(&mut self, now: Time, meta: &SnapshotMeta, offset: u64, bytes: &[u8]) {
         if self.is_loading() {
-            // One at a time: the file that is being read must stay.
+            // Accept no new snapshot while loading one, because its file must stay.
             return self.receiver.reject_until(
                 now + RECORDS_RETRY_DELAY,
                 &self.retained,
@@ -509,7 +521,8 @@ impl<M> Machine<M> {
         self.receive_context().write(now, meta, None, offset, bytes);
     }
 
-    /// The same for a member that is not believed: the snapshot is intact only if its seal has this digest.
+    /// Like [`write_chunk`](Self::write_chunk), for an untrusted sender: the snapshot's seal must
+    /// match `digest`.
     pub fn write_sealed_chunk(
         &mut self,
         now: Time,
@@ -521,26 +534,27 @@ impl<M> Machine<M> {
         self.receive_context().write(now, meta, Some(digest), offset, bytes);
     }
 
-    /// Replaces the state by the one that was received, or begins [loading](Self::is_loading) that.
+    /// Replaces the state with the received snapshot, or starts [loading](Self::is_loading) it.
     ///
     /// # Panics
-    /// Unless [`MachineNotice::IncomingReceived`] has called the snapshot at this entry intact.
+    /// Panics unless [`MachineNotice::IncomingReceived`] reported the snapshot at `position` as
+    /// intact.
     pub fn install_snapshot(&mut self, now: Time, position: LogPosition) {
         let received = self.receiver.take_state(position);
-        self.swap_state(now, received.expect("what is installed was reported as received"));
+        self.swap_state(now, received.expect("the snapshot was reported as received"));
     }
 
-    /// Frees the state of a snapshot that was received and is not to be installed.
+    /// Frees the state of a received snapshot that will not be installed.
     pub fn drop_received_snapshot(&mut self) {
         self.receiver.drop_durable();
     }
 
-    /// Another member has sent its [`MachineNotice::RecordsWanted`].
+    /// Handles another member's [`MachineNotice::RecordsWanted`].
     pub fn on_records_wanted(&mut self, from: MemberId, location: RecordFileLocation) {
         self.repairer().on_records_wanted(from, location);
     }
 
-    /// Another member has sent its [`MachineNotice::RecordsRead`].
+    /// Handles another member's [`MachineNotice::RecordsRead`].
     pub fn on_records_sent(
         &mut self,
         now: Time,
@@ -553,7 +567,7 @@ impl<M> Machine<M> {
 }
 
 impl<M> Machine<M> {
-    /// `log_bytes` are those of the entries behind the newest snapshot.
+    /// `log_bytes` is the size of the entries after the newest snapshot.
     pub(crate) fn new(
         now: Time,
         directory: &StoreDirectory,
@@ -587,8 +601,9 @@ impl<M> Machine<M> {
         machine
     }
 
-    /// Removes parts of snapshots that a crash left, in the lane in which snapshots are made: the next one may be of
-    /// the same entry. Files of records that are older than the state go once no snapshot needs them.
+    /// Removes partial snapshots left by a crash. This uses the snapshot lane, because the next
+    /// snapshot may have the same name. Record files older than the state are removed once no
+    /// snapshot needs them.
     fn remove_leftovers(&mut self, files: &[FileName]) {
         let is_leftover = |file: &&FileName| {
             matches!(file, FileName::SnapshotDraft(_) | FileName::SnapshotIncoming(_))
@@ -601,7 +616,7 @@ impl<M> Machine<M> {
         }));
     }
 
-    /// Passes what an entry did on to the records and the watches.
+    /// Passes an entry's effects on to the record files and the watches.
     fn propagate_effects(&mut self, position: LogPosition, applied: &ApplyEffects) {
         let records = &mut self.state.records;
         records.append(&self.options, position, &applied.appended);
@@ -617,14 +632,15 @@ impl<M> Machine<M> {
         }
     }
 
-    /// Replaces the state, and leads everyone over who depends on it.
+    /// Replaces the state, and updates the components that depend on it.
     fn swap_state(&mut self, now: Time, received: ReceivedState) {
         let ReceivedState { keyspaces, indexes, file } = received;
         self.write_context().abandon();
         self.write_records();
         self.repairs.on_replaced();
         let previous_heads = KeyspaceHeads::new(&self.state.keyspaces);
-        // Proposals are checked against the level and the limits of the old state until the new one is there.
+        // Proposals are checked against the level and the limits of the old state until the new one
+        // is loaded.
         let empty = Keyspaces::new(*self.state.keyspaces.config());
         let state = MachineState {
             keyspaces: empty,
@@ -644,16 +660,16 @@ impl<M> Machine<M> {
         self.loading = Some(SnapshotLoad::start(file, reader, previous_heads, &mut self.out));
     }
 
-    /// The disk has read a part of the snapshot that is being loaded.
+    /// Handles a chunk of the snapshot that is being loaded.
     fn load_part(&mut self, now: Time, bytes: Option<Bytes>) {
-        let loading = self.loading.as_mut().expect("the part was asked for");
+        let loading = self.loading.as_mut().expect("a load is in progress");
         let keyspaces = match loading.on_read(bytes, &mut self.out) {
             Ok(Some(keyspaces)) => keyspaces,
             Ok(None) => return,
             Err(reason) => {
                 let file = loading.name();
                 let reason = format!(
-                    "{file} was received and can't be loaded ({reason}); start the member again"
+                    "failed to load the received snapshot {file} ({reason}); restart the member"
                 );
                 return self.out.notify(MachineNotice::Fatal { reason });
             }
@@ -662,7 +678,7 @@ impl<M> Machine<M> {
             return self.out.notify(MachineNotice::Fatal { reason: error.to_string() });
         }
         let SnapshotLoad { file, previous_heads, deferred, .. } =
-            self.loading.take().expect("it was there");
+            self.loading.take().expect("a load is in progress");
         self.finish_install(now, keyspaces, file.meta.position, &previous_heads);
         deferred.into_iter().for_each(|call| self.run_deferred(now, call));
         self.out.notify(MachineNotice::SnapshotLoaded);
@@ -677,7 +693,7 @@ impl<M> Machine<M> {
         }
     }
 
-    /// The keyspaces of a snapshot take the place of the empty ones.
+    /// Replaces the empty placeholder with the snapshot's keyspaces.
     fn finish_install(
         &mut self,
         now: Time,
@@ -693,10 +709,10 @@ impl<M> Machine<M> {
         self.trimmer.schedule(now, &mut self.state.keyspaces);
     }
 
-    /// Records came with the state that replaced the one `before`.
+    /// Reports each keyspace that has newer records than in the replaced state.
     fn notify_new_records(&mut self, previous_heads: &KeyspaceHeads) {
         for (keyspace, _) in self.state.keyspaces.names() {
-            let last = self.state.keyspaces.position(keyspace).expect("it has this name");
+            let last = self.state.keyspaces.position(keyspace).expect("a listed keyspace exists");
             if previous_heads.position(keyspace).unwrap_or_default() < last {
                 self.out.push(MachineOutput::RecordsAppended { keyspace, last });
             }
@@ -716,7 +732,7 @@ impl<M> Machine<M> {
 
     fn retry_record_writes(&mut self) {
         let ticket = self.out.next_ticket();
-        // Another state may have taken the place of the one that found no room.
+        // The state whose writes stalled may have been replaced.
         if let Some(ops) = self.state.records.retry(ticket) {
             self.out.send_job_as(ticket, ops);
         }
@@ -733,7 +749,7 @@ impl<M> Machine<M> {
     }
 }
 
-/// What each part borrows.
+/// Split borrows for each component.
 impl<M> Machine<M> {
     fn feeder(&mut self) -> WatchFeeder<'_, M> {
         let Self { watches, state, options, out, .. } = self;

@@ -1,4 +1,4 @@
-//! What the machine tells the replica around it.
+//! Notifications from the machine to its replica.
 
 use alloc::string::String;
 
@@ -6,38 +6,44 @@ use synod_base::{
     Bytes, KeyspaceId, LogIndex, LogPosition, MemberId, Position, SnapshotMeta, Time,
 };
 
-/// Something that the protocol must hear of, or decide on.
+/// An event that the consensus protocol must handle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MachineNotice {
-    /// A part of a snapshot was read for another member. `bytes` is `None` when the snapshot is gone or damaged.
+    /// A snapshot chunk was read for another member. `bytes` is `None` if the snapshot was removed
+    /// or is corrupt.
     ChunkRead { to: MemberId, snapshot: LogPosition, offset: u64, bytes: Option<Bytes> },
-    /// The member can't go on. The replica answers those who wait for the protocol, then calls
+    /// The member cannot continue. The replica fails the protocol's pending requests, then calls
     /// [`halt`](crate::Machine::halt).
     Fatal { reason: String },
-    /// The first `held` bytes of the incoming snapshot are here, which is more than were sent.
+    /// This member already has the first `held` bytes of the incoming snapshot, so the sender can
+    /// skip ahead.
     IncomingHeld { snapshot: LogPosition, held: u64 },
-    /// The incoming snapshot is durable and can be [installed](crate::Machine::install_snapshot), or it is not the
-    /// one that was announced.
+    /// The transfer has finished. If `is_intact`, the snapshot is durable and can be
+    /// [installed](crate::Machine::install_snapshot). Otherwise it differs from the announced one.
     IncomingReceived { snapshot: LogPosition, is_intact: bool },
-    /// The incoming snapshot can't be stored, and no other should come before `until`.
+    /// The incoming snapshot cannot be stored, and no other should be sent before `until`.
     IncomingRejected { until: Time },
-    /// The files that the machine [awaited](crate::Machine::awaits_records) are there: entries can be applied again.
+    /// The [awaited](crate::Machine::awaits_records) files are repaired, so entries can be applied
+    /// again.
     RecordsArrived,
-    /// Another member is to get these bytes in answer to its [`RecordsWanted`](Self::RecordsWanted).
+    /// Send these bytes to another member, in reply to its [`RecordsWanted`](Self::RecordsWanted).
     RecordsRead { to: MemberId, location: RecordFileLocation, bytes: Bytes },
-    /// Another member is to be asked for what a file of records has from this place on.
+    /// Request the bytes of a record file from another member, starting at `location`.
     RecordsWanted { to: MemberId, location: RecordFileLocation },
     /// It is time to propose the [drops that are due](crate::Machine::due_drops).
     RetentionDue,
-    /// A snapshot that this member has cut is durable. [Older files](crate::Machine::remove_old_files) can go.
+    /// A snapshot written by this member is durable. [Older
+    /// files](crate::Machine::remove_old_files) can be removed.
     SnapshotWritten(SnapshotMeta),
-    /// The kept snapshot at this entry is damaged. Another is due as soon as a later entry is applied.
+    /// The retained snapshot at this index is corrupt. A new one is due as soon as a later entry is
+    /// applied.
     SnapshotCorrupt(LogIndex),
-    /// The snapshot that was [being loaded](crate::Machine::is_loading) is the state: entries can be applied again.
+    /// The snapshot has finished [loading](crate::Machine::is_loading), so entries can be applied
+    /// again.
     SnapshotLoaded,
 }
 
-/// A byte in a file of records. These files are the same on every member.
+/// A byte offset in a record file. These files are identical on every member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordFileLocation {
     pub keyspace: KeyspaceId,

@@ -1,39 +1,39 @@
-//! What a machine is made with.
+//! Machine configuration.
 
 use synod_base::GroupId;
 use synod_keyspace::{HistoryBudget, HoldLimits, KeyspacesConfig, PollBudget, SessionBudget};
 
-/// Bounds and sizes of a machine.
+/// Limits and sizes of a machine.
 #[derive(Clone, Copy, Debug)]
 pub struct MachineOptions {
-    /// The group that it is a member of.
     pub group: GroupId,
-    /// The newest feature level that this member understands.
+    /// The newest feature level that this member supports.
     pub feature_level: u32,
     /// Bytes preallocated per log segment.
     pub segment_bytes: u32,
-    /// A file of streams' records is followed by the next when it has so many bytes. The same for all members:
-    /// then their files are alike.
+    /// The size at which a record file rolls over. Must be equal on all members, so that their
+    /// files are identical.
     pub record_file_bytes: u64,
-    /// A snapshot is cut when the log has grown by this many bytes since the last, and by twice the bytes of that.
+    /// A snapshot is due once the log has grown by this many bytes, and by at least twice the last
+    /// snapshot's size.
     pub snapshot_after_bytes: u64,
-    /// Bytes of the log that a start holds in memory, and a segment more: beyond it, what is known to be
-    /// committed is applied while the rest is read.
+    /// Log bytes that startup buffers, plus one segment. Beyond this, committed entries are applied
+    /// while the rest is read.
     pub replay_bytes_max: u64,
-    /// Bytes of state per frame of a snapshot: how much is encoded in one step.
+    /// Bytes of state per snapshot frame. One frame is encoded per step.
     pub snapshot_chunk_bytes: usize,
-    /// Bytes that may wait to become durable; past it proposals are refused as busy.
+    /// Limit on log bytes that are not yet durable. Beyond it, proposals are rejected as busy.
     pub pending_bytes_max: usize,
-    /// Bytes that one request may have.
+    /// Maximum size of a request.
     pub request_bytes_max: usize,
-    /// How much history a group begins with. It is part of the agreed state: all members are given
-    /// the same, and from the first snapshot on the state's own counts.
+    /// The group's initial history budget. It is replicated state, so it must be equal on all
+    /// members, and a snapshot's value overrides it.
     pub history: HistoryBudget,
-    /// How much a group remembers of its clients. Agreed like `history`.
+    /// The group's initial session limits, replicated like `history`.
     pub sessions: SessionBudget,
-    /// What compacted history this member may hold back for a snapshot, slow watchers and long reads.
+    /// Limits the compacted history held for a snapshot, slow watchers and long reads.
     pub hold_limits: HoldLimits,
-    /// How much a watch is given at a time.
+    /// Limits the size of a watch batch.
     pub poll: PollBudget,
 }
 
@@ -58,7 +58,7 @@ impl Default for MachineOptions {
 }
 
 impl MachineOptions {
-    /// The keyspaces' bounds.
+    /// Returns the configuration of the keyspaces.
     #[must_use]
     pub fn keyspaces(&self) -> KeyspacesConfig {
         let Self { history, sessions, hold_limits, .. } = *self;

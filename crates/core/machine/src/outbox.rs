@@ -1,4 +1,4 @@
-//! Where every part of the machine leaves what it wants done, in one order.
+//! The ordered output queue that all components of the machine share.
 
 use alloc::collections::VecDeque;
 use alloc::vec;
@@ -13,12 +13,12 @@ use crate::output::{DiskJob, DiskLane, Error, MachineOutput, MachineResponse};
 use crate::request::RequestToken;
 use crate::warning::MachineWarning;
 
-/// The outputs of the step under way, and the notices that the replica has not taken.
+/// The outputs of the current step, and the pending notices.
 #[derive(Debug)]
 pub(crate) struct MachineOutbox<M> {
     outputs: Vec<MachineOutput<M>>,
     notices: VecDeque<MachineNotice>,
-    /// The newest job of the snapshots' lane.
+    /// The newest job of the snapshot lane.
     last_job: Ticket,
     last_read: Ticket,
 }
@@ -57,25 +57,25 @@ impl<M> MachineOutbox<M> {
         self.push(MachineOutput::Warn(warning));
     }
 
-    /// Has a part of a file read.
+    /// Requests a disk read and returns its ticket.
     pub(crate) fn read_disk(&mut self, file: FileName, offset: u64, len: usize) -> Ticket {
         self.last_read = self.last_read.next();
         self.push(MachineOutput::DiskRead { ticket: self.last_read, file, offset, len });
         self.last_read
     }
 
-    /// The ticket of the next job of the snapshots' lane.
+    /// Allocates the ticket for the next job of the snapshot lane.
     pub(crate) fn next_ticket(&mut self) -> Ticket {
         self.last_job = self.last_job.next();
         self.last_job
     }
 
-    /// Sends a job whose ticket was drawn before its operations were known.
+    /// Sends a job with a ticket from [`next_ticket`](Self::next_ticket).
     pub(crate) fn send_job_as(&mut self, ticket: Ticket, ops: Vec<DiskOp>) {
         self.push(MachineOutput::Disk(DiskJob { lane: DiskLane::Snapshot, ticket, ops }));
     }
 
-    /// Sends a job to the snapshots' lane.
+    /// Sends a job to the snapshot lane.
     pub(crate) fn send_job(&mut self, ops: Vec<DiskOp>) -> Ticket {
         let ticket = self.next_ticket();
         self.send_job_as(ticket, ops);
@@ -88,7 +88,7 @@ impl<M> MachineOutbox<M> {
         }
     }
 
-    /// Removes a file that was being made, whether it has its name by now or not.
+    /// Removes an unfinished file under its draft name and, if given, its final name.
     pub(crate) fn remove_unfinished(&mut self, draft: FileName, name: Option<FileName>) {
         let mut ops = vec![DiskOp::Remove { file: draft }];
         ops.extend(name.map(|file| DiskOp::Remove { file }));

@@ -1,4 +1,4 @@
-//! What a replica wants done.
+//! The actions that a replica requests from its driver.
 
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -13,27 +13,26 @@ use thiserror::Error as ThisError;
 use crate::request::{RequestToken, WatchId};
 use crate::warning::MachineWarning;
 
-/// Something to do. `M` is a message of the protocol that orders the entries.
+/// An action for the driver. `M` is the consensus protocol's message type.
 #[derive(Clone, Debug, PartialEq)]
 pub enum MachineOutput<M> {
-    /// Execute disk operations, then answer `DiskDone`; at the first that
-    /// fails, `DiskFailed` or
-    /// `SnapshotFailed`, by the lane.
+    /// Run disk operations, then report `DiskDone`. At the first failure, report `DiskFailed` or
+    /// `SnapshotFailed`, depending on the lane.
     Disk(DiskJob),
-    /// Read a part of a file and answer `DiskRead`. Nobody waits.
+    /// Read part of a file in the background, then report `DiskRead`.
     DiskRead {
         ticket: Ticket,
         file: FileName,
         offset: u64,
         len: usize,
     },
-    /// A keyspace has new records, up to this one. Whoever waits for some may read them.
+    /// A keyspace has new records; wake the readers that wait for them.
     RecordsAppended {
         keyspace: KeyspaceId,
-        /// Its last record.
+        /// The position of the newest record.
         last: Position,
     },
-    /// Stop: the replica answers nothing more but [`Error::Stopped`].
+    /// Stop. All further requests fail with [`Error::Stopped`].
     Halt {
         reason: String,
     },
@@ -45,13 +44,13 @@ pub enum MachineOutput<M> {
     Send {
         to: MemberId,
         message: M,
-        /// It must not leave before the job of [`DiskLane::Log`] with this ticket, or a later one, is
-        /// done. A crash before that must lose it.
+        /// The message must not be sent until this or a later job of [`DiskLane::Log`] is done. A
+        /// crash before then must drop it.
         after: Option<Ticket>,
     },
-    /// Tell the operator.
+    /// Log a warning for the operator.
     Warn(MachineWarning),
-    /// Hand a batch to a watcher; it uses up one credit.
+    /// Deliver a batch to a watcher. This uses one credit.
     WatchBatch {
         watch: WatchId,
         /// The events of whole revisions, in order. Never empty.
@@ -67,10 +66,10 @@ pub enum MachineOutput<M> {
 }
 
 impl<M> MachineOutput<M> {
-    /// The same output as one of any protocol.
+    /// Converts the output to another protocol's message type.
     ///
     /// # Errors
-    /// With the receiver and the message, if it is a [`Send`](Self::Send).
+    /// Fails with the recipient and the message if this is a [`Send`](Self::Send).
     pub fn without_message<N>(self) -> Result<MachineOutput<N>, (MemberId, M)> {
         Ok(match self {
             Self::Disk(job) => MachineOutput::Disk(job),
@@ -92,70 +91,69 @@ impl<M> MachineOutput<M> {
     }
 }
 
-/// Disk operations to be executed in order. Jobs of one lane are executed in the order they were
-/// put out; lanes are independent of each other.
+/// Disk operations to run in order. Jobs of one lane run in the order they were emitted; lanes are
+/// independent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskJob {
     pub lane: DiskLane,
-    /// Names the job within its lane.
+    /// Identifies the job within its lane.
     pub ticket: Ticket,
     pub ops: Vec<DiskOp>,
 }
 
-/// What failed of a job of the snapshots' lane.
+/// The failure of a job of the snapshot lane.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskJobFailure {
     /// The file; `None` for the directory.
     pub file: Option<FileName>,
-    /// There was no room.
+    /// Whether the disk was full.
     pub is_full: bool,
-    /// What failed, naming the file.
+    /// The error message, including the file name.
     pub reason: String,
 }
 
-/// What a disk job is for.
+/// An independent queue of disk jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskLane {
-    /// The log. Someone waits for it.
+    /// Log writes, which requests wait for.
     Log,
-    /// Snapshots being cut or received, and files that can go. Nobody waits.
+    /// Background work: snapshots, record files and removals.
     Snapshot,
 }
 
+/// The response to a successful request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum MachineResponse {
-    /// What a proposal did.
+    /// The effects of a proposal.
     Applied(ApplyEffects),
     Lease(LeaseStatus),
     /// The keys attached to a lease, by keyspace and key.
     LeaseKeys(Vec<AttachedKey>),
     /// Every lease, by id.
     Leases(Vec<LeaseId>),
-    /// Another member leads.
     LeadershipTransferred {
         to: MemberId,
     },
     /// The membership change is complete.
     MembershipChanged,
-    /// What was read.
     Range(RangeResponse),
     /// Records of streams.
     Records {
         records: Vec<Arc<StoredRecord>>,
-        /// What to pick next in the same way: [`After`](synod_keyspace::Pick) it, or back from it. Zero when there
-        /// is nothing further back. Of a stream that is read onwards, the position up to which it is known.
+        /// The position to continue from with the same [selector](synod_keyspace::RecordSelector).
+        /// Zero if a backward read has reached the start. For a forward read of a stream, the
+        /// position up to which it was read.
         next: Position,
-        /// The revision of the stream that was named, also when its records are kept no longer.
+        /// The selected stream's revision, even if its records were dropped.
         revision: Revision,
     },
     /// A snapshot is durable.
     Snapshot {
-        /// The last entry that it holds.
+        /// The last entry that the snapshot includes.
         index: LogIndex,
     },
-    /// The watch runs.
     WatchOpened {
-        /// The first revision that it can deliver.
+        /// The first revision that the watch can deliver.
         start: Revision,
     },
 }
@@ -164,57 +162,56 @@ pub enum MachineResponse {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseStatus {
     pub lease: LeaseId,
-    /// Its full time to live.
+    /// The granted time to live.
     pub ttl: Duration,
-    /// What is left of it.
     pub remaining: Duration,
 }
 
-/// Why a request was not served.
+/// The reason a request failed.
 #[derive(Clone, Debug, PartialEq, Eq, ThisError)]
 #[non_exhaustive]
 pub enum Error {
-    /// Too much waits to become durable, leadership has been handed over for too long, or too much
-    /// memory was needed to hold the state for a snapshot. Nothing was done.
+    /// Too many writes are pending, a leadership transfer is taking too long, or a snapshot
+    /// exceeded its hold limits. The request had no effect.
     #[error("the replica is busy")]
     Busy,
-    /// The membership can't be changed so, or not now. Nothing was done.
+    /// The membership change is invalid or cannot start now. The request had no effect.
     #[error(transparent)]
     ChangeRejected(ReconfigureError),
-    /// The member may not ask the others for this. Nothing was done.
+    /// This member is not permitted to make the request, which had no effect.
     #[error("permission denied ({reason})")]
     Denied { reason: String },
-    /// This member does not lead, or can't tell; for a write or a read, no leader was found in time.
-    /// Nothing was done.
+    /// This member is not known to be the leader or, for a read or write, no leader was found in
+    /// time. The request had no effect.
     #[error("this member is not the leader")]
     NotLeader {
-        /// Who leads, if known.
+        /// The current leader, if known.
         leader: Option<MemberId>,
     },
-    /// The keyspaces refused it. Nothing was changed.
+    /// The keyspaces rejected the request, which had no effect.
     #[error(transparent)]
     Rejected(#[from] synod_keyspace::Error),
-    /// The replica has halted. Nothing was done.
+    /// The replica has halted. The request had no effect.
     #[error("the replica has stopped: {reason}")]
     Stopped { reason: String },
-    /// The request is longer than an entry may be. Nothing was done.
+    /// The request exceeds the maximum entry size, and had no effect.
     #[error("the request has {len} bytes; at most {max} are allowed")]
     TooLarge { len: usize, max: usize },
-    /// Nobody took over in time. The old leader goes on.
-    #[error("leadership was not taken over in time")]
+    /// No member took over in time, so the old leader continues.
+    #[error("the leadership transfer timed out")]
     TransferTimedOut,
-    /// The request was on its way when this member lost sight of it: it may have taken effect, or
-    /// do so later.
+    /// This member lost track of the request in flight. It may have taken effect, or may do so
+    /// later.
     #[error("the outcome is unknown: {reason}")]
     Unknown { reason: String },
 }
 
-/// Why the membership can't be changed.
+/// The reason a membership change was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ThisError)]
 pub enum ReconfigureError {
-    #[error("a membership change can't start now: one is under way, or the leader is too new")]
+    #[error("a membership change can't start now: one is in progress, or the leader is too new")]
     InProgress,
     /// The change would leave the cluster without a voter, or changes nothing.
-    #[error("the membership change makes no sense: {0}")]
+    #[error("invalid membership change: {0}")]
     Invalid(&'static str),
 }

@@ -1,14 +1,14 @@
-//! Receiving a snapshot from the leader, and going on from it.
+//! Receives a snapshot from the leader.
 //!
-//! The chunks are checked as they arrive, and go to a file of their own. Once all of it matches what
-//! the leader announced, the file is synced and gets its name, and only then does the protocol core
-//! hear of it and have it installed: the state is swapped and the log restarted behind it.
+//! Chunks are verified as they arrive, and written to a draft file. Once the whole file matches the
+//! leader's announcement, it is synced and renamed. Only then is the protocol notified. It installs
+//! the snapshot, which replaces the state and restarts the log after it.
 //!
-//! A small state is rebuilt as its chunks arrive, beside the one in use. So is a sealed one. A large
-//! one is [loaded](crate::load) when it is installed, so that memory never holds two.
+//! A small or sealed state is rebuilt as its chunks arrive, alongside the current one. A large one
+//! is [loaded](crate::load) on installation, so that memory never holds two.
 //!
-//! A crash may come between any two of these steps. Before the renaming it leaves a draft, which
-//! goes; after it, a snapshot that the log may not agree with, and then the snapshot counts.
+//! A crash may happen between any two steps. Before the rename it leaves a draft, which is removed.
+//! After it, the snapshot takes precedence if the log disagrees.
 
 use alloc::string::ToString;
 use alloc::vec;
@@ -29,59 +29,61 @@ use crate::retained::{RetainedSnapshot, RetainedSnapshots};
 use crate::snapshot::{SnapshotFile, SnapshotReader};
 use crate::state::FeatureLevelError;
 
-/// The state of a snapshot up to so many bytes is built beside the one in use: then no read has to wait for it.
+/// A snapshot up to this size is rebuilt alongside the current state, so reads need not wait for it
+/// to load.
 const EAGER_RESTORE_BYTES_MAX: u64 = 16 << 20;
 
-/// The snapshot that is coming in, if one is.
+/// Tracks the incoming snapshot, if any.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotReceiver {
     incoming: Option<PartialSnapshot>,
     received: Option<CompleteSnapshot>,
 }
 
-/// A snapshot of which parts are missing.
+/// A snapshot that is partly received.
 #[derive(Debug)]
 struct PartialSnapshot {
     meta: SnapshotMeta,
-    /// The job that makes its file.
+    /// The job that creates the draft file.
     create_job: Ticket,
     reader: SnapshotReader,
-    /// What follows the snapshot, once that is whole.
+    /// Verifies the record files that follow the snapshot's last frame.
     records: Option<RecordFileVerifier>,
-    /// Bytes that are here.
+    /// Bytes received, or skipped because they exist locally.
     held: u64,
     synced: u64,
-    /// What came is not what was announced; the rest is not looked at.
+    /// Whether the data failed verification. Further chunks are ignored.
     is_corrupt: bool,
 }
 
-/// A snapshot that is whole.
+/// A snapshot that is fully received.
 #[derive(Debug)]
 struct CompleteSnapshot {
     state: ReceivedState,
-    /// The jobs that make its file and make it durable.
+    /// The job that creates the draft file.
     create_job: Ticket,
     sync_job: Ticket,
     is_durable: bool,
 }
 
-/// The state that a snapshot has brought.
+/// The contents of a received snapshot.
 #[derive(Debug)]
 pub(crate) struct ReceivedState {
-    /// `None` when they are still to be loaded from the file.
+    /// `None` if the keyspaces must still be loaded from the file.
     pub(crate) keyspaces: Option<Keyspaces>,
     pub(crate) indexes: ActiveIndexes,
     pub(crate) file: SnapshotFile,
 }
 
 impl SnapshotReceiver {
-    /// Whether something comes in that is not durable yet.
+    /// Returns whether an incoming snapshot is not yet durable.
     pub(crate) fn is_receiving(&self) -> bool {
         self.incoming.is_some()
             || self.received.as_ref().is_some_and(|snapshot| !snapshot.is_durable)
     }
 
-    /// Whether this file, or the directory, was written by the job for what comes in.
+    /// Returns whether this job's operation on `file`, or on the directory, belongs to the incoming
+    /// snapshot.
     pub(crate) fn owns_job(&self, ticket: Ticket, file: Option<FileName>) -> bool {
         let is_draft = |index, create_job| {
             file == Some(FileName::SnapshotIncoming(index)) && create_job <= ticket
@@ -95,7 +97,8 @@ impl SnapshotReceiver {
             })
     }
 
-    /// A job of the snapshots' lane is done. Answers whether it made a received snapshot durable.
+    /// Handles a finished job of the snapshot lane. Returns whether it made a received snapshot
+    /// durable.
     pub(crate) fn on_durable<M>(
         &mut self,
         ticket: Ticket,
@@ -114,7 +117,7 @@ impl SnapshotReceiver {
         true
     }
 
-    /// What comes in can't be stored: it goes, and none is taken before `until`.
+    /// Discards the incoming snapshot, and requests that none be sent before `until`.
     pub(crate) fn reject_until<M>(
         &mut self,
         until: Time,
@@ -129,7 +132,7 @@ impl SnapshotReceiver {
         out.notify(MachineNotice::IncomingRejected { until });
     }
 
-    /// Hands over the state that was received, if it stands at this entry.
+    /// Takes the received state if it is at `position`.
     pub(crate) fn take_state(&mut self, position: LogPosition) -> Option<ReceivedState> {
         let is_match =
             |received: &mut CompleteSnapshot| received.state.file.meta.position == position;
@@ -153,13 +156,13 @@ impl PartialSnapshot {
         FileName::SnapshotIncoming(self.meta.position.index)
     }
 
-    /// Takes what follows, and answers what to write.
+    /// Verifies the next chunk, and returns the operations that store it.
     fn push(&mut self, offset: u64, bytes: &[u8], local: &RecordStore) -> Vec<DiskOp> {
         let Some(overlap) = self.held.checked_sub(offset) else {
             self.is_corrupt = true;
             return Vec::new();
         };
-        // What was on its way when the member found that it has these records already.
+        // Drop bytes that were in flight when this member skipped records that it already has.
         let overlap = usize::try_from(overlap).unwrap_or(usize::MAX);
         let Some(bytes) =
             bytes.get(overlap..).filter(|bytes| !self.is_corrupt && !bytes.is_empty())
@@ -206,7 +209,7 @@ impl PartialSnapshot {
 
     fn verify_frames(&mut self, mut bytes: &[u8]) {
         while !self.is_corrupt && !bytes.is_empty() {
-            // A frame is checked within what it claims to be, not within all that came.
+            // Pass the reader only the frame's claimed length, not the whole chunk.
             let len = claimed_len(bytes).filter(|len| *len <= bytes.len());
             match len.map(|len| self.reader.push(&bytes[..len])) {
                 Some(Ok(consumed)) => bytes = &bytes[consumed..],
@@ -227,7 +230,8 @@ pub(crate) struct SnapshotReceiveContext<'a, M> {
 }
 
 impl<M> SnapshotReceiveContext<'_, M> {
-    /// `seal` is the digest that the snapshot's seal must have, if its sender is not believed.
+    /// Handles one chunk. For an untrusted sender, `seal` is the digest that the snapshot's seal
+    /// must have.
     pub(crate) fn write(
         &mut self,
         now: Time,
@@ -237,7 +241,7 @@ impl<M> SnapshotReceiveContext<'_, M> {
         bytes: &[u8],
     ) {
         if self.records.is_stalled() {
-            // It would rely on records that wait for room.
+            // The snapshot would depend on local records whose writes are stalled.
             return self.receiver.reject_until(now + RECORDS_RETRY_DELAY, self.retained, self.out);
         }
         if offset == 0 {
@@ -246,7 +250,7 @@ impl<M> SnapshotReceiveContext<'_, M> {
         let position = meta.position;
         let Some(mut incoming) = self.receiver.incoming.take_if(|incoming| incoming.meta == *meta)
         else {
-            // What was on its way when the rest of it turned out to be here.
+            // Ignore a chunk that was in flight when the snapshot was completed from local records.
             let received = self.receiver.received.as_ref();
             if received.is_none_or(|received| received.state.file.meta != *meta) {
                 self.reject(position);
@@ -314,7 +318,7 @@ impl<M> SnapshotReceiveContext<'_, M> {
         let indexes = records.map(RecordFileVerifier::into_indexes).unwrap_or_default();
         let state = ReceivedState { keyspaces, indexes, file };
         let received = CompleteSnapshot { state, create_job, sync_job: ticket, is_durable: false };
-        // One that nobody has waited for to become durable is on disk nevertheless.
+        // A superseded snapshot still reaches the disk, so it must be removed.
         if let Some(superseded) = self.receiver.received.replace(received) {
             self.retained.remove_later(superseded.state.file.meta.position.index);
         }

@@ -1,13 +1,14 @@
-//! The files that keep the records of streams.
+//! Record files, which store the records of streams.
 //!
-//! Each keyspace has a row of them. A record goes to the end of the last one when its entry is applied, and a file
-//! that has grown long is followed by the next. So the same entries give the same bytes on every member, and
-//! whatever is written twice, after a crash or from another member's copy, is written alike.
+//! Each keyspace has a sequence of files. Applying an entry appends its records to the last,
+//! *active* file, which rolls over at a size limit. The same entries therefore produce the same
+//! bytes on every member, and rewriting them, after a crash or from another member's copy, is
+//! idempotent.
 //!
 //! A full file ends with an [index](index) of its records.
 //!
-//! Nothing waits for these files but snapshots: until one is durable, the log has the records, too. A snapshot names
-//! the files that it needs, and how long each was.
+//! Only snapshots wait for these files, because the log also holds the records until a snapshot is
+//! durable. A snapshot lists the files that it needs, with their lengths.
 
 mod cursor;
 mod file;

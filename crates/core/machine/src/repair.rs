@@ -1,11 +1,11 @@
-//! Files of records that the disk has damaged.
+//! Detects and repairs corrupt record files.
 //!
-//! Of older records a member has nothing but its files: the log before them is gone, and snapshots only name them. So
-//! after each start the full files are read once, a part at a time, and again those that somebody could not read. A
-//! damaged one comes from another member, where it is the same.
+//! The files are a member's only copy of older records: their log entries are gone, and snapshots
+//! only list the files. Full files are therefore verified in chunks after each startup, and again
+//! after a failed read. A corrupt file is fetched from another member, whose copy is identical.
 //!
-//! What the start itself finds damaged or missing may be a file that still grows. Then nothing is applied until it is
-//! there again: the next records go behind those that it lacks.
+//! Startup may also find an active file corrupt or missing. No entry is applied until it is
+//! repaired, because new records would be appended after the missing ones.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec;
@@ -25,30 +25,29 @@ use crate::state::MachineState;
 use crate::suspect_files::{RecordFileKey, SuspectFiles};
 use crate::warning::MachineWarning;
 
-/// The pause after a part was read: others want the disk, too.
+/// Delay between chunks, which leaves disk bandwidth for other work.
 const READ_DELAY: Duration = Duration::from_millis(10);
 
-/// How long another member may take to send a part.
+/// Timeout for fetching one chunk from another member.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Bytes read at a time.
 const READ_CHUNK_BYTES: u64 = 256 << 10;
 
-/// What is to be read and repaired.
+/// The progress of verification and repair.
 #[derive(Debug, Default)]
 pub(crate) struct RecordRepairs {
     suspects: SuspectFiles,
-    /// Files without which nothing can be applied.
+    /// Corrupt active files, which block applying entries.
     awaited: BTreeSet<RecordFileKey>,
     current: Option<RepairRead>,
     due: Option<Time>,
-    /// Counts the members that were asked.
+    /// Number of fetches started, used to rotate through the peers.
     attempts: usize,
-    /// Parts that are read for others.
+    /// Disk reads in flight for other members.
     peer_reads: BTreeMap<Ticket, (MemberId, RecordFileLocation)>,
 }
 
-/// A file that is being read.
+/// A file that is being verified or fetched.
 #[derive(Debug)]
 struct RepairRead {
     expected: RecordFile,
@@ -56,16 +55,16 @@ struct RepairRead {
     /// Bytes that were read.
     offset: u64,
     source: RepairSource,
-    /// What makes it anew.
+    /// The writes that recreate the file.
     ops: Vec<DiskOp>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RepairSource {
-    /// The own disk, which was asked for the next part.
+    /// The local disk, with a read in flight.
     Disk(Ticket),
     Member(MemberId),
-    /// The own disk, after a pause.
+    /// The local disk, between two reads.
     DiskIdle,
 }
 
@@ -80,7 +79,7 @@ impl RepairRead {
         self.expected.len - self.offset
     }
 
-    /// Takes the next bytes. Answers whether they are what they should be.
+    /// Consumes the next bytes. Returns whether they are valid.
     fn push(&mut self, bytes: &[u8]) -> bool {
         let remaining = usize::try_from(self.remaining()).unwrap_or(usize::MAX);
         let bytes = &bytes[..bytes.len().min(remaining)];
@@ -98,8 +97,8 @@ impl RepairRead {
 }
 
 impl RecordRepairs {
-    /// All full files are to be read. Those that still grow and are `damaged` have to be there before anything is
-    /// applied.
+    /// Queues all full files for verification. Active files in `corrupt` must be repaired before
+    /// any entry is applied.
     pub(crate) fn new(files: &[RecordFile], corrupt: &[RecordFile]) -> Self {
         let mut suspects = SuspectFiles::default();
         suspects.add(files.iter().filter(|file| file.is_full()).map(RecordFile::key));
@@ -115,38 +114,38 @@ impl RecordRepairs {
         &mut self.suspects
     }
 
-    /// Whether a damaged file is awaited that entries would be written to.
+    /// Returns whether an active file awaits repair.
     pub(crate) fn is_awaiting(&self) -> bool {
         !self.awaited.is_empty()
     }
 
-    /// Another state has taken the place of the one that lacked something.
+    /// Cancels the current repair after a snapshot has replaced the state.
     pub(crate) fn on_replaced(&mut self) {
         self.awaited.clear();
         self.current = None;
         self.due = None;
     }
 
-    /// Whether no file is being read, and none is to be.
+    /// Returns whether no file is in progress or queued.
     pub(crate) fn is_done(&self, records: &RecordStore) -> bool {
         self.current.is_none() && self.next(records).is_none()
     }
 
-    /// Begins with the next file, if none is being read.
+    /// Schedules the next file, if none is in progress.
     pub(crate) fn schedule(&mut self, now: Time, records: &RecordStore) {
         if self.due.is_none() && self.current.is_none() && self.next(records).is_some() {
             self.due = Some(now);
         }
     }
 
-    /// The file to look at next, and whether nothing is applied before it is there.
+    /// Returns the next file to process, and whether it blocks applying entries.
     fn next(&self, records: &RecordStore) -> Option<(RecordFileKey, bool)> {
         let awaited = self.awaited.first().map(|key| (*key, true));
         awaited.or_else(|| records.first_full(self.suspects.pending()).map(|key| (key, false)))
     }
 }
 
-/// Reads files of records, and exchanges them with other members.
+/// Verifies record files, and exchanges them with other members.
 pub(crate) struct RecordRepairer<'a, M> {
     pub(crate) repairs: &'a mut RecordRepairs,
     pub(crate) options: &'a MachineOptions,
@@ -185,7 +184,7 @@ impl<M> RecordRepairer<'_, M> {
         self.repairs.current = Some(RepairRead { source: RepairSource::Disk(ticket), ..read });
     }
 
-    /// Takes what the disk has read, if it was for this; answers whether it was.
+    /// Handles a finished disk read. Returns `false` if the ticket belongs to another component.
     pub(crate) fn on_read(&mut self, now: Time, ticket: Ticket, bytes: Option<&Bytes>) -> bool {
         if let Some((to, location)) = self.repairs.peer_reads.remove(&ticket) {
             if let Some(bytes) = bytes.cloned() {
@@ -207,9 +206,9 @@ impl<M> RecordRepairer<'_, M> {
         true
     }
 
-    /// Has another member send a file, from the beginning.
+    /// Fetches a whole file from the next peer.
     fn fetch_from_peer(&mut self, now: Time, file: &RecordFile) {
-        // It may have gone meanwhile.
+        // Retention may have dropped the file meanwhile.
         let Some(file) = self.state.records.file(file.key()).copied() else { return };
         self.state.records.mark_corrupt(file.key());
         let peers = self.state.membership.members().filter(|member| *member != self.member);
@@ -233,13 +232,13 @@ impl<M> RecordRepairer<'_, M> {
         self.repairs.due = Some(now + FETCH_TIMEOUT);
     }
 
-    /// Another member lacks what a file has from this place on.
+    /// Handles another member's request for a chunk.
     pub(crate) fn on_records_wanted(&mut self, from: MemberId, location: RecordFileLocation) {
         let RecordFileLocation { keyspace, first, offset } = location;
         let key = (keyspace, first);
         let oldest = self.state.keyspaces.oldest_record(keyspace).unwrap_or_default();
         if self.state.records.file(key).is_none() && first < oldest {
-            // It is kept no longer.
+            // An empty reply means that retention has dropped the file.
             let bytes = Bytes::default();
             return self.out.notify(MachineNotice::RecordsRead { to: from, location, bytes });
         }
@@ -251,7 +250,7 @@ impl<M> RecordRepairer<'_, M> {
         }
     }
 
-    /// Another member sends what was asked for.
+    /// Handles a chunk from another member.
     pub(crate) fn on_records_sent(
         &mut self,
         now: Time,
@@ -266,11 +265,12 @@ impl<M> RecordRepairer<'_, M> {
         };
         let Some(mut read) = self.repairs.current.take_if(is_match) else { return };
         if bytes.is_empty() {
-            // An entry to come says that it goes here, too. Until then nobody misses what it lacks.
+            // The peer has dropped the file, so a later entry will drop it here too. Its missing
+            // records are not needed until then.
             self.repairs.due = Some(now + READ_DELAY);
             self.unblock(key, ActiveIndexes::new());
         } else if !read.push(bytes) {
-            // It is damaged there, too. Another one is asked when this one's time is over.
+            // The peer's copy is corrupt too. Try the next peer after the timeout.
             self.repairs.current = Some(read);
         } else if read.remaining() > 0 {
             self.request_chunk(now, from, read);
@@ -280,15 +280,15 @@ impl<M> RecordRepairer<'_, M> {
         }
     }
 
-    /// A file is there again: it takes the place of the damaged one as a whole, since a disk may refuse to write within
-    /// a page that it can't read.
+    /// Replaces the corrupt file as a whole, because a disk may reject partial writes to an
+    /// unreadable page.
     fn replace_file(&mut self, now: Time, read: RepairRead) {
         let (key, file) = (read.expected.key(), read.expected.name());
         if self.state.records.file(key).is_none() {
             return;
         }
         if self.receiver.is_receiving() {
-            // It may have written to this file.
+            // The incoming snapshot may have written to this file.
             self.receiver.reject_until(now, self.retained, self.out);
         }
         mark!(ReplicaRecordsRepaired);
@@ -298,7 +298,7 @@ impl<M> RecordRepairer<'_, M> {
         self.out.send_job(ops);
         self.out.warn(MachineWarning::RecordsRepaired { file });
         self.state.records.mark_repaired(key);
-        // Whether the disk has taken it, only reading tells.
+        // Verify the new file by reading it back.
         self.repairs.suspects.add([key]);
         self.unblock(key, read.verifier.into_indexes());
     }

@@ -1,4 +1,4 @@
-//! What a start has found, or why it has failed.
+//! The report and errors of startup.
 
 use alloc::vec::Vec;
 
@@ -8,17 +8,13 @@ use thiserror::Error as ThisError;
 
 use crate::image::ImageReadError;
 
-/// Why a replica can't start. Nothing was changed on disk.
+/// The reason a replica failed to start. Nothing was changed on disk.
 #[derive(Clone, Debug, PartialEq, Eq, ThisError)]
 #[non_exhaustive]
 pub enum MachineOpenError {
     /// An intact log entry that this release can't read.
     #[error("log entry {index} can't be read ({source}); start the release that wrote it")]
-    Entry {
-        index: LogIndex,
-        /// What is wrong in it.
-        source: DecodeError,
-    },
+    Entry { index: LogIndex, source: DecodeError },
     /// The state needs a newer release.
     #[error(
         "the cluster has feature level {needed}, and this release understands {supported}: start \
@@ -27,46 +23,43 @@ pub enum MachineOpenError {
     FeatureLevel {
         /// The level of the state.
         needed: u32,
-        /// The newest that this release understands.
+        /// The newest level that this release supports.
         supported: u32,
     },
-    /// The format file is damaged.
+    /// The format file is corrupt.
     #[error("{} is damaged ({source}); {RECOVERY_HINT}", FileName::Format)]
-    Format {
-        /// What is wrong in it.
-        source: DecodeError,
-    },
+    Format { source: DecodeError },
     /// The log can't be read back.
     #[error(transparent)]
     Log(#[from] RecoverError),
-    /// There is data, but nothing says whose.
-    #[error("{} is missing beside {data_file}; {RECOVERY_HINT}", FileName::Format)]
+    /// The directory has data but no format file.
+    #[error("{} is missing, but {data_file} exists; {RECOVERY_HINT}", FileName::Format)]
     MissingFormat { data_file: FileName },
     /// A file can't be read.
     #[error(transparent)]
     Read(#[from] ImageReadError),
-    /// A snapshot or its records are damaged, and no older one with the log after it can take its place.
+    /// A snapshot or its record files are corrupt, and recovery from an older snapshot is
+    /// impossible.
     #[error(
-        "{file} is damaged at byte {offset} ({reason}), and the log does not reach back far enough \
-         to do without it; {RECOVERY_HINT}"
+        "{file} is damaged at byte {offset} ({reason}), and the log does not reach back far \
+         enough to recover without it; {RECOVERY_HINT}"
     )]
     Snapshot {
-        /// The newest damaged snapshot, or the file with its records.
+        /// The newest corrupt snapshot, or its corrupt record file.
         file: FileName,
         offset: u64,
-        /// What is wrong there.
         reason: &'static str,
     },
-    /// A snapshot is newer than the log has ever been.
+    /// A snapshot has a higher term than the log.
     #[error(
-        "{file} is of term {term}, and the log knows of no term after {known}: they are not from \
-         one data directory; {RECOVERY_HINT}"
+        "{file} has term {term}, but the log's highest term is {known}: they are from different \
+         data directories; {RECOVERY_HINT}"
     )]
     ForeignSnapshot {
         file: FileName,
-        /// The term of its last entry.
+        /// The term of the snapshot's last entry.
         term: Term,
-        /// The newest term that the log knows of.
+        /// The highest term in the log.
         known: Term,
     },
     /// The directory was written by another release.
@@ -74,35 +67,32 @@ pub enum MachineOpenError {
         "the data directory has format {found}, and this release reads format {supported}: start \
          the release that wrote it, or move the directory away to start without its data"
     )]
-    UnsupportedVersion {
-        found: u32,
-        /// The version that can be read.
-        supported: u32,
-    },
+    UnsupportedVersion { found: u32, supported: u32 },
 }
 
-/// What was found at the start.
+/// Describes the data directory as startup found it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveryReport {
     /// The directory was empty.
     pub is_new: bool,
     /// The snapshot that the state started from; zero for none.
     pub snapshot: LogIndex,
-    /// Entries found in the log behind it.
+    /// Number of log entries after the snapshot.
     pub replayed: u64,
     /// The last entry that the directory has, in its log or its snapshot.
     pub last: LogPosition,
-    /// Snapshots that were damaged and done without.
+    /// Corrupt snapshots that were skipped.
     pub corrupt_snapshots: Vec<FileName>,
-    /// The newest snapshot, when the log says that it was durable and it is not there.
+    /// The newest snapshot, if the log marks it as durable but the file is missing.
     pub missing: Option<FileName>,
-    /// Files of which the disk lacked what was read. The log goes on from copies; records are written again.
+    /// Files with data that was in the page cache but not on disk. Log segments are copied, and
+    /// records are rewritten.
     pub copied: Vec<FileName>,
-    /// What was found damaged in the log. The member goes on without it until its peers have
-    /// brought it back.
+    /// Corruption in the log. The member runs without the affected entries until its peers resend
+    /// them.
     pub log_damage: Option<RecoverError>,
     /// The last entry that the member may have acknowledged and lost; zero for none.
     pub unknown: LogPosition,
-    /// The last entry known to be committed. Those behind it may never have been acknowledged.
+    /// The last entry known to be committed. Later entries may never have been acknowledged.
     pub committed: LogPosition,
 }

@@ -1,19 +1,19 @@
-//! What clients ask of the present state, and what names their requests.
+//! Read-only queries, and the ids of requests and watches.
 
 use core::fmt;
 
 use synod_base::{KeyspaceId, LeaseId, Revision};
 use synod_keyspace::{KeyRange, RangeRequest, RecordSelector};
 
-/// A request that changes nothing. The machine serves it from whatever state it has, so the replica
-/// first sees to it that the state is fresh enough.
+/// A read-only request. The machine serves it from its current state, so the replica must first
+/// ensure that the state is fresh enough.
 #[derive(Clone, Debug, PartialEq)]
 pub enum MachineQuery {
-    /// Which keys are attached to a lease.
+    /// Lists the keys attached to a lease.
     LeaseKeys(LeaseId),
     LeaseList,
     Range(RangeRequest),
-    /// Records of streams: about `bytes_max` of them, and at least one if there is any.
+    /// Reads about `bytes_max` bytes of records, and at least one record if any exists.
     Records {
         keyspace: KeyspaceId,
         selector: RecordSelector,
@@ -23,7 +23,6 @@ pub enum MachineQuery {
     Watch(OpenWatchRequest),
 }
 
-/// What a watch is opened with.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OpenWatchRequest {
     pub watch: WatchId,
@@ -31,11 +30,11 @@ pub struct OpenWatchRequest {
     pub range: KeyRange,
     /// The first revision to see; `None` for the one after the newest.
     pub from: Option<Revision>,
-    /// How many batches the watcher can take.
+    /// The number of batches that the watcher can initially accept.
     pub credit: u32,
 }
 
-/// Names a request until it is answered. Whoever drives the replica chooses it.
+/// Matches a response to its request. Chosen by the replica's driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestToken(u64);
 
@@ -51,7 +50,7 @@ impl RequestToken {
     }
 }
 
-/// Names a watch. Whoever drives the replica chooses it, never twice.
+/// Identifies a watch. Chosen by the replica's driver, which must never reuse an id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WatchId(u64);
 
@@ -73,12 +72,12 @@ impl fmt::Display for WatchId {
     }
 }
 
-/// How fresh a read must be.
+/// The freshness that a read requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadConsistency {
-    /// Sees every write acknowledged before the read began, on whichever member. It takes a round
-    /// trip to a quorum.
+    /// Sees every write that any member acknowledged before the read started. Takes a round trip to
+    /// a quorum.
     Linearizable,
-    /// Answered at once from this member's state, which may be old.
+    /// Served immediately from this member's state, which may be stale.
     Serializable,
 }

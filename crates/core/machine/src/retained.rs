@@ -1,7 +1,7 @@
-//! The snapshots that are durable.
+//! The durable snapshots that a member retains.
 //!
-//! Two are kept, and the log from the older one on: should the newer one turn out to be damaged, the
-//! older one and the log still hold everything.
+//! A member keeps two snapshots, and the log from the older one on. If the newer one is corrupt,
+//! the older one and the log still hold everything.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -15,25 +15,24 @@ use crate::snapshot::SnapshotFile;
 
 const RETAINED_COUNT: usize = 2;
 
-/// A snapshot that a follower was given a part of so recently is kept beside them: losing it would
-/// make the follower start over.
+/// An older snapshot is kept for this long after a chunk was sent, so that the follower need not
+/// restart its transfer.
 const TRANSFER_GRACE: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(crate) struct RetainedSnapshots {
     /// Oldest first.
     snapshots: Vec<RetainedSnapshot>,
-    /// Files that go when the next snapshot is durable.
+    /// Files to remove once the next snapshot is durable.
     stale: Vec<FileName>,
 }
 
-/// A durable snapshot.
 #[derive(Debug)]
 pub(crate) struct RetainedSnapshot {
     pub(crate) index: LogIndex,
-    /// `None` for one that was found at the start and not read.
+    /// `None` if the snapshot was found at startup but not read.
     pub(crate) file: Option<SnapshotFile>,
-    /// When a part of it was last read for a follower.
+    /// The last time a chunk was read for a follower.
     pub(crate) last_sent: Option<Time>,
 }
 
@@ -48,8 +47,8 @@ impl RetainedSnapshot {
 }
 
 impl RetainedSnapshots {
-    /// Of the snapshots `found` at the start, ascending, keeps the newest that are not `damaged`; others are leftovers.
-    /// `base` is the one that the state started from.
+    /// Retains the newest intact snapshots of `found`, which is in ascending order, and marks the
+    /// rest as stale. `base` is the snapshot that was loaded.
     pub(crate) fn new(
         found: Vec<LogIndex>,
         corrupt: &[FileName],
@@ -70,7 +69,7 @@ impl RetainedSnapshots {
         snapshots
     }
 
-    /// The name of a snapshot at `index`, unless a kept one has it.
+    /// Returns the file name for a snapshot at `index`, unless a retained snapshot uses it.
     pub(crate) fn unused_name(&self, index: LogIndex) -> Option<FileName> {
         self.snapshots
             .iter()
@@ -82,29 +81,29 @@ impl RetainedSnapshots {
         self.snapshots.iter().find(|retained| retained.index == index)?.file.as_ref()
     }
 
-    /// The durable snapshot at `index`.
     pub(crate) fn get_mut(&mut self, index: LogIndex) -> Option<&mut RetainedSnapshot> {
         self.snapshots.iter_mut().find(|retained| retained.index == index)
     }
 
-    /// A snapshot has become durable. It takes the place of one at the same entry.
+    /// Adds a durable snapshot, replacing any at the same index.
     pub(crate) fn insert(&mut self, retained: RetainedSnapshot) {
         self.snapshots.retain(|other| other.index != retained.index);
         let slot = self.snapshots.partition_point(|other| other.index < retained.index);
         self.snapshots.insert(slot, retained);
     }
 
-    /// A snapshot that is of no use goes with the next that is durable.
+    /// Schedules an obsolete snapshot for removal once the next one is durable.
     pub(crate) fn remove_later(&mut self, index: LogIndex) {
         self.stale.push(FileName::Snapshot(index));
     }
 
-    /// A durable snapshot turned out to be damaged.
+    /// Stops tracking a snapshot that turned out to be corrupt.
     pub(crate) fn on_corrupt(&mut self, index: LogIndex) {
         self.snapshots.retain(|retained| retained.index != index);
     }
 
-    /// The files of records that snapshots need; `None` when one was not read.
+    /// Returns the record files that the snapshots reference, or `None` if some snapshot was not
+    /// read.
     pub(crate) fn records_needed(&self) -> Option<Vec<RecordFile>> {
         let mut needed = Vec::new();
         for retained in &self.snapshots {
@@ -113,7 +112,7 @@ impl RetainedSnapshots {
         Some(needed)
     }
 
-    /// Bytes of the newest snapshot, without records; zero when none is known.
+    /// Returns the size of the newest snapshot without its record files, or zero if unknown.
     pub(crate) fn newest_len(&self) -> u64 {
         let newest = self.snapshots.last().and_then(|retained| retained.file.as_ref());
         newest.and_then(|file| file.frame_ends.last()).copied().unwrap_or(0)
@@ -123,7 +122,7 @@ impl RetainedSnapshots {
         self.snapshots.last().map(|retained| retained.index)
     }
 
-    /// What removes the snapshots that nobody needs any more.
+    /// Returns the operations that remove obsolete snapshots.
     pub(crate) fn remove_old(&mut self, now: Time) -> Vec<DiskOp> {
         let excess = self.snapshots.len().saturating_sub(RETAINED_COUNT);
         let mut visited = 0;
@@ -136,7 +135,7 @@ impl RetainedSnapshots {
             }
             keep
         });
-        // A file at the place of a damaged one has its name.
+        // A snapshot that replaced a corrupt one has the same name, and must stay.
         let retained = &self.snapshots;
         let is_retained = |file: &FileName| {
             retained.iter().any(|retained| FileName::Snapshot(retained.index) == *file)
@@ -149,7 +148,8 @@ impl RetainedSnapshots {
         ops
     }
 
-    /// Gives up all snapshots but this one. Answers whether there were others that could go.
+    /// Marks all snapshots as stale except `newest` and any in transfer. Returns whether it marked
+    /// any.
     pub(crate) fn retain_only(&mut self, newest: LogIndex, now: Time) -> bool {
         let count = self.snapshots.len();
         let stale = &mut self.stale;
@@ -163,7 +163,7 @@ impl RetainedSnapshots {
         self.snapshots.len() < count
     }
 
-    /// The log up to here is needed no more: the older of two snapshots stands there.
+    /// Returns the index of the second newest snapshot, up to which the log is no longer needed.
     pub(crate) fn log_needed_after(&self) -> Option<LogIndex> {
         let slot = self.snapshots.len().checked_sub(RETAINED_COUNT)?;
         Some(self.snapshots[slot].index)

@@ -1,8 +1,8 @@
-//! Records that are kept no longer.
+//! Enforces record retention.
 //!
-//! They go in whole files, the oldest first. The leader sees when the bounds of a keyspace let one go and says so in
-//! an entry; each member then removes the same ones. A file stays on disk as long as a snapshot needs it that this
-//! member keeps, cuts or receives.
+//! Records are dropped in whole files, oldest first. The leader proposes an entry when a keyspace's
+//! retention allows a drop, so every member removes the same files. A file stays on disk while a
+//! snapshot that this member retains, writes or receives needs it.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -18,10 +18,10 @@ use crate::retained::RetainedSnapshots;
 use crate::snapshot_writer::SnapshotWriter;
 use crate::state::MachineState;
 
-/// How often the leader looks, while there are bounds.
+/// Interval between the leader's checks, while any keyspace has bounded retention.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// When to look again.
+/// Schedules the next retention check.
 #[derive(Debug, Default)]
 pub(crate) struct RetentionTimer {
     due: Option<Time>,
@@ -32,13 +32,13 @@ impl RetentionTimer {
         self.due
     }
 
-    /// Starts the timer when a keyspace has bounds.
+    /// Starts the timer if any keyspace has bounded retention.
     pub(crate) fn schedule(&mut self, now: Time, keyspaces: &Keyspaces) {
         let has_bounds = keyspaces.retentions().next().is_some();
         self.due = has_bounds.then(|| now + CHECK_INTERVAL);
     }
 
-    /// Answers whether it is time to look.
+    /// Returns whether a check is due.
     pub(crate) fn on_timeout(&mut self, now: Time, keyspaces: &Keyspaces) -> bool {
         let is_due = self.due.is_some_and(|due| due <= now);
         if is_due {
@@ -48,9 +48,9 @@ impl RetentionTimer {
     }
 }
 
-/// The commands that drop what the keyspaces' bounds let go.
+/// Returns the commands that drop records beyond each keyspace's retention.
 pub(crate) fn due_drops(now: Time, state: &MachineState) -> Vec<Command> {
-    // The agreed clock stands still while nobody writes.
+    // The replicated clock does not advance without writes.
     let clock = state.keyspaces.clock() + now.since(state.clock_advanced_at);
     let due = state.keyspaces.retentions().filter_map(|(keyspace, retention, from)| {
         let hold = state.keyspaces.retention_hold(keyspace);
@@ -60,8 +60,8 @@ pub(crate) fn due_drops(now: Time, state: &MachineState) -> Vec<Command> {
     due.collect()
 }
 
-/// Up to where files may go, and how many bytes of records they have. The last one never goes, nor one with
-/// records after `hold`.
+/// Returns the position below which files may be dropped, and the size of their records. The last
+/// file and files with records after `hold` are never dropped.
 fn droppable_prefix(
     records: &RecordStore,
     keyspace: KeyspaceId,

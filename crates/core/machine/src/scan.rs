@@ -1,4 +1,4 @@
-//! Reads of ranges. A long one takes several steps.
+//! Range reads. A long read takes several steps.
 
 use alloc::collections::VecDeque;
 use core::mem;
@@ -10,11 +10,11 @@ use crate::outbox::MachineOutbox;
 use crate::output::{Error, MachineResponse};
 use crate::request::RequestToken;
 
-/// Keys that are looked at in one step: well below a millisecond.
+/// Keys visited per step, which takes well under a millisecond.
 const KEYS_MAX: usize = 10_000;
 
-/// Ranges that take several steps. Each has one in turn, so that neither writes nor short reads wait
-/// for a long one.
+/// Unfinished range reads. They advance round-robin, so that a long one blocks neither writes nor
+/// short reads.
 #[derive(Debug, Default)]
 pub(crate) struct ScanQueue {
     scans: VecDeque<(RequestToken, RangeScan)>,
@@ -22,7 +22,7 @@ pub(crate) struct ScanQueue {
 }
 
 impl ScanQueue {
-    /// Those who wait, given up.
+    /// Cancels all scans and returns their tokens.
     pub(crate) fn drain(&mut self) -> impl Iterator<Item = RequestToken> + use<> {
         mem::take(&mut self.scans).into_iter().map(|(token, _)| token)
     }
@@ -31,18 +31,17 @@ impl ScanQueue {
         self.scans.is_empty()
     }
 
-    /// When the next one goes on.
     pub(crate) fn next_timeout(&self) -> Option<Time> {
         (!self.scans.is_empty()).then_some(self.due)
     }
 
-    /// Where each reads, and from which revision on it needs the history.
+    /// Returns each scan's keyspace and the oldest revision that it needs.
     pub(crate) fn required_history(&self) -> impl Iterator<Item = (KeyspaceId, Revision)> {
         self.scans.iter().map(|(_, scan)| scan.required_history())
     }
 }
 
-/// Answers ranges. Each method tells whether the history that scans need may have changed.
+/// Serves range reads. Each method returns whether the history that scans need may have changed.
 pub(crate) struct RangeScanner<'a, M> {
     pub(crate) scans: &'a mut ScanQueue,
     pub(crate) keyspaces: &'a Keyspaces,
@@ -65,7 +64,7 @@ impl<M> RangeScanner<'_, M> {
         }
     }
 
-    /// The scan whose turn it is goes on. After the last one, what was kept for them may go.
+    /// Advances the next scan. Once the last one finishes, the held history can be released.
     pub(crate) fn on_timeout(&mut self, now: Time) -> bool {
         let Some((token, scan)) = self.scans.scans.pop_front() else { return false };
         self.advance(now, token, scan) || self.scans.is_empty()

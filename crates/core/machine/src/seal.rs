@@ -1,23 +1,23 @@
-//! Seals: a cryptographic digest of a snapshot, for members that do not believe each other.
+//! Seals: cryptographic digests of snapshots, for members that do not trust each other.
 //!
-//! The keyspaces' own digest leaves out the history, and a forger could match it. A seal is SHA-256 over
-//! everything that a reader takes from the file. Members cut one state into different chunks, so the
-//! seal covers the chunks' contents and not their bounds.
+//! The keyspaces' own digest omits the history and can be forged. A seal is SHA-256 over everything
+//! that a reader uses from the file. Members may split the same state into different chunks, so the
+//! seal covers the chunks' contents but not their boundaries.
 
 use sha2::{Digest as _, Sha256};
 use synod_base::{Bytes, encode_to_vec};
 
-/// What identifies the state in a sealed snapshot.
+/// Identifies the state in a sealed snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotSeal {
-    /// The protocol's own share of the state.
+    /// The consensus protocol's part of the state.
     pub metadata: Bytes,
     pub digest: [u8; 32],
-    /// The bytes that the digest covers.
+    /// The number of bytes that the digest covers.
     pub size: u64,
 }
 
-/// A seal in the making.
+/// Computes a [`SnapshotSeal`] incrementally.
 #[derive(Clone, Debug)]
 pub(crate) struct SealHasher {
     metadata: Bytes,
@@ -33,7 +33,7 @@ impl SealHasher {
         Self { metadata, hasher, size: prefix.len() as u64 }
     }
 
-    /// Each chunk begins with the format's version, of which a reader takes only one.
+    /// Hashes a chunk without its leading version byte, for which readers accept only one value.
     pub(crate) fn add_chunk(&mut self, chunk: &[u8]) {
         let content = chunk.get(1..).unwrap_or_default();
         self.hasher.update(content);

@@ -1,7 +1,7 @@
-//! Reading snapshots for followers that are too far behind for the log.
+//! Reads snapshots for followers that are too far behind to catch up from the log.
 //!
-//! A part is whole frames, read by whoever has the files and checked here: damage on this disk is
-//! found before it travels, and the damaged file is replaced by a new one.
+//! The driver reads whole frames, which are verified here. Local corruption is thus detected before
+//! it is sent, and a new snapshot replaces the corrupt one.
 
 use alloc::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::retained::RetainedSnapshots;
 use crate::snapshot_writer::SnapshotWriter;
 use crate::suspect_files::SuspectFiles;
 
-/// The readings under way.
+/// The disk reads in flight for followers.
 #[derive(Debug, Default)]
 pub(crate) struct ChunkReads {
     in_flight: BTreeMap<Ticket, PendingChunkRead>,
@@ -61,7 +61,7 @@ impl<M> SnapshotSender<'_, M> {
             let (file, file_offset, len) = file.locate(offset, u64::from(len))?;
             let last_sent = retained.last_sent.replace(now);
             if offset == 0 && last_sent.is_some() {
-                // Whoever begins anew may have met with damage.
+                // A follower that restarts the transfer may have received a corrupt record file.
                 let record_files = retained.file.iter().flat_map(|file| &file.records);
                 self.suspects.add(record_files.map(RecordFile::key));
             }
@@ -77,13 +77,13 @@ impl<M> SnapshotSender<'_, M> {
             .insert(ticket, PendingChunkRead { to, snapshot, offset, len, file });
     }
 
-    /// The disk has read a part.
+    /// Verifies and delivers a chunk that the disk has read.
     pub(crate) fn on_read(&mut self, ticket: Ticket, bytes: Option<Bytes>) {
         let Some(read) = self.chunk_reads.in_flight.remove(&ticket) else { return };
         let PendingChunkRead { to, snapshot, offset, len, file } = read;
         let bytes = bytes.filter(|bytes| bytes.len() == len);
         if let FileName::Records { .. } = file {
-            // Whoever receives it checks it: a part of it may begin and end within a record.
+            // The receiver verifies record files, because a chunk may start or end within a record.
             return self.deliver_chunk(to, snapshot, offset, bytes);
         }
         let stream = FrameCodec::snapshot(self.cluster, snapshot.index);

@@ -1,8 +1,8 @@
-//! Snapshot files: their frames, how they are read back, and what identifies them.
+//! The snapshot file format and its reader.
 //!
-//! A file is a header, chunks of the state, and a trailer with the state's digest, each in a frame
-//! whose checksum is bound to its place. The file as a whole has a checksum too, folded over the
-//! frames: two members cut different files at one entry, and a transfer must not mix them.
+//! A file is a header, chunks of the state, and a trailer with the state's digest. Each is a frame
+//! whose checksum covers its offset. The whole file also has a running checksum, because two
+//! members write different files for the same entry, and a transfer must not mix them.
 
 use alloc::vec::Vec;
 
@@ -18,7 +18,7 @@ use crate::seal::{SealHasher, SnapshotSeal};
 
 const MAGIC: [u8; 8] = *b"SYNODSNP";
 
-const INVALID_CHUNK: &str = "a chunk that holds no state";
+const INVALID_CHUNK: &str = "invalid state chunk";
 
 /// The first frame's payload.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub(crate) struct SnapshotHeader {
 }
 
 impl SnapshotHeader {
-    /// The frame with this payload that follows `frames`, and where in the file it goes.
+    /// Encodes the next frame and adds it to `frames`. Returns its offset and bytes.
     pub(crate) fn encode_frame(
         &self,
         frames: &mut FrameTracker,
@@ -97,11 +97,11 @@ impl Decode for SnapshotTrailer {
     }
 }
 
-/// A snapshot file as it is handed to others: what identifies it, and where its frames end, so
-/// that it can be cut between them.
+/// The metadata needed to send a snapshot: its identity, and the frame boundaries at which it can
+/// be split.
 #[derive(Clone, Debug)]
 pub(crate) struct SnapshotFile {
-    /// Its length counts the files of records, which follow the snapshot when it is handed on.
+    /// `meta.len` includes the record files, which follow the snapshot in a transfer.
     pub(crate) meta: SnapshotMeta,
     pub(crate) frame_ends: Vec<u64>,
     pub(crate) records: Vec<RecordFile>,
@@ -109,8 +109,7 @@ pub(crate) struct SnapshotFile {
 }
 
 impl SnapshotFile {
-    /// What to read for the bytes from `offset` on, about `len` of them: a file, where to begin there, and how
-    /// many bytes.
+    /// Maps about `len` bytes at a transfer `offset` to a file, an offset in it, and a length.
     pub(crate) fn locate(&self, offset: u64, len: u64) -> Option<(FileName, u64, u64)> {
         let snapshot_len = *self.frame_ends.last()?;
         if offset < snapshot_len {
@@ -127,8 +126,8 @@ impl SnapshotFile {
         None
     }
 
-    /// How many bytes from `offset` on make whole frames, about `len` and at least one frame.
-    /// `None` unless a frame begins at `offset`.
+    /// Returns the length of the whole frames at `offset` that fit in `len`, but at least one
+    /// frame. Returns `None` if no frame starts at `offset`.
     pub(crate) fn whole_frames(&self, offset: u64, len: u64) -> Option<u64> {
         let first = if offset == 0 {
             0
@@ -142,22 +141,22 @@ impl SnapshotFile {
     }
 }
 
-/// What the frames of a file have added up to so far.
+/// The boundaries and running checksums of the frames so far.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FrameTracker {
     pub(crate) ends: Vec<u64>,
     pub(crate) checksum: u64,
-    /// There from the annex on.
+    /// Set from the metadata frame on.
     sealer: Option<SealHasher>,
 }
 
 impl FrameTracker {
-    /// Where the next frame begins.
+    /// Returns the offset of the next frame.
     pub(crate) fn len(&self) -> u64 {
         self.ends.last().copied().unwrap_or(0)
     }
 
-    /// A frame of these bytes follows.
+    /// Accounts for the next frame.
     pub(crate) fn add(&mut self, bytes: &[u8]) {
         self.checksum = checksum(self.checksum, bytes);
         self.ends.push(self.len() + bytes.len() as u64);
@@ -174,7 +173,7 @@ impl FrameTracker {
         }
     }
 
-    /// The file, when no frame follows.
+    /// Returns the file's metadata after the last frame.
     pub(crate) fn into_file(
         self,
         header: SnapshotHeader,
@@ -192,7 +191,7 @@ impl FrameTracker {
     }
 }
 
-/// A snapshot being read back, frame by frame, from the own disk or from another member.
+/// Reads a snapshot frame by frame, from the local disk or from another member.
 #[derive(Debug)]
 pub(crate) struct SnapshotReader {
     cluster: ClusterId,
@@ -204,11 +203,11 @@ pub(crate) struct SnapshotReader {
     chunks: u64,
     /// Whether the trailer was read.
     is_complete: bool,
-    /// The state being rebuilt; `None` once it is whole, or when only the frames are checked.
+    /// The state being rebuilt; `None` once it is complete, or when only the frames are checked.
     restore: Option<KeyspacesRestorer>,
     keyspaces: Option<Keyspaces>,
-    /// For a file from a member that may lie: the digest that its seal must have, and its chunks. They are not
-    /// looked into before the seal has proven them.
+    /// For an untrusted sender: the expected seal digest, and the buffered chunks. They are not
+    /// decoded until the seal is verified.
     unverified: Option<([u8; 32], Vec<Vec<u8>>)>,
 }
 
@@ -234,23 +233,22 @@ impl SnapshotReader {
         }
     }
 
-    /// With a digest, the reader takes only a snapshot whose seal has it.
+    /// Requires the snapshot's seal to match this digest, if given.
     pub(crate) fn with_expected_seal(self, seal: Option<[u8; 32]>) -> Self {
         Self { unverified: seal.map(|digest| (digest, Vec::new())), ..self }
     }
 
-    /// The reader checks the frames, and builds no state of them.
+    /// Only verifies the frames, without rebuilding the state.
     pub(crate) fn without_state(self) -> Self {
         Self { restore: None, ..self }
     }
 
-    /// Where the next frame begins.
+    /// Returns the offset of the next frame.
     pub(crate) fn offset(&self) -> u64 {
         self.frames.len()
     }
 
-    /// Takes the frame at the beginning of `bytes` and answers how long it is, or what is wrong
-    /// with it.
+    /// Consumes the frame at the start of `bytes`, and returns its length.
     pub(crate) fn push(&mut self, bytes: &[u8]) -> Result<usize, &'static str> {
         let stream = FrameCodec::snapshot(self.cluster, self.index);
         let frame = match stream.decode(bytes, self.offset()) {
@@ -263,7 +261,7 @@ impl SnapshotReader {
             }
         };
         match (frame.head.kind, &self.header) {
-            _ if self.is_complete => return Err("a frame behind the end"),
+            _ if self.is_complete => return Err("a frame after the trailer"),
             (FrameKind::SnapshotHeader, None) => {
                 let header: SnapshotHeader = decode(frame.payload)?;
                 let identity = (header.cluster, header.group, header.position.index);
@@ -273,7 +271,7 @@ impl SnapshotReader {
                 self.header = Some(header);
             }
             (FrameKind::SnapshotMetadata, Some(_)) if self.frames.ends.len() == 1 => {}
-            // Only fast checksums name the files of records, so a seal could not cover them.
+            // Record files have only non-cryptographic checksums, so a seal cannot cover them.
             (FrameKind::SnapshotRecords, Some(_))
                 if self.chunks == 0 && self.frames.sealer.is_none() =>
             {
@@ -290,7 +288,7 @@ impl SnapshotReader {
                 }
             }
             (FrameKind::SnapshotTrailer, Some(_)) => self.on_trailer(decode(frame.payload)?)?,
-            _ => return Err("a frame out of place"),
+            _ => return Err("unexpected frame"),
         }
         if let Some(header) = &self.header {
             self.frames.seal(header, frame.head.kind, frame.payload);
@@ -309,7 +307,7 @@ impl SnapshotReader {
             for chunk in verified {
                 restore.push(&chunk).map_err(|_| INVALID_CHUNK)?;
             }
-            let keyspaces = restore.finish().map_err(|_| "the state is not whole")?;
+            let keyspaces = restore.finish().map_err(|_| "the state is incomplete")?;
             if keyspaces.digest() != trailer.digest || keyspaces.applied_index() != self.index {
                 return Err("the state does not match its digest");
             }
@@ -319,35 +317,35 @@ impl SnapshotReader {
         Ok(())
     }
 
-    /// The chunks that have waited for the seal, if it is the expected one.
+    /// Verifies the seal and returns the buffered chunks.
     fn take_verified_chunks(&mut self) -> Result<Vec<Vec<u8>>, &'static str> {
         let Some((expected, chunks)) = self.unverified.take() else { return Ok(Vec::new()) };
         let seal = self.frames.sealer.clone().map(SealHasher::finish);
-        seal.filter(|seal| seal.digest == expected).map(|_| chunks).ok_or("another seal")
+        seal.filter(|seal| seal.digest == expected).map(|_| chunks).ok_or("seal mismatch")
     }
 
-    /// The files of records that belong to it.
+    /// Returns the record files that the snapshot lists.
     pub(crate) fn records(&self) -> &[RecordFile] {
         &self.records
     }
 
-    /// Whether the trailer was read: nothing may follow.
+    /// Returns whether the trailer was read. No frame may follow it.
     pub(crate) fn is_complete(&self) -> bool {
         self.is_complete
     }
 
-    /// The state, once the trailer was read, if one was built.
+    /// Takes the rebuilt state, if any, once the trailer was read.
     pub(crate) fn take_state(&mut self) -> Option<Keyspaces> {
         self.keyspaces.take()
     }
 
-    /// The file, once the trailer was read.
+    /// Returns the file's metadata, once the trailer was read.
     pub(crate) fn into_file(self) -> Option<SnapshotFile> {
         let header = self.header.filter(|_| self.is_complete)?;
         Some(self.frames.into_file(header, self.records))
     }
 
-    /// The state and the file, once the trailer was read.
+    /// Returns the state and the file's metadata, once the trailer was read.
     pub(crate) fn finish(mut self) -> Option<(Keyspaces, SnapshotFile)> {
         Some((self.take_state()?, self.into_file()?))
     }

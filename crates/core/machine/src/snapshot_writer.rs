@@ -1,8 +1,8 @@
-//! Cutting snapshots: the state at one entry, written in chunks while later entries apply.
+//! Writes a snapshot of the state at one entry, in chunks, while later entries apply.
 //!
-//! The keyspaces pin their state; each step encodes one chunk of it and waits for the disk, so that
-//! nobody waits long behind a snapshot. The file is made under a draft name and renamed when all
-//! of it is durable. Every member cuts its own; what it hands to others are these files.
+//! The keyspaces pin their state. Each step encodes one chunk and waits for the disk, so a snapshot
+//! never delays requests for long. The file is written under a draft name and renamed once it is
+//! durable. Every member writes its own snapshots, and sends these same files to other members.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -25,58 +25,58 @@ use crate::state::MachineState;
 use crate::trim::HistoryTrimmer;
 use crate::warning::MachineWarning;
 
-/// The snapshot being cut, and what makes the next one due.
+/// Tracks the snapshot being written, and when the next one is due.
 #[derive(Debug)]
 pub(crate) struct SnapshotWriter {
-    /// Bytes of entries since the last cut began that came to something.
+    /// Bytes of entries appended since the start of the last snapshot that did not fail.
     log_growth: u64,
     active: Option<SnapshotInProgress>,
-    /// So many cuts in a row took too long for what was written meanwhile.
+    /// Number of consecutive snapshots that were aborted because writes outpaced them.
     aborts: u32,
-    /// Who asked for a snapshot while none could be cut.
+    /// Snapshot requests that arrived while no snapshot could start.
     queued: Vec<RequestToken>,
 }
 
 #[derive(Debug)]
 struct SnapshotInProgress {
     header: SnapshotHeader,
-    /// The files of records as they were then.
+    /// The record files as of the snapshot's start.
     records: Vec<RecordFile>,
     cursor: SnapshotCursor,
     chunks: u64,
     frames: FrameTracker,
     pace: SnapshotPace,
-    /// Bytes of entries before it began, since the last that came to something.
+    /// The writer's `log_growth` at the start, which is added back if the snapshot fails.
     prior_log_growth: u64,
-    /// How far it is synced.
+    /// The length of the file at its last sync.
     synced: u64,
-    /// The job on its way.
+    /// The latest disk job.
     ticket: Ticket,
-    /// That job is done, and the next waits for the log.
+    /// Whether that job is done and the next one waits for the log.
     is_waiting: bool,
     /// Whether that job is the last.
     is_last: bool,
-    /// Who waits for it.
+    /// The requests that wait for this snapshot.
     tokens: Vec<RequestToken>,
 }
 
 impl SnapshotWriter {
-    /// The log holds `grown` bytes of entries behind the newest snapshot.
+    /// `log_growth` is the size of the entries after the newest snapshot.
     pub(crate) fn new(log_growth: u64) -> Self {
         Self { log_growth, active: None, aborts: 0, queued: Vec::new() }
     }
 
-    /// The log has grown by an entry of this many bytes.
+    /// Records that an entry of `bytes` was appended.
     pub(crate) fn on_append(&mut self, bytes: usize) {
         self.log_growth = self.log_growth.saturating_add(bytes as u64);
     }
 
-    /// Whether the job is one of the cut under way.
+    /// Returns whether the job belongs to the snapshot in progress.
     pub(crate) fn owns_job(&self, ticket: Ticket) -> bool {
         self.active.as_ref().is_some_and(|snapshot| snapshot.ticket == ticket)
     }
 
-    /// Ends the cut for good; answers who waits for a snapshot.
+    /// Drops the snapshot in progress, and returns all waiting requests.
     pub(crate) fn drain(&mut self) -> Vec<RequestToken> {
         let mut tokens = self.active.take().map(|snapshot| snapshot.tokens).unwrap_or_default();
         tokens.append(&mut self.queued);
@@ -87,20 +87,21 @@ impl SnapshotWriter {
         self.active.is_some()
     }
 
-    /// Whether the log has grown enough. A large state is not written again for every little that is written to it.
+    /// Returns whether the log has grown enough for a snapshot. The threshold scales with the last
+    /// snapshot's size, so a large state is not rewritten after every few writes.
     pub(crate) fn is_due(&self, options: &MachineOptions, retained: &RetainedSnapshots) -> bool {
         self.log_growth >= options.snapshot_after_bytes.max(2 * retained.newest_len())
     }
 
-    /// A snapshot is due however little the log has grown.
+    /// Makes a snapshot due regardless of log growth.
     pub(crate) fn make_due(&mut self) {
         self.log_growth = u64::MAX;
     }
 
-    /// Whether a snapshot of this state can begin.
+    /// Returns whether a snapshot of `state` can start.
     ///
-    /// A member that was added later has entries before the first of them tells it who the members
-    /// are. A snapshot then would say that there are none, and nobody could take it.
+    /// A newly added member applies some entries before it learns the membership. A snapshot from
+    /// that time would list no members, and could not be installed.
     pub(crate) fn can_start(&self, state: &MachineState) -> bool {
         self.active.is_none()
             && state.applied.index > LogIndex::ZERO
@@ -108,12 +109,12 @@ impl SnapshotWriter {
             && !state.membership.voters().is_empty()
     }
 
-    /// The files of records that the cut under way names.
+    /// Returns the record files that the snapshot in progress references.
     pub(crate) fn records_needed(&self) -> &[RecordFile] {
         self.active.as_ref().map_or(&[], |snapshot| &snapshot.records)
     }
 
-    /// What is left of the `usual` bytes that may wait to become durable.
+    /// Returns the limit on pending log bytes: `usual`, or less while writes are throttled.
     pub(crate) fn pending_bytes_max(&self, usual: usize) -> usize {
         self.active.as_ref().map_or(usual, |snapshot| snapshot.pace.pending_bytes_max(usual))
     }
@@ -124,13 +125,14 @@ impl SnapshotInProgress {
         FileName::SnapshotDraft(self.header.position.index)
     }
 
-    /// A write of one frame at the end.
+    /// Returns the write that appends one frame.
     fn write(&mut self, kind: FrameKind, payload: &[u8]) -> DiskOp {
         let (offset, bytes) = self.header.encode_frame(&mut self.frames, kind, payload);
         DiskOp::Write { file: self.draft(), offset, bytes }
     }
 }
 
+/// The [`SnapshotWriter`], with the parts of the machine that it needs.
 pub(crate) struct SnapshotWriteContext<'a, M> {
     pub(crate) writer: &'a mut SnapshotWriter,
     pub(crate) options: &'a MachineOptions,
@@ -142,7 +144,7 @@ pub(crate) struct SnapshotWriteContext<'a, M> {
 }
 
 impl<M> SnapshotWriteContext<'_, M> {
-    /// Somebody wants a snapshot of the present state, or of a later one.
+    /// Handles a request for a snapshot of the current or a later state.
     pub(crate) fn on_request(&mut self, token: RequestToken, may_start: bool) {
         let index = self.state.applied.index;
         if let Some(snapshot) = &mut self.writer.active
@@ -152,14 +154,14 @@ impl<M> SnapshotWriteContext<'_, M> {
         } else if !may_start || !self.writer.can_start(self.state) {
             self.writer.queued.push(token);
         } else if self.retained.newest() == Some(index) {
-            // One at this very entry is there already, and is as good.
+            // A snapshot at this entry already exists.
             self.out.reply(token, Ok(MachineResponse::Snapshot { index }));
         } else {
             self.start(vec![token], None);
         }
     }
 
-    /// Serves those who asked while no snapshot could be cut.
+    /// Handles the queued requests, if a snapshot can start now.
     pub(crate) fn start_queued(&mut self) {
         if !self.writer.queued.is_empty() && self.writer.can_start(self.state) {
             for token in mem::take(&mut self.writer.queued) {
@@ -168,7 +170,7 @@ impl<M> SnapshotWriteContext<'_, M> {
         }
     }
 
-    /// With an annex, the snapshot is sealed.
+    /// Starts a snapshot, which is sealed if `metadata` is given.
     pub(crate) fn start(&mut self, tokens: Vec<RequestToken>, metadata: Option<&[u8]>) {
         let cursor = self.state.keyspaces.start_snapshot();
         let header = SnapshotHeader {
@@ -186,7 +188,7 @@ impl<M> SnapshotWriteContext<'_, M> {
             cursor,
             chunks: 0,
             frames: FrameTracker::default(),
-            // Rather too much: writers that are slowed would wait for all that comes after it at once.
+            // Overestimate the length: throttled writes would stall while any excess is written.
             pace: SnapshotPace::new(self.state.keyspaces.snapshot_len() / 8 * 9),
             prior_log_growth,
             synced: 0,
@@ -207,7 +209,7 @@ impl<M> SnapshotWriteContext<'_, M> {
         self.out.send_job_as(ticket, ops);
     }
 
-    /// A job of the snapshots' lane is done. Answers whether it was the last of a cut.
+    /// Handles a finished job of the snapshot lane. Returns whether it completed a snapshot.
     pub(crate) fn on_durable(&mut self, now: Time, ticket: Ticket, is_log_idle: bool) -> bool {
         let Some(mut snapshot) = self.writer.active.take_if(|snapshot| snapshot.ticket == ticket)
         else {
@@ -220,22 +222,22 @@ impl<M> SnapshotWriteContext<'_, M> {
         if snapshot.pace.is_prioritized() || is_log_idle {
             self.continue_snapshot(now, snapshot);
         } else {
-            // While the log is busy each of its batches makes way for one chunk, so that a
-            // snapshot takes a share of the disk and not as much as it can get.
+            // While the log is busy, write one chunk per log batch, to limit the snapshot's share
+            // of the disk.
             snapshot.is_waiting = true;
             self.writer.active = Some(snapshot);
         }
         false
     }
 
-    /// A batch of the log is durable: the snapshot may go on.
+    /// Resumes a waiting snapshot after a log batch has become durable.
     pub(crate) fn resume(&mut self, now: Time) {
         if let Some(snapshot) = self.writer.active.take_if(|snapshot| snapshot.is_waiting) {
             self.continue_snapshot(now, snapshot);
         }
     }
 
-    /// The log waits for the room that a new snapshot makes. So the snapshot does not wait for the log.
+    /// Prioritizes the snapshot, because the log needs the disk space that it will free.
     pub(crate) fn prioritize(&mut self, now: Time) {
         let used = self.headroom_used();
         if let Some(snapshot) = &mut self.writer.active {
@@ -244,14 +246,14 @@ impl<M> SnapshotWriteContext<'_, M> {
         self.resume(now);
     }
 
-    /// Whether the next batch of the log waits for the snapshot.
+    /// Returns whether the next log batch must wait for the snapshot.
     pub(crate) fn throttles_log(&mut self) -> bool {
         let Some(snapshot) = &self.writer.active else { return false };
         if !snapshot.pace.is_prioritized() {
             return false;
         }
         let used = self.headroom_used();
-        let snapshot = self.writer.active.as_mut().expect("it was looked at");
+        let snapshot = self.writer.active.as_mut().expect("checked above");
         let is_ahead = snapshot.pace.is_log_ahead(used, snapshot.frames.len());
         if is_ahead && snapshot.pace.mark_throttled() {
             self.out.warn(MachineWarning::WritesSlowed);
@@ -259,7 +261,7 @@ impl<M> SnapshotWriteContext<'_, M> {
         is_ahead
     }
 
-    /// Hurries the cut if it follows a lost one, or has fallen behind.
+    /// Prioritizes the snapshot if the previous one was aborted, or if it has fallen behind.
     fn prioritize_if_needed(&self, snapshot: &mut SnapshotInProgress) {
         let (used, len) = (self.headroom_used(), snapshot.frames.len());
         if self.writer.aborts > 0 || snapshot.pace.is_behind(used, len) {
@@ -298,7 +300,7 @@ impl<M> SnapshotWriteContext<'_, M> {
                 let trailer = SnapshotTrailer { chunks: snapshot.chunks, digest };
                 let to = FileName::Snapshot(snapshot.header.position.index);
                 let write = snapshot.write(FrameKind::SnapshotTrailer, &encode_to_vec(&trailer));
-                // The others were synced when they were full, by earlier jobs of this lane.
+                // Earlier jobs of this lane synced the other record files when they became full.
                 let active_files =
                     RecordStore::active_files(&snapshot.records).map(RecordFile::name);
                 let mut ops = vec![write, DiskOp::Sync { file }];
@@ -306,8 +308,8 @@ impl<M> SnapshotWriteContext<'_, M> {
                 ops.extend([DiskOp::Rename { from: file, to }, DiskOp::SyncDirectory]);
                 ops
             }
-            // The keyspaces let go of the pinned state rather than hold too much memory for it.
-            // What has grown before the cut counts again: if it was due, the next begins at once.
+            // The keyspaces released the pinned state because it held too much memory. Restore the
+            // earlier log growth, so that a snapshot that was due restarts immediately.
             Err(SnapshotAbortedError) => {
                 self.writer.aborts = self.writer.aborts.saturating_add(1);
                 self.writer.log_growth =
@@ -321,11 +323,11 @@ impl<M> SnapshotWriteContext<'_, M> {
         self.out.send_job_as(ticket, ops);
     }
 
-    /// Ends the cut under way, if any, because the state it is cut from has been replaced.
+    /// Abandons the snapshot in progress, if any, because the state was replaced.
     pub(crate) fn abandon(&mut self) {
         if let Some(snapshot) = self.writer.active.take() {
             if snapshot.is_last {
-                // Its file may have its name by now, or will; it is older than what replaced it.
+                // The file is or will be renamed, but it is older than the new state.
                 self.retained.remove_later(snapshot.header.position.index);
                 return self.reject_requests(snapshot.tokens);
             }
@@ -338,9 +340,9 @@ impl<M> SnapshotWriteContext<'_, M> {
         self.reject_requests(snapshot.tokens);
     }
 
-    /// Ends the cut under way because it can't be stored; answers who waits for it.
+    /// Aborts the snapshot in progress after a disk failure, and returns the waiting requests.
     pub(crate) fn abort(&mut self, now: Time) -> Vec<RequestToken> {
-        let snapshot = self.writer.active.take().expect("a job of it has failed");
+        let snapshot = self.writer.active.take().expect("a snapshot is in progress");
         self.state.keyspaces.end_snapshot(&snapshot.cursor);
         self.trimmer.schedule(now, &mut self.state.keyspaces);
         self.writer.log_growth = self.writer.log_growth.saturating_add(snapshot.prior_log_growth);

@@ -1,8 +1,8 @@
-//! The second step of a start: the log is read, and what the replica knows to be committed is applied.
+//! The second step of startup: reads the log, and applies the entries known to be committed.
 //!
-//! A log is as long as its snapshots are old. To have all of it in memory could take more than there
-//! is, so the replica may apply entries as soon as the segment that holds them was read. The records
-//! of streams among them are [compared](Found) with their files.
+//! The log since the last snapshot may not fit in memory, so the replica may apply entries as soon
+//! as their segment has been read. The stream records that they append are
+//! [compared](ReplayVerifier) with the record files.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -21,36 +21,36 @@ use crate::report::{MachineOpenError, RecoveryReport};
 use crate::retained::RetainedSnapshots;
 use crate::state::FeatureLevelError;
 
-/// The records of so many bytes of entries are compared with their files at once.
+/// Bytes of entries to apply between comparisons with the record files.
 const COMPARE_BATCH_BYTES: usize = 2 << 20;
 
-/// A machine whose log is being read.
+/// Recovers a [`Machine`] from a snapshot and the log.
 pub struct MachineLoader<'a, I> {
     directory: &'a StoreDirectory,
     image: &'a I,
     base: BaseState,
     verifier: ReplayVerifier<'a, I>,
     report: RecoveryReport,
-    /// Bytes of the entries that were applied, and of those whose records are not compared yet.
+    /// Total size of the applied entries.
     applied_bytes: u64,
     uncompared_bytes: usize,
 }
 
-/// A machine that has started.
+/// The result of a successful startup.
 #[derive(Debug)]
 pub struct RecoveredMachine<M> {
     pub machine: Machine<M>,
-    /// What the log holds behind the base of its recovery.
+    /// The log entries after the recovery's base.
     pub entries: Vec<WalEntry>,
     pub report: RecoveryReport,
 }
 
 impl<'a, I: DirectoryImage> MachineLoader<'a, I> {
-    /// Loads the newest intact snapshot from which the log goes on. `open_log` is given the entry and the members of
-    /// a snapshot, and fails if the log does not reach back to it.
+    /// Loads the newest intact snapshot from which the log continues. `open_log` takes a snapshot's
+    /// position and membership, and fails if the log does not reach back that far.
     ///
     /// # Errors
-    /// When no snapshot will do, or the state needs a newer release.
+    /// Fails if no snapshot is usable, or the state needs a newer release.
     pub fn new(
         now: Time,
         directory: &'a StoreDirectory,
@@ -74,13 +74,13 @@ impl<'a, I: DirectoryImage> MachineLoader<'a, I> {
         Ok((loader, recovery))
     }
 
-    /// The snapshot that the state started from.
+    /// Returns the snapshot that the state started from.
     #[must_use]
     pub fn snapshot(&self) -> Option<&SnapshotMeta> {
         self.base.file.as_ref().map(|file| &file.meta)
     }
 
-    /// The last entry in the state.
+    /// Returns the position of the last applied entry.
     #[must_use]
     pub fn applied(&self) -> LogPosition {
         self.base.state.applied
@@ -96,10 +96,10 @@ impl<'a, I: DirectoryImage> MachineLoader<'a, I> {
         &self.base.state.keyspaces
     }
 
-    /// Gives `recovery` its next segment. Answers whether another one follows.
+    /// Feeds the next segment to `recovery`. Returns whether more follow.
     ///
     /// # Errors
-    /// When the segment can't be read, or `recovery` refuses it.
+    /// Fails if the segment is unreadable, or `recovery` rejects it.
     pub fn read_segment(&mut self, recovery: &mut WalRecovery) -> Result<bool, MachineOpenError> {
         let Some(file) = recovery.next_file() else { return Ok(false) };
         let image = self.image;
@@ -125,18 +125,18 @@ impl<'a, I: DirectoryImage> MachineLoader<'a, I> {
         Ok(recovery.next_file().is_some())
     }
 
-    /// Whether entries are to be applied now, when so many bytes of them are in memory. None can be while a file of
-    /// records is damaged.
+    /// Returns whether to apply entries now, given that `bytes` of them are buffered. Always
+    /// `false` while a record file is corrupt.
     #[must_use]
     pub fn is_replay_due(&self, bytes: u64) -> bool {
         self.applied_bytes + bytes > self.directory.options().replay_bytes_max
             && self.base.corrupt_records.is_empty()
     }
 
-    /// Applies a committed entry of `len` bytes, for which nobody waits.
+    /// Replays a committed entry of `len` bytes.
     pub fn apply(&mut self, position: LogPosition, request: &CommandRequest, len: usize) {
         let state = &mut self.base.state;
-        // A refusal is an answer that somebody was given.
+        // A rejected request is a normal result, not a recovery failure.
         if let Ok(applied) = state.keyspaces.apply(position.index, request) {
             state.records.append(self.directory.options(), position, &applied.appended);
             for (keyspace, below) in applied.dropped {
@@ -151,15 +151,15 @@ impl<'a, I: DirectoryImage> MachineLoader<'a, I> {
         }
     }
 
-    /// The entry that is applied next makes these the members.
+    /// Sets the membership. Call it just before applying the entry that changes it.
     pub fn set_membership(&mut self, membership: Membership) {
         self.base.state.membership = membership;
     }
 
-    /// Follows a run of entries that were applied.
+    /// Finishes a batch of replayed entries.
     ///
     /// # Errors
-    /// When they have raised the feature level beyond this release.
+    /// Fails if they raised the feature level beyond this release.
     pub fn end_batch(&mut self) -> Result<(), MachineOpenError> {
         self.compare();
         self.check_features()
@@ -191,19 +191,20 @@ impl<'a, I: DirectoryImage> MachineLoader<'a, I> {
         RecoveredMachine { machine, entries, report }
     }
 
-    /// A file of records that the snapshot needs and that is damaged. No entry can be applied then.
+    /// Returns a corrupt record file that the snapshot needs. If there is one, no entry can be
+    /// applied.
     #[must_use]
     pub fn corrupt_record_file(&self) -> Option<FileName> {
         self.base.corrupt_records.first().map(RecordFile::name)
     }
 
-    /// The snapshots that were damaged and done without.
+    /// Returns the corrupt snapshots that were skipped.
     #[must_use]
     pub fn corrupt_snapshots(&self) -> &[FileName] {
         &self.report.corrupt_snapshots
     }
 
-    /// Gives the state away instead of starting a machine with it.
+    /// Returns the recovered state without starting a machine.
     #[must_use]
     pub fn detach(self) -> DetachedState {
         let Self { directory, mut base, verifier, .. } = self;
@@ -227,6 +228,8 @@ impl<'a, I: DirectoryImage> MachineLoader<'a, I> {
 
 impl<I> fmt::Debug for MachineLoader<'_, I> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Opening").field("applied", &self.base.state.applied).finish_non_exhaustive()
+        f.debug_struct("MachineLoader")
+            .field("applied", &self.base.state.applied)
+            .finish_non_exhaustive()
     }
 }

@@ -1,4 +1,4 @@
-//! What the entries applied so far have made.
+//! The state that results from the applied entries.
 
 use synod_base::{LogPosition, Membership, Time};
 use synod_keyspace::Keyspaces;
@@ -7,7 +7,7 @@ use thiserror::Error as ThisError;
 use crate::options::MachineOptions;
 use crate::records::RecordStore;
 
-/// The state after one entry. A snapshot that is installed replaces all of it.
+/// The state after one entry. Installing a snapshot replaces all of it.
 #[derive(Debug)]
 pub(crate) struct MachineState {
     pub(crate) keyspaces: Keyspaces,
@@ -16,11 +16,11 @@ pub(crate) struct MachineState {
     pub(crate) applied: LogPosition,
     /// The members as of that entry.
     pub(crate) membership: Membership,
-    /// When the keyspaces' clock last moved.
+    /// The local time at which the keyspaces' clock last advanced.
     pub(crate) clock_advanced_at: Time,
 }
 
-/// Why a member stops that is too old for its cluster.
+/// The cluster's feature level is too new for this member, which must stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ThisError)]
 #[error(
     "the cluster has feature level {needed}, and this release understands {supported}: start a \

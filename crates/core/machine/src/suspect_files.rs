@@ -1,22 +1,23 @@
-//! Which files of records may be damaged. Whoever reads one notes it here, and the repairs look.
+//! Tracks record files that may be corrupt. Readers report them, and the repair module verifies
+//! them.
 
 use alloc::collections::BTreeSet;
 
 use synod_base::{KeyspaceId, Position};
 
-/// Names a file of records: its keyspace and its first record.
+/// Identifies a record file by its keyspace and first position.
 pub(crate) type RecordFileKey = (KeyspaceId, Position);
 
 #[derive(Debug, Default)]
 pub(crate) struct SuspectFiles {
-    /// Files that are to be read once they are full.
+    /// Files to verify once they are full.
     pending: BTreeSet<RecordFileKey>,
-    /// Files that nobody else has.
+    /// Corrupt files that no other member has.
     lost: BTreeSet<RecordFileKey>,
 }
 
 impl SuspectFiles {
-    /// These may be damaged.
+    /// Queues files for verification, unless they are known to be lost.
     pub(crate) fn add(&mut self, files: impl IntoIterator<Item = RecordFileKey>) {
         self.pending.extend(files.into_iter().filter(|file| !self.lost.contains(file)));
     }
@@ -25,12 +26,12 @@ impl SuspectFiles {
         &self.pending
     }
 
-    /// The file is being looked at.
+    /// Dequeues a file when its verification starts.
     pub(crate) fn remove(&mut self, file: RecordFileKey) {
         self.pending.remove(&file);
     }
 
-    /// The file is damaged and nobody can send it, so looking again is of no use.
+    /// Marks a file as unrepairable, so that it is not verified again.
     pub(crate) fn mark_lost(&mut self, file: RecordFileKey) {
         self.lost.insert(file);
     }

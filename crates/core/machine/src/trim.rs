@@ -1,8 +1,7 @@
-//! Trimming in idle time: what was compacted is freed a little at a time, so that nobody waits
-//! behind it.
+//! Frees compacted history in idle time, in small steps that do not delay requests.
 //!
-//! Entries trim as they apply, about as much as they add. That keeps a busy store small and leaves
-//! an idle one with whatever the last compaction gave up; a timer frees the rest.
+//! Applying an entry trims about as much as it adds. That keeps a busy store small, but leaves an
+//! idle one holding its last compacted events, so a timer frees the rest.
 
 use alloc::collections::BTreeSet;
 use core::time::Duration;
@@ -17,24 +16,24 @@ use crate::watch::WatchTable;
 /// Events freed in one step: well below a millisecond.
 const EVENTS_MAX: usize = 500;
 
-/// Time left to others between two steps.
+/// Delay between steps, which leaves time for other work.
 const STEP_DELAY: Duration = Duration::from_millis(5);
 
-/// When to look again at what is spared for watchers.
+/// Interval at which the holds for watchers are reevaluated.
 const HOLD_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How far a watcher may be behind to be spared from compaction.
+/// History is held only for watchers that lag by less than this.
 const WATCH_LAG_MAX: Duration = Duration::from_secs(60);
 
-/// When to trim next, and what is spared.
+/// Schedules trimming, and tracks history holds.
 #[derive(Debug, Default)]
 pub(crate) struct HistoryTrimmer {
     due: Option<Time>,
-    /// Keyspaces with spared events.
+    /// Keyspaces with a history hold.
     held: BTreeSet<KeyspaceId>,
 }
 
-/// Those who have yet to see some of the history.
+/// The watches and scans that may still need history.
 #[derive(Clone, Copy)]
 pub(crate) struct HistoryReaders<'a> {
     pub(crate) watches: &'a WatchTable,
@@ -65,7 +64,7 @@ impl HistoryTrimmer {
         }
     }
 
-    /// Has the history kept that slow watchers and long reads have yet to see.
+    /// Holds the history that slow watchers and long reads still need.
     pub(crate) fn update_holds(
         &mut self,
         now: Time,
@@ -98,7 +97,8 @@ impl HistoryTrimmer {
 }
 
 impl HistoryReaders<'_> {
-    /// The oldest revision of `keyspace` that a watcher to be spared, or a read, has yet to see.
+    /// Returns the oldest revision of `keyspace` needed by a scan, or by a watcher within
+    /// [`WATCH_LAG_MAX`].
     fn oldest_needed(
         self,
         now: Time,
@@ -115,8 +115,8 @@ impl HistoryReaders<'_> {
     }
 }
 
-/// How long ago the first revision was written that the cursor has not seen: by the agreed
-/// clock as far as that has come, and by the timers' since then.
+/// Returns the age of the cursor's next revision: by the replicated clock, plus the local time
+/// since that clock last advanced.
 fn age(now: Time, state: &MachineState, cursor: &WatchCursor) -> Option<Duration> {
     let written = state.keyspaces.time(cursor.keyspace, cursor.next)?;
     let idle = now.since(state.clock_advanced_at);

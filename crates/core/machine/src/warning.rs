@@ -1,4 +1,4 @@
-//! What an operator should know of, although the member works on.
+//! Warnings for operators.
 
 use alloc::string::String;
 use core::time::Duration;
@@ -7,66 +7,60 @@ use synod_base::Position;
 use synod_wal::FileName;
 use thiserror::Error as ThisError;
 
-/// Something is wrong that the member works on with.
+/// A problem that does not stop the member.
 #[derive(Clone, Debug, PartialEq, Eq, ThisError)]
 pub enum MachineWarning {
-    /// A snapshot could not be written.
     #[error(
-        "no snapshot could be stored: {reason}; the member works on, its log grows, and it tries \
-         again in {} s",
+        "failed to store a snapshot: {reason}; the member keeps running, its log grows, and it \
+         retries in {} s",
         retry_after.as_secs()
     )]
     SnapshotWriteFailed {
-        /// Why, naming the file.
+        /// The error message, including the file name.
         reason: String,
-        /// The pause before the next.
         retry_after: Duration,
     },
-    /// The snapshot that a leader sent could not be written.
     #[error(
-        "the snapshot that the leader sends could not be stored: {reason}; the member stays behind, \
-         and takes none for {} s",
+        "failed to store the leader's snapshot: {reason}; the member stays behind, and accepts \
+         no snapshot for {} s",
         retry_after.as_secs()
     )]
     SnapshotReceiveFailed {
-        /// Why, naming the file.
+        /// The error message, including the file name.
         reason: String,
-        /// The pause before the next.
         retry_after: Duration,
     },
-    /// The disk is so slow that what is written meanwhile overtook a snapshot.
+    /// Concurrent writes made a snapshot exceed its hold limits.
     #[error(
-        "a snapshot took too long for what was written meanwhile; another one has begun, with larger \
-         syncs: the disk is too slow for these writes"
+        "a snapshot could not keep up with writes and was restarted with larger syncs: the disk \
+         is too slow for this write rate"
     )]
     SnapshotAborted,
-    /// Records are gone, and there is nobody else who has them.
+    /// A record file is corrupt, and no other member has a copy.
     #[error(
-        "{file} is damaged: of the records {first} to {last} some can't be read any more, and no other member has them; \
-         all others are well. A backup may have them"
+        "{file} is damaged: some of the records {first} to {last} are unreadable, and no other \
+         member has them; all other records are intact. A backup may have the lost records"
     )]
     RecordsLost {
         file: FileName,
-        /// Its first record.
+        /// The file's first position.
         first: Position,
         last: Position,
     },
-    /// The disk had damaged records.
-    #[error("{file} was damaged, and was written anew with the records of another member")]
+    #[error("{file} was damaged, and was repaired from another member")]
     RecordsRepaired { file: FileName },
-    /// There is no room for the records of streams.
     #[error(
-        "the disk is full: records of streams wait in memory until there is room, and no snapshot \
-         is cut: {reason}"
+        "the disk is full: stream records stay in memory and snapshots are paused until space is \
+         freed: {reason}"
     )]
     RecordsStalled {
-        /// What failed, naming the file.
+        /// The error message, including the file name.
         reason: String,
     },
-    /// The disk was so full that the older of two snapshots had to go, or the log before the only one.
+    /// A full disk forced the removal of the older snapshot, or of the log before the only one.
     #[error(
-        "the disk is full: all that is older than the newest snapshot was removed; if that one is \
-         damaged, only other members or a backup can replace it"
+        "the disk is full: snapshots and log segments older than the newest snapshot were \
+         removed; if that snapshot is damaged, only other members or a backup can replace it"
     )]
     FallbackRemoved,
     /// Writes wait for a snapshot, so that the log does not grow for ever.

@@ -1,11 +1,11 @@
-//! Watches: cursors over the history, fed as far as their watchers have room.
+//! Watches: cursors over the history, with credit-based flow control.
 //!
-//! A watcher gives credit, one per batch it can take; nothing is queued for it beyond that, since
-//! the history is the queue. One that is behind keeps its place for a while: the events it has yet
-//! to read are spared from trimming, until the oldest of them is a minute old.
+//! A watcher grants one credit per batch that it can accept. Nothing else is queued, because the
+//! history is the queue. A lagging watcher's unread events are protected from trimming until the
+//! oldest is a minute old.
 //!
-//! A watcher of few keys may have a long history to look through. It does so a part at a time, in
-//! steps of their own, so that writes don't wait for it.
+//! A watch on few keys may have a long history to scan. It does so in separate steps, so that it
+//! does not block writes.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -23,13 +23,13 @@ use crate::request::{OpenWatchRequest, RequestToken, WatchId};
 pub(crate) struct WatchTable {
     watches: BTreeMap<WatchId, ActiveWatch>,
     index: WatchIndex,
-    /// Those that have not seen everything.
+    /// Watches that have not caught up.
     behind: BTreeSet<WatchId>,
-    /// Those with credit that have more history to look through.
+    /// Watches with credit and more history to scan.
     scanning: BTreeSet<WatchId>,
-    /// When they go on.
+    /// The time of the next scan step.
     scan_due: Time,
-    /// Those to be fed, each with the first new revision that concerns it.
+    /// Watches to feed, each with its first new matching revision.
     woken: BTreeMap<WatchId, Revision>,
 }
 
@@ -37,12 +37,13 @@ pub(crate) struct WatchTable {
 struct ActiveWatch {
     cursor: WatchCursor,
     credit: u32,
-    /// It has seen everything that concerns it. Its cursor rests until an event does.
+    /// Whether all matching events were delivered. If so, the cursor does not advance until the
+    /// next match.
     caught_up: bool,
 }
 
 impl WatchTable {
-    /// Ends all watches.
+    /// Removes all watches and returns their ids.
     pub(crate) fn drain(&mut self) -> impl Iterator<Item = WatchId> + use<> {
         mem::take(self).watches.into_keys()
     }
@@ -54,12 +55,12 @@ impl WatchTable {
         self.index.remove(id.get());
     }
 
-    /// When a watch has more history to look through.
+    /// Returns the time of the next scan step, if any.
     pub(crate) fn next_timeout(&self) -> Option<Time> {
         if self.scanning.is_empty() { None } else { Some(self.scan_due) }
     }
 
-    /// The cursors of those that have not seen everything.
+    /// Returns the cursors of the watches that have not caught up.
     pub(crate) fn behind(&self) -> impl Iterator<Item = &WatchCursor> {
         self.behind.iter().map(|id| &self.watches[id].cursor)
     }
@@ -68,7 +69,7 @@ impl WatchTable {
         !self.behind.is_empty()
     }
 
-    /// Notes the watches that a new revision concerns.
+    /// Marks the watches that match the events of a new revision.
     pub(crate) fn wake(&mut self, keyspaces: &Keyspaces, keyspace: KeyspaceId, revision: Revision) {
         if self.index.is_empty() {
             return;
@@ -115,7 +116,7 @@ impl<M> WatchFeeder<'_, M> {
 
     pub(crate) fn feed_woken(&mut self, now: Time) {
         for (id, revision) in &mem::take(&mut self.watches.woken) {
-            // The batch of entries that woke it may have been followed by its end.
+            // The watch may have been closed since it was woken.
             let Some(watch) = self.watches.watches.get_mut(id) else { continue };
             if watch.caught_up {
                 watch.cursor.next = watch.cursor.next.max(*revision);
@@ -157,11 +158,11 @@ impl<M> WatchFeeder<'_, M> {
         }
     }
 
-    /// The state was replaced by a later one. Each watch goes on in the history that came with it,
-    /// as far as that reaches back; those that it no longer reaches are told, as ever.
+    /// Resumes every watch after a snapshot has replaced the state. A watch that the new history
+    /// does not reach fails with `Compacted`.
     ///
-    /// A watch that rested had seen all of the state `before`, however old its cursor is. Whether
-    /// events between the two states concerned it, nobody can tell once they are compacted.
+    /// A caught-up watch has seen everything up to `previous_heads`, however old its cursor is. If
+    /// the events between the two states are compacted, it is unknown whether they matched.
     pub(crate) fn resume_after_snapshot(&mut self, now: Time, previous_heads: &KeyspaceHeads) {
         let ids: Vec<WatchId> = self.watches.watches.keys().copied().collect();
         for id in ids {
@@ -178,7 +179,7 @@ impl<M> WatchFeeder<'_, M> {
         }
     }
 
-    /// One watch goes on looking through the history.
+    /// Advances one watch's scan of the history.
     pub(crate) fn on_timeout(&mut self, now: Time) {
         if let Some(id) = self.watches.scanning.first().copied() {
             self.feed_watch(now, id);

@@ -1,7 +1,7 @@
-//! The state of a data directory as a backup, without a snapshot file in between.
+//! Backs up a data directory directly, without an intermediate snapshot file.
 //!
-//! The records stay in the directory's files, and are read from there as if the files followed each other. What a
-//! file lacks of the entries that were applied is in memory.
+//! Records are read from the directory's files as if these were concatenated. Applied records that
+//! are missing from a file come from memory.
 
 use alloc::boxed::Box;
 use alloc::string::ToString;
@@ -15,7 +15,8 @@ use crate::image::DirectoryImage;
 use crate::records::RecordFile;
 use crate::state::MachineState;
 
-/// The state that an [`MachineLoader`](crate::MachineLoader) has come to.
+/// The state that a [`MachineLoader`](crate::MachineLoader) has recovered, without a running
+/// machine.
 #[derive(Debug)]
 pub struct DetachedState {
     cluster: ClusterId,
@@ -27,10 +28,10 @@ impl DetachedState {
         Self { cluster, state }
     }
 
-    /// The backup of this state. `image` is the directory that the state was read from.
+    /// Converts the state into a backup. `image` must be the directory that it was read from.
     ///
     /// # Errors
-    /// When a file of records is damaged or can't be read.
+    /// Fails if a record file is corrupt or unreadable.
     pub fn into_backup(self, image: impl DirectoryImage + 'static) -> Result<Backup, BackupError> {
         let Self { cluster, state } = self;
         let MachineState { keyspaces, records, applied: position, membership, .. } = state;
@@ -54,7 +55,7 @@ impl DetachedState {
     }
 }
 
-/// The files of records, one behind the other.
+/// Reads the record files as one byte sequence.
 struct ConcatenatedFiles<I> {
     image: I,
     files: Vec<RecordFile>,
@@ -77,7 +78,7 @@ impl<I: DirectoryImage> ConcatenatedFiles<I> {
         let overlays: Vec<(usize, &[u8])> =
             self.unwritten.iter().filter_map(|op| overlap(op, file, offset, len)).collect();
         let is_in_memory = overlays.iter().map(|(_, bytes)| bytes.len()).sum::<usize>() == len;
-        // The file need not even exist then.
+        // If the whole range is in memory, the file may not exist.
         let found = if is_in_memory { Ok(Vec::new()) } else { self.image.read(file, offset, len) };
         let mut part = found.map_err(|error| BackupError::Unreadable(error.to_string()))?;
         part.resize(len, 0);
@@ -88,7 +89,8 @@ impl<I: DirectoryImage> ConcatenatedFiles<I> {
     }
 }
 
-/// What `op` writes into the `len` bytes of `name` from `from` on, and where among them.
+/// Returns the bytes that `op` writes within `from..from + len` of file `name`, and their offset in
+/// that range.
 fn overlap(op: &DiskOp, name: FileName, from: u64, len: usize) -> Option<(usize, &[u8])> {
     let DiskOp::Write { file, offset, bytes } = op else { return None };
     let start = from.max(*offset);

@@ -1,4 +1,4 @@
-//! A backup as the bytes of a file, the same kind of file that a member cuts.
+//! Serializes a backup in the format of a member's snapshot file.
 
 use alloc::vec::Vec;
 
@@ -9,8 +9,8 @@ use crate::options::MachineOptions;
 use crate::snapshot::SnapshotHeader;
 
 impl Backup {
-    /// The length and the parts of a file from which [`Backup::read`] reads this backup. The state is encoded twice,
-    /// since the length comes first.
+    /// Returns the length and the chunks of a file from which [`Backup::read`] reads this backup.
+    /// The state is encoded twice, since the length comes first.
     pub fn into_file(
         self,
         options: MachineOptions,
@@ -37,7 +37,7 @@ impl Backup {
     }
 }
 
-/// The bytes that these operations write, which follow each other.
+/// Concatenates the bytes of consecutive writes.
 fn written_bytes(ops: Vec<DiskOp>) -> Vec<u8> {
     let mut all = Vec::new();
     for op in ops {

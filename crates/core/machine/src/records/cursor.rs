@@ -1,9 +1,9 @@
-//! Reading a stream onwards.
+//! Forward reads of one stream.
 //!
-//! Records know the one before them in their stream, and the stream its last. So a record with a revision is looked
-//! for from the stream's end back: the [index](super::index) of a file says which of the stream's records it has, and
-//! what is before the first of these. Each file so takes one look, however many records it has. The way is remembered,
-//! so that the next page does not begin at the end again.
+//! A stream points to its last record, and each record to its predecessor, so the search for a
+//! revision goes backward from the end. A file's [index](super::index) lists the stream's records
+//! in that file and the predecessor of the first, so each file takes one lookup. Positions found on
+//! the way are cached, so the next page need not start from the end again.
 
 use alloc::collections::{BTreeMap, VecDeque};
 
@@ -15,29 +15,29 @@ use super::index::{IndexLeaf, IndexRoot, RecordIndexEntry};
 use super::part::{FilePart, FilePartKind, RecordReadError};
 use super::store::RecordStore;
 
-/// Records of streams whose places are remembered.
+/// Maximum number of cached positions.
 const HINTS_MAX: usize = 1 << 16;
 
-/// Records that are looked up at a time.
+/// Maximum number of positions resolved per lookup.
 const RUN_MAX: usize = 512;
 
-/// How far somebody has come.
+/// The progress of a forward read of a stream.
 #[derive(Debug)]
 pub(super) struct ForwardCursor {
     stream: NameHash,
     is_from_start: bool,
     next: Revision,
-    /// Where those after the next one are, as far as is known.
+    /// The known positions of the records after `next`.
     upcoming: VecDeque<Position>,
-    /// The stream's last record when the reading began.
+    /// The stream's last record when the read started.
     end: (Revision, Position),
-    /// The keyspace's last record then.
+    /// The keyspace's last position when the read started.
     pub(super) keyspace_end: Position,
-    /// The last one met on the way back to the next one.
+    /// The last record visited in the backward search for `next`.
     visited: Option<(Revision, Position)>,
 }
 
-/// Where some records are.
+/// Caches the positions of some stream revisions.
 #[derive(Debug, Default)]
 pub(super) struct PositionHints(BTreeMap<(KeyspaceId, NameHash, Revision), Position>);
 
@@ -57,14 +57,14 @@ impl ForwardCursor {
         self.next > self.end.0
     }
 
-    /// A record was taken. Answers where the next is, if that is known.
+    /// Advances past `revision`. Returns the next record's position, or zero if unknown.
     pub(super) fn advance(&mut self, revision: Revision) -> Position {
         self.next = revision.next();
         self.upcoming.pop_front().unwrap_or_default()
     }
 
-    /// The next record is before this one, the first of the stream in its file. When it is gone, whoever reads from the
-    /// beginning gets this one.
+    /// Steps to the predecessor of `first`, the stream's first record in its file. If the
+    /// predecessor was dropped, a read from the start begins at `first`, and any other read fails.
     fn step_back(
         &mut self,
         first: &RecordIndexEntry,
@@ -82,7 +82,7 @@ impl ForwardCursor {
         Ok(visited)
     }
 
-    /// The next records are at these places.
+    /// Queues the positions of the next records, and returns the first.
     fn start_run(&mut self, run: impl IntoIterator<Item = Position>) -> Position {
         self.upcoming = run.into_iter().collect();
         self.upcoming.pop_front().expect("a run has the next record")
@@ -101,7 +101,7 @@ impl PositionHints {
         self.0.insert((keyspace, stream, record.0), record.1);
     }
 
-    /// The nearest known record that is not before the next one.
+    /// Returns the nearest known record at or after the cursor's next revision.
     fn nearest(&self, keyspace: KeyspaceId, cursor: &ForwardCursor) -> (Revision, Position) {
         let [from, to] =
             [cursor.next, cursor.end.0].map(|revision| (keyspace, cursor.stream, revision));
@@ -112,26 +112,27 @@ impl PositionHints {
     }
 }
 
-/// What looking for the next record of a stream has come to.
+/// The result of one step of a [`StreamSearch`].
 #[derive(Debug)]
 pub(super) enum SearchStep {
-    /// It is at this position.
+    /// The record is at this position.
     Found(Position),
-    /// This part of an index says more.
+    /// This part of an index must be read first.
     Read(FilePart),
 }
 
-/// The search for the next record of a course.
+/// The search for a cursor's next record.
 pub(super) struct StreamSearch<'a> {
     pub(super) cursor: &'a mut ForwardCursor,
     pub(super) hints: &'a mut PositionHints,
     pub(super) keyspace: KeyspaceId,
-    /// The oldest record when the reading began.
+    /// The oldest retained position when the read started.
     pub(super) oldest: Position,
 }
 
 impl StreamSearch<'_> {
-    /// Takes from a leaf where the next record is, or else notes which one is before those that it has.
+    /// Returns the next record's position if `leaf` has it. Otherwise steps back to the record
+    /// before the leaf's.
     pub(super) fn on_leaf(self, leaf: &IndexLeaf) -> Result<Option<Position>, RecordReadError> {
         let Self { cursor, hints, keyspace, oldest } = self;
         let run = leaf.range(cursor.stream, cursor.next, cursor.end.0);
@@ -145,7 +146,7 @@ impl StreamSearch<'_> {
         Ok(None)
     }
 
-    /// Follows the stream back through what is in memory.
+    /// Follows the stream backward through the indexes in memory.
     pub(super) fn find_next(
         self,
         records: &RecordStore,
@@ -182,7 +183,7 @@ impl StreamSearch<'_> {
                 run.truncate(RUN_MAX);
             }
             if entry.revision == cursor.next {
-                let last = *run.back().expect("it has the next record");
+                let last = *run.back().expect("the run is not empty");
                 hints.add(keyspace, cursor.stream, last);
                 return Ok(SearchStep::Found(
                     cursor.start_run(run.into_iter().map(|(_, position)| position)),

@@ -1,4 +1,4 @@
-//! One file of records, as snapshots name it.
+//! The metadata of a record file, as listed in snapshots.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -11,21 +11,21 @@ use super::index::MemoryIndex;
 use super::part::{FilePart, FilePartKind};
 use crate::frame::claimed_len;
 
-/// A file of records, up to a length.
+/// Describes the first `len` bytes of a record file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RecordFile {
     pub(super) keyspace: KeyspaceId,
     pub(super) first: Position,
-    /// Its newest record.
+    /// The position of the newest record.
     pub(super) last: Position,
     pub(crate) len: u64,
-    /// Over its frames, each with what came before it.
+    /// A running checksum over all frames.
     checksum: u64,
-    /// Where the root of its index begins; zero while it grows.
+    /// The offset of the index root; zero while the file is active.
     root_offset: u64,
-    /// Bytes of its records alone.
+    /// Total size of the records, excluding framing and index.
     pub(crate) weight: u64,
-    /// When the last of them came.
+    /// The timestamp of the newest record.
     pub(crate) newest: Time,
 }
 
@@ -35,17 +35,17 @@ impl RecordFile {
         Self { keyspace, first, last, len: 0, checksum: 0, root_offset: 0, weight: 0, newest }
     }
 
-    /// Its newest record.
+    /// Returns the position of the newest record.
     pub(crate) fn last(&self) -> Position {
         self.last
     }
 
-    /// Whether it grows no more, and ends with its index.
+    /// Returns whether the file is closed and ends with its index.
     pub(crate) fn is_full(&self) -> bool {
         self.root_offset > 0
     }
 
-    /// How many records it has.
+    /// Returns the number of records.
     pub(crate) fn count(&self) -> u64 {
         (self.last.get() + 1).saturating_sub(self.first.get())
     }
@@ -58,7 +58,7 @@ impl RecordFile {
         FileName::Records { keyspace: self.keyspace, first: self.first }
     }
 
-    /// A frame of these bytes follows.
+    /// Accounts for an appended frame.
     pub(super) fn add_frame(&mut self, kind: FrameKind, frame: &[u8]) {
         if kind == FrameKind::RecordRoot {
             self.root_offset = self.len;
@@ -68,28 +68,29 @@ impl RecordFile {
         self.checksum = checksum(self.checksum, &frame[..8]);
     }
 
-    /// A record of so many bytes was added.
+    /// Accounts for an appended record of `weight` bytes.
     pub(super) fn add_record(&mut self, head: &StoredRecordHeader, weight: u64) {
         self.last = head.position;
         self.weight += weight;
         self.newest = self.newest.max(head.time);
     }
 
-    /// The root of a full file's index.
+    /// Returns the read that fetches a full file's index root.
     pub(super) fn root(&self) -> FilePart {
         let (offset, kind) = (self.root_offset, FilePartKind::Root);
         FilePart { file: self.name(), offset, len: self.len - offset, kind }
     }
 
-    /// What is in it, or from where on these are not its bytes.
+    /// Verifies `bytes` against this metadata and builds their index. The error is the offset at
+    /// which verification stopped.
     pub(crate) fn build_index(&self, bytes: &[u8]) -> Result<MemoryIndex, u64> {
         let (mut read, mut index) = (Self::new(self.keyspace, self.first), MemoryIndex::default());
         let is_intact = read.consume_frames(bytes, &mut index).is_ok() && read == *self;
         if is_intact { Ok(index) } else { Err(read.len) }
     }
 
-    /// Takes the whole frames at the beginning of `bytes`, which follow what is there, and answers how many bytes
-    /// they have.
+    /// Verifies and indexes the complete frames at the start of `bytes`, which continue the file.
+    /// Returns the number of bytes consumed.
     pub(super) fn consume_frames(
         &mut self,
         bytes: &[u8],
@@ -102,7 +103,8 @@ impl RecordFile {
         {
             let decoded = stream.decode(frame, self.len).map_err(|_| "no intact record")?;
             if decoded.head.kind == FrameKind::Record {
-                let head = StoredRecordHeader::decode(decoded.payload).map_err(|_| "no record")?;
+                let head =
+                    StoredRecordHeader::decode(decoded.payload).map_err(|_| "invalid record")?;
                 index.push(&head, self.len);
                 self.add_record(&head, decoded.payload.len() as u64);
             }
@@ -141,7 +143,7 @@ impl Decode for RecordFile {
     }
 }
 
-/// The files that a snapshot names.
+/// The record files that a snapshot lists.
 pub(crate) struct RecordFileList(pub(crate) Vec<RecordFile>);
 
 impl Decode for RecordFileList {
@@ -162,10 +164,10 @@ impl Decode for RecordFileList {
     }
 }
 
-/// What the last file of each keyspace has.
+/// The index of each keyspace's active file.
 pub(crate) type ActiveIndexes = BTreeMap<(KeyspaceId, Position), MemoryIndex>;
 
-/// What makes files durable, their names included, before something relies on them.
+/// Returns the operations that make `files` and their directory entries durable.
 pub(crate) fn sync_ops(files: impl Iterator<Item = FileName>) -> Vec<DiskOp> {
     let mut ops: Vec<DiskOp> = files.map(|file| DiskOp::Sync { file }).collect();
     if !ops.is_empty() {

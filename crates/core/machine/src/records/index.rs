@@ -1,60 +1,59 @@
-//! Where the records of a file are: each by its position, and those of each stream.
+//! The index of a record file, by position and by stream.
 //!
-//! While a file grows this is in memory. Behind the last record of a full file it is written in frames: *leaves* with
-//! the streams in order, then a *root* that says where each leaf is. So it is the same on all members, comes along
-//! with the file, and a reader needs the root and one leaf to find a stream among all records of a file.
+//! An active file's index is in memory. When the file is full, the index is appended as frames:
+//! *leaves* sorted by stream, then a *root* with the offset of each leaf. It is thus identical on
+//! all members and is copied with the file. Finding a stream takes the root and one leaf.
 
 use alloc::vec::Vec;
 
 use synod_base::{Decode, DecodeError, Encode, Position, Reader, Revision};
 use synod_keyspace::{NameHash, StoredRecordHeader};
 
-/// The place of one record in so many is noted. Reading one record means reading its neighbours, too.
+/// Only every nth record's offset is stored, so reading a record also reads its neighbours.
 const OFFSET_INTERVAL: u64 = 16;
 
 /// Records per leaf: about 18 KB.
 const LEAF_LEN: usize = 512;
 
-/// A record of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct RecordIndexEntry {
     pub(super) stream: NameHash,
     pub(super) revision: Revision,
     pub(super) position: Position,
-    /// That of the stream's record before it; zero for none.
+    /// The position of the stream's previous record, or zero.
     pub(super) prev_position: Position,
 }
 
 impl RecordIndexEntry {
-    /// The stream's record before it: revision and position.
+    /// Returns the revision and position of the stream's previous record.
     pub(super) fn predecessor(&self) -> (Revision, Position) {
         (Revision::new(self.revision.get() - 1), self.prev_position)
     }
 }
 
-/// What a file has that still grows.
+/// The in-memory index of a file whose index is not on disk yet.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MemoryIndex {
-    /// In the order of their positions.
+    /// Ordered by position.
     entries: Vec<RecordIndexEntry>,
     offsets: SparseOffsets,
 }
 
-/// Where some records begin.
+/// The offset of every [`OFFSET_INTERVAL`]th record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct SparseOffsets(Vec<u32>);
 
-/// What the root of a file says.
+/// The root frame of a full file's index.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct IndexRoot {
     offsets: SparseOffsets,
-    /// The last record of each leaf, and where that begins.
+    /// The last record and the offset of each leaf.
     leaves: Vec<((NameHash, Revision), u32)>,
-    /// Where the root begins, and the last leaf ends.
+    /// The root's own offset, which is also the end of the last leaf.
     root_offset: u32,
 }
 
-/// A frame of the index.
+/// A leaf frame, sorted by stream and revision.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct IndexLeaf(pub(super) Vec<RecordIndexEntry>);
 
@@ -67,7 +66,6 @@ impl MemoryIndex {
         self.entries.push(RecordIndexEntry { stream, revision, position, prev_position });
     }
 
-    /// The record at a position, if it is here.
     pub(super) fn get(&self, position: Position) -> Option<&RecordIndexEntry> {
         let first = self.entries.first()?.position;
         let index = position.get().checked_sub(first.get())?;
@@ -78,7 +76,7 @@ impl MemoryIndex {
         self.offsets.locate(first, position)
     }
 
-    /// The leaves, and the root behind them but for where they are.
+    /// Builds the leaves and the root. The caller adds their offsets to the root.
     pub(super) fn to_frames(&self) -> (Vec<IndexLeaf>, IndexRoot) {
         let Self { mut entries, offsets } = self.clone();
         entries.sort_unstable();
@@ -88,7 +86,8 @@ impl MemoryIndex {
 }
 
 impl SparseOffsets {
-    /// From where on a record is found, and where those behind it begin, of a file that begins with `first`.
+    /// Returns the start and, if known, the end of the byte range that holds `position`, in a file
+    /// whose first position is `first`.
     fn locate(&self, first: Position, position: Position) -> (u64, Option<u64>) {
         let index = (position.get() - first.get()) / OFFSET_INTERVAL;
         let index = usize::try_from(index).unwrap_or(usize::MAX);
@@ -98,13 +97,12 @@ impl SparseOffsets {
 }
 
 impl IndexRoot {
-    /// The next leaf begins at `offset`.
+    /// Records the offset of the next leaf.
     pub(super) fn add_leaf(&mut self, leaf: &IndexLeaf, offset: u64) {
         let last = leaf.0.last().expect("a leaf has records");
         self.leaves.push(((last.stream, last.revision), offset_u32(offset)));
     }
 
-    /// The root begins at `offset`.
     pub(super) fn set_root_offset(&mut self, offset: u64) {
         self.root_offset = offset_u32(offset);
     }
@@ -113,7 +111,8 @@ impl IndexRoot {
         self.offsets.locate(first, position)
     }
 
-    /// Where the leaf begins that has the stream's first record from a revision on, if any has, and its length.
+    /// Returns the offset and length of the leaf that would hold the stream's first record at or
+    /// after `from`.
     pub(super) fn leaf(&self, stream: NameHash, from: Revision) -> Option<(u64, u64)> {
         let index = self.leaves.partition_point(|(last, _)| *last < (stream, from));
         let (_, start) = self.leaves.get(index)?;
@@ -121,14 +120,14 @@ impl IndexRoot {
         Some(((*start).into(), end.checked_sub(*start)?.into()))
     }
 
-    /// About how much memory it takes.
+    /// Estimates the root's memory use.
     pub(super) fn size(&self) -> usize {
         4 * self.offsets.0.len() + size_of::<((NameHash, Revision), u32)>() * self.leaves.len()
     }
 }
 
 impl IndexLeaf {
-    /// The stream's records with these revisions, both included.
+    /// Returns the stream's entries with revisions in `from..=to`.
     pub(super) fn range(
         &self,
         stream: NameHash,
@@ -141,7 +140,7 @@ impl IndexLeaf {
     }
 }
 
-/// Files of records are followed by the next long before.
+/// Narrows an offset. Record files roll over long before 4 GiB.
 fn offset_u32(offset: u64) -> u32 {
     u32::try_from(offset).expect("a file of records stays below 4 GiB")
 }

@@ -1,4 +1,4 @@
-//! Reading records back: the newest from memory, others from their files, a part at a time.
+//! Paged reads of records: recent ones from memory, and older ones from their files.
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -24,41 +24,37 @@ use crate::suspect_files::SuspectFiles;
 /// Bytes read from a file at a time.
 const READ_CHUNK_BYTES: u64 = 256 << 10;
 
-/// The most bytes of one answer.
+/// Maximum size of one response.
 const PAGE_MAX: usize = 1 << 20;
 
-/// Bytes of roots that are remembered. A full file with records of 1 KB has 20 KB of them.
+/// Size limit of the cache of index roots. The root of a full file of 1 KB records takes 20 KB.
 const ROOTS_BYTES_MAX: usize = 8 << 20;
 
-/// Somebody who reads, and what was found.
+/// A read request in progress.
 #[derive(Debug)]
 struct PageRead {
     token: RequestToken,
     keyspace: KeyspaceId,
     direction: ReadDirection,
-    /// The next record wanted; zero for none, or for one of a stream that has yet to be found.
+    /// The position to read next. Zero if there is none, or if a stream's next record is not
+    /// located yet.
     next: Position,
-    /// The oldest record when the reading began; zero when all were there.
+    /// The oldest retained position when the read started; zero if no record was dropped.
     oldest: Position,
-    /// That of the stream that was named.
+    /// The revision of the selected stream.
     revision: Revision,
     records: Vec<Arc<StoredRecord>>,
-    /// Bytes that may still be added.
     remaining_bytes: usize,
 }
 
-/// In which order somebody reads.
 #[derive(Debug)]
 enum ReadDirection {
-    /// Back along a stream.
     StreamBackward,
-    /// On along the keyspace.
     KeyspaceForward,
-    /// On along a stream.
     StreamForward(ForwardCursor),
 }
 
-/// Those who wait for the disk, and what is remembered of the files.
+/// The reads that wait for the disk, and the index caches.
 #[derive(Debug, Default)]
 pub(crate) struct PageReads {
     waiting: BTreeMap<Ticket, (PageRead, FilePart)>,
@@ -72,12 +68,12 @@ impl PageReads {
         self.waiting.is_empty()
     }
 
-    /// Those who wait, given up.
+    /// Cancels all pending reads and returns their tokens.
     pub(crate) fn drain(&mut self) -> impl Iterator<Item = RequestToken> + use<> {
         mem::take(&mut self.waiting).into_values().map(|(page, _)| page.token)
     }
 
-    /// Some of the records of a keyspace are gone.
+    /// Clears the cached positions of a keyspace that dropped records.
     pub(crate) fn invalidate(&mut self, keyspace: KeyspaceId) {
         self.hints.invalidate(keyspace);
     }
@@ -100,12 +96,12 @@ impl PageReads {
 }
 
 impl PageRead {
-    /// Takes the wanted record, and wants the next.
+    /// Adds the record at `next` and advances.
     fn push(&mut self, record: Arc<StoredRecord>) {
         let len = record.stream.len() + record.record.body.len();
         self.remaining_bytes = self.remaining_bytes.saturating_sub(len.max(1));
         self.next = match &mut self.direction {
-            // What was before is gone.
+            // The previous record was dropped.
             ReadDirection::StreamBackward if record.prev_position < self.oldest => Position::ZERO,
             ReadDirection::StreamBackward => record.prev_position,
             ReadDirection::KeyspaceForward => record.position.next(),
@@ -114,7 +110,7 @@ impl PageRead {
         self.records.push(record);
     }
 
-    /// Whether nothing more is to come, of records up to `last`.
+    /// Returns whether the read has reached its end, given the keyspace's `last` position.
     fn is_done(&self, last: Position) -> bool {
         match &self.direction {
             ReadDirection::StreamBackward => self.next == Position::ZERO,
@@ -151,7 +147,7 @@ pub(crate) struct PageReader<'a, M> {
     pub(crate) pages: &'a mut PageReads,
     pub(crate) keyspaces: &'a Keyspaces,
     pub(crate) records: &'a RecordStore,
-    /// Is told of each file in which a record could not be read.
+    /// Collects the files in which a read failed.
     pub(crate) suspects: &'a mut SuspectFiles,
     pub(crate) out: &'a mut MachineOutbox<M>,
 }
@@ -170,7 +166,7 @@ impl<M> PageReader<'_, M> {
         }
     }
 
-    /// Where somebody begins to read, and how it goes on.
+    /// Resolves a selector to a start position and a direction.
     fn start_read(
         &self,
         token: RequestToken,
@@ -182,7 +178,7 @@ impl<M> PageReader<'_, M> {
         let oldest = self.keyspaces.oldest_record(keyspace)?;
         let mut revision = Revision::ZERO;
         let (direction, position) = match selector {
-            // Whoever begins at the beginning gets what is there.
+            // A read from position zero starts at the oldest retained record.
             RecordSelector::After(Position::ZERO) => {
                 (ReadDirection::KeyspaceForward, oldest.max(Position::new(1)))
             }
@@ -209,7 +205,7 @@ impl<M> PageReader<'_, M> {
                 let end = self.keyspaces.stream(keyspace, stream)?;
                 revision = end.0;
                 let after = match end.1 {
-                    // None of its records is kept.
+                    // The stream has no retained records.
                     Position::ZERO if *after == Revision::ZERO => revision,
                     Position::ZERO if *after < revision => {
                         return Err(Refusal::RecordsDropped { oldest });
@@ -252,7 +248,7 @@ impl<M> PageReader<'_, M> {
             }
             match self.records.recent(page.keyspace, page.next) {
                 Some(record) => page.push(Arc::clone(record)),
-                // Whoever reads on has enough for now.
+                // Return a partial page rather than wait for the disk.
                 None if matches!(page.direction, ReadDirection::KeyspaceForward)
                     && !page.records.is_empty() =>
                 {
@@ -260,7 +256,7 @@ impl<M> PageReader<'_, M> {
                 }
                 None => {
                     if let ReadDirection::KeyspaceForward = page.direction {
-                        // Positions may have been left out.
+                        // Skip any gap in the positions.
                         let next = self.records.next_from(page.keyspace, page.next);
                         let next = next.unwrap_or(last.next());
                         if next != mem::replace(&mut page.next, next) {
@@ -277,7 +273,7 @@ impl<M> PageReader<'_, M> {
         self.out.reply(page.token, Ok(page.into_response()));
     }
 
-    /// Where the wanted record is on disk, or what says so.
+    /// Returns the disk read for the next record, or for the index root needed to locate it.
     fn plan_disk_read(&self, page: &PageRead) -> Result<FilePart, RecordReadError> {
         let file = self.records.file_containing(page.keyspace, page.next)?;
         let (offset, end) = match self.records.memory_index(file) {
@@ -287,7 +283,8 @@ impl<M> PageReader<'_, M> {
                 None => return Ok(file.root()),
             },
         };
-        // What follows in the keyspace is wanted as well, or else only its neighbours come along.
+        // A forward read of the keyspace reads ahead. Other reads fetch only the record's
+        // neighbours.
         let end = end.filter(|_| !matches!(page.direction, ReadDirection::KeyspaceForward));
         let len = end.map_or(READ_CHUNK_BYTES, |end| end.saturating_sub(offset));
         Ok(FilePart { file: file.name(), offset, len, kind: FilePartKind::Records })
@@ -302,7 +299,7 @@ impl<M> PageReader<'_, M> {
         self.pages.waiting.insert(ticket, (page, part));
     }
 
-    /// An answer that nobody waits for is ignored.
+    /// Handles a finished disk read. Unknown tickets are ignored.
     pub(crate) fn on_records_read(&mut self, ticket: Ticket, bytes: Option<Bytes>) {
         let Some((mut page, part)) = self.pages.waiting.remove(&ticket) else { return };
         let Some(bytes) = bytes else { return self.fail_read(&page, &RecordReadError::Unreadable) };
@@ -326,7 +323,7 @@ impl<M> PageReader<'_, M> {
         }
     }
 
-    /// Tells somebody why there is no reading on.
+    /// Fails a read, and marks the file as suspect if it was unreadable.
     fn fail_read(&mut self, page: &PageRead, cause: &RecordReadError) {
         let oldest = self.keyspaces.oldest_record(page.keyspace).unwrap_or_default();
         if let RecordReadError::Unreadable = cause
@@ -335,9 +332,9 @@ impl<M> PageReader<'_, M> {
             self.suspects.add([file.key()]);
         }
         let error = match cause {
-            // Its file went while it was looked for.
+            // If `oldest` has changed, retention may have removed the file during the read.
             RecordReadError::Unreadable if oldest == page.oldest => {
-                // Nothing says when the disk can read it again, or whether another member can.
+                // It is unknown whether a retry, here or on another member, can succeed.
                 let reason = "a record can't be read from this member's disk".into();
                 Error::Unknown { reason }
             }
@@ -359,20 +356,20 @@ impl<M> PageReader<'_, M> {
                 return self.fail_read(&page, &RecordReadError::Unreadable);
             };
             consumed += len;
-            // Behind the records there is their index.
+            // Skip the index frames that follow the records.
             if frame.head.kind == FrameKind::Record {
                 payloads.push(frame.payload);
             }
         }
         if consumed == 0 {
-            // A record that is longer than a part.
+            // The record is longer than the bytes read.
             let claimed = claimed_len(bytes).map_or(0, |len| len as u64);
             let len = if claimed > bytes.len() as u64 { claimed } else { 0 };
             return self.read_part(page, FilePart { len, ..part });
         }
         let start = payloads.first().and_then(|bytes| StoredRecordHeader::decode(bytes).ok());
         let start = start.map(|head| head.position);
-        // A file has its records without a gap.
+        // Positions within a file are contiguous.
         let find = |position: Position| {
             let index = position.get().checked_sub(start?.get())?;
             payloads.get(usize::try_from(index).ok()?)
@@ -394,7 +391,7 @@ impl<M> PageReader<'_, M> {
     }
 }
 
-/// A frame of a file's index.
+/// Decodes an index frame.
 fn read_frame<T: Decode>(part: FilePart, bytes: &[u8]) -> Option<T> {
     let FileName::Records { keyspace, first } = part.file else { return None };
     let frame = FrameCodec::records(keyspace, first).decode(bytes, part.offset).ok()?;

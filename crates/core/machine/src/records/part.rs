@@ -1,13 +1,13 @@
-//! What a reader of records asks of the disk, and why it may get nothing.
+//! Disk reads of record files, and their errors.
 
 use synod_wal::FileName;
 
-/// A part of a file to be read.
+/// A byte range to read from a record file.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FilePart {
     pub(super) file: FileName,
     pub(super) offset: u64,
-    /// About how many bytes.
+    /// The approximate length.
     pub(super) len: u64,
     pub(super) kind: FilePartKind,
 }
@@ -19,11 +19,10 @@ pub(super) enum FilePartKind {
     Root,
 }
 
-/// Why a record can't be read.
 #[derive(Debug)]
 pub(super) enum RecordReadError {
-    /// It is kept no longer.
+    /// Retention has dropped the record.
     Dropped,
-    /// It is not where it has to be.
+    /// The record should exist, but is missing or corrupt.
     Unreadable,
 }

@@ -1,11 +1,12 @@
-//! What the files have already of the records that a start applies again.
+//! Skips record writes during log replay if the files already contain them.
 //!
-//! The log since the last snapshot may be hundreds of megabytes, and nothing can be written while it is read. Mostly
-//! nothing has to be: the files got these records before. So the start compares, a few megabytes at a time, and keeps
-//! only what a file lacks or has otherwise. Full files are synced all the same.
+//! The log since the last snapshot may be hundreds of megabytes, and nothing can be written while
+//! it is read. Usually the files already have its records. Startup therefore compares them a few
+//! megabytes at a time, and keeps only writes whose bytes are missing or differ. Full files are
+//! synced regardless.
 //!
-//! After a failed sync the kernel may show bytes that the disk never gets. A file that is not the same past the cache
-//! counts as lacking everything.
+//! After a failed sync, the page cache may hold bytes that never reach the disk. If a file differs
+//! between cache and disk, all its replayed records are rewritten.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -20,14 +21,14 @@ use crate::image::DirectoryImage;
 /// Bytes of a file that are compared with the disk at a time.
 const COMPARE_CHUNK_BYTES: usize = 4 << 20;
 
-/// A comparison of the records that are applied with the files of a directory.
+/// Compares replayed records with the record files on disk.
 pub(crate) struct ReplayVerifier<'a, I> {
     image: &'a I,
-    /// Whether the disk itself has what is read, of each file that was looked at.
+    /// For each checked file, whether the disk matches the page cache.
     on_disk: BTreeMap<FileName, bool>,
-    /// What is still to be done.
+    /// The operations that must still run.
     pending: Vec<DiskOp>,
-    /// Keyspaces of which something is to be written. From there on their records stay in memory.
+    /// Keyspaces with a pending write. Their records stay in memory from that write on.
     dirty: BTreeSet<KeyspaceId>,
 }
 
@@ -36,7 +37,7 @@ impl<'a, I: DirectoryImage> ReplayVerifier<'a, I> {
         Self { image, on_disk: BTreeMap::new(), pending: Vec::new(), dirty: BTreeSet::new() }
     }
 
-    /// Takes what `records` is to write, and has it forget what is there.
+    /// Takes the queued writes of `records`, and drops those already on disk.
     pub(crate) fn compare(&mut self, records: &mut RecordStore) {
         let (writes, syncs) = merge_writes(mem::take(&mut records.unwritten));
         for (file, (offset, bytes)) in writes {
@@ -51,7 +52,8 @@ impl<'a, I: DirectoryImage> ReplayVerifier<'a, I> {
         records.on_verified(&self.dirty);
     }
 
-    /// Gives `records` back what is to be written. Answers the files that differ from the kernel's cache.
+    /// Returns the remaining writes to `records`, and lists the files that differ between disk and
+    /// page cache.
     pub(crate) fn finish(mut self, records: &mut RecordStore) -> Vec<FileName> {
         self.compare(records);
         records.unwritten = self.pending;
@@ -62,7 +64,8 @@ impl<'a, I: DirectoryImage> ReplayVerifier<'a, I> {
             .collect()
     }
 
-    /// Writes that join are one: a page that can't be read is healed only by a write that covers it whole.
+    /// Queues a write, merging it with an adjacent one: only a write that covers a whole unreadable
+    /// page repairs it.
     fn queue_write(&mut self, file: FileName, offset: u64, bytes: Vec<u8>) {
         let joined = self.pending.iter_mut().rev().find_map(|op| match op {
             DiskOp::Write { file: op_file, offset: start, bytes: earlier } => {
@@ -78,20 +81,21 @@ impl<'a, I: DirectoryImage> ReplayVerifier<'a, I> {
 
     fn is_stored(&mut self, file: FileName, offset: u64, bytes: &[u8]) -> bool {
         let image = self.image;
-        // The first bytes of a file to be asked for are its oldest that no snapshot vouches for.
+        // The first check of a file covers its oldest bytes that no snapshot has synced.
         image.read(file, offset, bytes.len()).is_ok_and(|found| found == bytes)
             && *self.on_disk.entry(file).or_insert_with(|| {
-                // The cache may lose what was just read, so these very bytes are asked for.
+                // The cache may evict the bytes just read, so compare this copy instead of
+                // rereading.
                 image.is_on_disk(file, offset, bytes)
                     && is_on_disk(image, file, offset + bytes.len() as u64)
             })
     }
 }
 
-/// For each file where a write begins, and its bytes.
+/// The offset and bytes of one write per file.
 type MergedWrites = BTreeMap<FileName, (u64, Vec<u8>)>;
 
-/// The writes to each file as one, and all else.
+/// Merges the writes to each file, and returns the other operations separately.
 fn merge_writes(ops: Vec<DiskOp>) -> (MergedWrites, Vec<DiskOp>) {
     let (mut writes, mut others) = (MergedWrites::new(), Vec::new());
     for op in ops {
@@ -109,7 +113,8 @@ fn merge_writes(ops: Vec<DiskOp>) -> (MergedWrites, Vec<DiskOp>) {
     (writes, others)
 }
 
-/// Whether the disk has all of a file from `offset` on. One answer for a file is what a flight recording keeps.
+/// Returns whether the whole file from `offset` on is on disk. A flight recording stores only one
+/// result per file.
 fn is_on_disk(image: &impl DirectoryImage, file: FileName, mut offset: u64) -> bool {
     loop {
         match image.read(file, offset, COMPARE_CHUNK_BYTES) {

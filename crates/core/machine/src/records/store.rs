@@ -1,4 +1,4 @@
-//! The row of files of each keyspace, and what is on its way into them.
+//! Tracks each keyspace's record files and their pending writes.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
@@ -14,47 +14,45 @@ use super::part::RecordReadError;
 use super::tail::RecordTail;
 use crate::options::MachineOptions;
 
-/// The files of a member, and what is to be written to them.
+/// A member's record files and their pending writes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RecordStore {
-    /// In the order of their records. Only the last of a keyspace still grows.
+    /// Only the last file of each keyspace is active.
     files: BTreeMap<(KeyspaceId, Position), RecordFile>,
-    /// What those have whose index is not written yet.
+    /// The indexes that are not on disk yet.
     indexes: BTreeMap<(KeyspaceId, Position), MemoryIndex>,
-    /// Those of them that are full since the last job.
+    /// Files that became full since the last job.
     closed: Vec<(KeyspaceId, Position)>,
-    /// The newest ones of each keyspace.
+    /// The newest records of each keyspace.
     tails: BTreeMap<KeyspaceId, RecordTail>,
     pub(super) unwritten: Vec<DiskOp>,
-    /// The last record of each keyspace that has new ones since that was asked last.
+    /// The last position of each keyspace with new records since `take_unannounced`.
     unannounced: BTreeMap<KeyspaceId, Position>,
-    /// The same since the last job.
+    /// The last position of each keyspace with new records since the last job.
     unsent: BTreeMap<KeyspaceId, Position>,
-    /// The first job that the disk had no room for.
+    /// The first job that failed because the disk was full.
     stalled: Option<Ticket>,
-    /// The job on its way that does it again.
+    /// The retry in flight.
     retrying: Option<Ticket>,
-    /// Files of which the disk has lost something.
     corrupt: BTreeSet<(KeyspaceId, Position)>,
-    /// Files whose records are kept no longer.
+    /// Files that retention has dropped, and that await removal.
     retired: Vec<(KeyspaceId, Position)>,
-    /// What each job on its way writes.
     in_flight: VecDeque<(Ticket, RecordWriteJob)>,
 }
 
-/// What a job writes.
+/// A disk job that writes records.
 #[derive(Clone, Debug)]
 struct RecordWriteJob {
-    /// The last record of each keyspace that has new ones.
+    /// The last position written for each keyspace.
     last_positions: BTreeMap<KeyspaceId, Position>,
-    /// Files whose index is written by it.
+    /// Files whose index this job writes.
     closed: Vec<(KeyspaceId, Position)>,
-    /// What it does, should it be done again.
+    /// Kept for a retry.
     ops: Vec<DiskOp>,
 }
 
 impl RecordStore {
-    /// Goes on from the files of a snapshot. `contents` is what those have that still grow.
+    /// Creates the store from a snapshot's files and the indexes of the active ones.
     pub(crate) fn new(files: &[RecordFile], indexes: ActiveIndexes) -> Self {
         let files = files.iter().map(|file| ((file.keyspace, file.first), *file)).collect();
         Self { files, indexes, ..Self::default() }
@@ -64,12 +62,13 @@ impl RecordStore {
         self.files.values().copied().collect()
     }
 
-    /// What the files lack, for who takes the state elsewhere and writes nothing here.
+    /// Returns the pending writes, for callers that export the state without writing to the
+    /// directory.
     pub(crate) fn into_unwritten(self) -> Vec<DiskOp> {
         self.unwritten
     }
 
-    /// Those that still grow.
+    /// Returns the last file of each keyspace.
     pub(crate) fn active_files(files: &[RecordFile]) -> impl Iterator<Item = &RecordFile> {
         let is_last = |(index, file): &(usize, &RecordFile)| {
             files.get(index + 1).is_none_or(|next| next.keyspace != file.keyspace)
@@ -77,7 +76,7 @@ impl RecordStore {
         files.iter().enumerate().filter(is_last).map(|(_, file)| file)
     }
 
-    /// The files of a keyspace, the oldest first.
+    /// Returns a keyspace's files, oldest first.
     pub(crate) fn keyspace_files(&self, keyspace: KeyspaceId) -> impl Iterator<Item = &RecordFile> {
         self.files
             .range((keyspace, Position::ZERO)..)
@@ -85,7 +84,7 @@ impl RecordStore {
             .take_while(move |file| file.keyspace == keyspace)
     }
 
-    /// The files whose records are all before `below` are needed no more but for snapshots.
+    /// Retires the files whose records are all before `below`. Snapshots may still need them.
     pub(crate) fn retire(&mut self, keyspace: KeyspaceId, below: Position) {
         let oldest = self.files.range(..=(keyspace, below)).next_back().map(|(key, _)| *key);
         let is_obsolete = |key: &(KeyspaceId, Position)| key.0 == keyspace && Some(*key) < oldest;
@@ -96,8 +95,8 @@ impl RecordStore {
         self.retired.extend(obsolete);
     }
 
-    /// Files that were found, or belonged to an earlier state, and are no part of this one. Those that are newer will
-    /// be written again.
+    /// Retires the files in `found` that are older than this state's. Newer ones will be
+    /// overwritten.
     pub(crate) fn retire_older(&mut self, found: impl Iterator<Item = (KeyspaceId, Position)>) {
         let is_obsolete = |key: &(KeyspaceId, Position)| {
             let oldest = self.keyspace_files(key.0).next();
@@ -111,7 +110,7 @@ impl RecordStore {
         !self.retired.is_empty()
     }
 
-    /// The retired files that are not among the ones `needed`.
+    /// Takes the retired files that are not in `needed`.
     pub(crate) fn take_retired(&mut self, needed: &[RecordFile]) -> Vec<FileName> {
         let is_needed = |key: &(KeyspaceId, Position)| needed.iter().any(|file| file.key() == *key);
         let (retired, obsolete): (Vec<_>, Vec<_>) =
@@ -119,7 +118,7 @@ impl RecordStore {
         self.retired = retired;
         let name = |(keyspace, first)| FileName::Records { keyspace, first };
         let obsolete: Vec<FileName> = obsolete.into_iter().map(name).collect();
-        // What is still to be written would bring them back.
+        // Pending writes would recreate the files.
         let job = self.in_flight.iter_mut().map(|(_, job)| &mut job.ops);
         for ops in job.chain([&mut self.unwritten]) {
             ops.retain(|op| match op {
@@ -130,7 +129,7 @@ impl RecordStore {
         obsolete
     }
 
-    /// All files, for who takes over from this state.
+    /// Returns all files, including retired ones, so that the next state can clean them up.
     pub(crate) fn into_keys(self) -> impl Iterator<Item = (KeyspaceId, Position)> {
         self.files.into_keys().chain(self.retired)
     }
@@ -139,7 +138,7 @@ impl RecordStore {
         self.files.get(&key)
     }
 
-    /// How much of a file is on disk, as far as is known.
+    /// Returns the length of a file without its pending writes.
     pub(crate) fn written_len(&self, key: (KeyspaceId, Position)) -> u64 {
         let Some(file) = self.file(key) else { return 0 };
         let job = self.in_flight.iter().flat_map(|(_, job)| &job.ops);
@@ -156,7 +155,7 @@ impl RecordStore {
         self.file(file.key()).filter(|local| !self.corrupt.contains(&local.key()))
     }
 
-    /// The first of these that is full, and is on disk as a whole.
+    /// Returns the first of `keys` whose file is full and completely written.
     pub(crate) fn first_full(
         &self,
         keys: &BTreeSet<(KeyspaceId, Position)>,
@@ -167,22 +166,20 @@ impl RecordStore {
         keys.iter().find(is_on_disk).copied()
     }
 
-    /// The disk has lost something of a file.
     pub(crate) fn mark_corrupt(&mut self, key: (KeyspaceId, Position)) {
         self.corrupt.insert(key);
     }
 
-    /// A file was written anew.
     pub(crate) fn mark_repaired(&mut self, key: (KeyspaceId, Position)) {
         self.corrupt.remove(&key);
     }
 
-    /// What files have that still grow.
+    /// Adds the indexes of repaired active files.
     pub(crate) fn add_indexes(&mut self, indexes: ActiveIndexes) {
         self.indexes.extend(indexes);
     }
 
-    /// Writes the records of the entry at `position`.
+    /// Queues the writes for the records of the entry at `position`.
     pub(crate) fn append(
         &mut self,
         options: &MachineOptions,
@@ -206,7 +203,7 @@ impl RecordStore {
         }
     }
 
-    /// The file in which a record goes.
+    /// Returns the file to append `record` to, rolling over if necessary.
     fn file_for(
         &mut self,
         record: &StoredRecord,
@@ -217,7 +214,7 @@ impl RecordStore {
         let local = self.files.range((keyspace, Position::ZERO)..=(keyspace, first));
         let last = local.last().map(|(key, file)| (*key, file.len, file.last.next() == first));
         match last {
-            // Positions may have been left out, and a file has none of that.
+            // Positions within a file are contiguous, so a gap starts a new file.
             Some((key, len, true)) if len < file_bytes => key,
             full => {
                 mark!(ReplicaRecordFileFull);
@@ -232,7 +229,7 @@ impl RecordStore {
         }
     }
 
-    /// Ends a full file with the index of its records.
+    /// Closes a full file by appending its index.
     fn close_file(
         &mut self,
         key: (KeyspaceId, Position),
@@ -247,20 +244,20 @@ impl RecordStore {
         }
         root.set_root_offset(self.files[&key].len);
         self.append_frame(key, &frame(FrameKind::RecordRoot), |out| root.encode(out));
-        // Snapshots sync only what still grows.
+        // Snapshots sync only active files.
         self.unwritten.push(DiskOp::Sync { file: self.files[&key].name() });
     }
 
-    /// Adds a frame to a file, and answers where it begins.
+    /// Appends a frame to a file and returns its offset.
     fn append_frame(
         &mut self,
         key: (KeyspaceId, Position),
         head: &FrameHeader,
         payload: impl FnOnce(&mut Vec<u8>),
     ) -> u64 {
-        let file = self.files.get_mut(&key).expect("it was chosen or made");
+        let file = self.files.get_mut(&key).expect("the file exists");
         let (name, offset) = (file.name(), file.len);
-        // What follows the last write belongs to it, and is encoded where it is written from.
+        // Extend the last write if it is adjacent, and encode directly into its buffer.
         let follows = matches!(self.unwritten.last(), Some(DiskOp::Write { file, offset: write_offset, bytes })
             if (*file, *write_offset + bytes.len() as u64) == (name, offset));
         if !follows {
@@ -275,22 +272,21 @@ impl RecordStore {
         offset
     }
 
-    /// What a file has, unless its index is on disk.
+    /// Returns a file's in-memory index, or `None` once the index is on disk.
     pub(super) fn memory_index(&self, file: &RecordFile) -> Option<&MemoryIndex> {
         self.indexes.get(&(file.keyspace, file.first))
     }
 
-    /// The keyspaces that have new records since the last time, with the last of each.
+    /// Returns the last position of each keyspace with new records since the previous call.
     pub(crate) fn take_unannounced(&mut self) -> BTreeMap<KeyspaceId, Position> {
         core::mem::take(&mut self.unannounced)
     }
 
-    /// Whether something is to be written now.
     pub(crate) fn has_unwritten(&self) -> bool {
         !self.unwritten.is_empty()
     }
 
-    /// What is to be written now, in order, by the job with this ticket.
+    /// Takes the queued operations, and tracks them as the job `ticket`.
     pub(crate) fn take_unwritten(&mut self, ticket: Ticket) -> Vec<DiskOp> {
         let (last_positions, closed) =
             (core::mem::take(&mut self.unsent), core::mem::take(&mut self.closed));
@@ -300,17 +296,17 @@ impl RecordStore {
         ops
     }
 
-    /// Whether the job with this ticket writes records.
+    /// Returns whether the job `ticket` writes records.
     pub(crate) fn owns_job(&self, ticket: Ticket) -> bool {
         self.in_flight.iter().any(|(job, _)| *job == ticket)
     }
 
-    /// Whether records wait for room on the disk.
+    /// Returns whether record writes are waiting for disk space.
     pub(crate) fn is_stalled(&self) -> bool {
         self.stalled.is_some() || self.retrying.is_some()
     }
 
-    /// There was no room for what this job writes. Answers whether that is new.
+    /// Records that a job failed on a full disk. Returns `false` if writes were already stalled.
     pub(crate) fn stall(&mut self, ticket: Ticket) -> bool {
         let is_new = !self.is_stalled();
         self.retrying = None;
@@ -318,10 +314,11 @@ impl RecordStore {
         is_new
     }
 
-    /// What was not written, if anything was not, and all after it, to be written by the job with this ticket.
+    /// Merges the failed job and all later writes into the job `ticket`. Returns `None` if no job
+    /// awaits a retry.
     pub(crate) fn retry(&mut self, ticket: Ticket) -> Option<Vec<DiskOp>> {
         let from = self.stalled.take()?;
-        // It is the last of those that follow.
+        // Include the writes that are still queued.
         self.take_unwritten(ticket);
         let first_failed = self.in_flight.partition_point(|(job, _)| *job < from);
         let mut merged =
@@ -339,7 +336,7 @@ impl RecordStore {
         Some(ops)
     }
 
-    /// The job with this ticket, and all before it, are done.
+    /// Handles the completion of all jobs up to `ticket`.
     pub(crate) fn on_written(&mut self, ticket: Ticket) {
         self.retrying.take_if(|retrying| *retrying <= ticket);
         let is_done = |job: Ticket| job <= ticket && self.stalled.is_none_or(|from| job < from);
@@ -355,7 +352,7 @@ impl RecordStore {
         }
     }
 
-    /// The files have all that was appended, but for the keyspaces that are `lacking`.
+    /// Marks all replayed records as written, except in the `dirty` keyspaces.
     pub(super) fn on_verified(&mut self, dirty: &BTreeSet<KeyspaceId>) {
         let is_on_disk = |keyspace: &KeyspaceId| !dirty.contains(keyspace);
         for (keyspace, last) in self.unsent.iter().filter(|(keyspace, _)| is_on_disk(keyspace)) {
@@ -366,7 +363,7 @@ impl RecordStore {
         }
     }
 
-    /// The record at a position, if it is in memory.
+    /// Returns the record at `position` if it is in memory.
     pub(super) fn recent(
         &self,
         keyspace: KeyspaceId,
@@ -375,7 +372,7 @@ impl RecordStore {
         self.tails.get(&keyspace)?.get(position)
     }
 
-    /// The file that has a record.
+    /// Returns the file that would hold `position`.
     pub(super) fn file_containing(
         &self,
         keyspace: KeyspaceId,
@@ -385,7 +382,7 @@ impl RecordStore {
         files.last().map(|(_, file)| file).ok_or(RecordReadError::Unreadable)
     }
 
-    /// The first record from a position on.
+    /// Returns the first position at or after `position` that has a record.
     pub(super) fn next_from(&self, keyspace: KeyspaceId, position: Position) -> Option<Position> {
         match self.file_containing(keyspace, position) {
             Ok(file) if position <= file.last => Some(position),
@@ -396,7 +393,7 @@ impl RecordStore {
         }
     }
 
-    /// How much of a file can be read. What is not written yet is in memory.
+    /// Returns the length of the file's prefix that is safe to read. Later records are in memory.
     pub(super) fn readable_len(&self, name: FileName) -> u64 {
         let FileName::Records { keyspace, first } = name else { return 0 };
         let Some(file) = self.files.get(&(keyspace, first)) else { return 0 };

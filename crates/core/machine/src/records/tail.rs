@@ -10,12 +10,12 @@ use synod_wal::FileName;
 /// Bytes of records that stay in memory once they are written.
 const BYTES_MAX: usize = 4 << 20;
 
-/// What a record takes beside its content.
+/// Memory overhead per record.
 const OVERHEAD: usize = 256;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct RecordTail {
-    /// Without gap, each with its place on disk.
+    /// Contiguous records, each with its file and offset.
     records: VecDeque<(Arc<StoredRecord>, (FileName, u64))>,
     bytes: usize,
 }
@@ -26,7 +26,7 @@ impl RecordTail {
         self.records.push_back((record, location));
     }
 
-    /// All up to `written` are on disk.
+    /// Evicts records over the size limit, but only up to `written`, the last position on disk.
     pub(super) fn on_written(&mut self, written: Position) {
         while self.bytes > BYTES_MAX
             && let Some((record, _)) = self.records.front()
@@ -37,7 +37,6 @@ impl RecordTail {
         }
     }
 
-    /// The record at a position, if it is here.
     pub(super) fn get(&self, position: Position) -> Option<&Arc<StoredRecord>> {
         let (first, _) = self.records.front()?;
         let index = position.get().checked_sub(first.position.get())?;
@@ -45,7 +44,7 @@ impl RecordTail {
         Some(record)
     }
 
-    /// Where the first record that is here begins on disk. All before it is written.
+    /// Returns the file and offset of the oldest cached record. All earlier records are written.
     pub(super) fn start_location(&self) -> Option<(FileName, u64)> {
         self.records.front().map(|(_, location)| *location)
     }

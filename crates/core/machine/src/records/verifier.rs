@@ -1,4 +1,4 @@
-//! Files of records that come from elsewhere, checked as they arrive.
+//! Incremental verification of record files.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -9,14 +9,13 @@ use super::file::{ActiveIndexes, RecordFile};
 use super::index::MemoryIndex;
 use super::store::RecordStore;
 
-/// The files of a snapshot that come from another member, one after the other.
+/// Verifies a sequence of record files as their bytes arrive.
 #[derive(Debug)]
 pub(crate) struct RecordFileVerifier {
     expected: Vec<RecordFile>,
     current_index: usize,
-    /// What is there of the present one.
+    /// The verified prefix of the current file.
     current: Option<(RecordFile, MemoryIndex)>,
-    /// The beginning of a frame.
     partial_frame: Vec<u8>,
     indexes: ActiveIndexes,
 }
@@ -32,7 +31,7 @@ impl RecordFileVerifier {
         }
     }
 
-    /// Goes on to the next byte that `own` lacks. Answers how many are there before it.
+    /// Advances to the next byte that `local` lacks. Returns the number of bytes skipped.
     pub(crate) fn skip(&mut self, local: &RecordStore) -> u64 {
         let mut skipped = 0;
         while self.current.is_none()
@@ -49,9 +48,10 @@ impl RecordFileVerifier {
         skipped
     }
 
-    /// Takes the bytes that follow, of one file, and answers what to write.
+    /// Verifies the next bytes, which must lie within one file, and returns the write that stores
+    /// them.
     pub(crate) fn push(&mut self, bytes: &[u8]) -> Result<DiskOp, &'static str> {
-        let (current, index) = self.current.as_mut().ok_or("nothing more")?;
+        let (current, index) = self.current.as_mut().ok_or("trailing data")?;
         let offset = current.len + self.partial_frame.len() as u64;
         let write = DiskOp::Write { file: current.name(), offset, bytes: bytes.to_vec() };
         self.partial_frame.extend_from_slice(bytes);
@@ -60,12 +60,13 @@ impl RecordFileVerifier {
         let is_end =
             current.len + self.partial_frame.len() as u64 >= self.expected[self.current_index].len;
         if is_end && !self.try_finish_file() {
-            return Err("the records of another history");
+            return Err("records that do not match the snapshot");
         }
         Ok(write)
     }
 
-    /// Goes on to the next file if the present one is as it is wanted.
+    /// Advances to the next file if the current one matches its expected metadata. Returns whether
+    /// it did.
     fn try_finish_file(&mut self) -> bool {
         let expected = &self.expected[self.current_index];
         let complete = self.current.take_if(|(current, _)| current == expected);
@@ -77,7 +78,7 @@ impl RecordFileVerifier {
         true
     }
 
-    /// What those files have that still grow, once all are there.
+    /// Returns the indexes of the active files. Call it once all files are complete.
     pub(crate) fn into_indexes(self) -> ActiveIndexes {
         self.indexes
     }
