@@ -9,7 +9,7 @@ use synod_toml::{NodeValue, TomlEntry, TomlNode};
 use crate::reader::ManifestReader;
 use crate::reference::ServiceScope;
 
-/// Reads the directory of each of so many instances, as an absolute path.
+/// Reads `data` as an absolute path, and checks that each instance gets its own directory.
 pub(crate) fn read_data(
     scope: ServiceScope<'_>,
     node: &TomlNode,
@@ -37,16 +37,20 @@ pub(crate) fn read_data(
     }
     let path = map_path(&path, |path| resolve_path(base, path));
     if instances > 1 && !path.segments.contains(&TemplateSegment::InstanceSlot) {
-        let help = format!("give each its own: data = \"{text}/${{instance.slot}}\"");
-        reader.report_help(node, format!("{instances} instances cannot own one directory"), help);
+        let help = format!("give each instance its own: data = \"{text}/${{instance.slot}}\"");
+        reader.report_help(
+            node,
+            format!("{instances} instances cannot share one data directory"),
+            help,
+        );
         return None;
     }
     Some(path)
 }
 
-/// Changes a path in which nothing but the instance's slot is left open.
+/// Applies `change` to a path template whose only reference is `${instance.slot}`.
 pub(crate) fn map_path(path: &Template, change: impl FnOnce(&str) -> PathBuf) -> Template {
-    // Stands for the slot meanwhile. No text of a manifest holds one.
+    // A placeholder for the slot. Manifest strings never contain NUL.
     const SLOT: &str = "\0";
     let text = |part: &TemplateSegment| match part {
         TemplateSegment::Literal(text) => text.clone(),
@@ -63,8 +67,8 @@ pub(crate) fn map_path(path: &Template, change: impl FnOnce(&str) -> PathBuf) ->
     mapped
 }
 
-/// Reports services that would own one directory, or one inside another's. A task may share one:
-/// it prepares what the service that needs it will own.
+/// Reports services whose data directories are equal or nested. Tasks are exempt, because a task
+/// may prepare the directory of a service that needs it.
 pub(crate) fn check_data_dirs_disjoint(
     reader: &ManifestReader<'_>,
     entries: &[TomlEntry],
@@ -85,7 +89,7 @@ pub(crate) fn check_data_dirs_disjoint(
         let Some(other) = overlaps else { continue };
         let entry = entries.iter().find(|entry| entry.key == service.name);
         let node = entry.and_then(|entry| entry.node.get("data"));
-        let message = format!("service {other:?} owns this directory, or one that it is in");
+        let message = format!("service {other:?} already owns this directory or a parent of it");
         let help = "give each service a directory of its own";
         reader.report_help(node.expect("the service has a directory"), message, help);
     }

@@ -1,4 +1,4 @@
-//! Every default of the manifest, and the bounds of what may be given instead.
+//! Default values and allowed ranges of manifest keys.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -29,7 +29,7 @@ pub(crate) const ROUTE_TIMEOUT_RANGE: RangeInclusive<Duration> = ms(1)..=DAY;
 pub(crate) const ROUTE_WEIGHT: u32 = 1;
 pub(crate) const ROUTE_WEIGHT_RANGE: RangeInclusive<u32> = 0..=10_000;
 
-/// The gateway's host for routes that name none.
+/// Returns the default host of a route.
 pub(crate) fn route_host(app: &str) -> String {
     format!("{app}.localhost")
 }
@@ -61,7 +61,7 @@ pub(crate) const PROBE_TIMEOUT_RANGE: RangeInclusive<Duration> = ms(1)..=HOUR;
 pub(crate) const PROBE_FAILS_RANGE: RangeInclusive<u32> = 1..=1000;
 pub(crate) const PROBE_GRACE_RANGE: RangeInclusive<Duration> = ms(0)..=DAY;
 
-/// The health of a service that says nothing about it: ready when its first port accepts.
+/// Returns the default probes: a service is ready once its first port accepts connections.
 pub(crate) fn health(service: &OutlineService<'_>) -> Health {
     let tcp = |port: &str| ProbeAction::Tcp { port: port.to_owned() };
     let ready = match (service.kind, service.ports.first()) {
@@ -78,10 +78,10 @@ pub(crate) const RESET_RANGE: RangeInclusive<Duration> = ms(0)..=DAY;
 pub(crate) const TRIES_RANGE: RangeInclusive<u32> = 1..=1000;
 pub(crate) const EXIT_CODE_RANGE: RangeInclusive<u32> = 0..=255;
 
-/// What follows an exit when nothing is said about it.
+/// Returns the default restart policy.
 ///
-/// Many servers answer TERM by exiting with 143 (128 + 15), which is well for something that
-/// was told to stop; a task that was told to stop is not done.
+/// Many servers exit with 143 (128 + 15) on SIGTERM. That is a clean exit for a service, but a
+/// terminated task has not completed.
 pub(crate) fn restart(kind: Kind) -> Restart {
     let ok_exit = match kind {
         Kind::Service => vec![0, 143],
@@ -98,7 +98,6 @@ pub(crate) fn restart(kind: Kind) -> Restart {
 
 pub(crate) const STOP_GRACE_RANGE: RangeInclusive<Duration> = ms(0)..=HOUR;
 
-/// How an instance is asked to end when nothing is said about it.
 pub(crate) fn stop() -> Stop {
     Stop { signal: "TERM".to_owned(), grace: seconds(10) }
 }

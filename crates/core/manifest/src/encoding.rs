@@ -1,18 +1,18 @@
-//! From the bytes of a file to the text of a manifest.
+//! Decodes the bytes of a manifest file.
 
-/// Why bytes are no text.
+/// A file that is not UTF-8 or UTF-16 text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TextError {
-    /// A byte that is of another encoding. Line and column count from 1.
+    /// Invalid UTF-8. The line and column are 1-based.
     #[error(
-        "{line}:{column}: the byte 0x{byte:02X}{} is not UTF-8; save the file in the encoding UTF-8",
+        "{line}:{column}: the byte 0x{byte:02X}{} is not UTF-8; save the file as UTF-8",
         latin_1_note(*.byte)
     )]
     Encoding {
         line: usize,
         /// The column in characters.
         column: usize,
-        /// The first byte that does not fit.
+        /// The first invalid byte.
         byte: u8,
     },
     #[error("1:1: this is not a text file")]
@@ -23,18 +23,17 @@ fn latin_1_note(byte: u8) -> String {
     if byte < 0xa0 { String::new() } else { format!(", {} in Latin-1,", char::from(byte)) }
 }
 
-/// The text in the bytes of a file, as editors of all systems save it: in UTF-8, or in UTF-16 as Windows
-/// does, with any line ends. The ends are `\n` in the text, also inside of strings, so that a shell that
-/// is given them finds its commands.
+/// Decodes UTF-8, or UTF-16 as Windows editors save it. Converts all line endings to `\n`, even
+/// inside strings, because `\r` would break shell commands.
 ///
 /// # Errors
 ///
-/// When it is another encoding, or no text.
+/// Fails if the file has another encoding or is binary.
 pub fn decode_text(bytes: &[u8]) -> Result<String, TextError> {
     let text = match bytes {
         [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes)?,
         [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes)?,
-        // Without a mark, but a manifest begins with ASCII.
+        // UTF-16 without a byte order mark: a manifest starts with an ASCII character.
         [1..=0xff, 0, ..] => decode_utf16(bytes, u16::from_le_bytes)?,
         [0, 1..=0xff, ..] => decode_utf16(bytes, u16::from_be_bytes)?,
         _ => decode_utf8(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes))?,
@@ -60,7 +59,7 @@ fn decode_utf8(bytes: &[u8]) -> Result<String, TextError> {
     if bytes.contains(&0) {
         return Err(TextError::NotText);
     }
-    let valid = str::from_utf8(valid).expect("it is valid up to there");
+    let valid = str::from_utf8(valid).expect("the prefix is valid UTF-8");
     let column = valid.chars().rev().take_while(|character| *character != '\n').count() + 1;
     Err(TextError::Encoding { line: valid.matches('\n').count() + 1, column, byte: rest[0] })
 }
@@ -93,7 +92,7 @@ mod tests {
         let error = decode_text(b"x = 1\r\na = 'g\xfcn'").unwrap_err();
         assert_eq!(
             error.to_string(),
-            "2:7: the byte 0xFC, ü in Latin-1, is not UTF-8; save the file in the encoding UTF-8"
+            "2:7: the byte 0xFC, ü in Latin-1, is not UTF-8; save the file as UTF-8"
         );
         for bytes in [&b"\x7fELF\x02\x01\0\xff"[..], b"\xff\xfea\0b", b"a = '\0'"] {
             assert_eq!(decode_text(bytes), Err(TextError::NotText), "{bytes:x?}");

@@ -1,31 +1,30 @@
-//! Files of lines `NAME=value`, as Docker Compose and the dotenv libraries read them.
+//! Parses `.env` files, as Docker Compose and the dotenv libraries do.
 //!
-//! There is no standard. Where the readers differ, a value stays as it was written: `pa$word` loses nothing
-//! unless there is a variable `word`.
+//! The format has no standard. Where parsers disagree, a value stays as written: `pa$word` is
+//! unchanged unless a variable `word` exists.
 
 use std::collections::BTreeMap;
 
-/// The variables of a file, and those that are looked up in the text of the file.
 type EnvVars = BTreeMap<String, String>;
 
-/// Why a file can't be read.
+/// A syntax error in an env file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {message}")]
 pub struct EnvFileError {
-    /// The line, from 1.
+    /// The 1-based line number.
     pub line: usize,
-    /// What is wrong there, and what to do. It quotes no value.
+    /// The error and its fix. Never includes a value, which may be secret.
     pub message: String,
 }
 
-/// Reads the text of a file. `value_of` says what `$NAME`, `${NAME}` and `${NAME:-default}` stand for in
-/// it, and is given the variables of the lines before.
+/// Parses an env file. `lookup` resolves the names in `$NAME`, `${NAME}` and `${NAME:-default}`,
+/// given the variables of the preceding lines.
 ///
-/// A line with a name alone, which elsewhere hands a variable of the caller on, changes nothing: instances
-/// inherit all of them.
+/// A line with only a name is ignored. Other tools use it to pass on a variable of the caller, but
+/// instances inherit all of those.
 ///
 /// # Errors
-/// For the first line that is none of these.
+/// Fails at the first malformed line.
 pub fn parse_env_file(
     text: &str,
     lookup: &dyn Fn(&EnvVars, &str) -> Option<String>,
@@ -46,41 +45,43 @@ pub fn parse_env_file(
         let quote = value.trim_start().chars().next().filter(|first| "'\"`".contains(*first));
         let expand =
             |text: &str, is_quoted| expand(text, is_quoted, &|name: &str| lookup(&variables, name));
-        let value = match quote {
-            Some(quote) => {
-                // It may go on over the next lines.
-                let start = rest.len() - after.len() - usize::from(rest.len() > line.len());
-                let start = start - value.trim_start().len() + 1;
-                let (inner, end) = split_at_closing_quote(&rest[start..], quote).ok_or_else(|| {
-                    fail("the quote is not closed; a value that begins with one needs another around it")
+        let value =
+            match quote {
+                Some(quote) => {
+                    // A quoted value may span several lines.
+                    let start = rest.len() - after.len() - usize::from(rest.len() > line.len());
+                    let start = start - value.trim_start().len() + 1;
+                    let (inner, end) = split_at_closing_quote(&rest[start..], quote).ok_or_else(|| {
+                    fail("the quote is not closed; if the quote is part of the value, wrap the \
+                         value in different quotes")
                 })?;
-                let (tail, next) = end.split_once('\n').unwrap_or((end, ""));
-                if !matches!(tail.trim_start().chars().next(), None | Some('#')) {
-                    return Err(fail(
-                        "only a comment may follow a closing quote; put '...' around the value",
-                    ));
+                    let (tail, next) = end.split_once('\n').unwrap_or((end, ""));
+                    if !matches!(tail.trim_start().chars().next(), None | Some('#')) {
+                        return Err(fail(
+                            "only a comment may follow a closing quote; put '...' around the value",
+                        ));
+                    }
+                    let value = match quote {
+                        '"' => expand(inner, true),
+                        '\'' => inner.replace("\\'", "'"),
+                        _ => inner.to_owned(),
+                    };
+                    rest = next;
+                    value
                 }
-                let value = match quote {
-                    '"' => expand(inner, true),
-                    '\'' => inner.replace("\\'", "'"),
-                    _ => inner.to_owned(),
-                };
-                rest = next;
-                value
-            }
-            None => {
-                rest = after;
-                expand(strip_comment(value), false)
-            }
-        };
+                None => {
+                    rest = after;
+                    expand(strip_comment(value), false)
+                }
+            };
         variables.insert(name.to_owned(), value);
     }
     Ok(variables)
 }
 
-/// The name of a line and what follows the `=`; `None` for a line that sets nothing.
+/// Splits a line into name and raw value. Returns `None` if it assigns nothing.
 fn split_assignment(line: &str) -> Result<Option<(&str, &str)>, &'static str> {
-    // Files that were joined keep their byte order marks.
+    // Concatenated files can have a byte order mark on any line.
     let line = line.trim_start_matches('\u{feff}').trim_start();
     if line.is_empty() || line.starts_with('#') {
         return Ok(None);
@@ -98,14 +99,13 @@ fn split_assignment(line: &str) -> Result<Option<(&str, &str)>, &'static str> {
     }
 }
 
-/// A value without quotes: a comment begins after a blank.
+/// Trims an unquoted value and removes its comment, which starts at a `#` after whitespace.
 fn strip_comment(value: &str) -> &str {
     let comment =
         value.match_indices('#').find(|(index, _)| value[..*index].ends_with([' ', '\t']));
     value[..comment.map_or(value.len(), |(index, _)| index)].trim()
 }
 
-/// What stands before the closing quote, and what behind it.
 fn split_at_closing_quote(text: &str, quote: char) -> Option<(&str, &str)> {
     let mut is_escaped = false;
     for (index, character) in text.char_indices() {
@@ -117,7 +117,7 @@ fn split_at_closing_quote(text: &str, quote: char) -> Option<(&str, &str)> {
     None
 }
 
-/// Fills references in, and in quotes takes `\n` and the like for what they mean.
+/// Substitutes references and, if `is_quoted`, decodes escapes such as `\n`.
 fn expand(text: &str, is_quoted: bool, lookup: &dyn Fn(&str) -> Option<String>) -> String {
     let mut out = String::new();
     let mut rest = text;
@@ -145,8 +145,8 @@ fn expand(text: &str, is_quoted: bool, lookup: &dyn Fn(&str) -> Option<String>) 
     out + rest
 }
 
-/// The value of the reference with which the text begins, and what follows it. A dollar that none of our
-/// variables explains is part of a password, most likely.
+/// Resolves the reference at the start of `text`, and returns its value and the remaining text. An
+/// undefined `$name` is not a reference: it is probably part of a password.
 fn resolve_reference<'a>(
     text: &'a str,
     lookup: &dyn Fn(&str) -> Option<String>,
@@ -174,7 +174,7 @@ fn resolve_reference<'a>(
     Some((value, &after[1..]))
 }
 
-/// Where the brace is closed that was opened before the text.
+/// Returns the index of the `}` that closes a brace opened before `text`.
 fn closing_brace(text: &str) -> Option<usize> {
     let mut depth = 1;
     text.find(|character| {
@@ -187,7 +187,7 @@ fn closing_brace(text: &str) -> Option<usize> {
 mod tests {
     use super::*;
 
-    /// The file's own variables first, then `HOME` and an empty `EMPTY`.
+    /// Parses `text` in an environment with `HOME` and an empty `EMPTY`.
     fn read(text: &str) -> Result<Vec<String>, EnvFileError> {
         let variables = parse_env_file(text, &|defined, name| match name {
             "HOME" => Some("/h".to_owned()),

@@ -1,4 +1,4 @@
-//! An app as a manifest in which nothing is left to a default.
+//! Renders an app as a manifest with explicit defaults.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -13,10 +13,10 @@ use synod_toml::is_bare_key;
 
 use crate::data::map_path;
 
-/// The app as TOML with every default written out.
+/// Renders the app as TOML with every default written out.
 ///
-/// Parsed as the file at [`App::path`] it gives an equal app. Directories are given relative to
-/// that file where they are below it.
+/// Parsing the result at [`App::path`] gives an equal app. Paths under the manifest's directory are
+/// written as relative paths.
 #[must_use]
 pub fn expand(app: &App) -> String {
     let mut out = format!("app = {}\n", quote_literal(&app.name));
@@ -221,7 +221,7 @@ fn saga_step_fields(step: &SagaStep) -> Vec<String> {
     fields
 }
 
-/// Where a service takes requests, as the manifest names it.
+/// Formats an endpoint in manifest syntax.
 fn format_endpoint(Listener { service, port, path }: &Listener) -> String {
     format!("{service}:{port}{path}")
 }
@@ -271,7 +271,7 @@ fn format_probe(role: ProbeRole, probe: Option<&Probe>) -> String {
     inline_table(fields)
 }
 
-/// A directory as the manifest names it.
+/// Returns `dir` relative to `base`, or unchanged if it is outside `base`.
 fn relative(dir: &Path, base: &Path) -> String {
     match dir.strip_prefix(base) {
         Ok(relative_path) if relative_path.as_os_str().is_empty() => ".".to_owned(),
@@ -290,7 +290,7 @@ fn inline_table(fields: impl IntoIterator<Item = String>) -> String {
     format!("{{ {} }}", fields.join(", "))
 }
 
-/// Text that holds no references.
+/// Quotes `text`, escaping anything that looks like a reference.
 fn quote_literal(text: &str) -> String {
     quote_template(&Template::literal(text))
 }
@@ -303,7 +303,7 @@ fn key(name: &str) -> String {
     if is_bare_key(name) { name.to_owned() } else { quote(name) }
 }
 
-/// A TOML basic string.
+/// Formats `text` as a TOML basic string.
 fn quote(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 2);
     out.push('"');

@@ -14,7 +14,7 @@ pub(crate) const HEALTH_KEYS: SectionKeys =
     SectionKeys { supported: &["live", "ready", "start"], planned: &[] };
 pub(crate) const PROBE_KEYS: SectionKeys =
     SectionKeys { supported: &["check", "every", "fails", "grace", "timeout"], planned: &[] };
-/// A start probe has to pass once before its grace is over; how often it fails is no matter.
+/// A start probe has no `fails`: it only has to pass once within its grace period.
 pub(crate) const START_PROBE_KEYS: SectionKeys =
     SectionKeys { supported: &["check", "every", "grace", "timeout"], planned: &[] };
 
@@ -25,8 +25,8 @@ pub(crate) fn read_health(
     service: &OutlineService<'_>,
 ) -> Option<Health> {
     if service.kind == Kind::Task {
-        let help = "a task is done when it exits; leave health out";
-        reader.report_help(node, "a task has no health", help);
+        let help = "a task is done when it exits; remove health";
+        reader.report_help(node, "a task cannot have health probes", help);
         return None;
     }
     let section = ManifestSection::open(reader, node, &HEALTH_KEYS)?;
@@ -41,7 +41,7 @@ pub(crate) fn read_health(
     Some(Health { ready: ready?, live: live?, start: start? })
 }
 
-/// Reads a probe. The outer `None` is a problem, the inner one a probe that is turned off.
+/// Reads a probe. Returns `None` if it is invalid, and `Some(None)` if it is disabled.
 fn read_probe(
     reader: &ManifestReader<'_>,
     node: &TomlNode,
@@ -86,7 +86,8 @@ fn read_probe(
     Some(Some(probe))
 }
 
-/// What [`expand`](crate::expand) writes for the default: no single duration says it.
+/// Returns whether the value is `"auto"`. [`expand`](crate::expand) writes that for the default
+/// interval, which is not a single duration.
 fn is_auto(node: &TomlNode) -> bool {
     matches!(&node.value, NodeValue::String(text) if text == "auto")
 }
@@ -112,13 +113,13 @@ fn read_check(
         ("exec", Some(command)) => read_exec(reader, node, command),
         ("grpc", argument) => read_grpc(reader, node, service, argument),
         ("exec" | "http" | "log", None) => {
-            let message = format!("{word:?} needs something after a colon");
+            let message = format!("{word:?} needs an argument after a colon");
             reader.report_help(node, message, CHECK_HELP);
             None
         }
         _ => {
             let suggestion = did_you_mean(word, ["exec", "grpc", "http", "log", "none", "tcp"]);
-            reader.report_help(node, format!("there is no check {text:?}{suggestion}"), CHECK_HELP);
+            reader.report_help(node, format!("unknown check {text:?}{suggestion}"), CHECK_HELP);
             None
         }
     }
@@ -150,7 +151,7 @@ fn read_grpc(
             Some(port) => port.name.clone(),
             None => {
                 let help = format!("give [service.{}] a port with proto = \"grpc\"", service.name);
-                reader.report_help(node, "there is no grpc port to ask", help);
+                reader.report_help(node, "there is no grpc port to probe", help);
                 return None;
             }
         },
@@ -176,19 +177,19 @@ fn read_http(
     };
     let (port, path) = argument.split_at(slash);
     if path.starts_with("//") {
-        let help = "leave the host out, it is the instance's own: \"http:/healthz\"";
+        let help = "omit the host; the probe connects to the instance: \"http:/healthz\"";
         reader.report_help(node, "an http check takes a path, not an address", help);
         return None;
     }
     if !is_request_path(path) {
-        let help = "a path is visible ASCII; encode the rest as %XX, and leave # out";
+        let help = "a path must be visible ASCII without #; encode other characters as %XX";
         reader.report_help(node, format!("{path:?} is not a path"), help);
         return None;
     }
     if port.is_empty() {
         let Some(port) = service.first_port(&[Protocol::Http]) else {
             let help = format!("give [service.{}] a port that speaks http", service.name);
-            reader.report_help(node, "there is no http port to ask", help);
+            reader.report_help(node, "there is no http port to probe", help);
             return None;
         };
         return Some(ProbeAction::Http { port: port.name.clone(), path: path.to_owned() });
@@ -211,7 +212,7 @@ fn read_log(
 ) -> Option<ProbeAction> {
     if role == ProbeRole::Live {
         let help = "use a log check for ready or start";
-        reader.report_help(node, "a log line does not show that the service still lives", help);
+        reader.report_help(node, "a log line does not show that the service is still alive", help);
         return None;
     }
     if pattern.is_empty() {
@@ -226,7 +227,7 @@ fn read_log(
     Some(ProbeAction::Log { pattern: pattern.to_owned() })
 }
 
-/// A port by name, or the first one.
+/// Resolves a port name, which defaults to the service's first port.
 fn find_port(
     reader: &ManifestReader<'_>,
     node: &TomlNode,
@@ -237,7 +238,7 @@ fn find_port(
         Some(name) => service.port(name).map(|port| port.name.clone()),
         None => service.ports.first().map(|first| first.port.name.clone()).ok_or_else(|| {
             let help = format!("give [service.{}] a port, or use a log check", service.name);
-            ("there is no port to ask".to_owned(), help)
+            ("there is no port to probe".to_owned(), help)
         }),
     };
     found.map_err(|(message, help)| reader.report_help(node, message, help)).ok()

@@ -1,18 +1,16 @@
 //! Splits text into literals and `${...}` references.
 //!
-//! Dollars mean something only right before a brace. There, two dollars are one that is meant
-//! literally: `$${x}` is the text `${x}`, and `$$${x}` is a dollar and a reference. `$HOME` and
-//! `$$` stay as they are.
+//! `$` is special only directly before `{`. There, `$$` is a literal `$`: `$${x}` is the text
+//! `${x}`, and `$$${x}` is a `$` and a reference. `$HOME` and `$$` are unchanged.
 
-/// A part of a text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TextPiece {
     Literal(String),
-    /// What stands between `${` and `}`.
+    /// The text between `${` and `}`.
     Reference(String),
 }
 
-/// Cuts text at its references. `None` when one is never closed.
+/// Splits `text` at its references. Returns `None` if a reference is not closed.
 pub(crate) fn split_references(text: &str) -> Option<Vec<TextPiece>> {
     let mut pieces = Vec::new();
     let mut literal = String::new();

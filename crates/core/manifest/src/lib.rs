@@ -1,16 +1,14 @@
-//! The app manifest: parsing with positions, checking, defaults and typed references.
+//! Parses and validates app manifests.
 //!
-//! One TOML file describes an app, the same for a laptop and a fleet. [`parse`] turns its text
-//! into an [`App`](synod_spec::App), the checked form: every default is filled in, every reference is known to
-//! resolve. What is wrong comes back as a list of `Problem`s, all of them at once, each with
-//! its line, its column and what to do. [`expand`] goes the other way and writes every default
-//! out. Nothing here touches files, clocks or the network.
+//! One TOML file describes an app, on a laptop or a fleet. [`parse`] turns its text into an
+//! [`App`](synod_spec::App), with every default filled in and every reference checked. On failure
+//! it returns all problems at once, each with a line, a column and a hint. [`expand`] does the
+//! reverse, and writes every default out. This crate uses no files, clocks or network.
 //!
-//! Parsing takes four steps: TOML text to a tree of values that know their places
-//! (`synod-toml`); a profile laid over it and the variables filled in (`parse`, `vars`); a first
-//! look that gathers the names others may refer to (`outline`); then one reader per table of the
-//! manifest (`service`, `health`, `route` and so on), which resolve references as they meet them.
-//! The user's reference is `docs/manifest.md`.
+//! Parsing has four steps. First, `synod-toml` builds a tree of values with spans. Second, `parse`
+//! and `vars` apply the profile and the variables. Third, `outline` collects the names that
+//! references may use. Last, one module per table (`service`, `health`, `route` and so on) reads
+//! the values and resolves references. `docs/manifest.md` is the user's reference.
 
 mod data;
 mod defaults;

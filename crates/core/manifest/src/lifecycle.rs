@@ -1,4 +1,4 @@
-//! `service.build`, `service.restart` and `service.stop`: before, after and at the end of a run.
+//! Reads `service.build`, `service.restart` and `service.stop`.
 
 use std::time::Duration;
 
@@ -17,10 +17,10 @@ pub(crate) const RESTART_KEYS: SectionKeys =
 pub(crate) const STOP_KEYS: SectionKeys =
     SectionKeys { supported: &["grace", "signal"], planned: &["pre"] };
 
-/// The signals that a program may be asked to end with.
+/// The allowed stop signals.
 const SIGNALS: [&str; 9] = ["ABRT", "ALRM", "HUP", "INT", "KILL", "QUIT", "TERM", "USR1", "USR2"];
 
-/// Reads a command, or a table with one.
+/// Reads `build`, which is a command or a table.
 pub(crate) fn read_build(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<Build> {
     if let NodeValue::String(_) = node.value {
         let command = read_command(reader, node)?;
@@ -52,7 +52,6 @@ fn read_command(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> 
     Some(command)
 }
 
-/// Reads what follows an exit.
 pub(crate) fn read_restart(
     reader: &ManifestReader<'_>,
     node: &TomlNode,
@@ -82,14 +81,14 @@ pub(crate) fn read_restart(
 
 fn read_tries(reader: &ManifestReader<'_>, node: &TomlNode, kind: Kind) -> Option<u32> {
     if kind == Kind::Service {
-        let help = "leave tries out; `backoff` says how often it is started";
-        reader.report_help(node, "a service is never given up, only a task is", help);
+        let help = "remove tries; `backoff` sets the delay between restarts";
+        reader.report_help(node, "applies only to tasks; a service is always restarted", help);
         return None;
     }
     reader.integer(node, defaults::TRIES_RANGE)
 }
 
-/// Reads `"1s..60s"`, or `"1s"` for a wait that never grows.
+/// Reads `"1s..60s"`, or `"1s"` for a constant delay.
 pub(crate) fn read_backoff(
     reader: &ManifestReader<'_>,
     node: &TomlNode,
@@ -100,17 +99,17 @@ pub(crate) fn read_backoff(
     let max = reader.duration_text(node, max_text, defaults::BACKOFF_RANGE)?;
     if min > max {
         let help = format!("write \"{max_text}..{min_text}\"");
-        reader.report_help(node, "the first wait is longer than the longest", help);
+        reader.report_help(node, "the minimum delay exceeds the maximum", help);
         return None;
     }
     Some((min, max))
 }
 
-/// Reads the good exit codes, sorted and each once.
+/// Reads the successful exit codes, sorted and deduplicated.
 fn read_ok_exit(reader: &ManifestReader<'_>, node: &TomlNode, kind: Kind) -> Option<Vec<i32>> {
     let nodes = reader.list(node)?;
     if nodes.is_empty() && kind == Kind::Task {
-        reader.report(node, "a task without a good exit code is never done");
+        reader.report(node, "a task needs at least one successful exit code");
         return None;
     }
     let codes: Vec<_> =
@@ -122,7 +121,6 @@ fn read_ok_exit(reader: &ManifestReader<'_>, node: &TomlNode, kind: Kind) -> Opt
     Some(codes)
 }
 
-/// Reads how an instance is asked to end.
 pub(crate) fn read_stop(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<Stop> {
     let section = ManifestSection::open(reader, node, &STOP_KEYS)?;
     let default = defaults::stop();
@@ -144,7 +142,7 @@ fn read_signal(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
     }
     let upper = signal.to_ascii_uppercase();
     let suggestion = did_you_mean(upper.strip_prefix("SIG").unwrap_or(&upper), SIGNALS);
-    let message = format!("there is no signal {signal:?}{suggestion}");
+    let message = format!("unknown signal {signal:?}{suggestion}");
     reader.report_help(node, message, labeled_list("the signals are", SIGNALS));
     None
 }

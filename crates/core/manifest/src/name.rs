@@ -1,4 +1,4 @@
-//! Names: of apps, services, ports, routes and variables, and host names.
+//! Validates the names of apps, services, ports, routes, variables and hosts.
 
 use synod_toml::{TomlEntry, TomlNode};
 
@@ -9,8 +9,8 @@ const NAME_LEN_MAX: usize = 40;
 const HOST_LEN_MAX: usize = 253;
 const HOST_LABEL_LEN_MAX: usize = 63;
 
-/// A DNS label of RFC 1035 §2.3.1 in lower case: a letter, then letters, digits and hyphens,
-/// no hyphen at the end.
+/// Returns whether `name` is a lowercase DNS label (RFC 1035 §2.3.1): a letter, then letters,
+/// digits and hyphens, with no trailing hyphen.
 pub(crate) fn is_name(name: &str) -> bool {
     name.len() <= NAME_LEN_MAX
         && name.starts_with(|first: char| first.is_ascii_lowercase())
@@ -23,7 +23,7 @@ pub(crate) fn is_name(name: &str) -> bool {
 const NAME_HELP: &str =
     "a letter, then letters, digits and hyphens; lower case, at most 40 characters";
 
-/// Reports an entry whose key is not a name.
+/// Returns whether the entry's key is a valid name, and reports it if not.
 pub(crate) fn check_name(reader: &ManifestReader<'_>, entry: &TomlEntry, kind: &str) -> bool {
     let valid = is_name(&entry.key);
     if !valid {
@@ -43,13 +43,12 @@ pub(crate) fn read_app_name(reader: &ManifestReader<'_>, node: &TomlNode) -> Opt
     None
 }
 
-/// A variable's name: letters, digits, `_` and `-`.
 pub(crate) fn is_var_name(name: &str) -> bool {
     !name.is_empty()
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_')
 }
 
-/// A host name in lower case, or `*.` and one.
+/// Returns whether `host` is a lowercase host name, optionally prefixed with `*.`.
 pub(crate) fn is_host(host: &str) -> bool {
     let name = host.strip_prefix("*.").unwrap_or(host);
     host.len() <= HOST_LEN_MAX && name.split('.').all(is_host_label)

@@ -1,4 +1,4 @@
-//! `service.needs`: what must hold before an instance starts.
+//! Reads `service.needs`, and detects dependency cycles.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use crate::outline::ManifestOutline;
 use crate::reader::ManifestReader;
 use crate::reference::ServiceScope;
 
-/// One service waits for another.
+/// A dependency of service `from` on service `to`.
 pub(crate) struct DependencyEdge<'a> {
     pub(crate) from: &'a str,
     pub(crate) to: String,
@@ -28,7 +28,7 @@ pub(crate) fn read_needs<'a>(
     for item in items {
         let Some(need) = read_need(scope.reader, scope.outline, item) else { continue };
         if needs.iter().any(|other| other.service == need.service) {
-            scope.reader.report(item, format!("{:?} is needed twice", need.service));
+            scope.reader.report(item, format!("{:?} is listed twice", need.service));
             continue;
         }
         edges.push(DependencyEdge {
@@ -38,7 +38,7 @@ pub(crate) fn read_needs<'a>(
         });
         needs.push(need);
     }
-    // One that is missing here has been reported.
+    // Skipped items have already been reported.
     (needs.len() == items.len()).then_some(needs)
 }
 
@@ -64,7 +64,7 @@ fn read_need(
         (Some("ready"), Kind::Service) => NeedCondition::Ready,
         (Some("done"), Kind::Task) => NeedCondition::Done,
         (Some("ready"), Kind::Task) => {
-            let help = format!("write \"{name}:done\" to wait for its end");
+            let help = format!("write \"{name}:done\" to wait until it finishes");
             reader.report_help(node, format!("{name:?} is a task, which is never ready"), help);
             return None;
         }
@@ -76,7 +76,7 @@ fn read_need(
         }
         (Some(other), _) => {
             let suggestion = did_you_mean(other, ["done", "ready", "started"]);
-            let message = format!("there is no condition {other:?}{suggestion}");
+            let message = format!("unknown condition {other:?}{suggestion}");
             reader.report_help(node, message, "the conditions are: done, ready, started");
             return None;
         }
@@ -84,7 +84,7 @@ fn read_need(
     Some(Need { service: name.to_owned(), condition })
 }
 
-/// Reports services that wait for each other, once per edge that closes a circle.
+/// Reports each edge that closes a dependency cycle.
 pub(crate) fn check_cycles(reader: &ManifestReader<'_>, edges: &[DependencyEdge<'_>]) {
     let mut needs: BTreeMap<&str, Vec<&DependencyEdge<'_>>> = BTreeMap::new();
     for edge in edges {
@@ -92,7 +92,7 @@ pub(crate) fn check_cycles(reader: &ManifestReader<'_>, edges: &[DependencyEdge<
     }
     let mut finished: BTreeSet<&str> = BTreeSet::new();
     for start in needs.keys() {
-        // A walk with its own stack, since the chain may be as long as the manifest.
+        // Depth-first search with an explicit stack, since a chain may be as long as the manifest.
         let mut path: Vec<(&str, usize)> = vec![(start, 0)];
         while let Some((service, next)) = path.last_mut() {
             let service = *service;
@@ -115,8 +115,8 @@ fn report_cycle(reader: &ManifestReader<'_>, cycle: &[(&str, usize)], edge: &Dep
     let names = cycle.iter().map(|(name, _)| *name).chain([edge.to.as_str()]);
     let path: Vec<_> = names.collect();
     let message = match cycle {
-        [_] => format!("{:?} waits for itself", edge.to),
-        _ => format!("these wait for each other: {}", path.join(" -> ")),
+        [_] => format!("{:?} depends on itself", edge.to),
+        _ => format!("dependency cycle: {}", path.join(" -> ")),
     };
-    reader.report_help(edge.node, message, "leave out one of these needs");
+    reader.report_help(edge.node, message, "remove one of these needs");
 }

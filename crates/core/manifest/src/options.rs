@@ -1,16 +1,16 @@
-//! How a manifest is to be read.
+//! Options for parsing a manifest.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// What is chosen outside of the manifest.
+/// Parser inputs that come from outside the manifest.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ManifestOptions {
-    /// The profile that is laid over the manifest.
+    /// The profile to apply.
     pub profile: Option<String>,
     /// Values that replace those of `[vars]`. The variables must be declared there.
     pub vars: BTreeMap<String, String>,
-    /// Where the daemon that will run the app keeps its state, for `${daemon.dir}`. `None` where nothing is
-    /// to run: then it stands for the manifest's own.
+    /// The daemon's data directory, for `${daemon.dir}`. If `None`, as when the app will not run,
+    /// the manifest's directory is used.
     pub daemon_dir: Option<PathBuf>,
 }

@@ -1,6 +1,6 @@
-//! The first look at a manifest: which services, ports and routes there are.
+//! The first pass over a manifest, which collects its services, ports, routes and sagas.
 //!
-//! References point in any direction, so the names are gathered before anything refers to them.
+//! References may point forward, so all names must be known before any is resolved.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use synod_toml::{TomlEntry, TomlNode};
 use crate::port::{OutlinePort, read_ports};
 use crate::reader::{ManifestReader, labeled_list};
 
-/// The names of a manifest.
+/// The names that a manifest declares.
 #[derive(Default)]
 pub(crate) struct ManifestOutline<'a> {
     pub(crate) services: BTreeMap<&'a str, OutlineService<'a>>,
@@ -19,12 +19,12 @@ pub(crate) struct ManifestOutline<'a> {
     pub(crate) sagas: BTreeSet<&'a str>,
 }
 
-/// What others may refer to of a service.
+/// The parts of a service that references can use.
 pub(crate) struct OutlineService<'a> {
     pub(crate) name: &'a str,
     pub(crate) kind: Kind,
-    /// In the order of the manifest. Those with mistakes are among them, so that a reference to
-    /// one is not a second mistake.
+    /// In manifest order. Includes invalid ports, so that a reference to one causes no second
+    /// error.
     pub(crate) ports: Vec<OutlinePort<'a>>,
 }
 
@@ -49,7 +49,7 @@ impl<'a> ManifestOutline<'a> {
         }
     }
 
-    /// The message and the help for a service that is not there.
+    /// Returns the error message and hint for an unknown service.
     pub(crate) fn unknown_service(&self, name: &str) -> (String, String) {
         let suggestion = did_you_mean(name, self.services.keys().copied());
         let message = format!("there is no service {name:?}{suggestion}");
@@ -58,7 +58,7 @@ impl<'a> ManifestOutline<'a> {
 }
 
 impl OutlineService<'_> {
-    /// A port by name, or the message and the help for one that is not there.
+    /// Returns the named port, or an error message and hint.
     pub(crate) fn port(&self, name: &str) -> Result<&Port, (String, String)> {
         let names = || self.ports.iter().map(|declared| declared.port.name.as_str());
         match self.ports.iter().find(|declared| declared.port.name == name) {
@@ -71,7 +71,7 @@ impl OutlineService<'_> {
         }
     }
 
-    /// The first port that one of `protocols` is spoken on.
+    /// Returns the first port that uses one of `protocols`.
     pub(crate) fn first_port(&self, protocols: &[Protocol]) -> Option<&Port> {
         let mut ports = self.ports.iter().map(|declared| &declared.port);
         ports.find(|port| protocols.contains(&port.protocol))
@@ -86,15 +86,15 @@ fn read_kind(reader: &ManifestReader<'_>, node: &TomlNode) -> Kind {
         "daemon" => reader.report_help(node, "\"daemon\": not supported yet", KIND_HELP),
         other => {
             let suggestion = did_you_mean(other, ["service", "task"]);
-            reader.report_help(node, format!("there is no kind {other:?}{suggestion}"), KIND_HELP);
+            reader.report_help(node, format!("unknown kind {other:?}{suggestion}"), KIND_HELP);
         }
     }
     Kind::Service
 }
 
-const KIND_HELP: &str = "\"service\" runs on, \"task\" runs to completion";
+const KIND_HELP: &str = "\"service\" runs until stopped, \"task\" runs to completion";
 
-/// Reports two ports with one fixed number: they could never run on one machine.
+/// Reports ports with the same fixed number, which would conflict on one machine.
 pub(crate) fn check_fixed_ports(reader: &ManifestReader<'_>, outline: &ManifestOutline<'_>) {
     let mut ports: Vec<_> = outline
         .services
@@ -107,7 +107,8 @@ pub(crate) fn check_fixed_ports(reader: &ManifestReader<'_>, outline: &ManifestO
         let Some(number) = declared.port.number else { continue };
         if let Some((first_service, first_port)) = taken.get(&number) {
             let message = format!(
-                "port {number} is taken by port {first_port:?} of service {first_service:?}"
+                "port {number} is already used by port {first_port:?} of service \
+                 {first_service:?}"
             );
             let help = "give one of them another number or \"auto\"";
             reader.report_help(declared.node, message, help);

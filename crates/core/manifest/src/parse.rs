@@ -1,4 +1,4 @@
-//! From text to a checked app.
+//! The parser's entry point: applies profiles and reads the top-level tables.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -44,21 +44,20 @@ pub(crate) const PROFILE_KEYS: SectionKeys = SectionKeys {
     planned: &[],
 };
 
-/// More text than this is not a manifest.
+/// The maximum size of a manifest in bytes.
 const TEXT_LEN_MAX: usize = 1 << 20;
 /// Every profile is checked each time, so their number is bounded.
 const PROFILES_MAX: usize = 32;
 
-/// Reads and checks a manifest.
+/// Parses and validates a manifest.
 ///
-/// `path` is the manifest's absolute path: directories are resolved against its parent, by their
-/// text alone, for nothing outside of `text` is looked at. Whether directories and programs
-/// exist is for the caller to find out.
+/// `path` is the manifest's absolute path. Directories are resolved lexically against its parent,
+/// so the caller must check that directories and programs exist.
 ///
 /// # Errors
 ///
-/// All problems of the manifest in the order of its text, at most 100. A profile that was not
-/// chosen is checked too, as far as its own lines go.
+/// Fails with up to 100 problems, in source order. Unselected profiles are validated too, but only
+/// problems in their own lines are reported.
 pub fn parse(text: &str, path: &Path, options: &ManifestOptions) -> Result<App, Vec<TomlProblem>> {
     let file = path.file_name().unwrap_or(path.as_os_str()).to_string_lossy();
     let reader = ManifestReader::new(&file, text);
@@ -94,7 +93,7 @@ pub fn parse(text: &str, path: &Path, options: &ManifestOptions) -> Result<App, 
     }
 }
 
-/// The names of a manifest's profiles; none of one that is no TOML.
+/// Returns the names of a manifest's profiles, or nothing if `text` is not valid TOML.
 #[must_use]
 pub fn profiles(text: &str) -> Vec<String> {
     let root = TomlNode::parse(text).ok();
@@ -110,7 +109,7 @@ fn read_document(text: &str, path: &Path) -> Result<TomlNode, SyntaxError> {
     }
     if !path.is_absolute() || path.file_name().is_none() {
         return Err(file_error(format!(
-            "the manifest's path {path:?} is not that of a file, from /"
+            "the manifest's path {path:?} is not an absolute file path"
         )));
     }
     if text.len() > TEXT_LEN_MAX {
@@ -124,8 +123,7 @@ fn read_document(text: &str, path: &Path) -> Result<TomlNode, SyntaxError> {
     })
 }
 
-/// Reports what is wrong with the profiles as such; gives the names of those that can be laid
-/// over the manifest.
+/// Validates the profile tables, and returns the names of the profiles that can be applied.
 fn check_profiles<'n>(
     reader: &ManifestReader<'_>,
     root: &'n TomlNode,
@@ -150,11 +148,11 @@ fn check_profiles<'n>(
     entries.iter().filter(usable).map(|entry| entry.key.as_str()).collect()
 }
 
-/// The manifest with a profile laid over it.
+/// Returns the manifest with the named profile merged in.
 fn with_profile(root: &TomlNode, name: Option<&str>) -> TomlNode {
     let mut merged = root.clone();
     if let Some(mut profile) = name.and_then(|name| root.get("profile")?.get(name)).cloned() {
-        // The other keys are reported already; laid over the manifest they would confuse it.
+        // Unsupported keys have been reported; merging them would cause follow-up errors.
         if let NodeValue::Table(entries) = &mut profile.value {
             entries.retain(|entry| PROFILE_KEYS.supported.contains(&entry.key.as_str()));
         }

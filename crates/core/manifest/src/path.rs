@@ -1,11 +1,12 @@
 //! Validation of request paths and route prefixes.
 
-/// Whether this can stand in a request as it is: a slash, then visible ASCII but `#`.
+/// Returns whether `path` is valid in a request without encoding: a slash, then visible ASCII
+/// except `#`.
 pub(crate) fn is_request_path(path: &str) -> bool {
     path.starts_with('/') && path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#')
 }
 
-/// A route's path prefix without its last slash, or what is wrong with it.
+/// Validates a route's path prefix and strips its trailing slash.
 pub(crate) fn read_route_path(path: &str) -> Result<String, &'static str> {
     if !path.starts_with('/') {
         return Err("must start with a slash");
@@ -17,7 +18,7 @@ pub(crate) fn read_route_path(path: &str) -> Result<String, &'static str> {
         return Err("must be visible ASCII without #");
     }
     if path.contains(['?', '*']) {
-        return Err("is a plain prefix: it takes neither ? nor *");
+        return Err("must be a plain prefix, without ? or *");
     }
     let path = path.strip_suffix('/').unwrap_or(path);
     if path.split('/').skip(1).any(|segment| matches!(segment, "" | "." | "..")) {

@@ -11,7 +11,7 @@ use crate::section::{ManifestSection, SectionKeys, open_map};
 pub(crate) const PORT_KEYS: SectionKeys =
     SectionKeys { supported: &["port", "proto"], planned: &[] };
 
-/// A port and where it is declared.
+/// A port and its declaration.
 pub(crate) struct OutlinePort<'a> {
     pub(crate) port: Port,
     pub(crate) node: &'a TomlNode,
@@ -31,7 +31,7 @@ pub(crate) fn read_ports<'a>(
     ports
 }
 
-/// Reads a port; what is wrong is reported and read as the default.
+/// Reads a port. Invalid values are reported and replaced with defaults.
 fn read_port(reader: &ManifestReader<'_>, node: &TomlNode) -> (Option<u16>, Protocol) {
     if !matches!(node.value, NodeValue::Table(_)) {
         return (read_number(reader, node), Protocol::default());
@@ -77,7 +77,7 @@ fn read_protocol(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<Protoco
             let suggestion = did_you_mean(other, ["grpc", "http", "tcp"]);
             reader.report_help(
                 node,
-                format!("there is no protocol {other:?}{suggestion}"),
+                format!("unknown protocol {other:?}{suggestion}"),
                 PROTOCOL_HELP,
             );
         }

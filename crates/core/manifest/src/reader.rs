@@ -1,4 +1,4 @@
-//! Reads single values and gathers what is wrong with them.
+//! Reads individual values and collects their problems.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -11,13 +11,13 @@ use synod_toml::{NodeValue, SourceFile, TomlNode, TomlProblem};
 
 use crate::interpolation::{TextPiece, split_references};
 
-/// Beyond this many problems the rest says nothing new.
+/// The maximum number of problems to report.
 pub(crate) const PROBLEMS_MAX: usize = 100;
 
-/// What reading a manifest needs everywhere: the text, the variables and the problems so far.
+/// Shared parser state: the source text, the variables and the problems so far.
 ///
-/// A value that is wrong is reported and read as `None`, so that reading goes on and finds the
-/// other problems too.
+/// An invalid value is reported and read as `None`, so that parsing continues and finds further
+/// problems.
 pub(crate) struct ManifestReader<'a> {
     source: SourceFile<'a>,
     vars: BTreeMap<String, String>,
@@ -35,17 +35,17 @@ impl<'a> ManifestReader<'a> {
         }
     }
 
-    /// The variables that `${vars.x}` is filled with from now on.
+    /// Sets the values of `${vars.x}`.
     pub(crate) fn set_vars(&mut self, vars: BTreeMap<String, String>) {
         self.vars = vars;
     }
 
-    /// What `${daemon.dir}` is filled with from now on.
+    /// Sets the value of `${daemon.dir}`.
     pub(crate) fn set_daemon_dir(&mut self, dir: &Path) {
         self.daemon_dir = dir.to_string_lossy().into_owned();
     }
 
-    /// The problems so far, in the order of the text.
+    /// Returns the problems in source order.
     pub(crate) fn into_problems(self) -> Vec<TomlProblem> {
         let mut problems = self.problems.into_inner();
         sort_and_dedup(&mut problems);
@@ -56,12 +56,12 @@ impl<'a> ManifestReader<'a> {
         !self.problems.borrow().is_empty()
     }
 
-    /// Notes that a value is wrong.
+    /// Records a problem with `node`.
     pub(crate) fn report(&self, node: &TomlNode, message: impl Into<String>) {
         self.report_at(&node.span, &node.path, message, None);
     }
 
-    /// Notes that a value is wrong and what to do about it.
+    /// Records a problem with `node`, and a hint.
     pub(crate) fn report_help(
         &self,
         node: &TomlNode,
@@ -71,7 +71,7 @@ impl<'a> ManifestReader<'a> {
         self.report_at(&node.span, &node.path, message, Some(help.into()));
     }
 
-    /// Notes that something is wrong at a place.
+    /// Records a problem at `span`.
     pub(crate) fn report_at(
         &self,
         span: &Range<usize>,
@@ -86,7 +86,7 @@ impl<'a> ManifestReader<'a> {
         problems.push(self.source.problem(span, path, message.into(), help));
     }
 
-    /// A string without references once the variables are filled in.
+    /// Reads a string and substitutes variables. Rejects runtime references.
     pub(crate) fn string(&self, node: &TomlNode) -> Option<String> {
         let NodeValue::String(text) = &node.value else {
             self.report(node, format!("must be a string, found {}", node.kind()));
@@ -110,14 +110,14 @@ impl<'a> ManifestReader<'a> {
         Some(filled)
     }
 
-    /// Text cut into literals and references, with the variables filled in.
+    /// Splits `text` into literals and references, and substitutes variables.
     pub(crate) fn pieces(&self, node: &TomlNode, text: &str) -> Option<Vec<TextPiece>> {
         if text.contains('\0') {
-            self.report(node, "holds a NUL character, which no program can be given");
+            self.report(node, "must not contain a NUL character");
             return None;
         }
         let Some(pieces) = split_references(text) else {
-            self.report_help(node, "${ without its }", ESCAPE_HELP);
+            self.report_help(node, "${ has no closing }", ESCAPE_HELP);
             return None;
         };
         pieces.into_iter().map(|piece| self.substitute(node, piece)).collect()
@@ -146,8 +146,8 @@ impl<'a> ManifestReader<'a> {
         None
     }
 
-    /// Where a reference stands inside its string. Escapes in the string may hide it, then the
-    /// whole string is meant.
+    /// Returns the span of a reference within its string, or of the whole string if TOML escapes
+    /// hide the reference.
     pub(crate) fn reference_span(&self, node: &TomlNode, reference: &str) -> Range<usize> {
         let written = format!("${{{reference}}}");
         let raw = self.source.text().get(node.span.clone()).unwrap_or_default();
@@ -173,7 +173,7 @@ impl<'a> ManifestReader<'a> {
         None
     }
 
-    /// An integer within bounds.
+    /// Reads an integer within `range`.
     pub(crate) fn integer(&self, node: &TomlNode, range: RangeInclusive<u32>) -> Option<u32> {
         let (min, max) = (range.start(), range.end());
         let NodeValue::Integer(integer) = node.value else {
@@ -188,7 +188,7 @@ impl<'a> ManifestReader<'a> {
         value
     }
 
-    /// A string with a duration within bounds.
+    /// Reads a duration string within `range`.
     pub(crate) fn duration(
         &self,
         node: &TomlNode,
@@ -205,7 +205,7 @@ impl<'a> ManifestReader<'a> {
         self.duration_text(node, &text, range)
     }
 
-    /// A part of a string as a duration within bounds.
+    /// Parses `text`, a part of `node`'s string, as a duration within `range`.
     pub(crate) fn duration_text(
         &self,
         node: &TomlNode,
@@ -227,11 +227,11 @@ impl<'a> ManifestReader<'a> {
 }
 
 const DURATION_HELP: &str = r#"a number with its unit, such as "250ms", "5s", "1m30s" or "1h""#;
-const RUNTIME_REFERENCE_HELP: &str = "only run and env take references to what is known later; \
-    write $${ for a dollar and a brace that are meant literally";
-pub(crate) const ESCAPE_HELP: &str = "write $${ for a dollar and a brace that are meant literally";
+const RUNTIME_REFERENCE_HELP: &str =
+    "runtime references are allowed only in run and env; write $${ for a literal ${";
+pub(crate) const ESCAPE_HELP: &str = "write $${ for a literal ${";
 
-/// `label: a, b` or `label: none`.
+/// Formats `label: a, b` or `label: none`.
 pub(crate) fn labeled_list<T: AsRef<str>>(
     label: &str,
     words: impl IntoIterator<Item = T>,

@@ -1,4 +1,4 @@
-//! References in text: `${service.api.url}` is found, resolved and checked.
+//! Resolves and validates references such as `${service.api.url}`.
 
 use synod_spec::{EndpointPart, Template, TemplateSegment};
 use synod_text::did_you_mean;
@@ -8,7 +8,7 @@ use crate::interpolation::TextPiece;
 use crate::outline::{ManifestOutline, OutlineService};
 use crate::reader::{ESCAPE_HELP, ManifestReader, labeled_list};
 
-/// What the references of a service's text are looked up in.
+/// The context in which a service's references are resolved.
 #[derive(Clone, Copy)]
 pub(crate) struct ServiceScope<'a> {
     pub(crate) reader: &'a ManifestReader<'a>,
@@ -17,7 +17,7 @@ pub(crate) struct ServiceScope<'a> {
 }
 
 impl ServiceScope<'_> {
-    /// Resolves the references of `text`, which stands in `node`.
+    /// Resolves the references in `text`, and reports problems at `node`.
     pub(crate) fn template(&self, node: &TomlNode, text: &str) -> Option<Template> {
         let mut template = Template::default();
         for piece in self.reader.pieces(node, text)? {
@@ -74,11 +74,11 @@ impl ServiceScope<'_> {
                     _ => format!("env.{name}"),
                 };
                 let message =
-                    format!("there is no reference ${{{name}}}, did you mean ${{{intended}}}?");
+                    format!("unknown reference ${{{name}}}, did you mean ${{{intended}}}?");
                 Err((message, SHELL_VARIABLE_HELP.to_owned()))
             }
             _ => Err((
-                format!("there is no reference ${{{reference}}}"),
+                format!("unknown reference ${{{reference}}}"),
                 format!("{REFERENCE_HELP}; {ESCAPE_HELP}"),
             )),
         }
@@ -107,7 +107,7 @@ impl ServiceScope<'_> {
     }
 }
 
-/// `NAME` or `NAME:-default`, as in a shell.
+/// Parses `NAME` or `NAME:-default`, as in a shell.
 fn read_env_reference(text: &str) -> Result<TemplateSegment, (String, String)> {
     let (name, default) = match text.split_once(":-") {
         Some((name, default)) => (name, Some(default.to_owned())),
@@ -120,12 +120,12 @@ fn read_env_reference(text: &str) -> Result<TemplateSegment, (String, String)> {
     };
     if !is_name(name) {
         let help = "write ${env.NAME}, or ${env.NAME:-default}";
-        return Err((format!("{name:?} cannot be the name of a variable"), help.to_owned()));
+        return Err((format!("{name:?} is not a valid variable name"), help.to_owned()));
     }
     Ok(TemplateSegment::Env { name: name.to_owned(), default })
 }
 
-/// Whether this is a variable as shells write it, `NAME` or `NAME:-default`.
+/// Returns whether `text` looks like a shell variable: `NAME` or `NAME:-default`.
 fn is_shell_variable(text: &str) -> bool {
     let name = text.split_once(":-").map_or(text, |(name, _)| name);
     let is_name_char =
@@ -133,11 +133,11 @@ fn is_shell_variable(text: &str) -> bool {
     !name.is_empty() && name.bytes().all(is_name_char)
 }
 
-const SHELL_VARIABLE_HELP: &str = "${env.NAME} is a variable of who calls `synod up`; a shell that `run` starts finds \
-    its own as $NAME or $${NAME}";
-const REFERENCE_HELP: &str = "references are ${vars.NAME}, ${env.NAME}, ${app.name}, ${daemon.dir}, \
-    ${instance.id}, ${instance.slot}, ${instance.port}, ${service.NAME.url}, ${service.NAME.PORT.url} and \
-    ${route.NAME.url}, the last three also with host or port for url";
+const SHELL_VARIABLE_HELP: &str = "${env.NAME} reads the environment of `synod up`; for a variable of a shell in `run`, write \
+     $NAME or $${NAME}";
+const REFERENCE_HELP: &str = "references are ${vars.NAME}, ${env.NAME}, ${app.name}, ${daemon.dir}, ${instance.id}, \
+     ${instance.slot}, ${instance.port}, ${service.NAME.url}, ${service.NAME.PORT.url} and \
+     ${route.NAME.url}, the last three also with host or port instead of url";
 
 fn parse_endpoint_part(part: &str) -> Result<EndpointPart, (String, String)> {
     match part {
@@ -146,13 +146,13 @@ fn parse_endpoint_part(part: &str) -> Result<EndpointPart, (String, String)> {
         "url" => Ok(EndpointPart::Url),
         _ => {
             let suggestion = did_you_mean(part, ["host", "port", "url"]);
-            let message = format!("there is no address part {part:?}{suggestion}");
+            let message = format!("unknown address part {part:?}{suggestion}");
             Err((message, "the parts are: host, port, url".to_owned()))
         }
     }
 }
 
-/// The name of a service's port, or of its first one.
+/// Resolves a port name, which defaults to the service's first port.
 fn resolve_port(
     service: &OutlineService<'_>,
     port: Option<&str>,

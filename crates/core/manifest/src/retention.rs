@@ -1,4 +1,4 @@
-//! `[events]`: how much of an app's events is kept.
+//! Reads `[events]`, the retention limits of an app's events.
 
 use synod_spec::Retention;
 use synod_text::parse_size;
@@ -24,7 +24,7 @@ pub(crate) fn read_retention(
     let bytes = section.get("keep_size").map(|node| read_size(reader, node));
     let count =
         section.get("keep_count").map(|node| reader.integer(node, defaults::KEEP_COUNT_RANGE));
-    // What is there and wrong was reported.
+    // `Some(None)` is an invalid value, which has been reported.
     let is_valid = age != Some(None) && bytes != Some(None) && count != Some(None);
     is_valid.then(|| Retention {
         age: age.flatten(),

@@ -1,4 +1,4 @@
-//! `[route.<name>]`.
+//! Reads `[route.<name>]`.
 
 use std::collections::BTreeMap;
 
@@ -19,12 +19,12 @@ pub(crate) const ROUTE_KEYS: SectionKeys = SectionKeys {
 pub(crate) const TARGET_KEYS: SectionKeys =
     SectionKeys { supported: &["service", "weight"], planned: &[] };
 
-/// What the gateway can speak to.
+/// The protocols that a route can forward to.
 const ROUTABLE: [Protocol; 2] = [Protocol::Grpc, Protocol::Http];
-/// So that the sum of the weights stays far from the end of a `u32`.
+/// Keeps the sum of the weights well below `u32::MAX`.
 const TARGETS_MAX: usize = 100;
 
-/// Reads a route. `app` is the app's name where that is known.
+/// Reads a route. `app` is the app's name, if that is valid.
 pub(crate) fn read_route(
     reader: &ManifestReader<'_>,
     outline: &ManifestOutline<'_>,
@@ -55,12 +55,12 @@ const TO_HELP: &str = "to = \"api\", to = \"api:http\", or a list such as \
     [{ service = \"api\", weight = 90 }, { service = \"canary\", weight = 10 }]";
 
 fn read_host(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
-    // Host names are the same in either case, RFC 4343 §3.
+    // Host names are case-insensitive (RFC 4343 §3).
     let host = reader.string(node)?.to_ascii_lowercase();
     if is_host(&host) {
         return Some(host);
     }
-    let help = "a host name without scheme and port; \"*.example.org\" stands for all below it";
+    let help = "a host name without scheme and port; \"*.example.org\" matches all subdomains";
     reader.report_help(node, format!("{host:?} is not a host name"), help);
     None
 }
@@ -105,7 +105,7 @@ fn read_targets(
             |other: &RouteTarget| other.service == target.service && other.port == target.port;
         if targets[..index].iter().any(is_same) {
             let message = format!("\"{}:{}\" is listed twice", target.service, target.port);
-            reader.report_help(&nodes[index], message, "add the weights up");
+            reader.report_help(&nodes[index], message, "list it once, with the sum of the weights");
         }
     }
     if targets.iter().all(|target| target.weight == 0) {
@@ -164,7 +164,7 @@ fn read_endpoint(
     }
 }
 
-/// The name of the port requests go to: by default the first one that the gateway can speak to.
+/// Resolves a target's port name, which defaults to the first HTTP or gRPC port.
 fn find_port(service: &OutlineService<'_>, port: Option<&str>) -> Result<String, (String, String)> {
     let name = service.name;
     if service.kind == Kind::Task {
@@ -189,13 +189,13 @@ fn find_port(service: &OutlineService<'_>, port: Option<&str>) -> Result<String,
     }
 }
 
-/// Reports routes that answer to the same host and path.
+/// Reports routes with the same host and path.
 pub(crate) fn check_conflicts(reader: &ManifestReader<'_>, routes: &[(&TomlEntry, Route)]) {
     let mut taken: BTreeMap<(&str, &str), &str> = BTreeMap::new();
     for (entry, route) in routes {
         let key = (route.host.as_str(), route.path.as_str());
         if let Some(first) = taken.get(&key) {
-            let message = format!("route {first:?} answers to {}{} already", key.0, key.1);
+            let message = format!("route {first:?} already matches {}{}", key.0, key.1);
             let node = entry.node.get("path").or(entry.node.get("host")).unwrap_or(&entry.node);
             reader.report_help(node, message, "give one of them another host or path");
         }

@@ -1,4 +1,4 @@
-//! `[saga.<name>]`: steps that several services do, and undo when a later one can't be done.
+//! Reads `[saga.<name>]`, and validates nested sagas.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,11 +25,11 @@ pub(crate) const STEP_KEYS: SectionKeys = SectionKeys {
     planned: &["input"],
 };
 
-/// The keys of which a step has one: what it does.
+/// The action keys. A step has exactly one.
 const ACTIONS: [&str; 6] = ["approval", "call", "publish", "saga", "sleep", "wait_for"];
 const STEPS_MAX: usize = 50;
 
-/// The keys of sagas with steps, and of those that expect events.
+/// Keys that only a saga with `steps` may have.
 const STEPS_ONLY_KEYS: [&str; 2] = ["deadline", "steps"];
 const EXPECT_ONLY_KEYS: [&str; 1] = ["within"];
 const PROMPT_LEN_MAX: usize = 500;
@@ -38,8 +38,8 @@ const STEPS_HELP: &str = "a list of steps: steps = [{ name = \"pay\", call = \"p
     undo = \"payment:/refunds\" }]";
 const ACTION_HELP: &str = "call = \"payment:/charges\", publish = \"order.paid\", sleep = \"1h\", \
     wait_for = \"parcel.delivered\", approval = \"Refund it?\" or saga = \"refund\"";
-const CALL_HELP: &str = "a service and the path where it takes the request: call = \"payment:/charges\", \
-    or \"payment:PORT/charges\"";
+const CALL_HELP: &str =
+    "a service and the request path: call = \"payment:/charges\", or \"payment:PORT/charges\"";
 
 pub(crate) fn read_saga(
     reader: &ManifestReader<'_>,
@@ -51,7 +51,7 @@ pub(crate) fn read_saga(
     name_is_valid.then_some(saga)
 }
 
-/// Reads what a saga does, wherever its name stands.
+/// Reads a saga's table, from a manifest or a request. Does not validate `name`.
 pub(crate) fn read_saga_table(
     reader: &ManifestReader<'_>,
     outline: &ManifestOutline<'_>,
@@ -63,10 +63,10 @@ pub(crate) fn read_saga_table(
     let conflicting_keys = if expect.is_some() { &STEPS_ONLY_KEYS[..] } else { &EXPECT_ONLY_KEYS };
     for node in conflicting_keys.iter().filter_map(|key| section.get(key)) {
         let help = "a saga has `steps` and a `deadline`, or it expects events `within` a time";
-        reader.report_help(node, "does not go with the others", help);
+        reader.report_help(node, "conflicts with the saga's other keys", help);
     }
     let on = match expect {
-        Some(_) => section.require("on", "the event with which it begins: on = \"order.placed\""),
+        Some(_) => section.require("on", "the event that starts the saga: on = \"order.placed\""),
         None => section.get("on"),
     };
     let on = on.map(|node| read_event_type(reader, node));
@@ -87,16 +87,16 @@ pub(crate) fn read_saga_table(
     let sleeps = longest_sleep(&steps);
     if sleeps >= deadline {
         let (sleeps, time) = (format_duration(sleeps), format_duration(deadline));
-        let message = format!("its steps sleep for {sleeps}, and it is undone after {time}");
-        let help =
-            "give it more time until its pivot, or its end when it has none: deadline = \"1000h\"";
+        let message = format!("its steps sleep for {sleeps}, but its deadline is {time}");
+        let help = "allow more time to reach the pivot, or the end if there is no pivot: deadline = \
+             \"1000h\"";
         reader.report_help(section.get("deadline").unwrap_or(node), message, help);
         return None;
     }
     Some(SagaSpec { name: name.to_owned(), on, deadline, steps })
 }
 
-/// How long steps sleep, one after the other, before the saga can't be undone any more.
+/// Returns the longest total sleep along any chain of steps before the pivot.
 fn longest_sleep(steps: &[SagaStep]) -> Duration {
     let mut finish_times: BTreeMap<&str, Duration> = BTreeMap::new();
     for step in steps.iter().take_while(|step| !step.is_pivot) {
@@ -108,7 +108,7 @@ fn longest_sleep(steps: &[SagaStep]) -> Duration {
     finish_times.into_values().max().unwrap_or_default()
 }
 
-/// Reads the types of events that are expected: a step for each.
+/// Reads `expect`, and returns one step per event type.
 fn read_expected(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<Vec<SagaStep>> {
     let nodes = reader.list(node)?;
     if nodes.is_empty() || nodes.len() > STEPS_MAX {
@@ -121,7 +121,7 @@ fn read_expected(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<Vec<Sag
     for node in nodes {
         let kind = read_event_type(reader, node)?;
         if steps.iter().any(|step| step.name == kind) {
-            reader.report(node, format!("{kind:?} is there twice"));
+            reader.report(node, format!("{kind:?} is listed twice"));
             return None;
         }
         let (retry_min, retry_max) = defaults::SAGA_RETRY;
@@ -152,7 +152,7 @@ fn read_steps(
     }
     let mut steps: Vec<SagaStep> = Vec::new();
     for node in nodes {
-        // Those that follow are read against all before them.
+        // Stop at the first error, because each step is validated against all earlier steps.
         steps.push(read_step(reader, outline, &steps, node)?);
     }
     Some(steps)
@@ -184,7 +184,7 @@ fn read_step(
     let call_option = |key| {
         let node = section.get(key)?;
         if !is_call {
-            reader.report(node, "only a step with `call` has this");
+            reader.report(node, "applies only to a step with `call`");
         }
         Some(node)
     };
@@ -214,12 +214,12 @@ fn read_step_name(
 ) -> Option<String> {
     let name = reader.string(node)?;
     if !is_name(&name) {
-        let help = "small letters, digits and hyphens, a letter first";
+        let help = "lowercase letters, digits and hyphens, starting with a letter";
         reader.report_help(node, format!("{name:?} is not a step name"), help);
         return None;
     }
     if earlier.iter().any(|step| step.name == name) {
-        reader.report(node, format!("there are two steps {name:?}"));
+        reader.report(node, format!("duplicate step name {name:?}"));
         return None;
     }
     Some(name)
@@ -233,7 +233,7 @@ fn read_action(
 ) -> Option<SagaAction> {
     let mut given = ACTIONS.into_iter().filter_map(|key| Some((key, section.get(key)?)));
     let (Some((key, node)), None) = (given.next(), given.next()) else {
-        reader.report_help(step, "a step does one thing", ACTION_HELP);
+        reader.report_help(step, "a step must have exactly one action", ACTION_HELP);
         return None;
     };
     match key {
@@ -252,7 +252,7 @@ fn read_approval_prompt(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<
         return Some(prompt);
     }
     let message = format!("must have 1 to {PROMPT_LEN_MAX} characters");
-    reader.report_help(node, message, "what a person is asked: approval = \"Refund it?\"");
+    reader.report_help(node, message, "the prompt for the approver: approval = \"Refund it?\"");
     None
 }
 
@@ -261,8 +261,8 @@ fn read_event_type(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<Strin
     if is_event_type(&kind) {
         return Some(kind);
     }
-    let help = "one type, without a star: \"order.paid\"";
-    reader.report_help(node, format!("{kind:?} is no type of events"), help);
+    let help = "one type, without a wildcard: \"order.paid\"";
+    reader.report_help(node, format!("{kind:?} is not a valid event type"), help);
     None
 }
 
@@ -290,8 +290,8 @@ fn read_pivot(
     match pivot.filter(|_| is_pivot) {
         None => Some(is_pivot),
         Some(SagaStep { name, .. }) => {
-            let help = "past it a saga only goes forward; a second one would change nothing";
-            reader.report_help(node, format!("step {name:?} is the pivot already"), help);
+            let help = "a saga is never undone after its pivot, so a second pivot has no effect";
+            reader.report_help(node, format!("step {name:?} is already the pivot"), help);
             None
         }
     }
@@ -305,19 +305,19 @@ fn read_undo(
     node: &TomlNode,
 ) -> Option<Listener> {
     if at_or_after_pivot {
-        let message = "from the pivot on nothing is undone";
-        reader.report_help(node, message, "leave `undo` out, or make a later step the pivot");
+        let message = "the pivot and later steps are never undone";
+        reader.report_help(node, message, "remove `undo`, or make a later step the pivot");
         return None;
     }
     if matches!(action, Some(SagaAction::Saga(_))) {
-        reader.report_help(node, "a saga undoes its own steps", "leave `undo` out");
+        reader.report_help(node, "a saga undoes its own steps", "remove `undo`");
         return None;
     }
     read_handler_endpoint(reader, outline, node, CALL_HELP)
 }
 
-/// Reads the names of the steps that have to be done before. Without a list that is the one before it. The pivot waits
-/// for all before it, and all that follow wait for the pivot.
+/// Reads a step's dependencies, which default to the previous step. The pivot depends on all
+/// earlier steps, and all later steps depend on the pivot.
 fn read_after(
     reader: &ManifestReader<'_>,
     earlier: &[SagaStep],
@@ -355,14 +355,13 @@ fn read_earlier_step_name(
     if names().any(|item| item == name) {
         return Some(name);
     }
-    let message =
-        format!("no step before this one is called {name:?}{}", did_you_mean(&name, names()));
-    reader.report_help(node, message, labeled_list("those before it are", names()));
+    let message = format!("no earlier step is named {name:?}{}", did_you_mean(&name, names()));
+    reader.report_help(node, message, labeled_list("the earlier steps are", names()));
     None
 }
 
-/// Reports sagas that begin each other for ever, by steps or by events, and steps that could not be undone because the saga that they begin has
-/// a pivot.
+/// Reports sagas that start each other in a cycle, through steps or events. Also reports steps that
+/// could not be undone because their child saga has a pivot.
 pub(crate) fn check_nested(
     reader: &ManifestReader<'_>,
     entries: &[TomlEntry],
@@ -373,14 +372,15 @@ pub(crate) fn check_nested(
         if let Some(message) = nesting_error(saga, sagas) {
             reader.report(entry.node.get("steps").unwrap_or(&entry.node), message);
         } else if has_trigger_loop(saga, sagas) {
-            let message = "what it publishes begins it again, at once and without end";
-            let help = "publish another type, or have a service decide whether it goes on";
+            let message = "the saga's events immediately start it again, in an infinite loop";
+            let help = "publish another type, or have a service decide whether to continue";
             reader.report_help(entry.node.get("on").unwrap_or(&entry.node), message, help);
         }
     }
 }
 
-/// Whether a saga begins itself by events, with no step on the way that could end or slow that.
+/// Returns whether a saga triggers itself through events, with no step that could end or delay the
+/// loop.
 fn has_trigger_loop(saga: &SagaSpec, sagas: &BTreeMap<String, SagaSpec>) -> bool {
     let (mut reached, mut pending) = (BTreeSet::new(), vec![saga]);
     while let Some(item) = pending.pop() {
@@ -390,7 +390,8 @@ fn has_trigger_loop(saga: &SagaSpec, sagas: &BTreeMap<String, SagaSpec>) -> bool
     reached.contains(saga.name.as_str())
 }
 
-/// The sagas that the events of this one begin, if it does nothing but publish. No saga is begun by its own events.
+/// Returns the sagas that `saga` triggers, provided that it and its descendants only publish. A
+/// saga is never triggered by its own events.
 fn triggered_sagas<'s>(
     saga: &'s SagaSpec,
     sagas: &'s BTreeMap<String, SagaSpec>,
@@ -411,14 +412,15 @@ fn triggered_sagas<'s>(
     })
 }
 
-/// Why a step can't begin the saga that it names, if one can't.
+/// Returns an error message if a step starts a child saga that is recursive or cannot be undone
+/// when required.
 pub(crate) fn nesting_error(saga: &SagaSpec, sagas: &BTreeMap<String, SagaSpec>) -> Option<String> {
     let pivot = saga.steps.iter().position(|step| step.is_pivot);
     saga.steps.iter().enumerate().find_map(|(index, SagaStep { name, action, .. })| {
         let SagaAction::Saga(child) = action else { return None };
         let all = with_descendants(child, sagas);
         if all.contains(saga.name.as_str()) {
-            return Some(format!("step {name:?} begins saga {child:?}, which begins this one"));
+            return Some(format!("step {name:?} starts saga {child:?}, which starts this one"));
         }
         let has_pivot = |name: &&str| {
             sagas.get(*name).is_some_and(|saga| saga.steps.iter().any(|step| step.is_pivot))
@@ -426,14 +428,14 @@ pub(crate) fn nesting_error(saga: &SagaSpec, sagas: &BTreeMap<String, SagaSpec>)
         let needs_no_undo = pivot.is_some_and(|pivot| pivot <= index);
         (!needs_no_undo && all.iter().any(has_pivot)).then(|| {
             format!(
-                "step {name:?} begins saga {child:?}, which can't be undone past its pivot: make \
+                "step {name:?} starts saga {child:?}, which can't be undone past its pivot: make \
                  the step the pivot"
             )
         })
     })
 }
 
-/// A saga, and all that it begins.
+/// Returns the names of a saga and of all sagas nested in it.
 fn with_descendants<'s>(name: &'s str, sagas: &'s BTreeMap<String, SagaSpec>) -> BTreeSet<&'s str> {
     let (mut all, mut pending) = (BTreeSet::new(), vec![name]);
     while let Some(name) = pending.pop() {

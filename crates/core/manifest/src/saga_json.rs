@@ -1,4 +1,4 @@
-//! A saga that comes whole in a request.
+//! Reads a saga that is defined inline in a JSON request.
 
 use serde_json::Value as Json;
 use synod_spec::{App, SagaSpec};
@@ -9,18 +9,18 @@ use crate::port::OutlinePort;
 use crate::reader::ManifestReader;
 use crate::saga::{nesting_error, read_saga_table};
 
-/// Reads a saga that is an object with the keys of `[saga.<name>]`, as if it stood in the manifest of `app`.
+/// Parses a JSON object with the keys of `[saga.<name>]`, as if it were in the manifest of `app`.
 ///
 /// # Errors
-/// With all that is wrong. The places are keys, such as `steps[0].call`.
+/// Fails with all problems, located by key paths such as `steps[0].call`.
 pub fn parse_saga_json(app: &App, name: &str, json: &Json) -> Result<SagaSpec, Vec<TomlProblem>> {
     let reader = ManifestReader::new("saga", "");
     let (node, placeholder) =
         (json_to_node(json, String::new()), json_to_node(&Json::Null, String::new()));
     if let Some(node) = node.get("on").or_else(|| node.get("expect")) {
-        let help =
-            "put it into the manifest, or leave this out: what a request brings begins at once";
-        reader.report_help(node, "begins with an event", help);
+        let help = "define the saga in the manifest, or remove this key: an inline saga starts \
+             immediately";
+        reader.report_help(node, "an inline saga cannot be started by an event", help);
         return Err(reader.into_problems());
     }
     let saga = read_saga_table(&reader, &outline(app, &placeholder), name, &node);
@@ -50,7 +50,7 @@ fn json_to_node(json: &Json, path: String) -> TomlNode {
             NodeValue::Array(items.iter().enumerate().map(item).collect())
         }
         Json::Bool(boolean) => NodeValue::Boolean(*boolean),
-        // No key takes one.
+        // TOML has no null. No key accepts a datetime, so this is always rejected.
         Json::Null => NodeValue::Datetime,
         Json::Number(number) => number.as_i64().map_or(NodeValue::Float, NodeValue::Integer),
         Json::Object(entries) => {
@@ -58,7 +58,7 @@ fn json_to_node(json: &Json, path: String) -> TomlNode {
                 let node = json_to_node(value, join_key(&path, key));
                 TomlEntry { key: key.clone(), key_span: 0..0, node }
             };
-            // What is null is not given.
+            // A null field counts as absent.
             NodeValue::Table(
                 entries.iter().filter(|(_, value)| !value.is_null()).map(entry).collect(),
             )

@@ -1,4 +1,4 @@
-//! `[schedule.<name>]`: events that time brings.
+//! Reads `[schedule.<name>]`, which publishes events on a cron schedule.
 
 use std::str::FromStr;
 
@@ -28,7 +28,7 @@ pub(crate) fn read_schedule(reader: &ManifestReader<'_>, entry: &TomlEntry) -> O
         None => Some(defaults::ZONE.to_owned()),
     };
     let overlap = match section.get("overlap") {
-        Some(node) => read_choice(reader, node, "rule", &OVERLAP),
+        Some(node) => read_choice(reader, node, "overlap policy", &OVERLAP),
         None => Some(Overlap::Skip),
     };
     name_is_valid.then_some(())?;
@@ -38,43 +38,44 @@ pub(crate) fn read_schedule(reader: &ManifestReader<'_>, entry: &TomlEntry) -> O
 
 const OVERLAP: [(&str, Overlap); 2] = [("all", Overlap::All), ("skip", Overlap::Skip)];
 
-const CRON_HELP: &str = "minute, hour, day of the month, month and day of the week: cron = \"30 6 * * 1-5\" is \
-    half past six on working days";
+const CRON_HELP: &str = "minute, hour, day of the month, month and day of the week: cron = \"30 6 * * 1-5\" is 06:30 \
+     from Monday to Friday";
 
-/// 2026 begins. No schedule is older.
+/// The start of 2026, which predates every schedule.
 const EARLIEST_TIME: Timestamp = Timestamp::constant(1_767_225_600, 0);
 
 fn read_cron(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
     let text = reader.string(node)?;
     let reason = match Cron::from_str(&text) {
         Ok(cron) => {
-            // One that has had its time stays good, so that an app can still be applied.
+            // Search from a fixed time, so that an app with an expired schedule can still be
+            // applied.
             let first = EARLIEST_TIME.to_zoned_datetime(TimeZone::UTC);
             if cron.find_next_occurrence(&first, true).is_ok() {
                 return Some(text);
             }
-            "names a day that never comes, or a year that is past".to_owned()
+            "matches a date that does not exist, or only past years".to_owned()
         }
         Err(error) => {
-            format!("is no cron expression: {}", error.to_string().trim_end_matches('.'))
+            format!("is not a valid cron expression: {}", error.to_string().trim_end_matches('.'))
         }
     };
     reader.report_help(node, format!("{text:?} {reason}"), CRON_HELP);
     None
 }
 
-const EVENT_HELP: &str = "the type of the event that is made each time: event = \"report.due\"";
+const EVENT_HELP: &str = "the event type to publish: event = \"report.due\"";
 
 fn read_event(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
     let kind = reader.string(node)?;
     if is_event_type(&kind) {
         return Some(kind);
     }
-    reader.report_help(node, format!("{kind:?} is no type of events"), EVENT_HELP);
+    reader.report_help(node, format!("{kind:?} is not a valid event type"), EVENT_HELP);
     None
 }
 
-/// Reads the name of a time zone. What this build knows decides, so that every machine says the same.
+/// Reads a time zone name. Uses the bundled database, so that every machine gives the same result.
 fn read_zone(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
     let zone = reader.string(node)?;
     let known = TimeZoneDatabase::bundled();
@@ -83,7 +84,7 @@ fn read_zone(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
     }
     let names: Vec<String> = known.available().map(|name| name.to_string()).collect();
     let suggestion = did_you_mean(&zone, names.iter().map(String::as_str));
-    let help = "a name of the IANA time zones: zone = \"Europe/Berlin\"";
-    reader.report_help(node, format!("there is no time zone {zone:?}{suggestion}"), help);
+    let help = "an IANA time zone name: zone = \"Europe/Berlin\"";
+    reader.report_help(node, format!("unknown time zone {zone:?}{suggestion}"), help);
     None
 }

@@ -1,4 +1,4 @@
-//! A table whose keys are known: unknown ones are reported when it is opened.
+//! Tables with a fixed set of keys. Opening one reports its unknown keys.
 
 use std::ops::Range;
 
@@ -7,11 +7,10 @@ use synod_toml::{NodeValue, TomlEntry, TomlNode, join_key};
 
 use crate::reader::{ManifestReader, labeled_list};
 
-/// The keys of a kind of table.
+/// The known keys of one kind of table.
 pub(crate) struct SectionKeys {
-    /// Those that can be used.
     pub(crate) supported: &'static [&'static str],
-    /// Those that are planned: naming one is not a slip, but it cannot be used yet.
+    /// Keys that are reported as "not supported yet" instead of unknown.
     pub(crate) planned: &'static [&'static str],
 }
 
@@ -25,7 +24,7 @@ pub(crate) struct ManifestSection<'a> {
 }
 
 impl<'a> ManifestSection<'a> {
-    /// Opens a table and reports the keys that cannot be used in it.
+    /// Opens a table and reports its unsupported keys.
     pub(crate) fn open(
         reader: &'a ManifestReader<'a>,
         node: &'a TomlNode,
@@ -43,7 +42,7 @@ impl<'a> ManifestSection<'a> {
         self.entries.iter().find(|entry| entry.key == key).map(|entry| &entry.node)
     }
 
-    /// The value of a key that must be there.
+    /// Returns the value of `key`, or reports that it is missing.
     pub(crate) fn require(&self, key: &str, help: &str) -> Option<&'a TomlNode> {
         let node = self.get(key);
         if node.is_none() {
@@ -53,7 +52,7 @@ impl<'a> ManifestSection<'a> {
         node
     }
 
-    /// Whether a key is there that cannot be used yet.
+    /// Returns whether the table has any of `keys`, even unsupported ones.
     pub(crate) fn contains_any(&self, keys: &[&str]) -> bool {
         self.entries.iter().any(|entry| keys.contains(&entry.key.as_str()))
     }
@@ -71,7 +70,7 @@ pub(crate) fn open_map<'a>(
     None
 }
 
-/// Keys of other tools, and what is called so here.
+/// Keys of other tools, and their Synod equivalents.
 const FOREIGN_KEYS: [(&str, &str); 9] = [
     ("cmd", "run"),
     ("command", "run"),

@@ -1,4 +1,4 @@
-//! `[service.<name>]`.
+//! Reads `[service.<name>]`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -60,13 +60,13 @@ pub(crate) const SERVICE_KEYS: SectionKeys = SectionKeys {
     ],
 };
 
-/// Variables that every instance is given by Synod itself.
+/// Variables that Synod sets for every instance.
 const RESERVED_ENV: [&str; 4] = ["SYNOD_APP", "SYNOD_INSTANCE", "SYNOD_SERVICE", "SYNOD_SLOT"];
-/// Those of an instance that owns a directory.
+/// Variables that Synod sets for an instance with a data directory.
 const RESERVED_WITH_DATA: [&str; 5] =
     ["SYNOD_APP", "SYNOD_DATA", "SYNOD_INSTANCE", "SYNOD_SERVICE", "SYNOD_SLOT"];
 
-/// Reads a service and adds what it waits for. `base` is the directory of the manifest.
+/// Reads a service and appends its dependencies to `edges`. `base` is the manifest's directory.
 pub(crate) fn read_service<'a>(
     scope: ServiceScope<'a>,
     entry: &'a TomlEntry,
@@ -80,7 +80,7 @@ pub(crate) fn read_service<'a>(
 
     let run = match section.get("run") {
         Some(node) => read_run(scope, node),
-        // A service that wants one of these lacks nothing else.
+        // These planned keys replace `run`, and have already been reported.
         None if section.contains_any(&["image", "url"]) => None,
         None => section.require("run", RUN_HELP).and(None),
     };
@@ -90,7 +90,7 @@ pub(crate) fn read_service<'a>(
         .get("instances")
         .map_or(Some(defaults::INSTANCES), |node| read_instances(scope, node));
     if let (Kind::Task, Some(node)) = (kind, section.get("ports")) {
-        let help = "leave ports out, or make it a service";
+        let help = "remove ports, or make it a service";
         reader.report_help(node, "a task takes no requests, so it has no ports", help);
     }
     check_fixed_port_not_shared(scope, instances);
@@ -187,7 +187,7 @@ fn read_run(scope: ServiceScope<'_>, node: &TomlNode) -> Option<Vec<Template>> {
     };
     let words = words?;
     if let Some(name) = variable_before_program(&words) {
-        let message = format!("{name}=... is no program: only a shell sets variables so");
+        let message = format!("{name}=... is not a program: variable assignments need a shell");
         reader.report_help(node, message, format!("move it to env: env = {{ {name} = \"...\" }}"));
         return None;
     }
@@ -199,7 +199,7 @@ fn read_run(scope: ServiceScope<'_>, node: &TomlNode) -> Option<Vec<Template>> {
 }
 
 const SHELL_HELP: &str =
-    "for a shell write run = [\"sh\", \"-c\", \"...\"]; quote the word to pass it on as it is";
+    "for a shell write run = [\"sh\", \"-c\", \"...\"]; quote the word to pass it literally";
 
 fn read_dir(scope: ServiceScope<'_>, node: &TomlNode, base: &Path) -> Option<PathBuf> {
     let dir = scope.reader.string(node)?;
@@ -210,7 +210,7 @@ fn read_dir(scope: ServiceScope<'_>, node: &TomlNode, base: &Path) -> Option<Pat
     Some(resolve_path(base, &dir))
 }
 
-/// Reads a path or a list of them, as absolute ones.
+/// Reads a path or a list of paths, and resolves them against `base`.
 fn read_paths(reader: &ManifestReader<'_>, node: &TomlNode, base: &Path) -> Option<Vec<PathBuf>> {
     let nodes = match &node.value {
         NodeValue::Array(nodes) => nodes.as_slice(),
@@ -236,8 +236,8 @@ fn read_paths(reader: &ManifestReader<'_>, node: &TomlNode, base: &Path) -> Opti
 fn read_user(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
     let user = reader.string(node)?;
     if user.is_empty() || user.contains([':', '/', '\0', '\n']) {
-        let help = "write a name of this machine's users: user = \"postgres\"";
-        reader.report_help(node, format!("{user:?} cannot be a user's name"), help);
+        let help = "name a user on this machine: user = \"postgres\"";
+        reader.report_help(node, format!("{user:?} is not a valid user name"), help);
         return None;
     }
     Some(user)
@@ -301,7 +301,7 @@ fn read_env(
 fn check_env_name(scope: ServiceScope<'_>, entry: &TomlEntry, reserved: &[&str]) -> bool {
     let key = entry.key.as_str();
     let message = if key.is_empty() || key.contains(['=', '\0']) {
-        format!("{key:?} cannot be the name of a variable")
+        format!("{key:?} is not a valid variable name")
     } else if reserved.contains(&key) {
         "is set by Synod for every instance".to_owned()
     } else {
@@ -311,7 +311,7 @@ fn check_env_name(scope: ServiceScope<'_>, entry: &TomlEntry, reserved: &[&str])
     false
 }
 
-/// The name in `NAME=value program`, which means something to shells alone.
+/// Returns `NAME` if the command has the shell-only form `NAME=value program`.
 fn variable_before_program(words: &[Template]) -> Option<&str> {
     let Some(TemplateSegment::Literal(first)) = words.first()?.segments.first() else {
         return None;

@@ -1,4 +1,4 @@
-//! `[subscription.<name>]`: who is told of events.
+//! Reads `[subscription.<name>]`.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ pub(crate) const SUBSCRIPTION_KEYS: SectionKeys = SectionKeys {
     planned: &["filter", "schema"],
 };
 
-/// So that judging an event stays cheap.
+/// Keeps event matching cheap.
 const TYPES_MAX: usize = 100;
 
 pub(crate) fn read_subscription(
@@ -44,11 +44,11 @@ pub(crate) fn read_subscription(
         optional(section.get("to"), |node| read_handler_endpoint(reader, outline, node, TO_HELP));
     let key = optional(section.get("key"), |node| read_key(reader, node));
     let from = match section.get("from") {
-        Some(node) => read_choice(reader, node, "start", &FROM),
+        Some(node) => read_choice(reader, node, "start position", &FROM),
         None => Some(StartAt::Now),
     };
     let on_dead = match section.get("on_dead") {
-        Some(node) => read_choice(reader, node, "choice", &ON_DEAD),
+        Some(node) => read_choice(reader, node, "dead letter policy", &ON_DEAD),
         None => Some(OnDead::Continue),
     };
     let (min, max) = defaults::SUBSCRIPTION_BACKOFF;
@@ -62,7 +62,7 @@ pub(crate) fn read_subscription(
     let give_up = duration("give_up", defaults::GIVE_UP_RANGE, defaults::GIVE_UP);
     let concurrency = match section.get("side_by_side") {
         Some(node) if section.get("key").is_none() => {
-            let message = "without key there is one event at a time";
+            let message = "requires key; without it, events are delivered one at a time";
             reader.report_help(node, message, KEY_HELP);
             None
         }
@@ -93,8 +93,8 @@ fn optional<T>(
     node.map_or(Some(None), |node| read(node).map(Some))
 }
 
-const ON_HELP: &str = "the types of events: on = \"order.placed\", or a list such as \
-    [\"order.placed\", \"payment.*\"]; \"*\" stands for all";
+const ON_HELP: &str = "the event types: on = \"order.placed\", or a list such as [\"order.placed\", \
+     \"payment.*\"]; \"*\" matches all";
 
 fn read_event_patterns(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<Vec<String>> {
     let nodes = match &node.value {
@@ -116,29 +116,29 @@ fn read_event_patterns(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<V
         if is_pattern(&kind) {
             return Some(kind);
         }
-        reader.report_help(node, format!("{kind:?} is no type of events"), ON_HELP);
+        reader.report_help(node, format!("{kind:?} is not a valid event type"), ON_HELP);
         None
     };
     let kinds: Vec<_> = nodes.iter().map(read).collect();
     kinds.into_iter().collect()
 }
 
-/// A type, or the beginning of one up to a dot and a star, or a star.
+/// Returns whether `text` is an event type, a prefix followed by `.*`, or `*`.
 fn is_pattern(text: &str) -> bool {
     let prefix = text.strip_suffix(".*").unwrap_or(if text == "*" { "x" } else { text });
-    // What other systems write for any end would wait for a type that nobody has.
+    // Reject other brokers' wildcards, which would silently match nothing.
     is_event_type(prefix) && !text.ends_with(".>") && !text.ends_with(".#")
 }
 
-/// What can be the type of an event, in a header too, and is no pattern.
+/// Returns whether `text` is a valid event type: usable in a header, and without wildcards.
 pub(crate) fn is_event_type(text: &str) -> bool {
     const LEN_MAX: usize = 255;
     let is_plain = |c: char| !c.is_control() && !c.is_whitespace() && c != '*';
     !text.is_empty() && text.len() <= LEN_MAX && text.chars().all(is_plain)
 }
 
-const TO_HELP: &str = "a service and the path where it takes events: to = \"mail:/events\", or \
-    \"mail:PORT/events\"; without `to` they are pulled";
+const TO_HELP: &str = "a service and the path that receives events: to = \"mail:/events\", or \
+     \"mail:PORT/events\"; without `to` they are pulled";
 
 /// Reads `"service"`, `"service:/path"` or `"service:port/path"`.
 pub(crate) fn read_handler_endpoint(
@@ -153,7 +153,7 @@ pub(crate) fn read_handler_endpoint(
         port_and_path.split_at(port_and_path.find('/').unwrap_or(port_and_path.len()));
     let path = if path.is_empty() { "/" } else { path };
     if !is_request_path(path) {
-        reader.report_help(node, format!("{path:?} is no path of a request"), syntax_help);
+        reader.report_help(node, format!("{path:?} is not a valid request path"), syntax_help);
         return None;
     }
     match find_port(outline, name, port) {
@@ -165,7 +165,7 @@ pub(crate) fn read_handler_endpoint(
     }
 }
 
-/// The name of the port where a service takes events: by default its first http port.
+/// Resolves a handler's port name, which defaults to the service's first HTTP port.
 fn find_port(
     outline: &ManifestOutline<'_>,
     name: &str,
@@ -196,10 +196,10 @@ fn find_port(
     }
 }
 
-const KEY_HELP: &str = "events with the same value of this attribute come in their order, others side by \
-    side: key = \"subject\"; with key = \"id\" none waits for another";
+const KEY_HELP: &str = "events with the same value of this attribute are delivered in order, others concurrently: \
+     key = \"subject\"; with key = \"id\" all events are independent";
 
-/// Reads the name of an attribute: small letters and digits, by CloudEvents 1.0, "Naming conventions".
+/// Reads an attribute name: lowercase letters and digits (CloudEvents 1.0, "Naming conventions").
 fn read_key(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
     const LEN_MAX: usize = 20;
     let key = reader.string(node)?;
@@ -208,14 +208,14 @@ fn read_key(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
     if is_attribute && key != "data" {
         return Some(key);
     }
-    reader.report_help(node, format!("{key:?} is no attribute of an event"), KEY_HELP);
+    reader.report_help(node, format!("{key:?} is not a valid event attribute"), KEY_HELP);
     None
 }
 
 const FROM: [(&str, StartAt); 2] = [("now", StartAt::Now), ("start", StartAt::Start)];
 const ON_DEAD: [(&str, OnDead); 2] = [("go-on", OnDead::Continue), ("hold", OnDead::Hold)];
 
-/// Reads one of a few words.
+/// Reads a string that must be one of `choices`. `label` names the setting in errors.
 pub(crate) fn read_choice<T: Copy>(
     reader: &ManifestReader<'_>,
     node: &TomlNode,
@@ -227,7 +227,7 @@ pub(crate) fn read_choice<T: Copy>(
         return Some(*choice);
     }
     let words = || choices.iter().map(|(word, _)| *word);
-    let message = format!("there is no {label} {text:?}{}", did_you_mean(&text, words()));
+    let message = format!("unknown {label} {text:?}{}", did_you_mean(&text, words()));
     let words: Vec<_> = words().map(|word| format!("{word:?}")).collect();
     reader.report_help(node, message, format!("write {}", words.join(" or ")));
     None

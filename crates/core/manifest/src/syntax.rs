@@ -1,10 +1,9 @@
-//! What to say where text is not TOML: the parser's words, and the cause where it is a known one.
+//! TOML syntax errors, with hints for common causes.
 
 use std::ops::Range;
 
 use synod_text::ConfusableChar;
 
-/// What is wrong, where, and what to do.
 pub(crate) struct SyntaxError {
     pub(crate) span: Range<usize>,
     pub(crate) message: String,
@@ -12,27 +11,27 @@ pub(crate) struct SyntaxError {
 }
 
 impl SyntaxError {
-    /// The error that the parser reports for `span` of the text.
+    /// Wraps the TOML parser's error at `span`, and explains the cause if it is a known one.
     pub(crate) fn new(text: &str, span: Range<usize>, message: &str) -> Self {
         let before = text.get(..span.start).unwrap_or_default();
         let start = before.rfind('\n').map_or(0, |index| index + 1);
         let line = text[start..].lines().next().unwrap_or_default();
         if let Some((index, confusable)) = find_confusable(line, span.start - start) {
             let span = start + index..start + index + confusable.character.len_utf8();
-            let message = format!("there is {} here, which is not TOML", confusable.describe());
+            let message = format!("found {}, which is not valid TOML", confusable.describe());
             let help = Some(format!("write {} instead", confusable.replacement));
             return Self { span, message, help };
         }
         if line.trim_start().starts_with("```") {
-            let message = "``` is of the page that this was copied from, and not TOML".to_owned();
-            return Self { span, message, help: Some("leave these lines out".to_owned()) };
+            let message = "``` is a Markdown code fence, not TOML".to_owned();
+            return Self { span, message, help: Some("remove the fence lines".to_owned()) };
         }
         Self { help: syntax_hint(text, line, message), span, message: message.to_owned() }
     }
 }
 
-/// The odd character where the parser stopped, or else the first one of the line: a quote that closes
-/// nothing is missed only at the line's end.
+/// Finds the confusable character where the parser stopped, or else the line's first one: the
+/// parser notices an unclosed string only at the end of the line.
 fn find_confusable(line: &str, index: usize) -> Option<(usize, ConfusableChar)> {
     let confusable =
         || line.char_indices().filter_map(|(index, c)| Some((index, ConfusableChar::lookup(c)?)));
@@ -53,14 +52,15 @@ fn syntax_hint(text: &str, line: &str, message: &str) -> Option<String> {
     } else if message.contains("must be quoted") {
         "write \"...\" around the text"
     } else if line.contains('\\') && (message.contains("escape") || message.contains("unicode")) {
-        "in \"...\" a backslash begins an escape; write \\\\, or '...', where it is a common character"
+        "in \"...\" a backslash begins an escape; write \\\\, or '...', where it is an ordinary \
+         character"
     } else {
         return None;
     };
     Some(help.to_owned())
 }
 
-/// Whether the line is `key:` or `key: value`.
+/// Returns whether the line is `key:` or `key: value`.
 fn is_yaml(line: &str) -> bool {
     let line = line.trim_start().trim_start_matches("- ");
     let Some((key, value)) = line.split_once(':') else { return false };

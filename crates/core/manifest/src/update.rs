@@ -1,8 +1,8 @@
-//! `service.update`: which of two instances goes first when one replaces the other.
+//! Reads `service.update`, the order in which an instance is replaced.
 //!
-//! Two at once serve without a gap, and are safe only where nothing is shared but requests that the
-//! gateway spreads over both. What works on its own, or on files, or at a port that others know,
-//! is not meant to run twice.
+//! Starting the new instance first avoids downtime, but is safe only if the two share nothing
+//! except requests from the gateway. Background workers, and services with files or a fixed port,
+//! are not meant to run twice.
 
 use synod_spec::{Kind, Service, UpdateOrder};
 use synod_text::did_you_mean;
@@ -13,7 +13,7 @@ use crate::section::{ManifestSection, SectionKeys};
 
 pub(crate) const UPDATE_KEYS: SectionKeys = SectionKeys { supported: &["order"], planned: &[] };
 
-/// Reads the order that `service` is to have, if it is another than it has by itself.
+/// Reads the update order. Returns `Some(None)` if it is the default for `service`.
 pub(crate) fn read_update(
     scope: ServiceScope<'_>,
     node: &TomlNode,
@@ -29,7 +29,7 @@ pub(crate) fn read_update(
         "stop-first" => UpdateOrder::StopFirst,
         _ => {
             let suggestion = did_you_mean(&text, ["start-first", "stop-first"]);
-            reader.report_help(node, format!("there is no order {text:?}{suggestion}"), ORDER_HELP);
+            reader.report_help(node, format!("unknown order {text:?}{suggestion}"), ORDER_HELP);
             return None;
         }
     };
@@ -45,16 +45,16 @@ pub(crate) fn read_update(
 const ORDER_HELP: &str = "\"start-first\" replaces an instance when the new one is ready, \
     \"stop-first\" before the new one starts";
 
-/// What makes it impossible that two instances run in one slot, and what to do about it.
+/// Returns the reason that two instances cannot overlap in one slot, and a hint.
 fn start_first_conflict(service: &Service) -> Option<(String, &'static str)> {
     if service.kind == Kind::Task {
-        return Some(("a task never runs twice at once".to_owned(), "leave update out"));
+        return Some(("a task never runs twice at once".to_owned(), "remove update"));
     }
     if service.data.is_some() {
-        let reason = "the old instance owns the directory of data until it has ended";
+        let reason = "the old instance owns the data directory until it exits";
         return Some((reason.to_owned(), "write \"stop-first\""));
     }
     let number = service.ports.iter().find_map(|port| port.number)?;
-    let reason = format!("the old instance has port {number} until it has ended");
+    let reason = format!("the old instance holds port {number} until it exits");
     Some((reason, "write \"stop-first\", or \"auto\" for the port"))
 }

@@ -1,4 +1,4 @@
-//! `[vars]`: values that are filled in while parsing.
+//! Reads `[vars]`, whose values are substituted during parsing.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::name::is_var_name;
 use crate::reader::{ManifestReader, labeled_list};
 use crate::section::open_map;
 
-/// Reads the variables and lays `overrides` on them.
+/// Reads the variables and applies `overrides`.
 pub(crate) fn read_vars(
     reader: &ManifestReader<'_>,
     node: Option<&TomlNode>,
@@ -22,7 +22,7 @@ pub(crate) fn read_vars(
             let help = Some("letters, digits, hyphens and underscores".to_owned());
             reader.report_at(&entry.key_span, &entry.node.path, message, help);
         }
-        // A variable that is wrong is still there, so that its uses are no further problems.
+        // Define an invalid variable anyway, so that its uses cause no further errors.
         vars.insert(entry.key.clone(), read_var(reader, &entry.node).unwrap_or_default());
     }
     for (name, value) in overrides {
@@ -36,7 +36,7 @@ pub(crate) fn read_vars(
                 Some(labeled_list("[vars] has", vars.keys())),
             );
         } else if value.contains('\0') {
-            let message = format!("the value given for {name:?} holds a NUL character");
+            let message = format!("the value given for {name:?} contains a NUL character");
             reader.report_at(&(0..0), "vars", message, None);
         } else {
             vars.insert(name.clone(), value.clone());
@@ -45,25 +45,25 @@ pub(crate) fn read_vars(
     vars
 }
 
-/// A variable's value is plain text: it is not searched for references.
+/// Reads a variable's value, which must not contain references.
 fn read_var(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
     if let NodeValue::String(text) = &node.value
         && text.contains("${")
     {
         let help = "the value of a variable is plain text; write the reference where it is used";
-        reader.report_help(node, "a variable cannot hold a reference", help);
+        reader.report_help(node, "a variable cannot contain a reference", help);
         return None;
     }
     if let NodeValue::String(text) = &node.value
         && text.contains('\0')
     {
-        reader.report(node, "holds a NUL character, which no program can be given");
+        reader.report(node, "must not contain a NUL character");
         return None;
     }
     read_scalar(reader, node)
 }
 
-/// A string as it stands, an integer in decimal, or `true` or `false`.
+/// Reads a string, an integer or a boolean as text, without substitution.
 pub(crate) fn read_scalar(reader: &ManifestReader<'_>, node: &TomlNode) -> Option<String> {
     match &node.value {
         NodeValue::Boolean(boolean) => Some(boolean.to_string()),

@@ -1,4 +1,4 @@
-//! Writing every default out.
+//! Tests of `expand`.
 
 use synod_manifest::expand;
 

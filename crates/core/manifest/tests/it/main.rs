@@ -1,4 +1,4 @@
-//! The manifest through its public API.
+//! Tests of the manifest crate's public API.
 
 mod expanding;
 mod parsing;
@@ -13,7 +13,7 @@ use synod_manifest::{ManifestOptions, parse};
 use synod_spec::App;
 use synod_toml::TomlProblem;
 
-/// Where the manifests of these tests pretend to be.
+/// The nominal path of all test manifests.
 const PATH: &str = "/srv/shop/app.toml";
 
 fn read_with(text: &str, options: &ManifestOptions) -> Result<App, Vec<TomlProblem>> {
@@ -24,7 +24,7 @@ fn read(text: &str) -> Result<App, Vec<TomlProblem>> {
     read_with(text, &ManifestOptions::default())
 }
 
-/// The app of a manifest that must be good.
+/// Parses a manifest that must be valid.
 fn app(text: &str) -> App {
     read(text).unwrap_or_else(|problems| panic!("{}", render(text, &problems)))
 }

@@ -1,4 +1,4 @@
-//! What manifests mean.
+//! Tests of valid manifests.
 
 use std::collections::BTreeMap;
 use std::path::Path;

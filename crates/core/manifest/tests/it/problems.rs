@@ -1,7 +1,7 @@
-//! Bad manifests and exactly what is said about them.
+//! Invalid manifests and their exact error output.
 //!
-//! `testdata/problems.txt` holds cases: `### claim`, a manifest, `---`, the rendered problems.
-//! With `SYNOD_REWRITE=1` the problems are written anew; read the difference before keeping it.
+//! Each case in `testdata/problems.txt` has a `### title`, a manifest, `---` and the rendered
+//! problems. `SYNOD_REWRITE=1` regenerates the problems; review the diff before committing it.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -85,7 +85,7 @@ fn detects_long_dependency_cycle() {
     }
     let problems = read(&text).unwrap_err();
     assert_eq!(problems.len(), 1);
-    assert!(problems[0].message.starts_with("these wait for each other: s0 -> s2999 -> s2998"));
+    assert!(problems[0].message.starts_with("dependency cycle: s0 -> s2999 -> s2998"));
 }
 
 #[test]

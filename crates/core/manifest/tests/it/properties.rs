@@ -1,4 +1,4 @@
-//! Whatever the text, there is an answer; whatever the app, writing it out keeps it.
+//! Property tests: parsing never panics, and `expand` round-trips.
 
 use proptest::collection::{btree_map, vec};
 use proptest::option;
@@ -14,7 +14,7 @@ fn duration() -> impl Strategy<Value = String> {
     (10_u64..3_000_000).prop_map(|ms| format!("{ms}ms"))
 }
 
-/// Text that tries the escapes of TOML and of references.
+/// Generates text that exercises TOML escapes and reference escapes.
 fn text() -> impl Strategy<Value = String> {
     let awkward = prop_oneof![
         Just("$"),
@@ -40,7 +40,7 @@ fn text() -> impl Strategy<Value = String> {
     ];
     vec(awkward, 0..8).prop_map(|parts| {
         let text = parts.concat();
-        // A dollar sign may only meet a brace as a reference or as an escape.
+        // `${` is valid only as a reference or an escape.
         if text.contains("${") && read(&manifest_with_arg(&text)).is_err() {
             "x".into()
         } else {
@@ -50,7 +50,7 @@ fn text() -> impl Strategy<Value = String> {
 }
 
 fn literal(text: &str) -> String {
-    // JSON strings are TOML basic strings, but for DEL.
+    // JSON strings are valid TOML basic strings, except for DEL.
     serde_json::to_string(text).unwrap().replace('\u{7f}', "\\u007f")
 }
 
@@ -144,7 +144,7 @@ fn manifest() -> impl Strategy<Value = String> {
     })
 }
 
-/// Cuts, doubles and replaces parts of a good manifest.
+/// Generates a valid manifest with random deletions and insertions.
 fn mutated() -> impl Strategy<Value = String> {
     let edit = (any::<prop::sample::Index>(), 0_usize..12, "[\\PC\n]{0,4}");
     vec(edit, 1..5).prop_map(|edits| {
@@ -161,7 +161,7 @@ fn mutated() -> impl Strategy<Value = String> {
     })
 }
 
-/// Reads text that may be anything and shows what is wrong with it.
+/// Parses arbitrary text, and checks that any problems are well-formed.
 fn check_parse(text: &str) {
     let profile = ManifestOptions { profile: Some("ci".into()), ..ManifestOptions::default() };
     for result in [read(text), read_with(text, &profile)] {

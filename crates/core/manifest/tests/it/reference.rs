@@ -1,11 +1,11 @@
-//! The user's reference says what the code does.
+//! Checks `docs/manifest.md` and `docs/compose.md` against the parser.
 
 use crate::{read, render};
 
 const REFERENCE: &str = include_str!("../../../../../docs/manifest.md");
 const COMPOSE: &str = include_str!("../../../../../docs/compose.md");
 
-/// Lines that make the smallest good manifest, before and after a line of interest.
+/// Each table, with the lines that it needs to be valid.
 const MINIMAL_TABLES: [(&str, &str); 14] = [
     ("", "app = \"a\"\n[service.s]\nrun = \"x\"\n"),
     ("service.s", ""),
@@ -23,7 +23,7 @@ const MINIMAL_TABLES: [(&str, &str); 14] = [
     ("subscription.s", "on = \"x\"\n"),
 ];
 
-/// A manifest with one more line in one of its tables.
+/// Returns a minimal manifest with `line` added to `table`.
 fn with_line(table: &str, line: &str) -> String {
     let (_, lines) = MINIMAL_TABLES.into_iter().find(|(name, _)| *name == table).unwrap();
     if table.is_empty() {

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use synod_manifest::{ManifestOptions, parse};
 
-/// The commands, each as its words joined by blanks, with `&` after those that are let go.
+/// Checks the commands of `run`. In `expect`, background commands end with `&`.
 fn check(run: &str, expect: &[&str]) {
     let text = format!("app = \"a\"\n[service.s]\nrun = {run}\n");
     let app = parse(&text, Path::new("/app.toml"), &ManifestOptions::default()).unwrap();
@@ -61,7 +61,7 @@ fn infers_url_scheme() {
     check("db", "'./start'", "mongodb.proto = 'tcp'", "mongodb");
     check("nats", "'./start'", tcp, "nats");
     check("db", "'podman run --rm docker.io/library/postgres'", tcp, "postgresql");
-    // Of these nothing is known, or clients take no URL.
+    // Unknown programs, or programs whose clients take no URL.
     check("db", "'./start redis-server'", tcp, "tcp");
     check("cache", "'memcached -p 1'", tcp, "tcp");
     check("api", "['sh', '-c', 'wait-for redis:6379; exec ./api']", tcp, "tcp");
