@@ -1,17 +1,16 @@
-//! The acceptor: the memory of the group.
+//! The acceptor, which holds the protocol's persistent state.
 
 use alloc::vec::Vec;
 use core::fmt;
 
 use synod_base::{Bytes, Decode, DecodeError, Encode, MemberId, Reader};
 
-/// A numbered attempt to have a value chosen. The member makes ballots of different proposers
-/// differ.
+/// The number of an attempt to get a value chosen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ballot {
-    /// Counts up.
+    /// Increases with each attempt.
     pub round: u64,
-    /// Whose ballot it is.
+    /// The proposer, which makes the ballot unique.
     pub member: MemberId,
 }
 
@@ -21,12 +20,12 @@ impl fmt::Display for Ballot {
     }
 }
 
-/// What an acceptor must never forget.
+/// The state that an acceptor must persist.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AcceptorState {
-    /// It accepts nothing in a smaller ballot.
+    /// The highest promised ballot. Lower ballots are rejected.
     pub promised: Ballot,
-    /// The value that it accepted last, and in which ballot.
+    /// The last accepted value and its ballot.
     pub accepted: Option<(Ballot, Bytes)>,
 }
 

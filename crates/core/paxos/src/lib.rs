@@ -1,19 +1,19 @@
-//! Single-decree Paxos as a value (Lamport, "Paxos Made Simple", 2001): a group agrees on one
-//! value, once.
+//! Single-decree Paxos as a deterministic state machine (Lamport, "Paxos Made Simple", 2001): a
+//! group agrees on one value, once.
 //!
-//! It is the reference that the other cores can be read against, and the first guest of the
-//! simulator. Each member is proposer, acceptor and learner:
+//! This crate is a small reference for reading the other consensus crates, and the simplest
+//! protocol that the simulator runs. Each member is a proposer, an acceptor and a learner:
 //!
-//! 1. A proposer picks a ballot larger than any it has seen and asks all acceptors to *promise* it
-//!    (phase 1). A promise tells the value that the acceptor has accepted, if any.
-//! 2. With promises of a majority it asks them to *accept* (phase 2): the value accepted in the
-//!    highest ballot among the promises or, if there is none, its own.
-//! 3. A value accepted by a majority in one ballot is *chosen*, for ever: every later majority
-//!    shares a member with that one, and tells of it.
+//! 1. A proposer picks a ballot higher than any it has seen and requests a *promise* from all
+//!    acceptors (phase 1). A promise includes the value that the acceptor last accepted, if any.
+//! 2. With promises from a majority, it requests that they *accept* a value (phase 2): the one with
+//!    the highest ballot among the promises, or its own if there is none.
+//! 3. A value that a majority accepts in one ballot is permanently *chosen*: every later majority
+//!    overlaps that one, and so reports the value.
 //!
-//! An acceptor answers only what its disk has kept ([`PaxosOutput::Send`]'s `after`). Proposers that
-//! meet retreat for a random time; without that they could go on for ever (Fischer, Lynch and
-//! Paterson, 1985).
+//! An acceptor promises and accepts only once its state is durable (see `after` in
+//! [`PaxosOutput::Send`]). Competing proposers back off for a random time, or they could livelock
+//! (Fischer, Lynch and Paterson, 1985).
 
 #![no_std]
 

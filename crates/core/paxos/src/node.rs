@@ -8,25 +8,23 @@ use synod_base::{Bytes, MemberId, Ticket, Time, Xoshiro256};
 use crate::proposer::{BallotAttempt, PaxosPhase};
 use crate::{AcceptorState, Ballot};
 
-/// What a member is made with.
 #[derive(Clone, Debug)]
 pub struct PaxosOptions {
     pub id: MemberId,
-    /// Everyone, itself included.
+    /// All members, including this one.
     pub members: Vec<MemberId>,
-    /// An attempt is given up and tried anew after between once and twice this.
+    /// An attempt is retried after a random delay between one and two times this value.
     pub retry_timeout: Duration,
 }
 
-/// Something that happened.
+/// A request, message, timeout or disk completion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PaxosInput {
-    /// This and all earlier [`Persist`](PaxosOutput::Persist) are durable.
+    /// All [`Persist`](PaxosOutput::Persist) outputs up to `ticket` are durable.
     Durable {
-        /// The newest one's ticket.
         ticket: Ticket,
     },
-    /// Have a value chosen: this one, or whichever already is.
+    /// Proposes `value`. If another value is already chosen, the member learns that one.
     Propose {
         value: Bytes,
     },
@@ -38,29 +36,27 @@ pub enum PaxosInput {
     Timeout,
 }
 
-/// Something to do.
+/// An action for the caller to perform, or the result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PaxosOutput {
-    /// The value is chosen. Told once.
+    /// The value is chosen. Emitted once.
     Chosen { value: Bytes },
-    /// Make the acceptor's memory durable.
+    /// Write the acceptor's state to disk.
     Persist {
-        /// Names it. Tickets rise.
+        /// Identifies the write. Tickets increase.
         ticket: Ticket,
-        /// What to keep.
         acceptor: AcceptorState,
     },
-    /// Send a message, not before the disk has kept `after`.
+    /// Send a message once `after` is durable.
     Send {
-        /// To whom; may be the sender itself.
+        /// The recipient, which may be the sender itself.
         to: MemberId,
         message: PaxosMessage,
-        /// What must be durable first.
         after: Option<Ticket>,
     },
 }
 
-/// What members tell each other. Messages may be lost, reordered and duplicated.
+/// A message between members. Messages may be lost, reordered and duplicated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PaxosMessage {
     /// Phase 2a: accept this value in this ballot.
@@ -70,9 +66,9 @@ pub enum PaxosMessage {
     Chosen(Bytes),
     /// Phase 1a: promise this ballot.
     Prepare(Ballot),
-    /// Phase 1b: promised; and this was accepted before.
+    /// Phase 1b: promises the ballot, and reports the last accepted value.
     Promise(Ballot, Option<(Ballot, Bytes)>),
-    /// This larger ballot is promised.
+    /// Rejects a request because this higher ballot is already promised.
     Refuse(Ballot),
 }
 
@@ -83,18 +79,18 @@ pub struct PaxosNode {
     rng: Xoshiro256,
     acceptor: AcceptorState,
     last_ticket: Ticket,
-    /// What it wants to have chosen.
+    /// The value that this member proposes.
     proposal: Option<Bytes>,
     attempt: Option<BallotAttempt>,
     retry_at: Option<Time>,
-    /// The largest ballot heard of.
+    /// The highest ballot seen.
     highest: Ballot,
     chosen: Option<Bytes>,
     outputs: Vec<PaxosOutput>,
 }
 
 impl PaxosNode {
-    /// A member with what its disk remembers; nothing for a new one.
+    /// Creates a member from its persisted state, which is the default for a new member.
     #[must_use]
     pub fn open(options: PaxosOptions, seed: u64, restored: AcceptorState) -> Self {
         let highest = restored.promised;
@@ -112,15 +108,15 @@ impl PaxosNode {
         }
     }
 
-    /// Takes one input and answers what it wants done, in order.
+    /// Handles one input and returns its outputs in execution order.
     pub fn step(&mut self, now: Time, input: PaxosInput) -> Vec<PaxosOutput> {
         match input {
-            // What had to wait says so itself; the acceptor keeps no books about it.
+            // The caller holds back messages by their `after` ticket, so there is nothing to track
+            // here.
             PaxosInput::Durable { .. } => {}
             PaxosInput::Propose { value } => {
                 self.proposal = Some(value);
-                // An attempt under way goes on: clients that ask again and again would otherwise
-                // restart it for ever.
+                // Let a running attempt continue, or retrying clients could restart it forever.
                 if self.attempt.is_none() {
                     self.prepare(now);
                 }
@@ -135,26 +131,26 @@ impl PaxosNode {
         core::mem::take(&mut self.outputs)
     }
 
-    /// When [`PaxosInput::Timeout`] is due, if ever.
+    /// Returns the time at which [`PaxosInput::Timeout`] is due, if any.
     #[must_use]
     pub fn next_timeout(&self) -> Option<Time> {
         self.retry_at
     }
 
-    /// The value, once it is known to be chosen.
+    /// Returns the chosen value, once known.
     #[must_use]
     pub fn chosen(&self) -> Option<&Bytes> {
         self.chosen.as_ref()
     }
 
-    /// What the acceptor remembers, durable or not.
+    /// Returns the acceptor's state, which may not be durable yet.
     #[must_use]
     pub fn acceptor(&self) -> &AcceptorState {
         &self.acceptor
     }
 
-    /// Starts an attempt. The member's own acceptor promises first, durably: that is what makes
-    /// its ballots differ from those before a restart.
+    /// Starts an attempt. The local acceptor first persists its promise, so that ballots are never
+    /// reused after a restart.
     fn prepare(&mut self, now: Time) {
         if self.chosen.is_some() || self.proposal.is_none() {
             self.retry_at = None;
@@ -166,7 +162,8 @@ impl PaxosNode {
         let ticket = self.persist();
         self.attempt = Some(BallotAttempt::new(ballot));
         self.broadcast(&PaxosMessage::Prepare(ballot), Some(ticket));
-        let retry = u64::try_from(self.options.retry_timeout.as_nanos()).expect("a few seconds");
+        let retry = u64::try_from(self.options.retry_timeout.as_nanos())
+            .expect("retry timeout fits in u64 nanoseconds");
         let wait = retry + self.rng.below(retry.max(1));
         self.retry_at = Some(now + Duration::from_nanos(wait));
     }
@@ -207,7 +204,7 @@ impl PaxosNode {
         if !attempt.replies.is_quorum(members) {
             return;
         }
-        let proposal = self.proposal.clone().expect("an attempt has a wish");
+        let proposal = self.proposal.clone().expect("an attempt has a proposal");
         let value = attempt.value.take().map_or(proposal, |(_, value)| value);
         attempt.phase = PaxosPhase::Accept;
         attempt.replies = Default::default();

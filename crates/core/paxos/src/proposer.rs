@@ -1,4 +1,4 @@
-//! The proposer: one attempt after the other, until a value is chosen.
+//! The state of a proposer, which retries with higher ballots until a value is chosen.
 
 use alloc::collections::BTreeSet;
 
@@ -6,14 +6,14 @@ use synod_base::{Bytes, MemberId};
 
 use crate::Ballot;
 
-/// An attempt under way.
+/// An attempt in progress.
 #[derive(Clone, Debug)]
 pub(crate) struct BallotAttempt {
     pub(crate) ballot: Ballot,
-    /// Who has answered in this phase.
+    /// The members that have replied in the current phase.
     pub(crate) replies: ReplySet,
-    /// In phase 1, the accepted value of the highest ballot told so far; in phase 2, the value
-    /// asked for.
+    /// In phase 1, the reported value with the highest ballot so far. In phase 2, the proposed
+    /// value.
     pub(crate) value: Option<(Ballot, Bytes)>,
     pub(crate) phase: PaxosPhase,
 }
@@ -24,7 +24,7 @@ pub(crate) enum PaxosPhase {
     Accept,
 }
 
-/// Members that have answered, each once.
+/// The distinct members that have replied.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReplySet {
     members: BTreeSet<MemberId>,
@@ -35,7 +35,7 @@ impl ReplySet {
         self.members.insert(member);
     }
 
-    /// Whether those are a majority of `members`: any two majorities share a member.
+    /// Returns whether a majority of `members` has replied. Any two majorities overlap.
     pub(crate) fn is_quorum(&self, members: usize) -> bool {
         self.members.len() > members / 2
     }
@@ -46,7 +46,7 @@ impl BallotAttempt {
         Self { ballot, replies: ReplySet::default(), value: None, phase: PaxosPhase::Prepare }
     }
 
-    /// A promise told what its acceptor had accepted.
+    /// Records the accepted value from a promise if its ballot is the highest so far.
     pub(crate) fn record_accepted(&mut self, accepted: Option<(Ballot, Bytes)>) {
         let Some((ballot, value)) = accepted else { return };
         if self.value.as_ref().is_none_or(|(highest, _)| ballot > *highest) {

@@ -1,5 +1,5 @@
-//! A group in memory: messages are lost, repeated and reordered, members crash and come back with
-//! what their disk has kept. Whatever happens, one value is chosen.
+//! Tests that only one value is ever chosen, while messages are lost, duplicated and reordered, and
+//! members restart from their durable state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,9 +11,10 @@ struct PaxosGroup {
     rng: Xoshiro256,
     now: Time,
     nodes: Vec<PaxosNode>,
-    /// What each disk holds, and what it is asked to hold.
+    /// Each member's durable state and pending writes.
     disks: Vec<(AcceptorState, BTreeMap<Ticket, AcceptorState>)>,
-    /// Messages under way: from, to, content, and what must be durable at the sender.
+    /// Messages in flight: sender, recipient, message, and the sender's ticket that must be durable
+    /// first.
     messages: Vec<(usize, usize, PaxosMessage, Option<Ticket>)>,
     chosen: Vec<Bytes>,
 }
@@ -47,7 +48,7 @@ impl PaxosGroup {
     fn sync(&mut self, node: usize) {
         if let Some((_, acceptor)) = self.disks[node].1.pop_last() {
             self.disks[node].1.clear();
-            // As it would be written: through its canonical bytes.
+            // Round-trip through the codec, like a real write.
             self.disks[node].0 = decode_all(&encode_to_vec(&acceptor)).expect("canonical");
         }
     }
@@ -81,7 +82,7 @@ impl PaxosGroup {
     }
 
     fn below(&mut self, bound: usize) -> usize {
-        usize::try_from(self.rng.below(bound as u64)).expect("small")
+        usize::try_from(self.rng.below(bound as u64)).expect("fits in usize")
     }
 }
 
@@ -95,14 +96,14 @@ fn id(node: usize) -> MemberId {
 }
 
 fn index(id: MemberId) -> usize {
-    usize::try_from(id.get() - 1).expect("small")
+    usize::try_from(id.get() - 1).expect("fits in usize")
 }
 
 #[test]
 fn chooses_one_value_under_faults() {
     let mut decided = 0;
     for seed in 0..400 {
-        let members = 1 + usize::try_from(seed % 5).expect("small");
+        let members = 1 + usize::try_from(seed % 5).expect("fits in usize");
         let mut group = PaxosGroup::new(seed, members);
         for round in 0..600_u64 {
             let node = group.below(members);
